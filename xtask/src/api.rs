@@ -47,10 +47,7 @@ pub(crate) fn run() -> Result<()> {
     if count > 0 {
         bail!("{count} released items are gone or changed: keep each one in a `compat` module");
     }
-    println!(
-        "api: the public items of {} are intact",
-        RELEASES.join(" and ")
-    );
+    println!("api: the public items of {} are intact", RELEASES.join(" and "));
     Ok(())
 }
 
@@ -67,9 +64,7 @@ fn sources_at(commit: &str) -> Result<BTreeMap<String, String>> {
         .with_context(|| format!("cannot read commit {commit}; is this a shallow clone?"))?;
     let mut files = BTreeMap::<String, String>::new();
     for (name, text) in lines.lines().filter_map(|line| line.split_once('\0')) {
-        let (_, path) = name
-            .split_once(':')
-            .context("unexpected output of git grep")?;
+        let (_, path) = name.split_once(':').context("unexpected output of git grep")?;
         let file = files.entry(path.to_owned()).or_default();
         file.push_str(text);
         file.push('\n');
@@ -83,11 +78,6 @@ fn git(args: &[&str]) -> Result<String> {
     git.args(["-c", "grep.lineNumber=false", "-c", "color.ui=never"]);
     let output = git.args(args).current_dir(sh::root()).output()?;
     let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(
-        output.status.success(),
-        "git {}: {}",
-        args[0],
-        errors.trim()
-    );
+    ensure!(output.status.success(), "git {}: {}", args[0], errors.trim());
     Ok(String::from_utf8(output.stdout)?)
 }

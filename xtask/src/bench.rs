@@ -219,15 +219,7 @@ pub(crate) fn build_kontiki() -> Result<PathBuf> {
     }
     let target = sh::root().join("target").display().to_string();
     sh::run_cargo(
-        &[
-            "build",
-            "--quiet",
-            "--release",
-            "--package",
-            "kontiki",
-            "--target-dir",
-            &target,
-        ],
+        &["build", "--quiet", "--release", "--package", "kontiki", "--target-dir", &target],
         &[],
     )?;
     Ok(sh::root().join("target/release/kontiki"))
@@ -237,7 +229,5 @@ pub(crate) fn build_kontiki() -> Result<PathBuf> {
 fn version_of(program: &str, args: &[&str]) -> String {
     let output = Command::new(program).args(args).output();
     let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
-    text.ok()
-        .and_then(|text| text.lines().next().map(str::to_owned))
-        .unwrap_or_default()
+    text.ok().and_then(|text| text.lines().next().map(str::to_owned)).unwrap_or_default()
 }

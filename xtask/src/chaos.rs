@@ -16,14 +16,8 @@ use crate::sh;
 const TEST: &str = "chaos::every_answer_can_be_explained_whatever_breaks";
 /// The `unshare` flags that isolate the test, so that its mounts, links and processes are removed
 /// however it ends.
-const NAMESPACES: [&str; 6] = [
-    "--mount",
-    "--net",
-    "--pid",
-    "--fork",
-    "--kill-child",
-    "--mount-proc",
-];
+const NAMESPACES: [&str; 6] =
+    ["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
 const TITLE: &str = "Fault injection";
 const TITLE_OF_GROUPS: &str = "Fault injection during slot migration";
 const TITLE_OF_READ_LEASES: &str = "Fault injection with read leases";
@@ -106,12 +100,7 @@ pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
 
 /// Saves the results. `alone` is true if the nodes ran in separate namespaces.
 fn save(args: &ChaosArgs, directory: &Path, alone: bool) -> Result<()> {
-    let ChaosArgs {
-        seed,
-        nodes,
-        groups,
-        ..
-    } = args;
+    let ChaosArgs { seed, nodes, groups, .. } = args;
     let seconds = (args.minutes * 60.0).round();
     let summary = directory.join("summary.md");
     let summary = fs::read_to_string(&summary).with_context(|| summary.display().to_string())?;
@@ -121,11 +110,7 @@ fn save(args: &ChaosArgs, directory: &Path, alone: bool) -> Result<()> {
         args.minutes,
         lease.unwrap_or_default()
     );
-    let machines = if alone {
-        ", each with its own faulty network, disk and clock"
-    } else {
-        ""
-    };
+    let machines = if alone { ", each with its own faulty network, disk and clock" } else { "" };
     let title = if args.lease.as_deref() == Some("everywhere") {
         TITLE_OF_READ_LEASES
     } else if args.groups > 1 {

@@ -8,15 +8,7 @@ use clap::ValueEnum;
 use crate::{api, runner, sh, suite, tidy};
 
 const CLIPPY: sh::Cargo<'_> = sh::Cargo {
-    args: &[
-        "clippy",
-        "--quiet",
-        "--workspace",
-        "--all-targets",
-        "--",
-        "-D",
-        "warnings",
-    ],
+    args: &["clippy", "--quiet", "--workspace", "--all-targets", "--", "-D", "warnings"],
     env: &[],
 };
 
@@ -29,10 +21,7 @@ pub(crate) fn lint(run: impl Fn(sh::Cargo<'_>) -> Result<()>) -> Result<()> {
     let driver = driver.to_string_lossy();
     let of_clippy = [
         ("RUSTC_WORKSPACE_WRAPPER", &*driver),
-        (
-            "CLIPPY_ARGS",
-            "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__",
-        ),
+        ("CLIPPY_ARGS", "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__"),
     ];
     run(sh::Cargo {
         args: &[suite::API_DOCS.args, &["--lib", "--bins", "--examples"]].concat(),
@@ -93,19 +82,8 @@ fn sources() -> Result<()> {
 fn sim() -> Result<()> {
     let first = sh::commit_seed().unwrap_or(1);
     let (first, seeds) = (first.to_string(), "300");
-    let words = [
-        "run",
-        "--quiet",
-        "--profile",
-        "sim",
-        "--package",
-        "raft-sim",
-        "--",
-    ];
-    sh::run_cargo(
-        &[&words[..], &["--first", &first, "--seeds", seeds]].concat(),
-        &[],
-    )
+    let words = ["run", "--quiet", "--profile", "sim", "--package", "raft-sim", "--"];
+    sh::run_cargo(&[&words[..], &["--first", &first, "--seeds", seeds]].concat(), &[])
 }
 
 fn bench() -> Result<()> {

@@ -12,13 +12,8 @@ const REQUIREMENTS: &str = "xtask/src/compat/requirements.txt";
 const VENV: &str = "target/compat/python";
 const NODE_PREFIX: &str = "target/compat/node";
 
-const NODE_PACKAGES: [&str; 5] = [
-    "bullmq@6",
-    "ioredis@6",
-    "socket.io@4",
-    "socket.io-client@4",
-    "@socket.io/redis-adapter@8",
-];
+const NODE_PACKAGES: [&str; 5] =
+    ["bullmq@6", "ioredis@6", "socket.io@4", "socket.io-client@4", "@socket.io/redis-adapter@8"];
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Application {
@@ -54,10 +49,7 @@ pub(crate) fn run(args: &CompatArgs) -> Result<()> {
     applications.iter().try_for_each(|it| install(*it))?;
     let mut words = vec![
         "xtask/src/compat/harness.py".to_owned(),
-        format!(
-            "--binary={}",
-            std::path::absolute(bench::build_kontiki()?)?.display()
-        ),
+        format!("--binary={}", std::path::absolute(bench::build_kontiki()?)?.display()),
         format!("--python={VENV}/bin/python"),
         format!("--groups={}", args.groups),
         format!("--jobs={}", args.jobs),
@@ -65,11 +57,7 @@ pub(crate) fn run(args: &CompatArgs) -> Result<()> {
     let names = applications.iter().filter_map(ValueEnum::to_possible_value);
     words.extend(names.map(|it| it.get_name().to_owned()));
     let modules = node_modules();
-    sh::run(
-        "python3",
-        &words,
-        &[("NODE_PATH", &modules.to_string_lossy())],
-    )
+    sh::run("python3", &words, &[("NODE_PATH", &modules.to_string_lossy())])
 }
 
 /// The value of `NODE_PATH` for the Node.js applications.
@@ -120,11 +108,7 @@ fn install_debian(packages: &[&str]) -> Result<()> {
         "{} can only be installed on Debian or Ubuntu: name the other applications",
         packages.join(", ")
     );
-    let runner = if rustix::process::geteuid().is_root() {
-        "env"
-    } else {
-        "sudo"
-    };
+    let runner = if rustix::process::geteuid().is_root() { "env" } else { "sudo" };
     // A fresh system has no package lists. An unreachable third-party source fails the update
     // although the packages are available, so only the installation decides.
     sh::status(runner, &["apt-get", "-qq", "update"], &[])?;

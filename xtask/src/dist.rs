@@ -57,11 +57,7 @@ impl Program {
             "aarch64" => "arm64",
             other => bail!("packages are built for x86-64 and AArch64, not for {other}"),
         };
-        Ok(Self {
-            version: version.to_owned(),
-            path,
-            architecture,
-        })
+        Ok(Self { version: version.to_owned(), path, architecture })
     }
 
     /// Installs the program, its man pages, completions and licences below `prefix`.
@@ -99,24 +95,15 @@ pub(crate) fn run(args: &DistArgs) -> Result<()> {
     let target =
         sh::root().join(env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()));
     let binary = if let Some(binary) = &args.binary {
-        binary
-            .canonicalize()
-            .with_context(|| format!("cannot find {}", binary.display()))?
+        binary.canonicalize().with_context(|| format!("cannot find {}", binary.display()))?
     } else {
-        sh::run_cargo(
-            &["build", "--release", "--locked", "--package", "kontiki"],
-            &[],
-        )?;
+        sh::run_cargo(&["build", "--release", "--locked", "--package", "kontiki"], &[])?;
         target.join("release/kontiki")
     };
     let program = Program::inspect(binary)?;
     let directory = target.join("dist");
     fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
-    let formats = if args.formats.is_empty() {
-        Format::value_variants()
-    } else {
-        &args.formats
-    };
+    let formats = if args.formats.is_empty() { Format::value_variants() } else { &args.formats };
     for format in formats {
         let package = match format {
             Format::Tar => tarball(&program, &directory)?,

@@ -90,16 +90,11 @@ pub(crate) fn run(args: &MutantsArgs) -> Result<()> {
         words.extend(["--timeout", SIMULATOR_SECONDS_MAX]);
         words.extend(names.iter().flat_map(|name| ["--re", name]));
         let missed_again = try_changes(&args.core, &words)?.missed;
-        outcome
-            .missed
-            .retain(|change| missed_again.contains(change));
+        outcome.missed.retain(|change| missed_again.contains(change));
         outcome.caught += names.len() - outcome.missed.len();
     }
-    let missed: Vec<String> = outcome
-        .missed
-        .iter()
-        .map(|line| describe(&core, line))
-        .collect::<Result<_>>()?;
+    let missed: Vec<String> =
+        outcome.missed.iter().map(|line| describe(&core, line)).collect::<Result<_>>()?;
     let harmless = read_harmless(&core.join("mutants.toml"))?;
     let whole = args.file.is_empty() && args.shard.is_none();
     report(&args.core, &outcome, &missed, &harmless, whole)
@@ -204,10 +199,8 @@ fn report(
 ) -> Result<()> {
     let known: BTreeSet<&String> = harmless.harmless.iter().flat_map(|r| &r.changes).collect();
     for reason in &harmless.harmless {
-        let found: Vec<_> = missed
-            .iter()
-            .filter(|change| reason.changes.contains(change))
-            .collect();
+        let found: Vec<_> =
+            missed.iter().filter(|change| reason.changes.contains(change)).collect();
         if !found.is_empty() {
             println!("harmless: {}", reason.why);
             found.iter().for_each(|change| println!("  {change}"));
@@ -273,11 +266,7 @@ mod tests {
 
     #[test]
     fn what_is_listed_does_not_count_and_what_is_missed_does() {
-        let outcome = Outcome {
-            caught: 18,
-            hung: 1,
-            ..Outcome::default()
-        };
+        let outcome = Outcome { caught: 18, hung: 1, ..Outcome::default() };
         let list = "[[harmless]]\nwhy = 'It is so.'\nchanges = ['a', 'b']";
         let harmless: Harmless = toml::from_str(list).unwrap();
         let missed = ["a", "b", "c"].map(str::to_owned);

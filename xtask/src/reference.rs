@@ -41,10 +41,7 @@ pub(crate) fn generate(check: bool) -> Result<()> {
             _ => without_global_options(&help),
         };
         let title = format!("kontiki{command}");
-        page.push_str(&format!(
-            "\n## {title}\n\n```text\n{}\n```\n",
-            lines.join("\n").trim()
-        ));
+        page.push_str(&format!("\n## {title}\n\n```text\n{}\n```\n", lines.join("\n").trim()));
     }
     write("cli", &page, check)?;
     write("grpc", &grpc::page(&sh::root())?, check)
@@ -112,10 +109,7 @@ fn without_global_options(help: &str) -> Vec<&str> {
             lines.push(line);
         }
     }
-    while lines
-        .last()
-        .is_some_and(|it| it.is_empty() || *it == "Options:")
-    {
+    while lines.last().is_some_and(|it| it.is_empty() || *it == "Options:") {
         lines.pop();
     }
     lines

@@ -26,9 +26,5 @@ pub(crate) fn run(args: &SchedulersArgs) -> Result<()> {
         sh::root().join("target/debug/kontiki")
     };
     let binary = binary.to_string_lossy();
-    sh::run(
-        "python3",
-        &["xtask/src/schedulers/check.py", &args.scheduler, &binary],
-        &[],
-    )
+    sh::run("python3", &["xtask/src/schedulers/check.py", &args.scheduler, &binary], &[])
 }

@@ -12,8 +12,7 @@ use anyhow::{Context as _, Result, bail};
 pub(crate) fn root() -> PathBuf {
     let here = env::var_os("CARGO_MANIFEST_DIR")
         .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
-    here.parent()
-        .map_or_else(|| here.clone(), Path::to_path_buf)
+    here.parent().map_or_else(|| here.clone(), Path::to_path_buf)
 }
 
 /// The cargo that started this tool, so that a toolchain override stays in force.
@@ -100,18 +99,10 @@ pub(crate) fn status<S: AsRef<OsStr>>(
 }
 
 fn shown<S: AsRef<OsStr>>(program: &str, args: &[S], env: &[(&str, &str)]) -> String {
-    let name = Path::new(program)
-        .file_name()
-        .unwrap_or_else(|| OsStr::new(program));
-    let mut words: Vec<String> = env
-        .iter()
-        .map(|(key, value)| format!("{key}={value}"))
-        .collect();
+    let name = Path::new(program).file_name().unwrap_or_else(|| OsStr::new(program));
+    let mut words: Vec<String> = env.iter().map(|(key, value)| format!("{key}={value}")).collect();
     words.push(name.to_string_lossy().into_owned());
-    words.extend(
-        args.iter()
-            .map(|arg| arg.as_ref().to_string_lossy().into_owned()),
-    );
+    words.extend(args.iter().map(|arg| arg.as_ref().to_string_lossy().into_owned()));
     words.join(" ")
 }
 

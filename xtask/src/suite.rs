@@ -7,11 +7,7 @@ use crate::{reference, sh};
 
 /// Rewrites the tests' expected output.
 pub(crate) fn bless(args: &[String]) -> Result<()> {
-    let scope: &[&str] = if args.is_empty() {
-        &["--workspace"]
-    } else {
-        &[]
-    };
+    let scope: &[&str] = if args.is_empty() { &["--workspace"] } else { &[] };
     let rest: Vec<&str> = args.iter().map(String::as_str).collect();
     let env = [("UPDATE_EXPECT", "1"), ("REWRITE", "1")];
     sh::run_cargo(&[&["test"], scope, &rest].concat(), &env)
@@ -77,17 +73,9 @@ pub(crate) fn sim(args: &SimArgs) -> Result<()> {
         System::Shards => "shard-sim",
         System::Lsp => "lsp-sim",
     };
-    let mut words: Vec<String> = [
-        "run",
-        "--quiet",
-        "--profile",
-        "sim",
-        "--package",
-        package,
-        "--",
-    ]
-    .map(str::to_owned)
-    .into();
+    let mut words: Vec<String> = ["run", "--quiet", "--profile", "sim", "--package", package, "--"]
+        .map(str::to_owned)
+        .into();
     let mut push = |flag: &str, value: Option<String>| {
         if let Some(value) = value {
             words.extend([flag.to_owned(), value]);
@@ -111,13 +99,7 @@ pub(crate) fn sim(args: &SimArgs) -> Result<()> {
 
 /// Builds the API documentation with every warning an error.
 pub(crate) const API_DOCS: sh::Cargo<'_> = sh::Cargo {
-    args: &[
-        "doc",
-        "--quiet",
-        "--workspace",
-        "--no-deps",
-        "--document-private-items",
-    ],
+    args: &["doc", "--quiet", "--workspace", "--no-deps", "--document-private-items"],
     env: &[("RUSTDOCFLAGS", "-D warnings")],
 };
 
@@ -163,25 +145,13 @@ pub(crate) fn demo(args: &DemoArgs) -> Result<()> {
         Demo::Words => "real_input::",
         Demo::Files => "real_files::",
     };
-    let words = [
-        "test",
-        "--quiet",
-        "--release",
-        "--package",
-        "kontiki",
-        "--test",
-        "it",
-        "--",
-    ];
+    let words = ["test", "--quiet", "--release", "--package", "kontiki", "--test", "it", "--"];
     let env = [
         ("KONTIKI_DEMO_WORDS", args.words.to_string()),
         ("KONTIKI_DEMO_SECONDS", args.seconds.to_string()),
         ("KONTIKI_DEMO_SEED", args.seed.to_string()),
         ("KONTIKI_DEMO_FILES", args.files.to_string()),
     ];
-    let env: Vec<_> = env
-        .iter()
-        .map(|(name, value)| (*name, value.as_str()))
-        .collect();
+    let env: Vec<_> = env.iter().map(|(name, value)| (*name, value.as_str())).collect();
     sh::run_cargo(&[&words[..], &[test, "--nocapture"]].concat(), &env)
 }

@@ -25,14 +25,7 @@ mod wording;
 pub(crate) use manifests::CORES;
 
 /// Directories that hold no project sources.
-const SKIPPED: &[&str] = &[
-    ".git",
-    "target",
-    "kontiki-data",
-    "corpus",
-    "artifacts",
-    ".venv",
-];
+const SKIPPED: &[&str] = &[".git", "target", "kontiki-data", "corpus", "artifacts", ".venv"];
 /// Larger files are checked only for their size.
 const TEXT_BYTES_MAX: u64 = 4 << 20;
 
@@ -58,9 +51,7 @@ pub(crate) struct Source {
 
 impl Source {
     fn is(&self, extension: &str) -> bool {
-        Path::new(&self.path)
-            .extension()
-            .is_some_and(|found| found == extension)
+        Path::new(&self.path).extension().is_some_and(|found| found == extension)
     }
 
     /// The name of the crate whose `src` directory holds this file.
@@ -130,30 +121,19 @@ impl Tree {
             bytes: text.len() as u64,
             executable: false,
         };
-        Self {
-            files: files.iter().map(file).collect(),
-        }
+        Self { files: files.iter().map(file).collect() }
     }
 }
 
 fn read_file(root: &Path, path: &Path, metadata: &fs::Metadata) -> Result<Source> {
-    let short = path
-        .strip_prefix(root)
-        .unwrap_or(path)
-        .to_string_lossy()
-        .replace('\\', "/");
+    let short = path.strip_prefix(root).unwrap_or(path).to_string_lossy().replace('\\', "/");
     let text = if metadata.len() > TEXT_BYTES_MAX {
         None
     } else {
         String::from_utf8(fs::read(path).with_context(|| short.clone())?).ok()
     };
     let executable = metadata.permissions().mode() & 0o111 != 0;
-    Ok(Source {
-        path: short,
-        text,
-        bytes: metadata.len(),
-        executable,
-    })
+    Ok(Source { path: short, text, bytes: metadata.len(), executable })
 }
 
 /// Collects the findings of the checks.
@@ -164,19 +144,12 @@ pub(crate) struct Report {
 
 impl Report {
     fn add(&mut self, path: &str, line: usize, text: impl Into<String>) {
-        self.findings.push(Finding {
-            path: path.to_owned(),
-            line,
-            text: text.into(),
-        });
+        self.findings.push(Finding { path: path.to_owned(), line, text: text.into() });
     }
 
     #[cfg(test)]
     fn lines(&self) -> Vec<String> {
-        self.findings
-            .iter()
-            .map(|f| format!("{}:{}: {}", f.path, f.line, f.text))
-            .collect()
+        self.findings.iter().map(|f| format!("{}:{}: {}", f.path, f.line, f.text)).collect()
     }
 }
 
@@ -245,18 +218,9 @@ mod tests {
         fs::write(root.path().join("crates/a/Cargo.toml"), "x").unwrap();
         fs::write(root.path().join("crates/a/src/lib.rs"), [0xff]).unwrap();
         let tree = Tree::read(root.path()).unwrap();
-        let paths: Vec<_> = tree
-            .files
-            .iter()
-            .map(|f| (f.path.as_str(), f.text.is_some()))
-            .collect();
-        assert_eq!(
-            paths,
-            [
-                ("crates/a/Cargo.toml", true),
-                ("crates/a/src/lib.rs", false)
-            ]
-        );
+        let paths: Vec<_> =
+            tree.files.iter().map(|f| (f.path.as_str(), f.text.is_some())).collect();
+        assert_eq!(paths, [("crates/a/Cargo.toml", true), ("crates/a/src/lib.rs", false)]);
         assert_eq!(tree.crates(), [("a", "crates/a")].into());
     }
 }

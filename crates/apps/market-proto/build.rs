@@ -7,10 +7,8 @@ use std::{env, fs};
 use prost::Message as _;
 
 /// Every file that has messages of its own, relative to `proto/`.
-const FILES: [&str; 2] = [
-    "kontiki/market/classic/v1/market.proto",
-    "kontiki/market/v1/office.proto",
-];
+const FILES: [&str; 2] =
+    ["kontiki/market/classic/v1/market.proto", "kontiki/market/v1/office.proto"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     let root = PathBuf::from(env::var("CARGO_MANIFEST_DIR")?).join("../../../proto");

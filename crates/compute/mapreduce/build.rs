@@ -9,8 +9,6 @@ fn main() -> Result<(), Box<dyn Error>> {
     let file = "kontiki/mapreduce/v1/mapreduce.proto";
     println!("cargo::rerun-if-changed={}", root.join(file).display());
     let descriptors = protox::compile([file], [&root])?;
-    tonic_prost_build::configure()
-        .bytes(".")
-        .compile_fds(descriptors)?;
+    tonic_prost_build::configure().bytes(".").compile_fds(descriptors)?;
     Ok(())
 }

@@ -27,11 +27,8 @@ struct Walk<'w> {
 
 impl Surface {
     pub(super) fn of(workspace: &Workspace) -> Self {
-        let mut walk = Walk {
-            workspace,
-            inherent_impls: BTreeMap::new(),
-            surface: Self::default(),
-        };
+        let mut walk =
+            Walk { workspace, inherent_impls: BTreeMap::new(), surface: Self::default() };
         for (id, module) in workspace.modules.iter().enumerate() {
             for item in &module.items {
                 if let Item::Impl(block) = item
@@ -213,9 +210,7 @@ mod tests {
             |files: &[_]| Surface::of(&Workspace::parse(&files.iter().copied().collect()).unwrap());
         let released = of(&[("crates/x/src/lib.rs", RELEASED)]);
         let broken = released.broken_in(&of(files)).into_iter();
-        broken
-            .map(|(path, what)| format!("{path} {what}"))
-            .collect()
+        broken.map(|(path, what)| format!("{path} {what}")).collect()
     }
 
     #[test]

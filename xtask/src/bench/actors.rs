@@ -74,7 +74,5 @@ pub(super) fn measure(command: &mut Command, field: &str) -> Result<f64> {
     let said = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{command:?}: {said}");
     let json: serde_json::Value = serde_json::from_str(text.trim())?;
-    json.get(field)
-        .and_then(serde_json::Value::as_f64)
-        .context(text)
+    json.get(field).and_then(serde_json::Value::as_f64).context(text)
 }

@@ -45,11 +45,7 @@ pub(super) fn run(args: &BenchArgs) -> Result<()> {
     headlines.retain(|it| it.bench != Bench::Kmeans || kmeans::is_for_this_cpu(&it.what));
     let benches = select(&headlines, &args.benches)?;
     let rounds = Rounds {
-        first: if args.quick {
-            QUICK_ROUNDS.min(args.rounds)
-        } else {
-            args.rounds
-        },
+        first: if args.quick { QUICK_ROUNDS.min(args.rounds) } else { args.rounds },
         confirmation: (!args.update).then_some(args.rounds),
     };
     let mut checks = Vec::new();
@@ -58,12 +54,7 @@ pub(super) fn run(args: &BenchArgs) -> Result<()> {
         checks.extend(check_all(headlines, rounds, |headlines, rounds| {
             eprintln!("benchmark {bench:?}, {rounds} rounds");
             let started = Instant::now();
-            let rows = measure(&BenchArgs {
-                rounds,
-                quick: false,
-                headlines,
-                ..args.clone()
-            });
+            let rows = measure(&BenchArgs { rounds, quick: false, headlines, ..args.clone() });
             eprintln!("benchmark {bench:?} took {} s", started.elapsed().as_secs());
             rows
         }));
@@ -75,20 +66,14 @@ pub(super) fn run(args: &BenchArgs) -> Result<()> {
         println!("CPU steal: {steal:.1} %");
     }
     if args.update {
-        let measured = checks
-            .iter()
-            .filter_map(|it| Some((it.headline, it.ratio()?)));
+        let measured = checks.iter().filter_map(|it| Some((it.headline, it.ratio()?)));
         let updated = measured.fold(read()?, |text, (row, ratio)| row.update(&text, ratio));
         fs::write(&path, updated).with_context(shown)?;
         println!("written: {}", shown());
         checks.retain(|it| it.outcome.is_err());
     }
     let failures: Vec<_> = checks.iter().filter_map(Check::failure).collect();
-    ensure!(
-        failures.is_empty(),
-        "headline ratios:\n{}",
-        failures.join("\n")
-    );
+    ensure!(failures.is_empty(), "headline ratios:\n{}", failures.join("\n"));
     Ok(())
 }
 
@@ -188,9 +173,7 @@ impl<'h> Check<'h> {
     }
 
     fn failure(&self) -> Option<String> {
-        let Headline {
-            what, peer, ratio, ..
-        } = self.headline;
+        let Headline { what, peer, ratio, .. } = self.headline;
         match &self.outcome {
             Err(why) => Some(format!("not measured: {what}, against {peer}: {why}")),
             Ok(row) => self.has_dropped().then(|| {
@@ -201,9 +184,7 @@ impl<'h> Check<'h> {
     }
 
     fn markdown(&self) -> String {
-        let Headline {
-            what, peer, ratio, ..
-        } = self.headline;
+        let Headline { what, peer, ratio, .. } = self.headline;
         let row = self.outcome.clone().unwrap_or_default();
         let [ours, theirs, measured] = [row.kontiki, row.peer, row.ratio].map(number);
         let change = self.change().map(|it| format!("{:+.0} %", it * 100.0));
@@ -228,21 +209,13 @@ mod tests {
     const DOCUMENT: &str =
         "| Benchmark | Measurement | Peer | Ratio |\n|-|\n| `kv` | SET | Redis | 2 |";
 
-    const ROUNDS: Rounds = Rounds {
-        first: 2,
-        confirmation: Some(5),
-    };
+    const ROUNDS: Rounds = Rounds { first: 2, confirmation: Some(5) };
 
     fn failures(runs: &[(f64, Option<f64>)]) -> Vec<String> {
         let (headlines, mut runs) = (summary::parse(DOCUMENT, "").unwrap(), runs.iter());
         let checks = check_all(headlines.iter(), ROUNDS, |_, _| {
             let (ours, theirs) = runs.next().ok_or_else(|| anyhow!("no etcdctl"))?;
-            Ok(vec![Row::at_least(
-                "SET",
-                (Some(*ours), *theirs),
-                "Redis",
-                1.0,
-            )])
+            Ok(vec![Row::at_least("SET", (Some(*ours), *theirs), "Redis", 1.0)])
         });
         assert_eq!(runs.len(), 0);
         checks.iter().filter_map(Check::failure).collect()

@@ -95,9 +95,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
                 Some(pause) => with_consoles(&running, *pause, load)?,
                 None => (load()?, 0),
             };
-            turns[kind]
-                .seconds
-                .push(LOAD.requests as f64 / sample.per_second);
+            turns[kind].seconds.push(LOAD.requests as f64 / sample.per_second);
             turns[kind].refreshes += refreshes;
         }
     }

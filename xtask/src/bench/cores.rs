@@ -8,10 +8,8 @@ use crate::bench::report::{Row, Table, median};
 use crate::bench::{BenchArgs, build_peer};
 
 /// What the harness measures: name, arguments of the program.
-const SHAPES: [(&str, &[&str]); 2] = [
-    ("256 in flight", &["--window", "256"]),
-    ("4,096 in flight", &["--window", "4096"]),
-];
+const SHAPES: [(&str, &[&str]); 2] =
+    [("256 in flight", &["--window", "256"]), ("4,096 in flight", &["--window", "4096"])];
 const PEERS: [(&str, &str, f64); 2] = [("raft-rs", "raft-rs", 2.0), ("openraft", "openraft", 1.0)];
 
 pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
@@ -56,11 +54,5 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
                   runtime."
         .to_owned();
     let command = format!("cargo xtask bench raft --rounds {}", args.rounds);
-    Ok(Table {
-        name: "raft",
-        title: "The consensus core",
-        method,
-        rows,
-        command,
-    })
+    Ok(Table { name: "raft", title: "The consensus core", method, rows, command })
 }

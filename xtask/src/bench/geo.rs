@@ -44,13 +44,7 @@ pub(crate) enum Policy {
 }
 
 impl Policy {
-    const ALL: [Self; 5] = [
-        Self::Off,
-        Self::WaitOut,
-        Self::Promised,
-        Self::Log,
-        Self::Everywhere,
-    ];
+    const ALL: [Self; 5] = [Self::Off, Self::WaitOut, Self::Promised, Self::Log, Self::Everywhere];
 
     const fn name(self) -> &'static str {
         match self {
@@ -185,14 +179,7 @@ fn keep_earlier(path: &Path, measured: &mut Vec<Measured>) -> Result<()> {
 /// The same in the simulated world.
 fn simulate() -> Result<Vec<Measured>> {
     let clients = MIXED_CLIENTS.to_string();
-    let words = [
-        "run",
-        "--quiet",
-        "--profile",
-        "sim",
-        "--package",
-        "raft-sim",
-    ];
+    let words = ["run", "--quiet", "--profile", "sim", "--package", "raft-sim"];
     let built_by_cargo = || {
         let mut command = Command::new(sh::cargo());
         command.args(words).arg("--");
@@ -208,9 +195,7 @@ fn simulate() -> Result<Vec<Measured>> {
     ensure!(output.status.success(), "the simulation: {}", output.status);
     let text = String::from_utf8(output.stdout)?;
     let lines = text.lines();
-    lines
-        .map(|line| serde_json::from_str(line).with_context(|| line.to_owned()))
-        .collect()
+    lines.map(|line| serde_json::from_str(line).with_context(|| line.to_owned())).collect()
 }
 
 /// Starts a cluster with each policy in turn, and measures it.
@@ -234,10 +219,7 @@ fn measure<T>(policies: &[Policy], of: impl Fn(&mut Cluster<'_>) -> Result<T>) -
 fn draw(results: &[Measured], images: &Path, name: &str) -> Result<PathBuf> {
     let panel = |policy: Policy| {
         let found = results.iter().find(|it| it.policy == policy.name())?;
-        Some(Panel {
-            name: policy.title(),
-            failover: &found.failover,
-        })
+        Some(Panel { name: policy.title(), failover: &found.failover })
     };
     let panels: Vec<Panel<'_>> = Policy::ALL.into_iter().filter_map(panel).collect();
     let path = images.join(format!("{name}.svg"));

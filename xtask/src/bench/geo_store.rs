@@ -45,10 +45,8 @@ fn native(args: &BenchArgs, directory: &Path) -> Result<Table> {
     let mut results: [Vec<f64>; 9] = Default::default();
     for round in 1..=args.rounds {
         eprintln!("round {round}");
-        let inside = measure(
-            Command::new(&program).args(["inside", "--seconds", seconds]),
-            "per_second",
-        )?;
+        let inside =
+            measure(Command::new(&program).args(["inside", "--seconds", seconds]), "per_second")?;
         let streams = streams(&program, directory, seconds)?;
         let redis = redis(directory, args.quick)?;
         let (rate, converged) = regions(&program, directory, seconds)?;
@@ -57,9 +55,7 @@ fn native(args: &BenchArgs, directory: &Path) -> Result<Table> {
         );
         let [agreed, read, peak, sent] = many(&program, args.quick)?;
         eprintln!("  many keys: {agreed:.1} s, reads {read:.1} ms, {peak:.0} MB, {sent:.2} x sent");
-        let values = [
-            inside, streams, redis, rate, converged, agreed, read, peak, sent,
-        ];
+        let values = [inside, streams, redis, rate, converged, agreed, read, peak, sent];
         for (results, value) in results.iter_mut().zip(values) {
             results.push(value);
         }
@@ -104,17 +100,7 @@ fn streams(program: &Path, directory: &Path, seconds: &str) -> Result<f64> {
 }
 
 fn rows(medians: [Option<f64>; 9]) -> Vec<Row> {
-    let [
-        inside,
-        streams,
-        redis,
-        rate,
-        converged,
-        agreed,
-        read,
-        peak,
-        sent,
-    ] = medians;
+    let [inside, streams, redis, rate, converged, agreed, read, peak, sent] = medians;
     let above = |what: &str, value: Option<f64>, aim: f64, text: &str| {
         let mut row = Row::at_least(what, (value, None), "", 1.0);
         text.clone_into(&mut row.aim);
@@ -124,12 +110,7 @@ fn rows(medians: [Option<f64>; 9]) -> Vec<Row> {
     let mut beside = Row::at_least(STREAMS, (streams, redis), "Redis", 1.0);
     ">= 300,000".clone_into(&mut beside.aim);
     beside.met = streams.map(|streams| streams >= 3e5);
-    let mut late = Row::at_most(
-        "convergence after the last write",
-        (converged, None),
-        "",
-        "ms",
-    );
+    let mut late = Row::at_most("convergence after the last write", (converged, None), "", "ms");
     "<= 2,000".clone_into(&mut late.aim);
     late.met = converged.map(|converged| converged <= 2_000.0);
     let what = "bytes sent to a region per changed byte";
@@ -139,44 +120,20 @@ fn rows(medians: [Option<f64>; 9]) -> Vec<Row> {
     vec![
         above("operations inside the process", inside, 2e6, ">= 2 M"),
         beside,
-        above(
-            "puts accepted by three regions, 100,000/s offered",
-            rate,
-            95_000.0,
-            ">= 95,000",
-        ),
+        above("puts accepted by three regions, 100,000/s offered", rate, 95_000.0, ">= 95,000"),
         late,
-        Row::at_most(
-            "a million new keys: until three regions have them",
-            (agreed, None),
-            "",
-            "s",
-        )
-        .reported(),
-        Row::at_most(
-            "p99 of concurrent reads in another region",
-            (read, None),
-            "",
-            "ms",
-        )
-        .reported(),
-        Row::at_most(
-            "peak memory of a region with those keys",
-            (peak, None),
-            "",
-            "MB",
-        )
-        .reported(),
+        Row::at_most("a million new keys: until three regions have them", (agreed, None), "", "s")
+            .reported(),
+        Row::at_most("p99 of concurrent reads in another region", (read, None), "", "ms")
+            .reported(),
+        Row::at_most("peak memory of a region with those keys", (peak, None), "", "MB").reported(),
         bytes,
     ]
 }
 
 /// Starts region number `at`.
 fn serve(program: &Path, directory: &Path, at: u16, joins: &[u16]) -> Result<Server> {
-    let joins: Vec<String> = joins
-        .iter()
-        .map(|port| format!("127.0.0.1:{port}"))
-        .collect();
+    let joins: Vec<String> = joins.iter().map(|port| format!("127.0.0.1:{port}")).collect();
     let port = (PORT + at * 10).to_string();
     let mut command = Command::new(program);
     command.args(["serve", "--region", &format!("r{at}"), "--port", &port]);
@@ -192,20 +149,13 @@ fn regions(program: &Path, directory: &Path, seconds: &str) -> Result<(f64, f64)
     let _third = serve(program, directory, 2, &[PORT, PORT + 10])?;
     // Wait for them to connect to each other.
     std::thread::sleep(std::time::Duration::from_secs(2));
-    let at = [1, 11, 21]
-        .map(|port| format!("127.0.0.1:{}", PORT + port))
-        .join(",");
-    let output = Command::new(program)
-        .args(["regions", "--at", &at, "--seconds", seconds])
-        .output()?;
+    let at = [1, 11, 21].map(|port| format!("127.0.0.1:{}", PORT + port)).join(",");
+    let output =
+        Command::new(program).args(["regions", "--at", &at, "--seconds", seconds]).output()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let json: serde_json::Value = serde_json::from_str(text.trim())
         .with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())?;
-    let field = |name| {
-        json.get(name)
-            .and_then(serde_json::Value::as_f64)
-            .context(text.clone())
-    };
+    let field = |name| json.get(name).and_then(serde_json::Value::as_f64).context(text.clone());
     Ok((field("per_second")?, field("converged_ms")?))
 }
 
@@ -237,32 +187,17 @@ fn redis(directory: &Path, quick: bool) -> Result<f64> {
         return Ok(0.0);
     }
     let mut command = Command::new("redis-server");
-    command.args([
-        "--port",
-        REDIS_PORT,
-        "--bind",
-        "127.0.0.1",
-        "--save",
-        "",
-        "--appendonly",
-        "no",
-    ]);
+    command.args(["--port", REDIS_PORT, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no"]);
     let _server = Server::start(&mut command, &directory.join("redis.log"))?;
-    wait_until("Redis", || {
-        Ok(sh::have("redis-cli", &["-p", REDIS_PORT, "ping"]))
-    })?;
+    wait_until("Redis", || Ok(sh::have("redis-cli", &["-p", REDIS_PORT, "ping"])))?;
     let count = if quick { "1000000" } else { "5000000" };
     let output = Command::new("redis-benchmark")
-        .args([
-            "-p", REDIS_PORT, "-t", "set,get", "-n", count, "-r", "100000", "-d", "64",
-        ])
+        .args(["-p", REDIS_PORT, "-t", "set,get", "-n", count, "-r", "100000", "-d", "64"])
         .args(["-P", "100", "-c", "2", "--csv"])
         .output()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let speeds = text
-        .lines()
-        .skip(1)
-        .filter_map(|line| line.split('"').nth(3)?.parse::<f64>().ok());
+    let speeds =
+        text.lines().skip(1).filter_map(|line| line.split('"').nth(3)?.parse::<f64>().ok());
     let speeds: Vec<f64> = speeds.collect();
     let [set, get] = speeds[..] else {
         anyhow::bail!("redis-benchmark said something else than expected: {text}");

@@ -19,11 +19,8 @@ use crate::sh;
 /// The peers' side of it.
 const SCRIPT: &str = include_str!("kmeans_peers.py");
 /// As pip names them, and as `import` does.
-const PACKAGES: [(&str, &str); 3] = [
-    ("numpy", "numpy"),
-    ("scikit-learn", "sklearn"),
-    ("faiss-cpu", "faiss"),
-];
+const PACKAGES: [(&str, &str); 3] =
+    [("numpy", "numpy"), ("scikit-learn", "sklearn"), ("faiss-cpu", "faiss")];
 /// Sums of squares in `f32` differ by this much between libraries.
 const INERTIA_ERROR_MAX: f64 = 1e-4;
 
@@ -201,10 +198,9 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
         rows: name_cpu(rows),
         command: match args.shapes.join(",").as_str() {
             "" => format!("cargo xtask bench kmeans --rounds {}", args.rounds),
-            some => format!(
-                "cargo xtask bench kmeans --rounds {} --dry --shapes {some}",
-                args.rounds
-            ),
+            some => {
+                format!("cargo xtask bench kmeans --rounds {} --dry --shapes {some}", args.rounds)
+            }
         },
     })
 }
@@ -214,11 +210,7 @@ impl Bench {
         let place = directory()?.join("kmeans");
         fs::create_dir_all(&place)?;
         fs::write(place.join("peers.py"), SCRIPT)?;
-        Ok(Self {
-            kontiki: build_kontiki()?,
-            python: python::with(&PACKAGES)?,
-            place,
-        })
+        Ok(Self { kontiki: build_kontiki()?, python: python::with(&PACKAGES)?, place })
     }
 
     fn shape(&self, at: usize, shape: &Shape, args: &BenchArgs, rows: &mut Vec<Row>) -> Result<()> {
@@ -237,16 +229,7 @@ impl Bench {
             let numbers = [count, shape.dimension, shape.k].map(|number| number.to_string());
             let [count, dimension, k] = &numbers;
             let text = if shape.whole { "csv" } else { "-" };
-            let words = [
-                "make",
-                &points,
-                &start,
-                count,
-                dimension,
-                k,
-                shape.spread,
-                text,
-            ];
+            let words = ["make", &points, &start, count, dimension, k, shape.spread, text];
             self.peer(python, &words)?;
         }
         let mut kontiki = Times::default();
@@ -259,10 +242,7 @@ impl Bench {
                 let line = self.peer(python, &words)?;
                 let other = number(&line, "inertia")?;
                 let error = (inertia / other - 1.0).abs();
-                ensure!(
-                    error < INERTIA_ERROR_MAX,
-                    "{name}: inertia {other}, ours {inertia}"
-                );
+                ensure!(error < INERTIA_ERROR_MAX, "{name}: inertia {other}, ours {inertia}");
                 times.iteration.push(number(&line, "marginal")?);
                 if shape.whole {
                     let words = [&format!("{name}-whole"), words[1], words[2], words[3]];
@@ -292,10 +272,7 @@ impl Bench {
         let Ok(line) = line.inspect_err(|error| eprintln!("  skipped Spark: {error:#}")) else {
             return Ok(None);
         };
-        let rates = (
-            rate(&kontiki.iteration),
-            rate(&[number(&line, "marginal")?]),
-        );
+        let rates = (rate(&kontiki.iteration), rate(&[number(&line, "marginal")?]));
         let what = format!("{}: iterations", shape.name);
         Ok(Some(Row {
             unit: "iterations/s".to_owned(),
@@ -318,10 +295,7 @@ impl Bench {
             number(ours, "inertia")? <= 1.01 * number(theirs, "inertia")?,
             "{what}: Kontiki's clusters are worse: {line}"
         );
-        let rates = (
-            rate(&[number(ours, "seconds")?]),
-            rate(&[number(theirs, "seconds")?]),
-        );
+        let rates = (rate(&[number(ours, "seconds")?]), rate(&[number(theirs, "seconds")?]));
         Ok(Some(Row {
             unit: "runs/s".to_owned(),
             ..Row::at_least(what, rates, "scikit-learn", 3.0)
@@ -342,26 +316,17 @@ impl Bench {
         let mut command = Command::new(&self.kontiki);
         command.args(["kmeans", "run", "--input", points, "--init", start, "-k", k]);
         command.args(["--max-iterations", iterations, "--tolerance", "0"]);
-        command
-            .args(["--mappers", "2", "--reducers", "1", "--output"])
-            .arg(&output);
+        command.args(["--mappers", "2", "--reducers", "1", "--output"]).arg(&output);
         let begun = Instant::now();
         let ended = command.output()?;
         times.whole.push(begun.elapsed().as_secs_f64());
-        ensure!(
-            ended.status.success(),
-            "{}",
-            String::from_utf8_lossy(&ended.stderr)
-        );
+        ensure!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr));
         let summary: Value =
             serde_json::from_str(&fs::read_to_string(output.join("summary.json"))?)?;
         let done = summary["iterations"].as_u64().context("no iterations")?;
         let milliseconds = number(&summary, "milliseconds_iterating")?;
         times.iteration.push(milliseconds / 1e3 / done as f64);
-        eprintln!(
-            "  kontiki, {}: {done} iterations in {milliseconds:.0} ms",
-            shape.name
-        );
+        eprintln!("  kontiki, {}: {done} iterations in {milliseconds:.0} ms", shape.name);
         Ok((number(&summary, "inertia")?, done))
     }
 
@@ -392,9 +357,7 @@ impl Bench {
 }
 
 fn number(line: &Value, key: &str) -> Result<f64> {
-    line[key]
-        .as_f64()
-        .with_context(|| format!("no {key} in {line}"))
+    line[key].as_f64().with_context(|| format!("no {key} in {line}"))
 }
 
 /// So many a second.
@@ -409,11 +372,7 @@ fn add_rows(shape: &Shape, kontiki: &Times, peers: &[Times; 2], rows: &mut Vec<R
         let row = Row::at_least(&what, pair, name, shape.aim.unwrap_or(1.0));
         rows.push(Row {
             unit: "iterations/s".to_owned(),
-            ..if shape.aim.is_some() {
-                row
-            } else {
-                row.reported()
-            }
+            ..if shape.aim.is_some() { row } else { row.reported() }
         });
         if !shape.whole {
             continue;
@@ -427,9 +386,6 @@ fn add_rows(shape: &Shape, kontiki: &Times, peers: &[Times; 2], rows: &mut Vec<R
     if shape.whole {
         let what = format!("{}: whole command, CSV to results", shape.name);
         let row = Row::at_least(&what, (rate(&kontiki.whole_csv), None), "", 1.0);
-        rows.push(Row {
-            unit: "runs/s".to_owned(),
-            ..row.reported()
-        });
+        rows.push(Row { unit: "runs/s".to_owned(), ..row.reported() });
     }
 }

@@ -68,12 +68,8 @@ enum Load {
 }
 
 impl Load {
-    const GRPC: [Self; 4] = [
-        Self::GrpcPut,
-        Self::GrpcPipeline,
-        Self::GrpcSharedPipeline,
-        Self::GrpcBatch,
-    ];
+    const GRPC: [Self; 4] =
+        [Self::GrpcPut, Self::GrpcPipeline, Self::GrpcSharedPipeline, Self::GrpcBatch];
 
     const PROMISED: [Self; 3] = [Self::Transaction, Self::TransactionPipeline, Self::Lock];
 
@@ -123,15 +119,8 @@ impl Results {
         let samples = self.samples.clone().into_iter();
         let samples = samples
             .filter(|(key, _)| !key.0.is_kontiki() || HEADLINES.iter().any(|it| it.1 == *key));
-        let results = Self {
-            samples: samples.collect(),
-            ..Self::default()
-        };
-        [
-            resp::table(args, &results).rows,
-            table::puts(args, &results).rows,
-        ]
-        .concat()
+        let results = Self { samples: samples.collect(), ..Self::default() };
+        [resp::table(args, &results).rows, table::puts(args, &results).rows].concat()
     }
 }
 
@@ -187,10 +176,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
     if args.update {
         let path = sh::root().join("docs/benchmarks.md");
         let old = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-        fs::write(
-            &path,
-            summary::replace(&old, Bench::Kv, &results.headlines(args))?,
-        )?;
+        fs::write(&path, summary::replace(&old, Bench::Kv, &results.headlines(args))?)?;
     }
     let keep = |(table, rows): (Table, _)| table.if_complete(is_complete(rows));
     Ok(tables.into_iter().filter_map(keep).collect())
@@ -199,10 +185,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
 /// Measures the systems in turn. Prints the comparison with the baseline, if there is one.
 fn rounds(programs: &Programs, systems: &[System], args: &BenchArgs) -> Result<Results> {
     let tools = Tools::new(programs.loader.clone());
-    let baseline = args.baseline.clone().map(|kontiki| Programs {
-        kontiki,
-        ..programs.clone()
-    });
+    let baseline = args.baseline.clone().map(|kontiki| Programs { kontiki, ..programs.clone() });
     let (mut results, mut of_baseline) = (Results::default(), Results::default());
     for round in 1..=args.rounds {
         for &system in systems.iter().filter(|it| has_rounds(args, **it)) {
@@ -229,10 +212,7 @@ fn rounds(programs: &Programs, systems: &[System], args: &BenchArgs) -> Result<R
 pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
     let programs = Programs::build()?;
     let tools = Tools::new(programs.loader.clone());
-    let systems: Vec<System> = System::ALL
-        .into_iter()
-        .filter(|it| it.is_available())
-        .collect();
+    let systems: Vec<System> = System::ALL.into_iter().filter(|it| it.is_available()).collect();
     let mut results = Results::default();
     for _ in 0..args.rounds {
         for &system in &systems {
@@ -294,10 +274,7 @@ fn session(
         results.promises.measure(programs, &running, args)?;
     }
     let mut has_read_leases = false;
-    for load in Load::of(system)
-        .into_iter()
-        .filter(|it| args.wants(it.rows()))
-    {
+    for load in Load::of(system).into_iter().filter(|it| args.wants(it.rows())) {
         if load.uses_read_leases(system) && !has_read_leases {
             grant_read_leases(programs, &running)?;
             has_read_leases = true;
@@ -322,9 +299,7 @@ fn grant_read_leases(programs: &Programs, running: &Running) -> Result<()> {
     programs.client(running, &["cluster", "lease", "set", "everywhere"])?;
     wait_until("the read leases", || {
         let status = programs.kontiki_status(&running.nodes)?;
-        let nodes = status["nodes"]
-            .as_array()
-            .context("a status lists the nodes")?;
+        let nodes = status["nodes"].as_array().context("a status lists the nodes")?;
         Ok(nodes.iter().all(|node| node["has_lease"] == true))
     })
 }

@@ -130,10 +130,7 @@ fn set_rows(programs: &Programs, keys: u64, rounds: usize) -> Result<Vec<Row>> {
     // By load, then without and with the index.
     let mut samples: [[Vec<Sample>; 2]; 2] = Default::default();
     for _ in 0..rounds {
-        let nodes = [
-            suspended_node(programs, keys, false)?,
-            suspended_node(programs, keys, true)?,
-        ];
+        let nodes = [suspended_node(programs, keys, false)?, suspended_node(programs, keys, true)?];
         for ((_, range), samples) in loads.iter().zip(&mut samples) {
             let load = RedisLoad {
                 command: "set",

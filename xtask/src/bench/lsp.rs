@@ -83,11 +83,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     {
         samples = serde_json::from_str(&text).with_context(|| path.display().to_string())?;
     }
-    let parts = if args.part.is_empty() {
-        &ALL[..]
-    } else {
-        &args.part
-    };
+    let parts = if args.part.is_empty() { &ALL[..] } else { &args.part };
     for round in 1..=args.rounds {
         for part in parts {
             eprintln!("round {round}: {part:?}");
@@ -110,11 +106,8 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
 
 /// The rows of the summary: small messages on loopback.
 pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
-    let tools = Tools {
-        link: PathBuf::new(),
-        peer: bench::build_peer("lsp-bench")?,
-        quick: args.quick,
-    };
+    let tools =
+        Tools { link: PathBuf::new(), peer: bench::build_peer("lsp-bench")?, quick: args.quick };
     let mut samples = Samples::new();
     (0..args.rounds).for_each(|_| tools.loopback(&["lsp2", "quinn-bbr"], &mut samples));
     Ok(table(&samples).rows)
@@ -213,19 +206,14 @@ impl Tools {
         link.args(["--loss", &format!("{loss}%")]);
         let link = Program::start(&mut link)?;
         link.wait_for("ready")?;
-        let (here, there) = (
-            ["ip", "netns", "exec", "kontiki-a"],
-            ["ip", "netns", "exec", "kontiki-b"],
-        );
+        let (here, there) =
+            (["ip", "netns", "exec", "kontiki-a"], ["ip", "netns", "exec", "kontiki-b"]);
         let report = self.flow(&here, &there, "10.99.0.2", transport, seconds, both, sender);
         link.end_input()?;
         report
     }
 
-    #[expect(
-        clippy::too_many_arguments,
-        reason = "one flow, and where its two ends run"
-    )]
+    #[expect(clippy::too_many_arguments, reason = "one flow, and where its two ends run")]
     fn flow(
         &self,
         here: &[&str],
@@ -238,23 +226,14 @@ impl Tools {
     ) -> Result<Option<Value>> {
         let certificate = bench::directory()?.join("lsp-bench.der");
         let certificate = format!("--certificate={}", certificate.display());
-        let (address, transport) = (
-            format!("{address}:{PORT}"),
-            format!("--transport={transport}"),
-        );
+        let (address, transport) =
+            (format!("{address}:{PORT}"), format!("--transport={transport}"));
         let program = |before: &[&str], words: &[&str]| {
             let peer = self.peer.display().to_string();
-            let all: Vec<String> = before
-                .iter()
-                .chain([&peer.as_str()])
-                .map(|w| (*w).to_owned())
-                .collect();
+            let all: Vec<String> =
+                before.iter().chain([&peer.as_str()]).map(|w| (*w).to_owned()).collect();
             let mut command = Command::new(&all[0]);
-            command
-                .args(&all[1..])
-                .args(words)
-                .args([&transport, &certificate])
-                .args(both);
+            command.args(&all[1..]).args(words).args([&transport, &certificate]).args(both);
             command
         };
         let seconds_word = format!("--seconds={seconds}");
@@ -266,17 +245,13 @@ impl Tools {
         // Connecting may be slow, or never succeed.
         let report = receiver.last_line(Duration::from_secs(u64::from(seconds) + 15))?;
         drop(sending);
-        report
-            .map(|text| serde_json::from_str(&text).context(text.clone()))
-            .transpose()
+        report.map(|text| serde_json::from_str(&text).context(text.clone())).transpose()
     }
 }
 
 /// Says what failed and goes on: the others can still be compared.
 fn or_say<T>(name: &str, outcome: Result<T>) -> Option<T> {
-    outcome
-        .inspect_err(|error| eprintln!("  {name}: {error:#}"))
-        .ok()
+    outcome.inspect_err(|error| eprintln!("  {name}: {error:#}")).ok()
 }
 
 fn field(report: Option<&Value>, name: &str) -> Option<f64> {
@@ -292,9 +267,7 @@ fn table(samples: &Samples) -> Table {
     let of = |name: String| median(samples.get(&name).cloned().unwrap_or_default());
     let mut rows = Vec::new();
     for loss in LOSSES {
-        rows.extend(goodput_rows(loss, &|name| {
-            of(format!("goodput/{name}/{loss}"))
-        }));
+        rows.extend(goodput_rows(loss, &|name| of(format!("goodput/{name}/{loss}"))));
     }
     rows.extend(latency_rows(&|name| of(format!("latency/{name}"))));
     rows.extend(local_rows(&|name| of(name.to_owned())));
@@ -334,17 +307,9 @@ fn goodput_rows(loss: u32, of: &dyn Fn(&str) -> Option<f64>) -> Vec<Row> {
     let coursework = COURSEWORK.iter().find(|(at, _)| *at == loss);
     let what = format!("goodput at {loss} % loss, LSP/1");
     let pair = (of("lsp1"), coursework.map(|(_, mbit)| *mbit));
-    let peer = if coursework.is_some() {
-        "coursework, published measurement"
-    } else {
-        ""
-    };
+    let peer = if coursework.is_some() { "coursework, published measurement" } else { "" };
     let row = Row::at_least(&what, pair, peer, 20.0);
-    rows.push(if (1..=10).contains(&loss) {
-        row
-    } else {
-        row.reported()
-    });
+    rows.push(if (1..=10).contains(&loss) { row } else { row.reported() });
     for row in &mut rows {
         "Mbit/s".clone_into(&mut row.unit);
     }
@@ -355,19 +320,9 @@ fn latency_rows(of: &dyn Fn(&str) -> Option<f64>) -> Vec<Row> {
     let what = "p99 of 50 messages/s at 10 % loss, one way";
     let mut rows = Vec::new();
     for (peer, name) in &STEADY[1..3] {
-        rows.push(Row::at_least(
-            &format!("{what}, LSP/2"),
-            (of("lsp2"), of(peer)),
-            name,
-            1.0,
-        ));
+        rows.push(Row::at_least(&format!("{what}, LSP/2"), (of("lsp2"), of(peer)), name, 1.0));
     }
-    rows.push(Row::at_least(
-        &format!("{what}, LSP/1"),
-        (of("lsp1"), None),
-        "",
-        1.0,
-    ));
+    rows.push(Row::at_least(&format!("{what}, LSP/1"), (of("lsp1"), None), "", 1.0));
     for row in &mut rows {
         "round trips".clone_into(&mut row.unit);
         "<= 3".clone_into(&mut row.aim);
@@ -385,31 +340,13 @@ fn local_rows(of: &dyn Fn(&str) -> Option<f64>) -> Vec<Row> {
             "quinn, one stream",
             1.0,
         ),
-        Row::at_least(
-            &format!("{small}, LSP/1"),
-            (of("small/lsp1"), None),
-            "",
-            1.0,
-        )
-        .reported(),
+        Row::at_least(&format!("{small}, LSP/1"), (of("small/lsp1"), None), "", 1.0).reported(),
     ];
     ">= 500,000".clone_into(&mut rows[0].aim);
     rows[0].met = rows[0].kontiki.map(|rate| rate >= 500_000.0);
     let idle = [
-        (
-            "CPU use of a server with 10,000 idle connections",
-            "idle/cores",
-            "cores",
-            "< 1",
-            1.0,
-        ),
-        (
-            "memory of an idle connection",
-            "idle/bytes",
-            "bytes",
-            "< 4,096",
-            4_096.0,
-        ),
+        ("CPU use of a server with 10,000 idle connections", "idle/cores", "cores", "< 1", 1.0),
+        ("memory of an idle connection", "idle/bytes", "bytes", "< 4,096", 4_096.0),
     ];
     for (what, name, unit, aim, bound) in idle {
         let mut row = Row::at_least(what, (of(name), None), "", 1.0);

@@ -61,11 +61,7 @@ impl<'a> Bench<'a> {
     fn new(args: &'a BenchArgs) -> Result<Self> {
         let dir = directory()?.join("mapreduce");
         fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
-        Ok(Self {
-            args,
-            dir,
-            kontiki: kontiki::build()?,
-        })
+        Ok(Self { args, dir, kontiki: kontiki::build()? })
     }
 
     /// A Python with a peer's package, unless the peer is left out or cannot be installed.
@@ -191,10 +187,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
             rows.extend(measure(&bench)?);
             method.push(how);
         }
-        let parts = section
-            .parts
-            .iter()
-            .map(|(part, ..)| format!("{part:?}").to_lowercase());
+        let parts = section.parts.iter().map(|(part, ..)| format!("{part:?}").to_lowercase());
         let parts = parts.collect::<Vec<_>>().join(",");
         let table = Table {
             name: section.name,
@@ -234,11 +227,7 @@ pub(crate) enum Pace {
 impl Pace {
     /// Of a peer, by its name.
     pub(crate) fn of(name: &str) -> Self {
-        if matches!(name, "Spark" | "mrjob") {
-            Self::Once
-        } else {
-            Self::EveryRound
-        }
+        if matches!(name, "Spark" | "mrjob") { Self::Once } else { Self::EveryRound }
     }
 }
 
@@ -316,14 +305,10 @@ pub(crate) fn outputs(dir: &Path, prefix: &str) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir).with_context(|| dir.display().to_string())? {
         let path = entry?.path();
-        let name = path
-            .file_name()
-            .map(|name| name.to_string_lossy().into_owned());
+        let name = path.file_name().map(|name| name.to_string_lossy().into_owned());
         let number = name.and_then(|name| {
             let digits = name.strip_prefix(prefix)?;
-            let end = digits
-                .find(|c: char| !c.is_ascii_digit())
-                .unwrap_or(digits.len());
+            let end = digits.find(|c: char| !c.is_ascii_digit()).unwrap_or(digits.len());
             digits[..end].parse::<u64>().ok()
         });
         if let Some(number) = number {

@@ -83,10 +83,7 @@ pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     for _ in 0..args.rounds {
         let servers = start(&programs)?;
-        let bought = load(
-            &programs,
-            &["buy", "--market", MARKET, "--seconds", seconds],
-        )?;
+        let bought = load(&programs, &["buy", "--market", MARKET, "--seconds", seconds])?;
         ours.push(number(&bought, "per_second")?);
         drop(servers);
         theirs.extend(postgres(&programs.directory, seconds)?);
@@ -119,29 +116,14 @@ struct Sizes {
 impl Sizes {
     const fn of(is_quick: bool) -> Self {
         if is_quick {
-            return Self {
-                seconds: "3",
-                items: "10000",
-                streams: "1000",
-                shoppers: "50",
-            };
+            return Self { seconds: "3", items: "10000", streams: "1000", shoppers: "50" };
         }
-        Self {
-            seconds: "12",
-            items: "100000",
-            streams: "10000",
-            shoppers: "500",
-        }
+        Self { seconds: "12", items: "100000", streams: "10000", shoppers: "500" }
     }
 }
 
 fn method(sizes: &Sizes) -> String {
-    let Sizes {
-        items,
-        streams,
-        shoppers,
-        ..
-    } = sizes;
+    let Sizes { items, streams, shoppers, .. } = sizes;
     format!(
         "One market server (`--store`) runs on three nodes that sync every write.\n\
          Servers and load generator (`kontiki market bench`) share two cores.\n\
@@ -180,10 +162,7 @@ fn rows(rounds: &[Round], sizes: &Sizes) -> Vec<Row> {
         met: ours.map(|ours| ours >= ENOUGH),
         ..Row::at_least("the same", (ours, None), "", 1.0)
     };
-    let mut rows = vec![
-        Row::at_least(PURCHASES, (ours, theirs), "PostgreSQL", 1.0),
-        enough,
-    ];
+    let mut rows = vec![Row::at_least(PURCHASES, (ours, theirs), "PostgreSQL", 1.0), enough];
     let calm = format!("at {CALM} a second");
     rows.extend(tail(&calm, &|round| round.calm, Some(100.0)));
     rows.extend(tail("at half the peak rate", &|round| round.half, None));
@@ -203,10 +182,7 @@ fn rows(rounds: &[Round], sizes: &Sizes) -> Vec<Row> {
 /// One `kontiki market bench`.
 fn load(programs: &Programs, words: &[&str]) -> Result<Value> {
     let mut command = Command::new(&programs.kontiki);
-    let output = command
-        .args(["market", "bench", "--json"])
-        .args(words)
-        .output()?;
+    let output = command.args(["market", "bench", "--json"]).args(words).output()?;
     let trouble = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{words:?}: {trouble}");
     let done: Value = serde_json::from_slice(&output.stdout)?;
@@ -215,26 +191,17 @@ fn load(programs: &Programs, words: &[&str]) -> Result<Value> {
 }
 
 fn number(value: &Value, name: &str) -> Result<f64> {
-    value[name]
-        .as_f64()
-        .with_context(|| format!("{name} is missing"))
+    value[name].as_f64().with_context(|| format!("{name} is missing"))
 }
 
 fn times(value: &Value) -> Result<[f64; 3]> {
-    Ok([
-        number(value, "p50_ms")?,
-        number(value, "p99_ms")?,
-        number(value, "p999_ms")?,
-    ])
+    Ok([number(value, "p50_ms")?, number(value, "p99_ms")?, number(value, "p999_ms")?])
 }
 
 /// Starts a market server and the cluster that it keeps its state in.
 fn start(programs: &Programs) -> Result<(Server, Running)> {
     let nodes = programs.start(System::Kontiki3)?;
-    let store = nodes
-        .grpc
-        .clone()
-        .context("the nodes have gRPC listeners")?;
+    let store = nodes.grpc.clone().context("the nodes have gRPC listeners")?;
     let mut serve = Command::new(&programs.kontiki);
     serve.args(["market", "serve", "--web", WEB, "--listen", MARKET]);
     serve.args(["--store", &store]);
@@ -244,12 +211,7 @@ fn start(programs: &Programs) -> Result<(Server, Running)> {
 
 fn market(programs: &Programs, sizes: &Sizes) -> Result<Round> {
     let servers = start(programs)?;
-    let Sizes {
-        seconds,
-        items,
-        streams,
-        shoppers,
-    } = sizes;
+    let Sizes { seconds, items, streams, shoppers } = sizes;
     let buy = ["buy", "--market", MARKET, "--seconds", seconds];
     let fast = load(programs, &buy)?;
     let purchases = number(&fast, "per_second")?;
@@ -260,15 +222,7 @@ fn market(programs: &Programs, sizes: &Sizes) -> Result<Round> {
     let calm = buy_at(CALM)?;
     let half = buy_at(purchases / 2.0)?;
     load(programs, &["fill", "--market", MARKET, items])?;
-    let search = [
-        "search",
-        "--web",
-        WEB,
-        "--seconds",
-        seconds,
-        "--rate",
-        "100",
-    ];
+    let search = ["search", "--web", WEB, "--seconds", seconds, "--rate", "100"];
     let search = load(programs, &search)?;
     let memory = resident_bytes(&servers.0.pids()) as f64 / 1e6;
     let heard = load(programs, &["streams", "--market", MARKET, streams])?;

@@ -80,9 +80,7 @@ pub(crate) struct Tools {
 
 impl Tools {
     pub(crate) fn new(loader: PathBuf) -> Self {
-        let probe = Command::new("perf")
-            .args(["stat", "-e", FSYNC_EVENTS, "true"])
-            .output();
+        let probe = Command::new("perf").args(["stat", "-e", FSYNC_EVENTS, "true"]).output();
         let perf = probe.is_ok_and(|output| output.status.success());
         if !perf {
             eprintln!("skip: perf cannot count system calls here: no fsyncs per operation");
@@ -162,23 +160,14 @@ impl Tools {
         wait_until_idle(pids);
         let json: serde_json::Value = serde_json::from_str(measured.output.trim())
             .with_context(|| measured.output.clone())?;
-        let number = |key: &str| {
-            json.get(key)
-                .and_then(serde_json::Value::as_f64)
-                .unwrap_or(0.0)
-        };
+        let number = |key: &str| json.get(key).and_then(serde_json::Value::as_f64).unwrap_or(0.0);
         if number("errors") > 0.0 {
             eprintln!("  note: {} calls failed", number("errors"));
         }
         let warmed = number("seconds") / (number("seconds") + WARMUP_SECONDS);
         // CPU time and fsyncs are counted over the warm-up too.
         let operations = number("operations") / warmed;
-        Ok(measured.sample(
-            operations,
-            number("per_second"),
-            number("p50_us"),
-            number("p99_us"),
-        ))
+        Ok(measured.sample(operations, number("per_second"), number("p50_us"), number("p99_us")))
     }
 
     fn counted(&self, pids: &[u32], program: &Path, words: &[String]) -> Result<Measured> {
@@ -188,16 +177,7 @@ impl Tools {
         let mut command = if self.perf {
             let pids: Vec<String> = pids.iter().map(u32::to_string).collect();
             let mut perf = Command::new("perf");
-            perf.args([
-                "stat",
-                "-x",
-                ",",
-                "-e",
-                FSYNC_EVENTS,
-                "-p",
-                &pids.join(","),
-                "-o",
-            ]);
+            perf.args(["stat", "-x", ",", "-e", FSYNC_EVENTS, "-p", &pids.join(","), "-o"]);
             perf.arg(&counts).arg("--").arg(program);
             perf
         } else {
@@ -209,12 +189,7 @@ impl Tools {
         let split = CpuSplit::now(pids).since(before);
         if !output.status.success() {
             let errors = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-            bail!(
-                "{} {}: {}: {errors}",
-                program.display(),
-                words.join(" "),
-                output.status
-            );
+            bail!("{} {}: {}: {errors}", program.display(), words.join(" "), output.status);
         }
         let fsyncs = if self.perf {
             let text = fs::read_to_string(&counts).context("perf has written its counts")?;
@@ -224,12 +199,7 @@ impl Tools {
             None
         };
         let output = String::from_utf8_lossy(&output.stdout).into_owned();
-        Ok(Measured {
-            output,
-            cpu_us: (split.kernel + split.user).max(0.0),
-            fsyncs,
-            split,
-        })
+        Ok(Measured { output, cpu_us: (split.kernel + split.user).max(0.0), fsyncs, split })
     }
 }
 
@@ -270,27 +240,17 @@ impl Measured {
 
 /// Requests a second, and the latencies in microseconds, of the last line.
 fn parse_redis_benchmark(csv: &str) -> Result<(f64, f64, f64)> {
-    let line = csv
-        .lines()
-        .rfind(|line| line.starts_with('"'))
-        .unwrap_or("");
-    let numbers: Vec<f64> = line
-        .split(',')
-        .filter_map(|field| field.trim_matches('"').parse().ok())
-        .collect();
+    let line = csv.lines().rfind(|line| line.starts_with('"')).unwrap_or("");
+    let numbers: Vec<f64> =
+        line.split(',').filter_map(|field| field.trim_matches('"').parse().ok()).collect();
     // test, rps, then milliseconds: average, min, p50, p95, p99, max
-    ensure!(
-        numbers.len() == 7,
-        "redis-benchmark printed something else: {csv}"
-    );
+    ensure!(numbers.len() == 7, "redis-benchmark printed something else: {csv}");
     Ok((numbers[0], numbers[3] * 1000.0, numbers[5] * 1000.0))
 }
 
 /// The sum of the counts in `perf stat -x,`.
 fn parse_perf(text: &str) -> f64 {
-    let counts = text
-        .lines()
-        .filter_map(|line| line.split(',').next()?.parse::<f64>().ok());
+    let counts = text.lines().filter_map(|line| line.split(',').next()?.parse::<f64>().ok());
     counts.sum()
 }
 
@@ -303,10 +263,7 @@ mod tests {
         let csv = "\"test\",\"rps\",\"avg_latency_ms\",\"min_latency_ms\",\"p50_latency_ms\",\
                    \"p95_latency_ms\",\"p99_latency_ms\",\"max_latency_ms\"\n\
                    \"SET\",\"37285.61\",\"1.272\",\"0.248\",\"1.175\",\"1.863\",\"3.239\",\"8.775\"\n";
-        assert_eq!(
-            parse_redis_benchmark(csv).unwrap(),
-            (37285.61, 1175.0, 3239.0)
-        );
+        assert_eq!(parse_redis_benchmark(csv).unwrap(), (37285.61, 1175.0, 3239.0));
         assert!(parse_redis_benchmark("Could not connect").is_err());
     }
 

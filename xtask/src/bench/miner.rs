@@ -27,11 +27,7 @@ const EFFICIENCY: f64 = 0.97;
 const RUNS_PER_ROUND: usize = 10;
 
 pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
-    let (span, seconds) = if args.quick {
-        ("200", "3")
-    } else {
-        ("1500", "10")
-    };
+    let (span, seconds) = if args.quick { ("200", "3") } else { ("1500", "10") };
     let mut rows = kernel_rows(&lines(&build("miner-kernels", "speeds")?, &[span])?)?;
     let rounds = args.rounds.to_string();
     let pool = build("miner", "pool")?;
@@ -77,15 +73,7 @@ pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
 
 /// Builds an example, and returns its path.
 fn build(package: &str, example: &str) -> Result<PathBuf> {
-    let build = [
-        "build",
-        "--quiet",
-        "--release",
-        "--package",
-        package,
-        "--example",
-        example,
-    ];
+    let build = ["build", "--quiet", "--release", "--package", package, "--example", example];
     sh::run_cargo(&build, &[])?;
     Ok(sh::root().join("target/release/examples").join(example))
 }
@@ -116,11 +104,7 @@ fn kernel_rows(lines: &[Value]) -> Result<Vec<Row>> {
         let speeds = KERNELS.map(|kernel| speed(problem, kernel));
         let best = speeds.into_iter().flatten().max_by(f64::total_cmp);
         let best = best.with_context(|| format!("no kernel result for {problem}"))?;
-        for (number, peer) in peers
-            .into_iter()
-            .enumerate()
-            .filter(|(_, peer)| !peer.is_empty())
-        {
+        for (number, peer) in peers.into_iter().enumerate().filter(|(_, peer)| !peer.is_empty()) {
             let pair = (Some(best), speed(problem, peer));
             let mut row = Row::at_least(what, pair, peer, 1.0).reported();
             row.unit = "M/s".to_owned();
@@ -156,18 +140,8 @@ fn pool_rows(lines: &[Value]) -> Result<Vec<Row>> {
     let (bare, free) = ("two bare threads", "ideal recovery");
     Ok(vec![
         efficiency_row(lines),
-        seconds(
-            "a small job, the pool idle",
-            &latency["alone"],
-            &latency["raw"],
-            bare,
-        ),
-        seconds(
-            "a small job, behind a huge one",
-            &latency["behind"],
-            &latency["raw"],
-            bare,
-        ),
+        seconds("a small job, the pool idle", &latency["alone"], &latency["raw"], bare),
+        seconds("a small job, behind a huge one", &latency["behind"], &latency["raw"], bare),
         seconds(
             "a job beside 20 of another client",
             &fairness["beside"],
@@ -180,12 +154,7 @@ fn pool_rows(lines: &[Value]) -> Result<Vec<Row>> {
             &worker["ideal"],
             free,
         ),
-        seconds(
-            "a job, the server killed halfway",
-            &server["took"],
-            &server["ideal"],
-            free,
-        ),
+        seconds("a job, the server killed halfway", &server["took"], &server["ideal"], free),
     ])
 }
 
@@ -198,12 +167,7 @@ fn efficiency_row(lines: &[Value]) -> Row {
         median(rates.collect())
     };
     let pair = (rate("pool"), rate("raw"));
-    let mut row = Row::at_least(
-        "a pool of two workers, 50 ms away",
-        pair,
-        "two bare threads",
-        1.0,
-    );
+    let mut row = Row::at_least("a pool of two workers, 50 ms away", pair, "two bare threads", 1.0);
     row.unit = "M/s".to_owned();
     row.aim = format!(">= {EFFICIENCY} x");
     row.met = row.ratio.map(|ratio| ratio >= EFFICIENCY);

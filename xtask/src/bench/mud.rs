@@ -48,26 +48,11 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     for round in 1..=args.rounds {
         eprintln!("round {round}");
         begin_in(&directory)?;
-        let ours = kontiki(
-            &program,
-            &load,
-            &directory,
-            (players, args.seconds.unwrap_or(20)),
-        )?;
+        let ours = kontiki(&program, &load, &directory, (players, args.seconds.unwrap_or(20)))?;
         eprintln!("  {ours:?}");
-        let theirs = if args.alone {
-            None
-        } else {
-            evennia(&directory)?
-        };
+        let theirs = if args.alone { None } else { evennia(&directory)? };
         eprintln!("  Evennia: {theirs:?}");
-        let values = [
-            ours.per_second,
-            ours.p50_ms,
-            ours.p99_ms,
-            ours.megabytes,
-            ours.cpu_us,
-        ];
+        let values = [ours.per_second, ours.p50_ms, ours.p99_ms, ours.megabytes, ours.cpu_us];
         let theirs = theirs.map(|(rate, lag)| [rate, lag]).unwrap_or_default();
         for (results, value) in results.iter_mut().zip(values.into_iter().chain(theirs)) {
             results.push(value);
@@ -78,12 +63,8 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     let mut answers = Row::at_most("p99 latency of a command", (late, None), "", "ms");
     "< 100".clone_into(&mut answers.aim);
     answers.met = late.map(|late| late < 100.0);
-    let mut commands = Row::at_least(
-        "commands",
-        (rate, theirs(their_rate)),
-        "Evennia, 100 players",
-        1.0,
-    );
+    let mut commands =
+        Row::at_least("commands", (rate, theirs(their_rate)), "Evennia, 100 players", 1.0);
     format!(">= {}", players * 99 / 100).clone_into(&mut commands.aim);
     commands.met = rate.map(|rate| rate >= players as f64 * 0.99);
     Ok(Table {
@@ -181,11 +162,9 @@ fn evennia(directory: &Path) -> Result<Option<(f64, f64)>> {
     let run = |directory: &Path, args: &[&str]| -> Result<()> {
         let mut command = Command::new("evennia");
         command.args(args).current_dir(directory);
-        for (name, value) in [
-            ("USERNAME", "admin"),
-            ("PASSWORD", "of-a-test-game"),
-            ("EMAIL", "a@example.org"),
-        ] {
+        for (name, value) in
+            [("USERNAME", "admin"), ("PASSWORD", "of-a-test-game"), ("EMAIL", "a@example.org")]
+        {
             command.env(format!("EVENNIA_SUPERUSER_{name}"), value);
         }
         let output = command.stdin(Stdio::null()).output()?;
@@ -197,9 +176,7 @@ fn evennia(directory: &Path) -> Result<Option<(f64, f64)>> {
     let game = directory.join("evennia");
     let conf = game.join("server/conf");
     fs::write(conf.join("bots.py"), BOTS)?;
-    let mut settings = fs::OpenOptions::new()
-        .append(true)
-        .open(conf.join("settings.py"))?;
+    let mut settings = fs::OpenOptions::new().append(true).open(conf.join("settings.py"))?;
     settings.write_all(SETTINGS.as_bytes())?;
     run(&game, &["migrate"])?;
     run(&game, &["start"])?;

@@ -68,10 +68,7 @@ const SCRIPT: &str = "redis.call('hincrby', KEYS[1], 'count', 1) \
 pub(crate) fn run() -> Result<()> {
     let merger = find_merger()?;
     let has_client = sh::have("redis-benchmark", &["--version"]);
-    ensure!(
-        has_client,
-        "redis-benchmark is missing: install redis-tools"
-    );
+    ensure!(has_client, "redis-benchmark is missing: install redis-tools");
     let target = sh::root().join("target/pgo");
     let (counts, profile) = (target.join("counts"), target.join("merged.profdata"));
     let binary = build(&target, &format!("-Cprofile-generate={}", counts.display()))?;
@@ -140,14 +137,8 @@ fn train(kontiki: PathBuf, directory: &Path) -> Result<()> {
         let leader = running.resp_port.context("it speaks RESP")?;
         let follower = running.follower_port.context("it has three nodes")?;
         let run = |lines: &[&str], port, pipeline, requests, keys| {
-            let load = RedisLoad {
-                command: "",
-                clients: 50,
-                pipeline,
-                requests,
-                keys,
-                value_bytes: 0,
-            };
+            let load =
+                RedisLoad { command: "", clients: 50, pipeline, requests, keys, value_bytes: 0 };
             lines.iter().try_for_each(|line| {
                 let line = line.replace('#', "__rand_int__");
                 let sample = tools.redis_benchmark_of(&running.pids(), port, &load, &line);

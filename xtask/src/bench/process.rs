@@ -35,11 +35,7 @@ impl Server {
     /// Starts a server and reads its output up to a line that begins with `word`.
     pub(crate) fn start_until(command: &mut Command, log: &Path, word: &str) -> Result<Self> {
         let errors = File::create(log).with_context(|| log.display().to_string())?;
-        let child = command
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(errors)
-            .spawn();
+        let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(errors).spawn();
         let mut child =
             child.with_context(|| format!("cannot start {}", command.get_program().display()))?;
         let output = child.stdout.take().context("the output is piped")?;
@@ -78,10 +74,7 @@ impl Drop for Server {
         // Kill the parent first, or it might respawn its children. An error means that it has
         // already exited.
         if self.child.kill().is_ok() && self.child.wait().is_err() {
-            eprintln!(
-                "warning: process {} could not be waited for",
-                self.child.id()
-            );
+            eprintln!("warning: process {} could not be waited for", self.child.id());
         }
         for pid in &children {
             if Path::new(&format!("/proc/{pid}")).exists()
@@ -92,9 +85,7 @@ impl Drop for Server {
         }
         // Their ports are free only once they have exited.
         let gone = wait_until("killed processes", || {
-            Ok(children
-                .iter()
-                .all(|pid| !Path::new(&format!("/proc/{pid}/fd/0")).exists()))
+            Ok(children.iter().all(|pid| !Path::new(&format!("/proc/{pid}/fd/0")).exists()))
         });
         if let Err(error) = gone {
             eprintln!("warning: {error:#}");
@@ -105,18 +96,13 @@ impl Drop for Server {
 fn children(pid: u32) -> Vec<u32> {
     let path = format!("/proc/{pid}/task/{pid}/children");
     let text = fs::read_to_string(path).unwrap_or_default();
-    text.split_whitespace()
-        .filter_map(|word| word.parse().ok())
-        .collect()
+    text.split_whitespace().filter_map(|word| word.parse().ok()).collect()
 }
 
 /// Sends a signal, such as `STOP`, to these processes.
 pub(crate) fn signal(pids: &[u32], name: &str) -> Result<()> {
     let pids = pids.iter().map(u32::to_string);
-    let status = Command::new("kill")
-        .args(["-s", name])
-        .args(pids)
-        .status()?;
+    let status = Command::new("kill").args(["-s", name]).args(pids).status()?;
     ensure!(status.success(), "kill -s {name}: {status}");
     Ok(())
 }

@@ -139,17 +139,9 @@ impl Table {
         text.push('\n');
         for row in &self.rows {
             let met = row.met.map_or("", |met| if met { "met" } else { "missed" });
-            let ratio = row
-                .ratio
-                .map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.2}"));
+            let ratio = row.ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.2}"));
             let (kontiki, peer) = (number(row.kontiki), number(row.peer));
-            let Row {
-                what,
-                peer_name,
-                unit,
-                aim,
-                ..
-            } = row;
+            let Row { what, peer_name, unit, aim, .. } = row;
             write!(
                 text,
                 "| {what} | {kontiki} | {peer} | {peer_name} | {unit} | {ratio} | {aim} | {met} |"
@@ -200,9 +192,7 @@ pub(super) fn pages() -> Result<Vec<(PathBuf, String)>> {
 /// The first page that has a section with this title.
 fn page_with(title: &str) -> Result<(PathBuf, String)> {
     let heading = format!("\n## {title}\n");
-    let page = pages()?
-        .into_iter()
-        .find(|(_, text)| text.contains(&heading));
+    let page = pages()?.into_iter().find(|(_, text)| text.contains(&heading));
     page.with_context(|| format!("add the heading `## {title}` to a page in {PAGES}"))
 }
 
@@ -228,9 +218,7 @@ fn replace_section(document: &str, title: &str, section: &str) -> String {
         return format!("{}\n\n{section}", document.trim_end());
     };
     let rest = &document[start + heading.len()..];
-    let end = rest
-        .find("\n## ")
-        .map_or(document.len(), |at| start + heading.len() + at + 1);
+    let end = rest.find("\n## ").map_or(document.len(), |at| start + heading.len() + at + 1);
     let mut text = document[..start].to_owned();
     text.push_str(section);
     if end < document.len() {
@@ -252,11 +240,7 @@ pub(crate) fn number(value: Option<f64>) -> String {
         return "-".to_owned();
     };
     if value < 1000.0 {
-        return if value < 100.0 {
-            format!("{value:.2}")
-        } else {
-            format!("{value:.0}")
-        };
+        return if value < 100.0 { format!("{value:.2}") } else { format!("{value:.0}") };
     }
     let digits = format!("{value:.0}");
     let mut text = String::new();
@@ -272,11 +256,7 @@ pub(crate) fn number(value: Option<f64>) -> String {
 /// When and where, as far as it matters to the figures.
 pub(crate) fn circumstances() -> String {
     let output = |program: &str, args: &[&str]| {
-        let output = Command::new(program)
-            .args(args)
-            .current_dir(sh::root())
-            .output()
-            .ok()?;
+        let output = Command::new(program).args(args).current_dir(sh::root()).output().ok()?;
         Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
     let date = output("date", &["+%Y-%m-%d %H:%M"]).unwrap_or_default();
@@ -290,10 +270,7 @@ pub(crate) fn circumstances() -> String {
     let load: Vec<&str> = load.split_whitespace().take(3).collect();
     let cores = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
     let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let kib = memory
-        .split_whitespace()
-        .nth(1)
-        .and_then(|word| word.parse::<u64>().ok());
+    let kib = memory.split_whitespace().nth(1).and_then(|word| word.parse::<u64>().ok());
     let cpu = cpu_model();
     let gigabytes = kib.unwrap_or(0) >> 20;
     let steal = STEAL_AT_START.get().and_then(|it| it.percent_since().ok());
@@ -312,9 +289,7 @@ pub(crate) fn cpu_model() -> String {
     let model = fields.find(|(name, _)| name.trim() == "model name");
     let model = model.map_or(std::env::consts::ARCH, |(_, model)| model.trim());
     let noise = ["(R)", "(TM)", " Processor"];
-    noise
-        .iter()
-        .fold(model.to_owned(), |model, it| model.replace(it, ""))
+    noise.iter().fold(model.to_owned(), |model, it| model.replace(it, ""))
 }
 
 /// The middle value.
@@ -357,19 +332,14 @@ mod tests {
         assert_eq!((row.ratio, row.met), (Some(0.5), Some(true)));
         let row = Row::at_most("memory", (Some(101.0), Some(100.0)), "etcd", "MB");
         assert_eq!(row.met, Some(false));
-        assert_eq!(
-            Row::at_least("x", (Some(1.0), None), "etcd", 10.0).met,
-            None
-        );
+        assert_eq!(Row::at_least("x", (Some(1.0), None), "etcd", 10.0).met, None);
     }
 
     #[test]
     fn further_columns_follow_the_verdict_and_aims_keep_their_digits() {
         let row = Row::at_least("SET", (Some(8.0), Some(10.0)), "Valkey", 0.75);
-        let table = Table {
-            rows: vec![row.with_column("p99", (Some(31.26), None))],
-            ..Table::default()
-        };
+        let table =
+            Table { rows: vec![row.with_column("p99", (Some(31.26), None))], ..Table::default() };
         let expected = "| target | result | p99 |\n\
             | --- | ---: | ---: | --- | --- | ---: | --- | --- | ---: |\n\
             | SET | 8.00 | 10.00 | Valkey | 1/s | 0.80 | >= 0.75 x | met | 31 / - |\n";

@@ -65,11 +65,7 @@ impl BenchArgs {
     pub(super) fn check_rows(&self) -> Result<()> {
         for rows in &self.rows {
             let (rows, bench) = (name(rows), rows.bench());
-            ensure!(
-                bench == self.bench,
-                "`--rows {rows}` belongs to `bench {}`",
-                name(&bench)
-            );
+            ensure!(bench == self.bench, "`--rows {rows}` belongs to `bench {}`", name(&bench));
         }
         Ok(())
     }
@@ -153,24 +149,14 @@ mod tests {
     fn a_section_names_the_command_that_measures_only_its_rows() {
         let args = parse("cargo xtask bench kv --rows puts,redis --seconds 2 --rounds 3");
         let command = args.command(&[Rows::Resp]);
-        assert_eq!(
-            command,
-            "cargo xtask bench kv --rows resp --rounds 3 --seconds 2"
-        );
+        assert_eq!(command, "cargo xtask bench kv --rows resp --rounds 3 --seconds 2");
         assert_eq!(parse(&command).command(&[Rows::Resp, Rows::Puts]), command);
     }
 
     #[test]
     fn the_rows_of_another_benchmark_are_refused() {
-        assert!(
-            parse("cargo xtask bench shard --rows idle")
-                .check_rows()
-                .is_ok()
-        );
+        assert!(parse("cargo xtask bench shard --rows idle").check_rows().is_ok());
         let error = parse("cargo xtask bench kv --rows idle").check_rows();
-        assert_eq!(
-            error.unwrap_err().to_string(),
-            "`--rows idle` belongs to `bench shard`"
-        );
+        assert_eq!(error.unwrap_err().to_string(), "`--rows idle` belongs to `bench shard`");
     }
 }

@@ -149,11 +149,7 @@ impl<'p> Cluster<'p> {
     fn start(programs: &'p Programs) -> Result<Self> {
         let running = programs.start(System::Kontiki3)?;
         let port = running.resp_port.context("Kontiki speaks RESP")?;
-        Ok(Self {
-            programs,
-            running,
-            port,
-        })
+        Ok(Self { programs, running, port })
     }
 
     /// Writes all keys, and tells the MB that are in the slots that move.

@@ -36,10 +36,7 @@ impl Headline {
         };
         let ratio = if own == NO_FIGURE { general } else { own };
         let ratio: f64 = ratio.parse().context("the ratio is not a number")?;
-        ensure!(
-            ratio > 0.0 && ratio.is_finite(),
-            "the ratio must be positive"
-        );
+        ensure!(ratio > 0.0 && ratio.is_finite(), "the ratio must be positive");
         Ok(Self {
             bench: Bench::from_str(bench.trim_matches('`'), false).map_err(anyhow::Error::msg)?,
             what: what.to_owned(),
@@ -60,23 +57,14 @@ impl Headline {
 }
 
 fn cells(line: &str) -> Vec<&str> {
-    line.trim()
-        .trim_matches('|')
-        .split('|')
-        .map(str::trim)
-        .collect()
+    line.trim().trim_matches('|').split('|').map(str::trim).collect()
 }
 
 /// Reads the summary of a document, with the ratios that apply to a CPU model.
 pub(super) fn parse(document: &str, cpu: &str) -> Result<Vec<Headline>> {
-    let mut table = document
-        .lines()
-        .skip_while(|line| !line.starts_with(HEADER));
+    let mut table = document.lines().skip_while(|line| !line.starts_with(HEADER));
     let header = cells(table.next().unwrap_or(HEADER));
-    let column = header
-        .iter()
-        .position(|it| *it == cpu)
-        .unwrap_or(RATIO_COLUMN);
+    let column = header.iter().position(|it| *it == cpu).unwrap_or(RATIO_COLUMN);
     let rows = table.skip(1).take_while(|line| line.starts_with('|'));
     let rows =
         rows.map(|line| Headline::parse(line, column).with_context(|| format!("the row {line}")));
@@ -104,10 +92,7 @@ pub(super) fn replace(document: &str, bench: Bench, rows: &[Row]) -> Result<Stri
     let new = rows.iter().map(line).collect::<Result<Vec<_>>>()?;
     let old: Vec<_> = old.iter().map(|it| it.line.as_str()).collect();
     let old = old.join("\n");
-    ensure!(
-        document.contains(&old),
-        "the rows of {bench:?} are not adjacent"
-    );
+    ensure!(document.contains(&old), "the rows of {bench:?} are not adjacent");
     Ok(document.replacen(&old, &new.join("\n"), 1))
 }
 
@@ -123,10 +108,7 @@ mod tests {
     fn an_update_changes_only_the_ratio() {
         let before = document("| `geo-store` | puts, 3 nodes | etcd | 1.5 |");
         let updated = parse(&before, "Xeon").unwrap()[0].update(&before, 12.345_6);
-        assert_eq!(
-            updated,
-            document("| `geo-store` | puts, 3 nodes | etcd | 12.35 |")
-        );
+        assert_eq!(updated, document("| `geo-store` | puts, 3 nodes | etcd | 12.35 |"));
     }
 
     #[test]
@@ -149,12 +131,7 @@ mod tests {
             "| `nothing` | a | b | 1 |",
             "| `kv` | a | b | 0 |",
         ] {
-            assert!(
-                parse(&document(row), "Xeon")
-                    .unwrap_err()
-                    .to_string()
-                    .contains(row)
-            );
+            assert!(parse(&document(row), "Xeon").unwrap_err().to_string().contains(row));
         }
         assert!(parse("no table", "Xeon").is_err());
     }
@@ -169,14 +146,8 @@ mod tests {
         let [xeon, other] = ["Xeon", "EPYC"].map(|cpu| parse(&before, cpu).unwrap());
         assert_eq!((xeon[0].ratio, xeon[1].ratio), (2.0, 3.0));
         assert_eq!((other[0].ratio, other[1].ratio), (1.0, 3.0));
-        assert_eq!(
-            xeon[1].update(&before, 4.0),
-            before.replace("| - |", "| 4.00 |")
-        );
-        assert_eq!(
-            other[0].update(&before, 4.0),
-            before.replace("| 1 |", "| 4.00 |")
-        );
+        assert_eq!(xeon[1].update(&before, 4.0), before.replace("| - |", "| 4.00 |"));
+        assert_eq!(other[0].update(&before, 4.0), before.replace("| 1 |", "| 4.00 |"));
         assert!(parse(&with_xeon("| `kv` | a | b | 1 |"), "Xeon").is_err());
     }
 

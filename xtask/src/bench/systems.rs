@@ -35,13 +35,8 @@ pub(crate) enum System {
 }
 
 impl System {
-    pub(crate) const ALL: [Self; 5] = [
-        Self::Valkey,
-        Self::Kontiki3,
-        Self::Sharded,
-        Self::Kontiki1,
-        Self::Etcd3,
-    ];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Valkey, Self::Kontiki3, Self::Sharded, Self::Kontiki1, Self::Etcd3];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -65,9 +60,7 @@ impl System {
             Self::Kontiki1 | Self::Kontiki3 | Self::Sharded => return self.name().to_owned(),
         };
         let line = version_of(program, &["--version"]);
-        let version = line
-            .split_once(marker)
-            .and_then(|it| it.1.split(' ').next());
+        let version = line.split_once(marker).and_then(|it| it.1.split(' ').next());
         format!("{name} {}", version.unwrap_or("(not installed)"))
     }
 
@@ -75,18 +68,12 @@ impl System {
     pub(crate) fn is_available(self) -> bool {
         let (program, packages) = match self {
             Self::Valkey => ("valkey-server", "Valkey 9 (conda-forge: valkey-server)"),
-            Self::Etcd3 => (
-                "etcd",
-                "etcd 3.5 or later (Debian 13: etcd-server etcd-client)",
-            ),
+            Self::Etcd3 => ("etcd", "etcd 3.5 or later (Debian 13: etcd-server etcd-client)"),
             Self::Kontiki1 | Self::Kontiki3 | Self::Sharded => return true,
         };
         let have = sh::have(program, &["--version"]);
         if !have {
-            eprintln!(
-                "skip: {}: install {packages} to compare with it",
-                self.name()
-            );
+            eprintln!("skip: {}: install {packages} to compare with it", self.name());
         }
         have
     }
@@ -135,10 +122,7 @@ impl Running {
     pub(crate) fn loader_target(&self) -> Result<(&'static str, String)> {
         match self.resp_port {
             Some(port) => Ok(("resp", format!("127.0.0.1:{port}"))),
-            None => Ok((
-                "etcd",
-                self.grpc.clone().context("the system has no listener")?,
-            )),
+            None => Ok(("etcd", self.grpc.clone().context("the system has no listener")?)),
         }
     }
 
@@ -184,10 +168,7 @@ impl Programs {
     /// Builds `kontiki` and the loader, and empties the data directory.
     pub(crate) fn build() -> Result<Self> {
         let has_client = sh::have("redis-benchmark", &["--version"]);
-        ensure!(
-            has_client,
-            "redis-benchmark is missing: install redis-tools"
-        );
+        ensure!(has_client, "redis-benchmark is missing: install redis-tools");
         let (loader, kontiki) = (build_peer("loader")?, build_kontiki()?);
         let directory = directory()?.join("data");
         clean(&directory)?;
@@ -251,12 +232,7 @@ impl Programs {
         command
             .args(["up", "--nodes", &nodes.to_string(), "--data-dir"])
             .arg(running.directory.join("data"))
-            .args([
-                "--resp-port",
-                &resp.to_string(),
-                "--grpc-port",
-                &grpc.to_string(),
-            ])
+            .args(["--resp-port", &resp.to_string(), "--grpc-port", &grpc.to_string()])
             .args(["--http-port", &http.to_string()]);
         if running.groups > 1 {
             command.args(["--groups", &running.groups.to_string()]);
@@ -269,12 +245,9 @@ impl Programs {
             running.encrypted = Some(self.certificates.at(resp));
         }
         let log = running.directory.join("log");
-        running
-            .servers
-            .push(Server::start_until(&mut command, &log, "ready")?);
-        let endpoints: Vec<String> = (0..nodes)
-            .map(|i| format!("127.0.0.1:{}", grpc + i))
-            .collect();
+        running.servers.push(Server::start_until(&mut command, &log, "ready")?);
+        let endpoints: Vec<String> =
+            (0..nodes).map(|i| format!("127.0.0.1:{}", grpc + i)).collect();
         let leader = self.kontiki_leader(&endpoints)?;
         running.resp_port = Some(resp + leader);
         running.follower_port = (nodes > 1).then_some(resp + (leader + 1) % nodes);
@@ -286,14 +259,8 @@ impl Programs {
     /// Which node leads, counted from 0.
     fn kontiki_leader(&self, endpoints: &[String]) -> Result<u16> {
         let status = self.kontiki_status(&endpoints.join(","))?;
-        let leader = status
-            .pointer("/leader")
-            .and_then(serde_json::Value::as_u64)
-            .unwrap_or(0);
-        ensure!(
-            leader > 0,
-            "no leader although `kontiki up` said that it is ready: {status}"
-        );
+        let leader = status.pointer("/leader").and_then(serde_json::Value::as_u64).unwrap_or(0);
+        ensure!(leader > 0, "no leader although `kontiki up` said that it is ready: {status}");
         Ok(u16::try_from(leader - 1)?)
     }
 
@@ -304,10 +271,7 @@ impl Programs {
             .output()?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         serde_json::from_str(&text).with_context(|| {
-            format!(
-                "kontiki status: {text}{}",
-                String::from_utf8_lossy(&output.stderr)
-            )
+            format!("kontiki status: {text}{}", String::from_utf8_lossy(&output.stderr))
         })
     }
 
@@ -367,31 +331,18 @@ fn are_free(base: u16) -> bool {
 fn start_etcd(running: &mut Running) -> Result<()> {
     let base = running.base_port;
     let url = |port: u16| format!("http://127.0.0.1:{port}");
-    let peers: Vec<String> = (0..3)
-        .map(|i| format!("n{i}={}", url(base + 10 + i)))
-        .collect();
+    let peers: Vec<String> = (0..3).map(|i| format!("n{i}={}", url(base + 10 + i))).collect();
     for i in 0..3 {
         let mut command = Command::new("etcd");
         command
-            .args([
-                "--name",
-                &format!("n{i}"),
-                "--log-level",
-                "error",
-                "--data-dir",
-            ])
+            .args(["--name", &format!("n{i}"), "--log-level", "error", "--data-dir"])
             .arg(running.directory.join(format!("n{i}")))
             .args(["--listen-client-urls", &url(base + i)])
             .args(["--advertise-client-urls", &url(base + i)])
             .args(["--listen-peer-urls", &url(base + 10 + i)])
             .args(["--initial-advertise-peer-urls", &url(base + 10 + i)])
             .args(["--initial-cluster", &peers.join(",")])
-            .args([
-                "--initial-cluster-state",
-                "new",
-                "--quota-backend-bytes",
-                "8000000000",
-            ]);
+            .args(["--initial-cluster-state", "new", "--quota-backend-bytes", "8000000000"]);
         let log = running.directory.join(format!("n{i}.log"));
         running.servers.push(Server::start(&mut command, &log)?);
     }
@@ -399,10 +350,7 @@ fn start_etcd(running: &mut Running) -> Result<()> {
     let mut leader = None;
     wait_until("etcd", || {
         for server in &mut running.servers {
-            ensure!(
-                !server.has_ended()?,
-                "etcd ended: see its log in target/bench"
-            );
+            ensure!(!server.has_ended()?, "etcd ended: see its log in target/bench");
         }
         leader = etcd_leader(&endpoints)?;
         Ok(leader.is_some())
@@ -418,14 +366,7 @@ fn start_valkey(running: &mut Running, certificates: &Certificates) -> Result<()
     command
         .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--dir"])
         .arg(&running.directory)
-        .args([
-            "--appendonly",
-            "yes",
-            "--appendfsync",
-            "always",
-            "--save",
-            "",
-        ])
+        .args(["--appendonly", "yes", "--appendfsync", "always", "--save", ""])
         .args(["--auto-aof-rewrite-percentage", "0"])
         .args(["--tls-port", &encrypted.port.to_string()])
         .args(["--tls-auth-clients", "no", "--tls-ca-cert-file"])
@@ -437,13 +378,8 @@ fn start_valkey(running: &mut Running, certificates: &Certificates) -> Result<()
     let log = running.directory.join("log");
     running.servers.push(Server::start(&mut command, &log)?);
     wait_until(program, || {
-        ensure!(
-            !running.servers[0].has_ended()?,
-            "{program} ended: see its log"
-        );
-        let ping = Command::new("redis-cli")
-            .args(["-p", &port.to_string(), "ping"])
-            .output()?;
+        ensure!(!running.servers[0].has_ended()?, "{program} ended: see its log");
+        let ping = Command::new("redis-cli").args(["-p", &port.to_string(), "ping"]).output()?;
         Ok(ping.stdout.starts_with(b"PONG"))
     })?;
     running.resp_port = Some(port);
@@ -455,33 +391,20 @@ fn start_valkey(running: &mut Running, certificates: &Certificates) -> Result<()
 fn etcd_leader(endpoints: &[String]) -> Result<Option<String>> {
     let output = Command::new("etcdctl")
         .env("ETCDCTL_API", "3")
-        .args([
-            "--endpoints",
-            &endpoints.join(","),
-            "endpoint",
-            "status",
-            "-w",
-            "json",
-        ])
+        .args(["--endpoints", &endpoints.join(","), "endpoint", "status", "-w", "json"])
         .output()
         .context("cannot run etcdctl: install etcd-client")?;
     let Ok(members) = serde_json::from_slice::<Vec<serde_json::Value>>(&output.stdout) else {
         return Ok(None);
     };
     let id = |member: &serde_json::Value, path: &str| {
-        member
-            .pointer(path)
-            .and_then(serde_json::Value::as_u64)
-            .filter(|id| *id != 0)
+        member.pointer(path).and_then(serde_json::Value::as_u64).filter(|id| *id != 0)
     };
     let leads = |member: &&serde_json::Value| {
         let leader = id(member, "/Status/leader");
         leader.is_some() && leader == id(member, "/Status/header/member_id")
     };
-    let leader = members
-        .iter()
-        .find(leads)
-        .filter(|_| members.len() == endpoints.len());
+    let leader = members.iter().find(leads).filter(|_| members.len() == endpoints.len());
     let address = leader.and_then(|member| member.pointer("/Endpoint")?.as_str());
     Ok(address.map(str::to_owned))
 }

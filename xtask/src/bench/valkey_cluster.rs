@@ -28,10 +28,7 @@ pub(crate) fn migrate(
     let target = source + 1;
     let _servers = [start(programs, source)?, start(programs, target)?];
     ask(source, "cluster addslotsrange 0 16383")?;
-    ask(
-        source,
-        &format!("cluster meet 127.0.0.1 {target} {}", target + 2),
-    )?;
+    ask(source, &format!("cluster meet 127.0.0.1 {target} {}", target + 2))?;
     wait_until("Valkey Cluster", || {
         let knows_all = |port| -> Result<bool> {
             let info = ask(port, "cluster info")?;
@@ -45,24 +42,16 @@ pub(crate) fn migrate(
     programs.fill(&words.split(' ').collect::<Vec<_>>())?;
     let (slots, node) = (slots.replace('-', " "), ask(target, "cluster myid")?);
     let began = Instant::now();
-    ask(
-        source,
-        &format!("cluster migrateslots slotsrange {slots} node {node}"),
-    )?;
+    ask(source, &format!("cluster migrateslots slotsrange {slots} node {node}"))?;
     wait_until("Valkey's migration", || {
         let jobs = ask(source, "cluster getslotmigrations")?;
-        ensure!(
-            !jobs.contains("state\nfailed"),
-            "Valkey's migration: {jobs}"
-        );
+        ensure!(!jobs.contains("state\nfailed"), "Valkey's migration: {jobs}");
         Ok(jobs.contains("state\nsuccess"))
     })?;
     let seconds = began.elapsed().as_secs_f64();
     let moved: u64 = ask(target, "dbsize")?.parse()?;
     ensure!(moved > 0, "no keys came to the other node");
-    Ok(Some(
-        (moved * (value_bytes + KEY_BYTES)) as f64 / 1e6 / seconds,
-    ))
+    Ok(Some((moved * (value_bytes + KEY_BYTES)) as f64 / 1e6 / seconds))
 }
 
 /// Starts a node, whose cluster bus is two ports higher.

@@ -131,20 +131,14 @@ fn measure(programs: &Programs, running: &Running, workload: &str, seconds: u64)
         );
         let found = programs.load(&words.split_whitespace().collect::<Vec<_>>())?;
         let figure = |name: &str| found[name].as_f64().with_context(|| found.to_string());
-        anyhow::Ok(Point {
-            per_second: figure("per_second")?,
-            p99_ms: figure("p99_us")? / 1e3,
-        })
+        anyhow::Ok(Point { per_second: figure("per_second")?, p99_ms: figure("p99_us")? / 1e3 })
     };
     wait_until_idle(&running.pids());
     let peak = point("")?.per_second;
     wait_until_idle(&running.pids());
     let rates = PERCENTS.map(|percent| (peak * f64::from(percent) / 100.0).ceil());
     let points = rates.iter().map(|rate| point(&format!("--rate {rate}")));
-    Ok(Curve {
-        peak,
-        points: points.collect::<Result<_>>()?,
-    })
+    Ok(Curve { peak, points: points.collect::<Result<_>>()? })
 }
 
 fn method(seconds: u64) -> String {

@@ -16,11 +16,7 @@ const DESCRIPTION: &str = "durable, linearizable key/value database for Redis cl
  program runs a geo-replicated store, MapReduce, k-means and other services.";
 
 pub(super) fn build(program: &Program, directory: &Path) -> Result<PathBuf> {
-    let Program {
-        version,
-        architecture,
-        ..
-    } = program;
+    let Program { version, architecture, .. } = program;
     let stage = Stage::new(directory, "deb")?;
     program.install(&stage, "usr")?;
     let manual = stage.root.join("usr/share/man");

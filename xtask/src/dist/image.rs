@@ -66,10 +66,7 @@ pub(super) fn build(program: &Program, directory: &Path) -> Result<PathBuf> {
     layout.write("index.json", index.to_string())?;
     layout.write("manifest.json", for_docker.to_string())?;
     layout.write("oci-layout", r#"{"imageLayoutVersion":"1.0.0"}"#)?;
-    let name = format!(
-        "kontiki-{}-{}.oci.tar",
-        program.version, program.architecture
-    );
+    let name = format!("kontiki-{}-{}.oci.tar", program.version, program.architecture);
     let package = directory.join(name);
     layout.archive(&package, "0", &[])?;
     Ok(package)
@@ -81,15 +78,10 @@ fn system_layer(program: &Program, directory: &Path) -> Result<Stage> {
     files.copy(&program.path, "usr/bin/kontiki")?;
     install_licences(&files, "usr")?;
     let libraries = output("ldd", &[&program.path])?;
-    let libraries = libraries
-        .split_whitespace()
-        .filter(|it| it.starts_with('/'));
+    let libraries = libraries.split_whitespace().filter(|it| it.starts_with('/'));
     let notices = ["libc6", "libgcc-s1"].map(|it| format!("/usr/share/doc/{it}/copyright"));
     let notices = notices.iter().filter(|it| Path::new(it).exists());
-    for file in libraries
-        .chain([CERTIFICATES])
-        .chain(notices.map(String::as_str))
-    {
+    for file in libraries.chain([CERTIFICATES]).chain(notices.map(String::as_str)) {
         files.copy(file, &file[1..])?;
     }
     files.write("etc/passwd", format!("kontiki:x:{USER}:{USER}::/data:\n"))?;
@@ -129,11 +121,7 @@ fn add_blob(layout: &Stage, file: &Path, kind: &str) -> Result<Value> {
 }
 
 fn add_json(layout: &Stage, document: &Value, kind: &str) -> Result<Value> {
-    add_blob(
-        layout,
-        &layout.write("document", document.to_string())?,
-        kind,
-    )
+    add_blob(layout, &layout.write("document", document.to_string())?, kind)
 }
 
 #[cfg(test)]
@@ -143,11 +131,8 @@ mod tests {
     #[test]
     fn every_digest_names_its_content_and_the_program_has_its_loader() {
         let directory = tempfile::tempdir().unwrap();
-        let program = Program {
-            path: "/bin/sh".into(),
-            version: "1.2.3".to_owned(),
-            architecture: "amd64",
-        };
+        let program =
+            Program { path: "/bin/sh".into(), version: "1.2.3".to_owned(), architecture: "amd64" };
         let package = build(&program, directory.path()).unwrap();
         let root = directory.path();
         output("tar", &[Path::new("-xf"), &package, Path::new("-C"), root]).unwrap();

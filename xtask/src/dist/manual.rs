@@ -57,9 +57,6 @@ mod tests {
         assert_eq!(Vec::from_iter(pages.keys()), ["kontiki", "kontiki-user"]);
         let page = &pages["kontiki-user"];
         assert!(page.contains("\nkontiki-user \\- Manage users\n"), "{page}");
-        assert!(
-            page.contains("\n\\&.so \\-\\-name \\(aqa\\eb\\(aq\n"),
-            "{page}"
-        );
+        assert!(page.contains("\n\\&.so \\-\\-name \\(aqa\\eb\\(aq\n"), "{page}");
     }
 }

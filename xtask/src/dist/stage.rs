@@ -54,10 +54,7 @@ impl Stage {
         if metadata.is_dir() {
             for entry in fs::read_dir(&from).with_context(context)? {
                 let entry = entry?;
-                self.copy(
-                    entry.path(),
-                    &format!("{to}/{}", entry.file_name().display()),
-                )?;
+                self.copy(entry.path(), &format!("{to}/{}", entry.file_name().display()))?;
             }
             return Ok(());
         }
@@ -76,13 +73,7 @@ impl Stage {
         let partial = to.with_extension("partial");
         let mut tar = sh::command("tar");
         tar.args(["--create", "--sort=name", "--format=gnu", "--numeric-owner"])
-            .args([
-                "--owner",
-                owner,
-                "--group",
-                owner,
-                &format!("--mtime=@{EPOCH}"),
-            ])
+            .args(["--owner", owner, "--group", owner, &format!("--mtime=@{EPOCH}")])
             .args(options)
             .arg("--file")
             .arg(&partial)

@@ -19,10 +19,8 @@ const MEMORY: &str = "/dev/shm";
 /// Containers have 64 MiB there by default, which is less than a node keeps in reserve.
 const MEMORY_FREE_MIN: u64 = 4 << 30;
 /// The variables by which tests find what `.ci/install-peers` has put under `target`.
-const PEERS: [(&str, &str); 2] = [
-    ("KONTIKI_PYTHON", "target/python/bin/python"),
-    ("NODE_PATH", "target/node/node_modules"),
-];
+const PEERS: [(&str, &str); 2] =
+    [("KONTIKI_PYTHON", "target/python/bin/python"), ("NODE_PATH", "target/node/node_modules")];
 
 /// The directories that hold the temporary files of all tests.
 #[derive(Debug)]
@@ -112,13 +110,7 @@ impl Attempt {
             .stderr(output)
             .spawn()
             .with_context(|| format!("cannot run {}", test.binary.display()))?;
-        Ok(Self {
-            child,
-            group: Some(group),
-            directory,
-            log,
-            started: Instant::now(),
-        })
+        Ok(Self { child, group: Some(group), directory, log, started: Instant::now() })
     }
 
     /// Returns the outcome once the test has exited or has been killed for exceeding `timeout`.
@@ -134,11 +126,7 @@ impl Attempt {
         let output = String::from_utf8_lossy(&fs::read(&self.log)?).into_owned();
         // A dying process may still be writing there; the rest goes with the `Scratch`.
         let _best_effort = fs::remove_dir_all(&self.directory);
-        Ok(Some(Outcome {
-            failure,
-            output,
-            took,
-        }))
+        Ok(Some(Outcome { failure, output, took }))
     }
 }
 

@@ -11,10 +11,8 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 
 use crate::{ci, sh};
 
-const DOCTESTS: sh::Cargo<'_> = sh::Cargo {
-    args: &["test", "--quiet", "--workspace", "--doc"],
-    env: &[],
-};
+const DOCTESTS: sh::Cargo<'_> =
+    sh::Cargo { args: &["test", "--quiet", "--workspace", "--doc"], env: &[] };
 
 /// The largest niceness: such a process gets only the CPU time that the tests do not want.
 const NICEST: i32 = 19;
@@ -51,10 +49,7 @@ fn run(cargo: sh::Cargo<'_>) -> Result<()> {
     let mut command = sh::command(sh::cargo());
     command.args(cargo.args).envs(cargo.env.iter().copied());
     let started = Instant::now();
-    let output = command
-        .current_dir(sh::root())
-        .stdin(Stdio::null())
-        .output();
+    let output = command.current_dir(sh::root()).stdin(Stdio::null()).output();
     let output = output.with_context(|| format!("cannot run {cargo}"))?;
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
     let status = output.status;

@@ -57,11 +57,7 @@ struct Profile {
 pub(super) fn tests(packages: &[String]) -> Result<Vec<Test>> {
     // Without a target selection cargo also builds the examples, which some tests run.
     let mut build = sh::command(sh::cargo());
-    build.args([
-        "test",
-        "--no-run",
-        "--message-format=json-render-diagnostics",
-    ]);
+    build.args(["test", "--no-run", "--message-format=json-render-diagnostics"]);
     build.args(packages.iter().flat_map(|name| ["--package", name]));
     build.args(packages.is_empty().then_some("--workspace"));
     let mut tests = Vec::new();
@@ -80,17 +76,13 @@ pub(super) fn tests(packages: &[String]) -> Result<Vec<Test>> {
             // Ignored tests are child processes of other tests.
             let ignored = list(&binary, &["--ignored"])?;
             let names = list(&binary, &[])?.into_iter();
-            tests.extend(
-                names
-                    .filter(|name| !ignored.contains(name))
-                    .map(|name| Test {
-                        package: package.to_string_lossy().into_owned(),
-                        name,
-                        is_integration: target.kind == ["test"],
-                        binary: binary.clone(),
-                        directory: directory.to_owned(),
-                    }),
-            );
+            tests.extend(names.filter(|name| !ignored.contains(name)).map(|name| Test {
+                package: package.to_string_lossy().into_owned(),
+                name,
+                is_integration: target.kind == ["test"],
+                binary: binary.clone(),
+                directory: directory.to_owned(),
+            }));
         }
     }
     Ok(tests)
@@ -99,9 +91,7 @@ pub(super) fn tests(packages: &[String]) -> Result<Vec<Test>> {
 fn list(binary: &Path, options: &[&str]) -> Result<Vec<String>> {
     let mut command = Command::new(binary);
     let listed = output(command.args(["--list", "--format=terse"]).args(options))?;
-    let names = listed
-        .lines()
-        .filter_map(|line| line.strip_suffix(": test"));
+    let names = listed.lines().filter_map(|line| line.strip_suffix(": test"));
     Ok(names.map(str::to_owned).collect())
 }
 

@@ -19,11 +19,7 @@ pub(super) struct Load {
 impl Load {
     /// `cores` is how many this process may use, which may be fewer than the machine has.
     pub(super) fn new(cores: usize) -> Self {
-        Self {
-            cores,
-            sampled: Instant::now(),
-            previous: None,
-        }
+        Self { cores, sampled: Instant::now(), previous: None }
     }
 
     /// Returns true at most once per sample, if the CPUs had room since the previous one. Without

@@ -4,30 +4,15 @@ use crate::runner::discover::Test;
 use crate::tidy::CORES;
 
 /// Crates whose integration tests run servers in real time, those with the longest tests first.
-const SERVERS: &[&str] = &[
-    "cli",
-    "kv",
-    "mapreduce",
-    "geo",
-    "miner",
-    "market",
-    "mud",
-    "lsp",
-];
+const SERVERS: &[&str] = &["cli", "kv", "mapreduce", "geo", "miner", "market", "mud", "lsp"];
 
 /// Crates whose tests need a real disk. All others keep their temporary files in memory.
 const STORAGE: &[&str] = &["backup", "engine", "files", "wal"];
 
 /// The only modules whose tests CI may retry, by crate. They test interfaces, not guarantees.
 const RETRIED: &[(&str, &str)] = &[
-    (
-        "cli",
-        "bad_input commands console console_services line lsp",
-    ),
-    (
-        "cli",
-        "monitoring python schedulers services surroundings top up",
-    ),
+    ("cli", "bad_input commands console console_services line lsp"),
+    ("cli", "monitoring python schedulers services surroundings top up"),
     ("kv", "gathering http info shard_progress"),
     ("mapreduce", "errors stopping"),
     ("market", "pages pictures"),

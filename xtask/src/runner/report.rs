@@ -34,8 +34,7 @@ impl Report {
             ("skip" | "skipped", reason) => Some(reason),
             _ => None,
         });
-        self.notes
-            .extend(reasons.map(|reason| format!("SKIPPED {test}: {reason}")));
+        self.notes.extend(reasons.map(|reason| format!("SKIPPED {test}: {reason}")));
         let (label, count) = match self.notes.len() == before {
             true => ("ok  ", &mut self.passed),
             false => ("skip", &mut self.skipped),

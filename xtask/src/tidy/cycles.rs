@@ -28,15 +28,9 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
         Err(error) => return report.add("crates", 0, format!("cannot be parsed: {error:#}")),
     };
     let graph = imports(&workspace);
-    let reach: Graph<'_> = graph
-        .keys()
-        .map(|it| (*it, reachable(&graph, it)))
-        .collect();
+    let reach: Graph<'_> = graph.keys().map(|it| (*it, reachable(&graph, it))).collect();
     for (file, reached) in &reach {
-        let cycle: Vec<_> = reached
-            .iter()
-            .filter(|it| reach[*it].contains(file))
-            .collect();
+        let cycle: Vec<_> = reached.iter().filter(|it| reach[*it].contains(file)).collect();
         if cycle.len() > CYCLE_FILES_MAX && cycle[0] == file {
             let names = cycle.iter().filter_map(|it| it.split("/src/").nth(1));
             let text = format!(
@@ -53,11 +47,7 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
 fn imports(workspace: &Workspace) -> Graph<'_> {
     let mut graph = Graph::new();
     for (id, module) in workspace.modules.iter().enumerate() {
-        let mut paths = Paths {
-            workspace,
-            module: id,
-            used: Vec::new(),
-        };
+        let mut paths = Paths { workspace, module: id, used: Vec::new() };
         module.items.iter().for_each(|item| paths.visit_item(item));
         let private = module.bindings.iter();
         let private = private.filter(|it| matches!(it.visibility, Visibility::Inherited));
@@ -104,10 +94,7 @@ mod tests {
             let text = format!("pub fn f{n}() {{ crate::f{}() }}", (n + 1) % count);
             (format!("crates/kv/src/m{n}.rs"), text)
         }));
-        let files: Vec<_> = files
-            .iter()
-            .map(|(path, text)| (&**path, &**text))
-            .collect();
+        let files: Vec<_> = files.iter().map(|(path, text)| (&**path, &**text)).collect();
         let mut report = Report::default();
         check(&Tree::of(&files), &mut report);
         report.lines()

@@ -7,10 +7,7 @@ const FILE_BYTES_MAX: u64 = 512 << 10;
 
 pub(crate) fn check_sizes(tree: &Tree, report: &mut Report) {
     for file in tree.files.iter().filter(|file| file.bytes > FILE_BYTES_MAX) {
-        let text = format!(
-            "{} bytes; the limit is {FILE_BYTES_MAX}: generate it",
-            file.bytes
-        );
+        let text = format!("{} bytes; the limit is {FILE_BYTES_MAX}: generate it", file.bytes);
         report.add(&file.path, 0, text);
     }
 }
@@ -62,19 +59,12 @@ mod tests {
         let mut tree = Tree::of(&[("a.bin", ""), ("b.bin", "")]);
         tree.files[1].bytes = FILE_BYTES_MAX + 1;
         let lines = run(check_sizes, &tree);
-        assert_eq!(
-            lines,
-            ["b.bin:0: 524289 bytes; the limit is 524288: generate it"]
-        );
+        assert_eq!(lines, ["b.bin:0: 524289 bytes; the limit is 524288: generate it"]);
     }
 
     #[test]
     fn only_scripts_are_executable() {
-        let mut tree = Tree::of(&[
-            ("run", "#!/bin/sh\n"),
-            ("a.rs", "fn main() {}"),
-            ("b.rs", ""),
-        ]);
+        let mut tree = Tree::of(&[("run", "#!/bin/sh\n"), ("a.rs", "fn main() {}"), ("b.rs", "")]);
         tree.files[0].executable = true;
         tree.files[1].executable = true;
         assert_eq!(

@@ -39,11 +39,7 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
             continue;
         };
         let Some(layer) = LAYERS.iter().find(|layer| layer.name == name) else {
-            report.add(
-                &path,
-                0,
-                "is in no layer: add it to xtask/src/tidy/layers/table.rs",
-            );
+            report.add(&path, 0, "is in no layer: add it to xtask/src/tidy/layers/table.rs");
             continue;
         };
         check_manifest(layer, &path, file.text(), report);
@@ -79,11 +75,9 @@ fn check_manifest(layer: &Layer, path: &str, text: &str, report: &mut Report) {
     let Ok(manifest) = text.parse::<toml::Table>() else {
         return;
     };
-    for (section, may_test) in [
-        ("dependencies", false),
-        ("build-dependencies", false),
-        ("dev-dependencies", true),
-    ] {
+    for (section, may_test) in
+        [("dependencies", false), ("build-dependencies", false), ("dev-dependencies", true)]
+    {
         let Some(found) = manifest.get(section).and_then(toml::Value::as_table) else {
             continue;
         };
@@ -129,15 +123,9 @@ mod tests {
     #[test]
     fn test_dependencies_are_for_tests_only() {
         let allowed = "[dev-dependencies]\nsim.workspace = true\n";
-        assert_eq!(
-            run(&Tree::of(&[("crates/raft/Cargo.toml", allowed)])),
-            [""; 0]
-        );
+        assert_eq!(run(&Tree::of(&[("crates/raft/Cargo.toml", allowed)])), [""; 0]);
         let refused = "[dependencies]\nsim.workspace = true\n";
-        assert_eq!(
-            run(&Tree::of(&[("crates/raft/Cargo.toml", refused)])).len(),
-            1
-        );
+        assert_eq!(run(&Tree::of(&[("crates/raft/Cargo.toml", refused)])).len(), 1);
     }
 
     #[test]
@@ -166,11 +154,7 @@ mod tests {
             for other in layer.uses.split(' ') {
                 let below = LAYERS[..at].iter().any(|lower| lower.name == other);
                 let ours = LAYERS.iter().any(|any| any.name == other);
-                assert!(
-                    below || !ours,
-                    "{} uses {other}, which is above it",
-                    layer.name
-                );
+                assert!(below || !ours, "{} uses {other}, which is above it", layer.name);
             }
         }
     }

@@ -56,39 +56,21 @@ fn check_member(name: &str, path: &str, text: &str, report: &mut Report) {
     // `cargo install` looks up the package by the program's name.
     let expected = if name == "cli" { "kontiki" } else { name };
     if package.get("name").and_then(toml::Value::as_str) != Some(expected) {
-        report.add(
-            path,
-            0,
-            format!("the package in {name} must be named {expected}"),
-        );
+        report.add(path, 0, format!("the package in {name} must be named {expected}"));
     }
-    if package
-        .get("description")
-        .and_then(toml::Value::as_str)
-        .is_none_or(str::is_empty)
-    {
+    if package.get("description").and_then(toml::Value::as_str).is_none_or(str::is_empty) {
         report.add(path, 0, "has no description: say in one line what it is");
     }
     let inherits = |value: Option<&toml::Value>| {
-        let inherited = value
-            .and_then(toml::Value::as_table)
-            .and_then(|t| t.get("workspace"));
+        let inherited = value.and_then(toml::Value::as_table).and_then(|t| t.get("workspace"));
         inherited.and_then(toml::Value::as_bool) == Some(true)
     };
     for key in INHERITED {
         if !inherits(package.get(*key)) {
-            report.add(
-                path,
-                0,
-                format!("`{key}` must be inherited: {key}.workspace = true"),
-            );
+            report.add(path, 0, format!("`{key}` must be inherited: {key}.workspace = true"));
         }
     }
-    if manifest
-        .get("lints")
-        .and_then(|lints| lints.get("workspace"))
-        .is_none()
-    {
+    if manifest.get("lints").and_then(|lints| lints.get("workspace")).is_none() {
         report.add(path, 0, "must inherit the lints: [lints] workspace = true");
     }
     for section in ["dependencies", "dev-dependencies", "build-dependencies"] {
@@ -155,16 +137,8 @@ mod tests {
     fn each_kind_of_disorder_is_found() {
         let broken = [
             ("name = \"a\"", "name = \"b\"", "must be named a"),
-            (
-                "edition.workspace = true",
-                "edition = \"2021\"",
-                "`edition` must be inherited",
-            ),
-            (
-                "bytes.workspace = true",
-                "bytes = \"1\"",
-                "`bytes`: versions live in the root",
-            ),
+            ("edition.workspace = true", "edition = \"2021\"", "`edition` must be inherited"),
+            ("bytes.workspace = true", "bytes = \"1\"", "`bytes`: versions live in the root"),
             ("[lints]", "[other]", "must inherit the lints"),
             ("An example", "", "has no description"),
             ("[package]", "[package", "is not TOML"),

@@ -8,11 +8,8 @@ use crate::tidy::{Report, Tree};
 pub(crate) fn check(tree: &Tree, report: &mut Report) {
     for file in tree.files.iter().filter(|file| file.is("md")) {
         let prose = prose_lines(file.text());
-        let titles: Vec<usize> = prose
-            .iter()
-            .filter(|(_, line)| line.starts_with("# "))
-            .map(|(at, _)| *at)
-            .collect();
+        let titles: Vec<usize> =
+            prose.iter().filter(|(_, line)| line.starts_with("# ")).map(|(at, _)| *at).collect();
         if titles.first() != Some(&1) {
             report.add(&file.path, 1, "must start with its title: `# Title`");
         }
@@ -43,10 +40,7 @@ fn prose_lines(text: &str) -> Vec<(usize, &str)> {
 
 /// The targets of `[text](target)` in a line.
 fn link_targets(line: &str) -> impl Iterator<Item = &str> {
-    line.split("](")
-        .skip(1)
-        .filter_map(|rest| rest.split_once(')'))
-        .map(|(target, _)| target)
+    line.split("](").skip(1).filter_map(|rest| rest.split_once(')')).map(|(target, _)| target)
 }
 
 fn check_link(tree: &Tree, path: &str, line: usize, target: &str, report: &mut Report) {
@@ -102,11 +96,7 @@ pub(crate) fn check_architecture(tree: &Tree, report: &mut Report) {
     };
     for name in tree.crates().into_keys() {
         if !map.text().contains(&format!("`{name}`")) {
-            report.add(
-                MAP,
-                0,
-                format!("does not mention the crate `{name}`: add a paragraph"),
-            );
+            report.add(MAP, 0, format!("does not mention the crate `{name}`: add a paragraph"));
         }
     }
 }
@@ -155,18 +145,12 @@ mod tests {
 
     #[test]
     fn a_document_has_one_title_on_its_first_line() {
-        assert_eq!(
-            run(check, &[("a.md", "# A\n\n```sh\n# a comment\n```\n")]),
-            [""; 0]
-        );
+        assert_eq!(run(check, &[("a.md", "# A\n\n```sh\n# a comment\n```\n")]), [""; 0]);
         assert_eq!(
             run(check, &[("a.md", "A\n# B\n")]),
             ["a.md:1: must start with its title: `# Title`"]
         );
-        assert_eq!(
-            run(check, &[("a.md", "# A\n# B\n")]),
-            ["a.md:2: a second title: use `##`"]
-        );
+        assert_eq!(run(check, &[("a.md", "# A\n# B\n")]), ["a.md:2: a second title: use `##`"]);
     }
 
     #[test]

@@ -40,10 +40,7 @@ fn banned() -> [(String, &'static str); 6] {
     [
         (["FIX", "ME"].concat(), "mend it, or write an issue"),
         (["XX", "X"].concat(), "mend it, or write an issue"),
-        (
-            ["HA", "CK"].concat(),
-            "say why it is needed and when it can go",
-        ),
+        (["HA", "CK"].concat(), "say why it is needed and when it can go"),
         (["dbg", "!("].concat(), "use tracing, or a test"),
         (["util", "ize"].concat(), "use"),
         (["black", "list"].concat(), "deny-list"),
@@ -111,18 +108,11 @@ pub(crate) fn check_module_docs(tree: &Tree, report: &mut Report) {
     for file in rust(tree).filter(|file| !is_test(&file.path)) {
         let is_listed = |name| CORES.contains(&name) || DOCUMENTED.contains(&name);
         let listed = file.source_of().is_some_and(is_listed);
-        let first = file
-            .text()
-            .lines()
-            .find(|line| !line.starts_with("// ") && !line.is_empty());
+        let first = file.text().lines().find(|line| !line.starts_with("// ") && !line.is_empty());
         if (listed || file.path.starts_with("xtask/"))
             && !first.is_some_and(|line| line.starts_with("//!"))
         {
-            report.add(
-                &file.path,
-                1,
-                "must start with `//!`: what is this file for?",
-            );
+            report.add(&file.path, 1, "must start with `//!`: what is this file for?");
         }
     }
 }
@@ -147,11 +137,8 @@ pub(crate) fn check_listeners(tree: &Tree, report: &mut Report) {
 }
 
 pub(crate) fn check_ascii(tree: &Tree, report: &mut Report) {
-    let sources = rust(tree).chain(
-        tree.files
-            .iter()
-            .filter(|file| file.is("proto") || file.is("toml")),
-    );
+    let sources =
+        rust(tree).chain(tree.files.iter().filter(|file| file.is("proto") || file.is("toml")));
     for file in sources.filter(|file| !file.path.contains("/testdata/")) {
         for (number, line) in file.text().lines().enumerate() {
             if let Some(found) = line.chars().find(|c| !c.is_ascii()) {
@@ -182,14 +169,7 @@ mod tests {
             lines,
             ["crates/a/src/b.rs:0: 701 lines; the limit is 700: split it by concern"]
         );
-        assert_eq!(
-            run(
-                check_lengths,
-                "crates/a/tests/it/b.rs",
-                &format!("{code}\n")
-            ),
-            [""; 0]
-        );
+        assert_eq!(run(check_lengths, "crates/a/tests/it/b.rs", &format!("{code}\n")), [""; 0]);
     }
 
     #[test]
@@ -200,38 +180,15 @@ mod tests {
             assert!(lines[0].starts_with("a.rs:2: "), "{lines:?}");
         }
         let todo = ["TO", "DO"].concat();
-        assert_eq!(
-            run(check_words, "a.rs", &format!("// {todo} when shards merge")),
-            [""; 0]
-        );
-        assert_eq!(
-            run(check_words, "a.rs", &format!("// {todo} later")).len(),
-            1
-        );
+        assert_eq!(run(check_words, "a.rs", &format!("// {todo} when shards merge")), [""; 0]);
+        assert_eq!(run(check_words, "a.rs", &format!("// {todo} later")).len(), 1);
     }
 
     #[test]
     fn a_file_without_a_first_comment_is_found() {
-        assert_eq!(
-            run(
-                check_module_docs,
-                "crates/raft/src/log.rs",
-                "//! The log.\n"
-            ),
-            [""; 0]
-        );
-        assert_eq!(
-            run(check_module_docs, "crates/raft/src/log.rs", "use a::b;\n").len(),
-            1
-        );
-        assert_eq!(
-            run(
-                check_module_docs,
-                "crates/raft/tests/it/log.rs",
-                "use a::b;\n"
-            ),
-            [""; 0]
-        );
+        assert_eq!(run(check_module_docs, "crates/raft/src/log.rs", "//! The log.\n"), [""; 0]);
+        assert_eq!(run(check_module_docs, "crates/raft/src/log.rs", "use a::b;\n").len(), 1);
+        assert_eq!(run(check_module_docs, "crates/raft/tests/it/log.rs", "use a::b;\n"), [""; 0]);
     }
 
     #[test]

@@ -11,10 +11,7 @@ const RETIRED: &[(&[&str], &str)] = &[
     (&["anew"], "again, restart or resync"),
     (&["stranger", "strangers"], "unauthenticated client"),
     (&["patience"], "timeout or backoff"),
-    (
-        &["hand-over", "hand-overs"],
-        "slot migration or leadership transfer",
-    ),
+    (&["hand-over", "hand-overs"], "slot migration or leadership transfer"),
     (&["under way", "on its way", "on their way"], "in flight"),
     (&["papers"], "certificates"),
     (&["pulse", "pulses"], "node heartbeat"),
@@ -23,9 +20,7 @@ const RETIRED: &[(&[&str], &str)] = &[
     (&["stand still"], "write barrier"),
     (&["processor time"], "CPU time"),
     (
-        &[
-            "porter", "courier", "escort", "farewell", "courtesy", "keeper", "comeback", "giver",
-        ],
+        &["porter", "courier", "escort", "farewell", "courtesy", "keeper", "comeback", "giver"],
         "the component's job",
     ),
     (

@@ -73,14 +73,8 @@ fn the_runner_reports_retries_and_cleans_up() {
     let root = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let root = root.path();
     for (path, text) in [
-        (
-            "Cargo.toml",
-            "[workspace]\nmembers = ['cli']\nresolver = '3'",
-        ),
-        (
-            "cli/Cargo.toml",
-            "[package]\nname = 'cli'\nedition = '2024'",
-        ),
+        ("Cargo.toml", "[workspace]\nmembers = ['cli']\nresolver = '3'"),
+        ("cli/Cargo.toml", "[package]\nname = 'cli'\nedition = '2024'"),
         ("cli/examples/demo.rs", "fn main() {}"),
         ("cli/tests/it.rs", TESTS),
     ] {
@@ -90,25 +84,15 @@ fn the_runner_reports_retries_and_cleans_up() {
     }
 
     let (ok, text) = run(root, "true", &["example", "skips", "flakes", "helper"]);
-    assert!(
-        ok && text.contains("\n2 passed, 0 failed, 1 skipped\n"),
-        "{text}"
-    );
+    assert!(ok && text.contains("\n2 passed, 0 failed, 1 skipped\n"), "{text}");
     assert!(text.contains("SKIPPED cli skips: no peer"), "{text}");
     assert!(text.contains("FLAKY   cli up::flakes"), "{text}");
 
     // No second attempt for a safety check, for a test of an unlisted module, or outside CI.
     fs::remove_file(root.join("cli/flakes")).unwrap();
-    for (ci, name) in [
-        ("true", "up::no_write_is_lost"),
-        ("true", "unlisted"),
-        ("", "up::flakes"),
-    ] {
+    for (ci, name) in [("true", "up::no_write_is_lost"), ("true", "unlisted"), ("", "up::flakes")] {
         let (ok, text) = run(root, ci, &[name]);
-        assert!(
-            !ok && text.contains(&format!("FAILED  cli {name}")),
-            "{text}"
-        );
+        assert!(!ok && text.contains(&format!("FAILED  cli {name}")), "{text}");
         assert!(text.contains("the first attempt"), "{text}");
     }
     assert!(!run(root, "", &["no_such_test"]).0);

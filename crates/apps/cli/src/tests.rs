@@ -101,10 +101,7 @@ fn a_positional_address_can_be_given_as_endpoint() {
 #[test]
 fn a_wrong_file_is_refused_with_the_line_and_the_reason() {
     let cases: [(&[u8], &str); 9] = [
-        (
-            b"port = 1\n\nhttp_listen = 'a'",
-            "line 3: `http_listen` is not a setting",
-        ),
+        (b"port = 1\n\nhttp_listen = 'a'", "line 3: `http_listen` is not a setting"),
         (b"port = 70000", "line 1: invalid `port`"),
         (b"port = [1, 2]", "line 1: `port` takes one value"),
         (b"insecure-listen = 'no'", "must be true or false"),

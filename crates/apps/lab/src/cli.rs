@@ -158,11 +158,9 @@ pub enum Error {
 pub fn run(args: SimArgs, out: &mut dyn Write) -> Result<Answer, Error> {
     let (report, html) = match args.command {
         Some(Command::Gallery { name, output }) => (gallery(name.as_deref(), &output), output.html),
-        Some(Command::Check {
-            history,
-            html,
-            max_states,
-        }) => (check(&history, html.as_deref(), max_states)?, html),
+        Some(Command::Check { history, html, max_states }) => {
+            (check(&history, html.as_deref(), max_states)?, html)
+        }
         None => {
             let system = args.system.as_deref().and_then(System::find);
             let system = system.expect("the parser requires a known system");
@@ -198,11 +196,7 @@ const fn answer(is_yes: bool) -> Answer {
 }
 
 fn systems() -> PossibleValuesParser {
-    let value = |it: &System| {
-        PossibleValue::new(it.name)
-            .aliases(it.aliases)
-            .help(it.about)
-    };
+    let value = |it: &System| PossibleValue::new(it.name).aliases(it.aliases).help(it.about);
     PossibleValuesParser::new(SYSTEMS.iter().map(value))
 }
 
@@ -229,22 +223,14 @@ fn simulate(system: &System, seed: u64, output: &OutputArgs) -> Report {
 }
 
 fn sweep(system: &System, first: u64, count: u64) -> Report {
-    let swept = system.scenario.sweep(Seeds {
-        first,
-        count,
-        steps_max: None,
-    });
+    let swept = system.scenario.sweep(Seeds { first, count, steps_max: None });
     let answer = answer(swept.is_ok());
     let text = swept.unwrap_or_else(|failures| {
         let seed = failures.first().map_or(first, |failure| failure.seed);
         let (report, name) = (report(&failures), system.name);
         format!("{report}\nnarrate: kontiki sim {name} --seed {seed}")
     });
-    Report {
-        answer,
-        text: text + "\n",
-        page: None,
-    }
+    Report { answer, text: text + "\n", page: None }
 }
 
 fn gallery(name: Option<&str>, output: &OutputArgs) -> Report {
@@ -293,11 +279,7 @@ fn gallery(name: Option<&str>, output: &OutputArgs) -> Report {
 }
 
 fn check(path: &Path, html: Option<&Path>, states_max: u64) -> Result<Report, Error> {
-    let source = if path == "-" {
-        Path::new("/dev/stdin")
-    } else {
-        path
-    };
+    let source = if path == "-" { Path::new("/dev/stdin") } else { path };
     if let Some(html) = html
         && let (Ok(page), Ok(history)) = (html.canonicalize(), source.canonicalize())
         && page == history

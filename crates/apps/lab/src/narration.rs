@@ -68,10 +68,7 @@ pub(crate) fn wrap(text: &str) -> String {
 
 /// The text of a note, with its subject.
 pub(crate) fn sentence(replay: &Replay, node: Option<NodeId>, note: &str) -> String {
-    node.map_or_else(
-        || note.to_owned(),
-        |node| format!("{} {note}.", replay.name(node)),
-    )
+    node.map_or_else(|| note.to_owned(), |node| format!("{} {note}.", replay.name(node)))
 }
 
 fn fill(text: &str, columns: usize) -> Vec<String> {
@@ -115,17 +112,9 @@ fn line(at: Instant, kind: &str, sentence: &str) -> String {
 }
 
 fn operation(replay: &Replay, operation: &Operation) -> String {
-    let Operation {
-        client,
-        request,
-        reply,
-        ..
-    } = operation;
+    let Operation { client, request, reply, .. } = operation;
     let place = operation.node.map(|it| format!(" at {}", replay.name(it)));
-    format!(
-        "{client}: {request}{} -> {reply}",
-        place.unwrap_or_default()
-    )
+    format!("{client}: {request}{} -> {reply}", place.unwrap_or_default())
 }
 
 fn message(replay: &Replay, message: &Transmission) -> String {
@@ -156,21 +145,14 @@ impl Tally {
 
     /// A line with the counts, if there are any. Counting restarts.
     fn take(&mut self, at: Instant) -> String {
-        let counts = [
-            (self.ok, "ok"),
-            (self.failed, "refused"),
-            (self.unknown, "without a reply"),
-        ];
+        let counts = [(self.ok, "ok"), (self.failed, "refused"), (self.unknown, "without a reply")];
         let counts = counts.iter().filter(|(count, _)| *count > 0);
         let counts: Vec<_> = counts.map(|(count, it)| format!("{count} {it}")).collect();
         if counts.is_empty() {
             return String::new();
         }
         let since = seconds(self.since);
-        *self = Self {
-            since: at,
-            ..Self::default()
-        };
+        *self = Self { since: at, ..Self::default() };
         let summary = format!("Operations since {since}s: {}.", counts.join(", "));
         line(at, "client", &summary)
     }

@@ -130,11 +130,7 @@ impl Table {
         let cells = view.cells.iter();
         let cells = cells.map(|it| self.intern(json!([it.index, it.shade, it.text, it.is_final])));
         let cells: Vec<_> = cells.collect();
-        [
-            self.intern(view.role),
-            self.intern(&view.facts[..]),
-            self.intern(cells),
-        ]
+        [self.intern(view.role), self.intern(&view.facts[..]), self.intern(cells)]
     }
 }
 

@@ -99,11 +99,7 @@ pub(crate) async fn save(
     relayed?;
     let copied = written?;
     let (records, bytes) = (counted(copied.records, "record"), copied.file_bytes);
-    note!(
-        "{records} as of revision {}: {}",
-        copied.revision,
-        HumanBytes(bytes)
-    );
+    note!("{records} as of revision {}: {}", copied.revision, HumanBytes(bytes));
     Ok(ExitCode::from(u8::from(!is_complete)))
 }
 
@@ -134,11 +130,7 @@ pub(crate) async fn restore(args: RestoreArgs) -> Result<ExitCode> {
         Hint::new(message, "remove that directory before you try again")
     })?;
     files::restoring::end(dir).with_context(unwritable)?;
-    note!(
-        "restored {} into {}",
-        counted(count, "record"),
-        dir.display()
-    );
+    note!("restored {} into {}", counted(count, "record"), dir.display());
     Ok(ExitCode::SUCCESS)
 }
 

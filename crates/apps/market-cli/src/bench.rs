@@ -107,21 +107,13 @@ pub(super) async fn run(args: BenchArgs) -> Result<ExitCode> {
         Load::Fill { place, count } => goods::fill(&place, count).await?,
         Load::Search { web, pace } => search::run(&web, &pace.pace()?).await?,
         Load::Streams { place, count } => streams::run(&place, count).await?,
-        Load::Shoppers {
-            web,
-            count,
-            seconds,
-        } => {
+        Load::Shoppers { web, count, seconds } => {
             let length = Duration::try_from_secs_f64(seconds)?;
             shoppers::run(&web, count, length).await?
         }
     };
     print(&report, args.json)?;
-    Ok(if report.failed == 0 {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::from(1)
-    })
+    Ok(if report.failed == 0 { ExitCode::SUCCESS } else { ExitCode::from(1) })
 }
 
 fn print(report: &Report, json: bool) -> Result<()> {
@@ -129,14 +121,7 @@ fn print(report: &Report, json: bool) -> Result<()> {
         say!("{}", serde_json::to_string(report)?);
         return Ok(());
     }
-    let Report {
-        count,
-        failed,
-        per_second,
-        p50_ms,
-        p99_ms,
-        p999_ms,
-    } = report;
+    let Report { count, failed, per_second, p50_ms, p99_ms, p999_ms } = report;
     say!("{count} done, {failed} refused; {per_second:.0} a second");
     say!("p50 {p50_ms:.1} ms, p99 {p99_ms:.1} ms, p99.9 {p999_ms:.1} ms");
     Ok(())

@@ -205,14 +205,7 @@ const SELLER_QUESTIONS: &[(&str, &[(&str, &str)])] = &[
             ("--price", "Price"),
         ],
     ),
-    (
-        "update",
-        &[
-            ("", "Item ID"),
-            ("--price", "New price"),
-            ("--quantity", "New quantity"),
-        ],
-    ),
+    ("update", &[("", "Item ID"), ("--price", "New price"), ("--quantity", "New quantity")]),
     ("delete", &[("", "Item ID")]),
 ];
 const BUYER_QUESTIONS: &[(&str, &[(&str, &str)])] = &[
@@ -247,9 +240,7 @@ fn outcome(status: i32, reason: &str) -> bool {
 
 fn cents(price: &str) -> Result<i64> {
     // The market validates the price; here it only has to parse as a number.
-    let (sign, bare) = price
-        .strip_prefix('-')
-        .map_or((1, price), |bare| (-1, bare));
+    let (sign, bare) = price.strip_prefix('-').map_or((1, price), |bare| (-1, bare));
     let money = market_core::Money::parse(bare, market_core::Currency::USD)?;
     Ok(sign * money.minor)
 }
@@ -257,11 +248,7 @@ fn cents(price: &str) -> Result<i64> {
 impl Seller {
     fn new(end: &EndArgs, address: String, uuid: Option<String>) -> Result<Self> {
         let uuid = uuid.map_or_else(|| kept_uuid(&address), Ok)?;
-        Ok(Self {
-            market: end.place.market()?,
-            address,
-            uuid,
-        })
+        Ok(Self { market: end.place.market()?, address, uuid })
     }
 
     /// Whether this seller is already registered.
@@ -278,20 +265,11 @@ impl Seller {
         let (seller_address, uuid) = (self.address.clone(), self.uuid.clone());
         Ok(match command {
             SellerCommand::Register => {
-                let asked = pb::RegisterSellerRequest {
-                    seller_address,
-                    uuid,
-                };
+                let asked = pb::RegisterSellerRequest { seller_address, uuid };
                 let reply = self.market.register_seller(asked).await?.into_inner();
                 outcome(reply.status, &reply.reason)
             }
-            SellerCommand::Sell {
-                name,
-                category,
-                quantity,
-                description,
-                price,
-            } => {
+            SellerCommand::Sell { name, category, quantity, description, price } => {
                 let asked = pb::SellItemRequest {
                     product_name: name,
                     category: category.into(),
@@ -308,11 +286,7 @@ impl Seller {
                 }
                 is_done
             }
-            SellerCommand::Update {
-                item,
-                price,
-                quantity,
-            } => {
+            SellerCommand::Update { item, price, quantity } => {
                 let asked = pb::UpdateItemRequest {
                     item_id: item,
                     price_cents: cents(&price)?,
@@ -324,19 +298,12 @@ impl Seller {
                 outcome(reply.status, &reply.reason)
             }
             SellerCommand::Delete { item } => {
-                let asked = pb::DeleteItemRequest {
-                    item_id: item,
-                    seller_address,
-                    uuid,
-                };
+                let asked = pb::DeleteItemRequest { item_id: item, seller_address, uuid };
                 let reply = self.market.delete_item(asked).await?.into_inner();
                 outcome(reply.status, &reply.reason)
             }
             SellerCommand::Items => {
-                let asked = pb::DisplaySellerItemsRequest {
-                    seller_address,
-                    uuid,
-                };
+                let asked = pb::DisplaySellerItemsRequest { seller_address, uuid };
                 let reply = self.market.display_seller_items(asked).await?.into_inner();
                 listed(reply.status, &reply.reason, &reply.items, View::Seller)
             }
@@ -359,10 +326,7 @@ fn listed(status: i32, reason: &str, items: &[pb::Item], view: View) -> bool {
 
 impl Buyer {
     fn new(end: &EndArgs, address: String) -> Result<Self> {
-        Ok(Self {
-            market: end.place.market()?,
-            address,
-        })
+        Ok(Self { market: end.place.market()?, address })
     }
 
     /// Buys at most once, retrying if a reply is lost.
@@ -382,7 +346,7 @@ impl Buyer {
             if attempt == ATTEMPTS && was_cut {
                 let message = "the connection broke, so the outcome of the purchase is unknown";
                 return Err(
-                    Hint::new(message, "check the item's stock before you buy again").into(),
+                    Hint::new(message, "check the item's stock before you buy again").into()
                 );
             } else if attempt == ATTEMPTS {
                 return Err(status.into());
@@ -396,41 +360,22 @@ impl Buyer {
         let buyer_address = self.address.clone();
         let (status, reason) = match command {
             BuyerCommand::Search { name, category } => {
-                let asked = pb::SearchItemRequest {
-                    item_name: name,
-                    category: category.into(),
-                };
+                let asked = pb::SearchItemRequest { item_name: name, category: category.into() };
                 let reply = self.market.search_item(asked).await?.into_inner();
-                return Ok(listed(
-                    reply.status,
-                    &reply.reason,
-                    &reply.items,
-                    View::Buyer,
-                ));
+                return Ok(listed(reply.status, &reply.reason, &reply.items, View::Buyer));
             }
             BuyerCommand::Buy { item, quantity } => {
-                let asked = pb::BuyItemRequest {
-                    item_id: item,
-                    quantity,
-                    buyer_address,
-                };
+                let asked = pb::BuyItemRequest { item_id: item, quantity, buyer_address };
                 let reply = self.buy(&asked).await?;
                 (reply.status, reply.reason)
             }
             BuyerCommand::Wish { item } => {
-                let asked = pb::AddToWishListRequest {
-                    item_id: item,
-                    buyer_address,
-                };
+                let asked = pb::AddToWishListRequest { item_id: item, buyer_address };
                 let reply = self.market.add_to_wish_list(asked).await?.into_inner();
                 (reply.status, reply.reason)
             }
             BuyerCommand::Rate { item, stars } => {
-                let asked = pb::RateItemRequest {
-                    item_id: item,
-                    buyer_address,
-                    stars,
-                };
+                let asked = pb::RateItemRequest { item_id: item, buyer_address, stars };
                 let reply = self.market.rate_item(asked).await?.into_inner();
                 (reply.status, reply.reason)
             }
@@ -441,12 +386,7 @@ impl Buyer {
 }
 
 pub(crate) async fn seller(args: SellerArgs) -> Result<ExitCode> {
-    let SellerArgs {
-        end,
-        listen,
-        uuid,
-        command,
-    } = args;
+    let SellerArgs { end, listen, uuid, command } = args;
     let place = &end.place;
     match command {
         Some(SellerCommand::Listen) => hear(&end, &listen, View::Seller).await,
@@ -475,11 +415,7 @@ pub(crate) async fn seller(args: SellerArgs) -> Result<ExitCode> {
 }
 
 pub(crate) async fn buyer(args: BuyerArgs) -> Result<ExitCode> {
-    let BuyerArgs {
-        end,
-        listen,
-        command,
-    } = args;
+    let BuyerArgs { end, listen, command } = args;
     let place = &end.place;
     match command {
         Some(BuyerCommand::Listen) => hear(&end, &listen, View::Buyer).await,
@@ -504,11 +440,7 @@ pub(crate) async fn buyer(args: BuyerArgs) -> Result<ExitCode> {
 /// The exit code of a single command.
 fn once(done: Done, place: &PlaceArgs) -> Result<ExitCode> {
     let is_done = done.map_err(|error| place.explained(error))?;
-    Ok(if is_done {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::from(1)
-    })
+    Ok(if is_done { ExitCode::SUCCESS } else { ExitCode::from(1) })
 }
 
 /// Prints a command's error; the interactive program continues.
@@ -540,11 +472,7 @@ fn kept_uuid(address: &str) -> Result<String> {
 fn write_secret(path: &Path, secret: &str) -> Result<()> {
     use std::os::unix::fs::OpenOptionsExt as _;
     let mut options = OpenOptions::new();
-    let mut file = options
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path)?;
+    let mut file = options.write(true).create_new(true).mode(0o600).open(path)?;
     file.write_all(format!("{secret}\n").as_bytes())?;
     file.sync_all()?;
     Ok(())

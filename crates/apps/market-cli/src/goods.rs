@@ -115,10 +115,7 @@ pub(super) async fn import(args: ImportArgs) -> Result<ExitCode> {
     }
     let new = report.imported.iter().filter(|(_, it)| it.is_new).count();
     let (changed, refused) = (report.imported.len() - new, report.refused.len());
-    writeln!(
-        output,
-        "{new} new, {changed} changed, {refused} refused{skipped}"
-    )?;
+    writeln!(output, "{new} new, {changed} changed, {refused} refused{skipped}")?;
     for (_, reason) in &report.refused {
         note!("{name}, {}", plain(reason));
     }
@@ -151,11 +148,7 @@ fn preview(output: &mut impl std::io::Write, report: &Report) -> Result<()> {
 fn interrupted(status: Status, office: &PlaceArgs) -> anyhow::Error {
     let cause = if status.source().is_some() {
         let error = anyhow::Error::from(status);
-        format!(
-            "lost the connection to {}: {}",
-            office.market,
-            error.root_cause()
-        )
+        format!("lost the connection to {}: {}", office.market, error.root_cause())
     } else {
         // The server's text is about one row, and may say that nothing was changed.
         format!("a row failed ({})", plain(status.message()))

@@ -72,9 +72,7 @@ impl IntegrationArgs {
 fn read<T: DeserializeOwned>(path: &Path, hint: &'static str) -> Result<T> {
     let name = path.display();
     let bytes = std::fs::read(path).with_context(|| format!("cannot read {name}"))?;
-    let text = String::from_utf8(bytes)
-        .ok()
-        .filter(|it| !it.contains('\0'));
+    let text = String::from_utf8(bytes).ok().filter(|it| !it.contains('\0'));
     let text = text.ok_or_else(|| Hint::new(format!("{name} is not UTF-8"), "save it as UTF-8"))?;
     toml::from_str(&text).map_err(|error| {
         let before = error.span().and_then(|span| text.get(..span.start));

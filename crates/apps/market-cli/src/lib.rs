@@ -50,10 +50,7 @@ impl MarketArgs {
             return Ok(());
         };
         let ((reach, _), web) = (args.listeners.security()?, args.web.into_config()?);
-        check_addresses(
-            web.iter().map(|it| &*it.listen).chain([&*args.listen]),
-            reach,
-        )?;
+        check_addresses(web.iter().map(|it| &*it.listen).chain([&*args.listen]), reach)?;
         args.listeners.http.check(reach)?;
         Ok(args.integrations.read()?.check(web)?)
     }
@@ -133,11 +130,7 @@ struct ListenerArgs {
 
 impl ListenerArgs {
     fn security(&self) -> Result<(Reach, Option<Tls>)> {
-        let demand = if self.tls_optional {
-            Demand::WherePossible
-        } else {
-            Demand::Always
-        };
+        let demand = if self.tls_optional { Demand::WherePossible } else { Demand::Always };
         let tls = self.tls_dir.as_deref();
         let tls = tls.map(|dir| Tls::open_server(dir, demand)).transpose()?;
         Ok((Reach::of_flags(self.insecure_listen, tls.is_some()), tls))
@@ -195,12 +188,7 @@ struct LogArgs {
     #[arg(default_value = "", value_name = "DATE")]
     date: String,
     /// Only movements of this item
-    #[arg(
-        long,
-        default_value_t = 0,
-        hide_default_value = true,
-        value_name = "ID"
-    )]
+    #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "ID")]
     item: u64,
 }
 
@@ -314,10 +302,7 @@ async fn admin(args: AdminArgs) -> Result<ExitCode> {
 async fn passwd(args: PasswdArgs) -> Result<ExitCode> {
     let password = new_password(args.new_password_file.as_ref(), &args.name)?;
     let name = args.name;
-    let asked = SetPasswordRequest {
-        name: name.clone(),
-        password,
-    };
+    let asked = SetPasswordRequest { name: name.clone(), password };
     let done = args.office.office()?.set_password(asked).await;
     args.office.reached(done)?;
     say!("reset the password of {name} and ended their sessions");

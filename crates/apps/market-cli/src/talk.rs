@@ -67,14 +67,9 @@ impl Talk {
                 }
             }
         };
-        std::thread::Builder::new()
-            .name("input".to_owned())
-            .spawn(read)?;
-        let talk = Self {
-            lines,
-            signals: Signals::new()?,
-            is_typed: std::io::stdin().is_terminal(),
-        };
+        std::thread::Builder::new().name("input".to_owned()).spawn(read)?;
+        let talk =
+            Self { lines, signals: Signals::new()?, is_typed: std::io::stdin().is_terminal() };
         Ok((talk, address))
     }
 

@@ -41,10 +41,7 @@ impl WebArgs {
     pub(super) fn for_demo(mut self) -> Result<Option<Web>> {
         self.pay = vec!["demo".into()];
         let web = self.into_config()?;
-        Ok(web.map(|web| Web {
-            is_demo: true,
-            ..web
-        }))
+        Ok(web.map(|web| Web { is_demo: true, ..web }))
     }
 
     pub(super) fn into_config(self) -> Result<Option<Web>> {
@@ -67,12 +64,7 @@ fn provider(path: &Path) -> Result<Provider> {
         return Ok(demo_provider());
     }
     let hint = "it has `name`, `title`, `page` and `secret`: see docs/market/shop.md";
-    let problem = || {
-        Hint::new(
-            format!("{} is not a valid provider file", path.display()),
-            hint,
-        )
-    };
+    let problem = || Hint::new(format!("{} is not a valid provider file", path.display()), hint);
     let text = std::fs::read_to_string(path).with_context(problem)?;
     let file: ProviderFile = toml::from_str(&text).with_context(problem)?;
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';

@@ -96,11 +96,7 @@ impl Country {
         let mut list = Vec::new();
         for part in text.split([',', ';']) {
             let is_codes = part.split_whitespace().all(|word| word.len() == 2);
-            let words = if is_codes {
-                part.split_whitespace().collect()
-            } else {
-                vec![part]
-            };
+            let words = if is_codes { part.split_whitespace().collect() } else { vec![part] };
             for word in words {
                 if word.eq_ignore_ascii_case("EU") {
                     list.extend(EU.split(' ').map(|code| Self(code.into())));
@@ -169,11 +165,7 @@ impl Address {
     /// When a field is too long, or missing although the country needs it.
     pub fn checked(&self) -> Result<Self, Refusal> {
         let field = |text: &str, what: &str, is_required: bool| {
-            let check = if is_required {
-                text::required
-            } else {
-                text::line
-            };
+            let check = if is_required { text::required } else { text::line };
             check(text, what, ADDRESS_FIELD_CHARS_MAX)
         };
         let needs = |codes| self.country.is_in(codes);
@@ -183,11 +175,7 @@ impl Address {
             extra: field(&self.extra, "the second address line", false)?,
             city: field(&self.city, "the city", true)?,
             region: field(&self.region, "the state or province", needs(WITH_REGION))?,
-            postal_code: field(
-                &self.postal_code,
-                "the postal code",
-                needs(WITH_POSTAL_CODE),
-            )?,
+            postal_code: field(&self.postal_code, "the postal code", needs(WITH_POSTAL_CODE))?,
             country: self.country.clone(),
             phone: field(&self.phone, "the phone number", false)?,
         })
@@ -246,15 +234,8 @@ mod tests {
             ("GB", "uk"),
             ("US", "U.S.A."),
         ];
-        for (code, name) in Country::all()
-            .chain(ALIASES.iter().copied())
-            .chain(spellings)
-        {
-            assert_eq!(
-                Country::parse_list(name),
-                Ok(vec![Country(code.into())]),
-                "{name}"
-            );
+        for (code, name) in Country::all().chain(ALIASES.iter().copied()).chain(spellings) {
+            assert_eq!(Country::parse_list(name), Ok(vec![Country(code.into())]), "{name}");
         }
         for name in ["the", "&", "Saint", "Korea"] {
             Country::parse(name).unwrap_err();

@@ -216,13 +216,7 @@ impl Audit {
     fn notice(&mut self, party: &Party, notice: &Notice) {
         let numbers = self.notices.entry(party.clone()).or_default();
         *numbers.entry(notice.number).or_default() += 1;
-        if let News::Sold {
-            item,
-            quantity,
-            order,
-            ..
-        } = &notice.news
-        {
+        if let News::Sold { item, quantity, order, .. } = &notice.news {
             let sale = (party.clone(), order.clone(), *item);
             *self.told.entry(sale).or_default() += quantity;
         }
@@ -246,18 +240,16 @@ impl Audit {
         let last = self.goods.last_key_value().map_or(0, |(id, _)| *id);
         if last != self.catalogue.items {
             let counted = self.catalogue.items;
-            findings.push(format!(
-                "the catalogue counts {counted} items, but the last id is {last}"
-            ));
+            findings
+                .push(format!("the catalogue counts {counted} items, but the last id is {last}"));
         }
         for (key, order) in &self.orders {
             self.check_order(key, order, &mut findings);
         }
         for (buyer, order) in self.moved.keys() {
             if !self.orders.contains_key(&(buyer.clone(), order.clone())) {
-                findings.push(format!(
-                    "the ledger has order {order} of {buyer}, which does not exist"
-                ));
+                findings
+                    .push(format!("the ledger has order {order} of {buyer}, which does not exist"));
             }
         }
         report.notices = self.check_notices(&mut findings);
@@ -278,18 +270,12 @@ impl Audit {
         for line in &order.lines {
             let is_sold = order.is_settled() && is_kept(&line);
             let (due, found) = (
-                if is_sold {
-                    line.quantity - order.returned(line.item)
-                } else {
-                    0
-                },
+                if is_sold { line.quantity - order.returned(line.item) } else { 0 },
                 moved.units.get(&line.item).copied().unwrap_or(0),
             );
             if due != found {
                 let item = line.item;
-                findings.push(format!(
-                    "order {id} has {due} of item {item}, the ledger {found}"
-                ));
+                findings.push(format!("order {id} has {due} of item {item}, the ledger {found}"));
             }
             let sale = (line.seller.clone(), id.clone(), line.item);
             let told = self.told.get(&sale).copied().unwrap_or(0);
@@ -340,9 +326,7 @@ impl Audit {
             let expected = 1..=last;
             if !numbers.keys().copied().eq(expected) || numbers.values().any(|&often| often != 1) {
                 let found = numbers.len();
-                findings.push(format!(
-                    "{party} has {found} notices, not 1 to {last} once each"
-                ));
+                findings.push(format!("{party} has {found} notices, not 1 to {last} once each"));
             }
         }
         count
@@ -363,15 +347,11 @@ impl Audit {
             };
             let (orders, counted) = (of_code(&used), coupon.used);
             if orders != counted || of_code(&self.coupon_uses) != counted {
-                findings.push(format!(
-                    "coupon {code} counts {counted} uses, orders have {orders}"
-                ));
+                findings.push(format!("coupon {code} counts {counted} uses, orders have {orders}"));
             }
             let most = coupon.uses_max;
             if orders > most {
-                findings.push(format!(
-                    "coupon {code} was used {orders} times, {most} are allowed"
-                ));
+                findings.push(format!("coupon {code} was used {orders} times, {most} are allowed"));
             }
         }
         for (user, count) in &used {
@@ -399,9 +379,7 @@ fn check_refunds(order: &Order, findings: &mut Vec<String>) {
     for line in &order.lines {
         if order.returned(line.item) > line.quantity {
             let item = line.item;
-            findings.push(format!(
-                "order {id}: more of item {item} was returned than sold"
-            ));
+            findings.push(format!("order {id}: more of item {item} was returned than sold"));
         }
     }
 }
@@ -414,9 +392,7 @@ fn check_goods(id: u64, goods: &Goods, now: Moment, findings: &mut Vec<String>) 
     let sum = goods.listed - goods.sold;
     if shelf.stock != sum {
         let stock = shelf.stock;
-        findings.push(format!(
-            "item {id} has a stock of {stock}, its movements sum up to {sum}"
-        ));
+        findings.push(format!("item {id} has a stock of {stock}, its movements sum up to {sum}"));
     }
     let active = shelf.holds.iter().filter(|hold| hold.until > now);
     let held: i64 = active.map(|hold| hold.quantity).sum();

@@ -55,11 +55,7 @@ where
     R: FnMut(&mut Draft<'_>) -> Result<T, Halt> + Send + 'static,
     A: FnOnce(Result<T, Refusal>) + Send + 'static,
 {
-    Box::new(Typed {
-        rule,
-        outcome: None,
-        answer,
-    })
+    Box::new(Typed { rule, outcome: None, answer })
 }
 
 impl<T, R, A> Request for Typed<T, R, A>
@@ -211,10 +207,7 @@ impl Desk {
     ///
     /// When the last action wasn't reported.
     pub fn next(&mut self, now: Moment) -> Option<Action> {
-        assert!(
-            matches!(self.phase, Phase::Ready),
-            "the last action was not reported"
-        );
+        assert!(matches!(self.phase, Phase::Ready), "the last action was not reported");
         if self.waiting.is_empty() && self.batch.is_empty() {
             return None;
         }
@@ -369,11 +362,7 @@ impl Desk {
             }
             Phase::Writing(round, written) => {
                 let lost = self.count;
-                self.ask_marker(InDoubt {
-                    lost,
-                    round,
-                    written,
-                })
+                self.ask_marker(InDoubt { lost, round, written })
             }
             Phase::InDoubt(doubt) => self.ask_marker(doubt),
             phase @ (Phase::Ready | Phase::Loading) => {

@@ -93,11 +93,7 @@ impl FromStr for Shown {
         let line = |line: &str| {
             let (item, rest) = line.split_once(':')?;
             let (quantity, price) = rest.split_once(':')?;
-            Some((
-                item.parse().ok()?,
-                quantity.parse().ok()?,
-                price.parse().ok()?,
-            ))
+            Some((item.parse().ok()?, quantity.parse().ok()?, price.parse().ok()?))
         };
         let lines: Option<Vec<_>> = text.split(',').map(line).collect();
         lines.map(Self::new).ok_or_else(Refusal::damaged_form)
@@ -145,11 +141,7 @@ pub fn set(
     let now = draft.now();
     let until = now.after(hold_for);
     let mut shelf = shelf(draft, item)?;
-    let hold = Hold {
-        by: buyer.id().into(),
-        quantity,
-        until,
-    };
+    let hold = Hold { by: buyer.id().into(), quantity, until };
     let kept = shelf.hold(hold, now);
     cart.lines.retain(|line| line.item != item || quantity > 0);
     if quantity > 0 {
@@ -263,10 +255,7 @@ pub(crate) fn order_cart(
         check_web(&line.seller, &line.name, line.item)?;
         settings.check_seller(&line.seller)?;
     }
-    let ordered = Cart {
-        lines: Vec::new(),
-        ordered: Some(order.id.clone()),
-    };
+    let ordered = Cart { lines: Vec::new(), ordered: Some(order.id.clone()) };
     draft.put(buyer, ordered);
     Ok(order)
 }

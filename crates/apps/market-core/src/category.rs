@@ -68,10 +68,7 @@ pub struct Categories {
 impl Default for Categories {
     fn default() -> Self {
         let list = Category::ALL.map(|it| (it.into(), it.name().into()));
-        Self {
-            list: list.into(),
-            next: CategoryId::OTHERS.0 + 1,
-        }
+        Self { list: list.into(), next: CategoryId::OTHERS.0 + 1 }
     }
 }
 
@@ -148,8 +145,7 @@ impl Categories {
     pub fn move_before(&mut self, id: CategoryId, other: CategoryId) -> Result<(), Refusal> {
         let (source, target) = (self.existing(id)?, self.existing(other)?);
         let moved = self.list.remove(source);
-        self.list
-            .insert(target - usize::from(source < target), moved);
+        self.list.insert(target - usize::from(source < target), moved);
         Ok(())
     }
 

@@ -225,15 +225,9 @@ pub(crate) fn claim(
     };
     let mut coupon = Coupon::clone(&found);
     let now = draft.now();
-    coupon
-        .pending
-        .retain(|pending| pending.until > now && pending.order != *order);
+    coupon.pending.retain(|pending| pending.until > now && pending.order != *order);
     let mut used = CouponUse::clone(&*draft.get::<CouponUse>(user)?.unwrap_or_default());
-    let mine = coupon
-        .pending
-        .iter()
-        .filter(|it| it.buyer == user.1)
-        .count();
+    let mine = coupon.pending.iter().filter(|it| it.buyer == user.1).count();
     if coupon.used + coupon.pending.len() as u64 >= coupon.uses_max {
         let why = format!("coupon {}: it was used up", user.0);
         return Err(Refusal::State(why.into()).into());
@@ -247,11 +241,9 @@ pub(crate) fn claim(
             let why = format!("coupon {}: too many unpaid orders use it", user.0);
             return Err(Refusal::Limit(why.into()).into());
         }
-        Some(until) => coupon.pending.push(Pending {
-            buyer: user.1.clone(),
-            order: order.clone(),
-            until,
-        }),
+        Some(until) => {
+            coupon.pending.push(Pending { buyer: user.1.clone(), order: order.clone(), until })
+        }
         None => {
             coupon.used += 1;
             used.used += 1;

@@ -109,9 +109,7 @@ fn cancel_parts(
     if mine.iter().any(|(_, state)| *state == PartState::Shipped) {
         return Err(Refusal::State("it has already been shipped".into()).into());
     }
-    let open = mine
-        .into_iter()
-        .filter(|(_, state)| *state == PartState::Open);
+    let open = mine.into_iter().filter(|(_, state)| *state == PartState::Open);
     let open: Vec<Party> = open.map(|(seller, _)| seller).collect();
     let mut fans = Vec::new();
     if open.is_empty() || order.pay == Pay::Off {
@@ -123,11 +121,7 @@ fn cancel_parts(
             let rating = (item, id.0.clone());
             [Item::key(&item), Shelf::key(&item), Rated::key(&rating)]
         }))?;
-        for line in order
-            .lines
-            .iter()
-            .filter(|line| open.contains(&line.seller))
-        {
+        for line in order.lines.iter().filter(|line| open.contains(&line.seller)) {
             retract_rating(draft, &id.0, line.item, &order.id)?;
             fans.extend(restock(draft, &id.0, &order, line, line.quantity)?);
         }
@@ -145,10 +139,7 @@ fn cancel_parts(
         sale::end(draft, seller, &id.0, &order)?;
         order.parts.insert(seller.clone(), PartState::Cancelled);
         if only != Some(by) && order.is_settled() {
-            let news = News::Returned {
-                buyer: id.0.clone(),
-                order: id.1.clone(),
-            };
+            let news = News::Returned { buyer: id.0.clone(), order: id.1.clone() };
             draft.notify(seller, news)?;
         }
     }
@@ -186,9 +177,6 @@ pub(crate) fn tell_buyer(
     id: &(Party, OrderId),
     what: &str,
 ) -> Result<(), Halt> {
-    let news = News::Order {
-        order: id.1.clone(),
-        what: what.into(),
-    };
+    let news = News::Order { order: id.1.clone(), what: what.into() };
     draft.notify(&id.0, news)
 }

@@ -62,10 +62,7 @@ impl Record {
             let record = any.downcast_ref::<E>().expect("made of this kind below");
             serde_json::to_vec(record).expect("records have keys that are texts")
         };
-        Self {
-            record: Arc::new(record),
-            encode,
-        }
+        Self { record: Arc::new(record), encode }
     }
 
     fn encoded(&self) -> Vec<u8> {
@@ -182,18 +179,12 @@ pub(crate) struct Written {
 impl Round {
     /// The number of records that it compares or writes.
     pub(crate) fn records(&self) -> usize {
-        let Changes {
-            writes,
-            notices,
-            journal,
-        } = &self.changes;
+        let Changes { writes, notices, journal } = &self.changes;
         self.reads.len() + writes.len() + notices.len() + journal.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        let Changes {
-            writes, journal, ..
-        } = &self.changes;
+        let Changes { writes, journal, .. } = &self.changes;
         writes.is_empty() && journal.is_empty()
     }
 
@@ -214,11 +205,7 @@ impl Round {
     /// Encodes the round's writes. `journal` is the key for its ledger entries.
     pub(crate) fn written(&self, journal: Key) -> Written {
         let mut written = Written {
-            compare: self
-                .reads
-                .iter()
-                .map(|(key, at)| (key.clone(), *at))
-                .collect(),
+            compare: self.reads.iter().map(|(key, at)| (key.clone(), *at)).collect(),
             ..Written::default()
         };
         for (key, record) in &self.changes.writes {
@@ -256,14 +243,10 @@ impl Round {
     pub(crate) fn settle(self, versions: &BTreeMap<Key, u64>, book: &mut Book) {
         for (key, record) in self.changes.writes {
             let held = match (record, versions.get(&key)) {
-                (Some(record), Some(&version)) => Versioned {
-                    version,
-                    content: Content::Record(record),
-                },
-                (None, _) => Versioned {
-                    version: 0,
-                    content: Content::Absent,
-                },
+                (Some(record), Some(&version)) => {
+                    Versioned { version, content: Content::Record(record) }
+                }
+                (None, _) => Versioned { version: 0, content: Content::Absent },
                 (Some(_), None) => {
                     book.forget(&key);
                     continue;
@@ -324,13 +307,7 @@ pub struct Draft<'a> {
 
 impl<'a> Draft<'a> {
     pub(crate) fn new(now: Moment, book: &'a mut Book, round: &'a mut Round) -> Self {
-        Self {
-            now,
-            book,
-            round,
-            own: Changes::default(),
-            missing: Vec::new(),
-        }
+        Self { now, book, round, own: Changes::default(), missing: Vec::new() }
     }
 
     /// The time of the decision.
@@ -413,9 +390,7 @@ impl<'a> Draft<'a> {
     /// As [`Self::put`], for a record that was not read. Another record that was read counts it,
     /// which excludes concurrent writers.
     pub fn put_counted<E: Entity>(&mut self, id: &E::Id, record: E) {
-        self.own
-            .writes
-            .insert(E::key(id), Some(Record::new(record)));
+        self.own.writes.insert(E::key(id), Some(Record::new(record)));
     }
 
     /// Removes the record under a key, whatever its type.
@@ -437,11 +412,7 @@ impl<'a> Draft<'a> {
         let last = self.get::<Inbox>(party)?.map_or(0, |inbox| inbox.last);
         let number = last + 1;
         self.put(party, Inbox { last: number });
-        let notice = Notice {
-            number,
-            at: self.now,
-            news,
-        };
+        let notice = Notice { number, at: self.now, news };
         let notices = self.own.notices.entry(party.clone()).or_default();
         notices.push(notice);
         Ok(())

@@ -150,14 +150,8 @@ pub(crate) fn merge(
 
 /// As [`Goods::checked`], but allows a quantity of 0.
 pub(crate) fn checked_or_sold_out(goods: &Goods) -> Result<Goods, Refusal> {
-    let one = Goods {
-        quantity: 1,
-        ..goods.clone()
-    };
+    let one = Goods { quantity: 1, ..goods.clone() };
     let checked = one.checked()?;
     check_quantity(goods.quantity, 0)?;
-    Ok(Goods {
-        quantity: goods.quantity,
-        ..checked
-    })
+    Ok(Goods { quantity: goods.quantity, ..checked })
 }

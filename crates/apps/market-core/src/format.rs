@@ -55,10 +55,7 @@ mod tests {
         let party = Party::account("a/b%");
         for (key, becomes) in [
             ("market/item/00000000000000000007", to(Item::key(&7))),
-            (
-                "market/notice/u:a%2Fb%25/00000000000000000003",
-                to(Notice::key(&party, 3)),
-            ),
+            ("market/notice/u:a%2Fb%25/00000000000000000003", to(Notice::key(&party, 3))),
             ("market/journal/2025-12-19T21:30:01.123Z/a-1", entry),
             ("market/desk/0a", Move::Gone),
             ("market/catalogue", Move::Stays),

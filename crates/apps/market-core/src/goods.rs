@@ -149,8 +149,7 @@ impl Shelf {
 
     /// Replaces a holder's reservation. A quantity of 0 releases it.
     pub(crate) fn hold(&mut self, hold: Hold, now: Moment) -> Result<(), ReserveFailure> {
-        self.holds
-            .retain(|other| other.until > now && other.by != hold.by);
+        self.holds.retain(|other| other.until > now && other.by != hold.by);
         if hold.quantity == 0 {
             return Ok(());
         }
@@ -188,8 +187,7 @@ impl Shelf {
         for hold in self.holds.iter_mut().filter(|hold| *hold.by == *by) {
             hold.quantity = (hold.quantity - quantity).max(0);
         }
-        self.holds
-            .retain(|hold| hold.until > now && hold.quantity > 0);
+        self.holds.retain(|hold| hold.until > now && hold.quantity > 0);
         self.stock -= quantity;
         Ok(())
     }
@@ -322,14 +320,10 @@ fn check_price(price: Money) -> Result<(), Refusal> {
 
 pub(crate) fn check_quantity(quantity: i64, least: i64) -> Result<(), Refusal> {
     if quantity < least {
-        return Err(Refusal::invalid(format!(
-            "a quantity must be at least {least}"
-        )));
+        return Err(Refusal::invalid(format!("a quantity must be at least {least}")));
     }
     if quantity > QUANTITY_MAX {
-        return Err(Refusal::invalid(format!(
-            "a quantity must be at most {QUANTITY_MAX}"
-        )));
+        return Err(Refusal::invalid(format!("a quantity must be at most {QUANTITY_MAX}")));
     }
     Ok(())
 }
@@ -349,10 +343,7 @@ fn list(draft: &mut Draft<'_>, seller: &Party, goods: Goods) -> Result<u64, Halt
     catalogue.items += 1;
     let id = catalogue.items;
     draft.put(&(), catalogue);
-    let shelf = Shelf {
-        stock: goods.quantity,
-        ..Shelf::default()
-    };
+    let shelf = Shelf { stock: goods.quantity, ..Shelf::default() };
     draft.put_counted(&id, shelf);
     let item = Item {
         id,
@@ -464,14 +455,7 @@ pub fn withdraw(draft: &mut Draft<'_>, seller: &Party, id: u64) -> Result<Option
         crate::picture::clear(draft, id)?;
     }
     note(draft, What::Withdrawn, &item, -stock, 0);
-    let fan = Fan {
-        was: item.price,
-        price: item.price,
-        left: 0,
-        back: false,
-        gone: true,
-        page: 0,
-    };
+    let fan = Fan { was: item.price, price: item.price, left: 0, back: false, gone: true, page: 0 };
     draft.put(&id, Shelf::default());
     let edit = save(draft, item)?;
     tell_wishers(draft, id, edit, fan)
@@ -487,14 +471,7 @@ pub(crate) fn announce_back(
     let Some(item) = draft.get::<Item>(&id)?.filter(|item| !item.gone) else {
         return Ok(None);
     };
-    let fan = Fan {
-        was: item.price,
-        price: item.price,
-        left,
-        back: true,
-        gone: false,
-        page: 0,
-    };
+    let fan = Fan { was: item.price, price: item.price, left, back: true, gone: false, page: 0 };
     // The edit's number identifies the task.
     let edit = save(draft, Item::clone(&item))?;
     tell_wishers(draft, id, edit, fan)

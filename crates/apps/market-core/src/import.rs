@@ -106,10 +106,7 @@ impl Fault {
     /// An invalid value in a column.
     #[must_use]
     pub fn invalid(column: Column, why: impl Into<Box<str>>) -> Self {
-        Self {
-            column: Some(column),
-            refusal: Refusal::invalid(why),
-        }
+        Self { column: Some(column), refusal: Refusal::invalid(why) }
     }
 }
 

@@ -116,22 +116,13 @@ impl Entry {
 
 impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            at,
-            item,
-            name,
-            left,
-            money,
-            who,
-            ..
-        } = self;
+        let Self { at, item, name, left, money, who, .. } = self;
         let units = self.by.unsigned_abs();
         write!(f, "{at}  ")?;
         match self.what {
-            What::Listed => write!(
-                f,
-                "listed     {units} x {name} (item {item}) by {who} at {money}"
-            )?,
+            What::Listed => {
+                write!(f, "listed     {units} x {name} (item {item}) by {who} at {money}")?
+            }
             What::Updated => {
                 let by = self.by;
                 write!(
@@ -147,10 +138,7 @@ impl fmt::Display for Entry {
                 )?;
             }
             What::Returned => {
-                write!(
-                    f,
-                    "returned   {units} x {name} (item {item}) from {who}, {left} left"
-                )?;
+                write!(f, "returned   {units} x {name} (item {item}) from {who}, {left} left")?;
             }
             What::Paid => write!(f, "paid       {money} by {who}")?,
             What::Refunded => write!(f, "refunded   {money} to {who}")?,

@@ -153,9 +153,6 @@ mod tests {
             let at = prefixes.position(|prefix| key.as_str().starts_with(&prefix));
             often[at.unwrap()] += 1;
         }
-        assert!(
-            often.iter().all(|count| (50..200).contains(count)),
-            "{often:?}"
-        );
+        assert!(often.iter().all(|count| (50..200).contains(count)), "{often:?}");
     }
 }

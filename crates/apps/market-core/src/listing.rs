@@ -70,10 +70,7 @@ impl Listing {
     /// Returns the listing with its category spelled out, for an item of the classic `category`.
     #[must_use]
     pub fn explicit(&self, category: Category) -> Self {
-        Self {
-            category: Some(self.category.unwrap_or_else(|| category.into())),
-            ..self.clone()
-        }
+        Self { category: Some(self.category.unwrap_or_else(|| category.into())), ..self.clone() }
     }
 
     /// Sets the category. The item's own must be set to [`CategoryId::classic`].
@@ -147,11 +144,7 @@ pub(crate) fn with_sku(
 
 fn variants(draft: &mut Draft<'_>, id: &(Party, Box<str>)) -> Result<Vec<Listed>, Halt> {
     let ids = draft.get::<Variants>(id)?.unwrap_or_default();
-    draft.need(
-        ids.0
-            .iter()
-            .flat_map(|id| [Item::key(id), Listing::key(id)]),
-    )?;
+    draft.need(ids.0.iter().flat_map(|id| [Item::key(id), Listing::key(id)]))?;
     let mut variants = Vec::new();
     for item in &ids.0 {
         let found = listed(draft, *item)?;
@@ -188,10 +181,7 @@ pub(crate) fn store(draft: &mut Draft<'_>, id: u64, listing: &Listing) -> Result
         draft.put(&key, Variants(ids.collect()));
     }
     if *old != *listing {
-        if let Some(category) = listing
-            .category
-            .filter(|_| old.category != listing.category)
-        {
+        if let Some(category) = listing.category.filter(|_| old.category != listing.category) {
             settings::current(draft)?.categories.existing(category)?;
         }
         draft.put(&id, listing.clone());
@@ -296,10 +286,7 @@ pub fn add_variant(
     if product.is_none() {
         let what = "the existing item's variant";
         first.option = text::required(&new.first_option, what, LABEL_CHARS_MAX)?;
-        let renamed = Item {
-            name: first.name(&item.name).into(),
-            ..item.clone()
-        };
+        let renamed = Item { name: first.name(&item.name).into(), ..item.clone() };
         fields_of(&renamed, 1).checked()?;
         goods::save(draft, renamed)?;
         store(draft, id, &first)?;
@@ -362,11 +349,7 @@ pub fn save(draft: &mut Draft<'_>, seller: &Party, id: u64, form: &Form) -> Resu
         let product = product.or_else(|| typed.product(&goods.name));
         goods.name = listing.name(product.unwrap_or(&goods.name));
         let shown = Some(fresh);
-        let form = Form {
-            shown,
-            goods,
-            listing,
-        };
+        let form = Form { shown, goods, listing };
         return Ok(Outcome::Conflict(reason, Box::new(form)));
     }
     let category = listing.category_of(&before);

@@ -227,13 +227,8 @@ impl Money {
         if !is_grouped(whole) || point.is_some_and(|point| whole.as_bytes().contains(&point)) {
             return Err(refuse("write it like 12.50"));
         }
-        let figures = whole
-            .chars()
-            .chain(part.chars())
-            .filter(char::is_ascii_digit);
-        let figures: String = figures
-            .chain("0".repeat(digits - part.len()).chars())
-            .collect();
+        let figures = whole.chars().chain(part.chars()).filter(char::is_ascii_digit);
+        let figures: String = figures.chain("0".repeat(digits - part.len()).chars()).collect();
         let minor = figures.parse().map_err(|_| refuse("it is too large"))?;
         Ok(Self::new(minor, currency))
     }
@@ -317,11 +312,7 @@ mod tests {
             ("\u{a5}1200", jpy, 1_200),
             ("$12 USD", Currency::USD, 1_200),
             ("US$ 12", Currency::USD, 1_200),
-            (
-                "\u{ff11}\u{ff12}\u{ff0e}\u{ff15}\u{ff10}",
-                Currency::USD,
-                1_250,
-            ),
+            ("\u{ff11}\u{ff12}\u{ff0e}\u{ff15}\u{ff10}", Currency::USD, 1_250),
             ("Fr. 1'299.\u{2013}", chf, 129_900),
             ("12,- kr", sek, 1_200),
             ("12 z\u{142}", pln, 1_200),
@@ -431,10 +422,7 @@ mod tests {
             }
         }
         for symbol in SYMBOLS.split_whitespace() {
-            assert!(
-                symbol.nfkc().eq(symbol.chars()),
-                "{symbol} is not normalized"
-            );
+            assert!(symbol.nfkc().eq(symbol.chars()), "{symbol} is not normalized");
         }
     }
 

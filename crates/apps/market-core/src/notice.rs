@@ -133,13 +133,9 @@ impl News {
     #[must_use]
     pub const fn item(&self) -> Option<(u64, i64, Money)> {
         match *self {
-            Self::Sold {
-                item, left, price, ..
-            }
+            Self::Sold { item, left, price, .. }
             | Self::Changed { item, left, price }
-            | Self::Cheaper {
-                item, left, price, ..
-            }
+            | Self::Cheaper { item, left, price, .. }
             | Self::Back { item, left, price } => Some((item, left, price)),
             Self::Returned { .. } | Self::Gone { .. } | Self::Order { .. } => None,
         }

@@ -432,11 +432,7 @@ fn settle(
 ) -> Result<(), Halt> {
     match method {
         Method::Direct => fulfil(draft, buyer, order, buyer.id()),
-        Method::Taken {
-            provider,
-            reference,
-            amount,
-        } => {
+        Method::Taken { provider, reference, amount } => {
             if *amount != order.total() {
                 let why = format!("{amount} were paid, but {} are due", order.total());
                 return Err(Refusal::State(why.into()).into());
@@ -453,15 +449,9 @@ fn settle(
             order.pay = Pay::Paid;
             fulfil(draft, buyer, order, buyer.id())
         }
-        Method::Later {
-            provider,
-            patience: hold,
-        } => {
+        Method::Later { provider, patience: hold } => {
             let until = draft.now().after(*hold);
-            order.pay = Pay::Due {
-                provider: provider.clone(),
-                until,
-            };
+            order.pay = Pay::Due { provider: provider.clone(), until };
             hold_all(draft, buyer.id(), order, until)?;
             payment::take_early(draft, buyer, order)
         }
@@ -474,17 +464,12 @@ fn merged(wanted: &[Wanted]) -> Result<BTreeMap<u64, Wanted>, Refusal> {
         return Err(Refusal::invalid("the order has no items"));
     }
     if wanted.len() > LINES_MAX {
-        return Err(Refusal::Limit(
-            format!("an order has at most {LINES_MAX} lines").into(),
-        ));
+        return Err(Refusal::Limit(format!("an order has at most {LINES_MAX} lines").into()));
     }
     let mut all: BTreeMap<u64, Wanted> = BTreeMap::new();
     for next in wanted {
         check_quantity(next.quantity, 1)?;
-        let line = all.entry(next.item).or_insert(Wanted {
-            quantity: 0,
-            ..*next
-        });
+        let line = all.entry(next.item).or_insert(Wanted { quantity: 0, ..*next });
         line.quantity += next.quantity;
         line.seen = line.seen.min(next.seen);
         check_quantity(line.quantity, 1)?;
@@ -566,14 +551,7 @@ pub(crate) fn fulfil(
         }
         let price = Money::new(line.price, order.currency);
         let left = shelf.stock;
-        note(
-            draft,
-            What::Sold,
-            line,
-            (-line.quantity, left),
-            buyer,
-            order,
-        );
+        note(draft, What::Sold, line, (-line.quantity, left), buyer, order);
         put_shelf(draft, line.item, shelf);
         let news = News::Sold {
             item: line.item,
@@ -597,11 +575,7 @@ pub(crate) fn fulfil(
 pub fn can_be_had(draft: &mut Draft<'_>, order: &Order) -> Result<bool, Halt> {
     let keys = order.lines.iter();
     draft.need(keys.flat_map(|line| {
-        [
-            Item::key(&line.item),
-            Shelf::key(&line.item),
-            Inbox::key(&line.seller),
-        ]
+        [Item::key(&line.item), Shelf::key(&line.item), Inbox::key(&line.seller)]
     }))?;
     let holder = holder(&order.id);
     for line in &order.lines {
@@ -626,11 +600,7 @@ pub(crate) fn hold_all(
     for line in &order.lines {
         let mut shelf = shelf(draft, line.item)?;
         shelf.holds.retain(|hold| *hold.by != *previous);
-        let hold = Hold {
-            by: holder(&order.id).into(),
-            quantity: line.quantity,
-            until,
-        };
+        let hold = Hold { by: holder(&order.id).into(), quantity: line.quantity, until };
         shelf.hold(hold, now).map_err(|kept| not_kept(line, kept))?;
         put_shelf(draft, line.item, shelf);
     }
@@ -649,11 +619,7 @@ pub(crate) fn release(draft: &mut Draft<'_>, order: &Order) -> Result<(), Halt> 
 }
 
 fn too_few(line: &Line, left: i64) -> Refusal {
-    Refusal::TooFew {
-        item: line.item,
-        name: line.name.clone(),
-        left,
-    }
+    Refusal::TooFew { item: line.item, name: line.name.clone(), left }
 }
 
 fn not_kept(line: &Line, kept: ReserveFailure) -> Refusal {

@@ -59,11 +59,7 @@ impl Party {
     /// The account with this name and generation `life`, counted from 1.
     #[must_use]
     pub fn account_again(name: &str, life: u64) -> Self {
-        let life = if life > 1 {
-            life.to_string()
-        } else {
-            String::new()
-        };
+        let life = if life > 1 { life.to_string() } else { String::new() };
         Self(format!("{ACCOUNT}{life}:{name}").into())
     }
 

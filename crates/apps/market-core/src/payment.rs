@@ -42,13 +42,7 @@ pub struct Payment {
 
 impl Payment {
     pub(crate) fn new(provider: &str, reference: &str, amount: Money, at: Moment) -> Self {
-        Self {
-            provider: provider.into(),
-            reference: reference.into(),
-            amount,
-            at,
-            back: 0,
-        }
+        Self { provider: provider.into(), reference: reference.into(), amount, at, back: 0 }
     }
 }
 

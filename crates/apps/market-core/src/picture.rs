@@ -241,11 +241,7 @@ fn with_room(
     picture: &Picture,
 ) -> Result<Option<Gallery>, Halt> {
     let gallery = own_gallery(draft, seller, item)?;
-    if gallery
-        .pictures
-        .iter()
-        .any(|it| it.source == picture.source)
-    {
+    if gallery.pictures.iter().any(|it| it.source == picture.source) {
         return Ok(None);
     }
     if gallery.pictures.len() >= PICTURES_MAX {

@@ -98,13 +98,9 @@ pub fn grant(
         reason: text::line(&request.reason, "the reason", NOTE_CHARS_MAX)?,
         at: draft.now(),
     };
-    let is_repeated = order
-        .refunds_of(seller)
-        .nth(request.shown)
-        .is_some_and(|it| {
-            (it.amount, &it.returned, &it.reason)
-                == (credit.amount, &credit.returned, &credit.reason)
-        });
+    let is_repeated = order.refunds_of(seller).nth(request.shown).is_some_and(|it| {
+        (it.amount, &it.returned, &it.reason) == (credit.amount, &credit.returned, &credit.reason)
+    });
     if is_repeated {
         return Ok(Vec::new());
     }
@@ -140,9 +136,7 @@ fn check(order: &Order, credit: &Credit, shown: usize) -> Result<(), Refusal> {
         return refuse("not refunded: another refund was made after this page was shown");
     }
     if credit.amount < 0 || (credit.amount == 0 && credit.returned.is_empty()) {
-        return Err(Refusal::invalid(
-            "enter an amount above 0, or units to restock",
-        ));
+        return Err(Refusal::invalid("enter an amount above 0, or units to restock"));
     }
     let left = order.refundable(seller);
     if credit.amount > left.minor {

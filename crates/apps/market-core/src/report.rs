@@ -15,9 +15,8 @@ pub const HEADER: &str = "\u{feff}order,date,status,payment,buyer,seller,type,id
     city,region,postal_code,country,phone,address\r\n";
 
 /// A spreadsheet evaluates a cell that starts with one of these; some also take full-width forms.
-const FORMULA_STARTS: [char; 8] = [
-    '=', '+', '-', '@', '\u{ff1d}', '\u{ff0b}', '\u{ff0d}', '\u{ff20}',
-];
+const FORMULA_STARTS: [char; 8] =
+    ['=', '+', '-', '@', '\u{ff1d}', '\u{ff0b}', '\u{ff0d}', '\u{ff20}'];
 
 /// The state of one seller's part of an order.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -37,13 +36,8 @@ pub enum Status {
 
 impl Status {
     /// All states.
-    pub const ALL: [Self; 5] = [
-        Self::Unpaid,
-        Self::Open,
-        Self::Shipped,
-        Self::Refunded,
-        Self::Cancelled,
-    ];
+    pub const ALL: [Self; 5] =
+        [Self::Unpaid, Self::Open, Self::Shipped, Self::Refunded, Self::Cancelled];
 
     /// The state of a seller's part.
     #[must_use]
@@ -148,10 +142,7 @@ fn date(text: &str) -> Result<String, Refusal> {
     let is_valid = text.split('-').enumerate().all(|(at, part)| {
         fields.get(at).is_some_and(|(digits, range)| {
             let is_number = part.len() == *digits && part.bytes().all(|it| it.is_ascii_digit());
-            is_number
-                && part
-                    .parse()
-                    .is_ok_and(|number: u32| range.contains(&number))
+            is_number && part.parse().is_ok_and(|number: u32| range.contains(&number))
         })
     });
     if !is_valid && !text.is_empty() {
@@ -186,11 +177,7 @@ pub fn rows(buyer: &Party, order: &Order, seller: &Party) -> String {
         let sku = order.details.skus.get(&line.item).map_or("", |sku| sku);
         let texts = ["item", &line.item.to_string(), sku, &line.name];
         let (units, total) = (line.quantity.to_string(), amount(line.total()));
-        row(
-            order.at,
-            texts,
-            [units, money(line.price), money(line.off), total],
-        );
+        row(order.at, texts, [units, money(line.price), money(line.off), total]);
     }
     let none = String::new;
     if let Some(charge) = order.details.shipping.get(seller) {
@@ -200,11 +187,7 @@ pub fn rows(buyer: &Party, order: &Order, seller: &Party) -> String {
     for refund in order.refunds_of(seller) {
         let units = -refund.returned.values().sum::<i64>();
         let numbers = [units.to_string(), none(), none(), money(-refund.amount)];
-        row(
-            refund.at,
-            ["refund", &refund.id, "", &refund.reason],
-            numbers,
-        );
+        row(refund.at, ["refund", &refund.id, "", &refund.reason], numbers);
     }
     rows
 }

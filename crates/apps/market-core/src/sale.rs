@@ -60,10 +60,7 @@ pub(crate) fn begin(draft: &mut Draft<'_>, buyer: &Party, order: &Order) {
     for (seller, _) in order.sellers() {
         if has_desk(seller) {
             let id = (seller.clone(), Todo::Open, order.at, order.id.clone());
-            let sale = Sale {
-                buyer: buyer.clone(),
-                order: order.id.clone(),
-            };
+            let sale = Sale { buyer: buyer.clone(), order: order.id.clone() };
             // The order is written in the same transaction, and guards this record.
             draft.put_counted(&id, sale);
         }
@@ -85,10 +82,7 @@ pub(crate) fn end(
     if draft.get::<Sale>(&id)?.is_some() {
         draft.remove::<Sale>(&id);
         id.1 = Todo::Done;
-        let sale = Sale {
-            buyer: buyer.clone(),
-            order: order.id.clone(),
-        };
+        let sale = Sale { buyer: buyer.clone(), order: order.id.clone() };
         draft.put_counted(&id, sale);
     }
     Ok(())

@@ -157,11 +157,7 @@ impl Posting {
     }
 
     const fn weight(self) -> u16 {
-        if self.0 & 1 == 1 {
-            IN_NAME
-        } else {
-            IN_DESCRIPTION
-        }
+        if self.0 & 1 == 1 { IN_NAME } else { IN_DESCRIPTION }
     }
 }
 
@@ -490,11 +486,7 @@ mod tests {
     fn pages_go_on_where_they_ended_whatever_comes_and_goes() {
         let mut index = index();
         for order in [Order::Best, Order::Newest, Order::Cheapest] {
-            let mut asked = Query {
-                order,
-                most: 2,
-                ..query("")
-            };
+            let mut asked = Query { order, most: 2, ..query("") };
             let mut seen = Vec::new();
             loop {
                 let found = index.find(&asked);
@@ -568,11 +560,7 @@ mod tests {
         let word = "abcdefghijklmnopqrstuvwxyz012345";
         let mut index = Index::default();
         index.insert(&item(1, word, "", 1_000));
-        for typed in [
-            word.replace('k', "x"),
-            word.replace('k', ""),
-            word.replace('k', "kx"),
-        ] {
+        for typed in [word.replace('k', "x"), word.replace('k', ""), word.replace('k', "kx")] {
             assert_eq!(index.find(&query(&typed)).items, [1], "{typed}");
         }
     }
@@ -601,10 +589,7 @@ mod tests {
         }
         // Renamed items move in the name buffer, which is compacted along the way.
         for round in 0..500 {
-            let (old, new) = (
-                format!("Lampshade {round}"),
-                format!("Lampshade {}", round + 1),
-            );
+            let (old, new) = (format!("Lampshade {round}"), format!("Lampshade {}", round + 1));
             let was = if round == 0 { "Lampshade" } else { &*old };
             index.remove(&item(4, was, "Linen", 1_500));
             index.insert(&item(4, &new, "Linen", 1_500));

@@ -88,24 +88,9 @@ impl Settings {
         let name = text::required(&typed.name, what, LABEL_CHARS_MAX)?;
         self.name = text::merge(what, &shown.name, &name, &self.name)?;
         for (what, shown, typed, current) in [
-            (
-                "the tagline",
-                &shown.tagline,
-                &typed.tagline,
-                &mut self.tagline,
-            ),
-            (
-                "the contact",
-                &shown.contact,
-                &typed.contact,
-                &mut self.contact,
-            ),
-            (
-                "the price note",
-                &shown.price_note,
-                &typed.price_note,
-                &mut self.price_note,
-            ),
+            ("the tagline", &shown.tagline, &typed.tagline, &mut self.tagline),
+            ("the contact", &shown.contact, &typed.contact, &mut self.contact),
+            ("the price note", &shown.price_note, &typed.price_note, &mut self.price_note),
         ] {
             let typed = text::line(typed, what, NOTE_CHARS_MAX)?;
             *current = text::merge(what, shown, &typed, current)?;

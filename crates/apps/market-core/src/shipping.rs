@@ -121,9 +121,7 @@ pub fn remove_rate(draft: &mut Draft<'_>, seller: &Party, id: u64) -> Result<(),
     let mut rates = Rates::clone(&*draft.get::<Rates>(seller)?.unwrap_or_default());
     let at = rates.list.iter().position(|(other, _)| *other == id);
     let why = "this rate has already been changed or removed";
-    rates
-        .list
-        .remove(at.ok_or_else(|| Refusal::State(why.into()))?);
+    rates.list.remove(at.ok_or_else(|| Refusal::State(why.into()))?);
     draft.put(seller, rates);
     Ok(())
 }

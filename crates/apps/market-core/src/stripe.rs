@@ -45,9 +45,7 @@ const THREE_DECIMAL: [&str; 5] = ["BHD", "JOD", "KWD", "OMR", "TND"];
 pub fn to_amount(money: Money) -> Result<i64, Refusal> {
     let (ours, theirs) = (money.currency.digits(), digits(money.currency));
     rescale(money.minor, ours, theirs).ok_or_else(|| {
-        Refusal::invalid(format!(
-            "Stripe cannot charge {money}: it has too many decimal places"
-        ))
+        Refusal::invalid(format!("Stripe cannot charge {money}: it has too many decimal places"))
     })
 }
 
@@ -170,10 +168,7 @@ pub fn advance(
     seen: &Checkout,
     state: &State,
 ) -> Result<bool, Halt> {
-    let next = Checkout {
-        state: state.clone(),
-        ..seen.clone()
-    };
+    let next = Checkout { state: state.clone(), ..seen.clone() };
     let current = draft.get::<Checkout>(id)?;
     if current.as_deref() != Some(seen) {
         return Ok(current.as_deref() == Some(&next));
@@ -251,11 +246,9 @@ pub fn on_session(
 }
 
 fn message(session: &Session, event: Event) -> Result<Message, Refusal> {
-    let (Some(reference), Some(amount), Some(currency)) = (
-        &session.payment_intent,
-        session.amount_total,
-        &session.currency,
-    ) else {
+    let (Some(reference), Some(amount), Some(currency)) =
+        (&session.payment_intent, session.amount_total, &session.currency)
+    else {
         let why = "the session lacks `payment_intent`, `amount_total` or `currency`";
         return Err(Refusal::invalid(why));
     };
@@ -313,11 +306,7 @@ pub fn refund_failed(
     if draft.get::<FailedRefund>(id)?.is_some() || draft.get::<Order>(&order)?.is_none() {
         return Ok(());
     }
-    let failed = FailedRefund {
-        refund: refund.clone(),
-        reason: reason.into(),
-        is_settled: false,
-    };
+    let failed = FailedRefund { refund: refund.clone(), reason: reason.into(), is_settled: false };
     draft.put(id, failed);
     queue_failed_refund(draft, refund, reason)?;
     let amount = refund.amount;
@@ -333,10 +322,7 @@ pub fn refund_failed(
 pub fn settle(draft: &mut Draft<'_>, id: &str) -> Result<(), Halt> {
     let failed = draft.get::<FailedRefund>(id)?;
     let failed = failed.ok_or_else(|| Refusal::Unknown("such refund".into()))?;
-    let settled = FailedRefund {
-        is_settled: true,
-        ..FailedRefund::clone(&failed)
-    };
+    let settled = FailedRefund { is_settled: true, ..FailedRefund::clone(&failed) };
     draft.put(id, settled);
     Ok(())
 }

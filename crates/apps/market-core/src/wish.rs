@@ -96,11 +96,7 @@ pub fn wish(draft: &mut Draft<'_>, buyer: &Party, item: u64) -> Result<(), Halt>
     list.parties.push(buyer.clone());
     draft.put(&(item, page), list);
     draft.put(&item, Wishers { noted: noted + 1 });
-    let wish = Wish {
-        page,
-        at: draft.now(),
-        price: found.price,
-    };
+    let wish = Wish { page, at: draft.now(), price: found.price };
     draft.put(&id, wish);
     Ok(())
 }
@@ -137,10 +133,7 @@ impl FanId {
     #[must_use]
     pub fn of_key(key: &str) -> Option<Self> {
         let (item, edit) = key.strip_prefix(FANS)?.split_once('/')?;
-        Some(Self {
-            item: item.parse().ok()?,
-            edit: edit.parse().ok()?,
-        })
+        Some(Self { item: item.parse().ok()?, edit: edit.parse().ok()? })
     }
 }
 
@@ -173,21 +166,14 @@ impl Fan {
     /// The notification for one wisher. Classic clients get every update and no withdrawal;
     /// accounts get price drops, restocks and withdrawals.
     fn news(&self, party: &Party, item: u64) -> Option<News> {
-        let Self {
-            was, price, left, ..
-        } = *self;
+        let Self { was, price, left, .. } = *self;
         if party.address().is_some() {
             return (!self.gone).then_some(News::Changed { item, left, price });
         }
         if self.gone {
             Some(News::Gone { item })
         } else if price.minor < was.minor && left > 0 {
-            Some(News::Cheaper {
-                item,
-                left,
-                was,
-                price,
-            })
+            Some(News::Cheaper { item, left, was, price })
         } else if self.back {
             Some(News::Back { item, left, price })
         } else {
@@ -276,10 +262,7 @@ pub(crate) fn retract_rating(
 ) -> Result<(), Halt> {
     let id = (item, buyer.clone());
     // Classic ratings need no purchase.
-    let Some(rated) = draft
-        .get::<Rated>(&id)?
-        .filter(|_| buyer.address().is_none())
-    else {
+    let Some(rated) = draft.get::<Rated>(&id)?.filter(|_| buyer.address().is_none()) else {
         return Ok(());
     };
     let basis = draft.get::<RatedOrder>(&id)?;
@@ -309,9 +292,7 @@ pub fn rate(
     stars: i64,
     bought: Option<&OrderId>,
 ) -> Result<(), Halt> {
-    let stars = u64::try_from(stars)
-        .ok()
-        .filter(|stars| (1..=5).contains(stars));
+    let stars = u64::try_from(stars).ok().filter(|stars| (1..=5).contains(stars));
     let stars = stars.ok_or_else(|| Refusal::invalid("a rating is 1 to 5 stars"))?;
     let id = (item, buyer.clone());
     draft.need([Item::key(&item), Rated::key(&id)])?;

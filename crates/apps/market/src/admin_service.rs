@@ -188,12 +188,7 @@ impl AdminService {
         Ok(pb::ImportReply {
             item_id: done.id,
             is_new: done.is_new,
-            goods: Some(as_message(
-                &seller,
-                done.goods,
-                &done.listing,
-                &done.category,
-            )),
+            goods: Some(as_message(&seller, done.goods, &done.listing, &done.category)),
         })
     }
 
@@ -247,11 +242,7 @@ impl Service for AdminService {
         let records = self.site.shop.records.clone();
         tokio::spawn(async move {
             if let Err(refusal) = lines(&records, &asked, &sender).await {
-                drop(
-                    sender
-                        .send(Err(Status::unavailable(refusal.to_string())))
-                        .await,
-                );
+                drop(sender.send(Err(Status::unavailable(refusal.to_string()))).await);
             }
         });
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
@@ -276,9 +267,7 @@ impl Service for AdminService {
             ..pb::ImportRequest::default()
         };
         let done = self.import_row(asked, Ambiguity::UpdateNewest).await;
-        let pb::ImportReply {
-            item_id, is_new, ..
-        } = done.map_err(refused)?;
+        let pb::ImportReply { item_id, is_new, .. } = done.map_err(refused)?;
         Ok(Response::new(pb::PutReply { item_id, is_new }))
     }
 
@@ -287,9 +276,7 @@ impl Service for AdminService {
         request: Request<pb::ImportRequest>,
     ) -> Result<Response<pb::ImportReply>, Status> {
         is_from_here(&request)?;
-        let done = self
-            .import_row(request.into_inner(), Ambiguity::Refuse)
-            .await;
+        let done = self.import_row(request.into_inner(), Ambiguity::Refuse).await;
         done.map(Response::new).map_err(refused)
     }
 

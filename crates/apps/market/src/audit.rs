@@ -41,11 +41,7 @@ pub(crate) async fn audit(shop: &Shop) -> Result<Report, Refusal> {
 async fn read(records: &Records, snapshot: &Snapshot) -> Result<Report, Refusal> {
     let key = Snapshot::key(&());
     let value = serde_json::to_vec(snapshot).expect("a snapshot is a string");
-    let lease = Lease {
-        store: &records.store,
-        key: key.as_str().as_bytes(),
-        value: &value,
-    };
+    let lease = Lease { store: &records.store, key: key.as_str().as_bytes(), value: &value };
     lease.acquire().await?;
     let begun = now();
     let listed = tokio::select! {

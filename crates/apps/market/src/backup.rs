@@ -47,11 +47,8 @@ pub(crate) async fn begin(site: &Site) -> Result<mpsc::Receiver<Piece>, Status> 
     };
     let pictures = site.services.pictures.external.clone();
     let (sender, pieces) = mpsc::channel(PIECES_MAX);
-    let mut client = Client {
-        sender,
-        closing: site.shop.closing.clone(),
-        runtime: Handle::current(),
-    };
+    let mut client =
+        Client { sender, closing: site.shop.closing.clone(), runtime: Handle::current() };
     spawn_blocking(move || {
         let _permit = permit;
         if let Err(status) = copy(source, pictures.as_deref(), &mut client) {
@@ -80,10 +77,7 @@ fn copy(
         } else {
             // One lost picture must not prevent the backup of all orders.
             let (data, missing_picture) = (Vec::new(), name.clone());
-            client.send(Ok(BackupPiece {
-                data,
-                missing_picture,
-            }))?;
+            client.send(Ok(BackupPiece { data, missing_picture }))?;
         }
     }
     client.send_data(&excerpt.finish())
@@ -111,10 +105,7 @@ impl Client {
     fn send_data(&mut self, bytes: &[u8]) -> Result<(), Status> {
         for data in bytes.chunks(PIECE_BYTES_MAX).map(<[u8]>::to_vec) {
             let missing_picture = String::new();
-            self.send(Ok(BackupPiece {
-                data,
-                missing_picture,
-            }))?;
+            self.send(Ok(BackupPiece { data, missing_picture }))?;
         }
         Ok(())
     }
@@ -139,8 +130,7 @@ impl Files {
         }
         let kind = key.strip_prefix("market/{").unwrap_or_default();
         if kind.starts_with(FILE_KIND) {
-            self.stored
-                .extend(key.rsplit('/').next().map(str::to_owned));
+            self.stored.extend(key.rsplit('/').next().map(str::to_owned));
         }
         PREFIXES.iter().any(|prefix| key.starts_with(prefix))
     }

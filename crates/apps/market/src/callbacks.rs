@@ -173,17 +173,8 @@ impl CallbackSender {
         }
         let name = self.name.as_bytes();
         let txn = Txn::new();
-        let txn = if has {
-            txn.if_value(LEASE_KEY, name)
-        } else {
-            txn.if_absent(LEASE_KEY)
-        };
-        match self
-            .records
-            .store
-            .transact(&txn.put_for(LEASE_KEY, name, LEASE))
-            .await
-        {
+        let txn = if has { txn.if_value(LEASE_KEY, name) } else { txn.if_absent(LEASE_KEY) };
+        match self.records.store.transact(&txn.put_for(LEASE_KEY, name, LEASE)).await {
             Ok(done) => {
                 if done.succeeded && !has {
                     info!("acquired the lease for delivering callbacks");
@@ -297,11 +288,7 @@ impl CallbackSender {
     async fn note(&self, party: &Party, heard: Heard) -> Result<(), Undelivered> {
         let key = Heard::key(party);
         let value = format!("{{\"last\":{}}}", heard.last);
-        let noted = self
-            .records
-            .store
-            .put(key.as_str().as_bytes(), value.as_bytes())
-            .await;
+        let noted = self.records.store.put(key.as_str().as_bytes(), value.as_bytes()).await;
         noted.map_err(|error| unreadable(&error))?;
         Ok(())
     }
@@ -330,18 +317,9 @@ impl CallbackSender {
         let found = self.find(address, calls).await?;
         let target = found.into_iter().find(|found| may_call(*found, self.reach));
         let target = target.ok_or(Undelivered::Nowhere)?;
-        let endpoint = grpc::endpoint(target)?
-            .connect_timeout(CONNECT)
-            .timeout(ANSWER);
-        let tls = self
-            .tls
-            .clone()
-            .filter(|_| !target.ip().to_canonical().is_loopback());
-        let connector = tls.map(|tls| grpc::Connector {
-            tls,
-            place: target,
-            name: address.into(),
-        });
+        let endpoint = grpc::endpoint(target)?.connect_timeout(CONNECT).timeout(ANSWER);
+        let tls = self.tls.clone().filter(|_| !target.ip().to_canonical().is_loopback());
+        let connector = tls.map(|tls| grpc::Connector { tls, place: target, name: address.into() });
         let connected = timeout(CONNECT, grpc::connect(&endpoint, connector)).await;
         Ok(connected.map_err(|_| Undelivered::Silent)??)
     }

@@ -90,11 +90,7 @@ struct Refresh {
 
 impl Catalogue {
     pub(crate) fn new(records: Records) -> Self {
-        Self {
-            records,
-            known: RwLock::default(),
-            last_refresh: Mutex::default(),
-        }
+        Self { records, known: RwLock::default(), last_refresh: Mutex::default() }
     }
 
     /// Finds items by a substring of their name, optionally in one category. Returns up to `most`
@@ -124,10 +120,7 @@ impl Catalogue {
         let (found, count) = {
             let known = self.known.read();
             match known.sellers.get(seller) {
-                Some(stall) => (
-                    known.entries(stall.items.iter().take(most)),
-                    stall.items.len(),
-                ),
+                Some(stall) => (known.entries(stall.items.iter().take(most)), stall.items.len()),
                 None => (Vec::new(), 0),
             }
         };
@@ -145,21 +138,14 @@ impl Catalogue {
         let (found, count, has_more) = {
             let known = self.known.read();
             let none = BTreeSet::new();
-            let ids = known
-                .sellers
-                .get(seller)
-                .map_or(&none, |stall| &stall.items);
+            let ids = known.sellers.get(seller).map_or(&none, |stall| &stall.items);
             let mut rest = ids.range((Bound::Excluded(after), Bound::Unbounded));
             let found = known.entries(rest.by_ref().take(most));
             (found, ids.len(), rest.next().is_some())
         };
         let next = found.last().map(|item| item.id).filter(|_| has_more);
         let offers = self.offers(found).await?;
-        Ok(OfferPage {
-            offers,
-            count,
-            next,
-        })
+        Ok(OfferPage { offers, count, next })
     }
 
     /// Returns the currency of most of the loaded web shop items.
@@ -232,12 +218,7 @@ impl Catalogue {
             }
             let edits = self.known.read().edits;
             let has_changed = core::mem::replace(&mut known, edits) != edits;
-            sleep(if has_changed {
-                RECHECK_INTERVAL
-            } else {
-                CHECK_INTERVAL
-            })
-            .await;
+            sleep(if has_changed { RECHECK_INTERVAL } else { CHECK_INTERVAL }).await;
         }
     }
 
@@ -246,11 +227,8 @@ impl Catalogue {
         self.follow().await?;
         let known = self.known.read();
         let stall = known.sellers.get(seller).into_iter();
-        let found = stall.flat_map(|stall| {
-            stall
-                .names
-                .range((name.into(), 0)..=(name.into(), u64::MAX))
-        });
+        let found =
+            stall.flat_map(|stall| stall.names.range((name.into(), 0)..=(name.into(), u64::MAX)));
         Ok(found.map(|(_, id)| *id).collect())
     }
 
@@ -284,9 +262,7 @@ impl Catalogue {
         let shelves: HashMap<_, _> = shelves.into_iter().collect();
         let (now, known) = (now(), self.known.read());
         let offers = items.into_iter().map(|item| Offer {
-            left: shelves
-                .get(&Shelf::key(&item.id))
-                .map_or(0, |shelf| shelf.free(now)),
+            left: shelves.get(&Shelf::key(&item.id)).map_or(0, |shelf| shelf.free(now)),
             price: item.price,
             listing: known.listings.get(&item.id).cloned(),
             item,
@@ -305,10 +281,7 @@ impl Catalogue {
         }
         let begun = Instant::now();
         let outcome = self.refresh().await;
-        *last_refresh = Some(Refresh {
-            begun,
-            outcome: outcome.clone(),
-        });
+        *last_refresh = Some(Refresh { begun, outcome: outcome.clone() });
         outcome
     }
 

@@ -119,9 +119,9 @@ impl Classic {
     async fn may_hear(&self, party: &Party, uuid: &str) -> Result<(), Refusal> {
         let found = self.shop.records.get::<Seller>(party).await?;
         match found {
-            Some(seller) if !seller.is_proven_by(uuid) => Err(Refusal::Forbidden(
-                format!("that is not the uuid of {party}").into(),
-            )),
+            Some(seller) if !seller.is_proven_by(uuid) => {
+                Err(Refusal::Forbidden(format!("that is not the uuid of {party}").into()))
+            }
             _ => Ok(()),
         }
     }
@@ -170,11 +170,7 @@ impl Market for Classic {
             self.shop.counter.run(rule).await
         };
         let (status, reason, item_id) = told(done.await)?;
-        Ok(Response::new(pb::SellItemReply {
-            status,
-            reason,
-            item_id,
-        }))
+        Ok(Response::new(pb::SellItemReply { status, reason, item_id }))
     }
 
     async fn update_item(
@@ -183,9 +179,7 @@ impl Market for Classic {
     ) -> Answer<pb::UpdateItemReply> {
         let asked = request.into_inner();
         let (id, address) = (asked.item_id, plain(&asked.seller_address));
-        self.shop
-            .console
-            .say(|| format!("Update Item {id} request from {address}"));
+        self.shop.console.say(|| format!("Update Item {id} request from {address}"));
         let done = async {
             let party = Party::at(&asked.seller_address)?;
             let change = Change {
@@ -211,9 +205,7 @@ impl Market for Classic {
     ) -> Answer<pb::DeleteItemReply> {
         let asked = request.into_inner();
         let (id, address) = (asked.item_id, plain(&asked.seller_address));
-        self.shop
-            .console
-            .say(|| format!("Delete Item {id} request from {address}"));
+        self.shop.console.say(|| format!("Delete Item {id} request from {address}"));
         let done = async {
             let party = Party::at(&asked.seller_address)?;
             let rule = move |draft: &mut Draft<'_>| {
@@ -233,12 +225,7 @@ impl Market for Classic {
         request: Request<pb::DisplaySellerItemsRequest>,
     ) -> Answer<pb::DisplaySellerItemsReply> {
         let asked = request.into_inner();
-        let line = || {
-            format!(
-                "Display Items request from {}",
-                plain(&asked.seller_address)
-            )
-        };
+        let line = || format!("Display Items request from {}", plain(&asked.seller_address));
         self.shop.console.say(line);
         let done = async {
             let party = Party::at(&asked.seller_address)?;
@@ -253,11 +240,7 @@ impl Market for Classic {
             Ok(Self::shown(found))
         };
         let (status, reason, (items, more)) = told(done.await)?;
-        Ok(Response::new(pb::DisplaySellerItemsReply {
-            status,
-            reason: reason + &more,
-            items,
-        }))
+        Ok(Response::new(pb::DisplaySellerItemsReply { status, reason: reason + &more, items }))
     }
 
     async fn search_item(
@@ -275,18 +258,11 @@ impl Market for Classic {
         });
         let done = async {
             let category = known_category(asked.category)?;
-            let found = self
-                .shop
-                .catalogue
-                .find(&asked.item_name, category, ITEMS_MAX);
+            let found = self.shop.catalogue.find(&asked.item_name, category, ITEMS_MAX);
             Ok(Self::shown(found.await?))
         };
         let (status, reason, (items, more)) = told(done.await)?;
-        Ok(Response::new(pb::SearchItemReply {
-            status,
-            reason: reason + &more,
-            items,
-        }))
+        Ok(Response::new(pb::SearchItemReply { status, reason: reason + &more, items }))
     }
 
     async fn buy_item(&self, request: Request<pb::BuyItemRequest>) -> Answer<pb::BuyItemReply> {
@@ -295,19 +271,13 @@ impl Market for Classic {
         let asked = request.into_inner();
         let (id, quantity) = (asked.item_id, asked.quantity);
         let buyer = plain(&asked.buyer_address);
-        self.shop
-            .console
-            .say(|| format!("Buy request {quantity} of item {id}, from {buyer}"));
+        self.shop.console.say(|| format!("Buy request {quantity} of item {id}, from {buyer}"));
         let done = async {
             let purchase = Purchase {
                 buyer: Party::at(&asked.buyer_address)?,
                 // The original has no request keys: each call without one is a purchase.
                 request: key.unwrap_or_else(|| self.shop.new_key()),
-                wanted: vec![Wanted {
-                    item: id,
-                    quantity,
-                    seen: None,
-                }],
+                wanted: vec![Wanted { item: id, quantity, seen: None }],
                 coupon: None,
                 method: Method::Direct,
             };
@@ -324,9 +294,7 @@ impl Market for Classic {
     ) -> Answer<pb::AddToWishListReply> {
         let asked = request.into_inner();
         let (id, buyer) = (asked.item_id, plain(&asked.buyer_address));
-        self.shop
-            .console
-            .say(|| format!("Wishlist request of item {id}, from {buyer}"));
+        self.shop.console.say(|| format!("Wishlist request of item {id}, from {buyer}"));
         let done = async {
             let buyer = Party::at(&asked.buyer_address)?;
             let rule = move |draft: &mut Draft<'_>| wish::wish(draft, &buyer, id);
@@ -340,9 +308,7 @@ impl Market for Classic {
         let asked = request.into_inner();
         let (id, stars) = (asked.item_id, asked.stars);
         let buyer = plain(&asked.buyer_address);
-        self.shop
-            .console
-            .say(|| format!("{buyer} rated item {id} with {stars} stars."));
+        self.shop.console.say(|| format!("{buyer} rated item {id} with {stars} stars."));
         let done = async {
             let buyer = Party::at(&asked.buyer_address)?;
             let rule = move |draft: &mut Draft<'_>| classic::rate(draft, &buyer, id, stars);
@@ -398,22 +364,14 @@ async fn stream(
                 continue;
             };
             let (number, item) = (notice.number, Some(item));
-            if sender
-                .send(Ok(pb::Notification { number, item }))
-                .await
-                .is_err()
-            {
+            if sender.send(Ok(pb::Notification { number, item })).await.is_err() {
                 return Ok(());
             }
         }
         notices = shop.news(party, after, &mut subscription).await?;
         if notices.is_empty() {
             let (number, item) = (after, None);
-            if sender
-                .send(Ok(pb::Notification { number, item }))
-                .await
-                .is_err()
-            {
+            if sender.send(Ok(pb::Notification { number, item })).await.is_err() {
                 return Ok(());
             }
         }

@@ -71,11 +71,7 @@ impl Ear {
     /// If the address cannot be bound.
     pub fn open(address: &str, reach: Reach, tls: Option<Tls>) -> Result<Self, listen::Error> {
         let listener = listen::bind(address, reach)?.listener()?;
-        Ok(Self {
-            listener,
-            reach,
-            tls,
-        })
+        Ok(Self { listener, reach, tls })
     }
 
     /// The bound address, with the port that the system chose.

@@ -10,13 +10,7 @@ pub(crate) fn arrivals(
     tls: Option<Tls>,
     speech: Speech,
 ) -> Arrivals {
-    let entrance = Entrance {
-        reach,
-        tls,
-        speech,
-        refusal: HTTP_REFUSAL,
-        guests: None,
-    };
+    let entrance = Entrance { reach, tls, speech, refusal: HTTP_REFUSAL, guests: None };
     Arrivals::new(listener, entrance)
 }
 

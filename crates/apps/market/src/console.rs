@@ -47,9 +47,7 @@ impl Console {
                 thread::sleep(TOGETHER);
             }
         };
-        thread::Builder::new()
-            .name("console".to_owned())
-            .spawn(print)?;
+        thread::Builder::new().name("console".to_owned()).spawn(print)?;
         Ok(Self(Some(sender)))
     }
 

@@ -56,12 +56,7 @@ pub(crate) fn open(
     tasks: Arc<Tasks>,
 ) -> (Counter, Committer) {
     let (sender, requests) = mpsc::channel(WAITING_MAX);
-    let committer = Committer {
-        desk: Desk::new(name),
-        records,
-        requests,
-        notifier,
-    };
+    let committer = Committer { desk: Desk::new(name), records, requests, notifier };
     (Counter(sender, tasks), committer)
 }
 

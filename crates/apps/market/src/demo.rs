@@ -64,18 +64,8 @@ const SELLERS: &[(&str, Category, &[Sample])] = &[
                 11_900,
                 6,
             ),
-            (
-                "Torch with a crank",
-                "One minute of turning is twenty minutes of light.",
-                1_850,
-                25,
-            ),
-            (
-                "Kitchen scales",
-                "To 5 kg in steps of 1 g. Runs on two AAA batteries.",
-                2_290,
-                0,
-            ),
+            ("Torch with a crank", "One minute of turning is twenty minutes of light.", 1_850, 25),
+            ("Kitchen scales", "To 5 kg in steps of 1 g. Runs on two AAA batteries.", 2_290, 0),
         ],
     ),
     (
@@ -88,12 +78,7 @@ const SELLERS: &[(&str, Category, &[Sample])] = &[
                 9_800,
                 7,
             ),
-            (
-                "Linen shirt",
-                "Pre-washed, with real shell buttons. Cut wide.",
-                6_400,
-                18,
-            ),
+            ("Linen shirt", "Pre-washed, with real shell buttons. Cut wide.", 6_400, 18),
             (
                 "Rain jacket",
                 "Taped seams, two-way zip, and a hood that fits over a helmet.",
@@ -106,18 +91,8 @@ const SELLERS: &[(&str, Category, &[Sample])] = &[
                 5_900,
                 22,
             ),
-            (
-                "Scarf, hand woven",
-                "Lambswool, 180 x 30 cm. No two are the same.",
-                4_200,
-                2,
-            ),
-            (
-                "Thick socks, three pairs",
-                "For boots and cold floors. 70 % wool.",
-                1_990,
-                60,
-            ),
+            ("Scarf, hand woven", "Lambswool, 180 x 30 cm. No two are the same.", 4_200, 2),
+            ("Thick socks, three pairs", "For boots and cold floors. 70 % wool.", 1_990, 60),
             (
                 "Leather belt",
                 "Full grain, 3.5 cm wide, brass buckle. Can be shortened at home.",
@@ -136,12 +111,7 @@ const SELLERS: &[(&str, Category, &[Sample])] = &[
                 1_450,
                 80,
             ),
-            (
-                "Fountain pen",
-                "Steel nib, medium. Takes cartridges and a converter.",
-                3_600,
-                12,
-            ),
+            ("Fountain pen", "Steel nib, medium. Takes cartridges and a converter.", 3_600, 12),
             (
                 "Chess set, folding",
                 "Beech and walnut, 30 cm. The pieces have their places inside.",
@@ -160,12 +130,7 @@ const SELLERS: &[(&str, Category, &[Sample])] = &[
                 2_100,
                 1,
             ),
-            (
-                "Wall calendar",
-                "Twelve tide tables, and a linocut for every month.",
-                1_800,
-                35,
-            ),
+            ("Wall calendar", "Twelve tide tables, and a linocut for every month.", 1_800, 35),
         ],
     ),
     (
@@ -178,50 +143,17 @@ const SELLERS: &[(&str, Category, &[Sample])] = &[
                 4_400,
                 16,
             ),
-            (
-                "Chef's knife, 20 cm",
-                "Carbon steel, olive wood handle. Dry it after use.",
-                8_200,
-                8,
-            ),
-            (
-                "Tea pot, one litre",
-                "Stoneware with a strainer. The spout doesn't drip.",
-                3_900,
-                10,
-            ),
-            (
-                "Olive oil, 500 ml",
-                "Cold pressed in November, in a dark bottle.",
-                1_650,
-                200,
-            ),
-            (
-                "Coffee grinder",
-                "By hand, with a ceramic mill. Thirty grams in a minute.",
-                5_600,
-                5,
-            ),
-            (
-                "Caf\u{e9} cups, set of four",
-                "Thick porcelain that stays warm, 180 ml.",
-                2_800,
-                13,
-            ),
+            ("Chef's knife, 20 cm", "Carbon steel, olive wood handle. Dry it after use.", 8_200, 8),
+            ("Tea pot, one litre", "Stoneware with a strainer. The spout doesn't drip.", 3_900, 10),
+            ("Olive oil, 500 ml", "Cold pressed in November, in a dark bottle.", 1_650, 200),
+            ("Coffee grinder", "By hand, with a ceramic mill. Thirty grams in a minute.", 5_600, 5),
+            ("Caf\u{e9} cups, set of four", "Thick porcelain that stays warm, 180 ml.", 2_800, 13),
         ],
     ),
 ];
 
 /// Sample ratings, chosen by item id.
-const STARS: [&[i64]; 7] = [
-    &[5, 5, 4],
-    &[4],
-    &[],
-    &[5, 3, 4, 4, 5],
-    &[2, 4],
-    &[5],
-    &[4, 4, 5, 5],
-];
+const STARS: [&[i64]; 7] = [&[5, 5, 4], &[4], &[], &[5, 3, 4, 4, 5], &[2, 4], &[5], &[4, 4, 5, 5]];
 
 /// The reason why the demo data was not loaded.
 #[derive(Debug, thiserror::Error)]

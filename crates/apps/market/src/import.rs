@@ -46,10 +46,7 @@ pub async fn run(
     plan: Plan,
     is_dry_run: bool,
 ) -> Result<Report, Status> {
-    let mut report = Report {
-        imported: Vec::new(),
-        refused: plan.refused,
-    };
+    let mut report = Report { imported: Vec::new(), refused: plan.refused };
     let template = ImportRequest {
         seller: seller.to_owned(),
         dry_run: is_dry_run,
@@ -67,18 +64,12 @@ pub async fn run(
             }
         }
         may_rename |= variants.iter().any(has_sku);
-        let names: Vec<_> = variants
-            .iter()
-            .map(|(_, it)| it.own_category.clone())
-            .collect();
+        let names: Vec<_> = variants.iter().map(|(_, it)| it.own_category.clone()).collect();
         let call = import_product(office.clone(), template.clone(), variants);
         // A product that may add a category is awaited, so that categories keep the table's order.
         if template.create_category && names.iter().flatten().any(|it| !categories.contains(it)) {
             let replies = call.await;
-            let imported = names
-                .into_iter()
-                .zip(&replies)
-                .filter(|(_, it)| it.1.is_ok());
+            let imported = names.into_iter().zip(&replies).filter(|(_, it)| it.1.is_ok());
             categories.extend(imported.filter_map(|(name, _)| name));
             record(&mut report, replies)?;
             continue;
@@ -103,10 +94,7 @@ pub async fn run(
 pub fn is_outage(status: &Status) -> bool {
     // Only a transport error has a source.
     status.source().is_some()
-        || matches!(
-            status.code(),
-            Code::Unavailable | Code::Unknown | Code::Cancelled
-        )
+        || matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Cancelled)
 }
 
 /// Groups the variants of each product. They are imported in turn, so that the shop shows them in
@@ -158,10 +146,7 @@ fn record(report: &mut Report, replies: Replies) -> Result<(), Status> {
 }
 
 fn is_fatal(status: &Status) -> bool {
-    matches!(
-        status.code(),
-        Code::NotFound | Code::Unimplemented | Code::PermissionDenied
-    )
+    matches!(status.code(), Code::NotFound | Code::Unimplemented | Code::PermissionDenied)
 }
 
 fn request(template: ImportRequest, entry: Entry) -> ImportRequest {

@@ -87,9 +87,7 @@ impl Services {
         own_url: Option<&str>,
     ) -> Result<(Self, Payments), IntegrationError> {
         let public_url = match &config.public_url {
-            Some(url) => origin(url, "the public URL")?
-                .origin()
-                .ascii_serialization(),
+            Some(url) => origin(url, "the public URL")?.origin().ascii_serialization(),
             None => own_url.unwrap_or_default().to_owned(),
         };
         let stripe = config.stripe.map(Stripe::new).transpose()?;
@@ -199,20 +197,10 @@ mod tests {
 
     #[test]
     fn a_base_url_is_an_origin() {
-        for good in [
-            "https://shop.example",
-            "http://[::1]:80/",
-            "HTTPS://A.example:8",
-        ] {
+        for good in ["https://shop.example", "http://[::1]:80/", "HTTPS://A.example:8"] {
             origin(good, "it").unwrap();
         }
-        for bad in [
-            "shop.example",
-            "ftp://a",
-            "https://a/shop",
-            "https://a?b",
-            "https://u@a",
-        ] {
+        for bad in ["shop.example", "ftp://a", "https://a/shop", "https://a?b", "https://u@a"] {
             origin(bad, "it").unwrap_err();
         }
     }

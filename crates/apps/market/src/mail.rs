@@ -162,9 +162,7 @@ impl Mailer {
         })?;
         let is_ip = config.host.parse::<IpAddr>().is_ok();
         if config.host.is_empty() || (config.host.contains([':', '/', ' ']) && !is_ip) {
-            return Err(invalid(
-                "`host` must be a host name, without a scheme or a port",
-            ));
+            return Err(invalid("`host` must be a host name, without a scheme or a port"));
         }
         let (port, tls) = match config.security {
             MailSecurity::Starttls => (587, Tls::Required(config.tls()?)),
@@ -355,15 +353,8 @@ mod tests {
             failures: 0,
             error: "".into(),
         };
-        for name in [
-            "Ann's \"Caf\u{e9}\", Ltd.",
-            "a <b@c.example>",
-            "\\ (\u{5e97}) \u{1f6d2}",
-        ] {
-            let message = mailer
-                .message(&mail, name, "")
-                .map_err(|it| it.reason)
-                .unwrap();
+        for name in ["Ann's \"Caf\u{e9}\", Ltd.", "a <b@c.example>", "\\ (\u{5e97}) \u{1f6d2}"] {
+            let message = mailer.message(&mail, name, "").map_err(|it| it.reason).unwrap();
             assert_eq!(message.envelope().from(), Some(&mailer.from.email));
             assert_eq!(message.envelope().to().len(), 1);
         }

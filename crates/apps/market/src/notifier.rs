@@ -54,11 +54,7 @@ impl Subscription {
 
 impl Notifier {
     pub(crate) fn new(callbacks: mpsc::Sender<Party>) -> Self {
-        Self {
-            waiting: Arc::default(),
-            callbacks,
-            missed: Arc::default(),
-        }
+        Self { waiting: Arc::default(), callbacks, missed: Arc::default() }
     }
 
     /// Whether the callback sender has missed a signal since the last call.
@@ -121,9 +117,7 @@ impl Notifier {
         let mut waiting = self.waiting.lock();
         let subscription = waiting.entry(party.clone());
         Subscription(
-            subscription
-                .or_insert_with(|| watch::Sender::new(Signal::default()))
-                .subscribe(),
+            subscription.or_insert_with(|| watch::Sender::new(Signal::default())).subscribe(),
         )
     }
 }

@@ -128,10 +128,7 @@ impl Pictures {
             .map(Some)
             .map_err(|error| {
                 // The error can name buckets and hosts, which visitors are not told.
-                warn!(
-                    error = stdx::error::describe(&error),
-                    "the picture store failed"
-                );
+                warn!(error = stdx::error::describe(&error), "the picture store failed");
                 Refusal::Unavailable("the picture store failed".into())
             })
     }
@@ -194,10 +191,7 @@ impl Site {
             return Ok(());
         }
         for (name, content) in picture.files().into_iter().zip(files) {
-            self.services
-                .pictures
-                .put(&self.shop.records.store, name, content)
-                .await?;
+            self.services.pictures.put(&self.shop.records.store, name, content).await?;
         }
         let seller = seller.clone();
         let rule = move |draft: &mut Draft<'_>| attach(draft, &seller, item, &picture);
@@ -232,10 +226,7 @@ async fn sweep_due(site: &Site) -> Result<(), Refusal> {
                 continue;
             }
             for name in picture.files() {
-                site.services
-                    .pictures
-                    .delete(&site.shop.records.store, name)
-                    .await?;
+                site.services.pictures.delete(&site.shop.records.store, name).await?;
             }
             let key = Unused::key(&picture.id);
             let rule = move |draft: &mut Draft<'_>| {
@@ -272,11 +263,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_request_does_not_wait_for_a_stalled_store() {
         let pictures = Pictures::new(Some(Arc::new(Empty)));
-        let stalled = pictures
-            .calls
-            .acquire_many(CALLS_MAX.try_into().unwrap())
-            .await
-            .unwrap();
+        let stalled = pictures.calls.acquire_many(CALLS_MAX.try_into().unwrap()).await.unwrap();
         let started = tokio::time::Instant::now();
         let found = pictures.externally(|store| store.get("a")).await;
         assert!(matches!(found, Err(Refusal::Unavailable(_))), "{found:?}");

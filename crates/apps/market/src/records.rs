@@ -57,9 +57,7 @@ impl Records {
     /// Reads several records, omitting missing ones.
     pub(crate) async fn many<E: Entity>(&self, keys: Vec<Key>) -> Result<Vec<(Key, E)>, Refusal> {
         let loaded = self.load(keys).await.map_err(|error| unreadable(&error))?;
-        let found = loaded
-            .into_iter()
-            .filter_map(|it| Some((it.key, it.found?.0)));
+        let found = loaded.into_iter().filter_map(|it| Some((it.key, it.found?.0)));
         let decoded = found.map(|(key, bytes)| {
             let record = decode(key.as_str(), &bytes)?;
             Ok((key, record))
@@ -118,11 +116,7 @@ impl Records {
 
     /// Lists all records under these key prefixes.
     pub(crate) fn under(&self, prefixes: impl IntoIterator<Item = String>) -> Pages {
-        Pages {
-            store: self.store.clone(),
-            prefixes: prefixes.into_iter().collect(),
-            after: None,
-        }
+        Pages { store: self.store.clone(), prefixes: prefixes.into_iter().collect(), after: None }
     }
 
     /// Lists up to `most` records under `prefix`, starting after the key that ends in `after`.
@@ -176,10 +170,7 @@ impl Records {
             let damaged = || Refusal::Damaged(key.as_str().into());
             let notices = Notice::read(key.as_str(), &found.ok_or_else(damaged)?.value)?;
             let first = notices.first().ok_or_else(damaged)?.number;
-            last = first
-                .checked_sub(1)
-                .filter(|before| *before < last)
-                .ok_or_else(damaged)?;
+            last = first.checked_sub(1).filter(|before| *before < last).ok_or_else(damaged)?;
             bundles.push(notices);
         }
         let notices = bundles.into_iter().rev().flatten();
@@ -240,22 +231,16 @@ impl Pages {
 async fn read_together(cluster: &Client, keys: &[Key]) -> Option<Vec<Option<Found>>> {
     let reads = keys.iter().map(|key| {
         let key = Bytes::copy_from_slice(key.as_str().as_bytes());
-        let get = operation::Operation::Get(GetRequest {
-            key,
-            ..GetRequest::default()
-        });
-        Operation {
-            operation: Some(get),
-        }
+        let get = operation::Operation::Get(GetRequest { key, ..GetRequest::default() });
+        Operation { operation: Some(get) }
     });
     let Outcome::Committed(results) = cluster.batch(reads.collect()).await else {
         return None;
     };
     let found = results.into_iter().map(|result| match result.result {
-        Some(operation_result::Result::Get(get)) => Some(get.value.map(|value| Found {
-            value: value.value,
-            version: value.version,
-        })),
+        Some(operation_result::Result::Get(get)) => {
+            Some(get.value.map(|value| Found { value: value.value, version: value.version }))
+        }
         _ => None,
     });
     let found: Vec<_> = found.collect::<Option<_>>()?;

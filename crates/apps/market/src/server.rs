@@ -414,9 +414,7 @@ async fn serve_grpc(
         .max_concurrent_streams(STREAMS_MAX)
         .http2_keepalive_interval(Some(KEEPALIVE));
     let routes = Routes::new(OfficeServer::new(AdminService::new(Arc::clone(site))))
-        .add_service(MarketServer::new(Classic {
-            shop: Arc::clone(&site.shop),
-        }))
+        .add_service(MarketServer::new(Classic { shop: Arc::clone(&site.shop) }))
         .add_service(health)
         .add_service(reflection)
         .add_service(older_reflection);

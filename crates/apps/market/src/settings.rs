@@ -29,11 +29,7 @@ pub(crate) async fn currency(
         }
         let expected = found.map_or(Expected::Absent, |found| Expected::Version(found.version));
         let value = serde_json::to_vec(&ShopCurrency(currency)).expect("a currency is a string");
-        if store
-            .put_if(key.as_bytes(), &value, expected)
-            .await?
-            .is_err()
-        {
+        if store.put_if(key.as_bytes(), &value, expected).await?.is_err() {
             // Another server is starting too.
             continue;
         }

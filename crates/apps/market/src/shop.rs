@@ -51,11 +51,7 @@ pub(crate) struct Shop {
 impl Shop {
     /// Generates an idempotency key for a request that has none.
     pub(crate) fn new_key(&self) -> String {
-        format!(
-            "{}-{}",
-            self.name,
-            self.keys.fetch_add(1, Ordering::Relaxed)
-        )
+        format!("{}-{}", self.name, self.keys.fetch_add(1, Ordering::Relaxed))
     }
 
     /// Queues the task that notifies an item's wishers.
@@ -161,9 +157,7 @@ impl Shop {
     async fn left_behind(&self) -> Vec<FanId> {
         match self.records.store.page(FANS.as_bytes(), None).await {
             Ok((page, _)) => {
-                let keys = page
-                    .iter()
-                    .filter_map(|(key, _)| core::str::from_utf8(key).ok());
+                let keys = page.iter().filter_map(|(key, _)| core::str::from_utf8(key).ok());
                 keys.filter_map(FanId::of_key).collect()
             }
             Err(error) => {

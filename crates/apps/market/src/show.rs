@@ -110,10 +110,7 @@ mod tests {
              Rating: 4.3 / 5 | Seller: 192.13.188.178:50051\n\u{2013}\n"
         );
         let seller = item(&iphone, View::Seller);
-        assert!(
-            seller.ends_with("\nSeller: 192.13.188.178:50051\nRating: 4.3 / 5"),
-            "{seller}"
-        );
+        assert!(seller.ends_with("\nSeller: 192.13.188.178:50051\nRating: 4.3 / 5"), "{seller}");
     }
 
     #[test]

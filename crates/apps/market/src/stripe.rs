@@ -83,11 +83,7 @@ pub(crate) enum ApiError {
     #[error("no usable reply from Stripe: {0}")]
     Transport(String),
     #[error("Stripe replied with status {status}: {message}")]
-    Status {
-        status: u16,
-        code: String,
-        message: String,
-    },
+    Status { status: u16, code: String, message: String },
 }
 
 impl ApiError {
@@ -127,25 +123,16 @@ impl Stripe {
             !rest.is_empty() && rest.bytes().all(|byte| byte.is_ascii_graphic())
         };
         if !has_form(&config.secret_key, "sk_") && !has_form(&config.secret_key, "rk_") {
-            return Err(invalid(
-                "`secret_key` must start with sk_ or rk_, and have no blanks",
-            ));
+            return Err(invalid("`secret_key` must start with sk_ or rk_, and have no blanks"));
         }
         if !has_form(&config.webhook_secret, "whsec_") {
-            return Err(invalid(
-                "`webhook_secret` must start with whsec_, and have no blanks",
-            ));
+            return Err(invalid("`webhook_secret` must start with whsec_, and have no blanks"));
         }
         let base = config.api_base.as_deref();
-        let base = origin(
-            base.unwrap_or("https://api.stripe.com"),
-            "Stripe: `api_base`",
-        )?;
+        let base = origin(base.unwrap_or("https://api.stripe.com"), "Stripe: `api_base`")?;
         let is_local = base.host().is_some_and(|host| is_loopback(&host));
         if base.scheme() == "http" && !is_local {
-            return Err(invalid(
-                "`api_base` must use https, unless it is on this host",
-            ));
+            return Err(invalid("`api_base` must use https, unless it is on this host"));
         }
         // The client panics without a provider. One that is already installed serves as well.
         let _installed = rustls::crypto::ring::default_provider().install_default();
@@ -196,14 +183,8 @@ impl Stripe {
             ("line_items[0][quantity]", "1".to_owned()),
             ("line_items[0][price_data][currency]", currency),
             ("line_items[0][price_data][unit_amount]", amount.to_string()),
-            (
-                "line_items[0][price_data][product_data][name]",
-                format!("Order {id}"),
-            ),
-            (
-                "line_items[0][price_data][product_data][description]",
-                description,
-            ),
+            ("line_items[0][price_data][product_data][name]", format!("Order {id}")),
+            ("line_items[0][price_data][product_data][description]", description),
             ("payment_intent_data[description]", format!("Order {id}")),
             ("metadata[kontiki_buyer]", buyer.id().to_owned()),
             ("metadata[kontiki_order]", id),
@@ -222,8 +203,7 @@ impl Stripe {
     /// Ends an open session, so that it can no longer be paid.
     pub(crate) async fn expire_session(&self, id: &str) -> Result<Session, ApiError> {
         let path = ["checkout", "sessions", id, "expire"];
-        self.post(&path, &format!("expire-{id}"), &Form::new())
-            .await
+        self.post(&path, &format!("expire-{id}"), &Form::new()).await
     }
 
     async fn get<T: DeserializeOwned>(
@@ -244,9 +224,7 @@ impl Stripe {
         idempotency_key: &str,
         form: &Form,
     ) -> Result<T, ApiError> {
-        let body = form_urlencoded::Serializer::new(String::new())
-            .extend_pairs(form)
-            .finish();
+        let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
         let request = || {
             let request = self.http.post(self.url(path)).body(body.clone());
             let request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded");
@@ -258,11 +236,7 @@ impl Stripe {
     fn url(&self, path: &[&str]) -> Url {
         let mut url = self.base.clone();
         let segments = url.path_segments_mut();
-        segments
-            .expect("an origin can have a path")
-            .clear()
-            .push("v1")
-            .extend(path);
+        segments.expect("an origin can have a path").clear().push("v1").extend(path);
         url
     }
 
@@ -272,12 +246,7 @@ impl Stripe {
     ) -> Result<Vec<u8>, ApiError> {
         for retry in 1..=RETRIES_MAX {
             match self.call_once(request()).await {
-                Err(
-                    ApiError::Transport(_)
-                    | ApiError::Status {
-                        status: 409 | 429, ..
-                    },
-                ) => {
+                Err(ApiError::Transport(_) | ApiError::Status { status: 409 | 429, .. }) => {
                     sleep(RETRY_PAUSE * retry).await;
                 }
                 outcome => return outcome,

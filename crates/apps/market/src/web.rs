@@ -89,10 +89,7 @@ fn routes() -> Router<Arc<Site>> {
         .route("/orders/{id}/cancel", post(orders::take_back))
         .route("/orders/{id}/stars", post(orders::give_stars))
         .route("/orders/{id}/pay", get(pay::go))
-        .route(
-            "/wishes",
-            form(notifications::wishes, notifications::change),
-        )
+        .route("/wishes", form(notifications::wishes, notifications::change))
         .route("/news", get(notifications::list))
         .route("/news/live", get(notifications::live))
         .route("/desk", form(dashboard::show, dashboard::open))
@@ -102,10 +99,7 @@ fn routes() -> Router<Arc<Site>> {
         .route("/desk/items/{id}/variants", post(dashboard::add_variant))
         .route("/desk/order", get(dashboard::order::show))
         .route("/desk/orders", form(order_list::own, dashboard::order::act))
-        .route(
-            "/desk/shipping",
-            form(dashboard::rates::show, dashboard::rates::change),
-        )
+        .route("/desk/shipping", form(dashboard::rates::show, dashboard::rates::change))
         .route("/desk/coupons", post(dashboard::issue))
         .route("/desk/coupons/end", post(dashboard::end_coupon))
         .route("/desk/terms", post(dashboard::tell))
@@ -127,10 +121,7 @@ fn routes() -> Router<Arc<Site>> {
 /// The pages for pictures, Stripe and e-mail.
 fn integration_routes() -> Router<Arc<Site>> {
     Router::new()
-        .route(
-            "/desk/items/{id}/pictures",
-            form(pictures::manage, pictures::upload),
-        )
+        .route("/desk/items/{id}/pictures", form(pictures::manage, pictures::upload))
         .route("/desk/items/{id}/pictures/arrange", post(pictures::arrange))
         .route("/orders/{id}/paid", get(stripe::returned))
         .route("/me/email", post(email::change))
@@ -146,10 +137,7 @@ async fn nowhere() -> PageError {
 fn files() -> Router {
     let file = |kind: &'static str, text: &'static str| {
         axum::routing::get(move || async move {
-            let headers = [
-                (header::CONTENT_TYPE, kind),
-                (header::CACHE_CONTROL, "max-age=300"),
-            ];
+            let headers = [(header::CONTENT_TYPE, kind), (header::CACHE_CONTROL, "max-age=300")];
             (headers, text)
         })
     };

@@ -37,20 +37,12 @@ pub(super) async fn run(args: ClassicArgs) -> Result<ExitCode> {
     let channel = args.login.client(&args.address)?.signed_channel();
     let channel = channel.map_err(|status| unreachable(&said(&status)))?;
     let (lines, requests) = mpsc::channel(16);
-    std::thread::Builder::new()
-        .name("lines".to_owned())
-        .spawn(move || read(&lines))?;
-    let played = ClassicClient::new(channel)
-        .play(ReceiverStream::new(requests))
-        .await;
-    let mut responses = played
-        .map_err(|status| unreachable(&said(&status)))?
-        .into_inner();
+    std::thread::Builder::new().name("lines".to_owned()).spawn(move || read(&lines))?;
+    let played = ClassicClient::new(channel).play(ReceiverStream::new(requests)).await;
+    let mut responses = played.map_err(|status| unreachable(&said(&status)))?.into_inner();
     let colours = io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-    while let Some(response) = responses
-        .message()
-        .await
-        .map_err(|status| unreachable(&said(&status)))?
+    while let Some(response) =
+        responses.message().await.map_err(|status| unreachable(&said(&status)))?
     {
         print(&response, colours)?;
     }

@@ -210,10 +210,7 @@ async fn options(args: ServeArgs) -> Result<Options> {
     );
     ensure!(
         args.advertise.is_none() || args.geo_port != 0,
-        Hint::new(
-            "--advertise needs a fixed port",
-            "pass --geo-port, such as --geo-port 6000"
-        )
+        Hint::new("--advertise needs a fixed port", "pass --geo-port, such as --geo-port 6000")
     );
     let world = match &args.world {
         Some(path) => super::read_world(path)?,
@@ -278,15 +275,8 @@ fn check(program: &Path, world: Option<&Path>, geo_tls_dir: Option<&Path>) -> Re
     found.with_context(|| format!("cannot find {}", program.display()))?;
     let ran = Command::new(program).arg("--version").output();
     let ran = ran.with_context(|| format!("cannot run {}", program.display()))?;
-    ensure!(
-        ran.status.success(),
-        "cannot run {}: {}",
-        program.display(),
-        ran.status
-    );
-    geo_tls_dir
-        .map(|dir| Tls::open_server(dir, Demand::Always))
-        .transpose()?;
+    ensure!(ran.status.success(), "cannot run {}: {}", program.display(), ran.status);
+    geo_tls_dir.map(|dir| Tls::open_server(dir, Demand::Always)).transpose()?;
     world.map(super::read_world).transpose()?;
     Ok(())
 }

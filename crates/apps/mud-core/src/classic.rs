@@ -7,9 +7,7 @@ use serde::{Deserialize, Serialize};
 use stdx::Prng;
 
 /// The locations. Numbers are floors of a building.
-pub const PLACES: [&str; 11] = [
-    "fence", "bridge", "1", "2", "3", "4", "5", "6", "7", "8", "9",
-];
+pub const PLACES: [&str; 11] = ["fence", "bridge", "1", "2", "3", "4", "5", "6", "7", "8", "9"];
 
 /// The starting location.
 pub const START: &str = "5";
@@ -34,13 +32,7 @@ pub enum Hardware {
 
 impl Hardware {
     /// All, from the cheapest to the best.
-    pub const ALL: [Self; 5] = [
-        Self::Cpu,
-        Self::Gpu,
-        Self::Asic,
-        Self::Quantum,
-        Self::DarkMatter,
-    ];
+    pub const ALL: [Self; 5] = [Self::Cpu, Self::Gpu, Self::Asic, Self::Quantum, Self::DarkMatter];
 
     /// The name that players type.
     #[must_use]

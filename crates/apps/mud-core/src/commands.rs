@@ -68,13 +68,7 @@ const fn command(
     topic: Topic,
     run: Run,
 ) -> Command {
-    Command {
-        names,
-        usage,
-        help,
-        topic,
-        run,
-    }
+    Command { names, usage, help, topic, run }
 }
 
 /// Commands that an exit of the same name cannot hide: players and builders need a way out.
@@ -96,27 +90,9 @@ pub(crate) const COMMANDS: &[Command] = &[
         Topic::Around,
         Game::go,
     ),
-    command(
-        &["exits"],
-        "exits",
-        "List the ways out.",
-        Topic::Around,
-        Game::exits,
-    ),
-    command(
-        &["map"],
-        "map",
-        "Draw what is around you.",
-        Topic::Around,
-        Game::map,
-    ),
-    command(
-        &["home"],
-        "home",
-        "Go back to where everybody begins.",
-        Topic::Around,
-        Game::home,
-    ),
+    command(&["exits"], "exits", "List the ways out.", Topic::Around, Game::exits),
+    command(&["map"], "map", "Draw what is around you.", Topic::Around, Game::map),
+    command(&["home"], "home", "Go back to where everybody begins.", Topic::Around, Game::home),
     command(
         &["say", "'", "\""],
         "say TEXT",
@@ -181,13 +157,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         Topic::Things,
         Game::get,
     ),
-    command(
-        &["drop"],
-        "drop THING",
-        "Put something down.",
-        Topic::Things,
-        Game::put_down,
-    ),
+    command(&["drop"], "drop THING", "Put something down.", Topic::Things, Game::put_down),
     command(
         &["give"],
         "give THING to WHO",
@@ -265,13 +235,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         Topic::Tasks,
         Game::ask_folk,
     ),
-    command(
-        &["quests"],
-        "quests",
-        "List what you have to do.",
-        Topic::Tasks,
-        Game::quests,
-    ),
+    command(&["quests"], "quests", "List what you have to do.", Topic::Tasks, Game::quests),
     command(
         &["contests"],
         "contests",
@@ -279,13 +243,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         Topic::Tasks,
         Game::contests,
     ),
-    command(
-        &["stats", "score"],
-        "stats",
-        "See how far you have come.",
-        Topic::You,
-        Game::stats,
-    ),
+    command(&["stats", "score"], "stats", "See how far you have come.", Topic::You, Game::stats),
     command(
         &["about"],
         "about TEXT",
@@ -335,20 +293,8 @@ pub(crate) const COMMANDS: &[Command] = &[
         Topic::Things,
         Game::wear,
     ),
-    command(
-        &["remove"],
-        "remove THING",
-        "Take something off.",
-        Topic::Things,
-        Game::take_off,
-    ),
-    command(
-        &["sell"],
-        "sell THING",
-        "Sell something to a shop.",
-        Topic::Coins,
-        Game::sell,
-    ),
+    command(&["remove"], "remove THING", "Take something off.", Topic::Things, Game::take_off),
+    command(&["sell"], "sell THING", "Sell something to a shop.", Topic::Coins, Game::sell),
     command(
         &["mail"],
         "mail [WHO TEXT]",
@@ -356,20 +302,8 @@ pub(crate) const COMMANDS: &[Command] = &[
         Topic::Talk,
         Game::mail,
     ),
-    command(
-        &["top", "leaderboard"],
-        "top",
-        "List the best players.",
-        Topic::You,
-        Game::top,
-    ),
-    command(
-        &["password"],
-        "password",
-        "Change your password.",
-        Topic::You,
-        Game::password,
-    ),
+    command(&["top", "leaderboard"], "top", "List the best players.", Topic::You, Game::top),
+    command(&["password"], "password", "Change your password.", Topic::You, Game::password),
     command(
         &["dig"],
         "dig EXIT to NAME",
@@ -384,20 +318,8 @@ pub(crate) const COMMANDS: &[Command] = &[
         Topic::Build,
         Game::link,
     ),
-    command(
-        &["unlink"],
-        "unlink EXIT",
-        "Take an exit away.",
-        Topic::Build,
-        Game::unlink,
-    ),
-    command(
-        &["rename"],
-        "rename NAME",
-        "Give this room another name.",
-        Topic::Build,
-        Game::rename,
-    ),
+    command(&["unlink"], "unlink EXIT", "Take an exit away.", Topic::Build, Game::unlink),
+    command(&["rename"], "rename NAME", "Give this room another name.", Topic::Build, Game::rename),
     command(
         &["describe"],
         "describe [THING =] TEXT",
@@ -557,11 +479,7 @@ mod tests {
     #[test]
     fn usages_begin_with_the_name() {
         for command in COMMANDS {
-            assert!(
-                command.usage.starts_with(command.names[0]),
-                "{}",
-                command.usage
-            );
+            assert!(command.usage.starts_with(command.names[0]), "{}", command.usage);
             assert!(command.help.ends_with('.'), "{}", command.help);
         }
     }

@@ -403,10 +403,7 @@ impl Game {
     /// Publishes a heartbeat to other regions.
     fn beat(&mut self) {
         let at_ms = self.now_ms();
-        self.keep(
-            key("region", &self.region),
-            Some(encode(&Heartbeat { at_ms })),
-        );
+        self.keep(key("region", &self.region), Some(encode(&Heartbeat { at_ms })));
     }
 
     /// Handles a line of input.
@@ -532,12 +529,8 @@ impl Game {
     fn spread(&mut self, from: &str, to: Audience, text: &str) {
         self.deliver(from, &to, text);
         if !self.regions.is_empty() {
-            let talk = Talk {
-                at_ms: self.now_ms(),
-                from: from.to_owned(),
-                to,
-                text: text.to_owned(),
-            };
+            let talk =
+                Talk { at_ms: self.now_ms(), from: from.to_owned(), to, text: text.to_owned() };
             let slot = if matches!(talk.to, Audience::Room(_)) {
                 self.room_talk = (self.room_talk + 1) % TALKS;
                 format!("{}/room{}", self.region, self.room_talk)
@@ -552,13 +545,7 @@ impl Game {
     /// Delivers a message to its audience in this region.
     fn deliver(&mut self, from: &str, to: &Audience, text: &str) {
         let names: Vec<String> = match to {
-            Audience::Room(room) => self
-                .inside
-                .get(room)
-                .into_iter()
-                .flatten()
-                .cloned()
-                .collect(),
+            Audience::Room(room) => self.inside.get(room).into_iter().flatten().cloned().collect(),
             Audience::Person(who) => vec![who.clone()],
             Audience::Channel | Audience::All => self.inside.values().flatten().cloned().collect(),
         };
@@ -587,8 +574,7 @@ impl Game {
     }
 
     fn ignores(&self, who: &str, other: &str) -> bool {
-        self.character(who)
-            .is_some_and(|it| it.ignored.contains(other))
+        self.character(who).is_some_and(|it| it.ignored.contains(other))
     }
 
     fn character_mut(&mut self, who: &str) -> Option<&mut Character> {
@@ -597,9 +583,7 @@ impl Game {
 
     /// A player's room.
     fn room_of(&self, who: &str) -> String {
-        self.character(who)
-            .map(|character| character.room.clone())
-            .unwrap_or_default()
+        self.character(who).map(|character| character.room.clone()).unwrap_or_default()
     }
 
     /// The Unix time in milliseconds.

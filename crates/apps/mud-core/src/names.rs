@@ -8,17 +8,8 @@ use unicode_security::{RestrictionLevel, RestrictionLevelDetection as _, skeleto
 const LETTERS_MAX: usize = 16;
 
 /// Reserved names.
-const TAKEN: [&str; 9] = [
-    "me",
-    "all",
-    "everybody",
-    "nobody",
-    "somebody",
-    "here",
-    "you",
-    "new",
-    "quit",
-];
+const TAKEN: [&str; 9] =
+    ["me", "all", "everybody", "nobody", "somebody", "here", "you", "new", "quit"];
 
 /// The reason a name is refused.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
@@ -50,20 +41,14 @@ pub fn folded(name: &str) -> Result<String, NameError> {
 
 fn is_well_formed(name: &str) -> bool {
     // The vowel AM of Thai and Lao is everyday spelling, but the profile lists only its NFKC form.
-    let name = name
-        .replace('\u{e33}', "\u{e4d}\u{e32}")
-        .replace('\u{eb3}', "\u{ecd}\u{eb2}");
+    let name = name.replace('\u{e33}', "\u{e4d}\u{e32}").replace('\u{eb3}', "\u{ecd}\u{eb2}");
     let letters: Vec<char> = name.nfd().collect();
     // A repeated mark is drawn on top of itself.
     let hides = |pair: &[char]| pair[0] == pair[1] && is_combining_mark(pair[0]);
     !name.starts_with(is_combining_mark)
-        && name
-            .chars()
-            .all(|it| it.is_alphabetic() || is_combining_mark(it))
+        && name.chars().all(|it| it.is_alphabetic() || is_combining_mark(it))
         && !letters.windows(2).any(hides)
-        && name
-            .as_str()
-            .check_restriction_level(RestrictionLevel::HighlyRestrictive)
+        && name.as_str().check_restriction_level(RestrictionLevel::HighlyRestrictive)
 }
 
 /// Skeletons of a folded name as it is typed and as it is shown. Names that share one are
@@ -88,10 +73,7 @@ mod tests {
     #[test]
     fn names_are_letters_of_any_script() {
         assert_eq!(folded(" Ann ").as_deref(), Ok("ann"));
-        assert_eq!(
-            folded("\u{416}\u{435}\u{43d}\u{44f}").unwrap(),
-            "\u{436}\u{435}\u{43d}\u{44f}"
-        );
+        assert_eq!(folded("\u{416}\u{435}\u{43d}\u{44f}").unwrap(), "\u{436}\u{435}\u{43d}\u{44f}");
         for bad in ["", "a", "an n", "ann/bob", "ann1", "abcdefghijklmnopq"] {
             assert_eq!(folded(bad), Err(NameError::Letters), "{bad:?}");
         }

@@ -47,9 +47,7 @@ pub(crate) struct Character {
 
 impl Character {
     pub(crate) fn has_finished(&self, quest: &Quest) -> bool {
-        self.quests
-            .get(&quest.id)
-            .is_some_and(|done| *done >= quest.steps.len())
+        self.quests.get(&quest.id).is_some_and(|done| *done >= quest.steps.len())
     }
 }
 
@@ -244,10 +242,7 @@ pub(crate) mod moment {
     }
 }
 
-#[expect(
-    clippy::trivially_copy_pass_by_ref,
-    reason = "serde passes a reference"
-)]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 pub(crate) const fn is_zero(number: &u64) -> bool {
     *number == 0
 }

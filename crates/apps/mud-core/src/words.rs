@@ -9,10 +9,7 @@ const ARTICLES: [&str; 6] = ["a", "an", "the", "some", "of", "at"];
 pub(crate) fn collapsed(text: &str) -> String {
     let is_blank = |letter: char| {
         letter.is_whitespace()
-            || matches!(
-                letter,
-                '\u{115f}' | '\u{1160}' | '\u{2800}' | '\u{3164}' | '\u{ffa0}'
-            )
+            || matches!(letter, '\u{115f}' | '\u{1160}' | '\u{2800}' | '\u{3164}' | '\u{ffa0}')
     };
     let words: Vec<&str> = text.split(is_blank).filter(|it| !it.is_empty()).collect();
     words.join(" ")
@@ -21,11 +18,7 @@ pub(crate) fn collapsed(text: &str) -> String {
 /// The form in which typed text is compared: collapsed, lower case, NFC.
 pub(crate) fn normalized(text: &str) -> String {
     let text = collapsed(text).to_lowercase();
-    if text.is_ascii() {
-        text
-    } else {
-        text.nfc().collect()
-    }
+    if text.is_ascii() { text } else { text.nfc().collect() }
 }
 
 /// The normalized words of a name, without articles and surrounding punctuation.

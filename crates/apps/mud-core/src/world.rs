@@ -325,16 +325,11 @@ impl World {
         }
         let steps = self.quests.iter_mut().flat_map(|quest| &mut quest.steps);
         let said = steps.map(|step| &mut step.say);
-        for words in said
-            .chain(self.triggers.iter_mut().map(|it| &mut it.words))
-            .flatten()
-        {
+        for words in said.chain(self.triggers.iter_mut().map(|it| &mut it.words)).flatten() {
             *words = normalized(words);
         }
         let aliases = core::mem::take(&mut self.aliases).into_iter();
-        self.aliases = aliases
-            .map(|(alias, to)| (normalized(&alias), to))
-            .collect();
+        self.aliases = aliases.map(|(alias, to)| (normalized(&alias), to)).collect();
     }
 
     pub(crate) fn thing(&self, id: &str) -> Option<&ThingEntry> {
@@ -342,16 +337,11 @@ impl World {
     }
 
     pub(crate) fn exits_of(&self, id: &str) -> Option<&BTreeMap<String, String>> {
-        self.rooms
-            .iter()
-            .find(|room| room.id == id)
-            .map(|room| &room.exits)
+        self.rooms.iter().find(|room| room.id == id).map(|room| &room.exits)
     }
 
     pub(crate) fn locks_of(&self, room: &str, exit: &str) -> impl Iterator<Item = &Lock> {
-        self.locks
-            .iter()
-            .filter(move |lock| lock.room == room && lock.exit == exit)
+        self.locks.iter().filter(move |lock| lock.room == room && lock.exit == exit)
     }
 
     /// Unwraps a file's text into paragraphs: single line breaks are only formatting.
@@ -374,9 +364,7 @@ impl World {
 
     pub(crate) fn things(&self) -> BTreeMap<String, Thing> {
         let things = self.things.iter();
-        things
-            .map(|entry| (entry.id.clone(), entry.spawn()))
-            .collect()
+        things.map(|entry| (entry.id.clone(), entry.spawn())).collect()
     }
 }
 
@@ -390,10 +378,7 @@ mod tests {
             assert_eq!(World::parse(text).unwrap().problems(), [""; 0]);
         }
         let gates = World::gates();
-        assert!(
-            gates.rooms.len() >= 50 && gates.quests.len() >= 10,
-            "{gates}"
-        );
+        assert!(gates.rooms.len() >= 50 && gates.quests.len() >= 10, "{gates}");
     }
 
     #[test]
@@ -403,10 +388,7 @@ mod tests {
         assert!(error.contains("missing field `room`"), "{error}");
         let room = "[[room]]\nid = \"a\"\nname = \"A\"\ntext = \"\"\nexits = { north = \"b\" }\n";
         let error = World::parse(&format!("{text}{room}")).unwrap_err();
-        assert_eq!(
-            error.to_string(),
-            "room `a`, exit `north`: there is no room `b`"
-        );
+        assert_eq!(error.to_string(), "room `a`, exit `north`: there is no room `b`");
     }
 
     const SMALL: &str = r#"
@@ -457,11 +439,7 @@ mod tests {
             "quest `light`: a step needs one of `visit`, `say`, `flag`, or `bring` with `to`";
         let minutes = "contest `Race`: `minutes` must be at least 1, and less than `every_minutes`";
         for (from, to, error) in [
-            (
-                "start = \"hall",
-                "start = \"attic",
-                "start: there is no room `attic`",
-            ),
+            ("start = \"hall", "start = \"attic", "start: there is no room `attic`"),
             (
                 "a lamp\", text = \"\", room = \"hall",
                 "a lamp\", text = \"\", room = \"attic",
@@ -477,21 +455,9 @@ mod tests {
                 "room = \"attic\"\n        kind",
                 "contest `Race`: there is no room `attic`",
             ),
-            (
-                "giver = \"cook",
-                "giver = \"king",
-                "quest `light`: there is no folk `king`",
-            ),
-            (
-                "bring = \"lamp",
-                "bring = \"crown",
-                "quest `light`: there is no thing `crown`",
-            ),
-            (
-                "to = \"cook",
-                "to = \"king",
-                "quest `light`: there is no folk `king`",
-            ),
+            ("giver = \"cook", "giver = \"king", "quest `light`: there is no folk `king`"),
+            ("bring = \"lamp", "bring = \"crown", "quest `light`: there is no thing `crown`"),
+            ("to = \"cook", "to = \"king", "quest `light`: there is no folk `king`"),
             (
                 "bring = \"lamp\", to = \"cook\"",
                 "visit = \"attic\"",

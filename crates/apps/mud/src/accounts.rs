@@ -82,16 +82,9 @@ impl Accounts {
             if dir.join(MIGRATED_FILE).exists() {
                 fs::remove_file(dir.join(MIGRATED_FILE))?;
             }
-            return Ok(Self {
-                local,
-                cluster: None,
-            });
+            return Ok(Self { local, cluster: None });
         }
-        let connection = if must_connect {
-            Some(Backend::open(&location).await?)
-        } else {
-            None
-        };
+        let connection = if must_connect { Some(Backend::open(&location).await?) } else { None };
         Ok(Self {
             local: Backend::open(&Location::Directory(dir.join("account-cache"))).await?,
             cluster: Some((location, OnceCell::new_with(connection))),
@@ -108,9 +101,7 @@ impl Accounts {
         if !source.exists() || marker.exists() {
             return Ok(());
         }
-        let target = connection
-            .get_or_try_init(|| Backend::open(location))
-            .await?;
+        let target = connection.get_or_try_init(|| Backend::open(location)).await?;
         let source = Backend::open(&Location::Directory(source)).await?;
         let prefix = person_key("");
         for (key, found) in source.store.list(&prefix).await? {
@@ -191,19 +182,12 @@ impl Accounts {
         let folded = ::accounts::name::fold(name).map_err(|error| refusal(error.into()))?;
         let key = person_key(&folded);
         let read = async {
-            let cluster = connection
-                .get_or_try_init(|| Backend::open(location))
-                .await?;
+            let cluster = connection.get_or_try_init(|| Backend::open(location)).await?;
             Ok::<_, StoreError>((cluster, cluster.store.get(&key).await?))
         };
-        let read = timeout(READ_TIMEOUT, read)
-            .await
-            .map_err(|error| unreachable(&error))?;
+        let read = timeout(READ_TIMEOUT, read).await.map_err(|error| unreachable(&error))?;
         let (cluster, found) = read.map_err(|error| unreachable(&error))?;
-        if let Err(error) = self
-            .cache(&key, found.as_ref().map(|it| &it.value[..]))
-            .await
-        {
+        if let Err(error) = self.cache(&key, found.as_ref().map(|it| &it.value[..])).await {
             tracing::warn!("cannot cache the account of {name}: {error}");
         }
         Ok(cluster)

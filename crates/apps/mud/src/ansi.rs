@@ -23,10 +23,7 @@ pub struct Look {
 
 impl Default for Look {
     fn default() -> Self {
-        Self {
-            width: WIDTH,
-            colours: true,
-        }
+        Self { width: WIDTH, colours: true }
     }
 }
 
@@ -83,11 +80,7 @@ pub fn wrap<S: Copy + PartialEq>(
     width: usize,
     is_quoted: impl Fn(S) -> bool,
 ) -> Vec<Vec<(S, String)>> {
-    let mut rows = Rows {
-        done: Vec::new(),
-        row: Vec::new(),
-        column: 0,
-    };
+    let mut rows = Rows { done: Vec::new(), row: Vec::new(), column: 0 };
     // Spaces before the next word, and the style of the piece that they came from.
     let (mut gap, mut gap_style) = (0, None);
     for &(style, text) in pieces {
@@ -161,24 +154,13 @@ mod tests {
 
     #[test]
     fn lines_are_broken_between_words() {
-        let mut look = Look {
-            colours: false,
-            ..Look::default()
-        };
+        let mut look = Look { colours: false, ..Look::default() };
         look.set_width(20);
-        let text = format!(
-            "You see {} and half of a robot.\n  o - @",
-            paint(Style::Thing, "a lamp")
-        );
-        assert_eq!(
-            look.render(&text),
-            "You see a lamp and\r\nhalf of a robot.\r\n  o - @\r\n"
-        );
+        let text =
+            format!("You see {} and half of a robot.\n  o - @", paint(Style::Thing, "a lamp"));
+        assert_eq!(look.render(&text), "You see a lamp and\r\nhalf of a robot.\r\n  o - @\r\n");
         look.set_width(0);
-        assert!(
-            look.render(&text)
-                .starts_with("You see a lamp and half of a robot.\r\n")
-        );
+        assert!(look.render(&text).starts_with("You see a lamp and half of a robot.\r\n"));
     }
 
     #[test]
@@ -197,12 +179,7 @@ mod tests {
         for filler in 0..100 {
             let text = format!("{} You find 5 coins.", "x".repeat(filler));
             let rows = wrap(&[(false, "Bob "), (true, &text)], 40, |quoted| quoted);
-            assert!(
-                rows[1..]
-                    .iter()
-                    .all(|row| row[0].1.starts_with(QUOTE_INDENT)),
-                "{rows:?}"
-            );
+            assert!(rows[1..].iter().all(|row| row[0].1.starts_with(QUOTE_INDENT)), "{rows:?}");
         }
     }
 

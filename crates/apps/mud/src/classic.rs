@@ -36,10 +36,7 @@ impl Classic {
     /// Creates the game on a region's local store.
     #[must_use]
     pub const fn new(local: Local) -> Self {
-        Self {
-            local,
-            second: Duration::from_secs(1),
-        }
+        Self { local, second: Duration::from_secs(1) }
     }
 
     /// Sets the real duration of a game second, to speed up tests.
@@ -137,10 +134,7 @@ impl Table {
             pieces: paint::spans(text).into_iter().map(piece).collect(),
             prompt: prompt.to_owned(),
         };
-        self.to
-            .send(Ok(response))
-            .await
-            .map_err(|_| SessionEnd::Gone)
+        self.to.send(Ok(response)).await.map_err(|_| SessionEnd::Gone)
     }
 
     /// Prompts for a line. The end of input ends the session.
@@ -159,17 +153,12 @@ impl Table {
             if (1..=NAME_MAX).contains(&name.chars().count()) && name.chars().all(plain) {
                 break name;
             }
-            self.say(&format!(
-                "A name has up to {NAME_MAX} letters and digits, and no spaces."
-            ))
-            .await?;
-        };
-        let known = self
-            .run(vec![Operation::Get(name_of("level", &name))])
-            .await?;
-        if matches!(known[..], [Answer::Value(Some(_))]) {
-            self.say(&format!("Welcome back, {}!", painted(Style::Person, &name)))
+            self.say(&format!("A name has up to {NAME_MAX} letters and digits, and no spaces."))
                 .await?;
+        };
+        let known = self.run(vec![Operation::Get(name_of("level", &name))]).await?;
+        if matches!(known[..], [Answer::Value(Some(_))]) {
+            self.say(&format!("Welcome back, {}!", painted(Style::Person, &name))).await?;
         } else {
             self.begin(&name).await?;
         }
@@ -246,9 +235,7 @@ impl Table {
     }
 
     async fn problem(&self, level: Level) -> Result<Option<Problem>, SessionEnd> {
-        let answers = self
-            .run(vec![Operation::Count(name_of("problem", level.name()))])
-            .await?;
+        let answers = self.run(vec![Operation::Count(name_of("problem", level.name()))]).await?;
         Ok(match answers[..] {
             [Answer::Number(done)] => Problem::new(level, done),
             _ => None,
@@ -259,10 +246,7 @@ impl Table {
         let mut text = painted(Style::Title, "What you can do");
         for (command, what) in [
             ("help", "this"),
-            (
-                "stats",
-                "your level, your coins, and what is left of the problem",
-            ),
+            ("stats", "your level, your coins, and what is left of the problem"),
             ("map", "where you can go, and who is there"),
             ("move 7", "go somewhere"),
             ("mine 3", "look for coins, three times"),
@@ -271,10 +255,7 @@ impl Table {
             ("inv", "what you have"),
             ("solve", "work on the problem of your level"),
         ] {
-            text += &format!(
-                "\n  {} {what}",
-                painted(Style::Exit, &format!("{command:<8}"))
-            );
+            text += &format!("\n  {} {what}", painted(Style::Exit, &format!("{command:<8}")));
         }
         self.say(&text).await
     }
@@ -303,9 +284,7 @@ impl Table {
     }
 
     async fn map(&self, player: &Player) -> Result<(), SessionEnd> {
-        let answers = self
-            .run(vec![Operation::List(name_of("place", ""), None, 1_000)])
-            .await?;
+        let answers = self.run(vec![Operation::List(name_of("place", ""), None, 1_000)]).await?;
         let others = match &answers[..] {
             [Answer::Entries(entries, _)] => entries.as_slice(),
             _ => &[],
@@ -315,20 +294,9 @@ impl Table {
         for place in PLACES {
             let here = others.iter().filter(|(_, at)| at == place.as_bytes());
             let names = here.map(|(key, _)| String::from_utf8_lossy(&key[prefix..]).into_owned());
-            let names = names
-                .filter(|name| *name != player.name)
-                .collect::<Vec<_>>()
-                .join(", ");
-            let mark = if place == player.place {
-                "you are here"
-            } else {
-                ""
-            };
-            let comma = if mark.is_empty() || names.is_empty() {
-                ""
-            } else {
-                ", with "
-            };
+            let names = names.filter(|name| *name != player.name).collect::<Vec<_>>().join(", ");
+            let mark = if place == player.place { "you are here" } else { "" };
+            let comma = if mark.is_empty() || names.is_empty() { "" } else { ", with " };
             let line = format!(
                 "\n  {} {mark}{comma}{names}",
                 painted(Style::Exit, &format!("{place:<6}"))
@@ -341,9 +309,7 @@ impl Table {
     async fn walk(&self, player: &Player, to: &str) -> Result<(), SessionEnd> {
         let to = to.to_lowercase();
         if !PLACES.contains(&to.as_str()) {
-            return self
-                .say(&format!("You can move to {}.", PLACES.join(", ")))
-                .await;
+            return self.say(&format!("You can move to {}.", PLACES.join(", "))).await;
         }
         let put = Operation::Put(name_of("place", &player.name), Some(to.clone().into()));
         self.run(vec![put]).await?;
@@ -356,15 +322,9 @@ impl Table {
     }
 
     async fn mine(&mut self, player: &Player, times: &str) -> Result<(), SessionEnd> {
-        let times = if times.is_empty() {
-            Ok(1)
-        } else {
-            times.parse::<u64>()
-        };
+        let times = if times.is_empty() { Ok(1) } else { times.parse::<u64>() };
         let Some(times) = times.ok().filter(|times| (1..=TIMES_MAX).contains(times)) else {
-            return self
-                .say(&format!("Say how often, from 1 to {TIMES_MAX}: mine 3"))
-                .await;
+            return self.say(&format!("Say how often, from 1 to {TIMES_MAX}: mine 3")).await;
         };
         for _ in 0..times {
             self.rest().await;
@@ -377,12 +337,7 @@ impl Table {
                 [Answer::Balance(balance)] => balance.total,
                 _ => 0,
             };
-            self.say(&format!(
-                "You find {}, and have {} now.",
-                coins(found),
-                coins(total)
-            ))
-            .await?;
+            self.say(&format!("You find {}, and have {} now.", coins(found), coins(total))).await?;
         }
         Ok(())
     }
@@ -411,11 +366,7 @@ impl Table {
         };
         if kind > player.level.best() {
             return self
-                .say(&format!(
-                    "No {} is sold at the level {} yet.",
-                    kind.name(),
-                    player.level
-                ))
+                .say(&format!("No {} is sold at the level {} yet.", kind.name(), player.level))
                 .await;
         }
         let count = player.coins / kind.price();
@@ -439,17 +390,12 @@ impl Table {
         });
         match paid.await {
             Ok(_) => {
-                let text = format!(
-                    "You buy {} {} for {}.",
-                    number(count),
-                    kind.name(),
-                    coins(price)
-                );
+                let text =
+                    format!("You buy {} {} for {}.", number(count), kind.name(), coins(price));
                 self.say(&painted(Style::Good, &paint::plain(&text))).await
             }
             Err(Refusal::Account(error)) => {
-                self.say(&format!("You can't buy anything now: {error}."))
-                    .await
+                self.say(&format!("You can't buy anything now: {error}.")).await
             }
             Err(refusal) => Err(refusal.into()),
         }
@@ -471,15 +417,10 @@ impl Table {
     /// Makes attempts until the problem is solved, everything has burned, or the player gives up.
     async fn battle(&mut self, player: &Player) -> Result<(), SessionEnd> {
         let Some(begun) = player.problem else {
-            return self
-                .say("You are retired. There is nothing left to solve.")
-                .await;
+            return self.say("You are retired. There is nothing left to solve.").await;
         };
-        let text = format!(
-            "The {} problem: {} steps are left.",
-            player.level,
-            number(begun.left())
-        );
+        let text =
+            format!("The {} problem: {} steps are left.", player.level, number(begun.left()));
         self.say(&text).await?;
         loop {
             let line = self.ask("(solving) > ").await?;
@@ -546,17 +487,12 @@ impl Table {
             let by = signed(computers.count(kind)) - signed(player.computers.count(kind));
             (by != 0).then(|| Operation::Add(computers_of(&player.name, kind), by))
         };
-        self.run(Hardware::ALL.into_iter().filter_map(change).collect())
-            .await?;
+        self.run(Hardware::ALL.into_iter().filter_map(change).collect()).await?;
         let text = if is_over {
             "Your last computers burn, and the problem has won. Somebody lends you a cpu."
                 .to_owned()
         } else {
-            format!(
-                "Smoke! You have {} {} left.",
-                number(computers.count(kind)),
-                kind.name()
-            )
+            format!("Smoke! You have {} {} left.", number(computers.count(kind)), kind.name())
         };
         self.say(&painted(Style::Bad, &text)).await?;
         Ok(is_over)
@@ -568,10 +504,7 @@ impl Table {
         self.run(vec![put]).await?;
         let text = match next {
             Level::Retired => "It is solved. You retire: you have won the game!".to_owned(),
-            _ => format!(
-                "It is solved! You are {next} now, and can buy {}.",
-                next.best().name()
-            ),
+            _ => format!("It is solved! You are {next} now, and can buy {}.", next.best().name()),
         };
         self.say(&painted(Style::Good, &text)).await?;
         Ok(true)

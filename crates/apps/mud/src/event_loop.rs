@@ -117,10 +117,7 @@ impl EventLoop {
             // Sends what was queued before the first iteration.
             self.flush().await;
             let now = self.tick();
-            let next = self
-                .game
-                .next()
-                .map_or(Duration::from_secs(1), |at| at.since(now));
+            let next = self.game.next().map_or(Duration::from_secs(1), |at| at.since(now));
             tokio::select! {
                 biased;
                 event = self.events.recv() => match event {
@@ -143,8 +140,7 @@ impl EventLoop {
                 if matches!(&input, Input::Banked(_, Err(Refused::Later(why))) if why == CANNOT_SAVE)
                 {
                     // Pause as for any other write. Nothing reads this key.
-                    self.keep(&[(format!("{}probe", mud_core::PREFIX), None)])
-                        .await?;
+                    self.keep(&[(format!("{}probe", mud_core::PREFIX), None)]).await?;
                 }
                 self.take(input);
             }
@@ -178,8 +174,7 @@ impl EventLoop {
     fn learn(&mut self, event: &Event) {
         let now = self.tick();
         let key = String::from_utf8_lossy(&event.key);
-        self.game
-            .on_record(now, &key, event.value.as_deref(), event.is_own);
+        self.game.on_record(now, &key, event.value.as_deref(), event.is_own);
     }
 
     /// Reloads all records after the change feed has overflowed.
@@ -189,8 +184,7 @@ impl EventLoop {
         self.game.forget_unheard();
         let now = self.tick();
         for (key, value) in records {
-            self.game
-                .on_record(now, &String::from_utf8_lossy(&key), Some(&value), false);
+            self.game.on_record(now, &String::from_utf8_lossy(&key), Some(&value), false);
         }
         Ok(())
     }
@@ -198,12 +192,7 @@ impl EventLoop {
     fn take(&mut self, input: Input) {
         let now = self.tick();
         match input {
-            Input::Call(Call::Connect {
-                id,
-                source,
-                arrival,
-                draws,
-            }) => {
+            Input::Call(Call::Connect { id, source, arrival, draws }) => {
                 if !draws {
                     self.game.without_maps(id);
                 }
@@ -249,8 +238,7 @@ impl EventLoop {
             sleep(RETRY_DELAY).await;
         }
         if refusals >= REFUSALS_BEFORE_NOTICE {
-            self.outbox
-                .put(&GameMessage::Show(PAUSE_NOTICE, Vec::new()));
+            self.outbox.put(&GameMessage::Show(PAUSE_NOTICE, Vec::new()));
         }
         Ok(())
     }
@@ -280,10 +268,7 @@ impl EventLoop {
             let (accounts, answers) = (Arc::clone(&self.accounts), self.answers.clone());
             self.tasks.spawn(async move {
                 let answer = accounts.change_password(change).await;
-                let _gone = answers
-                    .send(Input::PasswordChanged(id, answer))
-                    .await
-                    .is_err();
+                let _gone = answers.send(Input::PasswordChanged(id, answer)).await.is_err();
             });
         }
         // One message per connection.
@@ -333,8 +318,6 @@ async fn read(mut inbox: Inbox, inputs: mpsc::Sender<Input>, is_stopping: Arc<At
 
 /// The wall-clock time since the Unix epoch.
 fn wall() -> Instant {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Instant::EPOCH.after(since)
 }

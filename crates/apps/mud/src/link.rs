@@ -80,14 +80,8 @@ pub(crate) struct Outbox {
 /// Splits a socket into its read and write halves.
 pub(crate) fn ends(stream: UnixStream) -> (Inbox, Outbox) {
     let (reader, writer) = stream.into_split();
-    let inbox = Inbox {
-        stream: BufReader::with_capacity(1 << 16, reader),
-        line: Vec::new(),
-    };
-    let outbox = Outbox {
-        stream: writer,
-        bytes: Vec::new(),
-    };
+    let inbox = Inbox { stream: BufReader::with_capacity(1 << 16, reader), line: Vec::new() };
+    let outbox = Outbox { stream: writer, bytes: Vec::new() };
     (inbox, outbox)
 }
 

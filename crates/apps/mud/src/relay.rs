@@ -72,13 +72,7 @@ impl RelayHandle {
         draws: bool,
     ) -> mpsc::Receiver<Vec<Shown>> {
         let (to, shown) = mpsc::channel(SHOWN_MAX);
-        let input = Input::Connect {
-            id,
-            source,
-            arrival,
-            draws,
-            to,
-        };
+        let input = Input::Connect { id, source, arrival, draws, to };
         // If the relay has stopped, the returned channel is closed.
         let _gone = self.inputs.send(input).await.is_err();
         shown
@@ -140,10 +134,7 @@ impl RelayControl {
         let (ready, is_ready) = oneshot::channel();
         let (restart, restarts) = mpsc::channel(1);
         self.order(Order::Meet(stream, ready, restart)).await;
-        Signals {
-            ready: is_ready,
-            restart: restarts,
-        }
+        Signals { ready: is_ready, restart: restarts }
     }
 
     /// Asks the current instance to stop, with an optional announcement.
@@ -185,11 +176,7 @@ struct Connection {
 
 impl Connections {
     fn remove(&mut self, id: SessionId) {
-        if self
-            .by_id
-            .remove(&id)
-            .is_some_and(|connection| connection.who.is_some())
-        {
+        if self.by_id.remove(&id).is_some_and(|connection| connection.who.is_some()) {
             self.playing.fetch_sub(1, Ordering::Relaxed);
         }
     }
@@ -303,21 +290,13 @@ impl Relay {
             held: VecDeque::new(),
             next: None,
         };
-        let control = RelayControl {
-            orders: control,
-            is_paused: Arc::clone(&handle.is_paused),
-        };
+        let control = RelayControl { orders: control, is_paused: Arc::clone(&handle.is_paused) };
         (relay, handle, control)
     }
 
     /// Runs until the supervisor's handle is dropped.
     pub(crate) async fn run(mut self) {
-        while let Some(Instance {
-            outbox,
-            mut hearing,
-            ..
-        }) = self.wait().await
-        {
+        while let Some(Instance { outbox, mut hearing, .. }) = self.wait().await {
             let rested = tokio::select! {
                 rested = self.hand_on(outbox) => rested,
                 _ = &mut hearing => false,
@@ -337,11 +316,7 @@ impl Relay {
     fn attach(&self, (stream, address, restart): Attachment) -> Instance {
         let ((inbox, outbox), (is_ready, ready)) = (ends(stream), oneshot::channel());
         let news = hear(inbox, Arc::clone(&self.table), (is_ready, address), restart);
-        Instance {
-            outbox,
-            hearing: tokio::spawn(news),
-            ready,
-        }
+        Instance { outbox, hearing: tokio::spawn(news), ready }
     }
 
     /// Queues input until a game instance is ready. One that fails to start would lose it.
@@ -442,13 +417,7 @@ impl Relay {
     fn note(&self, input: Input) -> Option<Call> {
         let mut table = self.table.lock();
         match input {
-            Input::Connect {
-                id,
-                source,
-                arrival,
-                draws,
-                to,
-            } => {
+            Input::Connect { id, source, arrival, draws, to } => {
                 let connection = Connection {
                     source: source.clone(),
                     to,
@@ -459,12 +428,7 @@ impl Relay {
                 };
                 connection.notify(table.pause_notice.clone());
                 table.by_id.insert(id, connection);
-                Some(Call::Connect {
-                    id,
-                    source,
-                    arrival,
-                    draws,
-                })
+                Some(Call::Connect { id, source, arrival, draws })
             }
             Input::Line(id, line) => {
                 let connection = table.by_id.get(&id)?;

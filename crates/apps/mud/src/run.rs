@@ -28,18 +28,11 @@ pub fn run(options: Options, link: UnixStream) -> Boxed<'static, Result<(), Star
     Box::pin(async move {
         link.set_nonblocking(true)?;
         let (inbox, mut outbox) = ends(tokio::net::UnixStream::from_std(link)?);
-        let dir = options
-            .data_dir
-            .expect("the caller sets the data directory");
+        let dir = options.data_dir.expect("the caller sets the data directory");
         let is_first_start = !dir.join("world").exists();
         let accounts = Arc::new(Accounts::open(options.accounts, &dir, is_first_start).await?);
 
-        let mut game = Game::new(
-            options.world,
-            &options.region,
-            &options.admins,
-            crate::random()?,
-        );
+        let mut game = Game::new(options.world, &options.region, &options.admins, crate::random()?);
         if !options.joins.is_empty() {
             game.expect_other_regions();
         }

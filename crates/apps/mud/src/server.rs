@@ -169,9 +169,7 @@ impl Listeners {
             refusal: "This port requires TLS encryption.\r\n",
             ..Entrance::default()
         };
-        let started = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
+        let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let encrypted = self.telnet_tls.as_ref().map(Socket::local_addr);
         let facts = Arc::new(ServerInfo {
             name: options.world.name,
@@ -180,22 +178,15 @@ impl Listeners {
         });
         for (socket, tls) in [(self.telnet, None), (self.telnet_tls, options.tls.clone())] {
             if let Some(socket) = socket {
-                let entrance = Entrance {
-                    tls,
-                    ..entrance.clone()
-                };
+                let entrance = Entrance { tls, ..entrance.clone() };
                 let arrivals = Arrivals::new(socket.listener()?, entrance);
                 let (relay, facts) = (relay.clone(), Arc::clone(&facts));
                 tasks.spawn(terminal::serve(arrivals, relay, facts, stop.subscribe()));
             }
         }
         if let Some(socket) = self.web {
-            let entrance = Entrance {
-                tls: options.tls,
-                speech: Speech::Http1,
-                refusal: ENCRYPT,
-                ..entrance
-            };
+            let entrance =
+                Entrance { tls: options.tls, speech: Speech::Http1, refusal: ENCRYPT, ..entrance };
             let arrivals = Arrivals::new(socket.listener()?, entrance);
             tasks.spawn(web::serve(
                 arrivals,

@@ -132,12 +132,7 @@ impl Run {
 
 impl Supervisor {
     pub(crate) fn new(options: Options, home: Home, control: RelayControl) -> Self {
-        Self {
-            options,
-            home,
-            control,
-            instances: watch::Sender::default(),
-        }
+        Self { options, home, control, instances: watch::Sender::default() }
     }
 
     /// Starts an instance and waits until it is ready. Also returns its address for other regions.
@@ -147,12 +142,10 @@ impl Supervisor {
         let mut run = match &self.home {
             Home::Here => {
                 let (options, (done, end)) = (self.options.clone(), oneshot::channel());
-                std::thread::Builder::new()
-                    .name("game".to_owned())
-                    .spawn(move || {
-                        // The supervisor may be gone.
-                        let _gone = done.send(run_here(options, theirs)).is_err();
-                    })?;
+                std::thread::Builder::new().name("game".to_owned()).spawn(move || {
+                    // The supervisor may be gone.
+                    let _gone = done.send(run_here(options, theirs)).is_err();
+                })?;
                 Run::Thread(end)
             }
             Home::Program(make) => {
@@ -266,9 +259,7 @@ async fn stopped_by(orders: &mut mpsc::Receiver<Order>) {
 /// Runs the game on its own runtime, so that it can shut down cleanly after the caller's is
 /// dropped.
 fn run_here(options: Options, link: std::os::unix::net::UnixStream) -> Result<(), StartError> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let played = runtime.block_on(run(options, link));
     runtime.shutdown_timeout(PAUSE);
     played

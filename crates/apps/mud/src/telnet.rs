@@ -38,15 +38,7 @@ pub(crate) const COMPRESS: u8 = 86;
 pub(crate) const GMCP: u8 = 201;
 
 /// Options that we support, and options that we accept from the client.
-const OURS: [u8; 7] = [
-    ECHO,
-    SUPPRESS_GO_AHEAD,
-    EOR,
-    CHARSET,
-    STATUS,
-    COMPRESS,
-    GMCP,
-];
+const OURS: [u8; 7] = [ECHO, SUPPRESS_GO_AHEAD, EOR, CHARSET, STATUS, COMPRESS, GMCP];
 const THEIRS: [u8; 3] = [TERMINAL_TYPE, WINDOW, CHARSET];
 
 const LINE_MAX: usize = 4_096;
@@ -117,8 +109,7 @@ impl Telnet {
     pub(crate) fn offer(&mut self, option: u8, on: bool) {
         if self.ours.get(&option).copied().unwrap_or(false) != on {
             self.ours.insert(option, on);
-            self.replies
-                .extend([IAC, if on { WILL } else { WONT }, option]);
+            self.replies.extend([IAC, if on { WILL } else { WONT }, option]);
         }
     }
 
@@ -235,8 +226,7 @@ impl Telnet {
         }
         known.insert(option, wants);
         if before.unwrap_or(false) != wants {
-            self.replies
-                .extend([IAC, if wants { on } else { off }, option]);
+            self.replies.extend([IAC, if wants { on } else { off }, option]);
         }
         match (is_ours, option, wants) {
             (false, TERMINAL_TYPE, true) if self.types.is_empty() => self.ask_type(),
@@ -266,9 +256,8 @@ impl Telnet {
             [TERMINAL_TYPE, 0, ref name @ ..] => {
                 let is_last = self.types.last().is_some_and(|last| last == name);
                 let text = String::from_utf8_lossy(name);
-                let bits = text
-                    .strip_prefix("MTTS ")
-                    .and_then(|bits| bits.trim().parse::<u32>().ok());
+                let bits =
+                    text.strip_prefix("MTTS ").and_then(|bits| bits.trim().parse::<u32>().ok());
                 if bits.is_some_and(|bits| bits & READS_ALOUD != 0) {
                     heard.push(TelnetEvent::Reader);
                 }
@@ -446,10 +435,7 @@ mod tests {
         };
         assert_eq!(answer(&mut telnet, "MUDLET"), []);
         assert_eq!(answer(&mut telnet, "XTERM"), []);
-        assert_eq!(
-            answer(&mut telnet, "MTTS 77"),
-            [TelnetEvent::Reader, TelnetEvent::Known]
-        );
+        assert_eq!(answer(&mut telnet, "MTTS 77"), [TelnetEvent::Reader, TelnetEvent::Known]);
         let size = telnet.take(&[IAC, SB, WINDOW, 0, 132, 0, 50, IAC, SE]);
         assert_eq!(size, [TelnetEvent::Width(132)]);
         let hello = data(GMCP, b"Core.Hello {\"client\":\"x\"}");

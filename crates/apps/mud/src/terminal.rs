@@ -222,10 +222,7 @@ impl Terminal {
 
     fn hear(&mut self, bytes: &[u8]) -> Vec<String> {
         let heard = self.telnet.take(bytes);
-        heard
-            .into_iter()
-            .filter_map(|heard| self.mind(heard))
-            .collect()
+        heard.into_iter().filter_map(|heard| self.mind(heard)).collect()
     }
 
     /// Handles a client event. Returns the line for the game, if it is one.
@@ -301,9 +298,7 @@ impl Terminal {
     fn show(&mut self, shown: Shown) {
         match shown {
             Shown::Text(text) => {
-                let is_apart = spans(&text)
-                    .first()
-                    .is_some_and(|(it, _)| *it == Style::Title);
+                let is_apart = spans(&text).first().is_some_and(|(it, _)| *it == Style::Title);
                 // A blank line separates a room or a list from the preceding text.
                 let has_gap = is_apart && self.cursor == Cursor::Text && !self.is_reader;
                 if self.cursor == Cursor::Prompt || has_gap {
@@ -352,10 +347,7 @@ impl Terminal {
 
     fn send_data(&mut self, package: &str, value: &str) {
         if self.has_data {
-            self.send(&telnet::data(
-                GMCP,
-                format!("{package} {value}").trim_end().as_bytes(),
-            ));
+            self.send(&telnet::data(GMCP, format!("{package} {value}").trim_end().as_bytes()));
         }
     }
 

@@ -59,22 +59,16 @@ impl Tokens {
 
     /// Hashed twice, against length extension.
     fn seal(&self, until: u64, who: &str) -> String {
-        let inner = Sha256::new()
-            .chain_update(self.secret)
-            .chain_update(format!("{until}.{who}"));
-        let outer = Sha256::new()
-            .chain_update(self.secret)
-            .chain_update(inner.finalize());
+        let inner = Sha256::new().chain_update(self.secret).chain_update(format!("{until}.{who}"));
+        let outer = Sha256::new().chain_update(self.secret).chain_update(inner.finalize());
         hex::encode(outer.finalize())
     }
 
     /// Compares in constant time.
     fn is_sealed(&self, seal: &str, until: u64, who: &str) -> bool {
         let right = self.seal(until, who);
-        let differs = right
-            .bytes()
-            .zip(seal.bytes())
-            .fold(0, |all, (one, other)| all | (one ^ other));
+        let differs =
+            right.bytes().zip(seal.bytes()).fold(0, |all, (one, other)| all | (one ^ other));
         right.len() == seal.len() && differs == 0
     }
 }
@@ -98,12 +92,7 @@ mod tests {
         assert_eq!(tokens.check("1.2.ann"), None);
         assert_eq!(tokens.check(""), None);
         // The token is valid after a restart, but not in another game.
-        assert!(
-            Tokens::open(Some(dir.path()))
-                .unwrap()
-                .check(&pass)
-                .is_some()
-        );
+        assert!(Tokens::open(Some(dir.path())).unwrap().check(&pass).is_some());
         assert!(Tokens::open(None).unwrap().check(&pass).is_none());
     }
 }

@@ -66,10 +66,7 @@ pub(crate) async fn serve(
         connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
         stop: stop.clone(),
     };
-    let router = Router::new()
-        .route("/", get(page))
-        .route("/play", get(play))
-        .with_state(state);
+    let router = Router::new().route("/", get(page)).route("/play", get(play)).with_state(state);
     let shutdown = Box::pin(async move { stopped(&mut stop).await });
     if let Err(error) = listen::http::serve(router, arrivals, shutdown).await {
         tracing::error!("the web listener failed: {error}");
@@ -227,9 +224,8 @@ impl WebState {
         match shown {
             Shown::Text(text) => {
                 let pieces = spans(&text).into_iter();
-                let pieces: Vec<Value> = pieces
-                    .map(|(style, text)| json!([style.name(), text]))
-                    .collect();
+                let pieces: Vec<Value> =
+                    pieces.map(|(style, text)| json!([style.name(), text])).collect();
                 json!({ "text": pieces })
             }
             Shown::Prompt(prompt) => json!({ "prompt": prompt }),
@@ -257,11 +253,7 @@ mod tests {
             ("10.0.0.1", &["192.0.2.66, 192.0.2.1"], "192.0.2.1"),
             ("10.0.0.1", &["192.0.2.66", "192.0.2.1"], "192.0.2.1"),
             ("10.0.0.1", &["\u{e9}, 192.0.2.1:4711"], "192.0.2.1"),
-            (
-                "10.0.0.1",
-                &["192.0.2.66, 192.0.2.1, 10.0.0.2"],
-                "192.0.2.1",
-            ),
+            ("10.0.0.1", &["192.0.2.66, 192.0.2.1, 10.0.0.2"], "192.0.2.1"),
             ("10.0.0.1", &["192.0.2.66, unknown"], "10.0.0.1"),
             ("::ffff:10.0.0.1", &["2001:db8::1"], "2001:db8::1"),
         ] {

@@ -24,11 +24,7 @@ impl Catalogue {
         let commands = commands.into_iter();
         let writes = Categories::of_names(["write"]);
         let commands = commands.map(|(name, categories)| {
-            let usual = if categories.meet(writes) {
-                Access::BOTH
-            } else {
-                Access::READ
-            };
+            let usual = if categories.meet(writes) { Access::BOTH } else { Access::READ };
             Entry {
                 name,
                 categories,
@@ -36,9 +32,7 @@ impl Catalogue {
                     .unwrap_or_else(|| [Access::of_command(name).unwrap_or(usual); 2]),
             }
         });
-        Self {
-            commands: commands.collect(),
-        }
+        Self { commands: commands.collect() }
     }
 
     /// The number of commands.
@@ -103,9 +97,7 @@ impl Catalogue {
     /// The indexes of the commands in any of these categories.
     pub fn of_category(&self, categories: Categories) -> impl Iterator<Item = usize> {
         let commands = self.commands.iter().enumerate();
-        commands
-            .filter(move |(_, it)| it.categories.meet(categories))
-            .map(|(at, _)| at)
+        commands.filter(move |(_, it)| it.categories.meet(categories)).map(|(at, _)| at)
     }
 
     /// A command and its subcommands.
@@ -116,9 +108,7 @@ impl Catalogue {
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('|'))
         };
         let commands = self.commands.iter().enumerate();
-        commands
-            .filter(move |(_, it)| belongs(it))
-            .map(|(at, _)| at)
+        commands.filter(move |(_, it)| belongs(it)).map(|(at, _)| at)
     }
 }
 

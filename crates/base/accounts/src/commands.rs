@@ -95,9 +95,7 @@ impl Categories {
 
     /// The categories with these names; unknown names are ignored.
     pub fn of_names<'n>(names: impl IntoIterator<Item = &'n str>) -> Self {
-        let known = names
-            .into_iter()
-            .filter_map(|name| Self::of_name(name.as_bytes()));
+        let known = names.into_iter().filter_map(|name| Self::of_name(name.as_bytes()));
         known.fold(Self::default(), Self::or)
     }
 
@@ -386,9 +384,7 @@ mod tests {
         assert_eq!(Categories::of_name(b"all"), None);
         let all = Categories::all_names().iter().copied();
         assert_eq!(
-            Categories::of_names(all.clone())
-                .names()
-                .collect::<Vec<_>>(),
+            Categories::of_names(all.clone()).names().collect::<Vec<_>>(),
             all.collect::<Vec<_>>()
         );
         let named = Categories::of_names(["read", "write", "read", "all"]);

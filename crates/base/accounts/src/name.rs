@@ -81,10 +81,7 @@ mod tests {
     #[test]
     fn ways_to_write_a_name_are_one_name() {
         for (one, other) in [
-            (
-                "\u{410}\u{43b}\u{438}\u{441}\u{430}",
-                "\u{430}\u{43b}\u{438}\u{441}\u{430}",
-            ),
+            ("\u{410}\u{43b}\u{438}\u{441}\u{430}", "\u{430}\u{43b}\u{438}\u{441}\u{430}"),
             (
                 "\u{3a3}\u{38a}\u{3a3}\u{3a5}\u{3a6}\u{39f}\u{3a3}",
                 "\u{3c3}\u{3af}\u{3c3}\u{3c5}\u{3c6}\u{3bf}\u{3c2}",

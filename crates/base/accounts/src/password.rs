@@ -89,9 +89,7 @@ fn compute(
     blocks.resize(params.block_count().max(blocks.len()), Block::default());
     let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
     let mut hash = [0; HASH_BYTES];
-    argon2
-        .hash_password_into_with_memory(digest, salt, &mut hash, blocks)
-        .ok()?;
+    argon2.hash_password_into_with_memory(digest, salt, &mut hash, blocks).ok()?;
     Some(hash)
 }
 

@@ -34,9 +34,7 @@ impl Account {
             .field(self.password.as_bytes())
             .field(&self.stamp);
         let roles = self.roles.iter();
-        roles
-            .fold(writer, |writer, role| writer.field(role.as_bytes()))
-            .finish()
+        roles.fold(writer, |writer, role| writer.field(role.as_bytes())).finish()
     }
 
     /// Decodes a stored account.
@@ -180,10 +178,7 @@ mod tests {
         // Only the roles are optional, so a record truncated there still decodes.
         let cuts = (0..encoded.len()).filter(|&end| Account::decode(&encoded[..end]).is_some());
         assert_eq!(cuts.count(), 2);
-        let known = Known {
-            digest: [1; 32],
-            stamp: [2; 16],
-        };
+        let known = Known { digest: [1; 32], stamp: [2; 16] };
         assert_eq!(Known::decode(&known.encode()), Some(known));
         let token = Token {
             use_: Use::Refresh,
@@ -194,16 +189,9 @@ mod tests {
         assert_eq!(Token::parse(&token.reveal()), Some(token.clone()));
         assert_eq!(token.session_name(), "ab".repeat(16));
         let shown = format!("{token:?}");
-        assert!(
-            shown.contains("zo\u{eb}") && !shown.contains('9'),
-            "{shown}"
-        );
+        assert!(shown.contains("zo\u{eb}") && !shown.contains('9'), "{shown}");
         // The maximum length.
-        let longest = Token {
-            use_: Use::Access,
-            owner: "x".repeat(3_020),
-            ..token
-        };
+        let longest = Token { use_: Use::Access, owner: "x".repeat(3_020), ..token };
         let text = longest.reveal();
         assert_eq!(text.len(), TOKEN_BYTES_MAX);
         assert_eq!(Token::parse(&text), Some(longest));

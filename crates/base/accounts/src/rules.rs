@@ -257,9 +257,7 @@ impl User {
     /// Commands, keys and channels that each selector allows, as rules.
     #[must_use]
     pub fn selectors(&self) -> impl ExactSizeIterator<Item = [Vec<u8>; 3]> {
-        self.selectors
-            .iter()
-            .map(|it| [it.command_rules(), it.key_rules(), it.channel_rules()])
+        self.selectors.iter().map(|it| [it.command_rules(), it.key_rules(), it.channel_rules()])
     }
 
     /// Whether the user has all permissions.
@@ -301,11 +299,7 @@ impl User {
     /// allow the command and have a pattern that matches the key.
     #[must_use]
     pub fn may_list(&self, command: usize, key: &[u8]) -> bool {
-        let asked = Asked {
-            command,
-            first_argument: None,
-            keys: &[(0, key, Access::NONE)],
-        };
+        let asked = Asked { command, first_argument: None, keys: &[(0, key, Access::NONE)] };
         self.check(&asked).is_ok()
     }
 
@@ -319,18 +313,13 @@ impl User {
     /// Whether it may run a command on all keys that begin with a prefix.
     #[must_use]
     pub fn covers(&self, command: usize, prefix: &[u8], access: Access) -> bool {
-        self.selectors
-            .iter()
-            .any(|it| it.allows(command, None) && it.covers(prefix, access))
+        self.selectors.iter().any(|it| it.allows(command, None) && it.covers(prefix, access))
     }
 }
 
 impl Selector {
     fn new(catalogue: &Catalogue) -> Self {
-        Self {
-            allowed: vec![false; catalogue.len()],
-            ..Self::default()
-        }
+        Self { allowed: vec![false; catalogue.len()], ..Self::default() }
     }
 
     fn set(&mut self, catalogue: &Catalogue, rule: &[u8]) -> Result<(), RuleError> {
@@ -415,10 +404,7 @@ impl Selector {
                 known.access.reads |= access.reads;
                 known.access.writes |= access.writes;
             }
-            None => self.keys.push(KeyPattern {
-                access,
-                pattern: pattern.to_vec(),
-            }),
+            None => self.keys.push(KeyPattern { access, pattern: pattern.to_vec() }),
         }
         // `%RW~*` is described as `~*`, so it must mean the same.
         let is_everything = |it: &KeyPattern| it.pattern == b"*" && it.access == Access::BOTH;
@@ -504,11 +490,7 @@ impl Selector {
     fn command_rules(&self) -> Vec<u8> {
         let first: &[u8] = if self.from_all { b"+@all" } else { b"-@all" };
         let rules = self.rules.iter().map(Vec::as_slice);
-        [first]
-            .into_iter()
-            .chain(rules)
-            .collect::<Vec<_>>()
-            .join(&b' ')
+        [first].into_iter().chain(rules).collect::<Vec<_>>().join(&b' ')
     }
 
     fn key_rules(&self) -> Vec<u8> {
@@ -660,10 +642,7 @@ const fn is_space(byte: u8) -> bool {
 
 fn words(text: &[u8]) -> Vec<Vec<u8>> {
     let words = text.split(|&it| is_space(it));
-    words
-        .filter(|it| !it.is_empty())
-        .map(<[u8]>::to_vec)
-        .collect()
+    words.filter(|it| !it.is_empty()).map(<[u8]>::to_vec).collect()
 }
 
 impl fmt::Display for User {

@@ -14,10 +14,7 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 /// `mi_option_purge_delay`. mimalloc never renumbers its options.
 const PURGE_DELAY: c_int = 15;
 
-#[expect(
-    unsafe_code,
-    reason = "the `mimalloc` crate does not wrap these functions"
-)]
+#[expect(unsafe_code, reason = "the `mimalloc` crate does not wrap these functions")]
 // SAFETY: these are their signatures in mimalloc.h, and they accept any argument. An option is one
 // aligned word, so a thread that allocates meanwhile reads its old or its new value.
 unsafe extern "C" {

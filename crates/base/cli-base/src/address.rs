@@ -17,10 +17,7 @@ const ADDRESSES_MAX: usize = 8;
 /// If the address has no port, or its host cannot be resolved.
 pub fn resolve(address: &str) -> Result<Vec<SocketAddr>> {
     let hint = || {
-        Hint::new(
-            format!("{address} is not an address"),
-            "write HOST:PORT, such as 127.0.0.1:7700",
-        )
+        Hint::new(format!("{address} is not an address"), "write HOST:PORT, such as 127.0.0.1:7700")
     };
     let mut all: Vec<SocketAddr> = Vec::new();
     for found in address.to_socket_addrs().with_context(hint)? {

@@ -23,10 +23,7 @@ impl fmt::Display for Date {
         let (days, time) = (seconds / 86_400, seconds % 86_400);
         let (year, month, day) = stdx::calendar::date_of_day(days.cast_signed());
         let (hours, minutes, seconds) = (time / 3_600, time / 60 % 60, time % 60);
-        write!(
-            f,
-            "{year}-{month:02}-{day:02} {hours:02}:{minutes:02}:{seconds:02} UTC"
-        )
+        write!(f, "{year}-{month:02}-{day:02} {hours:02}:{minutes:02}:{seconds:02} UTC")
     }
 }
 

@@ -15,10 +15,7 @@ pub struct Hint {
 impl Hint {
     /// A message, and what the user can do about it.
     pub fn new(message: impl Into<String>, hint: impl Into<String>) -> Self {
-        Self {
-            message: message.into(),
-            hint: hint.into(),
-        }
+        Self { message: message.into(), hint: hint.into() }
     }
 }
 
@@ -61,10 +58,7 @@ fn render(error: &anyhow::Error) -> String {
 
 /// The hint that a cause provides, if any.
 fn advice<'a>(cause: &'a (dyn std::error::Error + 'static)) -> Option<&'a str> {
-    if let Some(inner) = cause
-        .downcast_ref::<io::Error>()
-        .and_then(io::Error::get_ref)
-    {
+    if let Some(inner) = cause.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
         return advice(inner);
     }
     if cause.downcast_ref().and_then(Errno::from_io_error) == Some(Errno::MFILE) {
@@ -91,9 +85,7 @@ pub fn is_broken_pipe(error: &anyhow::Error) -> bool {
 fn has_io_error(error: &anyhow::Error, kind: io::ErrorKind) -> bool {
     error.chain().any(|cause| {
         // A JSON error does not give its I/O error as its source.
-        let json = cause
-            .downcast_ref()
-            .and_then(serde_json::Error::io_error_kind);
+        let json = cause.downcast_ref().and_then(serde_json::Error::io_error_kind);
         json.or_else(|| cause.downcast_ref().map(io::Error::kind)) == Some(kind)
     })
 }
@@ -107,10 +99,7 @@ mod tests {
     #[test]
     fn the_chain_and_the_hint_are_shown() {
         let error = anyhow!("connection refused")
-            .context(Hint::new(
-                "cannot reach 127.0.0.1:1",
-                "is the node running?",
-            ))
+            .context(Hint::new("cannot reach 127.0.0.1:1", "is the node running?"))
             .context("cannot read the key");
         assert_eq!(
             render(&error),

@@ -70,9 +70,7 @@ pub fn filter(args: &LogArgs) -> Result<EnvFilter> {
 /// mistyped level would silence all logging: the default level is added.
 fn directives(text: &str) -> (String, Vec<&str>) {
     let parts = text.split(',').map(str::trim).filter(|it| !it.is_empty());
-    let bare = parts
-        .clone()
-        .filter(|it| !it.contains(['=', '[', ']', ':']));
+    let bare = parts.clone().filter(|it| !it.contains(['=', '[', ']', ':']));
     let (levels, words): (Vec<_>, Vec<_>) = bare.partition(|it| it.parse::<LevelFilter>().is_ok());
     let words = if levels.is_empty() { words } else { Vec::new() };
     let mut parts: Vec<_> = parts.collect();
@@ -99,9 +97,7 @@ pub fn start(args: &LogArgs, node: Option<NodeId>) -> Result<()> {
     let text = tracing_subscriber::fmt::layer()
         .compact()
         .with_ansi(colour)
-        .with_writer(move || Prefixed {
-            prefix: prefix.clone(),
-        });
+        .with_writer(move || Prefixed { prefix: prefix.clone() });
     tracing_subscriber::registry()
         .with((!args.log_json).then_some(text))
         .with(Structured)

@@ -45,18 +45,12 @@ pub fn new_password(file: Option<&PathBuf>, user: &str) -> Result<String> {
     const VARIABLE: &str = "KONTIKI_NEW_PASSWORD";
     let question = format!("new password of {user}");
     let password = password(VARIABLE, file, &question)?;
-    ensure!(
-        !password.is_empty(),
-        Hint::new("the password is empty", "choose another one")
-    );
+    ensure!(!password.is_empty(), Hint::new("the password is empty", "choose another one"));
     if file.is_none() && env::var_os(VARIABLE).is_none() {
         let again = Terminal::open()?.ask("repeat the password")?;
         ensure!(
             again == password,
-            Hint::new(
-                "the passwords do not match",
-                "nothing was changed; try again"
-            )
+            Hint::new("the passwords do not match", "nothing was changed; try again")
         );
     }
     Ok(password)

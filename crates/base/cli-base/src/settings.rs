@@ -107,10 +107,7 @@ pub fn words() -> Result<&'static [OsString]> {
 ///
 /// If the file cannot be read, or has an unknown key or an invalid value.
 pub fn expand(command: MakeCommand, words: Vec<OsString>) -> Result<Expanded> {
-    let mut expanded = Expanded {
-        words,
-        from_file: Vec::new(),
-    };
+    let mut expanded = Expanded { words, from_file: Vec::new() };
     // Most commands have no file, and need not be parsed twice.
     let names_file = |word: &OsString| word.as_encoded_bytes().starts_with(b"--config");
     let has_variable = |service: &Service| env::var_os(service.variable(CONFIG)).is_some();
@@ -221,8 +218,7 @@ impl Service {
     pub fn settings<'a>(&self, root: &'a Command) -> Vec<&'a Arg> {
         let global = root.get_arguments().filter(|arg| arg.is_global_set());
         let all = self.command(root).get_arguments().chain(global);
-        all.filter(|arg| !arg.is_hide_set() && arg.get_id() != CONFIG)
-            .collect()
+        all.filter(|arg| !arg.is_hide_set() && arg.get_id() != CONFIG).collect()
     }
 }
 

@@ -15,9 +15,7 @@ pub struct Exposition(String);
 impl Exposition {
     /// Appends the `HELP` and `TYPE` lines of a metric.
     pub fn head(&mut self, name: &str, kind: &str, help: &str) {
-        self.push(&format_args!(
-            "# HELP {name} {help}\n# TYPE {name} {kind}\n"
-        ));
+        self.push(&format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
     }
 
     /// Appends one sample. `labels` is what goes between the braces.

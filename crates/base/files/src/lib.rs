@@ -39,11 +39,7 @@ fn make_dir_with_mode(dir: &Path, mode: u32) -> io::Result<()> {
     }
     let mut missing: Vec<_> = dir.ancestors().take_while(|dir| *dir != known).collect();
     while let Some(dir) = missing.pop() {
-        let mode = if missing.is_empty() {
-            mode
-        } else {
-            DEFAULT_DIR_MODE
-        };
+        let mode = if missing.is_empty() { mode } else { DEFAULT_DIR_MODE };
         match DirBuilder::new().mode(mode).create(dir) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists && dir.is_dir() => {}
             made => made?,
@@ -83,10 +79,7 @@ impl Staged {
     }
 
     fn fill(mut out: File, temporary: PathBuf, file: &Path, content: &[u8]) -> io::Result<Self> {
-        let staged = Self {
-            temporary: Some(temporary),
-            file: file.to_owned(),
-        };
+        let staged = Self { temporary: Some(temporary), file: file.to_owned() };
         out.write_all(content)?;
         out.sync_all()?;
         Ok(staged)

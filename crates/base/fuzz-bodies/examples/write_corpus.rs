@@ -9,9 +9,7 @@ use std::path::PathBuf;
 use fuzz_bodies::TARGETS;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let root = std::env::args()
-        .nth(1)
-        .ok_or("say where: write_corpus <directory>")?;
+    let root = std::env::args().nth(1).ok_or("say where: write_corpus <directory>")?;
     for target in TARGETS {
         let dir = PathBuf::from(&root).join(target.name);
         fs::create_dir_all(&dir)?;

@@ -16,11 +16,7 @@ pub(crate) fn run_commands(bytes: &[u8]) {
         let mut written = BytesMut::new();
         command.encode(&mut written);
         let mut again: &[u8] = &written;
-        assert_eq!(
-            Command::decode(&mut again).as_ref(),
-            Ok(&command),
-            "a command changed"
-        );
+        assert_eq!(Command::decode(&mut again).as_ref(), Ok(&command), "a command changed");
         assert!(again.is_empty(), "a command wrote more than it reads");
     }
     if let Ok(batch) = Batch::decode(Bytes::copy_from_slice(bytes)) {
@@ -55,10 +51,7 @@ pub(crate) fn run_apply(bytes: &[u8]) {
             Err(ApplyError::Table(never)) => match *never {},
         }
     }
-    assert_eq!(
-        outcomes[0], outcomes[1],
-        "omitting a reply changes the outcome"
-    );
+    assert_eq!(outcomes[0], outcomes[1], "omitting a reply changes the outcome");
     assert_eq!(tables[0], tables[1], "replicas differ");
 }
 
@@ -70,10 +63,7 @@ fn apply(commands: &[u8], count: usize) -> Vec<Reply> {
     let mut replies = Vec::new();
     let mut table = MapTable::default();
     let applied = StateMachine::default().apply_entry(&mut table, &payload, Some(&mut replies));
-    assert!(
-        applied.is_ok(),
-        "a batch that was checked can't be applied: {applied:?}"
-    );
+    assert!(applied.is_ok(), "a batch that was checked can't be applied: {applied:?}");
     assert_eq!(replies.len(), count, "every command has one reply");
     replies
 }
@@ -90,37 +80,17 @@ const KEY: &[u8] = b"key";
 
 fn puts() -> Vec<Command<'static>> {
     let put = |condition, expiry, returning| {
-        Command::Put(Put {
-            condition,
-            expiry,
-            returning,
-            ..Put::new(KEY, b"12")
-        })
+        Command::Put(Put { condition, expiry, returning, ..Put::new(KEY, b"12") })
     };
     let pairs: Vec<(&[u8], &[u8])> = vec![(b"a", b"1"), (b"b", b"")];
     vec![
         Command::Put(Put::new(KEY, b"value")),
         put(Condition::IfAbsent, Expiry::Keep, Returning::Old),
-        put(
-            Condition::IfVersion(1),
-            Expiry::Set(Deadline::After(500)),
-            Returning::Version,
-        ),
-        put(
-            Condition::IfValue(b"12"),
-            Expiry::Set(Deadline::At(9_000)),
-            Returning::Status,
-        ),
+        put(Condition::IfVersion(1), Expiry::Set(Deadline::After(500)), Returning::Version),
+        put(Condition::IfValue(b"12"), Expiry::Set(Deadline::At(9_000)), Returning::Status),
         put(Condition::IfPresent, Expiry::Clear, Returning::Status),
-        put(
-            Condition::IfMatches(Match::OtherDigest(7)),
-            Expiry::Keep,
-            Returning::Old,
-        ),
-        Command::MultiPut {
-            pairs,
-            only_if_none_exists: true,
-        },
+        put(Condition::IfMatches(Match::OtherDigest(7)), Expiry::Keep, Returning::Old),
+        Command::MultiPut { pairs, only_if_none_exists: true },
     ]
 }
 
@@ -128,19 +98,12 @@ fn reads() -> Vec<Command<'static>> {
     let key = KEY;
     vec![
         Command::Get { key },
-        Command::Look {
-            key,
-            with_value: true,
-        },
+        Command::Look { key, with_value: true },
         Command::Call(Call::new(Op::named("hset"), [key, b"field", b"value"], 0)),
         Command::Call(Call::new(Op::named("hgetall"), [key], 0)),
         Command::Database(DatabaseCommand::Swap(0, 1)),
         Command::String(StringCommand::Length { key }),
-        Command::String(StringCommand::Range {
-            key,
-            start: -3,
-            end: 7,
-        }),
+        Command::String(StringCommand::Range { key, start: -3, end: 7 }),
         Command::List(ListQuery::new(b"k", Some(key), 3)),
         Command::Count,
         Command::Read(Box::new(ShardRead {
@@ -160,41 +123,15 @@ fn changes() -> Vec<Command<'static>> {
             otherwise: vec![Command::Count],
         })),
         Command::Once(Box::new(Once {
-            name: RequestName {
-                bytes: b"token",
-                sequence: 1,
-                previous: Some(7),
-                keep_ms: 1_000,
-            },
+            name: RequestName { bytes: b"token", sequence: 1, previous: Some(7), keep_ms: 1_000 },
             command: Command::Increment { key, by: 1 },
         })),
-        Command::Append {
-            key,
-            value: b"34",
-            returning: AppendReturning::OldValue,
-        },
-        Command::SetRange {
-            key,
-            offset: 3,
-            value: b"x",
-        },
-        Command::Increment {
-            key: b"count",
-            by: -5,
-        },
-        Command::IncrementFloat {
-            key: b"float",
-            by: b"1.25",
-        },
-        Command::GetExpire {
-            key,
-            expiry: Expiry::Keep,
-        },
-        Command::Expire {
-            key,
-            deadline,
-            condition,
-        },
+        Command::Append { key, value: b"34", returning: AppendReturning::OldValue },
+        Command::SetRange { key, offset: 3, value: b"x" },
+        Command::Increment { key: b"count", by: -5 },
+        Command::IncrementFloat { key: b"float", by: b"1.25" },
+        Command::GetExpire { key, expiry: Expiry::Keep },
+        Command::Expire { key, deadline, condition },
         Command::Persist { key },
         Command::Lock(LockCommand::Acquire {
             name: key,
@@ -203,42 +140,23 @@ fn changes() -> Vec<Command<'static>> {
             wait_ms: 100,
         }),
         Command::Fenced(Box::new(Fenced {
-            fence: Fence {
-                name: key,
-                token: 5_000,
-            },
+            fence: Fence { name: key, token: 5_000 },
             command: Command::Increment { key, by: 1 },
         })),
-        Command::Lock(LockCommand::Release {
-            name: key,
-            who: Claimant::Owner(b"me"),
-        }),
+        Command::Lock(LockCommand::Release { name: key, who: Claimant::Owner(b"me") }),
     ]
 }
 
 fn removals() -> Vec<Command<'static>> {
     vec![
-        Command::Rename {
-            source: b"a",
-            target: b"c",
-            only_if_absent: false,
-        },
-        Command::DeleteIf {
-            key: KEY,
-            condition: Condition::IfValue(b"no"),
-        },
-        Command::Delete {
-            keys: vec![b"b", b"b", b"missing"],
-        },
+        Command::Rename { source: b"a", target: b"c", only_if_absent: false },
+        Command::DeleteIf { key: KEY, condition: Condition::IfValue(b"no") },
+        Command::Delete { keys: vec![b"b", b"b", b"missing"] },
         Command::GetDelete { key: KEY },
         Command::Tick,
         Command::Clear,
-        restore(RestoreStep::Begin {
-            state: b"\x01\x05\0\0\0\0\0\0\0\0\0",
-        }),
-        restore(RestoreStep::Records {
-            records: b"\x01\0\0\0\x05\0\0\0k\x01\x01\x07\0v",
-        }),
+        restore(RestoreStep::Begin { state: b"\x01\x05\0\0\0\0\0\0\0\0\0" }),
+        restore(RestoreStep::Records { records: b"\x01\0\0\0\x05\0\0\0k\x01\x01\x07\0v" }),
         restore(RestoreStep::End { count: 1 }),
         restore(RestoreStep::Abandon),
     ]

@@ -24,10 +24,7 @@ struct Region {
 /// of keys. The pseudo-command `REGISTER space name value` stands for a write by another region.
 pub(crate) fn run(mut input: &[u8]) {
     let life = Life::new(1);
-    let login = Login {
-        name: DEFAULT_USER.into(),
-        proof: Proof::Node,
-    };
+    let login = Login { name: DEFAULT_USER.into(), proof: Proof::Node };
     let mut region = Region {
         replica: Replica::new(Identity::new("eu", Origin::new(life, 1), 1, 0)),
         cursors: Cursors::default(),

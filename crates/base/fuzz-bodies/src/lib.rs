@@ -29,51 +29,15 @@ pub struct Target {
 
 /// All targets.
 pub const TARGETS: [Target; 35] = [
-    Target {
-        name: "wal_recover",
-        run: wal::fuzz_recover,
-        samples: wal::fuzz_samples,
-    },
-    Target {
-        name: "raft_wire",
-        run: messages::run,
-        samples: messages::samples,
-    },
-    Target {
-        name: "resp_requests",
-        run: resp::fuzz::requests,
-        samples: resp_requests,
-    },
-    Target {
-        name: "resp_replies",
-        run: resp::fuzz::replies,
-        samples: resp_replies,
-    },
-    Target {
-        name: "kv_commands",
-        run: commands::run_commands,
-        samples: commands::command_samples,
-    },
-    Target {
-        name: "kv_replies",
-        run: commands::run_replies,
-        samples: commands::reply_samples,
-    },
-    Target {
-        name: "kv_apply",
-        run: commands::run_apply,
-        samples: commands::command_samples,
-    },
-    Target {
-        name: "lsp_codec",
-        run: lsp_core::fuzz::codec,
-        samples: lsp_datagrams,
-    },
-    Target {
-        name: "lsp_endpoint",
-        run: lsp_core::fuzz::endpoint,
-        samples: lsp_steps,
-    },
+    Target { name: "wal_recover", run: wal::fuzz_recover, samples: wal::fuzz_samples },
+    Target { name: "raft_wire", run: messages::run, samples: messages::samples },
+    Target { name: "resp_requests", run: resp::fuzz::requests, samples: resp_requests },
+    Target { name: "resp_replies", run: resp::fuzz::replies, samples: resp_replies },
+    Target { name: "kv_commands", run: commands::run_commands, samples: commands::command_samples },
+    Target { name: "kv_replies", run: commands::run_replies, samples: commands::reply_samples },
+    Target { name: "kv_apply", run: commands::run_apply, samples: commands::command_samples },
+    Target { name: "lsp_codec", run: lsp_core::fuzz::codec, samples: lsp_datagrams },
+    Target { name: "lsp_endpoint", run: lsp_core::fuzz::endpoint, samples: lsp_steps },
     Target {
         name: "mapreduce_run",
         run: mapreduce_data::fuzz::extent,
@@ -99,16 +63,8 @@ pub const TARGETS: [Target; 35] = [
         run: mapreduce_data::fuzz::parquet,
         samples: mapreduce_data::fuzz::parquet_samples,
     },
-    Target {
-        name: "kmeans_lines",
-        run: kmeans::fuzz::lines,
-        samples: kmeans::fuzz::line_samples,
-    },
-    Target {
-        name: "kmeans_files",
-        run: kmeans::fuzz::file,
-        samples: kmeans::fuzz::file_samples,
-    },
+    Target { name: "kmeans_lines", run: kmeans::fuzz::lines, samples: kmeans::fuzz::line_samples },
+    Target { name: "kmeans_files", run: kmeans::fuzz::file, samples: kmeans::fuzz::file_samples },
     Target {
         name: "kmeans_messages",
         run: kmeans::fuzz::message,
@@ -124,56 +80,28 @@ pub const TARGETS: [Target; 35] = [
         run: lsp_core::fuzz::endpoint_v2,
         samples: lsp_core::fuzz::endpoint_v2_samples,
     },
-    Target {
-        name: "kv_protobuf",
-        run: protobuf::run,
-        samples: protobuf::samples,
-    },
-    Target {
-        name: "kv_requests",
-        run: kv::grpc::fuzz_requests,
-        samples: protobuf::write_samples,
-    },
+    Target { name: "kv_protobuf", run: protobuf::run, samples: protobuf::samples },
+    Target { name: "kv_requests", run: kv::grpc::fuzz_requests, samples: protobuf::write_samples },
     Target {
         name: "kv_resp_commands",
         run: kv::resp_server::fuzz_commands,
         samples: resp_commands,
     },
-    Target {
-        name: "kv_lines",
-        run: kv::line_server::fuzz_lines,
-        samples: lines,
-    },
-    Target {
-        name: "peer_frames",
-        run: kv::fuzz_frames,
-        samples: kv::fuzz_frames_samples,
-    },
-    Target {
-        name: "geo_packets",
-        run: geo_core::fuzz_decode,
-        samples: geo_core::fuzz::samples,
-    },
+    Target { name: "kv_lines", run: kv::line_server::fuzz_lines, samples: lines },
+    Target { name: "peer_frames", run: kv::fuzz_frames, samples: kv::fuzz_frames_samples },
+    Target { name: "geo_packets", run: geo_core::fuzz_decode, samples: geo_core::fuzz::samples },
     Target {
         name: "geo_segments",
         run: geo_core::fuzz::segments,
         samples: geo_core::fuzz::samples,
     },
-    Target {
-        name: "geo_requests",
-        run: geo_requests::run,
-        samples: geo_requests::samples,
-    },
+    Target { name: "geo_requests", run: geo_requests::run, samples: geo_requests::samples },
     Target {
         name: "geo_backup",
         run: geo::backup::fuzz::backup,
         samples: geo::backup::fuzz::samples,
     },
-    Target {
-        name: "lab_history",
-        run: lab::fuzz::history,
-        samples: lab::fuzz::history_samples,
-    },
+    Target { name: "lab_history", run: lab::fuzz::history, samples: lab::fuzz::history_samples },
     Target {
         name: "miner_codec",
         run: miner_core::fuzz::codec,
@@ -194,16 +122,8 @@ pub const TARGETS: [Target; 35] = [
         run: miner_core::fuzz::stratum,
         samples: miner_core::fuzz::stratum_samples,
     },
-    Target {
-        name: "backup",
-        run: backup::fuzz::backup,
-        samples: backup::fuzz::samples,
-    },
-    Target {
-        name: "rdb",
-        run: rdb::fuzz::dump,
-        samples: dumps::samples,
-    },
+    Target { name: "backup", run: backup::fuzz::backup, samples: backup::fuzz::samples },
+    Target { name: "rdb", run: rdb::fuzz::dump, samples: dumps::samples },
 ];
 
 /// The target with this name.
@@ -298,11 +218,6 @@ fn lsp_steps() -> Vec<Vec<u8>> {
         real.extend_from_slice(&datagram);
     }
     // The same for forged messages, which the fuzz target builds from a few bytes each.
-    let forged = [
-        [4, 4, 0, 1, 0, 3],
-        [4, 4, 1, 1, 0, 4],
-        [68, 4, 2, 1, 0, 5],
-        [8, 4, 3, 1, 0, 6],
-    ];
+    let forged = [[4, 4, 0, 1, 0, 3], [4, 4, 1, 1, 0, 4], [68, 4, 2, 1, 0, 5], [8, 4, 3, 1, 0, 6]];
     vec![real, forged.concat()]
 }

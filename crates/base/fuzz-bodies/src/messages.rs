@@ -18,22 +18,14 @@ pub(crate) fn run(bytes: &[u8]) {
         let mut written = BytesMut::new();
         wire::encode(&message, &mut written);
         let again = wire::decode(&mut written.freeze());
-        assert_eq!(
-            again.as_ref(),
-            Ok(&message),
-            "a message does not round-trip"
-        );
+        assert_eq!(again.as_ref(), Ok(&message), "a message does not round-trip");
     }
     let Some((&kind, payload)) = bytes.split_first() else {
         return;
     };
     if let Ok(payload) = wire::decode_payload(kind, &mut Bytes::copy_from_slice(payload)) {
         let again = wire::decode_payload(kind, &mut wire::payload_bytes(&payload));
-        assert_eq!(
-            again.as_ref(),
-            Ok(&payload),
-            "a payload does not round-trip"
-        );
+        assert_eq!(again.as_ref(), Ok(&payload), "a payload does not round-trip");
     }
 }
 
@@ -61,63 +53,23 @@ const PROMISE: Duration = Duration::from_millis(700);
 
 fn votes() -> Vec<Message> {
     let (term, last_index, last_term) = (TERM, INDEX, LAST_TERM);
-    let transfer = Some(TransferTicket {
-        term: last_term,
-        number: 2,
-        void: false,
-    });
+    let transfer = Some(TransferTicket { term: last_term, number: 2, void: false });
     vec![
-        RequestPreVote {
-            term,
-            last_index,
-            last_term,
-        }
-        .into(),
-        RequestPreVoteReply {
-            term,
-            granted: true,
-        }
-        .into(),
-        RequestVote {
-            term,
-            last_index,
-            last_term,
-            transfer,
-            lease: raft::LeaseClaim::default(),
-        }
-        .into(),
-        RequestVoteReply {
-            term,
-            granted: false,
-            old_lease: Duration::ZERO,
-        }
-        .into(),
-        TimeoutNow {
-            term,
-            number: 2,
-            void_at: LogIndex::ZERO,
-        }
-        .into(),
+        RequestPreVote { term, last_index, last_term }.into(),
+        RequestPreVoteReply { term, granted: true }.into(),
+        RequestVote { term, last_index, last_term, transfer, lease: raft::LeaseClaim::default() }
+            .into(),
+        RequestVoteReply { term, granted: false, old_lease: Duration::ZERO }.into(),
+        TimeoutNow { term, number: 2, void_at: LogIndex::ZERO }.into(),
         ReadIndex { term, batch: 5 }.into(),
-        ReadIndexReply {
-            term,
-            batch: 5,
-            index: Some(INDEX),
-        }
-        .into(),
+        ReadIndexReply { term, batch: 5, index: Some(INDEX) }.into(),
     ]
 }
 
 fn replication() -> Vec<Message> {
-    let accepted = AppendOutcome::Accepted {
-        matched: INDEX,
-        received: INDEX.next(),
-    };
-    let rejected = AppendOutcome::Rejected {
-        prev_index: INDEX,
-        hint_index: INDEX,
-        hint_term: LAST_TERM,
-    };
+    let accepted = AppendOutcome::Accepted { matched: INDEX, received: INDEX.next() };
+    let rejected =
+        AppendOutcome::Rejected { prev_index: INDEX, hint_index: INDEX, hint_term: LAST_TERM };
     let reply = |outcome| AppendEntriesReply {
         term: TERM,
         session: SESSION,
@@ -147,20 +99,8 @@ fn snapshots() -> Vec<Message> {
         piece().into(),
         reply(SnapshotOutcome::Received { offset: 99 }).into(),
         reply(SnapshotOutcome::Installed { index: INDEX }).into(),
-        SnapshotOffer {
-            term: TERM,
-            session: SESSION,
-            source: NodeId::new(2),
-            floor: INDEX,
-        }
-        .into(),
-        PullSnapshot {
-            term: TERM,
-            snapshot: Some(SnapshotId(3)),
-            offset: 99,
-            floor: INDEX,
-        }
-        .into(),
+        SnapshotOffer { term: TERM, session: SESSION, source: NodeId::new(2), floor: INDEX }.into(),
+        PullSnapshot { term: TERM, snapshot: Some(SnapshotId(3)), offset: 99, floor: INDEX }.into(),
         SnapshotPiece {
             term: TERM,
             base: piece().base,
@@ -197,14 +137,11 @@ fn entries() -> Vec<Entry> {
         Payload::Membership(Arc::new(membership())),
         Payload::Data(Bytes::new()),
     ];
-    let entries = payloads
-        .into_iter()
-        .zip(42..)
-        .map(|(payload, index)| Entry {
-            index: LogIndex::new(index),
-            term: TERM,
-            payload,
-        });
+    let entries = payloads.into_iter().zip(42..).map(|(payload, index)| Entry {
+        index: LogIndex::new(index),
+        term: TERM,
+        payload,
+    });
     entries.collect()
 }
 

@@ -34,10 +34,7 @@ impl Mutator {
     #[must_use]
     pub fn new(seed: u64, mut samples: Vec<Vec<u8>>) -> Self {
         samples.push(Vec::new());
-        Self {
-            prng: Prng::from_seed(seed),
-            samples,
-        }
+        Self { prng: Prng::from_seed(seed), samples }
     }
 
     /// The next input: a sample with one to eight changes.
@@ -103,11 +100,7 @@ impl Mutator {
     fn put_edge(&mut self, bytes: &mut [u8], at: usize) {
         let edge = *self.prng.choose(&EDGES).expect("there are edges");
         let width = 1 << self.prng.below(4);
-        let value = if self.prng.chance(1, 4) {
-            edge.to_be_bytes()
-        } else {
-            edge.to_le_bytes()
-        };
+        let value = if self.prng.chance(1, 4) { edge.to_be_bytes() } else { edge.to_le_bytes() };
         for (byte, value) in bytes.iter_mut().skip(at).take(width).zip(value) {
             *byte = value;
         }
@@ -120,11 +113,7 @@ impl Mutator {
             let step = self.prng.range(1..5).to_le_bytes()[0];
             let up = self.prng.chance(1, 2);
             let byte = bytes[at];
-            bytes[at] = if up {
-                byte.wrapping_add(step)
-            } else {
-                byte.wrapping_sub(step)
-            };
+            bytes[at] = if up { byte.wrapping_add(step) } else { byte.wrapping_sub(step) };
         }
     }
 }
@@ -140,13 +129,7 @@ mod tests {
         let mut two = Mutator::new(3, samples.clone());
         let mut other = Mutator::new(4, samples);
         let inputs: Vec<_> = (0..100).map(|_| one.next_input()).collect();
-        assert_eq!(
-            inputs,
-            (0..100).map(|_| two.next_input()).collect::<Vec<_>>()
-        );
-        assert_ne!(
-            inputs,
-            (0..100).map(|_| other.next_input()).collect::<Vec<_>>()
-        );
+        assert_eq!(inputs, (0..100).map(|_| two.next_input()).collect::<Vec<_>>());
+        assert_ne!(inputs, (0..100).map(|_| other.next_input()).collect::<Vec<_>>());
     }
 }

@@ -51,32 +51,12 @@ pub(crate) fn samples() -> Vec<Vec<u8>> {
         value: "value".into(),
         expiry: Some(put_request::Expiry::ExpireAfterMs(1_000)),
         return_version: true,
-        fence: Some(Fence {
-            lock: "job".into(),
-            token: 300,
-        }),
-        once: Some(Once {
-            session: "client".into(),
-            sequence: 7,
-            previous_key: "k".into(),
-        }),
+        fence: Some(Fence { lock: "job".into(), token: 300 }),
+        once: Some(Once { session: "client".into(), sequence: 7, previous_key: "k".into() }),
     };
-    let get = GetRequest {
-        key: "key".into(),
-        consistency: 3,
-        max_staleness_ms: 500,
-    };
-    let append = AppendRequest {
-        key: "key".into(),
-        value: "more".into(),
-        fence: None,
-        once: None,
-    };
-    let delete = DeleteRequest {
-        keys: vec!["a".into(), "b".into()],
-        fence: None,
-        once: None,
-    };
+    let get = GetRequest { key: "key".into(), consistency: 3, max_staleness_ms: 500 };
+    let append = AppendRequest { key: "key".into(), value: "more".into(), fence: None, once: None };
+    let delete = DeleteRequest { keys: vec!["a".into(), "b".into()], fence: None, once: None };
     let compare_and_set = CompareAndSetRequest {
         key: "key".into(),
         expected: Some(compare_and_set_request::Expected::Version(3)),
@@ -99,12 +79,8 @@ pub(crate) fn samples() -> Vec<Vec<u8>> {
         operation::Operation::Delete(delete.clone()),
         operation::Operation::CompareAndSet(compare_and_set.clone()),
     ];
-    let operations = operations.map(|operation| Operation {
-        operation: Some(operation),
-    });
-    let batch = BatchRequest {
-        operations: operations.to_vec(),
-    };
+    let operations = operations.map(|operation| Operation { operation: Some(operation) });
+    let batch = BatchRequest { operations: operations.to_vec() };
     let mut samples = vec![
         encoded(0, &put),
         encoded(1, &get),
@@ -120,13 +96,7 @@ pub(crate) fn samples() -> Vec<Vec<u8>> {
 
 fn other_samples() -> Vec<Vec<u8>> {
     vec![
-        encoded(
-            7,
-            &AddMemberRequest {
-                node_id: 4,
-                address: "127.0.0.1:7382".into(),
-            },
-        ),
+        encoded(7, &AddMemberRequest { node_id: 4, address: "127.0.0.1:7382".into() }),
         encoded(10, &TransferLeadershipRequest { to: 2 }),
         encoded(
             11,
@@ -137,13 +107,7 @@ fn other_samples() -> Vec<Vec<u8>> {
                 wait_ms: 300,
             },
         ),
-        encoded(
-            13,
-            &ReleaseRequest {
-                name: "job".into(),
-                who: Some(Who::Token(300)),
-            },
-        ),
+        encoded(13, &ReleaseRequest { name: "job".into(), who: Some(Who::Token(300)) }),
     ]
 }
 

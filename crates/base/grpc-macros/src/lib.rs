@@ -38,9 +38,7 @@ fn expand(mut block: ItemImpl) -> Result<ItemImpl, Error> {
 }
 
 fn expand_method(service: &Path, server: &Type, method: &ImplItemFn) -> Result<ImplItemFn, Error> {
-    let ImplItemFn {
-        attrs, sig, block, ..
-    } = method;
+    let ImplItemFn { attrs, sig, block, .. } = method;
     let inputs: Vec<_> = sig.inputs.iter().collect();
     let (Some(_), [receiver, FnArg::Typed(argument)], ReturnType::Type(_, reply)) =
         (sig.asyncness, &inputs[..], &sig.output)

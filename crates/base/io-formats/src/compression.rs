@@ -40,18 +40,9 @@ const MARKS: [(&[u8], Compression); 6] = [
 
 /// The magic numbers of unsupported formats, each with advice.
 const OTHERS: [(&[u8], &str); 14] = [
-    (
-        b"\xfd7zXZ\0",
-        "it is compressed with xz: decompress it first (xz -dk)",
-    ),
-    (
-        b"7z\xbc\xaf\x27\x1c",
-        "it is a 7z archive: extract it first",
-    ),
-    (
-        b"\x1f\x9d",
-        "it is compressed with compress: decompress it first (uncompress)",
-    ),
+    (b"\xfd7zXZ\0", "it is compressed with xz: decompress it first (xz -dk)"),
+    (b"7z\xbc\xaf\x27\x1c", "it is a 7z archive: extract it first"),
+    (b"\x1f\x9d", "it is compressed with compress: decompress it first (uncompress)"),
     (
         b"PK\x03\x04",
         "it is a zip archive or a spreadsheet's workbook: extract it, or save the sheet as CSV",
@@ -60,24 +51,15 @@ const OTHERS: [(&[u8], &str); 14] = [
         b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1",
         "it is an old spreadsheet's workbook: save the sheet as CSV",
     ),
-    (
-        b"PAR1",
-        "it is Parquet: give it a name that ends with .parquet",
-    ),
+    (b"PAR1", "it is Parquet: give it a name that ends with .parquet"),
     (
         b"\x93NUMPY",
         "it is a NumPy matrix: give it a name that ends with .npy for k-means, or save text",
     ),
     (b"ARROW1\0", FEATHER),
     (b"Obj\x01", "it is Avro: convert it to Parquet or CSV"),
-    (
-        b"SEQ\x06",
-        "it is a Hadoop SequenceFile: convert it to text",
-    ),
-    (
-        b"SQLite format 3\0",
-        "it is an SQLite database: export a table as CSV",
-    ),
+    (b"SEQ\x06", "it is a Hadoop SequenceFile: convert it to text"),
+    (b"SQLite format 3\0", "it is an SQLite database: export a table as CSV"),
     (b"\x89HDF\r\n", "it is HDF5: convert it to Parquet or CSV"),
     (b"\xff\x06\0\0sNaPpY", SNAPPY),
     (b"\x82SNAPPY\0", SNAPPY),
@@ -114,22 +96,15 @@ pub fn unsupported(head: &[u8], location: &str) -> Option<&'static str> {
     // The remaining magic numbers could also be the start of a text file.
     let has_controls = head.iter().any(|byte| *byte < b'\t');
     let extension = location.rsplit_once('.').map_or("", |(_, end)| end);
-    let by_name = EXTENSIONS
-        .iter()
-        .find(|(known, _)| extension.eq_ignore_ascii_case(known));
-    let is_utf8 = core::str::from_utf8(head)
-        .err()
-        .is_none_or(|e| e.error_len().is_none());
+    let by_name = EXTENSIONS.iter().find(|(known, _)| extension.eq_ignore_ascii_case(known));
+    let is_utf8 = core::str::from_utf8(head).err().is_none_or(|e| e.error_len().is_none());
     if let Some((_, what)) = by_name.filter(|_| has_controls || !is_utf8) {
         return Some(what);
     }
     if !has_controls {
         return None;
     }
-    if head
-        .get(TAR_MAGIC_AT..)
-        .is_some_and(|rest| rest.starts_with(b"ustar"))
-    {
+    if head.get(TAR_MAGIC_AT..).is_some_and(|rest| rest.starts_with(b"ustar")) {
         return Some("it is a tar archive: extract it first (tar -xf)");
     }
     match head {
@@ -216,10 +191,7 @@ pub fn unpack(compression: Compression, compressed: Box<dyn Read>) -> io::Result
         Compression::Bzip2 => Box::new(bzip2::bufread::MultiBzDecoder::new(compressed)),
         Compression::Zstd => decompress_zstd(compressed)?,
     };
-    Ok(Box::new(Decompressed {
-        decompressed,
-        compression,
-    }))
+    Ok(Box::new(Decompressed { decompressed, compression }))
 }
 
 /// Handles empty input, which the library mistakes for a truncated frame.
@@ -266,10 +238,7 @@ mod tests {
     fn an_error_of_the_source_is_not_taken_for_corruption() {
         for format in [Compression::Gzip, Compression::Lz4, Compression::Bzip2] {
             let directory = Box::new(std::fs::File::open("/").unwrap());
-            let error = unpack(format, directory)
-                .unwrap()
-                .read(&mut [0])
-                .unwrap_err();
+            let error = unpack(format, directory).unwrap().read(&mut [0]).unwrap_err();
             assert!(error.raw_os_error().is_some(), "{format:?}: {error}");
         }
     }

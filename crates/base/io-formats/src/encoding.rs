@@ -60,9 +60,7 @@ impl FromStr for Encoding {
             "auto" => Self::Auto,
             _ => {
                 let table = Table::for_label_no_replacement(text.as_bytes());
-                Self::Named(CodePage(
-                    table.ok_or_else(|| UnknownEncoding(text.to_owned()))?,
-                ))
+                Self::Named(CodePage(table.ok_or_else(|| UnknownEncoding(text.to_owned()))?))
             }
         })
     }
@@ -120,11 +118,7 @@ impl CodePage {
     /// The conversion for this code page.
     #[must_use]
     pub fn writing(self) -> Writing {
-        if self.0.is_single_byte() {
-            Writing::Narrow(self)
-        } else {
-            Writing::Wide(self)
-        }
+        if self.0.is_single_byte() { Writing::Narrow(self) } else { Writing::Wide(self) }
     }
 
     /// Converts lines to UTF-8; `None` if they need no conversion.
@@ -164,29 +158,17 @@ pub struct Look {
 
 impl Look {
     const fn known(writing: Writing, mark: usize) -> Self {
-        Self {
-            writing,
-            mark,
-            is_guessed: false,
-        }
+        Self { writing, mark, is_guessed: false }
     }
 
     const fn guessed(writing: Writing) -> Self {
-        Self {
-            writing,
-            mark: 0,
-            is_guessed: true,
-        }
+        Self { writing, mark: 0, is_guessed: true }
     }
 
     /// Inspects the start of a file, which may be all of it.
     #[must_use]
     pub fn at(head: &[u8], is_whole: bool, encoding: Encoding) -> Self {
-        let mark = if head.starts_with(b"\xef\xbb\xbf") {
-            3
-        } else {
-            0
-        };
+        let mark = if head.starts_with(b"\xef\xbb\xbf") { 3 } else { 0 };
         match encoding {
             Encoding::Bytes => Self::known(Writing::Plain, 0),
             Encoding::Named(CodePage(table)) if table == UTF_8 => Self::known(Writing::Plain, mark),
@@ -277,9 +259,7 @@ impl Converted {
         self.text.resize(room, 0);
         let bytes = &self.bytes[..count];
         // The buffer fits the whole output, and invalid bytes become U+FFFD.
-        let (_, _, written, _) = self
-            .decoder
-            .decode_to_utf8(bytes, &mut self.text, count == 0);
+        let (_, _, written, _) = self.decoder.decode_to_utf8(bytes, &mut self.text, count == 0);
         self.text.truncate(written);
         self.at = 0;
         if count == 0 {
@@ -350,19 +330,13 @@ mod tests {
             assert_eq!(text_of(&bytes, Encoding::Auto), text, "{bytes:?}");
             assert_eq!(decode(&bytes).0, text, "{bytes:?}");
         }
-        assert_eq!(
-            text_of(b"\x80 1\n", "windows-1252".parse().unwrap()),
-            "\u{20ac} 1\n"
-        );
+        assert_eq!(text_of(b"\x80 1\n", "windows-1252".parse().unwrap()), "\u{20ac} 1\n");
     }
 
     #[test]
     fn data_that_is_no_text_stays_as_it_is() {
         for bytes in [&b"\xff\0\x01\x02"[..], b"\xc3\xa9 \xe9", b"a\x80\x01", b""] {
-            assert_eq!(
-                Look::at(bytes, true, Encoding::Auto).writing,
-                Writing::Plain
-            );
+            assert_eq!(Look::at(bytes, true, Encoding::Auto).writing, Writing::Plain);
         }
         // A character that is truncated by the end of the sample.
         let cut = "\u{20ac}".repeat(3);
@@ -372,21 +346,11 @@ mod tests {
 
     #[test]
     fn names_come_back() {
-        for name in [
-            "auto",
-            "bytes",
-            "utf-8",
-            "utf-16le",
-            "windows-1252",
-            "shift_jis",
-        ] {
+        for name in ["auto", "bytes", "utf-8", "utf-16le", "windows-1252", "shift_jis"] {
             let encoding: Encoding = name.parse().unwrap();
             assert_eq!(encoding.to_string(), name);
         }
         assert!("utf-7".parse::<Encoding>().is_err());
-        assert_eq!(
-            "latin1".parse::<Encoding>().unwrap().to_string(),
-            "windows-1252"
-        );
+        assert_eq!("latin1".parse::<Encoding>().unwrap().to_string(), "windows-1252");
     }
 }

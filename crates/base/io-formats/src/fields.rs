@@ -56,9 +56,7 @@ pub fn field_len(bytes: &[u8], delimiter: u8) -> usize {
 #[must_use]
 #[inline]
 pub fn unquote(field: &[u8]) -> Cow<'_, [u8]> {
-    let inner = field
-        .strip_prefix(b"\"")
-        .and_then(|rest| rest.strip_suffix(b"\""));
+    let inner = field.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\""));
     let Some(inner) = inner else {
         return Cow::Borrowed(field);
     };
@@ -136,9 +134,7 @@ pub fn delimiter<'a>(lines: impl Iterator<Item = &'a [u8]> + Clone) -> Option<u8
         })
     });
     let found = |wanted: &dyn Fn(bool) -> bool| {
-        let at = counts
-            .iter()
-            .position(|(least, alike)| *least > 1 && wanted(*alike));
+        let at = counts.iter().position(|(least, alike)| *least > 1 && wanted(*alike));
         at.map(|at| DELIMITERS[at])
     };
     found(&|alike| alike).or_else(|| found(&|_| true))

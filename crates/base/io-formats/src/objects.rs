@@ -118,9 +118,7 @@ pub fn runtime() -> io::Result<&'static Runtime> {
             .enable_all()
             .build()
     });
-    runtime
-        .as_ref()
-        .map_err(|error| io::Error::new(error.kind(), error.to_string()))
+    runtime.as_ref().map_err(|error| io::Error::new(error.kind(), error.to_string()))
 }
 
 /// A request in flight. Dropping it cancels the request.
@@ -141,10 +139,7 @@ impl<T: Send + 'static> Pending<T> {
             // The receiver is gone if the reader was dropped.
             let _unread = sender.send(request.await);
         });
-        Self {
-            answer,
-            task: task.abort_handle(),
-        }
+        Self { answer, task: task.abort_handle() }
     }
 
     /// Blocks until the request is complete.
@@ -165,10 +160,7 @@ impl<T> Drop for Pending<T> {
 }
 
 pub(crate) fn failure(what: &'static str) -> object_store::Error {
-    object_store::Error::Generic {
-        store: "objects",
-        source: what.into(),
-    }
+    object_store::Error::Generic { store: "objects", source: what.into() }
 }
 
 /// The version of an object that all ranges of one read must come from.
@@ -235,15 +227,8 @@ impl ObjectReader {
         version: Version,
         range: Range<u64>,
     ) -> Self {
-        let mut reader = Self {
-            store,
-            runtime,
-            path,
-            version,
-            rest: range,
-            ahead: None,
-            bytes: Bytes::new(),
-        };
+        let mut reader =
+            Self { store, runtime, path, version, rest: range, ahead: None, bytes: Bytes::new() };
         reader.ask();
         reader
     }
@@ -255,13 +240,7 @@ impl ObjectReader {
         }
         let range = self.rest.start..self.rest.end.min(self.rest.start + RANGE_BYTES);
         self.rest.start = range.end;
-        self.ahead = Some(fetch(
-            self.runtime,
-            &self.store,
-            &self.path,
-            &self.version,
-            range,
-        ));
+        self.ahead = Some(fetch(self.runtime, &self.store, &self.path, &self.version, range));
     }
 }
 
@@ -307,11 +286,7 @@ mod tests {
             let own =
                 |(name, value): &(&str, &str)| (format!("AZURE_STORAGE_{name}"), (*value).into());
             let found = azure::aliases(&Vec::from_iter(variables.iter().map(own)));
-            Vec::from_iter(
-                found
-                    .iter()
-                    .map(|(name, value)| format!("{} {value}", &name[14..])),
-            )
+            Vec::from_iter(found.iter().map(|(name, value)| format!("{} {value}", &name[14..])))
         };
         let text =
             "DefaultEndpointsProtocol=http;AccountName=a;AccountKey=k==;BlobEndpoint=http://h/a/;";
@@ -325,10 +300,7 @@ mod tests {
             let expected = [all[0], "SAS_KEY sv=1&sig=x%3D", &format!("ENDPOINT {url}")];
             assert_eq!(translated(&[("CONNECTION_STRING", &text)]), expected);
         }
-        let other_cloud = (
-            "CONNECTION_STRING",
-            "AccountName=a;EndpointSuffix=example.org",
-        );
+        let other_cloud = ("CONNECTION_STRING", "AccountName=a;EndpointSuffix=example.org");
         let found = translated(&[other_cloud, ("KEY", "k")]);
         assert_eq!(found, [all[0], "ENDPOINT https://a.blob.example.org"]);
     }

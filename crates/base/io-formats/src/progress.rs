@@ -66,11 +66,7 @@ impl Progress {
             output_bytes: self.output_bytes.load(Ordering::Relaxed),
             uploaded_bytes: self.uploaded_bytes.load(Ordering::Relaxed),
             spills: self.spills.load(Ordering::Relaxed),
-            status: self
-                .status
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .clone(),
+            status: self.status.lock().unwrap_or_else(PoisonError::into_inner).clone(),
         }
     }
 

@@ -126,9 +126,7 @@ pub struct Move {
 /// Whether a location is in an object store, to which results are uploaded.
 #[must_use]
 pub fn is_remote(location: &str) -> bool {
-    ["s3://", "gs://", "az://"]
-        .iter()
-        .any(|scheme| location.starts_with(scheme))
+    ["s3://", "gs://", "az://"].iter().any(|scheme| location.starts_with(scheme))
 }
 
 /// Opens an output location: a path, or the URL of a prefix in an object store. It creates nothing

@@ -21,21 +21,13 @@ impl Reach {
     /// The reach that the flag `--insecure-listen` selects.
     #[must_use]
     pub const fn of_flag(insecure_listen: bool) -> Self {
-        if insecure_listen {
-            Self::Anybody
-        } else {
-            Self::ThisMachine
-        }
+        if insecure_listen { Self::Anybody } else { Self::ThisMachine }
     }
 
     /// As [`of_flag`](Self::of_flag), for a listener that may use TLS.
     #[must_use]
     pub const fn of_flags(insecure_listen: bool, encrypts: bool) -> Self {
-        if encrypts && !insecure_listen {
-            Self::Known
-        } else {
-            Self::of_flag(insecure_listen)
-        }
+        if encrypts && !insecure_listen { Self::Known } else { Self::of_flag(insecure_listen) }
     }
 }
 
@@ -92,9 +84,7 @@ pub fn allowed(address: &str, reach: Reach) -> Result<Vec<SocketAddr>, Error> {
     let found = resolve(address)?;
     let is_open = |found: &SocketAddr| !found.ip().to_canonical().is_loopback();
     if reach == Reach::ThisMachine && found.iter().any(is_open) {
-        return Err(Error::Open {
-            address: address.into(),
-        });
+        return Err(Error::Open { address: address.into() });
     }
     Ok(found)
 }
@@ -105,13 +95,9 @@ mod tests {
 
     #[test]
     fn only_loopback_is_for_this_machine() {
-        for local in [
-            "127.0.0.1:1",
-            "localhost:1",
-            "[::1]:1",
-            "127.9.9.9:1",
-            "[::ffff:127.0.0.1]:1",
-        ] {
+        for local in
+            ["127.0.0.1:1", "localhost:1", "[::1]:1", "127.9.9.9:1", "[::ffff:127.0.0.1]:1"]
+        {
             allowed(local, Reach::ThisMachine).unwrap();
         }
         for open in ["0.0.0.0:1", "[::]:1", "10.0.0.1:1", "[::ffff:10.0.0.1]:1"] {
@@ -124,19 +110,9 @@ mod tests {
 
     #[test]
     fn what_is_no_address_is_told_from_an_unknown_host() {
-        for nonsense in [
-            "",
-            "127.0.0.1",
-            "7379",
-            "127.0.0.1:x",
-            "127.0.0.1:65536",
-            "::1",
-        ] {
+        for nonsense in ["", "127.0.0.1", "7379", "127.0.0.1:x", "127.0.0.1:65536", "::1"] {
             let error = resolve(nonsense).unwrap_err();
-            assert!(
-                matches!(error, Error::NoAddress { .. }),
-                "{nonsense}: {error}"
-            );
+            assert!(matches!(error, Error::NoAddress { .. }), "{nonsense}: {error}");
         }
         // `.invalid` never resolves (RFC 6761).
         let error = resolve("nobody.invalid:1").unwrap_err();

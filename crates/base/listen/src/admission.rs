@@ -137,12 +137,7 @@ impl Arrivals {
     /// The admitted connections of a listener.
     #[must_use]
     pub fn new(listener: Listener, entrance: Entrance) -> Self {
-        Self {
-            listener,
-            entrance,
-            handshakes: Handshakes::default(),
-            greeting: JoinSet::new(),
-        }
+        Self { listener, entrance, handshakes: Handshakes::default(), greeting: JoinSet::new() }
     }
 
     /// The listener's address.

@@ -141,16 +141,8 @@ impl Files {
             Some((read(CERTIFICATE_FILE)?, read(KEY_FILE)?))
         };
         let has_nodes = dir.join(NODES_FILE).exists();
-        let nodes = if has_nodes {
-            read(NODES_FILE)?
-        } else {
-            Vec::new()
-        };
-        Ok(Self {
-            authority,
-            own,
-            nodes,
-        })
+        let nodes = if has_nodes { read(NODES_FILE)? } else { Vec::new() };
+        Ok(Self { authority, own, nodes })
     }
 
     /// A hash of the contents, to detect changes.
@@ -169,10 +161,8 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 impl Certificates {
     pub(crate) fn new(dir: &Path, files: &Files) -> Result<Self, TlsError> {
         let roots = Arc::new(authorities(dir, &files.authority)?);
-        let allowed_nodes = NodeNames::parse(&files.nodes).map_err(|it| TlsError::Bad {
-            path: dir.join(NODES_FILE),
-            trouble: it.into(),
-        })?;
+        let allowed_nodes = NodeNames::parse(&files.nodes)
+            .map_err(|it| TlsError::Bad { path: dir.join(NODES_FILE), trouble: it.into() })?;
         let provider = provider();
         let bad = |error: &dyn core::fmt::Display| TlsError::Bad {
             path: dir.join(CERTIFICATE_FILE),
@@ -205,9 +195,7 @@ impl Certificates {
             rustls::Error::InconsistentKeys(_) => TlsError::OtherKey { path: path.clone() },
             error => bad(&error),
         };
-        let client = client
-            .with_client_auth_cert(chain.clone(), key.clone_key())
-            .map_err(own)?;
+        let client = client.with_client_auth_cert(chain.clone(), key.clone_key()).map_err(own)?;
         // A client without a certificate may authenticate with a password.
         let verifier =
             WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
@@ -360,10 +348,7 @@ fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>,
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     match found {
         Ok(found) if !found.is_empty() => Ok(found),
-        _ => Err(TlsError::Nothing {
-            path: path.to_path_buf(),
-            what: "certificate in PEM format",
-        }),
+        _ => Err(TlsError::Nothing { path: path.to_path_buf(), what: "certificate in PEM format" }),
     }
 }
 
@@ -374,10 +359,8 @@ fn check(
     roots: &RootCertStore,
     chain: &[CertificateDer<'static>],
 ) -> Result<u64, TlsError> {
-    let bad = |trouble: &str| TlsError::Bad {
-        path: dir.join(CERTIFICATE_FILE),
-        trouble: trouble.into(),
-    };
+    let bad =
+        |trouble: &str| TlsError::Bad { path: dir.join(CERTIFICATE_FILE), trouble: trouble.into() };
     let fields = Fields::parse(&chain[0]);
     let is_self_signed = fields.is_some_and(|it| it.issuer == it.subject);
     // A certificate may be restricted to either usage.

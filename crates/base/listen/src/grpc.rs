@@ -101,12 +101,7 @@ where
     let service = layer.layer(routes.prepare());
     let service = service.map_response(|response: Response<B>| response.map(Body::new));
     let incoming = incoming.map(|Ok(io)| Ok::<BoxedIo, _>(Box::new(io)));
-    serve_boxed(
-        settings,
-        BoxCloneService::new(service),
-        Box::pin(incoming),
-        Box::pin(shutdown),
-    )
+    serve_boxed(settings, BoxCloneService::new(service), Box::pin(incoming), Box::pin(shutdown))
 }
 
 fn serve_boxed<'a>(
@@ -133,11 +128,7 @@ impl Connector {
     /// A connector for `host:port`.
     #[must_use]
     pub fn new(tls: Tls, address: &str) -> Self {
-        Self {
-            tls,
-            place: address.to_owned(),
-            name: address.into(),
-        }
+        Self { tls, place: address.to_owned(), name: address.into() }
     }
 }
 

@@ -55,12 +55,7 @@ impl Handshakes {
         let (sender, evicted) = oneshot::channel();
         let of_client = pending.by_client.entry(client).or_default();
         of_client.insert(id, sender);
-        Handshake {
-            pending: Arc::clone(&self.0),
-            client,
-            id,
-            evicted,
-        }
+        Handshake { pending: Arc::clone(&self.0), client, id, evicted }
     }
 }
 

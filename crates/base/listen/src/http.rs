@@ -64,28 +64,16 @@ impl axum::serve::Listener for Incoming {
     async fn accept(&mut self) -> (BoxedIo, Origin) {
         let (stream, address) = self.arrivals.next().await;
         let is_encrypted = stream.is_encrypted();
-        (
-            (self.wrap)(stream),
-            Origin {
-                address,
-                is_encrypted,
-            },
-        )
+        ((self.wrap)(stream), Origin { address, is_encrypted })
     }
 
     fn local_addr(&self) -> io::Result<Origin> {
-        Ok(Origin {
-            address: self.arrivals.local_addr(),
-            is_encrypted: false,
-        })
+        Ok(Origin { address: self.arrivals.local_addr(), is_encrypted: false })
     }
 }
 
 impl Connected<IncomingStream<'_, Incoming>> for Client {
     fn connect_info(stream: IncomingStream<'_, Incoming>) -> Self {
-        Self {
-            origin: *stream.remote_addr(),
-            peer: (**stream.io()).connect_info(),
-        }
+        Self { origin: *stream.remote_addr(), peer: (**stream.io()).connect_info() }
     }
 }

@@ -55,11 +55,7 @@ pub fn bind(address: &str, reach: Reach) -> Result<Socket, Error> {
         match bind_to(candidate) {
             Ok((socket, local)) => {
                 let address = address.into();
-                return Ok(Socket {
-                    address,
-                    socket,
-                    local,
-                });
+                return Ok(Socket { address, socket, local });
             }
             // Report the error of the first address, which is the one that users expect.
             Err(error) => failure = failure.or(Some(error)),
@@ -94,15 +90,9 @@ impl Socket {
     ///
     /// If the socket cannot be registered with the runtime.
     pub fn listener(self) -> Result<Listener, Error> {
-        let inner = TcpListener::from_std(self.socket).map_err(|source| Error::System {
-            address: self.address,
-            source,
-        })?;
-        Ok(Listener {
-            inner,
-            local: self.local,
-            trouble: None,
-        })
+        let inner = TcpListener::from_std(self.socket)
+            .map_err(|source| Error::System { address: self.address, source })?;
+        Ok(Listener { inner, local: self.local, trouble: None })
     }
 }
 
@@ -178,10 +168,7 @@ impl Listener {
     fn hold_on(&mut self, error: &io::Error) {
         let since = self.trouble.take().map(|trouble| trouble.since);
         if since.is_none() {
-            tracing::warn!(
-                "{} can't accept connections: {error}; trying again",
-                self.local
-            );
+            tracing::warn!("{} can't accept connections: {error}; trying again", self.local);
         }
         self.trouble = Some(AcceptFailures {
             since: since.unwrap_or_else(Instant::now),

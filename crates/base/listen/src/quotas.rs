@@ -101,11 +101,7 @@ pub struct Held {
 
 impl Account {
     fn new() -> Self {
-        Self {
-            connections: 0,
-            held: 0,
-            sent_until: Instant::now(),
-        }
+        Self { connections: 0, held: 0, sent_until: Instant::now() }
     }
 
     /// Whether the entry can be dropped, which requires that its bandwidth debt is paid off.
@@ -118,10 +114,7 @@ impl Guests {
     /// An empty registry; `None` if there are no limits.
     #[must_use]
     pub fn new(allowance: Allowance) -> Option<Self> {
-        (allowance != Allowance::default()).then(|| Self {
-            allowance,
-            by_address: Arc::default(),
-        })
+        (allowance != Allowance::default()).then(|| Self { allowance, by_address: Arc::default() })
     }
 
     /// Admits a connection; `None` if the client has reached its connection limit.
@@ -136,11 +129,7 @@ impl Guests {
             return None;
         }
         account.connections += 1;
-        Some(ConnectionQuota {
-            address,
-            guests: self.clone(),
-            pause: None,
-        })
+        Some(ConnectionQuota { address, guests: self.clone(), pause: None })
     }
 
     /// An empty reservation for a client; `None` if there is no limit.
@@ -253,10 +242,7 @@ mod tests {
         let mut allowance = Allowance::default().checked().unwrap();
         allowance.memory = Some(0);
         let error = allowance.checked().unwrap_err().to_string();
-        assert!(
-            error.starts_with("--client-memory must be above"),
-            "{error}"
-        );
+        assert!(error.starts_with("--client-memory must be above"), "{error}");
     }
 
     fn from(address: &str) -> SocketAddr {
@@ -266,10 +252,7 @@ mod tests {
     #[tokio::test]
     async fn a_client_has_so_many_connections_and_no_other_is_counted() {
         assert!(Guests::new(Allowance::default()).is_none());
-        let allowance = Allowance {
-            connections: Some(2),
-            ..Allowance::default()
-        };
+        let allowance = Allowance { connections: Some(2), ..Allowance::default() };
         let guests = Guests::new(allowance).unwrap();
         let first = guests.enter(from("10.0.0.1")).unwrap();
         let _second = guests.enter(from("[::ffff:10.0.0.1]")).unwrap();
@@ -284,10 +267,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_takes_up_so_much_memory_on_all_connections_together() {
-        let allowance = Allowance {
-            memory: Some(1_000),
-            ..Allowance::default()
-        };
+        let allowance = Allowance { memory: Some(1_000), ..Allowance::default() };
         let guests = Guests::new(allowance).unwrap();
         let mut held =
             ["10.0.0.1", "10.0.0.1", "10.0.0.2"].map(|it| guests.hold(from(it)).unwrap());
@@ -304,10 +284,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn who_sends_too_much_waits_for_as_long_as_it_takes() {
-        let allowance = Allowance {
-            bytes_per_second: Some(1_000),
-            ..Allowance::default()
-        };
+        let allowance = Allowance { bytes_per_second: Some(1_000), ..Allowance::default() };
         let guests = Guests::new(allowance).unwrap();
         let mut quota = guests.enter(from("10.0.0.1")).unwrap();
         let began = Instant::now();

@@ -49,21 +49,13 @@ pub struct WriteHalf(Way<OwnedWriteHalf, tokio::io::WriteHalf<Encrypted>>);
 
 impl From<TcpStream> for Stream {
     fn from(stream: TcpStream) -> Self {
-        Self {
-            way: Way::Plain(stream),
-            identity: None,
-            quota: None,
-        }
+        Self { way: Way::Plain(stream), identity: None, quota: None }
     }
 }
 
 impl Stream {
     pub(crate) fn encrypted(stream: TlsStream<TcpStream>, identity: Option<Identity>) -> Self {
-        Self {
-            way: Way::Encrypted(Box::new(stream)),
-            identity,
-            quota: None,
-        }
+        Self { way: Way::Encrypted(Box::new(stream)), identity, quota: None }
     }
 
     pub(crate) fn with_quota(self, quota: Option<ConnectionQuota>) -> Self {

@@ -140,12 +140,11 @@ pub(crate) fn common_name(name: &[u8]) -> Option<&[u8]> {
 /// Type, string tag and value of each attribute of a distinguished name.
 fn attributes(name: &[u8]) -> impl Iterator<Item = (&[u8], u8, &[u8])> {
     let sets = elements(name).filter(|(tag, _)| *tag == SET);
-    sets.flat_map(|(_, set)| elements(set))
-        .filter_map(|(_, pair)| {
-            let (oid, rest) = take(pair, OBJECT_ID)?;
-            let (tag, value, _) = element(rest)?;
-            Some((oid, tag, value))
-        })
+    sets.flat_map(|(_, set)| elements(set)).filter_map(|(_, pair)| {
+        let (oid, rest) = take(pair, OBJECT_ID)?;
+        let (tag, value, _) = element(rest)?;
+        Some((oid, tag, value))
+    })
 }
 
 /// Decodes an object identifier (X.690, section 8.19).
@@ -204,17 +203,7 @@ mod tests {
     fn the_common_name_is_found_among_others() {
         let pair = |id: u8, name: &str| {
             let length = u8::try_from(name.len()).unwrap();
-            let mut pair = vec![
-                SET,
-                length + 9,
-                SEQUENCE,
-                length + 7,
-                OBJECT_ID,
-                3,
-                85,
-                4,
-                id,
-            ];
+            let mut pair = vec![SET, length + 9, SEQUENCE, length + 7, OBJECT_ID, 3, 85, 4, id];
             pair.extend([0x0c, length]);
             pair.extend(name.bytes());
             pair

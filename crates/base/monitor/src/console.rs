@@ -32,11 +32,7 @@ impl Console {
     ) -> Self {
         let shared = FRAME.len() + STYLE.len() + COMMON_SCRIPT.len();
         assert!(shared + main.len() + script.len() < BYTES_MAX);
-        Self {
-            views,
-            main,
-            script,
-        }
+        Self { views, main, script }
     }
 
     pub(crate) fn page(&self) -> String {

@@ -42,11 +42,7 @@ pub trait Service: Send + Sync + 'static {
     fn authorize<'a>(&'a self, request: &'a Request) -> Reply<'a, ()> {
         let is_admitted = request.is_trusted() || request.peer().identity.is_some();
         let text = "a remote client needs a certificate: `kontiki cert client` makes one";
-        reply(
-            is_admitted
-                .then_some(())
-                .ok_or_else(|| Refusal::forbidden(text)),
-        )
+        reply(is_admitted.then_some(()).ok_or_else(|| Refusal::forbidden(text)))
     }
 
     /// Checks that a client may load the console. A browser asks for the password at this point.

@@ -43,13 +43,8 @@ impl Port {
     ///
     /// When the address is more exposed than `reach` allows, or cannot be bound.
     pub fn bind(address: &str, reach: Reach, tls: Option<Tls>) -> Result<Self, listen::Error> {
-        let entrance = Entrance {
-            reach,
-            tls,
-            speech: Speech::Http1,
-            refusal: HTTP_REFUSAL,
-            guests: None,
-        };
+        let entrance =
+            Entrance { reach, tls, speech: Speech::Http1, refusal: HTTP_REFUSAL, guests: None };
         let listener = listen::bind(address, reach)?.listener()?;
         Ok(Self::new(listener, entrance))
     }
@@ -128,12 +123,8 @@ async fn answer(
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, Refusal> {
-    let request = Request {
-        peer,
-        reach,
-        headers,
-        query: uri.query().unwrap_or_default().to_owned(),
-    };
+    let request =
+        Request { peer, reach, headers, query: uri.query().unwrap_or_default().to_owned() };
     let (kind, body) = match (uri.path(), service.console()) {
         ("/healthz", _) => ("text/plain", "ok\n".to_owned()),
         ("/readyz", _) => {

@@ -129,10 +129,7 @@ mod tests {
 
     fn request(address: &str, host: &'static str, reach: Reach) -> Request {
         Request {
-            peer: Peer {
-                address: Some(address.parse().unwrap()),
-                ..Peer::default()
-            },
+            peer: Peer { address: Some(address.parse().unwrap()), ..Peer::default() },
             reach,
             headers: HeaderMap::from_iter([(header::HOST, HeaderValue::from_static(host))]),
             query: "a=1&b=x+%26".to_owned(),

@@ -76,10 +76,7 @@ impl Edit {
         let before = hashes(&user);
         for (rule, step) in &self.steps {
             let applied = apply(step, &mut user, &before, catalogue).await?;
-            applied.map_err(|error| EditError::Rule {
-                rule: shown_rule(rule),
-                error,
-            })?;
+            applied.map_err(|error| EditError::Rule { rule: shown_rule(rule), error })?;
         }
         if user.describe().len() > RULES_BYTES_MAX {
             let (rule, error) = (self.name.clone(), RuleError::TooMany);
@@ -97,10 +94,7 @@ impl core::fmt::Debug for Edit {
 }
 
 async fn prepare(rule: &[u8]) -> Result<Step, EditError> {
-    let fail = |error| EditError::Rule {
-        rule: shown_rule(rule),
-        error,
-    };
+    let fail = |error| EditError::Rule { rule: shown_rule(rule), error };
     Ok(match rule {
         [b'>', password @ ..] if password.len() > PASSWORD_BYTES_MAX => {
             return Err(fail(RuleError::Password));
@@ -156,11 +150,7 @@ async fn apply(
         Step::RemoveHash(hash) => {
             let before = user.passwords.len();
             user.passwords.retain(|known| **known != **hash);
-            if user.passwords.len() < before {
-                Ok(())
-            } else {
-                Err(RuleError::NoPassword)
-            }
+            if user.passwords.len() < before { Ok(()) } else { Err(RuleError::NoPassword) }
         }
         Step::Remove(digest) => {
             let found = if user.passwords.is_empty() {

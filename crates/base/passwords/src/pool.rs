@@ -207,11 +207,7 @@ impl Passwords {
         hashes: Vec<Arc<str>>,
     ) -> Result<Option<usize>, Busy> {
         let (answer, answered) = oneshot::channel();
-        let check = Check {
-            digest,
-            hashes,
-            answer,
-        };
+        let check = Check { digest, hashes, answer };
         self.submit(lane, Job::Check(check))?;
         answered.await.map_err(|_| Busy)
     }
@@ -310,11 +306,7 @@ mod tests {
 
     fn attempt(source: &'static str, password: &str) -> Attempt<'static> {
         let digest = sha256(password.as_bytes());
-        Attempt {
-            source,
-            name: b"ann",
-            digest,
-        }
+        Attempt { source, name: b"ann", digest }
     }
 
     #[tokio::test]

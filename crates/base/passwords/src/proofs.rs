@@ -153,9 +153,7 @@ impl Cache {
 
     fn describe<'a>(&self, ids: impl Iterator<Item = &'a Id>) -> Vec<u8> {
         let proofs = ids.filter_map(|id| Some((id, self.get(*id)?)));
-        proofs
-            .flat_map(|(id, mark)| id.iter().copied().chain(mark))
-            .collect()
+        proofs.flat_map(|(id, mark)| id.iter().copied().chain(mark)).collect()
     }
 }
 

@@ -122,10 +122,7 @@ mod tests {
         split(line.as_bytes(), &mut bytes, |start, end| {
             spans.push((start, end));
         })?;
-        Ok(spans
-            .iter()
-            .map(|&(start, end)| bytes[start..end].escape_ascii().to_string())
-            .collect())
+        Ok(spans.iter().map(|&(start, end)| bytes[start..end].escape_ascii().to_string()).collect())
     }
 
     #[test]
@@ -153,14 +150,7 @@ mod tests {
 
     #[test]
     fn refuses_unbalanced_quotes() {
-        for line in [
-            r#"set "k"#,
-            "set 'k",
-            r#"set "k"v"#,
-            "set 'k'v",
-            r#"set "k\"#,
-            r#"set k ""#,
-        ] {
+        for line in [r#"set "k"#, "set 'k", r#"set "k"v"#, "set 'k'v", r#"set "k\"#, r#"set k ""#] {
             assert_eq!(words(line), Err(UnbalancedQuotes), "{line:?}");
         }
     }

@@ -21,15 +21,9 @@ pub fn parse_i64(text: &[u8]) -> Option<i64> {
             return None;
         }
         // Built as a negative number: the negative range is one larger.
-        number = number
-            .checked_mul(10)?
-            .checked_sub(i64::from(digit - b'0'))?;
+        number = number.checked_mul(10)?.checked_sub(i64::from(digit - b'0'))?;
     }
-    if negative {
-        Some(number)
-    } else {
-        number.checked_neg()
-    }
+    if negative { Some(number) } else { number.checked_neg() }
 }
 
 /// The maximum number of digits of a `u64`.
@@ -139,10 +133,7 @@ mod tests {
     fn writes_all_digits() {
         for number in [0, 9, 10, 99, 100, 12_345, u64::MAX] {
             let mut buffer = [0; U64_DIGITS_MAX];
-            assert_eq!(
-                format_u64(number, &mut buffer),
-                number.to_string().as_bytes()
-            );
+            assert_eq!(format_u64(number, &mut buffer), number.to_string().as_bytes());
         }
     }
 

@@ -188,39 +188,22 @@ impl Decoder {
             }
         }
         let consumed = core::mem::take(&mut self.position);
-        Ok(Some(Request {
-            spans: &self.spans,
-            source: input,
-            consumed,
-        }))
+        Ok(Some(Request { spans: &self.spans, source: input, consumed }))
     }
 
     /// Starts skipping a request that the argument at `position` makes too large.
     #[cold]
     fn refuse<'a>(&'a mut self, input: &'a [u8]) -> Result<Option<Request<'a>>, ProtocolError> {
         let bytes = self.bulk_bytes.take().unwrap_or(0);
-        let Limits {
-            bulk_bytes_max,
-            request_bytes_max,
-            ..
-        } = self.limits;
+        let Limits { bulk_bytes_max, request_bytes_max, .. } = self.limits;
         let why = if bytes > bulk_bytes_max {
-            Refused::Argument {
-                bytes,
-                bytes_max: bulk_bytes_max,
-            }
+            Refused::Argument { bytes, bytes_max: bulk_bytes_max }
         } else {
-            Refused::Request {
-                bytes_max: request_bytes_max,
-            }
+            Refused::Request { bytes_max: request_bytes_max }
         };
         let at = core::mem::take(&mut self.position);
         self.spans.clear();
-        let mut excess = Excess {
-            why,
-            rest: 0,
-            bytes: at,
-        };
+        let mut excess = Excess { why, rest: 0, bytes: at };
         excess.expect(bytes, &self.limits)?;
         self.excess = Some(excess);
         self.pass_over(input, at)
@@ -260,11 +243,7 @@ impl Decoder {
                 self.excess = Some(excess);
             }
         }
-        Ok((at > 0).then_some(Request {
-            spans: &self.spans,
-            source: input,
-            consumed: at,
-        }))
+        Ok((at > 0).then_some(Request { spans: &self.spans, source: input, consumed: at }))
     }
 
     /// Resets the decoder to the start of a request, for a caller that rewinds its input.
@@ -293,9 +272,8 @@ impl Decoder {
         if let Some(excess) = &self.excess {
             return excess.rest;
         }
-        self.bulk_bytes.map_or(0, |bytes| {
-            (self.position + bytes + CRLF).saturating_sub(input.len())
-        })
+        self.bulk_bytes
+            .map_or(0, |bytes| (self.position + bytes + CRLF).saturating_sub(input.len()))
     }
 
     /// Releases the memory that a large request needed. Call it when a connection becomes idle.
@@ -361,11 +339,7 @@ impl Decoder {
     #[inline]
     fn take_bulk_length(&mut self, input: &[u8]) -> Result<Option<usize>, ProtocolError> {
         let at = self.position;
-        let found = if input.get(at) == Some(&b'$') {
-            short_number(input, at + 1)
-        } else {
-            None
-        };
+        let found = if input.get(at) == Some(&b'$') { short_number(input, at + 1) } else { None };
         let (bytes, next) = match found {
             Some(found) => found,
             None => match self.long_number(input, at, ProtocolError::BulkLineTooLong)? {
@@ -403,10 +377,9 @@ impl Decoder {
             None => Ok(Line::Incomplete),
             // The byte after CR must have arrived too, but is not checked.
             Some(end) if end + CRLF > rest.len() => Ok(Line::Incomplete),
-            Some(end) => Ok(Line::Number(
-                parse_i64(rest.get(1..end).unwrap_or_default()),
-                at + end + CRLF,
-            )),
+            Some(end) => {
+                Ok(Line::Number(parse_i64(rest.get(1..end).unwrap_or_default()), at + end + CRLF))
+            }
         }
     }
 
@@ -435,11 +408,7 @@ impl Decoder {
             spans.push(Span { start, end });
         })
         .map_err(|_| ProtocolError::UnbalancedQuotes)?;
-        Ok(Some(Request {
-            spans: &self.spans,
-            source: &self.scratch,
-            consumed: end + 1,
-        }))
+        Ok(Some(Request { spans: &self.spans, source: &self.scratch, consumed: end + 1 }))
     }
 }
 
@@ -520,10 +489,7 @@ impl<'a> Request<'a> {
     /// The same request without its first arguments.
     #[must_use]
     pub fn skip(&self, arguments: usize) -> Self {
-        Self {
-            spans: self.spans.get(arguments..).unwrap_or_default(),
-            ..*self
-        }
+        Self { spans: self.spans.get(arguments..).unwrap_or_default(), ..*self }
     }
 
     /// All arguments, the command name first.
@@ -531,9 +497,7 @@ impl<'a> Request<'a> {
     #[inline]
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &'a [u8]> + ExactSizeIterator + use<'a> {
         let source = self.source;
-        self.spans
-            .iter()
-            .map(move |span| &source[span.start..span.end])
+        self.spans.iter().map(move |span| &source[span.start..span.end])
     }
 }
 
@@ -550,10 +514,7 @@ impl Index<usize> for Request<'_> {
 impl fmt::Debug for Request<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list()
-            .entries(
-                self.iter()
-                    .map(|argument| argument.escape_ascii().to_string()),
-            )
+            .entries(self.iter().map(|argument| argument.escape_ascii().to_string()))
             .finish()
     }
 }

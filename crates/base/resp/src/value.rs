@@ -279,10 +279,7 @@ fn take_string(input: &mut BytesMut, kind: u8, end: usize) -> Result<Option<Step
         return Err(ValueError::Malformed("verbatim string"));
     };
     text.advance(4);
-    Ok(Some(Step::Leaf(Value::Verbatim {
-        format: [a, b, c],
-        text,
-    })))
+    Ok(Some(Step::Leaf(Value::Verbatim { format: [a, b, c], text })))
 }
 
 fn parse_double(line: &[u8]) -> Result<f64, ValueError> {

@@ -29,11 +29,7 @@ impl NodeClock {
     #[must_use]
     pub fn new(world: Instant, local: Instant, drift_ppm: i32) -> Self {
         assert!(drift_ppm.abs() < 1_000_000, "a clock runs at some speed");
-        Self {
-            world_base: world,
-            local_base: local,
-            drift_ppm,
-        }
+        Self { world_base: world, local_base: local, drift_ppm }
     }
 
     /// The clock's reading at the world's time `world`.
@@ -55,9 +51,8 @@ impl NodeClock {
         let wanted = i128::from(local.since(self.local_base).as_nanos_u64());
         let rate = MILLION + i128::from(self.drift_ppm);
         let passed = (wanted * MILLION + rate - 1) / rate;
-        let mut world = self.world_base.after(Duration::from_nanos(
-            u64::try_from(passed).unwrap_or(u64::MAX),
-        ));
+        let mut world =
+            self.world_base.after(Duration::from_nanos(u64::try_from(passed).unwrap_or(u64::MAX)));
         while self.local(world) < local && world.as_nanos() < u64::MAX {
             world = world.after(Duration::from_nanos(1));
         }

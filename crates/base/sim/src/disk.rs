@@ -152,8 +152,7 @@ impl Disk {
         file.replaced = false;
         put(&mut file.live, offset - file.start, bytes);
         let bytes = bytes.to_vec();
-        file.pending
-            .push_back((number, Pending::Write { offset, bytes }));
+        file.pending.push_back((number, Pending::Write { offset, bytes }));
         Ok(())
     }
 
@@ -195,17 +194,13 @@ impl Disk {
     /// A file's start offset and current bytes, synced or not.
     #[must_use]
     pub fn read(&self, name: &str) -> (u64, &[u8]) {
-        self.files
-            .get(name)
-            .map_or((0, &[]), |file| (file.start, &file.live))
+        self.files.get(name).map_or((0, &[]), |file| (file.start, &file.live))
     }
 
     /// The offset of a file's end.
     #[must_use]
     pub fn len(&self, name: &str) -> u64 {
-        self.files
-            .get(name)
-            .map_or(0, |file| file.start + file.live.len() as u64)
+        self.files.get(name).map_or(0, |file| file.start + file.live.len() as u64)
     }
 
     /// Whether all writes are currently refused, regardless of capacity.
@@ -220,9 +215,7 @@ impl Disk {
         if self.full {
             return 0;
         }
-        self.options
-            .capacity_bytes
-            .saturating_sub(self.used_bytes())
+        self.options.capacity_bytes.saturating_sub(self.used_bytes())
     }
 
     /// Bytes in all files.
@@ -241,10 +234,7 @@ impl Disk {
             fails: core::mem::take(&mut self.fail_next_sync),
         });
         let span = self.options.sync_min + exponential(&mut self.prng, self.options.sync_mean);
-        let end = now
-            .after(span)
-            .max(self.stalled_until)
-            .max(self.last_sync_end);
+        let end = now.after(span).max(self.stalled_until).max(self.last_sync_end);
         self.last_sync_end = end;
         (id, end)
     }
@@ -259,9 +249,8 @@ impl Disk {
             return Ok(());
         };
         for file in self.files.values_mut() {
-            while let Some((_, pending)) = file
-                .pending
-                .pop_front_if(|(number, _)| *number <= sync.through)
+            while let Some((_, pending)) =
+                file.pending.pop_front_if(|(number, _)| *number <= sync.through)
             {
                 if !sync.fails {
                     file.settle(pending);
@@ -407,11 +396,7 @@ impl File {
 
     fn settle_write(&mut self, offset: u64, bytes: &[u8]) {
         let skipped = to_usize(self.start.saturating_sub(offset)).min(bytes.len());
-        put(
-            &mut self.durable,
-            offset.saturating_sub(self.start),
-            &bytes[skipped..],
-        );
+        put(&mut self.durable, offset.saturating_sub(self.start), &bytes[skipped..]);
     }
 }
 
@@ -465,10 +450,7 @@ mod tests {
     #[test]
     fn a_killed_process_loses_nothing_that_it_wrote() {
         let mut disk = disk(1);
-        disk.set_options(DiskOptions {
-            power_loss_per_mille: 0,
-            ..DiskOptions::QUICK
-        });
+        disk.set_options(DiskOptions { power_loss_per_mille: 0, ..DiskOptions::QUICK });
         disk.append("log", b"never synced").unwrap();
         disk.crash();
         assert_eq!(disk.read("log").1, b"never synced");
@@ -530,10 +512,7 @@ mod tests {
         disk.fail_next_sync();
         let (sync, _) = disk.begin_sync(Instant::EPOCH);
         assert_eq!(disk.end_sync(sync), Err(DiskError::SyncFailed));
-        let killed = DiskOptions {
-            power_loss_per_mille: 0,
-            ..DiskOptions::QUICK
-        };
+        let killed = DiskOptions { power_loss_per_mille: 0, ..DiskOptions::QUICK };
         disk.set_options(killed);
         disk.crash();
         assert_eq!(disk.read("log").1, b"x", "the cache");

@@ -51,12 +51,7 @@ impl Failure {
     /// The command that reproduces the failure.
     #[must_use]
     pub fn replay(&self) -> String {
-        let Self {
-            system,
-            seed,
-            arguments,
-            ..
-        } = self;
+        let Self { system, seed, arguments, .. } = self;
         format!("cargo xtask sim {system} --seed {seed:#x}{arguments}")
     }
 }

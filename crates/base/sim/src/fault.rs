@@ -161,9 +161,7 @@ impl Weights {
             (Kind::System(number), *name, 0)
         });
         let kinds = WORLD_KINDS.iter().map(|&(kind, name)| (kind, name, 0));
-        Self {
-            kinds: kinds.chain(own).collect(),
-        }
+        Self { kinds: kinds.chain(own).collect() }
     }
 
     /// Randomly enables each kind, with a weight from 1 to 8.
@@ -289,11 +287,7 @@ impl fmt::Display for Plan {
 }
 
 fn draw_fault(prng: &mut Prng, kind: Kind) -> Fault {
-    let who = if prng.chance(2, 5) {
-        Who::Leader
-    } else {
-        Who::Nth(prng.below(64))
-    };
+    let who = if prng.chance(2, 5) { Who::Leader } else { Who::Nth(prng.below(64)) };
     match kind {
         Kind::Crash => Fault::Crash(who),
         Kind::CrashAll => Fault::CrashAll,
@@ -302,10 +296,7 @@ fn draw_fault(prng: &mut Prng, kind: Kind) -> Fault {
         Kind::Mute => Fault::Mute(who),
         Kind::Deafen => Fault::Deafen(who),
         Kind::Split => Fault::Split(prng.next_u64()),
-        Kind::Bridge => Fault::Bridge {
-            bridge: who,
-            sides: prng.next_u64(),
-        },
+        Kind::Bridge => Fault::Bridge { bridge: who, sides: prng.next_u64() },
         Kind::BadWeather => Fault::BadWeather,
         Kind::DiskStall => Fault::DiskStall(who),
         Kind::DiskFull => Fault::DiskFull(who),
@@ -464,19 +455,14 @@ mod tests {
             let weights = Weights::swarm(&mut Prng::from_seed(seed), &["transfer"]);
             always += usize::from(weights.weight("crash") > 0);
             let printed = weights.to_string();
-            assert_eq!(
-                printed.contains("transfer="),
-                weights.weight("transfer") > 0
-            );
+            assert_eq!(printed.contains("transfer="), weights.weight("transfer") > 0);
         }
         assert!((16..48).contains(&always), "on in {always} of 64");
     }
 
     #[test]
     fn a_plan_is_in_order_and_draws_only_what_has_weight() {
-        let weights = Weights::none(&["transfer", "add"])
-            .with("pause", 1)
-            .with("add", 3);
+        let weights = Weights::none(&["transfer", "add"]).with("pause", 1).with("add", 3);
         let mut prng = Prng::from_seed(9);
         let minute = Duration::from_secs(60);
         let plan = Plan::draw(&mut prng, &weights, minute, Duration::from_millis(500));

@@ -148,11 +148,7 @@ impl History {
     /// An empty history.
     #[must_use]
     pub const fn new() -> Self {
-        Self {
-            keys: BTreeMap::new(),
-            ids: BTreeMap::new(),
-            witness: Vec::new(),
-        }
+        Self { keys: BTreeMap::new(), ids: BTreeMap::new(), witness: Vec::new() }
     }
 
     /// Adds a call on a key. Calls may be added in any order.
@@ -203,10 +199,7 @@ impl History {
                     };
                 }
                 Found::Undecided { states } => {
-                    return Verdict::Undecided {
-                        key: key.clone(),
-                        states,
-                    };
+                    return Verdict::Undecided { key: key.clone(), states };
                 }
             }
         }
@@ -229,22 +222,12 @@ fn story(calls: &[Call], stuck: &[usize]) -> String {
 
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            client,
-            operation,
-            outcome,
-            called,
-            returned,
-        } = self;
+        let Self { client, operation, outcome, called, returned } = self;
         match outcome {
-            Outcome::Unknown => write!(
-                f,
-                "{called} ..            client {client} {operation:?}: unknown"
-            ),
-            _ => write!(
-                f,
-                "{called} .. {returned} client {client} {operation:?}: {outcome:?}"
-            ),
+            Outcome::Unknown => {
+                write!(f, "{called} ..            client {client} {operation:?}: unknown")
+            }
+            _ => write!(f, "{called} .. {returned} client {client} {operation:?}: {outcome:?}"),
         }
     }
 }

@@ -38,11 +38,8 @@ pub struct LongReorder {
 
 impl LongReorder {
     /// The behaviour of labrpc: two thirds of the replies, 200 to 2,200 ms.
-    pub const LABRPC: Self = Self {
-        per_mille: 667,
-        min: Duration::from_millis(200),
-        max: Duration::from_millis(2_200),
-    };
+    pub const LABRPC: Self =
+        Self { per_mille: 667, min: Duration::from_millis(200), max: Duration::from_millis(2_200) };
 }
 
 /// The network's behaviour without partitions.
@@ -65,10 +62,7 @@ pub struct NetworkOptions {
 impl NetworkOptions {
     /// A fast, reliable local network.
     pub const RELIABLE: Self = Self {
-        delay: Delay::Uniform {
-            min: Duration::from_micros(200),
-            max: Duration::from_millis(2),
-        },
+        delay: Delay::Uniform { min: Duration::from_micros(200), max: Duration::from_millis(2) },
         loss_per_mille: 0,
         duplicate_per_mille: 0,
         long_reorder: None,
@@ -78,10 +72,7 @@ impl NetworkOptions {
 
     /// labrpc's unreliable network: 0 to 26 ms, one message in ten lost.
     pub const UNRELIABLE: Self = Self {
-        delay: Delay::Uniform {
-            min: Duration::ZERO,
-            max: Duration::from_millis(26),
-        },
+        delay: Delay::Uniform { min: Duration::ZERO, max: Duration::from_millis(26) },
         loss_per_mille: 100,
         duplicate_per_mille: 0,
         long_reorder: None,
@@ -98,11 +89,7 @@ impl NetworkOptions {
             "The network loses {} of messages, duplicates {} and {}.",
             percent(self.loss_per_mille),
             percent(self.duplicate_per_mille),
-            if reorders {
-                "may reorder them"
-            } else {
-                "keeps their order"
-            }
+            if reorders { "may reorder them" } else { "keeps their order" }
         )
     }
 }
@@ -371,10 +358,7 @@ mod tests {
     #[test]
     fn an_ordered_link_keeps_order_and_an_unordered_one_does_not() {
         for ordered in [true, false] {
-            let mut network = network(NetworkOptions {
-                ordered,
-                ..NetworkOptions::RELIABLE
-            });
+            let mut network = network(NetworkOptions { ordered, ..NetworkOptions::RELIABLE });
             let arrivals: Vec<Instant> = (0..200_u64)
                 .filter_map(|sent| {
                     let now = Instant::from_nanos(sent * 1_000);

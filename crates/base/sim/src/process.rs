@@ -125,7 +125,6 @@ impl<M> Context<'_, M> {
 
     /// Writes a line of the trace; see [`Trace::event`].
     pub fn trace(&mut self, code: &'static str, words: &[u64], detail: impl FnOnce() -> String) {
-        self.trace
-            .event(self.world_now, self.id, code, words, detail);
+        self.trace.event(self.world_now, self.id, code, words, detail);
     }
 }

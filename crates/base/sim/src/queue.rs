@@ -26,20 +26,13 @@ impl<E> EventQueue<E> {
     /// An empty queue.
     #[must_use]
     pub const fn new() -> Self {
-        Self {
-            heap: BinaryHeap::new(),
-            sequence: 0,
-        }
+        Self { heap: BinaryHeap::new(), sequence: 0 }
     }
 
     /// Schedules an event.
     pub fn push(&mut self, at: Instant, event: E) {
         self.sequence += 1;
-        self.heap.push(Scheduled {
-            at,
-            sequence: self.sequence,
-            event,
-        });
+        self.heap.push(Scheduled { at, sequence: self.sequence, event });
     }
 
     /// Takes the next event.

@@ -125,10 +125,7 @@ impl Replay {
     /// An empty replay that records.
     #[must_use]
     pub fn on() -> Self {
-        Self {
-            is_on: true,
-            ..Self::default()
-        }
+        Self { is_on: true, ..Self::default() }
     }
 
     /// Returns true while events are recorded.

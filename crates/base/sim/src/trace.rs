@@ -33,12 +33,7 @@ impl Trace {
     /// An empty trace.
     #[must_use]
     pub const fn new(recording: Recording) -> Self {
-        Self {
-            hash: 0xcbf2_9ce4_8422_2325,
-            events: 0,
-            recording,
-            lines: VecDeque::new(),
-        }
+        Self { hash: 0xcbf2_9ce4_8422_2325, events: 0, recording, lines: VecDeque::new() }
     }
 
     /// Records one event. `detail` is called only if lines are kept; whatever it prints
@@ -67,11 +62,7 @@ impl Trace {
             let nanos = at.as_nanos();
             let seconds = nanos / 1_000_000_000;
             let micros = nanos % 1_000_000_000 / 1_000;
-            let node = if node == NodeId::ZERO {
-                "-".to_owned()
-            } else {
-                node.to_string()
-            };
+            let node = if node == NodeId::ZERO { "-".to_owned() } else { node.to_string() };
             let line = format!("{seconds:>5}.{micros:06} {node:<4} {code:<8} {}", detail());
             self.lines.push_back(line);
         }
@@ -131,12 +122,6 @@ mod tests {
     #[test]
     fn lines_have_fixed_columns() {
         let lines: Vec<String> = run(Recording::Last(2), 3).lines().map(Into::into).collect();
-        assert_eq!(
-            lines,
-            [
-                "    3.000000 n3   vote     t2",
-                "    4.500000 n3   vote     t3"
-            ]
-        );
+        assert_eq!(lines, ["    3.000000 n3   vote     t2", "    4.500000 n3   vote     t3"]);
     }
 }

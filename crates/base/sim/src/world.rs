@@ -161,10 +161,7 @@ impl<P: Process, T> World<P, T> {
             generation: 0,
             timers_now: (Instant::EPOCH, 0),
         };
-        assert!(
-            self.hosts.insert(id, host).is_none(),
-            "a node is added once"
-        );
+        assert!(self.hosts.insert(id, host).is_none(), "a node is added once");
     }
 
     /// Starts a node's process from its disk, unless it is already running.
@@ -181,9 +178,7 @@ impl<P: Process, T> World<P, T> {
         }
         host.boot += 1;
         host.paused = false;
-        self.trace.event(self.now, id, "start", &[host.boot], || {
-            format!("boot {}", host.boot)
-        });
+        self.trace.event(self.now, id, "start", &[host.boot], || format!("boot {}", host.boot));
         if host.boot > 1 {
             self.replay.cuts(self.now, self.network.cuts());
             (self.replay).note(self.now, Topic::Fault, Some(id), || "restarts".to_owned());
@@ -213,11 +208,8 @@ impl<P: Process, T> World<P, T> {
             (Err(reason), _) | (_, Some(reason)) => {
                 self.outbox.clear();
                 self.syncs.clear();
-                self.trace
-                    .event(self.now, id, "refuse", &[], || reason.clone());
-                self.narrate(Topic::Fault, Some(id), || {
-                    format!("fails to start: {reason}")
-                });
+                self.trace.event(self.now, id, "refuse", &[], || reason.clone());
+                self.narrate(Topic::Fault, Some(id), || format!("fails to start: {reason}"));
                 Err(reason)
             }
         }
@@ -273,8 +265,7 @@ impl<P: Process, T> World<P, T> {
         if let Some(host) = self.hosts.get_mut(&id) {
             host.clock.jump(self.now, by);
             let nanos = u64::try_from(by.as_nanos()).unwrap_or(u64::MAX);
-            self.trace
-                .event(self.now, id, "jump", &[nanos], || format!("{by:?}"));
+            self.trace.event(self.now, id, "jump", &[nanos], || format!("{by:?}"));
             self.narrate(Topic::Fault, Some(id), || {
                 format!("sees its clock jump ahead by {by:.0?}")
             });
@@ -337,12 +328,9 @@ impl<P: Process, T> World<P, T> {
         assert!(at >= self.now, "time doesn't run backwards");
         self.now = at;
         Some(match event {
-            Event::Deliver {
-                from,
-                to,
-                message,
-                recorded,
-            } => self.deliver((from, to), message, recorded),
+            Event::Deliver { from, to, message, recorded } => {
+                self.deliver((from, to), message, recorded)
+            }
             Event::Timer { node, generation } => self.fire(node, generation),
             Event::Synced { node, boot, sync } => self.handle(node, Input::Synced { boot, sync }),
             Event::Task(task) => Step::Task(task),
@@ -380,9 +368,7 @@ impl<P: Process, T> World<P, T> {
 
     /// The processes that run or are paused.
     pub fn processes(&self) -> impl Iterator<Item = (NodeId, &P)> {
-        self.hosts
-            .iter()
-            .filter_map(|(&id, host)| Some((id, host.process.as_ref()?)))
+        self.hosts.iter().filter_map(|(&id, host)| Some((id, host.process.as_ref()?)))
     }
 
     /// Whether a node's process runs.
@@ -472,10 +458,9 @@ impl<P: Process, T> World<P, T> {
             }
             Input::Synced { boot, sync } if boot == current_boot && host.process.is_some() => {
                 let result = host.disk.end_sync(sync);
-                self.trace
-                    .event(self.now, id, "synced", &[u64::from(result.is_ok())], || {
-                        format!("{result:?}")
-                    });
+                self.trace.event(self.now, id, "synced", &[u64::from(result.is_ok())], || {
+                    format!("{result:?}")
+                });
                 self.step_process(id, |process, context| {
                     process.on_synced(context, sync, result);
                 })
@@ -497,11 +482,7 @@ impl<P: Process, T> World<P, T> {
             return Step::Nothing;
         }
         let local = host.clock.local(now);
-        let due = host
-            .process
-            .as_ref()
-            .and_then(P::timeout)
-            .is_some_and(|at| at <= local);
+        let due = host.process.as_ref().and_then(P::timeout).is_some_and(|at| at <= local);
         if !due {
             self.arm(id);
             return Step::Nothing;
@@ -536,8 +517,7 @@ impl<P: Process, T> World<P, T> {
     }
 
     fn stop(&mut self, id: NodeId, reason: &str) {
-        self.trace
-            .event(self.now, id, "abort", &[], || reason.to_owned());
+        self.trace.event(self.now, id, "abort", &[], || reason.to_owned());
         self.narrate(Topic::Fault, Some(id), || format!("aborts: {reason}"));
         self.crash(id);
     }
@@ -552,9 +532,7 @@ impl<P: Process, T> World<P, T> {
         let mut outbox = core::mem::take(&mut self.outbox);
         for (to, message) in outbox.drain(..) {
             let link = (id, to);
-            let arrivals = self
-                .network
-                .send(self.now, link, message.bytes(), message.is_reply());
+            let arrivals = self.network.send(self.now, link, message.bytes(), message.is_reply());
             if let Some(at) = arrivals.second {
                 self.transmit(link, message.clone(), Some(at));
             }
@@ -569,12 +547,7 @@ impl<P: Process, T> World<P, T> {
     fn transmit(&mut self, (from, to): (NodeId, NodeId), message: P::Message, at: Option<Instant>) {
         let recorded = self.record_message((from, to), &message, at);
         if let Some(at) = at {
-            let delivery = Event::Deliver {
-                from,
-                to,
-                message,
-                recorded,
-            };
+            let delivery = Event::Deliver { from, to, message, recorded };
             self.queue.push(at, delivery);
         }
     }
@@ -594,13 +567,7 @@ impl<P: Process, T> World<P, T> {
         host.armed_at = Some(at);
         host.generation += 1;
         let generation = host.generation;
-        self.queue.push(
-            at,
-            Event::Timer {
-                node: id,
-                generation,
-            },
-        );
+        self.queue.push(at, Event::Timer { node: id, generation });
     }
 }
 

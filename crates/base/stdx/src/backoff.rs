@@ -14,11 +14,7 @@ impl Backoff {
     /// Starts at `min`.
     #[must_use]
     pub const fn new(min: Duration, max: Duration) -> Self {
-        Self {
-            min,
-            max,
-            next: min,
-        }
+        Self { min, max, next: min }
     }
 
     /// The delay that [`Self::advance`] will return.
@@ -47,10 +43,7 @@ mod tests {
     #[test]
     fn delays_double_up_to_the_limit_until_a_reset() {
         let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
-        assert_eq!(
-            [(); 5].map(|()| backoff.advance().as_secs()),
-            [1, 2, 4, 5, 5]
-        );
+        assert_eq!([(); 5].map(|()| backoff.advance().as_secs()), [1, 2, 4, 5, 5]);
         backoff.reset();
         assert_eq!(backoff.delay(), Duration::from_secs(1));
     }

@@ -11,12 +11,8 @@ use core::str::FromStr;
 pub struct ByteSize(u64);
 
 /// Units from the largest: name and number of bytes.
-const UNITS: [(&str, u64); 4] = [
-    ("TiB", 1 << 40),
-    ("GiB", 1 << 30),
-    ("MiB", 1 << 20),
-    ("KiB", 1 << 10),
-];
+const UNITS: [(&str, u64); 4] =
+    [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
 
 impl ByteSize {
     /// A size in bytes.
@@ -77,11 +73,7 @@ pub struct ParseByteSizeError {
 
 impl fmt::Display for ParseByteSizeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "not a size: {:?} (write a whole number with B, KiB, MiB, GiB or TiB)",
-            self.text
-        )
+        write!(f, "not a size: {:?} (write a whole number with B, KiB, MiB, GiB or TiB)", self.text)
     }
 }
 
@@ -136,31 +128,16 @@ mod tests {
         assert_eq!(ByteSize::kib(3).get(), 3_072);
         assert_eq!(ByteSize::mib(2).get(), 2_097_152);
         assert_eq!(ByteSize::mib(2).as_usize(), 2_097_152);
-        for (text, bytes) in [
-            ("1m", 1_048_576),
-            ("1g", 1_073_741_824),
-            ("1t", 1_099_511_627_776),
-        ] {
+        for (text, bytes) in [("1m", 1_048_576), ("1g", 1_073_741_824), ("1t", 1_099_511_627_776)] {
             assert_eq!(text.parse(), Ok(ByteSize::bytes(bytes)));
         }
     }
 
     #[test]
     fn refuses_what_it_cannot_read() {
-        for text in [
-            "",
-            "MiB",
-            "-1",
-            "1.5g",
-            "3 parsecs",
-            "99999999999999999999",
-            "99999999999g",
-        ] {
+        for text in ["", "MiB", "-1", "1.5g", "3 parsecs", "99999999999999999999", "99999999999g"] {
             let error = text.parse::<ByteSize>().unwrap_err().to_string();
-            assert!(
-                error.starts_with(&format!("not a size: {text:?}")),
-                "{error}"
-            );
+            assert!(error.starts_with(&format!("not a size: {text:?}")), "{error}");
         }
     }
 }

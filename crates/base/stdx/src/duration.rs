@@ -25,8 +25,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
 ///
 /// As [`parse`].
 pub fn seconds(text: &str) -> Result<f64, String> {
-    text.parse()
-        .or_else(|_| parse(text).map(|it| it.as_secs_f64()))
+    text.parse().or_else(|_| parse(text).map(|it| it.as_secs_f64()))
 }
 
 /// Parses a duration, rounded up to whole seconds, or a bare number of seconds.
@@ -35,8 +34,7 @@ pub fn seconds(text: &str) -> Result<f64, String> {
 ///
 /// As [`parse`].
 pub fn whole_seconds(text: &str) -> Result<u64, String> {
-    text.parse()
-        .or_else(|_| millis(text).map(|it| it.div_ceil(1_000)))
+    text.parse().or_else(|_| millis(text).map(|it| it.div_ceil(1_000)))
 }
 
 /// Parses a duration, rounded up to whole milliseconds, or a bare number of milliseconds.

@@ -120,12 +120,7 @@ mod tests {
 
     #[test]
     fn ids_print_their_kind() {
-        let line = format!(
-            "{} {} {:?}",
-            NodeId::new(1),
-            Term::new(7),
-            LogIndex::new(42)
-        );
+        let line = format!("{} {} {:?}", NodeId::new(1), Term::new(7), LogIndex::new(42));
         assert_eq!(line, "n1 t7 i42");
     }
 

@@ -35,9 +35,7 @@ impl Instant {
     #[must_use]
     pub fn after(self, span: Duration) -> Self {
         let nanos = u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);
-        Self {
-            nanos: self.nanos.saturating_add(nanos),
-        }
+        Self { nanos: self.nanos.saturating_add(nanos) }
     }
 
     /// The time from `earlier` until this moment; zero if `earlier` is later.
@@ -49,12 +47,7 @@ impl Instant {
 
 impl fmt::Debug for Instant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}.{:06}s",
-            self.nanos / 1_000_000_000,
-            self.nanos % 1_000_000_000 / 1_000
-        )
+        write!(f, "{}.{:06}s", self.nanos / 1_000_000_000, self.nanos % 1_000_000_000 / 1_000)
     }
 }
 

@@ -79,10 +79,7 @@ impl Prng {
     ///
     /// When the range is empty.
     pub fn range(&mut self, range: Range<u64>) -> u64 {
-        assert!(
-            range.start < range.end,
-            "an empty range leaves nothing to draw"
-        );
+        assert!(range.start < range.end, "an empty range leaves nothing to draw");
         range.start + self.below(range.end - range.start)
     }
 
@@ -108,11 +105,7 @@ impl Prng {
 
     /// A uniformly random element; `None` if the slice is empty.
     pub fn choose<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
-        if items.is_empty() {
-            None
-        } else {
-            items.get(self.index(items.len()))
-        }
+        if items.is_empty() { None } else { items.get(self.index(items.len())) }
     }
 
     /// Shuffles the elements (Fisher-Yates).

@@ -7,10 +7,7 @@
 //! * A port that is bound later, or bound again after a restart, comes from [`free_ports`].
 //! * A [`Process`] does not outlive its test.
 //! * Third-party programs come from [`peers`], so that a missing one is never overlooked.
-#![expect(
-    clippy::missing_panics_doc,
-    reason = "every fixture fails its test by panicking"
-)]
+#![expect(clippy::missing_panics_doc, reason = "every fixture fails its test by panicking")]
 
 #[cfg(feature = "tokio")]
 pub mod clock;
@@ -38,10 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let start = Instant::now();
     while !holds() {
-        assert!(
-            start.elapsed() < DEADLINE,
-            "{what}: not within {DEADLINE:?}"
-        );
+        assert!(start.elapsed() < DEADLINE, "{what}: not within {DEADLINE:?}");
         thread::sleep(POLL_INTERVAL);
     }
 }

@@ -39,10 +39,7 @@ pub fn python(modules: &[&str]) -> Option<PathBuf> {
     const CHECK: &str = "import importlib.util, sys\n\
                          sys.exit(not all(map(importlib.util.find_spec, sys.argv[1:])))";
     let python = PathBuf::from(env::var_os("KONTIKI_PYTHON").unwrap_or_else(|| "python3".into()));
-    let checked = Command::new(&python)
-        .args(["-c", CHECK])
-        .args(modules)
-        .output();
+    let checked = Command::new(&python).args(["-c", CHECK]).args(modules).output();
     if checked.is_ok_and(|output| output.status.success()) {
         return Some(python);
     }

@@ -39,10 +39,7 @@ struct Pool {
 
 impl Pool {
     const fn new() -> Self {
-        Self {
-            reservations: Vec::new(),
-            unused: 0..0,
-        }
+        Self { reservations: Vec::new(), unused: 0..0 }
     }
 
     fn take(&mut self, count: u16) -> u16 {

@@ -51,11 +51,7 @@ impl Redis {
             assert!(!process.has_ended(), "redis-server exited at startup");
             TcpStream::connect(address).is_ok()
         });
-        Some(Self {
-            address,
-            _process: process,
-            _dir: dir,
-        })
+        Some(Self { address, _process: process, _dir: dir })
     }
 
     /// The address that it listens on.

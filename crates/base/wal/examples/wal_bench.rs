@@ -3,10 +3,7 @@
 //! `cargo run --release -p wal --example wal_bench [directory]`; the directory defaults to a
 //! temporary one and must be on the disk that is to be measured. Writes about 2.5 GB.
 
-#![expect(
-    clippy::print_stdout,
-    reason = "an example that prints what it measured"
-)]
+#![expect(clippy::print_stdout, reason = "an example that prints what it measured")]
 
 use std::error::Error;
 use std::path::Path;
@@ -52,13 +49,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 fn open(dir: &Path) -> Result<wal::Opened, wal::OpenError> {
-    wal::open(
-        dir,
-        Options::new(Identity {
-            cluster: 1,
-            node: NodeId::new(1),
-        }),
-    )
+    wal::open(dir, Options::new(Identity { cluster: 1, node: NodeId::new(1) }))
 }
 
 fn entries(first: u64, count: u64, payload: &Bytes) -> Vec<LogEntry> {
@@ -82,9 +73,8 @@ fn batches(dir: &Path, groups: u64, count: u64, bytes: usize) -> Result<(), Box<
     let mut written = 0;
     while start.elapsed() < Duration::from_secs(3) {
         let entries = entries(next, count, &payload);
-        let batch: Vec<_> = (0..groups)
-            .map(|group| Append::entries(GroupId::new(group), &entries))
-            .collect();
+        let batch: Vec<_> =
+            (0..groups).map(|group| Append::entries(GroupId::new(group), &entries)).collect();
         opened.log.append(&batch)?;
         opened.log.sync()?;
         next += count;
@@ -106,11 +96,7 @@ fn batches(dir: &Path, groups: u64, count: u64, bytes: usize) -> Result<(), Box<
 }
 
 fn compact(log: &mut dyn Log, groups: u64, through: u64) -> Result<(), wal::WalError> {
-    let base = Base {
-        index: LogIndex::new(through),
-        term: Term::new(1),
-        data: Bytes::new(),
-    };
+    let base = Base { index: LogIndex::new(through), term: Term::new(1), data: Bytes::new() };
     for group in 0..groups {
         log.compact(GroupId::new(group), base.clone())?;
     }
@@ -124,9 +110,7 @@ fn recovery(dir: &Path, count: u64, bytes: usize) -> Result<(), Box<dyn Error>> 
     let group = GroupId::new(1);
     let mut next = 1;
     while opened.log.usage().bytes < 1 << 30 {
-        opened
-            .log
-            .append(&[Append::entries(group, &entries(next, count, &payload))])?;
+        opened.log.append(&[Append::entries(group, &entries(next, count, &payload))])?;
         next += count;
     }
     opened.log.sync()?;
@@ -167,10 +151,7 @@ fn busy_seconds() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
     let ticks = fields.split_whitespace().skip(11).take(2);
-    ticks
-        .filter_map(|ticks| ticks.parse::<f64>().ok())
-        .sum::<f64>()
-        / 100.0
+    ticks.filter_map(|ticks| ticks.parse::<f64>().ok()).sum::<f64>() / 100.0
 }
 
 /// Resident memory of this process, if the operating system reports it.

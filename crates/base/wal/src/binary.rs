@@ -79,9 +79,7 @@ impl Log for BinaryLog {
     fn append(&mut self, batch: &[Append<'_>]) -> Result<(), WalError> {
         self.check_poison()?;
         self.staged.clear();
-        let written = self
-            .stage_all(batch)
-            .and_then(|()| self.write_staged(Reserve::Keep));
+        let written = self.stage_all(batch).and_then(|()| self.write_staged(Reserve::Keep));
         if written.is_err() {
             self.unstage();
         }
@@ -115,9 +113,8 @@ impl Log for BinaryLog {
     fn compact(&mut self, group: GroupId, base: Base) -> Result<(), WalError> {
         self.check_poison()?;
         self.staged.clear();
-        let written = self
-            .stage_compaction(group, &base)
-            .and_then(|()| self.write_staged(Reserve::Use));
+        let written =
+            self.stage_compaction(group, &base).and_then(|()| self.write_staged(Reserve::Use));
         if written.is_err() {
             self.unstage();
         }
@@ -127,9 +124,7 @@ impl Log for BinaryLog {
     fn forget(&mut self, group: GroupId) -> Result<(), WalError> {
         self.check_poison()?;
         self.staged.clear();
-        let written = self
-            .stage_forgetting(group)
-            .and_then(|()| self.write_staged(Reserve::Use));
+        let written = self.stage_forgetting(group).and_then(|()| self.write_staged(Reserve::Use));
         if written.is_err() {
             self.unstage();
         }
@@ -142,10 +137,7 @@ impl Log for BinaryLog {
 
     fn usage(&self) -> Usage {
         let index = self.shared.read();
-        let segments = index
-            .segments
-            .values()
-            .map(|segment| u64::from(segment.bytes));
+        let segments = index.segments.values().map(|segment| u64::from(segment.bytes));
         Usage {
             bytes: self.closed.values().copied().map(u64::from).sum::<u64>()
                 + u64::from(self.active.ending.end),
@@ -167,11 +159,7 @@ struct Failure {
 impl Failure {
     /// Converts an I/O error.
     fn on(action: &'static str, path: PathBuf) -> impl FnOnce(io::Error) -> Self {
-        move |source| Self {
-            action,
-            path,
-            source,
-        }
+        move |source| Self { action, path, source }
     }
 
     fn is_disk_full(&self) -> bool {
@@ -184,23 +172,13 @@ impl Failure {
 
 impl BinaryLog {
     fn check_poison(&self) -> Result<(), WalError> {
-        self.poison
-            .as_ref()
-            .map_or(Ok(()), |cause| Err(WalError::Poisoned(Arc::clone(cause))))
+        self.poison.as_ref().map_or(Ok(()), |cause| Err(WalError::Poisoned(Arc::clone(cause))))
     }
 
     /// Poisons the log permanently.
     fn poisoned(&mut self, failure: Failure) -> WalError {
-        let Failure {
-            action,
-            path,
-            source,
-        } = failure;
-        let cause = Arc::new(PoisonCause {
-            action,
-            path,
-            source,
-        });
+        let Failure { action, path, source } = failure;
+        let cause = Arc::new(PoisonCause { action, path, source });
         self.poison = Some(Arc::clone(&cause));
         WalError::Poisoned(cause)
     }

@@ -55,30 +55,15 @@ pub struct CheckedGroup {
 /// As [`crate::open()`]: corruption is reported with its file and offset. [`DumpError::Missing`] if
 /// there is no log.
 pub fn check(dir: &Path, payloads: Arc<dyn PayloadText>) -> Result<Checked, DumpError> {
-    let Copied {
-        opened,
-        format,
-        bytes,
-    } = open_copy(dir, payloads, Vec::new())?;
-    let Opened {
-        groups,
-        torn_bytes,
-        identity,
-        ..
-    } = opened;
+    let Copied { opened, format, bytes } = open_copy(dir, payloads, Vec::new())?;
+    let Opened { groups, torn_bytes, identity, .. } = opened;
     let groups = groups.into_iter().map(|(group, recovered)| CheckedGroup {
         group,
         vote: recovered.vote,
         base: recovered.base.index,
         last: recovered.last_index,
     });
-    Ok(Checked {
-        identity,
-        format,
-        bytes,
-        torn_bytes,
-        groups: groups.collect(),
-    })
+    Ok(Checked { identity, format, bytes, torn_bytes, groups: groups.collect() })
 }
 
 /// A log that was opened in memory.
@@ -102,9 +87,7 @@ pub fn open_copy(
     payloads: Arc<dyn PayloadText>,
     special_kinds: Vec<u8>,
 ) -> Result<Copied, DumpError> {
-    let missing = || DumpError::Missing {
-        dir: dir.to_path_buf(),
-    };
+    let missing = || DumpError::Missing { dir: dir.to_path_buf() };
     if !dir.is_dir() {
         return Err(missing());
     }
@@ -116,11 +99,7 @@ pub fn open_copy(
     if &*found.format != Format::Binary.name() {
         options.format = Format::Text(payloads);
     }
-    Ok(Copied {
-        opened: open_on(Arc::new(copy), options)?,
-        format: found.format,
-        bytes,
-    })
+    Ok(Copied { opened: open_on(Arc::new(copy), options)?, format: found.format, bytes })
 }
 
 /// Copies a log. It starts over a few times if a running node renames or removes a file meanwhile.
@@ -142,11 +121,7 @@ fn copy_files(real: &RealDisk, copy: &MemoryDisk, dir: &str) -> Result<u64, Open
     let mut bytes = 0;
     let list = real.list(dir);
     for name in list.map_err(|source| failed("list", &real.path(dir), source))? {
-        let name = if dir.is_empty() {
-            name
-        } else {
-            format!("{dir}/{name}")
-        };
+        let name = if dir.is_empty() { name } else { format!("{dir}/{name}") };
         let path = real.path(&name);
         if path.is_dir() {
             // The text format has one level of subdirectories, one per group.
@@ -164,9 +139,5 @@ fn copy_files(real: &RealDisk, copy: &MemoryDisk, dir: &str) -> Result<u64, Open
 }
 
 fn failed(action: &'static str, path: &Path, source: std::io::Error) -> OpenError {
-    OpenError::Io {
-        action,
-        path: path.to_path_buf(),
-        source,
-    }
+    OpenError::Io { action, path: path.to_path_buf(), source }
 }

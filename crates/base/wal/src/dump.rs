@@ -38,9 +38,7 @@ pub enum DumpError {
 ///
 /// See [`DumpError`].
 pub fn dump(dir: &Path, payloads: &dyn PayloadText, out: &mut dyn Write) -> Result<(), DumpError> {
-    let missing = || DumpError::Missing {
-        dir: dir.to_path_buf(),
-    };
+    let missing = || DumpError::Missing { dir: dir.to_path_buf() };
     if !dir.is_dir() {
         return Err(missing());
     }
@@ -58,9 +56,7 @@ pub fn dump_on(
     out: &mut dyn Write,
 ) -> Result<(), DumpError> {
     let Some(found) = read_identity(disk)? else {
-        return Err(DumpError::Missing {
-            dir: disk.root().to_path_buf(),
-        });
+        return Err(DumpError::Missing { dir: disk.root().to_path_buf() });
     };
     writeln!(out, "log of {}, {} format", found.identity, found.format)?;
     if &*found.format == "binary" {

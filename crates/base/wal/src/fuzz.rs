@@ -59,17 +59,10 @@ fn recover(what: u8, content: &[u8]) -> Option<Groups> {
 }
 
 fn options(binary: bool) -> Options {
-    let mut options = Options::new(Identity {
-        cluster: 1,
-        node: NodeId::new(1),
-    });
+    let mut options = Options::new(Identity { cluster: 1, node: NodeId::new(1) });
     options.segment_bytes = ByteSize::kib(8);
     options.special_kinds = vec![2];
-    options.format = if binary {
-        Format::Binary
-    } else {
-        Format::escaped_text()
-    };
+    options.format = if binary { Format::Binary } else { Format::escaped_text() };
     options
 }
 
@@ -127,38 +120,17 @@ fn write_sample(
 ) -> Result<(), Box<dyn std::error::Error>> {
     let mut opened = open_fuzzed(disk, options)?;
     let (one, two) = (GroupId::new(1), GroupId::new(2));
-    let vote = Some(Vote {
-        term: Term::new(2),
-        vote: Some(NodeId::new(3)),
-    });
+    let vote = Some(Vote { term: Term::new(2), vote: Some(NodeId::new(3)) });
     let (entries, again) = (sample_entries(1, 1), sample_entries(3, 2));
-    opened.log.append(&[Append {
-        vote,
-        ..Append::entries(one, &entries)
-    }])?;
+    opened.log.append(&[Append { vote, ..Append::entries(one, &entries) }])?;
     opened.log.sync()?;
-    opened
-        .log
-        .append(&[Append::entries(one, &again), Append::entries(two, &entries)])?;
-    let base = Base {
-        index: LogIndex::new(2),
-        term: Term::new(1),
-        data: "members".into(),
-    };
+    opened.log.append(&[Append::entries(one, &again), Append::entries(two, &entries)])?;
+    let base = Base { index: LogIndex::new(2), term: Term::new(1), data: "members".into() };
     if compacted {
         opened.log.compact(one, base)?;
     }
-    let base = Base {
-        index: LogIndex::new(9),
-        term: Term::new(3),
-        data: Bytes::new(),
-    };
-    let append = Append {
-        group: two,
-        vote,
-        entries: &[],
-        base: Some(base),
-    };
+    let base = Base { index: LogIndex::new(9), term: Term::new(3), data: Bytes::new() };
+    let append = Append { group: two, vote, entries: &[], base: Some(base) };
     opened.log.append(&[append])?;
     opened.log.sync()?;
     Ok(())
@@ -202,10 +174,7 @@ mod tests {
             let (&what, content) = sample.split_first().unwrap();
             let groups = recover(what, content).unwrap();
             let found = &groups[&GroupId::new(1)];
-            assert!(
-                found.vote != Vote::default() || !found.terms.is_empty(),
-                "{what}: {found:?}"
-            );
+            assert!(found.vote != Vote::default() || !found.terms.is_empty(), "{what}: {found:?}");
         }
     }
 }

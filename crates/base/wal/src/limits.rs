@@ -23,7 +23,4 @@ pub const CARRY_FRACTION: u64 = 8;
 /// They are moved only when there are at least this many segments.
 pub const CARRY_SEGMENTS_MIN: usize = 4;
 
-const _: () = assert!(
-    RECORD_BYTES_MAX < u32::MAX as u64 / 2,
-    "offsets fit 32 bits"
-);
+const _: () = assert!(RECORD_BYTES_MAX < u32::MAX as u64 / 2, "offsets fit 32 bits");

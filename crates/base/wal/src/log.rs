@@ -65,23 +65,13 @@ impl<'a> Append<'a> {
     /// Entries only.
     #[must_use]
     pub const fn entries(group: GroupId, entries: &'a [LogEntry]) -> Self {
-        Self {
-            group,
-            vote: None,
-            entries,
-            base: None,
-        }
+        Self { group, vote: None, entries, base: None }
     }
 
     /// An election state only.
     #[must_use]
     pub const fn vote(group: GroupId, vote: Vote) -> Self {
-        Self {
-            group,
-            vote: Some(vote),
-            entries: &[],
-            base: None,
-        }
+        Self { group, vote: Some(vote), entries: &[], base: None }
     }
 }
 

@@ -27,18 +27,9 @@ const VERSION: u32 = 1;
 /// # Errors
 ///
 /// See [`OpenError`]. A corrupt directory is left unchanged.
-#[expect(
-    clippy::needless_pass_by_value,
-    reason = "the options are made for one call"
-)]
+#[expect(clippy::needless_pass_by_value, reason = "the options are made for one call")]
 pub fn open(dir: &Path, options: Options) -> Result<Opened, OpenError> {
-    let fail = |action| {
-        move |source| OpenError::Io {
-            action,
-            path: dir.to_path_buf(),
-            source,
-        }
-    };
+    let fail = |action| move |source| OpenError::Io { action, path: dir.to_path_buf(), source };
     let disk = RealDisk::new(dir).map_err(fail("make the directory"))?;
     let lock = File::options()
         .create(true)
@@ -48,9 +39,7 @@ pub fn open(dir: &Path, options: Options) -> Result<Opened, OpenError> {
         .map_err(fail("make a lock file in"))?;
     match lock.try_lock() {
         Ok(()) => open_locked(Arc::new(disk), &options, Some(lock)),
-        Err(TryLockError::WouldBlock) => Err(OpenError::InUse {
-            dir: dir.to_path_buf(),
-        }),
+        Err(TryLockError::WouldBlock) => Err(OpenError::InUse { dir: dir.to_path_buf() }),
         Err(TryLockError::Error(source)) => Err(fail("lock")(source)),
     }
 }
@@ -60,10 +49,7 @@ pub fn open(dir: &Path, options: Options) -> Result<Opened, OpenError> {
 /// # Errors
 ///
 /// See [`open`].
-#[expect(
-    clippy::needless_pass_by_value,
-    reason = "the options are made for one call"
-)]
+#[expect(clippy::needless_pass_by_value, reason = "the options are made for one call")]
 pub fn open_on(disk: Arc<dyn Disk>, options: Options) -> Result<Opened, OpenError> {
     open_locked(disk, &options, None)
 }
@@ -82,11 +68,7 @@ fn open_locked(
         }
         let content = identity_text(options.identity, options.format.name());
         replace_file(&*disk, IDENTITY_NAME, content.as_bytes()).map_err(|source| {
-            OpenError::Io {
-                action: "write",
-                path: disk.path(IDENTITY_NAME),
-                source,
-            }
+            OpenError::Io { action: "write", path: disk.path(IDENTITY_NAME), source }
         })?;
     }
     match &options.format {
@@ -137,19 +119,11 @@ impl IdentityFile {
         let dir = disk.root().to_path_buf();
         if self.identity != options.identity {
             let (expected, found) = (options.identity, self.identity);
-            return Err(OpenError::OtherIdentity {
-                dir,
-                expected,
-                found,
-            });
+            return Err(OpenError::OtherIdentity { dir, expected, found });
         }
         if *self.format != *options.format.name() {
             let (expected, found) = (options.format.name(), self.format.clone());
-            return Err(OpenError::OtherFormat {
-                dir,
-                expected,
-                found,
-            });
+            return Err(OpenError::OtherFormat { dir, expected, found });
         }
         Ok(())
     }
@@ -171,36 +145,21 @@ pub(crate) fn read_identity(disk: &dyn Disk) -> Result<Option<IdentityFile>, Ope
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(source) => {
             let path = disk.path(IDENTITY_NAME);
-            return Err(OpenError::Io {
-                action: "read",
-                path,
-                source,
-            });
+            return Err(OpenError::Io { action: "read", path, source });
         }
     };
     let corrupt = || CorruptError {
         file: disk.path(IDENTITY_NAME),
         offset: 0,
         expected: "the log's identity, with a valid checksum".into(),
-        found: String::from_utf8_lossy(&content[..content.len().min(200)])
-            .escape_debug()
-            .collect(),
+        found: String::from_utf8_lossy(&content[..content.len().min(200)]).escape_debug().collect(),
     };
     let text = checked_text(&content).ok_or_else(corrupt)?;
-    let version = text
-        .lines()
-        .next()
-        .and_then(|line| line.strip_prefix("kontiki log, version "));
-    let version: u32 = version
-        .and_then(|version| version.parse().ok())
-        .ok_or_else(corrupt)?;
+    let version = text.lines().next().and_then(|line| line.strip_prefix("kontiki log, version "));
+    let version: u32 = version.and_then(|version| version.parse().ok()).ok_or_else(corrupt)?;
     if version != VERSION {
         let file = disk.path(IDENTITY_NAME);
-        return Err(OpenError::NewerVersion {
-            file,
-            found: version,
-            known: VERSION,
-        });
+        return Err(OpenError::NewerVersion { file, found: version, known: VERSION });
     }
     Ok(Some(parse_identity(text).ok_or_else(corrupt)?))
 }
@@ -222,8 +181,5 @@ fn parse_identity(text: &str) -> Option<IdentityFile> {
         cluster: u64::from_str_radix(cluster, 16).ok()?,
         node: NodeId::new(node.parse().ok()?),
     };
-    Some(IdentityFile {
-        identity,
-        format: format.into(),
-    })
+    Some(IdentityFile { identity, format: format.into() })
 }

@@ -79,11 +79,7 @@ impl Shape {
 
     /// The effect of installing a snapshot that ends at this entry (Raft paper, section 7).
     pub(crate) fn base_rule(&self, index: LogIndex, term: Term) -> BaseRule {
-        if self.term_at(index) == Some(term) {
-            BaseRule::Keep
-        } else {
-            BaseRule::Reset
-        }
+        if self.term_at(index) == Some(term) { BaseRule::Keep } else { BaseRule::Reset }
     }
 
     /// Whether entries may be appended: consecutive, after the base, without a gap. The error is
@@ -157,11 +153,7 @@ mod tests {
     }
 
     fn runs(shape: &Shape) -> Vec<(u64, u64)> {
-        shape
-            .terms
-            .iter()
-            .map(|&(index, term)| (index.get(), term.get()))
-            .collect()
+        shape.terms.iter().map(|&(index, term)| (index.get(), term.get())).collect()
     }
 
     #[test]

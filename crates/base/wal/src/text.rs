@@ -51,14 +51,7 @@ impl TextLog {
         shared: Arc<Shared>,
         lock: Option<File>,
     ) -> Self {
-        Self {
-            disk,
-            payloads,
-            groups: BTreeMap::new(),
-            shared,
-            poison: None,
-            _lock: lock,
-        }
+        Self { disk, payloads, groups: BTreeMap::new(), shared, poison: None, _lock: lock }
     }
 
     fn insert(&mut self, id: GroupId, group: Group) {
@@ -67,18 +60,12 @@ impl TextLog {
     }
 
     fn check_poison(&self) -> Result<(), WalError> {
-        self.poison
-            .as_ref()
-            .map_or(Ok(()), |cause| Err(WalError::Poisoned(Arc::clone(cause))))
+        self.poison.as_ref().map_or(Ok(()), |cause| Err(WalError::Poisoned(Arc::clone(cause))))
     }
 
     fn poisoned(&mut self, id: GroupId, source: io::Error) -> WalError {
         let path = self.disk.path(&log_name(id));
-        let cause = Arc::new(PoisonCause {
-            action: "write",
-            path,
-            source,
-        });
+        let cause = Arc::new(PoisonCause { action: "write", path, source });
         self.poison = Some(Arc::clone(&cause));
         WalError::Poisoned(cause)
     }
@@ -88,27 +75,12 @@ impl TextLog {
         let mut shapes: BTreeMap<GroupId, Shape> = BTreeMap::new();
         for append in batch {
             let shape = shapes.entry(append.group).or_insert_with(|| {
-                self.groups
-                    .get(&append.group)
-                    .map(|group| group.shape.clone())
-                    .unwrap_or_default()
+                self.groups.get(&append.group).map(|group| group.shape.clone()).unwrap_or_default()
             });
-            if let Some(base) = append
-                .base
-                .as_ref()
-                .filter(|base| base.index > shape.base())
-            {
-                shape.rebase(
-                    base.index,
-                    base.term,
-                    shape.base_rule(base.index, base.term),
-                );
+            if let Some(base) = append.base.as_ref().filter(|base| base.index > shape.base()) {
+                shape.rebase(base.index, base.term, shape.base_rule(base.index, base.term));
             }
-            let gap = |(expected, found)| WalError::Gap {
-                group: append.group,
-                expected,
-                found,
-            };
+            let gap = |(expected, found)| WalError::Gap { group: append.group, expected, found };
             shape.check(append.entries).map_err(gap)?;
             for entry in append.entries {
                 shape.push(entry.index, entry.term);
@@ -151,11 +123,7 @@ impl TextLog {
             let base = group.base.clone();
             group.set_metadata(&*self.disk, append.group, vote, base)?;
         }
-        if let Some(base) = append
-            .base
-            .as_ref()
-            .filter(|base| base.index > group.base.index)
-        {
+        if let Some(base) = append.base.as_ref().filter(|base| base.index > group.base.index) {
             let rule = group.shape.base_rule(base.index, base.term);
             self.rebase(group, append.group, base, rule)?;
         }
@@ -197,8 +165,7 @@ impl Log for TextLog {
             if append.vote.is_none() && append.base.is_none() && append.entries.is_empty() {
                 continue;
             }
-            self.write(append)
-                .map_err(|source| self.poisoned(append.group, source))?;
+            self.write(append).map_err(|source| self.poisoned(append.group, source))?;
         }
         Ok(())
     }
@@ -221,11 +188,7 @@ impl Log for TextLog {
         let mut written = Ok(());
         if base.index > group.base.index {
             let within = base.index <= group.shape.last();
-            let rule = if within {
-                BaseRule::Keep
-            } else {
-                BaseRule::Reset
-            };
+            let rule = if within { BaseRule::Keep } else { BaseRule::Reset };
             written = self.rebase(&mut group, id, &base, rule);
         }
         self.insert(id, group);
@@ -247,9 +210,7 @@ impl Log for TextLog {
         let Some(group) = self.groups.get_mut(&id) else {
             return Ok(());
         };
-        group
-            .show_commit(index)
-            .map_err(|source| self.poisoned(id, source))
+        group.show_commit(index).map_err(|source| self.poisoned(id, source))
     }
 
     fn reader(&self) -> Arc<dyn LogReader> {
@@ -262,11 +223,6 @@ impl Log for TextLog {
     fn usage(&self) -> Usage {
         let bytes = self.groups.values().map(|group| group.log.end).sum();
         let segments = self.groups.len() as u64;
-        Usage {
-            bytes,
-            allocated_bytes: bytes,
-            segments,
-            spare_segments: 0,
-        }
+        Usage { bytes, allocated_bytes: bytes, segments, spare_segments: 0 }
     }
 }

@@ -49,11 +49,7 @@ pub(super) fn run(args: &InProcessArgs) -> Result<ExitCode> {
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     let preprocessing = Preprocessing {
-        distance: if args.cosine {
-            Distance::Cosine
-        } else {
-            Distance::Euclidean
-        },
+        distance: if args.cosine { Distance::Cosine } else { Distance::Euclidean },
         weight_column: args.weight_column.clone(),
         ..Preprocessing::default()
     };

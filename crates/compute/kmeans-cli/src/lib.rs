@@ -135,20 +135,10 @@ struct Hooks {
     #[arg(long, hide = true, default_value = "auto")]
     isa: String,
     /// Mappers and reducers report that they failed with this probability.
-    #[arg(
-        long,
-        hide = true,
-        default_value_t = 0.0,
-        env = "KONTIKI_KMEANS_FAIL_PROBABILITY"
-    )]
+    #[arg(long, hide = true, default_value_t = 0.0, env = "KONTIKI_KMEANS_FAIL_PROBABILITY")]
     fail_probability: f64,
     /// Mappers and reducers delay every reply by this many milliseconds.
-    #[arg(
-        long,
-        hide = true,
-        default_value_t = 0,
-        env = "KONTIKI_KMEANS_DELAY_MS"
-    )]
+    #[arg(long, hide = true, default_value_t = 0, env = "KONTIKI_KMEANS_DELAY_MS")]
     delay_ms: u64,
     /// A mapper exits when its sums are fetched for the Nth time.
     #[arg(long, hide = true, value_name = "N")]
@@ -252,9 +242,7 @@ fn inspected(dataset: Result<Dataset, InputError>) -> Result<Dataset> {
 /// The options and processes that the arguments ask for.
 fn plan(args: &RunArgs) -> Result<(Options, Setup)> {
     let by_hand = args.mapper_at.len();
-    let mappers = args
-        .mappers
-        .unwrap_or_else(|| if by_hand > 0 { by_hand } else { cpus() });
+    let mappers = args.mappers.unwrap_or_else(|| if by_hand > 0 { by_hand } else { cpus() });
     let options = Options {
         k: *args.k.end(),
         mappers,
@@ -267,10 +255,7 @@ fn plan(args: &RunArgs) -> Result<(Options, Setup)> {
         mini_batch: args.mini_batch,
     };
     for k in [*args.k.start(), *args.k.end()] {
-        let options = Options {
-            k,
-            ..options.clone()
-        };
+        let options = Options { k, ..options.clone() };
         options.validate().map_err(|what| anyhow!("--{what}"))?;
     }
     let calls_others = by_hand + args.reducer_at.len() > 0;
@@ -278,10 +263,7 @@ fn plan(args: &RunArgs) -> Result<(Options, Setup)> {
         program: std::env::current_exe().context("cannot find this binary to start workers")?,
         mapper_addresses: args.mapper_at.clone(),
         reducer_addresses: args.reducer_at.clone(),
-        tls: calls_others
-            .then(|| certificates(args.tls_dir.as_ref()))
-            .transpose()?
-            .flatten(),
+        tls: calls_others.then(|| certificates(args.tls_dir.as_ref())).transpose()?.flatten(),
         threads: args.threads.unwrap_or_else(|| (cpus() / mappers).max(1)),
         lease: Duration::from_secs(args.worker_timeout.max(1)),
         isa: isa_of(&args.hooks)?,
@@ -299,24 +281,15 @@ async fn job(mut args: RunArgs) -> Result<ExitCode> {
     }
     let (options, setup) = plan(&args)?;
     kmeans::output::check_run_output(&args.input, &args.output, args.k.clone())?;
-    let (reading, preprocessing) = (
-        args.reading.reading()?,
-        args.model.preprocessing(&args.reading),
-    );
+    let (reading, preprocessing) =
+        (args.reading.reading()?, args.model.preprocessing(&args.reading));
     let dataset = inspected(Dataset::inspect_with(&args.input, &reading, &preprocessing))?;
     if let Some(hint) = dataset.scale_hint() {
         note!("hint: {hint}");
     }
     let work = async |setup: &Setup, context: &Context| {
         if args.k.start() != args.k.end() {
-            return sweep(
-                &dataset,
-                args.k.clone(),
-                &options,
-                (setup, context),
-                &args.output,
-            )
-            .await;
+            return sweep(&dataset, args.k.clone(), &options, (setup, context), &args.output).await;
         }
         let (outcome, files) = fit(&dataset, &options, (setup, context), &args.output).await?;
         report(&outcome, &options, &args.output, &files)
@@ -380,10 +353,7 @@ async fn sweep(
     let mut scores = Vec::new();
     // Largest k first: if there are too few points for it, no output has been replaced yet.
     for k in range.rev() {
-        let options = Options {
-            k,
-            ..options.clone()
-        };
+        let options = Options { k, ..options.clone() };
         let (outcome, _) = fit(dataset, &options, workers, &output.join(format!("k-{k}"))).await?;
         scores.insert(0, Score::of(&outcome));
     }
@@ -396,9 +366,7 @@ async fn sweep(
         let (k, inertia, silhouette) = (score.k, score.inertia, silhouette.unwrap_or_default());
         text.push_str(&format!("{k:>7} {inertia:>14.6e} {silhouette:>10}\n"));
     }
-    let scored = scores
-        .iter()
-        .filter_map(|score| Some((score.silhouette?, score.k)));
+    let scored = scores.iter().filter_map(|score| Some((score.silhouette?, score.k)));
     if let Some((_, k)) = scored.max_by(|a, b| a.0.total_cmp(&b.0)) {
         let directory = output.join(format!("k-{k}"));
         text.push_str(&format!(
@@ -428,11 +396,7 @@ fn report(outcome: &Outcome, options: &Options, output: &Path, files: &[PathBuf]
         "{} points of {} coordinates, {} clusters\n",
         outcome.rows, outcome.dimension, options.k
     );
-    let ended = if outcome.converged {
-        "converged after"
-    } else {
-        "stopped after"
-    };
+    let ended = if outcome.converged { "converged after" } else { "stopped after" };
     text.push_str(&format!(
         "{ended} {}, inertia {}\n{:.1} ms in all iterations\n",
         counted(outcome.iterations.len() as u64, "iteration"),
@@ -443,22 +407,14 @@ fn report(outcome: &Outcome, options: &Options, output: &Path, files: &[PathBuf]
         let (best, of) = (outcome.best_run, options.restarts);
         text.push_str(&format!("run {best} of {of} was the best\n"));
     }
-    for iteration in outcome
-        .iterations
-        .iter()
-        .filter(|it| !it.reseeded.is_empty())
-    {
+    for iteration in outcome.iterations.iter().filter(|it| !it.reseeded.is_empty()) {
         text.push_str(&format!(
             "iteration {}: empty clusters {:?} were reseeded with the points farthest from their \
              centroids\n",
             iteration.iteration, iteration.reseeded
         ));
     }
-    if let Some(last) = outcome
-        .iterations
-        .last()
-        .filter(|last| !last.empty.is_empty())
-    {
+    if let Some(last) = outcome.iterations.last().filter(|last| !last.empty.is_empty()) {
         text.push_str(&format!(
             "clusters {:?} are empty: there are fewer distinct points than clusters\n",
             last.empty
@@ -491,17 +447,13 @@ impl Progress {
         let style = ProgressStyle::with_template("{bar:30} {pos}/{len} {elapsed} {msg}");
         bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
         bar.set_message("reading");
-        Self {
-            bar,
-            max_iterations: u64::from(options.max_iterations),
-        }
+        Self { bar, max_iterations: u64::from(options.max_iterations) }
     }
 
     fn on(&self, event: &Event<'_>) {
         match event {
             Event::Loaded { rows, dimension } => {
-                self.bar
-                    .set_message(format!("{rows} points of {dimension} coordinates, seeding"));
+                self.bar.set_message(format!("{rows} points of {dimension} coordinates, seeding"));
             }
             Event::Seeded { run, .. } => {
                 self.bar.set_length(self.max_iterations);
@@ -510,12 +462,9 @@ impl Progress {
             }
             Event::Iterated { run, report, .. } => {
                 self.bar.set_position(u64::from(report.iteration));
-                let inertia = report
-                    .inertia
-                    .map(|inertia| format!(", inertia {inertia:.6e}"));
+                let inertia = report.inertia.map(|inertia| format!(", inertia {inertia:.6e}"));
                 let (inertia, shift) = (inertia.unwrap_or_default(), report.shift);
-                self.bar
-                    .set_message(format!("run {run}{inertia}, moved by {shift:.2e}"));
+                self.bar.set_message(format!("run {run}{inertia}, moved by {shift:.2e}"));
             }
         }
     }
@@ -529,12 +478,7 @@ fn predict(args: &PredictArgs) -> Result<ExitCode> {
         "pass the centroids.csv that `kontiki kmeans run` wrote with --centroids",
     ))?;
     let (reading, preprocessing) = (args.reading.reading()?, args.reading.preprocessing());
-    let dataset = inspected(Dataset::inspect_for(
-        &args.input,
-        &reading,
-        &preprocessing,
-        &model,
-    ))?;
+    let dataset = inspected(Dataset::inspect_for(&args.input, &reading, &preprocessing, &model))?;
     let isa = kmeans::Isa::detect();
     let found = kmeans::predict(&dataset, model.centroids(), cpus(), isa)?;
     if let Some(path) = &args.by_id {
@@ -548,17 +492,9 @@ fn predict(args: &PredictArgs) -> Result<ExitCode> {
         Some(path) => kmeans::output::write_text(path, &text)?,
         None => io::stdout().write_all(text.as_bytes())?,
     }
-    let skipped = found
-        .assigned
-        .iter()
-        .filter(|&&center| center == kmeans::SKIPPED)
-        .count();
+    let skipped = found.assigned.iter().filter(|&&center| center == kmeans::SKIPPED).count();
     report_skipped(skipped as u64);
-    note!(
-        "{} points, inertia {}",
-        found.assigned.len() - skipped,
-        found.inertia
-    );
+    note!("{} points, inertia {}", found.assigned.len() - skipped, found.inertia);
     Ok(ExitCode::SUCCESS)
 }
 

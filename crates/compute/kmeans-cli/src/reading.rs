@@ -32,12 +32,7 @@ pub(super) struct ReadingArgs {
     #[arg(long, value_name = "MARK")]
     decimal: Option<Decimal>,
     /// Text encoding, such as utf-16le or windows-1252 [default: detected].
-    #[arg(
-        long,
-        default_value = "auto",
-        hide_default_value = true,
-        value_name = "NAME"
-    )]
+    #[arg(long, default_value = "auto", hide_default_value = true, value_name = "NAME")]
     encoding: Encoding,
 }
 

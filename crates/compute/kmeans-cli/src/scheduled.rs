@@ -20,11 +20,7 @@ pub(super) fn adapt(args: &mut RunArgs) -> Result<()> {
         "--on cannot be combined with --mapper-at or --reducer-at"
     );
     args.threads.get_or_insert(1);
-    for input in args
-        .input
-        .iter_mut()
-        .filter(|it| *it != "-" && !it.contains("://"))
-    {
+    for input in args.input.iter_mut().filter(|it| *it != "-" && !it.contains("://")) {
         *input = mapreduce_data::absolute_input(input)?.display().to_string();
     }
     Ok(())

@@ -13,16 +13,11 @@ use stdx::Prng;
 fn main() {
     let args: Vec<String> = env::args().skip(1).collect();
     let number = |at: usize, default: usize| -> usize {
-        args.get(at)
-            .map_or(default, |text| text.parse().expect("a number"))
+        args.get(at).map_or(default, |text| text.parse().expect("a number"))
     };
     let (rows, dimension, k) = (number(0, 500_000), number(1, 16), number(2, 64));
     let (iterations, spread) = (number(3, 20), number(4, 1) as f64);
-    let isa: Isa = args
-        .get(5)
-        .map_or("auto", String::as_str)
-        .parse()
-        .expect("an instruction set");
+    let isa: Isa = args.get(5).map_or("auto", String::as_str).parse().expect("an instruction set");
 
     let mut prng = Prng::from_seed(7);
     let mut uniform = move || (prng.next_u64() >> 11) as f64 / (1u64 << 52) as f64 - 1.0;
@@ -59,8 +54,5 @@ fn main() {
             work.moved,
         );
     }
-    println!(
-        "{isa}: {:.1} ms in all",
-        start.elapsed().as_secs_f64() * 1e3
-    );
+    println!("{isa}: {:.1} ms in all", start.elapsed().as_secs_f64() * 1e3);
 }

@@ -94,13 +94,7 @@ impl Block {
             *backoff = backoff.checked_sub(1).unwrap_or(SCREENING_BACKOFF);
         }
         if !std::mem::replace(&mut self.is_gathered, true) {
-            gather(
-                self.isa,
-                points,
-                rows,
-                &mut self.columns,
-                &mut self.scores.norms,
-            );
+            gather(self.isa, points, rows, &mut self.columns, &mut self.scores.norms);
         }
         self.scores.best = [f32::INFINITY; BLOCK];
         self.scores.second = [f32::INFINITY; BLOCK];

@@ -58,10 +58,7 @@ impl Centroids {
             dimension,
             halves: squares.iter().map(|square| narrow(square / 2.0)).collect(),
             all: (0..count).map(short).collect(),
-            norm: squares
-                .iter()
-                .fold(0.0f64, |norm, &square| norm.max(square))
-                .sqrt(),
+            norm: squares.iter().fold(0.0f64, |norm, &square| norm.max(square)).sqrt(),
             distances: None,
             #[cfg(target_arch = "x86_64")]
             quantized: OnceLock::new(),

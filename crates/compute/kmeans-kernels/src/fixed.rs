@@ -27,9 +27,7 @@ impl Scale {
     pub fn new(magnitude: f32, rows: u64) -> Self {
         let rows_bits = (64 - rows.leading_zeros()).cast_signed();
         let room = COORDINATE_BITS.min(SUM_BITS - rows_bits);
-        Self {
-            exponent: room - ceiling_exponent(f64::from(magnitude)),
-        }
+        Self { exponent: room - ceiling_exponent(f64::from(magnitude)) }
     }
 
     /// The scale with this exponent, as computed by another process.
@@ -86,10 +84,7 @@ const fn exponent_bits(value: f64) -> i32 {
 #[inline(always)]
 fn fixed(value: f32, factor: f64) -> i64 {
     let shifted = f64::from(value) * factor + MAGIC;
-    shifted
-        .to_bits()
-        .cast_signed()
-        .wrapping_sub(MAGIC.to_bits().cast_signed())
+    shifted.to_bits().cast_signed().wrapping_sub(MAGIC.to_bits().cast_signed())
 }
 
 /// A row that changes its centroid.
@@ -136,11 +131,7 @@ pub fn add_rows(
     counts: &mut [u64],
 ) {
     for (row, target) in rows {
-        let moved = Moved {
-            row,
-            source: NOWHERE,
-            target,
-        };
+        let moved = Moved { row, source: NOWHERE, target };
         move_rows(points, &[moved], scale.factor(), sums);
         counts[target as usize] += 1;
     }
@@ -252,10 +243,7 @@ impl Exact {
     /// Zero, for numbers up to `largest`.
     #[must_use]
     pub fn new(largest: f64) -> Self {
-        Self {
-            exponent: ceiling_exponent(largest),
-            sum: 0,
-        }
+        Self { exponent: ceiling_exponent(largest), sum: 0 }
     }
 
     /// Adds a number within the bound.
@@ -332,14 +320,8 @@ mod tests {
     #[test]
     fn coordinates_become_the_nearest_integers() {
         let scale = Scale::from_exponent(3);
-        for (value, integer) in [
-            (0.0, 0),
-            (1.0, 8),
-            (-1.0, -8),
-            (0.06, 0),
-            (0.07, 1),
-            (-2.57, -21),
-        ] {
+        for (value, integer) in [(0.0, 0), (1.0, 8), (-1.0, -8), (0.06, 0), (0.07, 1), (-2.57, -21)]
+        {
             assert_eq!(scale.fixed(value), integer, "{value}");
         }
     }
@@ -359,10 +341,7 @@ mod tests {
     #[test]
     fn a_mean_is_exact_where_the_sum_is() {
         let scale = Scale::new(100.0, 4);
-        let sum: i64 = [1.5f32, 2.5, 99.25, -3.0]
-            .map(|x| scale.fixed(x))
-            .iter()
-            .sum();
+        let sum: i64 = [1.5f32, 2.5, 99.25, -3.0].map(|x| scale.fixed(x)).iter().sum();
         assert_eq!(scale.mean(sum, 4), 100.25 / 4.0);
     }
 

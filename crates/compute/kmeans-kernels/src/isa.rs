@@ -18,10 +18,7 @@ impl Isa {
     /// The widest instruction set that this CPU supports.
     #[must_use]
     pub fn detect() -> Self {
-        [Self::Avx512, Self::Avx2]
-            .into_iter()
-            .find(|isa| isa.is_here())
-            .unwrap_or(Self::Portable)
+        [Self::Avx512, Self::Avx2].into_iter().find(|isa| isa.is_here()).unwrap_or(Self::Portable)
     }
 
     /// Whether this CPU can run it.
@@ -74,11 +71,7 @@ impl FromStr for Isa {
             "avx512" => Self::Avx512,
             _ => return Err("is not one of auto, portable, avx2, avx512"),
         };
-        if isa.is_here() {
-            Ok(isa)
-        } else {
-            Err("is not supported by this CPU")
-        }
+        if isa.is_here() { Ok(isa) } else { Err("is not supported by this CPU") }
     }
 }
 

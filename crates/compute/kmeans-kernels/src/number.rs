@@ -6,10 +6,7 @@ pub(crate) const ENOUGH: f32 = 1.0 / 1_048_576.0;
 pub(crate) const TINY: f32 = f32::MIN_POSITIVE * 1024.0;
 
 /// The nearest `f32`.
-#[expect(
-    clippy::cast_possible_truncation,
-    reason = "rounding is what is asked for"
-)]
+#[expect(clippy::cast_possible_truncation, reason = "rounding is what is asked for")]
 #[inline]
 #[must_use]
 pub const fn narrow(value: f64) -> f32 {
@@ -24,10 +21,7 @@ pub const fn to_f64(value: i64) -> f64 {
 }
 
 /// An index as it is stored: rows of a shard and centroids are below 2^32.
-#[expect(
-    clippy::cast_possible_truncation,
-    reason = "bounded by `Points` and `Centroids`"
-)]
+#[expect(clippy::cast_possible_truncation, reason = "bounded by `Points` and `Centroids`")]
 #[inline]
 pub(crate) const fn short(index: usize) -> u32 {
     index as u32

@@ -71,10 +71,7 @@ impl Points {
     /// If the row has another dimension, a value that is not finite, or is one too many.
     pub fn push(&mut self, row: &[f32]) {
         assert_eq!(row.len(), self.dimension, "all rows have one dimension");
-        assert!(
-            self.rows < (u32::MAX - 1) as usize,
-            "a shard holds fewer than 2^32 rows"
-        );
+        assert!(self.rows < (u32::MAX - 1) as usize, "a shard holds fewer than 2^32 rows");
         let start = self.rows * self.dimension;
         let need = (start + row.len()).div_ceil(LINE) + 1;
         while self.lines.len() < need {
@@ -83,9 +80,7 @@ impl Points {
         flat::values_mut(&mut self.lines)[start..start + row.len()].copy_from_slice(row);
         let norm = square_of(row);
         // Magnitudes keep their order as integer bit patterns, which are compared eight at a time.
-        let bits = row
-            .iter()
-            .fold(0, |most: u32, value| most.max(value.abs().to_bits()));
+        let bits = row.iter().fold(0, |most: u32, value| most.max(value.abs().to_bits()));
         let magnitude = f32::from_bits(bits);
         assert!(norm < f64::from(f32::MAX), "values are finite and not huge");
         self.magnitude = self.magnitude.max(magnitude);
@@ -103,15 +98,9 @@ impl Points {
     pub fn extend_shifted<const N: usize>(&mut self, values: &[[u8; N]], shift: &[f64]) -> bool {
         assert!(N == 4 || N == 8, "a float has 4 or 8 bytes");
         assert_eq!(shift.len(), self.dimension, "all rows have one dimension");
-        assert!(
-            values.len().is_multiple_of(self.dimension),
-            "rows are whole"
-        );
+        assert!(values.len().is_multiple_of(self.dimension), "rows are whole");
         let rows = self.rows + values.len() / self.dimension;
-        assert!(
-            rows < u32::MAX as usize,
-            "a shard holds fewer than 2^32 rows"
-        );
+        assert!(rows < u32::MAX as usize, "a shard holds fewer than 2^32 rows");
         let (start, end) = (self.rows * self.dimension, rows * self.dimension);
         self.lines.resize(end.div_ceil(LINE) + 1, Line([0.0; LINE]));
         let out = &mut flat::values_mut(&mut self.lines)[start..end];
@@ -244,10 +233,7 @@ pub(crate) fn shift_rows<const N: usize>(
     }
     let (columns, _) = shift.as_chunks::<8>();
     for start in (0..out.len()).step_by(dimension) {
-        let (from, to) = (
-            &values[start..][..dimension],
-            &mut out[start..][..dimension],
-        );
+        let (from, to) = (&values[start..][..dimension], &mut out[start..][..dimension]);
         // Chunks of eight: the auto-vectorized loop is only entered with 64 or more coordinates.
         let (from_eights, to_eights) = (from.as_chunks::<8>().0, to.as_chunks_mut::<8>().0);
         for chunk in 0..columns.len() {

@@ -66,10 +66,7 @@ impl Rounding {
         // The second term defers ties at `f64` precision to `nearest`, so that a point gets the
         // same centroid on either path.
         let worst = c * (c + 2.0 * x) + EXACT_ERROR * (x + c) * (x + c);
-        Self {
-            relative: above(relative),
-            worst: above(relative * worst),
-        }
+        Self { relative: above(relative), worst: above(relative * worst) }
     }
 
     /// Derives the distance bounds from the scores, and tells which choices are certain.
@@ -114,9 +111,5 @@ pub(crate) fn nearest(
             second = square;
         }
     }
-    Nearest {
-        index,
-        upper: above(best.sqrt()) + TINY,
-        lower: below(second.sqrt()),
-    }
+    Nearest { index, upper: above(best.sqrt()) + TINY, lower: below(second.sqrt()) }
 }

@@ -8,10 +8,7 @@
 //! those (`Zip::new`, for one) are not `#[inline]`, so whether they are inlined depends on the
 //! codegen units and LTO setting of the build. One such call forces all accumulators out of their
 //! registers and makes the kernel five times slower.
-#![expect(
-    unsafe_code,
-    reason = "SIMD intrinsics, and functions that enable them"
-)]
+#![expect(unsafe_code, reason = "SIMD intrinsics, and functions that enable them")]
 #![expect(
     clippy::inline_always,
     reason = "a kernel must be inlined into the function that enables its instructions"
@@ -99,10 +96,7 @@ struct Gather {
     count: usize,
     dimension: usize,
     /// The prefetch distance: an offset in floats from each row.
-    #[cfg_attr(
-        not(target_arch = "x86_64"),
-        expect(dead_code, reason = "only x86 prefetches")
-    )]
+    #[cfg_attr(not(target_arch = "x86_64"), expect(dead_code, reason = "only x86 prefetches"))]
     ahead: usize,
 }
 
@@ -153,10 +147,7 @@ pub(crate) fn is_screened(isa: Isa, dimension: usize, candidates: usize) -> bool
 #[cfg(target_arch = "x86_64")]
 pub(crate) fn screen(isa: Isa, screen: &mut Screen, mut screening: Screening<'_>) -> bool {
     let (dimension, candidates) = (screening.points.dimension(), screening.candidates.len());
-    assert!(
-        is_screened(isa, dimension, candidates),
-        "the CPU screens this shape"
-    );
+    assert!(is_screened(isa, dimension, candidates), "the CPU screens this shape");
     // SAFETY: the instructions were just detected.
     unsafe { screen.run(&mut screening) }
 }
@@ -269,10 +260,7 @@ pub(crate) fn gather(
     norms: &mut [f32; BLOCK],
 ) {
     let dimension = points.dimension();
-    assert!(
-        !rows.is_empty() && rows.len() <= BLOCK,
-        "a block has 1 to 64 points"
-    );
+    assert!(!rows.is_empty() && rows.len() <= BLOCK, "a block has 1 to 64 points");
     assert!(columns.len() >= dimension * BLOCK, "the columns fit");
     let mut numbers = [rows[rows.len() - 1]; BLOCK];
     numbers[..rows.len()].copy_from_slice(rows);
@@ -282,12 +270,7 @@ pub(crate) fn gather(
         assert!(row < points.rows(), "rows are of these points");
         starts[lane] = starts[lane].wrapping_add(row.wrapping_mul(dimension));
     }
-    let rows = Gather {
-        starts,
-        count: rows.len(),
-        dimension,
-        ahead: points.following(rows).len(),
-    };
+    let rows = Gather { starts, count: rows.len(), dimension, ahead: points.following(rows).len() };
     // SAFETY: every start is a row of `points`, whose buffer extends 16 floats beyond its last row;
     // `columns` was checked to hold every column; `Isa` guarantees that the CPU supports `isa`.
     unsafe {
@@ -304,15 +287,9 @@ pub(crate) fn gather(
 /// Scores the points of a block against some centroids, in the order given.
 pub(crate) fn scan(isa: Isa, scan: &mut Scan<'_>, centroids: &Centroids, candidates: &[u32]) {
     assert!(scan.count <= BLOCK, "a block has at most 64 points");
-    assert!(
-        scan.columns.len() >= centroids.dimension() * BLOCK,
-        "the columns are whole"
-    );
+    assert!(scan.columns.len() >= centroids.dimension() * BLOCK, "the columns are whole");
     let count = centroids.count();
-    assert!(
-        candidates.iter().all(|&at| (at as usize) < count),
-        "candidates are centroids"
-    );
+    assert!(candidates.iter().all(|&at| (at as usize) < count), "candidates are centroids");
     // SAFETY: columns, candidates and the lane arrays were just checked; the CPU supports `isa`.
     unsafe {
         match isa {

@@ -116,10 +116,7 @@ impl State {
         assert_eq!(points.dimension(), centroids.dimension(), "one space");
         let count = centroids.count();
         let usable = self.scale == Some(scale)
-            && self
-                .reference
-                .as_ref()
-                .is_some_and(|old| old.count() == count);
+            && self.reference.as_ref().is_some_and(|old| old.count() == count);
         if !usable {
             *self = Self {
                 scale: Some(scale),
@@ -131,11 +128,7 @@ impl State {
                 ..Self::default()
             };
         }
-        assert_eq!(
-            self.assigned.len(),
-            points.rows(),
-            "the points are those of the last step"
-        );
+        assert_eq!(self.assigned.len(), points.rows(), "the points are those of the last step");
         // A job asks for its last assignment several times.
         if (self.reference.as_ref()).is_some_and(|old| old.values() == centroids.values()) {
             return Work::default();
@@ -227,10 +220,7 @@ impl State {
         for start in (0..rows).step_by(chunk_rows) {
             let chunk = start..(start + chunk_rows).min(rows);
             let count = self.test(chunk, table, &mut survivors);
-            let least = Work {
-                visited: step.work.visited + count as u64,
-                ..step.work
-            };
+            let least = Work { visited: step.work.visited + count as u64, ..step.work };
             let done = rows.min(start + chunk_rows);
             if !step.is_worth(least, done) {
                 return self.dense(step, start);
@@ -297,12 +287,7 @@ impl State {
             return step.deferred.extend_from_slice(rows);
         };
         step.block.begin(rows);
-        step.block.scan(
-            (step.points, rows),
-            step.centroids,
-            &[short(group)],
-            step.rounding,
-        );
+        step.block.scan((step.points, rows), step.centroids, &[short(group)], step.rounding);
         let own = *step.block.uppers();
         let farthest = own[..rows.len()].iter().fold(0.0f32, |a, &b| a.max(b));
         // By the triangle inequality, a centroid beyond this is farther than the current one for
@@ -325,12 +310,7 @@ impl State {
         }
         step.work.evaluated += rows.len() as u64 * (step.candidates.len() as u64 + 1);
         if step.candidates.len() > 1 {
-            step.block.scan(
-                (step.points, rows),
-                step.centroids,
-                &step.candidates,
-                step.rounding,
-            );
+            step.block.scan((step.points, rows), step.centroids, &step.candidates, step.rounding);
         }
         self.settle(step, rows, Some((&own, beyond)));
     }
@@ -383,20 +363,10 @@ impl State {
             if source != NOWHERE {
                 self.counts[source as usize] -= 1;
             }
-            step.moved.push(Moved {
-                row,
-                source,
-                target,
-            });
+            step.moved.push(Moved { row, source, target });
         }
         step.work.moved += step.moved.len() as u64;
-        accumulate(
-            step.isa,
-            step.points,
-            &step.moved,
-            step.factor,
-            &mut self.sums,
-        );
+        accumulate(step.isa, step.points, &step.moved, step.factor, &mut self.sums);
     }
 }
 
@@ -418,19 +388,13 @@ fn differences(a: &[u32], b: &[u32]) -> u64 {
 /// How far each centroid has moved, and how far any other has.
 fn drifts(old: &Centroids, new: &Centroids) -> Vec<Drift> {
     let count = new.count();
-    let moves: Vec<f32> = (0..count)
-        .map(|at| above(apart(old.row(at), new.row(at))))
-        .collect();
+    let moves: Vec<f32> = (0..count).map(|at| above(apart(old.row(at), new.row(at)))).collect();
     let farthest = (0..count).fold(0, |a, b| if moves[b] > moves[a] { b } else { a });
     let rest = moves.iter().enumerate().filter(|(at, _)| *at != farthest);
     let second = rest.fold(0.0f32, |most, (_, &drift)| most.max(drift));
     let drift = |at: usize| Drift {
         own: moves[at],
-        others: if at == farthest {
-            second
-        } else {
-            moves[farthest]
-        },
+        others: if at == farthest { second } else { moves[farthest] },
         nearest: new.nearest(at),
     };
     (0..count).map(drift).collect()

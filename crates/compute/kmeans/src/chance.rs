@@ -49,9 +49,7 @@ mod tests {
     #[test]
     fn rows_are_chosen_about_as_often_as_they_should() {
         for seed in 0..5 {
-            let hits = (0..100_000)
-                .filter(|&row| Draws::new(seed, 3, 0).unit(row) < 0.1)
-                .count();
+            let hits = (0..100_000).filter(|&row| Draws::new(seed, 3, 0).unit(row) < 0.1).count();
             assert!((9_500..10_500).contains(&hits), "{hits}");
             let other = (0..100_000).filter(|&row| bits(seed, 1, row) == bits(seed, 2, row));
             assert_eq!(other.count(), 0);

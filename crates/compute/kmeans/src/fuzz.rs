@@ -82,10 +82,8 @@ pub fn file(bytes: &[u8]) {
 /// Never: the headers are short.
 #[must_use]
 pub fn file_samples() -> Vec<Vec<u8>> {
-    let mut samples: Vec<Vec<u8>> = line_samples()
-        .into_iter()
-        .map(|lines| [vec![0], lines].concat())
-        .collect();
+    let mut samples: Vec<Vec<u8>> =
+        line_samples().into_iter().map(|lines| [vec![0], lines].concat()).collect();
     for (kind, numbers) in [("<f4", 24), ("<i8", 48), ("|u1", 6)] {
         let header = format!("{{'descr': '{kind}', 'fortran_order': False, 'shape': (3, 2), }}\n");
         let mut npy = b"\x01\x93NUMPY\x01\x00".to_vec();
@@ -103,11 +101,8 @@ struct Temporary(PathBuf);
 
 impl Temporary {
     fn write(kind: &str, contents: &[u8]) -> Self {
-        let name = format!(
-            "kontiki-fuzz-{}-{:?}.{kind}",
-            std::process::id(),
-            thread::current().id()
-        );
+        let name =
+            format!("kontiki-fuzz-{}-{:?}.{kind}", std::process::id(), thread::current().id());
         let path = std::env::temp_dir().join(name);
         std::fs::write(&path, contents).expect("the temporary directory can be written");
         Self(path)

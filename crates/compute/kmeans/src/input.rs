@@ -86,10 +86,7 @@ impl InputError {
     }
 
     pub(crate) fn file(location: &str, what: impl Into<String>) -> Self {
-        Self::File {
-            path: location.to_owned(),
-            what: what.into(),
-        }
+        Self::File { path: location.to_owned(), what: what.into() }
     }
 }
 
@@ -148,16 +145,11 @@ impl Segment {
         match &mut self.format {
             Format::Text(text) => {
                 let cells = text.cells.as_mut();
-                cells
-                    .expect("a file with a dropped column is read by cells")
-                    .take
-                    .push(at);
+                cells.expect("a file with a dropped column is read by cells").take.push(at);
             }
             Format::Npy(matrix) => matrix.take.push(at),
             Format::Table(range) => range.columns.push((at, 0)),
-            Format::Parquet {
-                columns, lengths, ..
-            } => {
+            Format::Parquet { columns, lengths, .. } => {
                 columns.push(at);
                 if !lengths.is_empty() {
                     lengths.push(0);
@@ -181,9 +173,7 @@ impl Segment {
 pub(crate) fn share(segments: &[Segment], shares: usize) -> Vec<Vec<Segment>> {
     let bytes: u64 = segments.iter().map(|segment| segment.length).sum();
     let bound = |at: usize| u64_of(u128::from(bytes) * at as u128 / shares as u128);
-    (0..shares)
-        .map(|at| range(segments, bound(at), bound(at + 1)))
-        .collect()
+    (0..shares).map(|at| range(segments, bound(at), bound(at + 1))).collect()
 }
 
 /// The byte range `from..to` of the concatenated segments.
@@ -238,10 +228,7 @@ pub(crate) fn read(segments: &[Segment], transform: &Transform) -> Result<Rows, 
     let mut points = Points::new(dimension, estimate);
     let (mut skipped, mut masses) = (Vec::new(), Vec::new());
     let (mut buffer, mut encoded) = (vec![0.0; dimension], vec![0.0; dimension]);
-    let (shift, factors) = (
-        &transform.shift[..dimension],
-        &transform.factors[..dimension],
-    );
+    let (shift, factors) = (&transform.shift[..dimension], &transform.factors[..dimension]);
     for segment in segments {
         let segment = &match &segment.format {
             Format::Npy(matrix) if transform.is_only_shifted() => {
@@ -262,19 +249,11 @@ pub(crate) fn read(segments: &[Segment], transform: &Transform) -> Result<Rows, 
                 encoded[j] = narrow(transform::encode(row[j], shift[j], factors[j]));
             }
             points.push(encoded);
-            masses.extend(
-                transform
-                    .weighting
-                    .map(|weighting| weighting.mass(values[dimension])),
-            );
+            masses.extend(transform.weighting.map(|weighting| weighting.mass(values[dimension])));
             true
         })?;
     }
-    Ok(Rows {
-        points,
-        skipped,
-        masses,
-    })
+    Ok(Rows { points, skipped, masses })
 }
 
 /// Calls `visit` with every row until it returns false. Missing values that are allowed are NaN.
@@ -286,24 +265,14 @@ fn read_segment(
 ) -> Result<(), InputError> {
     let allow_missing = missing != Missing::Refuse;
     match &segment.format {
-        Format::Text(text) => text::read(segment, text, (dimension, allow_missing), |row, _| {
-            visit(row)
-        }),
+        Format::Text(text) => {
+            text::read(segment, text, (dimension, allow_missing), |row, _| visit(row))
+        }
         Format::Npy(matrix) => npy::read(segment, matrix, allow_missing, visit),
         Format::Table(range) => range.read(allow_missing, visit),
-        Format::Parquet {
-            group,
-            before,
-            columns,
-            lengths,
-            ..
-        } => parquet::read(
-            segment,
-            (*group, *before),
-            (columns, lengths),
-            allow_missing,
-            visit,
-        ),
+        Format::Parquet { group, before, columns, lengths, .. } => {
+            parquet::read(segment, (*group, *before), (columns, lengths), allow_missing, visit)
+        }
     }
 }
 
@@ -337,15 +306,8 @@ fn inspect(found: &Found, reading: &Reading) -> Result<Option<(Vec<Segment>, Fac
         let found = npy::inspect(found, reading)?;
         return Ok(found.map(|(segment, facts)| (vec![segment], facts)));
     }
-    if location
-        .rsplit('/')
-        .next()
-        .is_some_and(|name| name.contains(".npy."))
-    {
-        return Err(InputError::file(
-            location,
-            "is compressed: decompress .npy files first",
-        ));
+    if location.rsplit('/').next().is_some_and(|name| name.contains(".npy.")) {
+        return Err(InputError::file(location, "is compressed: decompress .npy files first"));
     }
     let found = text::inspect(found, compression, reading)?;
     Ok(found.map(|(segment, facts)| (vec![segment], facts)))

@@ -98,10 +98,7 @@ impl JobError {
         location: &str,
     ) -> impl FnOnce(E) -> Self + use<E> {
         let path = PathBuf::from(location);
-        |error| Self::Write {
-            path,
-            source: std::io::Error::other(error),
-        }
+        |error| Self::Write { path, source: std::io::Error::other(error) }
     }
 }
 
@@ -289,15 +286,9 @@ pub(crate) async fn run<C: Cluster>(
     options.validate().map_err(JobError::Options)?;
     let facts = cluster.load().await?;
     let dimension = dataset.dimension();
-    observer(Event::Loaded {
-        rows: facts.rows,
-        dimension,
-    });
+    observer(Event::Loaded { rows: facts.rows, dimension });
     if facts.rows < options.k as u64 {
-        return Err(JobError::TooFewPoints {
-            k: options.k,
-            rows: facts.rows,
-        });
+        return Err(JobError::TooFewPoints { k: options.k, rows: facts.rows });
     }
     let mut job = Job {
         scale: Scale::new(facts.magnitude, facts.rows),
@@ -321,9 +312,7 @@ pub(crate) async fn run<C: Cluster>(
         job.once(&mut progress).await?;
     }
     let (best_run, run) = progress.best.expect("there is at least one run");
-    let outcome = job
-        .outcome(best_run, run, progress.inertias, progress.iterating)
-        .await?;
+    let outcome = job.outcome(best_run, run, progress.inertias, progress.iterating).await?;
     Ok(Outcome { resumed, ..outcome })
 }
 
@@ -336,25 +325,14 @@ impl<C: Cluster> Job<'_, C> {
         iterating: Duration,
     ) -> Result<Outcome, JobError> {
         let sums = self.cluster.step(&run.centers, self.scale, None).await?;
-        let weights = sums
-            .counts
-            .iter()
-            .map(|&mass| mass as f64 / self.weighting.factor);
+        let weights = sums.counts.iter().map(|&mass| mass as f64 / self.weighting.factor);
         let weights = weights.collect();
         let counts = match self.dataset.transform().weighting {
-            Some(_) => {
-                self.cluster
-                    .ask(Question::Counts, &run.centers)
-                    .await?
-                    .counts
-            }
+            Some(_) => self.cluster.ask(Question::Counts, &run.centers).await?.counts,
             None => sums.counts,
         };
         let stride = self.facts.rows.div_ceil(crate::limits::PLOT_POINTS);
-        let sample = self
-            .cluster
-            .ask(Question::Stratified { stride }, &[])
-            .await?;
+        let sample = self.cluster.ask(Question::Stratified { stride }, &[]).await?;
         let values = sample.rows.iter().flat_map(|row| &row.values);
         let centred_sample: Vec<f64> = values.copied().map(f64::from).collect();
         Ok(Outcome {
@@ -394,11 +372,7 @@ impl<C: Cluster> Job<'_, C> {
         }
         run.inertia = self.inertia(&run.centers).await?;
         progress.inertias.push(run.inertia);
-        if progress
-            .best
-            .as_ref()
-            .is_none_or(|(_, best)| run.inertia < best.inertia)
-        {
+        if progress.best.as_ref().is_none_or(|(_, best)| run.inertia < best.inertia) {
             progress.best = Some((number, run));
         }
         Ok(())
@@ -408,15 +382,8 @@ impl<C: Cluster> Job<'_, C> {
         let mut centers = self.seed(number).await?;
         self.dataset.transform().project(&mut centers);
         let uncentred = self.uncentred(&centers);
-        (self.observer)(Event::Seeded {
-            run: number,
-            centers: &uncentred,
-        });
-        Ok(Run {
-            centers,
-            seen: vec![0; self.options.k],
-            ..Run::default()
-        })
+        (self.observer)(Event::Seeded { run: number, centers: &uncentred });
+        Ok(Run { centers, seen: vec![0; self.options.k], ..Run::default() })
     }
 
     /// One iteration of a run.
@@ -426,8 +393,7 @@ impl<C: Cluster> Job<'_, C> {
         let (mut next, sums, mut report) = match self.options.mini_batch {
             None => self.iterate(&run.centers).await?,
             Some(rows) => {
-                self.batch(&run.centers, &mut run.seen, rows, (number, iteration))
-                    .await?
+                self.batch(&run.centers, &mut run.seen, rows, (number, iteration)).await?
             }
         };
         self.dataset.transform().project(&mut next);
@@ -441,11 +407,7 @@ impl<C: Cluster> Job<'_, C> {
         run.converged = report.shift <= run.threshold && self.options.mini_batch.is_none();
         run.centers = next;
         let uncentred = self.uncentred(&run.centers);
-        (self.observer)(Event::Iterated {
-            run: number,
-            report: &report,
-            centers: &uncentred,
-        });
+        (self.observer)(Event::Iterated { run: number, report: &report, centers: &uncentred });
         run.iterations.push(report);
         Ok(())
     }
@@ -460,12 +422,7 @@ impl<C: Cluster> Job<'_, C> {
         }
         let dimension = self.dataset.dimension();
         let mut next = centers.to_vec();
-        for (center, &count) in sums
-            .counts
-            .iter()
-            .enumerate()
-            .filter(|(_, count)| **count > 0)
-        {
+        for (center, &count) in sums.counts.iter().enumerate().filter(|(_, count)| **count > 0) {
             let range = center * dimension..(center + 1) * dimension;
             for (to, &sum) in next[range.clone()].iter_mut().zip(&sums.sums[range]) {
                 *to = self.mean(sum, count);
@@ -490,12 +447,7 @@ impl<C: Cluster> Job<'_, C> {
         let sums = self.cluster.step(centers, self.scale, Some(sample)).await?;
         let dimension = self.dataset.dimension();
         let mut next = centers.to_vec();
-        for (center, &count) in sums
-            .counts
-            .iter()
-            .enumerate()
-            .filter(|(_, count)| **count > 0)
-        {
+        for (center, &count) in sums.counts.iter().enumerate().filter(|(_, count)| **count > 0) {
             seen[center] += u128::from(count);
             let rate = count as f64 / seen[center] as f64;
             let range = center * dimension..(center + 1) * dimension;
@@ -531,10 +483,7 @@ impl<C: Cluster> Job<'_, C> {
         let mass = sums.counts.iter().sum::<u64>().max(1);
         let mut totals = vec![0.0; dimension];
         for row in sums.sums.chunks_exact(dimension) {
-            totals
-                .iter_mut()
-                .zip(row)
-                .for_each(|(total, &sum)| *total += to_f64(sum));
+            totals.iter_mut().zip(row).for_each(|(total, &sum)| *total += to_f64(sum));
         }
         let factor = self.mean(1, mass);
         let mean: f64 = totals.iter().map(|total| (total * factor).powi(2)).sum();
@@ -550,8 +499,7 @@ impl<C: Cluster> Job<'_, C> {
 
     /// The sum of squared distances from the nearest of some centres.
     pub(crate) async fn potential(&mut self, centers: &[f64]) -> Result<f64, JobError> {
-        self.total(|largest| Question::Potential { largest }, centers)
-            .await
+        self.total(|largest| Question::Potential { largest }, centers).await
     }
 
     /// A sum of squared distances; `question` asks for it, given a bound on its terms.
@@ -582,9 +530,8 @@ impl<C: Cluster> Job<'_, C> {
 
     /// A bound on a squared distance between a point and a centre.
     fn largest(&self, centers: &[f64]) -> f64 {
-        let most = centers
-            .iter()
-            .fold(f64::from(self.facts.magnitude), |most, c| most.max(c.abs()));
+        let most =
+            centers.iter().fold(f64::from(self.facts.magnitude), |most, c| most.max(c.abs()));
         8.0 * most * most * self.dataset.dimension() as f64
     }
 
@@ -635,9 +582,7 @@ impl Iteration {
 
 /// Awaits all futures concurrently, on this task.
 pub(crate) async fn join_all<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Output> {
-    let mut pending: Vec<_> = futures
-        .map(|future| (Some(Box::pin(future)), None))
-        .collect();
+    let mut pending: Vec<_> = futures.map(|future| (Some(Box::pin(future)), None)).collect();
     poll_fn(|context| {
         let mut ready = true;
         for (future, output) in &mut pending {
@@ -651,17 +596,10 @@ pub(crate) async fn join_all<F: Future>(futures: impl Iterator<Item = F>) -> Vec
                 }
             }
         }
-        if ready {
-            Poll::Ready(())
-        } else {
-            Poll::Pending
-        }
+        if ready { Poll::Ready(()) } else { Poll::Pending }
     })
     .await;
-    pending
-        .into_iter()
-        .filter_map(|(_, output)| output)
-        .collect()
+    pending.into_iter().filter_map(|(_, output)| output).collect()
 }
 
 fn squared_distance(a: &[f64], b: &[f64]) -> f64 {

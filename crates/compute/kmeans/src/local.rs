@@ -42,13 +42,7 @@ pub fn fit_with_threads(
     isa: Isa,
     observer: &mut dyn FnMut(Event<'_>),
 ) -> Result<(Outcome, Vec<u32>), JobError> {
-    let mut local = Local {
-        dataset,
-        parts: Vec::new(),
-        count: options.mappers,
-        threads,
-        isa,
-    };
+    let mut local = Local { dataset, parts: Vec::new(), count: options.mappers, threads, isa };
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     runtime.map_err(JobError::Spawn)?.block_on(async {
         let outcome = job::run(&mut local, options, dataset, None, observer).await?;
@@ -57,9 +51,7 @@ pub fn fit_with_threads(
             assigned.extend_from_slice(centers);
             Ok(())
         };
-        local
-            .assign(&outcome.centred, outcome.scale, &mut sink)
-            .await?;
+        local.assign(&outcome.centred, outcome.scale, &mut sink).await?;
         Ok((outcome, assigned))
     })
 }

@@ -46,32 +46,22 @@ impl Saved {
         };
         let mut bytes = Vec::new();
         let mut reader = mapreduce_data::open_range(location, 0..length)?;
-        reader
-            .read_to_end(&mut bytes)
-            .map_err(InputError::io(location))?;
+        reader.read_to_end(&mut bytes).map_err(InputError::io(location))?;
         let wrong = |what: String| InputError::file(location, what);
         let saved: Self = serde_json::from_slice(&bytes)
             .map_err(|error| wrong(format!("is not a k-means model: {error}")))?;
         if saved.version != VERSION {
             let found = saved.version;
-            return Err(wrong(format!(
-                "has format version {found}; this program reads {VERSION}"
-            )));
+            return Err(wrong(format!("has format version {found}; this program reads {VERSION}")));
         }
         let transform = Transform {
-            missing: if saved.means.is_empty() {
-                Missing::Refuse
-            } else {
-                Missing::Mean
-            },
+            missing: if saved.means.is_empty() { Missing::Refuse } else { Missing::Mean },
             means: saved.means.clone(),
             factors: saved.factors.clone(),
             ..Transform::identity(dimension)
         };
         if !transform.is_valid() {
-            return Err(wrong(format!(
-                "does not fit centroids of {dimension} coordinates"
-            )));
+            return Err(wrong(format!("does not fit centroids of {dimension} coordinates")));
         }
         Ok(Some(saved))
     }
@@ -96,11 +86,7 @@ impl Model {
         let (names, centers) = read_named(centroids)?;
         let path = Saved::path(Path::new(centroids));
         let saved = Saved::read(&path.to_string_lossy(), names.len())?;
-        Ok(Self {
-            names,
-            centers,
-            saved,
-        })
+        Ok(Self { names, centers, saved })
     }
 
     /// The dimension and the coordinates, as [`predict`](crate::predict()) takes them.

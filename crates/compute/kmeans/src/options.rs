@@ -108,10 +108,7 @@ impl Options {
         within("restarts", self.restarts as usize, 10_000)?;
         within("max-iterations", self.max_iterations as usize, 1_000_000)?;
         if !(self.tolerance >= 0.0 && self.tolerance.is_finite()) {
-            return Err(format!(
-                "tolerance is {}; it must not be negative",
-                self.tolerance
-            ));
+            return Err(format!("tolerance is {}; it must not be negative", self.tolerance));
         }
         if self.mini_batch == Some(0) {
             return Err("mini-batch is 0; it needs at least one row".to_owned());

@@ -85,23 +85,15 @@ impl Results {
     pub fn create(directory: &Path, k: usize, binary: bool) -> Result<Self, JobError> {
         check_directory(directory)?;
         fs::create_dir_all(directory).map_err(write_error(directory))?;
-        let name = if binary {
-            names::ASSIGNMENTS_NPY
-        } else {
-            names::ASSIGNMENTS_CSV
-        };
+        let name = if binary { names::ASSIGNMENTS_NPY } else { names::ASSIGNMENTS_CSV };
         let path = directory.join(name);
         let unnamed = tempfile::tempfile_in(directory).map_err(write_error(&path))?;
         let mut assignments = BufWriter::new(unnamed);
         let lines = if binary {
-            assignments
-                .write_all(&[0; NPY_HEADER_BYTES])
-                .map_err(write_error(&path))?;
+            assignments.write_all(&[0; NPY_HEADER_BYTES]).map_err(write_error(&path))?;
             Vec::new()
         } else {
-            (0..k)
-                .map(|center| format!("{center}\n").into_bytes())
-                .collect()
+            (0..k).map(|center| format!("{center}\n").into_bytes()).collect()
         };
         Ok(Self {
             directory: directory.to_path_buf(),
@@ -158,9 +150,7 @@ impl Results {
             assigned.extend_from_slice(centers);
         }
         self.rows += centers.len() as u64;
-        self.assignments
-            .write_all(&bytes)
-            .map_err(write_error(&self.path))
+        self.assignments.write_all(&bytes).map_err(write_error(&self.path))
     }
 
     /// Writes all files, replaces those of an earlier job, and returns their paths.
@@ -220,9 +210,7 @@ impl Results {
             source.rewind()?;
             std::io::copy(source, target).map(|_| ())
         };
-        staging.add(&self.path, |file| {
-            copy(file).map_err(write_error(&self.path))
-        })
+        staging.add(&self.path, |file| copy(file).map_err(write_error(&self.path)))
     }
 }
 
@@ -285,10 +273,7 @@ pub fn csv(values: &[f64], dimension: usize) -> String {
 fn iterations_csv(outcome: &Outcome) -> String {
     let mut text = "iteration,inertia,shift,reseeded,evaluated,milliseconds\n".to_owned();
     for it in &outcome.iterations {
-        let inertia = it
-            .inertia
-            .map(|inertia| inertia.to_string())
-            .unwrap_or_default();
+        let inertia = it.inertia.map(|inertia| inertia.to_string()).unwrap_or_default();
         let (reseeded, evaluated) = (it.reseeded.len(), it.evaluated);
         writeln!(
             text,
@@ -301,11 +286,8 @@ fn iterations_csv(outcome: &Outcome) -> String {
 }
 
 fn summary(outcome: &Outcome, options: &Options, skipped_rows: u64) -> String {
-    let mut reseeded: Vec<u32> = outcome
-        .iterations
-        .iter()
-        .flat_map(|it| it.reseeded.clone())
-        .collect();
+    let mut reseeded: Vec<u32> =
+        outcome.iterations.iter().flat_map(|it| it.reseeded.clone()).collect();
     reseeded.sort_unstable();
     reseeded.dedup();
     let last = outcome.iterations.last();
@@ -355,9 +337,6 @@ mod tests {
 
     #[test]
     fn numbers_read_back() {
-        assert_eq!(
-            csv(&[0.1, -3.0, 1e-20, 5.5], 2),
-            "0.1,-3\n0.00000000000000000001,5.5\n"
-        );
+        assert_eq!(csv(&[0.1, -3.0, 1e-20, 5.5], 2), "0.1,-3\n0.00000000000000000001,5.5\n");
     }
 }

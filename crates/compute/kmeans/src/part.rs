@@ -49,11 +49,7 @@ pub(crate) struct Sums {
 
 impl Sums {
     pub(crate) fn zero(count: usize, dimension: usize) -> Self {
-        Self {
-            counts: vec![0; count],
-            sums: vec![0; count * dimension],
-            work: Work::default(),
-        }
+        Self { counts: vec![0; count], sums: vec![0; count * dimension], work: Work::default() }
     }
 
     fn total(shards: Vec<Self>, count: usize, dimension: usize) -> Self {
@@ -66,14 +62,8 @@ impl Sums {
     }
 
     pub(crate) fn add(&mut self, counts: &[u64], sums: &[i64]) {
-        self.counts
-            .iter_mut()
-            .zip(counts)
-            .for_each(|(to, from)| *to += from);
-        self.sums
-            .iter_mut()
-            .zip(sums)
-            .for_each(|(to, from)| *to += from);
+        self.counts.iter_mut().zip(counts).for_each(|(to, from)| *to += from);
+        self.sums.iter_mut().zip(sums).for_each(|(to, from)| *to += from);
     }
 }
 
@@ -139,17 +129,11 @@ pub(crate) struct Answer {
 
 impl Answer {
     fn of(rows: impl Iterator<Item = Row>) -> Self {
-        Self {
-            rows: rows.collect(),
-            ..Self::default()
-        }
+        Self { rows: rows.collect(), ..Self::default() }
     }
 
     fn total(total: Exact) -> Self {
-        Self {
-            total: total.raw(),
-            ..Self::default()
-        }
+        Self { total: total.raw(), ..Self::default() }
     }
 
     /// Merges another part's answer.
@@ -157,10 +141,7 @@ impl Answer {
         if self.counts.is_empty() {
             self.counts = other.counts;
         } else {
-            self.counts
-                .iter_mut()
-                .zip(&other.counts)
-                .for_each(|(to, from)| *to += from);
+            self.counts.iter_mut().zip(&other.counts).for_each(|(to, from)| *to += from);
         }
         self.total += other.total;
         self.rows.extend(other.rows);
@@ -172,16 +153,8 @@ impl Answer {
         let farthest = matches!(question, Question::Farthest { .. });
         let ranked = limit < usize::MAX;
         self.rows.sort_by(|a, b| {
-            let keys = if farthest {
-                b.key.total_cmp(&a.key)
-            } else {
-                a.key.total_cmp(&b.key)
-            };
-            let keys = if ranked {
-                keys
-            } else {
-                std::cmp::Ordering::Equal
-            };
+            let keys = if farthest { b.key.total_cmp(&a.key) } else { a.key.total_cmp(&b.key) };
+            let keys = if ranked { keys } else { std::cmp::Ordering::Equal };
             keys.then(a.row.cmp(&b.row))
         });
         self.rows.truncate(limit);
@@ -223,10 +196,8 @@ impl Part {
         let shares = input::share(segments, threads.max(1));
         let read = |share: &Vec<Segment>| input::read(share, transform);
         let points: Vec<Result<Rows, InputError>> = thread::scope(|scope| {
-            let handles: Vec<_> = shares
-                .iter()
-                .map(|share| scope.spawn(move || read(share)))
-                .collect();
+            let handles: Vec<_> =
+                shares.iter().map(|share| scope.spawn(move || read(share))).collect();
             let joined = handles.into_iter().map(thread::ScopedJoinHandle::join);
             joined
                 .map(|result| result.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
@@ -235,11 +206,7 @@ impl Part {
         let mut before = 0;
         let mut shards = Vec::with_capacity(points.len());
         for rows in points {
-            let Rows {
-                points,
-                skipped,
-                masses,
-            } = rows?;
+            let Rows { points, skipped, masses } = rows?;
             let rows = points.rows() as u64;
             shards.push(Shard {
                 points,
@@ -251,22 +218,13 @@ impl Part {
             });
             before += rows;
         }
-        Ok(Self {
-            shards,
-            isa,
-            dimension,
-            first_row: 0,
-        })
+        Ok(Self { shards, isa, dimension, first_row: 0 })
     }
 
     pub(crate) fn facts(&self) -> Facts {
         let magnitudes = self.shards.iter().map(|shard| shard.points.magnitude());
         Facts {
-            rows: self
-                .shards
-                .iter()
-                .map(|shard| shard.points.rows() as u64)
-                .sum(),
+            rows: self.shards.iter().map(|shard| shard.points.rows() as u64).sum(),
             magnitude: magnitudes.fold(0.0, f32::max),
         }
     }
@@ -277,12 +235,7 @@ impl Part {
         let centroids = Centroids::new(dimension, centers).with_distances();
         let count = centroids.count();
         let sums = self.each(|shard, _| {
-            let Shard {
-                points,
-                state,
-                weights,
-                ..
-            } = shard;
+            let Shard { points, state, weights, .. } = shard;
             let work = state.step(isa, points, &centroids, scale);
             let (counts, sums) = if weights.is_uniform() {
                 (state.counts().to_vec(), state.sums().to_vec())
@@ -307,13 +260,7 @@ impl Part {
             for_each_block(isa, &shard.points, rows, &centroids, |rows, block| {
                 let pairs = rows.iter().copied().zip(block.indexes().iter().copied());
                 if shard.weights.is_uniform() {
-                    add_rows(
-                        &shard.points,
-                        pairs,
-                        scale,
-                        &mut sums.sums,
-                        &mut sums.counts,
-                    );
+                    add_rows(&shard.points, pairs, scale, &mut sums.sums, &mut sums.counts);
                 } else {
                     for (row, center) in pairs {
                         shard.weights.add(
@@ -362,18 +309,8 @@ impl Part {
     pub(crate) fn ask(&mut self, question: Question, centers: &[f64]) -> Answer {
         let (isa, dimension) = (self.isa, self.dimension);
         let answers = self.each(|shard, first| {
-            let Shard {
-                points,
-                state,
-                near,
-                weights,
-                ..
-            } = shard;
-            let view = View {
-                points,
-                weights,
-                first,
-            };
+            let Shard { points, state, near, weights, .. } = shard;
+            let view = View { points, weights, first };
             let draw = |seed, round| Draws::new(seed, round, first);
             if question.is_about_centers() && !matches!(question, Question::Inertia { .. }) {
                 near.update(isa, points, centers, dimension);
@@ -381,11 +318,9 @@ impl Part {
             match question {
                 Question::Smallest { seed, count } => view.smallest(seed, count),
                 Question::Race { seed, round } => near.race(view, draw(seed, round)),
-                Question::Oversample {
-                    seed,
-                    round,
-                    factor,
-                } => near.oversample(view, draw(seed, round), factor),
+                Question::Oversample { seed, round, factor } => {
+                    near.oversample(view, draw(seed, round), factor)
+                }
                 Question::Potential { largest } => {
                     let mut total = Exact::new(largest);
                     view.add_squares(isa, 0, near.squares(), &mut total);
@@ -477,10 +412,7 @@ impl View<'_> {
                 heap.push(entry);
             }
         }
-        Answer::of(
-            heap.into_iter()
-                .map(|(key, row)| self.row(row, f64::from_bits(key), 0)),
-        )
+        Answer::of(heap.into_iter().map(|(key, row)| self.row(row, f64::from_bits(key), 0)))
     }
 
     /// The rows whose number is a multiple of `stride`.

@@ -38,22 +38,14 @@ pub fn predict(
     let facts = part.facts();
     let centred = transform.encode(centers);
     let scale = Scale::new(facts.magnitude, facts.rows);
-    let most = centred
-        .iter()
-        .fold(f64::from(facts.magnitude), |most, c| most.max(c.abs()));
+    let most = centred.iter().fold(f64::from(facts.magnitude), |most, c| most.max(c.abs()));
     let mut sum = |largest| {
         let scale = scale.exponent();
         let mut total = Exact::new(largest);
-        total.add_raw(
-            part.ask(Question::Inertia { largest, scale }, &centred)
-                .total,
-        );
+        total.add_raw(part.ask(Question::Inertia { largest, scale }, &centred).total);
         total
     };
     let inertia = sum(8.0 * most * most * dimension as f64);
     let inertia = inertia.finer(facts.rows).map_or(inertia, sum);
-    Ok(Prediction {
-        assigned: part.assign(&centred, scale),
-        inertia: inertia.value(),
-    })
+    Ok(Prediction { assigned: part.assign(&centred, scale), inertia: inertia.value() })
 }

@@ -40,26 +40,18 @@ impl Credentials {
         const ACTION: &str = "create the job's certificate";
         let files = issue(job).map_err(LaunchError::of(ACTION))?;
         let mut builder = tempfile::Builder::new();
-        builder
-            .prefix("kontiki-tls-")
-            .permissions(std::fs::Permissions::from_mode(0o700));
+        builder.prefix("kontiki-tls-").permissions(std::fs::Permissions::from_mode(0o700));
         let directory = builder.tempdir().map_err(LaunchError::of(ACTION))?;
         for (name, text) in &files {
             std::fs::write(directory.path().join(name), text).map_err(LaunchError::of(ACTION))?;
         }
         let tls = Tls::open_server(directory.path(), Demand::Always);
-        Ok(Self {
-            tls: tls.map_err(LaunchError::of(ACTION))?,
-            files,
-            _directory: directory,
-        })
+        Ok(Self { tls: tls.map_err(LaunchError::of(ACTION))?, files, _directory: directory })
     }
 }
 
 fn issue(job: &str) -> Result<[(&'static str, String); 3], rcgen::Error> {
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let params = |names: Vec<String>, subject: &str| {
         let mut params = CertificateParams::new(names)?;
         params.distinguished_name.push(DnType::CommonName, subject);
@@ -73,19 +65,11 @@ fn issue(job: &str) -> Result<[(&'static str, String); 3], rcgen::Error> {
     authority.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     let mut leaf = params(vec![JOB_HOST.to_owned()], JOB_HOST)?;
     leaf.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    leaf.extended_key_usages = vec![
-        ExtendedKeyUsagePurpose::ServerAuth,
-        ExtendedKeyUsagePurpose::ClientAuth,
-    ];
+    leaf.extended_key_usages =
+        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     let root = authority.self_signed(&authority_key)?.pem();
-    let certificate = leaf
-        .signed_by(&key, &Issuer::new(authority, authority_key))?
-        .pem();
-    Ok([
-        (AUTHORITY_FILE, root),
-        (CERTIFICATE_FILE, certificate),
-        (KEY_FILE, key.serialize_pem()),
-    ])
+    let certificate = leaf.signed_by(&key, &Issuer::new(authority, authority_key))?.pem();
+    Ok([(AUTHORITY_FILE, root), (CERTIFICATE_FILE, certificate), (KEY_FILE, key.serialize_pem())])
 }
 
 fn is_of_job(tls: &Tls) -> bool {
@@ -96,11 +80,7 @@ fn is_of_job(tls: &Tls) -> bool {
 /// unless this process has a job's certificate.
 #[must_use]
 pub fn server_name(tls: &Tls, address: &str) -> String {
-    if is_of_job(tls) {
-        format!("{JOB_HOST}:0")
-    } else {
-        address.to_owned()
-    }
+    if is_of_job(tls) { format!("{JOB_HOST}:0") } else { address.to_owned() }
 }
 
 /// On a server with a job's certificate, refuses calls without that certificate.
@@ -122,9 +102,7 @@ impl Interceptor for RequireCertificate {
         let peer = request.extensions().get::<Peer>();
         let identity = peer.and_then(|peer| peer.identity.as_deref());
         if self.0 && !matches!(identity, Some(Identity::Node)) {
-            return Err(Status::unauthenticated(
-                "this server requires its job's certificate",
-            ));
+            return Err(Status::unauthenticated("this server requires its job's certificate"));
         }
         Ok(request)
     }

@@ -145,20 +145,13 @@ impl Fleet {
         let mut command = vec![self.program.clone()];
         command.extend_from_slice(&workers.arguments);
         command.push(format!("--listen={}", SocketAddr::new(self.listen.ip(), 0)));
-        let submission = Submission {
-            workers,
-            command,
-            files: &self.credentials.files,
-        };
+        let submission = Submission { workers, command, files: &self.credentials.files };
         self.is_submitted = true;
         match &mut self.backend {
             Backend::Slurm(slurm) => slurm.submit(&submission).await?,
             Backend::Kubernetes(kubernetes) => kubernetes.submit(&submission).await?,
         }
-        report(&format!(
-            "submitted {} workers as {}",
-            workers.count, self.name
-        ));
+        report(&format!("submitted {} workers as {}", workers.count, self.name));
         let (mut known, mut backoff) = (None, Backoff::new(POLL_INTERVAL.0, POLL_INTERVAL.1));
         loop {
             tokio::time::sleep(backoff.advance()).await;
@@ -167,11 +160,7 @@ impl Fleet {
                 Backend::Kubernetes(kubernetes) => kubernetes.check(workers.count).await?,
             };
             if let Some(census) = census.filter(|census| known.as_ref() != Some(census)) {
-                let Census {
-                    running,
-                    waiting,
-                    reason,
-                } = &census;
+                let Census { running, waiting, reason } = &census;
                 let reason = reason.as_ref().map(|reason| format!(" ({reason})"));
                 report(&format!(
                     "workers: {running} running, {waiting} waiting{}",
@@ -199,25 +188,19 @@ impl Fleet {
 /// Splits `HOST`, `HOST:PORT`, an IPv6 address or `[IPV6]:PORT`. The default port is 0.
 fn split_address(address: &str) -> Result<(String, u16), LaunchError> {
     let bare = address.trim_start_matches('[').trim_end_matches(']');
-    let Some((_, port)) = address
-        .rsplit_once(':')
-        .filter(|_| bare.parse::<IpAddr>().is_err())
+    let Some((_, port)) = address.rsplit_once(':').filter(|_| bare.parse::<IpAddr>().is_err())
     else {
         return Ok((bare.to_owned(), 0));
     };
-    let port = port.parse().map_err(LaunchError::of(format!(
-        "read the port of --advertise {address}"
-    )))?;
+    let port =
+        port.parse().map_err(LaunchError::of(format!("read the port of --advertise {address}")))?;
     Ok((listen::host_of(address).to_owned(), port))
 }
 
 /// The address of this machine's host name. Slurm's nodes resolve each other's names, so there the
 /// name itself serves if it is only a loopback address here.
 async fn own_host(scheduler: Scheduler) -> Result<String, LaunchError> {
-    let name = rustix::system::uname()
-        .nodename()
-        .to_string_lossy()
-        .into_owned();
+    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let found = tokio::net::lookup_host((name.clone(), 0)).await;
     let mut ips = found.into_iter().flatten().map(|address| address.ip());
     match (ips.find(|ip| ip.is_ipv4() && !ip.is_loopback()), scheduler) {

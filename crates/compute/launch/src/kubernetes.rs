@@ -43,33 +43,19 @@ impl Kubernetes {
             name: name.to_owned(),
             args: args.clone(),
             pod,
-            volumes: args
-                .volumes
-                .iter()
-                .enumerate()
-                .map(volume)
-                .collect::<Result<_, _>>()?,
+            volumes: args.volumes.iter().enumerate().map(volume).collect::<Result<_, _>>()?,
         })
     }
 
     pub(crate) async fn submit(&self, submission: &Submission<'_>) -> Result<(), LaunchError> {
-        let create = [
-            "create",
-            "--filename=-",
-            "--output=jsonpath={.metadata.uid}",
-        ];
-        let uid = self
-            .kubectl(&create, &self.job(submission).to_string())
-            .await?;
+        let create = ["create", "--filename=-", "--output=jsonpath={.metadata.uid}"];
+        let uid = self.kubectl(&create, &self.job(submission).to_string()).await?;
         let mut data = Map::new();
         for (name, text) in submission.files {
             data.insert((*name).to_owned(), json!(text));
         }
         for name in &self.args.worker_env {
-            data.insert(
-                format!("env.{name}"),
-                json!(std::env::var(name).unwrap_or_default()),
-            );
+            data.insert(format!("env.{name}"), json!(std::env::var(name).unwrap_or_default()));
         }
         let owner =
             json!({"apiVersion": "batch/v1", "kind": "Job", "name": self.name, "uid": uid.trim()});
@@ -86,9 +72,7 @@ impl Kubernetes {
     /// The state of the pods. `None` if the API server does not answer.
     pub(crate) async fn check(&self, count: u32) -> Result<Option<Census>, LaunchError> {
         let selector = format!("--selector={LABEL}={}", self.name);
-        let listing = self
-            .kubectl(&["get", "jobs,pods", &selector, "--output=json"], "")
-            .await;
+        let listing = self.kubectl(&["get", "jobs,pods", &selector, "--output=json"], "").await;
         let Ok(listing) = listing.inspect_err(|error| tracing::warn!("{error}")) else {
             return Ok(None);
         };
@@ -97,10 +81,7 @@ impl Kubernetes {
         let of_kind =
             |kind: &'static str| items(&listing["items"]).filter(move |item| item["kind"] == kind);
         let Some(job) = of_kind("Job").next() else {
-            return Err(LaunchError(format!(
-                "the Kubernetes Job {} was deleted",
-                self.name
-            )));
+            return Err(LaunchError(format!("the Kubernetes Job {} was deleted", self.name)));
         };
         let has_failed =
             |condition: &&Value| condition["type"] == "Failed" && condition["status"] == "True";
@@ -109,9 +90,7 @@ impl Kubernetes {
                 .filter(|pod| pod["status"]["phase"] == "Failed")
                 .max_by_key(|pod| !was_preempted(&pod["status"]));
             let (reason, log) = (text(&condition["message"]), self.post_mortem(pod).await);
-            return Err(LaunchError(format!(
-                "the workers failed on Kubernetes: {reason}{log}"
-            )));
+            return Err(LaunchError(format!("the workers failed on Kubernetes: {reason}{log}")));
         }
         let mut census = Census::default();
         for status in of_kind("Pod").map(|pod| &pod["status"]) {
@@ -121,9 +100,8 @@ impl Kubernetes {
                 census.waiting += 1;
                 let container = &status["containerStatuses"][0]["state"]["waiting"]["reason"];
                 let mut conditions = items(&status["conditions"]);
-                let reason = container
-                    .as_str()
-                    .or_else(|| conditions.find_map(|it| it["message"].as_str()));
+                let reason =
+                    container.as_str().or_else(|| conditions.find_map(|it| it["message"].as_str()));
                 census.reason = census.reason.or_else(|| reason.map(str::to_owned));
             }
         }
@@ -132,11 +110,7 @@ impl Kubernetes {
             // A quota or an admission policy refuses pods without failing the Job.
             let mut words = vec!["kubectl describe job", &self.name];
             words.extend(
-                self.args
-                    .scheduler_args
-                    .iter()
-                    .map(String::as_str)
-                    .filter(|it| is_scope(it)),
+                self.args.scheduler_args.iter().map(String::as_str).filter(|it| is_scope(it)),
             );
             let reason = format!("no pod yet: see `{}`", words.join(" "));
             census.waiting += missing;
@@ -157,29 +131,15 @@ impl Kubernetes {
         };
         let name = text(&pod["metadata"]["name"]);
         let end = &pod["status"]["containerStatuses"][0]["state"]["terminated"];
-        let log = self
-            .kubectl(&["logs", name, &format!("--tail={LOG_LINES}")], "")
-            .await;
+        let log = self.kubectl(&["logs", name, &format!("--tail={LOG_LINES}")], "").await;
         let log = log.unwrap_or_else(|error| format!("its log is unavailable: {error}"));
-        let (code, reason, message) = (
-            &end["exitCode"],
-            text(&end["reason"]),
-            text(&end["message"]),
-        );
-        format!(
-            "; pod {name} exited with {code} ({reason}) {message}\n{}",
-            log.trim_end()
-        )
+        let (code, reason, message) =
+            (&end["exitCode"], text(&end["reason"]), text(&end["message"]));
+        format!("; pod {name} exited with {code} ({reason}) {message}\n{}", log.trim_end())
     }
 
     pub(crate) async fn delete(&self) -> Result<(), LaunchError> {
-        let delete = [
-            "delete",
-            "job,secret",
-            &self.name,
-            "--ignore-not-found",
-            "--wait=false",
-        ];
+        let delete = ["delete", "job,secret", &self.name, "--ignore-not-found", "--wait=false"];
         self.kubectl(&delete, "").await.map(drop)
     }
 
@@ -215,16 +175,9 @@ impl Kubernetes {
     fn pod_spec(&self, submission: &Submission<'_>) -> Value {
         let tls = format!("--tls-dir={TLS_DIRECTORY}");
         // The kubelet expands `$(NAME)` in commands, and turns `$$` into `$`.
-        let command = submission
-            .command
-            .iter()
-            .chain([&tls])
-            .map(|word| word.replace('$', "$$"));
+        let command = submission.command.iter().chain([&tls]).map(|word| word.replace('$', "$$"));
         let variable = |name| json!({"name": name, "valueFrom": {"secretKeyRef": {"name": self.name, "key": format!("env.{name}")}}});
-        let files = submission
-            .files
-            .iter()
-            .map(|(name, _)| json!({"key": name, "path": name}));
+        let files = submission.files.iter().map(|(name, _)| json!({"key": name, "path": name}));
         let (mut volumes, mut mounts): (Vec<Value>, Vec<Value>) =
             self.volumes.iter().cloned().unzip();
         volumes.push(json!({"name": "kontiki-tls", "secret": {"secretName": self.name, "items": files.collect::<Value>()}}));
@@ -253,9 +206,7 @@ impl Kubernetes {
 
 /// Whether an argument of `kubectl` says where the Job is. Others may be secrets.
 fn is_scope(argument: &str) -> bool {
-    ["--namespace=", "--context="]
-        .iter()
-        .any(|it| argument.starts_with(it))
+    ["--namespace=", "--context="].iter().any(|it| argument.starts_with(it))
 }
 
 /// Whether a failed pod is one that the Job's failure policy ignores.
@@ -292,18 +243,14 @@ fn merge(target: &mut Value, patch: &Value) {
 fn volume((number, text): (usize, &String)) -> Result<(Value, Value), LaunchError> {
     let name = format!("kontiki-{number}");
     let (volume, path) = match text.split_once(':') {
-        _ if text.starts_with('/') => (
-            json!({"name": name, "hostPath": {"path": text, "type": "Directory"}}),
-            text.as_str(),
-        ),
-        Some((claim, path)) if path.starts_with('/') => (
-            json!({"name": name, "persistentVolumeClaim": {"claimName": claim}}),
-            path,
-        ),
+        _ if text.starts_with('/') => {
+            (json!({"name": name, "hostPath": {"path": text, "type": "Directory"}}), text.as_str())
+        }
+        Some((claim, path)) if path.starts_with('/') => {
+            (json!({"name": name, "persistentVolumeClaim": {"claimName": claim}}), path)
+        }
         _ => {
-            return Err(LaunchError(format!(
-                "--volume {text} is neither CLAIM:/path nor /path"
-            )));
+            return Err(LaunchError(format!("--volume {text} is neither CLAIM:/path nor /path")));
         }
     };
     Ok((volume, json!({"name": name, "mountPath": path})))
@@ -333,11 +280,7 @@ mod tests {
         let patch = r#"{"nodeName": "n", "containers": [{"name": "worker", "resources": {"limits": {"cpu": "4"}}}]}"#;
         kubernetes.pod = serde_json::from_str(patch).unwrap();
         let submission = Submission {
-            workers: &Workers {
-                count: 2,
-                cpus: 3,
-                arguments: Vec::new(),
-            },
+            workers: &Workers { count: 2, cpus: 3, arguments: Vec::new() },
             command: vec!["kontiki".to_owned(), "--dir=$(HOME)".to_owned()],
             files: &[("tls.key", "secret text".to_owned())],
         };
@@ -345,17 +288,11 @@ mod tests {
         assert!(!job.to_string().contains("secret text"));
         let pod = &job["spec"]["template"]["spec"];
         assert_eq!(pod["nodeName"], "n");
-        assert_eq!(
-            pod["volumes"][0]["persistentVolumeClaim"]["claimName"],
-            "data"
-        );
+        assert_eq!(pod["volumes"][0]["persistentVolumeClaim"]["claimName"], "data");
         assert_eq!(pod["volumes"][1]["secret"]["items"][0]["key"], "tls.key");
         let worker = &pod["containers"][0];
         assert_eq!(worker["command"][1], "--dir=$$(HOME)");
-        assert_eq!(
-            worker["resources"],
-            json!({"requests": {"cpu": "3"}, "limits": {"cpu": "4"}})
-        );
+        assert_eq!(worker["resources"], json!({"requests": {"cpu": "3"}, "limits": {"cpu": "4"}}));
         assert!(volume((0, &"data".to_owned())).is_err());
     }
 }

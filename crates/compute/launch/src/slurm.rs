@@ -14,14 +14,8 @@ const REPLACEMENTS_MAX: u32 = 10_000;
 /// Final states that are the worker's own fault.
 const FAILED: [&str; 3] = ["FAILED", "OUT_OF_MEMORY", "DEADLINE"];
 /// All other final states; see JOB STATE CODES in squeue(1).
-const ENDED: [&str; 6] = [
-    "BOOT_FAIL",
-    "CANCELLED",
-    "COMPLETED",
-    "NODE_FAIL",
-    "PREEMPTED",
-    "TIMEOUT",
-];
+const ENDED: [&str; 6] =
+    ["BOOT_FAIL", "CANCELLED", "COMPLETED", "NODE_FAIL", "PREEMPTED", "TIMEOUT"];
 
 #[derive(Debug)]
 pub(crate) struct Slurm {
@@ -40,26 +34,17 @@ pub(crate) struct Slurm {
 impl Slurm {
     pub(crate) fn new(name: &str, args: &LaunchArgs) -> Result<Self, LaunchError> {
         if args.image.is_some() {
-            return Err(LaunchError(
-                "--image applies only to --on kubernetes".to_owned(),
-            ));
+            return Err(LaunchError("--image applies only to --on kubernetes".to_owned()));
         }
-        let logs = tempfile::Builder::new()
-            .prefix(&format!(".{name}"))
-            .rand_bytes(0)
-            .tempdir_in(".");
+        let logs =
+            tempfile::Builder::new().prefix(&format!(".{name}")).rand_bytes(0).tempdir_in(".");
         Ok(Self {
             name: name.to_owned(),
             memory: args.worker_memory,
             extra: args.scheduler_args.clone(),
-            clusters: (clusters(&args.scheduler_args).map(str::to_owned)).or_else(|| {
-                std::env::var("SBATCH_CLUSTERS")
-                    .ok()
-                    .filter(|it| !it.is_empty())
-            }),
-            logs: logs.map_err(LaunchError::of(
-                "create a directory for the workers' logs here",
-            ))?,
+            clusters: (clusters(&args.scheduler_args).map(str::to_owned))
+                .or_else(|| std::env::var("SBATCH_CLUSTERS").ok().filter(|it| !it.is_empty())),
+            logs: logs.map_err(LaunchError::of("create a directory for the workers' logs here"))?,
             failed: BTreeSet::new(),
             replacements: 0,
         })
@@ -78,19 +63,11 @@ impl Slurm {
             // Slurm holds a requeued job back for two minutes; a new one can start at once.
             "--no-requeue".to_owned(),
         ];
-        args.extend(
-            self.memory
-                .map(|size| format!("--mem={}M", size.get().div_ceil(1 << 20))),
-        );
+        args.extend(self.memory.map(|size| format!("--mem={}M", size.get().div_ceil(1 << 20))));
         args.extend_from_slice(&self.extra);
         // Last, so that they cannot be overridden: workers are looked up by this name.
-        args.extend([
-            format!("--job-name={}", self.name),
-            format!("--array=1-{count}"),
-        ]);
-        tool::call("sbatch", &args, &script(submission))
-            .await
-            .map(drop)
+        args.extend([format!("--job-name={}", self.name), format!("--array=1-{count}")]);
+        tool::call("sbatch", &args, &script(submission)).await.map(drop)
     }
 
     /// Replaces the workers that have ended. `None` if the controller does not answer.
@@ -98,15 +75,9 @@ impl Slurm {
         &mut self,
         submission: &Submission<'_>,
     ) -> Result<Option<Census>, LaunchError> {
-        let mut args = [
-            "--noheader",
-            "--all",
-            "--array",
-            "--states=all",
-            "--format=%i %T %r",
-        ]
-        .map(str::to_owned)
-        .to_vec();
+        let mut args = ["--noheader", "--all", "--array", "--states=all", "--format=%i %T %r"]
+            .map(str::to_owned)
+            .to_vec();
         args.push(format!("--name={}", self.name));
         args.extend(self.clusters.iter().map(|all| format!("--clusters={all}")));
         let listing = tool::call_unfiltered("squeue", &args).await;
@@ -121,9 +92,7 @@ impl Slurm {
         if missing > 0 {
             self.replacements += missing;
             if self.replacements > REPLACEMENTS_MAX {
-                return Err(LaunchError(format!(
-                    "more than {REPLACEMENTS_MAX} workers were lost"
-                )));
+                return Err(LaunchError(format!("more than {REPLACEMENTS_MAX} workers were lost")));
             }
             match self.add(submission, missing).await {
                 Ok(()) => census.waiting += missing,
@@ -157,12 +126,7 @@ impl Slurm {
 
     fn failure(&self) -> LaunchError {
         let read = |task| fs::read(self.logs.path().join(format!("{task}.log"))).ok();
-        let log = self
-            .failed
-            .iter()
-            .rev()
-            .filter_map(read)
-            .find(|log| !log.is_empty());
+        let log = self.failed.iter().rev().filter_map(read).find(|log| !log.is_empty());
         let log = log.map_or_else(
             || "they left no log: can the nodes write to the current directory?".to_owned(),
             |log| {
@@ -174,10 +138,7 @@ impl Slurm {
                 )
             },
         );
-        LaunchError(format!(
-            "{} workers failed on Slurm; {log}",
-            self.failed.len()
-        ))
+        LaunchError(format!("{} workers failed on Slurm; {log}", self.failed.len()))
     }
 
     pub(crate) async fn cancel(&self) -> Result<(), LaunchError> {

@@ -27,10 +27,7 @@ impl Job {
     pub(crate) fn schedule_audits(&mut self) {
         let maps = (0..self.plan.maps).map(TaskId::map);
         let reduces = (0..self.plan.reduces).map(TaskId::reduce);
-        let due: Vec<TaskId> = maps
-            .chain(reduces)
-            .filter(|id| self.audit_is_due(*id))
-            .collect();
+        let due: Vec<TaskId> = maps.chain(reduces).filter(|id| self.audit_is_due(*id)).collect();
         for task in due {
             let not = self.unfit_for_audit(task);
             self.assign(task, Purpose::Audit, 0, &not);
@@ -49,10 +46,8 @@ impl Job {
         let Some(winner) = self.task(id).winner.as_ref().map(|w| w.worker) else {
             return Vec::new();
         };
-        let other = self
-            .workers
-            .iter()
-            .any(|(id, w)| *id != winner && w.is_connected() && !w.draining);
+        let other =
+            self.workers.iter().any(|(id, w)| *id != winner && w.is_connected() && !w.draining);
         if other { vec![winner] } else { Vec::new() }
     }
 
@@ -61,24 +56,10 @@ impl Job {
         self.send(worker, ToWorker::Discard { attempt: id });
         self.remove_file(id, task);
         let print = report.print();
-        let same = self
-            .task(task)
-            .print
-            .as_ref()
-            .is_none_or(|(_, known)| *known == print);
-        self.tell(Event::Done {
-            attempt: id,
-            task,
-            worker,
-            how: How::Audited { same },
-        });
+        let same = self.task(task).print.as_ref().is_none_or(|(_, known)| *known == print);
+        self.tell(Event::Done { attempt: id, task, worker, how: How::Audited { same } });
         self.task_mut(task).audit = Audit::Recording;
-        self.queue.push(Record::Audited {
-            task,
-            attempt: id,
-            worker,
-            same,
-        });
+        self.queue.push(Record::Audited { task, attempt: id, worker, same });
         let _ended = self.agrees(task, id, &print);
     }
 

@@ -20,11 +20,7 @@ impl Job {
         if self.config.backup_copies_max == 0 || self.attempts.is_empty() {
             return;
         }
-        let running = self
-            .attempts
-            .values()
-            .filter(|a| a.purpose == Purpose::Backup)
-            .count();
+        let running = self.attempts.values().filter(|a| a.purpose == Purpose::Backup).count();
         let slots = self
             .workers
             .values()
@@ -76,10 +72,7 @@ impl Job {
             // No task of the stage has finished: suspect only a worker known to be slow, or a
             // long-running attempt that is far from done.
             (Some(left), None) => {
-                let factor = self
-                    .workers
-                    .get(&attempt.worker)
-                    .map_or(1.0, Worker::slow_factor);
+                let factor = self.workers.get(&attempt.worker).map_or(1.0, Worker::slow_factor);
                 let fresh = (age + left).mul_f64(1.0 / factor.max(1.0));
                 let late = left > fresh.mul_f64(GAIN) || age >= self.config.backup_blind;
                 (late && left > self.config.backup_min).then_some(left)

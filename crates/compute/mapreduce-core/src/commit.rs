@@ -54,23 +54,13 @@ impl Job {
             if self.task(name).winner.is_some() {
                 self.remove_file(id, name);
             }
-            return self.tell(Event::Done {
-                attempt: id,
-                task: name,
-                worker,
-                how: How::Beaten,
-            });
+            return self.tell(Event::Done { attempt: id, task: name, worker, how: How::Beaten });
         }
         if let Some(took) = took {
             self.note_took(name.stage, took);
         }
         self.task_mut(name).committing = Some((id, print));
-        self.queue.push(Record::Committed {
-            task: name,
-            attempt: id,
-            worker,
-            done: report,
-        });
+        self.queue.push(Record::Committed { task: name, attempt: id, worker, done: report });
     }
 
     /// Compares a result with the task's known digests; a mismatch fails the job.
@@ -120,9 +110,7 @@ impl Job {
 
     /// Whether a report has the right shape, and a reduce read what the maps wrote.
     fn check_report(&self, name: TaskId, report: &Report) -> Result<(), Failure> {
-        let malformed = |message: &str| Failure::Malformed {
-            message: message.to_owned(),
-        };
+        let malformed = |message: &str| Failure::Malformed { message: message.to_owned() };
         match (name.stage, report) {
             (Stage::Map, Report::Map(done)) => {
                 if done.extents.len() == self.plan.reduces as usize {
@@ -193,12 +181,7 @@ impl Job {
         let task = self.task_mut(name);
         task.in_journal += 1;
         task.failed_on.insert(worker);
-        self.queue.push(Record::Failed {
-            task: name,
-            attempt: id,
-            worker,
-            failure,
-        });
+        self.queue.push(Record::Failed { task: name, attempt: id, worker, failure });
     }
 
     fn blame(&mut self, worker: WorkerId, failure: &Failure) {
@@ -206,10 +189,8 @@ impl Job {
             return;
         }
         let now = self.now;
-        let benched = self
-            .workers
-            .get_mut(&worker)
-            .is_some_and(|found| found.failed(&self.config, now));
+        let benched =
+            self.workers.get_mut(&worker).is_some_and(|found| found.failed(&self.config, now));
         if benched {
             self.tell(Event::Benched(worker));
         }
@@ -231,11 +212,9 @@ impl Job {
                     self.end(Outcome::Failed(JobError::TaskLost { task: name, times }));
                 }
             }
-            Failure::User {
-                record: Some(record),
-                message,
-                certain,
-            } if config.skip_max > 0 && name.stage == Stage::Map => {
+            Failure::User { record: Some(record), message, certain }
+                if config.skip_max > 0 && name.stage == Stage::Map =>
+            {
                 let after = if certain { 1 } else { config.skip_after };
                 self.apply_bad_record(name, record, message, after);
             }
@@ -249,11 +228,7 @@ impl Job {
                     (task.failures, config.failures_max)
                 };
                 if times >= max {
-                    self.end(Outcome::Failed(JobError::TaskFailed {
-                        task: name,
-                        times,
-                        last,
-                    }));
+                    self.end(Outcome::Failed(JobError::TaskFailed { task: name, times, last }));
                 }
             }
         }
@@ -273,16 +248,8 @@ impl Job {
         let times = task.user_failures;
         if times >= most {
             let record = Some(record);
-            let last = Failure::User {
-                record,
-                message,
-                certain: false,
-            };
-            return self.end(Outcome::Failed(JobError::TaskFailed {
-                task: name,
-                times,
-                last,
-            }));
+            let last = Failure::User { record, message, certain: false };
+            return self.end(Outcome::Failed(JobError::TaskFailed { task: name, times, last }));
         }
         let at_record = task.record_failures.entry(record).or_insert(0);
         *at_record += 1;
@@ -311,12 +278,7 @@ impl Job {
         let (task, worker) = (attempt.task, attempt.worker);
         self.send(worker, ToWorker::Cancel { attempt: id });
         self.remove_file(id, task);
-        self.tell(Event::Done {
-            attempt: id,
-            task,
-            worker,
-            how,
-        });
+        self.tell(Event::Done { attempt: id, task, worker, how });
     }
 
     /// Deletes an attempt's file. Called only once the journal durably excludes the attempt as a
@@ -337,10 +299,7 @@ impl Job {
             && !task.losing
         {
             task.losing = true;
-            self.queue.push(Record::OutputLost {
-                map,
-                attempt: winner.attempt,
-            });
+            self.queue.push(Record::OutputLost { map, attempt: winner.attempt });
         }
     }
 
@@ -365,13 +324,9 @@ impl Job {
         let present = self.source(map, partition);
         match present {
             // The reducer used a stale location: it missed the update.
-            Some(present) if present.attempt != source => self.send(
-                reader,
-                ToWorker::Moved {
-                    attempt: id,
-                    source: present,
-                },
-            ),
+            Some(present) if present.attempt != source => {
+                self.send(reader, ToWorker::Moved { attempt: id, source: present })
+            }
             // The source worker may reconnect until its lease expires.
             Some(present) if self.is_awaited(present.worker) => {}
             Some(_) => {

@@ -50,11 +50,7 @@ pub enum Failure {
 }
 
 const fn whose(certain: bool) -> &'static str {
-    if certain {
-        ""
-    } else {
-        "the job's own code failed: "
-    }
+    if certain { "" } else { "the job's own code failed: " }
 }
 
 /// Why a job failed.

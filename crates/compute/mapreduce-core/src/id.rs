@@ -53,19 +53,13 @@ impl TaskId {
     /// The `index`-th map.
     #[must_use]
     pub const fn map(index: u32) -> Self {
-        Self {
-            stage: Stage::Map,
-            index,
-        }
+        Self { stage: Stage::Map, index }
     }
 
     /// The `index`-th reduce.
     #[must_use]
     pub const fn reduce(index: u32) -> Self {
-        Self {
-            stage: Stage::Reduce,
-            index,
-        }
+        Self { stage: Stage::Reduce, index }
     }
 }
 
@@ -117,10 +111,7 @@ impl FromStr for AttemptId {
     fn from_str(text: &str) -> Result<Self, ParseIdError> {
         let parse = || {
             let (epoch, number) = text.strip_prefix('e')?.split_once('a')?;
-            Some(Self {
-                epoch: Epoch(epoch.parse().ok()?),
-                number: number.parse().ok()?,
-            })
+            Some(Self { epoch: Epoch(epoch.parse().ok()?), number: number.parse().ok()? })
         };
         parse().ok_or_else(|| ParseIdError(text.to_owned()))
     }
@@ -132,10 +123,7 @@ mod tests {
 
     #[test]
     fn an_attempts_name_can_be_read_back() {
-        let id = AttemptId {
-            epoch: Epoch(3),
-            number: 17,
-        };
+        let id = AttemptId { epoch: Epoch(3), number: 17 };
         assert_eq!(id.to_string(), "e3a17");
         assert_eq!("e3a17".parse(), Ok(id));
         for text in ["", "e", "e1", "a1", "e1a", "ea1", "e1a1x", "../e1a1"] {

@@ -140,11 +140,7 @@ impl Job {
             // Workers must keep their outputs until the job's end is durable.
             Phase::Ending | Phase::Publishing => {
                 let known = registers || self.hear(worker);
-                return if known {
-                    Heard::Yes
-                } else {
-                    Heard::Unregistered
-                };
+                return if known { Heard::Yes } else { Heard::Unregistered };
             }
             _ => {}
         }
@@ -193,11 +189,7 @@ impl Job {
         }
         let opening = matches!(self.phase, Phase::Opening);
         self.fence();
-        if opening {
-            Taken::RecoverAgain
-        } else {
-            Taken::Fenced
-        }
+        if opening { Taken::RecoverAgain } else { Taken::Fenced }
     }
 
     /// Reports the result of publishing the output.
@@ -299,11 +291,7 @@ impl Job {
             }
         }
         self.writing = Some((seq, records.clone()));
-        let batch = Batch {
-            epoch: self.epoch,
-            owner: self.owner,
-            records,
-        };
+        let batch = Batch { epoch: self.epoch, owner: self.owner, records };
         self.actions.push_back(Action::Journal { seq, batch });
     }
 
@@ -406,12 +394,7 @@ impl Job {
         if let Some(worker) = self.workers.get_mut(&worker) {
             worker.running.insert(attempt);
         }
-        self.tell(crate::message::Event::Started {
-            attempt,
-            task,
-            worker,
-            purpose,
-        });
+        self.tell(crate::message::Event::Started { attempt, task, worker, purpose });
     }
 
     /// Unregisters a running attempt.

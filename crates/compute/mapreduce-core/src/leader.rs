@@ -53,10 +53,7 @@ impl LeaderTimes {
     #[must_use]
     pub fn planted_like(self, config: &Config) -> Self {
         #[cfg(feature = "planted")]
-        let planted = Self {
-            planted: config.planted,
-            ..self
-        };
+        let planted = Self { planted: config.planted, ..self };
         #[cfg(not(feature = "planted"))]
         let planted = {
             let _: &Config = config;
@@ -146,10 +143,7 @@ impl Leadership {
             owner,
             address,
             times,
-            state: State::Waiting {
-                seen: None,
-                take: None,
-            },
+            state: State::Waiting { seen: None, take: None },
             asked: None,
             ask_at: now,
         }
@@ -168,19 +162,12 @@ impl Leadership {
         }
         let ask = match self.state {
             State::Waiting { take: None, .. } | State::Leading { doubt: true, .. } => Ask::Read,
-            State::Waiting {
-                take: Some(Condition(expected)),
-                ..
-            } => Ask::Write {
-                term: self.term(0),
-                expected,
-            },
-            State::Leading {
-                version, renewed, ..
-            } => Ask::Write {
-                term: self.term(renewed + 1),
-                expected: Some(version),
-            },
+            State::Waiting { take: Some(Condition(expected)), .. } => {
+                Ask::Write { term: self.term(0), expected }
+            }
+            State::Leading { version, renewed, .. } => {
+                Ask::Write { term: self.term(renewed + 1), expected: Some(version) }
+            }
             State::Deposed => return None,
         };
         self.asked = Some(now);
@@ -239,13 +226,7 @@ impl Leadership {
 
     fn while_leading(&mut self, now: Instant, asked: Instant, answer: Answer) {
         let owner = self.owner;
-        let State::Leading {
-            version,
-            renewed,
-            confirmed,
-            doubt,
-        } = &mut self.state
-        else {
+        let State::Leading { version, renewed, confirmed, doubt } = &mut self.state else {
             return;
         };
         match answer {
@@ -266,12 +247,7 @@ impl Leadership {
     }
 
     fn lead(&mut self, version: u64, renewed: u64, asked: Instant) {
-        self.state = State::Leading {
-            version,
-            renewed,
-            confirmed: asked,
-            doubt: false,
-        };
+        self.state = State::Leading { version, renewed, confirmed: asked, doubt: false };
         self.ask_at = asked.after(self.times.renew);
     }
 
@@ -298,22 +274,14 @@ impl Leadership {
             State::Waiting { .. } => self.asked.is_none().then_some(self.ask_at),
             State::Leading { confirmed, .. } => {
                 let gives_up = confirmed.after(self.times.patience);
-                Some(if self.asked.is_some() {
-                    gives_up
-                } else {
-                    gives_up.min(self.ask_at)
-                })
+                Some(if self.asked.is_some() { gives_up } else { gives_up.min(self.ask_at) })
             }
             State::Deposed => None,
         }
     }
 
     fn term(&self, renewed: u64) -> Term {
-        Term {
-            owner: self.owner,
-            address: self.address.clone(),
-            renewed,
-        }
+        Term { owner: self.owner, address: self.address.clone(), renewed }
     }
 
     #[cfg(feature = "planted")]

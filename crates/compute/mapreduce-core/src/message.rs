@@ -54,10 +54,7 @@ pub struct Progress {
 
 impl From<f64> for Progress {
     fn from(part: f64) -> Self {
-        Self {
-            part,
-            ..Self::default()
-        }
+        Self { part, ..Self::default() }
     }
 }
 

@@ -124,9 +124,7 @@ fn check_edges(
             return Err(format!("m{at} has no extent for r{reduce}"));
         };
         if consumed.records != written.records || consumed.digest != written.digest {
-            return Err(format!(
-                "the records r{reduce} read differ from those m{at} wrote for it"
-            ));
+            return Err(format!("the records r{reduce} read differ from those m{at} wrote for it"));
         }
         verdict.shuffled = verdict.shuffled.plus(*written);
         verdict.edges += 1;
@@ -174,17 +172,9 @@ impl Job {
             match winner.report.clone() {
                 Report::Map(done) => {
                     receipt.skipped += done.skipped.len() as u64;
-                    receipt.maps.push(TaskReceipt {
-                        attempt,
-                        worker,
-                        done,
-                    });
+                    receipt.maps.push(TaskReceipt { attempt, worker, done });
                 }
-                Report::Reduce(done) => receipt.reduces.push(TaskReceipt {
-                    attempt,
-                    worker,
-                    done,
-                }),
+                Report::Reduce(done) => receipt.reduces.push(TaskReceipt { attempt, worker, done }),
             }
         }
         #[cfg(feature = "planted")]

@@ -87,28 +87,14 @@ impl Job {
     pub(crate) fn apply(&mut self, record: Record) {
         match record {
             Record::Opened { epoch, owner } => self.apply_opened(epoch, owner),
-            Record::Committed {
-                task,
-                attempt,
-                worker,
-                done,
-            } => {
+            Record::Committed { task, attempt, worker, done } => {
                 if self.has_task(task) {
-                    let winner = Winner {
-                        attempt,
-                        worker,
-                        report: done,
-                    };
+                    let winner = Winner { attempt, worker, report: done };
                     self.apply_committed(task, winner);
                 }
             }
             Record::OutputLost { map, attempt } => self.apply_output_lost(map, attempt),
-            Record::Failed {
-                task,
-                attempt,
-                failure,
-                ..
-            } => {
+            Record::Failed { task, attempt, failure, .. } => {
                 if self.has_task(task) {
                     self.apply_failed(task, attempt, failure);
                 }
@@ -122,17 +108,9 @@ impl Job {
                     self.tell(Event::Skipped { map, record });
                 }
             }
-            Record::Audited {
-                task,
-                attempt,
-                worker,
-                same,
-            } => self.apply_audited(AuditNote {
-                task,
-                attempt,
-                worker,
-                same,
-            }),
+            Record::Audited { task, attempt, worker, same } => {
+                self.apply_audited(AuditNote { task, attempt, worker, same })
+            }
             Record::AuditGivenUp { task } => {
                 if self.has_task(task) {
                     self.task_mut(task).audit = Audit::Settled;
@@ -169,9 +147,7 @@ impl Job {
     fn apply_committed(&mut self, id: TaskId, winner: Winner) {
         let now = self.now;
         let (attempt, worker) = (winner.attempt, winner.worker);
-        self.workers
-            .entry(worker)
-            .or_insert_with(|| Worker::awaited(now));
+        self.workers.entry(worker).or_insert_with(|| Worker::awaited(now));
         let print = winner.report.print();
         let beaten: Vec<_> = {
             let task = self.task_mut(id);
@@ -186,12 +162,7 @@ impl Job {
         };
         self.retired.insert(attempt, id);
         self.send(worker, ToWorker::Accepted { attempt });
-        self.tell(Event::Done {
-            attempt,
-            task: id,
-            worker,
-            how: How::Won,
-        });
+        self.tell(Event::Done { attempt, task: id, worker, how: How::Won });
         for other in beaten {
             self.cancel(other, How::Beaten);
         }
@@ -238,10 +209,7 @@ impl Job {
             self.maps[map as usize].lost = Some(winner);
             if times > self.config.reruns_max {
                 let task = TaskId::map(map);
-                self.end(Outcome::Failed(crate::failure::JobError::OutputLost {
-                    task,
-                    times,
-                }));
+                self.end(Outcome::Failed(crate::failure::JobError::OutputLost { task, times }));
             }
         }
     }

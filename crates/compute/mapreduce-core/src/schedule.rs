@@ -25,11 +25,8 @@ impl Job {
             return;
         }
         // Allow one extra slot, or reduces that wait for a lost map could hold every slot forever.
-        let extra = u32::from(
-            self.attempts
-                .values()
-                .any(|attempt| attempt.task.stage == Stage::Reduce),
-        );
+        let extra =
+            u32::from(self.attempts.values().any(|attempt| attempt.task.stage == Stage::Reduce));
         for index in 0..self.plan.maps {
             if self.maps[index as usize].is_idle()
                 && !self.assign(TaskId::map(index), Purpose::Regular, extra, &[])
@@ -60,10 +57,7 @@ impl Job {
         let Some(worker) = self.room(task, extra, not) else {
             return false;
         };
-        let attempt = AttemptId {
-            epoch: self.epoch,
-            number: self.next_attempt,
-        };
+        let attempt = AttemptId { epoch: self.epoch, number: self.next_attempt };
         self.next_attempt += 1;
         self.enlist(attempt, task, worker, purpose);
         if let Some(assignment) = self.assignment(attempt) {
@@ -90,11 +84,7 @@ impl Job {
             .filter_map(|(id, w)| {
                 let running = u32::try_from(w.running.len()).unwrap_or(u32::MAX);
                 let free = w.slots.saturating_add(extra).saturating_sub(running);
-                let key = (
-                    w.is_benched(self.now),
-                    failed_on.contains(id),
-                    u32::MAX - free,
-                );
+                let key = (w.is_benched(self.now), failed_on.contains(id), u32::MAX - free);
                 (free > 0).then_some((key, *id))
             })
             .min()
@@ -107,9 +97,9 @@ impl Job {
         let sources = match task.stage {
             Stage::Map => Vec::new(),
             Stage::Reduce if !self.maps_are_readable() => return None,
-            Stage::Reduce => (0..self.plan.maps)
-                .filter_map(|map| self.source(map, task.index))
-                .collect(),
+            Stage::Reduce => {
+                (0..self.plan.maps).filter_map(|map| self.source(map, task.index)).collect()
+            }
         };
         Some(Assignment {
             attempt: id,

@@ -72,11 +72,7 @@ impl Worker {
     /// How many times slower than others it has been; 1 when that isn't known.
     pub(crate) fn slow_factor(&self) -> f64 {
         let (count, sum) = self.slowness;
-        if count == 0 {
-            1.0
-        } else {
-            sum / f64::from(count)
-        }
+        if count == 0 { 1.0 } else { sum / f64::from(count) }
     }
 
     pub(crate) fn failed(&mut self, config: &Config, now: Instant) -> bool {
@@ -122,10 +118,7 @@ impl Job {
 
     pub(crate) fn register(&mut self, id: WorkerId, slots: u32, held: &[Held]) {
         let now = self.now;
-        let worker = self
-            .workers
-            .entry(id)
-            .or_insert_with(|| Worker::awaited(now));
+        let worker = self.workers.entry(id).or_insert_with(|| Worker::awaited(now));
         let is_new = !worker.is_connected();
         worker.reach = Reach::Connected { heard: now };
         // A worker with no slots would be waited for forever.
@@ -155,11 +148,7 @@ impl Job {
 
     /// Reconciles one attempt that a registering worker reports.
     fn adopt(&mut self, id: WorkerId, held: &Held) {
-        let Held {
-            attempt,
-            task: name,
-            state,
-        } = *held;
+        let Held { attempt, task: name, state } = *held;
         let valid = self.has_task(name);
         let wins = valid
             && self
@@ -173,10 +162,7 @@ impl Job {
                 .committing
                 .as_ref()
                 .is_some_and(|(committing, _)| *committing == attempt);
-        let known = self
-            .attempts
-            .get(&attempt)
-            .is_some_and(|a| a.worker == id && a.task == name);
+        let known = self.attempts.get(&attempt).is_some_and(|a| a.worker == id && a.task == name);
         if wins {
             self.send(id, ToWorker::Accepted { attempt });
         } else if known {
@@ -220,12 +206,8 @@ impl Job {
             Reach::Awaited { until } => now >= until,
             Reach::Lost => false,
         };
-        let lost: Vec<WorkerId> = self
-            .workers
-            .iter()
-            .filter(|(_, worker)| due(worker))
-            .map(|(id, _)| *id)
-            .collect();
+        let lost: Vec<WorkerId> =
+            self.workers.iter().filter(|(_, worker)| due(worker)).map(|(id, _)| *id).collect();
         for id in lost {
             self.lose_worker(id);
         }
@@ -243,10 +225,7 @@ impl Job {
             self.fail_attempt(attempt, crate::failure::Failure::WorkerLost);
         }
         for map in 0..self.plan.maps {
-            let held = self.maps[map as usize]
-                .winner
-                .as_ref()
-                .is_some_and(|w| w.worker == id);
+            let held = self.maps[map as usize].winner.as_ref().is_some_and(|w| w.worker == id);
             if held {
                 self.lose_output(map);
             }
@@ -257,9 +236,7 @@ impl Job {
     pub(crate) fn release_drained(&mut self) {
         let outputs_needed = !self.outputs_are_consumed();
         let holds = |id: WorkerId| {
-            self.maps
-                .iter()
-                .any(|task| task.winner.as_ref().is_some_and(|w| w.worker == id))
+            self.maps.iter().any(|task| task.winner.as_ref().is_some_and(|w| w.worker == id))
         };
         let ready: Vec<WorkerId> = self
             .workers
@@ -319,11 +296,9 @@ impl Job {
             FromWorker::Status { running } => self.on_status(id, &running),
             FromWorker::Finished { attempt, report } => self.on_finished(id, attempt, report),
             FromWorker::Failed { attempt, failure } => self.on_failed(id, attempt, failure),
-            FromWorker::FetchFailed {
-                attempt,
-                map,
-                source,
-            } => self.on_fetch_failed(id, attempt, map, source),
+            FromWorker::FetchFailed { attempt, map, source } => {
+                self.on_fetch_failed(id, attempt, map, source)
+            }
             FromWorker::Draining => {
                 if let Some(worker) = self.workers.get_mut(&id) {
                     worker.draining = true;

@@ -25,14 +25,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         let pairs = flags.get("--arg").into_iter().flatten();
         let args: Option<Args> = pairs
             .map(|pair| {
-                pair.split_once('=')
-                    .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                pair.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()))
             })
             .collect();
-        FunctionSpec::Builtin {
-            name: name.clone(),
-            args: args.ok_or("--arg NAME=VALUE")?,
-        }
+        FunctionSpec::Builtin { name: name.clone(), args: args.ok_or("--arg NAME=VALUE")? }
     } else {
         FunctionSpec::Streaming(StreamingSpec {
             map: one("--map").ok_or("--job or --map")?.clone(),

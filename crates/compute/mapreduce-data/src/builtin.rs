@@ -27,30 +27,14 @@ type Factory = fn(&Arguments<'_>) -> Result<Arc<dyn Job>, SpecError>;
 
 /// Each job's name, accepted arguments and factory.
 const JOBS: &[(&str, &[&str], Factory)] = &[
-    (
-        "convert",
-        &["delimiter", "null", "output", convert::TYPES],
-        convert::make,
-    ),
+    ("convert", &["delimiter", "null", "output", convert::TYPES], convert::make),
     ("distinct", &[], distinct::make),
     ("grep", &["pattern"], grep::make),
-    (
-        "groupby",
-        &["agg", "by", "delimiter", "null", "output"],
-        groupby::make,
-    ),
+    ("groupby", &["agg", "by", "delimiter", "null", "output"], groupby::make),
     ("inverted-index", &["words"], index::make),
-    (
-        "join",
-        &["delimiter", "how", "key", "null", "on", "output"],
-        join::make,
-    ),
+    ("join", &["delimiter", "how", "key", "null", "on", "output"], join::make),
     ("sort", &["boundaries"], sort::make),
-    (
-        "top",
-        &["by", "delimiter", "n", "null", "order", "output"],
-        top::make,
-    ),
+    ("top", &["by", "delimiter", "n", "null", "order", "output"], top::make),
     ("wordcount", &["words"], wordcount::make),
 ];
 
@@ -63,10 +47,7 @@ pub(crate) fn resolve(name: &str, args: &Args) -> Result<Arc<dyn Job>, SpecError
     let found = JOBS.iter().find(|(known, ..)| *known == name);
     let Some((job, known, factory)) = found else {
         let known: Vec<&str> = JOBS.iter().map(|(name, ..)| *name).collect();
-        return Err(SpecError::Unknown {
-            name: name.to_owned(),
-            known: known.join(", "),
-        });
+        return Err(SpecError::Unknown { name: name.to_owned(), known: known.join(", ") });
     };
     let settings = [settings::HEADER, settings::PLAN, settings::MAP_ONLY];
     let is_known = |arg: &str| known.contains(&arg) || settings.contains(&arg);
@@ -95,8 +76,6 @@ impl Arguments<'_> {
 
 /// Decodes a count: 8 bytes, little-endian.
 fn count_of(value: &[u8]) -> Result<u64, UserError> {
-    let bytes = value
-        .try_into()
-        .map_err(|_| UserError::new("a count must have 8 bytes"))?;
+    let bytes = value.try_into().map_err(|_| UserError::new("a count must have 8 bytes"))?;
     Ok(u64::from_le_bytes(bytes))
 }

@@ -45,9 +45,7 @@ impl Counters {
 
     /// Iterates over the counters, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, i64)> {
-        self.values
-            .iter()
-            .map(|(key, value)| (key.as_str(), *value))
+        self.values.iter().map(|(key, value)| (key.as_str(), *value))
     }
 
     /// Whether there are none.

@@ -129,9 +129,7 @@ impl StreamDigest {
     /// The digest of an empty stream.
     #[must_use]
     pub fn new() -> Self {
-        Self {
-            hasher: Box::new(Xxh3::new()),
-        }
+        Self { hasher: Box::new(Xxh3::new()) }
     }
 
     /// Adds the next bytes.

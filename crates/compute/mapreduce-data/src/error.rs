@@ -64,10 +64,7 @@ pub enum InputError {
 
 impl InputError {
     pub(crate) fn io(location: &str, source: io::Error) -> Self {
-        Self::Io {
-            location: location.to_owned(),
-            source,
-        }
+        Self::Io { location: location.to_owned(), source }
     }
 
     /// A suggested remedy, if any.
@@ -252,9 +249,7 @@ pub enum TaskError {
 }
 
 fn at(record: Option<u64>) -> String {
-    record.map_or_else(String::new, |record| {
-        format!(" on the record at byte {record}")
-    })
+    record.map_or_else(String::new, |record| format!(" on the record at byte {record}"))
 }
 
 impl From<Cancelled> for TaskError {
@@ -274,18 +269,11 @@ impl From<StorageError> for TaskError {
 
 impl TaskError {
     pub(crate) const fn user(source: UserError) -> Self {
-        Self::User {
-            record: None,
-            source,
-        }
+        Self::User { record: None, source }
     }
 
     pub(crate) fn disk(path: &Path, action: &'static str, source: io::Error) -> Self {
-        Self::Disk {
-            path: path.to_path_buf(),
-            action,
-            source,
-        }
+        Self::Disk { path: path.to_path_buf(), action, source }
     }
 }
 

@@ -35,10 +35,7 @@ pub fn extent(bytes: &[u8]) {
     let mut again = Cursor::in_memory(written, Check::Digest);
     for (key, value) in &pairs {
         assert!(again.advance().expect("it was just written"));
-        assert_eq!(
-            (again.key(), again.value()),
-            (key.as_slice(), value.as_slice())
-        );
+        assert_eq!((again.key(), again.value()), (key.as_slice(), value.as_slice()));
     }
     if !pairs.is_empty() {
         assert!(!again.advance().expect("it was just written"));
@@ -203,12 +200,8 @@ pub fn inputs(bytes: &[u8]) {
         return;
     };
     let len = text.len() as u64;
-    for compression in [
-        Compression::Gzip,
-        Compression::Zstd,
-        Compression::Lz4,
-        Compression::Bzip2,
-    ] {
+    for compression in [Compression::Gzip, Compression::Zstd, Compression::Lz4, Compression::Bzip2]
+    {
         let source = unpack(compression, Box::new(Bytes::new(text.to_vec())));
         if let Ok(source) = source {
             let mut unpacked = Vec::new();
@@ -245,11 +238,7 @@ pub fn inputs(bytes: &[u8]) {
         let mut starts = all.iter().map(|(start, _)| *start);
         cut = starts.find(|start| *start >= cut).unwrap_or(len);
     }
-    let part = |start, end| Split {
-        start,
-        len: end - start,
-        ..whole.clone()
-    };
+    let part = |start, end| Split { start, len: end - start, ..whole.clone() };
     let mut parts = records(text, &part(0, cut)).expect("it was just read");
     let mut rest = reader(text, &part(cut, len)).expect("it was just read");
     if cut > 0 {

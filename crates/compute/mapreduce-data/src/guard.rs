@@ -40,6 +40,5 @@ fn text_of(payload: &(dyn Any + Send)) -> String {
         return (*text).to_owned();
     }
     let text = payload.downcast_ref::<String>();
-    text.cloned()
-        .unwrap_or_else(|| "without a message".to_owned())
+    text.cloned().unwrap_or_else(|| "without a message".to_owned())
 }

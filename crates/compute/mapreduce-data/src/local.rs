@@ -133,10 +133,7 @@ impl<'a> LocalSource<'a> {
     /// The source of one partition; `maps` are all map tasks by number.
     #[must_use]
     pub fn new(partition: u32, maps: &'a [MapOutput]) -> Self {
-        Self {
-            partition,
-            maps: (0..).zip(maps),
-        }
+        Self { partition, maps: (0..).zip(maps) }
     }
 }
 
@@ -147,11 +144,7 @@ impl ShuffleSource for LocalSource<'_> {
             if extent.len > 0 {
                 let body = open_at(&map.file, extent.offset, extent.len);
                 let body = body.map_err(|error| (map_task, SourceError::Io(error)))?;
-                return Ok(Some(Fetched {
-                    map_task,
-                    extent,
-                    body: Body::Read(Box::new(body)),
-                }));
+                return Ok(Some(Fetched { map_task, extent, body: Body::Read(Box::new(body)) }));
             }
         }
         Ok(None)

@@ -45,24 +45,16 @@ pub(crate) fn run(
     Progress::add(&progress.total_bytes, bytes);
     let mut collector = Collector::new(task, &context, progress);
     let mut state = State::default();
-    let result = read_all(
-        task,
-        &splits,
-        &mut collector,
-        &context,
-        progress,
-        &mut state,
-    );
+    let result = read_all(task, &splits, &mut collector, &context, progress, &mut state);
     if let Err(error) = result {
         return Err(match error {
             TaskError::User { source, .. } => {
                 if cancel.is_cancelled() {
                     return Err(TaskError::Cancelled);
                 }
-                collector.take_failure().unwrap_or(TaskError::User {
-                    record: state.position,
-                    source,
-                })
+                collector
+                    .take_failure()
+                    .unwrap_or(TaskError::User { record: state.position, source })
             }
             other => other,
         });
@@ -95,10 +87,7 @@ fn read_all(
     state: &mut State,
 ) -> Result<(), TaskError> {
     for alike in splits.chunk_by(|one, other| one.format == other.format) {
-        let block_mapper = task
-            .job
-            .block_mapper(&alike[0].format)
-            .filter(|_| task.skip.is_empty());
+        let block_mapper = task.job.block_mapper(&alike[0].format).filter(|_| task.skip.is_empty());
         if let Some(mapper) = block_mapper {
             by_blocks(mapper, alike, collector, context, progress, state)?;
             continue;
@@ -110,12 +99,7 @@ fn read_all(
                 Some(mapper) => mapper,
                 None => task.job.split_mapper(split, context)?,
             };
-            let reading = Reading {
-                task,
-                split,
-                context,
-                progress,
-            };
+            let reading = Reading { task, split, context, progress };
             reading.run(&mut *mapper, collector, state)?;
             match alike.get(at + 1) {
                 Some(next) if mapper.continue_with(next)? => reused = Some(mapper),
@@ -139,10 +123,7 @@ fn count_notes(split: &Split, reader: &Reader, out: &mut dyn Emit) {
 /// Validates the parameters that map and reduce tasks share.
 pub(crate) fn check_numbers(partitions: u32, memory_bytes: u64) -> Result<(), TaskError> {
     if partitions == 0 || partitions > limits::PARTITIONS_MAX {
-        let text = format!(
-            "{partitions} partitions: must be 1 to {}",
-            limits::PARTITIONS_MAX
-        );
+        let text = format!("{partitions} partitions: must be 1 to {}", limits::PARTITIONS_MAX);
         return Err(SpecError::Task(text).into());
     }
     if memory_bytes < limits::MEMORY_BYTES_MIN {
@@ -241,10 +222,7 @@ impl Reading<'_> {
         let (number, before) = (state.digests.len(), state.bytes);
         while let Some(batch) = batches.next()? {
             self.context.cancel.check()?;
-            let (first, emitted) = (
-                input::position_of(number, batch.position),
-                collector.emitted,
-            );
+            let (first, emitted) = (input::position_of(number, batch.position), collector.emitted);
             let end = first + batch.rows as u64;
             let row = |name: u64| usize::try_from(name - first).expect("it is in the batch");
             let mut start = 0;

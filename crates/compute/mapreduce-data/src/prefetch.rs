@@ -1,8 +1,5 @@
 //! CPU cache prefetching.
-#![expect(
-    unsafe_code,
-    reason = "the instruction is only reachable through an intrinsic"
-)]
+#![expect(unsafe_code, reason = "the instruction is only reachable through an intrinsic")]
 
 /// Prefetches the cache line of `items[at]`, if there is such an item.
 #[inline]

@@ -55,10 +55,7 @@ pub(crate) fn run(
             return Err(TaskError::Cancelled);
         }
         let failure = groups.failure.take().or_else(|| out.take_failure());
-        return Err(failure.unwrap_or(TaskError::User {
-            record: None,
-            source,
-        }));
+        return Err(failure.unwrap_or(TaskError::User { record: None, source }));
     }
     let keys = groups.keys;
     let cursors = groups.merge.into_cursors();
@@ -92,10 +89,7 @@ fn reduce_groups(
     guard::call(|| {
         let mut key = Vec::new();
         while groups.next_key(&mut key)? {
-            let mut group = Group {
-                groups: &mut *groups,
-                key: &key,
-            };
+            let mut group = Group { groups: &mut *groups, key: &key };
             reducer.reduce(&key, &mut group, out)?;
             group.skip_rest()?;
         }

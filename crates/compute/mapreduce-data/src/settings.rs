@@ -20,16 +20,8 @@ pub const COUNT_KEYS: &str = "mapreduce_job_count_keys";
 pub(crate) const PLAN: &str = "mapreduce_input_plan";
 
 /// Every setting.
-pub(crate) const ALL: [&str; 8] = [
-    HEADER,
-    ROWS,
-    FILES,
-    MAP_ONLY,
-    SECONDARY_SORT,
-    REUSE_MAPPER,
-    COUNT_KEYS,
-    PLAN,
-];
+pub(crate) const ALL: [&str; 8] =
+    [HEADER, ROWS, FILES, MAP_ONLY, SECONDARY_SORT, REUSE_MAPPER, COUNT_KEYS, PLAN];
 
 /// The directory for side files, inside an attempt's directory.
 pub const FILES_DIRECTORY: &str = "files";

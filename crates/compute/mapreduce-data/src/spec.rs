@@ -153,9 +153,7 @@ impl FunctionSpec {
     /// Whether the job has any of the [`settings`].
     #[must_use]
     pub fn has_settings(&self) -> bool {
-        settings::ALL
-            .iter()
-            .any(|name| self.setting(name).is_some())
+        settings::ALL.iter().any(|name| self.setting(name).is_some())
     }
 
     /// The same job with one of the [`settings`].
@@ -207,9 +205,7 @@ pub(crate) fn plan_args(plan: &impl Serialize) -> Args {
 
 /// The plan in a job's arguments, once it has been planned.
 pub(crate) fn read_plan<T: DeserializeOwned>(args: &Args) -> Result<Option<T>, SpecError> {
-    let plan = args
-        .get(settings::PLAN)
-        .map(|json| serde_json::from_str(json));
+    let plan = args.get(settings::PLAN).map(|json| serde_json::from_str(json));
     let invalid = |error| SpecError::Task(format!("the job's plan is invalid: {error}"));
     plan.transpose().map_err(invalid)
 }

@@ -58,11 +58,7 @@ pub struct CsvOptions {
 
 impl Default for CsvOptions {
     fn default() -> Self {
-        Self {
-            delimiter: b',',
-            header: false,
-            multiline: true,
-        }
+        Self { delimiter: b',', header: false, multiline: true }
     }
 }
 
@@ -116,12 +112,7 @@ pub struct InputOptions {
 
 impl Default for InputOptions {
     fn default() -> Self {
-        Self {
-            format: None,
-            split_bytes: 64 << 20,
-            splits_min: 1,
-            encoding: Encoding::Auto,
-        }
+        Self { format: None, split_bytes: 64 << 20, splits_min: 1, encoding: Encoding::Auto }
     }
 }
 
@@ -157,10 +148,7 @@ mod tests {
     fn other_releases_read_csv_by_lines() {
         let csv = CsvOptions::default();
         let json = serde_json::to_string(&csv).unwrap();
-        assert_eq!(
-            json,
-            r#"{"delimiter":44,"header":false,"multiline":false,"quoted_ends":true}"#
-        );
+        assert_eq!(json, r#"{"delimiter":44,"header":false,"multiline":false,"quoted_ends":true}"#);
         assert_eq!(serde_json::from_str::<CsvOptions>(&json).unwrap(), csv);
         let before = |multiline: bool| {
             let json = format!(r#"{{"delimiter":44,"header":false,"multiline":{multiline}}}"#);

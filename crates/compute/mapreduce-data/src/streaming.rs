@@ -53,9 +53,7 @@ pub(crate) fn resolve(spec: &StreamingSpec) -> Result<Arc<dyn Job>, SpecError> {
     let words = |command: &Option<String>| command.as_deref().map(command_line::split).transpose();
     let maps = map_tasks(&spec.env)?;
     if maps.is_some() && (spec.reduce.is_some() || spec.combine.is_some()) {
-        return Err(SpecError::Task(
-            "a map-only job has no reducer or combiner".to_owned(),
-        ));
+        return Err(SpecError::Task("a map-only job has no reducer or combiner".to_owned()));
     }
     let order = spec.env.get(settings::SECONDARY_SORT);
     if order.is_some() && (maps.is_some() || spec.combine.is_some()) {
@@ -84,8 +82,7 @@ pub(crate) fn resolve(spec: &StreamingSpec) -> Result<Arc<dyn Job>, SpecError> {
 /// The value of [`settings::MAP_ONLY`].
 pub(crate) fn map_tasks(args: &Args) -> Result<Option<u32>, SpecError> {
     let maps = args.get(settings::MAP_ONLY).map(|text| text.parse());
-    maps.transpose()
-        .map_err(|error| SpecError::Task(format!("{}: {error}", settings::MAP_ONLY)))
+    maps.transpose().map_err(|error| SpecError::Task(format!("{}: {error}", settings::MAP_ONLY)))
 }
 
 /// Splits a line into key and value at its first tab.
@@ -118,10 +115,7 @@ impl Streaming {
 
     fn pipe(&self, command: &[String], context: &TaskContext) -> Pipe {
         let mut env = self.env.clone();
-        env.insert(
-            "mapreduce_task_partition".to_owned(),
-            context.task.to_string(),
-        );
+        env.insert("mapreduce_task_partition".to_owned(), context.task.to_string());
         env.insert(
             "mapreduce_job_reduces".to_owned(),
             self.map_only.map_or(context.partitions, |_| 0).to_string(),
@@ -132,10 +126,7 @@ impl Streaming {
             context: context.clone(),
             program: None,
             feed: Feed::default(),
-            reused: self
-                .env
-                .contains_key(settings::REUSE_MAPPER)
-                .then(|| Arc::clone(&self.input)),
+            reused: self.env.contains_key(settings::REUSE_MAPPER).then(|| Arc::clone(&self.input)),
             keying: match (self.map_only, self.order) {
                 (Some(_), _) => Keying::Task(context.task.to_be_bytes()),
                 (None, Some(order)) => Keying::Ranked(order),
@@ -163,8 +154,7 @@ impl Job for Streaming {
         let fits = |line: &&Vec<u8>| line.len() <= COLUMNS_BYTES_MAX && !line.contains(&0);
         if let Some(line) = pipe.feed.columns.as_ref().filter(fits) {
             let line = String::from_utf8_lossy(line).into_owned();
-            pipe.env
-                .insert("mapreduce_map_input_columns".to_owned(), line);
+            pipe.env.insert("mapreduce_map_input_columns".to_owned(), line);
         }
         Ok(self.boxed(pipe))
     }
@@ -190,10 +180,7 @@ impl Job for Streaming {
     }
 
     fn run_combiner(&self, context: &TaskContext) -> Result<Option<Box<dyn Reducer>>, UserError> {
-        let pipe = self
-            .combine
-            .as_ref()
-            .map(|command| self.pipe(command, context));
+        let pipe = self.combine.as_ref().map(|command| self.pipe(command, context));
         Ok(pipe.map(|pipe| Box::new(pipe) as Box<dyn Reducer>))
     }
 }
@@ -283,9 +270,7 @@ impl Mapper for Pipe {
         let Some(row) = row.map_err(UserError::Input)? else {
             return Ok(());
         };
-        let line = dialect
-            .row(schema.names(), &row)
-            .map_err(UserError::Input)?;
+        let line = dialect.row(schema.names(), &row).map_err(UserError::Input)?;
         self.send(&[&line, b"\n"], pairs)
     }
 

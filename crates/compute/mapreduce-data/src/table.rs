@@ -143,10 +143,7 @@ impl Schema {
                 true => "",
                 false => " (no header row was found; if there is one, pass --header skip)",
             };
-            format!(
-                "there is no column `{wanted}`; the columns are [{}]{hint}",
-                names.join(", ")
-            )
+            format!("there is no column `{wanted}`; the columns are [{}]{hint}", names.join(", "))
         })
     }
 
@@ -174,10 +171,7 @@ impl Schema {
     pub fn find_key(&self, wanted: &str) -> Result<usize, String> {
         let index = self.find(wanted)?;
         match self.gaps.iter().find(|(column, _)| *column == index) {
-            Some((_, file)) => Err(format!(
-                "{file} has no column `{}`",
-                self.columns[index].name
-            )),
+            Some((_, file)) => Err(format!("{file} has no column `{}`", self.columns[index].name)),
             None => Ok(index),
         }
     }

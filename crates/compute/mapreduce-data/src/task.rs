@@ -124,10 +124,7 @@ pub struct OutputOptions {
 
 impl Default for OutputOptions {
     fn default() -> Self {
-        Self {
-            separator: b'\t',
-            durability: Durability::Synced,
-        }
+        Self { separator: b'\t', durability: Durability::Synced }
     }
 }
 
@@ -190,20 +187,11 @@ impl<'a> Located<'a> {
     pub fn into_fetched(self) -> Result<Fetched<'a>, (u32, SourceError)> {
         match self {
             Self::Fetched(fetched) => Ok(fetched),
-            Self::InFile {
-                map_task,
-                extent,
-                mut file,
-                start,
-            } => {
+            Self::InFile { map_task, extent, mut file, start } => {
                 let sought = file.seek(SeekFrom::Start(start));
                 sought.map_err(|error| (map_task, SourceError::Io(error)))?;
                 let body = Body::Read(Box::new(file.take(extent.len)));
-                Ok(Fetched {
-                    map_task,
-                    extent,
-                    body,
-                })
+                Ok(Fetched { map_task, extent, body })
             }
         }
     }

@@ -112,21 +112,13 @@ impl Datum for f64 {
     fn encode(&self, into: &mut Vec<u8>) {
         // IEEE 754's total order.
         let bits = self.to_bits();
-        let ordered = if bits >> 63 == 0 {
-            bits | 1 << 63
-        } else {
-            !bits
-        };
+        let ordered = if bits >> 63 == 0 { bits | 1 << 63 } else { !bits };
         ordered.encode(into);
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
         let ordered = u64::decode(bytes)?;
-        let bits = if ordered >> 63 == 1 {
-            ordered & !(1 << 63)
-        } else {
-            !ordered
-        };
+        let bits = if ordered >> 63 == 1 { ordered & !(1 << 63) } else { !ordered };
         Some(Self::from_bits(bits))
     }
 }
@@ -253,11 +245,7 @@ struct Functions<T> {
 
 impl<T> Functions<T> {
     fn new(job: &Arc<T>) -> Self {
-        Self {
-            job: Arc::clone(job),
-            key: Vec::new(),
-            value: Vec::new(),
-        }
+        Self { job: Arc::clone(job), key: Vec::new(), value: Vec::new() }
     }
 }
 
@@ -267,21 +255,14 @@ fn decoded<D: Datum>(bytes: &[u8]) -> Result<D, UserError> {
 
 impl<T: TypedJob> Mapper for Functions<T> {
     fn map(&mut self, record: &Record<'_>, out: &mut dyn Emit) -> Result<(), UserError> {
-        let mut pairs = Pairs {
-            out,
-            key: &mut self.key,
-            value: &mut self.value,
-            job: PhantomData,
-        };
+        let mut pairs = Pairs { out, key: &mut self.key, value: &mut self.value, job: PhantomData };
         self.job.map(record, &mut pairs)
     }
 }
 
 impl<T: TypedJob> Combiner for Functions<T> {
     fn merge(&mut self, key: &[u8], into: &mut Vec<u8>, value: &[u8]) -> Result<(), UserError> {
-        let merged = self
-            .job
-            .combine(&decoded(key)?, decoded(into)?, decoded(value)?);
+        let merged = self.job.combine(&decoded(key)?, decoded(into)?, decoded(value)?);
         into.clear();
         merged.encode(into);
         Ok(())
@@ -312,9 +293,7 @@ impl<T: TypedJob> Reducer for Functions<T> {
                 None
             })
         };
-        let result = self
-            .job
-            .reduce(decoded(key)?, &mut core::iter::from_fn(&mut next), out);
+        let result = self.job.reduce(decoded(key)?, &mut core::iter::from_fn(&mut next), out);
         failure.map_or(result, Err)
     }
 }
@@ -334,21 +313,10 @@ mod tests {
         let signed = [i64::MIN, -1, 0, 1, i64::MAX];
         assert!(signed.map(|n| bytes(&n)).is_sorted());
         assert_eq!(signed.map(|n| i64::decode(&bytes(&n)).unwrap()), signed);
-        let floats = [
-            f64::NEG_INFINITY,
-            -1.5,
-            -0.0,
-            0.0,
-            1e-300,
-            2.0,
-            f64::INFINITY,
-        ];
+        let floats = [f64::NEG_INFINITY, -1.5, -0.0, 0.0, 1e-300, 2.0, f64::INFINITY];
         assert!(floats.map(|n| bytes(&n)).is_sorted());
         for float in floats {
-            assert_eq!(
-                f64::decode(&bytes(&float)).unwrap().to_bits(),
-                float.to_bits()
-            );
+            assert_eq!(f64::decode(&bytes(&float)).unwrap().to_bits(), float.to_bits());
         }
         assert_eq!(u64::decode(&[1, 2]), None);
         assert_eq!(String::decode(&[0xff]), None);

@@ -21,16 +21,10 @@ pub(crate) fn check(
     }
     store.check_journal()?;
     match outcome {
-        None => Err(Violation::new(
-            "every job ends",
-            "no coordinator saw the end",
-        )),
+        None => Err(Violation::new("every job ends", "no coordinator saw the end")),
         Some(Outcome::Succeeded) => match &store.published {
             Some((_, receipt, output)) => check_output(scenario, receipt, output),
-            None => Err(Violation::new(
-                "success means output",
-                "nothing is published",
-            )),
+            None => Err(Violation::new("success means output", "nothing is published")),
         },
         Some(Outcome::Failed(JobError::NonDeterministic { .. }))
             if scenario.input.unsteady.is_some() =>
@@ -70,11 +64,8 @@ fn check_output(
         let detail = format!("{merged:?} instead of {expected:?}");
         return Err(Violation::new("the sequential run's result", detail));
     }
-    let got: std::collections::BTreeMap<_, _> = receipt
-        .counters
-        .iter()
-        .filter(|(_, value)| **value != 0)
-        .collect();
+    let got: std::collections::BTreeMap<_, _> =
+        receipt.counters.iter().filter(|(_, value)| **value != 0).collect();
     let want: std::collections::BTreeMap<_, _> =
         counters.iter().filter(|(_, value)| **value != 0).collect();
     if got != want {

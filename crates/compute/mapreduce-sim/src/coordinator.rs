@@ -99,11 +99,7 @@ impl Coordinator {
                     job.on_published(now, result);
                 }
             }
-            Message::Say {
-                worker,
-                epoch,
-                body,
-            } => {
+            Message::Say { worker, epoch, body } => {
                 let Some(job) = &mut self.job else {
                     return;
                 };
@@ -144,12 +140,8 @@ impl Coordinator {
 
     /// Handles a worker's detected disconnection.
     pub(crate) fn on_disconnected(&mut self, context: &mut Context<'_, Message>, node: NodeId) {
-        let gone: Vec<WorkerId> = self
-            .nodes
-            .iter()
-            .filter(|(_, at)| **at == node)
-            .map(|(worker, _)| *worker)
-            .collect();
+        let gone: Vec<WorkerId> =
+            self.nodes.iter().filter(|(_, at)| **at == node).map(|(worker, _)| *worker).collect();
         if let Some(job) = &mut self.job {
             for worker in gone {
                 job.on_disconnected(context.now, worker);
@@ -226,14 +218,7 @@ impl Coordinator {
         }
         if let (Some((ask, receipt)), Some(job)) = (self.publishing.clone(), &self.job) {
             let epoch = job.epoch();
-            context.send(
-                STORE,
-                Message::Publish {
-                    ask,
-                    epoch,
-                    receipt,
-                },
-            );
+            context.send(STORE, Message::Publish { ask, epoch, receipt });
         }
     }
 
@@ -246,11 +231,8 @@ impl Coordinator {
             match action {
                 Action::Send { worker, message } => {
                     if let Some(node) = self.nodes.get(&worker) {
-                        let order = Message::Order {
-                            epoch,
-                            body: message,
-                            nodes: self.nodes.clone(),
-                        };
+                        let order =
+                            Message::Order { epoch, body: message, nodes: self.nodes.clone() };
                         context.send(*node, order);
                     }
                 }
@@ -264,14 +246,7 @@ impl Coordinator {
                     let ask = context.prng.next_u64();
                     self.asked = context.now;
                     self.publishing = Some((ask, receipt.clone()));
-                    context.send(
-                        STORE,
-                        Message::Publish {
-                            ask,
-                            epoch,
-                            receipt,
-                        },
-                    );
+                    context.send(STORE, Message::Publish { ask, epoch, receipt });
                 }
                 Action::Remove { attempt, task } => {
                     let name = file_name(task, attempt);

@@ -29,14 +29,8 @@ fn hash(word: Word) -> u128 {
 }
 
 pub(crate) fn tally(words: &[Word]) -> Tally {
-    let digest = words
-        .iter()
-        .fold(Digest(0), |sum, w| sum.plus(Digest(hash(*w))));
-    Tally {
-        records: words.len() as u64,
-        bytes: words.len() as u64 * 4,
-        digest,
-    }
+    let digest = words.iter().fold(Digest(0), |sum, w| sum.plus(Digest(hash(*w))));
+    Tally { records: words.len() as u64, bytes: words.len() as u64 * 4, digest }
 }
 
 /// Executes a map; an error names the bad record.
@@ -82,11 +76,7 @@ pub(crate) fn reduce(parts: &BTreeMap<u32, Vec<Word>>, file: String) -> (ReduceD
     }
     let consumed = parts.iter().map(|(map, words)| {
         let tally = tally(words);
-        Consumed {
-            map: *map,
-            records: tally.records,
-            digest: tally.digest,
-        }
+        Consumed { map: *map, records: tally.records, digest: tally.digest }
     });
     let mut digest = Digest(0);
     for (word, count) in &counts {
@@ -94,11 +84,7 @@ pub(crate) fn reduce(parts: &BTreeMap<u32, Vec<Word>>, file: String) -> (ReduceD
     }
     let keys = i64::try_from(counts.len()).unwrap_or(0);
     let done = ReduceDone {
-        output: Tally {
-            records: counts.len() as u64,
-            bytes: counts.len() as u64 * 8,
-            digest,
-        },
+        output: Tally { records: counts.len() as u64, bytes: counts.len() as u64 * 8, digest },
         file,
         consumed: consumed.collect(),
         counters: BTreeMap::from([("keys".to_owned(), keys)]),

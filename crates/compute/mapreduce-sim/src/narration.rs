@@ -47,10 +47,7 @@ pub(crate) fn task_cell(task: TaskId, is_final: bool) -> Cell {
 
 pub(crate) fn coordinator_view(job: Option<&Job>) -> View {
     let Some(job) = job.map(Job::view) else {
-        return View {
-            role: "standby",
-            ..View::default()
-        };
+        return View { role: "standby", ..View::default() };
     };
     let attempts = job.attempts.iter();
     View {
@@ -72,23 +69,15 @@ pub(crate) fn store_view(store: &Store) -> View {
         format!("files {}", store.files.len()),
     ];
     facts.extend((store.published.as_ref()).map(|_| "output published".to_owned()));
-    View {
-        role: "storage",
-        facts,
-        ..View::default()
-    }
+    View { role: "storage", facts, ..View::default() }
 }
 
 pub(crate) fn message(message: &Message) -> String {
     match message {
-        Message::Order {
-            body: ToWorker::Assign(assignment),
-            ..
-        } => format!("assign ({})", task_name(assignment.task)),
-        Message::Say {
-            body: FromWorker::Status { .. },
-            ..
-        } => "heartbeat".to_owned(),
+        Message::Order { body: ToWorker::Assign(assignment), .. } => {
+            format!("assign ({})", task_name(assignment.task))
+        }
+        Message::Say { body: FromWorker::Status { .. }, .. } => "heartbeat".to_owned(),
         Message::Alive(_) => "heartbeat-reply".to_owned(),
         Message::Lead { .. } => "leader-lease".to_owned(),
         Message::LeadAnswer { .. } => "leader-lease-reply".to_owned(),
@@ -106,12 +95,7 @@ pub(crate) fn event(event: &Event, nodes: &BTreeMap<WorkerId, NodeId>) -> Option
         Event::Joined(id) => return Some((Topic::Detail, format!("registers {}", worker(id)))),
         Event::Lost(id) => format!("declares {} dead", worker(id)),
         Event::Benched(id) => format!("avoids {} after repeated failures", worker(id)),
-        Event::Started {
-            task,
-            worker: id,
-            purpose,
-            ..
-        } => {
+        Event::Started { task, worker: id, purpose, .. } => {
             let copy = match purpose {
                 Purpose::Regular => "",
                 Purpose::Backup => "a speculative copy of ",
@@ -119,12 +103,7 @@ pub(crate) fn event(event: &Event, nodes: &BTreeMap<WorkerId, NodeId>) -> Option
             };
             format!("assigns {copy}{} to {}", task_name(*task), worker(id))
         }
-        Event::Done {
-            task,
-            worker: id,
-            how,
-            ..
-        } => {
+        Event::Done { task, worker: id, how, .. } => {
             let attempt = format!("{} on {}", task_name(*task), worker(id));
             match how {
                 How::Won => format!("commits the output of {attempt}"),

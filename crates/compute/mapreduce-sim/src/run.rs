@@ -76,9 +76,7 @@ pub fn record(scenario: &Scenario) -> Run {
     let mut job_ended = None;
     let driven = catch(|| drive(scenario, &mut world, &mut job_ended).map_err(|it| it.violation));
     let is_late = driven.as_ref().is_err_and(|it| it.property != JOBS_SUCCEED);
-    let ended = job_ended
-        .filter(|_| !is_late)
-        .unwrap_or_else(|| world.now());
+    let ended = job_ended.filter(|_| !is_late).unwrap_or_else(|| world.now());
     let mut replay = world.take_replay();
     replay.truncate(ended);
     let verdict = driven.map(|summary| {
@@ -92,12 +90,7 @@ pub fn record(scenario: &Scenario) -> Run {
             "A map function was not deterministic, so the job failed and published nothing.".into()
         }
     });
-    Run {
-        setup: narration::setup(scenario),
-        replay,
-        ended,
-        verdict,
-    }
+    Run { setup: narration::setup(scenario), replay, ended, verdict }
 }
 
 fn drive(
@@ -145,10 +138,7 @@ fn drive(
 
 fn build(scenario: &Scenario) -> World<Node, Task> {
     let network = NetworkOptions {
-        delay: Delay::Tail {
-            min: Duration::from_micros(200),
-            mean: Duration::from_millis(3),
-        },
+        delay: Delay::Tail { min: Duration::from_micros(200), mean: Duration::from_millis(3) },
         loss_per_mille: scenario.loss_per_mille,
         duplicate_per_mille: scenario.duplicate_per_mille,
         long_reorder: None,
@@ -162,10 +152,7 @@ fn build(scenario: &Scenario) -> World<Node, Task> {
         recording: Recording::Last(80),
     };
     let mut world = World::new(scenario.seed, options);
-    let start = |kind| Start {
-        scenario: scenario.clone(),
-        kind,
-    };
+    let start = |kind| Start { scenario: scenario.clone(), kind };
     world.add_host(STORE, start(Kind::Store));
     for node in COORDINATORS {
         world.add_host(node, start(Kind::Coordinator));
@@ -262,10 +249,7 @@ fn check_epoch(
         return Ok(());
     }
     let detail = format!("{node} follows {epoch}, which no coordinator has opened");
-    Err(Violation::new(
-        "only who has opened the journal speaks",
-        detail,
-    ))
+    Err(Violation::new("only who has opened the journal speaks", detail))
 }
 
 /// Kills the first coordinator when the chosen batch has arrived, and starts it again.
@@ -290,11 +274,7 @@ fn conclude(
     outcome: Option<&Outcome>,
 ) -> Result<Summary, Box<Failure>> {
     let Some(Node::Store(store)) = world.process(STORE) else {
-        return fail(
-            scenario,
-            world,
-            Violation::new("the store stays", "it is gone"),
-        );
+        return fail(scenario, world, Violation::new("the store stays", "it is gone"));
     };
     if let Err(violation) = check(scenario, store, outcome) {
         return fail(scenario, world, violation);
@@ -316,15 +296,12 @@ fn fail(
     world: &World<Node, Task>,
     violation: Violation,
 ) -> Result<Summary, Box<Failure>> {
-    let views = world
-        .processes()
-        .filter_map(|(node, process)| match process {
-            Node::Coordinator(coordinator) => Some(format!(
-                "{node}: {:#?}",
-                coordinator.job.as_ref().map(mapreduce_core::Job::view)
-            )),
-            _ => None,
-        });
+    let views = world.processes().filter_map(|(node, process)| match process {
+        Node::Coordinator(coordinator) => {
+            Some(format!("{node}: {:#?}", coordinator.job.as_ref().map(mapreduce_core::Job::view)))
+        }
+        _ => None,
+    });
     let views: Vec<String> = views.collect();
     Err(Box::new(Failure {
         system: "mapreduce",

@@ -137,10 +137,7 @@ impl Scenario {
                 bad: Vec::new(),
                 unsteady: None,
             },
-            config: Config {
-                audit_permille: 0,
-                ..Config::default()
-            },
+            config: Config { audit_permille: 0, ..Config::default() },
             workers: 3,
             slots: 1,
             slowness: vec![1, 1, 30],
@@ -217,12 +214,7 @@ fn draw_input(prng: &mut Prng) -> Input {
     if maps > 0 && prng.below(10) == 0 {
         unsteady = Some(small(prng, 0, maps - 1));
     }
-    Input {
-        splits,
-        reduces,
-        bad,
-        unsteady,
-    }
+    Input { splits, reduces, bad, unsteady }
 }
 
 fn draw_config(prng: &mut Prng) -> Config {

@@ -71,11 +71,7 @@ impl Store {
             Message::RemoveFile { name } => {
                 self.files.remove(&name);
             }
-            Message::Publish {
-                ask,
-                epoch,
-                receipt,
-            } => {
+            Message::Publish { ask, epoch, receipt } => {
                 let result = self.publish(epoch, *receipt);
                 context.send(from, Message::Published { ask, result });
             }
@@ -148,11 +144,7 @@ impl Store {
             if !same {
                 self.violate("one output", format!("epoch {} publishes another", epoch.0));
             }
-            return if same {
-                Ok(())
-            } else {
-                Err("there is another output".to_owned())
-            };
+            return if same { Ok(()) } else { Err("there is another output".to_owned()) };
         }
         let mut output = Vec::new();
         for reduce in &receipt.reduces {
@@ -185,8 +177,7 @@ impl Store {
     }
 
     fn violate(&mut self, property: &'static str, detail: String) {
-        self.violation
-            .get_or_insert_with(|| Violation::new(property, detail));
+        self.violation.get_or_insert_with(|| Violation::new(property, detail));
     }
 
     /// Checks that no task is committed twice, unless the first commit's output was lost.

@@ -88,11 +88,7 @@ impl Worker {
     pub(crate) fn view(&self) -> View {
         let outputs = (self.outputs.values()).map(|(task, _)| task_cell(*task, true));
         let running = self.running.values().map(|it| task_cell(it.task, false));
-        let role = if self.running.is_empty() {
-            "idle"
-        } else {
-            "busy"
-        };
+        let role = if self.running.is_empty() { "idle" } else { "busy" };
         View {
             role,
             facts: Vec::from_iter((self.slow > 1).then(|| format!("{}x slower", self.slow))),
@@ -122,27 +118,14 @@ impl Worker {
                 self.nodes.extend(nodes);
                 self.obey(context, body);
             }
-            Message::Fetch {
-                reduce,
-                map,
-                source,
-                partition,
-            } => {
+            Message::Fetch { reduce, map, source, partition } => {
                 let words = self.part(context, source, partition);
-                let reply = Message::Fetched {
-                    reduce,
-                    map,
-                    source,
-                    words,
-                };
+                let reply = Message::Fetched { reduce, map, source, words };
                 context.send(from, reply);
             }
-            Message::Fetched {
-                reduce,
-                map,
-                source,
-                words,
-            } => self.on_fetched(context, reduce, map, source, words),
+            Message::Fetched { reduce, map, source, words } => {
+                self.on_fetched(context, reduce, map, source, words)
+            }
             Message::FileWritten { name } => self.on_written(context.now, &name),
             _ => {}
         }
@@ -202,12 +185,7 @@ impl Worker {
     }
 
     fn start(&mut self, context: &mut Context<'_, Message>, assignment: &Assignment) {
-        let Assignment {
-            attempt,
-            task,
-            skip,
-            sources,
-        } = assignment;
+        let Assignment { attempt, task, skip, sources } = assignment;
         let known = self.running.contains_key(attempt)
             || self.unacked.contains_key(attempt)
             || self.outputs.contains_key(attempt);
@@ -283,11 +261,7 @@ impl Worker {
                     Err(record) => {
                         let record = Some(record);
                         let message = "bad record".to_owned();
-                        let failure = Failure::User {
-                            record,
-                            message,
-                            certain: false,
-                        };
+                        let failure = Failure::User { record, message, certain: false };
                         self.fail(now, attempt, task, failure);
                     }
                 }
@@ -321,27 +295,13 @@ impl Worker {
 
     fn report(&mut self, now: Instant, attempt: AttemptId, task: TaskId, report: Report) {
         let message = FromWorker::Finished { attempt, report };
-        self.unacked.insert(
-            attempt,
-            Unacked {
-                task,
-                message,
-                again: now,
-            },
-        );
+        self.unacked.insert(attempt, Unacked { task, message, again: now });
         self.beat = now;
     }
 
     fn fail(&mut self, now: Instant, attempt: AttemptId, task: TaskId, failure: Failure) {
         let message = FromWorker::Failed { attempt, failure };
-        self.unacked.insert(
-            attempt,
-            Unacked {
-                task,
-                message,
-                again: now,
-            },
-        );
+        self.unacked.insert(attempt, Unacked { task, message, again: now });
         self.beat = now;
     }
 
@@ -409,10 +369,7 @@ impl Worker {
         let Some(running) = self.running.get_mut(&reduce) else {
             return;
         };
-        let asked = running
-            .sources
-            .get(&map)
-            .is_some_and(|s| s.attempt == source);
+        let asked = running.sources.get(&map).is_some_and(|s| s.attempt == source);
         if running.writing.is_some() || running.ends.is_some() || !asked {
             return;
         }
@@ -423,14 +380,7 @@ impl Worker {
                     running.fetch_at = context.now;
                 }
             }
-            None => self.say(
-                context,
-                FromWorker::FetchFailed {
-                    attempt: reduce,
-                    map,
-                    source,
-                },
-            ),
+            None => self.say(context, FromWorker::FetchFailed { attempt: reduce, map, source }),
         }
     }
 
@@ -465,11 +415,8 @@ impl Worker {
     }
 
     fn held(&self) -> Vec<Held> {
-        let held = |attempt: &AttemptId, task: TaskId, state| Held {
-            attempt: *attempt,
-            task,
-            state,
-        };
+        let held =
+            |attempt: &AttemptId, task: TaskId, state| Held { attempt: *attempt, task, state };
         let running = self.running.iter();
         let running = running.map(|(id, r)| held(id, r.task, HeldState::Running));
         let unacked = self.unacked.iter();
@@ -482,11 +429,7 @@ impl Worker {
     }
 
     fn say(&self, context: &mut Context<'_, Message>, body: FromWorker) {
-        let message = Message::Say {
-            worker: self.id,
-            epoch: self.epoch,
-            body,
-        };
+        let message = Message::Say { worker: self.id, epoch: self.epoch, body };
         context.send(COORDINATORS[self.coordinator], message);
     }
 }

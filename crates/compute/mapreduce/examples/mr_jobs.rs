@@ -49,10 +49,7 @@ fn make(kind: Kind, args: &Args) -> Result<Arc<dyn Job>, SpecError> {
 impl Job for Lab {
     fn mapper(&self, context: &TaskContext) -> Result<Box<dyn Mapper>, UserError> {
         self.misbehave("map", context)?;
-        Ok(Box::new(LabMapper {
-            lab: self.clone(),
-            context: context.clone(),
-        }))
+        Ok(Box::new(LabMapper { lab: self.clone(), context: context.clone() }))
     }
 
     fn reducer(&self, context: &TaskContext) -> Result<Box<dyn Reducer>, UserError> {
@@ -106,9 +103,7 @@ impl Lab {
         let Ok(tokens) = std::fs::read_dir(dir) else {
             return false;
         };
-        tokens
-            .flatten()
-            .any(|token| std::fs::remove_file(token.path()).is_ok())
+        tokens.flatten().any(|token| std::fs::remove_file(token.path()).is_ok())
     }
 }
 

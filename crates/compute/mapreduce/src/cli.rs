@@ -172,11 +172,7 @@ struct Binary {
 #[must_use]
 pub fn main(registry: Registry) -> ExitCode {
     let binary = Binary::parse();
-    let program = Program {
-        prefix: Vec::new(),
-        log_level: binary.log_level,
-        registry,
-    };
+    let program = Program { prefix: Vec::new(), log_level: binary.log_level, registry };
     match start(binary.mr, program) {
         Ok(code) => code,
         Err(error) => {

@@ -30,12 +30,7 @@ impl Client {
     /// A client of the leading coordinator among these addresses.
     #[must_use]
     pub const fn new(addresses: Vec<String>, connect_timeout: Duration) -> Self {
-        Self {
-            addresses,
-            connect_timeout,
-            dialer: Dialer(None),
-            client: None,
-        }
+        Self { addresses, connect_timeout, dialer: Dialer(None), client: None }
     }
 
     /// Enables TLS if there are certificates.
@@ -64,11 +59,7 @@ impl Client {
         let is_plain = files.is_empty() && request.reduces > 0 && !request.function.has_settings();
         let message = SubmitRequest {
             files,
-            format: if is_plain {
-                limits::FORMAT
-            } else {
-                limits::FORMAT_SETTINGS
-            },
+            format: if is_plain { limits::FORMAT } else { limits::FORMAT_SETTINGS },
             request: encode(request)?,
         };
         let mut client = self.connected().await?;
@@ -101,10 +92,8 @@ impl Client {
         let reply = client.list(ListRequest {}).await;
         let reply = reply.map_err(|status| refused("cannot list the jobs", &status))?;
         let jobs = reply.into_inner().jobs;
-        let mut jobs: Vec<Summary> = jobs
-            .iter()
-            .map(|job| decode(job))
-            .collect::<Result<_, _>>()?;
+        let mut jobs: Vec<Summary> =
+            jobs.iter().map(|job| decode(job)).collect::<Result<_, _>>()?;
         jobs.sort_by_key(|job| job.submitted_ms);
         Ok(jobs)
     }
@@ -115,10 +104,7 @@ impl Client {
     ///
     /// When there is no such job, or no coordinator answers.
     pub async fn status(&mut self, job: &str) -> Result<Status, Error> {
-        let request = WatchRequest {
-            job: job.to_owned(),
-            once: true,
-        };
+        let request = WatchRequest { job: job.to_owned(), once: true };
         let mut client = self.connected().await?;
         let failed = |status: tonic::Status| refused("cannot get the job's status", &status);
         let mut replies = client.watch(request).await.map_err(failed)?.into_inner();
@@ -139,10 +125,7 @@ impl Client {
     ) -> Result<Status, Error> {
         let mut client = self.connected().await?;
         loop {
-            let request = WatchRequest {
-                job: job.to_owned(),
-                once: false,
-            };
+            let request = WatchRequest { job: job.to_owned(), once: false };
             let mut replies = match client.watch(request).await {
                 Ok(replies) => replies.into_inner(),
                 Err(status) if is_refusal(&status) => {
@@ -172,10 +155,7 @@ impl Client {
     ///
     /// When there is no such job, it has ended, or no coordinator answers.
     pub async fn kill(&mut self, job: &str, reason: &str) -> Result<(), Error> {
-        let request = KillRequest {
-            job: job.to_owned(),
-            reason: reason.to_owned(),
-        };
+        let request = KillRequest { job: job.to_owned(), reason: reason.to_owned() };
         let mut client = self.connected().await?;
         let reply = client.kill(request).await;
         reply.map_err(|status| refused("the job was not killed", &status))?;
@@ -188,9 +168,7 @@ impl Client {
     ///
     /// When there is no such job, it has no history, or no coordinator answers.
     pub async fn logs(&mut self, job: &str, mut line: impl FnMut(&str)) -> Result<(), Error> {
-        let request = LogsRequest {
-            job: job.to_owned(),
-        };
+        let request = LogsRequest { job: job.to_owned() };
         let mut client = self.connected().await?;
         let failed = |status: tonic::Status| refused("cannot read the history", &status);
         let mut lines = client.logs(request).await.map_err(failed)?.into_inner();
@@ -211,8 +189,7 @@ impl Client {
     /// Replaces a broken connection. It waits long enough for a restart or a failover.
     async fn reconnected(&mut self) -> Result<CoordinatorClient<Signed>, Error> {
         self.client = None;
-        self.connect(self.connect_timeout.max(limits::RECONNECT_TIMEOUT))
-            .await
+        self.connect(self.connect_timeout.max(limits::RECONNECT_TIMEOUT)).await
     }
 
     async fn connect(&mut self, timeout: Duration) -> Result<CoordinatorClient<Signed>, Error> {
@@ -271,19 +248,12 @@ fn lost(job: &str) -> String {
 
 /// Whether an error is permanent, so that a retry is pointless.
 fn is_refusal(status: &tonic::Status) -> bool {
-    matches!(
-        status.code(),
-        Code::NotFound | Code::PermissionDenied | Code::Unauthenticated
-    )
+    matches!(status.code(), Code::NotFound | Code::PermissionDenied | Code::Unauthenticated)
 }
 
 fn refused(what: &str, status: &tonic::Status) -> Error {
     let error = Error::new(what).because(Error::new(status.message()));
-    match status
-        .metadata()
-        .get("hint")
-        .and_then(|hint| hint.to_str().ok())
-    {
+    match status.metadata().get("hint").and_then(|hint| hint.to_str().ok()) {
         Some(hint) => error.hint(hint),
         None => error,
     }

@@ -87,14 +87,12 @@ pub(crate) async fn run_with_http(
     ready(local);
     let (leading, leading_changes) = watch::channel(None);
     let standby = match config.store {
-        Location::Directory(_) => (
-            limits::STORE_OPENS,
-            "this coordinator's disk is full, or its store is still opening",
-        ),
-        Location::Cluster(_) => (
-            limits::LEADER_RENEW * 2,
-            "this coordinator is on standby: another one is the leader",
-        ),
+        Location::Directory(_) => {
+            (limits::STORE_OPENS, "this coordinator's disk is full, or its store is still opening")
+        }
+        Location::Cluster(_) => {
+            (limits::LEADER_RENEW * 2, "this coordinator is on standby: another one is the leader")
+        }
     };
     let scratch = scratch(&config.store);
     let pages = http::Pages {
@@ -143,9 +141,7 @@ async fn serve(
     scratch: &Path,
     leading: &Leading,
 ) -> Result<(), Error> {
-    let store = Store::open(&config.store)
-        .await
-        .context("cannot open the coordinator's store")?;
+    let store = Store::open(&config.store).await.context("cannot open the coordinator's store")?;
     let result = match config.store {
         // A directory is exclusive to one process, so no leader election is needed.
         Location::Directory(_) => {
@@ -179,13 +175,8 @@ async fn lead_alone(
             return Err(error);
         }
         leading.send_replace(None);
-        tracing::error!(
-            "jobs are paused until the store accepts writes: {}",
-            error.line()
-        );
-        state::State::new(store.clone())
-            .wait_until_writable()
-            .await?;
+        tracing::error!("jobs are paused until the store accepts writes: {}", error.line());
+        state::State::new(store.clone()).wait_until_writable().await?;
         tracing::info!("the store accepts writes again");
     }
 }

@@ -57,9 +57,7 @@ impl Dialer {
             .initial_connection_window_size(16 << 20)
             .max_frame_size(limits::FRAME_BYTES);
         let signature = Signature::for_service(address, self.0.is_some());
-        let signature = signature
-            .context("cannot load credentials")
-            .map_err(Unreachable::Ever)?;
+        let signature = signature.context("cannot load credentials").map_err(Unreachable::Ever)?;
         let connector = self.0.as_ref().map(|tls| Connector {
             name: launch::server_name(tls, address).into(),
             ..Connector::new(tls.clone(), address)

@@ -18,11 +18,7 @@ impl Error {
     /// Creates an error with a message.
     #[must_use]
     pub fn new(message: impl Into<String>) -> Self {
-        Self {
-            message: message.into(),
-            hint: None,
-            source: None,
-        }
+        Self { message: message.into(), hint: None, source: None }
     }
 
     /// Adds a suggested remedy.
@@ -86,9 +82,9 @@ impl From<ServiceError> for Error {
         let advice = error.hint();
         match error {
             ServiceError::Tls(error) => error.into(),
-            ServiceError::Users { .. } => Self::new("cannot set up authentication")
-                .because(error)
-                .hint(advice),
+            ServiceError::Users { .. } => {
+                Self::new("cannot set up authentication").because(error).hint(advice)
+            }
         }
     }
 }

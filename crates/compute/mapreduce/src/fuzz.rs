@@ -20,11 +20,7 @@ use crate::spec::{JobRequest, JobSpec, Summary, TaskOptions};
 use crate::wire::v1::{Envelope, Hello, SubmitRequest, WorkerMessage, worker_message};
 use crate::wire::{decode, encode};
 
-const PLAN: Plan = Plan {
-    maps: 3,
-    reduces: 2,
-    seed: 1,
-};
+const PLAN: Plan = Plan { maps: 3, reduces: 2, seed: 1 };
 /// Lines of one input.
 const LINES_MAX: usize = 200;
 
@@ -40,11 +36,7 @@ pub fn jobs(bytes: &[u8]) {
     let mut said = Vec::new();
     if let Ok(message) = WorkerMessage::decode(bytes) {
         let again = WorkerMessage::decode(message.encode_to_vec().as_slice());
-        assert_eq!(
-            again.as_ref(),
-            Ok(&message),
-            "a message does not round-trip"
-        );
+        assert_eq!(again.as_ref(), Ok(&message), "a message does not round-trip");
         match message.kind {
             Some(worker_message::Kind::Hello(hello)) => {
                 let held = decode::<HashMap<String, Vec<Held>>>(&hello.held);
@@ -127,25 +119,12 @@ pub fn samples() -> Vec<Vec<u8>> {
     let register = FromWorker::Register { slots: 9, held };
     let mut said = vec![register.clone()];
     let first = Job::open(Config::default(), PLAN, &[], 9, Instant::from_nanos(1)).epoch();
-    let attempt = |number| mapreduce_core::AttemptId {
-        epoch: first,
-        number,
-    };
-    let tally = Tally {
-        records: 2,
-        bytes: 3,
-        digest: Digest(4),
-    };
-    let mut records = vec![Record::Opened {
-        epoch: first,
-        owner: 9,
-    }];
+    let attempt = |number| mapreduce_core::AttemptId { epoch: first, number };
+    let tally = Tally { records: 2, bytes: 3, digest: Digest(4) };
+    let mut records = vec![Record::Opened { epoch: first, owner: 9 }];
     for map in 0..PLAN.maps {
-        let report = Report::Map(MapDone {
-            input: tally,
-            extents: vec![tally; 2],
-            ..MapDone::default()
-        });
+        let report =
+            Report::Map(MapDone { input: tally, extents: vec![tally; 2], ..MapDone::default() });
         let attempt = attempt(u64::from(map) + 1);
         records.push(Record::Committed {
             task: TaskId::map(map),
@@ -163,20 +142,11 @@ pub fn samples() -> Vec<Vec<u8>> {
         let attempt = attempt(u64::from(PLAN.maps + reduce) + 1);
         said.push(FromWorker::Finished { attempt, report });
     }
-    let status = FromWorker::Status {
-        running: vec![(attempt(1), 0.5.into()), (attempt(2), 1.0.into())],
-    };
-    let complaint = FromWorker::FetchFailed {
-        attempt: attempt(4),
-        map: 1,
-        source: attempt(2),
-    };
+    let status =
+        FromWorker::Status { running: vec![(attempt(1), 0.5.into()), (attempt(2), 1.0.into())] };
+    let complaint = FromWorker::FetchFailed { attempt: attempt(4), map: 1, source: attempt(2) };
     let more = [status, complaint, FromWorker::Draining];
-    let batch = Batch {
-        epoch: first,
-        owner: 9,
-        records,
-    };
+    let batch = Batch { epoch: first, owner: 9, records };
     vec![
         lines(&said),
         [lines(&[batch]), lines(&said)].concat(),
@@ -207,26 +177,16 @@ fn request() -> JobRequest {
         reduces: 2,
         options: TaskOptions {
             memory_bytes: 1 << 24,
-            output: OutputOptions {
-                separator: b'\t',
-                durability: Durability::Synced,
-            },
+            output: OutputOptions { separator: b'\t', durability: Durability::Synced },
             compression: ShuffleCompression::default(),
         },
-        config: Config {
-            skip_max: 2,
-            audit_permille: 1000,
-            ..Config::default()
-        },
+        config: Config { skip_max: 2, audit_permille: 1000, ..Config::default() },
     }
 }
 
 fn reduced(tally: Tally) -> Report {
-    let consumed = (0..PLAN.maps).map(|map| Consumed {
-        map,
-        records: tally.records,
-        digest: tally.digest,
-    });
+    let consumed =
+        (0..PLAN.maps).map(|map| Consumed { map, records: tally.records, digest: tally.digest });
     Report::Reduce(ReduceDone {
         output: tally,
         file: "file".to_owned(),
@@ -245,11 +205,7 @@ fn lines<T: Serialize>(values: &[T]) -> Vec<u8> {
 }
 
 fn hello(attempt: mapreduce_core::AttemptId) -> Vec<u8> {
-    let held = Held {
-        attempt,
-        task: TaskId::map(0),
-        state: HeldState::Running,
-    };
+    let held = Held { attempt, task: TaskId::map(0), state: HeldState::Running };
     let held = HashMap::from([("j1".to_owned(), vec![held])]);
     let hello = Hello {
         format: crate::limits::FORMAT,

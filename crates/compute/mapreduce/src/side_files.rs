@@ -41,9 +41,7 @@ pub(crate) fn check(files: &[SideFile]) -> Result<(), Error> {
     let mut names = BTreeSet::new();
     for SideFile { name, .. } in files {
         if !is_name(name) {
-            return Err(Error::new(format!(
-                "`{name}` is not a valid side file name"
-            )));
+            return Err(Error::new(format!("`{name}` is not a valid side file name")));
         }
         if !names.insert(name) {
             return Err(Error::new(format!("two side files are named {name}"))
@@ -93,11 +91,7 @@ pub(crate) fn fetch(storage: &dyn Storage, names: &str, dir: &Path) -> Result<()
             io::copy(&mut source, &mut options.open(&path)?)
         });
         let action = "copy a side file to";
-        copied.map_err(|source| TaskError::Disk {
-            path,
-            action,
-            source,
-        })?;
+        copied.map_err(|source| TaskError::Disk { path, action, source })?;
     }
     Ok(())
 }

@@ -129,10 +129,7 @@ pub struct Status {
 impl Details {
     /// What a map reads.
     pub(crate) fn reads(&self) -> Option<MapInput> {
-        self.split
-            .clone()
-            .map(MapInput::from)
-            .or_else(|| self.together.clone())
+        self.split.clone().map(MapInput::from).or_else(|| self.together.clone())
     }
 }
 
@@ -170,11 +167,7 @@ pub(crate) fn wall_ms() -> u64 {
 /// The coordinator takes a request with a known id for a retry, so a collision would lose a job.
 /// With 44 random bits, that happens once in 35 million bursts of 1,000 jobs in a second.
 pub(crate) fn new_id(kind: &str) -> String {
-    format!(
-        "{kind}{:09x}{:011x}",
-        wall_ms() / 1000,
-        stdx::random_id() >> 20
-    )
+    format!("{kind}{:09x}{:011x}", wall_ms() / 1000, stdx::random_id() >> 20)
 }
 
 #[cfg(test)]

@@ -109,10 +109,7 @@ mod tests {
 
     #[test]
     fn a_slot_is_one_row_however_long_commits_take() {
-        let id = |number| AttemptId {
-            epoch: Epoch(1),
-            number,
-        };
+        let id = |number| AttemptId { epoch: Epoch(1), number };
         let started = |number: u32| Event::Started {
             attempt: id(number.into()),
             task: TaskId::map(number),
@@ -125,9 +122,7 @@ mod tests {
             worker: WorkerId(7),
             how: How::Won,
         };
-        let reported = |number| Event::Reported {
-            attempt: id(number),
-        };
+        let reported = |number| Event::Reported { attempt: id(number) };
         let events = [
             (0, started(1)),
             (10, reported(1)),
@@ -136,10 +131,7 @@ mod tests {
             (50, done(1)),
             (50, done(2)),
         ];
-        let entries = events.map(|(at, event)| Entry {
-            at,
-            what: EntryContent::Event(event),
-        });
+        let entries = events.map(|(at, event)| Entry { at, what: EntryContent::Event(event) });
         let bars = bars(&entries, 60);
         let times: Vec<_> = bars.iter().map(|bar| (bar.start, bar.end)).collect();
         assert_eq!(times, [(0, 10), (10, 20)]);

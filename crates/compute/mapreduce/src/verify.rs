@@ -45,10 +45,7 @@ impl Verified {
         let (mut now, columns) = (InputsNow::default(), self.columns.as_deref());
         // The parts of one file are counted as one.
         let file = |input: &Input| input.split.single().map(|split| split.location.clone());
-        for maps in self
-            .maps
-            .chunk_by(|a, b| file(a).is_some() && file(a) == file(b))
-        {
+        for maps in self.maps.chunk_by(|a, b| file(a).is_some() && file(a) == file(b)) {
             match maps {
                 [together] if together.split.single().is_none() => {
                     now.compare_files(together, columns);
@@ -83,8 +80,7 @@ impl InputsNow {
         let is_other = CoreDigest(input_digest(&digests).to_u128()) != input.read.digest;
         if digests.len() == splits.len() && is_other {
             let (first, others) = (&splits[0].location, splits.len() - 1);
-            self.changed
-                .push(format!("{first}, or one of the {others} files after it"));
+            self.changed.push(format!("{first}, or one of the {others} files after it"));
         }
     }
 }
@@ -140,9 +136,7 @@ fn compare_parts(maps: &[Input], columns: Option<&[String]>) -> Result<Found, In
                 bytes: contents.bytes,
                 digest: CoreDigest(contents.digest.to_u128()),
             };
-            let now = tally(&read_columns_like(split, columns, &|now| {
-                tally(now) == *read
-            })?);
+            let now = tally(&read_columns_like(split, columns, &|now| tally(now) == *read)?);
             if now != *read {
                 return Ok(Found::Changed(format!(
                     "{} has different records: {} (digest {}) from {} on, and had {} (digest {})",
@@ -198,9 +192,7 @@ pub fn verify(output: &str) -> Result<Verified, Error> {
         )));
     }
     if manifest.files.len() != receipt.reduces.len() {
-        return Err(Error::new(
-            "the manifest and the receipt name different files",
-        ));
+        return Err(Error::new("the manifest and the receipt name different files"));
     }
     for (file, reduce) in manifest.files.iter().zip(&receipt.reduces) {
         let named = &reduce.done.output;
@@ -215,9 +207,7 @@ pub fn verify(output: &str) -> Result<Verified, Error> {
     let inputs: Inputs = read_json(storage, publish::INPUTS)?;
     if !(limits::FORMAT..=limits::FORMAT_COLUMNS).contains(&inputs.format) {
         let (name, format) = (publish::INPUTS, inputs.format);
-        return Err(Error::new(format!(
-            "{output}/{name} has the unknown format {format}"
-        )));
+        return Err(Error::new(format!("{output}/{name} has the unknown format {format}")));
     }
     let named = inputs.maps.iter().map(|map| map.read);
     if !named.eq(receipt.maps.iter().map(|map| map.done.input)) {

@@ -21,9 +21,7 @@ pub(crate) mod v1 {
 }
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Result<bytes::Bytes, Error> {
-    serde_json::to_vec(value)
-        .map(bytes::Bytes::from)
-        .context("cannot encode a message as JSON")
+    serde_json::to_vec(value).map(bytes::Bytes::from).context("cannot encode a message as JSON")
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {

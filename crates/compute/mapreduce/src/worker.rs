@@ -116,12 +116,8 @@ pub(crate) async fn run_with_http(
 /// Runs sessions with a coordinator, reconnecting after each.
 async fn attend(worker: &mut Worker, leave: impl Future<Output = ()>) -> Result<(), Error> {
     let mut leave = pin!(leave);
-    let mut search = Search {
-        first: 0,
-        since: Instant::now(),
-        trouble: None,
-        first_timeout: Duration::MAX,
-    };
+    let mut search =
+        Search { first: 0, since: Instant::now(), trouble: None, first_timeout: Duration::MAX };
     loop {
         let connected = tokio::select! {
             connected = connect(&worker.config, &mut search) => connected?,
@@ -129,10 +125,7 @@ async fn attend(worker: &mut Worker, leave: impl Future<Output = ()>) -> Result<
             () = &mut leave, if !worker.draining => return Ok(()),
         };
         let (mut client, accept_timeout) = connected;
-        match worker
-            .session(&mut client, accept_timeout, leave.as_mut())
-            .await
-        {
+        match worker.session(&mut client, accept_timeout, leave.as_mut()).await {
             Ok(End::Left) => return Ok(()),
             Ok(End::Rejected(reason)) => {
                 return Err(Error::new(format!("the coordinator rejected this worker: {reason}")).hint(

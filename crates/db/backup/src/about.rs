@@ -17,19 +17,10 @@ pub struct About {
 
 impl About {
     pub(crate) fn encode(&self) -> String {
-        let Self {
-            cluster,
-            node,
-            made_ms,
-            release,
-        } = self;
+        let Self { cluster, node, made_ms, release } = self;
         let mut text = String::new();
-        let fields: [(&str, &dyn std::fmt::Display); 4] = [
-            ("cluster", cluster),
-            ("node", node),
-            ("made", made_ms),
-            ("release", release),
-        ];
+        let fields: [(&str, &dyn std::fmt::Display); 4] =
+            [("cluster", cluster), ("node", node), ("made", made_ms), ("release", release)];
         for (name, value) in fields {
             let value = value.to_string().replace('\n', " ");
             // Writing to a string can't fail.

@@ -62,10 +62,7 @@ impl<R: Read> Contents<R> {
     /// # Errors
     ///
     /// If the file is corrupt; the error gives the offset.
-    #[expect(
-        clippy::should_implement_trait,
-        reason = "what it lends is gone with the next call"
-    )]
+    #[expect(clippy::should_implement_trait, reason = "what it lends is gone with the next call")]
     pub fn next(&mut self) -> Result<Option<&[u8]>, BackupError> {
         match self.snapshot.advance() {
             Ok(true) => Ok(Some(self.snapshot.records())),

@@ -72,12 +72,7 @@ pub fn copy<'a>(
         return Err(CopyError::Longer);
     }
     let (_, file_bytes) = tee.writer.finish()?;
-    Ok(Copied {
-        revision,
-        records,
-        plain_bytes: tee.plain_bytes,
-        file_bytes,
-    })
+    Ok(Copied { revision, records, plain_bytes: tee.plain_bytes, file_bytes })
 }
 
 /// Passes the input through while writing it to the backup.

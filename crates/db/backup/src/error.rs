@@ -60,8 +60,6 @@ impl BackupError {
     }
 
     pub(crate) fn of_io(error: io::Error, at: u64) -> Self {
-        error
-            .downcast::<Self>()
-            .unwrap_or_else(|source| Self::Read { at, source })
+        error.downcast::<Self>().unwrap_or_else(|source| Self::Read { at, source })
     }
 }

@@ -82,11 +82,7 @@ impl<R: Read> Reader<R> {
             let bytes = bytes[at..].first_chunk().expect("all are in the header");
             u32::from_le_bytes(*bytes)
         };
-        let header = Header {
-            kind: bytes[0],
-            stored: number(4),
-            plain: number(8),
-        };
+        let header = Header { kind: bytes[0], stored: number(4), plain: number(8) };
         let length = header.stored as usize;
         if length > BLOCK_BYTES_MAX || header.plain as usize > BLOCK_BYTES_MAX {
             return Err(self.damaged("a block is too long"));
@@ -169,10 +165,7 @@ fn read_line<R: Read>(source: &mut Counted<R>) -> Result<u32, BackupError> {
                 let newer = found.filter(|found| *found > VERSION);
                 return Err(newer.map_or_else(
                     || BackupError::damaged(0, "invalid format version"),
-                    |found| BackupError::Newer {
-                        found,
-                        known: VERSION,
-                    },
+                    |found| BackupError::Newer { found, known: VERSION },
                 ));
             }
             _ => return Err(BackupError::damaged(0, "invalid format version")),

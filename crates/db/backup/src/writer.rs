@@ -83,11 +83,7 @@ impl<W: Write> Writer<W> {
         self.plain_bytes += plain.len() as u64;
         self.resigned = self.resigned.saturating_sub(1);
         let mut packed = std::mem::take(&mut self.packed);
-        let length = if self.resigned == 0 {
-            pack(plain, &mut packed)?
-        } else {
-            usize::MAX
-        };
+        let length = if self.resigned == 0 { pack(plain, &mut packed)? } else { usize::MAX };
         let written = if length <= plain.len() - plain.len() / 8 {
             self.block(LZ4, plain.len(), &packed[..length])
         } else {
@@ -102,11 +98,7 @@ impl<W: Write> Writer<W> {
 
     fn block(&mut self, kind: u8, plain: usize, stored: &[u8]) -> io::Result<()> {
         let length = |bytes: usize| u32::try_from(bytes).expect("blocks are short");
-        let header = Header {
-            kind,
-            stored: length(stored.len()),
-            plain: length(plain),
-        };
+        let header = Header { kind, stored: length(stored.len()), plain: length(plain) };
         self.checksum = header.checksum(self.checksum, stored);
         self.out.write_all(&header.encode())?;
         self.out.write_all(&self.checksum.to_le_bytes())?;

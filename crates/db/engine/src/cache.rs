@@ -79,9 +79,7 @@ impl Cache {
 
 impl Default for Marks {
     fn default() -> Self {
-        Self(LazyLock::new(|| {
-            (0..MARKS).map(|_| AtomicU8::new(0)).collect()
-        }))
+        Self(LazyLock::new(|| (0..MARKS).map(|_| AtomicU8::new(0)).collect()))
     }
 }
 

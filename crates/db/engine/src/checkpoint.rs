@@ -165,10 +165,7 @@ impl FjallEngine {
         if self.free_bytes().is_none_or(|free| free >= wanted) {
             return Ok(());
         }
-        Err(EngineError::DiskFull {
-            action: "write a checkpoint",
-            path: self.dir.clone(),
-        })
+        Err(EngineError::DiskFull { action: "write a checkpoint", path: self.dir.clone() })
     }
 
     /// Writes a checkpoint and collects its tombstones. Returns the generation written to, or
@@ -273,11 +270,7 @@ impl FjallEngine {
                 yielder.yield_if_due();
             }
         }
-        let changes = if cut.replaces_disk {
-            &[][..]
-        } else {
-            &cut.index_changes
-        };
+        let changes = if cut.replaces_disk { &[][..] } else { &cut.index_changes };
         write_index(sink, changes, &deadlines)?;
         sink.put_summary(&cut.summary)?;
         Ok(Some(cut.saved.clone()))
@@ -335,10 +328,7 @@ mod tests {
     fn sorting_by_slot_keeps_everything() {
         let mut prng = stdx::Prng::from_seed(3);
         let mut draw = |hash| Changed::new(u16::try_from(prng.below(50)).unwrap(), hash);
-        let chunks = vec![
-            (0..600).map(&mut draw).collect(),
-            (600..1_000).map(draw).collect(),
-        ];
+        let chunks = vec![(0..600).map(&mut draw).collect(), (600..1_000).map(draw).collect()];
         let sorted = sorted_by_slot(chunks);
         assert!(sorted.is_sorted_by_key(|at| at.slot()));
         let mut hashes: Vec<_> = sorted.iter().map(|at| at.hash()).collect();

@@ -24,8 +24,7 @@ impl Copies {
         self.bytes.extend_from_slice(entry.key());
         let middle = self.bytes.len();
         self.bytes.extend_from_slice(entry.stored_value());
-        self.parts
-            .push((start, middle, self.bytes.len(), !entry.is_tombstone()));
+        self.parts.push((start, middle, self.bytes.len(), !entry.is_tombstone()));
     }
 
     /// Reserves capacity for more entries.
@@ -39,10 +38,9 @@ impl Copies {
         let before = self.bytes.len();
         self.bytes.extend_from_slice(&other.bytes);
         let parts = other.parts.iter();
-        self.parts
-            .extend(parts.map(|&(start, middle, end, exists)| {
-                (before + start, before + middle, before + end, exists)
-            }));
+        self.parts.extend(parts.map(|&(start, middle, end, exists)| {
+            (before + start, before + middle, before + end, exists)
+        }));
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -62,10 +60,7 @@ impl Copies {
     /// Keys and their stored values; `None` for a tombstone.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         self.parts.iter().map(|&(start, middle, end, exists)| {
-            (
-                &self.bytes[start..middle],
-                exists.then(|| &self.bytes[middle..end]),
-            )
+            (&self.bytes[start..middle], exists.then(|| &self.bytes[middle..end]))
         })
     }
 }

@@ -43,13 +43,8 @@ pub(crate) struct Position {
 impl Position {
     /// Decodes a client's cursor; `None` if there is no such slot.
     pub(crate) fn from_cursor(cursor: u64) -> Option<Self> {
-        let slot = u16::try_from(cursor >> ORDER_BITS)
-            .ok()
-            .filter(|&slot| slot < SLOT_COUNT)?;
-        Some(Self {
-            slot,
-            order: cursor & ((1 << ORDER_BITS) - 1),
-        })
+        let slot = u16::try_from(cursor >> ORDER_BITS).ok().filter(|&slot| slot < SLOT_COUNT)?;
+        Some(Self { slot, order: cursor & ((1 << ORDER_BITS) - 1) })
     }
 
     /// The cursor of this position; never 0, which means start and end.
@@ -59,8 +54,7 @@ impl Position {
 
     /// The start of the next table, given the order at which this one ends within the slot.
     pub(crate) fn next_table(self, end: Option<u64>) -> Option<Self> {
-        end.map(|order| Self { order, ..self })
-            .or_else(|| self.next_slot())
+        end.map(|order| Self { order, ..self }).or_else(|| self.next_slot())
     }
 
     /// The start of the next slot, if there is one.
@@ -76,9 +70,7 @@ pub(crate) fn take_step<K>(mut keys: Vec<(u64, K)>, count: usize) -> (Vec<K>, Op
     keys.sort_unstable_by_key(|&(order, _)| order);
     let count = count.max(1);
     let next = keys.get(count - 1).map(|&(last, _)| last + 1);
-    let end = next.map_or(keys.len(), |next| {
-        keys.partition_point(|&(order, _)| order < next)
-    });
+    let end = next.map_or(keys.len(), |next| keys.partition_point(|&(order, _)| order < next));
     let next = next.filter(|_| end < keys.len());
     keys.truncate(end);
     (keys.into_iter().map(|(_, key)| key).collect(), next)
@@ -100,10 +92,7 @@ mod tests {
 
     #[test]
     fn cursors_round_trip_and_nonsense_is_refused() {
-        let position = Position {
-            slot: 16_383,
-            order: (1 << ORDER_BITS) - 1,
-        };
+        let position = Position { slot: 16_383, order: (1 << ORDER_BITS) - 1 };
         assert_eq!(Position::from_cursor(position.cursor()), Some(position));
         assert_eq!(position.next_slot(), None);
         assert_eq!(Position::from_cursor(u64::MAX), None);

@@ -18,10 +18,7 @@ pub(crate) struct Damage {
 
 impl Damage {
     pub(crate) fn new(engine_dir: &Path) -> Self {
-        Self {
-            is_found: AtomicBool::new(false),
-            marker: engine_dir.join(MARKER),
-        }
+        Self { is_found: AtomicBool::new(false), marker: engine_dir.join(MARKER) }
     }
 
     /// Records that a read found corruption.

@@ -57,15 +57,9 @@ pub(crate) struct Chunk {
 impl Deadlines {
     /// `count` deadlines that are only in the index, none of them before `earliest_ms`.
     pub(crate) fn unread(count: u64, earliest_ms: u64) -> Self {
-        let unread = (count > 0).then(|| Unread {
-            from: (earliest_ms, Box::default()),
-            removed: BTreeSet::new(),
-        });
-        Self {
-            count,
-            unread,
-            ..Self::default()
-        }
+        let unread = (count > 0)
+            .then(|| Unread { from: (earliest_ms, Box::default()), removed: BTreeSet::new() });
+        Self { count, unread, ..Self::default() }
     }
 
     /// The deadlines of all records on disk. The next checkpoint makes the index agree with them:
@@ -216,10 +210,8 @@ pub(crate) fn write_index(
     // With the time inline, most comparisons follow no pointer.
     let mut all: Vec<_> = all.map(|(it, exists)| (it.0, &*it.1, exists)).collect();
     all.sort_by_key(|&(deadline_ms, key, _)| (deadline_ms, key));
-    let (groups, mut yielder) = (
-        all.chunk_by(|one, two| (one.0, one.1) == (two.0, two.1)),
-        Yielder::default(),
-    );
+    let (groups, mut yielder) =
+        (all.chunk_by(|one, two| (one.0, one.1) == (two.0, two.1)), Yielder::default());
     for (nth, equal) in groups.enumerate() {
         let (deadline_ms, key, exists) = equal[equal.len() - 1];
         sink.put_deadline(deadline_ms, key, exists)?;

@@ -73,12 +73,7 @@ impl Saved {
     fn encode(&self) -> BytesMut {
         let mut bytes = BytesMut::new();
         bytes.put_u8(STATE_VERSION);
-        for number in [
-            self.applied.get(),
-            self.term.get(),
-            self.keys,
-            self.data_bytes,
-        ] {
+        for number in [self.applied.get(), self.term.get(), self.keys, self.data_bytes] {
             bytes.put_u64_le(number);
         }
         self.machine.encode(&mut bytes);
@@ -101,13 +96,7 @@ impl Saved {
             }
             _ => return None,
         };
-        bytes.is_empty().then_some(Self {
-            applied,
-            term,
-            keys,
-            data_bytes,
-            machine,
-        })
+        bytes.is_empty().then_some(Self { applied, term, keys, data_bytes, machine })
     }
 }
 
@@ -132,9 +121,7 @@ pub(crate) struct Disk {
 
 impl std::fmt::Debug for Disk {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Disk")
-            .field("path", &self.path)
-            .finish_non_exhaustive()
+        f.debug_struct("Disk").field("path", &self.path).finish_non_exhaustive()
     }
 }
 
@@ -162,10 +149,7 @@ impl Disk {
 
     /// Creates the first generation, also after a crash interrupted an earlier attempt.
     fn create(dir: &Path, options: &Options) -> Result<Self, EngineError> {
-        let lost = || EngineError::Corrupt {
-            path: dir.to_owned(),
-            what: "CURRENT is missing",
-        };
+        let lost = || EngineError::Corrupt { path: dir.to_owned(), what: "CURRENT is missing" };
         let disk = match &list_generations(dir)?[..] {
             [] => Self::open_generation(dir, 1, options)?,
             [1] => match Self::open_generation(dir, 1, options) {
@@ -297,9 +281,7 @@ impl Disk {
     /// The stored value of a key.
     pub(crate) fn get(&self, slot: u16, key: &[u8]) -> Result<Option<Slice>, EngineError> {
         self.reads.fetch_add(1, Ordering::Relaxed);
-        self.keyspace()?
-            .get(self.record_key(slot, key))
-            .map_err(self.failed("read a record"))
+        self.keyspace()?.get(self.record_key(slot, key)).map_err(self.failed("read a record"))
     }
 
     /// A slot's keys in order from a start key on, with their stored values, whose headers are
@@ -325,12 +307,7 @@ impl Disk {
         &'d self,
         (deadline_ms, key): &Deadline,
     ) -> Result<impl Iterator<Item = Result<Deadline, EngineError>> + use<'d>, EngineError> {
-        let from = [
-            &self.own_key(KIND_DEADLINE)[..],
-            &deadline_ms.to_be_bytes(),
-            key,
-        ]
-        .concat();
+        let from = [&self.own_key(KIND_DEADLINE)[..], &deadline_ms.to_be_bytes(), key].concat();
         let range = from..self.own_key(KIND_DEADLINE + 1).to_vec();
         Ok(self.keyspace()?.range(range).map(|pair| {
             let stored = pair.key().map_err(self.failed("read the deadlines"))?;
@@ -413,17 +390,12 @@ impl Disk {
 
     /// Records that all records were read.
     pub(crate) fn clear_suspicion(&self) -> Result<(), EngineError> {
-        self.damage
-            .clear()
-            .map_err(file_error("remove the corruption marker of", &self.path))
+        self.damage.clear().map_err(file_error("remove the corruption marker of", &self.path))
     }
 
     pub(crate) fn corrupt(&self, what: &'static str) -> EngineError {
         self.damage.report();
-        EngineError::Corrupt {
-            path: self.path.clone(),
-            what,
-        }
+        EngineError::Corrupt { path: self.path.clone(), what }
     }
 }
 
@@ -446,13 +418,8 @@ fn generation_path(dir: &Path, generation: u64) -> PathBuf {
 fn list_generations(dir: &Path) -> Result<Vec<u64>, EngineError> {
     let failed = file_error("list", dir);
     let entries: Result<Vec<_>, io::Error> = fs::read_dir(dir).and_then(Iterator::collect);
-    let names = entries
-        .map_err(failed)?
-        .into_iter()
-        .map(|entry| entry.file_name());
-    Ok(names
-        .filter_map(|name| name.to_str()?.strip_prefix("generation-")?.parse().ok())
-        .collect())
+    let names = entries.map_err(failed)?.into_iter().map(|entry| entry.file_name());
+    Ok(names.filter_map(|name| name.to_str()?.strip_prefix("generation-")?.parse().ok()).collect())
 }
 
 fn remove_generation(path: &Path) -> Result<(), EngineError> {
@@ -471,19 +438,12 @@ fn read_current(dir: &Path) -> Result<Option<u64>, EngineError> {
     match words[..] {
         [MAGIC, version, ..] if version != FORMAT_VERSION.to_string() => {
             let (found, expected) = (version.to_owned(), FORMAT_VERSION);
-            Err(EngineError::Format {
-                path,
-                found,
-                expected,
-            })
+            Err(EngineError::Format { path, found, expected })
         }
         [MAGIC, _, "generation", generation] if generation.parse::<u64>().is_ok() => {
             Ok(generation.parse().ok())
         }
-        _ => Err(EngineError::Corrupt {
-            path,
-            what: "it doesn't name a generation",
-        }),
+        _ => Err(EngineError::Corrupt { path, what: "it doesn't name a generation" }),
     }
 }
 
@@ -509,18 +469,14 @@ fn replace_current(dir: &Path) -> Result<(), EngineError> {
     let replaced =
         fs::rename(dir.join(STAGED), &path).and_then(|()| fs::File::open(dir)?.sync_all());
     // Never `DiskFull`, which promises that nothing has changed.
-    replaced.map_err(|source| EngineError::File {
-        action: "replace",
-        path,
-        source,
-    })
+    replaced.map_err(|source| EngineError::File { action: "replace", path, source })
 }
 
 fn open_lsm(path: &Path, options: &Options) -> Result<(Database, Keyspace), EngineError> {
     let failed = |source| match source {
-        fjall::Error::Locked => EngineError::InUse {
-            path: path.parent().unwrap_or(path).to_owned(),
-        },
+        fjall::Error::Locked => {
+            EngineError::InUse { path: path.parent().unwrap_or(path).to_owned() }
+        }
         source => lsm_error("open", path.to_owned(), source),
     };
     let database = Database::builder(path)
@@ -530,9 +486,7 @@ fn open_lsm(path: &Path, options: &Options) -> Result<(Database, Keyspace), Engi
         .manual_journal_persist(true)
         .open()
         .map_err(failed)?;
-    let keyspace = database
-        .keyspace("records", tables::keyspace_options)
-        .map_err(failed)?;
+    let keyspace = database.keyspace("records", tables::keyspace_options).map_err(failed)?;
     // fjall syncs the contents of its keyspace directories, but not their directory entries.
     files::sync_names_around(keyspace.path()).map_err(file_error("sync", path))?;
     Ok((database, keyspace))
@@ -542,11 +496,7 @@ fn lsm_error(action: &'static str, path: PathBuf, source: fjall::Error) -> Engin
     if says_disk_full(&source) {
         return EngineError::DiskFull { action, path };
     }
-    EngineError::Lsm {
-        action,
-        path,
-        source,
-    }
+    EngineError::Lsm { action, path, source }
 }
 
 fn file_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> EngineError {
@@ -555,10 +505,6 @@ fn file_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> En
         if says_disk_full(&source) {
             return EngineError::DiskFull { action, path };
         }
-        EngineError::File {
-            action,
-            path,
-            source,
-        }
+        EngineError::File { action, path, source }
     }
 }

@@ -32,11 +32,7 @@ impl DiskSnapshot {
         let saved = disk.saved()?;
         let (from, to) = (disk.slot_prefix(0), disk.slot_prefix(SLOT_COUNT));
         let records = view.range(disk.keyspace()?, from..to);
-        let header = Header {
-            index: saved.applied,
-            term: saved.term,
-            machine: saved.machine,
-        };
+        let header = Header { index: saved.applied, term: saved.term, machine: saved.machine };
         Ok(Self {
             writer: Some(Writer::new(&header)),
             header,
@@ -105,9 +101,7 @@ pub(crate) fn receive(source: &mut dyn Read, target: &Disk) -> Result<Header, En
             if last.as_ref().is_some_and(|(last_slot, last_key)| {
                 (slot, key) <= (*last_slot, last_key.as_slice())
             }) {
-                return Err(EngineError::Snapshot {
-                    what: "its records are out of order",
-                });
+                return Err(EngineError::Snapshot { what: "its records are out of order" });
             }
             last = Some((slot, key.to_vec()));
             stored.clear();

@@ -187,13 +187,7 @@ impl Entry {
         let (key, stored) = (self.key(), self.stored_value());
         let (header, page) = stored.split_at(stored.len() - value_len);
         let before = &page[splice.front.len()..splice.range.start];
-        let parts = [
-            header,
-            &splice.front,
-            before,
-            splice.bytes,
-            &page[splice.range.end..],
-        ];
+        let parts = [header, &splice.front, before, splice.bytes, &page[splice.range.end..]];
         let len = FRONT + key.len() + parts.iter().map(|part| part.len()).sum::<usize>();
         *self = match padded_size(len) {
             Some(size) => Self::padded(size, self.flags(), key, |bytes| {
@@ -328,10 +322,7 @@ pub(crate) fn prefetch_lines(bytes: &[u8]) {
 #[inline]
 fn prefetch(byte: &u8) {
     #[cfg(target_arch = "x86_64")]
-    #[expect(
-        unsafe_code,
-        reason = "the instruction is only reachable through an intrinsic"
-    )]
+    #[expect(unsafe_code, reason = "the instruction is only reachable through an intrinsic")]
     // SAFETY: every x86-64 CPU has SSE, and a prefetch has no effect on the program's state.
     unsafe {
         use core::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
@@ -357,29 +348,17 @@ mod tests {
     #[test]
     fn a_page_keeps_its_bytes_and_flags_through_every_size() {
         let (kind, version, expires_ms) = (Kind::Page, 0, 0);
-        let meta = Meta {
-            kind,
-            version,
-            expires_ms,
-        };
+        let meta = Meta { kind, version, expires_ms };
         for seed in 0..8 {
             let (mut prng, mut page) = (Prng::from_seed(seed), vec![0, 0]);
             let mut entry = Entry::record(ON_DISK, b"key", meta, &page);
             let mut moves = 0;
             for step in 0..600_u32 {
-                let (added, removed) = if step / 150 % 2 == 0 {
-                    (40, 10)
-                } else {
-                    (10, 40)
-                };
+                let (added, removed) = if step / 150 % 2 == 0 { (40, 10) } else { (10, 40) };
                 let start = 2 + prng.index(page.len() - 1);
                 let range = start..page.len().min(start + prng.index(removed));
                 let bytes = &vec![step.to_le_bytes()[0]; prng.index(added)];
-                let splice = Splice {
-                    front: [1, step.to_le_bytes()[0]],
-                    range,
-                    bytes,
-                };
+                let splice = Splice { front: [1, step.to_le_bytes()[0]], range, bytes };
                 let (old_len, old_size) = (page.len(), entry.len());
                 page = splice.applied_to(&page);
                 match prng.below(20) {

@@ -149,10 +149,7 @@ fn io_cause<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a io::
 /// Whether an error or one of its causes indicates a full disk.
 pub(crate) fn says_disk_full(error: &(dyn std::error::Error + 'static)) -> bool {
     io_cause(error).is_some_and(|error| {
-        matches!(
-            error.kind(),
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-        )
+        matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     })
 }
 

@@ -59,11 +59,7 @@ impl Excerpt {
 
     /// Adds a key that was not copied. Returns the bytes that are ready.
     pub fn add(&mut self, key: &[u8], value: &[u8]) -> Vec<u8> {
-        let meta = Meta {
-            kind: Kind::String,
-            version: 1,
-            expires_ms: 0,
-        };
+        let meta = Meta { kind: Kind::String, version: 1, expires_ms: 0 };
         self.writer.record(key, meta, value);
         self.ready()
     }

@@ -33,10 +33,7 @@ pub struct Bookmark {
 
 impl From<Position> for Bookmark {
     fn from(position: Position) -> Self {
-        Self {
-            position,
-            ..Self::default()
-        }
+        Self { position, ..Self::default() }
     }
 }
 
@@ -98,9 +95,7 @@ impl Store {
         bytes_max: usize,
     ) -> Result<Exported, EngineError> {
         let mut exported = Exported::default();
-        exported
-            .records
-            .reserve(bytes_max.min(RESERVED_MAX) / 8 * 9);
+        exported.records.reserve(bytes_max.min(RESERVED_MAX) / 8 * 9);
         if *from == Bookmark::default() {
             // Replies saved later count as changes since the start, which the exporter tracks
             // anyway.
@@ -123,20 +118,14 @@ impl Store {
             let slot = from.position.slot;
             next = Some(Position { slot, order: 0 }.into());
         }
-        while let Some(Bookmark {
-            position, on_disk, ..
-        }) = next.take_if(|_| !export.is_full())
-        {
+        while let Some(Bookmark { position, on_disk, .. }) = next.take_if(|_| !export.is_full()) {
             next = match on_disk {
                 _ if !slots.contains(position.slot) => position.next_slot().map(Bookmark::from),
                 None => export.add_from_memory(position)?,
                 Some(key) => export.add_from_disk(position, &key)?,
             };
         }
-        Ok(Exported {
-            next,
-            ..export.exported
-        })
+        Ok(Exported { next, ..export.exported })
     }
 }
 
@@ -180,11 +169,7 @@ impl Export<'_> {
                 needs_disk: !store.complete,
             }),
             None if store.complete => position.next_slot().map(Bookmark::from),
-            None => Some(Bookmark {
-                position,
-                on_disk: Some(Box::default()),
-                needs_disk: true,
-            }),
+            None => Some(Bookmark { position, on_disk: Some(Box::default()), needs_disk: true }),
         })
     }
 
@@ -198,11 +183,7 @@ impl Export<'_> {
             let (key, stored) = record?;
             if self.is_full() {
                 let on_disk = Some(Box::from(&*key));
-                return Ok(Some(Bookmark {
-                    position,
-                    on_disk,
-                    needs_disk: true,
-                }));
+                return Ok(Some(Bookmark { position, on_disk, needs_disk: true }));
             }
             let in_memory = self.store.slots.find(Located::new(&key));
             match in_memory.map_or_else(|| layout::split_value(&stored), Entry::value) {

@@ -122,10 +122,7 @@ impl FjallEngine {
         Ok(Self {
             dir: dir.to_owned(),
             options,
-            checkpoint: Mutex::new(CheckpointState {
-                index: checkpointed,
-                has_leftovers: false,
-            }),
+            checkpoint: Mutex::new(CheckpointState { index: checkpointed, has_leftovers: false }),
             apply_lock: Mutex::new(applier),
             state: Arc::new(RwLock::new(State::new(store, saved))),
             poisoned: AtomicBool::new(false),
@@ -172,10 +169,8 @@ impl FjallEngine {
 
     /// A preparation that builds the key index.
     pub(crate) fn preparation(&self) -> Preparation {
-        let options = IndexOptions {
-            dir: self.dir.clone(),
-            memory_bytes_max: self.memory_bytes_max(),
-        };
+        let options =
+            IndexOptions { dir: self.dir.clone(), memory_bytes_max: self.memory_bytes_max() };
         Preparation::new(&self.state, options)
     }
 
@@ -292,12 +287,10 @@ impl FjallEngine {
             let mut state = self.state.write();
             let State { machine, store, .. } = &mut *state;
             store.slots.warm(keys.iter().copied());
-            store
-                .recent_replies
-                .warm(chunk.iter().filter_map(|command| match command {
-                    Command::Once(once) => Some(once.name.bytes),
-                    _ => None,
-                }));
+            store.recent_replies.warm(chunk.iter().filter_map(|command| match command {
+                Command::Once(once) => Some(once.name.bytes),
+                _ => None,
+            }));
             let table = store;
             let (mut table, mut at) = (Recorded { table, changes }, 0);
             while let Some(command) = chunk.get(at) {
@@ -336,10 +329,7 @@ impl FjallEngine {
             let mut state = self.state.write();
             let reply = loop {
                 let State { machine, store, .. } = &mut *state;
-                let table = &mut Recorded {
-                    table: store,
-                    changes,
-                };
+                let table = &mut Recorded { table: store, changes };
                 let expired = machine.expire_for(table, &command)?;
                 self.expired.fetch_add(expired as u64, Ordering::Relaxed);
                 if expired < EXPIRE_CHUNK {
@@ -381,10 +371,7 @@ impl FjallEngine {
     ) -> Result<(), EngineError> {
         while !sweep.is_done() {
             let live = &mut *state;
-            let mut table = Recorded {
-                table: &mut live.store,
-                changes,
-            };
+            let mut table = Recorded { table: &mut live.store, changes };
             let expired = live.machine.sweep(&mut table, sweep)?;
             self.expired.fetch_add(expired as u64, Ordering::Relaxed);
             if !sweep.is_done() {

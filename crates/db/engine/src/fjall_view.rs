@@ -39,10 +39,7 @@ pub(crate) struct FjallView<'a> {
 
 impl<'a> FjallView<'a> {
     pub(crate) fn new(engine: &'a FjallEngine) -> Self {
-        Self {
-            state: engine.read_state(),
-            engine,
-        }
+        Self { state: engine.read_state(), engine }
     }
 
     fn store(&self) -> &Store {
@@ -123,8 +120,7 @@ impl<'a> FjallView<'a> {
             let (step, next) = take_step(keys, left);
             left = left.saturating_sub(step.len());
             let passing = step.into_iter().filter(|key| filter(key));
-            page.keys
-                .extend(passing.map(|key| Bytes::copy_from_slice(&key)));
+            page.keys.extend(passing.map(|key| Bytes::copy_from_slice(&key)));
             at = position.next_table(next.or(end));
             if left == 0 {
                 break;
@@ -146,10 +142,7 @@ impl<'a> FjallView<'a> {
     fn keys_in_memory(&self, position: Position) -> (OrderedKeys<'_>, Option<u64>) {
         let (table, next) = self.store().slots.slot(position.slot).range(position.order);
         let keys = table.iter().filter(|entry| is_users(entry));
-        (
-            from_order(keys.map(|entry| Cow::Borrowed(entry.key())), position.order),
-            next,
-        )
+        (from_order(keys.map(|entry| Cow::Borrowed(entry.key())), position.order), next)
     }
 
     /// All keys of a slot from a position on, in memory or not.
@@ -159,14 +152,8 @@ impl<'a> FjallView<'a> {
         disk: &mut DiskKeys<'_>,
     ) -> Result<OrderedKeys<'_>, EngineError> {
         let slots = &self.store().slots;
-        let entries = slots
-            .slot(position.slot)
-            .iter()
-            .filter(|entry| is_users(entry));
-        let mut keys = from_order(
-            entries.map(|entry| Cow::Borrowed(entry.key())),
-            position.order,
-        );
+        let entries = slots.slot(position.slot).iter().filter(|entry| is_users(entry));
+        let mut keys = from_order(entries.map(|entry| Cow::Borrowed(entry.key())), position.order);
         while let Some(key) = disk.next_in(position.slot)? {
             let located = Located::new(&key);
             let order = order_of(located.hash);
@@ -302,11 +289,7 @@ struct DiskKeys<'a> {
 impl<'a> DiskKeys<'a> {
     fn from_slot(disk: &'a Disk, slot: u16) -> Result<Self, EngineError> {
         let (from, to) = (disk.slot_prefix(slot), disk.slot_prefix(SLOT_COUNT));
-        Ok(Self {
-            disk,
-            keys: disk.keyspace()?.range(from..to),
-            next: None,
-        })
+        Ok(Self { disk, keys: disk.keyspace()?.range(from..to), next: None })
     }
 
     /// Continues after a slot's pages, given the key of the first. They share a prefix.

@@ -146,9 +146,7 @@ impl History {
 
 impl fmt::Debug for History {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("History")
-            .field("revisions", &self.revisions)
-            .finish_non_exhaustive()
+        f.debug_struct("History").field("revisions", &self.revisions).finish_non_exhaustive()
     }
 }
 

@@ -283,10 +283,7 @@ mod tests {
 
     fn empty_index(dir: &tempfile::TempDir, memory_bytes_max: u64) -> (KeyIndex, Arc<SharedIndex>) {
         let index = KeyIndex::default();
-        let shared = index.activate(&IndexOptions {
-            dir: dir.path().to_owned(),
-            memory_bytes_max,
-        });
+        let shared = index.activate(&IndexOptions { dir: dir.path().to_owned(), memory_bytes_max });
         assert!(index.snapshot().is_none());
         shared.published.lock().tree = Some(Arc::default());
         (index, shared)
@@ -315,10 +312,7 @@ mod tests {
             let query = ListQuery::new(prefix, after, limit);
             let wanted = model.iter().filter(|key| query.wants(key));
             let expected: Vec<_> = wanted.take(limit.saturating_add(1)).cloned().collect();
-            assert!(
-                snapshot.first_keys(&query).unwrap() == expected,
-                "{prefix:?}"
-            );
+            assert!(snapshot.first_keys(&query).unwrap() == expected, "{prefix:?}");
         }
     }
 
@@ -369,10 +363,7 @@ mod tests {
     fn a_backlog_beyond_its_limit_drops_the_index() {
         let dir = tempfile::tempdir().unwrap();
         let mut index = KeyIndex::default();
-        index.activate(&IndexOptions {
-            dir: dir.path().to_owned(),
-            memory_bytes_max: 0,
-        });
+        index.activate(&IndexOptions { dir: dir.path().to_owned(), memory_bytes_max: 0 });
         let key = vec![0; 60_000];
         for _ in 0..BACKLOG_LIMIT_BYTES_MIN / 60_000 - 1 {
             index.record(&key, true);

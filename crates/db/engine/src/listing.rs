@@ -29,10 +29,7 @@ impl Store {
     pub(crate) fn find(&self, key: Located<'_>) -> Result<Option<Found<'_>>, EngineError> {
         if let Some(entry) = self.slots.find(key) {
             let found = entry.value();
-            return Ok(found.map(|(meta, value)| Found {
-                meta,
-                value: Cow::Borrowed(value),
-            }));
+            return Ok(found.map(|(meta, value)| Found { meta, value: Cow::Borrowed(value) }));
         }
         if self.complete {
             return Ok(None);
@@ -42,10 +39,7 @@ impl Store {
         };
         let (meta, value) =
             split_value(&stored).ok_or_else(|| self.disk.corrupt("a record's header"))?;
-        Ok(Some(Found {
-            meta,
-            value: Cow::Owned(value.to_vec()),
-        }))
+        Ok(Some(Found { meta, value: Cow::Owned(value.to_vec()) }))
     }
 
     /// Whether a scan of one slot, or of all, would read the disk or many entries.
@@ -85,10 +79,7 @@ impl Store {
             None => self.scan_first_keys(query)?,
         };
         let prefetched = self.prefetches.current();
-        let mut page = ListPage {
-            more: keys.len() > query.limit,
-            ..ListPage::default()
-        };
+        let mut page = ListPage { more: keys.len() > query.limit, ..ListPage::default() };
         let mut bytes = 0;
         for key in keys.into_iter().take(query.limit) {
             if bytes >= LIST_BYTES_AIM {
@@ -139,9 +130,8 @@ impl Store {
         }
         let (from, to) = (self.disk.slot_prefix(0), self.disk.slot_prefix(SLOT_COUNT));
         for pair in self.disk.keyspace()?.range(from..to) {
-            let (stored_key, stored) = pair
-                .into_inner()
-                .map_err(self.disk.failed("read all records"))?;
+            let (stored_key, stored) =
+                pair.into_inner().map_err(self.disk.failed("read all records"))?;
             let (.., key) = split_key(&stored_key).ok_or_else(|| self.disk.corrupt("a key"))?;
             if self.slots.find(Located::new(key)).is_none() {
                 let (meta, _) =
@@ -160,9 +150,7 @@ impl Store {
     ) -> Result<(), EngineError> {
         let in_memory = slots.clone().flat_map(|slot| self.slots.slot(slot).iter());
         for entry in in_memory {
-            let is_seen = entry
-                .value()
-                .is_some_and(|(meta, _)| !meta.kind.is_hidden());
+            let is_seen = entry.value().is_some_and(|(meta, _)| !meta.kind.is_hidden());
             if is_seen && !see(entry.key()) {
                 return Ok(());
             }
@@ -170,10 +158,7 @@ impl Store {
         if self.complete {
             return Ok(());
         }
-        let (from, to) = (
-            self.disk.slot_prefix(slots.start),
-            self.disk.slot_prefix(slots.end),
-        );
+        let (from, to) = (self.disk.slot_prefix(slots.start), self.disk.slot_prefix(slots.end));
         for guard in self.disk.keyspace()?.range(from..to) {
             let stored: Slice = guard.key().map_err(self.disk.failed("read a slot"))?;
             let (_, slot, _, key) = split_key(&stored).ok_or_else(|| self.disk.corrupt("a key"))?;

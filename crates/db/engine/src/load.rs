@@ -90,10 +90,7 @@ pub(crate) fn load_within(
     options: &Options,
     bytes_max: u64,
 ) -> Result<(Store, Saved), EngineError> {
-    let options = Options {
-        memory_bytes_max: ByteSize::bytes(bytes_max),
-        ..*options
-    };
+    let options = Options { memory_bytes_max: ByteSize::bytes(bytes_max), ..*options };
     let (mut store, saved) = load(disk, &options, u64::MAX)?;
     store.unloaded_from = (!store.complete).then(|| store.disk.slot_prefix(0).to_vec());
     Ok((store, saved))
@@ -101,13 +98,8 @@ pub(crate) fn load_within(
 
 /// Reads all records of a disk, and checks their number against the saved state.
 fn read_all(disk: Arc<Disk>, saved: &Saved, options: &Options) -> Result<Store, EngineError> {
-    let threads = thread::available_parallelism()
-        .map_or(1, NonZeroUsize::get)
-        .min(THREADS_MAX);
-    let budget = &Budget {
-        bytes_max: options.memory_bytes_max.get(),
-        taken: AtomicU64::new(0),
-    };
+    let threads = thread::available_parallelism().map_or(1, NonZeroUsize::get).min(THREADS_MAX);
+    let budget = &Budget { bytes_max: options.memory_bytes_max.get(), taken: AtomicU64::new(0) };
     let parts: Result<Vec<Loaded>, EngineError> = thread::scope(|scope| {
         let handles: Vec<_> = slot_ranges(threads)
             .map(|range| {
@@ -116,9 +108,7 @@ fn read_all(disk: Arc<Disk>, saved: &Saved, options: &Options) -> Result<Store, 
             })
             .collect();
         let joined = handles.into_iter().map(thread::ScopedJoinHandle::join);
-        joined
-            .map(|part| part.expect("loading returns its errors"))
-            .collect()
+        joined.map(|part| part.expect("loading returns its errors")).collect()
     });
     let parts = parts?;
     let keys: u64 = parts.iter().map(|part| part.keys).sum();

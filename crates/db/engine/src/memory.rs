@@ -68,11 +68,8 @@ impl MemoryEngine {
 
 impl State {
     fn snapshot(&self) -> snapshot::Buffered {
-        let header = Header {
-            index: self.applied,
-            term: self.applied_term,
-            machine: self.machine.clone(),
-        };
+        let header =
+            Header { index: self.applied, term: self.applied_term, machine: self.machine.clone() };
         let mut writer = Writer::new(&header);
         for ((_, key), (meta, value)) in &self.records.by_key {
             writer.record(key, *meta, value);
@@ -116,10 +113,7 @@ impl Engine for MemoryEngine {
             return Err(EngineError::Gap { index, applied });
         }
         let was_restoring = state.machine.is_restoring();
-        let mut records = Recorded {
-            table: &mut state.records,
-            changes,
-        };
+        let mut records = Recorded { table: &mut state.records, changes };
         state.machine.apply_entry(&mut records, payload, replies)?;
         (state.applied, state.applied_term) = (index, term);
         let hides = (was_restoring, state.machine.is_restoring());
@@ -132,9 +126,7 @@ impl Engine for MemoryEngine {
     }
 
     fn view(&self) -> ReadView<'_> {
-        ReadView(Source::Memory(MemoryView {
-            state: self.state.read(),
-        }))
+        ReadView(Source::Memory(MemoryView { state: self.state.read() }))
     }
 
     fn checkpoint(&self) -> Result<LogIndex, EngineError> {
@@ -202,10 +194,7 @@ impl Engine for MemoryEngine {
         let state = self.state.read();
         let deadlines = &state.records.deadlines;
         let key = deadlines.first().map(|(deadline, _)| *deadline);
-        let others = [
-            state.machine.next_lock_end(),
-            state.machine.restores_until(),
-        ];
+        let others = [state.machine.next_lock_end(), state.machine.restores_until()];
         key.into_iter().chain(others.into_iter().flatten()).min()
     }
 
@@ -276,10 +265,7 @@ impl Table for Records {
     }
 
     fn count(&self) -> u64 {
-        self.by_key
-            .values()
-            .filter(|it| !it.0.kind.is_hidden())
-            .count() as u64
+        self.by_key.values().filter(|it| !it.0.kind.is_hidden()).count() as u64
     }
 
     fn answers(&self) -> (u64, u64) {
@@ -301,9 +287,7 @@ impl Table for Records {
         meta: Meta,
         value: &[u8],
     ) -> Result<(), EngineError> {
-        let old = self
-            .by_key
-            .insert((slot, Box::from(key)), (meta, Box::from(value)));
+        let old = self.by_key.insert((slot, Box::from(key)), (meta, Box::from(value)));
         if let Some((meta, value)) = old {
             self.forget(key, meta, value.len());
         }
@@ -324,11 +308,7 @@ impl Table for Records {
             Some(record) => record.meta.version + 1,
             None => first(),
         };
-        let meta = Meta {
-            kind: Kind::String,
-            version,
-            expires_ms: 0,
-        };
+        let meta = Meta { kind: Kind::String, version, expires_ms: 0 };
         self.put(key, meta, value)?;
         Ok(version)
     }
@@ -411,19 +391,14 @@ impl MemoryView<'_> {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Found<'_>>, EngineError> {
-        Ok(self
-            .find_any(key)?
-            .filter(|it| it.is_visible(key, self.machine())))
+        Ok(self.find_any(key)?.filter(|it| it.is_visible(key, self.machine())))
     }
 
     pub(crate) fn earliest_deadline(&self) -> Option<u64> {
         self.state.records.deadlines.first().map(|it| it.0)
     }
 
-    #[expect(
-        clippy::unnecessary_wraps,
-        reason = "the same signature as the other engine's"
-    )]
+    #[expect(clippy::unnecessary_wraps, reason = "the same signature as the other engine's")]
     pub(crate) fn scan(
         &self,
         cursor: u64,
@@ -485,23 +460,14 @@ impl MemoryView<'_> {
     }
 
     /// The record of a key, even if it is hidden.
-    #[expect(
-        clippy::unnecessary_wraps,
-        reason = "the same signature as the other engine's"
-    )]
+    #[expect(clippy::unnecessary_wraps, reason = "the same signature as the other engine's")]
     pub(crate) fn find_any(&self, key: &[u8]) -> Result<Option<Found<'_>>, EngineError> {
         let key = (hash_slot(key), Box::from(key));
         let found = self.state.records.by_key.get(&key);
-        Ok(found.map(|(meta, value)| Found {
-            meta: *meta,
-            value: Cow::Borrowed(&**value),
-        }))
+        Ok(found.map(|(meta, value)| Found { meta: *meta, value: Cow::Borrowed(&**value) }))
     }
 
-    #[expect(
-        clippy::unnecessary_wraps,
-        reason = "the same signature as the other engine's"
-    )]
+    #[expect(clippy::unnecessary_wraps, reason = "the same signature as the other engine's")]
     pub(crate) fn keys(
         &self,
         count_max: usize,
@@ -514,18 +480,12 @@ impl MemoryView<'_> {
         Ok(passing.map(|key| Bytes::copy_from_slice(key)).collect())
     }
 
-    #[expect(
-        clippy::unnecessary_wraps,
-        reason = "the same signature as the other engine's"
-    )]
+    #[expect(clippy::unnecessary_wraps, reason = "the same signature as the other engine's")]
     pub(crate) fn list(&self, query: &ListQuery<'_>) -> Result<ListPage, EngineError> {
         Ok(self.state.records.page(query))
     }
 
-    #[expect(
-        clippy::unnecessary_wraps,
-        reason = "the same signature as the other engine's"
-    )]
+    #[expect(clippy::unnecessary_wraps, reason = "the same signature as the other engine's")]
     pub(crate) fn keys_in_slot(
         &self,
         slot: u16,

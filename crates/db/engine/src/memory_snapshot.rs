@@ -37,11 +37,8 @@ impl MemorySnapshot {
         assert!(state.store.snapshot_images.is_none());
         state.store.settle_answers();
         state.store.snapshot_images = Some(Box::default());
-        let header = Header {
-            index: state.applied,
-            term: state.term,
-            machine: state.machine.clone(),
-        };
+        let header =
+            Header { index: state.applied, term: state.term, machine: state.machine.clone() };
         Self {
             writer: Some(Writer::new(&header)),
             header,
@@ -60,10 +57,7 @@ impl MemorySnapshot {
         self.ends.clear();
         let mut state = self.state.write();
         let store = &mut state.store;
-        let snapshot_images = store
-            .snapshot_images
-            .as_mut()
-            .expect("it goes with the stream");
+        let snapshot_images = store.snapshot_images.as_mut().expect("it goes with the stream");
         // Slots count toward the chunk size too, even empty ones.
         while self.taken.len() + self.ends.len() < CHUNK && self.slot < SLOT_COUNT {
             snapshot_images.take(self.slot, &store.slots, &mut self.taken);

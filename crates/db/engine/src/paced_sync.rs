@@ -47,11 +47,7 @@ impl PacedSync {
             let held = (at < HELD_MAX).then(|| open(&path)).flatten();
             (path, Table { length, held })
         });
-        Self {
-            tables: tables.collect(),
-            directory,
-            waiting: 0,
-        }
+        Self { tables: tables.collect(), directory, waiting: 0 }
     }
 
     /// Records a write to a table. Periodically syncs, and then pauses unless `hurries` is set.
@@ -72,9 +68,7 @@ impl PacedSync {
     fn sync(&mut self) -> io::Result<bool> {
         let lengths = lengths(&self.directory)?;
         let mut is_busy = false;
-        let gone = self
-            .tables
-            .extract_if(|path, _| !lengths.contains_key(path));
+        let gone = self.tables.extract_if(|path, _| !lengths.contains_key(path));
         for (_, table) in gone.collect::<Vec<_>>() {
             is_busy = true;
             if let Some(file) = table.held {

@@ -37,9 +37,7 @@ impl<T: Default> PerSlot<T> {
 
 impl<T> Default for PerSlot<T> {
     fn default() -> Self {
-        Self {
-            pages: [const { None }; PAGE_COUNT],
-        }
+        Self { pages: [const { None }; PAGE_COUNT] }
     }
 }
 

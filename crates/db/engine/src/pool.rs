@@ -30,14 +30,7 @@ struct Queue {
 
 impl Pool {
     pub(crate) const fn new(name: &'static str, threads_max: usize) -> Self {
-        Self {
-            name,
-            threads_max,
-            queue: Mutex::new(Queue {
-                tasks: VecDeque::new(),
-                threads: 0,
-            }),
-        }
+        Self { name, threads_max, queue: Mutex::new(Queue { tasks: VecDeque::new(), threads: 0 }) }
     }
 
     /// Calls `step` until it returns false.

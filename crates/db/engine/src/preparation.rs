@@ -203,10 +203,7 @@ impl BackgroundBuild {
         let thread = thread.spawn(build).inspect_err(|error| {
             tracing::warn!("no thread to build the key index: {error}");
         });
-        Self {
-            is_cancelled,
-            thread: thread.ok(),
-        }
+        Self { is_cancelled, thread: thread.ok() }
     }
 
     pub(crate) fn is_finished(&self) -> bool {

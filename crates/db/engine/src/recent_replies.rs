@@ -47,15 +47,8 @@ impl Answer {
     }
 
     fn record(&self) -> (Meta, &[u8]) {
-        let meta = Meta {
-            kind: Kind::Answer,
-            version: 0,
-            expires_ms: self.expires_ms,
-        };
-        (
-            meta,
-            &self.bytes[self.key_end.into()..self.value_end.into()],
-        )
+        let meta = Meta { kind: Kind::Answer, version: 0, expires_ms: self.expires_ms };
+        (meta, &self.bytes[self.key_end.into()..self.value_end.into()])
     }
 }
 

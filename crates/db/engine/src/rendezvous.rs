@@ -40,10 +40,7 @@ impl<T> Rendezvous<T> {
 
     /// Waits for the named barrier while `wait` returns true. No other thread may be waiting.
     pub(crate) fn wait_for(&self, name: &[u8], wait: &mut dyn FnMut(Waiting) -> bool) -> Option<T> {
-        *self.state.lock() = Some(State {
-            name: name.into(),
-            delivered: None,
-        });
+        *self.state.lock() = Some(State { name: name.into(), delivered: None });
         self.is_open.store(true, Ordering::Release);
         let mut goes_on = wait(Waiting::Ready);
         let mut state = self.state.lock();
@@ -71,18 +68,12 @@ impl<T> Rendezvous<T> {
 
 impl<T> Default for Rendezvous<T> {
     fn default() -> Self {
-        Self {
-            is_open: AtomicBool::new(false),
-            state: Mutex::new(None),
-            arrived: Condvar::new(),
-        }
+        Self { is_open: AtomicBool::new(false), state: Mutex::new(None), arrived: Condvar::new() }
     }
 }
 
 impl<T> fmt::Debug for Rendezvous<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Rendezvous")
-            .field("is_open", &self.is_open)
-            .finish_non_exhaustive()
+        f.debug_struct("Rendezvous").field("is_open", &self.is_open).finish_non_exhaustive()
     }
 }

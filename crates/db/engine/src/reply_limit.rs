@@ -42,9 +42,6 @@ mod tests {
             limit.enforce(&mut replies);
         }
         assert_eq!(replies[127].payload_bytes(), 16 << 20);
-        assert_eq!(
-            replies[128..],
-            [Reply::Error(ReplyError::Undecided), Reply::Ok]
-        );
+        assert_eq!(replies[128..], [Reply::Error(ReplyError::Undecided), Reply::Ok]);
     }
 }

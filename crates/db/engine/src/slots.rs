@@ -30,11 +30,7 @@ pub(crate) struct Located<'k> {
 impl<'k> Located<'k> {
     #[inline]
     pub(crate) fn new(bytes: &'k [u8]) -> Self {
-        Self {
-            bytes,
-            slot: hash_slot(bytes),
-            hash: hash_key(bytes),
-        }
+        Self { bytes, slot: hash_slot(bytes), hash: hash_key(bytes) }
     }
 
     /// The input of [`Slots::warm`].
@@ -110,9 +106,7 @@ impl Slots {
     #[expect(clippy::inline_always, reason = "every read comes through here")]
     #[inline(always)]
     pub(crate) fn find(&self, key: Located<'_>) -> Option<&Entry> {
-        self.slot(key.slot)
-            .table(key.hash)
-            .find(key.hash, |entry| entry.key() == key.bytes)
+        self.slot(key.slot).table(key.hash).find(key.hash, |entry| entry.key() == key.bytes)
     }
 
     /// [`Self::find`] for a page, which its reader is going to search. Its lines are requested
@@ -269,15 +263,9 @@ impl Slot {
         if let Self::One(table) = self {
             let table = std::mem::take(table);
             let parts = vec![Part { depth: 0, table }];
-            *self = Self::Many(Box::new(Parts {
-                depth: 0,
-                index: vec![0],
-                parts,
-            }));
+            *self = Self::Many(Box::new(Parts { depth: 0, index: vec![0], parts }));
         }
-        let Self::Many(parts) = self else {
-            unreachable!("it was just made so")
-        };
+        let Self::Many(parts) = self else { unreachable!("it was just made so") };
         parts.split(parts.part_of(order_of(hash)));
         // One split is enough for the average: a part may exceed its size for a while.
         self.table_mut(hash).insert_unique(hash, entry, rehash);
@@ -285,9 +273,7 @@ impl Slot {
 
     /// Removes the entry of a key.
     pub(crate) fn remove(&mut self, hash: u64, key: &[u8]) -> Option<Entry> {
-        let found = self
-            .table_mut(hash)
-            .find_entry(hash, |entry| entry.key() == key);
+        let found = self.table_mut(hash).find_entry(hash, |entry| entry.key() == key);
         found.ok().map(|occupied| occupied.remove().0)
     }
 
@@ -317,9 +303,7 @@ impl Slot {
             Self::One(table) => (Some(table), &[][..]),
             Self::Many(parts) => (None, &parts.parts[..]),
         };
-        one.into_iter()
-            .chain(many.iter().map(|part| &part.table))
-            .flatten()
+        one.into_iter().chain(many.iter().map(|part| &part.table)).flatten()
     }
 
     /// The table that covers an order, and the order at which the next table begins.
@@ -359,18 +343,11 @@ impl Parts {
         let [mut zeros, mut ones] = [table.len() / 2; 2].map(HashTable::with_capacity);
         for entry in table {
             let hash = hash_key(entry.key());
-            let half = if order_of(hash) >> bit & 1 == 0 {
-                &mut zeros
-            } else {
-                &mut ones
-            };
+            let half = if order_of(hash) >> bit & 1 == 0 { &mut zeros } else { &mut ones };
             half.insert_unique(hash, entry, rehash);
         }
         let added = u32::try_from(self.parts.len()).expect("at most 2^24 parts");
-        self.parts[part] = Part {
-            depth,
-            table: zeros,
-        };
+        self.parts[part] = Part { depth, table: zeros };
         self.parts.push(Part { depth, table: ones });
         let shift = self.depth - depth;
         for (position, target) in self.index.iter_mut().enumerate() {
@@ -399,11 +376,7 @@ mod tests {
     use super::*;
 
     fn entry(number: u32) -> Entry {
-        let meta = Meta {
-            kind: Kind::String,
-            version: 1,
-            expires_ms: 0,
-        };
+        let meta = Meta { kind: Kind::String, version: 1, expires_ms: 0 };
         Entry::record(0, format!("{{tag}}{number}").as_bytes(), meta, b"value")
     }
 
@@ -421,11 +394,7 @@ mod tests {
         for number in 0..count {
             let key = entry(number).key().to_vec();
             let hash = hash_key(&key);
-            assert!(
-                slot.table(hash)
-                    .find(hash, |entry| entry.key() == key)
-                    .is_some()
-            );
+            assert!(slot.table(hash).find(hash, |entry| entry.key() == key).is_some());
         }
         // The ranges partition the order.
         let (mut order, mut seen) = (0, 0);
@@ -443,13 +412,7 @@ mod tests {
             }
         }
         assert_eq!(seen, count as usize);
-        assert!(
-            slot.remove(hash_key(entry(7).key()), entry(7).key())
-                .is_some()
-        );
-        assert!(
-            slot.remove(hash_key(entry(7).key()), entry(7).key())
-                .is_none()
-        );
+        assert!(slot.remove(hash_key(entry(7).key()), entry(7).key()).is_some());
+        assert!(slot.remove(hash_key(entry(7).key()), entry(7).key()).is_none());
     }
 }

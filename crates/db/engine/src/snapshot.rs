@@ -82,12 +82,7 @@ pub(crate) struct Writer {
 impl Writer {
     /// A stream that begins with the header.
     pub(crate) fn new(header: &Header) -> Self {
-        let mut writer = Self {
-            out: Vec::new(),
-            frame: 0,
-            count: 0,
-            checksum: 0,
-        };
+        let mut writer = Self { out: Vec::new(), frame: 0, count: 0, checksum: 0 };
         writer.open(HEADER);
         writer.out.put_slice(MAGIC);
         writer.out.put_u8(FORMAT_VERSION);
@@ -112,8 +107,7 @@ impl Writer {
     pub(crate) fn stored(&mut self, key: &[u8], parts: &[&[u8]]) {
         let length = |bytes: usize| u32::try_from(bytes).expect("records are below 4 GiB");
         self.out.put_u32_le(length(key.len()));
-        self.out
-            .put_u32_le(length(parts.iter().map(|part| part.len()).sum()));
+        self.out.put_u32_le(length(parts.iter().map(|part| part.len()).sum()));
         self.out.put_slice(key);
         for part in parts {
             self.out.put_slice(part);
@@ -204,18 +198,9 @@ impl<R: Read> SnapshotReader<R> {
     /// [`EngineError::Snapshot`] when it is not a snapshot, [`EngineError::SnapshotRead`] when
     /// `source` fails.
     pub fn open(source: R) -> Result<Self, EngineError> {
-        let mut frames = Frames {
-            source,
-            body: Vec::new(),
-            checksum: 0,
-        };
+        let mut frames = Frames { source, body: Vec::new(), checksum: 0 };
         let header = read_header(frames.next(HEADER_BYTES_MAX)?)?;
-        Ok(Self {
-            frames,
-            header,
-            count: 0,
-            is_over: false,
-        })
+        Ok(Self { frames, header, count: 0, is_over: false })
     }
 
     /// The last entry in it.
@@ -321,9 +306,9 @@ fn read_header(frame: &[u8]) -> Result<Header, EngineError> {
         return Err(damaged("its header"));
     };
     let machine = match *version {
-        1 => <[u8; 8]>::try_from(state)
-            .ok()
-            .map(|time| StateMachine::new(u64::from_le_bytes(time))),
+        1 => {
+            <[u8; 8]>::try_from(state).ok().map(|time| StateMachine::new(u64::from_le_bytes(time)))
+        }
         FORMAT_VERSION => StateMachine::decode(state).ok(),
         _ => return Err(damaged("its format is unknown, perhaps of a newer release")),
     };
@@ -355,18 +340,13 @@ pub(crate) struct Buffered {
 impl Buffered {
     /// The stream with this header.
     pub(crate) fn new(header: Header, bytes: Vec<u8>) -> Self {
-        Self {
-            header,
-            bytes: io::Cursor::new(bytes),
-        }
+        Self { header, bytes: io::Cursor::new(bytes) }
     }
 }
 
 impl fmt::Debug for Buffered {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Buffered")
-            .field("header", &self.header)
-            .finish_non_exhaustive()
+        f.debug_struct("Buffered").field("header", &self.header).finish_non_exhaustive()
     }
 }
 

@@ -211,8 +211,7 @@ impl Store {
     }
 
     fn warm(&self, changed: &[Changed]) {
-        self.slots
-            .warm(changed.iter().map(|at| (at.slot(), at.hash())));
+        self.slots.warm(changed.iter().map(|at| (at.slot(), at.hash())));
     }
 
     /// Passes the pending entries among `changed` to a checkpoint, which writes them before they
@@ -380,11 +379,7 @@ impl Store {
         let in_place =
             is_record && flags & pending == 0 && entry.replace_in_place(flags_new, meta, value);
         if !in_place {
-            let on_disk = if flags & pending == 0 {
-                flags_new
-            } else {
-                epoch | ON_DISK
-            };
+            let on_disk = if flags & pending == 0 { flags_new } else { epoch | ON_DISK };
             let image = std::mem::replace(entry, Entry::record(on_disk, key.bytes, meta, value));
             if flags & pending != 0 {
                 self.images.entry(key.slot).or_default().push(image);
@@ -623,13 +618,7 @@ impl Table for Store {
     fn clear(&mut self) -> Result<(), EngineError> {
         self.snapshot_images = self.last_snapshot_images();
         let count = self.resident_keys + self.deadlines.count();
-        discard(
-            (
-                std::mem::take(&mut self.slots),
-                std::mem::take(&mut self.deadlines),
-            ),
-            count,
-        );
+        discard((std::mem::take(&mut self.slots), std::mem::take(&mut self.deadlines)), count);
         (self.complete, self.unloaded_from) = (true, None);
         self.replaces_disk = true;
         self.admissions = Mutex::default();

@@ -61,11 +61,7 @@ impl Summary {
         };
         let applied = LogIndex::new(number()?);
         let summary = Self {
-            answers: Answers {
-                count: number()?,
-                bytes: number()?,
-                pages: number()?,
-            },
+            answers: Answers { count: number()?, bytes: number()?, pages: number()? },
             deadlines: Deadlines::unread(number()?, number()?),
             counts: KeyCounts::decode(&mut number)?,
         };

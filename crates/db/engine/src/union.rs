@@ -47,11 +47,7 @@ impl<R: Read> Union<R> {
         let machines: Vec<_> = snapshots.iter().map(SnapshotReader::machine).collect();
         let united = StateMachine::unite(&machines);
         let (machine, slots) = united.ok_or(damaged("a slot is in none of the groups"))?;
-        let header = Header {
-            index: snapshots[0].index(),
-            term: snapshots[0].term(),
-            machine,
-        };
+        let header = Header { index: snapshots[0].index(), term: snapshots[0].term(), machine };
         let parts = snapshots.into_iter().zip(slots);
         let parts = parts.map(|(snapshot, slots)| Part::begin(snapshot, slots));
         Ok(Self {
@@ -90,12 +86,7 @@ impl<R: Read> Union<R> {
 impl<R: Read> Part<R> {
     fn begin(mut snapshot: SnapshotReader<R>, slots: SlotSet) -> Result<Self, EngineError> {
         let has_more = snapshot.advance()?;
-        let mut part = Self {
-            snapshot,
-            slots,
-            at: 0,
-            next: None,
-        };
+        let mut part = Self { snapshot, slots, at: 0, next: None };
         if has_more {
             part.find()?;
         }
@@ -171,8 +162,6 @@ impl<R: Read + Send> SnapshotSource for Union<R> {
 
 impl<R> fmt::Debug for Union<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Union")
-            .field("header", &self.header)
-            .finish_non_exhaustive()
+        f.debug_struct("Union").field("header", &self.header).finish_non_exhaustive()
     }
 }

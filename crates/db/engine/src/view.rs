@@ -272,8 +272,7 @@ impl ReadView<'_> {
     /// Whether no key can be in another group.
     #[must_use]
     pub fn has_all_slots(&self) -> bool {
-        self.slots()
-            .is_none_or(|slots| slots.len() == usize::from(SLOT_COUNT))
+        self.slots().is_none_or(|slots| slots.len() == usize::from(SLOT_COUNT))
     }
 
     /// The slot migrations in which the group takes part.
@@ -323,11 +322,7 @@ impl ReadView<'_> {
                 let count = self.count_outside(&self.migrating())?;
                 Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX))
             }
-            Command::Scan {
-                cursor,
-                count,
-                pattern,
-            } => {
+            Command::Scan { cursor, count, pattern } => {
                 let count = usize::try_from(*count).unwrap_or(usize::MAX);
                 let matches = |key: &[u8]| pattern.is_empty() || glob_match(pattern, key);
                 match self.scan_served(*cursor, count, &matches)? {
@@ -378,10 +373,7 @@ impl ReadView<'_> {
         let before = |key: &[u8]| end.is_none_or(|end| kv_core::hash_slot(key) < end);
         let mut page = self.scan(cursor, count, &|key| before(key) && filter(key))?;
         if let Some(end) = end {
-            let end = Position {
-                slot: end,
-                order: 0,
-            };
+            let end = Position { slot: end, order: 0 };
             // A cursor of 0 is the end of all slots.
             if page.cursor == 0 || page.cursor > end.cursor() {
                 page.cursor = end.cursor();
@@ -404,10 +396,7 @@ impl ReadView<'_> {
         if self.is_restoring() {
             return Ok(Vec::new());
         }
-        self.unexpired(
-            filter,
-            |filter| delegate!(self, source => source.keys(count_max, filter)),
-        )
+        self.unexpired(filter, |filter| delegate!(self, source => source.keys(count_max, filter)))
     }
 
     /// The work that the listings and `KEYS` within some commands need in order to hold their view
@@ -473,10 +462,7 @@ impl ReadView<'_> {
     pub fn list(&self, query: &ListQuery<'_>) -> Result<ListPage, EngineError> {
         let time = self.time();
         if self.is_restoring() {
-            return Ok(ListPage {
-                time,
-                ..ListPage::default()
-            });
+            return Ok(ListPage { time, ..ListPage::default() });
         }
         let fetch = |query: &ListQuery<'_>| delegate!(self, source => source.list(query));
         let is_live = |item: &ListItem| !self.machine().hides(&item.key, item.meta);

@@ -113,11 +113,8 @@ impl FjallEngine {
 
 impl Records {
     fn read(disk: &Disk, from: &[u8]) -> Result<Self, EngineError> {
-        let mut records = Self {
-            entries: Vec::with_capacity(STEP_RECORDS),
-            memory_bytes: 0,
-            next: None,
-        };
+        let mut records =
+            Self { entries: Vec::with_capacity(STEP_RECORDS), memory_bytes: 0, next: None };
         let end = disk.slot_prefix(SLOT_COUNT);
         for pair in disk.keyspace()?.range(from..&end[..]) {
             let pair = pair.into_inner();
@@ -170,9 +167,7 @@ impl Store {
             return Ok(());
         }
         if self.resident_keys < self.keys {
-            return Err(self
-                .disk
-                .corrupt("it has fewer records than its state says"));
+            return Err(self.disk.corrupt("it has fewer records than its state says"));
         }
         self.complete = true;
         self.slot_removal.restart_slot();

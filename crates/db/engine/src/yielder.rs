@@ -24,9 +24,7 @@ pub struct Yielder {
 
 impl Default for Yielder {
     fn default() -> Self {
-        Self {
-            due: Instant::now() + WORK_INTERVAL,
-        }
+        Self { due: Instant::now() + WORK_INTERVAL }
     }
 }
 

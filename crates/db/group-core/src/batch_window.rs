@@ -70,11 +70,7 @@ impl WindowTiming {
     /// the same disks, so it may as well accumulate until the first is applied and its clients are
     /// back. With distant peers, several entries must be in flight.
     pub(crate) fn wait_max(self, delay: Duration) -> Duration {
-        if self.entry <= delay * NEAR {
-            delay.max(self.entry * 2)
-        } else {
-            delay
-        }
+        if self.entry <= delay * NEAR { delay.max(self.entry * 2) } else { delay }
     }
 }
 
@@ -93,12 +89,7 @@ pub(crate) struct BatchWindow {
 impl BatchWindow {
     /// Opens a window after `answered` clients got replies while `held` submissions were queued.
     pub(crate) fn new(now: Instant, answered: usize, held: usize, pause: Duration) -> Self {
-        Self {
-            count: answered + held,
-            seen: held,
-            pause,
-            check_at: now.after(pause),
-        }
+        Self { count: answered + held, seen: held, pause, check_at: now.after(pause) }
     }
 
     /// The window now that `held` submissions are queued. `None` once all have arrived, or none has
@@ -109,11 +100,7 @@ impl BatchWindow {
         } else if now < self.check_at {
             Some(self)
         } else {
-            (held > self.seen).then(|| Self {
-                seen: held,
-                check_at: now.after(self.pause),
-                ..self
-            })
+            (held > self.seen).then(|| Self { seen: held, check_at: now.after(self.pause), ..self })
         }
     }
 
@@ -160,10 +147,7 @@ mod tests {
         assert!(window.check(first, 2).is_none(), "nobody came");
         let second = window.check(first, 3).expect("one came");
         assert_eq!(second.next_check(), first.after(PAUSE_MAX));
-        assert!(
-            second.check(second.next_check(), 3).is_none(),
-            "no more came"
-        );
+        assert!(second.check(second.next_check(), 3).is_none(), "no more came");
         assert!(window.check(soon, 5).is_none(), "all are there");
     }
 }

@@ -159,15 +159,9 @@ impl<H: Host> Group<H> {
                 self.finish_read(token, Err(ReadError::NoLeader { leader }));
             }
             Event::Truncated { from } => self.proposals.on_truncated(from),
-            Event::RoleChanged {
-                from: RoleKind::Leader,
-                ..
-            } => self.stepped_down(),
+            Event::RoleChanged { from: RoleKind::Leader, .. } => self.stepped_down(),
             Event::LeaderChanged { leader, .. } => self.leader_changed(leader),
-            Event::MembershipCommitted {
-                index,
-                ref membership,
-            } if !membership.is_joint() => {
+            Event::MembershipCommitted { index, ref membership } if !membership.is_joint() => {
                 self.members_committed(index);
             }
             Event::TransferEnded { outcome, .. } => {
@@ -212,10 +206,7 @@ impl<H: Host> Group<H> {
     /// Whether its leases need a clock with bounded error.
     pub fn needs_true_time(&self) -> bool {
         !self.raft.is_quiesced()
-            && matches!(
-                self.raft.lease_policy(),
-                LeasePolicy::Log(_, LeaseClock::Interval)
-            )
+            && matches!(self.raft.lease_policy(), LeasePolicy::Log(_, LeaseClock::Interval))
     }
 
     /// Whether a submission is waiting for its reply.
@@ -237,16 +228,12 @@ impl<H: Host> Group<H> {
 
     /// The leader, if it is another node.
     fn other_leader(&self) -> Option<NodeId> {
-        self.raft
-            .leader()
-            .filter(|leader| *leader != self.raft.id())
+        self.raft.leader().filter(|leader| *leader != self.raft.id())
     }
 }
 
 impl<H: Host> core::fmt::Debug for Group<H> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.debug_struct("Group")
-            .field("id", &self.id)
-            .finish_non_exhaustive()
+        f.debug_struct("Group").field("id", &self.id).finish_non_exhaustive()
     }
 }

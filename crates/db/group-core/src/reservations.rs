@@ -83,12 +83,7 @@ impl Needs {
 
 impl<W> Default for Reservations<W> {
     fn default() -> Self {
-        Self {
-            reserved: BTreeMap::new(),
-            waiting: VecDeque::new(),
-            waiting_bytes: 0,
-            due: None,
-        }
+        Self { reserved: BTreeMap::new(), waiting: VecDeque::new(), waiting_bytes: 0, due: None }
     }
 }
 
@@ -208,10 +203,7 @@ mod tests {
     }
 
     fn hold(then: Vec<Command<'_>>) -> Command<'_> {
-        let part = Box::new(Transaction {
-            then,
-            ..Transaction::default()
-        });
+        let part = Box::new(Transaction { then, ..Transaction::default() });
         let step = PartStep::Hold { decider: 0, part };
         Command::Part(Box::new(Part { id: b"id", step }))
     }

@@ -69,11 +69,7 @@ impl SlowDisk {
             }
         }
         if self.sample.is_none() && log.last > log.durable {
-            self.sample = Some(Sample {
-                last: log.last,
-                since: now,
-                others: None,
-            });
+            self.sample = Some(Sample { last: log.last, since: now, others: None });
         }
         let give_away = self.slow_writes >= SLOW_WRITES_MAX && now >= self.rests_until;
         if give_away {

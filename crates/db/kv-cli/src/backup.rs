@@ -98,12 +98,7 @@ pub(crate) async fn run(args: BackupArgs) -> Result<ExitCode> {
             Err(Stopped::Here(error)) => return Err(error),
         }
     };
-    let Copied {
-        revision,
-        records,
-        plain_bytes,
-        file_bytes,
-    } = done;
+    let Copied { revision, records, plain_bytes, file_bytes } = done;
     note!(
         "{} as of revision {revision}: {}, {} in the backup, in {:.1} s",
         counted(records, "record"),

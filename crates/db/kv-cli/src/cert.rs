@@ -106,21 +106,13 @@ pub(crate) fn run(args: CertArgs) -> Result<ExitCode> {
                 common.ca.display()
             );
         }
-        Action::Node {
-            hosts,
-            common,
-            out,
-            validity,
-        } => {
+        Action::Node { hosts, common, out, validity } => {
             let holder = Holder::Node(&hosts);
             issue(&common, &hosts[0], out, &holder, validity)?;
         }
-        Action::Client {
-            name,
-            common,
-            out,
-            validity,
-        } => issue(&common, &name, out, &Holder::Client(&name), validity)?,
+        Action::Client { name, common, out, validity } => {
+            issue(&common, &name, out, &Holder::Client(&name), validity)?
+        }
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -51,20 +51,13 @@ impl ClientArgs {
     /// A client of this address instead of `--endpoint`.
     pub(crate) fn connect_to(&self, address: &str) -> Result<Client> {
         let endpoint = vec![address.to_owned()];
-        Self {
-            endpoint,
-            ..self.clone()
-        }
-        .connect()
+        Self { endpoint, ..self.clone() }.connect()
     }
 
     /// Connects with modified options.
     pub(crate) fn connect_with(&self, change: impl FnOnce(Options) -> Options) -> Result<Client> {
         let timeout = Duration::try_from_secs_f64(self.timeout).with_context(|| {
-            Hint::new(
-                format!("--timeout {}", self.timeout),
-                "write seconds, such as 2.5",
-            )
+            Hint::new(format!("--timeout {}", self.timeout), "write seconds, such as 2.5")
         })?;
         let options = Options {
             timeout,
@@ -126,11 +119,7 @@ pub(crate) fn committed<T>(outcome: Outcome<T>) -> Result<T> {
         Outcome::Unknown(failed) => {
             let what = failed.to_string();
             let said = what.starts_with(UNKNOWN);
-            let what = if said {
-                what
-            } else {
-                format!("{UNKNOWN}: {what}")
-            };
+            let what = if said { what } else { format!("{UNKNOWN}: {what}") };
             let hint = "check whether it took effect: read the key, or run `kontiki status`";
             Err(anyhow!(Hint::new(what, hint)))
         }

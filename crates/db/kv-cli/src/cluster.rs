@@ -100,16 +100,10 @@ impl LeaseFlags {
             ));
         }
         if !self.zones.is_empty() && self.policy != Policy::Everywhere {
-            bail!(Hint::new(
-                "--zones does not apply to this policy",
-                "it applies to `everywhere`"
-            ));
+            bail!(Hint::new("--zones does not apply to this policy", "it applies to `everywhere`"));
         }
         if self.clock.is_some() && self.policy != Policy::Log {
-            bail!(Hint::new(
-                "--clock does not apply to this policy",
-                "it applies to `log`"
-            ));
+            bail!(Hint::new("--clock does not apply to this policy", "it applies to `log`"));
         }
         let length_ms = match self.length {
             Some(Span(length)) if length < Duration::from_millis(1) => {
@@ -141,10 +135,7 @@ pub(crate) fn policy(policy: Policy) -> LeasePolicy {
         Policy::Log => LeaseMode::Log,
         Policy::Everywhere => LeaseMode::Everywhere,
     };
-    LeasePolicy {
-        mode: mode.into(),
-        ..LeasePolicy::default()
-    }
+    LeasePolicy { mode: mode.into(), ..LeasePolicy::default() }
 }
 
 /// The lease policy that a node reports, with its zones.
@@ -182,19 +173,13 @@ fn describe(policy: &LeasePolicy) -> String {
 
 pub(crate) async fn run(args: ClusterArgs) -> Result<ExitCode> {
     match args.subject {
-        Subject::Lease(LeaseArgs {
-            change: Some(LeaseChange::Set { lease, client }),
-            ..
-        }) => {
+        Subject::Lease(LeaseArgs { change: Some(LeaseChange::Set { lease, client }), .. }) => {
             let policy = lease.policy()?;
             let connection = client.connect()?;
             committed(connection.set_lease_in_zones(policy, lease.zones).await)?;
             show_lease(&client).await
         }
-        Subject::Lease(LeaseArgs {
-            change: None,
-            client,
-        }) => show_lease(&client).await,
+        Subject::Lease(LeaseArgs { change: None, client }) => show_lease(&client).await,
         Subject::Zones(args) => zones::run(args).await,
     }
 }

@@ -25,12 +25,7 @@ pub(crate) struct Settings {
     data_dir: Option<PathBuf>,
     /// The founding members of a new cluster, including this node, and the same on all of them:
     /// each one's id and gRPC address, as `1=host:port,2=host:port`
-    #[arg(
-        long,
-        env = "KONTIKI_PEERS",
-        value_delimiter = ',',
-        value_name = "ID=ADDR"
-    )]
+    #[arg(long, env = "KONTIKI_PEERS", value_delimiter = ',', value_name = "ID=ADDR")]
     peers: Vec<Peer>,
     /// Join a running cluster, with a new --node-id: gRPC addresses of some of its nodes. With
     /// --peers, it applies only if this node is not listed there, so that all nodes can share
@@ -152,17 +147,11 @@ impl FromStr for Peer {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (id, address) = text
-            .split_once('=')
-            .ok_or_else(|| format!("{text:?}: write ID=HOST:PORT"))?;
-        let id = id
-            .trim()
-            .parse()
-            .map_err(|_| format!("{id:?} is not a node id: write 1 or more"))?;
-        Ok(Self {
-            id: NodeId::new(id),
-            address: address.trim().to_owned(),
-        })
+        let (id, address) =
+            text.split_once('=').ok_or_else(|| format!("{text:?}: write ID=HOST:PORT"))?;
+        let id =
+            id.trim().parse().map_err(|_| format!("{id:?} is not a node id: write 1 or more"))?;
+        Ok(Self { id: NodeId::new(id), address: address.trim().to_owned() })
     }
 }
 
@@ -288,9 +277,7 @@ impl Settings {
             disk_hang_timeout: self
                 .disk_hang_timeout
                 .map_or(default.disk_hang_timeout, |Span(span)| span),
-            load_period: self
-                .load_period
-                .map_or(default.load_period, |Span(span)| span),
+            load_period: self.load_period.map_or(default.load_period, |Span(span)| span),
             engine_memory: self.engine_memory.unwrap_or(default.engine_memory),
             watch_history: self.watch_history.unwrap_or(default.watch_history),
             checkpoint_log: self.checkpoint_log.unwrap_or(default.checkpoint_log),
@@ -305,12 +292,7 @@ impl Settings {
             ..redis_options(self.read_mode, self.cluster_view, self.max_staleness)
         };
         let line = self.line_listen.map(|listen| line_options(listen, reach));
-        Ok(Node {
-            config,
-            resp,
-            line,
-            http_listen,
-        })
+        Ok(Node { config, resp, line, http_listen })
     }
 }
 
@@ -339,11 +321,7 @@ fn check_listeners<'a>(addresses: impl Iterator<Item = &'a String>, reach: Reach
 
 /// The certificates in a directory, if one is named.
 fn encryption(dir: Option<&Path>, is_optional: bool) -> Result<Option<Tls>> {
-    let demand = if is_optional {
-        Demand::WherePossible
-    } else {
-        Demand::Always
-    };
+    let demand = if is_optional { Demand::WherePossible } else { Demand::Always };
     let tls = dir.map(|dir| Tls::open_server(dir, demand));
     Ok(tls.transpose()?)
 }
@@ -354,11 +332,7 @@ fn zone(name: &str) -> Result<Zone> {
 }
 
 fn line_options(listen: String, reach: Reach) -> line_server::Options {
-    line_server::Options {
-        listen,
-        reach,
-        ..line_server::Options::default()
-    }
+    line_server::Options { listen, reach, ..line_server::Options::default() }
 }
 
 fn cluster(
@@ -389,10 +363,7 @@ fn cluster(
             ));
         }
     }
-    Ok(Cluster::Static {
-        name,
-        peers: members,
-    })
+    Ok(Cluster::Static { name, peers: members })
 }
 
 #[cfg(test)]
@@ -460,11 +431,7 @@ mod tests {
         for (id, joins) in [(2, false), (3, true)] {
             let flags = format!("--node-id {id} --peers 1=a:1,2=b:2 --join a:1");
             let cluster = typed(&flags).into_node().unwrap().config.cluster;
-            assert_eq!(
-                matches!(cluster, Cluster::Join { .. }),
-                joins,
-                "{cluster:?}"
-            );
+            assert_eq!(matches!(cluster, Cluster::Join { .. }), joins, "{cluster:?}");
         }
     }
 
@@ -499,21 +466,13 @@ mod tests {
     fn open_listeners_need_to_be_asked_for() {
         assert!(typed("--resp-listen 0.0.0.0:6379").into_node().is_err());
         assert!(typed("--line-listen 0.0.0.0:5555").into_node().is_err());
-        typed("--resp-listen 0.0.0.0:6379 --insecure-listen")
-            .into_node()
-            .unwrap();
+        typed("--resp-listen 0.0.0.0:6379 --insecure-listen").into_node().unwrap();
     }
 
     #[test]
     fn listeners_cannot_share_a_port() {
-        let error = typed("--resp-listen 127.0.0.1:7379")
-            .into_node()
-            .unwrap_err();
-        assert!(
-            error
-                .to_string()
-                .starts_with("--resp-listen and --grpc-listen")
-        );
+        let error = typed("--resp-listen 127.0.0.1:7379").into_node().unwrap_err();
+        assert!(error.to_string().starts_with("--resp-listen and --grpc-listen"));
         let any_ports = typed("--resp-listen 127.0.0.1:0 --grpc-listen 127.0.0.1:0 --learner 0");
         any_ports.into_node().unwrap();
     }

@@ -89,14 +89,9 @@ pub(crate) async fn put(args: PutArgs) -> Result<ExitCode> {
 }
 
 fn expire_after(seconds: f64) -> Result<Expiry> {
-    let time = Duration::try_from_secs_f64(seconds)
-        .ok()
-        .filter(|time| time.as_millis() > 0);
+    let time = Duration::try_from_secs_f64(seconds).ok().filter(|time| time.as_millis() > 0);
     time.map(Expiry::After).with_context(|| {
-        Hint::new(
-            format!("--expire {seconds}"),
-            "write seconds above 0, such as 2.5",
-        )
+        Hint::new(format!("--expire {seconds}"), "write seconds above 0, such as 2.5")
     })
 }
 
@@ -131,11 +126,7 @@ pub(crate) async fn del(args: DelArgs) -> Result<ExitCode> {
     let keys = args.keys.into_iter().map(Into::into).collect();
     let deleted = committed(args.client.connect()?.delete(keys).await)?;
     writeln!(io::stdout(), "{deleted}")?;
-    Ok(if deleted > 0 {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::from(NO)
-    })
+    Ok(if deleted > 0 { ExitCode::SUCCESS } else { ExitCode::from(NO) })
 }
 
 /// List keys and values by prefix.
@@ -181,10 +172,7 @@ pub(crate) async fn list(args: ListArgs) -> Result<ExitCode> {
     };
     while left > 0 {
         listing.limit = Some(u32::try_from(left).unwrap_or(PAGE).min(PAGE));
-        let page = client
-            .list(&listing)
-            .await
-            .map_err(|failed| unanswered(&failed))?;
+        let page = client.list(&listing).await.map_err(|failed| unanswered(&failed))?;
         for (key, value) in &page.entries {
             print(&mut out, key)?;
             if let Some(value) = value {
@@ -231,11 +219,7 @@ pub(crate) struct CasArgs {
 }
 
 pub(crate) async fn cas(args: CasArgs) -> Result<ExitCode> {
-    let Expectation {
-        expect,
-        expect_version,
-        expect_absent: _,
-    } = args.expectation;
+    let Expectation { expect, expect_version, expect_absent: _ } = args.expectation;
     let expected = match (expect, expect_version) {
         (Some(value), _) => Expected::Value(value.into()),
         (None, Some(version)) => Expected::Version(version),
@@ -244,10 +228,7 @@ pub(crate) async fn cas(args: CasArgs) -> Result<ExitCode> {
     let (client, value) = (args.client.connect()?, value_bytes(args.value)?);
     let swap = client.compare_and_set(args.key.clone(), expected, value);
     if let Swap::Refused(_) = committed(swap.await)? {
-        note!(
-            "{:?} does not match the condition: nothing was stored",
-            args.key
-        );
+        note!("{:?} does not match the condition: nothing was stored", args.key);
         return Ok(ExitCode::from(NO));
     }
     Ok(ExitCode::SUCCESS)
@@ -258,17 +239,10 @@ fn value_bytes(argument: String) -> Result<Vec<u8>> {
         return Ok(argument.into_bytes());
     }
     let mut value = Vec::new();
-    io::stdin()
-        .lock()
-        .read_to_end(&mut value)
-        .context("cannot read standard input")?;
+    io::stdin().lock().read_to_end(&mut value).context("cannot read standard input")?;
     Ok(value)
 }
 
 fn consistency(stale: bool) -> Consistency {
-    if stale {
-        Consistency::Stale
-    } else {
-        Consistency::Linearizable
-    }
+    if stale { Consistency::Stale } else { Consistency::Linearizable }
 }

@@ -141,11 +141,7 @@ async fn hold(args: &LockArgs, mut command: Command) -> Result<u8> {
     args.client.export(command.as_std_mut())?;
     let mut signals = Signals::new()?;
     let owner = Bytes::from(owner());
-    let options = LockOptions {
-        ttl: args.ttl.0,
-        wait: args.wait.0,
-        owner: Some(owner.clone()),
-    };
+    let options = LockOptions { ttl: args.ttl.0, wait: args.wait.0, owner: Some(owner.clone()) };
     let taken = tokio::select! {
         taken = client.lock(args.name.clone(), &options) => taken,
         signal = signals.next() => {
@@ -157,11 +153,7 @@ async fn hold(args: &LockArgs, mut command: Command) -> Result<u8> {
         never = tell_who_holds(client, &args.name) => match never {},
     };
     let Some(lock) = taken.map_err(|failed| unanswered(&failed))? else {
-        note!(
-            "the lock {:?} was not acquired within {}",
-            args.name,
-            args.wait
-        );
+        note!("the lock {:?} was not acquired within {}", args.name, args.wait);
         return Ok(LATE);
     };
     // A terminal sends Ctrl-C to its whole foreground process group, and only that group may read
@@ -173,13 +165,8 @@ async fn hold(args: &LockArgs, mut command: Command) -> Result<u8> {
         command.process_group(0);
         Group::Own
     };
-    let fence = Fence {
-        lock: args.name.clone(),
-        token: lock.token(),
-    };
-    command
-        .env("KONTIKI_LOCK_TOKEN", lock.token().to_string())
-        .env(FENCE, fence.to_string());
+    let fence = Fence { lock: args.name.clone(), token: lock.token() };
+    command.env("KONTIKI_LOCK_TOKEN", lock.token().to_string()).env(FENCE, fence.to_string());
     let child = match command.spawn() {
         Ok(child) => child,
         Err(error) => {

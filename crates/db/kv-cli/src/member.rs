@@ -58,11 +58,7 @@ enum Change {
 
 pub(crate) async fn run(args: MemberArgs) -> Result<ExitCode> {
     match args.change {
-        Change::Add {
-            id,
-            address,
-            client,
-        } => {
+        Change::Add { id, address, client } => {
             committed(client.connect()?.add_member(id, &address).await)?;
             say!("node {id} at {address} is a learner now; promote it once it has caught up");
         }

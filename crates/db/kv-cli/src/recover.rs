@@ -63,24 +63,13 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode> {
         .max_by_key(|it| it.rank())
         .ok_or_else(|| anyhow!("no data directory was given"))?;
     let (node, dir) = (best.node(), best.dir().to_path_buf());
-    let is_here = |node| {
-        survivors
-            .iter()
-            .any(|it| it.node() == node && it.damage().is_none())
-    };
-    let lost = best
-        .members()
-        .iter()
-        .filter(|it| **it != node && !is_here(**it));
+    let is_here = |node| survivors.iter().any(|it| it.node() == node && it.damage().is_none());
+    let lost = best.members().iter().filter(|it| **it != node && !is_here(**it));
     let lost = lost.map(|node| node.get().to_string());
     let lost = lost.collect::<Vec<_>>().join(", ");
     let has_groups = survivors.iter().any(Survivor::has_groups);
     let revived = if has_groups {
-        let lost = if args.force {
-            Lost::Accept
-        } else {
-            Lost::Refuse
-        };
+        let lost = if args.force { Lost::Accept } else { Lost::Refuse };
         Survivor::revive_together(&survivors, &args.into, lost)
     } else {
         let best = survivors.into_iter().max_by_key(Survivor::rank);
@@ -133,9 +122,7 @@ fn nodes_in(dir: &Path) -> Vec<PathBuf> {
     }
     let names = fs::read_dir(dir).into_iter().flatten().flatten();
     let nodes = names.map(|name| name.path());
-    let mut nodes: Vec<_> = nodes
-        .filter(|node| node.join("IDENTITY").is_file())
-        .collect();
+    let mut nodes: Vec<_> = nodes.filter(|node| node.join("IDENTITY").is_file()).collect();
     nodes.sort();
     nodes
 }

@@ -71,17 +71,11 @@ impl ServeArgs {
         ensure!(
             !shape.exists(),
             Hint::new(
-                format!(
-                    "{} belongs to a cluster of `kontiki up`",
-                    node.config.data_dir.display()
-                ),
+                format!("{} belongs to a cluster of `kontiki up`", node.config.data_dir.display()),
                 "start that cluster with `kontiki up`, or choose another --data-dir"
             )
         );
-        Ok(ServeConfig {
-            node,
-            as_child: self.as_child,
-        })
+        Ok(ServeConfig { node, as_child: self.as_child })
     }
 }
 
@@ -94,12 +88,7 @@ impl ServeConfig {
 
 pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
     let mut signals = Signals::new()?;
-    let config::Node {
-        config,
-        resp,
-        line,
-        http_listen,
-    } = serve.node;
+    let config::Node { config, resp, line, http_listen } = serve.node;
     let id = config.node_id;
     let data_dir = config.data_dir.clone();
     let config = config.validate().context(INVALID)?;
@@ -127,10 +116,7 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
         let leader = status.leader.map_or(0, NodeId::get);
         say!("{READY}: node {leader} leads cluster {}", status.cluster_id);
         if !serve.as_child {
-            say!(
-                "Data in {}. Ctrl-C stops the node; the data stays.",
-                data_dir.display()
-            );
+            say!("Data in {}. Ctrl-C stops the node; the data stays.", data_dir.display());
         }
         memory::manage(&handle).await;
     };
@@ -145,10 +131,7 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
         reason = failed.wait_for(Option::is_some) => Some(reason.ok().and_then(|r| r.clone())),
     };
     if let Some(reason) = failure {
-        let reason = reason
-            .as_deref()
-            .unwrap_or("no reason was given")
-            .to_owned();
+        let reason = reason.as_deref().unwrap_or("no reason was given").to_owned();
         bail!(Hint::new(
             format!("node {id} cannot continue: {reason}"),
             "its data is intact up to that point"
@@ -185,10 +168,7 @@ fn warn_of_mistakes(config: &Config) {
 
 /// A node creates its data directory, but no other directory for its trace.
 fn check_trace_file(config: &Config) -> Result<()> {
-    let path = config
-        .trace_file
-        .as_ref()
-        .map(|it| config.data_dir.join(it));
+    let path = config.trace_file.as_ref().map(|it| config.data_dir.join(it));
     if let Some(dir) = path.as_ref().and_then(|it| it.parent()) {
         // `..` cannot be resolved before the data directory exists.
         let is_unknown = !config.data_dir.exists() && dir.starts_with(config.data_dir.join(".."));
@@ -246,16 +226,11 @@ async fn parent_gone(as_child: bool) {
     let (sender, receiver) = oneshot::channel::<()>();
     // A dedicated thread: a read of standard input cannot be cancelled, and must not block the
     // runtime's shutdown.
-    let reader = thread::Builder::new()
-        .name("parent".to_owned())
-        .spawn(move || {
-            let mut byte = [0];
-            while std::io::stdin()
-                .read(&mut byte)
-                .is_ok_and(|count| count > 0)
-            {}
-            drop(sender);
-        });
+    let reader = thread::Builder::new().name("parent".to_owned()).spawn(move || {
+        let mut byte = [0];
+        while std::io::stdin().read(&mut byte).is_ok_and(|count| count > 0) {}
+        drop(sender);
+    });
     if let Err(error) = reader {
         tracing::error!(target: LOG_TARGET, %error, "cannot watch the parent: this node outlives it");
         return pending().await;

@@ -244,9 +244,7 @@ impl BalanceArgs {
             bytes: self.group_size.map_or(Sizing::BYTES, ByteSize::get),
         });
         match self.nodes {
-            true => Change::Spread(pb::Spread {
-                replicas: self.replicas.unwrap_or(0),
-            }),
+            true => Change::Spread(pb::Spread { replicas: self.replicas.unwrap_or(0) }),
             false => Change::Balance(pb::Balance { by_load, sizing }),
         }
     }
@@ -254,40 +252,25 @@ impl BalanceArgs {
 
 impl DrainArgs {
     fn change(&self) -> Change {
-        Change::Drain(pb::Drain {
-            node: self.node,
-            replicas: self.replicas.unwrap_or(0),
-        })
+        Change::Drain(pb::Drain { node: self.node, replicas: self.replicas.unwrap_or(0) })
     }
 }
 
 impl MoveArgs {
     fn change(&self) -> Change {
         let ranges = self.slots.ranges().into_iter();
-        let ranges = ranges.map(|(first, last)| SlotRange {
-            first: first.into(),
-            last: last.into(),
-        });
-        Change::Move(pb::Move {
-            slots: ranges.collect(),
-            group: self.group,
-        })
+        let ranges =
+            ranges.map(|(first, last)| SlotRange { first: first.into(), last: last.into() });
+        Change::Move(pb::Move { slots: ranges.collect(), group: self.group })
     }
 }
 
 pub(crate) async fn run(args: ShardArgs) -> Result<ExitCode> {
     let (change, way) = match args.command {
-        Command::Query {
-            number,
-            json,
-            client,
-        } => {
+        Command::Query { number, json, client } => {
             let found = committed(client.connect()?.shards(number).await)?;
-            let text = if json {
-                serde_json::to_string(&Shown::new(&found))?
-            } else {
-                table(&found)
-            };
+            let text =
+                if json { serde_json::to_string(&Shown::new(&found))? } else { table(&found) };
             writeln!(std::io::stdout(), "{text}")?;
             return Ok(ExitCode::SUCCESS);
         }
@@ -356,10 +339,8 @@ async fn plan(client: &Client, change: Option<Planned>) -> Result<()> {
     for from in &now.groups {
         for to in next.groups.iter().filter(|to| to.id != from.id) {
             let wanted = set(&to.wanted);
-            let slots: SlotSet = set(&from.slots)
-                .iter()
-                .filter(|&slot| wanted.contains(slot))
-                .collect();
+            let slots: SlotSet =
+                set(&from.slots).iter().filter(|&slot| wanted.contains(slot)).collect();
             if !slots.is_empty() {
                 let count = HumanCount(slots.len() as u64);
                 let (from, to) = (from.id, to.id);
@@ -548,9 +529,7 @@ pub(crate) fn about_nodes(configuration: &Configuration) -> Vec<String> {
     let mut comings = BTreeMap::<u64, u64>::new();
     let mut goings = comings.clone();
     for Group { nodes, before, .. } in &configuration.groups {
-        let come = nodes
-            .iter()
-            .filter(|it| !before.is_empty() && !before.contains(it));
+        let come = nodes.iter().filter(|it| !before.is_empty() && !before.contains(it));
         come.for_each(|node| *comings.entry(*node).or_default() += 1);
         let go = before.iter().filter(|it| !nodes.contains(it));
         go.for_each(|node| *goings.entry(*node).or_default() += 1);

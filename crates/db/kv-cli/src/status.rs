@@ -194,13 +194,9 @@ fn summarise(
         .map(|(_, status)| status)
         .max_by_key(|status| (status.committed, status.term));
     let source = leader.or(newest);
-    let members = source
-        .map(|status| status.members.as_slice())
-        .unwrap_or_default();
+    let members = source.map(|status| status.members.as_slice()).unwrap_or_default();
     let mut cluster = Cluster {
-        cluster_id: source
-            .map(|status| status.cluster_id.clone())
-            .unwrap_or_default(),
+        cluster_id: source.map(|status| status.cluster_id.clone()).unwrap_or_default(),
         leader: leader.map_or(0, |status| status.node_id),
         term: source.map_or(0, |status| status.term),
         lease: source.map_or_else(|| "unknown".to_owned(), cluster::lease_of),
@@ -208,23 +204,15 @@ fn summarise(
             .values()
             .map(|(_, status)| status.feature_level)
             .fold(Feature::LEVEL_MIN, u32::max),
-        preferred_zones: source
-            .map(|status| status.preferred_zones.clone())
-            .unwrap_or_default(),
+        preferred_zones: source.map(|status| status.preferred_zones.clone()).unwrap_or_default(),
         commit_zones: source.map_or(0, |status| status.commit_zones),
-        trouble: leader
-            .map(|status| status.trouble.clone())
-            .unwrap_or_default(),
+        trouble: leader.map(|status| status.trouble.clone()).unwrap_or_default(),
         health: source.map(health::Health::of).unwrap_or_default(),
         ..Cluster::default()
     };
     for (id, (address, status)) in statuses {
         let member = members.iter().find(|member| member.node_id == *id);
-        cluster.nodes.push(Node::new(
-            address,
-            status,
-            &member.cloned().unwrap_or_default(),
-        ));
+        cluster.nodes.push(Node::new(address, status, &member.cloned().unwrap_or_default()));
         if member.is_none() && !members.is_empty() {
             cluster.not_members.push(*id);
         }
@@ -251,10 +239,7 @@ fn summarise(
 impl Node {
     /// Combines the node's own status with the leader's view of it.
     fn new(address: &str, status: &StatusResponse, member: &Member) -> Self {
-        let (disk, data) = (
-            status.disk.unwrap_or_default(),
-            status.data.unwrap_or_default(),
-        );
+        let (disk, data) = (status.disk.unwrap_or_default(), status.data.unwrap_or_default());
         Self {
             id: status.node_id,
             address: address.to_owned(),

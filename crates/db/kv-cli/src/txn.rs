@@ -50,11 +50,7 @@ pub(crate) async fn run(args: TxnArgs) -> Result<ExitCode> {
     })?;
     let client = args.client.connect()?;
     let done = committed(client.txn(request.clone()).await)?;
-    let operations = if done.succeeded {
-        request.success
-    } else {
-        request.failure
-    };
+    let operations = if done.succeeded { request.success } else { request.failure };
     let mut out = io::BufWriter::new(cli_base::output::Report);
     let verdict = if done.succeeded { "SUCCESS" } else { "FAILURE" };
     writeln!(out, "{verdict}")?;
@@ -91,9 +87,7 @@ fn read_input() -> Result<Vec<u8>> {
     let mut text = Vec::new();
     let mut input = io::stdin().lock();
     if !input.is_terminal() {
-        input
-            .read_to_end(&mut text)
-            .context("cannot read standard input")?;
+        input.read_to_end(&mut text).context("cannot read standard input")?;
         return Ok(text);
     }
     for section in [

@@ -56,36 +56,16 @@ pub(crate) struct UpArgs {
     #[arg(long, env = "KONTIKI_GROUPS", value_name = "G", value_parser = clap::value_parser!(u64).range(1..=1_000))]
     groups: Option<u64>,
     /// Data directory of the cluster
-    #[arg(
-        long,
-        env = "KONTIKI_DATA_DIR",
-        default_value = "./kontiki-data",
-        value_name = "DIR"
-    )]
+    #[arg(long, env = "KONTIKI_DATA_DIR", default_value = "./kontiki-data", value_name = "DIR")]
     data_dir: std::path::PathBuf,
     /// The first node's port for Redis clients
-    #[arg(
-        long,
-        env = "KONTIKI_RESP_PORT",
-        default_value_t = 6379,
-        value_name = "PORT"
-    )]
+    #[arg(long, env = "KONTIKI_RESP_PORT", default_value_t = 6379, value_name = "PORT")]
     resp_port: u16,
     /// The first node's port for gRPC clients and the other nodes
-    #[arg(
-        long,
-        env = "KONTIKI_GRPC_PORT",
-        default_value_t = 7379,
-        value_name = "PORT"
-    )]
+    #[arg(long, env = "KONTIKI_GRPC_PORT", default_value_t = 7379, value_name = "PORT")]
     grpc_port: u16,
     /// The first node's port for the console, metrics and health checks
-    #[arg(
-        long,
-        env = "KONTIKI_HTTP_PORT",
-        default_value_t = 8379,
-        value_name = "PORT"
-    )]
+    #[arg(long, env = "KONTIKI_HTTP_PORT", default_value_t = 8379, value_name = "PORT")]
     http_port: u16,
     /// The first node's port for the line protocol, for clients such as `nc` [default: off]
     #[arg(long, env = "KONTIKI_LINE_PORT", value_name = "PORT")]
@@ -95,12 +75,7 @@ pub(crate) struct UpArgs {
     #[arg(long, env = "KONTIKI_LEASE", value_name = "POLICY")]
     lease: Option<Policy>,
     /// Assign these zones to the nodes round-robin, to try zone rules on one machine
-    #[arg(
-        long,
-        env = "KONTIKI_ZONES",
-        value_delimiter = ',',
-        value_name = "NAME,.."
-    )]
+    #[arg(long, env = "KONTIKI_ZONES", value_delimiter = ',', value_name = "NAME,..")]
     zones: Vec<String>,
     /// Enable TLS on every port, with certificates that are generated in the data directory
     #[arg(long, env = "KONTIKI_TLS")]
@@ -127,10 +102,9 @@ pub(crate) async fn run(args: UpArgs, log: &LogArgs) -> Result<ExitCode> {
     let deadline = cluster.run(&plan, &mut events, &mut signals).await;
     match deadline {
         Ended::Asked => cluster.stop(&mut events, &mut signals).await,
-        Ended::AllGone => bail!(Hint::new(
-            "every node has exited",
-            "each node has logged its reason above"
-        )),
+        Ended::AllGone => {
+            bail!(Hint::new("every node has exited", "each node has logged its reason above"))
+        }
     }
 }
 
@@ -203,11 +177,7 @@ impl Cluster {
             (None, Some((_, text))) => text.trim_start_matches(READY).to_owned(),
             (None, None) => String::new(),
         };
-        say!(
-            "{READY}{who}; {} of {} nodes serve",
-            self.ready.len(),
-            plan.count()
-        );
+        say!("{READY}{who}; {} of {} nodes serve", self.ready.len(), plan.count());
         if let Some(lease) = plan.lease {
             tokio::spawn(choose_lease(lease, plan.client()));
         }

@@ -12,14 +12,7 @@ use crate::client::{ClientArgs, committed};
 use crate::secret::new_password;
 
 /// The default permissions: all keys and channels, but no administrative or dangerous commands.
-const USUAL: [&str; 6] = [
-    "allkeys",
-    "allchannels",
-    "+@all",
-    "-@admin",
-    "-@dangerous",
-    "+info",
-];
+const USUAL: [&str; 6] = ["allkeys", "allchannels", "+@all", "-@admin", "-@dangerous", "+info"];
 /// The user that an unauthenticated client acts as.
 const DEFAULT_USER: &str = "default";
 
@@ -105,13 +98,7 @@ enum Action {
 
 pub(crate) async fn run(args: UserArgs) -> Result<ExitCode> {
     match args.action {
-        Action::Add {
-            name,
-            rules,
-            admin,
-            new_password_file,
-            client,
-        } => {
+        Action::Add { name, rules, admin, new_password_file, client } => {
             let permissions = match (admin, rules.is_empty()) {
                 (true, _) => words(&["allkeys", "allchannels", "+@all"]),
                 (false, true) => words(&USUAL),
@@ -130,27 +117,15 @@ pub(crate) async fn run(args: UserArgs) -> Result<ExitCode> {
             say!("removed {removed} of {wanted}");
             return Ok(ExitCode::from(u8::from(removed == 0)));
         }
-        Action::Passwd {
-            name,
-            new_password_file,
-            client,
-        } => {
+        Action::Passwd { name, new_password_file, client } => {
             let connection = client.connect()?;
             let password = new_password(new_password_file.as_ref(), &name)?;
             let rules = bytes(vec!["resetpass".to_owned(), format!(">{password}")]);
             committed(connection.set_user(&name, rules, UserScope::Present).await)?;
             say!("{name} has a new password; connections with the old one have ended");
         }
-        Action::Allow {
-            name,
-            rules,
-            client,
-        } => drop(change(&client, &name, rules).await?),
-        Action::Deny {
-            name,
-            commands,
-            client,
-        } => {
+        Action::Allow { name, rules, client } => drop(change(&client, &name, rules).await?),
+        Action::Deny { name, commands, client } => {
             let rules = commands.iter().map(|command| format!("-{command}"));
             if change(&client, &name, rules.collect()).await?.rights.len() > 1 {
                 note!(

@@ -56,18 +56,10 @@ pub(crate) fn run(args: WalArgs) -> Result<ExitCode> {
 }
 
 fn check(dir: &Path) -> Result<()> {
-    let wal::Checked {
-        identity,
-        format,
-        bytes,
-        torn_bytes,
-        groups,
-    } = wal::check(dir, Arc::new(LogLines))?;
+    let wal::Checked { identity, format, bytes, torn_bytes, groups } =
+        wal::check(dir, Arc::new(LogLines))?;
     let mut out = BufWriter::new(io::stdout().lock());
-    writeln!(
-        out,
-        "log of {identity}, {format} format, {bytes} bytes: valid"
-    )?;
+    writeln!(out, "log of {identity}, {format} format, {bytes} bytes: valid")?;
     if torn_bytes > 0 {
         writeln!(
             out,
@@ -76,12 +68,7 @@ fn check(dir: &Path) -> Result<()> {
         )?;
     }
     for group in groups {
-        let wal::CheckedGroup {
-            group,
-            vote,
-            base,
-            last,
-        } = group;
+        let wal::CheckedGroup { group, vote, base, last } = group;
         write!(out, "{group}: term {}", vote.term)?;
         if let Some(node) = vote.vote {
             write!(out, ", voted for {node}")?;

@@ -131,9 +131,7 @@ impl<'a> Text<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
         match core::str::from_utf8(bytes) {
             Ok(text) => Self::Plain(text),
-            Err(_) => Self::Encoded {
-                base64: BASE64_STANDARD.encode(bytes),
-            },
+            Err(_) => Self::Encoded { base64: BASE64_STANDARD.encode(bytes) },
         }
     }
 }
@@ -155,10 +153,7 @@ pub(crate) async fn run(args: WatchArgs) -> Result<ExitCode> {
             anyhow!(Hint::new(failed.to_string(), hint))
         })?;
         if !core::mem::replace(&mut is_greeted, true) {
-            note!(
-                "Watching from revision {}. Ctrl-C ends it.",
-                Start(watch.places())
-            );
+            note!("Watching from revision {}. Ctrl-C ends it.", Start(watch.places()));
         }
         let mut out = io::BufWriter::new(io::stdout().lock());
         let group = (answer.group > 0).then_some(answer.group);

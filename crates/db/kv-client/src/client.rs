@@ -179,10 +179,7 @@ impl Client {
     /// A clone whose calls have another timeout. It shares the connections.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
-        Self {
-            timeout: timeout.min(TIMEOUT_MAX),
-            ..self.clone()
-        }
+        Self { timeout: timeout.min(TIMEOUT_MAX), ..self.clone() }
     }
 
     /// Stores a value.
@@ -192,9 +189,7 @@ impl Client {
         value: impl Into<Bytes>,
         expiry: Expiry,
     ) -> Outcome<()> {
-        self.send_put(key.into(), value.into(), expiry, false)
-            .await
-            .map(drop)
+        self.send_put(key.into(), value.into(), expiry, false).await.map(drop)
     }
 
     /// Stores a value; returns the key's version.
@@ -221,57 +216,34 @@ impl Client {
                 u64::try_from(time.as_millis()).unwrap_or(u64::MAX),
             )),
         };
-        let request = pb::PutRequest {
-            key,
-            value,
-            expiry,
-            return_version,
-            fence: None,
-            once: None,
-        };
-        self.write(request, |mut client, request| async move {
-            client.put(request).await
-        })
-        .await
-        .map(|response| response.version)
+        let request =
+            pb::PutRequest { key, value, expiry, return_version, fence: None, once: None };
+        self.write(request, |mut client, request| async move { client.put(request).await })
+            .await
+            .map(|response| response.version)
     }
 
     /// Appends to a value; returns its new length.
     pub async fn append(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Outcome<u64> {
-        let request = pb::AppendRequest {
-            key: key.into(),
-            value: value.into(),
-            fence: None,
-            once: None,
-        };
-        self.write(request, |mut client, request| async move {
-            client.append(request).await
-        })
-        .await
-        .map(|response| response.length)
+        let request =
+            pb::AppendRequest { key: key.into(), value: value.into(), fence: None, once: None };
+        self.write(request, |mut client, request| async move { client.append(request).await })
+            .await
+            .map(|response| response.length)
     }
 
     /// Atomically evaluates the comparisons and runs one of two lists of operations. A request with
     /// an idempotency key (`once`) can be retried by any client, and takes effect once.
     pub async fn txn(&self, request: TxnRequest) -> Outcome<TxnResponse> {
-        self.write(request, |mut client, request| async move {
-            client.txn(request).await
-        })
-        .await
+        self.write(request, |mut client, request| async move { client.txn(request).await }).await
     }
 
     /// Removes keys; returns how many existed.
     pub async fn delete(&self, keys: Vec<Bytes>) -> Outcome<u64> {
-        let request = pb::DeleteRequest {
-            keys,
-            fence: None,
-            once: None,
-        };
-        self.write(request, |mut client, request| async move {
-            client.delete(request).await
-        })
-        .await
-        .map(|response| response.deleted)
+        let request = pb::DeleteRequest { keys, fence: None, once: None };
+        self.write(request, |mut client, request| async move { client.delete(request).await })
+            .await
+            .map(|response| response.deleted)
     }
 
     /// Stores a value if the key is in the expected state.
@@ -297,9 +269,10 @@ impl Client {
             fence: None,
             once: None,
         };
-        self.write(request, |mut client, request| async move {
-            client.compare_and_set(request).await
-        })
+        self.write(
+            request,
+            |mut client, request| async move { client.compare_and_set(request).await },
+        )
         .await
         .map(|response| match response.stored {
             true => Swap::Stored(response.version),
@@ -332,11 +305,9 @@ impl Client {
             consistency: consistency.into(),
             max_staleness_ms: 0,
         };
-        self.read(request, |mut client, request| async move {
-            client.get(request).await
-        })
-        .await
-        .map(|response| response.value)
+        self.read(request, |mut client, request| async move { client.get(request).await })
+            .await
+            .map(|response| response.value)
     }
 
     /// A bounded-staleness read. The first configured node, taken to be the nearest, serves it
@@ -362,11 +333,9 @@ impl Client {
         if let Ok(Ok(response)) = timeout_at(Instant::now() + attempt, call).await {
             return Ok(response.into_inner().value);
         }
-        self.read(request, |mut client, request| async move {
-            client.get(request).await
-        })
-        .await
-        .map(|response| response.value)
+        self.read(request, |mut client, request| async move { client.get(request).await })
+            .await
+            .map(|response| response.value)
     }
 
     /// Lists a page of keys.
@@ -383,19 +352,17 @@ impl Client {
             consistency: listing.consistency.into(),
             max_staleness_ms: 0,
         };
-        self.read(request, |mut client, request| async move {
-            client.list(request).await
-        })
-        .await
-        .map(|response| Page {
-            entries: response
-                .entries
-                .into_iter()
-                .map(|entry| (entry.key, entry.value))
-                .collect(),
-            next: Some(response.next).filter(|next| !next.is_empty()),
-            revision: response.revision,
-        })
+        self.read(request, |mut client, request| async move { client.list(request).await })
+            .await
+            .map(|response| Page {
+                entries: response
+                    .entries
+                    .into_iter()
+                    .map(|entry| (entry.key, entry.value))
+                    .collect(),
+                next: Some(response.next).filter(|next| !next.is_empty()),
+                revision: response.revision,
+            })
     }
 
     /// The status of each configured node, with its address.
@@ -423,13 +390,11 @@ impl Client {
 
     /// Adds a node as a learner.
     pub async fn add_member(&self, node_id: u64, address: &str) -> Outcome<()> {
-        let request = admin_pb::AddMemberRequest {
-            node_id,
-            address: address.to_owned(),
-        };
-        self.administer(request, |mut client, request| async move {
-            client.add_member(request).await
-        })
+        let request = admin_pb::AddMemberRequest { node_id, address: address.to_owned() };
+        self.administer(
+            request,
+            |mut client, request| async move { client.add_member(request).await },
+        )
         .await
         .map(|admin_pb::AddMemberResponse {}| ())
     }
@@ -437,11 +402,9 @@ impl Client {
     /// Promotes a learner to voter.
     pub async fn promote(&self, node_id: u64) -> Outcome<()> {
         let request = admin_pb::PromoteRequest { node_id };
-        self.administer(request, |mut client, request| async move {
-            client.promote(request).await
-        })
-        .await
-        .map(|admin_pb::PromoteResponse {}| ())
+        self.administer(request, |mut client, request| async move { client.promote(request).await })
+            .await
+            .map(|admin_pb::PromoteResponse {}| ())
     }
 
     /// Removes a node from the cluster.
@@ -456,9 +419,7 @@ impl Client {
 
     /// Transfers leadership, by default to the best voter; returns the new leader.
     pub async fn transfer_leadership(&self, to: Option<u64>) -> Outcome<u64> {
-        let request = admin_pb::TransferLeadershipRequest {
-            to: to.unwrap_or(0),
-        };
+        let request = admin_pb::TransferLeadershipRequest { to: to.unwrap_or(0) };
         self.administer(request, |mut client, request| async move {
             client.transfer_leadership(request).await
         })
@@ -474,13 +435,11 @@ impl Client {
     /// As [`Self::set_lease`]. With [`LeaseMode::Everywhere`], only the nodes in `zones` hold read
     /// leases, unless it is empty.
     pub async fn set_lease_in_zones(&self, policy: LeasePolicy, zones: Vec<String>) -> Outcome<()> {
-        let request = admin_pb::SetLeaseRequest {
-            policy: Some(policy),
-            zones,
-        };
-        self.administer(request, |mut client, request| async move {
-            client.set_lease(request).await
-        })
+        let request = admin_pb::SetLeaseRequest { policy: Some(policy), zones };
+        self.administer(
+            request,
+            |mut client, request| async move { client.set_lease(request).await },
+        )
         .await
         .map(|admin_pb::SetLeaseResponse {}| ())
     }
@@ -494,9 +453,10 @@ impl Client {
     ) -> Outcome<()> {
         let preferred = preferred.map(|zones| admin_pb::ZoneList { zones });
         let request = admin_pb::ChangeZonesRequest { preferred, commit };
-        self.administer(request, |mut client, request| async move {
-            client.change_zones(request).await
-        })
+        self.administer(
+            request,
+            |mut client, request| async move { client.change_zones(request).await },
+        )
         .await
         .map(|admin_pb::ChangeZonesResponse {}| ())
     }
@@ -531,8 +491,7 @@ impl Client {
         call: impl Fn(AdminClient<Channel>, Request<Q>) -> F,
     ) -> Outcome<R> {
         let call = |channel, request| call(AdminClient::new(channel), request);
-        self.attempt_write(request, Repeat::IfNotExecuted, call)
-            .await
+        self.attempt_write(request, Repeat::IfNotExecuted, call).await
     }
 
     async fn attempt_write<Q: Message + Clone, R, F: Future<Output = Answer<R>>>(
@@ -611,11 +570,7 @@ impl Client {
                 } else {
                     Outcome::Rejected(failed)
                 };
-                return Sent {
-                    outcome,
-                    may_arrive_again,
-                    slots: None,
-                };
+                return Sent { outcome, may_arrive_again, slots: None };
             }
             self.move_on(&target, &status, &mut backoff).await;
             // Until the election ends, a follower redirects to a leader that may be frozen.
@@ -652,9 +607,8 @@ impl Client {
             timeouts += usize::from(status.code() == Code::DeadlineExceeded);
             let hopeless = outcome::ends_read(&status);
             let is_late = Instant::now() + backoff.delay() > deadline;
-            if let Some(failed) = self
-                .give_up(&mut search, &target, &status, hopeless, is_late)
-                .await
+            if let Some(failed) =
+                self.give_up(&mut search, &target, &status, hopeless, is_late).await
             {
                 return Err(failed);
             }

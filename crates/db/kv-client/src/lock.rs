@@ -41,11 +41,7 @@ pub struct LockOptions {
 impl Default for LockOptions {
     /// A TTL of 10 s and a wait of 30 s.
     fn default() -> Self {
-        Self {
-            ttl: Duration::from_secs(10),
-            wait: Duration::from_secs(30),
-            owner: None,
-        }
+        Self { ttl: Duration::from_secs(10), wait: Duration::from_secs(30), owner: None }
     }
 }
 
@@ -209,12 +205,7 @@ impl Drop for Claim {
             return;
         }
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            let Self {
-                service,
-                name,
-                owner,
-                ..
-            } = self;
+            let Self { service, name, owner, .. } = self;
             let (service, name, owner) = (Arc::clone(service), name.clone(), owner.clone());
             runtime.spawn(async move { service.release(&name, Claimant::Owner(&owner)).await });
         }

@@ -42,21 +42,11 @@ pub struct ServiceArgs {
     #[arg(long, value_name = "DIR")]
     pub tls_dir: Option<PathBuf>,
     /// With --tls-dir: admit clients with these certificate common names, in addition to nodes
-    #[arg(
-        long,
-        value_name = "NAME,..",
-        value_delimiter = ',',
-        requires = "tls_dir"
-    )]
+    #[arg(long, value_name = "NAME,..", value_delimiter = ',', requires = "tls_dir")]
     pub allow: Vec<String>,
     /// Admit nodes, and users of the cluster at these gRPC addresses who have the permission
     /// `kontiki.jobs`
-    #[arg(
-        long,
-        value_name = "ADDR,..",
-        value_delimiter = ',',
-        conflicts_with = "allow"
-    )]
+    #[arg(long, value_name = "ADDR,..", value_delimiter = ',', conflicts_with = "allow")]
     pub users: Vec<String>,
 }
 
@@ -299,10 +289,7 @@ mod tests {
         assert!(guard.lets_in(&far(client("ann"))));
         assert!(!guard.lets_in(&far(client("bob"))));
         assert!(!guard.lets_in(&far(None)));
-        let near = Peer {
-            address: Some("10.0.0.1:5".parse().unwrap()),
-            ..far(None)
-        };
+        let near = Peer { address: Some("10.0.0.1:5".parse().unwrap()), ..far(None) };
         assert!(guard.lets_in(&near));
         let refused = refusal(&far(client("bob")));
         assert!(refused.message().starts_with("bob may not"), "{refused}");

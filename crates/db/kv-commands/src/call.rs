@@ -93,10 +93,7 @@ pub(crate) fn answer(
         }
         Source::Replies([Reply::Seen(seen)]) => compute(seen)?,
         // The key is too long to exist, so it was not fetched.
-        Source::Replies([]) => compute(&Seen {
-            time: ClusterTime::default(),
-            record: None,
-        })?,
+        Source::Replies([]) => compute(&Seen { time: ClusterTime::default(), record: None })?,
         Source::Replies([reply]) => reply.clone(),
         Source::Replies(_) => return Err(CommandError::NO_REPLY),
     };
@@ -137,10 +134,7 @@ fn write_times_left(
     for &left_ms in fields {
         // A negative number is a status.
         out.integer(u64::try_from(left_ms).map_or(left_ms, |left_ms| {
-            left_ms
-                .saturating_sub(passed_ms)
-                .div_ceil(unit_ms)
-                .cast_signed()
+            left_ms.saturating_sub(passed_ms).div_ceil(unit_ms).cast_signed()
         }));
     }
     Ok(())
@@ -176,12 +170,7 @@ pub(crate) fn write_output(mut output: &[u8], out: &mut Encoder<'_>) {
             Token::Simple(text) => out.simple(text),
             Token::Error(text) => out.error(text),
             Token::Group(group, count) => {
-                let nests = group
-                    == if is_resp3 {
-                        Group::Pairs
-                    } else {
-                        Group::Entries
-                    };
+                let nests = group == if is_resp3 { Group::Pairs } else { Group::Entries };
                 match group {
                     _ if nests => out.array(count / 2),
                     Group::Array | Group::Pairs => out.array(count),

@@ -144,20 +144,20 @@ const ONLY_FLUSHDB: Spec = Spec::write("flushdb", -1, flushall);
 
 pub(crate) const SPECS: &[Spec] = &[
     Spec::call(COPY, copy).docs("generic", "6.2.0", "Copies a value to another key."),
-    Spec::call(MOVE, move_key)
-        .only_flags(Flags::WRITE.with(Flags::FAST))
-        .keys(Keys::ONE)
-        .docs("generic", "1.0.0", "Moves a key to another database."),
-    Spec::write("swapdb", 3, swapdb)
-        .flags(Flags::FAST)
-        .since_level_4(None)
-        .docs("server", "4.0.0", "Exchanges the keys of two databases."),
-    Spec::write("flushdb", -1, flushdb)
-        .since_level_4(Some(&ONLY_FLUSHDB))
-        .docs(
-            "server",
-            "1.0.0",
-            "Deletes every key of the selected database.",
-        ),
+    Spec::call(MOVE, move_key).only_flags(Flags::WRITE.with(Flags::FAST)).keys(Keys::ONE).docs(
+        "generic",
+        "1.0.0",
+        "Moves a key to another database.",
+    ),
+    Spec::write("swapdb", 3, swapdb).flags(Flags::FAST).since_level_4(None).docs(
+        "server",
+        "4.0.0",
+        "Exchanges the keys of two databases.",
+    ),
+    Spec::write("flushdb", -1, flushdb).since_level_4(Some(&ONLY_FLUSHDB)).docs(
+        "server",
+        "1.0.0",
+        "Deletes every key of the selected database.",
+    ),
     Spec::write("flushall", -1, flushall).docs("server", "1.0.0", "Deletes every key."),
 ];

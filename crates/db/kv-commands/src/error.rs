@@ -66,9 +66,7 @@ impl CommandError {
     /// The command `name` got too many or too few arguments.
     #[must_use]
     pub fn wrong_arity(name: &str) -> Self {
-        Self::new(format!(
-            "ERR wrong number of arguments for '{name}' command"
-        ))
+        Self::new(format!("ERR wrong number of arguments for '{name}' command"))
     }
 
     pub(crate) fn invalid_expire(name: &str) -> Self {

@@ -67,10 +67,7 @@ impl Flags {
 
     /// The names that `COMMAND` shows.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
-        Self::NAMES
-            .into_iter()
-            .filter(move |&(flag, _)| self.has(flag))
-            .map(|(_, name)| name)
+        Self::NAMES.into_iter().filter(move |&(flag, _)| self.has(flag)).map(|(_, name)| name)
     }
 }
 
@@ -95,41 +92,17 @@ pub struct Keys {
 
 impl Keys {
     /// No keys.
-    pub const NONE: Self = Self {
-        first: 0,
-        last: 0,
-        step: 0,
-    };
+    pub const NONE: Self = Self { first: 0, last: 0, step: 0 };
     /// The first argument.
-    pub const ONE: Self = Self {
-        first: 1,
-        last: 1,
-        step: 1,
-    };
+    pub const ONE: Self = Self { first: 1, last: 1, step: 1 };
     /// The first two arguments.
-    pub const TWO: Self = Self {
-        first: 1,
-        last: 2,
-        step: 1,
-    };
+    pub const TWO: Self = Self { first: 1, last: 2, step: 1 };
     /// All arguments.
-    pub const ALL: Self = Self {
-        first: 1,
-        last: -1,
-        step: 1,
-    };
+    pub const ALL: Self = Self { first: 1, last: -1, step: 1 };
     /// Every other argument.
-    pub const PAIRS: Self = Self {
-        first: 1,
-        last: -1,
-        step: 2,
-    };
+    pub const PAIRS: Self = Self { first: 1, last: -1, step: 2 };
     /// The argument after the subcommand.
-    pub const SECOND: Self = Self {
-        first: 2,
-        last: 2,
-        step: 1,
-    };
+    pub const SECOND: Self = Self { first: 2, last: 2, step: 1 };
 
     /// The positions in a request with this many arguments, the name included.
     pub fn positions(self, arguments: usize) -> impl Iterator<Item = usize> {

@@ -90,11 +90,7 @@ pub struct Walk {
 impl Listing {
     pub(crate) fn new(goal: Goal, pattern: &[u8]) -> Self {
         let pattern = pattern.into();
-        Self {
-            goal,
-            pattern,
-            database: None,
-        }
+        Self { goal, pattern, database: None }
     }
 
     /// Restricts it to the keys of one database. Needs feature level 4.
@@ -170,11 +166,7 @@ impl Walk {
     /// The next read to run; `None` once the reply is complete.
     #[must_use]
     pub fn next_read(&self) -> Option<Command<'_>> {
-        let Listing {
-            goal,
-            pattern,
-            database,
-        } = &self.listing;
+        let Listing { goal, pattern, database } = &self.listing;
         if !self.untyped.is_empty() {
             let keys = self.untyped.iter().rev().take(LIST_ITEMS_MAX);
             let with_value = false;
@@ -196,9 +188,9 @@ impl Walk {
             });
         }
         let read = match goal {
-            Goal::Count => database.map_or(Command::Count, |it| {
-                Command::Database(DatabaseCommand::Count(it))
-            }),
+            Goal::Count => {
+                database.map_or(Command::Count, |it| Command::Database(DatabaseCommand::Count(it)))
+            }
             // Of the reads that fit a transaction, only this one returns types.
             Goal::Page { kind: Some(_), .. } => {
                 let literal = KeyPattern::new(pattern, None).prefix().len();

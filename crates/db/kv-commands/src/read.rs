@@ -111,10 +111,7 @@ impl Read {
             let command = (self.query)(request, key)?;
             Ok(match (placement, &command) {
                 (Placement::AtData, _) | (_, Command::Look { .. }) => command,
-                (Placement::AtCaller, _) => Command::Look {
-                    key,
-                    with_value: true,
-                },
+                (Placement::AtCaller, _) => Command::Look { key, with_value: true },
             })
         });
         commands.collect()
@@ -158,10 +155,7 @@ impl Read {
 #[must_use]
 pub fn returns_value(command: &Command<'_>) -> bool {
     let permission = command.describe().map(|it| it.permission);
-    !matches!(
-        permission,
-        Some(Permission::Command(_, KeyAccess::Metadata))
-    )
+    !matches!(permission, Some(Permission::Command(_, KeyAccess::Metadata)))
 }
 
 /// The results of a read's queries.
@@ -178,18 +172,15 @@ impl Results<'_> {
     /// The result of any query.
     pub(crate) fn reply(&mut self, key: &[u8]) -> Result<Reply, CommandError> {
         let command = (self.query)(&self.request, key)?;
-        let absent = Seen {
-            time: ClusterTime::default(),
-            record: None,
-        };
+        let absent = Seen { time: ClusterTime::default(), record: None };
         let compute = |mut seen: &Seen| {
             let Ok(reply) = command.read(&mut seen).ok_or(CommandError::NO_REPLY)?;
             Ok::<_, CommandError>(reply)
         };
         let reply = match &mut self.source {
-            Source::Local(records) => command
-                .read(&mut **records)
-                .ok_or(CommandError::NO_REPLY)??,
+            Source::Local(records) => {
+                command.read(&mut **records).ok_or(CommandError::NO_REPLY)??
+            }
             Source::Replies(replies) => match next(replies, key, self.spec)? {
                 None => compute(&absent)?,
                 Some(Reply::Seen(seen)) => compute(seen)?,

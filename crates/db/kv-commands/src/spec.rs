@@ -166,11 +166,7 @@ impl Spec {
             spec.growth = Growth::Unbounded;
         }
         match op.keys {
-            KeySpec::Range(first, last) => spec.keys(Keys {
-                first,
-                last,
-                step: 1,
-            }),
+            KeySpec::Range(first, last) => spec.keys(Keys { first, last, step: 1 }),
             KeySpec::Counted(2) => spec.keys(Keys::ONE).flags(Flags::MOVABLE_KEYS),
             KeySpec::Counted(_) | KeySpec::Found(_) => spec.flags(Flags::MOVABLE_KEYS),
         }
@@ -243,11 +239,7 @@ impl Spec {
     #[inline]
     pub const fn accepts(&self, arguments: usize) -> bool {
         let wanted = self.arity.unsigned_abs() as usize;
-        if self.arity < 0 {
-            arguments >= wanted
-        } else {
-            arguments == wanted
-        }
+        if self.arity < 0 { arguments >= wanted } else { arguments == wanted }
     }
 
     /// Returns true if the command cannot run until feature level 4 is enabled. Reads that
@@ -346,11 +338,7 @@ impl Spec {
 
     /// The categories of a command that Redis does not have.
     fn own_categories(&self) -> Categories {
-        let speed = if self.flags.has(Flags::FAST) {
-            "fast"
-        } else {
-            "slow"
-        };
+        let speed = if self.flags.has(Flags::FAST) { "fast" } else { "slow" };
         let group = match self.group {
             "generic" => "keyspace",
             "sorted-set" => "sortedset",

@@ -14,10 +14,7 @@ use crate::spec::{Handler, Spec};
 #[must_use]
 pub fn catalogue() -> Catalogue {
     let table = CommandTable::new();
-    let commands = table
-        .all()
-        .iter()
-        .map(|spec| (spec.name, spec.categories()));
+    let commands = table.all().iter().map(|spec| (spec.name, spec.categories()));
     let others = [ADMINISTRATION, JOBS];
     let others = others.map(|name| (name, Categories::of_names(["admin", "dangerous", "slow"])));
     Catalogue::new(commands.chain(others))
@@ -73,10 +70,7 @@ impl CommandTable {
     /// Indexes the rows.
     #[must_use]
     pub fn new() -> Self {
-        let top: Vec<&'static Spec> = commands::ALL
-            .iter()
-            .flat_map(|group| group.iter())
-            .collect();
+        let top: Vec<&'static Spec> = commands::ALL.iter().flat_map(|group| group.iter()).collect();
         let mut table = Self {
             all: top.clone(),
             names: Vec::new(),
@@ -149,10 +143,7 @@ impl CommandTable {
                 return None;
             }
             if self.names[usize::from(index)] == packed {
-                return Some(Command {
-                    index,
-                    spec: self.all[usize::from(index)],
-                });
+                return Some(Command { index, spec: self.all[usize::from(index)] });
             }
             slot = (slot + 1) % SLOTS;
         }
@@ -160,10 +151,10 @@ impl CommandTable {
 
     #[cold]
     fn find_long(&self, name: &[u8]) -> Option<Command> {
-        let mut commands = self.long_named.iter().map(|&index| Command {
-            index,
-            spec: self.all[usize::from(index)],
-        });
+        let mut commands = self
+            .long_named
+            .iter()
+            .map(|&index| Command { index, spec: self.all[usize::from(index)] });
         commands.find(|it| name.eq_ignore_ascii_case(it.spec.name.as_bytes()))
     }
 
@@ -190,10 +181,7 @@ impl CommandTable {
                 .is_some_and(|(_, name)| word.eq_ignore_ascii_case(name.as_bytes()))
         })?;
         let index = first + index_of(position);
-        Some(Command {
-            index,
-            spec: self.all[usize::from(index)],
-        })
+        Some(Command { index, spec: self.all[usize::from(index)] })
     }
 }
 

@@ -87,10 +87,7 @@ impl Batch {
         if !rest.is_empty() {
             return Err(DecodeError::Trailing { count: rest.len() });
         }
-        Ok(Self {
-            bytes: BytesMut::from(input),
-            count,
-        })
+        Ok(Self { bytes: BytesMut::from(input), count })
     }
 
     /// Appends the form that [`Self::decode`] reads.
@@ -208,8 +205,7 @@ impl Batch {
     pub fn push_once(&mut self, name: RequestName<'_>, request: &Self) {
         assert_eq!(request.count, 1, "a name belongs to one command");
         // 16 bytes usually cover the integers around the idempotency key.
-        self.bytes
-            .reserve(name.bytes.len() + request.bytes.len() + 16);
+        self.bytes.reserve(name.bytes.len() + request.bytes.len() + 16);
         put_name(&mut self.bytes, name);
         self.bytes.put_slice(&request.bytes);
         self.count += 1;
@@ -262,20 +258,14 @@ impl Batch {
 /// Begins a log entry's payload; append the bytes of batches to it. `now_ms` is the monotonic time
 /// of [`crate::ClusterTime`].
 pub fn begin_payload(buf: &mut BytesMut, now_ms: u64) {
-    let stamp = Stamp {
-        now_ms,
-        calendar_ahead_ms: None,
-    };
+    let stamp = Stamp { now_ms, calendar_ahead_ms: None };
     let rules = Rules::LATEST;
     PayloadHeader { rules, stamp }.encode(buf);
 }
 
 /// Begins the payload of an entry that also sets the cluster's wall-clock offset.
 pub fn begin_payload_with_calendar(buf: &mut BytesMut, now_ms: u64, calendar_ahead_ms: i64) {
-    let stamp = Stamp {
-        now_ms,
-        calendar_ahead_ms: Some(calendar_ahead_ms),
-    };
+    let stamp = Stamp { now_ms, calendar_ahead_ms: Some(calendar_ahead_ms) };
     let rules = Rules::LATEST;
     PayloadHeader { rules, stamp }.encode(buf);
 }
@@ -308,9 +298,7 @@ impl PayloadHeader {
 ///
 /// When it is shorter than a header or of an unknown version.
 pub fn take_payload_header(input: &mut &[u8]) -> Result<PayloadHeader, DecodeError> {
-    let truncated = DecodeError::Truncated {
-        what: "a payload header",
-    };
+    let truncated = DecodeError::Truncated { what: "a payload header" };
     let Some((header, mut rest)) = input.split_first_chunk::<PAYLOAD_HEADER_BYTES>() else {
         return Err(truncated);
     };
@@ -329,10 +317,7 @@ pub fn take_payload_header(input: &mut &[u8]) -> Result<PayloadHeader, DecodeErr
         rest = after;
     }
     *input = rest;
-    let stamp = Stamp {
-        now_ms: u64::from_le_bytes(*count),
-        calendar_ahead_ms,
-    };
+    let stamp = Stamp { now_ms: u64::from_le_bytes(*count), calendar_ahead_ms };
     Ok(PayloadHeader { rules, stamp })
 }
 
@@ -388,9 +373,6 @@ const fn check_version(version: u8) -> Result<(), DecodeError> {
     if version == FORMAT_VERSION {
         Ok(())
     } else {
-        Err(DecodeError::Unknown {
-            what: "format version",
-            value: version as u64,
-        })
+        Err(DecodeError::Unknown { what: "format version", value: version as u64 })
     }
 }

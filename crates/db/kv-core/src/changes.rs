@@ -148,11 +148,7 @@ impl Recording {
                 self.is_lost = true;
                 (PUT, version, key, &[][..])
             }
-            Change::Put {
-                key,
-                value,
-                version,
-            } => (PUT, version, key, value),
+            Change::Put { key, value, version } => (PUT, version, key, value),
             Change::Deleted { key, version } => (DELETED, version, key, &[][..]),
             Change::Expired { key, version } => (EXPIRED, version, key, &[][..]),
             Change::Cleared => (CLEARED, 0, &[][..], &[][..]),
@@ -170,11 +166,7 @@ impl Recording {
     /// Adds the change of a string that `patch` has turned into `value`.
     fn push_patched(&mut self, key: &[u8], version: u64, patch: Patch<'_>, value: &[u8]) {
         if value.len() < PATCHED_BYTES_MIN || self.is_overfull() {
-            return self.push(Change::Put {
-                key,
-                value,
-                version,
-            });
+            return self.push(Change::Put { key, value, version });
         }
         self.deferred_bytes += value.len();
         let length_at = self.changes.len() + VALUE_LENGTH_AT;
@@ -331,9 +323,7 @@ impl Recording {
 
     #[inline]
     fn tells(&self, slot: u16) -> bool {
-        self.served
-            .as_ref()
-            .is_none_or(|served| served.contains(slot))
+        self.served.as_ref().is_none_or(|served| served.contains(slot))
     }
 
     /// Whether more has changed since the last call than was reported.
@@ -343,12 +333,8 @@ impl Recording {
 
     /// Starts recording the written keys of some slots; an empty set stops it.
     pub fn track(&mut self, slots: SlotSet) {
-        self.touched = (!slots.is_empty()).then(|| {
-            Box::new(Touched {
-                slots,
-                ..Touched::default()
-            })
-        });
+        self.touched =
+            (!slots.is_empty()).then(|| Box::new(Touched { slots, ..Touched::default() }));
     }
 
     /// The last version of a key whose expiry is not reported yet, because its slot is migrating.
@@ -363,10 +349,7 @@ impl Recording {
             return Touched::default();
         };
         let slots = touched.slots.clone();
-        let next = Touched {
-            slots,
-            ..Touched::default()
-        };
+        let next = Touched { slots, ..Touched::default() };
         core::mem::replace(&mut **touched, next)
     }
 
@@ -404,11 +387,7 @@ impl<'a> Change<'a> {
     pub fn all(changes: &'a [u8]) -> impl Iterator<Item = Self> {
         records(changes).filter_map(|(kind, version, key, value)| {
             Some(match kind {
-                PUT => Self::Put {
-                    key,
-                    value,
-                    version,
-                },
+                PUT => Self::Put { key, value, version },
                 DELETED => Self::Deleted { key, version },
                 EXPIRED => Self::Expired { key, version },
                 LEFT => Self::Left { shift: version },
@@ -463,11 +442,7 @@ mod tests {
     #[test]
     fn an_entry_that_repeats_a_large_value_reports_its_keys_and_a_reset() {
         let (mut recording, value) = (Recording::default(), &vec![0; 8 << 20][..]);
-        let put = |version| Change::Put {
-            key: b"k",
-            value,
-            version,
-        };
+        let put = |version| Change::Put { key: b"k", value, version };
         (1..=1_000).for_each(|version| recording.push(put(version)));
         let effects = recording.finish(LogIndex::new(1), (false, false));
         assert!(effects.is_reset);

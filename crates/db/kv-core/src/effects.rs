@@ -63,11 +63,7 @@ impl Effects {
     /// The effects of replacing the whole state by one whose last entry is `index`.
     #[must_use]
     pub fn reset(index: LogIndex) -> Self {
-        Self {
-            index,
-            is_reset: true,
-            ..Self::default()
-        }
+        Self { index, is_reset: true, ..Self::default() }
     }
 
     /// The entry's log index, which is its revision.
@@ -90,8 +86,6 @@ impl Effects {
             let cause = *cause;
             Effect::SlotsServed { slots, cause }
         });
-        grants
-            .chain(served)
-            .chain(self.is_reset.then_some(Effect::Reset))
+        grants.chain(served).chain(self.is_reset.then_some(Effect::Reset))
     }
 }

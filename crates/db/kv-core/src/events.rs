@@ -85,13 +85,9 @@ impl Event<'_> {
     /// The channels and payloads that announce it.
     pub fn messages(self) -> impl Iterator<Item = (Bytes, Bytes)> {
         let (database, key) = split(self.key);
-        let forms = [
-            (KEYSPACE, "keyspace", key, self.name),
-            (KEYEVENT, "keyevent", self.name, key),
-        ];
-        let selected = forms
-            .into_iter()
-            .filter(move |it| self.filter.0 & it.0 != 0);
+        let forms =
+            [(KEYSPACE, "keyspace", key, self.name), (KEYEVENT, "keyevent", self.name, key)];
+        let selected = forms.into_iter().filter(move |it| self.filter.0 & it.0 != 0);
         selected.map(move |(_, prefix, suffix, payload)| {
             let channel = [format!("__{prefix}@{database}__:").as_bytes(), suffix].concat();
             (channel.into(), Bytes::copy_from_slice(payload))

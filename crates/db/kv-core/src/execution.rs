@@ -106,10 +106,7 @@ impl<T: Table> Execution<'_, T> {
 
     /// The version of a key after one more write.
     pub(crate) fn next_version(&self, key: T::Key<'_>, current: Option<Meta>) -> u64 {
-        current.map_or_else(
-            || first(self.versions.as_ref(), T::slot(key)),
-            |meta| meta.version + 1,
-        )
+        current.map_or_else(|| first(self.versions.as_ref(), T::slot(key)), |meta| meta.version + 1)
     }
 
     pub(crate) fn put_record(
@@ -256,10 +253,9 @@ pub(crate) fn refuse(condition: Condition<'_>, current: Option<Record<'_>>) -> O
         Condition::Always => (true, Reply::Nil),
         Condition::IfAbsent => (current.is_none(), Reply::Nil),
         Condition::IfPresent => (current.is_some(), Reply::Nil),
-        Condition::IfVersion(expected) => (
-            version == expected,
-            Reply::Error(ReplyError::VersionMismatch { current: version }),
-        ),
+        Condition::IfVersion(expected) => {
+            (version == expected, Reply::Error(ReplyError::VersionMismatch { current: version }))
+        }
         Condition::IfValue(expected) => (
             current.is_some_and(|record| record.value == expected),
             Reply::Error(ReplyError::ValueMismatch { current: version }),

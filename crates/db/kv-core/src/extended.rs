@@ -65,10 +65,7 @@ impl Extended {
 
     /// The sum, rounded to the nearest number, ties to even.
     #[must_use]
-    #[expect(
-        clippy::should_implement_trait,
-        reason = "rounding addition deserves a call"
-    )]
+    #[expect(clippy::should_implement_trait, reason = "rounding addition deserves a call")]
     pub fn add(self, other: Self) -> Self {
         let (Some(one), Some(two)) = (self.parts(), other.parts()) else {
             return Self(Class::NotFinite);
@@ -92,11 +89,7 @@ impl Extended {
             u128::from(small.mantissa) << 62,
             large.exponent.abs_diff(small.exponent),
         );
-        let bits = if large.negative == small.negative {
-            high + low
-        } else {
-            high - low
-        };
+        let bits = if large.negative == small.negative { high + low } else { high - low };
         round(large.negative, bits, large.exponent - 62, false)
     }
 
@@ -104,11 +97,7 @@ impl Extended {
     /// number is not finite.
     #[must_use]
     pub fn format(self) -> Option<String> {
-        let Parts {
-            negative,
-            mantissa,
-            exponent,
-        } = self.parts()?;
+        let Parts { negative, mantissa, exponent } = self.parts()?;
         let digits = if exponent >= 0 {
             let mut number = Big::from(mantissa);
             number.shift_left(exponent.unsigned_abs());
@@ -116,11 +105,7 @@ impl Extended {
         } else {
             format_fraction(mantissa, exponent.unsigned_abs())
         };
-        Some(if negative && digits != "0" {
-            format!("-{digits}")
-        } else {
-            digits
-        })
+        Some(if negative && digits != "0" { format!("-{digits}") } else { digits })
     }
 
     const fn parts(self) -> Option<Parts> {
@@ -240,26 +225,17 @@ fn parse_exponent(text: &[u8], letters: [u8; 2]) -> Option<i64> {
         if !digit.is_ascii_digit() {
             return None;
         }
-        exponent = exponent
-            .saturating_mul(10)
-            .saturating_add(i64::from(digit - b'0'));
+        exponent = exponent.saturating_mul(10).saturating_add(i64::from(digit - b'0'));
     }
     Some(sign * exponent.min(1 << 40))
 }
 
 const fn zero(negative: bool) -> Extended {
-    Extended(Class::Finite(Parts {
-        negative,
-        mantissa: 0,
-        exponent: 0,
-    }))
+    Extended(Class::Finite(Parts { negative, mantissa: 0, exponent: 0 }))
 }
 
 fn finite_and_not_vanished(number: Extended) -> Option<Extended> {
-    number
-        .parts()
-        .is_some_and(|parts| parts.mantissa != 0)
-        .then_some(number)
+    number.parts().is_some_and(|parts| parts.mantissa != 0).then_some(number)
 }
 
 /// The number nearest to `bits * 2^exponent` (a little more if `inexact`), ties to even.
@@ -287,11 +263,9 @@ fn round(negative: bool, bits: u128, exponent: i32, inexact: bool) -> Extended {
         exponent += 1;
     }
     match u64::try_from(mantissa) {
-        Ok(mantissa) if exponent <= EXPONENT_MAX => Extended(Class::Finite(Parts {
-            negative,
-            mantissa,
-            exponent,
-        })),
+        Ok(mantissa) if exponent <= EXPONENT_MAX => {
+            Extended(Class::Finite(Parts { negative, mantissa, exponent }))
+        }
         _ => Extended(Class::NotFinite),
     }
 }
@@ -308,9 +282,7 @@ mod tests {
     use super::*;
 
     fn sum(a: &str, b: &str) -> Option<String> {
-        Extended::parse(a.as_bytes())?
-            .add(Extended::parse(b.as_bytes())?)
-            .format()
+        Extended::parse(a.as_bytes())?.add(Extended::parse(b.as_bytes())?).format()
     }
 
     #[test]
@@ -354,32 +326,16 @@ mod tests {
             ("0x1p64", "0x8000000000000005p-63", "18446744073709551618"),
             ("0x1p64", "-0x1p-80", "18446744073709551616"),
             // More digits than a mantissa holds.
-            (
-                "98765432109876543210e17",
-                "0",
-                "9876543210987654321240640715063558144",
-            ),
-            (
-                "123456789012345678901234567890.125",
-                "0",
-                "123456789012345678899921813504",
-            ),
-            (
-                "-12345678.90123456789",
-                "0.1",
-                "-12345678.80123456788987824",
-            ),
+            ("98765432109876543210e17", "0", "9876543210987654321240640715063558144"),
+            ("123456789012345678901234567890.125", "0", "123456789012345678899921813504"),
+            ("-12345678.90123456789", "0.1", "-12345678.80123456788987824"),
             ("0.82030920993190389494", "0", "0.82030920993190389"),
             ("0", "0.82030920993190389494", "0.82030920993190389"),
             // Exact, however they are written.
             ("1e27", "0", "1000000000000000000000000000"),
             ("1e+3", "-1e-3", "999.999"),
             ("4294967297e13", "0", "42949672970000000000000"),
-            (
-                "1208925819614629174706176.0",
-                "0",
-                "1208925819614629174706176",
-            ),
+            ("1208925819614629174706176.0", "0", "1208925819614629174706176"),
             ("0x1000000000000000000000000000000000000000p-150", "0", "64"),
             ("0x1p4", "0xAbC", "2764"),
             ("0X1.8P1", "-.5", "2.5"),
@@ -414,13 +370,8 @@ mod tests {
     #[test]
     fn the_largest_and_the_smallest_numbers_are_those_of_80_bits() {
         let some = |text: &str| Extended::parse(text.as_bytes()).map(|number| number.0);
-        let finite = |mantissa, exponent| {
-            Some(Class::Finite(Parts {
-                negative: false,
-                mantissa,
-                exponent,
-            }))
-        };
+        let finite =
+            |mantissa, exponent| Some(Class::Finite(Parts { negative: false, mantissa, exponent }));
         assert_eq!(some("0xffffffffffffffffp16320"), finite(u64::MAX, 16_320));
         assert_eq!(some("0x1p16384"), None);
         assert_eq!(some("0x1p-16445"), finite(1, -16_445));

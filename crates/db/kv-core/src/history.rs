@@ -93,12 +93,7 @@ impl UnresolvedPiece {
             .filter(|it| it.index >= self.from)
             .chain(self.revisions);
         let (mut bytes, mut revisions) = (0, Vec::<Revision>::new());
-        for Retained {
-            index,
-            changes,
-            deferred,
-        } in all
-        {
+        for Retained { index, changes, deferred } in all {
             if bytes >= self.bytes_max {
                 let through = revisions.last().map_or(self.through, |last| last.index);
                 return Ok(Piece { revisions, through });
@@ -278,11 +273,7 @@ impl History {
 
     /// Replaces the revisions of [`Self::plain_block`], unless some were dropped since.
     pub fn replace(&mut self, block: Block) {
-        if self
-            .revisions
-            .front()
-            .is_some_and(|it| it.index == block.first)
-        {
+        if self.revisions.front().is_some_and(|it| it.index == block.first) {
             let count = self.revisions.partition_point(|it| it.index <= block.last);
             self.revisions.drain(..count);
             if self.revisions.len() < self.revisions.capacity() / 8 {
@@ -308,11 +299,7 @@ impl History {
             (chain.changes, chain.bytes) = (chain.changes + 1, chain.bytes + growth);
             self.bytes += growth;
         }
-        self.revisions.push_back(Retained {
-            index,
-            changes,
-            deferred: deferred.into(),
-        });
+        self.revisions.push_back(Retained { index, changes, deferred: deferred.into() });
         self.trim();
     }
 
@@ -371,10 +358,9 @@ mod tests {
 
     fn seen(history: &History, from: u64, bytes_max: usize) -> Result<(Vec<u64>, u64), u64> {
         match history.since(LogIndex::new(from), bytes_max) {
-            Ok(piece) => Ok((
-                piece.revisions.iter().map(|it| it.index.get()).collect(),
-                piece.through.get(),
-            )),
+            Ok(piece) => {
+                Ok((piece.revisions.iter().map(|it| it.index.get()).collect(), piece.through.get()))
+            }
             Err(gone) => Err(gone.first.get()),
         }
     }
@@ -428,10 +414,7 @@ mod tests {
             blocks_max = blocks_max.max(compressed.blocks.len());
             let from = LogIndex::new(plain.first.get() + prng.below(400));
             let bytes_max = [0, 1, 5_000, 100_000][prng.index(4)];
-            assert_eq!(
-                compressed.since(from, bytes_max),
-                plain.since(from, bytes_max)
-            );
+            assert_eq!(compressed.since(from, bytes_max), plain.since(from, bytes_max));
             assert!(compressed.bytes() < (400 << 10) + 2 * BLOCK_BYTES as u64);
         }
         assert!(blocks_max > 3, "{blocks_max}");

@@ -57,12 +57,7 @@ pub fn prefix(group: u32, slot: u16, kind: u8) -> [u8; PREFIX_BYTES] {
 #[must_use]
 pub fn split_key(stored: &[u8]) -> Option<(u32, u16, u8, &[u8])> {
     let ([a, b, c, d, e, f, kind], key) = stored.split_first_chunk::<PREFIX_BYTES>()?;
-    Some((
-        u32::from_be_bytes([*a, *b, *c, *d]),
-        u16::from_be_bytes([*e, *f]),
-        *kind,
-        key,
-    ))
+    Some((u32::from_be_bytes([*a, *b, *c, *d]), u16::from_be_bytes([*e, *f]), *kind, key))
 }
 
 /// Appends a value's header.
@@ -90,14 +85,7 @@ pub fn split_value(stored: &[u8]) -> Option<(Meta, &[u8])> {
     let kind = Kind::from_u8(*kind)?;
     let (version, rest) = split_varint(rest)?;
     let (expires_ms, value) = split_varint(rest)?;
-    Some((
-        Meta {
-            kind,
-            version,
-            expires_ms,
-        },
-        value,
-    ))
+    Some((Meta { kind, version, expires_ms }, value))
 }
 
 /// Appends a record as snapshots hold them: the key's length u32 LE, the stored value's length u32
@@ -181,19 +169,10 @@ mod tests {
 
     #[test]
     fn records_are_split_before_one_that_does_not_fit() {
-        let meta = Meta {
-            kind: Kind::String,
-            version: 1,
-            expires_ms: 0,
-        };
+        let meta = Meta { kind: Kind::String, version: 1, expires_ms: 0 };
         let mut records = Vec::new();
         for bytes in [20, 30, 500, 60, 40, 20] {
-            put_record(
-                &mut records,
-                b"",
-                meta,
-                &vec![0; bytes - 8 - header_len(meta)],
-            );
+            put_record(&mut records, b"", meta, &vec![0; bytes - 8 - header_len(meta)]);
         }
         let pieces: Vec<_> = split_records(&records, 100).map(<[u8]>::len).collect();
         assert_eq!(pieces, [50, 500, 100, 20]);
@@ -204,11 +183,7 @@ mod tests {
     fn values_round_trip_and_their_headers_say_their_length() {
         for version in [1, 127, 128, 16_384, u64::MAX] {
             for expires_ms in [0, 1, 1_700_000_000_000, u64::MAX] {
-                let meta = Meta {
-                    kind: Kind::String,
-                    version,
-                    expires_ms,
-                };
+                let meta = Meta { kind: Kind::String, version, expires_ms };
                 let mut stored = Vec::new();
                 put_header(&mut stored, meta);
                 assert_eq!(stored.len(), header_len(meta));
@@ -224,11 +199,7 @@ mod tests {
 
     #[test]
     fn the_longest_header_is_as_long_as_its_limit() {
-        let meta = Meta {
-            kind: Kind::String,
-            version: u64::MAX,
-            expires_ms: u64::MAX,
-        };
+        let meta = Meta { kind: Kind::String, version: u64::MAX, expires_ms: u64::MAX };
         assert_eq!(header_len(meta), HEADER_BYTES_MAX);
     }
 
@@ -248,12 +219,7 @@ mod tests {
     fn keys_sort_by_group_then_slot_then_key() {
         let key =
             |group, slot, key: &str| [&prefix(group, slot, KIND_RECORD), key.as_bytes()].concat();
-        let sorted = [
-            key(0, 1, "b"),
-            key(0, 2, "a"),
-            key(0, 256, ""),
-            key(1, 0, "a"),
-        ];
+        let sorted = [key(0, 1, "b"), key(0, 2, "a"), key(0, 256, ""), key(1, 0, "a")];
         assert!(sorted.is_sorted());
         assert_eq!(split_key(&sorted[0]), Some((0, 1, KIND_RECORD, &b"b"[..])));
         assert_eq!(split_key(b"short"), None);

@@ -136,7 +136,5 @@ pub const PEEKED_PAGES_MAX: usize = 16;
 /// The longest text of a number that is parsed as a float.
 pub const FLOAT_TEXT_BYTES_MAX: usize = 5 * 1_024 - 1;
 
-const _: () = assert!(
-    KEY_BYTES_MAX + VALUE_BYTES_MAX < BATCH_BYTES_MAX,
-    "the largest put fits a batch"
-);
+const _: () =
+    assert!(KEY_BYTES_MAX + VALUE_BYTES_MAX < BATCH_BYTES_MAX, "the largest put fits a batch");

@@ -26,12 +26,7 @@ impl<'a> ListQuery<'a> {
     /// Records with their values.
     #[must_use]
     pub const fn new(prefix: &'a [u8], after: Option<&'a [u8]>, limit: usize) -> Self {
-        Self {
-            prefix,
-            after,
-            limit,
-            keys_only: false,
-        }
+        Self { prefix, after, limit, keys_only: false }
     }
 
     /// The only slot that matching keys can be in, if the prefix contains a whole hash tag.
@@ -60,10 +55,7 @@ impl KeyPattern {
     /// See [`glob_match`] for the syntax.
     #[must_use]
     pub fn new(pattern: &[u8], excluded: Option<&SlotSet>) -> Self {
-        Self {
-            pattern: pattern.into(),
-            excluded: excluded.filter(|it| !it.is_empty()).cloned(),
-        }
+        Self { pattern: pattern.into(), excluded: excluded.filter(|it| !it.is_empty()).cloned() }
     }
 
     /// A prefix of every matching key.
@@ -110,11 +102,7 @@ impl ListPage {
                 page.more = true;
                 break;
             }
-            let value = if query.keys_only {
-                &[]
-            } else {
-                meta.kind.visible(value)
-            };
+            let value = if query.keys_only { &[] } else { meta.kind.visible(value) };
             bytes += value.len();
             page.items.push(ListItem {
                 key: Bytes::copy_from_slice(key),
@@ -155,11 +143,7 @@ impl ListPage {
         let mut items = Vec::new();
         let mut after = query.after.map(Bytes::copy_from_slice);
         loop {
-            let page = fetch(&ListQuery {
-                after: after.as_deref(),
-                limit,
-                ..*query
-            })?;
+            let page = fetch(&ListQuery { after: after.as_deref(), limit, ..*query })?;
             limit = limit.max(limit.saturating_mul(2).min(LIST_ITEMS_MAX));
             after = page.items.last().map(|item| item.key.clone());
             items.extend(page.items.into_iter().filter(&wanted));

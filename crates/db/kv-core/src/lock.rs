@@ -217,12 +217,7 @@ impl Locks {
                 return Err(ReplyError::TooManyLocks);
             }
             let token = next_token(&mut self.last, now_ms);
-            let lock = Lock {
-                owner: owner.into(),
-                token,
-                ends_ms,
-                queue: VecDeque::new(),
-            };
+            let lock = Lock { owner: owner.into(), token, ends_ms, queue: VecDeque::new() };
             self.bytes += cost(name, owner);
             self.held.insert(name.into(), lock);
             self.ends.insert((ends_ms, name.into()));
@@ -248,11 +243,7 @@ impl Locks {
             return Err(ReplyError::TooManyLocks);
         }
         self.bytes += cost(&[], owner);
-        lock.queue.push_back(Ticket {
-            owner: owner.into(),
-            ttl_ms,
-            ends_ms: ticket_ends_ms,
-        });
+        lock.queue.push_back(Ticket { owner: owner.into(), ttl_ms, ends_ms: ticket_ends_ms });
         Ok(Turn::Waits(lock.queue.len()))
     }
 
@@ -316,10 +307,7 @@ impl Locks {
     /// Grants a held lock to the first waiter that has not expired, or frees it.
     fn pass_on(&mut self, now_ms: u64, name: &[u8]) -> Option<Passed> {
         let late_ones_too = planted!(self.planted, LateWaiters);
-        let lock = self
-            .held
-            .get_mut(name)
-            .expect("the caller has looked it up");
+        let lock = self.held.get_mut(name).expect("the caller has looked it up");
         self.ends.remove(&(lock.ends_ms, name.into()));
         self.bytes -= cost(name, &lock.owner);
         while let Some(ticket) = lock.queue.pop_front() {
@@ -332,20 +320,14 @@ impl Locks {
             lock.token = next_token(&mut self.last, now_ms);
             lock.ends_ms = now_ms.saturating_add(ticket.ttl_ms.max(1));
             self.ends.insert((lock.ends_ms, name.into()));
-            return Some(Passed {
-                name: name.into(),
-                owner: lock.owner.clone(),
-            });
+            return Some(Passed { name: name.into(), owner: lock.owner.clone() });
         }
         self.held.remove(name);
         None
     }
 
     fn set_end(&mut self, name: &[u8], ends_ms: u64) {
-        let lock = self
-            .held
-            .get_mut(name)
-            .expect("the caller has looked it up");
+        let lock = self.held.get_mut(name).expect("the caller has looked it up");
         let before = core::mem::replace(&mut lock.ends_ms, ends_ms);
         self.ends.remove(&(before, name.into()));
         self.ends.insert((ends_ms, name.into()));
@@ -388,17 +370,11 @@ impl Locks {
 
     /// Reads what [`Self::encode`] wrote.
     pub(crate) fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
-        let mut locks = Self {
-            last: take_number(input, "a token")?,
-            ..Self::default()
-        };
+        let mut locks = Self { last: take_number(input, "a token")?, ..Self::default() };
         for _ in 0..take_number(input, "locks")? {
             let name = take_string(input, "the name of a lock", LOCK_NAME_BYTES_MAX)?;
             let owner = take_owner(input)?;
-            let (token, ends_ms) = (
-                take_number(input, "a token")?,
-                take_number(input, "a time")?,
-            );
+            let (token, ends_ms) = (take_number(input, "a token")?, take_number(input, "a time")?);
             let mut queue = VecDeque::new();
             for _ in 0..take_number(input, "the waiters of a lock")? {
                 let ticket = Ticket {
@@ -410,12 +386,7 @@ impl Locks {
                 queue.push_back(ticket);
             }
             locks.bytes += cost(name, &owner);
-            let lock = Lock {
-                owner,
-                token,
-                ends_ms,
-                queue,
-            };
+            let lock = Lock { owner, token, ends_ms, queue };
             locks.ends.insert((ends_ms, name.into()));
             locks.held.insert(name.into(), lock);
         }

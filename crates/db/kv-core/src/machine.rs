@@ -85,19 +85,12 @@ impl StateMachine {
     /// times are both `now_ms`.
     #[must_use]
     pub fn new(now_ms: u64) -> Self {
-        Self {
-            time: ClusterTime::new(now_ms, 0),
-            ..Self::default()
-        }
+        Self { time: ClusterTime::new(now_ms, 0), ..Self::default() }
     }
 
     /// An empty state machine at a given time, for commands that run outside the log.
     pub(crate) fn at(time: ClusterTime) -> Self {
-        Self {
-            time,
-            allowance: Allowance::new(Rules::OUTSIDE_LOG),
-            ..Self::default()
-        }
+        Self { time, allowance: Allowance::new(Rules::OUTSIDE_LOG), ..Self::default() }
     }
 
     /// Appends the binary form: version u8, count, calendar minus count i64, whether there are key
@@ -318,9 +311,8 @@ impl StateMachine {
                 && (self.expire_for(table, &command)).map_err(ApplyError::Table)? >= EXPIRE_CHUNK
             {
             }
-            let reply = self
-                .execute(table, &command, replies.is_some())
-                .map_err(ApplyError::Table)?;
+            let reply =
+                self.execute(table, &command, replies.is_some()).map_err(ApplyError::Table)?;
             if let Some(replies) = &mut replies {
                 replies.push(reply);
             }
@@ -424,7 +416,5 @@ impl StateMachine {
 }
 
 fn holds_collection<T: Table>(table: &mut T, key: T::Key<'_>) -> Result<bool, T::Error> {
-    Ok(table
-        .get(key)?
-        .is_some_and(|it| it.meta.kind.is_collection()))
+    Ok(table.get(key)?.is_some_and(|it| it.meta.kind.is_collection()))
 }

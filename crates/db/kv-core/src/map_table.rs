@@ -51,10 +51,7 @@ impl Table for MapTable {
     }
 
     fn get(&mut self, key: &[u8]) -> Result<Option<Record<'_>>, Infallible> {
-        Ok(self
-            .0
-            .get(key)
-            .map(|(meta, value)| Record { meta: *meta, value }))
+        Ok(self.0.get(key).map(|(meta, value)| Record { meta: *meta, value }))
     }
 
     fn peek_pages(&self, keys: &[&[u8]], mut visit: impl FnMut(Option<&[u8]>)) {
@@ -80,10 +77,7 @@ impl Table for MapTable {
     fn list(&mut self, query: &ListQuery<'_>) -> Result<ListPage, Infallible> {
         let records = self.0.iter();
         let records = records.filter(|(_, (meta, _))| !meta.kind.is_hidden());
-        Ok(ListPage::new(
-            query,
-            records.map(|(key, (meta, value))| (&**key, *meta, &**value)),
-        ))
+        Ok(ListPage::new(query, records.map(|(key, (meta, value))| (&**key, *meta, &**value))))
     }
 
     fn count(&self) -> u64 {
@@ -118,11 +112,7 @@ impl Table for MapTable {
             Some((meta, _)) => meta.version + 1,
             None => first(),
         };
-        let meta = Meta {
-            kind: Kind::String,
-            version,
-            expires_ms: 0,
-        };
+        let meta = Meta { kind: Kind::String, version, expires_ms: 0 };
         self.put(key, meta, value)?;
         Ok(version)
     }

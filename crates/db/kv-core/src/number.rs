@@ -20,11 +20,7 @@ pub fn parse_i64(text: &[u8]) -> Option<i64> {
         }
         magnitude = magnitude * 10 + u64::from(digit - b'0');
     }
-    if negative {
-        0_i64.checked_sub_unsigned(magnitude)
-    } else {
-        i64::try_from(magnitude).ok()
-    }
+    if negative { 0_i64.checked_sub_unsigned(magnitude) } else { i64::try_from(magnitude).ok() }
 }
 
 /// Formats an integer in decimal.
@@ -133,9 +129,7 @@ mod tests {
             assert_eq!(parse_f64(text.as_bytes()), strict, "{text}");
             assert_eq!(parse_f64_lenient(text.as_bytes()), lenient, "{text}");
         }
-        for text in [
-            "nan", "-nan", "1 ", " ", ".", "--1", "1e", "0x", "0x1p", "in",
-        ] {
+        for text in ["nan", "-nan", "1 ", " ", ".", "--1", "1e", "0x", "0x1p", "in"] {
             assert_eq!(parse_f64_lenient(text.as_bytes()), None, "{text}");
         }
     }

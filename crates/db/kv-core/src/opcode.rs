@@ -198,17 +198,11 @@ impl<'c, 'a> Description<'c, 'a> {
     }
 
     pub(crate) const fn frees(name: &'static str, label: &'static str) -> Self {
-        Self {
-            effect: Effect::Frees,
-            ..Self::reads(name, label)
-        }
+        Self { effect: Effect::Frees, ..Self::reads(name, label) }
     }
 
     pub(crate) const fn writes(name: &'static str, label: &'static str) -> Self {
-        Self {
-            effect: Effect::Writes,
-            ..Self::reads(name, label)
-        }
+        Self { effect: Effect::Writes, ..Self::reads(name, label) }
     }
 
     pub(crate) const fn key(self, key: &'a [u8]) -> Self {

@@ -203,10 +203,7 @@ impl Overlay {
     /// Returns true if a key, as it was read, expires or has an alarm by this date.
     #[must_use]
     pub fn expires_by(&self, key: &[u8], date_ms: u64) -> bool {
-        let changes_ms = self
-            .positions
-            .get(key)
-            .and_then(|at| self.entries[*at].changes_ms);
+        let changes_ms = self.positions.get(key).and_then(|at| self.entries[*at].changes_ms);
         changes_ms.is_some_and(|it| it <= date_ms)
     }
 
@@ -316,10 +313,7 @@ impl Overlay {
         let read_version = record.as_ref().map_or(0, |(meta, _)| meta.version);
         let changes_ms = record.as_ref().and_then(|(meta, value)| {
             let expiry = (meta.expires_ms != 0).then(|| clock.date_of(meta.expires_ms));
-            expiry
-                .into_iter()
-                .chain(alarm_date_ms(meta.kind, value))
-                .min()
+            expiry.into_iter().chain(alarm_date_ms(meta.kind, value)).min()
         });
         let key = Bytes::copy_from_slice(key);
         self.held_bytes += key.len() + value_bytes(record.as_ref()) + size_of::<Entry>();

@@ -57,10 +57,7 @@ impl<'a> Command<'a> {
     /// Returns true if the command counts the keys of one database or of all.
     #[must_use]
     pub const fn is_count(&self) -> bool {
-        matches!(
-            self,
-            Self::Count | Self::Database(DatabaseCommand::Count(_))
-        )
+        matches!(self, Self::Count | Self::Database(DatabaseCommand::Count(_)))
     }
 
     /// Returns true if a view can answer the command: it is a read, or a transaction of reads.
@@ -104,10 +101,9 @@ impl<'a> Command<'a> {
             // Its saved reply expires.
             Self::Once(once) => once.command.adds_nothing(),
             Self::Transaction(transaction) => transaction.commands().all(Self::adds_nothing),
-            Self::Shift(shift) => !matches!(
-                shift.step,
-                ShiftStep::Open { .. } | ShiftStep::Records { .. }
-            ),
+            Self::Shift(shift) => {
+                !matches!(shift.step, ShiftStep::Open { .. } | ShiftStep::Records { .. })
+            }
             Self::Part(part) => match &part.step {
                 PartStep::Hold { part, .. } | PartStep::Prepare { part, .. } => {
                     part.commands().all(Self::adds_nothing)
@@ -123,9 +119,7 @@ impl<'a> Command<'a> {
                 RestoreStep::Seal | RestoreStep::End { .. } | RestoreStep::Abandon
             ),
             Self::Read(_) => true,
-            other => other
-                .describe()
-                .is_some_and(|it| it.effect != Effect::Writes),
+            other => other.describe().is_some_and(|it| it.effect != Effect::Writes),
         }
     }
 

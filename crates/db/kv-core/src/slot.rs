@@ -41,11 +41,7 @@ const fn crc_tables() -> [[u16; 256]; 8] {
         let mut crc = byte << 8;
         let mut bit = 0;
         while bit < 8 {
-            crc = if crc & 0x8000 == 0 {
-                crc << 1
-            } else {
-                (crc << 1) ^ POLYNOMIAL
-            };
+            crc = if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ POLYNOMIAL };
             bit += 1;
         }
         tables[0][byte as usize] = crc;
@@ -171,11 +167,7 @@ mod tests {
             for &byte in &bytes {
                 crc ^= u16::from(byte) << 8;
                 for _ in 0..8 {
-                    crc = if crc & 0x8000 == 0 {
-                        crc << 1
-                    } else {
-                        (crc << 1) ^ POLYNOMIAL
-                    };
+                    crc = if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ POLYNOMIAL };
                 }
             }
             assert_eq!(crc16(&bytes), crc, "length {length}");
@@ -185,12 +177,8 @@ mod tests {
     #[test]
     fn slots_of_keys_as_redis_cluster_gives_them() {
         // From `CLUSTER KEYSLOT` of redis-server.
-        for (key, slot) in [
-            ("foo", 12_182),
-            ("bar", 5_061),
-            ("hello", 866),
-            ("123456789", 12_739),
-        ] {
+        for (key, slot) in [("foo", 12_182), ("bar", 5_061), ("hello", 866), ("123456789", 12_739)]
+        {
             assert_eq!(hash_slot(key.as_bytes()), slot, "{key}");
         }
     }
@@ -199,10 +187,7 @@ mod tests {
     fn a_tag_behind_the_magic_follows_the_same_rule() {
         for nth in 0..1_024_usize {
             let rest = [0, 2, 4, 6, 8].map(|shift| b"\0a{}"[nth >> shift & 3]);
-            let (magic, plain) = (
-                [&MAGIC[..], &rest].concat(),
-                [b"123456789", &rest[..]].concat(),
-            );
+            let (magic, plain) = ([&MAGIC[..], &rest].concat(), [b"123456789", &rest[..]].concat());
             let expected = Some(hash_tag(&plain)).filter(|tag| *tag != plain);
             assert_eq!(hash_tag(&magic), expected.unwrap_or(&magic), "{rest:?}");
         }

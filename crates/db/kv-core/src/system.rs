@@ -90,19 +90,14 @@ impl SystemRecords {
         };
         let records = self.0.by_name.iter();
         let records = records.filter(|(name, _)| is_portable(name));
-        let by_name: BTreeMap<_, _> = records
-            .map(|(name, it)| (name.clone(), it.clone()))
-            .collect();
+        let by_name: BTreeMap<_, _> =
+            records.map(|(name, it)| (name.clone(), it.clone())).collect();
         if by_name.is_empty() {
             return Self::default();
         }
         let sizes = by_name.iter();
         let bytes = sizes.map(|(name, record)| name.len() + record.value.len());
-        Self(Arc::new(Records {
-            bytes: bytes.sum(),
-            revision: self.0.revision,
-            by_name,
-        }))
+        Self(Arc::new(Records { bytes: bytes.sum(), revision: self.0.revision, by_name }))
     }
 
     /// Takes over the scripts of a backup, and its other records unless there are such records
@@ -188,10 +183,8 @@ impl SystemRecords {
 
     /// Reads what [`Self::encode`] wrote.
     pub(crate) fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
-        let mut records = Records {
-            revision: take_number(input, "a revision")?,
-            ..Records::default()
-        };
+        let mut records =
+            Records { revision: take_number(input, "a revision")?, ..Records::default() };
         for _ in 0..take_number(input, "records of the system")? {
             let name = take_name(input)?;
             let version = take_number(input, "a version")?;
@@ -225,9 +218,7 @@ pub(crate) fn put_change(buf: &mut BytesMut, change: &SystemChange<'_>) {
 pub(crate) fn take_change<'a>(input: &mut &'a [u8]) -> Result<SystemChange<'a>, DecodeError> {
     let mut change = SystemChange::default();
     for _ in 0..take_number(input, "expected versions")? {
-        change
-            .expected
-            .push((take_name(input)?, take_number(input, "a version")?));
+        change.expected.push((take_name(input)?, take_number(input, "a version")?));
     }
     for _ in 0..take_number(input, "changed records")? {
         let name = take_name(input)?;
@@ -267,10 +258,7 @@ mod tests {
         let expected = expected.iter().map(|(name, at)| (name.as_bytes(), *at));
         let writes = writes.iter();
         let writes = writes.map(|(name, value)| (name.as_bytes(), value.map(str::as_bytes)));
-        SystemChange {
-            expected: expected.collect(),
-            writes: writes.collect(),
-        }
+        SystemChange { expected: expected.collect(), writes: writes.collect() }
     }
 
     #[test]
@@ -284,17 +272,10 @@ mod tests {
         let stale = change(&[("a", 1), ("b", 7)], &[("a", None)]);
         assert_eq!(records.change(&stale), mismatch(1));
         assert_eq!(records, before);
-        assert_eq!(
-            records.change(&change(&[], &[("a", None)])),
-            Reply::Version(2)
-        );
+        assert_eq!(records.change(&change(&[], &[("a", None)])), Reply::Version(2));
         assert_eq!(records.change(&both), Reply::Version(3));
         assert_eq!(records.get(b"a").unwrap().version, 3);
-        assert_eq!(
-            before.get(b"a").unwrap().version,
-            1,
-            "a view stays as it is"
-        );
+        assert_eq!(before.get(b"a").unwrap().version, 1, "a view stays as it is");
         let mut encoded = BytesMut::new();
         records.encode(&mut encoded);
         let decoded = SystemRecords::decode(&mut &encoded[..]).unwrap();
@@ -324,10 +305,7 @@ mod tests {
         // A backup may exceed the limit. Writes that don't increase the size are still accepted.
         let too_many = names[..40].iter().map(|name| {
             let value = Bytes::from(large.clone());
-            (
-                Bytes::from(name.clone()),
-                SystemRecord { version: 1, value },
-            )
+            (Bytes::from(name.clone()), SystemRecord { version: 1, value })
         });
         let mut full = SystemRecords(Arc::new(Records {
             by_name: too_many.collect(),

@@ -81,14 +81,9 @@ pub trait Table {
     ///
     /// When the storage can't be read.
     fn count_slots(&mut self, slots: &SlotSet) -> Result<u64, Self::Error> {
-        let all = ListQuery {
-            keys_only: true,
-            ..ListQuery::new(b"", None, usize::MAX)
-        };
+        let all = ListQuery { keys_only: true, ..ListQuery::new(b"", None, usize::MAX) };
         let items = self.list(&all)?.items.into_iter();
-        Ok(items
-            .filter(|it| slots.contains(hash_slot(&it.key)))
-            .count() as u64)
+        Ok(items.filter(|it| slots.contains(hash_slot(&it.key))).count() as u64)
     }
 
     /// The number of keys in each database, outside some slots.
@@ -97,14 +92,10 @@ pub trait Table {
     ///
     /// When the storage can't be read.
     fn count_databases(&mut self, excluded: &SlotSet) -> Result<Counts, Self::Error> {
-        let page = self.list(&ListQuery {
-            keys_only: true,
-            ..ListQuery::new(b"", None, usize::MAX)
-        })?;
+        let page =
+            self.list(&ListQuery { keys_only: true, ..ListQuery::new(b"", None, usize::MAX) })?;
         let keys = page.items.iter().map(|item| &item.key[..]);
-        Ok(database::count(
-            keys.filter(|key| !excluded.contains(hash_slot(key))),
-        ))
+        Ok(database::count(keys.filter(|key| !excluded.contains(hash_slot(key)))))
     }
 
     /// The keys of all saved replies, and perhaps other keys. A table that returns none loses the

@@ -43,10 +43,7 @@ impl ClusterTime {
     /// The time at a count whose date is `calendar_ahead_ms` later than the count itself.
     #[must_use]
     pub const fn new(now_ms: u64, calendar_ahead_ms: i64) -> Self {
-        Self {
-            now_ms,
-            calendar_ahead_ms,
-        }
+        Self { now_ms, calendar_ahead_ms }
     }
 
     /// The count, in milliseconds. It never runs backwards.

@@ -130,11 +130,7 @@ impl Timekeeper {
     /// This node's report for its peers.
     #[must_use]
     pub fn report(&self, now: Instant, date_ms: u64) -> ClockReport {
-        ClockReport {
-            date_ms,
-            count_ms: self.in_step.then(|| self.now_ms(now)),
-            leads: self.leads,
-        }
+        ClockReport { date_ms, count_ms: self.in_step.then(|| self.now_ms(now)), leads: self.leads }
     }
 
     /// Handles a peer's message that has no clock report.
@@ -153,12 +149,11 @@ impl Timekeeper {
     pub fn heard(&mut self, now: Instant, from: NodeId, report: ClockReport) {
         let here = millis(now);
         self.silent.remove(&from);
-        self.peers
-            .retain(|_, peer| now.since(peer.heard) <= REPORT_AGE_MAX);
-        let peer = self.peers.entry(from).or_insert_with(|| Peer {
-            dates: Differences::default(),
-            heard: now,
-        });
+        self.peers.retain(|_, peer| now.since(peer.heard) <= REPORT_AGE_MAX);
+        let peer = self
+            .peers
+            .entry(from)
+            .or_insert_with(|| Peer { dates: Differences::default(), heard: now });
         peer.heard = now;
         peer.dates.add(signed(report.date_ms) - here);
         let Some(count_ms) = report.count_ms.filter(|_| !self.leads) else {
@@ -241,9 +236,7 @@ impl Timekeeper {
         let shown_ms = signed(applied.date_of(count_ms));
         let agreed = self.agreed(now, date_ms, voters);
         let right_ms = agreed.map_or(shown_ms, |agreed| agreed.clamp(shown_ms));
-        self.dates(now, date_ms)
-            .map(|(node, date_ms)| (node, date_ms - right_ms))
-            .collect()
+        self.dates(now, date_ms).map(|(node, date_ms)| (node, date_ms - right_ms)).collect()
     }
 
     /// The current wall clock of each node, as far as it is known.
@@ -259,17 +252,12 @@ impl Timekeeper {
     /// The agreed interval; `None` if the clocks of fewer than a majority are known.
     fn agreed(&self, now: Instant, date_ms: u64, voters: &BTreeSet<NodeId>) -> Option<Agreed> {
         let dates = self.dates(now, date_ms);
-        let mut dates: Vec<i64> = dates
-            .filter(|(node, _)| voters.contains(node))
-            .map(|(_, date_ms)| date_ms)
-            .collect();
+        let mut dates: Vec<i64> =
+            dates.filter(|(node, _)| voters.contains(node)).map(|(_, date_ms)| date_ms).collect();
         dates.sort_unstable();
         let majority = voters.len() / 2 + 1;
         let reached = dates.len().checked_sub(majority)?;
-        Some(Agreed {
-            reached_ms: dates[reached],
-            not_passed_ms: dates[majority - 1],
-        })
+        Some(Agreed { reached_ms: dates[reached], not_passed_ms: dates[majority - 1] })
     }
 }
 
@@ -305,11 +293,7 @@ mod tests {
     fn agreed(voters: u64, dates: &[u64]) -> Option<(i64, i64)> {
         let mut timekeeper = Timekeeper::new(NodeId::new(1), NOW, ClusterTime::default());
         for (id, date_ms) in (2..).zip(&dates[1..]) {
-            let report = ClockReport {
-                date_ms: *date_ms,
-                count_ms: None,
-                leads: false,
-            };
+            let report = ClockReport { date_ms: *date_ms, count_ms: None, leads: false };
             timekeeper.heard(NOW, NodeId::new(id), report);
         }
         let voters = (1..=voters).map(NodeId::new).collect();
@@ -327,11 +311,7 @@ mod tests {
         assert_eq!(agreed(3, &[100]), None);
         assert_eq!(agreed(4, &[1, 2, 3, 4]), Some((2, 3)));
         assert_eq!(agreed(5, &[5, 1, 900, 4, 3]), Some((4, 4)));
-        assert_eq!(
-            agreed(2, &[5, 6, 900]),
-            Some((5, 6)),
-            "learners have no say"
-        );
+        assert_eq!(agreed(2, &[5, 6, 900]), Some((5, 6)), "learners have no say");
     }
 
     #[test]

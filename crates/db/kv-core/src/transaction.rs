@@ -46,11 +46,7 @@ impl<'a> Transaction<'a> {
     /// The list that runs, given whether all compares hold.
     #[must_use]
     pub fn branch(&self, succeeded: bool) -> &[Command<'a>] {
-        if succeeded {
-            &self.then
-        } else {
-            &self.otherwise
-        }
+        if succeeded { &self.then } else { &self.otherwise }
     }
 
     /// The commands of both lists.
@@ -122,30 +118,18 @@ impl<'a> Compare<'a> {
     /// Always holds. Placed first, it makes `key` the transaction's [`Transaction::first_key`].
     #[must_use]
     pub const fn anchor(key: &'a [u8]) -> Self {
-        Self {
-            key,
-            relation: Relation::NotEqual,
-            with: Operand::Version(u64::MAX),
-        }
+        Self { key, relation: Relation::NotEqual, with: Operand::Version(u64::MAX) }
     }
 
     /// Holds if the key exists.
     #[must_use]
     pub const fn exists(key: &'a [u8]) -> Self {
-        Self {
-            key,
-            relation: Relation::Greater,
-            with: Operand::Version(0),
-        }
+        Self { key, relation: Relation::Greater, with: Operand::Version(0) }
     }
 
     /// Holds if the key has this version; 0 means that it doesn't exist.
     #[must_use]
     pub const fn version(key: &'a [u8], version: u64) -> Self {
-        Self {
-            key,
-            relation: Relation::Equal,
-            with: Operand::Version(version),
-        }
+        Self { key, relation: Relation::Equal, with: Operand::Version(version) }
     }
 }

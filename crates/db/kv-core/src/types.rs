@@ -112,17 +112,7 @@ mod tests {
 
     #[test]
     fn no_opcode_is_used_twice() {
-        let others = [
-            TRANSACTION,
-            ONCE,
-            FENCED,
-            SYSTEM,
-            MIGRATION,
-            PART,
-            READ,
-            RESTORE,
-            CALL,
-        ];
+        let others = [TRANSACTION, ONCE, FENCED, SYSTEM, MIGRATION, PART, READ, RESTORE, CALL];
         for opcode in 0..=u8::MAX {
             let decoded = [
                 strings::decode(opcode, &mut &[][..]),

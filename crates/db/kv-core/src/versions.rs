@@ -30,10 +30,7 @@ pub(crate) struct Versions {
 impl Versions {
     /// The initial state, given that the highest version of all existing keys is `peak`.
     pub(crate) fn since(peak: u64) -> Self {
-        Self {
-            peak,
-            ..Self::default()
-        }
+        Self { peak, ..Self::default() }
     }
 
     /// The version with which a new key of a slot begins.
@@ -78,9 +75,7 @@ impl Versions {
 
     /// The slots from which keys were removed, in order, each with its highest removed version.
     fn known(&self) -> impl Iterator<Item = (u16, u64)> {
-        let pages = (0..SLOT_COUNT)
-            .step_by(PAGE_SLOTS.into())
-            .zip(&self.removed);
+        let pages = (0..SLOT_COUNT).step_by(PAGE_SLOTS.into()).zip(&self.removed);
         let pages = pages.filter_map(|(first, page)| Some((first, page.as_deref()?)));
         let slots = pages.flat_map(|(first, page)| (first..).zip(page.iter().copied()));
         slots.filter(|(_, version)| *version > 0)
@@ -104,12 +99,7 @@ impl Versions {
         let mut restored = backup.unwrap_or_default();
         restored.base += above;
         restored.peak = (restored.peak + above).max(peak).max(self.peak);
-        for version in restored
-            .removed
-            .iter_mut()
-            .flatten()
-            .flat_map(|it| &mut **it)
-        {
+        for version in restored.removed.iter_mut().flatten().flat_map(|it| &mut **it) {
             *version += if *version == 0 { 0 } else { above };
         }
         // Keys of the backup may have expired since it began to be restored.

@@ -126,10 +126,7 @@ fn transaction<V: View>(
         succeeded &= compare.holds(record.as_ref().map(|(meta, value)| (*meta, &**value)));
     }
     let replies = read_all(view, transaction.branch(succeeded), foreign)?;
-    Ok(Reply::Transaction(Box::new(TransactionReply {
-        succeeded,
-        replies,
-    })))
+    Ok(Reply::Transaction(Box::new(TransactionReply { succeeded, replies })))
 }
 
 /// Runs reads until their replies exceed [`ANSWER_BYTES_MAX`]; the rest get an error.
@@ -150,11 +147,7 @@ fn read_all<V: View>(
             _ => {
                 let reply = read(view, command, foreign)?;
                 bytes += reply.payload_bytes();
-                if bytes > ANSWER_BYTES_MAX {
-                    too_large.clone()
-                } else {
-                    reply
-                }
+                if bytes > ANSWER_BYTES_MAX { too_large.clone() } else { reply }
             }
         };
         replies.push(reply);
@@ -250,19 +243,13 @@ pub fn replies_to_keys<'r>(command: &Command<'_>, reply: &'r mut Reply) -> Vec<&
         _ => return Vec::new(),
     };
     let pairs = reads.iter().zip(replies);
-    pairs
-        .flat_map(|(read, reply)| replies_to_keys(read, reply))
-        .collect()
+    pairs.flat_map(|(read, reply)| replies_to_keys(read, reply)).collect()
 }
 
 /// A listing item that has only a key.
 #[must_use]
 pub const fn key_only(key: Bytes) -> ListItem {
-    let meta = Meta {
-        kind: Kind::String,
-        version: 0,
-        expires_ms: 0,
-    };
+    let meta = Meta { kind: Kind::String, version: 0, expires_ms: 0 };
     let value = Bytes::new();
     ListItem { key, meta, value }
 }
@@ -298,10 +285,7 @@ fn shard_read<V: View>(view: &V, read: &ShardRead<'_>) -> Result<Reply, V::Error
     }
     let mut replies = vec![Reply::Version(view.applied().unwrap_or(u64::MAX)), stamp];
     replies.extend(results);
-    Ok(Reply::Transaction(Box::new(TransactionReply {
-        succeeded: true,
-        replies,
-    })))
+    Ok(Reply::Transaction(Box::new(TransactionReply { succeeded: true, replies })))
 }
 
 /// Returns false if the read cannot be validated from this view.

@@ -82,10 +82,7 @@ pub(crate) fn take_number(input: &mut &[u8], what: &'static str) -> Result<u64, 
 fn take_long_number(input: &mut &[u8], what: &'static str) -> Result<u64, DecodeError> {
     let (number, rest) = leb128::split(input).map_err(|error| match error {
         Malformed::Truncated => DecodeError::Truncated { what },
-        Malformed::Overflow(value) => DecodeError::Unknown {
-            what: "number",
-            value,
-        },
+        Malformed::Overflow(value) => DecodeError::Unknown { what: "number", value },
     })?;
     *input = rest;
     Ok(number)
@@ -106,11 +103,7 @@ pub(crate) fn take_string<'a>(
             *input = rest;
             Ok(string)
         }
-        _ => Err(DecodeError::TooLong {
-            what,
-            length,
-            length_max,
-        }),
+        _ => Err(DecodeError::TooLong { what, length, length_max }),
     }
 }
 
@@ -132,10 +125,7 @@ pub(crate) fn take_bool(input: &mut &[u8]) -> Result<bool, DecodeError> {
     match take_u8(input, "a flag")? {
         0 => Ok(false),
         1 => Ok(true),
-        value => Err(DecodeError::Unknown {
-            what: "flag",
-            value: u64::from(value),
-        }),
+        value => Err(DecodeError::Unknown { what: "flag", value: u64::from(value) }),
     }
 }
 
@@ -145,11 +135,9 @@ pub(crate) fn take_bool(input: &mut &[u8]) -> Result<bool, DecodeError> {
 pub(crate) fn take_count(input: &mut &[u8], what: &'static str) -> Result<usize, DecodeError> {
     let count = take_number(input, what)?;
     match usize::try_from(count) {
-        Ok(_) if count > COMMAND_KEYS_MAX as u64 => Err(DecodeError::TooLong {
-            what,
-            length: count,
-            length_max: COMMAND_KEYS_MAX,
-        }),
+        Ok(_) if count > COMMAND_KEYS_MAX as u64 => {
+            Err(DecodeError::TooLong { what, length: count, length_max: COMMAND_KEYS_MAX })
+        }
         Ok(items) if items <= input.len() => Ok(items),
         _ => Err(DecodeError::Truncated { what }),
     }
@@ -162,10 +150,7 @@ pub(crate) fn take_slot(input: &mut &[u8]) -> Result<u16, DecodeError> {
     *input = rest;
     match u16::from_le_bytes(*slot) {
         slot if slot < SLOT_COUNT => Ok(slot),
-        slot => Err(DecodeError::Unknown {
-            what: "slot",
-            value: u64::from(slot),
-        }),
+        slot => Err(DecodeError::Unknown { what: "slot", value: u64::from(slot) }),
     }
 }
 

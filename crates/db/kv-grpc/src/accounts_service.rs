@@ -41,9 +41,7 @@ impl pb::accounts_server::Accounts for AccountsService {
             let rules = body.rules.iter().map(|rule| rule.to_vec()).collect();
             let changed = users::set(&self.handle, body.name.as_bytes(), rules, scope).await;
             let known = changed.map_err(|error| self.failed(&error))?;
-            Ok(pb::SetUserResponse {
-                user: Some(describe(&known)),
-            })
+            Ok(pb::SetUserResponse { user: Some(describe(&known)) })
         })
         .await
     }
@@ -73,18 +71,13 @@ impl pb::accounts_server::Accounts for AccountsService {
             let barrier = self.handle.database().read_barrier().await;
             barrier.map_err(|error| self.failed(&error.into()))?;
             let users = self.handle.admission().permissions().users();
-            Ok(pb::ListUsersResponse {
-                users: users.iter().map(|known| describe(known)).collect(),
-            })
+            Ok(pb::ListUsersResponse { users: users.iter().map(|known| describe(known)).collect() })
         })
         .await
     }
 
     async fn admit(&self, request: Request<pb::AdmitRequest>) -> Answer<pb::AdmitResponse> {
-        let is_node = request
-            .extensions()
-            .get::<Peer>()
-            .is_some_and(guard::is_node);
+        let is_node = request.extensions().get::<Peer>().is_some_and(guard::is_node);
         let (metadata, _, body) = request.into_parts();
         read_within(&metadata, async {
             if !is_node {
@@ -93,11 +86,7 @@ impl pb::accounts_server::Accounts for AccountsService {
             let identity = Some(Identity::Client((*body.certificate).into()));
             let address = body.address.parse::<IpAddr>().ok();
             let applicant = Applicant {
-                place: if body.is_near {
-                    Place::Near
-                } else {
-                    Place::Far
-                },
+                place: if body.is_near { Place::Near } else { Place::Far },
                 address: address.map(|address| SocketAddr::new(address, 0)),
                 identity: identity.as_ref().filter(|_| !body.certificate.is_empty()),
             };

@@ -67,12 +67,7 @@ impl pb::admin_server::Admin for AdminService {
         let (metadata, _, body) = request.into_parts();
         within(&metadata, async {
             allow(&self.handle, ADMINISTRATION)?;
-            self.done(
-                self.handle
-                    .admin()
-                    .remove_member(node_id(body.node_id)?)
-                    .await,
-            )?;
+            self.done(self.handle.admin().remove_member(node_id(body.node_id)?).await)?;
             Ok(pb::RemoveMemberResponse {})
         })
         .await
@@ -87,9 +82,7 @@ impl pb::admin_server::Admin for AdminService {
             allow(&self.handle, ADMINISTRATION)?;
             let to = Some(NodeId::new(body.to)).filter(|&node| node != NodeId::ZERO);
             let leader = self.done(self.handle.admin().transfer(to).await)?;
-            Ok(pb::TransferLeadershipResponse {
-                leader: leader.get(),
-            })
+            Ok(pb::TransferLeadershipResponse { leader: leader.get() })
         })
         .await
     }
@@ -205,20 +198,13 @@ fn describe(handle: &Handle) -> pb::StatusResponse {
         committed: status.committed.get(),
         applied: status.applied.get(),
         first_index: status.first_index.get(),
-        members: status
-            .members
-            .into_iter()
-            .map(|it| member(it, handle))
-            .collect(),
+        members: status.members.into_iter().map(|it| member(it, handle)).collect(),
         disk: Some(pb::Disk {
             wal_bytes: status.disk.wal_bytes,
             wal_segments: status.disk.wal_segments,
             engine_bytes: status.disk.engine_bytes,
         }),
-        data: Some(pb::Data {
-            keys: status.data.keys,
-            memory_bytes: status.data.memory_bytes,
-        }),
+        data: Some(pb::Data { keys: status.data.keys, memory_bytes: status.data.memory_bytes }),
         uptime_ms: u64::try_from(status.uptime.as_millis()).unwrap_or(u64::MAX),
         has_lease: status.has_lease,
         lease_policy: Some(lease::shown(status.lease_policy, lease_zones.is_some())),
@@ -230,13 +216,7 @@ fn describe(handle: &Handle) -> pb::StatusResponse {
         doors: frontends(&status.doors),
         feature_level: levels.enabled,
         feature_level_supported: levels.supported,
-        degraded_groups: handle
-            .monitor()
-            .health()
-            .degraded
-            .iter()
-            .map(degraded)
-            .collect(),
+        degraded_groups: handle.monitor().health().degraded.iter().map(degraded).collect(),
         traffic: Some(traffic(handle, status.line.requests)),
         led_groups: led_groups(handle),
     }
@@ -254,10 +234,7 @@ fn traffic(handle: &Handle, line_requests: u64) -> pb::Traffic {
 fn led_groups(handle: &Handle) -> Vec<pb::LedGroup> {
     let (led, replicas) = (handle.monitor().led_groups(), handle.monitor().groups());
     let replicas = replicas.iter().filter(|it| led.contains(&it.group));
-    let lag = |&(node, entries): &(NodeId, u64)| pb::FollowerLag {
-        node_id: node.get(),
-        entries,
-    };
+    let lag = |&(node, entries): &(NodeId, u64)| pb::FollowerLag { node_id: node.get(), entries };
     let groups = replicas.map(|replica| pb::LedGroup {
         group: replica.group.get(),
         term: replica.term.get(),
@@ -301,10 +278,7 @@ fn degraded(group: &DegradedGroup) -> pb::DegradedGroup {
 fn member(member: MemberStatus, handle: &Handle) -> pb::Member {
     pb::Member {
         node_id: member.node_id.get(),
-        address: member
-            .address
-            .map(|address| address.to_string())
-            .unwrap_or_default(),
+        address: member.address.map(|address| address.to_string()).unwrap_or_default(),
         voter: member.voter,
         matched: member.matched.get(),
         lag: member.lag,

@@ -54,10 +54,7 @@ pub(super) struct Backups {
 
 impl Backups {
     pub(super) fn new(closing: watch::Receiver<bool>) -> Self {
-        Self {
-            permits: Arc::new(Semaphore::new(BACKUPS_MAX)),
-            closing,
-        }
+        Self { permits: Arc::new(Semaphore::new(BACKUPS_MAX)), closing }
     }
 
     /// Begins a backup that includes every write acknowledged so far.
@@ -113,11 +110,7 @@ impl Backups {
             let text = format!("no thread could be started for the backup: {error}");
             failed(Code::ResourceExhausted, text, "OVERLOADED")
         })?;
-        Ok(Revocable::new(
-            handle,
-            ADMINISTRATION,
-            ReceiverStream::new(receiver),
-        ))
+        Ok(Revocable::new(handle, ADMINISTRATION, ReceiverStream::new(receiver)))
     }
 }
 
@@ -160,10 +153,7 @@ impl Sending {
             if data.is_empty() {
                 return Ok(());
             }
-            let chunk = pb::BackupResponse {
-                begun: begun.take(),
-                data: data.into(),
-            };
+            let chunk = pb::BackupResponse { begun: begun.take(), data: data.into() };
             if self.chunks.blocking_send(Ok(chunk)).is_err() {
                 return Ok(());
             }
@@ -181,12 +171,7 @@ struct Pace {
 
 impl Pace {
     const fn new(now: Instant, applied_bytes: u64) -> Self {
-        Self {
-            checked_at: now,
-            applied_bytes,
-            is_busy: true,
-            due: now,
-        }
+        Self { checked_at: now, applied_bytes, is_busy: true, due: now }
     }
 
     /// How long to wait before the next chunk.
@@ -197,11 +182,7 @@ impl Pace {
             self.due = self.due.max(now - CHECK_INTERVAL);
             self.checked_at = now;
         }
-        self.due = if self.is_busy {
-            self.due + CHUNK_PERIOD
-        } else {
-            now
-        };
+        self.due = if self.is_busy { self.due + CHUNK_PERIOD } else { now };
         self.due.saturating_duration_since(now)
     }
 }
@@ -245,10 +226,7 @@ pub(super) async fn restore(
     };
     let begins = matches!(step, RestoreStep::Begin { .. });
     let mut batch = Batch::new();
-    batch.push(&Command::Restore(Restore {
-        id,
-        step: step.clone(),
-    }));
+    batch.push(&Command::Restore(Restore { id, step: step.clone() }));
     // The log must never contain an entry that a node cannot apply.
     if let Err(error) = Command::decode(&mut batch.bytes()) {
         let text = format!("the backup can't be restored by this release: {error}");
@@ -273,10 +251,7 @@ pub(super) async fn restore(
         Reply::Integer(count) => (Outcome::Incomplete, *count),
         other => return Err(Status::internal(format!("an unexpected answer: {other:?}"))),
     };
-    Ok(pb::RestoreResponse {
-        outcome: outcome.into(),
-        count: u64::try_from(count).unwrap_or(0),
-    })
+    Ok(pb::RestoreResponse { outcome: outcome.into(), count: u64::try_from(count).unwrap_or(0) })
 }
 
 fn required_features(mut records: &[u8]) -> impl Iterator<Item = Feature> {

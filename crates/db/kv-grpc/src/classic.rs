@@ -37,20 +37,13 @@ impl pb::classic_server::Classic for ClassicService {
         }
         let data = match asked {
             ParsedRequest::Set { key, value } => {
-                let put = kv::PutRequest {
-                    key,
-                    value,
-                    ..Default::default()
-                };
+                let put = kv::PutRequest { key, value, ..Default::default() };
                 let put = Request::from_parts(metadata, extensions, put);
                 self.kv.put(put).await.map(|_| "SUCCESS".to_owned())
             }
             ParsedRequest::Get { key } => {
                 self.kv.handle.database().trace_read(&key);
-                let get = kv::GetRequest {
-                    key,
-                    ..Default::default()
-                };
+                let get = kv::GetRequest { key, ..Default::default() };
                 let get = Request::from_parts(metadata, extensions, get);
                 self.kv.get(get).await.map(|found| {
                     let value = found.into_inner().value.unwrap_or_default();
@@ -83,10 +76,7 @@ fn parse(request: &str) -> Option<ParsedRequest> {
     match request.split_once(' ')? {
         ("SET", rest) => {
             let (key, value) = rest.split_once(' ')?;
-            Some(ParsedRequest::Set {
-                key: bytes(key),
-                value: bytes(value),
-            })
+            Some(ParsedRequest::Set { key: bytes(key), value: bytes(value) })
         }
         ("GET", key) if !key.contains(' ') => Some(ParsedRequest::Get { key: bytes(key) }),
         _ => None,
@@ -100,10 +90,7 @@ mod tests {
     #[test]
     fn requests_are_words_and_a_value_is_all_the_rest() {
         let set = |key: &'static str, value: &'static str| {
-            Some(ParsedRequest::Set {
-                key: key.into(),
-                value: value.into(),
-            })
+            Some(ParsedRequest::Set { key: key.into(), value: value.into() })
         };
         assert_eq!(parse("SET name1 Jaggu"), set("name1", "Jaggu"));
         assert_eq!(parse("SET a two words "), set("a", "two words "));

@@ -36,9 +36,9 @@ async fn in_time<T>(
 ) -> Result<Response<T>, Status> {
     let answer = match timeout(metadata) {
         None => work.await,
-        Some(timeout) => tokio::time::timeout(timeout - timeout / 20, work)
-            .await
-            .unwrap_or_else(|_| Err(late())),
+        Some(timeout) => {
+            tokio::time::timeout(timeout - timeout / 20, work).await.unwrap_or_else(|_| Err(late()))
+        }
     };
     answer.map(Response::new)
 }

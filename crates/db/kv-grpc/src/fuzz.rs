@@ -37,9 +37,7 @@ pub fn fuzz_requests(data: &[u8]) {
         _ => {
             if let Ok(batch) = pb::BatchRequest::decode(body) {
                 let operations = batch.operations.into_iter();
-                operations
-                    .filter_map(|operation| operation.operation)
-                    .for_each(|it| check(&it));
+                operations.filter_map(|operation| operation.operation).for_each(|it| check(&it));
             }
             return;
         }
@@ -100,22 +98,14 @@ mod tests {
                     _ => Some(pb::put_request::Expiry::ExpireAfterMs(number)),
                 },
                 return_version: prng.chance(1, 2),
-                fence: prng.chance(1, 3).then(|| pb::Fence {
-                    lock: other.clone(),
-                    token: number,
-                }),
+                fence: prng.chance(1, 3).then(|| pb::Fence { lock: other.clone(), token: number }),
                 once: prng.chance(1, 3).then(|| pb::Once {
                     session: other,
                     sequence: number,
                     previous_key: Bytes::new(),
                 }),
             }),
-            1 => Operation::Append(pb::AppendRequest {
-                key,
-                value,
-                fence: None,
-                once: None,
-            }),
+            1 => Operation::Append(pb::AppendRequest { key, value, fence: None, once: None }),
             2 => Operation::Delete(pb::DeleteRequest {
                 keys: vec![key, other],
                 fence: None,
@@ -147,9 +137,7 @@ mod tests {
                 Operation::Increment(increment) => (5, increment.encode_to_vec()),
                 Operation::List(list) => (6, list.encode_to_vec()),
                 other @ (Operation::Get(_) | Operation::Txn(_)) => {
-                    let operations = vec![pb::Operation {
-                        operation: Some(other),
-                    }];
+                    let operations = vec![pb::Operation { operation: Some(other) }];
                     (4, pb::BatchRequest { operations }.encode_to_vec())
                 }
             };

@@ -30,10 +30,8 @@ const ADMIT: &str = "/kontiki.accounts.v1.Accounts/Admit";
 
 /// Answered on the node's own machine even without a quorum. A change of zones checks itself whether
 /// it is the one that ends such an outage.
-const IN_AN_OUTAGE: [&str; 2] = [
-    "/kontiki.admin.v1.Admin/Status",
-    "/kontiki.admin.v1.Admin/ChangeZones",
-];
+const IN_AN_OUTAGE: [&str; 2] =
+    ["/kontiki.admin.v1.Admin/Status", "/kontiki.admin.v1.Admin/ChangeZones"];
 
 tokio::task_local! {
     static CALLER: Caller;
@@ -84,9 +82,8 @@ where
             None => request,
         };
         let reach = self.guard.0.admission().reach();
-        let place = peer
-            .address
-            .map_or(Place::Far, |address| Place::of(address, peer.local, reach));
+        let place =
+            peer.address.map_or(Place::Far, |address| Place::of(address, peer.local, reach));
         let permissions = self.guard.0.admission().permissions();
         // Health checks and reflection need no authentication.
         let path = request.uri().path();
@@ -103,11 +100,8 @@ where
         let credentials = request.headers().get(http::header::AUTHORIZATION);
         let credentials = credentials.map(|it| it.as_bytes().to_vec());
         Box::pin(async move {
-            let applicant = Applicant {
-                place,
-                address: peer.address,
-                identity: peer.identity.as_deref(),
-            };
+            let applicant =
+                Applicant { place, address: peer.address, identity: peer.identity.as_deref() };
             let (admission, credentials) = (handle.admission(), credentials.as_deref());
             let caller = match may_be_unconfirmed {
                 true => (admission.authenticate_for_status(applicant, credentials)).await,
@@ -200,10 +194,7 @@ fn check(
         return Ok(());
     };
     let catalogue = &handle.admission().permissions().catalogue;
-    let allowed = allow(&Bounds {
-        catalogue,
-        known: &known,
-    });
+    let allowed = allow(&Bounds { catalogue, known: &known });
     allowed.map_err(|forbidden| {
         let text = forbidden.to_string();
         rejected(failed(Code::PermissionDenied, text, "FORBIDDEN"))
@@ -234,16 +225,12 @@ pub(super) fn allow_lock(
     command: &'static str,
     name: &[u8],
 ) -> Result<(), Status> {
-    check(handle, |bounds| {
-        bounds.allow(command, &[name], accounts::commands::Access::BOTH)
-    })
+    check(handle, |bounds| bounds.allow(command, &[name], accounts::commands::Access::BOTH))
 }
 
 /// Checks that the caller may run a command that has no keys.
 pub(super) fn allow(handle: &Handle, command: &'static str) -> Result<(), Status> {
-    check(handle, |bounds| {
-        bounds.allow(command, &[], accounts::commands::Access::NONE)
-    })
+    check(handle, |bounds| bounds.allow(command, &[], accounts::commands::Access::NONE))
 }
 
 /// Refuses unless this node's view of the users is current. For requests on a long-lived stream.
@@ -266,9 +253,7 @@ async fn until_refused(handle: &Handle, check: impl Fn() -> Result<(), Status>) 
         if let Err(status) = check() {
             return status;
         }
-        if tokio::time::timeout(AGE_MAX, users.changed())
-            .await
-            .is_err()
+        if tokio::time::timeout(AGE_MAX, users.changed()).await.is_err()
             && let Err(status) = require_current_users(handle).await
         {
             return status;
@@ -288,10 +273,7 @@ impl<S> Revocable<S> {
     pub(super) fn new(handle: &Handle, command: &'static str, stream: S) -> Self {
         let handle = handle.clone();
         let revoked = async move { until_refused(&handle, || allow(&handle, command)).await };
-        Self {
-            stream: Some(stream),
-            revoked: Box::pin(for_caller(revoked)),
-        }
+        Self { stream: Some(stream), revoked: Box::pin(for_caller(revoked)) }
     }
 }
 

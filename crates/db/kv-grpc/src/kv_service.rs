@@ -177,11 +177,7 @@ impl pb::kv_server::Kv for KvService {
         let (answers, stream) = mpsc::channel(pipeline::ANSWERS_MAX);
         let serving = pipeline::serve(self.clone(), request.into_inner(), answers);
         tokio::spawn(guard::for_caller(serving));
-        self.counted(
-            Method::Pipeline,
-            0,
-            Ok(Response::new(ReceiverStream::new(stream))),
-        )
+        self.counted(Method::Pipeline, 0, Ok(Response::new(ReceiverStream::new(stream))))
     }
 
     type WatchStream = ReceiverStream<Result<pb::WatchResponse, Status>>;
@@ -227,9 +223,7 @@ impl KvService {
         let mut batch = Batch::new();
         encode(&operation, &mut batch)?;
         let replies = self.execute(batch).await?;
-        let reply = replies
-            .first()
-            .ok_or_else(|| Status::internal("a reply is missing"))?;
+        let reply = replies.first().ok_or_else(|| Status::internal("a reply is missing"))?;
         decode(&operation, reply)
     }
 
@@ -241,8 +235,7 @@ impl KvService {
             // A cancelled call must not abandon a two-phase commit with its locks.
             let handle = self.handle.clone();
             let task = tokio::spawn(async move { handle.database().execute(batch).await });
-            task.await
-                .unwrap_or(Err(kv_node::node::ExecuteError::Unknown))
+            task.await.unwrap_or(Err(kv_node::node::ExecuteError::Unknown))
         } else {
             self.handle.database().execute(batch).await
         };
@@ -364,10 +357,8 @@ impl KvService {
             })
             .collect();
         // All reads of the segment use the strictest consistency that any of them requests.
-        let wishes: Result<Vec<Freshness>, Status> = requests
-            .iter()
-            .map(|get| freshness(get.consistency, get.max_staleness_ms))
-            .collect();
+        let wishes: Result<Vec<Freshness>, Status> =
+            requests.iter().map(|get| freshness(get.consistency, get.max_staleness_ms)).collect();
         let freshness = match wishes {
             Ok(wishes) => wishes.into_iter().min().unwrap_or_default(),
             Err(status) => {
@@ -387,9 +378,7 @@ impl KvService {
                 bytes += found.as_ref().map_or(0, pb::GetResponse::encoded_len);
                 Ok(found)
             };
-            keys.iter()
-                .map(within_limit)
-                .collect::<Result<Vec<_>, EngineError>>()
+            keys.iter().map(within_limit).collect::<Result<Vec<_>, EngineError>>()
         };
         match self.read(freshness, Scope::Keys(&keys), read).await {
             Ok(Some(found)) => {
@@ -413,11 +402,7 @@ impl KvService {
                 None => Err(Status::invalid_argument("an operation is missing")),
             })
             .collect();
-        let outcome = if batch.is_empty() {
-            Ok(Vec::new())
-        } else {
-            self.execute(batch).await
-        };
+        let outcome = if batch.is_empty() { Ok(Vec::new()) } else { self.execute(batch).await };
         let mut replies = outcome.as_ref().map(|replies| replies.iter());
         for (operation, encoded) in segment.iter().zip(encoded) {
             let result = match (encoded, &mut replies, &operation.operation) {
@@ -489,20 +474,12 @@ fn freshness(consistency: i32, max_staleness_ms: u64) -> Result<Freshness, Statu
 
 fn get(view: &ReadView<'_>, key: &[u8]) -> Result<Result<pb::GetResponse, Status>, EngineError> {
     let found = view.get(key)?;
-    if found
-        .as_ref()
-        .is_some_and(|it| it.meta.kind.is_collection())
-    {
+    if found.as_ref().is_some_and(|it| it.meta.kind.is_collection()) {
         return Ok(Err(status::of_reply(ReplyError::WrongType)));
     }
     Ok(Ok(pb::GetResponse {
-        value: found.map(|found| {
-            value(
-                view.time(),
-                Bytes::copy_from_slice(&found.value),
-                found.meta,
-            )
-        }),
+        value: found
+            .map(|found| value(view.time(), Bytes::copy_from_slice(&found.value), found.meta)),
     }))
 }
 

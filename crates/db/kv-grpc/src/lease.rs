@@ -16,13 +16,8 @@ pub(super) fn from_wire(policy: pb::LeasePolicy) -> Result<LeasePolicy, Status> 
         0 => LENGTH,
         millis => Duration::from_millis(millis),
     };
-    let drift_ppm = policy
-        .drift_ppm
-        .unwrap_or_else(|| Lease::default().drift_ppm);
-    let lease = Lease {
-        duration,
-        drift_ppm,
-    };
+    let drift_ppm = policy.drift_ppm.unwrap_or_else(|| Lease::default().drift_ppm);
+    let lease = Lease { duration, drift_ppm };
     let clock = match policy.clock() {
         pb::LeaseClock::Unspecified | pb::LeaseClock::Drift => LeaseClock::Drift,
         pb::LeaseClock::Interval => LeaseClock::Interval,
@@ -38,9 +33,7 @@ pub(super) fn from_wire(policy: pb::LeasePolicy) -> Result<LeasePolicy, Status> 
         // Only the leader-lease part of this mode.
         pb::LeaseMode::Everywhere => LeasePolicy::Log(lease, LeaseClock::Drift),
     };
-    policy
-        .validate()
-        .map_err(|error| Status::invalid_argument(error.to_string()))?;
+    policy.validate().map_err(|error| Status::invalid_argument(error.to_string()))?;
     Ok(policy)
 }
 
@@ -82,9 +75,8 @@ fn to_wire(policy: LeasePolicy) -> pb::LeasePolicy {
     let lease = policy.lease();
     pb::LeasePolicy {
         mode: mode.into(),
-        length_ms: lease.map_or(0, |lease| {
-            u64::try_from(lease.duration.as_millis()).unwrap_or(u64::MAX)
-        }),
+        length_ms: lease
+            .map_or(0, |lease| u64::try_from(lease.duration.as_millis()).unwrap_or(u64::MAX)),
         drift_ppm: lease.map(|lease| lease.drift_ppm),
         clock: clock.into(),
     }
@@ -96,10 +88,7 @@ mod tests {
 
     #[test]
     fn a_policy_survives_the_wire_and_what_is_left_out_has_a_default() {
-        let lease = Lease {
-            duration: Duration::from_millis(700),
-            drift_ppm: 0,
-        };
+        let lease = Lease { duration: Duration::from_millis(700), drift_ppm: 0 };
         for policy in [
             LeasePolicy::Promised,
             LeasePolicy::Off,
@@ -109,14 +98,9 @@ mod tests {
         ] {
             assert_eq!(from_wire(to_wire(policy)).unwrap(), policy);
         }
-        let short = pb::LeasePolicy {
-            mode: pb::LeaseMode::Log.into(),
-            ..pb::LeasePolicy::default()
-        };
-        let lease = Lease {
-            duration: LENGTH,
-            drift_ppm: 500,
-        };
+        let short =
+            pb::LeasePolicy { mode: pb::LeaseMode::Log.into(), ..pb::LeasePolicy::default() };
+        let lease = Lease { duration: LENGTH, drift_ppm: 500 };
         let policy = LeasePolicy::Log(lease, LeaseClock::Drift);
         assert_eq!(from_wire(short).unwrap(), policy);
     }

@@ -100,10 +100,7 @@ pub async fn serve(
 ) -> Result<(), GrpcError> {
     let activity = handle.admission().activity();
     activity.register(Arc::<GrpcStats>::downgrade(&metrics.0));
-    listen::serve_until(shutdown, |stopped| {
-        serve_all(handle, incoming, metrics, stopped)
-    })
-    .await
+    listen::serve_until(shutdown, |stopped| serve_all(handle, incoming, metrics, stopped)).await
 }
 
 fn serve_all(
@@ -151,12 +148,9 @@ fn serve_all(
             handle: handle.clone(),
             closing: kv_closing,
         });
-        let accounts = AccountsServer::new(accounts_service::AccountsService {
-            handle: handle.clone(),
-        });
-        let shards = ShardsServer::new(shards_service::ShardsService {
-            handle: handle.clone(),
-        });
+        let accounts =
+            AccountsServer::new(accounts_service::AccountsService { handle: handle.clone() });
+        let shards = ShardsServer::new(shards_service::ShardsService { handle: handle.clone() });
         let settings = Server::builder()
             .max_concurrent_streams(STREAMS_MAX)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)

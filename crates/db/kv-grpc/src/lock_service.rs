@@ -63,10 +63,7 @@ impl pb::lock_server::Lock for LockService {
 
     async fn renew(&self, request: Request<pb::RenewRequest>) -> Answer<pb::RenewResponse> {
         let (metadata, _, body) = request.into_parts();
-        let fence = Fence {
-            name: &body.name,
-            token: body.token,
-        };
+        let fence = Fence { name: &body.name, token: body.token };
         let ttl = Duration::from_millis(body.ttl_ms);
         within(&metadata, async {
             allow_lock(&self.handle, "kontiki.extend", &body.name)?;
@@ -99,14 +96,12 @@ impl pb::lock_server::Lock for LockService {
             allow_lock(&self.handle, "kontiki.lock", &body.name)?;
             let found = self.handle.database().look_at_lock(&body.name).await;
             let found = found.map_err(|error| status::of_read(error, &self.handle))?;
-            Ok(
-                found.map_or_else(Default::default, |(lock, left)| pb::InspectResponse {
-                    token: lock.token,
-                    owner: lock.owner.into(),
-                    left_ms: u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
-                    waiting: lock.waiting as u64,
-                }),
-            )
+            Ok(found.map_or_else(Default::default, |(lock, left)| pb::InspectResponse {
+                token: lock.token,
+                owner: lock.owner.into(),
+                left_ms: u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
+                waiting: lock.waiting as u64,
+            }))
         })
         .await
     }

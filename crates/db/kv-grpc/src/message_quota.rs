@@ -35,11 +35,7 @@ impl Counted {
     /// Wraps a request body.
     pub(super) fn body(body: Body, held: Held) -> Body {
         let message = Message::default();
-        Body::new(Self {
-            body,
-            held,
-            message,
-        })
+        Body::new(Self { body, held, message })
     }
 }
 
@@ -103,12 +99,8 @@ mod tests {
 
     #[test]
     fn only_what_is_not_whole_counts_however_it_arrives() {
-        let messages = [
-            &[0, 0, 0, 0, 3, 1, 2, 3][..],
-            &[0, 0, 0, 0, 0],
-            &[0, 0, 0, 1, 0],
-            &[7; 256],
-        ];
+        let messages =
+            [&[0, 0, 0, 0, 3, 1, 2, 3][..], &[0, 0, 0, 0, 0], &[0, 0, 0, 1, 0], &[7; 256]];
         let all = messages.concat();
         for size in 1..all.len() {
             let mut message = Message::default();

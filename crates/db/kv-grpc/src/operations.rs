@@ -42,8 +42,7 @@ pub(super) fn check_key(key: &[u8]) -> Result<(), Status> {
 /// The prefix and the cursor of a listing may be empty, but not longer than a key.
 pub(super) fn check_range(list: &pb::ListRequest) -> Result<(), Status> {
     let keys = [&list.prefix, &list.after].into_iter();
-    keys.filter(|key| !key.is_empty())
-        .try_for_each(|key| check_key(key))
+    keys.filter(|key| !key.is_empty()).try_for_each(|key| check_key(key))
 }
 
 pub(super) fn check_value(value: &[u8]) -> Result<(), Status> {
@@ -147,10 +146,7 @@ fn encode_plain(operation: &Operation, batch: &mut Batch) -> Result<(), Status> 
     match operation {
         Operation::Get(get) => {
             check_key(&get.key)?;
-            batch.push(&Command::Look {
-                key: &get.key,
-                with_value: true,
-            });
+            batch.push(&Command::Look { key: &get.key, with_value: true });
         }
         Operation::List(list) => {
             check_range(list)?;
@@ -158,25 +154,14 @@ fn encode_plain(operation: &Operation, batch: &mut Batch) -> Result<(), Status> 
         }
         Operation::Increment(increment) => {
             check_key(&increment.key)?;
-            batch.push(&Command::Increment {
-                key: &increment.key,
-                by: increment.by,
-            });
+            batch.push(&Command::Increment { key: &increment.key, by: increment.by });
         }
         Operation::Put(put) => {
             check_key(&put.key)?;
             check_value(&put.value)?;
             let expiry = expiry(put.expiry.as_ref())?;
-            let returning = if put.return_version {
-                Returning::Version
-            } else {
-                Returning::Status
-            };
-            batch.push(&Command::Put(Put {
-                expiry,
-                returning,
-                ..Put::new(&put.key, &put.value)
-            }));
+            let returning = if put.return_version { Returning::Version } else { Returning::Status };
+            batch.push(&Command::Put(Put { expiry, returning, ..Put::new(&put.key, &put.value) }));
         }
         Operation::Append(append) => {
             check_key(&append.key)?;
@@ -194,9 +179,7 @@ fn encode_plain(operation: &Operation, batch: &mut Batch) -> Result<(), Status> 
                 return Err(Status::invalid_argument(text));
             }
             delete.keys.iter().try_for_each(|key| check_key(key))?;
-            batch.push(&Command::Delete {
-                keys: delete.keys.iter().map(|key| &**key).collect(),
-            });
+            batch.push(&Command::Delete { keys: delete.keys.iter().map(|key| &**key).collect() });
         }
         Operation::CompareAndSet(set) => {
             check_key(&set.key)?;
@@ -258,31 +241,21 @@ pub(super) fn decode(operation: &Operation, reply: &Reply) -> Result<OperationRe
             OperationResult::Put(pb::PutResponse { version: *version })
         }
         (Operation::Append(_), Reply::Integer(length)) => {
-            OperationResult::Append(pb::AppendResponse {
-                length: count(*length),
-            })
+            OperationResult::Append(pb::AppendResponse { length: count(*length) })
         }
         (Operation::Delete(_), Reply::Integer(deleted)) => {
-            OperationResult::Delete(pb::DeleteResponse {
-                deleted: count(*deleted),
-            })
+            OperationResult::Delete(pb::DeleteResponse { deleted: count(*deleted) })
         }
         (Operation::Increment(_), Reply::Integer(sum)) => {
             OperationResult::Increment(pb::IncrementResponse { value: *sum })
         }
         (Operation::Get(_), Reply::Seen(seen))
-            if seen
-                .record
-                .as_ref()
-                .is_some_and(|it| it.0.kind.is_collection()) =>
+            if seen.record.as_ref().is_some_and(|it| it.0.kind.is_collection()) =>
         {
             return Err(status::of_reply(ReplyError::WrongType));
         }
         (Operation::Get(_), Reply::Seen(seen)) => OperationResult::Get(pb::GetResponse {
-            value: seen
-                .record
-                .as_ref()
-                .map(|(meta, bytes)| value(seen.time, bytes.clone(), *meta)),
+            value: seen.record.as_ref().map(|(meta, bytes)| value(seen.time, bytes.clone(), *meta)),
         }),
         (Operation::List(list), Reply::Listing(page)) => {
             OperationResult::List(listing(ListPage::clone(page), list.keys_only))
@@ -309,11 +282,7 @@ fn count(number: i64) -> u64 {
 }
 
 pub(super) const fn value(time: ClusterTime, bytes: Bytes, meta: Meta) -> pb::Value {
-    pb::Value {
-        value: bytes,
-        version: meta.version,
-        expires_at_ms: time.expiry_date_ms(meta),
-    }
+    pb::Value { value: bytes, version: meta.version, expires_at_ms: time.expiry_date_ms(meta) }
 }
 
 pub(super) fn query(request: &pb::ListRequest) -> ListQuery<'_> {
@@ -354,11 +323,7 @@ pub(super) fn listing(mut page: ListPage, keys_only: bool) -> pb::ListResponse {
         key: item.key,
         value: (!keys_only).then(|| value(time, item.value, item.meta)),
     });
-    pb::ListResponse {
-        entries: entries.collect(),
-        next,
-        revision: 0,
-    }
+    pb::ListResponse { entries: entries.collect(), next, revision: 0 }
 }
 
 #[cfg(test)]

@@ -122,10 +122,8 @@ fn sizing_of(sizing: &pb::Sizing) -> Result<Sizing, ChangeError> {
 }
 
 fn slots_of(ranges: &[pb::SlotRange]) -> Result<SlotSet, Status> {
-    let texts: Vec<_> = ranges
-        .iter()
-        .map(|range| format!("{}-{}", range.first, range.last))
-        .collect();
+    let texts: Vec<_> =
+        ranges.iter().map(|range| format!("{}-{}", range.first, range.last)).collect();
     let slots = texts.join(",").parse::<SlotSet>();
     slots.map_err(|error| Status::invalid_argument(error.to_string()))
 }
@@ -151,10 +149,7 @@ fn controller(handle: &Handle) -> Option<pb::Controller> {
     let nodes = handle.monitor().controller_nodes();
     (!nodes.is_empty()).then(|| pb::Controller {
         nodes: nodes.into_iter().map(NodeId::get).collect(),
-        leader: handle
-            .monitor()
-            .leader_of(CONTROLLER)
-            .map_or(0, NodeId::get),
+        leader: handle.monitor().leader_of(CONTROLLER).map_or(0, NodeId::get),
     })
 }
 
@@ -162,10 +157,7 @@ fn describe(handle: &Handle, configuration: &Configuration) -> pb::Configuration
     let ranges = |slots: Option<&Vec<(u16, u16)>>| {
         let ranges = slots.into_iter().flatten().copied();
         ranges
-            .map(|(first, last)| pb::SlotRange {
-                first: first.into(),
-                last: last.into(),
-            })
+            .map(|(first, last)| pb::SlotRange { first: first.into(), last: last.into() })
             .collect()
     };
     let (held, wanted) = (configuration.held_ranges(), configuration.wanted_ranges());
@@ -183,10 +175,7 @@ fn describe(handle: &Handle, configuration: &Configuration) -> pb::Configuration
     });
     let departures = monitor.departures(configuration).into_iter();
     let departures = departures.map(|(group, departure)| {
-        let Departure {
-            slots_left,
-            progress,
-        } = departure;
+        let Departure { slots_left, progress } = departure;
         let left_ms = progress.time_left_for(slots_left);
         pb::Departure {
             group: group.get(),

@@ -47,11 +47,7 @@ pub(super) fn of_execute(error: ExecuteError, handle: &Handle) -> Status {
         ExecuteError::Unknown => (Code::Aborted, OUTCOME_UNKNOWN),
     };
     let status = with_leader(failed(code, error.to_string(), reason), handle);
-    if error == ExecuteError::Unknown {
-        status
-    } else {
-        rejected(status)
-    }
+    if error == ExecuteError::Unknown { status } else { rejected(status) }
 }
 
 pub(super) fn of_read(error: ReadError, handle: &Handle) -> Status {
@@ -122,11 +118,7 @@ pub(super) fn of_reply(error: ReplyError) -> Status {
             return rejected(Status::resource_exhausted(error.to_string()));
         }
         ReplyError::DiskFull => {
-            return rejected(failed(
-                Code::ResourceExhausted,
-                error.to_string(),
-                "DISK_FULL",
-            ));
+            return rejected(failed(Code::ResourceExhausted, error.to_string(), "DISK_FULL"));
         }
         ReplyError::Restoring => {
             return rejected(failed(Code::Unavailable, error.to_string(), "RESTORING"));

@@ -16,10 +16,7 @@ use super::status;
 ///
 /// The status that a gRPC client would get.
 pub fn encode(request: &pb::TxnRequest, batch: &mut Batch) -> Result<(), Status> {
-    let terms = Terms {
-        once: request.once.as_ref(),
-        fence: request.fence.as_ref(),
-    };
+    let terms = Terms { once: request.once.as_ref(), fence: request.fence.as_ref() };
     if terms.is_none() {
         return encode_plain(request, batch);
     }
@@ -31,10 +28,7 @@ pub fn encode(request: &pb::TxnRequest, batch: &mut Batch) -> Result<(), Status>
 /// As `encode`, without the idempotency key and fence.
 pub(super) fn encode_plain(request: &pb::TxnRequest, batch: &mut Batch) -> Result<(), Status> {
     let operations = request.success.len() + request.failure.len();
-    for (count, what) in [
-        (operations, "operations"),
-        (request.compare.len(), "comparisons"),
-    ] {
+    for (count, what) in [(operations, "operations"), (request.compare.len(), "comparisons")] {
         if count > OPERATIONS_MAX {
             return Err(Status::invalid_argument(format!(
                 "{count} {what} exceed the limit of {OPERATIONS_MAX} in a transaction"
@@ -68,10 +62,8 @@ pub(super) fn encode_plain(request: &pb::TxnRequest, batch: &mut Batch) -> Resul
         }
         Ok::<_, Status>(commands)
     };
-    let (then, otherwise) = (
-        list("success", &request.success)?,
-        list("failure", &request.failure)?,
-    );
+    let (then, otherwise) =
+        (list("success", &request.success)?, list("failure", &request.failure)?);
     batch.push_transaction(&compares, &then, &otherwise);
     Ok(())
 }
@@ -101,11 +93,7 @@ fn compare(compare: &pb::Compare) -> Result<Compare<'_>, Status> {
         None | Some(With::Exists(true)) => return Ok(Compare::exists(key)),
         Some(With::Exists(false)) => return Ok(Compare::version(key, 0)),
     };
-    Ok(Compare {
-        key,
-        relation,
-        with,
-    })
+    Ok(Compare { key, relation, with })
 }
 
 /// Decodes the response from the state machine's reply.
@@ -124,22 +112,13 @@ pub fn decode(request: &pb::TxnRequest, replies: Vec<Reply>) -> Result<pb::TxnRe
 
 /// The response for a transaction's result.
 pub(super) fn answer(request: &pb::TxnRequest, done: &TransactionReply) -> pb::TxnResponse {
-    let operations = if done.succeeded {
-        &request.success
-    } else {
-        &request.failure
-    };
+    let operations = if done.succeeded { &request.success } else { &request.failure };
     let results = operations.iter().zip(&done.replies);
     let results = results.filter_map(|(operation, reply)| {
         let result = operations::decode(operation.operation.as_ref()?, reply);
-        Some(pb::OperationResult {
-            result: Some(result.unwrap_or_else(|status| failure(&status))),
-        })
+        Some(pb::OperationResult { result: Some(result.unwrap_or_else(|status| failure(&status))) })
     });
-    pb::TxnResponse {
-        succeeded: done.succeeded,
-        results: results.collect(),
-    }
+    pb::TxnResponse { succeeded: done.succeeded, results: results.collect() }
 }
 
 #[cfg(test)]
@@ -148,10 +127,8 @@ mod tests {
 
     #[test]
     fn a_saved_reply_of_another_kind_is_the_clients_mistake() {
-        let request = pb::TxnRequest {
-            once: Some(pb::Once::default()),
-            ..pb::TxnRequest::default()
-        };
+        let request =
+            pb::TxnRequest { once: Some(pb::Once::default()), ..pb::TxnRequest::default() };
         let refused = decode(&request, vec![Reply::Version(1)]).unwrap_err();
         assert_eq!(refused.code(), tonic::Code::InvalidArgument);
         let operation = Operation::Txn(request);

@@ -61,27 +61,17 @@ pub(super) async fn begin(
     let handle = &service.handle;
     guard::allow_read(handle, Scope::Prefix(&prefix))?;
     // This node may not have learned yet that the cluster is sharded.
-    handle
-        .database()
-        .read_barrier()
-        .await
-        .map_err(|error| status::of_read(error, handle))?;
+    handle.database().read_barrier().await.map_err(|error| status::of_read(error, handle))?;
     check_origin(&request.origin, handle)?;
     let several_groups = request.several_groups;
     let changes = if several_groups && handle.database().was_sharded() {
-        let followed = handle
-            .database()
-            .watch_all(prefix.clone(), places(&request))
-            .await;
+        let followed = handle.database().watch_all(prefix.clone(), places(&request)).await;
         followed.map(Box::new).map(Changes::All)
     } else {
         status::check_one_group(handle, "this watch")?;
         let from = Some(LogIndex::new(request.from_revision)).filter(|from| *from > LogIndex::ZERO);
         let watch = handle.database().watch(prefix.clone(), from).await;
-        watch.map(|watch| Changes::One {
-            watch,
-            several_groups,
-        })
+        watch.map(|watch| Changes::One { watch, several_groups })
     };
     let changes = changes.map_err(|error| refused(&error, handle))?;
     Ok(AcceptedWatch { changes, prefix })
@@ -98,11 +88,7 @@ fn origin(handle: &Handle) -> Bytes {
 fn check_origin(theirs: &[u8], handle: &Handle) -> Result<(), Status> {
     let own = handle.monitor().data_directory_ids();
     let (stores, _) = theirs.as_chunks();
-    if theirs.is_empty()
-        || stores
-            .iter()
-            .any(|it| own.contains(&u64::from_le_bytes(*it)))
-    {
+    if theirs.is_empty() || stores.iter().any(|it| own.contains(&u64::from_le_bytes(*it))) {
         return Ok(());
     }
     let text = "the watch began in another cluster, which this one has replaced: list the keys, and \
@@ -178,10 +164,9 @@ impl Changes {
             Self::All(following) => {
                 let places = following.places();
                 let home = places.get(&HOME_GROUP).copied();
-                let places = places.iter().map(|(group, next)| pb::Place {
-                    group: group.get(),
-                    revision: next.get(),
-                });
+                let places = places
+                    .iter()
+                    .map(|(group, next)| pb::Place { group: group.get(), revision: next.get() });
                 pb::WatchResponse {
                     revision: home.map_or(0, before),
                     group: HOME_GROUP.get(),
@@ -230,10 +215,7 @@ impl AcceptedWatch {
     /// Streams the changes. Returns `None` if the client has disconnected.
     async fn tell(mut self, handle: &Handle, answers: &Answers) -> Option<Status> {
         let mut sent = origin(handle);
-        let begun = pb::WatchResponse {
-            origin: sent.clone(),
-            ..self.changes.begun()
-        };
+        let begun = pb::WatchResponse { origin: sent.clone(), ..self.changes.begun() };
         answers.send(Ok(begun)).await.ok()?;
         loop {
             let (group, piece) = match self.changes.next().await {
@@ -276,11 +258,7 @@ struct Answer {
 
 impl Answer {
     const fn new(group: u64) -> Self {
-        Self {
-            group,
-            changes: Vec::new(),
-            bytes: 0,
-        }
+        Self { group, changes: Vec::new(), bytes: 0 }
     }
 
     fn is_full(&self) -> bool {
@@ -291,11 +269,7 @@ impl Answer {
     fn push(&mut self, revision: &Revision, change: &Change<'_>) {
         let shared = |part: &[u8]| revision.changes.slice_ref(part);
         let (kind, key, value, version) = match *change {
-            Change::Put {
-                key,
-                value,
-                version,
-            } => (Type::Put, shared(key), shared(value), version),
+            Change::Put { key, value, version } => (Type::Put, shared(key), shared(value), version),
             Change::Deleted { key, version } => (Type::Delete, shared(key), Bytes::new(), version),
             Change::Expired { key, version } => (Type::Expire, shared(key), Bytes::new(), version),
             Change::Cleared => (Type::Clear, Bytes::new(), Bytes::new(), 0),

@@ -47,11 +47,7 @@ impl<'a> Access<'a> {
         may_be_unconfirmed: bool,
     ) -> Result<Self, Refusal> {
         let (admission, peer) = (handle.admission(), request.peer());
-        let mut access = Self {
-            handle,
-            request,
-            user: None,
-        };
+        let mut access = Self { handle, request, user: None };
         if !admission.permissions().are_in_use() && request.is_trusted() {
             return Ok(access);
         }

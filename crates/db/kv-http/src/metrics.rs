@@ -30,12 +30,7 @@ pub(super) fn render(sources: &Sources) -> Exposition {
     let help = "The feature level that the cluster uses.";
     text.one("kontiki_feature_level", "gauge", help, levels.enabled);
     let help = "The newest feature level that this node supports.";
-    text.one(
-        "kontiki_feature_level_supported",
-        "gauge",
-        help,
-        levels.supported,
-    );
+    text.one("kontiki_feature_level_supported", "gauge", help, levels.supported);
     let tls = sources.handle.admission().tls();
     if let Some(ends_at) = tls.and_then(Tls::ends_at) {
         text.one(
@@ -60,11 +55,7 @@ fn health(health: &Health, text: &mut Exposition) {
             "Groups without a leader or a live majority.",
             health.groups_unavailable(),
         ),
-        (
-            "kontiki_slots_unavailable",
-            "Slots of unavailable groups.",
-            health.slots_unavailable(),
-        ),
+        ("kontiki_slots_unavailable", "Slots of unavailable groups.", health.slots_unavailable()),
     ] {
         text.one(name, "gauge", help, value);
     }
@@ -73,12 +64,7 @@ fn health(health: &Health, text: &mut Exposition) {
 fn frontends(frontends: &Doors, text: &mut Exposition) {
     type Count = fn(&Visits) -> u64;
     let counts: [(&str, &str, &str, Count); 2] = [
-        (
-            "kontiki_clients",
-            "gauge",
-            "Clients connected.",
-            |frontend| frontend.active,
-        ),
+        ("kontiki_clients", "gauge", "Clients connected.", |frontend| frontend.active),
         (
             "kontiki_clients_dropped_total",
             "counter",
@@ -97,12 +83,7 @@ fn frontends(frontends: &Doors, text: &mut Exposition) {
 
 fn line(line: &LineStatus, text: &mut Exposition) {
     for (name, kind, help, value) in [
-        (
-            "kontiki_line_connections",
-            "gauge",
-            "Connected line protocol clients.",
-            line.active,
-        ),
+        ("kontiki_line_connections", "gauge", "Connected line protocol clients.", line.active),
         (
             "kontiki_line_connections_dropped_total",
             "counter",
@@ -115,18 +96,8 @@ fn line(line: &LineStatus, text: &mut Exposition) {
             "Line protocol connections refused over the limit.",
             line.refused,
         ),
-        (
-            "kontiki_line_requests_total",
-            "counter",
-            "Lines received.",
-            line.requests,
-        ),
-        (
-            "kontiki_line_errors_total",
-            "counter",
-            "Lines answered with an error.",
-            line.errors,
-        ),
+        ("kontiki_line_requests_total", "counter", "Lines received.", line.requests),
+        ("kontiki_line_errors_total", "counter", "Lines answered with an error.", line.errors),
         (
             "kontiki_line_answers_dropped_total",
             "counter",
@@ -144,36 +115,12 @@ fn gauges(status: &NodeStatus) -> [(&'static str, &'static str, u64); 16] {
     [
         ("raft_term", "The current term.", status.term.get()),
         ("term", "The same as kontiki_raft_term.", status.term.get()),
-        (
-            "raft_last_index",
-            "The last index of the log.",
-            status.last_index.get(),
-        ),
-        (
-            "raft_durable_index",
-            "The last index on this disk.",
-            status.durable.get(),
-        ),
-        (
-            "raft_committed_index",
-            "The last committed index.",
-            status.committed.get(),
-        ),
-        (
-            "raft_applied_index",
-            "The last applied index.",
-            status.applied.get(),
-        ),
-        (
-            "raft_first_index",
-            "The first index still in the log.",
-            status.first_index.get(),
-        ),
-        (
-            "raft_has_lease",
-            "Whether this node holds a read lease.",
-            u64::from(status.has_lease),
-        ),
+        ("raft_last_index", "The last index of the log.", status.last_index.get()),
+        ("raft_durable_index", "The last index on this disk.", status.durable.get()),
+        ("raft_committed_index", "The last committed index.", status.committed.get()),
+        ("raft_applied_index", "The last applied index.", status.applied.get()),
+        ("raft_first_index", "The first index still in the log.", status.first_index.get()),
+        ("raft_has_lease", "Whether this node holds a read lease.", u64::from(status.has_lease)),
         ("wal_bytes", "Bytes of the log on disk.", disk.wal_bytes),
         ("wal_segments", "Files of the log.", disk.wal_segments),
         (
@@ -181,23 +128,11 @@ fn gauges(status: &NodeStatus) -> [(&'static str, &'static str, u64); 16] {
             "Whether this node refuses writes because its disk is full.",
             u64::from(disk.full),
         ),
-        (
-            "engine_disk_bytes",
-            "Bytes of the engine on disk.",
-            disk.engine_bytes,
-        ),
+        ("engine_disk_bytes", "Bytes of the engine on disk.", disk.engine_bytes),
         ("engine_keys", "Keys.", data.keys),
-        (
-            "engine_memory_bytes",
-            "Memory for keys and values.",
-            data.memory_bytes,
-        ),
+        ("engine_memory_bytes", "Memory for keys and values.", data.memory_bytes),
         ("watches", "Watches of this node.", status.watches),
-        (
-            "uptime_seconds",
-            "Seconds since the start.",
-            status.uptime.as_secs(),
-        ),
+        ("uptime_seconds", "Seconds since the start.", status.uptime.as_secs()),
     ]
 }
 
@@ -224,20 +159,8 @@ fn node(status: &NodeStatus, policy: &str, text: &mut Exposition) {
         }
     }
     let name = "kontiki_raft_peer_lag_entries";
-    text.head(
-        name,
-        "gauge",
-        "Entries that a member still lacks; known to the leader.",
-    );
-    for member in status
-        .members
-        .iter()
-        .filter(|_| status.role == Role::Leader)
-    {
-        text.sample(
-            name,
-            &format!("peer=\"{}\"", member.node_id.get()),
-            member.lag,
-        );
+    text.head(name, "gauge", "Entries that a member still lacks; known to the leader.");
+    for member in status.members.iter().filter(|_| status.role == Role::Leader) {
+        text.sample(name, &format!("peer=\"{}\"", member.node_id.get()), member.lag);
     }
 }

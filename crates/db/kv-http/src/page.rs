@@ -108,21 +108,17 @@ impl Service for Page {
             let host = host.map_or_else(|| address.ip().to_string(), str::to_owned);
             (host, address.port())
         };
-        let resp = self
-            .sources
-            .resp_address
-            .map_or_else(String::new, |address| {
-                let (host, port) = at(address);
-                format!("Redis     {redis} -h {host} -p {port}\n")
-            });
+        let resp = self.sources.resp_address.map_or_else(String::new, |address| {
+            let (host, port) = at(address);
+            format!("Redis     {redis} -h {host} -p {port}\n")
+        });
         let line = status.line.address.map_or_else(String::new, |address| {
             let ((host, port), between) = (at(address), if encrypts { ':' } else { ' ' });
             format!("lines     {line}{host}{between}{port}\n")
         });
         let ((grpc, grpc_port), (http, http_port)) = (at(self.sources.grpc_address), at(self.http));
-        let leader = status
-            .leader
-            .map_or_else(|| "no node".to_owned(), |leader| leader.to_string());
+        let leader =
+            status.leader.map_or_else(|| "no node".to_owned(), |leader| leader.to_string());
         format!(
             "Kontiki {}: node {} of cluster {}, {}, led by {leader}.\n\n\
              {resp}\

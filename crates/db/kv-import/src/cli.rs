@@ -168,8 +168,7 @@ impl Import {
         };
         let (dump, mut target) = signals.interrupt(prepare).await?;
         let load = async {
-            self.load(&dump, Expiry::At(now_ms()), target.as_mut())
-                .await?;
+            self.load(&dump, Expiry::At(now_ms()), target.as_mut()).await?;
             match &mut target {
                 Some(target) => target.finish().await,
                 None => Ok(()),
@@ -197,10 +196,7 @@ impl Import {
         };
         let (mut target, mut stream, dump) = signals.interrupt(prepare).await?;
         let load = self.load(&dump, Expiry::Held(Holds::default()), target.as_mut());
-        let converter = signals
-            .interrupt(load)
-            .await
-            .map_err(|it| self.partial(it))?;
+        let converter = signals.interrupt(load).await.map_err(|it| self.partial(it))?;
         let (Some(mut target), Expiry::Held(holds)) = (target, converter.expiry) else {
             return Ok(());
         };
@@ -211,9 +207,7 @@ impl Import {
         let mut followed = Ok(());
         if !args.no_follow {
             report.say("following writes; to cut over, stop the writers and press Ctrl-C");
-            followed = stream
-                .follow((&mut translator, &mut target), signals.next())
-                .await;
+            followed = stream.follow((&mut translator, &mut target), signals.next()).await;
         }
         let has_hung_up = signals.has_hung_up;
         let mut evicted = None;
@@ -241,8 +235,7 @@ impl Import {
         if args.no_compare {
             return Ok(());
         }
-        self.compare((&source, evicted), target, &translator, signals)
-            .await
+        self.compare((&source, evicted), target, &translator, signals).await
     }
 
     /// Compares the sides. If the replay may have been inexact, it first copies the keys that
@@ -292,10 +285,8 @@ impl Import {
             let keys = counted(progress.copied_again, "key");
             report.say(&format!("copied {keys} again"));
         }
-        let (keys, found) = (
-            counted(progress.done, "key"),
-            counted(progress.differences, "difference"),
-        );
+        let (keys, found) =
+            (counted(progress.done, "key"), counted(progress.differences, "difference"));
         report.say(&format!("compared {keys}: {found}"));
         Ok(())
     }
@@ -323,19 +314,12 @@ impl Import {
         }
         let converter = dump.load(expiry, target).await?;
         let progress = *self.report.progress();
-        let verb = if self.args.dry_run {
-            "would load"
-        } else {
-            "loaded"
-        };
+        let verb = if self.args.dry_run { "would load" } else { "loaded" };
         let expired = match progress.expired {
             0 => String::new(),
             count => format!(", without {}", counted(count, "expired key")),
         };
-        self.report.say(&format!(
-            "{verb} {}{expired}",
-            counted(progress.keys, "key")
-        ));
+        self.report.say(&format!("{verb} {}{expired}", counted(progress.keys, "key")));
         Ok(converter)
     }
 

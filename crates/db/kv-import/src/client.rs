@@ -61,9 +61,7 @@ impl Client {
     }
 
     async fn open_next(&mut self) -> Result<Connection> {
-        let Endpoint {
-            addresses, shared, ..
-        } = &self.endpoint;
+        let Endpoint { addresses, shared, .. } = &self.endpoint;
         let at = (self.first + self.attempts) % addresses.len();
         self.attempts += 1;
         let connection = Connection::open(&self.endpoint, &addresses[at]).await?;
@@ -82,15 +80,10 @@ impl Client {
         database: u8,
         requests: &[&Request],
     ) -> Result<Vec<Value>> {
-        let (mut connection, selected) = if let Some(open) = self.open.take() {
-            open
-        } else {
-            (self.open_next().await?, 0)
-        };
+        let (mut connection, selected) =
+            if let Some(open) = self.open.take() { open } else { (self.open_next().await?, 0) };
         if selected != database {
-            connection
-                .call(Request::of("SELECT").number(database))
-                .await?;
+            connection.call(Request::of("SELECT").number(database)).await?;
         }
         let replies = connection.pipeline(requests).await?;
         self.open = Some((connection, database));

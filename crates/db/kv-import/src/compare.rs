@@ -44,9 +44,7 @@ struct Database<'a> {
 /// Such a source replicates durations instead of dates. It may also replicate a script instead of
 /// its effects, and Redis 5 drops the deadline from `INCRBYFLOAT`.
 pub(crate) async fn is_before_redis_7(source: &Endpoint) -> Result<bool> {
-    let server = Keys::open(source, 0)
-        .call(Request::of("INFO server"))
-        .await?;
+    let server = Keys::open(source, 0).call(Request::of("INFO server")).await?;
     let version = info(&server, "redis_version");
     let major = version.and_then(|it| it.split('.').next()?.parse::<u32>().ok());
     Ok(major.is_none_or(|it| it < 7))
@@ -61,10 +59,7 @@ async fn evictions(source: &Keys) -> Result<u64> {
 
 /// As [`evictions`], but an unreachable source neither fails nor holds up the cut-over.
 pub(crate) async fn evictions_if_reachable(source: &Endpoint) -> Option<u64> {
-    let source = Endpoint {
-        timeout: source.timeout.min(Duration::from_secs(2)),
-        ..source.clone()
-    };
+    let source = Endpoint { timeout: source.timeout.min(Duration::from_secs(2)), ..source.clone() };
     evictions(&Keys::open(&source, 0)).await.ok()
 }
 

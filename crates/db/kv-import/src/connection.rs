@@ -22,15 +22,8 @@ use crate::request::{Request, error_of, info};
 const READ_BYTES: usize = 64 << 10;
 
 /// The codes of transient errors, such as those during an election.
-const TRANSIENT: [&str; 7] = [
-    "BUSY",
-    "CLUSTERDOWN",
-    "LOADING",
-    "MASTERDOWN",
-    "NOMASTERLINK",
-    "TRYAGAIN",
-    "UNKNOWN",
-];
+const TRANSIENT: [&str; 7] =
+    ["BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "NOMASTERLINK", "TRYAGAIN", "UNKNOWN"];
 
 trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -64,17 +57,9 @@ impl Connection {
         };
         let stream = peer.within(TcpStream::connect(address)).await;
         let stream = stream.map_err(|it| it.with_hint(peer.address_advice()))?;
-        let socket = peer
-            .within(secure(&endpoint.security, stream, address))
-            .await;
+        let socket = peer.within(secure(&endpoint.security, stream, address)).await;
         let (reader, writer) = tokio::io::split(socket.map_err(|it| it.with_hint(peer.advice()))?);
-        let mut connection = Self {
-            peer,
-            input: BytesMut::new(),
-            run_id: None,
-            reader,
-            writer,
-        };
+        let mut connection = Self { peer, input: BytesMut::new(), run_id: None, reader, writer };
         let greeted = connection.greet(endpoint).await;
         greeted.map_err(|it| it.with_hint(connection.peer.advice()))?;
         connection.peer.timeout = endpoint.timeout;

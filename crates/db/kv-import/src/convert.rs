@@ -99,13 +99,7 @@ struct Key {
 
 impl Converter {
     pub(crate) const fn new(expiry: Expiry) -> Self {
-        Self {
-            expiry,
-            stream_database: 0,
-            state: State::Between,
-            keys: 0,
-            doomed: BTreeSet::new(),
-        }
+        Self { expiry, stream_database: 0, state: State::Between, keys: 0, doomed: BTreeSet::new() }
     }
 
     pub(crate) fn convert(&mut self, event: Event<'_>, plan: &mut Plan) {
@@ -123,17 +117,12 @@ impl Converter {
                 let request = Request::of("FUNCTION LOAD REPLACE").arg(source.to_vec());
                 if source.len() > SYSTEM_VALUE_BYTES_MAX {
                     let name = request.summary();
-                    plan.losses
-                        .push(format!("{name}: a library is limited to 256 KiB"));
+                    plan.losses.push(format!("{name}: a library is limited to 256 KiB"));
                 } else {
                     plan.write(0, request);
                 }
             }
-            Event::Key {
-                database,
-                name,
-                expires_ms,
-            } => {
+            Event::Key { database, name, expires_ms } => {
                 self.keys += 1;
                 self.state = self.begin(database, name, expires_ms, plan);
             }
@@ -211,10 +200,7 @@ impl Converter {
                 }));
             }
         };
-        plan.losses.push(format!(
-            "key {} in database {database}: {reason}",
-            quoted(name)
-        ));
+        plan.losses.push(format!("key {} in database {database}: {reason}", quoted(name)));
         State::Skipping
     }
 
@@ -262,12 +248,7 @@ impl Key {
 
 impl Display for Key {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "key {} in database {}",
-            quoted(&self.name),
-            self.database
-        )
+        write!(f, "key {} in database {}", quoted(&self.name), self.database)
     }
 }
 
@@ -278,9 +259,9 @@ fn check_size(element: &Element<'_>) -> Result<usize, String> {
         _ => ("an element", ELEMENT_BYTES_MAX),
     };
     match element.bytes() {
-        bytes if bytes > limit => Err(format!(
-            "{noun} of {bytes} bytes exceeds the limit of {limit}"
-        )),
+        bytes if bytes > limit => {
+            Err(format!("{noun} of {bytes} bytes exceeds the limit of {limit}"))
+        }
         bytes => Ok(bytes),
     }
 }
@@ -297,14 +278,7 @@ mod tests {
     fn list(expires_ms: Option<u64>, items: &[Vec<u8>]) -> Plan {
         let (mut converter, mut plan) = (Converter::new(Expiry::At(10)), Plan::default());
         let (database, name) = (1, &b"k"[..]);
-        converter.convert(
-            Event::Key {
-                database,
-                name,
-                expires_ms,
-            },
-            &mut plan,
-        );
+        converter.convert(Event::Key { database, name, expires_ms }, &mut plan);
         for item in items {
             converter.convert(Event::Element(Element::Item(item)), &mut plan);
         }
@@ -327,10 +301,7 @@ mod tests {
     #[test]
     fn a_large_collection_goes_in_chunks_and_gets_its_deadline_last() {
         let plan = list(Some(99), &vec![vec![0; 30_000]; 5]);
-        let chunks = plan
-            .writes
-            .iter()
-            .map(|(_, it)| (&it.0[2][..], &it.0[5][..]));
+        let chunks = plan.writes.iter().map(|(_, it)| (&it.0[2][..], &it.0[5][..]));
         let expected: [(&[u8], &[u8]); 3] =
             [(b"0", b"REPLACE"), (b"0", b"APPEND"), (b"99", b"APPEND")];
         assert_eq!(chunks.collect::<Vec<_>>(), expected);
@@ -343,11 +314,7 @@ mod tests {
         let read = |visit: &mut dyn FnMut(Event<'_>)| {
             for (name, count) in [(b"a", 2), (b"b", 3), (b"c", 1)] {
                 let (database, expires_ms) = (0, None);
-                visit(Event::Key {
-                    database,
-                    name,
-                    expires_ms,
-                });
+                visit(Event::Key { database, name, expires_ms });
                 for item in &items[..count] {
                     visit(Event::Element(Element::Item(item)));
                 }

@@ -57,15 +57,7 @@ mod tests {
 
     #[test]
     fn holding_keeps_the_order_and_releasing_is_idempotent() {
-        let dates = [
-            0,
-            EARLIEST_MS,
-            1 << 41,
-            HOLD_MS - 1,
-            HOLD_MS,
-            2 * HOLD_MS,
-            u64::MAX,
-        ];
+        let dates = [0, EARLIEST_MS, 1 << 41, HOLD_MS - 1, HOLD_MS, 2 * HOLD_MS, u64::MAX];
         assert!(dates.map(held).is_sorted());
         assert!(held(2 * HOLD_MS - 1) < 1 << 46);
         for date in dates {

@@ -36,12 +36,7 @@ struct Cursor<'a>(&'a Dump, u64);
 
 impl Dump {
     pub(crate) fn new(file: File, name: String, report: &Report) -> Self {
-        Self {
-            file: Arc::new(file),
-            name,
-            report: report.clone(),
-            doomed: BTreeSet::new(),
-        }
+        Self { file: Arc::new(file), name, report: report.clone(), doomed: BTreeSet::new() }
     }
 
     /// Opens a file. A pipe, or `-` for standard input, is copied to `spool_dir` first.

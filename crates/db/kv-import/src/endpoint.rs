@@ -135,11 +135,7 @@ mod tests {
         let short = parse("valkey://:pw@host").unwrap();
         assert_eq!(short.addresses, ["host:6379"]);
         assert_eq!(short.user, None);
-        for url in [
-            "redis://u:secret/x@host",
-            "redis://u:1#secret@host",
-            "http://u:secret@host",
-        ] {
+        for url in ["redis://u:secret/x@host", "redis://u:1#secret@host", "http://u:secret@host"] {
             let error = parse(url).err().unwrap();
             assert!(!format!("{error:?}").contains("secret"), "{error:?}");
         }

@@ -21,19 +21,12 @@ impl Error {
     }
 
     pub(crate) fn new(message: impl Display) -> Self {
-        Self {
-            message: message.to_string(),
-            hint: None,
-            is_transient: false,
-        }
+        Self { message: message.to_string(), hint: None, is_transient: false }
     }
 
     /// An error after which another attempt may succeed.
     pub(crate) fn transient(message: impl Display) -> Self {
-        Self {
-            is_transient: true,
-            ..Self::new(message)
-        }
+        Self { is_transient: true, ..Self::new(message) }
     }
 
     pub(crate) const fn is_transient(&self) -> bool {
@@ -43,9 +36,6 @@ impl Error {
     /// Adds a hint, after any that it has.
     pub(crate) fn with_hint(self, hint: &str) -> Self {
         let earlier = self.hint.map(|it| it + "; ").unwrap_or_default();
-        Self {
-            hint: Some(earlier + hint),
-            ..self
-        }
+        Self { hint: Some(earlier + hint), ..self }
     }
 }

@@ -61,10 +61,7 @@ impl Keys {
         }
         let stopped = || Error::new("the connection's task has stopped");
         let (done, reply) = oneshot::channel();
-        self.jobs
-            .send((requests, done))
-            .await
-            .map_err(|_| stopped())?;
+        self.jobs.send((requests, done)).await.map_err(|_| stopped())?;
         reply.await.map_err(|_| stopped())?
     }
 
@@ -123,9 +120,7 @@ pub(crate) fn bytes_of(reply: &Value) -> u64 {
 
 /// Visits keys concurrently.
 pub(crate) async fn visit_each(keys: Vec<Bytes>, visit: impl AsyncFn(Bytes) -> Result) -> Result {
-    let mut visits = iter(keys)
-        .map(|key| visit(key))
-        .buffer_unordered(VISITORS_MAX);
+    let mut visits = iter(keys).map(|key| visit(key)).buffer_unordered(VISITORS_MAX);
     while let Some(outcome) = visits.next().await {
         outcome?;
     }

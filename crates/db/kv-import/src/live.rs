@@ -79,10 +79,7 @@ impl Stream {
             is_drained: false,
             _receiver: receiver,
         };
-        Ok((
-            stream,
-            Dump::new(file, "the source's dump".to_owned(), report),
-        ))
+        Ok((stream, Dump::new(file, "the source's dump".to_owned(), report)))
     }
 
     /// Applies writes until `stop` is ready. It is never interrupted within a transaction.
@@ -112,9 +109,7 @@ impl Stream {
         let reply = self.source.call(0, Request::of("INFO replication")).await;
         let end = reply.and_then(|reply| {
             if info(&reply, "master_link_status").is_some_and(|it| it != "up") {
-                return Err(Error::new(
-                    "the source is a replica that has lost its primary",
-                ));
+                return Err(Error::new("the source is a replica that has lost its primary"));
             }
             let offset = info(&reply, "master_repl_offset").and_then(|it| it.parse().ok());
             offset.ok_or_else(|| Error::new("the source's INFO has no master_repl_offset"))
@@ -159,9 +154,7 @@ impl Stream {
             if !is_open {
                 self.complete = self.plan.writes.len();
             }
-            is_full = self
-                .plan
-                .is_full(if is_open { TRANSACTION_FACTOR } else { 1 });
+            is_full = self.plan.is_full(if is_open { TRANSACTION_FACTOR } else { 1 });
         }
         self.is_drained = !is_full;
         if is_full || !translator.is_in_transaction {
@@ -172,8 +165,7 @@ impl Stream {
             // `FAILOVER` promotes the first replica that has acknowledged everything. `WAIT` and
             // `SHUTDOWN` need the exact offset too, but they ask for it.
             let withheld = u64::from(!self.is_asked);
-            self.acknowledged
-                .send_replace(self.applied.saturating_sub(withheld));
+            self.acknowledged.send_replace(self.applied.saturating_sub(withheld));
             let mut progress = self.report.progress();
             (progress.done, progress.applied) = (progress.done + count, self.decoded);
         }
@@ -193,9 +185,7 @@ impl Stream {
             Err(error) => error.to_string(),
         };
         let offset = self.decoded;
-        Err(Error::new(format!(
-            "the replication stream is invalid after offset {offset}: {cause}"
-        )))
+        Err(Error::new(format!("the replication stream is invalid after offset {offset}: {cause}")))
     }
 }
 

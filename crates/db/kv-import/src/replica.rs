@@ -42,26 +42,16 @@ impl Replica {
         report: &Report,
     ) -> Result<Self> {
         let (mut connection, line) = handshake(endpoint, "?", "-1").await?;
-        let words = line
-            .strip_prefix("+FULLRESYNC ")
-            .and_then(|it| it.split_once(' '));
+        let words = line.strip_prefix("+FULLRESYNC ").and_then(|it| it.split_once(' '));
         let Some((id, Ok(offset))) = words.map(|(id, offset)| (id.to_owned(), offset.parse()))
         else {
-            return Err(connection
-                .peer
-                .error(format!("unexpected reply to PSYNC: {line:?}")));
+            return Err(connection.peer.error(format!("unexpected reply to PSYNC: {line:?}")));
         };
         (endpoint.shared.lock().run_id).clone_from(&connection.run_id);
         report.begin(Stage::Receiving);
         receive_dump(&mut connection, file, report).await?;
         report.progress().received = offset;
-        Ok(Self {
-            endpoint: endpoint.clone(),
-            connection,
-            report: report.clone(),
-            id,
-            offset,
-        })
+        Ok(Self { endpoint: endpoint.clone(), connection, report: report.clone(), id, offset })
     }
 
     /// Spools the stream, reconnecting as long as the source can continue it. The acknowledged
@@ -130,8 +120,7 @@ impl Replica {
         }
         (self.endpoint.shared.lock().run_id).clone_from(&connection.run_id);
         self.connection = connection;
-        self.report
-            .say(&format!("resumed at offset {}", self.offset));
+        self.report.say(&format!("resumed at offset {}", self.offset));
         Ok(())
     }
 }
@@ -143,19 +132,14 @@ async fn handshake(endpoint: &Endpoint, id: &str, offset: &str) -> Result<(Conne
         let mut requests = vec![Request::of("REPLCONF capa eof capa psync2")];
         // Valkey writes its newest format only for replicas that state a version which reads it.
         requests.push(Request::of("REPLCONF version 9.0.0"));
-        connection
-            .pipeline(&requests.iter().collect::<Vec<_>>())
-            .await?;
-        let request = Request::of("PSYNC")
-            .arg(id.to_owned())
-            .arg(offset.to_owned());
+        connection.pipeline(&requests.iter().collect::<Vec<_>>()).await?;
+        let request = Request::of("PSYNC").arg(id.to_owned()).arg(offset.to_owned());
         connection.send(&request).await?;
         let line = line(&mut connection).await?;
         match line.strip_prefix('-') {
-            Some(text) => connection
-                .peer
-                .check(text)
-                .and_then(|()| Err(connection.peer.error(text))),
+            Some(text) => {
+                connection.peer.check(text).and_then(|()| Err(connection.peer.error(text)))
+            }
             None => Ok(line),
         }
     };
@@ -199,9 +183,7 @@ async fn receive_dump(connection: &mut Connection, file: &mut File, report: &Rep
     loop {
         let input = &mut connection.input;
         let end = match length {
-            Some(length) => usize::try_from(length - written)
-                .ok()
-                .filter(|it| *it <= input.len()),
+            Some(length) => usize::try_from(length - written).ok().filter(|it| *it <= input.len()),
             None => memchr::memmem::find(input, delimiter),
         };
         // The input may end with the beginning of the delimiter.

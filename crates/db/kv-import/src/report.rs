@@ -55,10 +55,7 @@ pub(crate) struct Progress {
 
 impl Report {
     pub(crate) fn new() -> Self {
-        Self {
-            progress: Arc::default(),
-            line: ProgressBar::new_spinner(),
-        }
+        Self { progress: Arc::default(), line: ProgressBar::new_spinner() }
     }
 
     pub(crate) fn progress(&self) -> MutexGuard<'_, Progress> {
@@ -122,12 +119,7 @@ impl Report {
     pub(crate) async fn show(&self) -> std::convert::Infallible {
         let is_terminal = stderr().is_terminal();
         loop {
-            tokio::time::sleep(if is_terminal {
-                REDRAW_INTERVAL
-            } else {
-                LOG_INTERVAL
-            })
-            .await;
+            tokio::time::sleep(if is_terminal { REDRAW_INTERVAL } else { LOG_INTERVAL }).await;
             let text = self.progress().describe();
             if is_terminal {
                 self.line.set_message(text);

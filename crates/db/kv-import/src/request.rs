@@ -60,11 +60,7 @@ impl Request {
     pub(crate) fn summary(&self) -> String {
         let name = &self.0[0][..self.0[0].len().min(QUOTED_BYTES_MAX)];
         let count = 1 + usize::from(self.has(0, &SECOND_MATTERS));
-        let mut shown: Vec<_> = self.0[1..]
-            .iter()
-            .take(count)
-            .map(|it| quoted(it))
-            .collect();
+        let mut shown: Vec<_> = self.0[1..].iter().take(count).map(|it| quoted(it)).collect();
         if self.has(0, &["FUNCTION"]) && self.has(1, &["LOAD"]) {
             let code = self.0[2..].last();
             shown.extend(code.and_then(|it| it.split(|byte| *byte == b'\n').next().map(quoted)));

@@ -113,10 +113,7 @@ impl Target {
     pub(crate) async fn flush(&mut self) -> Result {
         let request = self.with_token(&Request::of("FLUSHALL"));
         self.client.call(0, request).await?;
-        self.client
-            .call(0, Request::of("FUNCTION FLUSH"))
-            .await
-            .map(drop)
+        self.client.call(0, Request::of("FUNCTION FLUSH")).await.map(drop)
     }
 
     /// Applies a plan, and reports each command that the cluster refuses.
@@ -130,11 +127,7 @@ impl Target {
                 continue;
             }
             if request.0.len() > ARGUMENTS_MAX {
-                self.lose(
-                    database,
-                    &request,
-                    "the command has over 1,048,576 arguments",
-                );
+                self.lose(database, &request, "the command has over 1,048,576 arguments");
                 continue;
             }
             let is_full = self.waiting_bytes + bytes > TRANSACTION_BYTES_AIM
@@ -267,11 +260,7 @@ impl Target {
         }
         let (multi, exec) = (Request::of("MULTI"), Request::of("EXEC"));
         let mark = on_marker("SET").number(self.sequence);
-        let all: Vec<_> = [&multi]
-            .into_iter()
-            .chain(requests)
-            .chain([&mark, &exec])
-            .collect();
+        let all: Vec<_> = [&multi].into_iter().chain(requests).chain([&mark, &exec]).collect();
         let mut replies = self.client.attempt(database, &all).await?;
         let queued = &replies[1..=requests.len()];
         if queued.iter().any(|it| matches!(it, Value::Error(_))) {
@@ -281,9 +270,7 @@ impl Target {
             Some(Value::Array(replies)) => Ok(Outcome::Committed(replies)),
             last => match last.as_ref().and_then(error_of) {
                 Some(text) => Ok(Outcome::Failed(text)),
-                None => Err(Error::transient(
-                    "the import's marker key changed in the target",
-                )),
+                None => Err(Error::transient("the import's marker key changed in the target")),
             },
         }
     }

@@ -14,10 +14,7 @@ use crate::request::Request;
 
 /// The options that introduce a time, and the commands that take the same one for a key or a field.
 const SCALES: [(&[&str], Scale); 4] = [
-    (
-        &["EX", "EXPIRE", "HEXPIRE", "SETEX"],
-        Scale::Duration(1_000),
-    ),
+    (&["EX", "EXPIRE", "HEXPIRE", "SETEX"], Scale::Duration(1_000)),
     (&["PX", "PEXPIRE", "HPEXPIRE", "PSETEX"], Scale::Duration(1)),
     (&["EXAT", "EXPIREAT", "HEXPIREAT"], Scale::Date(1_000)),
     (&["PXAT", "PEXPIREAT", "HPEXPIREAT"], Scale::Date(1)),
@@ -25,14 +22,8 @@ const SCALES: [(&[&str], Scale); 4] = [
 
 /// Commands whose result may differ between servers: it depends on the math library or the locale,
 /// or, for a range of members with unequal scores, is unspecified.
-const INEXACT: [&str; 6] = [
-    "GEORADIUS",
-    "GEORADIUSBYMEMBER",
-    "GEOSEARCHSTORE",
-    "SORT",
-    "ZRANGESTORE",
-    "ZREMRANGEBYLEX",
-];
+const INEXACT: [&str; 6] =
+    ["GEORADIUS", "GEORADIUSBYMEMBER", "GEOSEARCHSTORE", "SORT", "ZRANGESTORE", "ZREMRANGEBYLEX"];
 
 /// The kind of a time, and the milliseconds of its unit.
 #[derive(Clone, Copy)]
@@ -53,12 +44,7 @@ pub(crate) struct Translator {
 
 impl Translator {
     pub(crate) const fn new(holds: Holds, database: u64) -> Self {
-        Self {
-            holds,
-            database,
-            is_in_transaction: false,
-            is_inexact: false,
-        }
+        Self { holds, database, is_in_transaction: false, is_inexact: false }
     }
 
     /// `now_ms` is the origin of durations, which servers before Redis 7 send instead of dates.
@@ -232,23 +218,16 @@ mod tests {
     fn deadlines_are_held_and_nothing_else_is_mistaken_for_one() {
         for line in CASES.lines() {
             let (sent, expected) = line.trim().split_once(" => ").unwrap();
-            let expected = expected
-                .split(' ')
-                .map(|word| match word.strip_prefix('@') {
-                    Some(ms) => {
-                        crate::deadlines::held(NOW_MS + ms.parse::<u64>().unwrap()).to_string()
-                    }
-                    None => word.to_owned(),
-                });
+            let expected = expected.split(' ').map(|word| match word.strip_prefix('@') {
+                Some(ms) => crate::deadlines::held(NOW_MS + ms.parse::<u64>().unwrap()).to_string(),
+                None => word.to_owned(),
+            });
             let expected = Request(expected.map(Bytes::from).collect());
             let (mut translator, mut plan) =
                 (Translator::new(Holds::default(), 0), Plan::default());
             translator.translate(Request::of(sent), NOW_MS, &mut plan);
             assert_eq!(plan.writes, [(0, expected)], "{sent}");
-            let Holds {
-                has_keys,
-                has_fields,
-            } = translator.holds;
+            let Holds { has_keys, has_fields } = translator.holds;
             assert_eq!(has_keys || has_fields, line.contains('@'), "{sent}");
         }
     }
@@ -259,13 +238,7 @@ mod tests {
         for sent in ["DEL a", "PING", "SELECT 16", "DEL b", "FLUSHALL"] {
             translator.translate(Request::of(sent), NOW_MS, &mut plan);
         }
-        assert_eq!(
-            plan.writes,
-            [(2, Request::of("DEL a")), (0, Request::of("FLUSHALL"))]
-        );
-        assert_eq!(
-            plan.losses,
-            [format!("DEL \"b\" in database 16: {NO_SUCH_DATABASE}")]
-        );
+        assert_eq!(plan.writes, [(2, Request::of("DEL a")), (0, Request::of("FLUSHALL"))]);
+        assert_eq!(plan.losses, [format!("DEL \"b\" in database 16: {NO_SUCH_DATABASE}")]);
     }
 }

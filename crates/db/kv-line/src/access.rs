@@ -70,10 +70,7 @@ pub(super) fn read_local(handle: &Handle, key: &[u8]) -> Result<(u64, Bytes), Fa
     if !view.has_all_slots() {
         return Err(ReplyError::Elsewhere.into());
     }
-    string(
-        view.get(key)?
-            .map(|it| (it.meta, it.value.into_owned().into())),
-    )
+    string(view.get(key)?.map(|it| (it.meta, it.value.into_owned().into())))
 }
 
 fn string(record: Option<(Meta, Bytes)>) -> Result<(u64, Bytes), Failure> {
@@ -128,10 +125,7 @@ pub(super) async fn update(
             ..Put::new(key, &value)
         }));
         let reply = handle.database().execute(batch).await?.pop();
-        if !matches!(
-            reply,
-            Some(Reply::Error(ReplyError::VersionMismatch { .. }))
-        ) {
+        if !matches!(reply, Some(Reply::Error(ReplyError::VersionMismatch { .. }))) {
             return written(reply);
         }
     }

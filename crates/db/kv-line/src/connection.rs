@@ -102,10 +102,7 @@ impl Connection {
     ) -> Self {
         let local = stream.socket().local_addr().ok();
         let place = Place::of(client, local, handle.admission().reach());
-        let caller = handle
-            .admission()
-            .permissions()
-            .newcomer(place, stream.identity());
+        let caller = handle.admission().permissions().newcomer(place, stream.identity());
         let (reader, writer) = stream.into_split();
         let guests = handle.admission().quotas();
         let held = guests.and_then(|guests| guests.hold(client));
@@ -186,12 +183,7 @@ impl Connection {
             Ok((Request::Put { key, value }, _)) => {
                 let value = &[value, b"\n"].concat();
                 let returning = AppendReturning::NewLength;
-                self.write(&Command::Append {
-                    key,
-                    value,
-                    returning,
-                })
-                .await;
+                self.write(&Command::Append { key, value, returning }).await;
             }
             Ok((Request::Delete { key }, _)) => {
                 self.write(&Command::Delete { keys: vec![key] }).await;
@@ -251,9 +243,7 @@ impl Connection {
             return Err(Failure::Blind);
         }
         let place = self.caller.place();
-        let signed_in = permissions
-            .sign_in(place, &self.source, name, password)
-            .await?;
+        let signed_in = permissions.sign_in(place, &self.source, name, password).await?;
         self.caller = signed_in.ok_or(Failure::WrongPassword)?;
         Ok(())
     }
@@ -320,10 +310,8 @@ impl Connection {
                 }
             }
         }
-        let executing = self
-            .handle
-            .database()
-            .execute_ordered(mem::take(&mut self.batch), Order::Strict);
+        let executing =
+            self.handle.database().execute_ordered(mem::take(&mut self.batch), Order::Strict);
         let (replies, failure) = match self.outlet.meanwhile(executing).await {
             Ok(replies) => (replies, None),
             Err(error) => (Vec::new(), Some(error)),
@@ -339,9 +327,7 @@ impl Connection {
             && pending.iter().any(is_read)
             && !self.handle.database().has_read_lease_for(keys)
         {
-            self.outlet
-                .meanwhile(self.handle.database().read_barrier())
-                .await
+            self.outlet.meanwhile(self.handle.database().read_barrier()).await
         } else {
             Ok(())
         };
@@ -379,9 +365,7 @@ impl Connection {
     /// Replies with an error for a line's request.
     async fn fail(&mut self, line: u64, why: Failure) {
         self.handle.admission().line_counters().errors += 1;
-        self.outlet
-            .answer(&[error_line(line, &why).as_bytes()])
-            .await;
+        self.outlet.answer(&[error_line(line, &why).as_bytes()]).await;
     }
 
     /// Waits for input.
@@ -404,13 +388,7 @@ impl Connection {
     }
 
     async fn read_more(&mut self) -> Result<(), End> {
-        let Self {
-            reader,
-            lines,
-            stopping,
-            outlet,
-            ..
-        } = self;
+        let Self { reader, lines, stopping, outlet, .. } = self;
         let reading = async {
             tokio::select! {
                 biased;
@@ -436,9 +414,7 @@ async fn read(reader: &mut ReadHalf, input: &mut BytesMut) -> io::Result<usize> 
 
 /// An error reply. It contains no colon, unlike a reply with a value.
 fn error_line(line: u64, why: &impl Display) -> String {
-    format!("ERR line {line}, {why}")
-        .replace(':', ";")
-        .replace('\n', " ")
+    format!("ERR line {line}, {why}").replace(':', ";").replace('\n', " ")
 }
 
 #[cfg(test)]

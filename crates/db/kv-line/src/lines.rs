@@ -26,12 +26,7 @@ pub(super) struct Lines {
 impl Lines {
     /// For lines of at most `bytes_max` bytes.
     pub(super) fn new(bytes_max: usize) -> Self {
-        Self {
-            bytes_max,
-            input: BytesMut::new(),
-            searched: 0,
-            is_skipping: false,
-        }
+        Self { bytes_max, input: BytesMut::new(), searched: 0, is_skipping: false }
     }
 
     /// Changes the limit on line length.
@@ -110,10 +105,7 @@ mod tests {
     fn lines_end_with_a_newline_and_perhaps_a_carriage_return() {
         let found = ["a", "", "b", "\r", "c\rd"].map(str::to_owned).to_vec();
         assert_eq!(cut(&["a\n\nb\r\n\r\r\nc\rd\n"]), (found.clone(), false));
-        assert_eq!(
-            cut(&["a", "\n", "\nb\r", "\n\r\r", "\nc\rd\n"]),
-            (found, false)
-        );
+        assert_eq!(cut(&["a", "\n", "\nb\r", "\n\r\r", "\nc\rd\n"]), (found, false));
         assert_eq!(cut(&["a\nb"]), (vec!["a".to_owned()], true));
     }
 
@@ -121,10 +113,7 @@ mod tests {
     fn a_line_that_is_too_long_is_told_once_and_skipped() {
         let found = ["12345", "too long", "x"].map(str::to_owned).to_vec();
         assert_eq!(cut(&["12345\n123456\nx\n"]), (found.clone(), false));
-        assert_eq!(
-            cut(&["12345", "\n12345", "6", "7890123", "4\nx", "\n"]),
-            (found, false)
-        );
+        assert_eq!(cut(&["12345", "\n12345", "6", "7890123", "4\nx", "\n"]), (found, false));
         assert_eq!(cut(&["123456"]), (vec!["too long".to_owned()], false));
     }
 }

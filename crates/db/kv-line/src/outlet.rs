@@ -82,12 +82,7 @@ impl Outlet {
         stopping: watch::Receiver<bool>,
     ) -> Self {
         Self {
-            pipe: Pipe {
-                writer,
-                queue: Queue::default(),
-                stuck_since: None,
-                is_broken: false,
-            },
+            pipe: Pipe { writer, queue: Queue::default(), stuck_since: None, is_broken: false },
             client,
             handle,
             stopping,

@@ -126,10 +126,7 @@ mod tests {
         let mut queue = Queue::default();
         queue.push(&[b"a"]);
         queue.skip();
-        assert_eq!(
-            drain(&mut queue),
-            "a\nERR 1 answers are missing here, as they were not read\n"
-        );
+        assert_eq!(drain(&mut queue), "a\nERR 1 answers are missing here, as they were not read\n");
         assert_eq!(drain(&mut queue), "");
     }
 

@@ -15,11 +15,7 @@ pub(super) enum Request<'a> {
     /// Removes the key with its values.
     Delete { key: &'a [u8] },
     /// Removes the first value that is `old`, if there is one, and adds `new`.
-    Update {
-        key: &'a [u8],
-        old: &'a [u8],
-        new: &'a [u8],
-    },
+    Update { key: &'a [u8], old: &'a [u8], new: &'a [u8] },
     /// Authenticates the connection.
     Auth { name: &'a [u8], password: &'a [u8] },
 }
@@ -107,22 +103,12 @@ mod tests {
     fn requests_are_understood() {
         let (key, value) = (&b"key_0 1"[..], &b"a value\t\xff\r"[..]);
         for (line, request) in [
-            (
-                &b"Put:key_0 1:a value\t\xff\r"[..],
-                Request::Put { key, value },
-            ),
+            (&b"Put:key_0 1:a value\t\xff\r"[..], Request::Put { key, value }),
             (b"put:key_0 1:", Request::Put { key, value: b"" }),
             (b"Get:key_0 1", Request::Get { key }),
             (b"GET:key_0 1", Request::Get { key }),
             (b"Delete:key_0 1", Request::Delete { key }),
-            (
-                b"Update:key_0 1::x",
-                Request::Update {
-                    key,
-                    old: b"",
-                    new: b"x",
-                },
-            ),
+            (b"Update:key_0 1::x", Request::Update { key, old: b"", new: b"x" }),
         ] {
             assert_eq!(parse(line), Ok(request), "{}", line.escape_ascii());
         }

@@ -70,9 +70,7 @@ impl LineServer {
         let (stop, stopping) = watch::channel(false);
         let entrance = Entrance {
             reach: options.reach,
-            ..handle
-                .admission()
-                .entrance(Speech::Other, "ERR this port speaks TLS only\n")
+            ..handle.admission().entrance(Speech::Other, "ERR this port speaks TLS only\n")
         };
         let acceptor = Acceptor {
             handle,
@@ -82,11 +80,7 @@ impl LineServer {
             clients: JoinSet::new(),
         };
         let serving = tokio::spawn(acceptor.run(listener));
-        Ok(Self {
-            local,
-            stop,
-            serving,
-        })
+        Ok(Self { local, stop, serving })
     }
 
     /// The listener's address, with the port that the system chose.
@@ -167,9 +161,7 @@ impl Acceptor {
 /// Refuses a client because the connection limit is reached.
 async fn refuse(mut stream: TcpStream) -> io::Result<()> {
     // The socket's buffer is empty, so this doesn't wait.
-    stream
-        .write_all(b"ERR max number of clients reached\n")
-        .await
+    stream.write_all(b"ERR max number of clients reached\n").await
 }
 
 fn check(ended: Result<(), JoinError>) {
@@ -195,10 +187,7 @@ impl Presence {
         line.active += 1;
         let visitors = handle.admission().connections();
         let visit = visitors.enter(visitors::Door::Line, Some(peer), line.address);
-        Some(Self {
-            handle: handle.clone(),
-            _visit: visit,
-        })
+        Some(Self { handle: handle.clone(), _visit: visit })
     }
 }
 

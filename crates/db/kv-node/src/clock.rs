@@ -44,9 +44,7 @@ pub(crate) fn reading() -> Option<Reading> {
 
 /// Nanoseconds since 1970; zero before.
 pub(crate) fn wall_nanos() -> u64 {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or(Duration::ZERO);
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }
 

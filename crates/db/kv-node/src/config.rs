@@ -274,10 +274,8 @@ impl Config {
             ("received_bytes_max", self.received_bytes_max),
             ("peer_queue_max", self.peer_queue_max),
         ];
-        let spans = [
-            ("disk_hang_timeout", self.disk_hang_timeout),
-            ("load_period", self.load_period),
-        ];
+        let spans =
+            [("disk_hang_timeout", self.disk_hang_timeout), ("load_period", self.load_period)];
         for (field, span) in spans {
             if span.is_zero() {
                 return Err(ConfigError::Zero { field });
@@ -289,9 +287,7 @@ impl Config {
             }
         }
         if self.submissions_max == 0 {
-            return Err(ConfigError::Zero {
-                field: "submissions_max",
-            });
+            return Err(ConfigError::Zero { field: "submissions_max" });
         }
         self.raft.clone().validate()?;
         Ok(Valid(self))
@@ -368,10 +364,7 @@ fn check_address(field: &'static str, address: &str) -> Result<(), ConfigError> 
     if is_address(address) {
         Ok(())
     } else {
-        Err(ConfigError::Address {
-            field,
-            address: address.into(),
-        })
+        Err(ConfigError::Address { field, address: address.into() })
     }
 }
 
@@ -428,11 +421,7 @@ pub enum ConfigError {
         field: &'static str,
     },
     /// This release has no such feature level.
-    #[error(
-        "the feature level must be from {} to {}",
-        Feature::LEVEL_MIN,
-        Feature::LEVEL_MAX
-    )]
+    #[error("the feature level must be from {} to {}", Feature::LEVEL_MIN, Feature::LEVEL_MAX)]
     FeatureLevel,
     /// The Raft configuration is invalid.
     #[error("raft: {0}")]
@@ -479,18 +468,9 @@ mod tests {
     fn each_mistake_has_its_own_message() {
         let default = Config::default;
         let cases = [
+            (Config { node_id: NodeId::ZERO, ..default() }, "a node id must be 1 or more"),
             (
-                Config {
-                    node_id: NodeId::ZERO,
-                    ..default()
-                },
-                "a node id must be 1 or more",
-            ),
-            (
-                Config {
-                    listen: "nonsense".to_owned(),
-                    ..default()
-                },
+                Config { listen: "nonsense".to_owned(), ..default() },
                 "listen: \"nonsense\" is not an address; write host:port",
             ),
             (
@@ -504,19 +484,11 @@ mod tests {
                 "the list of peers must contain this node, n1",
             ),
             (
-                Config {
-                    cluster: Cluster::Join {
-                        members: Vec::new(),
-                    },
-                    ..default()
-                },
+                Config { cluster: Cluster::Join { members: Vec::new() }, ..default() },
                 "joining a cluster needs the address of at least one member",
             ),
             (
-                Config {
-                    entry_target: ByteSize::bytes(0),
-                    ..default()
-                },
+                Config { entry_target: ByteSize::bytes(0), ..default() },
                 "entry_target must be above zero",
             ),
         ];

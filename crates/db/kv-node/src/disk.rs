@@ -61,11 +61,7 @@ impl DataDir {
     pub(crate) fn open(path: &Path) -> Result<Self, StartError> {
         let failed = |action: &'static str, at: &Path| {
             let at = at.to_path_buf();
-            move |source| StartError::Io {
-                action,
-                path: at,
-                source,
-            }
+            move |source| StartError::Io { action, path: at, source }
         };
         files::make_private_dir(path).map_err(failed("create", path))?;
         let lock_file = path.join("LOCK");
@@ -83,15 +79,12 @@ impl DataDir {
         match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Self {
                 path: path.to_path_buf(),
-                identity: IdentityFile {
-                    path: path.join("IDENTITY"),
-                    writing: Arc::default(),
-                },
+                identity: IdentityFile { path: path.join("IDENTITY"), writing: Arc::default() },
                 _lock: lock,
             }),
-            Err(rustix::io::Errno::WOULDBLOCK) => Err(StartError::DirectoryInUse {
-                dir: path.to_path_buf(),
-            }),
+            Err(rustix::io::Errno::WOULDBLOCK) => {
+                Err(StartError::DirectoryInUse { dir: path.to_path_buf() })
+            }
             Err(error) => Err(failed("lock", &lock_file)(error.into())),
         }
     }
@@ -160,14 +153,7 @@ impl IdentityFile {
     }
 
     fn write(&self, identity: &Identity, levels: Levels) -> Result<(), StartError> {
-        let Identity {
-            cluster,
-            node,
-            voters,
-            joining,
-            store,
-            promise,
-        } = identity;
+        let Identity { cluster, node, voters, joining, store, promise } = identity;
         let voters: Vec<String> = voters.iter().map(|voter| voter.get().to_string()).collect();
         let state = if *joining { "joining" } else { "member" };
         let (version, levels) = if levels == Levels::OLDEST {
@@ -188,11 +174,7 @@ impl IdentityFile {
     }
 
     fn failed(&self, action: &'static str, source: io::Error) -> StartError {
-        StartError::Io {
-            action,
-            path: self.path.clone(),
-            source,
-        }
+        StartError::Io { action, path: self.path.clone(), source }
     }
 }
 
@@ -214,21 +196,11 @@ fn parse_identity(file: &Path, text: &str) -> Result<(Identity, Levels), StartEr
     let mut number = 0;
     let mut value = |name: &'static str, what: &'static str| {
         number += 1;
-        let found = lines
-            .next()
-            .and_then(|line| line.strip_prefix(name)?.strip_prefix(' '));
-        let malformed = StartError::Malformed {
-            file: file.to_path_buf(),
-            line: number,
-            what,
-        };
+        let found = lines.next().and_then(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        let malformed = StartError::Malformed { file: file.to_path_buf(), line: number, what };
         found.ok_or(malformed)
     };
-    let malformed = |line, what| StartError::Malformed {
-        file: file.to_path_buf(),
-        line,
-        what,
-    };
+    let malformed = |line, what| StartError::Malformed { file: file.to_path_buf(), line, what };
     // Line by line, so that the error names the first bad line: another version may have different
     // lines.
     let version = value("kontiki", "expected `kontiki` and the layout's version")?;
@@ -240,9 +212,7 @@ fn parse_identity(file: &Path, text: &str) -> Result<(Identity, Levels), StartEr
     let cluster = u64::from_str_radix(cluster, 16)
         .map_err(|_| malformed(2, "expected 16 hexadecimal digits"))?;
     let node = value("node", "expected `node` and a number")?;
-    let node = node
-        .parse()
-        .map_err(|_| malformed(3, "expected a number"))?;
+    let node = node.parse().map_err(|_| malformed(3, "expected a number"))?;
     let voters = value("voters", "expected `voters` and comma-separated numbers")?;
     let voters = voters.split(',').filter(|voter| !voter.is_empty());
     let voters: Result<Vec<_>, _> = voters.map(|voter| voter.parse().map(NodeId::new)).collect();
@@ -257,9 +227,7 @@ fn parse_identity(file: &Path, text: &str) -> Result<(Identity, Levels), StartEr
     let store = u64::from_str_radix(store, 16)
         .map_err(|_| malformed(6, "expected 16 hexadecimal digits"))?;
     let promise = value("promise", "").unwrap_or("0");
-    let promise = promise
-        .parse()
-        .map_err(|_| malformed(7, "expected milliseconds"))?;
+    let promise = promise.parse().map_err(|_| malformed(7, "expected milliseconds"))?;
     let levels = match version {
         LAYOUT_VERSION => Some(Levels::OLDEST),
         _ => value("features", "").ok().and_then(parse_levels),
@@ -322,10 +290,7 @@ mod tests {
             assert!(text().starts_with("kontiki 2\n"));
         }
         drop(data);
-        assert_eq!(
-            DataDir::open(&path).unwrap().identity().unwrap(),
-            Some(identity)
-        );
+        assert_eq!(DataDir::open(&path).unwrap().identity().unwrap(), Some(identity));
     }
 
     #[test]
@@ -336,18 +301,9 @@ mod tests {
             ("kontiki 9\ncluster 1\nnode 1\nstate member\n", "line 1"),
             ("kontiki 1\ncluster x\nnode 1\nstate member\n", "line 2"),
             ("kontiki 1\ncluster 1\nnode\n", "line 3"),
-            (
-                "kontiki 1\ncluster 1\nnode 1\nvoters 1,b\nstate member\n",
-                "line 4",
-            ),
-            (
-                "kontiki 1\ncluster 1\nnode 1\nvoters \nstate odd\n",
-                "line 5",
-            ),
-            (
-                "kontiki 2\ncluster 1\nnode 1\nvoters \nstate member\nstore 1\npromise 1\n",
-                "line 8",
-            ),
+            ("kontiki 1\ncluster 1\nnode 1\nvoters 1,b\nstate member\n", "line 4"),
+            ("kontiki 1\ncluster 1\nnode 1\nvoters \nstate odd\n", "line 5"),
+            ("kontiki 2\ncluster 1\nnode 1\nvoters \nstate member\nstore 1\npromise 1\n", "line 8"),
         ];
         for (text, line) in cases {
             fs::write(dir.path().join("IDENTITY"), text).unwrap();

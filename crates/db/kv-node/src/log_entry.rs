@@ -14,11 +14,7 @@ pub(crate) const KIND_DATA: u8 = 3;
 pub(crate) fn encode_base(base: &LogBase) -> Base {
     let mut data = BytesMut::new();
     raft::wire::encode_membership(&base.membership, &mut data);
-    Base {
-        index: base.index,
-        term: base.term,
-        data: data.freeze(),
-    }
+    Base { index: base.index, term: base.term, data: data.freeze() }
 }
 
 pub(crate) fn encode_entry(entry: &Entry) -> LogEntry {
@@ -31,22 +27,12 @@ pub(crate) fn encode_entry(entry: &Entry) -> LogEntry {
         }
         Payload::Data(data) => (KIND_DATA, data.clone()),
     };
-    LogEntry {
-        index: entry.index,
-        term: entry.term,
-        kind,
-        payload,
-    }
+    LogEntry { index: entry.index, term: entry.term, kind, payload }
 }
 
 /// Decodes a stored entry; `None` if its format is unknown or invalid.
 pub(crate) fn decode_entry(entry: LogEntry) -> Option<Entry> {
-    let LogEntry {
-        index,
-        term,
-        kind,
-        mut payload,
-    } = entry;
+    let LogEntry { index, term, kind, mut payload } = entry;
     let payload = match kind {
         KIND_NOOP => Payload::Noop,
         KIND_MEMBERSHIP => {
@@ -55,11 +41,7 @@ pub(crate) fn decode_entry(entry: LogEntry) -> Option<Entry> {
         KIND_DATA => Payload::Data(payload),
         _ => return None,
     };
-    Some(Entry {
-        index,
-        term,
-        payload,
-    })
+    Some(Entry { index, term, payload })
 }
 
 #[cfg(test)]
@@ -78,11 +60,7 @@ mod tests {
             Payload::Data(Bytes::from_static(b"data")),
         ];
         for payload in payloads {
-            let entry = Entry {
-                index: LogIndex::new(4),
-                term: Term::new(2),
-                payload,
-            };
+            let entry = Entry { index: LogIndex::new(4), term: Term::new(2), payload };
             assert_eq!(decode_entry(encode_entry(&entry)), Some(entry));
         }
         let unknown = LogEntry {

@@ -79,11 +79,7 @@ fn data(payload: &[u8]) -> Option<(String, String)> {
         let only = if has_calendar { "CALENDAR" } else { "TICK" };
         shown.push(only.to_owned());
     }
-    let note = if plain {
-        show_header(header)
-    } else {
-        hex(payload)
-    };
+    let note = if plain { show_header(header) } else { hex(payload) };
     Some((shown.join(SEPARATOR), note))
 }
 
@@ -100,10 +96,7 @@ fn parse_header(note: &str) -> Option<PayloadHeader> {
         Some((now_ms, number)) => (now_ms, Rules::from_u8(number.parse().ok()?)?),
         None => (note, Rules::First),
     };
-    let stamp = Stamp {
-        now_ms: now_ms.parse().ok()?,
-        calendar_ahead_ms: None,
-    };
+    let stamp = Stamp { now_ms: now_ms.parse().ok()?, calendar_ahead_ms: None };
     Some(PayloadHeader { rules, stamp })
 }
 
@@ -151,16 +144,12 @@ fn transaction(transaction: &Transaction<'_>) -> String {
 /// A lock command in Redis syntax.
 fn lock(command: &LockCommand<'_>) -> String {
     match *command {
-        LockCommand::Acquire {
-            name,
-            owner,
-            ttl_ms,
-            wait_ms,
-        } => format!("LOCK {} {} {ttl_ms} {wait_ms}", word(name), word(owner)),
-        LockCommand::Renew {
-            fence: Fence { name, token },
-            ttl_ms,
-        } => format!("EXTEND {} {token} {ttl_ms}", word(name)),
+        LockCommand::Acquire { name, owner, ttl_ms, wait_ms } => {
+            format!("LOCK {} {} {ttl_ms} {wait_ms}", word(name), word(owner))
+        }
+        LockCommand::Renew { fence: Fence { name, token }, ttl_ms } => {
+            format!("EXTEND {} {token} {ttl_ms}", word(name))
+        }
         LockCommand::Release { name, who } => match who {
             Claimant::Token(token) => format!("UNLOCK {} {token}", word(name)),
             Claimant::Owner(owner) => format!("UNLOCK {} OWNER {}", word(name), word(owner)),
@@ -195,10 +184,7 @@ fn operation(command: &Command<'_>) -> String {
             None => "SYSTEM".to_owned(),
         },
         // Only a cross-shard read has no description.
-        other => other
-            .describe()
-            .as_ref()
-            .map_or_else(|| "SCAN".to_owned(), data_command),
+        other => other.describe().as_ref().map_or_else(|| "SCAN".to_owned(), data_command),
     }
 }
 
@@ -247,16 +233,9 @@ mod tests {
     fn shown(kind: u8, payload: &[u8]) -> (String, String) {
         let EntryText { text, note } = LogLines.render(kind, payload).unwrap();
         // The log accepts only alphanumeric notes.
-        assert!(
-            note.bytes().all(|byte| byte.is_ascii_alphanumeric()),
-            "{note}"
-        );
+        assert!(note.bytes().all(|byte| byte.is_ascii_alphanumeric()), "{note}");
         let back = LogLines.parse(&text, &note);
-        assert_eq!(
-            back,
-            Some((kind, Bytes::copy_from_slice(payload))),
-            "{text}"
-        );
+        assert_eq!(back, Some((kind, Bytes::copy_from_slice(payload))), "{text}");
         (text, note)
     }
 
@@ -287,14 +266,9 @@ mod tests {
     #[test]
     fn everything_else_is_shown_and_read_back_from_its_bytes() {
         let mut batch = Batch::new();
-        batch.push(&Command::Delete {
-            keys: vec![b"a", b"b c"],
-        });
+        batch.push(&Command::Delete { keys: vec![b"a", b"b c"] });
         batch.push(&Command::Increment { key: b"n", by: -3 });
-        batch.push(&Command::Put(Put {
-            expiry: Expiry::Keep,
-            ..Put::new(b"k", b"v")
-        }));
+        batch.push(&Command::Put(Put { expiry: Expiry::Keep, ..Put::new(b"k", b"v") }));
         let (text, note) = shown(KIND_DATA, &payload(&batch));
         assert_eq!(text, "DEL a b\\x20c ; INCRBY n -3 ; SET k v");
         assert!(note.starts_with("x02"), "{note}");
@@ -314,12 +288,7 @@ mod tests {
     fn what_is_not_understood_is_left_to_the_log() {
         assert_eq!(LogLines.render(KIND_DATA, b"\x09nonsense"), None);
         assert_eq!(LogLines.render(77, b""), None);
-        for (text, note) in [
-            ("SET a", "1"),
-            ("DEL a", "1"),
-            ("SET a 1", ""),
-            ("X", "x0g"),
-        ] {
+        for (text, note) in [("SET a", "1"), ("DEL a", "1"), ("SET a 1", ""), ("X", "x0g")] {
             assert_eq!(LogLines.parse(text, note), None, "{text} {note}");
         }
     }

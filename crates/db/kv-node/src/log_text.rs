@@ -133,12 +133,7 @@ impl LogText {
 
     fn lock(self, text: &mut String, command: &LockCommand<'_>) {
         match *command {
-            LockCommand::Acquire {
-                name,
-                owner,
-                ttl_ms,
-                wait_ms,
-            } => {
+            LockCommand::Acquire { name, owner, ttl_ms, wait_ms } => {
                 text.push_str("lock ");
                 self.bytes(text, name, KEY_BYTES_SHOWN);
                 text.push_str(" for ");
@@ -169,10 +164,7 @@ impl LogText {
     fn transaction(self, text: &mut String, transaction: &Transaction<'_>) {
         let compares = transaction.compares.len();
         let _ = write!(text, "transaction of {compares} compares {{");
-        for (name, commands) in [
-            ("then", &transaction.then),
-            ("else", &transaction.otherwise),
-        ] {
+        for (name, commands) in [("then", &transaction.then), ("else", &transaction.otherwise)] {
             if commands.is_empty() {
                 continue;
             }
@@ -244,10 +236,7 @@ pub(crate) fn describe_part(part: &Part<'_>) -> String {
         PartStep::Stand { .. } => "block writes".to_owned(),
         PartStep::Resume => "end the write barrier".to_owned(),
     };
-    format!(
-        "cross-shard transaction {:08x}: {step}",
-        crc32c::crc32c(part.id)
-    )
+    format!("cross-shard transaction {:08x}: {step}", crc32c::crc32c(part.id))
 }
 
 /// A step of a restore.
@@ -272,10 +261,7 @@ pub(crate) fn members(payload: &[u8]) -> Option<String> {
         nodes.join(" ")
     };
     let mut text = format!("voters {}", list(&membership.voters));
-    for (name, nodes) in [
-        ("outgoing", &membership.outgoing),
-        ("learners", &membership.learners),
-    ] {
+    for (name, nodes) in [("outgoing", &membership.outgoing), ("learners", &membership.learners)] {
         if !nodes.is_empty() {
             let _ = write!(text, ", {name} {}", list(nodes));
         }
@@ -318,13 +304,9 @@ mod tests {
     fn commands_are_shown_briefly_or_in_full() {
         let mut batch = Batch::new();
         batch.put(b"name", b"line\n\"quoted\"");
-        batch.push(&Command::Delete {
-            keys: vec![b"a", b"b", b"c"],
-        });
+        batch.push(&Command::Delete { keys: vec![b"a", b"b", b"c"] });
         batch.put(b"long", &[b'v'; 40]);
-        let brief = LogText {
-            extent: Extent::Brief,
-        };
+        let brief = LogText { extent: Extent::Brief };
         let text = render(brief, KIND_DATA, &payload(&batch)).unwrap();
         let value = "v".repeat(32);
         assert_eq!(
@@ -339,21 +321,14 @@ mod tests {
         }
         let text = render(brief, KIND_DATA, &payload(&batch)).unwrap();
         assert!(text.ends_with("tick; and 15 more"), "{text}");
-        let full = LogText {
-            extent: Extent::Full,
-        };
+        let full = LogText { extent: Extent::Full };
         let text = render(full, KIND_DATA, &payload(&batch)).unwrap();
-        assert!(
-            text.contains(&"v".repeat(40)) && text.ends_with("tick"),
-            "{text}"
-        );
+        assert!(text.contains(&"v".repeat(40)) && text.ends_with("tick"), "{text}");
     }
 
     #[test]
     fn members_are_shown_and_what_is_not_understood_is_left_to_others() {
-        let text = LogText {
-            extent: Extent::Brief,
-        };
+        let text = LogText { extent: Extent::Brief };
         let membership = Membership::of_voters([NodeId::new(1), NodeId::new(2)]);
         let mut payload = BytesMut::new();
         raft::wire::encode_membership(&membership, &mut payload);

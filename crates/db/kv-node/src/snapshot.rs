@@ -141,11 +141,7 @@ pub(crate) struct Files {
 impl Files {
     fn new(replica: Arc<Replica>) -> Self {
         let dir = group_dir(&replica.node.config.data_dir, replica.group).join("snapshots");
-        Self {
-            replica,
-            spools: Spools::new(dir.clone()),
-            receiver: Receiver::new(dir),
-        }
+        Self { replica, spools: Spools::new(dir.clone()), receiver: Receiver::new(dir) }
     }
 }
 
@@ -173,11 +169,7 @@ impl SnapshotThread {
         let Some(files) = self.files(group) else {
             return Ok(());
         };
-        let Files {
-            replica,
-            spools,
-            receiver,
-        } = files;
+        let Files { replica, spools, receiver } = files;
         let engine = &*replica.engine;
         let answer = match job {
             Job::Read { group, request } => match spools.read(engine, request) {
@@ -192,24 +184,17 @@ impl SnapshotThread {
                 spools.release(to, snapshot);
                 return Ok(());
             }
-            Job::Store {
-                group,
-                snapshot,
-                offset,
-                data,
-            } => match receiver.store(snapshot, offset, &data) {
-                Ok(bytes) => Control::ChunkStored {
-                    group,
-                    snapshot,
-                    bytes,
-                },
-                Err(error) => {
-                    tracing::warn!("could not store a snapshot chunk: {error}");
-                    // A partial snapshot must not keep a full disk full.
-                    receiver.discard(snapshot);
-                    Control::SnapshotFailed(group, SnapshotFailure::Receive { snapshot })
+            Job::Store { group, snapshot, offset, data } => {
+                match receiver.store(snapshot, offset, &data) {
+                    Ok(bytes) => Control::ChunkStored { group, snapshot, bytes },
+                    Err(error) => {
+                        tracing::warn!("could not store a snapshot chunk: {error}");
+                        // A partial snapshot must not keep a full disk full.
+                        receiver.discard(snapshot);
+                        Control::SnapshotFailed(group, SnapshotFailure::Receive { snapshot })
+                    }
                 }
-            },
+            }
             Job::Install { snapshot, base, .. } => install(replica, receiver, snapshot, &base)?,
             Job::Discard { snapshot, .. } => {
                 receiver.discard(snapshot);
@@ -243,11 +228,7 @@ fn install(
     Ok(match installed? {
         Ok(()) => {
             Arc::clone(&replica.engine).warm_up();
-            Control::Installed {
-                group,
-                snapshot,
-                index,
-            }
+            Control::Installed { group, snapshot, index }
         }
         Err(error) => {
             tracing::warn!("could not install a snapshot: {error}; asking again");

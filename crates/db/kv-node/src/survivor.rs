@@ -90,9 +90,7 @@ impl Survivor {
     ///
     /// When it is not a data directory, or is in use.
     pub fn open(dir: &Path) -> Result<Self, SurvivorError> {
-        let no_node = || SurvivorError::NoNode {
-            dir: dir.to_path_buf(),
-        };
+        let no_node = || SurvivorError::NoNode { dir: dir.to_path_buf() };
         // Opening the directory would create it.
         if !dir.join("IDENTITY").is_file() {
             return Err(no_node());
@@ -111,10 +109,7 @@ impl Survivor {
             let found = groups.get(&group);
             others.insert(group, found.map(last));
             let logged = found.and_then(members);
-            voters.insert(
-                group,
-                logged.unwrap_or_else(|| founders.into_iter().collect()),
-            );
+            voters.insert(group, logged.unwrap_or_else(|| founders.into_iter().collect()));
         }
         Ok(Self {
             others,
@@ -286,10 +281,7 @@ impl Survivor {
         copy::copy(&self.data.join("wal"), &old_log)?;
 
         let dir = new.join("engine");
-        let of_engine = |source| SurvivorError::Engine {
-            dir: self.data.join("engine"),
-            source,
-        };
+        let of_engine = |source| SurvivorError::Engine { dir: self.data.join("engine"), source };
         let engine = open_engine(&dir, HOME_GROUP).map_err(of_engine)?;
         // A crash may have left the engine behind the log's base.
         pending_installation(&new.join("snapshots"), &engine)?;
@@ -351,11 +343,8 @@ impl Survivor {
             store: stdx::random_id(),
             promise: Duration::ZERO,
         };
-        let base = LogBase {
-            index,
-            term,
-            membership: Arc::new(Membership::of_voters([self.node()])),
-        };
+        let base =
+            LogBase { index, term, membership: Arc::new(Membership::of_voters([self.node()])) };
         begin_log(&new.join("wal"), old_log, identity.cluster, &base)?;
         new.create_identity(&identity, self.data.identity_file().levels()?)?;
         Ok(identity.cluster)
@@ -363,10 +352,7 @@ impl Survivor {
 
     /// Maps corruption in a copied log to its location in the original.
     fn damage_in(&self, copy: &Path, damage: CorruptError) -> CorruptError {
-        CorruptError {
-            file: self.original(copy, &damage.file),
-            ..damage
-        }
+        CorruptError { file: self.original(copy, &damage.file), ..damage }
     }
 
     /// The file that a file of the copied log was copied from.
@@ -391,9 +377,7 @@ fn stage(
     make: impl FnOnce(&Path) -> Result<Revived, SurvivorError>,
 ) -> Result<Revived, SurvivorError> {
     if !copy::is_free(into) {
-        return Err(SurvivorError::Taken {
-            dir: into.to_path_buf(),
-        });
+        return Err(SurvivorError::Taken { dir: into.to_path_buf() });
     }
     let into = &copy::replaceable(into)?;
     let mut name = into.file_name().unwrap_or_default().to_owned();
@@ -412,10 +396,7 @@ fn stage(
 }
 
 fn last(found: &Recovered) -> (Term, LogIndex) {
-    let term = found
-        .terms
-        .last()
-        .map_or(found.base.term, |(_, term)| *term);
+    let term = found.terms.last().map_or(found.base.term, |(_, term)| *term);
     (term, found.last_index)
 }
 
@@ -437,14 +418,10 @@ fn open_engine(dir: &Path, group: GroupId) -> Result<FjallEngine, EngineError> {
 
 /// The options for a log like the one in `like`.
 fn log_options(like: &Path, cluster: Option<u64>) -> Result<wal::Options, SurvivorError> {
-    let missing = || DumpError::Missing {
-        dir: like.to_path_buf(),
-    };
+    let missing = || DumpError::Missing { dir: like.to_path_buf() };
     let found = wal::identity(like)?.ok_or_else(missing)?;
-    let mut options = wal::Options::new(wal::Identity {
-        cluster: cluster.unwrap_or(found.cluster),
-        ..found
-    });
+    let mut options =
+        wal::Options::new(wal::Identity { cluster: cluster.unwrap_or(found.cluster), ..found });
     if wal::format(like)?.as_deref() != Some(options.format.name()) {
         options.format = wal::Format::Text(Arc::new(LogLines));
     }
@@ -484,10 +461,7 @@ fn apply(
             Ok(entries) => entries,
             Err(wal::ReadError::Corrupt(damage)) => return Ok(Some(damage)),
             Err(error) => {
-                return Err(SurvivorError::Entries {
-                    from,
-                    source: error,
-                });
+                return Err(SurvivorError::Entries { from, source: error });
             }
         };
         for entry in entries {

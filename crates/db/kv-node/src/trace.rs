@@ -64,10 +64,7 @@ impl Trace {
         let thread = thread::Builder::new()
             .name(name)
             .spawn(move || write(&theirs, file, Narrator::new(node)))?;
-        Ok(Self {
-            queue,
-            thread: Some(thread),
-        })
+        Ok(Self { queue, thread: Some(thread) })
     }
 
     /// Queues records, in order.
@@ -215,10 +212,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("dump.txt");
         let queue = Queue::default();
-        *queue.state.lock() = State {
-            closed: true,
-            ..state
-        };
+        *queue.state.lock() = State { closed: true, ..state };
         let file = TraceFile::open(path.clone()).unwrap();
         write(&queue, file, Narrator::new(NodeId::new(1)));
         let text = fs::read_to_string(&path).unwrap();

@@ -115,27 +115,15 @@ impl Connections {
         book.last_id += 1;
         let id = book.last_id;
         book.doors[door as usize].active += 1;
-        let entry = Entry {
-            id,
-            door,
-            peer,
-            local,
-            since: Instant::now(),
-        };
+        let entry = Entry { id, door, peer, local, since: Instant::now() };
         book.present.insert(id, entry);
-        Registration {
-            id,
-            visitors: self.clone(),
-        }
+        Registration { id, visitors: self.clone() }
     }
 
     /// Counts a connection while it is open.
     pub fn receive(&self, door: Door, stream: Stream) -> CountedStream {
         let (peer, local) = (stream.peer_addr().ok(), stream.socket().local_addr().ok());
-        CountedStream {
-            stream,
-            _visit: self.enter(door, peer, local),
-        }
+        CountedStream { stream, _visit: self.enter(door, peer, local) }
     }
 
     /// The connection counts of each frontend.

@@ -61,17 +61,11 @@ struct ErrorInfo {
 #[must_use]
 pub fn failed(code: Code, message: impl Into<String>, reason: &str) -> Status {
     let message = message.into();
-    let info = ErrorInfo {
-        reason: reason.to_owned(),
-        domain: DOMAIN.to_owned(),
-    };
+    let info = ErrorInfo { reason: reason.to_owned(), domain: DOMAIN.to_owned() };
     let rich = RichStatus {
         code: code.into(),
         message: message.clone(),
-        details: vec![Any {
-            type_url: ERROR_INFO.to_owned(),
-            value: info.encode_to_vec(),
-        }],
+        details: vec![Any { type_url: ERROR_INFO.to_owned(), value: info.encode_to_vec() }],
     };
     Status::with_details(code, message, rich.encode_to_vec().into())
 }

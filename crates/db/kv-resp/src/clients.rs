@@ -127,11 +127,7 @@ impl Client {
         let may_run = |name: &str, first_argument| {
             let command = permissions.catalogue.find(name.as_bytes()).flatten();
             command.is_some_and(|command| {
-                let asked = Asked {
-                    command,
-                    first_argument,
-                    keys: &[],
-                };
+                let asked = Asked { command, first_argument, keys: &[] };
                 known.user.check(&asked).is_ok()
             })
         };
@@ -152,10 +148,7 @@ impl Client {
     /// address.
     pub(super) fn host(&self) -> String {
         let name = self.server_name.get();
-        name.map_or_else(
-            || self.local.ip().to_canonical().to_string(),
-            ToString::to_string,
-        )
+        name.map_or_else(|| self.local.ip().to_canonical().to_string(), ToString::to_string)
     }
 
     pub(super) fn is_stopped(&self) -> bool {

@@ -406,9 +406,7 @@ impl Connection {
     #[inline]
     fn count(&self, command: Command) {
         self.frontend.stats.thread(self.thread).calls[usize::from(command.index)].add(1);
-        self.client
-            .last_command
-            .store(command.index, Ordering::Relaxed);
+        self.client.last_command.store(command.index, Ordering::Relaxed);
     }
 
     /// Replies to a request that may not run.
@@ -475,15 +473,14 @@ fn check(frontend: &Frontend, request: &Request<'_>) -> Result<Command, Rejected
             }
             Ok(command)
         }
-        Lookup::Known(command) => Err(Rejected::Error(CommandError::wrong_arity(
-            command.spec.name,
-        ))),
+        Lookup::Known(command) => {
+            Err(Rejected::Error(CommandError::wrong_arity(command.spec.name)))
+        }
         Lookup::UnknownCommand if unknown::is_http(&request[0]) => Err(Rejected::Hangup),
         Lookup::UnknownCommand => Err(Rejected::Error(unknown::command(request))),
-        Lookup::UnknownSubcommand(container) => Err(Rejected::Error(unknown::subcommand(
-            container.name,
-            request,
-        ))),
+        Lookup::UnknownSubcommand(container) => {
+            Err(Rejected::Error(unknown::subcommand(container.name, request)))
+        }
     }
 }
 
@@ -496,10 +493,7 @@ fn check_level(frontend: &Frontend, command: Command) -> Result<Command, Rejecte
     if frontend.handle.database().supports(feature) {
         return Ok(command);
     }
-    let fallback = command
-        .spec
-        .fallback
-        .map(|spec| Command { spec, ..command });
+    let fallback = command.spec.fallback.map(|spec| Command { spec, ..command });
     fallback.ok_or_else(|| Rejected::Error(not_upgraded(command.spec.name)))
 }
 

@@ -128,11 +128,7 @@ impl Timings {
             records.slow.truncate(records.slow_count_max);
         }
         if (1..=millis).contains(&records.latency_threshold_ms) {
-            let event = if timing.is_fast {
-                "fast-command"
-            } else {
-                "command"
-            };
+            let event = if timing.is_fast { "fast-command" } else { "command" };
             let latencies = records.latencies.entry(event).or_default();
             latencies.add(at_seconds, millis);
         }

@@ -84,9 +84,7 @@ impl Frontend {
         if let Some(publishing) = outcome.publishing.take() {
             publishing.await;
         } else if !outcome.messages.is_empty() {
-            database
-                .publish(core::mem::take(&mut outcome.messages))
-                .await;
+            database.publish(core::mem::take(&mut outcome.messages)).await;
         }
         Ok(outcome)
     }

@@ -67,17 +67,11 @@ pub(super) const WATCHED_KEYS_MAX: usize = 1_024;
 pub(super) const WATCHED_BYTES_MAX: usize = 1 << 20;
 
 /// Effects that wait for one connection, such as lock grants.
-pub(crate) const PUSH_QUEUE: PushLimits = PushLimits {
-    pushes_max: 1_024,
-    bytes_max: 1 << 20,
-};
+pub(crate) const PUSH_QUEUE: PushLimits = PushLimits { pushes_max: 1_024, bytes_max: 1 << 20 };
 
 /// Messages, invalidations and `MONITOR` lines that wait for one connection. Beyond this it is
 /// closed. The size is the default of Redis's `client-output-buffer-limit pubsub`.
-pub(super) const MAILBOX: PushLimits = PushLimits {
-    pushes_max: 1 << 18,
-    bytes_max: 32 << 20,
-};
+pub(super) const MAILBOX: PushLimits = PushLimits { pushes_max: 1 << 18, bytes_max: 32 << 20 };
 
 /// Memory of one connection's subscriptions, and the part of it charged for each besides its name.
 pub(super) const SUBSCRIPTION_BYTES_MAX: usize = 64 << 20;

@@ -20,18 +20,8 @@ fn collect(frontend: &Frontend, text: &mut Exposition) {
         text.sample(name, &format!("class=\"{class}\""), calls);
     }
     for (name, kind, help, value) in [
-        (
-            "kontiki_resp_errors_total",
-            "counter",
-            "Commands answered with an error.",
-            totals.errors,
-        ),
-        (
-            "kontiki_resp_connections",
-            "gauge",
-            "Redis clients connected.",
-            connected as u64,
-        ),
+        ("kontiki_resp_errors_total", "counter", "Commands answered with an error.", totals.errors),
+        ("kontiki_resp_connections", "gauge", "Redis clients connected.", connected as u64),
         (
             "kontiki_resp_connections_total",
             "counter",
@@ -44,39 +34,15 @@ fn collect(frontend: &Frontend, text: &mut Exposition) {
             "Redis clients refused because there were too many.",
             refused,
         ),
-        (
-            "kontiki_resp_received_bytes_total",
-            "counter",
-            "Bytes of requests.",
-            totals.bytes_in,
-        ),
-        (
-            "kontiki_resp_sent_bytes_total",
-            "counter",
-            "Bytes of replies.",
-            totals.bytes_out,
-        ),
-        (
-            "kontiki_resp_key_hits_total",
-            "counter",
-            "Keys found.",
-            totals.key_hits,
-        ),
-        (
-            "kontiki_resp_key_misses_total",
-            "counter",
-            "Keys not found.",
-            totals.key_misses,
-        ),
+        ("kontiki_resp_received_bytes_total", "counter", "Bytes of requests.", totals.bytes_in),
+        ("kontiki_resp_sent_bytes_total", "counter", "Bytes of replies.", totals.bytes_out),
+        ("kontiki_resp_key_hits_total", "counter", "Keys found.", totals.key_hits),
+        ("kontiki_resp_key_misses_total", "counter", "Keys not found.", totals.key_misses),
     ] {
         text.one(name, kind, help, value);
     }
     let name = "kontiki_resp_pipeline_seconds";
-    text.head(
-        name,
-        "histogram",
-        "Time for the reads or the writes of one pipeline.",
-    );
+    text.head(name, "histogram", "Time for the reads or the writes of one pipeline.");
     histogram(name, "reads", &totals.reads, text);
     histogram(name, "writes", &totals.writes, text);
 }
@@ -93,10 +59,6 @@ fn histogram(name: &str, class: &str, totals: &HistogramTotals, text: &mut Expos
             text.sample(&bucket_name, &format!("{label},le=\"{bound}\""), below);
         }
     }
-    text.sample(
-        &format!("{name}_sum"),
-        &label,
-        totals.sum_nanos as f64 / 1e9,
-    );
+    text.sample(&format!("{name}_sum"), &label, totals.sum_nanos as f64 / 1e9);
     text.sample(&format!("{name}_count"), &label, below);
 }

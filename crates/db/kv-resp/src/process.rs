@@ -24,10 +24,7 @@ impl Memory {
             let line = status.lines().find_map(|line| line.strip_prefix(name))?;
             line.trim().strip_suffix(" kB")?.parse::<u64>().ok()
         };
-        Some(Self {
-            now: kib("VmRSS:")? << 10,
-            peak: kib("VmHWM:")? << 10,
-        })
+        Some(Self { now: kib("VmRSS:")? << 10, peak: kib("VmHWM:")? << 10 })
     }
 }
 
@@ -48,10 +45,7 @@ impl CpuTime {
         let (_, rest) = stat.rsplit_once(") ")?;
         let mut times = rest.split(' ').skip(11);
         let mut next = || Some(TICK * times.next()?.parse::<u32>().ok()?);
-        Some(Self {
-            user: next()?,
-            system: next()?,
-        })
+        Some(Self { user: next()?, system: next()? })
     }
 }
 
@@ -62,10 +56,7 @@ mod tests {
     #[test]
     fn memory_is_read_as_the_kernel_writes_it() {
         let status = "Name:\tkontiki\nVmHWM:\t  20480 kB\nVmRSS:\t   10240 kB\nThreads:\t9\n";
-        let expected = Memory {
-            now: 10 << 20,
-            peak: 20 << 20,
-        };
+        let expected = Memory { now: 10 << 20, peak: 20 << 20 };
         assert_eq!(Memory::parse(status), Some(expected));
         assert_eq!(Memory::parse("Name:\tkontiki\n"), None);
     }
@@ -73,10 +64,8 @@ mod tests {
     #[test]
     fn cpu_time_is_parsed_after_any_process_name() {
         let stat = "7 (a) b (c) S 1 7 7 0 -1 4194560 100 0 0 0 250 31 0 0 20 0 9 0 100 1 2";
-        let expected = CpuTime {
-            user: Duration::from_millis(2_500),
-            system: Duration::from_millis(310),
-        };
+        let expected =
+            CpuTime { user: Duration::from_millis(2_500), system: Duration::from_millis(310) };
         assert_eq!(CpuTime::parse(stat), Some(expected));
         assert_eq!(CpuTime::parse("7 (kontiki) S 1"), None);
     }

@@ -85,11 +85,7 @@ pub(super) enum Job {
 impl Pushes {
     /// Leaves the reply of the current command to a job.
     pub(super) fn defer(&mut self, out: &Encoder<'_>, job: Job) {
-        self.deferred.push(Deferred {
-            at: out.len(),
-            protocol: out.protocol(),
-            job,
-        });
+        self.deferred.push(Deferred { at: out.len(), protocol: out.protocol(), job });
     }
 
     pub(super) fn is_subscribed(&self) -> bool {

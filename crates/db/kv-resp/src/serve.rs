@@ -122,10 +122,7 @@ impl RespServer {
             reach: options.reach,
             ..handle.admission().entrance(Speech::Other, NOT_ENCRYPTED)
         };
-        let clients = Clients::new(
-            options.clients_max,
-            handle.admission().connections().clone(),
-        );
+        let clients = Clients::new(options.clients_max, handle.admission().connections().clone());
         let frontend = Arc::new(Frontend {
             handle,
             local_handlers: local_handlers(&commands),
@@ -151,15 +148,9 @@ impl RespServer {
         let activity = frontend.handle.admission().activity();
         activity.register(Arc::<Frontend>::downgrade(&frontend));
         let (stop, stopping) = watch::channel(false);
-        let mut server = Self {
-            frontend: Arc::clone(&frontend),
-            local,
-            stop,
-            threads: Vec::new(),
-        };
-        let load: Arc<[AtomicUsize]> = (0..options.threads.get())
-            .map(|_| AtomicUsize::new(0))
-            .collect();
+        let mut server = Self { frontend: Arc::clone(&frontend), local, stop, threads: Vec::new() };
+        let load: Arc<[AtomicUsize]> =
+            (0..options.threads.get()).map(|_| AtomicUsize::new(0)).collect();
         let mut senders = Vec::new();
         for index in 0..options.threads.get() {
             let (sender, receiver) = mpsc::channel(limits::HANDOFF_MAX);
@@ -172,12 +163,7 @@ impl RespServer {
             };
             server.spawn(index, stopping.clone(), thread.run())?;
         }
-        let acceptor = Acceptor {
-            frontend,
-            load,
-            senders,
-            reach: options.reach,
-        };
+        let acceptor = Acceptor { frontend, load, senders, reach: options.reach };
         server.spawn(options.threads.get(), stopping, acceptor.run(socket))?;
         Ok(server)
     }
@@ -253,9 +239,7 @@ impl Frontend {
 
 impl core::fmt::Debug for Frontend {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.debug_struct("Frontend")
-            .field("clients", &self.clients.len())
-            .finish_non_exhaustive()
+        f.debug_struct("Frontend").field("clients", &self.clients.len()).finish_non_exhaustive()
     }
 }
 
@@ -315,10 +299,7 @@ impl Acceptor {
             .unwrap_or(0);
         self.load[index].fetch_add(1, Ordering::Relaxed);
         let arrived = match stream.into_std() {
-            Ok(stream) => self.senders[index]
-                .send(Arrival { stream, client })
-                .await
-                .is_ok(),
+            Ok(stream) => self.senders[index].send(Arrival { stream, client }).await.is_ok(),
             Err(_) => false,
         };
         if !arrived {

@@ -160,9 +160,7 @@ pub(crate) struct Totals {
 
 impl Stats {
     pub(crate) fn new(threads: usize, commands: usize) -> Self {
-        Self {
-            threads: (0..threads).map(|_| ThreadStats::new(commands)).collect(),
-        }
+        Self { threads: (0..threads).map(|_| ThreadStats::new(commands)).collect() }
     }
 
     /// The counters of a thread, which only that thread may write.

@@ -192,9 +192,7 @@ fn request(
     mut request: BytesMut,
 ) -> Result<core::result::Result<BytesMut, &'static str>> {
     if args.len() == 0 {
-        return Ok(Err(
-            "ERR Please specify at least one argument for this redis lib call",
-        ));
+        return Ok(Err("ERR Please specify at least one argument for this redis lib call"));
     }
     let mut out = Encoder::new(&mut request, Protocol::Resp2);
     out.array(args.len());
@@ -203,9 +201,7 @@ fn request(
             (Value::String(text), _) => out.bulk(&text.as_bytes()),
             (_, Some(number)) => out.bulk(shortest(number).as_bytes()),
             _ => {
-                return Ok(Err(
-                    "ERR Lua redis lib command arguments must be strings or integers",
-                ));
+                return Ok(Err("ERR Lua redis lib command arguments must be strings or integers"));
             }
         }
         args.budget.hold(out.len())?;

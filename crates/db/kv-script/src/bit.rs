@@ -10,11 +10,8 @@ pub(crate) fn register(module: &Module<'_>) -> Result<()> {
     module.add("tobit", |args| bits(args, 1))?;
     module.add("bnot", |args| Ok(!bits(args, 1)?))?;
     module.add("bswap", |args| Ok(bits(args, 1)?.swap_bytes()))?;
-    let folds: [(_, Binary); 3] = [
-        ("band", |a, b| a & b),
-        ("bor", |a, b| a | b),
-        ("bxor", |a, b| a ^ b),
-    ];
+    let folds: [(_, Binary); 3] =
+        [("band", |a, b| a & b), ("bor", |a, b| a | b), ("bxor", |a, b| a ^ b)];
     for (name, operation) in folds {
         module.add(name, move |args| {
             let mut rest = (2..=args.len()).map(|nth| bits(args, nth));
@@ -29,9 +26,7 @@ pub(crate) fn register(module: &Module<'_>) -> Result<()> {
         ("ror", |a, by| a.rotate_right(by.cast_unsigned())),
     ];
     for (name, operation) in shifts {
-        module.add(name, move |args| {
-            Ok(operation(bits(args, 1)?, bits(args, 2)? & 31))
-        })?;
+        module.add(name, move |args| Ok(operation(bits(args, 1)?, bits(args, 2)? & 31)))?;
     }
     module.add("tohex", |args| {
         let digits = if args.len() < 2 { 8 } else { bits(args, 2)? };

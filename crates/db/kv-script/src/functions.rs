@@ -65,10 +65,10 @@ type Parsed<T> = core::result::Result<T, &'static str>;
 fn parse(args: &Args<'_>) -> Parsed<Registered> {
     match (args.len(), args.get(1), args.get(2)) {
         (1, Value::Table(table), _) => parse_table(&table),
-        (1, ..) => Err(
-            "calling redis.register_function with a single argument is only applicable to Lua \
-             table (representing named arguments).",
-        ),
+        (1, ..) => {
+            Err("calling redis.register_function with a single argument is only applicable to Lua \
+             table (representing named arguments).")
+        }
         (2, Value::String(name), Value::Function(callback)) => {
             let name = name.to_string_lossy();
             let info = FunctionInfo::default();

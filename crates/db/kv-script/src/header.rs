@@ -5,13 +5,8 @@
 pub struct Flags(u8);
 
 impl Flags {
-    const NAMES: [&str; 5] = [
-        "no-writes",
-        "allow-oom",
-        "allow-stale",
-        "no-cluster",
-        "allow-cross-slot-keys",
-    ];
+    const NAMES: [&str; 5] =
+        ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
     /// Returns true if the script promises not to write.
     #[must_use]
@@ -45,9 +40,7 @@ pub(crate) fn script(source: &[u8]) -> Result<(Option<Flags>, &[u8]), String> {
     let (line, code) = split(source).ok_or("ERR Invalid script shebang")?;
     let (engine, options) = line.split_once(char::is_whitespace).unwrap_or((&line, ""));
     if engine != "lua" {
-        return Err(format!(
-            "ERR Unexpected engine in script shebang: #!{engine}"
-        ));
+        return Err(format!("ERR Unexpected engine in script shebang: #!{engine}"));
     }
     let mut flags = Flags::default();
     for option in options.split_whitespace() {
@@ -98,7 +91,7 @@ impl<'a> LibraryHeader<'a> {
             };
             if name.replace(value.trim_matches(['"', '\''])).is_some() {
                 return Err(
-                    "ERR Invalid metadata value, name argument was given multiple times".to_owned(),
+                    "ERR Invalid metadata value, name argument was given multiple times".to_owned()
                 );
             }
         }

@@ -52,10 +52,7 @@ impl Script {
     /// Copies and hashes the source.
     #[must_use]
     pub fn new(source: &[u8]) -> Self {
-        Self {
-            sha: sha1_hex(source).into(),
-            source: source.into(),
-        }
+        Self { sha: sha1_hex(source).into(), source: source.into() }
     }
 
     /// The digest by which `EVALSHA` names it.
@@ -155,9 +152,7 @@ impl Interpreter {
     /// The text of the error reply.
     pub fn check(&mut self, script: &Script) -> Result<(), String> {
         let checked = self.guarded(self.budget.limits.time, |state| state.script(script));
-        checked
-            .map_err(|_| "ERR the script is too large to compile")?
-            .map(drop)
+        checked.map_err(|_| "ERR the script is too large to compile")?.map(drop)
     }
 
     /// Runs the top level of a library, and describes the functions that it registers.

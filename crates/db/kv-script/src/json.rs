@@ -58,18 +58,9 @@ const INT_MAX: usize = i32::MAX as usize;
 const SETTINGS: [(&str, &[Setting]); 7] = {
     use Setting::{Integer, Switch};
     [
-        (
-            "encode_max_depth",
-            &[Integer(|it| &mut it.encode_depth_max, 1, INT_MAX)],
-        ),
-        (
-            "decode_max_depth",
-            &[Integer(|it| &mut it.decode_depth_max, 1, INT_MAX)],
-        ),
-        (
-            "encode_number_precision",
-            &[Integer(|it| &mut it.precision, 1, 14)],
-        ),
+        ("encode_max_depth", &[Integer(|it| &mut it.encode_depth_max, 1, INT_MAX)]),
+        ("decode_max_depth", &[Integer(|it| &mut it.decode_depth_max, 1, INT_MAX)]),
+        ("encode_number_precision", &[Integer(|it| &mut it.precision, 1, 14)]),
         (
             "encode_sparse_array",
             &[
@@ -78,18 +69,9 @@ const SETTINGS: [(&str, &[Setting]); 7] = {
                 Integer(|it| &mut it.sparse_safe, 0, INT_MAX),
             ],
         ),
-        (
-            "encode_invalid_numbers",
-            &[Switch(|it| &mut it.encodes_invalid, 3)],
-        ),
-        (
-            "decode_invalid_numbers",
-            &[Switch(|it| &mut it.decodes_invalid, 2)],
-        ),
-        (
-            "encode_keep_buffer",
-            &[Switch(|it| &mut it.keeps_buffer, 2)],
-        ),
+        ("encode_invalid_numbers", &[Switch(|it| &mut it.encodes_invalid, 3)]),
+        ("decode_invalid_numbers", &[Switch(|it| &mut it.decodes_invalid, 2)]),
+        ("encode_keep_buffer", &[Switch(|it| &mut it.keeps_buffer, 2)]),
     ]
 };
 
@@ -111,11 +93,8 @@ pub(crate) fn register(module: &Module<'_>, session: &Rc<Session>) -> Result<()>
         if args.len() != 1 {
             return Err(args.bad(1, "expected 1 argument"));
         }
-        let mut writer = Writer {
-            settings: shared.json.get(),
-            budget: args.budget,
-            out: Vec::new(),
-        };
+        let mut writer =
+            Writer { settings: shared.json.get(), budget: args.budget, out: Vec::new() };
         writer.value(&args.get(1), 0)?;
         args.lua.create_string(writer.out)
     })?;
@@ -184,9 +163,7 @@ impl Writer<'_> {
             (false, 0) => return Err(refusal("number", "must not be NaN or Inf")),
             (false, 2) => self.out.extend(b"null"),
             _ if number.is_nan() => self.out.extend(b"nan"),
-            _ => self
-                .out
-                .extend(general(number, self.settings.precision).bytes()),
+            _ => self.out.extend(general(number, self.settings.precision).bytes()),
         }
         Ok(())
     }
@@ -262,11 +239,7 @@ impl Writer<'_> {
             self.budget.spend(1)?;
             (count, length) = (count + 1, length.max(index));
         }
-        let Settings {
-            sparse_ratio: ratio,
-            sparse_safe: safe,
-            ..
-        } = self.settings;
+        let Settings { sparse_ratio: ratio, sparse_safe: safe, .. } = self.settings;
         let is_sparse = ratio > 0 && length > count.saturating_mul(ratio).max(safe);
         if is_sparse && self.settings.converts_sparse == 0 {
             return Err(refusal("table", "excessively sparse array"));

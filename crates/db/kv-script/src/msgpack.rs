@@ -22,9 +22,7 @@ pub(crate) fn register(module: &Module<'_>) -> Result<()> {
     })?;
     module.add("unpack", |args| unpack(args, 0, 0))?;
     module.add("unpack_one", |args| unpack(args, 1, args.integer_or(2, 0)?))?;
-    module.add("unpack_limit", |args| {
-        unpack(args, args.integer(2)?, args.integer_or(3, 0)?)
-    })
+    module.add("unpack_limit", |args| unpack(args, args.integer(2)?, args.integer_or(3, 0)?))
 }
 
 struct Packer<'a> {

@@ -125,12 +125,7 @@ impl Module<'_> {
         let budget = Rc::clone(self.budget);
         let function = self.lua.create_function(move |lua, values: MultiValue| {
             let budget = &budget;
-            let args = Args {
-                lua,
-                budget,
-                values,
-                name,
-            };
+            let args = Args { lua, budget, values, name };
             function(&args).map_err(|error| match error {
                 Error::RuntimeError(text) => Error::runtime(position(lua) + &text),
                 Error::MemoryError(_) => budget.abort(Abort::Memory),

@@ -3,11 +3,7 @@
 /// Truncates towards zero. Out of range, the result is `i64::MIN`, as Redis's is on x86-64.
 #[expect(clippy::cast_possible_truncation, reason = "the range is checked")]
 pub(crate) fn truncate(number: f64) -> i64 {
-    if number.abs() < -(i64::MIN as f64) {
-        number as i64
-    } else {
-        i64::MIN
-    }
+    if number.abs() < -(i64::MIN as f64) { number as i64 } else { i64::MIN }
 }
 
 /// The number as an integer, if it is one.

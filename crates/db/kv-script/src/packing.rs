@@ -43,11 +43,7 @@ struct Field {
 
 impl<'a> Format<'a> {
     const fn new(rest: &'a [u8]) -> Self {
-        Self {
-            rest,
-            is_big_endian: false,
-            alignment: 1,
-        }
+        Self { rest, is_big_endian: false, alignment: 1 }
     }
 
     /// The next field, which would begin at `offset`.
@@ -75,11 +71,7 @@ impl<'a> Format<'a> {
             let unit = if kind == b'c' { 1 } else { size.max(1) };
             let mask = unit.min(self.alignment) - 1;
             let padding = (mask + 1 - (offset & mask)) & mask;
-            return Ok(Some(Field {
-                kind,
-                size,
-                padding,
-            }));
+            return Ok(Some(Field { kind, size, padding }));
         }
         Ok(None)
     }
@@ -104,11 +96,7 @@ impl<'a> Format<'a> {
     }
 
     fn count(&mut self, default: usize) -> Result<usize> {
-        let length = self
-            .rest
-            .iter()
-            .take_while(|it| it.is_ascii_digit())
-            .count();
+        let length = self.rest.iter().take_while(|it| it.is_ascii_digit()).count();
         let digits = self.rest.split_off(..length).unwrap_or_default();
         if digits.is_empty() {
             return Ok(default);

@@ -34,12 +34,7 @@ impl<'a> Matcher<'a> {
     pub(crate) fn new(subject: &'a [u8], pattern: &'a [u8], budget: &'a Budget) -> Self {
         // In Lua 5.1 a zero byte ends the pattern.
         let pattern = pattern.split(|it| *it == 0).next().unwrap_or_default();
-        Self {
-            subject,
-            pattern,
-            budget,
-            captures: Vec::new(),
-        }
+        Self { subject, pattern, budget, captures: Vec::new() }
     }
 
     /// Matches the pattern at exactly one position.

@@ -79,18 +79,9 @@ impl Sandbox {
         lua.set_named_registry_value("ballast", lua.create_string(ballast)?)?;
         let checked = Rc::clone(&budget);
         let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_CHECK);
-        lua.set_global_hook(triggers, move |_, _| {
-            checked.check().map(|()| VmState::Continue)
-        })?;
+        lua.set_global_hook(triggers, move |_, _| checked.check().map(|()| VmState::Continue))?;
         lua.set_memory_limit(budget.limits.memory_bytes)?;
-        Ok(Self {
-            fields: Fields::new(&lua)?,
-            lua,
-            budget,
-            session,
-            runner,
-            position,
-        })
+        Ok(Self { fields: Fields::new(&lua)?, lua, budget, session, runner, position })
     }
 
     /// Runs code in a protected call.

@@ -71,12 +71,7 @@ fn find(args: &Args<'_>, wants_positions: bool) -> Result<MultiValue> {
     let Some(range) = range else {
         return Ok(MultiValue::from_vec(vec![Value::Nil]));
     };
-    let found = Found {
-        lua: args.lua,
-        subject: &subject,
-        range,
-        captures: &matcher.captures,
-    };
+    let found = Found { lua: args.lua, subject: &subject, range, captures: &matcher.captures };
     let mut values = found.captures(usize::from(!wants_positions))?;
     if wants_positions {
         values.push_front(found.range.end.into_lua(args.lua)?);
@@ -111,12 +106,7 @@ fn iterator(args: &Args<'_>) -> Result<Function> {
                 return Ok(MultiValue::new());
             };
             next.set(range.end + usize::from(range.is_empty()));
-            let found = Found {
-                lua,
-                subject: &subject,
-                range,
-                captures: &matcher.captures,
-            };
+            let found = Found { lua, subject: &subject, range, captures: &matcher.captures };
             found.captures(1)
         },
     )?;

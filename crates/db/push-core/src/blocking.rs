@@ -160,10 +160,7 @@ impl BlockingCommand {
         let Some(nth) = nth.filter(|_| self.wanted != Wanted::Entries) else {
             return self.whole();
         };
-        let mut args: Vec<&[u8]> = self.args[..self.keys.start]
-            .iter()
-            .map(|it| &**it)
-            .collect();
+        let mut args: Vec<&[u8]> = self.args[..self.keys.start].iter().map(|it| &**it).collect();
         if matches!(self.op.name, "blmpop" | "bzmpop") {
             args[2] = b"1";
         }

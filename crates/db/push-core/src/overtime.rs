@@ -25,10 +25,7 @@ pub struct Overtime {
 
 impl Default for Overtime {
     fn default() -> Self {
-        Self {
-            prospect: Prospect::Nothing,
-            was_outnumbered: false,
-        }
+        Self { prospect: Prospect::Nothing, was_outnumbered: false }
     }
 }
 

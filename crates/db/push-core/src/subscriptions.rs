@@ -53,9 +53,7 @@ pub struct Subscriptions<T> {
 
 impl<T> Default for Subscriptions<T> {
     fn default() -> Self {
-        Self {
-            names: Default::default(),
-        }
+        Self { names: Default::default() }
     }
 }
 

@@ -77,26 +77,14 @@ impl WaitQueues {
     /// The empty mirror of a node.
     #[must_use]
     pub const fn new(node: NodeId) -> Self {
-        Self {
-            node,
-            clock: 0,
-            waiters: BTreeMap::new(),
-            queues: BTreeMap::new(),
-        }
+        Self { node, clock: 0, waiters: BTreeMap::new(), queues: BTreeMap::new() }
     }
 
     /// Queues a client of this node behind all known waiters. `now_us` is the wall-clock time,
     /// which orders concurrent arrivals on different nodes.
     pub fn arrive(&mut self, now_us: u64, wanted: Wanted, keys: Vec<Bytes>) -> Ticket {
-        let ticket = Ticket {
-            stamp: now_us.max(self.clock.saturating_add(1)),
-            node: self.node,
-        };
-        self.join(Waiter {
-            ticket,
-            wanted,
-            keys,
-        });
+        let ticket = Ticket { stamp: now_us.max(self.clock.saturating_add(1)), node: self.node };
+        self.join(Waiter { ticket, wanted, keys });
         ticket
     }
 
@@ -188,9 +176,7 @@ impl WaitQueues {
             return false;
         };
         wanted.is_counted()
-            && keys
-                .iter()
-                .any(|key| self.ahead(ticket, wanted, key).next().is_some())
+            && keys.iter().any(|key| self.ahead(ticket, wanted, key).next().is_some())
     }
 
     /// Predicts whether an element will remain for a waiter, given each key's element count.
@@ -217,9 +203,7 @@ impl WaitQueues {
     /// The waiters that are ahead of a ticket in one queue.
     fn ahead(&self, ticket: Ticket, wanted: &Wanted, key: &[u8]) -> impl Iterator<Item = Ticket> {
         let queue = self.queues.get(key).and_then(|it| it.get(wanted));
-        queue
-            .into_iter()
-            .flat_map(move |queue| queue.range(..ticket).copied())
+        queue.into_iter().flat_map(move |queue| queue.range(..ticket).copied())
     }
 
     /// A waiter, if it is queued.

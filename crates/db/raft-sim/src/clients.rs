@@ -56,14 +56,7 @@ impl Served {
 
 impl fmt::Display for Served {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            writes,
-            lease_reads,
-            inherited_reads,
-            quorum_reads,
-            unknown,
-            refused,
-        } = self;
+        let Self { writes, lease_reads, inherited_reads, quorum_reads, unknown, refused } = self;
         write!(
             f,
             "{writes} writes, {lease_reads} lease reads, {inherited_reads} inherited, {quorum_reads} quorum reads, \
@@ -287,9 +280,8 @@ impl Clients {
         };
         cluster.clients.wait(&mut cluster.world, client, pending);
         let Command { number, .. } = command;
-        let asked = cluster.act(target, |node, context| {
-            node.submit(context, number, command.batch())
-        });
+        let asked =
+            cluster.act(target, |node, context| node.submit(context, number, command.batch()));
         if asked.is_none() {
             cluster.clients.refuse(&mut cluster.world, number);
         }
@@ -352,11 +344,8 @@ impl Clients {
     }
 
     fn wait(&mut self, world: &mut RaftWorld, client: usize, pending: Pending) {
-        let timeout = if client < self.writers {
-            self.timeout
-        } else {
-            self.timeout.min(READER_TIMEOUT)
-        };
+        let timeout =
+            if client < self.writers { self.timeout } else { self.timeout.min(READER_TIMEOUT) };
         world.schedule(timeout, Task::GiveUp(client, pending.number));
         self.pending[client] = Some(pending);
     }
@@ -370,9 +359,7 @@ impl Clients {
         let Some(client) = self.client_of(number) else {
             return Ok(());
         };
-        let pending = self.pending[client]
-            .clone()
-            .expect("its number was found there");
+        let pending = self.pending[client].clone().expect("its number was found there");
         let node = world.process(id).expect("it spoke just now");
         let index = node.machine().base.index;
         let value = node.machine().read(pending.key);
@@ -407,10 +394,7 @@ impl Clients {
         let known = u64::from(outcome != Outcome::Unknown);
         let words = [pending.number, u64::from(pending.key), known];
         world.note(NodeId::ZERO, "client", &words, || {
-            format!(
-                "{client} k{} {:?}: {outcome:?}",
-                pending.key, pending.operation
-            )
+            format!("{client} k{} {:?}: {outcome:?}", pending.key, pending.operation)
         });
         world.record_operation(|| {
             let status = match outcome {
@@ -435,9 +419,7 @@ impl Clients {
     }
 
     fn next(&mut self, world: &mut RaftWorld, client: usize) {
-        let think = self
-            .prng
-            .duration(Duration::from_micros(10)..self.think_max);
+        let think = self.prng.duration(Duration::from_micros(10)..self.think_max);
         world.schedule(think, Task::Client(client));
     }
 
@@ -455,10 +437,7 @@ impl Clients {
             0..7 => Operation::Put(value),
             7..9 => Operation::Append(value),
             9 => Operation::Delete,
-            10 => Operation::CompareAndSet {
-                expected: None,
-                value,
-            },
+            10 => Operation::CompareAndSet { expected: None, value },
             _ => {
                 let guess = number.saturating_sub(1 + self.prng.below(8));
                 let expected = Some(Bytes::from(format!("{guess}.")));

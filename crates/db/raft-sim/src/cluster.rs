@@ -82,20 +82,11 @@ impl Cluster {
         };
         let mut world = World::new(seed, world_options);
         let members = Membership::of_voters((0..options.voters).map(node_id));
-        let members = Membership {
-            zones: options.zones.clone(),
-            ..members.with_lease(options.lease_policy)
-        };
-        let base = LogBase {
-            membership: Arc::new(members),
-            ..LogBase::default()
-        };
+        let members =
+            Membership { zones: options.zones.clone(), ..members.with_lease(options.lease_policy) };
+        let base = LogBase { membership: Arc::new(members), ..LogBase::default() };
         for number in 0..options.voters + options.spares {
-            let bootstrap = if number < options.voters {
-                base.clone()
-            } else {
-                LogBase::default()
-            };
+            let bootstrap = if number < options.voters { base.clone() } else { LogBase::default() };
             let config = NodeConfig {
                 raft: options.raft.clone(),
                 group: group_core::Config {
@@ -114,9 +105,7 @@ impl Cluster {
                     .collect(),
             };
             world.add_host(node_id(number), config);
-            world
-                .start(node_id(number))
-                .expect("an empty disk is a fine one");
+            world.start(node_id(number)).expect("an empty disk is a fine one");
         }
         Self {
             world,
@@ -180,9 +169,7 @@ impl Cluster {
         let leaders = self.world.processes().filter(|&(id, node)| {
             node.raft().role() == RoleKind::Leader && self.world.liveness(id) == Liveness::Up
         });
-        leaders
-            .max_by_key(|(_, node)| node.raft().term())
-            .map(|(id, _)| id)
+        leaders.max_by_key(|(_, node)| node.raft().term()).map(|(id, _)| id)
     }
 
     /// The running node that believes it leads the oldest term.
@@ -191,9 +178,7 @@ impl Cluster {
         let leaders = self.world.processes().filter(|&(id, node)| {
             node.raft().role() == RoleKind::Leader && self.world.liveness(id) == Liveness::Up
         });
-        leaders
-            .min_by_key(|(_, node)| node.raft().term())
-            .map(|(id, _)| id)
+        leaders.min_by_key(|(_, node)| node.raft().term()).map(|(id, _)| id)
     }
 
     /// The node that a client contacts: mostly the leader, sometimes a deposed one, sometimes any
@@ -302,11 +287,7 @@ impl Cluster {
             node.raft().check_invariants();
         }
         self.coverage.hear(&outputs);
-        let seen = Seen {
-            id,
-            node,
-            outputs: &outputs,
-        };
+        let seen = Seen { id, node, outputs: &outputs };
         let checked = self.checkers.observe(seen, &View(&self.world));
         let checked = checked.and_then(|()| self.clients.hear(&mut self.world, id, &outputs));
         let checked = checked.and_then(|()| self.users.hear(&mut self.world, &outputs));

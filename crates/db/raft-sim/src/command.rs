@@ -27,16 +27,12 @@ impl Command {
         batch.push(&match &self.operation {
             Operation::Get => kv_core::Command::Get { key },
             Operation::Put(value) => kv_core::Command::Put(Put::new(key, value)),
-            Operation::Append(value) => kv_core::Command::Append {
-                key,
-                value,
-                returning: AppendReturning::NewLength,
-            },
+            Operation::Append(value) => {
+                kv_core::Command::Append { key, value, returning: AppendReturning::NewLength }
+            }
             Operation::Delete => kv_core::Command::Delete { keys: vec![key] },
             Operation::CompareAndSet { expected, value } => kv_core::Command::Put(Put {
-                condition: expected
-                    .as_deref()
-                    .map_or(Condition::IfAbsent, Condition::IfValue),
+                condition: expected.as_deref().map_or(Condition::IfAbsent, Condition::IfValue),
                 ..Put::new(key, value)
             }),
         });

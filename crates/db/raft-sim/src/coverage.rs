@@ -45,10 +45,7 @@ impl Coverage {
         self.done += (changes.count() + outputs.transfers.iter().flatten().count()) as u64;
         for event in &outputs.events {
             match event {
-                Event::RoleChanged {
-                    to: RoleKind::Leader,
-                    ..
-                } => self.elections += 1,
+                Event::RoleChanged { to: RoleKind::Leader, .. } => self.elections += 1,
                 Event::Truncated { .. } => self.truncations += 1,
                 Event::MembershipCommitted { .. } => self.changes += 1,
                 Event::TransferEnded { .. } => self.transfers += 1,

@@ -49,10 +49,7 @@ impl Database {
         replies: Option<&mut Vec<Reply>>,
     ) {
         let mut changes = Recording::default();
-        let mut table = Recorded {
-            table: &mut self.table,
-            changes: &mut changes,
-        };
+        let mut table = Recorded { table: &mut self.table, changes: &mut changes };
         self.machine
             .apply_entry(&mut table, payload, replies)
             .expect("what was proposed can be understood, and a map doesn't fail");

@@ -189,13 +189,7 @@ impl World {
             has_read_leases,
         };
         for at in 0..NODES {
-            let raft = start(
-                options,
-                at,
-                Restored::default(),
-                world.local(options, at),
-                0,
-            );
+            let raft = start(options, at, Restored::default(), world.local(options, at), 0);
             world.nodes.push(Node {
                 raft,
                 hard_state: HardState::default(),
@@ -225,10 +219,7 @@ impl World {
         self.fire(options, 0);
         self.settle_all(options);
         let leader = &self.nodes[0].raft;
-        assert!(
-            leader.readable_now(self.local(options, 0)),
-            "it has a lease"
-        );
+        assert!(leader.readable_now(self.local(options, 0)), "it has a lease");
         let holders = if self.has_read_leases { NODES - 1 } else { 0 };
         assert_eq!(leader.read_lease_holders().len(), holders);
     }
@@ -333,9 +324,7 @@ impl World {
                 let target = Some(id(to));
                 return self.spend(2)
                     && self
-                        .input(options, at, |raft, now| {
-                            raft.transfer_leadership(now, target)
-                        })
+                        .input(options, at, |raft, now| raft.transfer_leadership(now, target))
                         .is_ok();
             }
             Step::Return(_) if !self.spend(2) => return false,
@@ -378,10 +367,7 @@ impl World {
         }
         let restored = Restored {
             hard_state: node.hard_state,
-            last_index: node
-                .entries
-                .last()
-                .map_or(LogIndex::ZERO, |entry| entry.index),
+            last_index: node.entries.last().map_or(LogIndex::ZERO, |entry| entry.index),
             terms,
             memberships,
             ..Restored::default()
@@ -446,12 +432,7 @@ impl World {
     /// Performs a core's outputs, with an instant disk.
     fn pump(&mut self, options: &ExploreOptions, at: usize) {
         let local = self.local(options, at);
-        let Self {
-            nodes,
-            links,
-            known,
-            ..
-        } = self;
+        let Self { nodes, links, known, .. } = self;
         let node = &mut nodes[at];
         node.raft.want_read_lease(self.has_read_leases);
         let place = |id: NodeId| usize::try_from(id.get()).expect("one of three") - 1;
@@ -541,11 +522,7 @@ impl World {
                     ));
                 }
                 *known = found;
-                let count = if owner {
-                    &mut counts.reads
-                } else {
-                    &mut counts.inherited
-                };
+                let count = if owner { &mut counts.reads } else { &mut counts.inherited };
                 *count += 1;
             }
         }
@@ -599,15 +576,8 @@ fn start(
     starts: u64,
 ) -> Raft {
     let members = Membership::of_voters((0..NODES).map(id)).with_lease(options.policy);
-    let base = LogBase {
-        membership: Arc::new(members),
-        ..LogBase::default()
-    };
-    let config = options
-        .config
-        .clone()
-        .validate()
-        .expect("a legal configuration");
+    let base = LogBase { membership: Arc::new(members), ..LogBase::default() };
+    let config = options.config.clone().validate().expect("a legal configuration");
     let restored = Restored { base, ..restored };
     Raft::new(config, id(at), restored, local, at as u64 * 1_000 + starts)
 }
@@ -629,12 +599,6 @@ impl ExploreOptions {
             ..Config::default()
         };
         let drift = i64::from(policy.lease().unwrap_or_default().drift_ppm);
-        Self {
-            policy,
-            config,
-            rates_ppm: [-drift, drift, drift],
-            depth,
-            budget: [1, 1, 1, 2],
-        }
+        Self { policy, config, rates_ppm: [-drift, drift, drift], depth, budget: [1, 1, 1, 2] }
     }
 }

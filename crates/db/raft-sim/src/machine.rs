@@ -24,11 +24,7 @@ impl Machine {
     /// The state before anything was applied.
     #[must_use]
     pub fn new(base: LogBase) -> Self {
-        Self {
-            database: Database::new(base.index),
-            base,
-            chain: 0,
-        }
+        Self { database: Database::new(base.index), base, chain: 0 }
     }
 
     /// Plants a bug in the database.
@@ -99,16 +95,8 @@ impl Machine {
         let membership = decode_membership(&mut cursor)?;
         let database = Database::decode(cursor.0, index)?;
         let membership = Arc::new(membership);
-        let base = LogBase {
-            index,
-            term,
-            membership,
-        };
-        Some(Self {
-            base,
-            chain,
-            database,
-        })
+        let base = LogBase { index, term, membership };
+        Some(Self { base, chain, database })
     }
 }
 
@@ -149,21 +137,13 @@ pub(crate) fn payload_hash(payload: &raft::Payload) -> u64 {
             mix(6, hash(&raft::wire::payload_bytes(payload)))
         }
         raft::Payload::Membership(membership) => {
-            let sets = [
-                &membership.voters,
-                &membership.outgoing,
-                &membership.learners,
-            ];
+            let sets = [&membership.voters, &membership.outgoing, &membership.learners];
             let lease = membership.lease.lease();
             let length = lease.map_or(0, |lease| u64::from(lease.duration.subsec_nanos()));
-            let seed = if membership.lease == raft::LeasePolicy::Promised {
-                2
-            } else {
-                mix(5, length)
-            };
+            let seed =
+                if membership.lease == raft::LeasePolicy::Promised { 2 } else { mix(5, length) };
             sets.iter().fold(seed, |outer, set| {
-                set.iter()
-                    .fold(mix(outer, 3), |inner, id| mix(inner, id.get()))
+                set.iter().fold(mix(outer, 3), |inner, id| mix(inner, id.get()))
             })
         }
         raft::Payload::Data(data) => mix(4, hash(data)),
@@ -190,11 +170,7 @@ mod tests {
             },
         ];
         for (number, operation) in (1..).zip(operations) {
-            let command = Command {
-                number,
-                key: 7,
-                operation,
-            };
+            let command = Command { number, key: 7, operation };
             let payload = command.encode();
             assert_eq!(Command::number_of(&payload), Some(number));
             assert!(numbers(&payload).eq([number]));

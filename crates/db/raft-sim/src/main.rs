@@ -42,10 +42,7 @@ fn main() -> Result<ExitCode, String> {
         && flag == "--explore"
     {
         let depth = depth.parse().map_err(|_| "--explore needs a number")?;
-        let lease = Lease {
-            duration: Duration::from_secs(1),
-            drift_ppm: 500,
-        };
+        let lease = Lease { duration: Duration::from_secs(1), drift_ppm: 500 };
         let options = ExploreOptions::new(LeasePolicy::Log(lease, LeaseClock::Drift), depth);
         println!("{:?}", explore_read_leases(&options)?);
         return Ok(ExitCode::SUCCESS);

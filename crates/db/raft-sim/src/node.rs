@@ -145,13 +145,9 @@ impl RaftNode {
             // Now and then the system reports no bound, for a second and a half.
             let unsure = (nanos / 1_500_000_000 + context.id.get() * 3).is_multiple_of(7);
             let skewed = error * (nanos / 10_000_000 % 3) / 2;
-            let reading = TrueTime {
-                earliest: nanos - error + skewed.min(error),
-                latest: nanos + skewed,
-            };
-            self.group
-                .raft
-                .on_true_time(now, (!unsure).then_some(reading));
+            let reading =
+                TrueTime { earliest: nanos - error + skewed.min(error), latest: nanos + skewed };
+            self.group.raft.on_true_time(now, (!unsure).then_some(reading));
         }
         disrupted
     }
@@ -161,11 +157,7 @@ impl RaftNode {
         if self.installing || self.batch.snapshot.is_some() {
             return;
         }
-        if self
-            .snapshots
-            .write(context.disk, &self.group.host.machine)
-            .is_err()
-        {
+        if self.snapshots.write(context.disk, &self.group.host.machine).is_err() {
             context.abort("the disk is full");
             return;
         }
@@ -231,23 +223,14 @@ impl RaftNode {
         let Ok(()) = self.group.apply(committed, || context.now);
         let index = self.group.host.machine.base.index;
         let term = self.group.host.machine.base.term;
-        context.trace(
-            "apply",
-            &[index.get(), term.get(), self.group.host.machine.chain],
-            || format!("{index} {term}"),
-        );
+        context.trace("apply", &[index.get(), term.get(), self.group.host.machine.chain], || {
+            format!("{index} {term}")
+        });
         let since = index.distance_from(self.snapshots.index());
-        if self
-            .config
-            .snapshot_every
-            .is_some_and(|every| since >= every)
+        if self.config.snapshot_every.is_some_and(|every| since >= every)
             && self.batch.snapshot.is_none()
         {
-            if self
-                .snapshots
-                .write(context.disk, &self.group.host.machine)
-                .is_err()
-            {
+            if self.snapshots.write(context.disk, &self.group.host.machine).is_err() {
                 context.abort("the disk is full");
                 return;
             }
@@ -259,17 +242,10 @@ impl RaftNode {
     fn on_snapshot_action(&mut self, context: &mut NodeContext<'_>, action: raft::SnapshotAction) {
         let now = context.now;
         match action {
-            raft::SnapshotAction::ReadChunk {
-                to,
-                snapshot,
-                offset,
-                bytes_max,
-                ..
-            } => {
+            raft::SnapshotAction::ReadChunk { to, snapshot, offset, bytes_max, .. } => {
                 let wanted = (snapshot, offset, bytes_max);
                 if let Some(chunk) =
-                    self.snapshots
-                        .read(context, &self.group.host.machine, to, wanted)
+                    self.snapshots.read(context, &self.group.host.machine, to, wanted)
                 {
                     self.group.raft.on_snapshot_chunk_read(now, chunk);
                 } else {
@@ -278,16 +254,9 @@ impl RaftNode {
                 }
             }
             raft::SnapshotAction::Release { to, snapshot } => self.snapshots.release(to, snapshot),
-            raft::SnapshotAction::StoreChunk {
-                snapshot,
-                offset,
-                data,
-                ..
-            } => {
+            raft::SnapshotAction::StoreChunk { snapshot, offset, data, .. } => {
                 if let Some(held) = self.snapshots.store(snapshot, offset, &data) {
-                    self.group
-                        .raft
-                        .on_snapshot_chunk_stored(now, snapshot, held);
+                    self.group.raft.on_snapshot_chunk_stored(now, snapshot, held);
                 } else {
                     let failure = raft::SnapshotFailure::Receive { snapshot };
                     self.group.raft.on_snapshot_failed(now, failure);
@@ -327,9 +296,7 @@ impl RaftNode {
             self.store.trim(context.disk);
         }
         for persist in batch.persists {
-            self.group
-                .raft
-                .on_persisted(context.now, persist.into_durable());
+            self.group.raft.on_persisted(context.now, persist.into_durable());
         }
         if let Some((snapshot, machine)) = batch.install {
             self.installing = false;
@@ -350,9 +317,7 @@ impl RaftNode {
                 return;
             }
             let (index, term) = (base.index, base.term);
-            context.trace("compact", &[index.get(), term.get()], || {
-                format!("{index} {term}")
-            });
+            context.trace("compact", &[index.get(), term.get()], || format!("{index} {term}"));
             context.narrate(sim::replay::Topic::Detail, || {
                 format!("compacts its log up to index {}", index.get())
             });
@@ -373,16 +338,12 @@ impl Process for RaftNode {
         machine.plant(config.planted);
         if machine.base.index < store.base().index {
             let (log, snapshot) = (store.base().index, machine.base.index);
-            return Err(format!(
-                "the log begins at {log}, the snapshot ends at {snapshot}"
-            ));
+            return Err(format!("the log begins at {log}, the snapshot ends at {snapshot}"));
         }
         let mut batch = Batch::default();
         if store.term_at(machine.base.index) != Some(machine.base.term) {
             // The node crashed after installing a snapshot, but before writing the log's new base.
-            store
-                .replace(context.disk, &machine.base)
-                .map_err(|error| error.to_string())?;
+            store.replace(context.disk, &machine.base).map_err(|error| error.to_string())?;
             batch.trims = true;
             batch.any = true;
         }
@@ -395,11 +356,7 @@ impl Process for RaftNode {
             applied: machine.base.index,
             committed: machine.base.index,
         };
-        let valid = config
-            .raft
-            .clone()
-            .validate()
-            .map_err(|error| error.to_string())?;
+        let valid = config.raft.clone().validate().map_err(|error| error.to_string())?;
         let seed = context.prng.next_u64();
         let raft = Raft::new(valid, context.id, restored, context.now, seed);
         let host = SimHost::new(machine, context);
@@ -463,14 +420,9 @@ impl Process for RaftNode {
     }
 
     fn timeout(&self) -> Option<Instant> {
-        let work = self
-            .work_at
-            .filter(|_| !self.work.is_empty() && !self.installing);
+        let work = self.work_at.filter(|_| !self.work.is_empty() && !self.installing);
         let heartbeat = self.heartbeats.as_ref().map(NodeHeartbeats::poll_timeout);
-        [self.timer_at, self.readers_at, work, heartbeat]
-            .into_iter()
-            .flatten()
-            .min()
+        [self.timer_at, self.readers_at, work, heartbeat].into_iter().flatten().min()
     }
 
     fn view(&self) -> sim::replay::View {

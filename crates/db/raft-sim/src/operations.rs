@@ -33,9 +33,7 @@ pub fn begin(cluster: &mut Cluster, step: &PlanStep, leader: Option<NodeId>) -> 
 fn operate(cluster: &mut Cluster, leader: NodeId, kind: &str, draw: u64) {
     match kind {
         "transfer" => {
-            let to = (!draw.is_multiple_of(3))
-                .then(|| pick(&hosts(cluster), draw / 3))
-                .flatten();
+            let to = (!draw.is_multiple_of(3)).then(|| pick(&hosts(cluster), draw / 3)).flatten();
             // A refusal is a valid outcome.
             if cluster.act(leader, |node, context| node.transfer(context, to)) == Some(true) {
                 let text = || "starts a leadership transfer".to_owned();
@@ -97,10 +95,7 @@ fn draw_zone_change(cluster: &Cluster, draw: u64) -> Option<ZoneChange> {
         0 => ZoneChange::Prefer(vec![zone]),
         1 => ZoneChange::Prefer(Vec::new()),
         2 => ZoneChange::Commit(u8::try_from(draw / 4 % 3).ok()?),
-        _ => ZoneChange::Home {
-            id: pick(&hosts(cluster), draw / 16)?,
-            zone,
-        },
+        _ => ZoneChange::Home { id: pick(&hosts(cluster), draw / 16)?, zone },
     })
 }
 
@@ -110,10 +105,8 @@ fn wipe(cluster: &mut Cluster, leader: NodeId, draw: u64) {
         return;
     };
     let members = node.raft().membership().members();
-    let outside: Vec<NodeId> = hosts(cluster)
-        .into_iter()
-        .filter(|id| !members.contains(id))
-        .collect();
+    let outside: Vec<NodeId> =
+        hosts(cluster).into_iter().filter(|id| !members.contains(id)).collect();
     let Some(id) = pick(&outside, draw) else {
         return;
     };
@@ -146,10 +139,8 @@ fn draw_change(
     let list = |set: &BTreeSet<NodeId>| set.iter().copied().collect::<Vec<_>>();
     Some(match kind {
         "learner" => {
-            let outside: Vec<NodeId> = hosts(cluster)
-                .into_iter()
-                .filter(|id| !membership.contains(*id))
-                .collect();
+            let outside: Vec<NodeId> =
+                hosts(cluster).into_iter().filter(|id| !membership.contains(*id)).collect();
             MembershipChange::AddLearner(pick(&outside, draw)?)
         }
         "promote" => MembershipChange::Promote(pick(&list(&membership.learners), draw)?),
@@ -158,9 +149,7 @@ fn draw_change(
         _ => {
             let hosts = hosts(cluster);
             let chosen = |bits: u64| {
-                let picked = (0..)
-                    .zip(&hosts)
-                    .filter(move |(bit, _)| bits >> bit & 1 == 1);
+                let picked = (0..).zip(&hosts).filter(move |(bit, _)| bits >> bit & 1 == 1);
                 picked.map(|(_, &id)| id).collect::<BTreeSet<_>>()
             };
             let mut voters = chosen(draw);

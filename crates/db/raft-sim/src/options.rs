@@ -110,12 +110,8 @@ impl Options {
     pub fn draw(seed: u64) -> Self {
         let mut prng = Prng::from_seed(seed ^ 0x0b71_0415);
         let raft = Config::swarm(&mut prng);
-        let (old_kinds, _) = SYSTEM_KINDS
-            .split_last_chunk::<2>()
-            .expect("there are more");
-        let mut weights = Weights::swarm(&mut prng, old_kinds)
-            .and(LEASE, 0)
-            .and(ZONE, 0);
+        let (old_kinds, _) = SYSTEM_KINDS.split_last_chunk::<2>().expect("there are more");
+        let mut weights = Weights::swarm(&mut prng, old_kinds).and(LEASE, 0).and(ZONE, 0);
         let changes_members = prng.chance(1, 2);
         if !changes_members {
             weights = same_members(weights);
@@ -138,11 +134,7 @@ impl Options {
         let timeout = raft.election_timeout_max;
         let mut options = Self {
             voters: *prng.choose(&sizes).expect("not empty"),
-            spares: if changes_members {
-                1 + prng.below(3)
-            } else {
-                0
-            },
+            spares: if changes_members { 1 + prng.below(3) } else { 0 },
             group: draw_group(seed),
             network: draw_network(&mut prng),
             disk: draw_disk(&mut prng),
@@ -197,21 +189,13 @@ impl Options {
         options.set_timeouts(min, min * 3 / 2 + Duration::from_millis(20));
         let drift_ppm = u32::try_from(prng.below(20_000)).expect("below 2^32");
         options.drift_ppm_max = drift_ppm;
-        let promise = Lease {
-            duration: min,
-            drift_ppm,
-        };
-        options.raft.lease = prng.chance(1, 2).then(|| Lease {
-            duration: promise.shortened(min),
-            drift_ppm,
-        });
+        let promise = Lease { duration: min, drift_ppm };
+        options.raft.lease =
+            prng.chance(1, 2).then(|| Lease { duration: promise.shortened(min), drift_ppm });
         options.lease_policy = draw_policy(prng.next_u64(), min, drift_ppm);
-        options.true_time = prng
-            .chance(1, 3)
-            .then(|| prng.duration(Duration::ZERO..Duration::from_millis(30)));
-        options.voters = *prng
-            .choose(&[1, 2, 3, 3, 3, 3, 4, 5, 5])
-            .expect("not empty");
+        options.true_time =
+            prng.chance(1, 3).then(|| prng.duration(Duration::ZERO..Duration::from_millis(30)));
+        options.voters = *prng.choose(&[1, 2, 3, 3, 3, 3, 4, 5, 5]).expect("not empty");
         options.clients = 2 + prng.below(5);
         options.readers = 1 + prng.below(3);
         options.keys = 1 + u8::try_from(prng.below(5)).expect("below 5");
@@ -227,11 +211,7 @@ impl Options {
             }
         }
         let sometimes = |prng: &mut Prng, of| {
-            if prng.chance(1, of) {
-                1 << prng.below(3)
-            } else {
-                0
-            }
+            if prng.chance(1, of) { 1 << prng.below(3) } else { 0 }
         };
         weights = weights.with("clock-jump", sometimes(&mut prng, 3));
         options.weights = weights.with(LEASE, sometimes(&mut prng, 3));
@@ -256,10 +236,8 @@ impl Options {
         options.safety = Duration::from_secs(10);
         options.liveness += Duration::from_secs(40);
         let weights = options.weights.clone().with("bit-flip", 0);
-        options.weights = weights
-            .with("crash", 4)
-            .with("isolate", 1 << prng.below(3))
-            .with(ZONE, prng.below(3));
+        options.weights =
+            weights.with("crash", 4).with("isolate", 1 << prng.below(3)).with(ZONE, prng.below(3));
         let names = &ZONES[..usize::try_from(prng.range(2..4)).expect("two or three")];
         let home = |number: u64| names[usize::try_from(number).expect("few") % names.len()];
         let zone = |name: &str| name.parse().expect("the name of a zone");
@@ -267,11 +245,7 @@ impl Options {
             homes: (0..options.voters)
                 .map(|number| (node_id(number), zone(home(number))))
                 .collect(),
-            preferred: if prng.chance(1, 2) {
-                vec![zone(names[0])]
-            } else {
-                Vec::new()
-            },
+            preferred: if prng.chance(1, 2) { vec![zone(names[0])] } else { Vec::new() },
             commit: if prng.chance(1, 2) { 2 } else { 0 },
         };
         options
@@ -298,9 +272,8 @@ impl Options {
         options.patience = min;
         options.safety = Duration::from_secs(10);
         let weights = options.weights.clone().with("bit-flip", 0);
-        options.weights = weights
-            .with("crash", 1 << prng.below(4))
-            .with("crash-all", prng.below(3));
+        options.weights =
+            weights.with("crash", 1 << prng.below(4)).with("crash-all", prng.below(3));
         options
     }
 
@@ -350,11 +323,8 @@ impl Options {
         self.read_percent = prng.range(80..100);
         self.fault_gap = min / 2;
         let weights = self.weights.clone().with("clock-jump", 0);
-        self.weights = weights
-            .with("transfer", 4)
-            .with("deafen", 4)
-            .with("bridge", 2)
-            .with("crash", 2);
+        self.weights =
+            weights.with("transfer", 4).with("deafen", 4).with("bridge", 2).with("crash", 2);
     }
 
     /// Membership changes as fast as possible, with frequent leader changes.
@@ -386,9 +356,7 @@ impl Options {
 /// No membership changes.
 fn same_members(weights: Weights) -> Weights {
     let kinds = ["learner", "promote", "demote", "remove", "replace"];
-    kinds
-        .iter()
-        .fold(weights, |weights, kind| weights.with(kind, 0))
+    kinds.iter().fold(weights, |weights, kind| weights.with(kind, 0))
 }
 
 /// Each setting has its production value, or one that has an effect with few clients.
@@ -427,11 +395,7 @@ fn draw_network(prng: &mut Prng) -> NetworkOptions {
         },
     };
     let mut maybe = |chance: u64, max: u64| {
-        if prng.chance(chance, 10) {
-            1 + prng.below(max)
-        } else {
-            0
-        }
+        if prng.chance(chance, 10) { 1 + prng.below(max) } else { 0 }
     };
     let loss_per_mille = maybe(5, 120);
     let duplicate_per_mille = maybe(4, 100);
@@ -465,10 +429,7 @@ pub fn draw_policy(draw: u64, election: Duration, drift_ppm: u32) -> LeasePolicy
     let mut prng = Prng::from_seed(draw);
     let duration = prng.duration(election / 2..election * 8);
     let duration = duration.max(Duration::from_millis(10));
-    let lease = Lease {
-        duration,
-        drift_ppm,
-    };
+    let lease = Lease { duration, drift_ppm };
     match prng.below(12) {
         0 => LeasePolicy::Promised,
         1 => LeasePolicy::Off,
@@ -500,16 +461,8 @@ impl fmt::Display for Options {
         writeln!(f, "  faults every {fault_gap:?}: {weights}")?;
         writeln!(f, "  snapshot every {snapshot_every:?}, lag {lag_max:?}")?;
         writeln!(f, "  network {:?}", self.network)?;
-        writeln!(
-            f,
-            "  disk {:?}, drift {} ppm",
-            self.disk, self.drift_ppm_max
-        )?;
-        writeln!(
-            f,
-            "  {:?}, true time {:?}",
-            self.lease_policy, self.true_time
-        )?;
+        writeln!(f, "  disk {:?}, drift {} ppm", self.disk, self.drift_ppm_max)?;
+        writeln!(f, "  {:?}, true time {:?}", self.lease_policy, self.true_time)?;
         writeln!(f, "  {:?}", self.zones)?;
         writeln!(f, "  {:?}", self.group)?;
         write!(f, "  {:?}", self.raft)

@@ -20,10 +20,8 @@ impl Options {
         let mut options = Self::draw_leases(seed);
         let mut prng = Prng::from_seed(seed ^ 0x0e7e_4777);
         let min = options.raft.election_timeout_min;
-        let lease = Lease {
-            duration: prng.duration(min..min * 8),
-            drift_ppm: options.drift_ppm_max,
-        };
+        let lease =
+            Lease { duration: prng.duration(min..min * 8), drift_ppm: options.drift_ppm_max };
         let clock = match options.true_time {
             Some(_) if prng.chance(1, 2) => LeaseClock::Interval,
             _ => LeaseClock::Drift,

@@ -23,23 +23,14 @@ use crate::options::GROUP;
 /// The region of each member, from the first.
 const HOMES: [usize; 5] = [0, 0, 0, 1, 2];
 /// Round trips between regions, in microseconds.
-const ROUND_TRIPS_US: [[u64; 3]; 3] = [
-    [200, 30_000, 100_000],
-    [30_000, 200, 100_000],
-    [100_000, 100_000, 200],
-];
+const ROUND_TRIPS_US: [[u64; 3]; 3] =
+    [[200, 30_000, 100_000], [30_000, 200, 100_000], [100_000, 100_000, 200]];
 /// One member per region, with its round-trip time to the nearest majority: 0.2, 30 and 100 ms.
-pub const PLACES: [(NodeId, f64); 3] = [
-    (NodeId::new(1), 0.2),
-    (NodeId::new(4), 30.0),
-    (NodeId::new(5), 100.0),
-];
+pub const PLACES: [(NodeId, f64); 3] =
+    [(NodeId::new(1), 0.2), (NodeId::new(4), 30.0), (NodeId::new(5), 100.0)];
 
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
-const LEASE: Lease = Lease {
-    duration: Duration::from_secs(2),
-    drift_ppm: 500,
-};
+const LEASE: Lease = Lease { duration: Duration::from_secs(2), drift_ppm: 500 };
 const KEYS: u64 = 10_000;
 /// A client's time from one reply to its next request.
 const CLIENT_TURN: Duration = Duration::from_micros(200);
@@ -134,10 +125,7 @@ impl Regions {
     fn new(policy: LeasePolicy, leader: NodeId) -> Self {
         let options = WorldOptions {
             network: NetworkOptions {
-                delay: Delay::Uniform {
-                    min: Duration::ZERO,
-                    max: Duration::from_micros(20),
-                },
+                delay: Delay::Uniform { min: Duration::ZERO, max: Duration::from_micros(20) },
                 ..NetworkOptions::RELIABLE
             },
             disk: DiskOptions::QUICK,
@@ -206,15 +194,11 @@ impl Regions {
     fn leader(&self) -> Option<NodeId> {
         let leads = |(_, node): &(NodeId, &RaftNode)| node.raft().role() == RoleKind::Leader;
         let leaders = self.world.processes().filter(leads);
-        leaders
-            .max_by_key(|(_, node)| node.raft().term())
-            .map(|(id, _)| id)
+        leaders.max_by_key(|(_, node)| node.raft().term()).map(|(id, _)| id)
     }
 
     fn act<R>(&mut self, id: NodeId, action: impl FnOnce(&mut Raft, Instant) -> R) -> Option<R> {
-        let result = self
-            .world
-            .act(id, |node, context| node.input(context, action));
+        let result = self.world.act(id, |node, context| node.input(context, action));
         self.hear(id);
         result
     }
@@ -222,9 +206,7 @@ impl Regions {
     /// Collects a node's replies.
     fn hear(&mut self, id: NodeId) {
         let outputs = self.world.act(id, |node, _| node.take_outputs());
-        let Outputs {
-            applied, events, ..
-        } = outputs.unwrap_or_default();
+        let Outputs { applied, events, .. } = outputs.unwrap_or_default();
         let at = self.world.now();
         let mut answered = Vec::new();
         for entry in applied.into_iter().map(|applied| applied.entry) {
@@ -270,12 +252,7 @@ impl Regions {
     fn call(&mut self, client: usize, write: bool, to: NodeId) -> bool {
         let key = self.prng.below(KEYS).to_le_bytes();
         let since = self.world.now();
-        let call = Call {
-            client,
-            write,
-            since,
-            to,
-        };
+        let call = Call { client, write, since, to };
         if write {
             let data = Bytes::copy_from_slice(&key);
             let proposed = self.act(to, |raft, now| raft.propose(now, data));
@@ -305,10 +282,7 @@ fn config() -> Config {
     Config {
         election_timeout_min: ELECTION_TIMEOUT,
         election_timeout_max: ELECTION_TIMEOUT * 2,
-        lease: Some(Lease {
-            duration: ELECTION_TIMEOUT * 9 / 10,
-            ..Lease::default()
-        }),
+        lease: Some(Lease { duration: ELECTION_TIMEOUT * 9 / 10, ..Lease::default() }),
         ..Config::default()
     }
 }
@@ -336,16 +310,10 @@ pub fn latencies(policy: LeasePolicy, leader: NodeId) -> Latencies {
     }
     regions.run_for(Duration::from_secs(1));
     let took = |write| {
-        let answers = regions
-            .answers
-            .iter()
-            .filter(move |it| it.call.write == write);
+        let answers = regions.answers.iter().filter(move |it| it.call.write == write);
         answers.map(|it| it.at.since(it.call.since)).collect()
     };
-    Latencies {
-        reads: took(false),
-        writes: took(true),
-    }
+    Latencies { reads: took(false), writes: took(true) }
 }
 
 /// The writes per second of closed-loop `clients`, nine in ten of whose operations are reads.
@@ -404,10 +372,7 @@ pub fn failover(policy: LeasePolicy) -> Failover {
         let mut series = vec![0; buckets];
         for answer in regions.answers.iter().filter(|it| it.call.write == write) {
             let bucket = answer.at.since(began).as_nanos() / BUCKET.as_nanos();
-            if let Some(count) = usize::try_from(bucket)
-                .ok()
-                .and_then(|at| series.get_mut(at))
-            {
+            if let Some(count) = usize::try_from(bucket).ok().and_then(|at| series.get_mut(at)) {
                 *count += 1;
             }
         }

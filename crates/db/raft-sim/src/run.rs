@@ -133,12 +133,7 @@ pub fn run(seed: u64, options: &Options) -> Result<Summary, Box<Failure>> {
 #[must_use]
 pub fn draw_plan(seed: u64, options: &Options) -> Plan {
     let mut prng = Prng::from_seed(seed ^ 0x0009_1a17);
-    Plan::draw(
-        &mut prng,
-        &options.weights,
-        options.safety,
-        options.fault_gap,
-    )
+    Plan::draw(&mut prng, &options.weights, options.safety, options.fault_gap)
 }
 
 /// Runs a seed with given options and faults.
@@ -167,9 +162,7 @@ pub fn run_plan(
         }
         Err(violation) => violation,
     };
-    let arguments = options
-        .steps_max
-        .map_or_else(String::new, |steps| format!(" --steps {steps}"));
+    let arguments = options.steps_max.map_or_else(String::new, |steps| format!(" --steps {steps}"));
     Err(Box::new(Failure {
         system: "raft",
         seed,
@@ -218,9 +211,7 @@ fn heal(cluster: &mut Cluster, options: &Options) -> Result<Duration, Violation>
     let rotten = cluster.rotten().to_vec();
     let mut left_out: Vec<NodeId> = Vec::new();
     if options.heal_quorum_only {
-        let sound = (0..options.voters)
-            .map(node_id)
-            .filter(|id| !rotten.contains(id));
+        let sound = (0..options.voters).map(node_id).filter(|id| !rotten.contains(id));
         left_out.extend(sound.take(usize::try_from(spare_failures).unwrap_or(0)));
     }
     cluster.world.narrate(Topic::Story, None, || {
@@ -255,11 +246,8 @@ fn heal(cluster: &mut Cluster, options: &Options) -> Result<Duration, Violation>
             )
         })
         .collect();
-    let detail = format!(
-        "not converged {:?} after healing: {}",
-        options.liveness,
-        states.join("; ")
-    );
+    let detail =
+        format!("not converged {:?} after healing: {}", options.liveness, states.join("; "));
     Err(Violation::new("liveness", detail))
 }
 
@@ -288,11 +276,7 @@ fn converged(cluster: &Cluster, probe: Option<Probe>) -> bool {
     let (Some((index, _)), Some(leader)) = (probe, cluster.leader()) else {
         return false;
     };
-    let Some(raft) = cluster
-        .world
-        .process(leader)
-        .map(crate::node::RaftNode::raft)
-    else {
+    let Some(raft) = cluster.world.process(leader).map(crate::node::RaftNode::raft) else {
         return false;
     };
     let members = raft.membership().members();
@@ -300,9 +284,6 @@ fn converged(cluster: &Cluster, probe: Option<Probe>) -> bool {
         && raft.role() == RoleKind::Leader
         && members.iter().all(|&member| {
             cluster.world.liveness(member) == Liveness::Down
-                || cluster
-                    .world
-                    .process(member)
-                    .is_some_and(|node| node.raft().applied() >= index)
+                || cluster.world.process(member).is_some_and(|node| node.raft().applied() >= index)
         })
 }

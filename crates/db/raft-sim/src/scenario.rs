@@ -48,10 +48,7 @@ impl Scenario {
             election_timeout_min: Duration::from_millis(400),
             election_timeout_max: Duration::from_millis(800),
             heartbeat_interval: Duration::from_millis(100),
-            lease: Some(Lease {
-                duration: Duration::from_millis(300),
-                drift_ppm: 500,
-            }),
+            lease: Some(Lease { duration: Duration::from_millis(300), drift_ppm: 500 }),
             ..Config::default()
         };
         let base = Options::draw(0);
@@ -161,11 +158,7 @@ impl Scenario {
             .into_iter()
             .filter_map(|id| Some(self.cluster.world.process(id)?.raft().term()))
             .collect();
-        assert_eq!(
-            terms.len(),
-            1,
-            "the servers are in several terms: {terms:?}"
-        );
+        assert_eq!(terms.len(), 1, "the servers are in several terms: {terms:?}");
         terms.first().copied().unwrap_or_default()
     }
 
@@ -222,20 +215,15 @@ impl Scenario {
     /// Proposes bytes at a server. Returns their log position, if it leads.
     pub fn propose(&mut self, id: NodeId, bytes: &Bytes) -> Option<(LogIndex, Term)> {
         let bytes = bytes.clone();
-        let proposed = self
-            .cluster
-            .act(id, |node, context| node.propose_bytes(context, bytes))?;
+        let proposed = self.cluster.act(id, |node, context| node.propose_bytes(context, bytes))?;
         proposed.map(|proposed| (proposed.index, proposed.term))
     }
 
     /// How many servers have applied an index, and the bytes there.
     #[must_use]
     pub fn committed(&self, index: LogIndex) -> (usize, Option<Bytes>) {
-        let applied = self
-            .cluster
-            .world
-            .processes()
-            .filter(|(_, node)| node.machine().base.index >= index);
+        let applied =
+            self.cluster.world.processes().filter(|(_, node)| node.machine().base.index >= index);
         let entry = self.cluster.checkers.applied(index);
         (applied.count(), entry.and_then(|entry| entry.data.clone()))
     }

@@ -44,9 +44,7 @@ impl Snapshots {
             Some(Machine::decode(bytes).ok_or("the snapshot is damaged")?)
         };
         Ok(Self {
-            index: stored
-                .as_ref()
-                .map_or(bootstrap.index, |machine| machine.base.index),
+            index: stored.as_ref().map_or(bootstrap.index, |machine| machine.base.index),
             stored,
             sending: BTreeMap::new(),
             receiving: None,
@@ -60,10 +58,7 @@ impl Snapshots {
     ///
     /// Currently never.
     pub fn machine(&self, bootstrap: &LogBase) -> Result<Machine, String> {
-        Ok(self
-            .stored
-            .clone()
-            .unwrap_or_else(|| Machine::new(bootstrap.clone())))
+        Ok(self.stored.clone().unwrap_or_else(|| Machine::new(bootstrap.clone())))
     }
 
     /// Replaces the file, without a sync.
@@ -94,11 +89,7 @@ impl Snapshots {
         if snapshot.is_none() {
             self.count += 1;
             let id = SnapshotId(context.id.get() << 56 | self.count);
-            let sending = Sending {
-                id,
-                index: machine.base.index,
-                bytes: machine.encode(),
-            };
+            let sending = Sending { id, index: machine.base.index, bytes: machine.encode() };
             self.sending.insert(to, sending);
         }
         let sending = self.sending.get(&to)?;
@@ -122,11 +113,7 @@ impl Snapshots {
 
     /// Releases a snapshot that a follower no longer needs.
     pub fn release(&mut self, to: NodeId, snapshot: SnapshotId) {
-        if self
-            .sending
-            .get(&to)
-            .is_some_and(|sending| sending.id == snapshot)
-        {
+        if self.sending.get(&to).is_some_and(|sending| sending.id == snapshot) {
             self.sending.remove(&to);
         }
     }
@@ -152,11 +139,7 @@ impl Snapshots {
 
     /// Discards the received chunks.
     pub fn discard(&mut self, snapshot: SnapshotId) {
-        if self
-            .receiving
-            .as_ref()
-            .is_some_and(|(id, _)| *id == snapshot)
-        {
+        if self.receiving.as_ref().is_some_and(|(id, _)| *id == snapshot) {
             self.receiving = None;
         }
     }

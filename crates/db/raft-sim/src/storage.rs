@@ -91,9 +91,7 @@ impl LogStore {
             .filter_map(|offset| Record::parse(&bytes[offset..]))
             .find(|record| record.synced > torn_at);
         if evidence.is_some() {
-            return Err(format!(
-                "the log is damaged at offset {torn_at}, where it was durable"
-            ));
+            return Err(format!("the log is damaged at offset {torn_at}, where it was durable"));
         }
         store.chain = chained.unwrap_or(0);
         store.synced = torn_at;
@@ -102,8 +100,7 @@ impl LogStore {
         disk.truncate(FILE, torn_at);
         // After a failed sync the page cache holds data that the disk lacks, and another sync alone
         // would not write it.
-        disk.write(FILE, proven, &tail)
-            .map_err(|error| error.to_string())?;
+        disk.write(FILE, proven, &tail).map_err(|error| error.to_string())?;
         disk.sync_and_wait();
         Ok(store)
     }
@@ -132,8 +129,7 @@ impl LogStore {
         for entry in persist.entries() {
             let kept = entry.index.distance_from(self.base.index.next());
             assert!(kept <= self.slots.len() as u64, "the core skipped an index");
-            self.slots
-                .truncate(usize::try_from(kept).expect("fewer than 2^32 entries"));
+            self.slots.truncate(usize::try_from(kept).expect("fewer than 2^32 entries"));
             let offset = start + self.buffer.len() as u64;
             self.put(ENTRY, &entry_bytes(entry));
             self.slots.push_back(Slot {
@@ -187,10 +183,7 @@ impl LogStore {
 
     /// Deletes the entries before the base, which must be durable.
     pub fn trim(&self, disk: &mut Disk) {
-        let first = self
-            .slots
-            .front()
-            .map_or(self.base_offset, |slot| slot.offset);
+        let first = self.slots.front().map_or(self.base_offset, |slot| slot.offset);
         let first = first.min(self.base_offset);
         if self.base_offset < self.synced {
             disk.trim_front(FILE, first);
@@ -386,8 +379,7 @@ impl LogStore {
             self.base.index = entry.index.previous();
         }
         let kept = entry.index.distance_from(self.base.index.next());
-        self.slots
-            .truncate(usize::try_from(kept).unwrap_or(usize::MAX));
+        self.slots.truncate(usize::try_from(kept).unwrap_or(usize::MAX));
         self.slots.push_back(Slot {
             offset: span.0,
             end: span.1,
@@ -438,14 +430,7 @@ impl<'a> Record<'a> {
         let previous = take_u32(&mut cursor)?;
         let synced = cursor.word()?;
         let kind = cursor.byte()?;
-        Some(Self {
-            kind,
-            previous,
-            crc,
-            synced,
-            body: cursor.0,
-            len: HEADER_BYTES + len,
-        })
+        Some(Self { kind, previous, crc, synced, body: cursor.0, len: HEADER_BYTES + len })
     }
 }
 
@@ -477,27 +462,15 @@ fn decode_base(cursor: &mut Cursor<'_>) -> Option<LogBase> {
     let index = LogIndex::new(cursor.word()?);
     let term = Term::new(cursor.word()?);
     let membership = Arc::new(decode_membership(cursor)?);
-    Some(LogBase {
-        index,
-        term,
-        membership,
-    })
+    Some(LogBase { index, term, membership })
 }
 
 /// A flag in the voter count: zones follow, in the core's encoding.
 const WITH_ZONES: u8 = 0x80;
 
 pub(crate) fn put_membership(body: &mut impl BufMut, membership: &Membership) {
-    let mut flag = if membership.zones.is_empty() {
-        0
-    } else {
-        WITH_ZONES
-    };
-    for set in [
-        &membership.voters,
-        &membership.outgoing,
-        &membership.learners,
-    ] {
+    let mut flag = if membership.zones.is_empty() { 0 } else { WITH_ZONES };
+    for set in [&membership.voters, &membership.outgoing, &membership.learners] {
         let count = u8::try_from(set.len()).expect("a small group");
         body.put_u8(count | core::mem::take(&mut flag));
         set.iter().for_each(|id| body.put_u64_le(id.get()));
@@ -546,11 +519,7 @@ fn take_policy(cursor: &mut Cursor<'_>) -> Option<LeasePolicy> {
 pub(crate) fn decode_membership(cursor: &mut Cursor<'_>) -> Option<Membership> {
     let mut membership = Membership::default();
     let mut with_zones = false;
-    for set in [
-        &mut membership.voters,
-        &mut membership.outgoing,
-        &mut membership.learners,
-    ] {
+    for set in [&mut membership.voters, &mut membership.outgoing, &mut membership.learners] {
         let count = cursor.byte()?;
         with_zones |= count & WITH_ZONES != 0;
         for _ in 0..count & !WITH_ZONES {
@@ -594,11 +563,7 @@ fn decode_entry(body: &[u8]) -> Option<Entry> {
         1 => Payload::Membership(Arc::new(decode_membership(&mut cursor)?)),
         _ => Payload::Data(Bytes::copy_from_slice(cursor.0)),
     };
-    Some(Entry {
-        index,
-        term,
-        payload,
-    })
+    Some(Entry { index, term, payload })
 }
 
 #[cfg(test)]
@@ -610,20 +575,14 @@ mod tests {
 
     #[test]
     fn what_is_recovered_after_a_failed_sync_survives_a_power_loss() {
-        let killed = DiskOptions {
-            power_loss_per_mille: 0,
-            ..DiskOptions::QUICK
-        };
+        let killed = DiskOptions { power_loss_per_mille: 0, ..DiskOptions::QUICK };
         let mut disk = Disk::new(killed, Prng::from_seed(1));
         let bootstrap = LogBase {
             index: LogIndex::ZERO,
             term: Term::ZERO,
             membership: Arc::new(Membership::of_voters([NodeId::new(1)])),
         };
-        let base = |index| LogBase {
-            index: LogIndex::new(index),
-            ..bootstrap.clone()
-        };
+        let base = |index| LogBase { index: LogIndex::new(index), ..bootstrap.clone() };
         let mut store = LogStore::recover(&mut disk, &bootstrap).unwrap();
         store.replace(&mut disk, &base(1)).unwrap();
         disk.sync_and_wait();

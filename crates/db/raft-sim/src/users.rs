@@ -62,14 +62,7 @@ impl Told {
 
 impl fmt::Display for Told {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            transactions,
-            repeated,
-            counted,
-            fenced,
-            changes,
-            gone,
-        } = self;
+        let Self { transactions, repeated, counted, fenced, changes, gone } = self;
         write!(
             f,
             "{transactions} transactions, {repeated} requests repeated, {counted} counts under a lock, {fenced} fenced \
@@ -119,14 +112,7 @@ impl User {
             Some(_) => ("ok".to_owned(), Status::Ok),
         };
         let (called, node) = self.sent;
-        Operation {
-            client,
-            node: Some(node),
-            called,
-            request,
-            reply,
-            status,
-        }
+        Operation { client, node: Some(node), called, request, reply, status }
     }
 }
 
@@ -235,10 +221,7 @@ impl Users {
         world: &mut World<RaftNode, Task>,
         outputs: &Outputs,
     ) -> Result<(), Violation> {
-        for WriteEnd {
-            number, outcome, ..
-        } in &outputs.writes
-        {
+        for WriteEnd { number, outcome, .. } in &outputs.writes {
             let Ok(replies) = outcome else {
                 continue;
             };
@@ -283,9 +266,7 @@ impl Users {
     /// Schedules a user's next step. Some pause for longer than their lock's TTL, or than the
     /// history is kept.
     fn think(&mut self, world: &mut World<RaftNode, Task>, at: usize) {
-        let mut pause = self
-            .prng
-            .duration(Duration::from_micros(10)..self.think_max);
+        let mut pause = self.prng.duration(Duration::from_micros(10)..self.think_max);
         if self.prng.chance(1, 20) {
             pause += self.prng.duration(Duration::ZERO..Duration::from_secs(2));
         }

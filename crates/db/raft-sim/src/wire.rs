@@ -137,11 +137,9 @@ fn describe(message: &Message) -> (&'static str, bool, u64, u64) {
             AppendOutcome::Accepted { matched, received } => {
                 ("append", true, matched.get(), received.get())
             }
-            AppendOutcome::Rejected {
-                prev_index,
-                hint_index,
-                ..
-            } => ("refused", true, prev_index.get(), hint_index.get()),
+            AppendOutcome::Rejected { prev_index, hint_index, .. } => {
+                ("refused", true, prev_index.get(), hint_index.get())
+            }
         },
         Message::InstallSnapshot(m) => ("snap?", false, m.base.index.get(), m.offset),
         Message::InstallSnapshotReply(m) => match m.outcome {

@@ -116,10 +116,7 @@ pub struct Lease {
 
 impl Default for Lease {
     fn default() -> Self {
-        Self {
-            duration: Duration::from_millis(900),
-            drift_ppm: 500,
-        }
+        Self { duration: Duration::from_millis(900), drift_ppm: 500 }
     }
 }
 
@@ -174,9 +171,7 @@ impl Config {
             return Err(ConfigError::ElectionTimeout);
         }
         if self.disk_stall_timeout.is_zero() {
-            return Err(ConfigError::Zero {
-                field: "disk_stall_timeout",
-            });
+            return Err(ConfigError::Zero { field: "disk_stall_timeout" });
         }
         if let Some(lease) = self.lease {
             if lease.drift_ppm > DRIFT_PPM_MAX {
@@ -213,10 +208,8 @@ impl Config {
     /// defaults.
     #[must_use]
     pub fn with_election_timeout(self, timeout: Duration) -> Self {
-        let lease = self.lease.map(|lease| Lease {
-            duration: timeout.saturating_mul(9) / 10,
-            ..lease
-        });
+        let lease =
+            self.lease.map(|lease| Lease { duration: timeout.saturating_mul(9) / 10, ..lease });
         Self {
             election_timeout_min: timeout,
             election_timeout_max: timeout.saturating_mul(2),
@@ -233,47 +226,28 @@ impl Config {
         let min = prng.duration(Duration::from_millis(150)..Duration::from_secs(2));
         let max = min + prng.duration(min / 10..min * 2);
         let drift_ppm = u32::try_from(prng.below(20_000)).unwrap_or(0);
-        let mut lease = Lease {
-            duration: min,
-            drift_ppm,
-        };
+        let mut lease = Lease { duration: min, drift_ppm };
         let longest = lease.shortened(min);
         lease.duration = prng.duration(longest / 10..longest);
         let small = |prng: &mut Prng, large: usize| {
-            if prng.chance(1, 3) {
-                1 + prng.index(200)
-            } else {
-                large
-            }
+            if prng.chance(1, 3) { 1 + prng.index(200) } else { large }
         };
         Self {
             election_timeout_min: min,
             election_timeout_max: max,
             heartbeat_interval: prng.duration(min / 30..min / 3),
             // In half of the runs. No new random draw, which would change every seeded run.
-            commit_notice_delay: if drift_ppm % 2 == 0 {
-                Duration::ZERO
-            } else {
-                min / 100
-            },
+            commit_notice_delay: if drift_ppm % 2 == 0 { Duration::ZERO } else { min / 100 },
             lease: prng.chance(3, 4).then_some(lease),
             disk_stall_timeout: max * 2,
             disk_probe_interval: None,
-            inflight_messages_max: if prng.chance(1, 3) {
-                1 + prng.index(4)
-            } else {
-                256
-            },
+            inflight_messages_max: if prng.chance(1, 3) { 1 + prng.index(4) } else { 256 },
             inflight_bytes_max: small(prng, 16 << 20),
             append_bytes_max: small(prng, 1 << 20),
             apply_bytes_max: small(prng, 4 << 20),
             entry_bytes_max: 32 << 20,
             uncommitted_bytes_max: if prng.chance(1, 4) { 4 << 10 } else { 64 << 20 },
-            log_cache_bytes: if prng.chance(1, 3) {
-                prng.index(500)
-            } else {
-                64 << 20
-            },
+            log_cache_bytes: if prng.chance(1, 3) { prng.index(500) } else { 64 << 20 },
             snapshot_chunk_bytes: 1 + small(prng, 64 << 10),
             promote_lag_max: 1 + prng.below(1_000),
             #[cfg(feature = "planted")]
@@ -394,18 +368,9 @@ mod tests {
     fn what_lets_nothing_through_is_refused() {
         let zero = |field| ConfigError::Zero { field };
         let cases: [(Change, ConfigError); 5] = [
-            (
-                |it| it.heartbeat_interval = Duration::ZERO,
-                ConfigError::HeartbeatInterval,
-            ),
-            (
-                |it| it.disk_stall_timeout = Duration::ZERO,
-                zero("disk_stall_timeout"),
-            ),
-            (
-                |it| it.inflight_messages_max = 0,
-                zero("inflight_messages_max"),
-            ),
+            (|it| it.heartbeat_interval = Duration::ZERO, ConfigError::HeartbeatInterval),
+            (|it| it.disk_stall_timeout = Duration::ZERO, zero("disk_stall_timeout")),
+            (|it| it.inflight_messages_max = 0, zero("inflight_messages_max")),
             (|it| it.append_bytes_max = 0, zero("append_bytes_max")),
             (|it| it.apply_bytes_max = 0, zero("apply_bytes_max")),
         ];
@@ -417,10 +382,7 @@ mod tests {
     #[test]
     fn a_lease_ends_before_the_promise_whichever_clock_is_fast() {
         // With 500 ppm of drift each, 1 s on one clock is at least 999 ms on the other.
-        assert_eq!(
-            Lease::default().shortened(Duration::from_secs(1)),
-            Duration::from_millis(999)
-        );
+        assert_eq!(Lease::default().shortened(Duration::from_secs(1)), Duration::from_millis(999));
         for (millis, drift_ppm, expected) in [
             (999, 500, Ok(())),
             (1_000, 500, Err(ConfigError::LeaseTooLong)),
@@ -428,13 +390,7 @@ mod tests {
             (100, DRIFT_PPM_MAX + 1, Err(ConfigError::Drift)),
         ] {
             let duration = Duration::from_millis(millis);
-            let config = Config {
-                lease: Some(Lease {
-                    duration,
-                    drift_ppm,
-                }),
-                ..Config::default()
-            };
+            let config = Config { lease: Some(Lease { duration, drift_ppm }), ..Config::default() };
             assert_eq!(config.validate().map(drop), expected, "{duration:?}");
         }
     }

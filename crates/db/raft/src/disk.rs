@@ -80,9 +80,7 @@ impl Raft {
                 && last.distance_from(peer.matched) <= LAG_MAX
                 && self.now.since(peer.last_heard) < self.config.election_timeout_min
         });
-        better
-            .max_by_key(|peer| (peer.matched, core::cmp::Reverse(peer.id)))
-            .map(|peer| peer.id)
+        better.max_by_key(|peer| (peer.matched, core::cmp::Reverse(peer.id))).map(|peer| peer.id)
     }
 
     /// Called at an election timeout. Returns whether this node skips the election.

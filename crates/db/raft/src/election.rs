@@ -36,12 +36,7 @@ pub(crate) struct Follower {
 
 impl Follower {
     pub(crate) const fn new(deadline: Instant) -> Self {
-        Self {
-            leader: None,
-            deadline,
-            verified: LogIndex::ZERO,
-            answered: Round(0),
-        }
+        Self { leader: None, deadline, verified: LogIndex::ZERO, answered: Round(0) }
     }
 }
 
@@ -139,10 +134,7 @@ impl Raft {
             && members.at(members.index().previous()).is_voter(self.id);
         (members.current().is_voter(self.id) || leaving)
             && !self.disk.stalled
-            && !self
-                .receiving
-                .as_ref()
-                .is_some_and(|receiving| receiving.installing)
+            && !self.receiving.as_ref().is_some_and(|receiving| receiving.installing)
     }
 
     /// Becomes a follower. Only this function and the following three assign a role.
@@ -155,17 +147,8 @@ impl Raft {
         assert!(term >= self.hard_state.term, "terms never fall");
         self.enter_term(term, None);
         let deadline = self.election_deadline();
-        let verified = if leader.is_some() {
-            self.commit
-        } else {
-            LogIndex::ZERO
-        };
-        let follower = Follower {
-            leader,
-            deadline,
-            verified,
-            answered: Round(0),
-        };
+        let verified = if leader.is_some() { self.commit } else { LogIndex::ZERO };
+        let follower = Follower { leader, deadline, verified, answered: Round(0) };
         self.set_role(Role::Follower(follower), reason);
     }
 
@@ -181,11 +164,7 @@ impl Raft {
             RoleReason::ElectionTimeout,
         );
         let (last_index, last_term) = self.stated_end();
-        let request = RequestPreVote {
-            term: self.hard_state.term.next(),
-            last_index,
-            last_term,
-        };
+        let request = RequestPreVote { term: self.hard_state.term.next(), last_index, last_term };
         for to in self.other_voters() {
             self.outbox.send(to, request);
         }
@@ -230,21 +209,14 @@ impl Raft {
         let Role::Candidate(candidate) = &self.role else {
             unreachable!("only a candidate becomes leader");
         };
-        assert_eq!(
-            self.hard_state.vote,
-            Some(self.id),
-            "a leader voted for itself"
-        );
+        assert_eq!(self.hard_state.vote, Some(self.id), "a leader voted for itself");
         let mut leader = Leader::new(self.now, self.log.last_index().next());
         let old_leases_end = self.old_leases_end(candidate);
         if old_leases_end > self.now {
             leader.commit_from = old_leases_end;
         }
-        let anchor = if planted!(self.config, InheritedFromElection) {
-            self.now
-        } else {
-            candidate.began
-        };
+        let anchor =
+            if planted!(self.config, InheritedFromElection) { self.now } else { candidate.began };
         leader.inherit_until = self.inherited_until(anchor, candidate.claim);
         self.disk.forget_chances();
         self.set_role(Role::Leader(Box::new(leader)), RoleReason::Elected);
@@ -271,12 +243,7 @@ impl Raft {
         }
         let (to, term) = (self.role(), self.hard_state.term);
         if from != to {
-            self.emit(Event::RoleChanged {
-                from,
-                to,
-                term,
-                reason,
-            });
+            self.emit(Event::RoleChanged { from, to, term, reason });
         }
         let leader = self.leader();
         if leader != old_leader {
@@ -310,13 +277,8 @@ impl Raft {
         let granted = request.term > self.hard_state.term
             && !self.refuses_votes(None)
             && self.is_fit(request.last_index, request.last_term);
-        let term = if granted {
-            request.term
-        } else {
-            self.hard_state.term
-        };
-        self.outbox
-            .send(from, RequestPreVoteReply { term, granted });
+        let term = if granted { request.term } else { self.hard_state.term };
+        self.outbox.send(from, RequestPreVoteReply { term, granted });
     }
 
     pub(crate) fn on_request_pre_vote_reply(&mut self, from: NodeId, reply: RequestPreVoteReply) {
@@ -378,11 +340,7 @@ impl Raft {
             after = WriteNumber::default();
         }
         let old_lease = self.vote_lease(term, request.lease, request.transfer);
-        let reply = RequestVoteReply {
-            term,
-            granted,
-            old_lease,
-        };
+        let reply = RequestVoteReply { term, granted, old_lease };
         self.outbox.promise(&self.persister, after, from, reply);
     }
 

@@ -79,11 +79,7 @@ impl Entries {
         let start = self.start + skip;
         let end = start + count;
         assert!(end <= self.end, "a part lies within the whole");
-        Self {
-            all: self.all.clone(),
-            start,
-            end,
-        }
+        Self { all: self.all.clone(), start, end }
     }
 }
 
@@ -91,9 +87,7 @@ impl Deref for Entries {
     type Target = [Entry];
 
     fn deref(&self) -> &[Entry] {
-        self.all
-            .as_deref()
-            .map_or(&[], |all| &all[self.start..self.end])
+        self.all.as_deref().map_or(&[], |all| &all[self.start..self.end])
     }
 }
 
@@ -120,11 +114,7 @@ impl From<Vec<Entry>> for Entries {
 impl From<Arc<[Entry]>> for Entries {
     fn from(all: Arc<[Entry]>) -> Self {
         let end = all.len();
-        Self {
-            all: (end > 0).then_some(all),
-            start: 0,
-            end,
-        }
+        Self { all: (end > 0).then_some(all), start: 0, end }
     }
 }
 

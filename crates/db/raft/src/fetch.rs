@@ -60,12 +60,7 @@ impl Fetches {
     pub(crate) fn ask(&mut self, from: LogIndex, to: LogIndex, bytes_max: usize) -> FetchId {
         self.next_id += 1;
         let id = FetchId(self.next_id);
-        self.asked.push_back(Fetch {
-            id,
-            from,
-            to,
-            bytes_max,
-        });
+        self.asked.push_back(Fetch { id, from, to, bytes_max });
         id
     }
 
@@ -106,10 +101,7 @@ impl Raft {
     pub fn poll_committed(&mut self) -> Option<Committed> {
         let to = self.commit.min(self.persister.durable());
         let from = self.handed.next();
-        let installing = self
-            .receiving
-            .as_ref()
-            .is_some_and(|receiving| receiving.installing);
+        let installing = self.receiving.as_ref().is_some_and(|receiving| receiving.installing);
         if from > to || installing {
             return None;
         }
@@ -130,10 +122,7 @@ impl Raft {
         for entry in &entries {
             self.handed = self.handed.next();
             assert_eq!(entry.index, self.handed, "entries are applied in order");
-            assert!(
-                entry.index <= self.commit,
-                "only what is committed is applied"
-            );
+            assert!(entry.index <= self.commit, "only what is committed is applied");
             debug_assert_eq!(
                 self.log.term_at(entry.index),
                 Some(entry.term),

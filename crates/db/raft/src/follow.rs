@@ -26,10 +26,7 @@ enum Fit {
     /// It matches, and all its entries are now in the log.
     Through(LogIndex),
     /// The preceding entry is missing or has another term. The fields are the conflict hint.
-    Not {
-        hint_index: LogIndex,
-        hint_term: Term,
-    },
+    Not { hint_index: LogIndex, hint_term: Term },
     /// A protocol violation.
     Nonsense(Misbehaviour),
 }
@@ -51,10 +48,7 @@ impl Raft {
                 self.accept(from, session, round, through, commit, empty);
                 self.request_read_lease(from);
             }
-            Fit::Not {
-                hint_index,
-                hint_term,
-            } => {
+            Fit::Not { hint_index, hint_term } => {
                 self.reject(from, session, round, prev_index, hint_index, hint_term);
             }
             Fit::Nonsense(what) => self.misbehaved(from, what),
@@ -93,10 +87,7 @@ impl Raft {
             follower.leader = Some(from);
             follower.verified = commit;
             follower.answered = Round(0);
-            self.emit(Event::LeaderChanged {
-                leader: Some(from),
-                term,
-            });
+            self.emit(Event::LeaderChanged { leader: Some(from), term });
         }
         self.disk.forget_chances();
         self.promise.renew(self.now, span, term, revoked);
@@ -116,10 +107,7 @@ impl Raft {
             let end = prev.min(self.log.last_index());
             let hint = self.log.backtrack(end, append.prev_term);
             let (hint_index, hint_term) = hint.unwrap_or_else(|| (base, self.log.base().term));
-            return Fit::Not {
-                hint_index,
-                hint_term,
-            };
+            return Fit::Not { hint_index, hint_term };
         }
         let mut index = prev;
         let mut term = append.prev_term;
@@ -169,14 +157,11 @@ impl Raft {
     fn truncate_from(&mut self, from: LogIndex) {
         assert!(from > self.commit, "what is committed stays");
         self.log.truncate_from(from);
-        self.persister
-            .truncated(from, planted!(self.config, StaleCompletion));
+        self.persister.truncated(from, planted!(self.config, StaleCompletion));
         self.emit(Event::Truncated { from });
         if self.memberships.truncate_from(from) {
-            let (index, membership) = (
-                self.memberships.index(),
-                Arc::clone(self.memberships.current()),
-            );
+            let (index, membership) =
+                (self.memberships.index(), Arc::clone(self.memberships.current()));
             self.emit(Event::MembershipChanged { index, membership });
         }
     }
@@ -209,19 +194,12 @@ impl Raft {
             return;
         }
         let durable = self.persister.durable().max(self.log.base().index);
-        let matched = if empty {
-            verified.min(durable)
-        } else {
-            through.min(verified)
-        };
+        let matched = if empty { verified.min(durable) } else { through.min(verified) };
         let mut after = self.persister.after_entry(matched);
         if planted!(self.config, AckBeforeDurable) {
             after = WriteNumber::default();
         }
-        let outcome = AppendOutcome::Accepted {
-            matched,
-            received: verified,
-        };
+        let outcome = AppendOutcome::Accepted { matched, received: verified };
         let reply = self.append_reply(session, round, outcome);
         self.outbox.promise(&self.persister, after, from, reply);
     }
@@ -235,11 +213,7 @@ impl Raft {
         hint_index: LogIndex,
         hint_term: Term,
     ) {
-        let outcome = AppendOutcome::Rejected {
-            prev_index,
-            hint_index,
-            hint_term,
-        };
+        let outcome = AppendOutcome::Rejected { prev_index, hint_index, hint_term };
         let reply = self.append_reply(session, round, outcome);
         self.outbox.send(to, Refusal::append(reply));
     }

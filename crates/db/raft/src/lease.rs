@@ -55,12 +55,7 @@ impl Promise {
         } else {
             now.after(config.election_timeout_min)
         };
-        Self {
-            until,
-            restart_until: until,
-            term: Term::ZERO,
-            revoked: 0,
-        }
+        Self { until, restart_until: until, term: Term::ZERO, revoked: 0 }
     }
 
     /// Renews the promise on a message from the leader of `term`. Ticket numbers restart with each
@@ -163,14 +158,9 @@ impl Raft {
             LeasePolicy::WaitOut(lease) if leader.granting => lease.duration,
             _ => Duration::ZERO,
         };
-        let interval = matches!(
-            self.memberships.current().lease,
-            LeasePolicy::Log(_, LeaseClock::Interval)
-        );
-        LeaseGrant {
-            duration,
-            appended_by: self.appended_by.filter(|_| interval).unwrap_or(0),
-        }
+        let interval =
+            matches!(self.memberships.current().lease, LeasePolicy::Log(_, LeaseClock::Interval));
+        LeaseGrant { duration, appended_by: self.appended_by.filter(|_| interval).unwrap_or(0) }
     }
 
     /// Starts or stops including lease grants in messages. Starting begins a new round, so that all

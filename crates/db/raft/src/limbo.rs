@@ -61,10 +61,7 @@ impl LimboIndex {
 
     /// An entry may touch any key: it clears all keys, or its effect is unknown.
     pub fn add_everything(&mut self) {
-        *self = Self {
-            everything: true,
-            ..Self::default()
-        };
+        *self = Self { everything: true, ..Self::default() };
     }
 
     /// Whether a read of a key must wait.
@@ -82,10 +79,7 @@ impl LimboIndex {
     pub fn holds_range(&self, start: &[u8], end: Option<&[u8]>) -> bool {
         let before_end = |key: &[u8]| end.is_none_or(|end| key < end);
         self.everything
-            || self
-                .keys
-                .iter()
-                .any(|key| start <= key.as_ref() && before_end(key))
+            || self.keys.iter().any(|key| start <= key.as_ref() && before_end(key))
             || self.ranges.iter().any(|(from, to)| {
                 before_end(from) && to.as_ref().is_none_or(|to| start < to.as_ref())
             })

@@ -66,14 +66,9 @@ pub const READ_LEASE_BACKOFF_LENGTHS: u32 = 2;
 /// ignored.
 pub const READ_LEASE_REQUESTS_MAX: usize = 32;
 
-const _: () = assert!(
-    ENTRY_BYTES_LIMIT < u32::MAX as usize / 2,
-    "lengths on the wire are 32 bits"
-);
-const _: () = assert!(
-    SNAPSHOT_CHUNK_BYTES_LIMIT < u32::MAX as usize,
-    "lengths on the wire are 32 bits"
-);
+const _: () = assert!(ENTRY_BYTES_LIMIT < u32::MAX as usize / 2, "lengths on the wire are 32 bits");
+const _: () =
+    assert!(SNAPSHOT_CHUNK_BYTES_LIMIT < u32::MAX as usize, "lengths on the wire are 32 bits");
 
 /// A leader may quiesce after being idle for this many maximum election timeouts. By then it has
 /// stepped down if no quorum answers, and has abandoned a failed leadership transfer.

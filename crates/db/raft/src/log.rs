@@ -88,11 +88,7 @@ impl Log {
             bytes += entry.encoded_len();
         }
         self.cache_bytes += bytes;
-        self.batches.push_back(Batch {
-            first,
-            entries,
-            bytes,
-        });
+        self.batches.push_back(Batch { first, entries, bytes });
     }
 
     fn extend_runs(&mut self, entry: &Entry) {
@@ -112,11 +108,7 @@ impl Log {
         };
         let entries = self.open.drain(..).collect();
         let bytes = core::mem::take(&mut self.open_bytes);
-        self.batches.push_back(Batch {
-            first,
-            entries,
-            bytes,
-        });
+        self.batches.push_back(Batch { first, entries, bytes });
     }
 
     /// Drops the entries from `from` on.
@@ -124,10 +116,7 @@ impl Log {
         assert!(from > self.base.index, "the base can't be truncated");
         self.seal();
         while self.batches.back().is_some_and(|batch| batch.first >= from) {
-            let batch = self
-                .batches
-                .pop_back()
-                .expect("the back was just looked at");
+            let batch = self.batches.pop_back().expect("the back was just looked at");
             self.cache_bytes -= batch.bytes;
         }
         if let Some(batch) = self.batches.back_mut()
@@ -146,17 +135,9 @@ impl Log {
 
     /// Drops the entries through `base.index`, which must be in the log.
     pub(crate) fn compact(&mut self, base: LogBase) {
-        assert_eq!(
-            self.term_at(base.index),
-            Some(base.term),
-            "the new base is in the log"
-        );
+        assert_eq!(self.term_at(base.index), Some(base.term), "the new base is in the log");
         self.seal();
-        while self
-            .batches
-            .front()
-            .is_some_and(|batch| batch.last() <= base.index)
-        {
+        while self.batches.front().is_some_and(|batch| batch.last() <= base.index) {
             self.forget_oldest();
         }
         let first = base.index.next();
@@ -190,10 +171,7 @@ impl Log {
     /// Evicts whole batches before `keep_from`, oldest first, until at most `bytes_max` are cached.
     pub(crate) fn evict(&mut self, keep_from: LogIndex, bytes_max: usize) {
         while self.cache_bytes > bytes_max
-            && self
-                .batches
-                .front()
-                .is_some_and(|batch| batch.last() < keep_from)
+            && self.batches.front().is_some_and(|batch| batch.last() < keep_from)
         {
             self.forget_oldest();
         }
@@ -213,10 +191,7 @@ impl Log {
         to: LogIndex,
         bytes_max: usize,
     ) -> (Entries, usize) {
-        assert!(
-            from >= self.cached_from(),
-            "an entry before the cache needs a fetch"
-        );
+        assert!(from >= self.cached_from(), "an entry before the cache needs a fetch");
         assert!(from <= to, "an empty slice is never asked for");
         self.seal();
         let at = self.batch_at(from);
@@ -229,10 +204,7 @@ impl Log {
         if skip + count <= batch.entries.len() {
             return (batch.entries.part(skip, count), bytes);
         }
-        let following = self
-            .batches
-            .range(at..)
-            .flat_map(|batch| batch.entries.iter());
+        let following = self.batches.range(at..).flat_map(|batch| batch.entries.iter());
         (following.skip(skip).take(count).cloned().collect(), bytes)
     }
 
@@ -293,12 +265,7 @@ impl Log {
     /// Bytes of the cached entries from `from` through `to`.
     pub(crate) fn bytes_between(&self, from: LogIndex, to: LogIndex) -> usize {
         let wanted = |entry: &&Entry| entry.index >= from && entry.index <= to;
-        let mut bytes: usize = self
-            .open
-            .iter()
-            .filter(wanted)
-            .map(Entry::encoded_len)
-            .sum();
+        let mut bytes: usize = self.open.iter().filter(wanted).map(Entry::encoded_len).sum();
         for batch in self.batches.iter().rev() {
             if batch.last() < from {
                 break;
@@ -306,12 +273,7 @@ impl Log {
             bytes += if batch.first >= from && batch.last() <= to {
                 batch.bytes
             } else {
-                batch
-                    .entries
-                    .iter()
-                    .filter(wanted)
-                    .map(Entry::encoded_len)
-                    .sum()
+                batch.entries.iter().filter(wanted).map(Entry::encoded_len).sum()
             };
         }
         bytes
@@ -392,30 +354,16 @@ impl Log {
             previous = run;
         }
         assert!(previous.0 <= self.last, "the last run begins in the log");
-        assert!(
-            self.cached_from() > self.base.index,
-            "the base is not cached"
-        );
+        assert!(self.cached_from() > self.base.index, "the base is not cached");
         if let (Some(front), Some(back)) = (self.batches.front(), self.batches.back()) {
             for batch in [front, back] {
                 let (first, last) = (batch.entries.first(), batch.entries.last());
                 let (first, last) = first.zip(last).expect("a batch is never empty");
                 assert_eq!(first.index, batch.first, "a batch begins where it says");
-                assert_eq!(
-                    self.term_at(first.index),
-                    Some(first.term),
-                    "runs tell the truth"
-                );
-                assert_eq!(
-                    self.term_at(last.index),
-                    Some(last.term),
-                    "runs tell the truth"
-                );
+                assert_eq!(self.term_at(first.index), Some(first.term), "runs tell the truth");
+                assert_eq!(self.term_at(last.index), Some(last.term), "runs tell the truth");
             }
-            let open = self
-                .open
-                .first()
-                .map_or_else(|| self.last.next(), |entry| entry.index);
+            let open = self.open.first().map_or_else(|| self.last.next(), |entry| entry.index);
             assert_eq!(back.last().next(), open, "batches have no gap behind them");
         }
     }
@@ -448,10 +396,7 @@ impl Memberships {
 
     /// Removes the memberships from `from` on. Returns whether there were any.
     pub(crate) fn truncate_from(&mut self, from: LogIndex) -> bool {
-        let kept = self
-            .history
-            .partition_point(|&(index, _)| index < from)
-            .max(1);
+        let kept = self.history.partition_point(|&(index, _)| index < from).max(1);
         let changed = kept < self.history.len();
         self.history.truncate(kept);
         changed
@@ -474,10 +419,7 @@ impl Memberships {
 
     /// The membership in effect at an index, which must not be before the base.
     pub(crate) fn at(&self, index: LogIndex) -> &Arc<Membership> {
-        let after = self
-            .history
-            .partition_point(|&(first, _)| first <= index)
-            .max(1);
+        let after = self.history.partition_point(|&(first, _)| first <= index).max(1);
         &self.history[after - 1].1
     }
 
@@ -487,9 +429,7 @@ impl Memberships {
         after: LogIndex,
         through: LogIndex,
     ) -> impl Iterator<Item = &(LogIndex, Arc<Membership>)> {
-        self.history
-            .iter()
-            .filter(move |(index, _)| *index > after && *index <= through)
+        self.history.iter().filter(move |(index, _)| *index > after && *index <= through)
     }
 }
 
@@ -532,11 +472,7 @@ mod tests {
                 compacted.truncate_from(LogIndex::new(cut));
                 let index = LogIndex::new(through);
                 let term = compacted.term_at(index).unwrap();
-                compacted.compact(LogBase {
-                    index,
-                    term,
-                    ..LogBase::default()
-                });
+                compacted.compact(LogBase { index, term, ..LogBase::default() });
                 compacted.check_invariants();
                 let from = usize::try_from(through).unwrap();
                 assert_eq!(terms(&compacted)[1..], all[from..kept.min(8)]);
@@ -577,11 +513,7 @@ mod tests {
             let mut log = log(&[]);
             for index in 1..=5_u64 {
                 let (index, term) = (LogIndex::new(index), Term::new(1));
-                log.append(Entry {
-                    index,
-                    term,
-                    payload: Payload::Noop,
-                });
+                log.append(Entry { index, term, payload: Payload::Noop });
                 if cuts & (1 << (index.get() - 1)) != 0 {
                     log.seal();
                 }
@@ -615,10 +547,7 @@ mod tests {
         let changes = [2, 4, 6].map(|index| (LogIndex::new(index), Arc::default()));
         let mut members = Memberships::new(&LogBase::default(), changes.into());
         members.compact(LogIndex::new(5));
-        assert_eq!(
-            members.history,
-            [4, 6].map(|it| (LogIndex::new(it), Arc::default()))
-        );
+        assert_eq!(members.history, [4, 6].map(|it| (LogIndex::new(it), Arc::default())));
     }
 
     #[test]
@@ -627,11 +556,7 @@ mod tests {
         log.seal();
         for index in 3..=4 {
             let (index, term) = (LogIndex::new(index), Term::new(1));
-            log.append(Entry {
-                index,
-                term,
-                payload: Payload::Noop,
-            });
+            log.append(Entry { index, term, payload: Payload::Noop });
         }
         log.seal();
         log.evict(LogIndex::new(2), 0);

@@ -74,11 +74,7 @@ impl LogLease {
                 keep
             });
         }
-        self.marks.push_back(Mark {
-            index,
-            at,
-            true_from: bounds.map(|bounds| bounds.earliest),
-        });
+        self.marks.push_back(Mark { index, at, true_from: bounds.map(|bounds| bounds.earliest) });
     }
 
     fn commit(&mut self, through: LogIndex) {

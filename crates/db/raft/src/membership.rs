@@ -40,10 +40,7 @@ impl Membership {
     /// A group of voters only.
     #[must_use]
     pub fn of_voters(voters: impl IntoIterator<Item = NodeId>) -> Self {
-        Self {
-            voters: voters.into_iter().collect(),
-            ..Self::default()
-        }
+        Self { voters: voters.into_iter().collect(), ..Self::default() }
     }
 
     /// The same members under another lease policy.
@@ -82,10 +79,7 @@ impl Membership {
     /// The configuration that follows this joint one once it is committed.
     #[must_use]
     pub fn leave_joint(&self) -> Self {
-        let mut next = Self {
-            outgoing: BTreeSet::new(),
-            ..self.clone()
-        };
+        let mut next = Self { outgoing: BTreeSet::new(), ..self.clone() };
         next.zones.retain(&next.members());
         next
     }
@@ -279,10 +273,7 @@ mod tests {
         assert_eq!(joint.voters, ids(&[1, 2, 3, 4]));
         assert_eq!(joint.outgoing, ids(&[1, 2, 3]));
         assert!(joint.learners.is_empty());
-        assert_eq!(
-            joint.leave_joint(),
-            Membership::of_voters(ids(&[1, 2, 3, 4]))
-        );
+        assert_eq!(joint.leave_joint(), Membership::of_voters(ids(&[1, 2, 3, 4])));
     }
 
     #[test]
@@ -299,25 +290,13 @@ mod tests {
         let n1 = NodeId::new(1);
         let one = Membership::of_voters(ids(&[1]));
         for (change, error) in [
-            (
-                MembershipChange::AddLearner(n1),
-                ChangeError::AlreadyMember { id: n1 },
-            ),
-            (
-                MembershipChange::Promote(n1),
-                ChangeError::NotLearner { id: n1 },
-            ),
+            (MembershipChange::AddLearner(n1), ChangeError::AlreadyMember { id: n1 }),
+            (MembershipChange::Promote(n1), ChangeError::NotLearner { id: n1 }),
             (MembershipChange::Remove(n1), ChangeError::NoVoters),
             (MembershipChange::Demote(n1), ChangeError::NoVoters),
+            (MembershipChange::AddLearner(NodeId::ZERO), ChangeError::ZeroId),
             (
-                MembershipChange::AddLearner(NodeId::ZERO),
-                ChangeError::ZeroId,
-            ),
-            (
-                MembershipChange::Replace {
-                    voters: ids(&[1]),
-                    learners: ids(&[1]),
-                },
+                MembershipChange::Replace { voters: ids(&[1]), learners: ids(&[1]) },
                 ChangeError::Unchanged,
             ),
         ] {
@@ -348,28 +327,14 @@ mod tests {
         let [n1, n4, n9] = [1, 4, 9].map(NodeId::new);
         let group = three().apply(&MembershipChange::AddLearner(n4)).unwrap();
         for (change, error) in [
-            (
-                MembershipChange::Promote(n1),
-                ChangeError::NotLearner { id: n1 },
-            ),
-            (
-                MembershipChange::Demote(n4),
-                ChangeError::NotVoter { id: n4 },
-            ),
-            (
-                MembershipChange::Remove(n9),
-                ChangeError::NotMember { id: n9 },
-            ),
-            (
-                MembershipChange::Lease(LeasePolicy::Promised),
-                ChangeError::Unchanged,
-            ),
+            (MembershipChange::Promote(n1), ChangeError::NotLearner { id: n1 }),
+            (MembershipChange::Demote(n4), ChangeError::NotVoter { id: n4 }),
+            (MembershipChange::Remove(n9), ChangeError::NotMember { id: n9 }),
+            (MembershipChange::Lease(LeasePolicy::Promised), ChangeError::Unchanged),
         ] {
             assert_eq!(group.apply(&change), Err(error));
         }
-        let off = group
-            .apply(&MembershipChange::Lease(LeasePolicy::Off))
-            .unwrap();
+        let off = group.apply(&MembershipChange::Lease(LeasePolicy::Off)).unwrap();
         assert_eq!(off, group.with_lease(LeasePolicy::Off));
     }
 }

@@ -392,10 +392,9 @@ impl Message {
     pub fn keepalive(&self) -> Option<Self> {
         match self {
             Self::AppendEntries(append) if !append.lease.duration.is_zero() => None,
-            Self::AppendEntries(append) => Some(Self::AppendEntries(AppendEntries {
-                entries: Entries::default(),
-                ..*append
-            })),
+            Self::AppendEntries(append) => {
+                Some(Self::AppendEntries(AppendEntries { entries: Entries::default(), ..*append }))
+            }
             Self::AppendEntriesReply(reply) => Some(Self::AppendEntriesReply(*reply)),
             _ => None,
         }

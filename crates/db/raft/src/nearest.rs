@@ -63,9 +63,7 @@ fn source_for(
     }
     let near = |peer: &&Peer| peer.id != to && zones.home(peer.id) == Some(home);
     let sources = peers.iter().filter(near).filter(|peer| fit(peer));
-    sources
-        .max_by_key(|peer| (peer.matched, core::cmp::Reverse(peer.id)))
-        .map(|peer| peer.id)
+    sources.max_by_key(|peer| (peer.matched, core::cmp::Reverse(peer.id))).map(|peer| peer.id)
 }
 
 impl Raft {
@@ -87,12 +85,8 @@ impl Raft {
             let to = leader.peers[at].id;
             let source = source_for(to, self.id, members, &leader.peers, fit);
             let peer = &mut leader.peers[at];
-            let mut sending = Sending {
-                source,
-                since: self.now,
-                moved: self.now,
-                ..Sending::default()
-            };
+            let mut sending =
+                Sending { source, since: self.now, moved: self.now, ..Sending::default() };
             if source.is_none() {
                 let action = sending.next_chunk(to, floor, now, &self.config);
                 self.snapshot_actions.push_back(action);
@@ -170,12 +164,8 @@ impl Raft {
             }
             _ => (None, 0),
         };
-        let question = PullSnapshot {
-            term: self.hard_state.term,
-            snapshot,
-            offset,
-            floor: pulling.floor,
-        };
+        let question =
+            PullSnapshot { term: self.hard_state.term, snapshot, offset, floor: pulling.floor };
         self.outbox.send(pulling.source, question);
     }
 
@@ -326,12 +316,7 @@ impl Pulled {
 impl Sending {
     /// The offer for a follower whose snapshot comes from another member.
     fn offer(&self, term: Term, session: Session, floor: LogIndex) -> Option<SnapshotOffer> {
-        Some(SnapshotOffer {
-            term,
-            session,
-            source: self.source?,
-            floor,
-        })
+        Some(SnapshotOffer { term, session, source: self.source?, floor })
     }
 
     /// Records how many bytes a pulling follower has stored. Only a new maximum is progress: a pull

@@ -66,9 +66,7 @@ impl NodeHeartbeat {
         let (words, _) = self.0[WORD_BYTES..].as_chunks();
         let (pairs, _) = words.as_chunks();
         let pairs = pairs.iter().map(|pair| pair.map(u64::from_le_bytes));
-        pairs
-            .map(|[group, term]| (GroupId::new(group), Term::new(term)))
-            .collect()
+        pairs.map(|[group, term]| (GroupId::new(group), Term::new(term))).collect()
     }
 }
 
@@ -142,9 +140,7 @@ impl NodeHeartbeats {
         self.due = next_heartbeat(now, self.interval);
         // Look ahead to the next check, by which some followers should have campaigned. Otherwise
         // they would all campaign at once, and split the vote.
-        let silent = self
-            .heard
-            .extract_if(.., |_, (at, _)| self.due.since(*at) > self.silence_max);
+        let silent = self.heard.extract_if(.., |_, (at, _)| self.due.since(*at) > self.silence_max);
         for (node, (heard, heartbeat)) in silent.collect::<Vec<_>>() {
             self.tell(node, heard, Some(&heartbeat), None);
         }
@@ -173,8 +169,7 @@ impl NodeHeartbeats {
     ) {
         if old.map(NodeHeartbeat::life) != new.map(NodeHeartbeat::life) {
             for group in self.quiesced.keys() {
-                self.events
-                    .push_back((*group, LivenessEvent::Changed(node)));
+                self.events.push_back((*group, LivenessEvent::Changed(node)));
             }
         }
         let [old, new] =

@@ -40,11 +40,7 @@ pub(crate) struct OldLeases {
 impl OldLeases {
     pub(crate) fn at_start(config: &Config, now: Instant, fresh: bool, term: Term) -> Self {
         let forgets_nothing = fresh || planted!(config, OldLeaseForgotten);
-        Self {
-            until: Instant::EPOCH,
-            term,
-            started: (!forgets_nothing).then_some(now),
-        }
+        Self { until: Instant::EPOCH, term, started: (!forgets_nothing).then_some(now) }
     }
 
     fn note(&mut self, until: Instant, term: Term) {
@@ -54,15 +50,13 @@ impl OldLeases {
 
     /// The remaining time. `longest` is the longest lease that any member knows of.
     fn remaining(&self, now: Instant, longest: Duration) -> Duration {
-        let forgotten = self
-            .started
-            .map_or(Duration::ZERO, |started| started.after(longest).since(now));
+        let forgotten =
+            self.started.map_or(Duration::ZERO, |started| started.after(longest).since(now));
         self.until.since(now).max(forgotten)
     }
 
     fn may_have_forgotten(&self, now: Instant, longest: Duration) -> bool {
-        self.started
-            .is_some_and(|started| now < started.after(longest))
+        self.started.is_some_and(|started| now < started.after(longest))
     }
 }
 
@@ -104,9 +98,7 @@ impl Raft {
             self.old.term = term;
         }
         if !grant.duration.is_zero() {
-            let until = self
-                .now
-                .after(self.own_length(grant.duration).min(LEASE_MAX));
+            let until = self.now.after(self.own_length(grant.duration).min(LEASE_MAX));
             self.old.note(until, term);
         }
     }
@@ -147,27 +139,19 @@ impl Raft {
     }
 
     fn leases_in_log(&self) -> bool {
-        self.policies()
-            .all(|policy| matches!(policy, LeasePolicy::Log(..)))
+        self.policies().all(|policy| matches!(policy, LeasePolicy::Log(..)))
     }
 
     /// A candidate's lease claim. Call it when the campaign begins.
     pub(crate) fn lease_claim(&self, void: bool) -> LeaseClaim {
         let longest = self.longest_lease();
         let LeasePolicy::Log(lease, _) = self.settled_policy() else {
-            return LeaseClaim {
-                longest,
-                inherit: Duration::ZERO,
-            };
+            return LeaseClaim { longest, inherit: Duration::ZERO };
         };
         // This node's longest possible wait; no later leader waits longer.
         let own = self.old.remaining(self.now, longest);
         let wait = self.log_lease_end().since(self.now).max(own);
-        let inherit = if void {
-            Duration::ZERO
-        } else {
-            wait.min(lease.duration)
-        };
+        let inherit = if void { Duration::ZERO } else { wait.min(lease.duration) };
         LeaseClaim { longest, inherit }
     }
 
@@ -202,11 +186,7 @@ impl Raft {
         let longest = self.longest_lease();
         let own = self.now.after(self.old_lease(longest, candidate.ticket));
         let told = candidate.old_lease_until.max(own);
-        if candidate.void() {
-            told
-        } else {
-            told.max(self.log_lease_end())
-        }
+        if candidate.void() { told } else { told.max(self.log_lease_end()) }
     }
 
     /// Records the remaining time of old leases that a voter reported to this candidate.

@@ -69,10 +69,7 @@ impl Persist {
     /// Storage calls this after `fdatasync` or its equivalent has returned.
     #[must_use = "the core waits for it"]
     pub fn into_durable(self) -> Durable {
-        Durable {
-            number: self.number,
-            last: self.last,
-        }
+        Durable { number: self.number, last: self.last }
     }
 }
 
@@ -184,39 +181,19 @@ impl Persister {
         };
         self.handed = last;
         self.newest = now;
-        self.in_flight.push_back(Write {
-            number,
-            last,
-            since: now,
-        });
+        self.in_flight.push_back(Write { number, last, since: now });
         let base = self.base.take();
         let last = (log.last_term(), last);
-        Some(Persist {
-            number,
-            hard_state,
-            base,
-            entries,
-            last,
-        })
+        Some(Persist { number, hard_state, base, entries, last })
     }
 
     /// Handles a completion. Returns whether the durable index advanced.
     pub(crate) fn complete(&mut self, durable: &Durable, log: &Log) -> bool {
-        assert!(
-            durable.number > self.completed,
-            "disk writes complete in order"
-        );
+        assert!(durable.number > self.completed, "disk writes complete in order");
         self.completed = durable.number;
         let before = self.durable;
-        while self
-            .in_flight
-            .front()
-            .is_some_and(|write| write.number <= durable.number)
-        {
-            let write = self
-                .in_flight
-                .pop_front()
-                .expect("the front was just looked at");
+        while self.in_flight.front().is_some_and(|write| write.number <= durable.number) {
+            let write = self.in_flight.pop_front().expect("the front was just looked at");
             self.durable = self.durable.max(write.last.min(log.last_index()));
         }
         let (term, index) = durable.last;
@@ -235,11 +212,7 @@ impl Persister {
 
     /// The write after which the current term and vote are on disk.
     pub(crate) fn after_hard_state(&self) -> WriteNumber {
-        if self.hard_state_dirty {
-            WriteNumber(self.issued.0 + 1)
-        } else {
-            self.hard_state_write
-        }
+        if self.hard_state_dirty { WriteNumber(self.issued.0 + 1) } else { self.hard_state_write }
     }
 
     /// The write after which the log through `index` and the term are on disk.
@@ -268,31 +241,15 @@ impl Persister {
 
     /// The time since the last write was issued; zero while one is in flight.
     pub(crate) fn idle(&self, now: Instant) -> Duration {
-        if self.in_flight.is_empty() {
-            now.since(self.newest)
-        } else {
-            Duration::ZERO
-        }
+        if self.in_flight.is_empty() { now.since(self.newest) } else { Duration::ZERO }
     }
 
     pub(crate) fn check_invariants(&self, log: &Log) {
-        assert!(
-            self.handed <= log.last_index(),
-            "only entries of the log are handed out"
-        );
-        assert!(
-            self.durable <= self.handed,
-            "only what was handed out is durable"
-        );
-        assert!(
-            self.completed <= self.issued,
-            "only what was issued completes"
-        );
+        assert!(self.handed <= log.last_index(), "only entries of the log are handed out");
+        assert!(self.durable <= self.handed, "only what was handed out is durable");
+        assert!(self.completed <= self.issued, "only what was issued completes");
         for write in &self.in_flight {
-            assert!(
-                write.number > self.completed,
-                "a write in flight is not complete"
-            );
+            assert!(write.number > self.completed, "a write in flight is not complete");
         }
     }
 }
@@ -326,14 +283,7 @@ impl From<Refusal> for Message {
 impl Refusal {
     /// A denied vote.
     pub(crate) fn vote(term: Term) -> Self {
-        Self(
-            RequestVoteReply {
-                term,
-                granted: false,
-                old_lease: Duration::ZERO,
-            }
-            .into(),
-        )
+        Self(RequestVoteReply { term, granted: false, old_lease: Duration::ZERO }.into())
     }
 
     /// A rejected append.
@@ -435,9 +385,6 @@ fn absorbs(held: &mut Message, newer: &Message) -> bool {
     if (held.term, held.session) != (newer.term, newer.session) || matched < old {
         return false;
     }
-    *held = AppendEntriesReply {
-        round: held.round.max(newer.round),
-        ..*newer
-    };
+    *held = AppendEntriesReply { round: held.round.max(newer.round), ..*newer };
     true
 }

@@ -148,9 +148,7 @@ impl PlantedBug {
 #[cfg(feature = "planted")]
 macro_rules! planted {
     ($config:expr, $bug:ident) => {
-        $config
-            .planted
-            .is_some_and(|it| it.includes($crate::planted::PlantedBug::$bug))
+        $config.planted.is_some_and(|it| it.includes($crate::planted::PlantedBug::$bug))
     };
 }
 #[cfg(not(feature = "planted"))]

@@ -114,10 +114,7 @@ mod tests {
     use super::*;
 
     const fn lease(millis: u64, drift_ppm: u32) -> Lease {
-        Lease {
-            duration: Duration::from_millis(millis),
-            drift_ppm,
-        }
+        Lease { duration: Duration::from_millis(millis), drift_ppm }
     }
 
     #[test]
@@ -130,14 +127,9 @@ mod tests {
             (LEASE_MAX + TICK, 0, Err(LeasePolicyError::Duration)),
             (LEASE_MIN, DRIFT_PPM_MAX + 1, Err(LeasePolicyError::Drift)),
         ] {
-            let lease = Lease {
-                duration,
-                drift_ppm,
-            };
-            for policy in [
-                LeasePolicy::WaitOut(lease),
-                LeasePolicy::Log(lease, LeaseClock::Drift),
-            ] {
+            let lease = Lease { duration, drift_ppm };
+            for policy in [LeasePolicy::WaitOut(lease), LeasePolicy::Log(lease, LeaseClock::Drift)]
+            {
                 assert_eq!(policy.validate(), expected, "{policy:?}");
             }
         }
@@ -155,11 +147,7 @@ mod tests {
             (WaitOut(one), WaitOut(other), Off),
             (Promised, Log(one, Drift), Off),
             (Log(one, Drift), Log(other, Drift), Log(other, Drift)),
-            (
-                Log(one, Interval),
-                Log(other, Interval),
-                Log(other, Interval),
-            ),
+            (Log(one, Interval), Log(other, Interval), Log(other, Interval)),
             (Log(one, Interval), Log(one, Drift), Log(one, Interval)),
         ] {
             assert_eq!(first.both(second), both);

@@ -53,16 +53,9 @@ impl Preference {
                 && now.since(it.last_heard) <= silence_max
         };
         let seen = followers.iter().filter(fit);
-        self.fit = seen
-            .map(|it| (it.id, self.fit.get(&it.id).copied().unwrap_or(now)))
-            .collect();
-        let proven = self
-            .fit
-            .iter()
-            .filter(|(_, since)| now.since(**since) >= stable_min);
-        let best = proven
-            .map(|(id, _)| *id)
-            .min_by_key(|id| (zones.rank(*id), *id));
+        self.fit = seen.map(|it| (it.id, self.fit.get(&it.id).copied().unwrap_or(now))).collect();
+        let proven = self.fit.iter().filter(|(_, since)| now.since(**since) >= stable_min);
+        let best = proven.map(|(id, _)| *id).min_by_key(|id| (zones.rank(*id), *id));
         if let Some(best) = best {
             self.fit.remove(&best);
         }
@@ -99,9 +92,7 @@ mod tests {
             members = members.with_zone_change(&home).unwrap();
         }
         let order = ["a", "b"].map(|name| name.parse().unwrap());
-        members
-            .with_zone_change(&ZoneChange::Prefer(order.into()))
-            .unwrap()
+        members.with_zone_change(&ZoneChange::Prefer(order.into())).unwrap()
     }
 
     fn follower(id: u64, heard: Instant) -> PeerProgress {
@@ -136,23 +127,14 @@ mod tests {
     #[test]
     fn the_best_zone_that_was_there_for_long_enough_gets_the_leadership() {
         let mut preference = Preference::default();
-        assert_eq!(
-            looks(&mut preference, 3, (0, 20), &[1, 2, 4]),
-            Some((10, n(1)))
-        );
+        assert_eq!(looks(&mut preference, 3, (0, 20), &[1, 2, 4]), Some((10, n(1))));
         let mut preference = Preference::default();
-        assert_eq!(
-            looks(&mut preference, 3, (0, 20), &[2, 4]),
-            Some((10, n(2)))
-        );
+        assert_eq!(looks(&mut preference, 3, (0, 20), &[2, 4]), Some((10, n(2))));
     }
 
     #[test]
     fn leadership_neither_leaves_the_best_zone_nor_moves_within_a_zone() {
-        assert_eq!(
-            looks(&mut Preference::default(), 1, (0, 30), &[2, 3, 4]),
-            None
-        );
+        assert_eq!(looks(&mut Preference::default(), 1, (0, 30), &[2, 3, 4]), None);
         assert_eq!(looks(&mut Preference::default(), 3, (0, 30), &[4]), None);
     }
 
@@ -161,15 +143,9 @@ mod tests {
         let mut preference = Preference::default();
         assert_eq!(looks(&mut preference, 3, (0, 9), &[1, 4]), None);
         assert_eq!(looks(&mut preference, 3, (10, 10), &[4]), None);
-        assert_eq!(
-            looks(&mut preference, 3, (11, 40), &[1, 4]),
-            Some((21, n(1)))
-        );
+        assert_eq!(looks(&mut preference, 3, (11, 40), &[1, 4]), Some((21, n(1))));
         // The transfer failed, and is not retried at once.
-        assert_eq!(
-            looks(&mut preference, 3, (22, 40), &[1, 4]),
-            Some((32, n(1)))
-        );
+        assert_eq!(looks(&mut preference, 3, (22, 40), &[1, 4]), Some((32, n(1))));
     }
 
     /// Whether a voter in a more preferred zone takes over after ten seconds in this state.

@@ -204,14 +204,8 @@ impl Peer {
     }
 
     pub(crate) fn check_invariants(&self, last: LogIndex) {
-        assert!(
-            self.matched < self.next,
-            "what is sent next isn't matched yet"
-        );
+        assert!(self.matched < self.next, "what is sent next isn't matched yet");
         assert!(self.next <= last.next(), "nothing beyond the log is sent");
-        assert!(
-            self.commit_told <= last,
-            "nothing beyond the log is committed"
-        );
+        assert!(self.commit_told <= last, "nothing beyond the log is committed");
     }
 }

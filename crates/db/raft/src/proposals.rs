@@ -30,10 +30,7 @@ pub struct Proposals<W> {
 
 impl<W> Default for Proposals<W> {
     fn default() -> Self {
-        Self {
-            waiting: VecDeque::new(),
-            unknown: VecDeque::new(),
-        }
+        Self { waiting: VecDeque::new(), unknown: VecDeque::new() }
     }
 }
 
@@ -104,21 +101,14 @@ mod tests {
     use crate::entry::Payload;
 
     fn place(index: u64, term: u64) -> Proposed {
-        Proposed {
-            index: LogIndex::new(index),
-            term: Term::new(term),
-        }
+        Proposed { index: LogIndex::new(index), term: Term::new(term) }
     }
 
     fn commit(
         proposals: &mut Proposals<u64>,
         Proposed { term, index }: Proposed,
     ) -> Option<Fate<u64>> {
-        proposals.on_committed(&Entry {
-            index,
-            term,
-            payload: Payload::Noop,
-        })
+        proposals.on_committed(&Entry { index, term, payload: Payload::Noop })
     }
 
     #[test]
@@ -128,15 +118,9 @@ mod tests {
         assert_eq!(commit(&mut proposals, place(1, 1)), None);
         proposals.give_up_while(|waiter| *waiter == 2);
         assert_eq!(proposals.oldest(), Some(&3));
-        assert_eq!(
-            commit(&mut proposals, place(4, 1)),
-            Some(Fate::Committed(4))
-        );
+        assert_eq!(commit(&mut proposals, place(4, 1)), Some(Fate::Committed(4)));
         proposals.on_truncated(LogIndex::new(8));
-        assert_eq!(
-            commit(&mut proposals, place(5, 2)),
-            Some(Fate::Displaced(5))
-        );
+        assert_eq!(commit(&mut proposals, place(5, 2)), Some(Fate::Displaced(5)));
         proposals.on_installed(LogIndex::new(6));
         proposals.push(place(8, 3), 80);
         let unknown: Vec<_> = core::iter::from_fn(|| proposals.poll_unknown()).collect();

@@ -59,11 +59,7 @@ pub(crate) struct Idleness {
 
 impl Idleness {
     pub(crate) const fn new(now: Instant) -> Self {
-        Self {
-            stirred: now,
-            changed: Round(0),
-            company: None,
-        }
+        Self { stirred: now, changed: Round(0), company: None }
     }
 }
 

@@ -32,11 +32,7 @@ pub fn majority_value(values: impl Iterator<Item = u64>) -> u64 {
     }
     // In descending order, a majority has reached the middle value.
     let value = sorted[count / 2];
-    debug_assert_eq!(
-        value,
-        majority_value_naive(&sorted[..count]),
-        "a majority is a majority"
-    );
+    debug_assert_eq!(value, majority_value_naive(&sorted[..count]), "a majority is a majority");
     value
 }
 
@@ -58,10 +54,7 @@ pub(crate) fn zones_value<'a>(
     }
     best.sort_unstable_by_key(|slot| core::cmp::Reverse(slot.map(|(_, value)| value)));
     let last = usize::from(count).saturating_sub(1);
-    best.get(last)
-        .copied()
-        .flatten()
-        .map_or(0, |(_, value)| value)
+    best.get(last).copied().flatten().map_or(0, |(_, value)| value)
 }
 
 /// A naive implementation of `majority_value`, as a reference.
@@ -94,10 +87,7 @@ pub fn tally(membership: &Membership, votes: &[(NodeId, bool)], one_side: bool) 
             return Tally::Won;
         }
         let count = |answer: bool| {
-            votes
-                .iter()
-                .filter(|(id, vote)| *vote == answer && voters.contains(id))
-                .count()
+            votes.iter().filter(|(id, vote)| *vote == answer && voters.contains(id)).count()
         };
         let (yes, no) = (count(true), count(false));
         if yes * 2 > voters.len() {
@@ -109,11 +99,7 @@ pub fn tally(membership: &Membership, votes: &[(NodeId, bool)], one_side: bool) 
         }
     };
     let incoming = half(&membership.voters);
-    let outgoing = if one_side {
-        Tally::Won
-    } else {
-        half(&membership.outgoing)
-    };
+    let outgoing = if one_side { Tally::Won } else { half(&membership.outgoing) };
     match (incoming, outgoing) {
         (Tally::Won, Tally::Won) => Tally::Won,
         (Tally::Lost, _) | (_, Tally::Lost) => Tally::Lost,

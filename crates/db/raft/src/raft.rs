@@ -112,18 +112,9 @@ impl Raft {
         seed: u64,
     ) -> Self {
         assert!(id != NodeId::ZERO, "node id 0 is reserved");
-        assert!(
-            restored.applied >= restored.base.index,
-            "what is compacted was applied"
-        );
-        assert!(
-            restored.applied <= restored.committed,
-            "what was applied is committed"
-        );
-        assert!(
-            restored.committed <= restored.last_index,
-            "what is committed is in the log"
-        );
+        assert!(restored.applied >= restored.base.index, "what is compacted was applied");
+        assert!(restored.applied <= restored.committed, "what was applied is committed");
+        assert!(restored.committed <= restored.last_index, "what is committed is in the log");
         let config = config.into_inner();
         let mut prng = Prng::from_seed(seed ^ now.as_nanos().rotate_left(32));
         let fresh = restored.hard_state.term == Term::ZERO && restored.last_index == LogIndex::ZERO;
@@ -168,10 +159,7 @@ impl Raft {
         if raft.log.last_term() > raft.hard_state.term {
             // The node crashed after installing a snapshot, before persisting its term. It cast no
             // vote in that term, because votes are persisted before they are sent.
-            raft.hard_state = HardState {
-                term: raft.log.last_term(),
-                vote: None,
-            };
+            raft.hard_state = HardState { term: raft.log.last_term(), vote: None };
             raft.persister.hard_state_changed();
         }
         let deadline = raft.first_election_deadline(fresh);
@@ -264,10 +252,7 @@ impl Raft {
     ///
     /// If that entry was never returned for applying.
     pub fn on_applied(&mut self, index: LogIndex) {
-        assert!(
-            index <= self.handed,
-            "only what was handed out can be applied"
-        );
+        assert!(index <= self.handed, "only what was handed out can be applied");
         if index > self.applied {
             self.applied = index;
             self.answer_applied_reads();
@@ -295,26 +280,19 @@ impl Raft {
         }
         if data.len() > self.config.entry_bytes_max {
             let bytes_max = self.config.entry_bytes_max;
-            return Err(ProposeError::TooLarge {
-                bytes: data.len(),
-                bytes_max,
-            });
+            return Err(ProposeError::TooLarge { bytes: data.len(), bytes_max });
         }
         let waiting = leader.uncommitted_bytes;
         if waiting > 0 && waiting + data.len() > self.config.uncommitted_bytes_max {
             let bytes_max = self.config.uncommitted_bytes_max;
-            return Err(ProposeError::Overloaded {
-                bytes: waiting,
-                bytes_max,
-            });
+            return Err(ProposeError::Overloaded { bytes: waiting, bytes_max });
         }
         Ok(self.append_own(Payload::Data(data)))
     }
 
     /// The next write to disk.
     pub fn poll_persist(&mut self) -> Option<Persist> {
-        self.persister
-            .next_write(self.now, self.hard_state, &mut self.log)
+        self.persister.next_write(self.now, self.hard_state, &mut self.log)
     }
 
     /// The next message to send.
@@ -354,11 +332,7 @@ impl Raft {
             Role::Candidate(candidate) => candidate.deadline,
             Role::Leader(leader) => leader.wake_at(),
         };
-        Some(
-            self.readers
-                .forwarded_deadline()
-                .map_or(role, |deadline| deadline.min(role)),
-        )
+        Some(self.readers.forwarded_deadline().map_or(role, |deadline| deadline.min(role)))
     }
 
     /// This node.
@@ -498,11 +472,7 @@ impl Raft {
     pub(crate) fn append_own(&mut self, payload: Payload) -> Proposed {
         let term = self.hard_state.term;
         let index = self.log.last_index().next();
-        let entry = Entry {
-            index,
-            term,
-            payload,
-        };
+        let entry = Entry { index, term, payload };
         let Role::Leader(leader) = &mut self.role else {
             unreachable!("only a leader appends entries of its own");
         };

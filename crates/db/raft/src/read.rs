@@ -200,10 +200,7 @@ impl Raft {
             self.reply_to_reader(from, request.batch, None);
             return;
         }
-        self.read_as_leader(Reader::Remote {
-            node: from,
-            batch: request.batch,
-        });
+        self.read_as_leader(Reader::Remote { node: from, batch: request.batch });
     }
 
     pub(crate) fn on_read_index_reply(&mut self, reply: ReadIndexReply) {
@@ -211,11 +208,7 @@ impl Raft {
         let Some(at) = batches.position(|forwarded| forwarded.batch == reply.batch) else {
             return;
         };
-        let forwarded = self
-            .readers
-            .forwarded
-            .remove(at)
-            .expect("it was just found");
+        let forwarded = self.readers.forwarded.remove(at).expect("it was just found");
         for token in forwarded.tokens {
             match reply.index {
                 Some(index) => self.confirm(index, Reader::Local(token)),
@@ -234,17 +227,9 @@ impl Raft {
         }
         let round = leader.quorum(&self.config, u64::MAX, |peer| peer.acked_round.0);
         while let Role::Leader(leader) = &mut self.role
-            && leader
-                .reads
-                .asked
-                .front()
-                .is_some_and(|asked| asked.round.0 <= round)
+            && leader.reads.asked.front().is_some_and(|asked| asked.round.0 <= round)
         {
-            let asked = leader
-                .reads
-                .asked
-                .pop_front()
-                .expect("the front was just looked at");
+            let asked = leader.reads.asked.pop_front().expect("the front was just looked at");
             leader.reads.asked_count -= asked.readers.len();
             for reader in asked.readers {
                 self.confirm(asked.index, reader);
@@ -314,16 +299,8 @@ impl Raft {
     }
 
     pub(crate) fn expire_forwarded_reads(&mut self) {
-        while self
-            .readers
-            .forwarded_deadline()
-            .is_some_and(|deadline| deadline <= self.now)
-        {
-            let forwarded = self
-                .readers
-                .forwarded
-                .pop_front()
-                .expect("it has a deadline");
+        while self.readers.forwarded_deadline().is_some_and(|deadline| deadline <= self.now) {
+            let forwarded = self.readers.forwarded.pop_front().expect("it has a deadline");
             for token in forwarded.tokens {
                 self.fail_read(token, ReadFailure::TimedOut);
             }
@@ -341,19 +318,8 @@ impl Raft {
         let batch = self.readers.next_serial();
         let leased = self.leased_read_index();
         let deadline = self.now.after(self.config.election_timeout_min);
-        self.readers.forwarded.push_back(Forwarded {
-            batch,
-            tokens,
-            deadline,
-            leased,
-        });
-        self.outbox.send(
-            to,
-            ReadIndex {
-                term: self.hard_state.term,
-                batch,
-            },
-        );
+        self.readers.forwarded.push_back(Forwarded { batch, tokens, deadline, leased });
+        self.outbox.send(to, ReadIndex { term: self.hard_state.term, batch });
     }
 }
 
@@ -367,11 +333,7 @@ impl Leader {
         let readers = mem::take(&mut self.reads.forming);
         let round = self.rounds.start_next(now);
         self.reads.asked_count += readers.len();
-        self.reads.asked.push_back(PendingRound {
-            round,
-            index: commit,
-            readers,
-        });
+        self.reads.asked.push_back(PendingRound { round, index: commit, readers });
         for peer in &mut self.peers {
             peer.heartbeat_due = true;
         }

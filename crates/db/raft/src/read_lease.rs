@@ -156,18 +156,12 @@ impl Raft {
         self.now = self.now.max(now);
         let own_term = self.hard_state.term;
         match message {
-            ReadLeaseMessage::Request {
-                term,
-                serial,
-                has_reads,
-            } if term == own_term => self.on_read_lease_request(from, serial, has_reads),
-            ReadLeaseMessage::Grant {
-                term,
-                serial,
-                grant,
-                duration,
-                floor,
-            } if term == own_term => {
+            ReadLeaseMessage::Request { term, serial, has_reads } if term == own_term => {
+                self.on_read_lease_request(from, serial, has_reads)
+            }
+            ReadLeaseMessage::Grant { term, serial, grant, duration, floor }
+                if term == own_term =>
+            {
                 self.on_read_lease_grant(from, serial, duration, floor);
                 self.read_leases.last_grant = Some((from, term, grant));
                 self.read_leases.return_unwanted();

@@ -60,18 +60,10 @@ impl Raft {
         if let MembershipChange::Promote(id) = change {
             let matched = leader.peer(*id).map_or(LogIndex::ZERO, |peer| peer.matched);
             // A learner that has acknowledged nothing may be down, however short the log is.
-            let lag_max = if matched == LogIndex::ZERO {
-                0
-            } else {
-                self.config.promote_lag_max
-            };
+            let lag_max = if matched == LogIndex::ZERO { 0 } else { self.config.promote_lag_max };
             let lag = self.log.last_index().distance_from(matched);
             if lag > lag_max {
-                return Err(MembershipError::LearnerBehind {
-                    id: *id,
-                    lag,
-                    lag_max,
-                });
+                return Err(MembershipError::LearnerBehind { id: *id, lag, lag_max });
             }
         }
         Ok(self.append_own(Payload::Membership(Arc::new(next))))
@@ -114,12 +106,7 @@ impl Raft {
             }
             let mut peer = match old.iter().position(|peer| peer.id == id) {
                 Some(at) => old.remove(at),
-                None => Peer::new(
-                    id,
-                    session,
-                    next.min(index.max(leader.term_start)),
-                    self.now,
-                ),
+                None => Peer::new(id, session, next.min(index.max(leader.term_start)), self.now),
             };
             peer.seat = seat(id);
             leader.peers.push(peer);
@@ -160,8 +147,7 @@ impl Raft {
             && let Some((snapshot, _)) = &sending.snapshot
         {
             let snapshot = *snapshot;
-            self.snapshot_actions
-                .push_back(crate::SnapshotAction::Release { to, snapshot });
+            self.snapshot_actions.push_back(crate::SnapshotAction::Release { to, snapshot });
         }
     }
 }

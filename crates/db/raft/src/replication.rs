@@ -106,10 +106,7 @@ impl Leader {
         let half = |sits: fn(Seat) -> bool, learners: bool| {
             let own = sits(self.seat).then_some(own);
             let voting = |peer: &&Peer| sits(peer.seat) || (learners && !peer.seat.votes());
-            majority_value(
-                own.into_iter()
-                    .chain(self.peers.iter().filter(voting).map(&of)),
-            )
+            majority_value(own.into_iter().chain(self.peers.iter().filter(voting).map(&of)))
         };
         let incoming = half(|seat| seat.incoming, planted!(config, LearnerCounted));
         if planted!(config, JointNeedsOneSide) {
@@ -128,27 +125,16 @@ impl Leader {
         let half = |sits: fn(Seat) -> bool| {
             let own = sits(self.seat).then_some((own_id, own));
             let peers = self.peers.iter().filter(|peer| sits(peer.seat));
-            let values = own
-                .into_iter()
-                .chain(peers.map(|peer| (peer.id, peer.matched.get())));
-            zones_value(
-                values.map(|(id, value)| (zones.home(id), value)),
-                zones.commit,
-            )
+            let values = own.into_iter().chain(peers.map(|peer| (peer.id, peer.matched.get())));
+            zones_value(values.map(|(id, value)| (zones.home(id), value)), zones.commit)
         };
         let incoming = half(|seat| seat.incoming);
-        if members.is_joint() {
-            incoming.min(half(|seat| seat.outgoing))
-        } else {
-            incoming
-        }
+        if members.is_joint() { incoming.min(half(|seat| seat.outgoing)) } else { incoming }
     }
 
     /// The leader's next timer deadline.
     pub(crate) fn wake_at(&self) -> Instant {
-        let mut at = self
-            .heartbeat_at
-            .min(self.tell_at.unwrap_or(self.heartbeat_at));
+        let mut at = self.heartbeat_at.min(self.tell_at.unwrap_or(self.heartbeat_at));
         if self.commit_from > Instant::EPOCH {
             at = at.min(self.commit_from);
         }
@@ -167,10 +153,7 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else {
             unreachable!("a leader starts leading");
         };
-        assert_eq!(
-            leader.term_start, proposed.index,
-            "a term starts with its first entry"
-        );
+        assert_eq!(leader.term_start, proposed.index, "a term starts with its first entry");
         leader.heartbeat_at = heartbeat_at;
         // A leader's first entry doesn't count against the limit for proposals.
         leader.uncommitted_bytes = 0;
@@ -314,11 +297,7 @@ impl Raft {
                     self.release_snapshot(from, &flow);
                 }
             }
-            AppendOutcome::Rejected {
-                prev_index,
-                hint_index,
-                hint_term,
-            } => {
+            AppendOutcome::Rejected { prev_index, hint_index, hint_term } => {
                 peer.on_rejected(&self.log, prev_index, hint_index, hint_term);
                 self.stir(self.now);
             }
@@ -362,11 +341,8 @@ impl Raft {
             peer.acked_round = round;
             if lease_counts {
                 if let (Some(sent), Some(span)) = (leader.rounds.sent_at(round), span) {
-                    let anchor = if planted!(self.config, LeaseFromReceipt) {
-                        self.now
-                    } else {
-                        sent
-                    };
+                    let anchor =
+                        if planted!(self.config, LeaseFromReceipt) { self.now } else { sent };
                     peer.lease_end = peer.lease_end.max(anchor.after(span));
                 }
                 self.refresh_lease();
@@ -420,10 +396,7 @@ impl Raft {
 
     /// Advances the commit index, at a leader or a follower.
     pub(crate) fn commit_to(&mut self, index: LogIndex) {
-        assert!(
-            index <= self.log.last_index(),
-            "what is committed is in the log"
-        );
+        assert!(index <= self.log.last_index(), "what is committed is in the log");
         if index <= self.commit {
             return;
         }
@@ -472,12 +445,8 @@ impl Raft {
         };
         leader.dirty = true;
         let prev = peer.next.previous();
-        let fits = entries
-            .first()
-            .is_some_and(|entry| entry.index == peer.next)
-            && entries
-                .last()
-                .is_some_and(|entry| entry.index <= self.log.last_index());
+        let fits = entries.first().is_some_and(|entry| entry.index == peer.next)
+            && entries.last().is_some_and(|entry| entry.index <= self.log.last_index());
         let (true, Some(prev_term)) = (fits && peer.may_send(&self.config), self.log.term_at(prev))
         else {
             return;
@@ -605,9 +574,7 @@ impl Sender<'_> {
                 peer.fetch = Some(self.fetches.ask(peer.next, to, bytes_max));
                 break;
             }
-            let (entries, bytes) = self
-                .log
-                .slice(peer.next, last, self.config.append_bytes_max);
+            let (entries, bytes) = self.log.slice(peer.next, last, self.config.append_bytes_max);
             self.append(peer, prev, prev_term, entries, bytes);
         }
         let news = matches!(peer.flow, Flow::Replicate(_))
@@ -671,12 +638,8 @@ impl Sender<'_> {
 
     fn start_snapshot(&mut self, peer: &mut Peer) {
         // The source depends on the other peers: see `Raft::begin_snapshots`.
-        let sending = Sending {
-            undecided: true,
-            ..Sending::default()
-        };
+        let sending = Sending { undecided: true, ..Sending::default() };
         peer.flow = Flow::Snapshot(sending);
-        self.events
-            .push_back(Event::SnapshotStarted { to: peer.id });
+        self.events.push_back(Event::SnapshotStarted { to: peer.id });
     }
 }

@@ -18,10 +18,7 @@ pub(crate) struct Rounds {
 impl Rounds {
     pub(crate) fn new(now: Instant) -> Self {
         let current = Round(1);
-        Self {
-            sent: VecDeque::from([(current, now)]),
-            current,
-        }
+        Self { sent: VecDeque::from([(current, now)]), current }
     }
 
     pub(crate) fn start_next(&mut self, now: Instant) -> Round {

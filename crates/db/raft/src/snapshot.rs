@@ -247,11 +247,7 @@ impl Raft {
         }
         let term = self.log.term_at(index)?;
         let membership = Arc::clone(self.memberships.at(index));
-        Some(LogBase {
-            index,
-            term,
-            membership,
-        })
+        Some(LogBase { index, term, membership })
     }
 
     pub(crate) fn on_install_snapshot_reply(&mut self, from: NodeId, reply: InstallSnapshotReply) {
@@ -274,10 +270,7 @@ impl Raft {
                     sending.pulled(self.now, offset);
                     return;
                 }
-                let same = sending
-                    .snapshot
-                    .as_ref()
-                    .is_some_and(|(id, _)| *id == reply.snapshot);
+                let same = sending.snapshot.as_ref().is_some_and(|(id, _)| *id == reply.snapshot);
                 if !same || sending.reading {
                     return;
                 }
@@ -320,13 +313,7 @@ impl Raft {
             return;
         }
         if self.is_needless(&chunk.base) {
-            self.acknowledge_base(
-                from,
-                chunk.session,
-                chunk.round,
-                chunk.snapshot,
-                &chunk.base,
-            );
+            self.acknowledge_base(from, chunk.session, chunk.round, chunk.snapshot, &chunk.base);
             return;
         }
         if crc32c::crc32c(&chunk.data) != chunk.crc {
@@ -358,11 +345,7 @@ impl Raft {
             receiving.snapshot == chunk.snapshot && receiving.base == chunk.base
         });
         if !known {
-            if self
-                .receiving
-                .as_ref()
-                .is_some_and(|receiving| receiving.installing)
-            {
+            if self.receiving.as_ref().is_some_and(|receiving| receiving.installing) {
                 return;
             }
             self.discard_received();
@@ -387,9 +370,7 @@ impl Raft {
             // A pulling follower asks again when the leader repeats its offer. Asking after every
             // duplicate chunk would duplicate all later chunks.
             if self.pulling.is_none() {
-                let outcome = SnapshotOutcome::Received {
-                    offset: receiving.held,
-                };
+                let outcome = SnapshotOutcome::Received { offset: receiving.held };
                 self.reply_to_chunk(leader, session, round, chunk.snapshot, outcome);
             }
             return;
@@ -442,14 +423,7 @@ impl Raft {
     ) {
         let outcome = SnapshotOutcome::Installed { index };
         let (term, promise) = (self.hard_state.term, self.promise_span());
-        let reply = InstallSnapshotReply {
-            term,
-            session,
-            round,
-            promise,
-            snapshot,
-            outcome,
-        };
+        let reply = InstallSnapshotReply { term, session, round, promise, snapshot, outcome };
         let after = self.persister.after_entry(index);
         self.outbox.promise(&self.persister, after, to, reply);
     }
@@ -463,22 +437,14 @@ impl Raft {
         outcome: SnapshotOutcome,
     ) {
         let (term, promise) = (self.hard_state.term, self.promise_span());
-        let reply = InstallSnapshotReply {
-            term,
-            session,
-            round,
-            promise,
-            snapshot,
-            outcome,
-        };
+        let reply = InstallSnapshotReply { term, session, round, promise, snapshot, outcome };
         self.outbox.send(to, Refusal::snapshot(reply));
     }
 
     fn discard_received(&mut self) {
         if let Some(receiving) = self.receiving.take() {
             let snapshot = receiving.snapshot;
-            self.snapshot_actions
-                .push_back(SnapshotAction::Discard { snapshot });
+            self.snapshot_actions.push_back(SnapshotAction::Discard { snapshot });
         }
     }
 
@@ -503,8 +469,7 @@ impl Raft {
             self.acknowledge_base(from, session, round, snapshot, &base);
         } else if let Some(receiving) = &mut self.receiving {
             receiving.installing = true;
-            self.snapshot_actions
-                .push_back(SnapshotAction::Install { snapshot, base });
+            self.snapshot_actions.push_back(SnapshotAction::Install { snapshot, base });
         }
     }
 
@@ -550,10 +515,7 @@ impl Raft {
         self.note_appended(0);
         self.read_leases.release();
         let membership = Arc::clone(&base.membership);
-        self.emit(Event::MembershipChanged {
-            index: base.index,
-            membership,
-        });
+        self.emit(Event::MembershipChanged { index: base.index, membership });
         if planted!(self.config, SnapshotOverNewer) {
             self.commit = base.index;
             self.handed = base.index;
@@ -569,21 +531,14 @@ impl Raft {
             SnapshotFailure::Read { to } => {
                 let now = self.now;
                 if let Role::Leader(leader) = &mut self.role
-                    && let Some(Peer {
-                        flow: Flow::Snapshot(sending),
-                        ..
-                    }) = leader.peer_mut(to)
+                    && let Some(Peer { flow: Flow::Snapshot(sending), .. }) = leader.peer_mut(to)
                 {
                     // Restart with a new snapshot, after a pause.
-                    *sending = Sending {
-                        since: now,
-                        ..Sending::default()
-                    };
+                    *sending = Sending { since: now, ..Sending::default() };
                 }
             }
             SnapshotFailure::Receive { snapshot } => {
-                self.receiving
-                    .take_if(|receiving| receiving.snapshot == snapshot);
+                self.receiving.take_if(|receiving| receiving.snapshot == snapshot);
             }
         }
     }
@@ -598,10 +553,7 @@ impl Raft {
     ///
     /// When `through` isn't applied.
     pub fn compact(&mut self, through: LogIndex) -> Option<LogBase> {
-        assert!(
-            through <= self.applied,
-            "only what was applied can be compacted"
-        );
+        assert!(through <= self.applied, "only what was applied can be compacted");
         if through <= self.log.base().index || through > self.persister.durable() {
             return None;
         }

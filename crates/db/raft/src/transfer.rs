@@ -139,14 +139,7 @@ impl Raft {
             } else {
                 LogIndex::ZERO
             };
-            self.outbox.send(
-                from,
-                TimeoutNow {
-                    term: self.hard_state.term,
-                    number,
-                    void_at,
-                },
-            );
+            self.outbox.send(from, TimeoutNow { term: self.hard_state.term, number, void_at });
         }
     }
 
@@ -158,18 +151,13 @@ impl Raft {
         let Some(transfer) = leader.transfers.active else {
             return;
         };
-        let incoming = leader
-            .peer(transfer.to)
-            .is_some_and(|peer| peer.seat.incoming);
+        let incoming = leader.peer(transfer.to).is_some_and(|peer| peer.seat.incoming);
         if self.now < transfer.deadline && incoming {
             self.continue_transfer(transfer.to);
             return;
         }
-        let outcome = if incoming {
-            TransferOutcome::TimedOut
-        } else {
-            TransferOutcome::TargetRemoved
-        };
+        let outcome =
+            if incoming { TransferOutcome::TimedOut } else { TransferOutcome::TargetRemoved };
         self.abort_transfer(outcome);
         if self.disk.stalled {
             self.become_follower(self.hard_state.term, None, RoleReason::DiskStalled);
@@ -194,19 +182,13 @@ impl Raft {
         // Messages of the current round may have left without the revocation.
         leader.lease_from = Round(leader.rounds.current().0 + 1);
         leader.dirty = true;
-        self.emit(Event::TransferEnded {
-            to: transfer.to,
-            outcome,
-        });
+        self.emit(Event::TransferEnded { to: transfer.to, outcome });
     }
 
     pub(crate) fn end_transfer_by_stepping_down(&mut self, leader: &Leader) {
         if let Some(transfer) = leader.transfers.active {
             let outcome = TransferOutcome::SteppedDown;
-            self.emit(Event::TransferEnded {
-                to: transfer.to,
-                outcome,
-            });
+            self.emit(Event::TransferEnded { to: transfer.to, outcome });
         }
     }
 

@@ -48,9 +48,7 @@ impl TrueClock {
         let passed = nanos(passed);
         let drift = self.drift(passed);
         Some(TrueTime {
-            earliest: reading
-                .earliest
-                .saturating_add(passed.saturating_sub(drift)),
+            earliest: reading.earliest.saturating_add(passed.saturating_sub(drift)),
             latest: reading.latest.saturating_add(passed.saturating_add(drift)),
         })
     }
@@ -58,9 +56,7 @@ impl TrueClock {
     /// The local time from which the true time is certainly at least `span` after `by`.
     pub(crate) fn passes(&self, by: u64, span: Duration, now: Instant) -> Option<Instant> {
         let bounds = self.at(now)?;
-        let left = by
-            .saturating_add(nanos(span))
-            .saturating_sub(bounds.earliest);
+        let left = by.saturating_add(nanos(span)).saturating_sub(bounds.earliest);
         // Allow for drift: a fast clock would reach the deadline too early.
         let left = left.saturating_add(2 * self.drift(left)).saturating_add(1);
         Some(now.after(Duration::from_nanos(left)))
@@ -69,9 +65,7 @@ impl TrueClock {
     /// The local time until which the true time is certainly less than `span` after `from`.
     pub(crate) fn within(&self, from: u64, span: Duration, now: Instant) -> Option<Instant> {
         let bounds = self.at(now)?;
-        let left = from
-            .saturating_add(nanos(span))
-            .saturating_sub(bounds.latest);
+        let left = from.saturating_add(nanos(span)).saturating_sub(bounds.latest);
         let left = left.saturating_sub(2 * self.drift(left));
         Some(now.after(Duration::from_nanos(left)))
     }
@@ -94,10 +88,8 @@ mod tests {
 
     fn clock(uncertainty: u64) -> TrueClock {
         let mut clock = TrueClock::default();
-        let reading = TrueTime {
-            earliest: 100 * SECOND - uncertainty,
-            latest: 100 * SECOND + uncertainty,
-        };
+        let reading =
+            TrueTime { earliest: 100 * SECOND - uncertainty, latest: 100 * SECOND + uncertainty };
         clock.set(Instant::from_nanos(SECOND), Some(reading), 1_000);
         clock
     }

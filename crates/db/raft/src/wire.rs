@@ -162,19 +162,12 @@ pub fn decode(bytes: &mut Bytes) -> Result<Message, DecodeError> {
     let with_lease = input.version()? == VERSION_LEASES;
     let kind = input.u8()?;
     let term = input.term()?;
-    let words = if with_lease {
-        [input.u64()?, input.u64()?]
-    } else {
-        [0, 0]
-    };
+    let words = if with_lease { [input.u64()?, input.u64()?] } else { [0, 0] };
     let message = decode_fields(kind, term, words, input)?;
     input.finish()?;
     // Each message has one canonical encoding.
     if lease_words(&message) != words || with_lease == (words == [0, 0]) {
-        return Err(DecodeError::Unknown {
-            what: "message with a lease",
-            found: kind,
-        });
+        return Err(DecodeError::Unknown { what: "message with a lease", found: kind });
     }
     Ok(message)
 }
@@ -185,64 +178,31 @@ fn decode_fields(
     words: [u64; 2],
     input: &mut Input<'_>,
 ) -> Result<Message, DecodeError> {
-    let lease = LeaseGrant {
-        duration: Duration::from_nanos(words[0]),
-        appended_by: words[1],
-    };
+    let lease = LeaseGrant { duration: Duration::from_nanos(words[0]), appended_by: words[1] };
     Ok(match kind {
         1 => {
             let (last_index, last_term) = input.position()?;
-            RequestPreVote {
-                term,
-                last_index,
-                last_term,
-            }
-            .into()
+            RequestPreVote { term, last_index, last_term }.into()
         }
-        2 => RequestPreVoteReply {
-            term,
-            granted: input.flag()?,
-        }
-        .into(),
+        2 => RequestPreVoteReply { term, granted: input.flag()? }.into(),
         3 => decode_vote(term, words, input)?.into(),
-        4 => RequestVoteReply {
-            term,
-            granted: input.flag()?,
-            old_lease: lease.duration,
-        }
-        .into(),
+        4 => RequestVoteReply { term, granted: input.flag()?, old_lease: lease.duration }.into(),
         5 => decode_append(term, lease, input)?.into(),
         6 => decode_append_reply(term, input)?.into(),
         7 => decode_chunk(term, lease, input)?.into(),
         8 => decode_chunk_reply(term, input)?.into(),
-        9 => TimeoutNow {
-            term,
-            number: input.u32()?,
-            void_at: as_index(words[0])?,
-        }
-        .into(),
-        10 => ReadIndex {
-            term,
-            batch: input.u64()?,
-        }
-        .into(),
+        9 => TimeoutNow { term, number: input.u32()?, void_at: as_index(words[0])? }.into(),
+        10 => ReadIndex { term, batch: input.u64()? }.into(),
         11 => {
             let batch = input.u64()?;
-            let index = if input.flag()? {
-                Some(input.index()?)
-            } else {
-                None
-            };
+            let index = if input.flag()? { Some(input.index()?) } else { None };
             ReadIndexReply { term, batch, index }.into()
         }
         12 => nearest::decode_offer(term, input)?.into(),
         13 => nearest::decode_pull(term, input)?.into(),
         14 => nearest::decode_chunk(term, input)?.into(),
         found => {
-            return Err(DecodeError::Unknown {
-                what: "message",
-                found,
-            });
+            return Err(DecodeError::Unknown { what: "message", found });
         }
     })
 }
@@ -335,11 +295,7 @@ fn decode_append(
         let term = input.term()?;
         let kind = input.u8()?;
         let payload = decode_payload(kind, &mut input.byte_string()?)?;
-        entries.push(Entry {
-            index,
-            term,
-            payload,
-        });
+        entries.push(Entry { index, term, payload });
     }
     let entries = Entries::from(entries);
     Ok(AppendEntries {
@@ -367,11 +323,7 @@ fn encode_append_reply(reply: &AppendEntriesReply, buffer: &mut BytesMut) {
             buffer.put_u64_le(matched.get());
             buffer.put_u64_le(received.get());
         }
-        AppendOutcome::Rejected {
-            prev_index,
-            hint_index,
-            hint_term,
-        } => {
+        AppendOutcome::Rejected { prev_index, hint_index, hint_term } => {
             buffer.put_u8(2 | unfit);
             buffer.put_u64_le(prev_index.get());
             put_position(buffer, hint_index, hint_term);
@@ -392,34 +344,17 @@ fn decode_append_reply(
     let kind = input.u8()?;
     let unfit = kind & UNFIT != 0;
     let outcome = match kind & !UNFIT {
-        1 => AppendOutcome::Accepted {
-            matched: input.index()?,
-            received: input.index()?,
-        },
+        1 => AppendOutcome::Accepted { matched: input.index()?, received: input.index()? },
         2 => {
             let prev_index = input.index()?;
             let (hint_index, hint_term) = input.position()?;
-            AppendOutcome::Rejected {
-                prev_index,
-                hint_index,
-                hint_term,
-            }
+            AppendOutcome::Rejected { prev_index, hint_index, hint_term }
         }
         found => {
-            return Err(DecodeError::Unknown {
-                what: "append outcome",
-                found,
-            });
+            return Err(DecodeError::Unknown { what: "append outcome", found });
         }
     };
-    Ok(AppendEntriesReply {
-        term,
-        session,
-        round,
-        promise,
-        unfit,
-        outcome,
-    })
+    Ok(AppendEntriesReply { term, session, round, promise, unfit, outcome })
 }
 
 fn encode_chunk(chunk: &InstallSnapshot, buffer: &mut BytesMut) {
@@ -474,11 +409,7 @@ fn encode_base(base: &LogBase, buffer: &mut BytesMut) {
 fn decode_base(input: &mut Input<'_>) -> Result<LogBase, DecodeError> {
     let (index, term) = input.position()?;
     let membership = Arc::new(decode_membership(&mut input.byte_string()?)?);
-    Ok(LogBase {
-        index,
-        term,
-        membership,
-    })
+    Ok(LogBase { index, term, membership })
 }
 
 fn encode_chunk_reply(reply: &InstallSnapshotReply, buffer: &mut BytesMut) {
@@ -507,27 +438,13 @@ fn decode_chunk_reply(
     let promise = Duration::from_nanos(input.u64()?);
     let snapshot = SnapshotId(input.u64()?);
     let outcome = match input.u8()? {
-        1 => SnapshotOutcome::Received {
-            offset: input.u64()?,
-        },
-        2 => SnapshotOutcome::Installed {
-            index: input.index()?,
-        },
+        1 => SnapshotOutcome::Received { offset: input.u64()? },
+        2 => SnapshotOutcome::Installed { index: input.index()? },
         found => {
-            return Err(DecodeError::Unknown {
-                what: "snapshot outcome",
-                found,
-            });
+            return Err(DecodeError::Unknown { what: "snapshot outcome", found });
         }
     };
-    Ok(InstallSnapshotReply {
-        term,
-        session,
-        round,
-        promise,
-        snapshot,
-        outcome,
-    })
+    Ok(InstallSnapshotReply { term, session, round, promise, snapshot, outcome })
 }
 
 /// The tag of a payload's kind.
@@ -573,10 +490,7 @@ pub fn decode_payload(kind: u8, bytes: &mut Bytes) -> Result<Payload, DecodeErro
         payload_kind::NOOP => Err(DecodeError::Trailing { count: bytes.len() }),
         payload_kind::MEMBERSHIP => Ok(Payload::Membership(Arc::new(decode_membership(bytes)?))),
         payload_kind::DATA => Ok(Payload::Data(bytes.split_to(bytes.len()))),
-        found => Err(DecodeError::Unknown {
-            what: "payload",
-            found,
-        }),
+        found => Err(DecodeError::Unknown { what: "payload", found }),
     }
 }
 

@@ -151,20 +151,14 @@ impl Membership {
         if zones == self.zones {
             return Err(ChangeError::Unchanged);
         }
-        let next = Self {
-            zones,
-            ..self.clone()
-        };
+        let next = Self { zones, ..self.clone() };
         next.check_span()?;
         Ok(next)
     }
 
     /// Checks that the voters span enough zones to commit.
     pub(crate) fn check_span(&self) -> Result<(), ChangeError> {
-        let (found, commit) = (
-            self.zones.span(self.voters.iter().copied()),
-            self.zones.commit,
-        );
+        let (found, commit) = (self.zones.span(self.voters.iter().copied()), self.zones.commit);
         if commit > 1 && found < usize::from(commit) {
             return Err(ChangeError::TooFewZones { found, commit });
         }
@@ -190,9 +184,7 @@ mod tests {
         let mut members = Membership::of_voters([1, 2, 3].map(n));
         for (id, name) in [(1, "a"), (2, "a"), (3, "b")] {
             let zone = zone(name);
-            members = members
-                .with_zone_change(&ZoneChange::Home { id: n(id), zone })
-                .unwrap();
+            members = members.with_zone_change(&ZoneChange::Home { id: n(id), zone }).unwrap();
         }
         members
     }
@@ -213,20 +205,11 @@ mod tests {
     fn a_commit_can_span_no_more_zones_than_voters_are_in() {
         let members = members();
         let two = members.with_zone_change(&ZoneChange::Commit(2)).unwrap();
-        let error = ChangeError::TooFewZones {
-            found: 2,
-            commit: 3,
-        };
+        let error = ChangeError::TooFewZones { found: 2, commit: 3 };
         assert_eq!(two.with_zone_change(&ZoneChange::Commit(3)), Err(error));
-        let error = ChangeError::TooFewZones {
-            found: 1,
-            commit: 2,
-        };
+        let error = ChangeError::TooFewZones { found: 1, commit: 2 };
         assert_eq!(two.apply(&MembershipChange::Remove(n(3))), Err(error));
-        let away = ZoneChange::Home {
-            id: n(3),
-            zone: zone("a"),
-        };
+        let away = ZoneChange::Home { id: n(3), zone: zone("a") };
         assert_eq!(two.with_zone_change(&away), Err(error));
         let one = two.with_zone_change(&ZoneChange::Commit(1)).unwrap();
         assert_eq!(one, members, "1 is how 0 is said aloud");
@@ -238,10 +221,7 @@ mod tests {
         let joint = members().apply(&MembershipChange::Remove(n(3))).unwrap();
         assert_eq!(joint.zones.home(n(3)), Some(&zone("b")));
         assert_eq!(joint.leave_joint().zones.home(n(3)), None);
-        let elsewhere = ZoneChange::Home {
-            id: n(9),
-            zone: zone("a"),
-        };
+        let elsewhere = ZoneChange::Home { id: n(9), zone: zone("a") };
         let not_member = ChangeError::NotMember { id: n(9) };
         assert_eq!(joint.with_zone_change(&elsewhere), Err(not_member));
     }
@@ -249,9 +229,7 @@ mod tests {
     #[test]
     fn a_zone_change_keeps_both_halves_of_a_joint_configuration() {
         let joint = members().apply(&MembershipChange::Demote(n(2))).unwrap();
-        let prefers = joint
-            .with_zone_change(&ZoneChange::Prefer(vec![zone("b")]))
-            .unwrap();
+        let prefers = joint.with_zone_change(&ZoneChange::Prefer(vec![zone("b")])).unwrap();
         assert_eq!(prefers.outgoing, joint.outgoing);
         assert_eq!((prefers.zones.rank(n(3)), prefers.zones.rank(n(1))), (0, 1));
         let twice = ZoneChange::Prefer(vec![zone("b"), zone("b")]);
@@ -275,14 +253,8 @@ mod tests {
         assert!(plain.is_empty());
         assert!(!members().zones.is_empty());
         for change in [
-            Zones {
-                preferred: vec![zone("a")],
-                ..Zones::default()
-            },
-            Zones {
-                commit: 2,
-                ..Zones::default()
-            },
+            Zones { preferred: vec![zone("a")], ..Zones::default() },
+            Zones { commit: 2, ..Zones::default() },
         ] {
             assert!(!change.is_empty());
         }

@@ -30,10 +30,7 @@ pub fn read_file(
     visit: Visit<'_>,
 ) -> core::result::Result<(), FileError> {
     let mut parser = Parser::new(Input::new(source, string_bytes_max), Dialect::Redis, visit);
-    parser.file().map_err(|cause| FileError {
-        offset: parser.input.offset,
-        cause,
-    })
+    parser.file().map_err(|cause| FileError { offset: parser.input.offset, cause })
 }
 
 /// The properties that precede a key.

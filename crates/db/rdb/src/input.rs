@@ -28,12 +28,7 @@ enum Prefix {
 
 impl<'a> Input<'a> {
     pub(crate) fn new(source: &'a mut dyn Read, string_bytes_max: usize) -> Self {
-        Self {
-            source,
-            digest: CRC.digest(),
-            offset: 0,
-            string_bytes_max,
-        }
+        Self { source, digest: CRC.digest(), offset: 0, string_bytes_max }
     }
 
     /// The checksum of all bytes so far.

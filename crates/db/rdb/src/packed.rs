@@ -60,12 +60,7 @@ impl<'a> Packed<'a> {
             let is_whole = width == bytes.len() && *rest.split_off_last()? == TERMINATOR;
             ((count != u16::MAX).then(|| count.into()), is_whole)
         };
-        is_valid.then_some(Self {
-            format,
-            rest,
-            width,
-            left,
-        })
+        is_valid.then_some(Self { format, rest, width, left })
     }
 
     /// Returns true if an item is left.

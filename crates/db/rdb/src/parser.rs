@@ -25,14 +25,7 @@ pub(crate) struct Parser<'a> {
 
 impl<'a> Parser<'a> {
     pub(crate) fn new(input: Input<'a>, dialect: Dialect, visit: Visit<'a>) -> Self {
-        Self {
-            input,
-            dialect,
-            visit,
-            lost: None,
-            templates: BTreeMap::new(),
-            template_bytes: 0,
-        }
+        Self { input, dialect, visit, lost: None, templates: BTreeMap::new(), template_bytes: 0 }
     }
 
     pub(crate) fn emit(&mut self, event: Event<'_>) -> Result {

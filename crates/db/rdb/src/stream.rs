@@ -118,20 +118,12 @@ impl Parser<'_> {
                 STREAM_3.. => it.input.date()?,
                 _ => Some(seen_ms),
             };
-            it.element(Element::Consumer {
-                name: &name,
-                seen_ms,
-                active_ms,
-            })?;
+            it.element(Element::Consumer { name: &name, seen_ms, active_ms })?;
             it.claim(&mut unowned)
         })?;
         if code >= STREAM_5 {
             if !unowned.is_empty() {
-                self.element(Element::Consumer {
-                    name: b"",
-                    seen_ms: 0,
-                    active_ms: None,
-                })?;
+                self.element(Element::Consumer { name: b"", seen_ms: 0, active_ms: None })?;
             }
             self.claim(&mut unowned)?;
         }

@@ -148,10 +148,7 @@ impl Parser<'_> {
         self.repeat(|it| {
             let later_ms = it.input.number()?.checked_sub(1);
             let expires_ms = later_ms.map(|later_ms| earliest_ms.saturating_add(later_ms));
-            check(
-                i64::try_from(expires_ms.unwrap_or(0)).is_ok(),
-                "field expiry",
-            )?;
+            check(i64::try_from(expires_ms.unwrap_or(0)).is_ok(), "field expiry")?;
             it.field(expires_ms)
         })
     }

@@ -59,10 +59,7 @@ impl Writer {
     /// Takes the payload of the elements pushed since the last call; `None` if there are none.
     pub fn take(&mut self) -> Option<Vec<u8>> {
         let count = Some(core::mem::take(&mut self.count)).filter(|it| *it > 0)?;
-        let (body, fields) = (
-            core::mem::take(&mut self.body),
-            core::mem::take(&mut self.fields),
-        );
+        let (body, fields) = (core::mem::take(&mut self.body), core::mem::take(&mut self.fields));
         let mut out = Vec::with_capacity(body.len() + 32);
         let version = if self.code == codes::STREAM {
             self.stream.take(&mut out)
@@ -99,38 +96,18 @@ impl Writer {
         match (element, stream.groups.last_mut()) {
             (Element::Entry(id, fields), _) => stream.add_entry(id, fields),
             (Element::Stream(state), _) => stream.state = Some(state),
-            (
-                Element::Group {
-                    name,
-                    delivered_id,
-                    entries_read,
-                },
-                _,
-            ) => stream.groups.push(Group {
+            (Element::Group { name, delivered_id, entries_read }, _) => stream.groups.push(Group {
                 name: name.to_vec(),
                 delivered_id,
                 entries_read,
                 consumers: Vec::new(),
             }),
-            (
-                Element::Consumer {
-                    name,
-                    seen_ms,
-                    active_ms,
-                },
-                Some(group),
-            ) => group.consumers.push(Consumer {
-                name: name.to_vec(),
-                seen_ms,
-                active_ms,
-                pending: Vec::new(),
-            }),
+            (Element::Consumer { name, seen_ms, active_ms }, Some(group)) => group
+                .consumers
+                .push(Consumer { name: name.to_vec(), seen_ms, active_ms, pending: Vec::new() }),
             (Element::Pending(pending), Some(group)) => {
                 let consumer = group.consumers.last_mut();
-                consumer
-                    .expect("a pending entry follows its consumer")
-                    .pending
-                    .push(pending);
+                consumer.expect("a pending entry follows its consumer").pending.push(pending);
             }
             _ => unreachable!("a consumer follows its group"),
         }

@@ -18,9 +18,8 @@ pub(crate) fn balanced(owners: &[GroupId], groups: &[GroupId]) -> Vec<GroupId> {
     order.sort_by_key(|group| (core::cmp::Reverse(slots[group].len()), *group));
     let (least, larger) = (owners.len() / groups.len(), owners.len() % groups.len());
     let shares = order.iter().enumerate();
-    let shares: BTreeMap<GroupId, usize> = shares
-        .map(|(nth, group)| (*group, least + usize::from(nth < larger)))
-        .collect();
+    let shares: BTreeMap<GroupId, usize> =
+        shares.map(|(nth, group)| (*group, least + usize::from(nth < larger))).collect();
     for (group, slots) in &mut slots {
         // Take from the end, to keep the remaining slots contiguous.
         free.extend(slots.split_off(slots.len().min(shares[group])));

@@ -140,9 +140,7 @@ impl Configuration {
             let id = GroupId::new(take(input)?);
             for owners in [&mut wanted, &mut held] {
                 let slots = SlotSet::decode(input)?;
-                slots
-                    .iter()
-                    .for_each(|slot| owners[usize::from(slot)] = Some(id));
+                slots.iter().for_each(|slot| owners[usize::from(slot)] = Some(id));
             }
         }
         let mut handovers = Vec::new();
@@ -191,10 +189,7 @@ fn all_of(owners: Vec<Option<GroupId>>) -> Result<Owners, DecodeError> {
     owners
         .as_deref()
         .map(Owners::new)
-        .ok_or(DecodeError::Unknown {
-            what: "number of slots with an owner",
-            value: known,
-        })
+        .ok_or(DecodeError::Unknown { what: "number of slots with an owner", value: known })
 }
 
 fn take_groups(input: &mut &[u8], more: u8) -> Result<BTreeMap<GroupId, Group>, DecodeError> {
@@ -207,12 +202,7 @@ fn take_groups(input: &mut &[u8], more: u8) -> Result<BTreeMap<GroupId, Group>, 
             0 => (nodes.clone(), Vec::new()),
             _ => (take_nodes(input)?, take_nodes(input)?),
         };
-        let group = Group {
-            nodes,
-            takes_part,
-            founders,
-            before,
-        };
+        let group = Group { nodes, takes_part, founders, before };
         groups.insert(id, group);
     }
     Ok(groups)
@@ -252,7 +242,5 @@ fn take(input: &mut &[u8]) -> Result<u64, DecodeError> {
 }
 
 fn truncated(_: bytes::TryGetError) -> DecodeError {
-    DecodeError::Truncated {
-        what: "a configuration",
-    }
+    DecodeError::Truncated { what: "a configuration" }
 }

@@ -38,12 +38,7 @@ pub struct Group {
 
 impl Group {
     fn new(nodes: Vec<NodeId>) -> Self {
-        Self {
-            founders: nodes.clone(),
-            nodes,
-            takes_part: true,
-            before: Vec::new(),
-        }
+        Self { founders: nodes.clone(), nodes, takes_part: true, before: Vec::new() }
     }
 
     /// The nodes of the current and the previous placement.
@@ -328,11 +323,7 @@ impl Configuration {
         let mut groups = (0..count).map(|nth| GroupId::new(first.get().saturating_add(nth.into())));
         let joined = groups.try_fold(self.clone(), |it, group| join(&it, group))?;
         // Balance once, so that each new group gets contiguous slots.
-        let mut next = Self {
-            groups: joined.groups,
-            drained: joined.drained,
-            ..self.next()
-        };
+        let mut next = Self { groups: joined.groups, drained: joined.drained, ..self.next() };
         next.spread();
         Ok(next)
     }
@@ -438,23 +429,16 @@ impl Configuration {
             return Err(ChangeError::Controller);
         }
         let takes_part = self.groups.get(&group).is_some_and(|it| it.takes_part);
-        takes_part
-            .then_some(())
-            .ok_or(ChangeError::Unknown { group })
+        takes_part.then_some(()).ok_or(ChangeError::Unknown { group })
     }
 
     pub(crate) fn taking_part(&self) -> impl Iterator<Item = GroupId> {
         let groups = self.groups.iter();
-        groups
-            .filter(|(_, group)| group.takes_part)
-            .map(|(id, _)| *id)
+        groups.filter(|(_, group)| group.takes_part).map(|(id, _)| *id)
     }
 
     pub(crate) fn next(&self) -> Self {
-        Self {
-            number: self.number + 1,
-            ..self.clone()
-        }
+        Self { number: self.number + 1, ..self.clone() }
     }
 
     fn spread(&mut self) {
@@ -519,8 +503,7 @@ impl Configuration {
     pub fn end_handover(&self, id: u64) -> Option<Self> {
         let mut next = self.clone();
         let ended = next.take_handover(id)?;
-        next.held
-            .set(ended.slots.iter().map(|slot| (slot, ended.to)));
+        next.held.set(ended.slots.iter().map(|slot| (slot, ended.to)));
         Some(next)
     }
 

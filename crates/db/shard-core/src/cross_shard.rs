@@ -183,10 +183,7 @@ impl Shape<'_> {
 /// a retry may succeed.
 #[must_use]
 pub const fn is_moving(reply: &Reply) -> bool {
-    matches!(
-        reply,
-        Reply::Error(ReplyError::Elsewhere | ReplyError::Held)
-    )
+    matches!(reply, Reply::Error(ReplyError::Elsewhere | ReplyError::Held))
 }
 
 /// Makes one attempt at a command that spans groups, through its keys or through its lock.
@@ -202,10 +199,7 @@ pub async fn run_across<C: Coordinator>(
 ) -> Result<Reply, C::Error> {
     let (name, command) = match command {
         // A read can be repeated freely, so its reply need not be saved.
-        Command::Once(once) => (
-            (!once.command.is_read_only()).then_some(once.name),
-            &once.command,
-        ),
+        Command::Once(once) => ((!once.command.is_read_only()).then_some(once.name), &once.command),
         command => (None, command),
     };
     let (fence, command) = match command {
@@ -213,9 +207,7 @@ pub async fn run_across<C: Coordinator>(
         command => (None, command),
     };
     if command.is_read_only() && coordinator.supports_slot_locks() {
-        return read(coordinator, command, fence, attempt)
-            .await
-            .or_else(|it| it);
+        return read(coordinator, command, fence, attempt).await.or_else(|it| it);
     }
     let (seen, rewrite);
     let (transaction, shape) = match command {
@@ -230,26 +222,19 @@ pub async fn run_across<C: Coordinator>(
             }
             (rewrite.transaction(), Shape::Rewritten(rewrite))
         }
-        Command::Clear | Command::Database(_) if !command.is_read() => (
-            only_if(Vec::new(), vec![command.clone()]),
-            Shape::Foreseen(Reply::Ok),
-        ),
+        Command::Clear | Command::Database(_) if !command.is_read() => {
+            (only_if(Vec::new(), vec![command.clone()]), Shape::Foreseen(Reply::Ok))
+        }
         Command::Read(_) | Command::Keys { .. } => return Ok(UNSUPPORTED),
         _ if needs_rewrite(command) && reserved_key(command).is_some() => return Ok(RESERVED_KEY),
         Command::Transaction(transaction) => ((**transaction).clone(), Shape::Same),
-        Command::MultiPut {
-            pairs,
-            only_if_none_exists: true,
-        } => (put_if_none_exists(pairs), Shape::Succeeded),
-        Command::Rename {
-            source,
-            target,
-            only_if_absent,
-        } if hash_slot(source) != hash_slot(target) => {
-            seen = [
-                look(coordinator, source, true).await,
-                look(coordinator, target, false).await,
-            ];
+        Command::MultiPut { pairs, only_if_none_exists: true } => {
+            (put_if_none_exists(pairs), Shape::Succeeded)
+        }
+        Command::Rename { source, target, only_if_absent }
+            if hash_slot(source) != hash_slot(target) =>
+        {
+            seen = [look(coordinator, source, true).await, look(coordinator, target, false).await];
             let [Some(Reply::Seen(old)), Some(Reply::Seen(new))] = &seen else {
                 return Ok(RETRY);
             };
@@ -261,13 +246,7 @@ pub async fn run_across<C: Coordinator>(
         }
         command => (only_if(Vec::new(), vec![command.clone()]), Shape::Only),
     };
-    let request = Request {
-        name,
-        fence,
-        transaction,
-        shape,
-        is_shared: false,
-    };
+    let request = Request { name, fence, transaction, shape, is_shared: false };
     commit(coordinator, &request, attempt).await
 }
 
@@ -374,11 +353,7 @@ async fn read<C: Coordinator>(
             let reads = only_if(Vec::new(), read.reads.clone());
             (reads, Some(&read.slots), Shape::Same)
         }
-        _ => (
-            only_if(Vec::new(), vec![command.clone()]),
-            None,
-            Shape::Only,
-        ),
+        _ => (only_if(Vec::new(), vec![command.clone()]), None, Shape::Only),
     };
     let done = snapshot::read(coordinator, &transaction, within, attempt).await?;
     // Tokens are never reused: a lock that is held now was also held during the read.
@@ -434,11 +409,7 @@ async fn finish_part<C: Coordinator>(
     part: &HeldPart,
     decision: Decision,
 ) -> Result<(), C::Error> {
-    let step = PartStep::Finish {
-        slot: part.slot,
-        decision,
-        keep_ms: KEPT_MS,
-    };
+    let step = PartStep::Finish { slot: part.slot, decision, keep_ms: KEPT_MS };
     coordinator.ask(group, batch_of(&part.id, step)).await?;
     Ok(())
 }
@@ -479,11 +450,7 @@ async fn ask_until<C: Coordinator>(
     let (mut backoff, mut attempt) = (coordinator.patience(), 0);
     loop {
         let replies = coordinator.ask(group(attempt), commands.clone()).await;
-        if let Some(reply) = replies
-            .ok()
-            .and_then(|mut it| it.pop())
-            .filter(is_acceptable)
-        {
+        if let Some(reply) = replies.ok().and_then(|mut it| it.pop()).filter(is_acceptable) {
             return Some((reply, attempt));
         }
         if !coordinator.wait(&mut backoff).await {
@@ -501,10 +468,7 @@ async fn look<C: Coordinator>(coordinator: &C, key: &[u8], with_value: bool) -> 
 
 fn put_if_none_exists<'a>(pairs: &[(&'a [u8], &'a [u8])]) -> Transaction<'a> {
     let absent = pairs.iter().map(|(key, _)| Compare::version(key, 0));
-    let write = Command::MultiPut {
-        pairs: pairs.to_vec(),
-        only_if_none_exists: false,
-    };
+    let write = Command::MultiPut { pairs: pairs.to_vec(), only_if_none_exists: false };
     only_if(absent.collect(), vec![write])
 }
 
@@ -524,10 +488,7 @@ fn rename<'a>(
         None => (Vec::new(), Reply::Error(ReplyError::NoSuchKey)),
         Some(_) if only_if_absent && new.record.is_some() => (Vec::new(), Reply::Integer(0)),
         Some((_, value)) => {
-            let put = Put {
-                expiry: expiry_of(old),
-                ..Put::new(target, value)
-            };
+            let put = Put { expiry: expiry_of(old), ..Put::new(target, value) };
             let then = vec![Command::Delete { keys: vec![source] }, Command::Put(put)];
             match only_if_absent {
                 true => (then, Reply::Integer(1)),
@@ -539,11 +500,7 @@ fn rename<'a>(
 }
 
 const fn only_if<'a>(compares: Vec<Compare<'a>>, then: Vec<Command<'a>>) -> Transaction<'a> {
-    Transaction {
-        compares,
-        then,
-        otherwise: Vec::new(),
-    }
+    Transaction { compares, then, otherwise: Vec::new() }
 }
 
 fn batch_of(id: &[u8], step: PartStep<'_>) -> Batch {

@@ -120,10 +120,7 @@ pub enum ChangeError {
 fn beside(drained: &[NodeId]) -> String {
     match drained {
         [] => String::new(),
-        nodes => format!(
-            " (drained: {}, until `kontiki shard balance --nodes`)",
-            list(nodes)
-        ),
+        nodes => format!(" (drained: {}, until `kontiki shard balance --nodes`)", list(nodes)),
     }
 }
 

@@ -41,14 +41,7 @@ impl Flow {
     /// the previous one.
     pub(crate) fn edge(&mut self, ends: [usize; 2], limit: i64, cost: Cost, rise: Cost) -> usize {
         let [from, to] = ends;
-        self.edges.push(Edge {
-            from,
-            to,
-            limit,
-            flow: 0,
-            cost,
-            rise,
-        });
+        self.edges.push(Edge { from, to, limit, flow: 0, cost, rise });
         self.edges.len() - 1
     }
 

@@ -41,10 +41,7 @@ impl Known {
     /// serves it one entry later, so it is asked twice before the source is asked again.
     #[must_use]
     pub fn at(&self, attempt: usize) -> &Configuration {
-        let expected = self
-            .expected
-            .as_ref()
-            .filter(|_| !attempt.is_multiple_of(3));
+        let expected = self.expected.as_ref().filter(|_| !attempt.is_multiple_of(3));
         expected.unwrap_or(&self.configuration)
     }
 

@@ -102,10 +102,8 @@ impl Loads {
                 value: u64::from(version),
             });
         }
-        let mut loads = Self {
-            others: input.try_get_u64_le().map_err(truncated)?,
-            ..Self::default()
-        };
+        let mut loads =
+            Self { others: input.try_get_u64_le().map_err(truncated)?, ..Self::default() };
         for _ in 0..input.try_get_u32_le().map_err(truncated)? {
             let slot = input.try_get_u16_le().map_err(truncated)?;
             let requests = input.try_get_u64_le().map_err(truncated)?;

@@ -103,11 +103,7 @@ pub async fn hand_over<H: Hands>(
     hands: &H,
     handover: &Handover,
 ) -> Result<Outcome<H::Error>, H::Error> {
-    let mut migration = Migration {
-        hands,
-        handover,
-        round: 0,
-    };
+    let mut migration = Migration { hands, handover, round: 0 };
     let id = handover.id;
     let mut reason = None;
     if !handover.passes {
@@ -200,11 +196,7 @@ impl<H: Hands> Migration<'_, H> {
     async fn open(&self) -> Result<bool, H::Error> {
         for _ in 0..OPEN_ATTEMPTS {
             let slots = self.handover.slots.clone();
-            if self
-                .step(self.handover.to, ShiftStep::Open { slots })
-                .await?
-                == Reply::Ok
-            {
+            if self.step(self.handover.to, ShiftStep::Open { slots }).await? == Reply::Ok {
                 return Ok(true);
             }
             if !self.hands.wait().await {
@@ -302,9 +294,7 @@ impl<H: Hands> Migration<'_, H> {
         // No transaction has this id, so the reply shows only whether the group serves the slot.
         batch.push(&Command::Part(Box::new(Part {
             id: PROBE_ID,
-            step: PartStep::Forget {
-                slot: slots.iter().next().unwrap_or(0),
-            },
+            step: PartStep::Forget { slot: slots.iter().next().unwrap_or(0) },
         })));
         let replies = self.hands.run(*to, batch).await?;
         Ok(match replies[..] {

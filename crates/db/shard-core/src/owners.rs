@@ -24,9 +24,7 @@ impl Owners {
             end += u16::try_from(run.len()).expect("there are SLOT_COUNT groups");
             (end - 1, run[0])
         });
-        Self {
-            runs: runs.collect(),
-        }
+        Self { runs: runs.collect() }
     }
 
     #[inline]
@@ -107,9 +105,9 @@ impl Owners {
 
     /// The first slot, the last slot and the group of each run.
     fn runs(&self) -> impl Iterator<Item = (u16, u16, GroupId)> {
-        self.runs.iter().scan(0, |next, &(last, group)| {
-            Some((core::mem::replace(next, last + 1), last, group))
-        })
+        self.runs
+            .iter()
+            .scan(0, |next, &(last, group)| Some((core::mem::replace(next, last + 1), last, group)))
     }
 }
 
@@ -130,10 +128,7 @@ mod tests {
         assert_eq!(ranges[&one], owners.slots_of(one).ranges());
         assert_eq!(owners.slots_of_each()[&two], owners.slots_of(two));
         let moved: Vec<_> = owners.differences(&all).collect();
-        assert_eq!(
-            moved,
-            [0..1, 10..12, end..SLOT_COUNT].map(|it| (it, two, one))
-        );
+        assert_eq!(moved, [0..1, 10..12, end..SLOT_COUNT].map(|it| (it, two, one)));
         owners.set([0, 10, 11, end].map(|slot| (slot, one)));
         assert_eq!(owners, all);
     }

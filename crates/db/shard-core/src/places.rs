@@ -194,10 +194,7 @@ impl Configuration {
             return None;
         }
         let next = self.place_all(&demands, self.members(), homes, Objective::Fill(&empty));
-        Some(Self {
-            newcomers: &self.newcomers - &empty,
-            ..next.ok()?
-        })
+        Some(Self { newcomers: &self.newcomers - &empty, ..next.ok()? })
     }
 
     /// Rebalances replicas over all nodes, including drained ones. In order of priority: distinct
@@ -267,10 +264,7 @@ impl Configuration {
         unfit: &BTreeSet<NodeId>,
         change: impl Fn(&Self) -> Result<Self, ChangeError>,
     ) -> Result<Self, ChangeError> {
-        let mut next = change(&Self {
-            unfit: unfit.clone(),
-            ..self.clone()
-        })?;
+        let mut next = change(&Self { unfit: unfit.clone(), ..self.clone() })?;
         next.unfit.clear();
         Ok(next)
     }
@@ -286,8 +280,7 @@ impl Configuration {
         let mut nodes = known.ok_or(ChangeError::Unknown { group })?.nodes.clone();
         nodes.retain(|it| *it != node);
         let mut next = self.place(group, nodes)?;
-        next.replica_targets
-            .insert(group, self.replicas_wanted(group));
+        next.replica_targets.insert(group, self.replicas_wanted(group));
         Ok(next)
     }
 
@@ -342,17 +335,14 @@ impl Configuration {
             }
             next = next.place(id, nodes).ok()?;
             next.number = self.number + 1;
-            next.replica_targets
-                .extend((count < target).then_some((id, target)));
+            next.replica_targets.extend((count < target).then_some((id, target)));
         }
         (next.number != self.number).then_some(next)
     }
 
     fn check_member(&self, node: NodeId) -> Result<(), ChangeError> {
         let is_member = self.members().contains(&node);
-        is_member
-            .then_some(())
-            .ok_or(ChangeError::NoMember { node })
+        is_member.then_some(()).ok_or(ChangeError::NoMember { node })
     }
 
     /// `replicas` maps a group's replica count and the number of nodes left to its new count.
@@ -371,8 +361,7 @@ impl Configuration {
         }
         let mut next = self.place_all(&demands, &others, homes, Objective::Still)?;
         let targets = demands.keys().map(|id| (*id, self.replicas_wanted(*id)));
-        next.replica_targets
-            .extend(targets.filter(|(_, target)| *target > others.len()));
+        next.replica_targets.extend(targets.filter(|(_, target)| *target > others.len()));
         next.newcomers.remove(&node);
         next.drained.insert(node);
         Ok(next)
@@ -426,12 +415,7 @@ impl Configuration {
     ) -> Vec<NodeId> {
         // No other replica moves, so the greedy choice is optimal.
         let demands = self.demands();
-        let load = |node| {
-            demands
-                .values()
-                .filter(|it| it.nodes.contains(&node))
-                .count()
-        };
+        let load = |node| demands.values().filter(|it| it.nodes.contains(&node)).count();
         let mut left: Vec<_> = spare.into_iter().map(|it| (load(it), it)).collect();
         while chosen.len() < replicas && !left.is_empty() {
             let neighbours = |node: &NodeId| {

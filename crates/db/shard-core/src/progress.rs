@@ -50,11 +50,7 @@ impl Progress {
     /// Progress before the first migration.
     #[must_use]
     pub fn new(number: u64, began_ms: u64) -> Self {
-        Self {
-            number,
-            began_ms,
-            ..Self::default()
-        }
+        Self { number, began_ms, ..Self::default() }
     }
 
     /// An estimate of the remaining time; `None` if nothing is being copied.
@@ -162,10 +158,7 @@ impl Journey {
         let leaving = leaving.get(&handover.from).copied().unwrap_or(0);
         // Once slots have left, the group's size includes their records until those are dropped.
         let (bytes, of_slots) = match before.left.saturating_add(before.copied) {
-            0 => (
-                data_bytes,
-                configuration.held_by(handover.from).len() as u64,
-            ),
+            0 => (data_bytes, configuration.held_by(handover.from).len() as u64),
             estimated => (estimated, leaving),
         };
         let share = |slots: u64| bytes.saturating_mul(slots) / of_slots.max(1);

@@ -31,11 +31,7 @@ impl Relief {
     /// data has doubled or halved.
     pub fn look(&mut self, present: &Configuration, loads: &Loads) -> Option<Configuration> {
         let is_calm = present.is_settled() && present.handovers.is_empty();
-        self.calm_looks = if is_calm {
-            self.calm_looks.saturating_add(1)
-        } else {
-            0
-        };
+        self.calm_looks = if is_calm { self.calm_looks.saturating_add(1) } else { 0 };
         let next = self.decide(present, loads)?;
         self.calm_looks = 0;
         Some(next)
@@ -49,11 +45,7 @@ impl Relief {
         let is_complete = (present.taking_part()).all(|id| loads.bytes.contains_key(&id));
         let ((known, bytes), is_exact) = (self.basis, is_complete && self.calm_looks > 1);
         if groups != known || is_exact && (total / 2 > bytes || total < bytes / 2) {
-            *self = Self {
-                basis: (groups, total),
-                calm_looks: self.calm_looks,
-                ..Self::default()
-            };
+            *self = Self { basis: (groups, total), calm_looks: self.calm_looks, ..Self::default() };
         }
         if self.surprises < SURPRISES_MAX {
             let Some(next) = present.relieve(loads) else {
@@ -72,10 +64,7 @@ impl Relief {
                 return Some(next);
             }
         }
-        present.relieve(&Loads {
-            bytes: BTreeMap::new(),
-            ..loads.clone()
-        })
+        present.relieve(&Loads { bytes: BTreeMap::new(), ..loads.clone() })
     }
 }
 

@@ -146,14 +146,10 @@ impl<'a> Item<'a> {
     fn new((command, encoded): (Command<'a>, &'a [u8])) -> Self {
         match command {
             // A read can be repeated freely, so its reply need not be saved.
-            Command::Once(once) if once.command.is_read_only() => Self {
-                command: once.command,
-                encoded: None,
-            },
-            command => Self {
-                command,
-                encoded: Some(encoded),
-            },
+            Command::Once(once) if once.command.is_read_only() => {
+                Self { command: once.command, encoded: None }
+            }
+            command => Self { command, encoded: Some(encoded) },
         }
     }
 }
@@ -284,25 +280,16 @@ impl<R: Router> Routing<'_, '_, R> {
             }
             let (batch, members) = batches.entry(group).or_default();
             match &self.items[nth] {
-                Item {
-                    encoded: Some(encoded),
-                    ..
-                } => batch.push_encoded(encoded),
+                Item { encoded: Some(encoded), .. } => batch.push_encoded(encoded),
                 Item { command, .. } => batch.push(command),
             }
             members.push(nth);
         }
         let router = self.router;
-        let asked = batches
-            .into_iter()
-            .map(|(group, (batch, members))| async move {
-                let outcome = router.ask(group, batch).await;
-                Answer {
-                    group,
-                    members,
-                    outcome,
-                }
-            });
+        let asked = batches.into_iter().map(|(group, (batch, members))| async move {
+            let outcome = router.ask(group, batch).await;
+            Answer { group, members, outcome }
+        });
         let answers = join_all(asked.collect()).await;
         self.settle(answers)
     }

@@ -61,19 +61,11 @@ impl Sizing {
         if least == 0 || least > most || most > Self::GROUPS_MAX {
             return Err(ChangeError::Range { least, most });
         }
-        let (requests, bytes) = (
-            requests.unwrap_or(Self::REQUESTS),
-            bytes.unwrap_or(Self::BYTES),
-        );
+        let (requests, bytes) = (requests.unwrap_or(Self::REQUESTS), bytes.unwrap_or(Self::BYTES));
         if requests < Self::REQUESTS_MIN || bytes < Self::BYTES_MIN {
             return Err(ChangeError::Full { requests, bytes });
         }
-        Ok(Self {
-            least,
-            most,
-            requests,
-            bytes,
-        })
+        Ok(Self { least, most, requests, bytes })
     }
 
     /// The minimum number of groups.
@@ -129,11 +121,7 @@ impl Trend {
         let is_more = next.count() > count;
         let looks = before.filter(|(more, _)| *more == is_more);
         let looks = looks.map_or(0, |(_, looks)| looks) + 1;
-        let enough = if is_more {
-            OBSERVATIONS_TO_GROW
-        } else {
-            OBSERVATIONS_TO_SHRINK
-        };
+        let enough = if is_more { OBSERVATIONS_TO_GROW } else { OBSERVATIONS_TO_SHRINK };
         // A count outside the configured range is corrected at once.
         if looks < enough && (sizing.least..=sizing.most).contains(&count) {
             self.wish = Some((is_more, looks));
@@ -147,10 +135,7 @@ impl Configuration {
     /// Enables rebalancing by load, as [`Self::balance_by_load`] does, and autoscaling.
     #[must_use]
     pub fn size_by_load(&self, sizing: Sizing) -> Self {
-        Self {
-            sizing: Some(sizing),
-            ..self.balance_by_load()
-        }
+        Self { sizing: Some(sizing), ..self.balance_by_load() }
     }
 
     /// Whether no slot and no replica is moving.

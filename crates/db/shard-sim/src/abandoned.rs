@@ -42,11 +42,7 @@ pub(crate) fn abort(part: &HeldPart) -> Batch {
 }
 
 fn finish(part: &HeldPart, decision: Decision) -> Batch {
-    let step = PartStep::Finish {
-        slot: part.slot,
-        decision,
-        keep_ms: 60_000,
-    };
+    let step = PartStep::Finish { slot: part.slot, decision, keep_ms: 60_000 };
     step_of(part, step)
 }
 
@@ -70,12 +66,8 @@ async fn end(world: Shared, server: Server, router: Router, part: HeldPart) {
         }
         Some(Planted::OneRecordAsked) => {
             let (slot, decision) = (part.decider, Decision::Forget);
-            let recorded = ask_slot(
-                &router,
-                slot,
-                &step_of(&part, PartStep::Decide { slot, decision }),
-            )
-            .await;
+            let recorded =
+                ask_slot(&router, slot, &step_of(&part, PartStep::Decide { slot, decision })).await;
             if let Some(decision) = recorded.as_ref().and_then(Decision::of_reply) {
                 request(&world, server, server.group, &finish(&part, decision)).await;
             }

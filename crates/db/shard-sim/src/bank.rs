@@ -20,18 +20,13 @@ fn account(number: u64) -> String {
 }
 
 fn transaction(then: Vec<Command<'_>>) -> Command<'_> {
-    Command::Transaction(Box::new(Transaction {
-        then,
-        ..Transaction::default()
-    }))
+    Command::Transaction(Box::new(Transaction { then, ..Transaction::default() }))
 }
 
 /// A transaction that adds an amount to each key.
 pub(crate) fn booking(amounts: &[(String, i64)]) -> Command<'_> {
-    let increments = amounts.iter().map(|(key, by)| Command::Increment {
-        key: key.as_bytes(),
-        by: *by,
-    });
+    let increments =
+        amounts.iter().map(|(key, by)| Command::Increment { key: key.as_bytes(), by: *by });
     transaction(increments.collect())
 }
 
@@ -84,9 +79,7 @@ pub(crate) async fn transfer(world: Shared, client: usize) {
 /// Reads all accounts atomically, until faults stop.
 pub(crate) async fn audit(world: Shared) {
     let accounts: Vec<_> = (0..ACCOUNTS).map(account).collect();
-    let reads = accounts.iter().map(|key| Command::Get {
-        key: key.as_bytes(),
-    });
+    let reads = accounts.iter().map(|key| Command::Get { key: key.as_bytes() });
     let mut batch = Batch::new();
     batch.push(&transaction(reads.collect()));
     lock(&world).busy += 1;

@@ -41,10 +41,7 @@ pub(crate) async fn count(world: Shared, client: usize) {
         let session = format!("{client} {key}");
         let done = lock(&world).sums.get(&key).copied().unwrap_or(0);
         let name = name(session.as_bytes(), done.unsigned_abs() + 1, None);
-        let command = Command::Increment {
-            key: key.as_bytes(),
-            by: 1,
-        };
+        let command = Command::Increment { key: key.as_bytes(), by: 1 };
         let called = lock(&world).now;
         let (reply, _) = ask(&world, hash_slot(key.as_bytes()), &once(name, command)).await;
         let mut world = lock(&world);
@@ -85,11 +82,9 @@ pub(crate) async fn share(world: Shared, client: usize) {
         let slot = hash_slot(&key);
         let command = match &operation {
             Operation::Put(value) => Command::Put(Put::new(&key, value)),
-            Operation::Append(value) => Command::Append {
-                key: &key,
-                value,
-                returning: AppendReturning::NewLength,
-            },
+            Operation::Append(value) => {
+                Command::Append { key: &key, value, returning: AppendReturning::NewLength }
+            }
             _ => Command::Get { key: &key },
         };
         let is_read = command.is_read();
@@ -109,16 +104,7 @@ pub(crate) async fn share(world: Shared, client: usize) {
         world.summary.writes += u64::from(!is_read);
         let returned = world.now;
         let client = client as u64;
-        world.history.push(
-            key,
-            Call {
-                client,
-                operation,
-                outcome,
-                called,
-                returned,
-            },
-        );
+        world.history.push(key, Call { client, operation, outcome, called, returned });
     }
     lock(&world).busy -= 1;
 }
@@ -135,12 +121,7 @@ fn draw(world: &mut World, client: usize, sequence: u64) -> (Bytes, Operation) {
 }
 
 pub(crate) const fn name(bytes: &[u8], sequence: u64, previous: Option<u16>) -> RequestName<'_> {
-    RequestName {
-        bytes,
-        sequence,
-        previous,
-        keep_ms: KEPT_MS,
-    }
+    RequestName { bytes, sequence, previous, keep_ms: KEPT_MS }
 }
 
 pub(crate) fn once(name: RequestName<'_>, command: Command<'_>) -> Batch {

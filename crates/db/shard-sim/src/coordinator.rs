@@ -29,12 +29,7 @@ pub(crate) struct Router {
 impl Router {
     pub(crate) fn new(world: &Shared, server: Server) -> Self {
         let starts = lock(world).replica(server).starts;
-        Self {
-            world: Arc::clone(world),
-            server,
-            starts,
-            commits: Arc::default(),
-        }
+        Self { world: Arc::clone(world), server, starts, commits: Arc::default() }
     }
 
     pub(crate) fn sequential_commits(&self) -> u32 {
@@ -89,17 +84,9 @@ impl Router {
     fn distort(&self, commands: Batch) -> Batch {
         if self.is_planted(Planted::CommitUnrecorded)
             && let Some((Command::Part(part), _)) = commands.each().next()
-            && let PartStep::Commit {
-                slot,
-                decision,
-                keep_ms,
-            } = part.step
+            && let PartStep::Commit { slot, decision, keep_ms } = part.step
         {
-            let step = PartStep::Finish {
-                slot,
-                decision,
-                keep_ms,
-            };
+            let step = PartStep::Finish { slot, decision, keep_ms };
             let mut batch = Batch::new();
             batch.push(&Command::Part(Box::new(Part { id: part.id, step })));
             return batch;
@@ -125,10 +112,7 @@ impl Coordinator for Router {
     const UNKNOWN: Lost = Lost;
 
     fn holder(&self, slot: u16, attempt: usize) -> GroupId {
-        lock(&self.world)
-            .heard(self.server)
-            .at(attempt)
-            .holder(slot)
+        lock(&self.world).heard(self.server).at(attempt).holder(slot)
     }
 
     async fn ask(&self, group: GroupId, commands: Batch) -> Result<Vec<Reply>, Lost> {
@@ -152,10 +136,7 @@ impl Coordinator for Router {
     }
 
     fn tell(&self, slot: u16, commands: Batch) {
-        let router = Self {
-            commits: Arc::default(),
-            ..self.clone()
-        };
+        let router = Self { commits: Arc::default(), ..self.clone() };
         lock(&self.world).background.push(Box::pin(async move {
             // Nothing depends on it.
             let _is_heard = ask_slot(&router, slot, &commands).await;

@@ -74,10 +74,7 @@ struct Snapshot {
 impl Replica {
     /// Applies an entry. As on a node, a follower computes no replies.
     fn apply(&mut self, entry: &[u8], replies: Option<&mut Vec<Reply>>) {
-        let mut table = Recorded {
-            table: &mut self.table,
-            changes: &mut self.changes,
-        };
+        let mut table = Recorded { table: &mut self.table, changes: &mut self.changes };
         // There are too few keys to exhaust the real budget of a sweep.
         let sweep = match entry.len() % 3 {
             0 => Sweep::of(entry),
@@ -102,11 +99,7 @@ impl Replica {
     fn snapshot(&self) -> Snapshot {
         let mut machine = BytesMut::new();
         self.machine.encode(&mut machine);
-        Snapshot {
-            machine,
-            records: self.table.encode(Planted::default()),
-            applied: self.applied,
-        }
+        Snapshot { machine, records: self.table.encode(Planted::default()), applied: self.applied }
     }
 
     /// Replaces the whole state, as the storage engine does.
@@ -150,10 +143,7 @@ impl View for Replica {
     }
 
     fn matching(&self, filter: &dyn Fn(&[u8]) -> bool) -> Result<Vec<Bytes>, Infallible> {
-        let keys = self
-            .records()
-            .map(|(key, ..)| key)
-            .filter(|key| filter(key));
+        let keys = self.records().map(|(key, ..)| key).filter(|key| filter(key));
         Ok(keys.map(Bytes::copy_from_slice).collect())
     }
 }
@@ -265,11 +255,7 @@ impl Group {
         let oldest = replicas.min_by_key(|it| it.applied);
         let disk = oldest.expect("there are some").snapshot();
         let old = &mut self.replicas[replica];
-        *old = Replica {
-            reach: old.reach,
-            starts: old.starts + 1,
-            ..Replica::default()
-        };
+        *old = Replica { reach: old.reach, starts: old.starts + 1, ..Replica::default() };
         old.install(&disk);
         if replica == self.front {
             self.replay(replica);
@@ -281,9 +267,7 @@ impl Group {
         let replicas = 0..REPLICAS;
         let sizes = replicas.map(|replica| {
             self.replay(replica);
-            let Snapshot {
-                machine, records, ..
-            } = self.replicas[replica].snapshot();
+            let Snapshot { machine, records, .. } = self.replicas[replica].snapshot();
             machine.len() + records.len()
         });
         sizes.sum()

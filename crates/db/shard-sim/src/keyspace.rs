@@ -27,10 +27,7 @@ fn token(number: u64) -> String {
 }
 
 fn transaction(then: Vec<Command<'_>>) -> Command<'_> {
-    Command::Transaction(Box::new(Transaction {
-        then,
-        ..Transaction::default()
-    }))
+    Command::Transaction(Box::new(Transaction { then, ..Transaction::default() }))
 }
 
 fn batch_of(command: &Command<'_>) -> Batch {
@@ -52,9 +49,7 @@ pub(crate) async fn refill(world: Shared) {
     let keys: Vec<_> = (0..TOKENS as u64).map(token).collect();
     for generation in 1_u64.. {
         let value = generation.to_string();
-        let puts = keys
-            .iter()
-            .map(|key| Put::new(key.as_bytes(), value.as_bytes()));
+        let puts = keys.iter().map(|key| Put::new(key.as_bytes(), value.as_bytes()));
         let commands = [Command::Clear].into_iter().chain(puts.map(Command::Put));
         let commands = commands.chain([Command::Count]).collect();
         let batch = once(name(b"refill", generation, None), transaction(commands));
@@ -89,11 +84,7 @@ pub(crate) async fn rename(world: Shared) {
 pub(crate) async fn inspect(world: Shared) {
     lock(&world).busy += 1;
     let list = Command::List(ListQuery::new(b"token-", None, 100));
-    let reads = [
-        list.clone(),
-        Command::Count,
-        transaction(vec![list, Command::Count]),
-    ];
+    let reads = [list.clone(), Command::Count, transaction(vec![list, Command::Count])];
     while pause(&world, INSPECT_PAUSE).await {
         let read = &reads[lock(&world).prng.index(reads.len())];
         let reply = retry_until_reply(&world, &batch_of(read)).await;

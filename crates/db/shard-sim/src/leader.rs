@@ -37,10 +37,7 @@ struct Node {
 /// Migrates slots and resolves interrupted migrations while the server leads its group. A deposed
 /// leader notices only after its current round.
 pub(crate) async fn tend(world: Shared, server: Server) {
-    let leader = Node {
-        world: Arc::clone(&world),
-        server,
-    };
+    let leader = Node { world: Arc::clone(&world), server };
     loop {
         turn().await;
         if !leader.leads() {
@@ -255,12 +252,7 @@ impl Hands for Node {
             }
             replica.machine.time().now_ms()
         });
-        let step = ShiftStep::Records {
-            round,
-            now_ms,
-            records: &records,
-            gone,
-        };
+        let step = ShiftStep::Records { round, now_ms, records: &records, gone };
         let mut batch = Batch::new();
         batch.push(&Command::Shift(Box::new(Shift { id, step })));
         Ok((batch, count))

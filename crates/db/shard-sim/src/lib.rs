@@ -149,11 +149,7 @@ struct Lost;
 async fn turn() {
     let mut is_asked = false;
     core::future::poll_fn(|_| {
-        if core::mem::replace(&mut is_asked, true) {
-            Poll::Ready(())
-        } else {
-            Poll::Pending
-        }
+        if core::mem::replace(&mut is_asked, true) { Poll::Ready(()) } else { Poll::Pending }
     })
     .await;
 }
@@ -275,18 +271,11 @@ pub fn run_model(seed: u64, bug: Option<RoutingBug>) -> Result<Summary, String> 
 }
 
 const fn bank_settings(planted: Option<Planted>) -> Settings {
-    Settings {
-        counters: 0,
-        tellers: 3,
-        ..Settings::wild(planted)
-    }
+    Settings { counters: 0, tellers: 3, ..Settings::wild(planted) }
 }
 
 fn without_counters(seed: u64, planted: Option<Planted>) -> Story {
-    let settings = Settings {
-        counters: 0,
-        ..Settings::wild(planted)
-    };
+    let settings = Settings { counters: 0, ..Settings::wild(planted) };
     let story = Story::new(seed, settings);
     story.resolve_early();
     story

@@ -26,14 +26,9 @@ fn main() -> Result<ExitCode, String> {
 
 /// Prints one line of JSON.
 fn measure(groups: u64) -> Result<ExitCode, String> {
-    let count = u32::try_from(groups)
-        .ok()
-        .filter(|count| (1..=1_000).contains(count));
-    let Scale {
-        writes,
-        transfers,
-        rebalance,
-    } = Scale::of(count.ok_or("--groups takes 1 to 1000")?)?;
+    let count = u32::try_from(groups).ok().filter(|count| (1..=1_000).contains(count));
+    let Scale { writes, transfers, rebalance } =
+        Scale::of(count.ok_or("--groups takes 1 to 1000")?)?;
     let (nodes, seconds) = (groups * REPLICAS as u64, rebalance.as_secs_f64());
     println!(
         r#"{{"nodes":{nodes},"writes":{writes},"transfers":{transfers},"rebalance":{seconds}}}"#

@@ -99,9 +99,7 @@ async fn run(world: &Shared, bug: Option<RoutingBug>) -> Result<(), String> {
         let explained = model.explain(&history);
         model =
             explained.ok_or_else(|| format!("no order explains {history:?} after {model:?}"))?;
-        let replied = history
-            .iter()
-            .filter(|(_, it)| matches!(it, Outcome::Reply(_)));
+        let replied = history.iter().filter(|(_, it)| matches!(it, Outcome::Reply(_)));
         lock(&client.world).summary.writes += replied.count() as u64;
         if is_last {
             return Ok(());
@@ -120,21 +118,18 @@ impl Client {
         let replies = bugs::route(&router, &batch, order, self.bug).await;
         let unknown = || vec![Reply::Error(ReplyError::Undecided); requests.len()];
         let replies = replies.unwrap_or_else(|_| unknown());
-        let outcomes = requests
-            .iter()
-            .zip(replies)
-            .map(|(request, reply)| match reply {
-                Reply::Error(ReplyError::Undecided) if !request.command.is_read_only() => {
-                    Outcome::Unknown
-                }
-                Reply::Error(
-                    ReplyError::Undecided
-                    | ReplyError::NotReached
-                    | ReplyError::Held
-                    | ReplyError::Elsewhere,
-                ) => Outcome::NotExecuted,
-                reply => Outcome::Reply(reply),
-            });
+        let outcomes = requests.iter().zip(replies).map(|(request, reply)| match reply {
+            Reply::Error(ReplyError::Undecided) if !request.command.is_read_only() => {
+                Outcome::Unknown
+            }
+            Reply::Error(
+                ReplyError::Undecided
+                | ReplyError::NotReached
+                | ReplyError::Held
+                | ReplyError::Elsewhere,
+            ) => Outcome::NotExecuted,
+            reply => Outcome::Reply(reply),
+        });
         outcomes.collect()
     }
 
@@ -151,9 +146,7 @@ impl Client {
         for request in requests {
             lock(&self.world).deliver_delayed();
             let outcome = loop {
-                let mut outcomes = self
-                    .send(core::slice::from_ref(&request), Order::PerKey)
-                    .await;
+                let mut outcomes = self.send(core::slice::from_ref(&request), Order::PerKey).await;
                 // The attempts share a token, so together they run once.
                 if let Some(outcome @ Outcome::Reply(_)) = outcomes.pop() {
                     break outcome;

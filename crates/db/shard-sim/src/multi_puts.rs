@@ -37,12 +37,7 @@ pub(crate) async fn write(world: Shared, client: usize) {
             let (mut batch, prng) = (Batch::new(), &mut lock(&world).prng);
             for _ in 0..=prng.index(COMMANDS_MAX) {
                 let mut keys = keys_of(client, nth);
-                keys.extend(
-                    CONTENDED
-                        .map(str::to_owned)
-                        .into_iter()
-                        .filter(|_| prng.chance(1, 8)),
-                );
+                keys.extend(CONTENDED.map(str::to_owned).into_iter().filter(|_| prng.chance(1, 8)));
                 batch.push(&Command::MultiPut {
                     pairs: keys.iter().map(|key| (key.as_bytes(), &b"1"[..])).collect(),
                     only_if_none_exists: false,
@@ -53,9 +48,7 @@ pub(crate) async fn write(world: Shared, client: usize) {
         }
         replies.extend(send(&Router::anywhere(&world), &batches).await);
     }
-    let all: Vec<_> = (0..replies.len())
-        .flat_map(|nth| keys_of(client, nth))
-        .collect();
+    let all: Vec<_> = (0..replies.len()).flat_map(|nth| keys_of(client, nth)).collect();
     let found = exist(&world, &all).await;
     for (nth, (reply, found)) in replies.iter().zip(found.chunks(KEYS)).enumerate() {
         let is_right = match reply {
@@ -74,9 +67,7 @@ pub(crate) async fn write(world: Shared, client: usize) {
 }
 
 fn keys_of(client: usize, nth: usize) -> Vec<String> {
-    (0..KEYS)
-        .map(|key| format!("{key}-of-{client}-{nth}"))
-        .collect()
+    (0..KEYS).map(|key| format!("{key}-of-{client}-{nth}")).collect()
 }
 
 /// Sends batches as a node does. Returns one reply per command.
@@ -97,18 +88,16 @@ async fn send(router: &Router, batches: &[Batch]) -> Vec<Reply> {
 }
 
 async fn exist(world: &Shared, keys: &[String]) -> Vec<bool> {
-    let reads = keys.iter().map(|key| Command::Get {
-        key: key.as_bytes(),
-    });
+    let reads = keys.iter().map(|key| Command::Get { key: key.as_bytes() });
     let mut batch = Batch::new();
     batch.push(&Command::Transaction(Box::new(Transaction {
         then: reads.collect(),
         ..Transaction::default()
     })));
     match retry_until_reply(world, &batch).await {
-        Reply::Transaction(done) => (done.replies.iter())
-            .map(|reply| *reply != Reply::Value(None))
-            .collect(),
+        Reply::Transaction(done) => {
+            (done.replies.iter()).map(|reply| *reply != Reply::Value(None)).collect()
+        }
         reply => {
             lock(world).violation = Some(format!("a read returned {reply:?}"));
             Vec::new()

@@ -35,10 +35,7 @@ pub(crate) fn setup(settings: &Settings) -> String {
         Network::Reliable => "",
         Network::Unreliable => " One message in twelve is lost or delayed.",
     };
-    format!(
-        "{} shards, each a Raft group of three replicas. {workload}{network}",
-        settings.groups
-    )
+    format!("{} shards, each a Raft group of three replicas. {workload}{network}", settings.groups)
 }
 
 impl World {
@@ -46,10 +43,7 @@ impl World {
     pub(crate) fn record(&mut self) {
         self.replay = Replay::on();
         self.replay.add_node(ROUTER, "router".to_owned());
-        let view = View {
-            role: "coordinator",
-            ..View::default()
-        };
+        let view = View { role: "coordinator", ..View::default() };
         self.replay.view(self.now, ROUTER, view);
         (self.replay).push(self.now, Event::Liveness(ROUTER, Liveness::Up));
         for id in self.groups.keys().copied().collect::<Vec<_>>() {
@@ -149,13 +143,8 @@ impl World {
             let what = || format!("A message is lost or delayed: {text}.");
             self.replay.note(self.now, Topic::Detail, None, what);
         }
-        let message = Transmission {
-            from,
-            to,
-            arrives: (!is_lost).then_some(self.now),
-            is_lost,
-            text,
-        };
+        let message =
+            Transmission { from, to, arrives: (!is_lost).then_some(self.now), is_lost, text };
         self.replay.push(self.now, Event::Message(message));
     }
 
@@ -215,14 +204,7 @@ impl World {
     ) {
         self.replay.operation(self.now, || {
             let [client, request, reply] = describe();
-            Operation {
-                client,
-                node: None,
-                called,
-                request,
-                reply,
-                status: Status::Ok,
-            }
+            Operation { client, node: None, called, request, reply, status: Status::Ok }
         });
     }
 
@@ -244,10 +226,7 @@ fn request(command: &Command<'_>) -> String {
             let step = match part.step {
                 PartStep::Hold { .. } | PartStep::Prepare { .. } => "Prepare",
                 PartStep::Decide { .. } | PartStep::Claim { .. } => "Decide",
-                PartStep::Finish {
-                    decision: Decision::Forget,
-                    ..
-                } => "Abort",
+                PartStep::Finish { decision: Decision::Forget, .. } => "Abort",
                 PartStep::Finish { .. } | PartStep::Commit { .. } => "Commit",
                 _ => "CleanUp",
             };
@@ -273,10 +252,9 @@ fn migration_step(Shift { id, step }: &Shift<'_>, reply: &Reply) -> Option<(Topi
     let (topic, action) = match (step, reply) {
         (ShiftStep::Open { .. }, Reply::Ok) => (Topic::Detail, "starts to import the slots"),
         (ShiftStep::Freeze { .. }, Reply::Ok) => (Topic::Detail, "stops serving the slots"),
-        (ShiftStep::Freeze { .. }, Reply::Integer(_)) => (
-            Topic::Detail,
-            "waits for a prepared transaction before it releases the slots",
-        ),
+        (ShiftStep::Freeze { .. }, Reply::Integer(_)) => {
+            (Topic::Detail, "waits for a prepared transaction before it releases the slots")
+        }
         (ShiftStep::Take, Reply::Ok) => (Topic::Protocol, "takes over the slots"),
         (ShiftStep::Thaw, Reply::Ok) => (Topic::Protocol, "aborts, and keeps the slots"),
         _ => return None,

@@ -54,32 +54,15 @@ pub(crate) async fn pipeline(world: Shared, client: usize) {
 fn draw<'a>(prng: &mut Prng, keys: &'a [Vec<u8>]) -> Command<'a> {
     let [key, other] = [(); 2].map(|()| &*keys[prng.index(KEYS)]);
     let value = &b"0123456789"[prng.index(10)..][..1];
-    let append = Command::Append {
-        key,
-        value,
-        returning: AppendReturning::NewLength,
-    };
-    let rename = Command::Rename {
-        source: key,
-        target: other,
-        only_if_absent: prng.chance(1, 2),
-    };
-    let contend = Command::Increment {
-        key: SHARED[prng.index(SHARED.len())],
-        by: 1,
-    };
-    let transaction = |then| {
-        Command::Transaction(Box::new(Transaction {
-            then,
-            ..Transaction::default()
-        }))
-    };
+    let append = Command::Append { key, value, returning: AppendReturning::NewLength };
+    let rename = Command::Rename { source: key, target: other, only_if_absent: prng.chance(1, 2) };
+    let contend = Command::Increment { key: SHARED[prng.index(SHARED.len())], by: 1 };
+    let transaction =
+        |then| Command::Transaction(Box::new(Transaction { then, ..Transaction::default() }));
     match prng.below(14) {
         0..3 => Command::Get { key },
         3..7 => append,
-        7 => Command::Delete {
-            keys: vec![key, other],
-        },
+        7 => Command::Delete { keys: vec![key, other] },
         8 => Command::MultiPut {
             pairs: vec![(key, value), (other, value)],
             only_if_none_exists: prng.chance(1, 3),

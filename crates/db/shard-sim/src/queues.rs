@@ -62,11 +62,7 @@ pub struct QueueSummary {
 /// invariant.
 pub fn run_queues(seed: u64, bug: Option<QueueBug>) -> Result<QueueSummary, String> {
     let mut story = without_counters(seed, None);
-    let queues = Queues {
-        world: story.shared(),
-        ledger: Arc::new(Mutex::new(Ledger::new())),
-        bug,
-    };
+    let queues = Queues { world: story.shared(), ledger: Arc::new(Mutex::new(Ledger::new())), bug };
     queues.set_up();
     story.add_client(|_| queues.clone().monitor());
     story.add_client(|_| queues.client(queues.clone().produce()));

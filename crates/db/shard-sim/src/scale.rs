@@ -52,26 +52,17 @@ impl Scale {
         story.change(move |it| it.join(new, nodes()).ok())?;
         let rebalance = story.settle(MOVING_MAX)?.ok_or("slots never arrive")?;
         story.end()?;
-        Ok(Self {
-            writes,
-            transfers,
-            rebalance,
-        })
+        Ok(Self { writes, transfers, rebalance })
     }
 }
 
 /// A cluster whose clients write `keys_at_once` keys per request, and its requests per second.
 fn busy(groups: u32, keys_at_once: usize) -> Result<(Story, u64), String> {
     let count = u64::from(groups);
-    let settings = Settings {
-        groups: count + 1,
-        request: REQUEST,
-        ..Settings::QUIET
-    };
+    let settings = Settings { groups: count + 1, request: REQUEST, ..Settings::QUIET };
     let mut story = Story::new(count, settings);
     story.change(move |it| {
-        it.join_several(GroupId::new(2), groups - 1, |it, id| it.join(id, nodes()))
-            .ok()
+        it.join_several(GroupId::new(2), groups - 1, |it, id| it.join(id, nodes())).ok()
     })?;
     story.settle(MOVING_MAX)?.ok_or("slots never arrive")?;
     for _ in 0..CLIENTS * count {

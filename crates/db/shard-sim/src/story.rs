@@ -70,11 +70,7 @@ impl Story {
     pub fn new(seed: u64, settings: Settings) -> Self {
         let mut prng = Prng::from_seed(seed);
         let world = Arc::new(Mutex::new(World::new(prng.next_u64(), settings)));
-        let mut story = Self {
-            prng,
-            world,
-            tasks: Vec::new(),
-        };
+        let mut story = Self { prng, world, tasks: Vec::new() };
         for client in 0..settings.counters {
             story.add_client(|world| count(world, client));
         }

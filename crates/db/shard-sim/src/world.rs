@@ -166,8 +166,7 @@ impl World {
     pub(crate) fn set_reach(&mut self, server: Server, reach: Reach) {
         let now = self.now;
         let (starts, before) = (self.replica(server).starts, self.replica(server).reach);
-        self.group(server.group)
-            .set_reach(now, server.replica, reach);
+        self.group(server.group).set_reach(now, server.replica, reach);
         self.record_reach(server, before, reach);
         if self.replica(server).starts != starts {
             self.started.push(server);
@@ -181,12 +180,8 @@ impl World {
     /// Stops all faults and spontaneous leader changes.
     pub(crate) fn calm_down(&mut self) {
         self.is_calm = true;
-        self.settings = Settings {
-            network: Network::Reliable,
-            reign: None,
-            trouble: None,
-            ..self.settings
-        };
+        self.settings =
+            Settings { network: Network::Reliable, reign: None, trouble: None, ..self.settings };
         self.recoveries.clear();
         self.deliver_delayed();
         let ids: Vec<_> = self.groups.keys().copied().collect();
@@ -277,9 +272,7 @@ impl World {
         let mut batch = Batch::new();
         batch.push(&Command::System(Box::new(SystemChange {
             expected: vec![(SHARDS, present.version)],
-            writes: writes
-                .map(|(name, value)| (&name[..], value.as_deref()))
-                .collect(),
+            writes: writes.map(|(name, value)| (&name[..], value.as_deref())).collect(),
         })));
         let replies = self.ask(server, CONTROLLER, &batch)?;
         match replies[..] {

@@ -102,8 +102,7 @@ impl<M: Send + 'static> Context<'_, M> {
         delay: Duration,
         message: N,
     ) -> Result<(), TellError<N>> {
-        self.timers
-            .add(self.now.after(delay), to.clone(), message)?;
+        self.timers.add(self.now.after(delay), to.clone(), message)?;
         self.myself.control.count_sent(to.id());
         Ok(())
     }

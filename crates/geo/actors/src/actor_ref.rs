@@ -58,9 +58,7 @@ impl<M> ActorRef<M> {
     /// If the actor has ended, or has dropped the request.
     pub async fn ask<R>(&self, make: impl FnOnce(Reply<R>) -> M) -> Result<R, AskError> {
         let (reply, answer) = oneshot::channel();
-        self.send(make(Reply(reply)))
-            .await
-            .map_err(|_| AskError::Ended)?;
+        self.send(make(Reply(reply))).await.map_err(|_| AskError::Ended)?;
         answer.await.map_err(|_| AskError::Dropped)
     }
 
@@ -95,10 +93,7 @@ impl<M> ActorRef<M> {
 
 impl<M> Clone for ActorRef<M> {
     fn clone(&self) -> Self {
-        Self {
-            mail: self.mail.clone(),
-            control: Arc::clone(&self.control),
-        }
+        Self { mail: self.mail.clone(), control: Arc::clone(&self.control) }
     }
 }
 

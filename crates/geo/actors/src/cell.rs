@@ -28,10 +28,7 @@ pub struct Budget {
 
 impl Budget {
     /// No restarts.
-    pub const NONE: Self = Self {
-        restarts: 0,
-        within: Duration::ZERO,
-    };
+    pub const NONE: Self = Self { restarts: 0, within: Duration::ZERO };
 }
 
 /// An actor's name, mailbox capacity and restart budget.
@@ -49,10 +46,7 @@ impl Setup {
         Self {
             name: name.into(),
             room: 1 << 14,
-            budget: Budget {
-                restarts: 5,
-                within: Duration::from_mins(1),
-            },
+            budget: Budget { restarts: 5, within: Duration::from_mins(1) },
         }
     }
 
@@ -139,10 +133,7 @@ impl<A: Actor> Cell<A> {
             });
         }
         drop(messages);
-        self.myself
-            .control
-            .handled
-            .fetch_add(count as u64, Ordering::Relaxed);
+        self.myself.control.handled.fetch_add(count as u64, Ordering::Relaxed);
         self.timers.fire(now);
         if self.runs() {
             self.work = Work::Done;
@@ -164,12 +155,8 @@ impl<A: Actor> Cell<A> {
         now: Instant,
         handler: impl FnOnce(&mut A, &mut Context<'_, A::Message>) -> Result<(), Failure>,
     ) {
-        let mut context = Context {
-            myself: &self.myself,
-            now,
-            timers: &mut self.timers,
-            stops: &mut self.stops,
-        };
+        let mut context =
+            Context { myself: &self.myself, now, timers: &mut self.timers, stops: &mut self.stops };
         if let Err(error) = handler(&mut self.actor, &mut context) {
             self.myself.control.errors.fetch_add(1, Ordering::Relaxed);
             tracing::warn!("{:?}: {error}", self.myself);

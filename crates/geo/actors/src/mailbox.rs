@@ -26,10 +26,7 @@ pub fn mailbox<M>(name: &str, room: usize) -> (ActorRef<M>, Mailbox<M>) {
     let id = ActorId::new(LAST.fetch_add(1, Ordering::Relaxed) + 1);
     let (sender, mail) = queue(room);
     let control = Arc::new(Control::new(id, name));
-    let address = ActorRef {
-        mail: sender,
-        control: Arc::clone(&control),
-    };
+    let address = ActorRef { mail: sender, control: Arc::clone(&control) };
     (address, Mailbox { mail, control })
 }
 

@@ -40,11 +40,7 @@ pub(crate) struct Reserved<M>(Option<Sender<M>>);
 
 /// A queue with a capacity of `size` messages.
 pub(crate) fn queue<M>(size: usize) -> (Sender<M>, Receiver<M>) {
-    let state = State {
-        messages: VecDeque::new(),
-        reader: None,
-        is_ended: false,
-    };
+    let state = State { messages: VecDeque::new(), reader: None, is_ended: false };
     let queue = Arc::new(Queue {
         state: Mutex::new(state),
         room: Semaphore::new(size),

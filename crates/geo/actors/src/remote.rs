@@ -215,11 +215,7 @@ impl Node {
             links.insert(address.into(), (link, task));
         }
         let (link, _) = &links[address];
-        Ok(RemoteRef {
-            link: Arc::clone(link),
-            name: name.into(),
-            messages: PhantomData,
-        })
+        Ok(RemoteRef { link: Arc::clone(link), name: name.into(), messages: PhantomData })
     }
 
     /// Stops sending to a node, and drops its queued messages.
@@ -264,10 +260,7 @@ impl<M: Wire> RemoteRef<M> {
     ///
     /// If the message is too long, or the node's queue is full.
     pub fn tell(&self, message: &M) -> Result<(), RemoteError> {
-        self.link.push(Letter {
-            to: Arc::clone(&self.name),
-            body: message.encode(),
-        })
+        self.link.push(Letter { to: Arc::clone(&self.name), body: message.encode() })
     }
 
     /// The unacknowledged messages for that node, over all its actors.
@@ -279,11 +272,7 @@ impl<M: Wire> RemoteRef<M> {
 
 impl<M> Clone for RemoteRef<M> {
     fn clone(&self) -> Self {
-        Self {
-            link: Arc::clone(&self.link),
-            name: Arc::clone(&self.name),
-            messages: PhantomData,
-        }
+        Self { link: Arc::clone(&self.link), name: Arc::clone(&self.name), messages: PhantomData }
     }
 }
 

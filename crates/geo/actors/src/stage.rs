@@ -47,11 +47,7 @@ impl Stage {
     /// A stage without actors, whose time is `now`.
     #[must_use]
     pub fn new(seed: u64, now: Instant) -> Self {
-        Self {
-            prng: Prng::from_seed(seed),
-            now,
-            cells: Vec::new(),
-        }
+        Self { prng: Prng::from_seed(seed), now, cells: Vec::new() }
     }
 
     /// Lets one actor handle one message or a step of its work. False when there is nothing to do

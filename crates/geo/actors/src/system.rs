@@ -53,10 +53,7 @@ impl System {
     #[must_use]
     pub fn traffic(&self) -> Vec<Traffic> {
         let actors = self.inner.actors.lock();
-        actors
-            .iter()
-            .flat_map(|(control, _)| control.traffic())
-            .collect()
+        actors.iter().flat_map(|(control, _)| control.traffic()).collect()
     }
 }
 

@@ -28,11 +28,7 @@ pub(super) async fn backup(args: BackupArgs) -> Result<ExitCode> {
         () = signals.asked() => bail!("interrupted: no backup was written"),
     };
     let saved = saved.with_context(|| format!("cannot write {file}"))?;
-    say!(
-        "saved region {} to {file}: {} bytes",
-        saved.region,
-        saved.bytes
-    );
+    say!("saved region {} to {file}: {} bytes", saved.region, saved.bytes);
     Ok(ExitCode::SUCCESS)
 }
 

@@ -43,9 +43,7 @@ pub(crate) struct GetArgs {
 }
 
 pub(super) async fn get(args: GetArgs) -> Result<ExitCode> {
-    let found = args
-        .at
-        .answer(args.at.client()?.get(args.key.clone()).await)?;
+    let found = args.at.answer(args.at.client()?.get(args.key.clone()).await)?;
     let Some(value) = found else {
         note!("{:?} does not exist", args.key);
         return Ok(ExitCode::from(NO));
@@ -71,8 +69,7 @@ pub(crate) struct PutArgs {
 
 pub(super) async fn put(args: PutArgs) -> Result<ExitCode> {
     let value = value(args.value)?;
-    args.at
-        .answer(args.at.client()?.put(args.key, value).await)?;
+    args.at.answer(args.at.client()?.put(args.key, value).await)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -137,10 +134,7 @@ pub(crate) struct WatchArgs {
 
 /// Prints one key per line, followed by a tab and its value. A deleted key has no value.
 pub(super) async fn watch(args: WatchArgs) -> Result<ExitCode> {
-    let request = pb::WatchRequest {
-        prefix: args.prefix.into(),
-        only_changes: args.only_changes,
-    };
+    let request = pb::WatchRequest { prefix: args.prefix.into(), only_changes: args.only_changes };
     let events = args.at.stub()?.watch(request).await;
     let mut events = args.at.answer(events)?.into_inner();
     while let Some(event) = args.at.answer(events.message().await)? {
@@ -177,9 +171,7 @@ pub(super) async fn incr(args: IncrArgs) -> Result<ExitCode> {
         let count = stub.count(pb::CountRequest { counter }).await;
         args.at.answer(count)?.into_inner().total
     } else {
-        let request = args
-            .once
-            .request(&args.at, pb::AddRequest { counter, amount })?;
+        let request = args.once.request(&args.at, pb::AddRequest { counter, amount })?;
         let added = stub.add(request).await;
         args.at.answer(added)?.into_inner().total
     };
@@ -223,29 +215,20 @@ pub(super) async fn set(args: SetArgs) -> Result<ExitCode> {
         SetCommand::List { set, at } => return members(&at, set).await,
     };
     let members = change.members.into_iter().map(Into::into).collect();
-    let (add, remove) = if adds {
-        (members, Vec::new())
-    } else {
-        (Vec::new(), members)
-    };
+    let (add, remove) = if adds { (members, Vec::new()) } else { (Vec::new(), members) };
     let request = pb::ChangeSetRequest {
         set: change.set.into(),
         add,
         remove,
         ..pb::ChangeSetRequest::default()
     };
-    change
-        .at
-        .answer(change.at.stub()?.change_set(request).await)?;
+    change.at.answer(change.at.stub()?.change_set(request).await)?;
     Ok(ExitCode::SUCCESS)
 }
 
 async fn members(at: &At, set: String) -> Result<ExitCode> {
     let mut stub = at.stub()?;
-    let mut request = pb::MembersRequest {
-        set: set.into(),
-        ..pb::MembersRequest::default()
-    };
+    let mut request = pb::MembersRequest { set: set.into(), ..pb::MembersRequest::default() };
     loop {
         let page = at.answer(stub.members(request.clone()).await)?.into_inner();
         for member in &page.members {
@@ -309,44 +292,21 @@ pub(super) async fn account(args: AccountArgs) -> Result<ExitCode> {
             let outcome = at.stub()?.balance(pb::BalanceRequest { account }).await;
             (at, outcome)
         }
-        AccountCommand::Deposit {
-            account,
-            amount,
-            once,
-            at,
-        } => {
+        AccountCommand::Deposit { account, amount, once, at } => {
             let account = account.into();
             let request = once.request(&at, pb::DepositRequest { account, amount })?;
             let outcome = at.stub()?.deposit(request).await;
             (at, outcome)
         }
-        AccountCommand::Spend {
-            account,
-            amount,
-            once,
-            at,
-        } => {
+        AccountCommand::Spend { account, amount, once, at } => {
             let account = account.into();
             let request = once.request(&at, pb::SpendRequest { account, amount })?;
             let outcome = at.stub()?.spend(request).await;
             (at, outcome)
         }
-        AccountCommand::Transfer {
-            source,
-            target,
-            amount,
-            once,
-            at,
-        } => {
+        AccountCommand::Transfer { source, target, amount, once, at } => {
             let (source, target) = (source.into(), target.into());
-            let request = once.request(
-                &at,
-                pb::TransferRequest {
-                    source,
-                    target,
-                    amount,
-                },
-            )?;
+            let request = once.request(&at, pb::TransferRequest { source, target, amount })?;
             let outcome = at.stub()?.transfer(request).await;
             (at, outcome)
         }
@@ -390,10 +350,7 @@ pub(super) async fn names(args: NamesArgs) -> Result<ExitCode> {
         Kind::Accounts => pb::Kind::Account,
     });
     loop {
-        let page = args
-            .at
-            .answer(stub.list_names(request.clone()).await)?
-            .into_inner();
+        let page = args.at.answer(stub.list_names(request.clone()).await)?.into_inner();
         for name in &page.names {
             writeln!(io::stdout(), "{}", name.escape_ascii())?;
         }
@@ -436,9 +393,7 @@ pub(crate) struct ForgetArgs {
 }
 
 pub(super) async fn forget(args: ForgetArgs) -> Result<ExitCode> {
-    let request = pb::ForgetRequest {
-        region: args.region.clone(),
-    };
+    let request = pb::ForgetRequest { region: args.region.clone() };
     let mut stub = args.at.stub()?;
     let response = stub.forget(request).await;
     if args.at.answer(response)?.into_inner().found {

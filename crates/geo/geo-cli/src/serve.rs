@@ -35,12 +35,7 @@ const ALLOCATOR: Allocator = Allocator {
 #[command(verbatim_doc_comment)]
 pub(crate) struct ServeArgs {
     /// The region's name, unique within the store
-    #[arg(
-        long,
-        env = "KONTIKI_GEO_REGION",
-        default_value = "home",
-        value_name = "NAME"
-    )]
+    #[arg(long, env = "KONTIKI_GEO_REGION", default_value = "home", value_name = "NAME")]
     region: String,
     /// Port for other regions; the actors listen on the ports after it
     #[arg(long, default_value_t = 6000)]
@@ -92,10 +87,7 @@ pub(crate) struct ServeArgs {
 /// Runs the start-up checks, without starting.
 pub(super) fn check(args: ServeArgs) -> Result<()> {
     let options = options(args)?;
-    let (name, last_port) = (
-        &options.region,
-        options.actors.saturating_add(options.port.into()),
-    );
+    let (name, last_port) = (&options.region, options.actors.saturating_add(options.port.into()));
     let is_name = (1..=255).contains(&name.len()) && !name.chars().any(char::is_control);
     ensure!(is_name, StartError::Name(name.clone()));
     let have_ports = (1..=256).contains(&options.actors) && u16::try_from(last_port).is_ok();
@@ -106,10 +98,7 @@ pub(super) fn check(args: ServeArgs) -> Result<()> {
 }
 
 fn options(args: ServeArgs) -> Result<Options> {
-    let is_anywhere = args
-        .host
-        .parse::<IpAddr>()
-        .is_ok_and(|host| host.is_unspecified());
+    let is_anywhere = args.host.parse::<IpAddr>().is_ok_and(|host| host.is_unspecified());
     ensure!(
         !is_anywhere || args.advertise.is_some(),
         Hint::new(
@@ -132,11 +121,7 @@ fn options(args: ServeArgs) -> Result<Options> {
     }
     .checked()?;
     options.reach = Reach::of_flags(args.insecure_listen, args.tls_dir.is_some());
-    let demand = if args.tls_optional {
-        Demand::WherePossible
-    } else {
-        Demand::Always
-    };
+    let demand = if args.tls_optional { Demand::WherePossible } else { Demand::Always };
     options.tls = (args.tls_dir.map(|dir| Tls::open_server(&dir, demand))).transpose()?;
     if let (Some(tls), Some(address)) = (&options.tls, &options.advertise) {
         tls.require_node(address)?;
@@ -154,9 +139,8 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
     options.services = Some(Arc::new(|local: Local, routes: Routes| {
         routes.add_service(Classic::new(local).service())
     }));
-    let mut server = Server::start(options)
-        .await
-        .with_context(|| format!("cannot start region {region}"))?;
+    let mut server =
+        Server::start(options).await.with_context(|| format!("cannot start region {region}"))?;
     if let Some(address) = server.http_address() {
         say!("The console is at {scheme}://{address}/");
     }
@@ -166,9 +150,7 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
         [first, .., last] => format!("its actors are at {first} to {}", last.port()),
         [] => unreachable!("a region has actors"),
     };
-    let redis = server
-        .resp_address()
-        .map(|it| format!("; Redis clients connect to {it}"));
+    let redis = server.resp_address().map(|it| format!("; Redis clients connect to {it}"));
     let redis = redis.unwrap_or_default();
     say!(
         "{READY}: region {region}; others join it at {}, {places}{redis}",

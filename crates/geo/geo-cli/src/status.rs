@@ -72,15 +72,8 @@ pub(super) async fn run(args: StatusArgs) -> Result<ExitCode> {
     let is_well = !status.name_taken
         && status.warnings.is_empty()
         && status.silent.is_empty()
-        && status
-            .regions
-            .iter()
-            .all(|region| region.connected && !region.refused);
-    Ok(if is_well {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::from(1)
-    })
+        && status.regions.iter().all(|region| region.connected && !region.refused);
+    Ok(if is_well { ExitCode::SUCCESS } else { ExitCode::from(1) })
 }
 
 fn of_response(response: pb::StatusResponse) -> Status {
@@ -113,14 +106,7 @@ fn of_response(response: pb::StatusResponse) -> Status {
 }
 
 fn write_table(out: &mut impl io::Write, status: &Status) -> io::Result<()> {
-    let Status {
-        region,
-        address,
-        keys,
-        deleted,
-        conflicts,
-        ..
-    } = status;
+    let Status { region, address, keys, deleted, conflicts, .. } = status;
     writeln!(
         out,
         "region {region} at {address}: {}, {} pending, {}",
@@ -159,10 +145,7 @@ fn write_table(out: &mut impl io::Write, status: &Status) -> io::Result<()> {
     let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
     let widths: [usize; 5] = std::array::from_fn(width);
     for row in &rows {
-        let cells = row
-            .iter()
-            .zip(widths)
-            .map(|(cell, width)| format!("{cell:<width$}"));
+        let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}"));
         writeln!(out, "{}", cells.collect::<Vec<_>>().join("  ").trim_end())?;
     }
     Ok(())
@@ -176,11 +159,7 @@ fn write_notices(out: &mut impl io::Write, status: &Status) -> io::Result<()> {
     // Regions of earlier versions send no warnings.
     if status.warnings.is_empty() {
         if status.name_taken {
-            writeln!(
-                out,
-                "warning: a second region named {} is running",
-                status.region
-            )?;
+            writeln!(out, "warning: a second region named {} is running", status.region)?;
         }
         for address in &status.silent {
             writeln!(out, "warning: no region has answered at {address} yet")?;
@@ -188,17 +167,10 @@ fn write_notices(out: &mut impl io::Write, status: &Status) -> io::Result<()> {
     }
     if status.clock_correction_ms != 0 {
         let off = status.clock_correction_ms;
-        writeln!(
-            out,
-            "its clock is corrected by {off} ms to match the other regions"
-        )?;
+        writeln!(out, "its clock is corrected by {off} ms to match the other regions")?;
     }
     if status.set_aside > 0 {
-        writeln!(
-            out,
-            "{} malformed packets were quarantined",
-            status.set_aside
-        )?;
+        writeln!(out, "{} malformed packets were quarantined", status.set_aside)?;
     }
     Ok(())
 }

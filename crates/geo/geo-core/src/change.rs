@@ -33,14 +33,8 @@ pub enum Space {
 
 impl Space {
     /// Every space, in the order of their numbers.
-    pub const ALL: [Self; 6] = [
-        Self::Value,
-        Self::Count,
-        Self::Member,
-        Self::Account,
-        Self::Wish,
-        Self::Region,
-    ];
+    pub const ALL: [Self; 6] =
+        [Self::Value, Self::Count, Self::Member, Self::Account, Self::Wish, Self::Region];
 
     /// Its number, in memory and on the wire.
     #[must_use]

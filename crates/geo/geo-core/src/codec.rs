@@ -37,9 +37,7 @@ pub(crate) const HEAD_BYTES: usize = 5;
 impl Writer {
     /// Starts a frame with a version.
     pub(crate) fn framed(version: u8) -> Self {
-        Self {
-            out: vec![version, 0, 0, 0, 0],
-        }
+        Self { out: vec![version, 0, 0, 0, 0] }
     }
 
     /// The message with its checksum.
@@ -143,9 +141,7 @@ impl<'a> Reader<'a> {
     /// Checks version and checksum.
     pub(crate) fn framed(bytes: &'a [u8], version: u8) -> Result<Self, Malformed> {
         let wrong = |place| Malformed { place };
-        let (head, rest) = bytes
-            .split_at_checked(HEAD_BYTES)
-            .ok_or_else(|| wrong("the head"))?;
+        let (head, rest) = bytes.split_at_checked(HEAD_BYTES).ok_or_else(|| wrong("the head"))?;
         if head[0] != version {
             return Err(wrong("the version"));
         }
@@ -161,11 +157,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn end(&self) -> Result<(), Malformed> {
-        if self.rest.is_empty() {
-            Ok(())
-        } else {
-            Err(Malformed { place: "the end" })
-        }
+        if self.rest.is_empty() { Ok(()) } else { Err(Malformed { place: "the end" }) }
     }
 
     pub(crate) const fn rest(&self) -> &'a [u8] {
@@ -177,10 +169,7 @@ impl<'a> Reader<'a> {
         count: usize,
         place: &'static str,
     ) -> Result<&'a [u8], Malformed> {
-        let (taken, rest) = self
-            .rest
-            .split_at_checked(count)
-            .ok_or(Malformed { place })?;
+        let (taken, rest) = self.rest.split_at_checked(count).ok_or(Malformed { place })?;
         self.rest = rest;
         Ok(taken)
     }
@@ -275,17 +264,10 @@ impl<'a> Reader<'a> {
             age => time.saturating_sub(age - 1),
         };
         let name = self.bytes(NAME_BYTES_MAX, "a key")?;
-        let value = if flags & 1 == 0 {
-            Some(self.bytes(VALUE_BYTES_MAX, "a value")?)
-        } else {
-            None
-        };
+        let value =
+            if flags & 1 == 0 { Some(self.bytes(VALUE_BYTES_MAX, "a value")?) } else { None };
         let time = Time::from_raw(time);
-        let entry = Entry {
-            stamp: Stamp { time, origin },
-            seen: Time::from_raw(seen),
-            value,
-        };
+        let entry = Entry { stamp: Stamp { time, origin }, seen: Time::from_raw(seen), value };
         Ok(Change::new(Key { space, name }, entry))
     }
 
@@ -299,12 +281,7 @@ impl<'a> Reader<'a> {
             let old = Origin::from_raw(self.fixed(place)?);
             Ok((old, Origin::from_raw(self.fixed(place)?)))
         };
-        Ok(Shift {
-            from,
-            by_ms,
-            resume,
-            writers: (0..count).map(pair).collect::<Result<_, _>>()?,
-        })
+        Ok(Shift { from, by_ms, resume, writers: (0..count).map(pair).collect::<Result<_, _>>()? })
     }
 }
 
@@ -358,9 +335,7 @@ impl Record {
             collected: reader.vector()?,
             shifts: {
                 let count = reader.count("shifts")?;
-                (0..count)
-                    .map(|_| reader.shift())
-                    .collect::<Result<_, _>>()?
+                (0..count).map(|_| reader.shift()).collect::<Result<_, _>>()?
             },
         };
         reader.end()?;
@@ -384,31 +359,20 @@ mod tests {
 
     fn change(time: u64, name: &'static str, value: Option<&'static str>) -> Change {
         let entry = Entry {
-            stamp: Stamp {
-                time: Time::of_millis(time),
-                origin: Origin::from_raw(time % 3),
-            },
+            stamp: Stamp { time: Time::of_millis(time), origin: Origin::from_raw(time % 3) },
             seen: Time::of_millis(time / 2),
             value: value.map(Into::into),
         };
-        let key = Key {
-            space: Space::Member,
-            name: name.into(),
-        };
+        let key = Key { space: Space::Member, name: name.into() };
         Change::new(key, entry)
     }
 
     #[test]
     fn a_record_comes_back_and_every_damage_is_noticed() {
         let record = Record {
-            changes: vec![
-                change(1_800_000_000_000, "a", Some("b")),
-                change(9, "", None),
-            ],
+            changes: vec![change(1_800_000_000_000, "a", Some("b")), change(9, "", None)],
             repairs: vec![change(5, "c", Some(""))],
-            known: [(Origin::from_raw(7), Time::of_millis(3))]
-                .into_iter()
-                .collect(),
+            known: [(Origin::from_raw(7), Time::of_millis(3))].into_iter().collect(),
             collected: Vector::default(),
             shifts: vec![Shift {
                 from: Time::of_millis(9),
@@ -430,14 +394,10 @@ mod tests {
     #[test]
     fn a_change_takes_little_more_than_its_key_and_value() {
         let at = 1_800_000_000_000;
-        let changes: Vec<_> = (0..1_000)
-            .map(|step| change(at + step, "0123456789abcdef", Some("v")))
-            .collect();
+        let changes: Vec<_> =
+            (0..1_000).map(|step| change(at + step, "0123456789abcdef", Some("v"))).collect();
         let content = changes.len() * 17;
-        let record = Record {
-            changes,
-            ..Record::default()
-        };
+        let record = Record { changes, ..Record::default() };
         assert!(record.encode().len() - content < 1_000 * 17);
     }
 
@@ -461,10 +421,7 @@ mod tests {
     #[test]
     fn oversized_fields_are_refused() {
         let bytes = |max| Reader::plain(&[3, 7, 8, 9]).bytes(max, "here").ok();
-        assert_eq!(
-            [2, 3].map(bytes),
-            [None, Some(Bytes::from_static(&[7, 8, 9]))]
-        );
+        assert_eq!([2, 3].map(bytes), [None, Some(Bytes::from_static(&[7, 8, 9]))]);
         // Trailing bytes under a valid checksum.
         let mut writer = Writer::framed(RECORD_VERSION);
         writer.raw(&Record::default().encode()[HEAD_BYTES..]);

@@ -56,11 +56,7 @@ impl<'a> CounterPart<'a> {
         let (sum, rest) = value.split_first_chunk()?;
         let sum = i64::from_le_bytes(*sum);
         if rest.is_empty() {
-            return Some(Self {
-                id: suffix,
-                total: Some(Total { time, sum }),
-                reset: None,
-            });
+            return Some(Self { id: suffix, total: Some(Total { time, sum }), reset: None });
         }
         // A clock correction moves the record's timestamp back, but not the one in its value.
         let time = time.min(Time::from_raw(u64::from_le_bytes(rest.try_into().ok()?)));
@@ -85,10 +81,7 @@ impl<'a> CounterPart<'a> {
     #[must_use]
     pub fn reset_record(&self, writer: u64, observed: Total) -> (Vec<u8>, Bytes) {
         let suffix = [self.id, &writer.to_be_bytes(), &[0]].concat();
-        let value = [
-            observed.sum.to_le_bytes(),
-            observed.time.raw().to_le_bytes(),
-        ];
+        let value = [observed.sum.to_le_bytes(), observed.time.raw().to_le_bytes()];
         (suffix, Bytes::copy_from_slice(value.as_flattened()))
     }
 }

@@ -76,10 +76,7 @@ pub fn frame(body: &[u8]) -> Bytes {
 pub fn samples() -> Vec<Vec<u8>> {
     let (origin, time) = (Origin::from_raw(7), Time::of_millis);
     let change = |(space, name, ms, length): (Space, &'static str, u64, Option<usize>)| {
-        let stamp = Stamp {
-            time: time(ms),
-            origin,
-        };
+        let stamp = Stamp { time: time(ms), origin };
         let value = length.map(|length| vec![b'v'; length].into());
         let (name, seen) = (name.into(), time(1));
         Change::new(Key { space, name }, Entry { stamp, seen, value })
@@ -100,23 +97,11 @@ pub fn samples() -> Vec<Vec<u8>> {
     };
     let packet = Packet {
         from: "eu".into(),
-        hello: Some(Hello {
-            address: "eu:6000".into(),
-            known: known.clone(),
-            ..Hello::default()
-        }),
-        data: Some(Data {
-            changes: changes.clone(),
-            ..Data::default()
-        }),
+        hello: Some(Hello { address: "eu:6000".into(), known: known.clone(), ..Hello::default() }),
+        data: Some(Data { changes: changes.clone(), ..Data::default() }),
         ..Packet::default()
     };
     let [small, large] = [3, 3_000].map(|length| record(length).encode());
-    let framed = [
-        small,
-        large,
-        packet.encode(),
-        Session { seen: known }.encode(),
-    ];
+    let framed = [small, large, packet.encode(), Session { seen: known }.encode()];
     framed.map(|bytes| bytes[HEAD_BYTES..].to_vec()).to_vec()
 }

@@ -64,11 +64,7 @@ impl Marks {
             | stage << STAGE_SHIFT
             | rejection << REJECTION_SHIFT
             | if self.is_contested { CONTESTED } else { 0 }
-            | if self.is_clock_suspect {
-                CLOCK_SUSPECT
-            } else {
-                0
-            }
+            | if self.is_clock_suspect { CLOCK_SUSPECT } else { 0 }
             | u64::from(self.addressee) << ADDRESSEE_SHIFT
     }
 

@@ -159,10 +159,7 @@ impl Note {
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let place = "a note";
-        let changes: [Change; 2] = reader
-            .changes()?
-            .try_into()
-            .map_err(|_| Malformed { place })?;
+        let changes: [Change; 2] = reader.changes()?.try_into().map_err(|_| Malformed { place })?;
         let [winner, loser] = changes;
         Ok(Self {
             key: winner.key.clone(),
@@ -246,11 +243,7 @@ impl Packet {
                 known: reader.vector()?,
             })
         };
-        let data = if flags & 4 == 0 {
-            None
-        } else {
-            Some(Data::read(&mut reader)?)
-        };
+        let data = if flags & 4 == 0 { None } else { Some(Data::read(&mut reader)?) };
         reader.end()?;
         let packet = Self {
             from,
@@ -353,11 +346,7 @@ impl Listing {
         let answers = reader.number(place)? == 1;
         let count = reader.count(place)?;
         let item = |_| Ok((reader.fixed(place)?, reader.stamp(place)?));
-        Ok(Self {
-            leaf,
-            answers,
-            items: (0..count).map(item).collect::<Result<_, _>>()?,
-        })
+        Ok(Self { leaf, answers, items: (0..count).map(item).collect::<Result<_, _>>()? })
     }
 }
 
@@ -396,9 +385,7 @@ impl Session {
         let seen = reader.vector()?;
         reader.end()?;
         if seen.iter().len() > SESSION_ORIGINS_MAX {
-            return Err(Malformed {
-                place: "a session that is too long",
-            });
+            return Err(Malformed { place: "a session that is too long" });
         }
         Ok(Self { seen })
     }
@@ -406,18 +393,11 @@ impl Session {
     /// Its latest timestamp.
     #[must_use]
     pub fn latest(&self) -> Time {
-        self.seen
-            .iter()
-            .map(|(_, time)| time)
-            .max()
-            .unwrap_or_default()
+        self.seen.iter().map(|(_, time)| time).max().unwrap_or_default()
     }
 }
 
-const _: () = assert!(
-    KEY_BYTES_MAX + VALUE_BYTES_MAX < PACKET_BYTES_MAX,
-    "a change fits a packet"
-);
+const _: () = assert!(KEY_BYTES_MAX + VALUE_BYTES_MAX < PACKET_BYTES_MAX, "a change fits a packet");
 
 /// The limit on bytes of changes in one packet. A single change may exceed it.
 pub(crate) const PACKET_BYTES_MAX: usize = 4 << 20;

@@ -100,9 +100,7 @@ impl Names {
         });
         let later = (Bound::Excluded(name), Bound::Unbounded);
         let later = self.blocks.range::<[u8], _>(later);
-        let first = first
-            .into_iter()
-            .flat_map(move |(_, block)| block.names(skipped));
+        let first = first.into_iter().flat_map(move |(_, block)| block.names(skipped));
         first.chain(later.flat_map(|(_, block)| block.names(0)))
     }
 }
@@ -128,8 +126,7 @@ impl Block {
     }
 
     fn start(&self, at: usize) -> usize {
-        at.checked_sub(1)
-            .map_or(0, |before| self.ends[before] as usize)
+        at.checked_sub(1).map_or(0, |before| self.ends[before] as usize)
     }
 
     fn name(&self, at: usize) -> &[u8] {
@@ -179,10 +176,7 @@ impl Block {
         let bytes = self.bytes.split_off(start);
         let ends = self.ends.split_off(at);
         let ends = ends.into_iter().map(|end| end - position(start));
-        Self {
-            bytes,
-            ends: ends.collect(),
-        }
+        Self { bytes, ends: ends.collect() }
     }
 
     fn append(&mut self, other: &Self) {
@@ -258,13 +252,9 @@ mod tests {
             names.insert(format!("key:{number:012}").as_bytes());
         }
         let blocks = names.blocks.values();
-        let bytes: usize = blocks
-            .map(|block| block.bytes.capacity() + 4 * block.ends.capacity())
-            .sum();
-        assert!(
-            names.blocks.len() == 1_000 && bytes <= 64_000 * 20,
-            "{bytes}"
-        );
+        let bytes: usize =
+            blocks.map(|block| block.bytes.capacity() + 4 * block.ends.capacity()).sum();
+        assert!(names.blocks.len() == 1_000 && bytes <= 64_000 * 20, "{bytes}");
     }
 
     #[test]

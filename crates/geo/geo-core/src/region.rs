@@ -235,13 +235,7 @@ impl Region {
     pub fn new(config: Config, state: State, moment: Moment) -> Self {
         let limit = Time::of_millis(moment.wall_ms.saturating_add(AHEAD_MAX_MS));
         let (latest, mut moved) = (state.latest(limit), state.moved());
-        let State {
-            table,
-            known,
-            collected,
-            mut shifts,
-            ..
-        } = state;
+        let State { table, known, collected, mut shifts, .. } = state;
         if moved.is_empty() {
             shifts.clear();
         } else if !config.proven {
@@ -251,11 +245,7 @@ impl Region {
         }
         let shifts = shifts.into_iter().map(Arc::new).collect();
         let mut region = Self {
-            seeds: config
-                .joins
-                .iter()
-                .map(|address| Seed::new(address))
-                .collect(),
+            seeds: config.joins.iter().map(|address| Seed::new(address)).collect(),
             actors: (0..config.actors).map(|_| Local::default()).collect(),
             origin: Origin::new(config.life, 0),
             config,
@@ -297,9 +287,8 @@ impl Region {
             collected,
         };
         region.load(table, moment);
-        region.writers = region
-            .writers
-            .max(u16::try_from(region.config.actors).unwrap_or(u16::MAX));
+        region.writers =
+            region.writers.max(u16::try_from(region.config.actors).unwrap_or(u16::MAX));
         region.resume_standing(moment);
         region.register(moment);
         region
@@ -340,10 +329,7 @@ impl Region {
         let seen = before.map_or(Time::ZERO, |row| row.stamp.time);
         self.clock.observe(seen);
         let time = self.clock.tick(self.clocks.reference_ms(moment));
-        let stamp = Stamp {
-            time,
-            origin: self.origin,
-        };
+        let stamp = Stamp { time, origin: self.origin };
         Change::new(key, Entry { stamp, seen, value })
     }
 
@@ -387,9 +373,8 @@ impl Region {
 
     /// Applies the records up to this one, which are durable.
     pub fn on_durable(&mut self, ticket: u64) {
-        while let Some(pending) = self
-            .pending_records
-            .pop_front_if(|pending| pending.ticket <= ticket)
+        while let Some(pending) =
+            self.pending_records.pop_front_if(|pending| pending.ticket <= ticket)
         {
             for (at, change) in pending.changes.iter().enumerate() {
                 if at.is_multiple_of(TOGETHER) {
@@ -423,11 +408,7 @@ impl Region {
             return;
         }
         if up.joins {
-            *local = Local {
-                start: up.start,
-                has_joined: true,
-                ..Local::default()
-            };
+            *local = Local { start: up.start, has_joined: true, ..Local::default() };
         }
         if up.joins || local.origin == Origin::default() {
             local.origin = up.origin;

@@ -212,11 +212,7 @@ impl Replica {
     fn stamp(&mut self, wall_ms: u64, space: Space, name: &[u8], after: Time) -> (Stamp, Time) {
         // A time far in the future came from a wrong clock. Those writes have been corrected and
         // are here: see `can_follow`.
-        let after = if self.can_follow(wall_ms, after) {
-            after
-        } else {
-            Time::ZERO
-        };
+        let after = if self.can_follow(wall_ms, after) { after } else { Time::ZERO };
         let before = self.table.row(space, name).map(|row| (row.stamp, row.seen));
         let seen = before.map_or(after, |(stamp, _)| stamp.time.max(after));
         if !planted!(self.identity, WallClockOnly) {
@@ -241,12 +237,7 @@ impl Replica {
         let (stamp, seen) = row?;
         let is_own = stamp.origin.life() == self.identity.origin.life();
         let is_future = !self.can_follow(wall_ms, stamp.time);
-        let valid = if is_own && is_future {
-            seen
-        } else {
-            stamp.time
-        }
-        .max(after);
+        let valid = if is_own && is_future { seen } else { stamp.time }.max(after);
         if !self.can_follow(wall_ms, self.anchor) {
             self.anchor = Time::ZERO;
         }
@@ -275,8 +266,7 @@ impl Replica {
         }
         let key = change.row().to_key();
         let applied = self.table.apply(change, 0);
-        self.overruled
-            .settle(&key, !matches!(applied, Applied::Lost(_)));
+        self.overruled.settle(&key, !matches!(applied, Applied::Lost(_)));
         applied
     }
 
@@ -308,10 +298,7 @@ impl Replica {
         self.confirmed &= down.confirmed;
         self.coming.push_back(Update {
             changes: core::mem::take(&mut down.changes).into_iter(),
-            correction: Correction {
-                ms: down.correction_ms,
-                base_ms: share.clock_base_ms,
-            },
+            correction: Correction { ms: down.correction_ms, base_ms: share.clock_base_ms },
             down,
             table: share.table,
             adoption: share.segments.map(Adoption::from),
@@ -330,13 +317,8 @@ impl Replica {
     pub fn merge(&mut self, mut count: usize, mut seen: impl FnMut(&Key, &Entry)) -> bool {
         while count > 0 {
             count -= 1;
-            let Some(Update {
-                down,
-                correction,
-                table,
-                changes,
-                adoption,
-            }) = self.coming.front_mut()
+            let Some(Update { down, correction, table, changes, adoption }) =
+                self.coming.front_mut()
             else {
                 return false;
             };
@@ -406,8 +388,7 @@ impl Replica {
         let before = shift.time(self.clock.last());
         self.clock = Clock::after(before.max(latest).max(shift.resume));
         if let Some(&origin) = shift.writers.get(&self.identity.origin) {
-            self.formers
-                .push(core::mem::replace(&mut self.identity.origin, origin));
+            self.formers.push(core::mem::replace(&mut self.identity.origin, origin));
         }
         self.accounts.shift(&shift);
         self.shifts.push(shift);
@@ -514,10 +495,7 @@ impl Replica {
         let total = self.sum(counter) - i128::from(stored) + i128::from(part);
         let total = i64::try_from(total).map_err(|_| Overflow)?;
         self.counts.insert(name.clone(), part);
-        let key = Key {
-            space: Space::Count,
-            name,
-        };
+        let key = Key { space: Space::Count, name };
         let value = Bytes::copy_from_slice(&part.to_le_bytes());
         Ok((self.write(wall_ms, key, Some(value), Time::ZERO), total))
     }
@@ -586,19 +564,14 @@ impl Replica {
     #[must_use]
     pub fn members<'a>(&'a self, set: &[u8], after: Option<&[u8]>) -> Vec<(Bytes, &'a Entry)> {
         let members = self.member_rows(set, after);
-        members
-            .map(|(name, row)| (Bytes::copy_from_slice(name), &row.unpack().entry))
-            .collect()
+        members.map(|(name, row)| (Bytes::copy_from_slice(name), &row.unpack().entry)).collect()
     }
 }
 
 /// The key of a set's member.
 #[must_use]
 pub fn member(set: &[u8], member: &[u8]) -> Key {
-    Key {
-        space: Space::Member,
-        name: joined(set, member),
-    }
+    Key { space: Space::Member, name: joined(set, member) }
 }
 
 /// Splits a member's key into the set's name and the member.

@@ -36,10 +36,9 @@ impl Shift {
     #[must_use]
     pub fn stamp(&self, stamp: Stamp) -> Stamp {
         match self.writers.get(&stamp.origin) {
-            Some(&origin) if stamp.time >= self.from => Stamp {
-                time: self.time(stamp.time),
-                origin,
-            },
+            Some(&origin) if stamp.time >= self.from => {
+                Stamp { time: self.time(stamp.time), origin }
+            }
             _ => stamp,
         }
     }
@@ -75,11 +74,7 @@ mod tests {
     fn entry(life: u64, ms: u64, seen: u64) -> Entry {
         let time = Time::of_millis(ms);
         let origin = Origin::new(Life::new(life), 1);
-        Entry {
-            stamp: Stamp { time, origin },
-            seen: Time::of_millis(seen),
-            value: None,
-        }
+        Entry { stamp: Stamp { time, origin }, seen: Time::of_millis(seen), value: None }
     }
 
     #[test]
@@ -100,17 +95,10 @@ mod tests {
         assert_eq!(put(entry(1, 5_000, 0)), (true, 1_000));
         assert_eq!(put(entry(1, 5_001, 5_000)), (true, 1_001));
         assert_eq!(put(entry(1, 5_000, 1_200)), (true, 1_200));
-        assert_eq!(
-            put(entry(3, 9_000, 0)),
-            (false, 9_000),
-            "the writer is not affected"
-        );
+        assert_eq!(put(entry(3, 9_000, 0)), (false, 9_000), "the writer is not affected");
         // It is idempotent.
         let mut moved = entry(1, 5_000, 0);
         assert!(shift.apply_late(&mut moved) && !shift.apply(&mut moved));
-        assert!(
-            !shift.apply_late(&mut entry(2, 9_000, 0)),
-            "its time may have come"
-        );
+        assert!(!shift.apply_late(&mut entry(2, 9_000, 0)), "its time may have come");
     }
 }

@@ -47,12 +47,7 @@ impl Time {
 
 impl fmt::Debug for Time {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}.{}",
-            self.millis(),
-            self.0 & ((1 << COUNTER_BITS) - 1)
-        )
+        write!(f, "{}.{}", self.millis(), self.0 & ((1 << COUNTER_BITS) - 1))
     }
 }
 

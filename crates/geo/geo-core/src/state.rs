@@ -81,9 +81,7 @@ impl State {
     /// Whether this region is the only one that was ever a member. False for an empty state.
     #[must_use]
     pub fn has_only_region(&self, region: &str) -> bool {
-        meta::regions(&self.table)
-            .map(|(name, _)| name)
-            .eq([region])
+        meta::regions(&self.table).map(|(name, _)| name).eq([region])
     }
 
     fn merge(&mut self, change: &Change) {
@@ -117,10 +115,7 @@ impl State {
     #[must_use]
     pub(crate) fn latest(&self, limit: Time) -> Time {
         let times = self.table.all().map(|row| row.stamp.time);
-        times
-            .filter(|time| *time <= limit)
-            .max()
-            .unwrap_or_default()
+        times.filter(|time| *time <= limit).max().unwrap_or_default()
     }
 }
 

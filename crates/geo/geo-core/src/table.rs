@@ -135,9 +135,7 @@ impl Table {
     /// Applies a change if it is newer than the key's entry. `mark` is its position in the change
     /// feed, or 0 for none.
     pub fn apply(&mut self, change: Change, mark: u64) -> Applied {
-        match self.merge(&change.row(), mark, |before| {
-            before.map(|row| row.to_change())
-        }) {
+        match self.merge(&change.row(), mark, |before| before.map(|row| row.to_change())) {
             Ok(before) => Applied::Won(before),
             Err(winner) if winner == change.row().stamp => Applied::Same,
             Err(_) => Applied::Lost(change),
@@ -156,15 +154,13 @@ impl Table {
         let hash = self.hash(row.name);
         let keys = &mut self.spaces[row.space.number()];
         let at = keys.locate(row.name);
-        keys.partitions[at]
-            .to_mut()
-            .store(hash, row, (mark, false), |before| {
-                keys.count += usize::from(before.is_none());
-                keys.deleted += usize::from(row.value.is_none());
-                keys.deleted -= usize::from(before.is_some_and(|row| row.value.is_none()));
-                self.position = self.position.max(mark);
-                inspect(before)
-            })
+        keys.partitions[at].to_mut().store(hash, row, (mark, false), |before| {
+            keys.count += usize::from(before.is_none());
+            keys.deleted += usize::from(row.value.is_none());
+            keys.deleted -= usize::from(before.is_some_and(|row| row.value.is_none()));
+            self.position = self.position.max(mark);
+            inspect(before)
+        })
     }
 
     /// Corrects timestamps. Returns the corrected changes with their former stamps, and the latest
@@ -193,9 +189,7 @@ impl Table {
         let hash = self.hash(row.name);
         let keys = &mut self.spaces[row.space.number()];
         let at = keys.locate(row.name);
-        let stored = keys.partitions[at]
-            .to_mut()
-            .store(hash, &row, (mark, true), |_| ());
+        let stored = keys.partitions[at].to_mut().store(hash, &row, (mark, true), |_| ());
         stored.expect("a forced change is always stored");
     }
 
@@ -351,8 +345,7 @@ impl Keys {
     fn replace(&mut self, range: Range<usize>, partitions: Vec<Partition>) {
         let fences = partitions.iter().map(|it| fence(&it.segment.start));
         self.fences.splice(range.clone(), fences);
-        self.partitions
-            .splice(range, partitions.into_iter().map(Into::into));
+        self.partitions.splice(range, partitions.into_iter().map(Into::into));
     }
 }
 

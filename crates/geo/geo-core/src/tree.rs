@@ -16,10 +16,7 @@ pub(crate) struct Tree {
 
 impl Tree {
     pub(crate) fn new() -> Self {
-        Self {
-            leaves: vec![0; LEAVES],
-            root: 0,
-        }
+        Self { leaves: vec![0; LEAVES], root: 0 }
     }
 
     /// Adds or removes a key's entry.
@@ -39,10 +36,7 @@ impl Tree {
 }
 
 /// The leaf that a key's hash is under.
-#[expect(
-    clippy::cast_possible_truncation,
-    reason = "the remainder fits every pointer"
-)]
+#[expect(clippy::cast_possible_truncation, reason = "the remainder fits every pointer")]
 pub(crate) const fn leaf_of(hash: u64) -> usize {
     (hash % LEAVES as u64) as usize
 }

@@ -61,9 +61,7 @@ impl Vector {
     #[must_use]
     pub fn beyond(&self, other: &Self) -> Self {
         let news = |&(origin, time): &(Origin, Time)| time > other.time(origin);
-        Self {
-            times: self.iter().filter(news).collect(),
-        }
+        Self { times: self.iter().filter(news).collect() }
     }
 
     /// The entries of one incarnation.
@@ -71,12 +69,7 @@ impl Vector {
     pub fn of_life(&self, life: Life) -> Self {
         let start = self.find(Origin::new(life, 0)).unwrap_or_else(|at| at);
         let times = self.times[start..].iter();
-        Self {
-            times: times
-                .take_while(|(origin, _)| origin.life() == life)
-                .copied()
-                .collect(),
-        }
+        Self { times: times.take_while(|(origin, _)| origin.life() == life).copied().collect() }
     }
 
     /// The entries, ordered by origin.
@@ -93,8 +86,7 @@ impl Vector {
 
     /// The index of an origin, or its insertion point.
     fn find(&self, origin: Origin) -> Result<usize, usize> {
-        self.times
-            .binary_search_by_key(&origin, |&(known, _)| known)
+        self.times.binary_search_by_key(&origin, |&(known, _)| known)
     }
 }
 

@@ -72,21 +72,11 @@ pub(crate) enum Stop {
 
 const fn keyed(name: &'static str, arity: isize, keys: Keys, kind: Kind) -> Spec {
     let keys = Some(keys);
-    Spec {
-        name,
-        arity,
-        keys,
-        kind,
-    }
+    Spec { name, arity, keys, kind }
 }
 
 const fn plain(name: &'static str, arity: isize, kind: Kind) -> Spec {
-    Spec {
-        name,
-        arity,
-        keys: None,
-        kind,
-    }
+    Spec { name, arity, keys: None, kind }
 }
 
 /// Lookup is linear, so the most frequent commands come first.

@@ -81,12 +81,8 @@ impl Info {
 
 /// The settings that tools read. None can be changed.
 pub(crate) fn config(request: &Request<'_>, out: &mut Encoder<'_>) {
-    let settings = [
-        ("databases", "1"),
-        ("maxmemory", "0"),
-        ("maxmemory-policy", "noeviction"),
-        ("save", ""),
-    ];
+    let settings =
+        [("databases", "1"), ("maxmemory", "0"), ("maxmemory-policy", "noeviction"), ("save", "")];
     let is_wanted = |(name, _): &&(&str, &str)| {
         let mut patterns = request.iter().skip(2);
         patterns.any(|pattern| glob_match(&pattern.to_ascii_lowercase(), name.as_bytes()))
@@ -107,10 +103,7 @@ pub(crate) fn command(name: &str, request: &Request<'_>, out: &mut Encoder<'_>) 
     match name {
         "command|count" => out.count(listed.len()),
         "command|list" => {
-            write_list(
-                out,
-                &listed.iter().map(|it| it.spec().name).collect::<Vec<_>>(),
-            );
+            write_list(out, &listed.iter().map(|it| it.spec().name).collect::<Vec<_>>());
         }
         // With an error, redis-cli falls back to its built-in help; with no entries it has none.
         "command|docs" => out.error("ERR the geo store has no command documentation"),

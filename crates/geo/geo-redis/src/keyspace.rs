@@ -81,10 +81,7 @@ impl<'a> Keyspace<'a> {
             return false;
         };
         let members = view.members(key, None).map(|cell| cell.time);
-        let observed = Renewal {
-            head: expiry.time,
-            members: members.max().unwrap_or(Time::ZERO),
-        };
+        let observed = Renewal { head: expiry.time, members: members.max().unwrap_or(Time::ZERO) };
         let renewal = view.renewal(key).map_or(observed, |it| it.join(observed));
         self.reset_counter(key);
         let record = renewal_name(key, &self.replica.writer().to_be_bytes());
@@ -95,10 +92,7 @@ impl<'a> Keyspace<'a> {
 
     /// As [`view`](Self::view), but staged values may be missing.
     fn view_without_values(&self) -> View<'_> {
-        View {
-            staged: self.staged,
-            ..View::new(self.replica, self.wall_ms)
-        }
+        View { staged: self.staged, ..View::new(self.replica, self.wall_ms) }
     }
 
     pub(crate) fn now_ms(&self) -> i64 {
@@ -160,11 +154,7 @@ impl<'a> Keyspace<'a> {
     }
 
     pub(crate) fn set_member(&mut self, key: &[u8], name: &[u8], is_in: bool) {
-        self.write(
-            Space::Member,
-            member(key, name).name,
-            is_in.then(Bytes::new),
-        );
+        self.write(Space::Member, member(key, name).name, is_in.then(Bytes::new));
     }
 
     /// Adds to this writer's part of a counter. Returns `None` if the part would overflow.
@@ -172,9 +162,7 @@ impl<'a> Keyspace<'a> {
         let writer = self.replica.writer();
         let (prefix, parts) = (writer.to_be_bytes(), self.view_without_values().parts(key));
         let is_own = |id: &[u8]| matches!(id.strip_prefix(&prefix), Some([.., PART_MARK]));
-        let part = parts
-            .iter()
-            .rfind(|part| part.total.is_some() && is_own(part.id));
+        let part = parts.iter().rfind(|part| part.total.is_some() && is_own(part.id));
         // A reclaimed part's name is never used again: a region that was restored from a backup can
         // still reset the old total, which would be subtracted from the new one.
         let id = match part {

@@ -51,8 +51,7 @@ impl Positions {
             if self.0.len() >= STEP_KEYS {
                 self.0.clear();
             }
-            self.0
-                .insert(record.clone(), Bytes::copy_from_slice(last.name));
+            self.0.insert(record.clone(), Bytes::copy_from_slice(last.name));
         }
     }
 }
@@ -115,10 +114,8 @@ impl Reclaimer {
             }
         }
         let names = page(keys.view(), Space::Count, b"", &mut self.after_counter);
-        let mut counters: Vec<&[u8]> = names
-            .iter()
-            .filter_map(|it| Some(split_name(it)?.0))
-            .collect();
+        let mut counters: Vec<&[u8]> =
+            names.iter().filter_map(|it| Some(split_name(it)?.0)).collect();
         counters.dedup();
         for key in counters {
             let victims = spent_parts(keys.view(), key, horizon);
@@ -136,11 +133,8 @@ impl Reclaimer {
                 origin: Origin::new(self.life, self.writer),
             };
             let seen = keys.view().get(space, &name);
-            let entry = Entry {
-                stamp,
-                seen: seen.map_or(Time::ZERO, |cell| cell.time),
-                value: None,
-            };
+            let entry =
+                Entry { stamp, seen: seen.map_or(Time::ZERO, |cell| cell.time), value: None };
             keys.stage(Change::new(Key { space, name }, entry));
         }
         count
@@ -183,15 +177,11 @@ fn expired(
         return (Vec::new(), false);
     }
     let after = positions.0.remove(&record.1);
-    let members: Vec<_> = view
-        .members(key, after.as_deref())
-        .take(STEP_MEMBERS)
-        .collect();
+    let members: Vec<_> = view.members(key, after.as_deref()).take(STEP_MEMBERS).collect();
     positions.record(&record.1, &members);
     let old = members.iter().filter(|cell| is_old(cell.time));
-    let mut victims: Vec<Victim> = old
-        .map(|cell| (Space::Member, member(key, cell.name).name))
-        .collect();
+    let mut victims: Vec<Victim> =
+        old.map(|cell| (Space::Member, member(key, cell.name).name)).collect();
     // Only a pass from the start proves that no member is left.
     if after.is_some() || victims.len() < members.len() || members.len() == STEP_MEMBERS {
         return (victims, false);
@@ -231,10 +221,7 @@ fn renewed(view: View<'_>, marker: Bytes, horizon: Time, positions: &mut Positio
     let is_complete = after.is_none() && victims.len() < STEP_MEMBERS;
     if is_complete && records.iter().all(|cell| cell.time < horizon) {
         // The sweep finds the records by their marker, so that goes last.
-        let names = records
-            .iter()
-            .rev()
-            .map(|it| Bytes::copy_from_slice(it.name));
+        let names = records.iter().rev().map(|it| Bytes::copy_from_slice(it.name));
         victims.extend(names.map(|name| (Space::Wish, name)));
     }
     victims

@@ -33,17 +33,11 @@ impl Renewal {
         let (head, members) = cell.value?.split_first_chunk()?;
         // A clock correction moves the record's timestamp back, but not those in its value.
         let time = |word| cell.time.min(Time::from_raw(u64::from_le_bytes(word)));
-        Some(Self {
-            head: time(*head),
-            members: time(members.try_into().ok()?),
-        })
+        Some(Self { head: time(*head), members: time(members.try_into().ok()?) })
     }
 
     pub(crate) fn join(self, other: Self) -> Self {
-        Self {
-            head: self.head.max(other.head),
-            members: self.members.max(other.members),
-        }
+        Self { head: self.head.max(other.head), members: self.members.max(other.members) }
     }
 }
 

@@ -112,10 +112,7 @@ impl Session {
         if let Some(hash) = account.user.passwords.last()
             && account.name == self.login.name
             && matches!(self.login.proof, Proof::Trusted | Proof::Password(_))
-            && self
-                .account
-                .as_ref()
-                .is_some_and(|old| old.user.passwords != account.user.passwords)
+            && self.account.as_ref().is_some_and(|old| old.user.passwords != account.user.passwords)
         {
             self.login.proof = Proof::Password((**hash).into());
         }
@@ -276,11 +273,11 @@ impl Session {
         self.hello = None;
         let default = self.users.get(DEFAULT_USER);
         match (request.get(1), request.get(2), request.len()) {
-            (_, None, _) if default.is_some_and(|it| it.user.needs_no_password) => Err(
-                "ERR AUTH <password> called without any password configured for the default \
+            (_, None, _) if default.is_some_and(|it| it.user.needs_no_password) => {
+                Err("ERR AUTH <password> called without any password configured for the default \
                  user. Are you sure your configuration is correct?"
-                    .to_owned(),
-            ),
+                    .to_owned())
+            }
             (Some(password), None, _) => Ok(Action::SignIn(DEFAULT_USER, password)),
             (Some(name), Some(password), 3) => Ok(Action::SignIn(name, password)),
             _ => Err(SYNTAX.to_owned()),

@@ -152,11 +152,7 @@ impl Account {
     ) -> Result<(), Denied> {
         let access = catalogue().access(command, 0);
         let keys: Vec<_> = keys.map(|(at, key)| (at, key, access)).collect();
-        self.user.check(&Asked {
-            command,
-            first_argument,
-            keys: &keys,
-        })
+        self.user.check(&Asked { command, first_argument, keys: &keys })
     }
 
     pub(crate) fn explain(&self, command: &str, denied: Denied) -> String {
@@ -325,11 +321,7 @@ impl fmt::Display for UserError {
 impl core::error::Error for UserError {}
 
 fn is_administrator(user: &User) -> bool {
-    let asked = |command| Asked {
-        command,
-        first_argument: None,
-        keys: &[],
-    };
+    let asked = |command| Asked { command, first_argument: None, keys: &[] };
     let command = catalogue().find(b"acl|setuser").flatten();
     user.is_on
         && (user.needs_no_password || !user.passwords.is_empty())

@@ -27,10 +27,7 @@ impl Staged {
     /// No writes.
     #[must_use]
     pub const fn new() -> Self {
-        Self {
-            by_name: [const { BTreeMap::new() }; Space::ALL.len()],
-            unindexed: Vec::new(),
-        }
+        Self { by_name: [const { BTreeMap::new() }; Space::ALL.len()], unindexed: Vec::new() }
     }
 
     /// Whether there are no writes.
@@ -153,17 +150,13 @@ impl<'a> View<'a> {
         let (value, expiry) = (self.get(Space::Value, key), self.get_expiry(key));
         let renewal = value.or(expiry).and_then(|_| self.renewal(key));
         let is_shown = |cell: &Cell<'_>| renewal.is_none_or(|it| cell.time > it.head);
-        Head {
-            value: value.filter(is_shown),
-            expiry: expiry.filter(is_shown),
-        }
+        Head { value: value.filter(is_shown), expiry: expiry.filter(is_shown) }
     }
 
     /// A key's expiry record, even if it is cancelled or hidden.
     #[inline]
     pub(crate) fn get_expiry(self, key: &[u8]) -> Option<Cell<'a>> {
-        self.has_expiries()
-            .then(|| self.get(Space::Wish, &expiry_name(key)))?
+        self.has_expiries().then(|| self.get(Space::Wish, &expiry_name(key)))?
     }
 
     /// A string hides a counter unless it is an integer, and both hide a set.
@@ -237,10 +230,7 @@ impl<'a> View<'a> {
             let prefix = member(key, b"").name;
             let length = prefix.len();
             let cells = self.range(space, prefix, after.map(|after| member(key, after).name));
-            cells.map(move |cell| Cell {
-                name: &cell.name[length..],
-                ..cell
-            })
+            cells.map(move |cell| Cell { name: &cell.name[length..], ..cell })
         });
         (cells.into_iter().flatten()).filter(|cell| cell.value.is_some())
     }
@@ -306,11 +296,7 @@ impl Head<'_> {
 
 impl<'a> Cell<'a> {
     const fn of_row(row: Row<'a>) -> Self {
-        Self {
-            name: row.name,
-            time: row.stamp.time,
-            value: row.value,
-        }
+        Self { name: row.name, time: row.stamp.time, value: row.value }
     }
 
     fn of(change: &'a Change) -> Self {

@@ -38,30 +38,19 @@ pub(crate) fn disagreement(world: &mut World<Node, Task>) -> Option<String> {
     let first = contents(&tables[0]);
     if let Some(at) = tables.iter().position(|table| contents(table) != first) {
         let other = contents(&tables[at]);
-        let differs = first
-            .iter()
-            .chain(&other)
-            .find(|item| !first.contains(item) || !other.contains(item));
-        return Some(format!(
-            "actor {at} has something else than the first: {differs:?}"
-        ));
+        let differs =
+            first.iter().chain(&other).find(|item| !first.contains(item) || !other.contains(item));
+        return Some(format!("actor {at} has something else than the first: {differs:?}"));
     }
     // The tombstone of a forgotten region is permanent.
     let regions = tables[0].range(Space::Region, b"", None);
     let forgotten = regions.filter(|(_, entry)| entry.value.is_none()).count() as u64;
     let waits = statuses.iter().find(|status| status.deleted > forgotten);
     if let Some(status) = waits {
-        return Some(format!(
-            "{} still keeps {} deletions",
-            status.region, status.deleted
-        ));
+        return Some(format!("{} still keeps {} deletions", status.region, status.deleted));
     }
-    let lacks = |status: &&Status| {
-        status
-            .peers
-            .iter()
-            .any(|peer| !peer.is_heard || peer.lacks.0 > 0)
-    };
+    let lacks =
+        |status: &&Status| status.peers.iter().any(|peer| !peer.is_heard || peer.lacks.0 > 0);
     let lacks = statuses.iter().find(lacks);
     lacks.map(|status| format!("{} has unacknowledged changes: {status:?}", status.region))
 }
@@ -96,46 +85,25 @@ pub(crate) fn judge(world: &mut World<Node, Task>, clients: &Clients) -> Result<
 
 fn judge_sums(world: &mut World<Node, Task>, clients: &Clients) -> Result<(), Violation> {
     let wrong = |property, detail| Err(Violation::new(property, detail));
-    let operations = vec![
-        Operation::Count(COUNTER.into()),
-        Operation::Balance(ACCOUNT.into()),
-    ];
+    let operations = vec![Operation::Count(COUNTER.into()), Operation::Balance(ACCOUNT.into())];
     let first = members(world)[0];
     let answer = world.act(first, |node, context| {
-        node.ask(
-            context,
-            0,
-            Session::default(),
-            operations,
-            QueryMessage::Run,
-        )
+        node.ask(context, 0, Session::default(), operations, QueryMessage::Run)
     });
-    let answers = answer
-        .and_then(|mut answer| answer.try_recv().ok())
-        .and_then(Result::ok);
+    let answers = answer.and_then(|mut answer| answer.try_recv().ok()).and_then(Result::ok);
     let Some((answers, _)) = answers else {
         return wrong("regions go on", "the first one doesn't answer".to_owned());
     };
     let [Answer::Number(count), Answer::Balance(balance)] = &answers[..] else {
         return wrong("regions go on", format!("the first one says {answers:?}"));
     };
-    let Sums {
-        added,
-        maybe_added,
-        deposited,
-        maybe_deposited,
-        spent,
-        maybe_spent,
-    } = clients.sums;
+    let Sums { added, maybe_added, deposited, maybe_deposited, spent, maybe_spent } = clients.sums;
     if !(added..=added + maybe_added).contains(count) {
         let detail = format!("{count}, not {added} with perhaps {maybe_added}");
         return wrong("counters add up", detail);
     }
     if spent > deposited + maybe_deposited {
-        return wrong(
-            "no coin is spent twice",
-            format!("{spent} of {deposited} are spent"),
-        );
+        return wrong("no coin is spent twice", format!("{spent} of {deposited} are spent"));
     }
     let most = deposited + maybe_deposited - spent;
     let least = deposited.saturating_sub(spent + maybe_spent);

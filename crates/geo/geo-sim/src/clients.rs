@@ -263,17 +263,11 @@ impl Clients {
             kind if self.sums.deposited == 0 || kind == 18 && self.prng.chance(1, 2) => {
                 let amount = if self.sums.deposited == 0 { COINS } else { 5 };
                 self.offered += amount;
-                (
-                    Asked::Deposit(amount),
-                    Operation::Deposit(ACCOUNT.into(), amount),
-                )
+                (Asked::Deposit(amount), Operation::Deposit(ACCOUNT.into(), amount))
             }
             _ => {
                 let amount = 1 + self.prng.below(COINS / 4);
-                (
-                    Asked::Spend(amount),
-                    Operation::Spend(ACCOUNT.into(), amount, true),
-                )
+                (Asked::Spend(amount), Operation::Spend(ACCOUNT.into(), amount, true))
             }
         };
         let is_sum = !matches!(asked, Asked::Get(_) | Asked::Write(..));
@@ -296,13 +290,7 @@ impl Clients {
         let session = self.all[number].session.clone();
         let answer = world.act(request.region, |node, context| {
             let serve = |batch| QueryMessage::Serve(batch, request.key.clone());
-            node.ask(
-                context,
-                request.actor,
-                session,
-                vec![request.operation.clone()],
-                serve,
-            )
+            node.ask(context, request.actor, session, vec![request.operation.clone()], serve)
         });
         // Some connections break, so that the answer is lost although the request is executed.
         let is_broken = request.key.is_some() && self.prng.chance(1, 4);
@@ -349,10 +337,7 @@ impl Clients {
                     let Some(before) = client.seen.remove(&key) else {
                         return Ok(());
                     };
-                    let deleted = self
-                        .deletions
-                        .iter()
-                        .any(|deletion| !gone.contains(deletion));
+                    let deleted = self.deletions.iter().any(|deletion| !gone.contains(deletion));
                     if !deleted && !self.deletions.contains(&before) {
                         let detail = format!("client {number} finds {key} empty after {before}");
                         return Err(Violation::new("a session never goes back", detail));

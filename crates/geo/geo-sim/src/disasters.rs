@@ -95,10 +95,7 @@ impl Disasters {
                 let name = if draw % 2 == 0 { node } else { OTHER_STORE };
                 world.add_host(OTHER_STORE, Start::alone(name, scenario));
                 world.schedule(Duration::ZERO, Task::Start(OTHER_STORE));
-                world.schedule(
-                    Duration::from_secs(1),
-                    Task::FollowUp(FollowUp::JoinWrongly),
-                );
+                world.schedule(Duration::from_secs(1), Task::FollowUp(FollowUp::JoinWrongly));
             }
             _ => {}
         }

@@ -65,13 +65,7 @@ impl Run<'_> {
         let mut start = Start::alone(original, self.scenario);
         let variant = self.scenario.seed / 4 % 3;
         start.joins = vec![if variant == 0 { original } else { other }];
-        let log = self
-            .world
-            .disk(original)
-            .expect("it exists")
-            .read(LOG)
-            .1
-            .to_vec();
+        let log = self.world.disk(original).expect("it exists").read(LOG).1.to_vec();
         self.world.add_host(DUPLICATE, start);
         if variant == 2 {
             let disk = self.world.disk(DUPLICATE).expect("it exists");
@@ -91,8 +85,7 @@ impl Run<'_> {
             return Err(Violation::new(property, detail));
         }
         self.world.crash(DUPLICATE);
-        self.retry_until_ok(property, original, &Session::default(), &spend)
-            .map(drop)
+        self.retry_until_ok(property, original, &Session::default(), &spend).map(drop)
     }
 
     /// Repeats a request until it succeeds.

@@ -19,12 +19,7 @@ pub(crate) fn view(logged: &State, ahead_ms: i64) -> View {
             None if logged.collected.covers(entry.stamp) => return None,
             None => (format!("{name} tombstone"), 0),
         };
-        Some(Cell {
-            index: None,
-            shade,
-            text,
-            is_final: entry.value.is_some(),
-        })
+        Some(Cell { index: None, shade, text, is_final: entry.value.is_some() })
     });
     View {
         role: "up",

@@ -68,10 +68,7 @@ impl Start {
         config.proven = self.proven_writer.is_some();
         // Small, so that replication spans many packets.
         config.packet_bytes = 64;
-        let joins = self
-            .joins
-            .iter()
-            .map(|other| other.get().to_string().into());
+        let joins = self.joins.iter().map(|other| other.get().to_string().into());
         config.joins = joins.collect();
         let mut template = Identity::new(&region, Origin::default(), writer, 0);
         config.writers = writers(&template, self.actors);
@@ -110,9 +107,7 @@ impl sim::Message for Packet {
 
     fn words(&self) -> [u64; 3] {
         let head = self.0.get(1..5).unwrap_or_default();
-        let checksum = head
-            .iter()
-            .fold(0, |word, byte| word << 8 | u64::from(*byte));
+        let checksum = head.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
         [self.0.len() as u64, checksum, 0]
     }
 }
@@ -206,15 +201,7 @@ impl Process for Node {
                 identity.origin = Origin::new(life, u16::try_from(at + 1).expect("a few"));
                 let (hub, clock) = (Arc::clone(&hub), Arc::clone(&clock));
                 let journal: Arc<dyn Journal> = Arc::<PendingIo>::clone(&io);
-                Query::new(
-                    at,
-                    1,
-                    identity,
-                    hub,
-                    Some(journal),
-                    clock,
-                    Arc::clone(&unsent),
-                )
+                Query::new(at, 1, identity, hub, Some(journal), clock, Arc::clone(&unsent))
             };
             let setup = Setup::named("query").budget(Budget::NONE);
             actors.push(stage.spawn(setup, make));
@@ -225,15 +212,7 @@ impl Process for Node {
             let (config, state) = parts.take().expect("it is made once");
             let journal: Arc<dyn Journal> = Arc::<PendingIo>::clone(&net);
             let net: Arc<dyn Net> = Arc::<PendingIo>::clone(&net);
-            Hub::new(
-                config,
-                state,
-                to.clone(),
-                Some(journal),
-                net,
-                Arc::clone(&clock),
-                now,
-            )
+            Hub::new(config, state, to.clone(), Some(journal), net, Arc::clone(&clock), now)
         };
         let hub = stage.spawn(Setup::named("hub").budget(Budget::NONE), make);
         hub_cell.get_or_init(|| hub.clone());
@@ -253,9 +232,7 @@ impl Process for Node {
     }
 
     fn on_message(&mut self, context: &mut Context<'_, Packet>, _: NodeId, packet: Packet) {
-        self.hub
-            .tell(HubMessage::Packet(packet.0))
-            .expect("the hub has room");
+        self.hub.tell(HubMessage::Packet(packet.0)).expect("the hub has room");
         self.advance(context);
     }
 
@@ -298,8 +275,7 @@ impl Process for Node {
 impl Node {
     /// Runs the actors until they are idle, and performs their I/O.
     fn advance(&mut self, context: &mut Context<'_, Packet>) {
-        self.wall_ms
-            .store(wall(context, self.ahead_ms), Ordering::Relaxed);
+        self.wall_ms.store(wall(context, self.ahead_ms), Ordering::Relaxed);
         loop {
             self.stage.run(context.now, STEPS_MAX);
             let records = core::mem::take(&mut *self.io.records.lock());
@@ -352,11 +328,7 @@ impl Node {
         wrap: impl FnOnce(Batch) -> QueryMessage,
     ) -> oneshot::Receiver<Answers> {
         let (reply, answer) = Reply::channel();
-        let batch = Batch {
-            session,
-            operations,
-            reply,
-        };
+        let batch = Batch { session, operations, reply };
         let told = self.actors[actor].tell(wrap(batch));
         assert!(told.is_ok(), "the actor has room");
         self.advance(context);
@@ -373,9 +345,7 @@ impl Node {
 
     pub(crate) fn health(&mut self, context: &mut Context<'_, Packet>) -> Health {
         let (reply, mut answer) = Reply::channel();
-        self.hub
-            .tell(HubMessage::Health(reply))
-            .expect("the hub has room");
+        self.hub.tell(HubMessage::Health(reply)).expect("the hub has room");
         self.advance(context);
         answer.try_recv().expect("the hub answers at once")
     }
@@ -422,10 +392,7 @@ fn recover(context: &mut Context<'_, Packet>) -> Result<State, String> {
     records.into_iter().for_each(|record| state.apply(record));
     let whole = bytes[..length].to_vec();
     // Rewrite it: after a failed sync, data that can be read may not be durable.
-    context
-        .disk
-        .replace(LOG, &whole)
-        .map_err(|error| error.to_string())?;
+    context.disk.replace(LOG, &whole).map_err(|error| error.to_string())?;
     context.disk.sync_and_wait();
     Ok(state)
 }
@@ -435,18 +402,12 @@ impl Node {
     pub(crate) fn tables(&mut self, context: &mut Context<'_, Packet>) -> Vec<Table> {
         let asked = self.actors.iter().map(|actor| {
             let (reply, answer) = Reply::channel();
-            assert!(
-                actor.tell(QueryMessage::Inspect(reply)).is_ok(),
-                "the actor has room"
-            );
+            assert!(actor.tell(QueryMessage::Inspect(reply)).is_ok(), "the actor has room");
             answer
         });
         let asked: Vec<_> = asked.collect();
         self.advance(context);
-        asked
-            .into_iter()
-            .map(|mut answer| answer.try_recv().expect("an answer"))
-            .collect()
+        asked.into_iter().map(|mut answer| answer.try_recv().expect("an answer")).collect()
     }
 }
 

@@ -43,10 +43,7 @@ pub fn delete_during_partition(tombstones: Tombstones) -> sim::Run {
         actors: 1,
         clients: 0,
         network: NetworkOptions {
-            delay: Delay::Uniform {
-                min: latency,
-                max: latency,
-            },
+            delay: Delay::Uniform { min: latency, max: latency },
             ..NetworkOptions::RELIABLE
         },
         plan: Plan::default(),

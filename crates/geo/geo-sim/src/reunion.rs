@@ -72,10 +72,8 @@ impl Run<'_> {
 
     fn is_served(&mut self, region: NodeId, key: &str) -> Result<bool, Violation> {
         let read = Operation::Get(key.to_owned().into());
-        Ok(
-            self.retry_until_ok(PROPERTY, region, &Session::default(), &read)?
-                != Answer::Value(None),
-        )
+        Ok(self.retry_until_ok(PROPERTY, region, &Session::default(), &read)?
+            != Answer::Value(None))
     }
 
     fn wait_until(
@@ -89,9 +87,6 @@ impl Run<'_> {
             }
             self.step_until(self.world.now().after(STEP), false)?;
         }
-        Err(Violation::new(
-            "regions agree",
-            format!("timed out until {what}"),
-        ))
+        Err(Violation::new("regions agree", format!("timed out until {what}")))
     }
 }

@@ -61,10 +61,7 @@ pub fn run(seed: u64) -> Result<Summary, Box<Failure>> {
         Ok(summary) => return Ok(summary),
         Err(failure) => failure,
     };
-    let with = |plan: &Plan| Scenario {
-        plan: plan.clone(),
-        ..scenario.clone()
-    };
+    let with = |plan: &Plan| Scenario { plan: plan.clone(), ..scenario.clone() };
     let property = failure.violation.property;
     let shrunk = shrink(&scenario.plan, SHRINK_RUNS_MAX, |plan| {
         run_with(&with(plan)).is_err_and(|again| again.violation.property == property)
@@ -128,10 +125,7 @@ impl<'a> Run<'a> {
             let mut start = Start::alone(region, scenario);
             start.joins = regions.clone().filter(|other| *other != region).collect();
             world.add_host(region, start);
-            world.schedule(
-                Duration::from_millis(region.get() * 50),
-                Task::Start(region),
-            );
+            world.schedule(Duration::from_millis(region.get() * 50), Task::Start(region));
         }
     }
 

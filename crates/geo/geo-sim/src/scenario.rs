@@ -62,11 +62,7 @@ impl Scenario {
         plan.steps.sort_by_key(|step| step.at);
         let far = Duration::from_millis(prng.range(1..250));
         let maybe = |prng: &mut Prng, max| {
-            if prng.chance(1, 2) {
-                prng.below(max)
-            } else {
-                0
-            }
+            if prng.chance(1, 2) { prng.below(max) } else { 0 }
         };
         Self {
             seed,
@@ -78,10 +74,7 @@ impl Scenario {
             trouble,
             peace: Duration::from_secs(120),
             network: NetworkOptions {
-                delay: Delay::Uniform {
-                    min: far / 2,
-                    max: far + Duration::from_millis(1),
-                },
+                delay: Delay::Uniform { min: far / 2, max: far + Duration::from_millis(1) },
                 loss_per_mille: maybe(&mut prng, 100),
                 duplicate_per_mille: maybe(&mut prng, 100),
                 long_reorder: None,
@@ -114,15 +107,7 @@ fn draw_rare(seed: u64, has_fast_clocks: bool, trouble: Duration, gap: Duration)
 
 impl fmt::Debug for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            regions,
-            actors,
-            clients,
-            keys,
-            think,
-            trouble,
-            ..
-        } = self;
+        let Self { regions, actors, clients, keys, think, trouble, .. } = self;
         write!(
             f,
             "{regions} regions with {actors} actors, {clients} clients, {keys} keys, an operation every {think:?}, \

@@ -91,23 +91,11 @@ pub(crate) struct Encoder {
 
 impl Encoder {
     pub(crate) fn new(region: &str, snapshot: Snapshot) -> Self {
-        let key = Key {
-            space: Space::Region,
-            name: Bytes::copy_from_slice(region.as_bytes()),
-        };
-        let entry = Entry {
-            stamp: Stamp::default(),
-            seen: Time::ZERO,
-            value: None,
-        };
+        let key = Key { space: Space::Region, name: Bytes::copy_from_slice(region.as_bytes()) };
+        let entry = Entry { stamp: Stamp::default(), seen: Time::ZERO, value: None };
         let label = frame_changes(vec![Change::new(key, entry)]);
         let head = [&MAGIC[..], &label, &frame(&snapshot.vectors)].concat();
-        Self {
-            snapshot,
-            head: Some(head.into()),
-            space: 0,
-            after: None,
-        }
+        Self { snapshot, head: Some(head.into()), space: 0, after: None }
     }
 }
 
@@ -244,10 +232,7 @@ fn verify(source: impl Read, body: &mut impl Write) -> Result<Summary, BackupErr
 }
 
 fn frame_changes(changes: Vec<Change>) -> Vec<u8> {
-    frame(&Record {
-        changes,
-        ..Record::default()
-    })
+    frame(&Record { changes, ..Record::default() })
 }
 
 fn frame(record: &Record) -> Vec<u8> {
@@ -279,11 +264,8 @@ mod tests {
     fn every_truncation_and_every_flipped_bit_is_noticed() {
         let mut table = Table::new(0);
         for (space, name) in [(Space::Value, ""), (Space::Value, "a"), (Space::Wish, "b")] {
-            let entry = Entry {
-                stamp: Stamp::default(),
-                seen: Time::ZERO,
-                value: Some("v".into()),
-            };
+            let entry =
+                Entry { stamp: Stamp::default(), seen: Time::ZERO, value: Some("v".into()) };
             let name = name.into();
             table.apply(Change::new(Key { space, name }, entry), 0);
         }

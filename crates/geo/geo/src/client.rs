@@ -136,9 +136,7 @@ impl Client {
     /// The current session token; empty without a session.
     #[must_use]
     pub fn session(&self) -> Session {
-        self.session
-            .as_ref()
-            .map_or_else(Bytes::new, |session| session.lock().clone())
+        self.session.as_ref().map_or_else(Bytes::new, |session| session.lock().clone())
     }
 
     /// A stub for the next call, without the client's credentials.
@@ -165,10 +163,7 @@ impl Client {
     ///
     /// If the router's address is invalid.
     pub fn signed_channel(&self) -> Result<InterceptedService<Channel, Signature>, Status> {
-        Ok(InterceptedService::new(
-            self.channel()?,
-            self.signature.clone(),
-        ))
+        Ok(InterceptedService::new(self.channel()?, self.signature.clone()))
     }
 
     fn channel(&self) -> Result<Channel, Status> {
@@ -202,10 +197,7 @@ impl Client {
     ///
     /// Returns the status of a refused or failed call.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, Status> {
-        let request = pb::GetRequest {
-            key: key.into(),
-            session: self.session(),
-        };
+        let request = pb::GetRequest { key: key.into(), session: self.session() };
         let response = self.signed_stub()?.get(request).await?.into_inner();
         self.saw(&response.session);
         Ok(Some(response.value).filter(|_| response.found))
@@ -217,11 +209,8 @@ impl Client {
     ///
     /// Returns the status of a refused or failed call.
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<(), Status> {
-        let request = pb::PutRequest {
-            key: key.into(),
-            value: value.into(),
-            session: self.session(),
-        };
+        let request =
+            pb::PutRequest { key: key.into(), value: value.into(), session: self.session() };
         let response = self.signed_stub()?.put(request).await?.into_inner();
         self.saw(&response.session);
         Ok(())
@@ -233,10 +222,7 @@ impl Client {
     ///
     /// Returns the status of a refused or failed call.
     pub async fn delete(&self, key: impl Into<Bytes>) -> Result<(), Status> {
-        let request = pb::DeleteRequest {
-            key: key.into(),
-            session: self.session(),
-        };
+        let request = pb::DeleteRequest { key: key.into(), session: self.session() };
         let response = self.signed_stub()?.delete(request).await?.into_inner();
         self.saw(&response.session);
         Ok(())
@@ -252,18 +238,11 @@ impl Client {
         prefix: impl Into<Bytes>,
         after: Bytes,
     ) -> Result<(Vec<(Bytes, Bytes)>, bool), Status> {
-        let request = pb::ListRequest {
-            prefix: prefix.into(),
-            after,
-            limit: 0,
-            session: self.session(),
-        };
+        let request =
+            pb::ListRequest { prefix: prefix.into(), after, limit: 0, session: self.session() };
         let response = self.signed_stub()?.list(request).await?.into_inner();
         self.saw(&response.session);
-        let entries = response
-            .entries
-            .into_iter()
-            .map(|entry| (entry.key, entry.value));
+        let entries = response.entries.into_iter().map(|entry| (entry.key, entry.value));
         Ok((entries.collect(), response.more))
     }
 }
@@ -283,10 +262,9 @@ pub fn idempotent<T>(message: T, key: &str) -> Result<Request<T>, Status> {
 
 /// Merges two session tokens.
 fn join(one: &Session, other: &Session) -> Session {
-    let (Ok(mut joined), Ok(other)) = (
-        geo_core::Session::decode(one),
-        geo_core::Session::decode(other),
-    ) else {
+    let (Ok(mut joined), Ok(other)) =
+        (geo_core::Session::decode(one), geo_core::Session::decode(other))
+    else {
         return other.clone();
     };
     joined.seen.join(&other.seen);

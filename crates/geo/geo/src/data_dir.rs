@@ -121,12 +121,7 @@ impl DataDir {
 
     fn proof(&self) -> io::Result<String> {
         let file = fs::metadata(self.dir.join(PROOF_NAME))?;
-        Ok(format!(
-            "{} {} {}",
-            file.ino(),
-            file.ctime(),
-            file.ctime_nsec()
-        ))
+        Ok(format!("{} {} {}", file.ino(), file.ctime(), file.ctime_nsec()))
     }
 
     fn write(&self, proof: &str) -> Result<(), JournalError> {

@@ -54,11 +54,9 @@ impl Expiry {
                 && started.elapsed() < INTERVAL * 4
             {
                 let state = (reclaimer, Progress::default());
-                let stepped = self
-                    .local
-                    .transact_with(Mode::Write, state, move |it, keys| {
-                        it.1 = it.0.step(keys, horizon_ms);
-                    });
+                let stepped = self.local.transact_with(Mode::Write, state, move |it, keys| {
+                    it.1 = it.0.step(keys, horizon_ms);
+                });
                 let Some(((next, progress), outcome)) = stepped.await else {
                     // The reclaimer was lost with its clock, so later timestamps cannot be
                     // guaranteed.

@@ -68,9 +68,7 @@ impl QueryService {
         operation: impl Fn(bool) -> Operation,
     ) -> Result<Answer, Status> {
         let serve = |batch| QueryMessage::Serve(batch, once.clone());
-        let paid = self
-            .first_actor
-            .pay_with(|asks| vec![operation(asks)], serve);
+        let paid = self.first_actor.pay_with(|asks| vec![operation(asks)], serve);
         let answers = paid.await.map_err(|refusal| status_of(&refusal))?;
         answers.into_iter().next().ok_or_else(unexpected_reply)
     }
@@ -152,10 +150,7 @@ fn status_of(refusal: &Refusal) -> Status {
 
 /// Validates a key that a client writes to.
 fn key(key: Bytes) -> Result<Bytes, Status> {
-    if key
-        .first()
-        .is_some_and(|first| char::from(*first) == RESERVED)
-    {
+    if key.first().is_some_and(|first| char::from(*first) == RESERVED) {
         let text =
             format!("names that begin with {RESERVED} are reserved for services of the region");
         return Err(Status::permission_denied(text));
@@ -171,10 +166,7 @@ fn owned(bytes: &Bytes) -> Bytes {
 /// Checks the length of a key or name.
 fn short(key: Bytes) -> Result<Bytes, Status> {
     if key.len() > KEY_BYTES_MAX {
-        let text = format!(
-            "a key must have at most {KEY_BYTES_MAX} bytes, not {}",
-            key.len()
-        );
+        let text = format!("a key must have at most {KEY_BYTES_MAX} bytes, not {}", key.len());
         return Err(Status::invalid_argument(text));
     }
     Ok(key)
@@ -182,10 +174,8 @@ fn short(key: Bytes) -> Result<Bytes, Status> {
 
 fn value(value: &Bytes) -> Result<Bytes, Status> {
     if value.len() > VALUE_BYTES_MAX {
-        let text = format!(
-            "a value must have at most {VALUE_BYTES_MAX} bytes, not {}",
-            value.len()
-        );
+        let text =
+            format!("a value must have at most {VALUE_BYTES_MAX} bytes, not {}", value.len());
         return Err(Status::invalid_argument(text));
     }
     Ok(owned(value))
@@ -207,9 +197,7 @@ impl Query for QueryService {
     ) -> Result<Response<pb::GetResponse>, Status> {
         caller(&request)?.allow("get", &[&request.get_ref().key])?;
         let request = request.into_inner();
-        let (answer, session) = self
-            .one(&request.session, Operation::Get(request.key))
-            .await?;
+        let (answer, session) = self.one(&request.session, Operation::Get(request.key)).await?;
         let Answer::Value(value) = answer else {
             return Err(unexpected_reply());
         };
@@ -257,14 +245,8 @@ impl Query for QueryService {
         let Answer::Entries(entries, more) = answer else {
             return Err(unexpected_reply());
         };
-        let entries = entries
-            .into_iter()
-            .map(|(key, value)| pb::Entry { key, value });
-        Ok(Response::new(pb::ListResponse {
-            entries: entries.collect(),
-            more,
-            session,
-        }))
+        let entries = entries.into_iter().map(|(key, value)| pb::Entry { key, value });
+        Ok(Response::new(pb::ListResponse { entries: entries.collect(), more, session }))
     }
 
     async fn pipeline(
@@ -308,10 +290,7 @@ impl Query for QueryService {
         request: Request<pb::CountRequest>,
     ) -> Result<Response<pb::CountResponse>, Status> {
         caller(&request)?.allow("get", &[&request.get_ref().counter])?;
-        match self
-            .one(b"", Operation::Count(request.into_inner().counter))
-            .await?
-        {
+        match self.one(b"", Operation::Count(request.into_inner().counter)).await? {
             (Answer::Number(total), _) => Ok(Response::new(pb::CountResponse { total })),
             _ => Err(unexpected_reply()),
         }
@@ -369,10 +348,7 @@ impl Query for QueryService {
         caller(&request)?.allow("incrby", &[&request.get_ref().account])?;
         let (once, request) = (idempotency_key(&request)?, request.into_inner());
         let account = key(request.account)?;
-        self.pay(once, |_| {
-            Operation::Deposit(account.clone(), request.amount)
-        })
-        .await
+        self.pay(once, |_| Operation::Deposit(account.clone(), request.amount)).await
     }
 
     async fn spend(
@@ -382,10 +358,7 @@ impl Query for QueryService {
         caller(&request)?.allow("decrby", &[&request.get_ref().account])?;
         let (once, request) = (idempotency_key(&request)?, request.into_inner());
         let account = key(request.account)?;
-        self.pay(once, |asks| {
-            Operation::Spend(account.clone(), request.amount, asks)
-        })
-        .await
+        self.pay(once, |asks| Operation::Spend(account.clone(), request.amount, asks)).await
     }
 
     async fn transfer(
@@ -397,10 +370,8 @@ impl Query for QueryService {
         let (once, request) = (idempotency_key(&request)?, request.into_inner());
         let (source, target) = (key(request.source)?, key(request.target)?);
         let amount = request.amount;
-        self.pay(once, |asks| {
-            Operation::Transfer(source.clone(), target.clone(), amount, asks)
-        })
-        .await
+        self.pay(once, |asks| Operation::Transfer(source.clone(), target.clone(), amount, asks))
+            .await
     }
 
     async fn balance(
@@ -409,8 +380,7 @@ impl Query for QueryService {
     ) -> Result<Response<pb::AccountResponse>, Status> {
         caller(&request)?.allow("get", &[&request.get_ref().account])?;
         let account = request.into_inner().account;
-        self.pay(None, |_| Operation::Balance(account.clone()))
-            .await
+        self.pay(None, |_| Operation::Balance(account.clone())).await
     }
 
     async fn list_names(
@@ -425,9 +395,7 @@ impl Query for QueryService {
             pb::Kind::Account => Collection::Accounts,
             pb::Kind::Unspecified => return Err(Status::invalid_argument("`kind` is required")),
         };
-        let (answer, _) = self
-            .one(b"", Operation::Names(collection, request.after))
-            .await?;
+        let (answer, _) = self.one(b"", Operation::Names(collection, request.after)).await?;
         let Answer::Entries(entries, more) = answer else {
             return Err(unexpected_reply());
         };

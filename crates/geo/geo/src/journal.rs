@@ -47,10 +47,7 @@ const LOG_NAME: &str = "log";
 /// A region's log has one group and one term.
 const GROUP: GroupId = GroupId::ZERO;
 const TERM: Term = Term::new(1);
-const IDENTITY: Identity = Identity {
-    cluster: 0x6765_6f73_746f_7265,
-    node: NodeId::new(1),
-};
+const IDENTITY: Identity = Identity { cluster: 0x6765_6f73_746f_7265, node: NodeId::new(1) };
 
 /// A failure to open a region's data.
 #[derive(Debug, Error)]
@@ -95,11 +92,7 @@ pub enum JournalError {
 impl JournalError {
     pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();
-        move |source| Self::Io {
-            action,
-            path,
-            source,
-        }
+        move |source| Self::Io { action, path, source }
     }
 }
 
@@ -144,9 +137,7 @@ impl Failures {
     }
 
     pub(crate) fn is_recent(&self) -> bool {
-        self.last
-            .lock()
-            .is_some_and(|at| at.elapsed() < FAILURE_LASTS)
+        self.last.lock().is_some_and(|at| at.elapsed() < FAILURE_LASTS)
     }
 
     /// Records the outcome of a write, and logs the start and the end of a series of failures. One
@@ -196,9 +187,7 @@ pub(crate) fn open(dir: &Path, seed: u64) -> Result<(Arc<Disk>, State), JournalE
         let why = "it is missing, and the log has only the writes since: put it back, or start \
                    the region with an empty directory, and it resyncs from the other regions";
         let missing = io::Error::new(io::ErrorKind::NotFound, why);
-        return Err(JournalError::io("read", &dir.join(state_file::NAME))(
-            missing,
-        ));
+        return Err(JournalError::io("read", &dir.join(state_file::NAME))(missing));
     }
     let reader = opened.log.reader();
     let (mut next, mut log_bytes) = (first, 0);
@@ -229,17 +218,11 @@ pub(crate) fn open(dir: &Path, seed: u64) -> Result<(Arc<Disk>, State), JournalE
         may_release: false,
         shared: Arc::downgrade(&shared),
     };
-    let spawned = thread::Builder::new()
-        .name("geo-disk".to_owned())
-        .spawn(move || writer.run(&items));
+    let spawned =
+        thread::Builder::new().name("geo-disk".to_owned()).spawn(move || writer.run(&items));
     spawned.map_err(JournalError::io("start a thread for", dir))?;
     let state_file = StateFile::start(dir, queue.clone(), Arc::downgrade(&shared))?;
-    let disk = Disk {
-        queue,
-        state: state_file,
-        failures,
-        shared,
-    };
+    let disk = Disk { queue, state: state_file, failures, shared };
     Ok((Arc::new(disk), state))
 }
 
@@ -265,9 +248,7 @@ impl Journal for Disk {
         record: Bytes,
         receipt: Receipt,
     ) -> Result<(), Receipt> {
-        let offered = self
-            .queue
-            .try_send(Item::Record(record, receipt, sequence.clone()));
+        let offered = self.queue.try_send(Item::Record(record, receipt, sequence.clone()));
         match offered {
             Err(
                 TrySendError::Full(Item::Record(_, receipt, _))
@@ -425,11 +406,7 @@ impl Writer {
 
     /// Compacts the log up to a checkpoint of this size.
     fn compact(&mut self, position: LogIndex, bytes: u64) {
-        let base = Base {
-            index: position,
-            term: TERM,
-            data: Bytes::new(),
-        };
+        let base = Base { index: position, term: TERM, data: Bytes::new() };
         let cut = self.log.compact(GROUP, base);
         let cut = cut.and_then(|()| self.log.sync_data());
         self.may_release = cut.is_ok();
@@ -452,15 +429,8 @@ mod tests {
     use super::*;
 
     fn record(time: u64, name: &'static str) -> Record {
-        let stamp = Stamp {
-            time: Time::of_millis(time),
-            origin: Origin::from_raw(9),
-        };
-        let entry = Entry {
-            stamp,
-            seen: Time::ZERO,
-            value: Some("v".into()),
-        };
+        let stamp = Stamp { time: Time::of_millis(time), origin: Origin::from_raw(9) };
+        let entry = Entry { stamp, seen: Time::ZERO, value: Some("v".into()) };
         let name = name.into();
         let space = Space::Value;
         Record {
@@ -505,10 +475,7 @@ mod tests {
         sequence.failure.set("no space".into()).unwrap();
         let (done, is_done) = sync_channel(1);
         let receipt = Box::new(move |outcome| done.send(outcome).unwrap());
-        assert!(
-            disk.append_in(&sequence, record(1, "a").encode(), receipt)
-                .is_ok()
-        );
+        assert!(disk.append_in(&sequence, record(1, "a").encode(), receipt).is_ok());
         append(&disk, &record(2, "b"));
         assert_eq!(is_done.recv().unwrap(), Err("no space".into()));
         assert_eq!(reopen(dir.path(), disk).unwrap().0.position(), 1);

@@ -30,10 +30,7 @@ pub struct Local {
 
 impl Local {
     pub(crate) const fn new(first_actor: ActorRef<QueryMessage>, started: Instant) -> Self {
-        Self {
-            first_actor,
-            started,
-        }
+        Self { first_actor, started }
     }
 
     /// Runs some operations, all or none. Writes are durable when this returns.
@@ -42,13 +39,8 @@ impl Local {
     ///
     /// Returns the reason for refusing the batch.
     pub async fn run(&self, operations: Vec<Operation>) -> Result<Vec<Answer>, Refusal> {
-        let (answers, _) = ask(
-            &self.first_actor,
-            Session::default(),
-            operations,
-            QueryMessage::Run,
-        )
-        .await?;
+        let (answers, _) =
+            ask(&self.first_actor, Session::default(), operations, QueryMessage::Run).await?;
         Ok(answers)
     }
 
@@ -140,10 +132,7 @@ impl Local {
     ) -> Result<mpsc::Receiver<Event>, Refusal> {
         let (watcher, events) = mpsc::channel(room);
         let watch = QueryMessage::Watch(prefix.into(), watcher);
-        self.first_actor
-            .send(watch)
-            .await
-            .map_err(|_| Refusal::Gone)?;
+        self.first_actor.send(watch).await.map_err(|_| Refusal::Gone)?;
         Ok(events)
     }
 }
@@ -155,13 +144,7 @@ pub(crate) async fn ask(
     operations: Vec<Operation>,
     wrap: impl FnOnce(Batch) -> QueryMessage,
 ) -> Result<(Vec<Answer>, Session), Refusal> {
-    let make = |reply| {
-        wrap(Batch {
-            session,
-            operations,
-            reply,
-        })
-    };
+    let make = |reply| wrap(Batch { session, operations, reply });
     actor.ask(make).await.map_err(|error| match error {
         AskError::Ended => Refusal::Gone,
         AskError::Dropped => Refusal::Unknown,

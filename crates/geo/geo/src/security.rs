@@ -41,10 +41,7 @@ impl Security {
 
     /// The same with the per-client quotas.
     pub(crate) fn client_entrance(&self, speech: Speech) -> Entrance {
-        Entrance {
-            guests: self.quotas.clone(),
-            ..self.entrance(speech)
-        }
+        Entrance { guests: self.quotas.clone(), ..self.entrance(speech) }
     }
 
     /// Regions need a node certificate, except during a migration to TLS.
@@ -128,11 +125,7 @@ mod tests {
             local: "192.0.2.1:6000".parse().ok(),
             identity: identity.map(Arc::new),
         };
-        let security = Security {
-            reach: Reach::Known,
-            tls: None,
-            quotas: None,
-        };
+        let security = Security { reach: Reach::Known, tls: None, quotas: None };
         let client = Identity::Client(b"ann"[..].into());
         for (peer, expected) in [
             (peer("192.0.2.2:1", None), false),

@@ -92,9 +92,7 @@ impl Options {
     #[must_use]
     pub fn new(region: &str, port: u16, actors: usize) -> Self {
         let clock = || {
-            let since = SystemTime::now()
-                .duration_since(UNIX_EPOCH)
-                .unwrap_or_default();
+            let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
         };
         Self {
@@ -185,16 +183,9 @@ impl Server {
             let (data_dir, disk, state) = load(&options, writer, seed).await?;
             let failures = disk.as_ref().map(|disk| Arc::clone(&disk.failures));
             let journal = disk.map(|disk| disk as Arc<dyn Journal>);
-            let advertise = options
-                .advertise
-                .clone()
-                .unwrap_or_else(|| address.to_string());
+            let advertise = options.advertise.clone().unwrap_or_else(|| address.to_string());
             let mut config = Config::new(&options.region, &advertise, Life::new(life));
-            config.joins = options
-                .joins
-                .iter()
-                .map(|address| address.as_str().into())
-                .collect();
+            config.joins = options.joins.iter().map(|address| address.as_str().into()).collect();
             config.actors = options.actors;
             config.proven = data_dir.as_ref().is_some_and(|data_dir| data_dir.is_proven);
             let node = match options.tls.clone() {
@@ -232,9 +223,7 @@ impl Server {
             monitor.authenticator.reload().await;
             server.start_tasks(&options, &monitor, Life::new(life), resp);
             if let Some(listener) = http {
-                server
-                    .tasks
-                    .spawn(monitor.serve(listener, server.stopped()));
+                server.tasks.spawn(monitor.serve(listener, server.stopped()));
             }
             if let Some(data_dir) = data_dir.filter(|data_dir| !data_dir.is_proven) {
                 server.tasks.spawn(confirm(hub, data_dir));
@@ -436,9 +425,7 @@ impl Server {
         self.stop.send_replace(true);
         let ends = async { while self.tasks.join_next().await.is_some() {} };
         // Watches last as long as their clients.
-        let _late = tokio::time::timeout(Duration::from_secs(1), ends)
-            .await
-            .is_err();
+        let _late = tokio::time::timeout(Duration::from_secs(1), ends).await.is_err();
     }
 }
 
@@ -529,12 +516,7 @@ fn spawn(
     journal: Option<Arc<dyn Journal>>,
     node: &Node,
     (writer, seed): (u64, u64),
-) -> (
-    System,
-    ActorRef<HubMessage>,
-    HubThread,
-    Vec<ActorRef<QueryMessage>>,
-) {
+) -> (System, ActorRef<HubMessage>, HubThread, Vec<ActorRef<QueryMessage>>) {
     let mut system = System::new();
     let hub_cell = Arc::new(OnceLock::new());
     let mut actors = Vec::new();
@@ -551,15 +533,7 @@ fn spawn(
             let identity = Identity::new(&region, origin, part_of(writer, at), seed);
             let start = starts as u64;
             let (hub, clock) = (Arc::clone(&hub), Arc::clone(&clock));
-            Query::new(
-                at,
-                start,
-                identity,
-                hub,
-                journal.clone(),
-                clock,
-                Arc::clone(&unsent),
-            )
+            Query::new(at, start, identity, hub, journal.clone(), clock, Arc::clone(&unsent))
         };
         actors.push(system.spawn(Setup::named(&format!("query {}", at + 1)), make));
     }

@@ -128,10 +128,7 @@ impl Authenticator {
         loop {
             let (subscriber, mut changes) = mpsc::channel(1);
             let actor = self.0.local.actor();
-            if actor
-                .send(QueryMessage::WatchUsers(subscriber))
-                .await
-                .is_err()
+            if actor.send(QueryMessage::WatchUsers(subscriber)).await.is_err()
                 || actor.ask(QueryMessage::IsReady).await == Err(actors::AskError::Ended)
             {
                 return;
@@ -197,10 +194,7 @@ impl Authenticator {
         password: &[u8],
     ) -> Result<Option<Login>, Busy> {
         let users = self.users();
-        let mut login = Login {
-            name: name.into(),
-            proof: Proof::Trusted,
-        };
+        let mut login = Login { name: name.into(), proof: Proof::Trusted };
         if self.0.security.is_trusted(peer) && users.admit(&login).is_some() {
             return Ok(Some(login));
         }
@@ -236,11 +230,7 @@ impl Authenticator {
                 login.ok_or(Denial::Credentials)?
             }
         };
-        let caller = Caller {
-            authenticator: self.clone(),
-            peer,
-            login,
-        };
+        let caller = Caller { authenticator: self.clone(), peer, login };
         caller.account()?;
         Ok(caller)
     }
@@ -264,9 +254,7 @@ impl Authenticator {
         let user = edit.apply(catalogue(), user).await?;
         let (owned, random) = (name.to_vec(), Passwords::shared().random());
         let local = &self.0.local;
-        let put = local.transact(Mode::Write, move |keys| {
-            users.put(keys, &owned, &user, random)
-        });
+        let put = local.transact(Mode::Write, move |keys| users.put(keys, &owned, &user, random));
         put.await??;
         self.reload().await;
         self.users().get(name).cloned().ok_or(ChangeError::Missing)
@@ -286,9 +274,7 @@ impl Authenticator {
 
     async fn current(&self) -> Result<Users, Refusal> {
         let local = &self.0.local;
-        local
-            .transact(Mode::Read, |keys| Users::read(keys.view()))
-            .await
+        local.transact(Mode::Read, |keys| Users::read(keys.view())).await
     }
 }
 
@@ -333,9 +319,7 @@ fn basic(header: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     let text = STANDARD.decode(rest.trim_ascii()).ok()?;
     let colon = text.iter().position(|byte| *byte == b':')?;
     let credentials = (text[..colon].to_vec(), text[colon + 1..].to_vec());
-    scheme
-        .eq_ignore_ascii_case(b"basic ")
-        .then_some(credentials)
+    scheme.eq_ignore_ascii_case(b"basic ").then_some(credentials)
 }
 
 #[cfg(test)]
@@ -362,11 +346,7 @@ mod tests {
             let directory = Directory {
                 users: Arc::default(),
                 doubt: Some(Refusal::Loading),
-                security: Security {
-                    reach,
-                    tls: None,
-                    quotas: None,
-                },
+                security: Security { reach, tls: None, quotas: None },
             };
             assert_eq!(directory.users_for(&peer).is_ok(), is_served, "{peer:?}");
         }

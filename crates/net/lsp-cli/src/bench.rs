@@ -85,17 +85,10 @@ pub(crate) async fn run(args: BenchArgs) -> Result<ExitCode> {
     );
     let config = args.protocol.config();
     let bytes_max = config.core.message_bytes_max;
-    ensure!(
-        args.bytes <= bytes_max,
-        "--bytes {}: a message has at most {bytes_max}",
-        args.bytes
-    );
+    ensure!(args.bytes <= bytes_max, "--bytes {}: a message has at most {bytes_max}", args.bytes);
     ensure!(args.in_flight > 0, "--in-flight must be at least 1");
     let length = Duration::try_from_secs_f64(args.seconds).context("--seconds")?;
-    if args
-        .rate
-        .is_some_and(|rate| !rate.is_finite() || rate <= 0.0)
-    {
+    if args.rate.is_some_and(|rate| !rate.is_finite() || rate <= 0.0) {
         bail!("--rate must be above 0");
     }
     let mut signals = shutdown::signals()?;
@@ -110,10 +103,7 @@ pub(crate) async fn run(args: BenchArgs) -> Result<ExitCode> {
         });
         (address, Some(echo))
     };
-    let target = ServerArgs {
-        server: address,
-        server_key: args.server_key,
-    };
+    let target = ServerArgs { server: address, server_key: args.server_key };
     let client = tokio::select! {
         client = target.connect(config) => client?,
         () = signals.asked() => {
@@ -203,11 +193,7 @@ struct Echoes {
 
 impl Echoes {
     fn new(begun: Instant) -> Result<Self> {
-        Ok(Self {
-            begun,
-            count: 0,
-            latencies: Histogram::new_with_bounds(1, LATENCY_US_MAX, 3)?,
-        })
+        Ok(Self { begun, count: 0, latencies: Histogram::new_with_bounds(1, LATENCY_US_MAX, 3)? })
     }
 
     /// Records an echo and those queued behind it, and returns their number. The batch is bounded
@@ -218,20 +204,12 @@ impl Echoes {
         while let Some(message) = next {
             let (number, due) = read_stamp(&message)?;
             let expected = self.count;
-            ensure!(
-                number == expected,
-                "received message {number}, expected {expected}"
-            );
+            ensure!(number == expected, "received message {number}, expected {expected}");
             let latency = self.begun.elapsed().saturating_sub(due).as_micros();
-            self.latencies
-                .saturating_record(u64::try_from(latency)?.max(1));
+            self.latencies.saturating_record(u64::try_from(latency)?.max(1));
             self.count += 1;
             batch += 1;
-            next = if batch < BATCH_MESSAGES_MAX {
-                client.try_read()?
-            } else {
-                None
-            };
+            next = if batch < BATCH_MESSAGES_MAX { client.try_read()? } else { None };
         }
         Ok(batch)
     }
@@ -321,15 +299,8 @@ fn print(outcome: &Outcome, json: bool) -> Result<()> {
         writeln!(out, "{}", serde_json::to_string(outcome)?)?;
         return Ok(());
     }
-    let Outcome {
-        version,
-        messages,
-        seconds,
-        per_second,
-        megabits_per_second,
-        resent,
-        ..
-    } = outcome;
+    let Outcome { version, messages, seconds, per_second, megabits_per_second, resent, .. } =
+        outcome;
     writeln!(out, "{version}: {messages} echoes in {seconds:.2} s")?;
     writeln!(
         out,

@@ -112,11 +112,7 @@ struct ProtocolArgs {
 
 impl ProtocolArgs {
     fn config(&self) -> Config {
-        let mut config = if self.original {
-            Config::original()
-        } else {
-            Config::default()
-        };
+        let mut config = if self.original { Config::original() } else { Config::default() };
         config.core.protocol = match self.protocol {
             ProtocolArg::Auto => Protocol::Auto,
             ProtocolArg::V1 => Protocol::V1,
@@ -196,12 +192,10 @@ impl ServerArgs {
             }
         };
         let message = format!("cannot connect to {}", self.server);
-        Client::connect(first, config)
-            .await
-            .map_err(|error| match error {
-                ConnectError::NoAnswer { .. } => anyhow!(error).context(Hint::new(message, hint)),
-                _ => anyhow!(error).context(message),
-            })
+        Client::connect(first, config).await.map_err(|error| match error {
+            ConnectError::NoAnswer { .. } => anyhow!(error).context(Hint::new(message, hint)),
+            _ => anyhow!(error).context(message),
+        })
     }
 }
 
@@ -251,9 +245,7 @@ mod tests {
         assert!(error.to_string().starts_with("--bytes"), "{error}");
         let slow = format!("bench --in-flight {most} --rate 1e-300");
         assert_eq!(run(&slow).await.unwrap(), ExitCode::SUCCESS);
-        let error = run("trace 127.0.0.1:0 --listen 127.0.0.1:0")
-            .await
-            .unwrap_err();
+        let error = run("trace 127.0.0.1:0 --listen 127.0.0.1:0").await.unwrap_err();
         assert!(error.to_string().contains("own address"), "{error}");
     }
 }

@@ -87,10 +87,7 @@ async fn lines(server: &Server, signals: &mut Signals) -> Result<ExitCode> {
     };
     let delivery = shutdown::close_server(server, printed.clients.into_keys(), signals).await?;
     let received = counted(printed.messages);
-    ensure!(
-        is_complete,
-        "received {received}; more were in flight, and are lost"
-    );
+    ensure!(is_complete, "received {received}; more were in flight, and are lost");
     note!("received {received}");
     Ok(delivery.code())
 }
@@ -145,12 +142,8 @@ impl Printed {
         };
         if !self.clients.contains_key(&id) && Header::parse(&message).is_some() {
             note!("{id}: refused a file; pass `--into FILE` to accept one");
-            return refuse(
-                server,
-                id,
-                "it only prints messages; it needs --into to accept a file",
-            )
-            .await;
+            return refuse(server, id, "it only prints messages; it needs --into to accept a file")
+                .await;
         }
         let mut out = io::stdout().lock();
         out.write_all(&message)?;
@@ -249,13 +242,9 @@ async fn receive_file(
             let stored = file.finish(temporary, path);
             let receipt = match &stored {
                 Ok(()) => Receipt::Stored { bytes },
-                Err(error) => Receipt::Failed {
-                    why: format!("{error:#}"),
-                },
+                Err(error) => Receipt::Failed { why: format!("{error:#}") },
             };
-            let told = server
-                .write(from, serde_json::to_vec(&receipt)?.into())
-                .await;
+            let told = server.write(from, serde_json::to_vec(&receipt)?.into()).await;
             if told.is_err() && stored.is_ok() {
                 note!("{UNCONFIRMED}");
             }
@@ -307,14 +296,8 @@ async fn refuse(server: &Server, id: ConnId, why: &str) -> Result<()> {
 impl Arriving {
     fn take(&mut self, piece: &Bytes) -> Result<()> {
         let bytes = self.bytes + piece.len() as u64;
-        ensure!(
-            bytes <= self.expected,
-            "received more than the {} announced bytes",
-            self.expected
-        );
-        self.file
-            .write_all(piece)
-            .context("cannot write the file")?;
+        ensure!(bytes <= self.expected, "received more than the {} announced bytes", self.expected);
+        self.file.write_all(piece).context("cannot write the file")?;
         self.bytes = bytes;
         self.bar.set_position(bytes);
         Ok(())
@@ -342,19 +325,12 @@ mod tests {
     #[test]
     fn only_a_regular_file_is_replaced() {
         let directory = Path::new(env!("CARGO_MANIFEST_DIR"));
-        for path in [
-            directory.join("Cargo.toml"),
-            directory.join("new"),
-            "new".into(),
-        ] {
+        for path in [directory.join("Cargo.toml"), directory.join("new"), "new".into()] {
             assert_eq!(destination(&path).unwrap(), path);
         }
-        for path in [
-            directory.into(),
-            directory.join("no/new"),
-            directory.join("new/"),
-            "/dev/zero".into(),
-        ] {
+        for path in
+            [directory.into(), directory.join("no/new"), directory.join("new/"), "/dev/zero".into()]
+        {
             assert!(destination(&path).is_err(), "{}", path.display());
         }
     }

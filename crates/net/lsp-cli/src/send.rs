@@ -85,22 +85,12 @@ impl Source {
             )
         };
         // Before it is opened: opening a pipe waits for a writer.
-        ensure!(
-            path.metadata().with_context(unreadable)?.is_file(),
-            no_length()
-        );
+        ensure!(path.metadata().with_context(unreadable)?.is_file(), no_length());
         let mut file = File::open(path).with_context(unreadable)?;
         let bytes = file.metadata().with_context(unreadable)?.len();
         // The files in /proc claim to be empty.
-        ensure!(
-            bytes > 0 || file.read(&mut [0]).with_context(unreadable)? == 0,
-            no_length()
-        );
-        Ok(Self {
-            path: path.to_owned(),
-            contents: Box::new(file),
-            bytes,
-        })
+        ensure!(bytes > 0 || file.read(&mut [0]).with_context(unreadable)? == 0, no_length());
+        Ok(Self { path: path.to_owned(), contents: Box::new(file), bytes })
     }
 }
 
@@ -162,10 +152,7 @@ async fn send_file(
     bar: &ProgressBar,
 ) -> Result<(u64, Duration)> {
     let bytes = source.bytes;
-    let header = Header {
-        kontiki_file: 1,
-        bytes,
-    };
+    let header = Header { kontiki_file: 1, bytes };
     bar.set_length(bytes);
     let started = Instant::now();
     client.write(serde_json::to_vec(&header)?.into()).await?;
@@ -241,10 +228,7 @@ async fn lines(client: &Client, signals: &mut Signals) -> Result<ExitCode> {
     // A connection that was lost before the close no longer counts its unacknowledged messages.
     ended.transpose().with_context(|| match &delivery {
         Ok(whole @ Delivery::Whole) => format!("sent {}; {whole}", counted(sent)),
-        _ => format!(
-            "queued {}, any of which may not have arrived",
-            counted(sent)
-        ),
+        _ => format!("queued {}, any of which may not have arrived", counted(sent)),
     })?;
     let delivery = delivery?;
     if interrupted || delivery != Delivery::Whole {
@@ -263,9 +247,7 @@ fn read_lines(input: impl Read + Send + 'static) -> mpsc::Receiver<io::Result<Ve
         let mut input = io::BufReader::new(input);
         loop {
             let mut line = Vec::new();
-            let read = (&mut input)
-                .take(LINE_BYTES_MAX)
-                .read_until(b'\n', &mut line);
+            let read = (&mut input).take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
             line.pop_if(|last| *last == b'\n');
             if matches!(read, Ok(0)) || lines.blocking_send(read.map(|_| line)).is_err() {
                 return;
@@ -339,22 +321,15 @@ mod tests {
 
     #[tokio::test]
     async fn a_peer_that_replies_does_not_block_the_sender() {
-        let source = Source {
-            path: PathBuf::new(),
-            contents: Box::new(io::repeat(0)),
-            bytes: 1 << 30,
-        };
+        let source =
+            Source { path: PathBuf::new(), contents: Box::new(io::repeat(0)), bytes: 1 << 30 };
         let (client, bar) = (echoed_client().await, ProgressBar::hidden());
-        let error = send_file(&client, source, Some(Version::V2), &bar)
-            .await
-            .unwrap_err();
+        let error = send_file(&client, source, Some(Version::V2), &bar).await.unwrap_err();
         assert_eq!(error.to_string(), "the peer is not `kontiki lsp recv`");
 
         let text = ("x".repeat(CHUNK_BYTES_V2) + "\n").repeat(100);
         let (lines, mut sent) = (read_lines(io::Cursor::new(text)), 0);
-        send_lines(&echoed_client().await, lines, &mut sent)
-            .await
-            .unwrap();
+        send_lines(&echoed_client().await, lines, &mut sent).await.unwrap();
         assert_eq!(sent, 100);
     }
 
@@ -362,11 +337,7 @@ mod tests {
     fn only_a_file_of_known_length_is_sent() {
         let directory = Path::new(env!("CARGO_MANIFEST_DIR"));
         assert!(Source::open(&directory.join("Cargo.toml")).unwrap().bytes > 0);
-        for path in [
-            directory,
-            Path::new("/dev/zero"),
-            Path::new("/proc/self/status"),
-        ] {
+        for path in [directory, Path::new("/dev/zero"), Path::new("/proc/self/status")] {
             assert!(Source::open(path).is_err(), "{}", path.display());
         }
     }

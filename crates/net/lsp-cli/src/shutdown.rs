@@ -65,11 +65,7 @@ impl fmt::Display for Delivery {
         match messages {
             0 => write!(f, "{why}: the last data sent may not have arrived"),
             1 => write!(f, "{why}: the last message may not have arrived"),
-            _ => write!(
-                f,
-                "{why}: the last {} may not have arrived",
-                counted(*messages as u64)
-            ),
+            _ => write!(f, "{why}: the last {} may not have arrived", counted(*messages as u64)),
         }
     }
 }

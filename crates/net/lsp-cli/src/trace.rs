@@ -69,10 +69,7 @@ pub(crate) async fn run(args: TraceArgs) -> Result<ExitCode> {
     let socket = UdpSocket::bind(listen)
         .await
         .map_err(|error| listen::Error::of_bind(&listen.to_string(), error))?;
-    anyhow::ensure!(
-        (0.0..=100.0).contains(&args.lose),
-        "--lose must be between 0 and 100"
-    );
+    anyhow::ensure!((0.0..=100.0).contains(&args.lose), "--lose must be between 0 and 100");
     note!("relaying {} to {}", socket.local_addr()?, args.server);
     let mut relay = Relay {
         socket: Arc::new(socket),
@@ -124,11 +121,7 @@ impl Server {
         if let (true, Some(error)) = (sockets.is_empty(), first_error) {
             return Err(error).context("cannot reach the server");
         }
-        Ok(Self {
-            sockets,
-            answers: OnceLock::new(),
-            refused: AtomicUsize::new(0),
-        })
+        Ok(Self { sockets, answers: OnceLock::new(), refused: AtomicUsize::new(0) })
     }
 
     async fn send(&self, datagram: &[u8]) {
@@ -152,11 +145,7 @@ impl Server {
 }
 
 async fn reach(address: SocketAddr) -> io::Result<UdpSocket> {
-    let local = if address.is_ipv4() {
-        "0.0.0.0:0"
-    } else {
-        "[::]:0"
-    };
+    let local = if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
     let socket = UdpSocket::bind(local).await?;
     socket.connect(address).await?;
     Ok(socket)

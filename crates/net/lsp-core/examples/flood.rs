@@ -23,13 +23,9 @@ fn main() -> Result<(), Box<dyn core::error::Error>> {
         Some("2") => Protocol::V2,
         _ => Protocol::V1,
     };
-    let config = Config {
-        protocol,
-        window_size: 1_000,
-        max_unacked_messages: 1_000,
-        ..Config::adaptive()
-    }
-    .validate()?;
+    let config =
+        Config { protocol, window_size: 1_000, max_unacked_messages: 1_000, ..Config::adaptive() }
+            .validate()?;
     let mut server = Endpoint::server_seeded(config.clone(), &Seed::new([1; 32]));
     let mut client = Endpoint::client_seeded(config, &Seed::new([2; 32]));
     let mut now = Instant::EPOCH;
@@ -40,9 +36,7 @@ fn main() -> Result<(), Box<dyn core::error::Error>> {
         client.on_timeout(now);
         server.on_timeout(now);
         while written < MESSAGES
-            && client
-                .write(handle, Bytes::from_static(b"sixteen bytes .."))
-                .is_ok()
+            && client.write(handle, Bytes::from_static(b"sixteen bytes ..")).is_ok()
         {
             written += 1;
         }

@@ -68,18 +68,12 @@ fn pass_epoch(server: &mut Endpoint, now: &mut Instant, epoch: Duration, clients
 fn burst(server: &mut Endpoint, now: Instant, client: u16, id: ConnId) {
     while let Some((handle, _)) = server.poll_event() {
         for _ in 0..100 {
-            server
-                .write(handle, Bytes::from_static(b"hello"))
-                .expect("the queue is empty");
+            server.write(handle, Bytes::from_static(b"hello")).expect("the queue is empty");
         }
     }
     let payload = Bytes::from_static(b"hello");
     let (hello, seq) = (SeqNum::new(8), SeqNum::new(107));
-    let data = Message::Data {
-        id,
-        seq: hello,
-        payload,
-    };
+    let data = Message::Data { id, seq: hello, payload };
     server.on_datagram(now, address(client), &encoded(&data));
     let mut later = now;
     for _ in 0..100 {
@@ -105,10 +99,7 @@ fn sent(server: &mut Endpoint, now: Instant) -> u64 {
 }
 
 fn connect() -> Vec<u8> {
-    encoded(&Message::Connect {
-        isn: SeqNum::new(7),
-        offer: Bytes::new(),
-    })
+    encoded(&Message::Connect { isn: SeqNum::new(7), offer: Bytes::new() })
 }
 
 fn encoded(message: &Message) -> Vec<u8> {

@@ -35,12 +35,7 @@ enum InOrder {
 
 impl AckQueue {
     pub(crate) const fn new(acks: Acks) -> Self {
-        Self {
-            acks,
-            each: VecDeque::new(),
-            beyond: BTreeSet::new(),
-            in_order: InOrder::Nothing,
-        }
+        Self { acks, each: VecDeque::new(), beyond: BTreeSet::new(), in_order: InOrder::Nothing }
     }
 
     /// Queues an acknowledgement. Returns false if the queue is full; the peer then retransmits.
@@ -77,10 +72,9 @@ impl AckQueue {
                 let seq = *self.beyond.first()?;
                 Some(Message::Ack { id, seq })
             }
-            InOrder::Nothing | InOrder::One(_) | InOrder::Several => Some(Message::CAck {
-                id,
-                seq: cumulative,
-            }),
+            InOrder::Nothing | InOrder::One(_) | InOrder::Several => {
+                Some(Message::CAck { id, seq: cumulative })
+            }
         }
     }
 
@@ -140,10 +134,7 @@ mod tests {
         push(&mut queue, 2, 2);
         push(&mut queue, 1, 2);
         push(&mut queue, 1, 2);
-        assert_eq!(
-            drain(&mut queue, 2),
-            ["Ack c1 s2", "Ack c1 s1", "Ack c1 s1"]
-        );
+        assert_eq!(drain(&mut queue, 2), ["Ack c1 s2", "Ack c1 s1", "Ack c1 s1"]);
     }
 
     // spec: LSP-5.3
@@ -154,10 +145,7 @@ mod tests {
         push(&mut queue, 2, 2);
         push(&mut queue, 4, 2);
         push(&mut queue, 6, 2);
-        assert_eq!(
-            drain(&mut queue, 2),
-            ["CAck c1 s2", "Ack c1 s4", "Ack c1 s6"]
-        );
+        assert_eq!(drain(&mut queue, 2), ["CAck c1 s2", "Ack c1 s4", "Ack c1 s6"]);
         push(&mut queue, 4, 1);
         push(&mut queue, 7, 1);
         assert_eq!(drain(&mut queue, 5), ["CAck c1 s5", "Ack c1 s7"]);

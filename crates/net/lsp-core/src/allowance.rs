@@ -19,22 +19,12 @@ pub(crate) struct Allowance {
 impl Allowance {
     /// No limit, for a connection that we initiated.
     pub(crate) const fn unlimited() -> Self {
-        Self {
-            received: 0,
-            sent: 0,
-            factor: 0,
-            proven: true,
-        }
+        Self { received: 0, sent: 0, factor: 0, proven: true }
     }
 
     /// At most `factor` times what is received; no limit if that is zero.
     pub(crate) const fn times(factor: u32) -> Self {
-        Self {
-            received: 0,
-            sent: 0,
-            factor,
-            proven: factor == 0,
-        }
+        Self { received: 0, sent: 0, factor, proven: factor == 0 }
     }
 
     pub(crate) const fn on_received(&mut self, bytes: usize) {

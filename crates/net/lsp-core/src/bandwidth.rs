@@ -206,25 +206,16 @@ impl BandwidthModel {
         match self.mode {
             Mode::Startup if new_round && !limited => self.check_full(),
             Mode::Drain if in_flight <= self.product(100) => {
-                self.mode = Mode::Cruise {
-                    step: 2,
-                    since: now,
-                };
+                self.mode = Mode::Cruise { step: 2, since: now };
             }
             Mode::Cruise { step, since }
                 if now.since(since) >= self.min_rtt.unwrap_or_default() =>
             {
-                self.mode = Mode::Cruise {
-                    step: (step + 1) % CRUISE_GAINS.len(),
-                    since: now,
-                };
+                self.mode = Mode::Cruise { step: (step + 1) % CRUISE_GAINS.len(), since: now };
             }
             Mode::Probe { until } if now >= until => {
                 self.min_rtt_at = now;
-                self.mode = Mode::Cruise {
-                    step: 2,
-                    since: now,
-                };
+                self.mode = Mode::Cruise { step: 2, since: now };
             }
             Mode::Startup | Mode::Drain | Mode::Cruise { .. } | Mode::Probe { .. } => {}
         }
@@ -304,14 +295,7 @@ mod tests {
     const RTT: Duration = Duration::from_millis(40);
 
     fn answer(model: &mut BandwidthModel, now: Instant, stamp: Stamp) {
-        let sent = Sent {
-            first_at: now,
-            at: now,
-            order: 0,
-            transmissions: 1,
-            bytes: 1_000,
-            stamp,
-        };
+        let sent = Sent { first_at: now, at: now, order: 0, transmissions: 1, bytes: 1_000, stamp };
         let now = now.after(RTT);
         model.on_delivered(now, 1_000);
         model.on_answer(now, &sent, Some(RTT), 0);

@@ -54,9 +54,7 @@ const fn number(value: u64) -> u64 {
 fn words(payload: &[u8]) -> u64 {
     let pairs = payload.chunks_exact(2);
     let odd = pairs.remainder().first().map_or(0, |&last| u64::from(last));
-    let whole: u64 = pairs
-        .map(|pair| u64::from(u16::from_le_bytes([pair[0], pair[1]])))
-        .sum();
+    let whole: u64 = pairs.map(|pair| u64::from(u16::from_le_bytes([pair[0], pair[1]]))).sum();
     whole + odd
 }
 

@@ -214,21 +214,15 @@ impl Config {
     #[must_use]
     pub fn swarm(prng: &mut Prng) -> Self {
         let window_size = *prng.choose(&[1, 2, 5, 20, 64, 200]).expect("not empty");
-        let unacked = *prng
-            .choose(&[1, window_size / 2, window_size])
-            .expect("not empty");
+        let unacked = *prng.choose(&[1, window_size / 2, window_size]).expect("not empty");
         Self {
             epoch_limit: u32::try_from(prng.range(4..16)).expect("small"),
             epoch: prng.duration(Duration::from_millis(200)..Duration::from_millis(2_000)),
             window_size,
             max_backoff_interval: u32::try_from(prng.below(3)).expect("small"),
             max_unacked_messages: unacked.max(1),
-            recovery: *prng
-                .choose(&[Recovery::Epochs, Recovery::Adaptive])
-                .expect("not empty"),
-            acks: *prng
-                .choose(&[Acks::Each, Acks::Coalesced])
-                .expect("not empty"),
+            recovery: *prng.choose(&[Recovery::Epochs, Recovery::Adaptive]).expect("not empty"),
+            acks: *prng.choose(&[Acks::Each, Acks::Coalesced]).expect("not empty"),
             receive_messages_max: *prng.choose(&[1, 8, 4_096]).expect("not empty"),
             reorder_messages_max: *prng
                 .choose(&[1, 16, 2_048, 2_048, 2_048, 2_048])
@@ -246,12 +240,7 @@ impl Config {
         for (field, value, min, max) in self.numbers() {
             let (value, min, max) = (value as u64, min as u64, max as u64);
             if value < min || value > max {
-                return Err(ConfigError::OutOfBounds {
-                    field,
-                    value,
-                    min,
-                    max,
-                });
+                return Err(ConfigError::OutOfBounds { field, value, min, max });
             }
         }
         for (field, span) in [
@@ -276,12 +265,7 @@ impl Config {
             ("epoch_limit", limit, 1, 1_000_000),
             ("window_size", self.window_size, 1, window),
             ("max_unacked_messages", self.max_unacked_messages, 1, whole),
-            (
-                "payload_bytes_max",
-                self.payload_bytes_max,
-                1,
-                PAYLOAD_BYTES_MAX,
-            ),
+            ("payload_bytes_max", self.payload_bytes_max, 1, PAYLOAD_BYTES_MAX),
             ("send_messages_max", self.send_messages_max, 1, whole),
             ("send_bytes_max", self.send_bytes_max, 1, whole),
             ("receive_messages_max", self.receive_messages_max, 1, whole),

@@ -200,11 +200,7 @@ impl Connection {
             config::Recovery::Adaptive => Some(Box::new(Recovery::new(now, &config))),
         };
         // Peers without an initial sequence number don't support `CAck` either.
-        let acks = if isn == SeqNum::ZERO {
-            config::Acks::Each
-        } else {
-            config.acks
-        };
+        let acks = if isn == SeqNum::ZERO { config::Acks::Each } else { config.acks };
         let allowance = match side {
             Side::Client => Allowance::unlimited(),
             Side::Server => Allowance::times(config.amplification_factor),
@@ -384,8 +380,7 @@ impl Connection {
     /// incompatible.
     #[must_use]
     pub fn is_misunderstood(&self) -> bool {
-        self.doubt
-            .is_some_and(|epochs| epochs > self.config.epoch_limit)
+        self.doubt.is_some_and(|epochs| epochs > self.config.epoch_limit)
     }
 
     /// Bytes received and not read.
@@ -427,10 +422,7 @@ impl Connection {
         self.send.check_invariants();
         self.receive.check_invariants();
         let (_, span) = self.send.span();
-        assert!(
-            span <= self.config.window_size,
-            "the window bounds what is sent"
-        );
+        assert!(span <= self.config.window_size, "the window bounds what is sent");
         assert!(
             self.send.unacked() <= self.config.max_unacked_messages,
             "the limit of unacknowledged messages holds"

@@ -366,9 +366,7 @@ impl Endpoint {
             let Some(entry) = self.connections.get_mut(&handle) else {
                 continue;
             };
-            let Some(to) = entry
-                .link
-                .poll_transmit(now, entry.remote, &mut entry.dialect, buffer)
+            let Some(to) = entry.link.poll_transmit(now, entry.remote, &mut entry.dialect, buffer)
             else {
                 entry.queued = false;
                 entry.turn = 0;

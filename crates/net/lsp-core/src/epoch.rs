@@ -38,12 +38,7 @@ pub(crate) struct Tick {
 impl EpochClock {
     /// A clock whose first epoch begins now.
     pub(crate) fn start(now: Instant, epoch: Duration) -> Self {
-        Self {
-            next: now.after(epoch),
-            silent: 0,
-            heard: false,
-            spoke: false,
-        }
+        Self { next: now.after(epoch), silent: 0, heard: false, spoke: false }
     }
 
     /// Records a message from the peer.
@@ -66,10 +61,7 @@ impl EpochClock {
         if !self.heard {
             self.silent += 1;
         }
-        let tick = Tick {
-            silent: self.silent,
-            spoke: self.spoke,
-        };
+        let tick = Tick { silent: self.silent, spoke: self.spoke };
         self.heard = false;
         self.spoke = false;
         self.next = self.next.after(epoch);

@@ -67,15 +67,8 @@ fn forged(bytes: &[u8]) -> Vec<u8> {
     let far = if byte(2) & 0x80 == 0 { 0 } else { 1 << 62 };
     let seq = SeqNum::new(byte(3) + far);
     let message = match byte(0) & 3 {
-        0 => Message::Connect {
-            isn: seq,
-            offer: bytes::Bytes::new(),
-        },
-        1 => Message::Data {
-            id,
-            seq,
-            payload: bytes::Bytes::copy_from_slice(bytes),
-        },
+        0 => Message::Connect { isn: seq, offer: bytes::Bytes::new() },
+        1 => Message::Data { id, seq, payload: bytes::Bytes::copy_from_slice(bytes) },
         2 => Message::Ack { id, seq },
         _ => Message::CAck { id, seq },
     };

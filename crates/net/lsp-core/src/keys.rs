@@ -213,9 +213,6 @@ mod tests {
         ]);
         let text = "8520f0098930a754748b7ddcb43ef75a0dbf3a0d26381af4eba4a98eaa9b4e6a";
         assert_eq!(secret.public().to_string(), text);
-        assert_eq!(
-            format!("{:?}", secret.public()),
-            format!("PublicKey({text})")
-        );
+        assert_eq!(format!("{:?}", secret.public()), format!("PublicKey({text})"));
     }
 }

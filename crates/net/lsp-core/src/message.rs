@@ -93,10 +93,7 @@ impl Message {
     // spec: LSP-6.3
     #[must_use]
     pub const fn heartbeat(id: ConnId) -> Self {
-        Self::Ack {
-            id,
-            seq: SeqNum::ZERO,
-        }
+        Self::Ack { id, seq: SeqNum::ZERO }
     }
 
     /// The message's connection id; zero in a Connect.

@@ -74,9 +74,8 @@ impl ReceiveWindow {
             return Arrival::Duplicate;
         }
         let horizon = self.withheld.unwrap_or(self.next);
-        let within = seq
-            .offset_from(horizon)
-            .is_some_and(|offset| offset < config.reorder_messages_max);
+        let within =
+            seq.offset_from(horizon).is_some_and(|offset| offset < config.reorder_messages_max);
         if !within {
             return Arrival::Beyond;
         }
@@ -131,11 +130,7 @@ impl ReceiveWindow {
     /// acknowledged.
     pub(crate) fn discard(&mut self) -> Option<SeqNum> {
         self.discards = true;
-        self.bytes -= self
-            .ready
-            .drain(..)
-            .map(|payload| payload.len())
-            .sum::<usize>();
+        self.bytes -= self.ready.drain(..).map(|payload| payload.len()).sum::<usize>();
         self.withheld.take()
     }
 
@@ -222,10 +217,7 @@ mod tests {
 
     #[test]
     fn what_lies_beyond_the_horizon_is_dropped() {
-        let config = Config {
-            reorder_messages_max: 4,
-            ..Config::default()
-        };
+        let config = Config { reorder_messages_max: 4, ..Config::default() };
         let mut window = ReceiveWindow::new(SeqNum::new(1));
         assert_eq!(arrive(&mut window, 4, &config), Arrival::Kept);
         assert_eq!(arrive(&mut window, 5, &config), Arrival::Beyond);
@@ -235,11 +227,8 @@ mod tests {
     // spec: LSP-8.2
     #[test]
     fn a_full_queue_withholds_one_ack_until_half_of_it_is_read() {
-        let config = Config {
-            receive_messages_max: 4,
-            reorder_messages_max: 3,
-            ..Config::default()
-        };
+        let config =
+            Config { receive_messages_max: 4, reorder_messages_max: 3, ..Config::default() };
         let mut window = ReceiveWindow::new(SeqNum::new(1));
         for seq in 1..=4 {
             assert_eq!(arrive(&mut window, seq, &config), Arrival::Kept);
@@ -248,11 +237,7 @@ mod tests {
         assert_eq!(arrive(&mut window, 5, &config), Arrival::StillWithheld);
         assert_eq!(arrive(&mut window, 6, &config), Arrival::Kept);
         assert_eq!(arrive(&mut window, 7, &config), Arrival::Kept);
-        assert_eq!(
-            arrive(&mut window, 8, &config),
-            Arrival::Beyond,
-            "counted from 5"
-        );
+        assert_eq!(arrive(&mut window, 8, &config), Arrival::Beyond, "counted from 5");
         assert_eq!(window.cumulative(), SeqNum::new(4));
 
         for _ in 0..4 {
@@ -267,10 +252,7 @@ mod tests {
     // spec: LSP-8.2
     #[test]
     fn so_does_one_that_is_full_of_bytes() {
-        let config = Config {
-            receive_bytes_max: 10,
-            ..Config::default()
-        };
+        let config = Config { receive_bytes_max: 10, ..Config::default() };
         let mut window = ReceiveWindow::new(SeqNum::new(1_000));
         let arrivals = [1_000, 1_001, 1_002].map(|seq| arrive(&mut window, seq, &config));
         assert_eq!(arrivals, [Arrival::Kept, Arrival::Kept, Arrival::Withheld]);

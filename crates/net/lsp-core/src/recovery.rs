@@ -315,11 +315,7 @@ impl Recovery {
             return None;
         }
         // A message sent long after a probe gets its own full timeout.
-        let from = if self.probes == 0 {
-            oldest.at
-        } else {
-            self.probed_at.max(oldest.at)
-        };
+        let from = if self.probes == 0 { oldest.at } else { self.probed_at.max(oldest.at) };
         let timeout = if self.is_measured {
             let least = self.rtt.smoothed() + SLACK_MIN;
             let extra_delay = self.reordering.extra_delay(self.rtt.smoothed());
@@ -363,9 +359,7 @@ impl Recovery {
             .outstanding
             .iter()
             .map(|(&order, &Outstanding { seq, .. })| {
-                let sent = window
-                    .sent(seq)
-                    .expect("outstanding messages are in the window");
+                let sent = window.sent(seq).expect("outstanding messages are in the window");
                 assert_eq!(sent.order, order, "a message is outstanding once");
                 sent.bytes
             })
@@ -410,11 +404,7 @@ mod tests {
                 recovery.rtt.update(ROUND);
             }
             recovery.is_measured = true;
-            Self {
-                recovery,
-                window: SendWindow::new(SeqNum::new(1)),
-                order: 0,
-            }
+            Self { recovery, window: SendWindow::new(SeqNum::new(1)), order: 0 }
         }
 
         fn write(&mut self, messages: usize) {
@@ -510,9 +500,7 @@ mod tests {
             sender.send_datagram(now, 1_500);
         }
         let recovery = &sender.recovery;
-        let until = recovery
-            .paced_until(now, 1_500)
-            .expect("the window is open");
+        let until = recovery.paced_until(now, 1_500).expect("the window is open");
         assert!(!recovery.permits(Instant::from_nanos(until.as_nanos() - 1), 1_500));
         assert!(recovery.permits(until, 1_500));
         assert_eq!(recovery.paced_until(until, 1_500), None);

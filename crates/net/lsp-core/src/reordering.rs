@@ -27,11 +27,7 @@ pub(crate) struct Reordering {
 
 impl Reordering {
     pub(crate) const fn new() -> Self {
-        Self {
-            packets: PACKETS_MIN,
-            sixteenths: 0,
-            quiet_losses: 0,
-        }
+        Self { packets: PACKETS_MIN, sixteenths: 0, quiet_losses: 0 }
     }
 
     /// Raises the thresholds after a spurious retransmission.
@@ -85,11 +81,7 @@ mod tests {
         reordering.on_losses(63);
         reordering.on_needless();
         reordering.on_losses(63);
-        assert_eq!(
-            reordering.packets(),
-            PACKETS_MAX,
-            "a needless one among them"
-        );
+        assert_eq!(reordering.packets(), PACKETS_MAX, "a needless one among them");
         reordering.on_losses(1);
         assert_eq!(reordering.packets(), PACKETS_MAX / 2);
         for _ in 0..100 {

@@ -20,12 +20,7 @@ pub(crate) struct RttEstimator {
 
 impl RttEstimator {
     pub(crate) fn new(initial: Duration) -> Self {
-        Self {
-            latest: initial,
-            smoothed: initial,
-            deviation: initial / 2,
-            min: None,
-        }
+        Self { latest: initial, smoothed: initial, deviation: initial / 2, min: None }
     }
 
     /// Adds a sample.

@@ -113,11 +113,7 @@ impl SendWindow {
     pub(crate) fn candidate(&self, window: usize, max_unacked: usize) -> Option<Candidate> {
         if let Some(&seq) = self.resend.first() {
             let slot = &self.slots[self.index(seq).expect("what is due again is in the window")];
-            return Some(Candidate {
-                seq,
-                payload: slot.payload.clone(),
-                first_time: false,
-            });
+            return Some(Candidate { seq, payload: slot.payload.clone(), first_time: false });
         }
         if self.slots.len() >= window || self.unacked >= max_unacked {
             return None;
@@ -290,19 +286,13 @@ impl SendWindow {
     /// Checks the invariants.
     pub(crate) fn check_invariants(&self) {
         if let Some(slot) = self.slots.front() {
-            assert!(
-                !slot.acked,
-                "the window starts at an unacknowledged message"
-            );
+            assert!(!slot.acked, "the window starts at an unacknowledged message");
         }
         let unacked = self.slots.iter().filter(|slot| !slot.acked).count();
         assert_eq!(unacked, self.unacked, "the count of unacknowledged slots");
         for &seq in &self.resend {
             let index = self.index(seq).expect("what is due again is in the window");
-            assert!(
-                !self.slots[index].acked,
-                "what is due again is unacknowledged"
-            );
+            assert!(!self.slots[index].acked, "what is due again is unacknowledged");
         }
     }
 }
@@ -395,10 +385,7 @@ mod tests {
     #[test]
     fn each_message_backs_off_by_itself() {
         assert_eq!(epochs_of(0), (0..28).collect::<Vec<_>>());
-        assert_eq!(
-            epochs_of(1),
-            [0, 1, 3, 5, 7, 9, 11, 13, 15, 17, 19, 21, 23, 25, 27]
-        );
+        assert_eq!(epochs_of(1), [0, 1, 3, 5, 7, 9, 11, 13, 15, 17, 19, 21, 23, 25, 27]);
         assert_eq!(epochs_of(4), [0, 1, 3, 6, 11, 16, 21, 26]);
         assert_eq!(epochs_of(8), [0, 1, 3, 6, 11, 20]);
     }

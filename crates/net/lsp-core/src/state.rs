@@ -48,13 +48,8 @@ pub enum Trigger {
 
 impl Phase {
     /// All phases, in lifecycle order.
-    pub const ALL: [Self; 5] = [
-        Self::Connecting,
-        Self::Open,
-        Self::Draining,
-        Self::Closed,
-        Self::Lost,
-    ];
+    pub const ALL: [Self; 5] =
+        [Self::Connecting, Self::Open, Self::Draining, Self::Closed, Self::Lost];
 
     /// The phase after `trigger`; `None` where it can't happen or changes nothing.
     // spec: LSP-7.1
@@ -84,12 +79,8 @@ impl Phase {
 
 impl Trigger {
     /// All triggers.
-    pub const ALL: [Self; 4] = [
-        Self::Acknowledged,
-        Self::CloseRequested,
-        Self::Drained,
-        Self::SilenceLimit,
-    ];
+    pub const ALL: [Self; 4] =
+        [Self::Acknowledged, Self::CloseRequested, Self::Drained, Self::SilenceLimit];
 }
 
 /// The table as Markdown: one row per phase, one column per trigger.

@@ -83,12 +83,9 @@ pub(crate) fn encode_as(message: &Message, variant: Variant, buffer: &mut Vec<u8
             let payload = (!offer.is_empty()).then_some(offer);
             (CONNECT, *isn, payload, 0)
         }
-        Message::Data { id, seq, payload } => (
-            DATA,
-            *seq,
-            Some(payload),
-            variant.checksum(*id, *seq, payload),
-        ),
+        Message::Data { id, seq, payload } => {
+            (DATA, *seq, Some(payload), variant.checksum(*id, *seq, payload))
+        }
         Message::Ack { seq, .. } => (ACK, *seq, None, 0),
         Message::CAck { seq, .. } => (CACK, *seq, None, 0),
     };
@@ -143,9 +140,7 @@ pub fn encoded_len(message: &Message) -> usize {
 // spec: LSP-2.2 LSP-2.3 LSP-2.5
 pub fn decode(datagram: &[u8]) -> Result<Message, DecodeError> {
     // Implementations from before 2021 may lack the last step, the complement.
-    decode_if(datagram, |found, expected| {
-        found == expected || found == !expected
-    })
+    decode_if(datagram, |found, expected| found == expected || found == !expected)
 }
 
 /// The same with the standard checksum only. A second valid checksum would let some corruptions of
@@ -168,9 +163,7 @@ fn decode_if(datagram: &[u8], fits: fn(u16, u16) -> bool) -> Result<Message, Dec
 /// The same, but returns the `Checksum` field instead of verifying it.
 pub(crate) fn decode_unchecked(datagram: &[u8]) -> Result<(Message, Option<u16>), DecodeError> {
     if datagram.len() > DATAGRAM_BYTES_MAX {
-        return Err(DecodeError::TooLong {
-            bytes: datagram.len(),
-        });
+        return Err(DecodeError::TooLong { bytes: datagram.len() });
     }
     // Serde would also accept an array of field values; Go doesn't.
     if datagram.trim_ascii_start().first() != Some(&b'{') {
@@ -181,10 +174,7 @@ pub(crate) fn decode_unchecked(datagram: &[u8]) -> Result<(Message, Option<u16>)
     let seq = SeqNum::new(natural(raw.seq_num)?);
     let found = raw.checksum;
     let message = match u8::try_from(raw.kind) {
-        Ok(CONNECT) => Ok(Message::Connect {
-            isn: seq,
-            offer: raw.payload,
-        }),
+        Ok(CONNECT) => Ok(Message::Connect { isn: seq, offer: raw.payload }),
         Ok(DATA) => decode_data(id, seq, raw),
         Ok(ACK) => Ok(Message::Ack { id, seq }),
         Ok(CACK) => Ok(Message::CAck { id, seq }),

@@ -37,10 +37,7 @@ pub(crate) fn view(replay: &mut Replay, now: Instant, node: usize, endpoint: &En
     if !replay.is_on() {
         return;
     }
-    let mut view = View {
-        role: "no connection",
-        ..View::default()
-    };
+    let mut view = View { role: "no connection", ..View::default() };
     for connection in endpoint.handles().filter_map(|it| endpoint.connection(it)) {
         view.role = match connection.phase() {
             _ if node == SERVER => "serving",
@@ -97,12 +94,7 @@ pub(crate) fn datagram(
         Ok(Message::CAck { seq, .. }) => format!("CumulativeAck (seq {})", seq.get()),
         Err(_) => "Corrupted (the checksum does not match)".to_owned(),
     };
-    let message = Transmission {
-        from: id(from),
-        to: id(to),
-        arrives,
-        is_lost: arrives.is_none(),
-        text,
-    };
+    let message =
+        Transmission { from: id(from), to: id(to), arrives, is_lost: arrives.is_none(), text };
     replay.push(now, replay::Event::Message(message));
 }

@@ -190,10 +190,7 @@ impl Net {
     pub fn dial_with(&mut self, config: Config, isn: u64) -> (usize, Handle) {
         let node = self.add(Endpoint::client(config.validate().unwrap()));
         let server = self.nodes[SERVER].address;
-        let handle = self.nodes[node]
-            .endpoint
-            .connect(self.now, server, SeqNum::new(isn))
-            .unwrap();
+        let handle = self.nodes[node].endpoint.connect(self.now, server, SeqNum::new(isn)).unwrap();
         self.flush(node);
         (node, handle)
     }
@@ -226,10 +223,7 @@ impl Net {
     /// Returns true if the node has had this event.
     #[must_use]
     pub fn has_event(&self, node: usize, event: Event) -> bool {
-        self.nodes[node]
-            .events
-            .iter()
-            .any(|&(_, _, seen)| seen == event)
+        self.nodes[node].events.iter().any(|&(_, _, seen)| seen == event)
     }
 
     /// A client's connection id.
@@ -242,28 +236,20 @@ impl Net {
     #[must_use]
     pub fn server_handle(&self, id: ConnId) -> Option<Handle> {
         let ids = &self.nodes[SERVER].ids;
-        ids.iter()
-            .find(|&(_, &other)| other == id)
-            .map(|(&handle, _)| handle)
+        ids.iter().find(|&(_, &other)| other == id).map(|(&handle, _)| handle)
     }
 
     /// Writes a message at a client.
     pub fn client_write(&mut self, client: usize, text: impl Into<Bytes>) {
         let handle = Self::HANDLE;
-        self.nodes[client]
-            .endpoint
-            .write(handle, text.into())
-            .unwrap();
+        self.nodes[client].endpoint.write(handle, text.into()).unwrap();
         self.flush(client);
     }
 
     /// Writes a message at the server.
     pub fn server_write(&mut self, id: ConnId, text: impl Into<Bytes>) {
         let handle = self.server_handle(id).expect("a known connection");
-        self.nodes[SERVER]
-            .endpoint
-            .write(handle, text.into())
-            .unwrap();
+        self.nodes[SERVER].endpoint.write(handle, text.into()).unwrap();
         self.flush(SERVER);
     }
 
@@ -289,11 +275,7 @@ impl Net {
                 }
                 Err(error) => {
                     here.reader.pop_front();
-                    let error = if error == ReadError::Unknown {
-                        ReadError::Closed
-                    } else {
-                        error
-                    };
+                    let error = if error == ReadError::Unknown { ReadError::Closed } else { error };
                     return Some((id, Err(error)));
                 }
             }
@@ -379,11 +361,7 @@ impl Net {
             observer(self.now, Observed::Written(node, &message));
         }
         let late = self.chance(self.faults.delay);
-        let drop = if node == SERVER {
-            self.faults.server_drop
-        } else {
-            self.faults.client_drop
-        };
+        let drop = if node == SERVER { self.faults.server_drop } else { self.faults.client_drop };
         let receiver = self.nodes.iter().position(|other| other.address == to);
         if self.chance(drop) {
             narration::datagram(&mut self.replay, self.now, (node, receiver), bytes, None);
@@ -410,11 +388,8 @@ impl Net {
         };
         for _ in 0..copies {
             let (min, max) = self.faults.latency;
-            let direction = if node == SERVER {
-                Direction::FromServer
-            } else {
-                Direction::ToServer
-            };
+            let direction =
+                if node == SERVER { Direction::FromServer } else { Direction::ToServer };
             let (link, bytes) = (self.faults.link, datagram.len() as u64);
             let Some(queueing) = self.wires.queue(self.now, link, direction, bytes) else {
                 return;
@@ -423,19 +398,9 @@ impl Net {
             if late {
                 latency += Duration::from_millis(500);
             }
-            let packet = Packet {
-                from: node,
-                to,
-                bytes: datagram.clone(),
-            };
+            let packet = Packet { from: node, to, bytes: datagram.clone() };
             let (now, arrives) = (self.now, self.now.after(latency));
-            narration::datagram(
-                &mut self.replay,
-                now,
-                (node, receiver),
-                &datagram,
-                Some(arrives),
-            );
+            narration::datagram(&mut self.replay, now, (node, receiver), &datagram, Some(arrives));
             self.wires.send(arrives, packet);
         }
     }

@@ -38,17 +38,10 @@ impl Flow {
             self.oldest = seq;
         }
         let offset = seq.offset_from(self.oldest).unwrap_or(0);
-        assert!(
-            offset < config.window_size,
-            "{seq} is past the window at {}",
-            self.oldest
-        );
+        assert!(offset < config.window_size, "{seq} is past the window at {}", self.oldest);
         self.sent.insert(seq);
         let unacked = self.sent.difference(&self.acked).count();
-        assert!(
-            unacked <= config.max_unacked_messages,
-            "{unacked} unacknowledged"
-        );
+        assert!(unacked <= config.max_unacked_messages, "{unacked} unacknowledged");
     }
 
     fn on_acked(&mut self, through: SeqNum, one: bool) {
@@ -128,11 +121,7 @@ pub struct Soak {
 
 fn payload(number: u64, prng: &mut Prng) -> Bytes {
     let mut text = format!("{number}:").into_bytes();
-    let padding = if prng.chance(1, 8) {
-        prng.index(900)
-    } else {
-        prng.index(40)
-    };
+    let padding = if prng.chance(1, 8) { prng.index(900) } else { prng.index(40) };
     text.resize(text.len() + padding, b'.');
     text.into()
 }
@@ -144,11 +133,7 @@ fn number(payload: &Bytes) -> u64 {
 
 fn swarm_faults(prng: &mut Prng) -> Faults {
     let mut percent = |most: u64| {
-        if prng.chance(1, 2) {
-            prng.below(most)
-        } else {
-            0
-        }
+        if prng.chance(1, 2) { prng.below(most) } else { 0 }
     };
     let mut faults = Faults {
         server_drop: percent(40),
@@ -185,11 +170,8 @@ impl Soak {
             net.dial_with(config, isn);
         }
         net.faults = swarm_faults(&mut prng);
-        let wire = Rc::new(RefCell::new(Wire {
-            configs,
-            flows: BTreeMap::new(),
-            heard: BTreeMap::new(),
-        }));
+        let wire =
+            Rc::new(RefCell::new(Wire { configs, flows: BTreeMap::new(), heard: BTreeMap::new() }));
         let observer = Rc::clone(&wire);
         net.observer = Some(Box::new(move |now, observed| {
             observer.borrow_mut().observe(now, &observed);
@@ -249,10 +231,7 @@ impl Soak {
 
     fn client_of(&self, address: std::net::SocketAddr) -> usize {
         let nodes = &self.net.nodes;
-        nodes
-            .iter()
-            .position(|node| node.address == address)
-            .expect("a known client")
+        nodes.iter().position(|node| node.address == address).expect("a known client")
     }
 
     /// Checks the events since the last call.
@@ -327,10 +306,7 @@ impl Soak {
     fn read(&mut self, node: usize) {
         while let Some((id, outcome)) = self.net.read(node) {
             let client = if node == SERVER {
-                let client = self
-                    .net
-                    .clients()
-                    .find(|&client| self.id_of(client) == Some(id));
+                let client = self.net.clients().find(|&client| self.id_of(client) == Some(id));
                 let Some(client) = client else {
                     continue;
                 };
@@ -338,11 +314,7 @@ impl Soak {
             } else {
                 node
             };
-            let streams = if node == SERVER {
-                &mut self.up
-            } else {
-                &mut self.down
-            };
+            let streams = if node == SERVER { &mut self.up } else { &mut self.down };
             match outcome {
                 Ok(payload) => {
                     assert_eq!(number(&payload), streams[client].read, "client {client}");
@@ -391,11 +363,7 @@ impl Soak {
             let Some(handle) = handle else {
                 continue;
             };
-            let streams = if from_server {
-                &mut self.down
-            } else {
-                &mut self.up
-            };
+            let streams = if from_server { &mut self.down } else { &mut self.up };
             let payload = payload(streams[client].written, &mut self.prng);
             if self.net.nodes[node].endpoint.write(handle, payload).is_ok() {
                 if self.net.replay.is_on() {
@@ -474,11 +442,7 @@ impl Soak {
     }
 
     fn read_count(&self) -> u64 {
-        self.up
-            .iter()
-            .chain(&self.down)
-            .map(|stream| stream.read)
-            .sum()
+        self.up.iter().chain(&self.down).map(|stream| stream.read).sum()
     }
 
     /// Runs both phases, and panics if a check fails. Returns the number of messages read, of
@@ -536,11 +500,7 @@ impl Soak {
         self.check_events();
         for (node, here) in self.net.nodes.iter().enumerate() {
             assert!(here.endpoint.is_empty(), "node {node} holds a connection");
-            assert_eq!(
-                here.endpoint.poll_timeout(),
-                None,
-                "node {node} has a timer"
-            );
+            assert_eq!(here.endpoint.poll_timeout(), None, "node {node} has a timer");
             assert_eq!(here.endpoint.held_bytes(), 0, "node {node} holds bytes");
         }
         assert!(self.net.is_quiet(), "a datagram is still in flight");

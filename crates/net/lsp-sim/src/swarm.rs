@@ -21,12 +21,7 @@ impl sim::Scenario for Swarm {
                  exceeded its window. Connections lost to faults: {lost} of {tried}."
             )
         });
-        Run {
-            setup,
-            replay: soak.net.replay,
-            ended: soak.net.now,
-            verdict,
-        }
+        Run { setup, replay: soak.net.replay, ended: soak.net.now, verdict }
     }
 
     fn sweep(&self, seeds: Seeds) -> Result<String, Vec<Failure>> {
@@ -50,8 +45,6 @@ impl sim::Scenario for Swarm {
             (read, lost, tried) = (read + outcome.0, lost + outcome.1, tried + outcome.2);
         }
         let count = seeds.count;
-        Ok(format!(
-            "{count} seeds pass: {read} messages, {lost} of {tried} connections lost"
-        ))
+        Ok(format!("{count} seeds pass: {read} messages, {lost} of {tried} connections lost"))
     }
 }

@@ -55,8 +55,7 @@ impl<P> Wires<P> {
     /// Schedules a datagram's arrival. Ties are delivered in sending order.
     pub fn send(&mut self, arrives_at: Instant, datagram: P) {
         self.datagrams += 1;
-        self.in_flight
-            .insert((arrives_at, self.datagrams), datagram);
+        self.in_flight.insert((arrives_at, self.datagrams), datagram);
     }
 
     /// A datagram that has arrived by now.

@@ -100,10 +100,7 @@ impl Client {
         let options = config.socket();
         let socket =
             Socket::bind(local, options).map_err(|source| BindError::Socket { local, source })?;
-        let shared = Shared::new(
-            Endpoint::client_seeded(core, &random_seed()?),
-            socket.local(),
-        );
+        let shared = Shared::new(Endpoint::client_seeded(core, &random_seed()?), socket.local());
         let now = shared.clock.now();
         let handle = match connect {
             Connect::Numbered => {
@@ -114,13 +111,7 @@ impl Client {
         };
         Driver::spawn(Arc::clone(&shared), socket);
         // From here on the guard closes the connection, even if this future is dropped.
-        let mut client = Self {
-            shared,
-            handle,
-            id: ConnId::ZERO,
-            remote,
-            options,
-        };
+        let mut client = Self { shared, handle, id: ConnId::ZERO, remote, options };
         let id = client.connected().await?;
         Ok(id.map(|id| {
             client.id = id;

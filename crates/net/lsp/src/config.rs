@@ -42,10 +42,7 @@ impl Config {
     /// retransmissions on epochs.
     #[must_use]
     pub fn original() -> Self {
-        Self {
-            core: lsp_core::Config::default(),
-            ..Self::default()
-        }
+        Self { core: lsp_core::Config::default(), ..Self::default() }
     }
 
     /// The socket options.

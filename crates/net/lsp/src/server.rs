@@ -34,18 +34,12 @@ impl Server {
     /// # Errors
     ///
     /// [`BindError`] if the configuration is invalid or the address cannot be bound.
-    #[expect(
-        clippy::unused_async,
-        reason = "it starts a task, and so must run within a runtime"
-    )]
+    #[expect(clippy::unused_async, reason = "it starts a task, and so must run within a runtime")]
     pub async fn bind(local: SocketAddr, config: Config) -> Result<Self, BindError> {
         let core = config.validate()?;
         let socket = Socket::bind(local, config.socket())
             .map_err(|source| BindError::Socket { local, source })?;
-        let shared = Shared::new(
-            Endpoint::server_seeded(core, &random_seed()?),
-            socket.local(),
-        );
+        let shared = Shared::new(Endpoint::server_seeded(core, &random_seed()?), socket.local());
         Driver::spawn(Arc::clone(&shared), socket.for_server());
         Ok(Self { shared })
     }

@@ -44,9 +44,7 @@ pub(crate) struct Clock {
 
 impl Clock {
     fn start() -> Self {
-        Self {
-            start: std::time::Instant::now(),
-        }
+        Self { start: std::time::Instant::now() }
     }
 
     pub(crate) fn now(self) -> Instant {
@@ -255,13 +253,7 @@ impl State {
             return false;
         };
         self.ids.insert(id, handle);
-        let peer = Peer {
-            id,
-            ready: false,
-            closing: false,
-            reason: None,
-            room: None,
-        };
+        let peer = Peer { id, ready: false, closing: false, reason: None, room: None };
         self.peers.insert(handle, peer);
         true
     }
@@ -321,10 +313,7 @@ impl State {
             return Found::End(id, end);
         }
         while let Some(handle) = self.ready.pop_front() {
-            let Some(Peer {
-                id, closing: false, ..
-            }) = self.peers.get(&handle)
-            else {
+            let Some(Peer { id, closing: false, .. }) = self.peers.get(&handle) else {
                 continue;
             };
             let id = *id;
@@ -381,9 +370,7 @@ impl State {
     }
 
     fn is_withholding(&self, handle: Handle) -> bool {
-        self.endpoint
-            .connection(handle)
-            .is_some_and(lsp_core::Connection::is_withholding)
+        self.endpoint.connection(handle).is_some_and(lsp_core::Connection::is_withholding)
     }
 
     /// The notification that a writer awaits while a connection's queue is full. It is armed before
@@ -414,8 +401,7 @@ impl State {
         self.ready.clear();
         self.notices.clear();
         let endpoint = &self.endpoint;
-        self.peers
-            .retain(|&handle, _| endpoint.phase(handle).is_some());
+        self.peers.retain(|&handle, _| endpoint.phase(handle).is_some());
         let peers = &self.peers;
         self.ids.retain(|_, handle| peers.contains_key(handle));
     }

@@ -150,9 +150,9 @@ impl Socket {
         let mut slices: [IoSliceMut<'_>; BATCH_SIZE] = core::array::from_fn(|_| {
             IoSliceMut::new(chunks.next().expect("there are as many slots as slices"))
         });
-        let received = self.io.try_io(Interest::READABLE, || {
-            self.state.recv((&self.io).into(), &mut slices, metas)
-        });
+        let received = self
+            .io
+            .try_io(Interest::READABLE, || self.state.recv((&self.io).into(), &mut slices, metas));
         let count = match received {
             Ok(count) => count,
             Err(error) if is_transient(&error) => 0,
@@ -174,12 +174,8 @@ impl Socket {
         let sent = self.send_runs(&buffers.outgoing, &buffers.transmits);
         let Sent { transmits, bytes } = sent;
         if transmits < buffers.transmits.len() {
-            self.waiting
-                .bytes
-                .extend_from_slice(&buffers.outgoing[bytes..]);
-            self.waiting
-                .transmits
-                .extend_from_slice(&buffers.transmits[transmits..]);
+            self.waiting.bytes.extend_from_slice(&buffers.outgoing[bytes..]);
+            self.waiting.transmits.extend_from_slice(&buffers.transmits[transmits..]);
         }
     }
 
@@ -188,12 +184,8 @@ impl Socket {
         let waiting = core::mem::take(&mut self.waiting);
         let Sent { transmits, bytes } = self.send_runs(&waiting.bytes, &waiting.transmits);
         if transmits < waiting.transmits.len() {
-            self.waiting
-                .bytes
-                .extend_from_slice(&waiting.bytes[bytes..]);
-            self.waiting
-                .transmits
-                .extend_from_slice(&waiting.transmits[transmits..]);
+            self.waiting.bytes.extend_from_slice(&waiting.bytes[bytes..]);
+            self.waiting.transmits.extend_from_slice(&waiting.transmits[transmits..]);
         }
     }
 
@@ -206,14 +198,11 @@ impl Socket {
                 ecn: None,
                 contents,
                 segment_size: (run.transmits > 1).then_some(run.segment_bytes),
-                src_ip: self
-                    .sources
-                    .as_ref()
-                    .and_then(|sources| sources.get(run.to)),
+                src_ip: self.sources.as_ref().and_then(|sources| sources.get(run.to)),
             };
-            let outcome = self.io.try_io(Interest::WRITABLE, || {
-                self.state.try_send((&self.io).into(), &transmit)
-            });
+            let outcome = self
+                .io
+                .try_io(Interest::WRITABLE, || self.state.try_send((&self.io).into(), &transmit));
             match outcome {
                 Ok(()) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return sent,
@@ -237,11 +226,7 @@ impl Socket {
 
     fn first_run(&self, transmits: &[Transmit]) -> Option<Run> {
         let joins = transmits.first()?.bytes <= self.segment_bytes_max;
-        let segments_max = if joins {
-            self.state.max_gso_segments()
-        } else {
-            1
-        };
+        let segments_max = if joins { self.state.max_gso_segments() } else { 1 };
         Run::first(transmits, segments_max)
     }
 }
@@ -265,19 +250,8 @@ struct Run {
 
 impl Run {
     fn first(transmits: &[Transmit], segments_max: usize) -> Option<Self> {
-        let (
-            &Transmit {
-                to,
-                bytes: segment_bytes,
-            },
-            rest,
-        ) = transmits.split_first()?;
-        let mut run = Self {
-            to,
-            transmits: 1,
-            bytes: segment_bytes,
-            segment_bytes,
-        };
+        let (&Transmit { to, bytes: segment_bytes }, rest) = transmits.split_first()?;
+        let mut run = Self { to, transmits: 1, bytes: segment_bytes, segment_bytes };
         for next in rest {
             let fits = run.transmits < segments_max && run.bytes + next.bytes <= RUN_BYTES_MAX;
             if next.to != to || next.bytes > segment_bytes || !fits {
@@ -313,10 +287,7 @@ mod tests {
 
     fn transmits(lengths: &[usize]) -> Vec<Transmit> {
         let to = SocketAddr::from(([127, 0, 0, 1], 1));
-        lengths
-            .iter()
-            .map(|&bytes| Transmit { to, bytes })
-            .collect()
+        lengths.iter().map(|&bytes| Transmit { to, bytes }).collect()
     }
 
     fn runs(mut rest: &[Transmit], segments_max: usize) -> Vec<usize> {

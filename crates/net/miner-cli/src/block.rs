@@ -104,13 +104,9 @@ pub(super) async fn run(mut args: BlockArgs) -> Result<ExitCode> {
     }
     match (args.header, &args.template) {
         (Some(header), _) => solve(&args, header).await,
-        (
-            None,
-            TemplateArgs {
-                template: Some(path),
-                pay_to: Some(script),
-            },
-        ) => make_block(&args, path, script).await,
+        (None, TemplateArgs { template: Some(path), pay_to: Some(script) }) => {
+            make_block(&args, path, script).await
+        }
         (None, _) => bail!("a header or --template is needed"),
     }
 }
@@ -118,10 +114,7 @@ pub(super) async fn run(mut args: BlockArgs) -> Result<ExitCode> {
 /// Searches for the nonce of one header.
 async fn solve(args: &BlockArgs, header: Header) -> Result<ExitCode> {
     let target = header.target().with_context(|| {
-        Hint::new(
-            "cannot mine the header",
-            "its bits are digits 145 to 152 of the header",
-        )
+        Hint::new("cannot mine the header", "its bits are digits 145 to 152 of the header")
     })?;
     match find(args, header, target).await? {
         Found::Nonce(nonce) => {

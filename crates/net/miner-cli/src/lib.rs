@@ -117,12 +117,7 @@ struct ServerArgs {
     listen: String,
     /// Keep jobs that have a key in a database in this directory, or in a cluster
     /// (host:port[,host:port..] of gRPC listeners); without it they are lost when the server exits
-    #[arg(
-        long,
-        alias = "store",
-        env = "KONTIKI_MINER_DATA_DIR",
-        value_name = "DIR|ADDR,.."
-    )]
+    #[arg(long, alias = "store", env = "KONTIKI_MINER_DATA_DIR", value_name = "DIR|ADDR,..")]
     data_dir: Option<Location>,
     /// Spot-check one in this many results on the server
     #[arg(long, default_value_t = 16, value_name = "COUNT")]
@@ -140,10 +135,7 @@ struct ServerArgs {
 
 impl ServerArgs {
     fn pool(&self) -> miner_core::Config {
-        miner_core::Config {
-            check_one_in: self.check_one_in,
-            ..miner_core::Config::default()
-        }
+        miner_core::Config { check_one_in: self.check_one_in, ..miner_core::Config::default() }
     }
 }
 
@@ -239,19 +231,14 @@ fn target(server: &str, lsp: &LspArgs) -> Result<(SocketAddr, lsp::Config)> {
 fn job_key(text: &str) -> Result<String, String> {
     let (bytes, bytes_max) = (text.len(), miner_core::limits::KEY_BYTES_MAX);
     if !(1..=bytes_max).contains(&bytes) {
-        return Err(format!(
-            "a job key must have 1 to {bytes_max} bytes, not {bytes}"
-        ));
+        return Err(format!("a job key must have 1 to {bytes_max} bytes, not {bytes}"));
     }
     Ok(text.to_owned())
 }
 
 fn reconnect_for(seconds: f64) -> Result<Duration> {
     Duration::try_from_secs_f64(seconds).with_context(|| {
-        Hint::new(
-            format!("--reconnect {seconds}"),
-            "pass a duration, such as 60s",
-        )
+        Hint::new(format!("--reconnect {seconds}"), "pass a duration, such as 60s")
     })
 }
 
@@ -273,11 +260,7 @@ async fn server(args: ServerArgs) -> Result<ExitCode> {
     };
     let store = match &args.data_dir {
         None => None,
-        Some(location) => Some(
-            Store::open(location)
-                .await
-                .context("cannot open the store")?,
-        ),
+        Some(location) => Some(Store::open(location).await.context("cannot open the store")?),
     };
     let mut lsp = args.lsp.config();
     if let Some(store) = &store {
@@ -309,9 +292,7 @@ async fn server(args: ServerArgs) -> Result<ExitCode> {
 async fn identity(store: &Store) -> Result<SecretKey> {
     if let Some(found) = store.get(IDENTITY).await? {
         let bytes = <[u8; KEY_BYTES]>::try_from(&found.value[..]);
-        return Ok(SecretKey::new(
-            bytes.context("the server's identity is damaged")?,
-        ));
+        return Ok(SecretKey::new(bytes.context("the server's identity is damaged")?));
     }
     let secret = SecretKey::new(random()?);
     store.put(IDENTITY, secret.as_bytes()).await?;
@@ -335,16 +316,10 @@ async fn worker(args: WorkerArgs) -> Result<ExitCode> {
             News::Joined(kernel) => {
                 state = "is unreachable";
                 let threads = config.threads;
-                announce(
-                    Level::INFO,
-                    format!("working for {name} ({kernel}, threads: {threads})"),
-                );
+                announce(Level::INFO, format!("working for {name} ({kernel}, threads: {threads})"));
             }
             News::Retrying => {
-                announce(
-                    Level::WARN,
-                    format!("{name} {state}: trying again for {seconds} s"),
-                );
+                announce(Level::WARN, format!("{name} {state}: trying again for {seconds} s"));
             }
             News::Over => announce(Level::WARN, format!("{name} is unreachable")),
         }
@@ -416,10 +391,7 @@ async fn ask(job: &Job, server: &str) -> Result<JobEnd> {
         Ok(Some(outcome)) => Ok(JobEnd::Outcome(outcome)),
         Ok(None) => Ok(JobEnd::Interrupted),
         Err(error @ AskError::Connect(lsp::ConnectError::NoAnswer { .. })) => {
-            let hint = Hint::new(
-                format!("cannot reach a server at {server}"),
-                UNREACHABLE_HINT,
-            );
+            let hint = Hint::new(format!("cannot reach a server at {server}"), UNREACHABLE_HINT);
             error::print(&anyhow::Error::from(error).context(hint));
             Ok(JobEnd::Unreachable)
         }
@@ -438,11 +410,7 @@ fn speed(args: &SpeedArgs) -> Result<ExitCode> {
     say!("{:<10} {:<10} {:>12}", "problem", "kernel", "million/s");
     for (problem, name) in [(Problem::Cmu, "cmu"), (Problem::Bitcoin, "bitcoin")] {
         for speed in Kernel::measure(problem, span) {
-            say!(
-                "{name:<10} {:<10} {:>12.1}",
-                speed.kernel,
-                speed.per_second / 1e6
-            );
+            say!("{name:<10} {:<10} {:>12.1}", speed.kernel, speed.per_second / 1e6);
         }
     }
     Ok(ExitCode::SUCCESS)

@@ -16,11 +16,7 @@ pub(super) struct WorkerPages {
 
 impl WorkerPages {
     pub(super) const fn new(threads: NonZeroUsize) -> Self {
-        Self {
-            threads,
-            is_connected: AtomicBool::new(false),
-            connections: AtomicU64::new(0),
-        }
+        Self { threads, is_connected: AtomicBool::new(false), connections: AtomicU64::new(0) }
     }
 
     pub(super) fn on_news(&self, news: News) {
@@ -40,15 +36,8 @@ impl Service for WorkerPages {
 
     fn metrics(&self) -> Reply<'_, Exposition> {
         let mut text = Exposition::default();
-        text.value(
-            "kontiki_miner_worker_threads",
-            "Hashing threads.",
-            self.threads,
-        );
-        let (name, help) = (
-            "kontiki_miner_worker_connections_total",
-            "Connections made.",
-        );
+        text.value("kontiki_miner_worker_threads", "Hashing threads.", self.threads);
+        let (name, help) = ("kontiki_miner_worker_connections_total", "Connections made.");
         text.value(name, help, self.connections.load(Ordering::Relaxed));
         reply(Ok(text))
     }

@@ -24,10 +24,7 @@ pub(super) struct Bar {
 
 impl Bar {
     pub(super) fn new() -> Self {
-        Self {
-            bar: ProgressBar::new(0),
-            pace: Pace::default(),
-        }
+        Self { bar: ProgressBar::new(0), pace: Pace::default() }
     }
 
     /// Shows that `done` of `total` nonces are done.
@@ -120,9 +117,9 @@ impl<'a> Watch<'a> {
                     bar.show(done.done, done.total);
                 }
             }
-            News::Lost => self.say(&format!(
-                "no connection to {server}: trying again for {seconds} s"
-            )),
+            News::Lost => {
+                self.say(&format!("no connection to {server}: trying again for {seconds} s"))
+            }
             News::Back => self.say(&format!("connected to {server} again")),
         }
     }
@@ -162,14 +159,8 @@ mod tests {
         }
         // The only worker leaves.
         assert_eq!(show(13, 22_000_000), "1.6 million/s, 18 s left");
-        assert_eq!(
-            show(16, 22_000_000),
-            "no progress for 5 s: waiting for workers"
-        );
-        assert_eq!(
-            show(100, 22_000_000),
-            "no progress for 89 s: waiting for workers"
-        );
+        assert_eq!(show(16, 22_000_000), "no progress for 5 s: waiting for workers");
+        assert_eq!(show(100, 22_000_000), "no progress for 89 s: waiting for workers");
         // A faster worker joins.
         show(101, 32_000_000);
         assert_eq!(show(102, 42_000_000), "10.0 million/s, 1 s left");

@@ -98,22 +98,12 @@ impl Pool {
 
     /// Serves miners until `stop`, then saves the blocks that they have already submitted.
     pub(super) async fn run_until(self, stop: impl Future<Output = ()>) {
-        let Self {
-            args,
-            listener,
-            first: (json, template),
-            extranonce,
-        } = self;
+        let Self { args, listener, first: (json, template), extranonce } = self;
         say!("Stratum listening on {}", listener.local_addr());
         let delivery = Delivery::new(&args, &template);
         let (publish, templates) = watch::channel(Arc::new(template));
         let (blocks, found) = mpsc::channel(BLOCKS_MAX);
-        let config = Config {
-            templates,
-            blocks,
-            difficulty: args.difficulty,
-            extranonce,
-        };
+        let config = Config { templates, blocks, difficulty: args.difficulty, extranonce };
         let serve = async {
             tokio::select! {
                 () = stop => {}
@@ -211,11 +201,7 @@ impl Drop for KillOnDrop {
 /// Runs a shell command with this input, and returns its output. It inherits stderr.
 async fn shell(command: &str, input: &str) -> Result<Vec<u8>> {
     let mut shell = Command::new("sh");
-    shell
-        .args(["-c", command])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .process_group(0);
+    shell.args(["-c", command]).stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0);
     let mut child = shell.kill_on_drop(true).spawn()?;
     let mut group = KillOnDrop(child.id().and_then(|id| Pid::from_raw(id.cast_signed())));
     let mut stdin = child.stdin.take().expect("it is piped");

@@ -93,18 +93,9 @@ impl Config {
     /// [`ConfigError`] names the violated rule.
     pub fn validate(self) -> Result<Self, ConfigError> {
         let rules = [
-            (
-                !self.range_span_min.is_zero(),
-                "range_span_min must not be zero",
-            ),
-            (
-                self.range_span_min <= self.range_span,
-                "range_span must be at least range_span_min",
-            ),
-            (
-                self.first_range_nonces > 0,
-                "first_range_nonces must not be zero",
-            ),
+            (!self.range_span_min.is_zero(), "range_span_min must not be zero"),
+            (self.range_span_min <= self.range_span, "range_span must be at least range_span_min"),
+            (self.first_range_nonces > 0, "first_range_nonces must not be zero"),
             (
                 self.ageing.is_finite() && self.ageing >= 0.0,
                 "ageing must be a number and not negative",
@@ -113,10 +104,7 @@ impl Config {
                 self.hedge_after.is_finite() && self.hedge_after >= 1.0,
                 "hedge_after must be at least 1",
             ),
-            (
-                self.check_nonces_max > 0,
-                "check_nonces_max must not be zero",
-            ),
+            (self.check_nonces_max > 0, "check_nonces_max must not be zero"),
             (
                 !self.save_interval.is_zero() && !self.progress_interval.is_zero(),
                 "intervals must not be zero",

@@ -30,28 +30,17 @@ pub fn codec_samples() -> Vec<Vec<u8>> {
     };
     let problem = Problem::Bitcoin;
     let messages = [
-        Message::Join {
-            speed: None,
-            takes: Takes::Messages,
-        },
-        Message::Join {
-            speed: Some(6e7),
-            takes: Takes::Headers,
-        },
+        Message::Join { speed: None, takes: Takes::Messages },
+        Message::Join { speed: Some(6e7), takes: Takes::Headers },
         request("msg", RequestExtension::None),
         request("msg", client(Problem::Cmu)),
         request(HEADER, client(problem)),
         request(HEADER, RequestExtension::Worker { range: 9, problem }),
         Message::Result { best, range: None },
-        Message::Result {
-            best,
-            range: Some((5, vec![1; 16])),
-        },
+        Message::Result { best, range: Some((5, vec![1; 16])) },
         Message::Progress { done: 1, total: 2 },
         Message::Cancel { range: 7 },
-        Message::Refused {
-            why: "too many".to_owned(),
-        },
+        Message::Refused { why: "too many".to_owned() },
     ];
     let record = |problem, message: &str| JobRecord {
         key: "key".to_owned(),
@@ -63,9 +52,7 @@ pub fn codec_samples() -> Vec<Vec<u8>> {
     };
     let records = [record(Problem::Cmu, "msg"), record(problem, HEADER)];
     let messages = messages.iter().map(Message::encode);
-    messages
-        .chain(records.iter().map(JobRecord::encode))
-        .collect()
+    messages.chain(records.iter().map(JobRecord::encode)).collect()
 }
 
 /// The header of the first block after the genesis block, without its nonce.
@@ -125,10 +112,8 @@ pub fn header(bytes: &[u8]) {
     assert!(u32::try_from(length).is_ok_and(|length| length <= bits >> 24));
     assert_eq!(Target::from_bits(bits), Ok(target));
     let nonces = header.nonce()..=header.nonce().saturating_add(40);
-    let plain = nonces.clone().map(|nonce| Best {
-        hash: puzzle.hash(nonce.into()),
-        nonce: nonce.into(),
-    });
+    let plain =
+        nonces.clone().map(|nonce| Best { hash: puzzle.hash(nonce.into()), nonce: nonce.into() });
     let plain = plain.min();
     for kernel in Kernel::all() {
         assert_eq!(header.minimum(kernel, nonces.clone()), plain, "{kernel}");
@@ -141,11 +126,7 @@ pub fn header_samples() -> Vec<Vec<u8>> {
     let header: Header = HEADER.parse().expect("a header");
     let mut easy = *header.as_bytes();
     easy[72..76].copy_from_slice(&0x207f_ffff_u32.to_le_bytes());
-    vec![
-        HEADER.as_bytes().to_vec(),
-        header.as_bytes().to_vec(),
-        easy.to_vec(),
-    ]
+    vec![HEADER.as_bytes().to_vec(), header.as_bytes().to_vec(), easy.to_vec()]
 }
 
 /// Seed inputs for [`stratum()`]: a handshake and shares, around a timeout and a new block.
@@ -177,15 +158,7 @@ pub fn stratum(bytes: &[u8]) {
     let work = |id: u64| {
         let previous = miner_kernels::double_sha256(&id.to_le_bytes());
         let (coinbase, branch) = ([vec![1], vec![2]], vec![[3; 32]]);
-        Arc::new(Work {
-            id,
-            version: 4,
-            previous,
-            time: 256,
-            bits: 0x207f_ffff,
-            coinbase,
-            branch,
-        })
+        Arc::new(Work { id, version: 4, previous, time: 256, bits: 0x207f_ffff, coinbase, branch })
     };
     let (mut now, mut latest, mut blocks) = (Instant::EPOCH, 0, Vec::new());
     let mut session = Session::new(now, [7; 4], 0.0, work(latest));
@@ -207,11 +180,7 @@ pub fn stratum(bytes: &[u8]) {
                     assert!(!line.contains('\n') && line.starts_with('{'), "{line}");
                 }
                 stratum::Action::Block { work, header, .. } => {
-                    assert!(
-                        header
-                            .target()
-                            .is_ok_and(|target| target.is_met_by(header.hash()))
-                    );
+                    assert!(header.target().is_ok_and(|target| target.is_met_by(header.hash())));
                     assert!(work == latest && !blocks.contains(&header));
                     blocks.push(header);
                 }
@@ -245,19 +214,13 @@ pub fn pool(bytes: &[u8]) {
     let mut checks = Vec::new();
     for step in bytes.chunks_exact(3) {
         let [what, who, how] = [step[0], step[1], step[2]];
-        let (worker, client) = (
-            WorkerId::new(u64::from(who % 4)),
-            ClientId::new(u64::from(who % 4)),
-        );
+        let (worker, client) =
+            (WorkerId::new(u64::from(who % 4)), ClientId::new(u64::from(who % 4)));
         now = now.after(Duration::from_millis(u64::from(how)));
         match what % 8 {
             0 => {
                 let speed = (who > 127).then_some(f64::from(how));
-                let takes = if who > 191 {
-                    Takes::Headers
-                } else {
-                    Takes::Messages
-                };
+                let takes = if who > 191 { Takes::Headers } else { Takes::Messages };
                 let _joined = pool.on_worker_joined(now, worker, speed, takes);
             }
             1 => pool.on_worker_lost(now, worker),
@@ -277,25 +240,16 @@ pub fn pool(bytes: &[u8]) {
         }
         while let Some(action) = pool.poll_action() {
             match action {
-                Action::Assign {
-                    worker,
-                    range,
-                    problem,
-                    message,
-                    nonces,
-                    ..
-                } => given.push(AssignedRange {
-                    worker,
-                    range,
-                    puzzle: crate::submission::puzzle(problem, &message, nonces)
-                        .expect("the pool took it"),
-                    nonces,
-                }),
-                Action::Check {
-                    check,
-                    puzzle,
-                    nonces,
-                } => checks.push((check, puzzle, nonces)),
+                Action::Assign { worker, range, problem, message, nonces, .. } => {
+                    given.push(AssignedRange {
+                        worker,
+                        range,
+                        puzzle: crate::submission::puzzle(problem, &message, nonces)
+                            .expect("the pool took it"),
+                        nonces,
+                    })
+                }
+                Action::Check { check, puzzle, nonces } => checks.push((check, puzzle, nonces)),
                 Action::Save(record) => {
                     let again = JobRecord::decode(&record.encode()).ok();
                     assert_eq!(again.as_ref(), Some(&record));
@@ -320,11 +274,7 @@ struct AssignedRange {
 }
 
 fn submission(who: u8, how: u8) -> Submission {
-    let problem = if how % 5 == 4 {
-        Problem::Bitcoin
-    } else {
-        Problem::Cmu
-    };
+    let problem = if how % 5 == 4 { Problem::Bitcoin } else { Problem::Cmu };
     let message = match problem {
         Problem::Cmu => format!("message {}", how % 3),
         // Some headers are solvable, some are not, and one is invalid.
@@ -347,30 +297,19 @@ fn answer(pool: &mut Pool, now: Instant, given: &mut Vec<AssignedRange>, how: u8
     if given.is_empty() {
         return;
     }
-    let AssignedRange {
-        worker,
-        range,
-        puzzle,
-        nonces,
-    } = given.remove(usize::from(how) % given.len());
+    let AssignedRange { worker, range, puzzle, nonces } =
+        given.remove(usize::from(how) % given.len());
     let all = nonces.first()..=nonces.last();
     let best = puzzle.minimum(Kernel::PORTABLE, all);
     let mut best = best.expect("no range is empty");
     if how % 16 == 1 {
-        best = Best {
-            hash: best.hash ^ 1,
-            ..best
-        };
+        best = Best { hash: best.hash ^ 1, ..best };
     }
     let range = match how % 8 {
         2 => Some(RangeId::new(range.get() ^ 1)),
         3 => None,
         _ => Some(range),
     };
-    let claim = Claim {
-        range,
-        best,
-        minima: Vec::new(),
-    };
+    let claim = Claim { range, best, minima: Vec::new() };
     pool.on_result(now, worker, &claim);
 }

@@ -25,7 +25,4 @@ pub const SPEED_MAX: f64 = 1e15;
 /// The largest stored job record, in bytes.
 pub const RECORD_BYTES_MAX: usize = 1 << 20;
 
-const _: () = assert!(
-    KEY_BYTES_MAX < MESSAGE_BYTES_MAX,
-    "a key is shorter than a message"
-);
+const _: () = assert!(KEY_BYTES_MAX < MESSAGE_BYTES_MAX, "a key is shorter than a message");

@@ -101,21 +101,15 @@ impl RequestExtension {
     fn wire(&self, ext: Ext) -> Option<Ext> {
         match self {
             Self::None => None,
-            Self::Client {
-                key,
-                progress,
-                problem,
-            } => Some(Ext {
+            Self::Client { key, progress, problem } => Some(Ext {
                 key: key.clone(),
                 progress: *progress == Progress::Wanted,
                 header: *problem == Problem::Bitcoin,
                 ..ext
             }),
-            Self::Worker { range, problem } => Some(Ext {
-                range: Some(*range),
-                header: *problem == Problem::Bitcoin,
-                ..ext
-            }),
+            Self::Worker { range, problem } => {
+                Some(Ext { range: Some(*range), header: *problem == Problem::Bitcoin, ..ext })
+            }
         }
     }
 }
@@ -207,11 +201,7 @@ struct Ext {
 
 impl Ext {
     const fn problem(&self) -> Problem {
-        if self.header {
-            Problem::Bitcoin
-        } else {
-            Problem::Cmu
-        }
+        if self.header { Problem::Bitcoin } else { Problem::Cmu }
     }
 }
 
@@ -250,20 +240,12 @@ impl Message {
                 extension: ext.map_or(Ok(RequestExtension::None), request_extension)?,
             }),
             2 => Ok(Self::Result {
-                best: Best {
-                    hash: wire.hash,
-                    nonce: wire.nonce,
-                },
+                best: Best { hash: wire.hash, nonce: wire.nonce },
                 range: ext.map(result_range).transpose()?.flatten(),
             }),
-            3 => Ok(Self::Progress {
-                done: wire.lower,
-                total: wire.upper,
-            }),
+            3 => Ok(Self::Progress { done: wire.lower, total: wire.upper }),
             4 => Ok(Self::Cancel {
-                range: ext
-                    .and_then(|ext| ext.range)
-                    .ok_or(DecodeError::Extension)?,
+                range: ext.and_then(|ext| ext.range).ok_or(DecodeError::Extension)?,
             }),
             5 => Ok(Self::Refused { why: wire.data }),
             other => Err(DecodeError::Type(other)),
@@ -281,10 +263,7 @@ impl Message {
     }
 
     fn wire(&self) -> Wire {
-        let ext = Ext {
-            version: VERSION,
-            ..Ext::default()
-        };
+        let ext = Ext { version: VERSION, ..Ext::default() };
         match self {
             Self::Join { speed, takes } => Wire {
                 ext: speed.filter(|speed| speed.is_finite()).map(|speed| Ext {
@@ -294,12 +273,7 @@ impl Message {
                 }),
                 ..Wire::default()
             },
-            Self::Request {
-                data,
-                lower,
-                upper,
-                extension,
-            } => Wire {
+            Self::Request { data, lower, upper, extension } => Wire {
                 r#type: 1,
                 data: data.clone(),
                 lower: *lower,
@@ -318,25 +292,13 @@ impl Message {
                 }),
                 ..Wire::default()
             },
-            Self::Progress { done, total } => Wire {
-                r#type: 3,
-                lower: *done,
-                upper: *total,
-                ..Wire::default()
-            },
-            Self::Refused { why } => Wire {
-                r#type: 5,
-                data: why.clone(),
-                ..Wire::default()
-            },
-            Self::Cancel { range } => Wire {
-                r#type: 4,
-                ext: Some(Ext {
-                    range: Some(*range),
-                    ..ext
-                }),
-                ..Wire::default()
-            },
+            Self::Progress { done, total } => {
+                Wire { r#type: 3, lower: *done, upper: *total, ..Wire::default() }
+            }
+            Self::Refused { why } => Wire { r#type: 5, data: why.clone(), ..Wire::default() },
+            Self::Cancel { range } => {
+                Wire { r#type: 4, ext: Some(Ext { range: Some(*range), ..ext }), ..Wire::default() }
+            }
         }
     }
 }
@@ -346,23 +308,11 @@ fn request_extension(ext: Ext) -> Result<RequestExtension, DecodeError> {
     if let Some(range) = ext.range {
         return Ok(RequestExtension::Worker { range, problem });
     }
-    if ext
-        .key
-        .as_ref()
-        .is_some_and(|key| key.is_empty() || key.len() > KEY_BYTES_MAX)
-    {
+    if ext.key.as_ref().is_some_and(|key| key.is_empty() || key.len() > KEY_BYTES_MAX) {
         return Err(DecodeError::Extension);
     }
-    let progress = if ext.progress {
-        Progress::Wanted
-    } else {
-        Progress::Unwanted
-    };
-    Ok(RequestExtension::Client {
-        key: ext.key,
-        progress,
-        problem,
-    })
+    let progress = if ext.progress { Progress::Wanted } else { Progress::Unwanted };
+    Ok(RequestExtension::Client { key: ext.key, progress, problem })
 }
 
 fn result_range(ext: Ext) -> Result<Option<(u64, Vec<u64>)>, DecodeError> {

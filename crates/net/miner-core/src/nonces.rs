@@ -69,10 +69,7 @@ impl Nonces {
         }
         let count = u64::try_from(count.max(1)).expect("less than the range has");
         let last = self.first + (count - 1);
-        let front = Self {
-            first: self.first,
-            last,
-        };
+        let front = Self { first: self.first, last };
         (front, Self::new(last + 1, self.last))
     }
 

@@ -242,37 +242,27 @@ impl Pool {
     /// [`SubmitError::Header`] for an invalid header, which no decoded record has.
     pub fn restore(&mut self, now: Instant, record: JobRecord) -> Result<(), SubmitError> {
         let puzzle = puzzle(record.problem, &record.message, record.nonces)?;
-        let owner = Owner::Restored {
-            until: now.after(self.config.retention),
-        };
+        let owner = Owner::Restored { until: now.after(self.config.retention) };
         let mut job = Job::new(now, &record.message, puzzle, record.nonces, owner);
         job.key = Some(record.key);
         let mut rest = record.nonces.first();
         job.todo = NonceSet::default();
         for todo in record.todo {
             job.todo.insert(todo);
-            if let Some(done) = todo
-                .first()
-                .checked_sub(1)
-                .and_then(|last| Nonces::new(rest, last))
+            if let Some(done) = todo.first().checked_sub(1).and_then(|last| Nonces::new(rest, last))
             {
                 job.settled.done.insert(done);
             }
             rest = todo.last().wrapping_add(1);
         }
         // `rest` wraps to 0 if the last part ends at the maximum nonce.
-        let ends_open = job
-            .todo
-            .ranges()
-            .last()
-            .is_none_or(|t| t.last() < record.nonces.last());
+        let ends_open = job.todo.ranges().last().is_none_or(|t| t.last() < record.nonces.last());
         if ends_open && let Some(done) = Nonces::new(rest, record.nonces.last()) {
             job.settled.done.insert(done);
         }
         job.settled.best = record.best;
-        job.answer = record
-            .best
-            .filter(|best| job.todo.is_empty() || job.puzzle.is_solved_by(best.nonce));
+        job.answer =
+            record.best.filter(|best| job.todo.is_empty() || job.puzzle.is_solved_by(best.nonce));
         let id = JobId::new(self.fresh_id());
         self.jobs.insert(id, job);
         self.schedule(now);
@@ -306,10 +296,7 @@ impl Pool {
             return;
         }
         for (id, job) in &mut self.jobs {
-            let held = self
-                .checks
-                .values()
-                .any(|held| held.worker == worker && held.job == *id);
+            let held = self.checks.values().any(|held| held.worker == worker && held.job == *id);
             if !held {
                 job.settle(worker);
             }
@@ -340,18 +327,10 @@ impl Pool {
         submission: Submission,
     ) -> Result<(), SubmitError> {
         let (nonces, puzzle) = submission.prepare()?;
-        let Submission {
-            problem,
-            message,
-            key,
-            progress,
-            ..
-        } = submission;
-        let known = key.as_ref().and_then(|key| {
-            self.jobs
-                .iter_mut()
-                .find(|(_, job)| job.key.as_ref() == Some(key))
-        });
+        let Submission { problem, message, key, progress, .. } = submission;
+        let known = key
+            .as_ref()
+            .and_then(|key| self.jobs.iter_mut().find(|(_, job)| job.key.as_ref() == Some(key)));
         if let Some((id, job)) = known {
             if *job.message != *message || job.nonces != nonces || job.puzzle.problem() != problem {
                 return Err(SubmitError::KeyTaken);
@@ -371,10 +350,7 @@ impl Pool {
             self.schedule(now);
             return Ok(());
         }
-        let of_client = self
-            .jobs
-            .values()
-            .filter(|job| job.is_waited_for_by(client));
+        let of_client = self.jobs.values().filter(|job| job.is_waited_for_by(client));
         if of_client.count() >= self.config.client_jobs_max {
             return Err(SubmitError::Full);
         }
@@ -388,9 +364,8 @@ impl Pool {
         let id = JobId::new(self.fresh_id());
         let mut job = Job::new(now, &message, puzzle, nonces, Owner::Client(client));
         if planted!(self.config, LastNonceSkipped) {
-            job.todo = Nonces::new(nonces.first(), nonces.last().saturating_sub(1))
-                .into_iter()
-                .collect();
+            job.todo =
+                Nonces::new(nonces.first(), nonces.last().saturating_sub(1)).into_iter().collect();
         }
         job.key = key;
         job.progress = progress;
@@ -413,10 +388,7 @@ impl Pool {
                 (job.owner, job.progress) = (Owner::Client(next), progress);
             }
         }
-        let lost = self
-            .jobs
-            .iter()
-            .filter(|(_, job)| job.owner == Owner::Client(client));
+        let lost = self.jobs.iter().filter(|(_, job)| job.owner == Owner::Client(client));
         let lost: Vec<JobId> = lost.map(|(id, _)| *id).collect();
         for id in lost {
             self.take_back(now, id);
@@ -431,10 +403,7 @@ impl Pool {
 
     /// Fires the timers that are due. May be called at any time.
     pub fn on_timeout(&mut self, now: Instant) {
-        let expired = self
-            .jobs
-            .iter()
-            .filter(|(_, job)| job.expires().is_some_and(|at| at <= now));
+        let expired = self.jobs.iter().filter(|(_, job)| job.expires().is_some_and(|at| at <= now));
         let expired: Vec<JobId> = expired.map(|(id, _)| *id).collect();
         for id in expired {
             self.forget(now, id);
@@ -452,10 +421,7 @@ impl Pool {
             let save = job.is_dirty.then(|| job.save_at(&self.config));
             [job.expires(), save, job.next_progress()]
         });
-        let late = self
-            .workers
-            .values()
-            .filter_map(|worker| self.suspect_at(worker));
+        let late = self.workers.values().filter_map(|worker| self.suspect_at(worker));
         jobs.flatten().chain(late).min()
     }
 
@@ -482,10 +448,7 @@ impl Pool {
     /// The number of unanswered jobs.
     #[must_use]
     pub fn unanswered(&self) -> usize {
-        self.jobs
-            .values()
-            .filter(|job| job.answer.is_none())
-            .count()
+        self.jobs.values().filter(|job| job.answer.is_none()).count()
     }
 
     fn fresh_id(&mut self) -> u64 {
@@ -531,11 +494,7 @@ impl Pool {
             if let (true, Owner::Client(client)) = (due, job.owner) {
                 job.progress_at = now.after(self.config.progress_interval);
                 let (done, total) = (job.done(), job.nonces.count());
-                self.actions.push_back(Action::Progress {
-                    client,
-                    done,
-                    total,
-                });
+                self.actions.push_back(Action::Progress { client, done, total });
             }
         }
     }

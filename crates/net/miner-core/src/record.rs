@@ -107,17 +107,12 @@ impl JobRecord {
     }
 
     fn is_consistent(&self) -> bool {
-        let apart = self
-            .todo
-            .windows(2)
-            .all(|pair| pair[0].last() < pair[1].first());
+        let apart = self.todo.windows(2).all(|pair| pair[0].last() < pair[1].first());
         let inside = |part: &Nonces| {
             self.nonces.first() <= part.first() && part.last() <= self.nonces.last()
         };
         let left: u128 = self.todo.iter().map(|part| part.count()).sum();
-        let best_inside = self
-            .best
-            .is_none_or(|best| self.nonces.contains(best.nonce));
+        let best_inside = self.best.is_none_or(|best| self.nonces.contains(best.nonce));
         let is_puzzle = puzzle(self.problem, &self.message, self.nonces).is_ok();
         let any_done = left < self.nonces.count();
         apart

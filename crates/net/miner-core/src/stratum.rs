@@ -163,9 +163,7 @@ impl Session {
         }
         let request = serde_json::from_slice::<Value>(line).unwrap_or_default();
         let Some(method) = request["method"].as_str() else {
-            return self
-                .actions
-                .push_back(Action::Close("a line is not a Stratum request"));
+            return self.actions.push_back(Action::Close("a line is not a Stratum request"));
         };
         let params = &request["params"];
         let result = match method {
@@ -177,19 +175,14 @@ impl Session {
             "mining.extranonce.subscribe" | "mining.suggest_difficulty" => Ok(json!(true)),
             _ => Err((20, "Unknown method")),
         };
-        self.errors = if result.is_ok() {
-            0
-        } else {
-            self.errors.saturating_add(1)
-        };
+        self.errors = if result.is_ok() { 0 } else { self.errors.saturating_add(1) };
         let (result, error) = match result {
             Ok(result) => (result, Value::Null),
             Err((code, message)) => (Value::Null, json!([code, message, null])),
         };
         self.send(&json!({"id": request["id"], "result": result, "error": error}));
         if self.errors >= ERRORS_MAX {
-            self.actions
-                .push_back(Action::Close("too many requests were refused"));
+            self.actions.push_back(Action::Close("too many requests were refused"));
         } else if self.jobs.is_empty() {
             if self.is_subscribed && !self.workers.is_empty() {
                 self.window = (now, 0.0);
@@ -214,9 +207,7 @@ impl Session {
             return;
         }
         if self.jobs.is_empty() {
-            return self
-                .actions
-                .push_back(Action::Close("it did not subscribe and authorize"));
+            return self.actions.push_back(Action::Close("it did not subscribe and authorize"));
         }
         self.notify(now, false);
     }
@@ -229,17 +220,11 @@ impl Session {
     fn subscribe(&mut self) -> Value {
         self.is_subscribed = true;
         let id = hex::encode(self.extranonce);
-        json!([
-            [["mining.set_difficulty", id], ["mining.notify", id]],
-            id,
-            4
-        ])
+        json!([[["mining.set_difficulty", id], ["mining.notify", id]], id, 4])
     }
 
     fn authorize(&mut self, params: &Value) -> Result<Value, Refusal> {
-        let name = params[0]
-            .as_str()
-            .filter(|name| name.len() <= NAME_BYTES_MAX);
+        let name = params[0].as_str().filter(|name| name.len() <= NAME_BYTES_MAX);
         let name = name.ok_or(MALFORMED)?;
         if self.workers.len() >= WORKERS_MAX && !self.workers.contains(name) {
             return Err((24, "Too many workers"));
@@ -250,12 +235,7 @@ impl Session {
 
     fn configure(&mut self, params: &Value) -> Value {
         let mut result = serde_json::Map::new();
-        for extension in params[0]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter_map(Value::as_str)
-        {
+        for extension in params[0].as_array().into_iter().flatten().filter_map(Value::as_str) {
             let is_rolling = extension == "version-rolling";
             result.insert(extension.to_owned(), json!(is_rolling));
             if is_rolling {
@@ -274,20 +254,14 @@ impl Session {
         if !self.is_subscribed {
             return Err((25, "Not subscribed"));
         }
-        let worker = params[0]
-            .as_str()
-            .filter(|name| self.workers.contains(*name));
+        let worker = params[0].as_str().filter(|name| self.workers.contains(*name));
         let worker = worker.ok_or((24, "Unauthorized worker"))?;
         let mut jobs = self.jobs.iter();
-        let job = jobs
-            .find(|job| params[1] == format!("{:x}", job.id))
-            .ok_or((21, "Job not found"))?;
+        let job =
+            jobs.find(|job| params[1] == format!("{:x}", job.id)).ok_or((21, "Job not found"))?;
         let [own, time, nonce] = [2, 3, 4].map(|at| word(&params[at]).ok_or(MALFORMED));
         let (own, time, nonce) = (own?, time?, nonce?);
-        if time
-            .checked_sub(job.time)
-            .is_none_or(|ahead| ahead > TIME_ROLLING_MAX)
-        {
+        if time.checked_sub(job.time).is_none_or(|ahead| ahead > TIME_ROLLING_MAX) {
             return Err((20, "Time out of range"));
         }
         let versions = match params.get(5) {
@@ -316,16 +290,10 @@ impl Session {
             return Err((22, "Duplicate share"));
         }
         self.window.1 += job.difficulty;
-        self.actions.push_back(Action::Share {
-            worker: worker.to_owned(),
-            difficulty: job.difficulty,
-        });
+        self.actions
+            .push_back(Action::Share { worker: worker.to_owned(), difficulty: job.difficulty });
         if is_block {
-            self.actions.push_back(Action::Block {
-                work: job.work.id,
-                header,
-                extranonce,
-            });
+            self.actions.push_back(Action::Block { work: job.work.id, header, extranonce });
         }
         Ok(json!(true))
     }
@@ -387,12 +355,7 @@ impl Session {
         } else if self.jobs.len() == JOBS_MAX {
             self.jobs.pop_front();
         }
-        self.jobs.push_back(Job {
-            id,
-            work,
-            time,
-            difficulty,
-        });
+        self.jobs.push_back(Job { id, work, time, difficulty });
         self.deadline = now.after(JOB_INTERVAL);
     }
 
@@ -407,9 +370,10 @@ impl Work {
     pub fn header(&self, extranonce: [u8; 8], version: u32, time: u32) -> Header {
         let [first, second] = &self.coinbase;
         let coinbase = double_sha256(&[first, &extranonce[..], second].concat());
-        let root = self.branch.iter().fold(coinbase, |left, right| {
-            double_sha256(&[left, *right].concat())
-        });
+        let root = self
+            .branch
+            .iter()
+            .fold(coinbase, |left, right| double_sha256(&[left, *right].concat()));
         let mut bytes = [0; 80];
         bytes[..4].copy_from_slice(&version.to_le_bytes());
         bytes[4..36].copy_from_slice(&self.previous);
@@ -424,10 +388,7 @@ impl Work {
 fn difficulty_of(hash: BlockHash) -> f64 {
     /// Miners round their targets too.
     const TOLERANCE: f64 = 1.0 + 1e-9;
-    let fraction = hash
-        .0
-        .iter()
-        .fold(0.0, |sum, byte| (sum + f64::from(*byte)) / 256.0);
+    let fraction = hash.0.iter().fold(0.0, |sum, byte| (sum + f64::from(*byte)) / 256.0);
     TOLERANCE * 65_535.0 / 281_474_976_710_656.0 / fraction
 }
 

@@ -106,12 +106,7 @@ impl Header {
         nonces: RangeInclusive<u32>,
     ) -> Option<u32> {
         let (first, last) = nonces.into_inner();
-        simd::find_nonce(
-            kernel.instructions(),
-            &PreparedHeader::new(*self, target),
-            first,
-            last,
-        )
+        simd::find_nonce(kernel.instructions(), &PreparedHeader::new(*self, target), first, last)
     }
 
     /// The smallest hash over a range of nonces, both ends included, compared by its first 64 bits
@@ -124,10 +119,7 @@ impl Header {
         // Each hit becomes the new target. About fourteen of a million nonces set a new best.
         while let Some(nonce) = simd::find_nonce(kernel.instructions(), &prepared, first, last) {
             let hash = prepared.hash(nonce).top();
-            best = Some(Best {
-                hash,
-                nonce: nonce.into(),
-            });
+            best = Some(Best { hash, nonce: nonce.into() });
             let (Some(below), Some(next)) = (hash.checked_sub(1), nonce.checked_add(1)) else {
                 break;
             };
@@ -280,12 +272,7 @@ impl PreparedHeader {
         bytes[..rest.len()].copy_from_slice(rest);
         bytes[rest.len()] = 0x80;
         bytes[56..].copy_from_slice(&(8 * HEADER_BYTES as u64).to_be_bytes());
-        let mut prepared = Self {
-            state,
-            block: block(&bytes),
-            limit: 0,
-            target,
-        };
+        let mut prepared = Self { state, block: block(&bytes), limit: 0, target };
         prepared.aim(target);
         prepared
     }
@@ -298,10 +285,7 @@ impl PreparedHeader {
     }
 
     /// The padded block for the second hash, with zeros in place of the digest.
-    #[expect(
-        clippy::unused_self,
-        reason = "a constant of what is ground, like `block`"
-    )]
+    #[expect(clippy::unused_self, reason = "a constant of what is ground, like `block`")]
     pub(crate) const fn second_block(&self) -> Block {
         let mut block = [0; 16];
         block[8] = 0x8000_0000;
@@ -337,14 +321,7 @@ mod tests {
         assert_eq!(text(0x0312_3456), Ok(format!("{}123456", "0".repeat(58))));
         assert_eq!(text(0x0212_3456), Ok(format!("{}1234", "0".repeat(60))));
         assert_eq!(text(0x0112_3456), Ok(format!("{}12", "0".repeat(62))));
-        for bad in [
-            0,
-            0x1d80_0000,
-            0x2312_3456,
-            0x2112_3456,
-            0x0012_3456,
-            0x0100_1234,
-        ] {
+        for bad in [0, 0x1d80_0000, 0x2312_3456, 0x2112_3456, 0x0012_3456, 0x0100_1234] {
             assert_eq!(text(bad), Err(BadTarget(bad)), "{bad:#x}");
         }
         assert_eq!(text(0x2200_00ff), Ok(format!("ff{}", "0".repeat(62))));

@@ -110,11 +110,7 @@ impl Message {
             rest.clear();
         }
         bytes += rest.len() as u64;
-        Self {
-            midstate,
-            rest,
-            bytes,
-        }
+        Self { midstate, rest, bytes }
     }
 
     /// The hash of one nonce by the reference implementation, which verifies claims.
@@ -149,16 +145,8 @@ impl Message {
         let last = upper / RUN as u64;
         loop {
             let high = counter.value;
-            let first = if high == at / RUN as u64 {
-                at % RUN as u64
-            } else {
-                0
-            };
-            let end = if high == last {
-                upper % RUN as u64
-            } else {
-                RUN as u64 - 1
-            };
+            let first = if high == at / RUN as u64 { at % RUN as u64 } else { 0 };
+            let end = if high == last { upper % RUN as u64 } else { RUN as u64 - 1 };
             let run = self.run(&counter, suffix(first), suffix(end));
             best = simd::minimum(kernel.instructions(), &run, best);
             if high == last {
@@ -219,11 +207,7 @@ impl Tail {
         bytes[..rest].copy_from_slice(&message.rest);
         bytes[rest..filled].copy_from_slice(digits);
         let bits = (message.bytes + digits.len() as u64).wrapping_mul(8);
-        let mut tail = Self {
-            bytes,
-            filled,
-            bits,
-        };
+        let mut tail = Self { bytes, filled, bits };
         tail.bytes[filled] = 0x80;
         tail
     }

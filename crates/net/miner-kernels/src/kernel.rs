@@ -46,12 +46,8 @@ pub enum KernelError {
     Unsupported(&'static str),
 }
 
-const ALL: [Instructions; 4] = [
-    Instructions::Portable,
-    Instructions::Avx2,
-    Instructions::Avx512,
-    Instructions::ShaNi,
-];
+const ALL: [Instructions; 4] =
+    [Instructions::Portable, Instructions::Avx2, Instructions::Avx512, Instructions::ShaNi];
 
 impl Kernel {
     /// The portable kernel.
@@ -71,13 +67,8 @@ impl Kernel {
     #[must_use]
     pub fn measure(problem: Problem, duration: Duration) -> Vec<Speed> {
         const ROUNDS: u32 = 5;
-        let mut speeds: Vec<Speed> = Self::all()
-            .into_iter()
-            .map(|kernel| Speed {
-                kernel,
-                per_second: 0.0,
-            })
-            .collect();
+        let mut speeds: Vec<Speed> =
+            Self::all().into_iter().map(|kernel| Speed { kernel, per_second: 0.0 }).collect();
         for _ in 0..ROUNDS {
             for speed in &mut speeds {
                 let found = speed.kernel.speed(problem, duration / ROUNDS);

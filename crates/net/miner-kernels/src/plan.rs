@@ -55,12 +55,6 @@ impl Plan {
         for t in 0..32 {
             keyed[t] = K[t].wrapping_add(if uniform(t) { w[t] } else { 0 });
         }
-        Self {
-            state,
-            early: first_rounds(state, block, FIRST),
-            words: *block,
-            keyed,
-            partial,
-        }
+        Self { state, early: first_rounds(state, block, FIRST), words: *block, keyed, partial }
     }
 }

@@ -104,23 +104,11 @@ const fn round(v: State, keyed: u32) -> State {
     let [a, b, c, d, e, f, g, h] = v;
     let sigma1 = e.rotate_right(6) ^ e.rotate_right(11) ^ e.rotate_right(25);
     let choice = (e & f) ^ (!e & g);
-    let first = h
-        .wrapping_add(sigma1)
-        .wrapping_add(choice)
-        .wrapping_add(keyed);
+    let first = h.wrapping_add(sigma1).wrapping_add(choice).wrapping_add(keyed);
     let sigma0 = a.rotate_right(2) ^ a.rotate_right(13) ^ a.rotate_right(22);
     let majority = (a & b) ^ (a & c) ^ (b & c);
     let second = sigma0.wrapping_add(majority);
-    [
-        first.wrapping_add(second),
-        a,
-        b,
-        c,
-        d.wrapping_add(first),
-        e,
-        f,
-        g,
-    ]
+    [first.wrapping_add(second), a, b, c, d.wrapping_add(first), e, f, g]
 }
 
 /// Runs only the first `count` rounds, at most 16.

@@ -64,10 +64,7 @@ impl Instructions {
 ///
 /// When this CPU lacks the instructions.
 pub(crate) fn minimum(instructions: Instructions, run: &Run, best: Option<Best>) -> Option<Best> {
-    assert!(
-        instructions.are_here(),
-        "a kernel is made only where it can run"
-    );
+    assert!(instructions.are_here(), "a kernel is made only where it can run");
     match instructions {
         Instructions::Portable => portable::minimum(run, best),
         // SAFETY: the CPU has the instructions, as was just checked.
@@ -95,10 +92,7 @@ pub(crate) fn find_nonce(
     first: u32,
     last: u32,
 ) -> Option<u32> {
-    assert!(
-        instructions.are_here(),
-        "a kernel is made only where it can run"
-    );
+    assert!(instructions.are_here(), "a kernel is made only where it can run");
     match instructions {
         Instructions::Portable => portable::find_nonce(prepared, first, last),
         // SAFETY: the CPU has the instructions, as was just checked.

@@ -29,11 +29,7 @@ pub(crate) static SUFFIXES: [Suffixes; 4] = [table(0), table(1), table(2), table
     reason = "digits and halves of words; `From` is not const"
 )]
 const fn table(byte: u32) -> Suffixes {
-    let mut table = Suffixes {
-        here: [0; RUN],
-        next: [0; RUN],
-        both: [0; RUN],
-    };
+    let mut table = Suffixes { here: [0; RUN], next: [0; RUN], both: [0; RUN] };
     let mut at = 0;
     while at < RUN {
         let digits = [at / 100, at / 10 % 10, at % 10];

@@ -85,16 +85,13 @@ impl ScriptKind {
 fn witness_script(address: &str) -> Result<Vec<u8>, AddressError> {
     let (network, digits) = address.rsplit_once('1').ok_or(AddressError::Form)?;
     let value = |digit: u8| BASE_32.iter().position(|known| *known == digit);
-    let values: Option<Vec<u8>> = digits
-        .bytes()
-        .map(|digit| u8::try_from(value(digit)?).ok())
-        .collect();
+    let values: Option<Vec<u8>> =
+        digits.bytes().map(|digit| u8::try_from(value(digit)?).ok()).collect();
     let values = values.ok_or(AddressError::Form)?;
     let data = values.len().checked_sub(CHECK_DIGITS);
     let sum = checksum(network, &values);
-    let (version, program) = values[..data.ok_or(AddressError::Form)?]
-        .split_first()
-        .ok_or(AddressError::Form)?;
+    let (version, program) =
+        values[..data.ok_or(AddressError::Form)?].split_first().ok_or(AddressError::Form)?;
     let expected = if *version == 0 { BECH32 } else { BECH32M };
     if sum != expected {
         return Err(AddressError::Checksum);
@@ -116,13 +113,7 @@ fn witness_script(address: &str) -> Result<Vec<u8>, AddressError> {
 
 /// The Bech32 checksum (`polymod`) of the human-readable part and the data.
 fn checksum(network: &str, values: &[u8]) -> u32 {
-    const GENERATOR: [u32; 5] = [
-        0x3b6a_57b2,
-        0x2650_8e6d,
-        0x1ea1_19fa,
-        0x3d42_33dd,
-        0x2a14_62b3,
-    ];
+    const GENERATOR: [u32; 5] = [0x3b6a_57b2, 0x2650_8e6d, 0x1ea1_19fa, 0x3d42_33dd, 0x2a14_62b3];
     let high = network.bytes().map(|byte| byte >> 5);
     let low = network.bytes().map(|byte| byte & 31);
     let all = high.chain([0]).chain(low).chain(values.iter().copied());
@@ -130,8 +121,7 @@ fn checksum(network: &str, values: &[u8]) -> u32 {
         let shifted = ((sum & 0x1ff_ffff) << 5) ^ u32::from(value);
         let top = sum >> 25;
         let set = GENERATOR.iter().enumerate();
-        set.filter(|(bit, _)| top >> bit & 1 == 1)
-            .fold(shifted, |sum, (_, term)| sum ^ term)
+        set.filter(|(bit, _)| top >> bit & 1 == 1).fold(shifted, |sum, (_, term)| sum ^ term)
     })
 }
 
@@ -198,10 +188,7 @@ mod tests {
             "tb1qrp33g0q5c5txsp9arysrx4k6zdkfs4nce4xj0gdcccefvpysxf3q0sl5k7",
             "1A1zP1eP5QGefi2DMPTfTL5SLmv7DivfNa",
         ] {
-            assert_eq!(
-                ScriptKind::of(&script(address).unwrap()),
-                ScriptKind::Standard
-            );
+            assert_eq!(ScriptKind::of(&script(address).unwrap()), ScriptKind::Standard);
         }
         for (bytes, kind) in [
             (&[7; 20][..], ScriptKind::BareHash),
@@ -236,10 +223,7 @@ mod tests {
                 "0014751e76e8199196d454941c45d1b3a323f1433bd6",
             ),
             ("BC1SW50QGDZ25J", "6002751e"),
-            (
-                "bc1zw508d6qejxtdg4y5r3zarvaryvaxxpcs",
-                "5210751e76e8199196d454941c45d1b3a323",
-            ),
+            ("bc1zw508d6qejxtdg4y5r3zarvaryvaxxpcs", "5210751e76e8199196d454941c45d1b3a323"),
             (
                 "tb1qqqqqp399et2xygdj5xreqhjjvcmzhxw4aywxecjdzew6hylgvsesrxh6hy",
                 "0020000000c4a5cad46221b2a187905e5266362b99d5e91c6ce24d165dab93e86433",
@@ -253,10 +237,7 @@ mod tests {
                 "512079be667ef9dcbbac55a06295ce870b07029bfcdb2dce28d959f2815b16f81798",
             ),
         ] {
-            assert_eq!(
-                script(address).map(|script| hex(&script)).as_deref(),
-                Ok(expected)
-            );
+            assert_eq!(script(address).map(|script| hex(&script)).as_deref(), Ok(expected));
         }
     }
 
@@ -303,14 +284,8 @@ mod tests {
         let known = "a914e9c3dd0c07aac76179ebc76a6c78d4d67c6c160a87";
         assert_eq!(hex(&script_hash), known);
         let error = |address| script(address).unwrap_err();
-        assert_eq!(
-            error("1A1zP1eP5QGefi2DMPTfTL5SLmv7DivfNb"),
-            AddressError::Checksum
-        );
-        assert_eq!(
-            error("11A1zP1eP5QGefi2DMPTfTL5SLmv7DivfNa"),
-            AddressError::Form
-        );
+        assert_eq!(error("1A1zP1eP5QGefi2DMPTfTL5SLmv7DivfNb"), AddressError::Checksum);
+        assert_eq!(error("11A1zP1eP5QGefi2DMPTfTL5SLmv7DivfNa"), AddressError::Form);
         assert_eq!(error("hello"), AddressError::Form);
     }
 }

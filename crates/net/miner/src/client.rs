@@ -166,10 +166,7 @@ async fn ask_again(
     connected: &mut Option<lsp::Client>,
 ) -> Result<Outcome, AskError> {
     let puzzle = job.puzzle()?;
-    let timeout = job
-        .key
-        .as_ref()
-        .map_or(Duration::ZERO, |_| job.reconnect_for);
+    let timeout = job.key.as_ref().map_or(Duration::ZERO, |_| job.reconnect_for);
     let mut retry = Retry::new(timeout);
     let mut was_lost = false;
     loop {

@@ -60,10 +60,7 @@ pub(crate) fn request_bytes(problem: Problem, message: &str) -> usize {
         data: message.to_owned(),
         lower: u64::MAX,
         upper: u64::MAX,
-        extension: RequestExtension::Worker {
-            range: u64::MAX,
-            problem,
-        },
+        extension: RequestExtension::Worker { range: u64::MAX, problem },
     };
     longest.encode().len()
 }

@@ -22,11 +22,7 @@ pub(crate) struct Retry {
 
 impl Retry {
     pub(crate) const fn new(timeout: Duration) -> Self {
-        Self {
-            timeout,
-            lost: None,
-            backoff: Backoff::new(PAUSE_MIN, PAUSE_MAX),
-        }
+        Self { timeout, lost: None, backoff: Backoff::new(PAUSE_MIN, PAUSE_MAX) }
     }
 
     /// Records the loss of a connection that lasted for `lasted`. One that the server closes

@@ -46,12 +46,7 @@ pub(crate) struct Saver {
 
 impl Saver {
     pub(crate) fn new(store: Option<Store>) -> Self {
-        Self {
-            store,
-            waiting: Batch::new(),
-            writing: JoinSet::new(),
-            in_flight: BTreeSet::new(),
-        }
+        Self { store, waiting: Batch::new(), writing: JoinSet::new(), in_flight: BTreeSet::new() }
     }
 
     /// Restores the saved jobs into the pool.

@@ -99,9 +99,7 @@ impl Server {
             roles: BTreeMap::new(),
             saver,
             checks: JoinSet::new(),
-            kernel: config
-                .kernel
-                .unwrap_or_else(|| Kernel::fastest(Problem::Cmu)),
+            kernel: config.kernel.unwrap_or_else(|| Kernel::fastest(Problem::Cmu)),
             start: Clock::now(),
             scrapes: mpsc::channel(SCRAPES_MAX),
         })
@@ -132,10 +130,7 @@ impl Server {
         tokio::pin!(shutdown);
         loop {
             self.obey().await;
-            let wake = self
-                .pool
-                .poll_timeout()
-                .map(|at| self.start + at.since(Instant::EPOCH));
+            let wake = self.pool.poll_timeout().map(|at| self.start + at.since(Instant::EPOCH));
             let sleep = async {
                 match wake {
                     Some(wake) => tokio::time::sleep_until(wake.into()).await,
@@ -208,15 +203,7 @@ impl Server {
                 };
                 self.pool.on_result(now, WorkerId::new(conn.get()), &claim);
             }
-            (
-                Message::Request {
-                    data,
-                    lower,
-                    upper,
-                    extension,
-                },
-                None | Some(Role::Client),
-            ) => {
+            (Message::Request { data, lower, upper, extension }, None | Some(Role::Client)) => {
                 let taken = self.on_request(conn, data, (lower, upper), extension);
                 if let Err(why) = taken {
                     self.turn_away(conn, why).await;
@@ -244,11 +231,7 @@ impl Server {
         extension: RequestExtension,
     ) -> Result<(), String> {
         let (key, progress, problem) = match extension {
-            RequestExtension::Client {
-                key,
-                progress,
-                problem,
-            } => (key, progress, problem),
+            RequestExtension::Client { key, progress, problem } => (key, progress, problem),
             RequestExtension::None | RequestExtension::Worker { .. } => Default::default(),
         };
         if let Some(over) = request_bytes(problem, &message).checked_sub(PAYLOAD_BYTES_MAX)
@@ -258,14 +241,7 @@ impl Server {
         }
         info!(client = %conn, ?problem, lower, upper, key, "job submitted");
         let client = ClientId::new(conn.get());
-        let submission = Submission {
-            problem,
-            message,
-            lower,
-            upper,
-            key,
-            progress,
-        };
+        let submission = Submission { problem, message, lower, upper, key, progress };
         let taken = self.pool.submit(self.now(), client, submission);
         taken.map_err(|error| error.to_string())?;
         self.roles.insert(conn, Role::Client);
@@ -317,14 +293,7 @@ impl Server {
     async fn obey(&mut self) {
         while let Some(action) = self.pool.poll_action() {
             match action {
-                Action::Assign {
-                    worker,
-                    range,
-                    extended,
-                    problem,
-                    message,
-                    nonces,
-                } => {
+                Action::Assign { worker, range, extended, problem, message, nonces } => {
                     let ends = (nonces.first(), nonces.last());
                     let range = range.get();
                     let extension = if extended {
@@ -351,25 +320,16 @@ impl Server {
                     let result = Message::Result { best, range: None };
                     self.send(ConnId::new(client.get()), result.encode()).await;
                 }
-                Action::Progress {
-                    client,
-                    done,
-                    total,
-                } => {
+                Action::Progress { client, done, total } => {
                     let small = |count| u64::try_from(count).unwrap_or(u64::MAX);
                     let (done, total) = (small(done), small(total));
                     let progress = Message::Progress { done, total }.encode();
                     self.send(ConnId::new(client.get()), progress).await;
                 }
-                Action::Check {
-                    check,
-                    puzzle,
-                    nonces,
-                } => {
+                Action::Check { check, puzzle, nonces } => {
                     let kernel = self.kernel;
                     let all = nonces.first()..=nonces.last();
-                    self.checks
-                        .spawn_blocking(move || (check, puzzle.minimum(kernel, all)));
+                    self.checks.spawn_blocking(move || (check, puzzle.minimum(kernel, all)));
                 }
                 Action::Save(record) => self.saver.save(&record),
                 Action::Forget { key } => self.saver.forget(&key),
@@ -402,11 +362,6 @@ impl Server {
 }
 
 fn request(message: &str, (lower, upper): (u64, u64), extension: RequestExtension) -> Vec<u8> {
-    let request = Message::Request {
-        data: message.to_owned(),
-        lower,
-        upper,
-        extension,
-    };
+    let request = Message::Request { data: message.to_owned(), lower, upper, extension };
     request.encode()
 }

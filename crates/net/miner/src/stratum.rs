@@ -78,12 +78,7 @@ async fn serve_miner(stream: TcpStream, peer: SocketAddr, mut config: Config) ->
     let now = || Instant::EPOCH.after(start.elapsed());
     let first = Arc::clone(&config.templates.borrow_and_update());
     let extranonce = config.extranonce.to_be_bytes();
-    let mut session = Session::new(
-        now(),
-        extranonce,
-        config.difficulty,
-        Arc::new(first.work(0)),
-    );
+    let mut session = Session::new(now(), extranonce, config.difficulty, Arc::new(first.work(0)));
     // The templates that the session's jobs can refer to, by work ID.
     let (mut templates, mut latest) = (VecDeque::from([(0, first)]), 0);
     let (mut stream, mut line) = (BufReader::new(stream), Vec::new());
@@ -116,11 +111,7 @@ async fn serve_miner(stream: TcpStream, peer: SocketAddr, mut config: Config) ->
                 Action::Share { worker, difficulty } => {
                     info!(%peer, worker, difficulty, "share accepted");
                 }
-                Action::Block {
-                    work,
-                    header,
-                    extranonce,
-                } => {
+                Action::Block { work, header, extranonce } => {
                     let found = templates.iter().find(|(id, _)| *id == work);
                     let (_, template) =
                         found.expect("a session forgets work before its shell does");

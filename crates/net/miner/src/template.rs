@@ -267,10 +267,7 @@ impl Template {
             previous: self.previous,
             time: self.time,
             bits: self.bits,
-            coinbase: [
-                zeros[..at].to_vec(),
-                zeros[at + size_of::<u64>()..].to_vec(),
-            ],
+            coinbase: [zeros[..at].to_vec(), zeros[at + size_of::<u64>()..].to_vec()],
             branch: self.branch.clone(),
         }
     }
@@ -278,11 +275,7 @@ impl Template {
     /// Serializes the block of a solved header. `submitblock` takes it in hexadecimal.
     #[must_use]
     pub fn block(&self, header: Header, extra_nonce: u64) -> Vec<u8> {
-        let form = if self.has_witnesses {
-            Form::WithWitness
-        } else {
-            Form::Bare
-        };
+        let form = if self.has_witnesses { Form::WithWitness } else { Form::Bare };
         let mut block = header.as_bytes().to_vec();
         push_count(&mut block, self.transactions.len() as u64 + 1);
         block.extend(self.coinbase(extra_nonce, form));
@@ -369,9 +362,7 @@ fn branch(mut leaves: Vec<[u8; 32]>) -> Vec<[u8; 32]> {
     while !leaves.is_empty() {
         branch.push(leaves.remove(0));
         let pairs = leaves.chunks(2);
-        leaves = pairs
-            .map(|pair| parent(&pair[0], pair.last().unwrap_or(&pair[0])))
-            .collect();
+        leaves = pairs.map(|pair| parent(&pair[0], pair.last().unwrap_or(&pair[0]))).collect();
     }
     branch
 }
@@ -440,9 +431,7 @@ mod tests {
         ];
         let [coinbase, others @ ..] = ids.map(|id| hash(id).unwrap());
         let branch = branch(others.to_vec());
-        let root = branch
-            .iter()
-            .fold(coinbase, |root, beside| parent(&root, beside));
+        let root = branch.iter().fold(coinbase, |root, beside| parent(&root, beside));
         let known = "f3e94742aca4b5ef85488dc37c06c3282295ffec960994b2c0d5ac2a25a95766";
         assert_eq!(root, hash(known).unwrap());
     }
@@ -476,11 +465,7 @@ mod tests {
         let template = template(1, &more);
         assert_eq!(template.outputs[1], (0, unhex(known).unwrap()));
         let block = template.block(template.header(0), 0);
-        assert_eq!(
-            block[80..87],
-            [1, 2, 0, 0, 0, 0, 1],
-            "one transaction, with a witness"
-        );
+        assert_eq!(block[80..87], [1, 2, 0, 0, 0, 0, 1], "one transaction, with a witness");
     }
 
     #[test]

@@ -163,10 +163,7 @@ async fn work(
     let (hashers, mut found) =
         Hashers::start(kernel, config.threads).map_err(WorkerError::Thread)?;
     info!(server = %config.server, %kernel, threads = config.threads, speed, "joined");
-    let join = Message::Join {
-        speed: Some(speed),
-        takes: Takes::Headers,
-    };
+    let join = Message::Join { speed: Some(speed), takes: Takes::Headers };
     let mut sent = client.write(Bytes::from(join.encode())).await;
     while sent.is_ok() {
         tokio::select! {
@@ -203,12 +200,7 @@ fn choose(config: &WorkerConfig) -> (Kernel, f64) {
 
 fn on_message(hashers: &Hashers, message: Result<Message, DecodeError>) {
     match message {
-        Ok(Message::Request {
-            data,
-            lower,
-            upper,
-            extension,
-        }) => {
+        Ok(Message::Request { data, lower, upper, extension }) => {
             let (id, problem) = match extension {
                 RequestExtension::Worker { range, problem } => (Some(range), problem),
                 RequestExtension::None | RequestExtension::Client { .. } => (None, Problem::Cmu),

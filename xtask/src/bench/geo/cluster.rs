@@ -17,13 +17,8 @@ use crate::bench::systems::clean;
 use crate::sh;
 
 /// The nodes' machines, in the order of their ids.
-const NAMESPACES: [&str; 5] = [
-    "kontiki-geo-1",
-    "kontiki-geo-2",
-    "kontiki-geo-3",
-    "kontiki-geo-4",
-    "kontiki-geo-5",
-];
+const NAMESPACES: [&str; 5] =
+    ["kontiki-geo-1", "kontiki-geo-2", "kontiki-geo-3", "kontiki-geo-4", "kontiki-geo-5"];
 /// How many of them are in the first region.
 const NEAR: usize = 3;
 /// The node that must lead, and the resulting round trip to the nearest majority in milliseconds.
@@ -60,12 +55,8 @@ impl Regions {
         command.args(["--region", &format!("near={near}")]);
         command.args(["--region", &format!("far={}", NAMESPACES[3])]);
         command.args(["--region", &format!("farther={}", NAMESPACES[4])]);
-        for trip in [
-            "near:near=200us",
-            "near:far=30ms",
-            "near:farther=100ms",
-            "far:farther=100ms",
-        ] {
+        for trip in ["near:near=200us", "near:far=30ms", "near:farther=100ms", "far:farther=100ms"]
+        {
             command.args(["--round-trip", trip]);
         }
         command.args(["--queue", "16MB"]);
@@ -101,14 +92,8 @@ impl<'a> Cluster<'a> {
         let data = bench::directory()?.join("data-geo");
         clean(&data)?;
         fs::create_dir_all(&data)?;
-        let mut cluster = Self {
-            kontiki,
-            loader,
-            data,
-            policy,
-            nodes: Vec::new(),
-            _regions: regions,
-        };
+        let mut cluster =
+            Self { kontiki, loader, data, policy, nodes: Vec::new(), _regions: regions };
         for id in 1..=NAMESPACES.len() {
             let node = cluster.serve(id)?;
             cluster.nodes.push(node);
@@ -127,9 +112,8 @@ impl<'a> Cluster<'a> {
     }
 
     fn serve(&self, id: usize) -> Result<Server> {
-        let peers: Vec<String> = (1..=NAMESPACES.len())
-            .map(|id| format!("{id}={}", address(id)))
-            .collect();
+        let peers: Vec<String> =
+            (1..=NAMESPACES.len()).map(|id| format!("{id}={}", address(id))).collect();
         let mut command = on(id, self.kontiki);
         command
             .args(["serve", "--node-id", &id.to_string()])
@@ -144,10 +128,7 @@ impl<'a> Cluster<'a> {
 
     fn set_policy(&self) -> Result<()> {
         let mut command = self.client(1, &["cluster", "lease", "set", self.policy.name()]);
-        if matches!(
-            self.policy,
-            Policy::WaitOut | Policy::Log | Policy::Everywhere
-        ) {
+        if matches!(self.policy, Policy::WaitOut | Policy::Log | Policy::Everywhere) {
             command.args(["--length", "2s"]);
         }
         run(&mut command).map(drop)
@@ -163,9 +144,7 @@ impl<'a> Cluster<'a> {
 
     fn status(&self) -> Result<Value> {
         // Ignore the exit code: it reports health, and the JSON is printed either way.
-        let output = self
-            .client(1, &["status", "--json", "--timeout", "2"])
-            .output()?;
+        let output = self.client(1, &["status", "--json", "--timeout", "2"]).output()?;
         Ok(serde_json::from_slice(&output.stdout)?)
     }
 
@@ -183,16 +162,11 @@ impl<'a> Cluster<'a> {
                     _ => node["id"] == wanted,
                 };
                 let nodes = status["nodes"].as_array().into_iter().flatten();
-                return Ok(nodes
-                    .filter(needs_lease)
-                    .all(|node| node["has_lease"] == true));
+                return Ok(nodes.filter(needs_lease).all(|node| node["has_lease"] == true));
             }
             if leader > 0 {
                 // A refusal shows in the next status.
-                drop(
-                    self.client(1, &["member", "transfer", &wanted.to_string()])
-                        .output()?,
-                );
+                drop(self.client(1, &["member", "transfer", &wanted.to_string()]).output()?);
             }
             Ok(false)
         })
@@ -252,9 +226,12 @@ impl<'a> Cluster<'a> {
         let mut programs = Vec::new();
         for (id, _) in readers::NODES {
             let mut command = on(id, self.loader);
-            command
-                .args(["single", "--endpoints", "127.0.0.1:6379", "--keys", KEYS])
-                .args(["--seconds", seconds, "--rate", &readers::READS.to_string()]);
+            command.args(["single", "--endpoints", "127.0.0.1:6379", "--keys", KEYS]).args([
+                "--seconds",
+                seconds,
+                "--rate",
+                &readers::READS.to_string(),
+            ]);
             programs.push(Program::start(&mut command)?);
         }
         let mut regions = Vec::new();
@@ -305,10 +282,7 @@ impl<'a> Cluster<'a> {
         let of = |at: usize| {
             ["p50_us", "p99_us"].map(|field| number(&reads, &format!("/{at}/{field}")) / 1_000.0)
         };
-        Ok(Single {
-            kontiki: of(0),
-            redis: redis.map(|_server| of(1)),
-        })
+        Ok(Single { kontiki: of(0), redis: redis.map(|_server| of(1)) })
     }
 
     /// Writes a second of clients that do one operation after the other, mostly reads.
@@ -320,10 +294,7 @@ impl<'a> Cluster<'a> {
             &["--clients", &clients, "--connections", "4", "--keys", KEYS],
             &["--reads", "90", "--warmup", "1", "--seconds", seconds],
         ];
-        Ok(number(
-            &self.load(leader, &words.concat())?,
-            "/writes/per_second",
-        ))
+        Ok(number(&self.load(leader, &words.concat())?, "/writes/per_second"))
     }
 
     /// Measures several failovers, and returns the median by the first acknowledged write: election
@@ -352,10 +323,7 @@ impl<'a> Cluster<'a> {
         let pid = self.nodes[0].pids()[0].to_string();
         let words = ["failover", "--endpoints", &all.join(","), "--pid", &pid];
         let seen = self.load(1, &[&words[..], &["--keys", KEYS]].concat())?;
-        if seen["leader"]
-            .as_u64()
-            .is_none_or(|next| next >= NEAR as u64)
-        {
+        if seen["leader"].as_u64().is_none_or(|next| next >= NEAR as u64) {
             eprintln!("  the next leader was in another region; again");
             return Ok(None);
         }
@@ -393,9 +361,7 @@ fn address(id: usize) -> String {
 /// A program on the machine of a node.
 fn on(id: usize, program: &Path) -> Command {
     let mut command = Command::new("ip");
-    command
-        .args(["netns", "exec", NAMESPACES[id - 1]])
-        .arg(program);
+    command.args(["netns", "exec", NAMESPACES[id - 1]]).arg(program);
     command
 }
 
@@ -413,8 +379,5 @@ fn run(command: &mut Command) -> Result<String> {
 }
 
 fn number(value: &Value, pointer: &str) -> f64 {
-    value
-        .pointer(pointer)
-        .and_then(Value::as_f64)
-        .unwrap_or(0.0)
+    value.pointer(pointer).and_then(Value::as_f64).unwrap_or(0.0)
 }

@@ -52,12 +52,7 @@ pub(super) fn table(args: &BenchArgs, everywhere: &Measured, log: &Measured) -> 
     for result in [log, everywhere] {
         let cell = |it: &Region| format!("{:.2} / {:.2}", it.read_p50_ms, it.read_p99_ms);
         let cells: Vec<String> = result.regions.iter().map(cell).collect();
-        writeln!(
-            method,
-            "| `{}` | {} |",
-            result.policy.name(),
-            cells.join(" | ")
-        )?;
+        writeln!(method, "| `{}` | {} |", result.policy.name(), cells.join(" | "))?;
     }
     method
         .push_str("\n![Reads at followers, and the cost to writes](../images/geo-everywhere.svg)");
@@ -100,23 +95,13 @@ fn draw(results: [&Measured; 2], images: &Path) -> Result<()> {
     };
     let writes = |title, of: fn(&Place) -> f64| {
         panel(title, "round trip to a majority, ms", &|it| {
-            it.places
-                .iter()
-                .map(|it| (it.round_trip_ms, of(it)))
-                .collect()
+            it.places.iter().map(|it| (it.round_trip_ms, of(it))).collect()
         })
     };
     let panels = [
-        panel(
-            "Reads at a follower, p99",
-            "round trip to the leader, ms",
-            &|it| {
-                it.regions
-                    .iter()
-                    .map(|it| (it.round_trip_ms, it.read_p99_ms))
-                    .collect()
-            },
-        ),
+        panel("Reads at a follower, p99", "round trip to the leader, ms", &|it| {
+            it.regions.iter().map(|it| (it.round_trip_ms, it.read_p99_ms)).collect()
+        }),
         writes("Writes, median", |it| it.write_p50_ms),
         writes("Writes, p99", |it| it.write_p99_ms),
     ];

@@ -113,11 +113,7 @@ pub(super) fn bounded(
     met: impl Fn(f64) -> bool,
 ) -> Row {
     let row = Row::at_most(what, pair, "`off`", unit);
-    Row {
-        aim: aim.to_owned(),
-        met: row.kontiki.map(met),
-        ..row
-    }
+    Row { aim: aim.to_owned(), met: row.kontiki.map(met), ..row }
 }
 
 /// One client's reads, under every policy.
@@ -162,12 +158,7 @@ fn matrix(what: &str, results: &[Measured]) -> String {
                 let (median, p99) = of(place);
                 format!("{median:.1} / {p99:.1}")
             };
-            result
-                .places
-                .iter()
-                .map(cell)
-                .collect::<Vec<_>>()
-                .join(" | ")
+            result.places.iter().map(cell).collect::<Vec<_>>().join(" | ")
         };
         writeln!(
             text,

@@ -212,11 +212,7 @@ impl Bench {
             let sample = (self.tools).redis_benchmark(&server.pids(), self.port, &load)?;
             self.note(system, Figure::Rate(command, is_durable), sample.per_second);
             self.note(system, Figure::Cpu(command, is_durable), sample.cpu_us);
-            self.note(
-                system,
-                Figure::P99(command, is_durable),
-                sample.p99_us / 1e3,
-            );
+            self.note(system, Figure::P99(command, is_durable), sample.p99_us / 1e3);
         }
         if with_memory {
             self.note_memory(system, Figure::MemoryAfterLoad, &server);

@@ -40,10 +40,7 @@ impl Aim {
 
 pub(super) fn table(args: &BenchArgs, results: &Results) -> Table {
     let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
-    let pipelines = [
-        ("client", Load::GrpcPipeline),
-        ("connection", Load::GrpcSharedPipeline),
-    ];
+    let pipelines = [("client", Load::GrpcPipeline), ("connection", Load::GrpcSharedPipeline)];
     let pipelines = pipelines.map(|(per, load)| Aim {
         what: format!("gRPC put, a `Pipeline` stream per {per}"),
         ours: (Kontiki3, load),
@@ -83,11 +80,7 @@ mod tests {
         };
         let sample = |per_second| Sample {
             per_second,
-            split: CpuSplit {
-                client: 2.0,
-                kernel: 3.0,
-                user: 10.0,
-            },
+            split: CpuSplit { client: 2.0, kernel: 3.0, user: 10.0 },
             ..Sample::default()
         };
         let mut results = Results::default();

@@ -108,9 +108,9 @@ impl Work {
             Self::Hgetall => fill(port, "HSET hash", REPLY_ELEMENTS / 2, |nth| {
                 format!("field:{nth} value:{nth}")
             })?,
-            Self::Zrange => fill(port, "ZADD ranking", STORED_ELEMENTS, |nth| {
-                format!("{nth} member:{nth}")
-            })?,
+            Self::Zrange => {
+                fill(port, "ZADD ranking", STORED_ELEMENTS, |nth| format!("{nth} member:{nth}"))?
+            }
             Self::Script => line = line.replace("{sha}", &ask(port, &["SCRIPT", "LOAD", SCRIPT])?),
             _ => {}
         }
@@ -128,14 +128,7 @@ const fn scaled(requests: u64, quick: bool) -> u64 {
 }
 
 const fn load(pipeline: u32, requests: u64) -> RedisLoad {
-    RedisLoad {
-        command: "",
-        clients: CLIENTS,
-        pipeline,
-        requests,
-        keys: NAMES,
-        value_bytes: 3,
-    }
+    RedisLoad { command: "", clients: CLIENTS, pipeline, requests, keys: NAMES, value_bytes: 3 }
 }
 
 /// Creates a collection of `count` elements with one command.
@@ -166,10 +159,7 @@ pub(super) fn table(args: &BenchArgs, results: &Results) -> Table {
         let (name, both) = (format!("CPU time: {what}"), (cpu(system), cpu(Valkey)));
         costs.push(Row::at_most(&name, both, "Valkey", "us/op").reported());
         let pairs = [pair("", system, Valkey, load, Some(aim))];
-        rows.extend(results.speeds(&pairs).map(|row| Row {
-            what: what.clone(),
-            ..row
-        }));
+        rows.extend(results.speeds(&pairs).map(|row| Row { what: what.clone(), ..row }));
     }
     rows.append(&mut costs);
     rows.retain(Row::has_figures);

@@ -17,13 +17,8 @@ use crate::bench::systems::System::{Etcd3, Kontiki3};
 use crate::bench::systems::{Programs, Running};
 
 /// What this table needs.
-pub(super) const ROWS: [Rows; 5] = [
-    Rows::Transactions,
-    Rows::Locks,
-    Rows::Sessions,
-    Rows::Watch,
-    Rows::Backup,
-];
+pub(super) const ROWS: [Rows; 5] =
+    [Rows::Transactions, Rows::Locks, Rows::Sessions, Rows::Watch, Rows::Backup];
 
 const SPEEDS: [Pair; 3] = [
     pair(
@@ -39,13 +34,7 @@ const SPEEDS: [Pair; 3] = [
         peer: (Etcd3, Transaction),
         aim: Some(5.0),
     },
-    pair(
-        "lock acquire and release, one client",
-        Kontiki3,
-        Etcd3,
-        Lock,
-        Some(3.0),
-    ),
+    pair("lock acquire and release, one client", Kontiki3, Etcd3, Lock, Some(3.0)),
 ];
 
 /// Writes a second that a watch has to keep up with; its lag is measured at half of that.
@@ -156,10 +145,7 @@ impl Promises {
             ..Row::default()
         });
         let p99 = |of: fn(&Backups) -> &Value| {
-            let values = self
-                .backups
-                .iter()
-                .filter_map(|it| of(it)["p99_us"].as_f64());
+            let values = self.backups.iter().filter_map(|it| of(it)["p99_us"].as_f64());
             median(values.map(|us| us / 1000.0).collect())
         };
         let writes = (p99(|it| &it.with), p99(|it| &it.without));
@@ -212,11 +198,7 @@ fn back_up(programs: &Programs, running: &Running, seconds: u64) -> Result<Backu
     }
     let megabytes = KEYS as f64 * f64::from(KEY_BYTES + VALUE_BYTES) / 1e6;
     let time = median(times).context("there was a backup")?;
-    Ok(Backups {
-        megabytes_per_second: megabytes / time,
-        without,
-        with,
-    })
+    Ok(Backups { megabytes_per_second: megabytes / time, without, with })
 }
 
 pub(super) fn table(args: &BenchArgs, results: &Results) -> Table {

@@ -120,12 +120,7 @@ impl Case {
     fn all() -> Vec<Self> {
         let mut cases = Vec::new();
         let mut add = |what, system, load, aim| {
-            cases.push(Self {
-                what,
-                system,
-                load,
-                aim,
-            });
+            cases.push(Self { what, system, load, aim });
         };
         for (test, aims) in MATRIX {
             for ((column, system, route), aim) in COLUMNS.into_iter().zip(aims) {
@@ -249,11 +244,7 @@ mod tests {
         }
         let headlines = HEADLINES.into_iter().map(|(_, headline)| headline);
         for (system, load) in headlines.filter(|it| it.1.rows() == Rows::Resp) {
-            assert!(
-                cases
-                    .iter()
-                    .any(|it| (it.system, it.load) == (system, load))
-            );
+            assert!(cases.iter().any(|it| (it.system, it.load) == (system, load)));
         }
     }
 

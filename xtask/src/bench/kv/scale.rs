@@ -67,22 +67,13 @@ pub(super) fn run(programs: &Programs, systems: &[System], args: &BenchArgs) -> 
         memory(&small, "the largest of 3 nodes", largest, Valkey, 1.6),
         memory(&small, "all 3 nodes", all, Etcd3, 1.0),
         memory(&large, "1 node", at_large(|it| it.total), Valkey, 1.1),
-        restart(
-            &large,
-            "1 node, after a shutdown",
-            at_large(|it| it.stopped),
-        )
-        .with_at_most(2.0),
+        restart(&large, "1 node, after a shutdown", at_large(|it| it.stopped)).with_at_most(2.0),
         restart(&large, "1 node, after a crash", at_large(|it| it.crashed)),
         restart(&large, UNDER_LOAD, (short.crashed, None)),
         restart(&of_long, "1 node, after a shutdown", (long.stopped, None)).with_at_most(2.0),
         restart(&of_long, UNDER_LOAD, (long.crashed, None)),
-        restart(
-            &small,
-            "3 nodes, after a crash",
-            (three.crashed, valkey.crashed),
-        )
-        .with_at_most(5.0),
+        restart(&small, "3 nodes, after a crash", (three.crashed, valkey.crashed))
+            .with_at_most(5.0),
     ];
     rows.retain(|row| row.kontiki.is_some());
     Ok(Table {
@@ -149,18 +140,12 @@ fn restart(programs: &Programs, running: &mut Running, keys: u64) -> Result<f64>
     let began = Instant::now();
     programs.start_again(running)?;
     let port = running.resp_port.context("the system speaks RESP")?;
-    let (key, start) = (
-        format!("key:{:012}", keys - 1),
-        format!("{:016x}", keys - 1),
-    );
+    let (key, start) = (format!("key:{:012}", keys - 1), format!("{:016x}", keys - 1));
     wait_until("the first read", || {
         Ok(ask(port, &["GET", &key]).is_ok_and(|value| value.starts_with(&start)))
     })?;
     let seconds = began.elapsed().as_secs_f64();
     let size = ask(port, &["DBSIZE"])?;
-    ensure!(
-        size == keys.to_string(),
-        "after the restart there are {size} keys, not {keys}"
-    );
+    ensure!(size == keys.to_string(), "after the restart there are {size} keys, not {keys}");
     Ok(seconds)
 }

@@ -28,12 +28,7 @@ pub(super) const fn pair(
     load: Load,
     aim: Option<f64>,
 ) -> Pair {
-    Pair {
-        what,
-        ours: (ours, load),
-        peer: (peer, load),
-        aim,
-    }
+    Pair { what, ours: (ours, load), peer: (peer, load), aim }
 }
 
 impl Results {
@@ -98,16 +93,8 @@ pub(super) fn puts(args: &BenchArgs, results: &Results) -> Table {
     };
     let cases = [
         ("unary calls", GrpcPut, None),
-        (
-            "a `Pipeline` stream per client",
-            GrpcPipeline,
-            Some(PIPELINE_AIM),
-        ),
-        (
-            "a `Pipeline` stream per connection",
-            GrpcSharedPipeline,
-            Some(PIPELINE_AIM),
-        ),
+        ("a `Pipeline` stream per client", GrpcPipeline, Some(PIPELINE_AIM)),
+        ("a `Pipeline` stream per connection", GrpcSharedPipeline, Some(PIPELINE_AIM)),
         ("`Batch` of 100", GrpcBatch, None),
     ];
     let rows = cases.into_iter().map(row);

@@ -138,18 +138,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let text = fs::read_to_string(text(dir.path(), 100_000).unwrap()).unwrap();
         assert!((100_000..100_300).contains(&text.len()));
-        let lines = text
-            .lines()
-            .all(|line| (4..=16).contains(&line.split(' ').count()));
+        let lines = text.lines().all(|line| (4..=16).contains(&line.split(' ').count()));
         assert!(lines && text.ends_with('\n'));
         let records = fs::read(records(dir.path(), 50).unwrap()).unwrap();
         assert_eq!(records.len(), 5_000);
         let key = |record: &[u8]| record[..10].iter().all(|byte| (b'!'..=b'~').contains(byte));
-        assert!(
-            records
-                .chunks(100)
-                .all(|record| key(record) && record[99] == b'\n')
-        );
+        assert!(records.chunks(100).all(|record| key(record) && record[99] == b'\n'));
         assert_ne!(records[..10], records[100..110]);
     }
 }

@@ -88,11 +88,7 @@ pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
         eprintln!("skip: the Python package needs `kontiki mr run`");
         return Ok(Vec::new());
     };
-    let bytes = if bench.args.quick {
-        6_300_000
-    } else {
-        63_000_000
-    };
+    let bytes = if bench.args.quick { 6_300_000 } else { 63_000_000 };
     let (input, package) = (&data::text(&bench.dir, bytes)?, &sh::root().join("python"));
     let directory = |name: &str| format!("functions-{name}");
     let mut systems = Vec::new();

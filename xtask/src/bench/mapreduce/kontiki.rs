@@ -27,13 +27,7 @@ pub(super) fn build() -> Result<Runner> {
     let target = sh::root().join("target");
     let shown = target.display().to_string();
     let words = ["build", "--quiet", "--release", "--package"];
-    let what = [
-        "mapreduce-data",
-        "--example",
-        "local",
-        "--target-dir",
-        &shown,
-    ];
+    let what = ["mapreduce-data", "--example", "local", "--target-dir", &shown];
     sh::run_cargo(&[&words[..], &what].concat(), &[])?;
     Ok(Runner::Threads(target.join("release/examples/local")))
 }

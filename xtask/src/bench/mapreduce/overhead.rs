@@ -47,25 +47,12 @@ pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
         timed(&mut job.command(&bench.kontiki))
     };
     let systems = vec![
-        System {
-            name: "many tasks",
-            pace: Pace::EveryRound,
-            run: Box::new(|| job(&many)),
-        },
-        System {
-            name: "one task",
-            pace: Pace::EveryRound,
-            run: Box::new(|| job(&one)),
-        },
+        System { name: "many tasks", pace: Pace::EveryRound, run: Box::new(|| job(&many)) },
+        System { name: "one task", pace: Pace::EveryRound, run: Box::new(|| job(&one)) },
     ];
     let medians = rounds("empty tasks", bench.args.rounds, systems)?;
-    let (many, one) = (
-        median_of(&medians, "many tasks"),
-        median_of(&medians, "one task"),
-    );
-    let each = many
-        .zip(one)
-        .map(|(many, one)| (many - one) / f64::from(FILES - 1) * 1e3);
+    let (many, one) = (median_of(&medians, "many tasks"), median_of(&medians, "one task"));
+    let each = many.zip(one).map(|(many, one)| (many - one) / f64::from(FILES - 1) * 1e3);
     let mut rows = vec![
         Row {
             what: "overhead of an empty map task".to_owned(),
@@ -102,27 +89,16 @@ fn sort(bench: &Bench<'_>, name: &str, workers: u32, fault: Fault) -> Result<f64
     let Runner::Processes(kontiki) = &bench.kontiki else {
         bail!("there are no processes");
     };
-    let count = if bench.args.quick {
-        1_000_000
-    } else {
-        10_000_000
-    };
+    let count = if bench.args.quick { 1_000_000 } else { 10_000_000 };
     let input = data::records(&bench.dir, count)?;
     let output = bench.fresh(name)?;
     let mut command = Command::new(kontiki);
     command.args(["mr", "run", "sort", "--slots", "1", "--reduces", "8"]);
     command.args(["--memory", "256 MiB", "--split-size", "32 MiB"]);
     command.args(["--workers", &workers.to_string()]);
-    command
-        .arg("--input")
-        .arg(&input)
-        .arg("--output")
-        .arg(&output);
+    command.arg("--input").arg(&input).arg("--output").arg(&output);
     let started = Instant::now();
-    let mut child = command
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()?;
+    let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
     match fault {
         Fault::None => {}
         Fault::Kill(pause) => {
@@ -152,8 +128,7 @@ fn sort(bench: &Bench<'_>, name: &str, workers: u32, fault: Fault) -> Result<f64
 /// Sends a signal; false if the process is gone.
 fn signal(process: u32, name: &str) -> Result<bool> {
     let mut kill = Command::new("kill");
-    kill.args([name, &process.to_string()])
-        .stderr(Stdio::null());
+    kill.args([name, &process.to_string()]).stderr(Stdio::null());
     Ok(kill.status()?.success())
 }
 
@@ -161,15 +136,9 @@ fn signal(process: u32, name: &str) -> Result<bool> {
 fn same_output(bench: &Bench<'_>, one: &str, other: &str) -> Result<()> {
     let (one, other) = (bench.dir.join(one), bench.dir.join(other));
     let (first, second) = (outputs(&one, "mr-out-")?, outputs(&other, "mr-out-")?);
-    ensure!(
-        !first.is_empty() && first.len() == second.len(),
-        "files are missing"
-    );
+    ensure!(!first.is_empty() && first.len() == second.len(), "files are missing");
     for (first, second) in first.iter().zip(&second) {
-        ensure!(
-            fs::read(first)? == fs::read(second)?,
-            "the injected fault changed the output"
-        );
+        ensure!(fs::read(first)? == fs::read(second)?, "the injected fault changed the output");
     }
     Ok(())
 }
@@ -229,10 +198,7 @@ fn worker_of(parent: u32) -> Option<u32> {
             |name: &str| fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap_or_default();
         let stat = read("stat");
         // The process name may contain spaces; the later fields do not.
-        let found = stat
-            .rsplit(") ")
-            .next()
-            .and_then(|rest| rest.split(' ').nth(1)?.parse().ok());
+        let found = stat.rsplit(") ").next().and_then(|rest| rest.split(' ').nth(1)?.parse().ok());
         found == Some(parent) && read("cmdline").split('\0').any(|word| word == "worker")
     })
 }

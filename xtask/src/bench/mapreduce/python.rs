@@ -35,20 +35,11 @@ pub(crate) fn with(packages: &[(&str, &str)]) -> Result<Option<PathBuf>> {
 
 /// Runs a script that prints a number as its last line, such as its own seconds.
 pub(crate) fn number(python: &Path, script: &str, args: &[&Path]) -> Result<f64> {
-    let output = Command::new(python)
-        .arg("-c")
-        .arg(script)
-        .args(args)
-        .output()?;
+    let output = Command::new(python).arg("-c").arg(script).args(args).output()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let seconds = text
-        .lines()
-        .last()
-        .and_then(|line| line.trim().parse().ok());
-    seconds
-        .filter(|_| output.status.success())
-        .with_context(|| {
-            let errors = String::from_utf8_lossy(&output.stderr).into_owned();
-            format!("{}: {text}{errors}", output.status)
-        })
+    let seconds = text.lines().last().and_then(|line| line.trim().parse().ok());
+    seconds.filter(|_| output.status.success()).with_context(|| {
+        let errors = String::from_utf8_lossy(&output.stderr).into_owned();
+        format!("{}: {text}{errors}", output.status)
+    })
 }

@@ -34,11 +34,7 @@ print(time.time() - started)
 ";
 
 pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
-    let count = if bench.args.quick {
-        1_000_000
-    } else {
-        10_000_000
-    };
+    let count = if bench.args.quick { 1_000_000 } else { 10_000_000 };
     let input = data::records(&bench.dir, count)?;
     let gnu_output = bench.dir.join("sort-gnu.txt");
     let mut systems = vec![System {
@@ -52,8 +48,7 @@ pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
             pace: Pace::EveryRound,
             run: Box::new(|| {
                 let mut sort = Command::new("sort");
-                sort.env("LC_ALL", "C")
-                    .args(["--parallel=2", "-S", "512M", "-T"]);
+                sort.env("LC_ALL", "C").args(["--parallel=2", "-S", "512M", "-T"]);
                 sort.arg(&bench.dir).arg("-o").arg(&gnu_output).arg(&input);
                 timed(&mut sort)
             }),
@@ -77,12 +72,7 @@ pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
     compare(bench, &measured)?;
     let bytes = count * data::RECORD_BYTES;
     let what = format!("total-order sort, {} MB", bytes / 1_000_000);
-    Ok(rate_rows(
-        &what,
-        bytes,
-        &medians,
-        &[("GNU sort", 1.0), ("Spark", 5.0)],
-    ))
+    Ok(rate_rows(&what, bytes, &medians, &[("GNU sort", 1.0), ("Spark", 5.0)]))
 }
 
 /// Kontiki's sort, with its earlier output removed.
@@ -103,17 +93,11 @@ fn compare(bench: &Bench<'_>, measured: &[&str]) -> Result<()> {
     let ours = outputs(&bench.dir.join("sort-Kontiki"), "mr-out-")?;
     if measured.contains(&"GNU sort") {
         let theirs = [bench.dir.join("sort-gnu.txt")];
-        ensure!(
-            same(&ours, &theirs)?,
-            "GNU sort's output differs from Kontiki's"
-        );
+        ensure!(same(&ours, &theirs)?, "GNU sort's output differs from Kontiki's");
     }
     if measured.contains(&"Spark") {
         let theirs = outputs(&bench.dir.join("sort-Spark"), "part-")?;
-        ensure!(
-            same(&ours, &theirs)?,
-            "Spark's output differs from Kontiki's"
-        );
+        ensure!(same(&ours, &theirs)?, "Spark's output differs from Kontiki's");
     }
     Ok(())
 }

@@ -37,20 +37,14 @@ pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
         eprintln!("skip: no python3: no streaming scripts");
         return Ok(Vec::new());
     }
-    let bytes = if bench.args.quick {
-        6_300_000
-    } else {
-        63_000_000
-    };
+    let bytes = if bench.args.quick { 6_300_000 } else { 63_000_000 };
     let input = data::text(&bench.dir, bytes)?;
     let (map, reduce) = (bench.dir.join("map.py"), bench.dir.join("reduce.py"));
     fs::write(&map, MAP)?;
     fs::write(&reduce, REDUCE)?;
     let shown = |path: &std::path::Path| path.display().to_string();
-    let (map, reduce) = (
-        format!("python3 '{}'", shown(&map)),
-        format!("python3 '{}'", shown(&reduce)),
-    );
+    let (map, reduce) =
+        (format!("python3 '{}'", shown(&map)), format!("python3 '{}'", shown(&reduce)));
     let pipeline_output = bench.dir.join("streaming-pipeline.txt");
     let pipeline = format!(
         "cat '{}' | {map} | LC_ALL=C sort | {reduce} > '{}'",
@@ -90,15 +84,7 @@ pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
     let theirs = fs::read_to_string(&pipeline_output)?;
     let mut theirs: Vec<&str> = theirs.lines().collect();
     theirs.sort_unstable();
-    ensure!(
-        ours == theirs,
-        "the pipeline counts other words than Kontiki"
-    );
+    ensure!(ours == theirs, "the pipeline counts other words than Kontiki");
     let what = format!("Python scripts, {} MB", bytes / 1_000_000);
-    Ok(rate_rows(
-        &what,
-        bytes,
-        &medians,
-        &[("shell pipeline", 1.0)],
-    ))
+    Ok(rate_rows(&what, bytes, &medians, &[("shell pipeline", 1.0)]))
 }

@@ -102,26 +102,16 @@ pub(super) const GROUPBYS: [Query; 2] = [
         name: "groupby, 5,000 groups",
         job: What::Builtin(
             "groupby",
-            &[
-                "by=country,product",
-                "agg=count,sum(price),mean(quantity),max(price)",
-                "output=csv",
-            ],
+            &["by=country,product", "agg=count,sum(price),mean(quantity),max(price)", "output=csv"],
         ),
         sql: "select country, product, count(*), sum(price), avg(quantity), max(price) \
               from {sales} group by country, product",
-        checked: [
-            "6",
-            "c0, c1, c2, round(c3::double * 100), round(c4::double * c2::double), c5",
-        ],
+        checked: ["6", "c0, c1, c2, round(c3::double * 100), round(c4::double * c2::double), c5"],
         has_spark: true,
     },
     Query {
         name: "groupby, a million groups",
-        job: What::Builtin(
-            "groupby",
-            &["by=customer", "agg=count,sum(price)", "output=csv"],
-        ),
+        job: What::Builtin("groupby", &["by=customer", "agg=count,sum(price)", "output=csv"]),
         sql: "select customer, count(*), sum(price) from {sales} group by customer",
         checked: ["3", "c0, c1, round(c2::double * 100)"],
         has_spark: false,
@@ -150,11 +140,7 @@ fn rows(bench: &Bench<'_>, queries: &[Query]) -> Result<Vec<Row>> {
         eprintln!("skip: DuckDB generates the tables");
         return Ok(Vec::new());
     };
-    let count = if bench.args.quick {
-        1_600_000
-    } else {
-        16_000_000
-    };
+    let count = if bench.args.quick { 1_600_000 } else { 16_000_000 };
     let [sales, customers] = generate(bench, &python, count)?;
     let bytes = sales.with_extension("csv").metadata()?.len();
     let mut rows = Vec::new();

@@ -52,18 +52,11 @@ print(time.time() - started)
 ";
 
 /// A peer's package, and the script that counts words with it.
-const PEERS: [(&str, &str, &str); 3] = [
-    ("DuckDB", "duckdb", DUCKDB),
-    ("Polars", "polars", POLARS),
-    ("Spark", "pyspark", SPARK),
-];
+const PEERS: [(&str, &str, &str); 3] =
+    [("DuckDB", "duckdb", DUCKDB), ("Polars", "polars", POLARS), ("Spark", "pyspark", SPARK)];
 
 pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
-    let bytes = if bench.args.quick {
-        63_000_000
-    } else {
-        630_000_000
-    };
+    let bytes = if bench.args.quick { 63_000_000 } else { 630_000_000 };
     let input = data::text(&bench.dir, bytes)?;
     let output = |name: &str| bench.dir.join(format!("words-{name}"));
     let mut systems = vec![System {
@@ -102,19 +95,12 @@ pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
     for name in measured {
         let path = output(name);
         let files = if path.is_dir() {
-            let part = if name == "Kontiki" {
-                "mr-out-"
-            } else {
-                "part-"
-            };
+            let part = if name == "Kontiki" { "mr-out-" } else { "part-" };
             outputs(&path, part)?
         } else {
             vec![path]
         };
-        ensure!(
-            counts(&files)? == ours,
-            "{name} counts other words than Kontiki"
-        );
+        ensure!(counts(&files)? == ours, "{name} counts other words than Kontiki");
     }
     let what = format!("word count, {} MB", bytes / 1_000_000);
     let aims = [("DuckDB", 1.5), ("Polars", 1.5), ("Spark", 10.0)];
@@ -132,8 +118,5 @@ fn counts(files: &[PathBuf]) -> Result<Vec<String>> {
 }
 
 fn lines_of(file: &Path) -> Result<Vec<String>> {
-    Ok(fs::read_to_string(file)?
-        .lines()
-        .map(str::to_owned)
-        .collect())
+    Ok(fs::read_to_string(file)?.lines().map(str::to_owned).collect())
 }

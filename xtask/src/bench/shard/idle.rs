@@ -75,8 +75,9 @@ fn restart(programs: &Programs, running: &mut Running) -> Result<f64> {
     let began = Instant::now();
     programs.start_again(running)?;
     let port = running.resp_port.context("Kontiki speaks RESP")?;
-    wait_until("a read of all groups", || {
-        Ok(ask(port, &["DBSIZE"]).is_ok_and(|size| size == "0"))
-    })?;
+    wait_until(
+        "a read of all groups",
+        || Ok(ask(port, &["DBSIZE"]).is_ok_and(|size| size == "0")),
+    )?;
     Ok(began.elapsed().as_secs_f64())
 }

@@ -64,11 +64,7 @@ fn draw(runs: &[Simulated], dry: bool) -> Result<()> {
     ];
     let charts = [
         chart("Throughput", "per second", &rates),
-        chart(
-            "Rebalancing after adding a group",
-            "seconds",
-            &[line("", |it| it.rebalance)],
-        ),
+        chart("Rebalancing after adding a group", "seconds", &[line("", |it| it.rebalance)]),
     ];
     plot::draw("growth", &charts, &plot::images(dry)?.join("groups.svg"))
 }
@@ -76,14 +72,7 @@ fn draw(runs: &[Simulated], dry: bool) -> Result<()> {
 fn simulate(groups: u64) -> Result<Simulated> {
     let built_by_cargo = || {
         let mut command = Command::new(sh::cargo());
-        command.args([
-            "run",
-            "--quiet",
-            "--release",
-            "--package",
-            "shard-sim",
-            "--",
-        ]);
+        command.args(["run", "--quiet", "--release", "--package", "shard-sim", "--"]);
         command
     };
     let output = prebuilt("shard-sim")
@@ -92,10 +81,7 @@ fn simulate(groups: u64) -> Result<Simulated> {
         .current_dir(sh::root())
         .output()?;
     let error = String::from_utf8_lossy(&output.stderr);
-    ensure!(
-        output.status.success(),
-        "{groups} simulated groups: {error}"
-    );
+    ensure!(output.status.success(), "{groups} simulated groups: {error}");
     let simulated = serde_json::from_slice(&output.stdout)?;
     eprintln!("  {simulated:?}");
     Ok(simulated)

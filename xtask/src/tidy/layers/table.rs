@@ -4,71 +4,35 @@ use super::{Layer, TESTKIT};
 
 pub(super) const LAYERS: &[Layer] = &[
     // Foundations: pure.
-    Layer {
-        name: "stdx",
-        uses: "bytes",
-        tests_use: "",
-    },
-    Layer {
-        name: "sim",
-        uses: "bytes stdx",
-        tests_use: "expect-test",
-    },
+    Layer { name: "stdx", uses: "bytes", tests_use: "" },
+    Layer { name: "sim", uses: "bytes stdx", tests_use: "expect-test" },
     // For tests only; see `TESTKIT`.
-    Layer {
-        name: TESTKIT,
-        uses: "tempfile tokio",
-        tests_use: "",
-    },
+    Layer { name: TESTKIT, uses: "tempfile tokio", tests_use: "" },
     // Cores: pure. No clock, no socket, no file, no thread, no runtime.
-    Layer {
-        name: "raft",
-        uses: "bytes crc32c stdx thiserror",
-        tests_use: "expect-test sim",
-    },
+    Layer { name: "raft", uses: "bytes crc32c stdx thiserror", tests_use: "expect-test sim" },
     Layer {
         // For `lab` alone: no server may link planted bugs.
         name: "raft-planted",
         uses: "bytes crc32c stdx thiserror",
         tests_use: "",
     },
-    Layer {
-        name: "resp",
-        uses: "bytes thiserror",
-        tests_use: "expect-test stdx",
-    },
-    Layer {
-        name: "rdb",
-        uses: "crc thiserror",
-        tests_use: "",
-    },
+    Layer { name: "resp", uses: "bytes thiserror", tests_use: "expect-test stdx" },
+    Layer { name: "rdb", uses: "crc thiserror", tests_use: "" },
     Layer {
         name: "kv-core",
         uses: "bytes libm lz4_flex rdb resp smallvec stdx thiserror xxhash-rust",
         // Itself, with the feature that plants bugs.
         tests_use: "expect-test kv-core sim",
     },
-    Layer {
-        name: "group-core",
-        uses: "bytes kv-core raft stdx thiserror",
-        tests_use: "",
-    },
+    Layer { name: "group-core", uses: "bytes kv-core raft stdx thiserror", tests_use: "" },
     Layer {
         name: "accounts",
         // Password hashing is pure computation; `kv-core` has the key patterns.
         uses: "argon2 base64 hex kv-core thiserror unicode-normalization",
         tests_use: "stdx",
     },
-    Layer {
-        name: "shard-core",
-        uses: "bytes futures-util kv-core stdx thiserror",
-        tests_use: "",
-    },
-    Layer {
-        name: "push-core",
-        uses: "bytes kv-core stdx",
-        tests_use: "",
-    },
+    Layer { name: "shard-core", uses: "bytes futures-util kv-core stdx thiserror", tests_use: "" },
+    Layer { name: "push-core", uses: "bytes kv-core stdx", tests_use: "" },
     Layer {
         name: "shard-sim",
         uses: "bytes futures-util group-core kv-core push-core shard-core sim stdx",
@@ -93,11 +57,7 @@ pub(super) const LAYERS: &[Layer] = &[
         uses: "base64 bytes chacha20 chacha20poly1305 serde serde_json snow stdx thiserror",
         tests_use: "expect-test lsp-sim sim",
     },
-    Layer {
-        name: "lsp-sim",
-        uses: "base64 bytes lsp-core serde_json sim stdx",
-        tests_use: "",
-    },
+    Layer { name: "lsp-sim", uses: "base64 bytes lsp-core serde_json sim stdx", tests_use: "" },
     Layer {
         name: "mapreduce-core",
         // Journal records have named fields, so that they are human-readable.
@@ -115,11 +75,7 @@ pub(super) const LAYERS: &[Layer] = &[
         uses: "bytes crc32c foldhash stdx thiserror",
         tests_use: "",
     },
-    Layer {
-        name: "geo-redis",
-        uses: "accounts bytes geo-core kv-core resp",
-        tests_use: "stdx",
-    },
+    Layer { name: "geo-redis", uses: "accounts bytes geo-core kv-core resp", tests_use: "stdx" },
     Layer {
         name: "mud-core",
         // Worlds are TOML and stored state is JSON: both are human-readable.
@@ -127,11 +83,7 @@ pub(super) const LAYERS: &[Layer] = &[
         tests_use: "expect-test",
     },
     // Pure as well, with SIMD intrinsics.
-    Layer {
-        name: "kmeans-kernels",
-        uses: "",
-        tests_use: "stdx",
-    },
+    Layer { name: "kmeans-kernels", uses: "", tests_use: "stdx" },
     Layer {
         // Pure, but for measuring the kernels' speed with a clock.
         name: "miner-kernels",
@@ -159,16 +111,8 @@ pub(super) const LAYERS: &[Layer] = &[
             thiserror tokio tokio-rustls tokio-stream tonic tower tracing",
         tests_use: "rcgen tempfile",
     },
-    Layer {
-        name: "grpc-macros",
-        uses: "quote syn",
-        tests_use: "",
-    },
-    Layer {
-        name: "exposition",
-        uses: "",
-        tests_use: "",
-    },
+    Layer { name: "grpc-macros", uses: "quote syn", tests_use: "" },
+    Layer { name: "exposition", uses: "", tests_use: "" },
     Layer {
         name: "monitor",
         uses: "axum exposition form_urlencoded listen parking_lot serde_json tokio tonic tracing",
@@ -179,11 +123,7 @@ pub(super) const LAYERS: &[Layer] = &[
         uses: "accounts listen metrics parking_lot ring rustix thiserror tokio tracing",
         tests_use: "tokio",
     },
-    Layer {
-        name: "files",
-        uses: "tracing",
-        tests_use: "tempfile",
-    },
+    Layer { name: "files", uses: "tracing", tests_use: "tempfile" },
     Layer {
         name: "io-formats",
         // Input may be in legacy code pages (encoding_rs, chardetng) or compressed.
@@ -366,11 +306,7 @@ pub(super) const LAYERS: &[Layer] = &[
             tokio tracing",
         tests_use: "tempfile",
     },
-    Layer {
-        name: "allocator",
-        uses: "mimalloc",
-        tests_use: "",
-    },
+    Layer { name: "allocator", uses: "mimalloc", tests_use: "" },
     // The command lines.
     Layer {
         name: "cli-base",
@@ -430,11 +366,7 @@ pub(super) const LAYERS: &[Layer] = &[
             rustix serde serde_json stdx tokio tokio-stream tokio-tungstenite tonic tracing",
         tests_use: "",
     },
-    Layer {
-        name: "kontiki-db",
-        uses: "allocator kv-cli",
-        tests_use: "",
-    },
+    Layer { name: "kontiki-db", uses: "allocator kv-cli", tests_use: "" },
     Layer {
         name: "cli",
         uses: "allocator anyhow clap cli-base geo-cli kmeans-cli kv-cli lab listen lsp lsp-cli \

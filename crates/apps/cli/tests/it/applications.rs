@@ -4,10 +4,7 @@
 
 use std::process::Command;
 
-const HARNESS: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../../../xtask/src/compat/harness.py"
-);
+const HARNESS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../xtask/src/compat/harness.py");
 
 /// The harness fails unless every acknowledged job has run.
 fn run(application: &str, modules: &[&str], options: &[&str]) {

@@ -120,10 +120,7 @@ async fn a_backup_during_writes_shows_one_moment_and_is_restored_whole() {
     let client = client_of((0..3).map(|at| new.grpc(at)));
     let mut after = all(&client).await;
     let pairs = after.split_off(&b"pair:"[..]);
-    assert!(
-        after == before,
-        "keys that were not written meanwhile differ"
-    );
+    assert!(after == before, "keys that were not written meanwhile differ");
     assert!(!pairs.is_empty());
     for (key, (value, ..)) in &pairs {
         let mut other = key.clone();
@@ -134,18 +131,12 @@ async fn a_backup_during_writes_shows_one_moment_and_is_restored_whole() {
     // The remaining TTL is preserved.
     let connection = redis::Client::open(new.resp_url(0)).unwrap();
     let mut connection = connection.get_connection().unwrap();
-    let left: u64 = redis::cmd("TTL")
-        .arg("key:0")
-        .query(&mut connection)
-        .unwrap();
+    let left: u64 = redis::cmd("TTL").arg("key:0").query(&mut connection).unwrap();
     assert!((900..=1_000).contains(&left), "{left}");
     // A non-empty cluster is left untouched.
     let (_, errors) = kontiki(&new, &["restore", &file], 2);
     assert!(errors.contains("the cluster holds"), "{errors}");
-    assert!(
-        errors.contains("hint: restore into a new cluster"),
-        "{errors}"
-    );
+    assert!(errors.contains("hint: restore into a new cluster"), "{errors}");
     // The followers have the same data, even after a restart.
     new.settle().await;
     new.stop();
@@ -240,25 +231,15 @@ async fn a_restore_that_is_interrupted_leaves_an_empty_cluster() {
         let args = ["restore", &file, "--endpoint", &cluster.endpoints()].map(str::to_owned);
         let mut restore = Process::start(&args, &directory.path().join("restore.log"));
         wait_for_keys(&cluster, 0, 5).await;
-        assert!(
-            all(&client).await.is_empty(),
-            "no partial restore is visible"
-        );
-        let refused = redis::cmd("SET")
-            .arg("key")
-            .arg("value")
-            .exec(&mut connection);
+        assert!(all(&client).await.is_empty(), "no partial restore is visible");
+        let refused = redis::cmd("SET").arg("key").arg("value").exec(&mut connection);
         let refused = refused.unwrap_err().to_string();
         assert!(refused.contains("being restored"), "{refused}");
         restore.signal(signal);
         restore.wait();
         assert!(all(&client).await.is_empty());
         if signal == Signal::INT {
-            redis::cmd("SET")
-                .arg("key")
-                .arg("value")
-                .exec(&mut connection)
-                .unwrap();
+            redis::cmd("SET").arg("key").arg("value").exec(&mut connection).unwrap();
             redis::cmd("DEL").arg("key").exec(&mut connection).unwrap();
         }
     }
@@ -268,10 +249,7 @@ async fn a_restore_that_is_interrupted_leaves_an_empty_cluster() {
     assert_eq!(restored.len(), expected.len());
     for ((key, (value, version, _)), (_, old)) in restored.iter().zip(&expected) {
         assert_eq!(*value, old.0);
-        assert!(
-            *version > old.1,
-            "{key:?}: the cluster had this version before"
-        );
+        assert!(*version > old.1, "{key:?}: the cluster had this version before");
     }
 }
 
@@ -283,9 +261,7 @@ fn log(directory: &Path) -> String {
 async fn large(client: &Client, mib: u64) {
     let mut prng = stdx::Prng::from_seed(mib);
     for number in 0..mib * 4 {
-        let value: Vec<u8> = (0..32 << 10)
-            .flat_map(|_| prng.next_u64().to_le_bytes())
-            .collect();
+        let value: Vec<u8> = (0..32 << 10).flat_map(|_| prng.next_u64().to_le_bytes()).collect();
         let put = client.put(format!("large:{number}"), value, Expiry::Never);
         put.await.committed().unwrap();
     }
@@ -319,19 +295,10 @@ fn bad_places_and_bad_backups_are_refused_with_what_to_do() {
     refused(&["backup", &there], &["exists", "hint: ", "--force"]);
     kontiki(&cluster, &["backup", "--force", &there], 0);
     let folder = directory.path().display().to_string();
-    refused(
-        &["backup", &folder],
-        &["is a directory", "name a file in it"],
-    );
-    refused(
-        &["backup", "ftp://host/x"],
-        &["ftp:// is not a supported", "s3://"],
-    );
+    refused(&["backup", &folder], &["is a directory", "name a file in it"]);
+    refused(&["backup", "ftp://host/x"], &["ftp:// is not a supported", "s3://"]);
     refused(&["backup", "s3://bucket"], &["names no object"]);
-    refused(
-        &["backup", "/no/such/x"],
-        &["cannot write /no/such/x", "make the directory"],
-    );
+    refused(&["backup", "/no/such/x"], &["cannot write /no/such/x", "make the directory"]);
     refused(&["backup", "/proc/x"], &["cannot write /proc/x", "hint: "]);
 
     let write = |name: &str, bytes: &[u8]| {
@@ -345,14 +312,8 @@ fn bad_places_and_bad_backups_are_refused_with_what_to_do() {
     let newer = [b"kontiki backup 9\n", &good[17..]].concat();
     for (file, expected) in [
         (write("damaged", &damaged), "the backup is damaged at byte "),
-        (
-            write("cut", &good[..middle]),
-            "the backup is truncated: it ends at byte ",
-        ),
-        (
-            write("foreign", b"PK\x03\x04 and more of that"),
-            "this is not a backup",
-        ),
+        (write("cut", &good[..middle]), "the backup is truncated: it ends at byte "),
+        (write("foreign", b"PK\x03\x04 and more of that"), "this is not a backup"),
         (write("newer", &newer), "format 9"),
         (path(directory.path(), "nowhere"), "cannot read"),
         (folder, "is a directory"),
@@ -364,9 +325,7 @@ fn bad_places_and_bad_backups_are_refused_with_what_to_do() {
     kontiki(&cluster, &["put", "key", "value"], 0);
     wait_until("nothing is left beside the backups", || {
         let names = fs::read_dir(directory.path()).unwrap();
-        !names
-            .flatten()
-            .any(|name| name.path().extension().is_some_and(|it| it == "part"))
+        !names.flatten().any(|name| name.path().extension().is_some_and(|it| it == "part"))
     });
 }
 
@@ -375,11 +334,7 @@ fn a_backup_can_be_read_by_people_and_programs() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(&directory.path().join("node"), 1);
     kontiki(&cluster, &["put", "plain", "value"], 0);
-    kontiki(
-        &cluster,
-        &["put", "plain", "value of some length, which is cut"],
-        0,
-    );
+    kontiki(&cluster, &["put", "plain", "value of some length, which is cut"], 0);
     kontiki(&cluster, &["put", "ends", "soon", "--expire", "500"], 0);
     let endpoints = cluster.endpoints();
     let output = run(&["backup", "-", "--endpoint", &endpoints]);
@@ -393,15 +348,9 @@ fn a_backup_can_be_read_by_people_and_programs() {
         "{out}"
     );
     assert!(out.contains("\"ends\" version 1, until 20"), "{out}");
-    let (out, _) = said(
-        &run(&["backup", "dump", "--json", "--full", &file]),
-        &["json"],
-        0,
-    );
-    let lines: Vec<serde_json::Value> = out
-        .lines()
-        .map(|line| serde_json::from_str(line).unwrap())
-        .collect();
+    let (out, _) = said(&run(&["backup", "dump", "--json", "--full", &file]), &["json"], 0);
+    let lines: Vec<serde_json::Value> =
+        out.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(lines[0]["revision"].as_u64().unwrap() > 3);
     let plain = lines.iter().find(|line| line["key"] == "plain").unwrap();
     assert_eq!(plain["version"], 2);
@@ -511,8 +460,6 @@ fn a_record_of_the_largest_size_is_restored_behind_small_ones() {
     let client = redis::Client::open(cluster.resp_url(0)).unwrap();
     let mut lengths = redis::pipe();
     lengths.strlen("{foo}").strlen(key);
-    let lengths: [usize; 2] = lengths
-        .query(&mut client.get_connection().unwrap())
-        .unwrap();
+    let lengths: [usize; 2] = lengths.query(&mut client.get_connection().unwrap()).unwrap();
     assert_eq!(lengths, [60_000, VALUE_BYTES_MAX]);
 }

@@ -24,36 +24,19 @@ fn check_trouble(args: &[&str], parts: &[&str]) {
 #[test]
 fn a_wrong_flag_is_explained() {
     check_trouble(&["up", "--node", "3"], &["--node", "--nodes"]);
-    check_trouble(
-        &["up", "--nodes", "99"],
-        &["error: --nodes 99", "hint: choose 1 to 9"],
-    );
+    check_trouble(&["up", "--nodes", "99"], &["error: --nodes 99", "hint: choose 1 to 9"]);
     check_trouble(&["frobnicate"], &["unrecognized subcommand"]);
-    check_trouble(
-        &["--log-level", "loud=loud=loud", "get", "a"],
-        &["--log-level", "hint: "],
-    );
+    check_trouble(&["--log-level", "loud=loud=loud", "get", "a"], &["--log-level", "hint: "]);
 }
 
 #[test]
 fn a_cluster_that_is_not_there_is_said_so() {
     let endpoint = format!("127.0.0.1:{}", free_ports(1));
     let client = ["--endpoint", &endpoint, "--timeout", "0.5"];
-    for command in [
-        &["get", "a"][..],
-        &["put", "a", "b"],
-        &["list"],
-        &["member", "transfer"],
-    ] {
-        check_trouble(
-            &[command, &client].concat(),
-            &["error: ", "hint: ", "kontiki up"],
-        );
+    for command in [&["get", "a"][..], &["put", "a", "b"], &["list"], &["member", "transfer"]] {
+        check_trouble(&[command, &client].concat(), &["error: ", "hint: ", "kontiki up"]);
     }
-    check_trouble(
-        &["status", "--endpoint", &endpoint],
-        &["no node answers", "kontiki up"],
-    );
+    check_trouble(&["status", "--endpoint", &endpoint], &["no node answers", "kontiki up"]);
     check_trouble(&["get", "a", "--endpoint", "nonsense"], &["host:port"]);
 }
 
@@ -64,29 +47,12 @@ fn a_port_in_use_is_named() {
     let port = free_ports(9);
     let _other = TcpListener::bind(("127.0.0.1", port + 1)).unwrap();
     let ports = [port, port + 3, port + 6].map(|port| port.to_string());
-    let flags = [
-        "--resp-port",
-        &ports[0],
-        "--grpc-port",
-        &ports[1],
-        "--http-port",
-        &ports[2],
-    ];
+    let flags = ["--resp-port", &ports[0], "--grpc-port", &ports[1], "--http-port", &ports[2]];
     let taken = format!("port {} is in use", port + 1);
-    check_trouble(
-        &[&["up", "--data-dir", &data][..], &flags].concat(),
-        &[&taken, "--resp-port"],
-    );
+    check_trouble(&[&["up", "--data-dir", &data][..], &flags].concat(), &[&taken, "--resp-port"]);
 
     let [resp, grpc, http] = [port + 1, port + 3, port + 6].map(|port| format!("127.0.0.1:{port}"));
-    let flags = [
-        "--resp-listen",
-        &resp,
-        "--grpc-listen",
-        &grpc,
-        "--http-listen",
-        &http,
-    ];
+    let flags = ["--resp-listen", &resp, "--grpc-listen", &grpc, "--http-listen", &http];
     let serve = [&["serve", "--data-dir", &data][..], &flags].concat();
     check_trouble(&serve, &["port in use", &resp]);
 }
@@ -98,11 +64,7 @@ fn a_directory_of_something_else_is_left_alone() {
     let data = directory.path().display().to_string();
     let ports = free_ports(9).to_string();
     let output = run(&["up", "--data-dir", &data, "--resp-port", &ports]);
-    assert!(
-        errors(&output).contains("is not empty"),
-        "{}",
-        errors(&output)
-    );
+    assert!(errors(&output).contains("is not empty"), "{}", errors(&output));
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
 }
 
@@ -111,10 +73,7 @@ fn a_node_is_not_started_in_the_directory_of_a_cluster() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("cluster.toml"), "").unwrap();
     let data = directory.path().display().to_string();
-    check_trouble(
-        &["serve", "--data-dir", &data],
-        &["belongs to a cluster", "kontiki up"],
-    );
+    check_trouble(&["serve", "--data-dir", &data], &["belongs to a cluster", "kontiki up"]);
 }
 
 #[test]
@@ -129,10 +88,7 @@ fn an_open_listener_must_be_asked_for() {
         "miner server",
     ] {
         let words = words.split(' ').chain(["0.0.0.0:1"]).collect::<Vec<_>>();
-        check_trouble(
-            &words,
-            &["from other machines", "hint: ", "--insecure-listen"],
-        );
+        check_trouble(&words, &["from other machines", "hint: ", "--insecure-listen"]);
     }
 }
 
@@ -142,24 +98,13 @@ fn a_wrong_configuration_file_is_named_with_its_line() {
     let path = directory.path().join("kontiki.toml");
     fs::write(&path, "node-id = 1\nfrobnicate = true\n").unwrap();
     let path = path.display().to_string();
-    check_trouble(
-        &["serve", "--config", &path],
-        &[&path, "line 2", "frobnicate", "hint: "],
-    );
-    check_trouble(
-        &["serve", "--config", "/nonexistent"],
-        &["cannot read /nonexistent"],
-    );
+    check_trouble(&["serve", "--config", &path], &[&path, "line 2", "frobnicate", "hint: "]);
+    check_trouble(&["serve", "--config", "/nonexistent"], &["cannot read /nonexistent"]);
 }
 
 #[test]
 fn help_and_version_are_answers() {
-    for args in [
-        &["--help"][..],
-        &["up", "--help"],
-        &["serve", "--help"],
-        &["cas", "--help"],
-    ] {
+    for args in [&["--help"][..], &["up", "--help"], &["serve", "--help"], &["cas", "--help"]] {
         let output = run(args);
         assert_eq!(output.status.code(), Some(0), "{args:?}");
         assert!(output.stdout.len() > 200, "{args:?}");
@@ -192,9 +137,7 @@ fn a_client_that_does_not_hang_up_keeps_no_node_from_stopping() {
     let mut cluster = Cluster::start(directory.path(), 1);
     let mut client = TcpStream::connect(cluster.grpc(0)).unwrap();
     let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
-    client
-        .write_all(&[b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &settings[..]].concat())
-        .unwrap();
+    client.write_all(&[b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &settings[..]].concat()).unwrap();
     // The node's SETTINGS frame shows that it accepted the connection as HTTP/2.
     client.read_exact(&mut [0; 9]).unwrap();
     cluster.interrupt_node(0);

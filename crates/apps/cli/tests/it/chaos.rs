@@ -64,22 +64,15 @@ async fn every_answer_can_be_explained_whatever_breaks() {
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let cluster = Cluster::start_on(machines, directory, count, &args);
     if groups > 1 {
-        shard(
-            &cluster,
-            &["join", "2", "--count", &(groups - 1).to_string()],
-        );
+        shard(&cluster, &["join", "2", "--count", &(groups - 1).to_string()]);
     }
     if let Ok(policy) = std::env::var("KONTIKI_CHAOS_LEASE") {
         crate::leases::choose(&cluster, &policy);
     }
     let load = Load::new();
     let addresses: Vec<String> = (0..cluster.len()).map(|at| cluster.grpc(at)).collect();
-    let beside = tokio::spawn(watch_and_move(
-        Arc::clone(&load),
-        frontends::grpc(&addresses),
-        groups,
-        seed,
-    ));
+    let beside =
+        tokio::spawn(watch_and_move(Arc::clone(&load), frontends::grpc(&addresses), groups, seed));
     let mut clients = start_clients(&cluster, &load, &mut prng);
 
     let mut breaker = Breaker::new(cluster, groups);
@@ -139,9 +132,7 @@ fn setting(name: &str, default: u64) -> u64 {
 /// Starts two clients per frontend, each at a different node.
 fn start_clients(cluster: &Cluster, load: &Arc<Load>, prng: &mut Prng) -> JoinSet<()> {
     let all = |frontend| -> Vec<String> {
-        (0..cluster.len())
-            .map(|at| cluster.address(at, frontend))
-            .collect()
+        (0..cluster.len()).map(|at| cluster.address(at, frontend)).collect()
     };
     let urls: Vec<String> = (0..cluster.len()).map(|at| cluster.resp_url(at)).collect();
     let mut clients = JoinSet::new();
@@ -154,18 +145,10 @@ fn start_clients(cluster: &Cluster, load: &Arc<Load>, prng: &mut Prng) -> JoinSe
             (name("redis"), Frontend::Redis(redis("redis"))),
             (name("once"), Frontend::Once(redis(&name("once")), 0)),
             (name("grpc"), Frontend::Grpc(frontends::grpc(&all(1)))),
-            (
-                name("line"),
-                Frontend::Line(Lines::new(all(3), number % cluster.len())),
-            ),
+            (name("line"), Frontend::Line(Lines::new(all(3), number % cluster.len()))),
         ];
         for (name, frontend) in frontends {
-            clients.spawn(clients::use_keys(
-                Arc::clone(load),
-                name,
-                frontend,
-                prng.split(),
-            ));
+            clients.spawn(clients::use_keys(Arc::clone(load), name, frontend, prng.split()));
         }
         clients.spawn(holders::count_under_locks(
             Arc::clone(load),
@@ -178,12 +161,7 @@ fn start_clients(cluster: &Cluster, load: &Arc<Load>, prng: &mut Prng) -> JoinSe
             (name("multi"), Pairs::Redis(redis("multi"))),
         ];
         for (name, pairs) in pairs {
-            clients.spawn(clients::use_pairs(
-                Arc::clone(load),
-                name,
-                pairs,
-                prng.split(),
-            ));
+            clients.spawn(clients::use_pairs(Arc::clone(load), name, pairs, prng.split()));
         }
     }
     clients
@@ -210,26 +188,13 @@ fn summary(load: &Load, done: &BTreeMap<&'static str, u32>, beside: &str) -> Str
     for (kind, what) in CLIENTS {
         let count = |outcome| {
             let outcomes = counts.get(kind);
-            outcomes
-                .and_then(|it| it.get(&outcome))
-                .copied()
-                .unwrap_or(0)
+            outcomes.and_then(|it| it.get(&outcome)).copied().unwrap_or(0)
         };
-        let [ok, refused, failed, unknown] = [
-            Outcome::Ok,
-            Outcome::Refused,
-            Outcome::Failed,
-            Outcome::Unknown,
-        ]
-        .map(count);
-        text.push_str(&format!(
-            "| {what} | {ok} | {refused} | {failed} | {unknown} |\n"
-        ));
+        let [ok, refused, failed, unknown] =
+            [Outcome::Ok, Outcome::Refused, Outcome::Failed, Outcome::Unknown].map(count);
+        text.push_str(&format!("| {what} | {ok} | {refused} | {failed} | {unknown} |\n"));
     }
-    let done: Vec<String> = done
-        .iter()
-        .map(|(what, times)| format!("{what} {times}"))
-        .collect();
+    let done: Vec<String> = done.iter().map(|(what, times)| format!("{what} {times}")).collect();
     text.push_str(&format!(
         "\nFaults: {}. The longest time without a write was {:.1} s. {beside}\n",
         done.join(", "),

@@ -81,9 +81,7 @@ impl Chromium {
         if let Some(session) = session {
             message["sessionId"] = json!(session);
         }
-        self.input
-            .write_all(format!("{message}\0").as_bytes())
-            .unwrap();
+        self.input.write_all(format!("{message}\0").as_bytes()).unwrap();
         loop {
             let mut answer = Vec::new();
             self.output.read_until(0, &mut answer).unwrap();
@@ -127,11 +125,7 @@ impl Chromium {
 
     /// Navigates to a page, and waits until it has loaded.
     pub(crate) fn go(&mut self, tab: &Tab, address: &str) {
-        self.call(
-            Some(&tab.session),
-            "Page.navigate",
-            &json!({"url": address}),
-        );
+        self.call(Some(&tab.session), "Page.navigate", &json!({"url": address}));
         let there = format!("location.href == {}", json!(address));
         let there = format!("{there} && document.readyState == 'complete'");
         // The page may redirect.
@@ -193,10 +187,8 @@ impl Chromium {
     /// Types into the fields of the page's forms.
     pub(crate) fn fill(&mut self, tab: &Tab, fields: &[(&str, &str)]) {
         for (name, text) in fields {
-            let set = format!(
-                "document.querySelector('main [name={name}]').value = {}",
-                json!(text)
-            );
+            let set =
+                format!("document.querySelector('main [name={name}]').value = {}", json!(text));
             assert_eq!(self.ask(tab, &set), json!(text), "{name}");
         }
     }

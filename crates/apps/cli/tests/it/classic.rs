@@ -34,11 +34,7 @@ impl Five {
         let set = run(&[&set[..], &["--endpoint", &endpoints]].concat());
         assert!(set.status.success(), "{set:?}");
         let leader = cluster.leader().await.expect("all nodes serve");
-        let five = Self {
-            cluster,
-            leader,
-            _directory: directory,
-        };
+        let five = Self { cluster, leader, _directory: directory };
         let renewed = five.count(leader, HEARTBEAT);
         wait_until("the lease", || five.count(leader, HEARTBEAT) > renewed + 1);
         five
@@ -64,9 +60,7 @@ impl Five {
 
     /// Waits until a node's trace has exactly this line.
     fn expect_told(&self, at: usize, line: &str) {
-        wait_until(line, || {
-            self.lines(at, "dump.txt").iter().any(|told| told == line)
-        });
+        wait_until(line, || self.lines(at, "dump.txt").iter().any(|told| told == line));
     }
 
     /// Waits until every node's log ends with these operations, in this order.
@@ -81,10 +75,7 @@ impl Five {
                 let sets: Vec<_> = sets.map(|(operation, _)| operation).collect();
                 sets.ends_with(operations)
             };
-            wait_until(
-                &format!("{operations:?} in the log of {}", at + 1),
-                &mut found,
-            );
+            wait_until(&format!("{operations:?} in the log of {}", at + 1), &mut found);
         }
     }
 
@@ -93,9 +84,7 @@ impl Five {
         let address = format!("http://{}", self.cluster.grpc(at));
         let channel = Endpoint::from_shared(address).expect("an address");
         let mut client = ClassicClient::new(channel.connect().await.ok()?);
-        let request = ServeClientArgs {
-            request: request.to_owned(),
-        };
+        let request = ServeClientArgs { request: request.to_owned() };
         match client.serve_client(request).await {
             // A restarted node refuses all clients until a leader confirms that there are no users.
             Err(status) if status.code() == tonic::Code::Unavailable => None,
@@ -147,9 +136,7 @@ async fn scenario_0_a_leader_is_elected_and_its_no_op_is_in_every_log() {
     let noop = format!("NO-OP {term} #");
     for at in 0..5 {
         wait_until("the NO-OP", || {
-            five.lines(at, "logs.txt")
-                .iter()
-                .any(|line| line.starts_with(&noop))
+            five.lines(at, "logs.txt").iter().any(|line| line.starts_with(&noop))
         });
         wait_until("its commit", || {
             let metadata = five.lines(at, "metadata.txt");
@@ -160,11 +147,7 @@ async fn scenario_0_a_leader_is_elected_and_its_no_op_is_in_every_log() {
             commit.is_some_and(|length| !length.starts_with('0'))
                 && *newest == format!("term {term}")
         });
-        let role = if at == five.leader {
-            "leader"
-        } else {
-            "follower"
-        };
+        let role = if at == five.leader { "leader" } else { "follower" };
         let node = at + 1;
         five.expect_told(
             at,
@@ -209,10 +192,7 @@ async fn scenario_1_sets_are_in_every_log_and_gets_cost_no_heartbeat() {
     }
     // Any other node names the leader instead.
     let reply = five.ask(follower, "GET name1").await.unwrap();
-    assert_eq!(
-        (reply.success, reply.leader_id),
-        (false, leader.to_string())
-    );
+    assert_eq!((reply.success, reply.leader_id), (false, leader.to_string()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -244,15 +224,10 @@ async fn scenario_3_a_killed_leader_is_replaced_and_follows_when_it_is_back() {
     five.set_and_get(&["SET a 3", "SET c 4"]).await;
     let second = five.leader;
     assert_ne!(second, first);
-    five.expect_told(
-        second,
-        "New Leader waiting for Old Leader Lease to timeout.",
-    );
+    five.expect_told(second, "New Leader waiting for Old Leader Lease to timeout.");
     let leads = five.count(first, LEADS);
     five.cluster.start_node(first);
-    let all = [
-        "SET a 1", "SET b 2", "SET a 3", "SET c 4", "SET d 5", "SET e 6",
-    ];
+    let all = ["SET a 1", "SET b 2", "SET a 3", "SET c 4", "SET d 5", "SET e 6"];
     five.expect_logged(&all[..4]);
     assert_eq!(five.done("GET b").await, "2");
     assert_eq!(five.leader, second, "it leads on");
@@ -278,10 +253,7 @@ async fn scenario_4_a_leader_without_a_majority_serves_until_its_lease_ends() {
     let reply = five.ask(leader, "GET a").await.unwrap();
     assert_eq!((reply.success, &*reply.data), (true, "1"));
     let id = leader + 1;
-    five.expect_told(
-        leader,
-        &format!("Leader {id} lease renewal failed. Stepping Down."),
-    );
+    five.expect_told(leader, &format!("Leader {id} lease renewal failed. Stepping Down."));
     five.expect_told(leader, &format!("{id} Stepping down"));
     let reply = five.ask(leader, "GET a").await.unwrap();
     assert_eq!((reply.success, &*reply.leader_id), (false, "NULL"));

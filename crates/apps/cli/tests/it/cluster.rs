@@ -33,11 +33,7 @@ pub(crate) fn kontiki() -> Command {
 
 /// Runs the binary to completion.
 pub(crate) fn run(args: &[&str]) -> Output {
-    kontiki()
-        .args(args)
-        .stdin(Stdio::null())
-        .output()
-        .expect("the binary runs")
+    kontiki().args(args).stdin(Stdio::null()).output().expect("the binary runs")
 }
 
 /// A child process that is killed on drop.
@@ -55,11 +51,7 @@ impl Process {
 
     /// Like `start`, with a custom command for the binary.
     pub(crate) fn spawn(mut command: Command, args: &[String], log: &Path) -> Self {
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(log)
-            .expect("a log file");
+        let log = File::options().create(true).append(true).open(log).expect("a log file");
         let mut child = command
             .args(args)
             .stdin(Stdio::null())
@@ -68,10 +60,7 @@ impl Process {
             .spawn()
             .expect("the binary starts");
         let output = child.stdout.take().expect("the output is piped");
-        Self {
-            child: testkit::Process(child),
-            lines: BufReader::new(output).lines(),
-        }
+        Self { child: testkit::Process(child), lines: BufReader::new(output).lines() }
     }
 
     /// The next line of its output; `None` if it exits first.
@@ -81,10 +70,7 @@ impl Process {
 
     /// Reads its output up to a line that starts with `word`; `None` if it exits first.
     pub(crate) fn wait_for_line(&mut self, word: &str) -> Option<String> {
-        self.lines
-            .by_ref()
-            .map_while(Result::ok)
-            .find(|line| line.starts_with(word))
+        self.lines.by_ref().map_while(Result::ok).find(|line| line.starts_with(word))
     }
 
     pub(crate) fn pid(&self) -> Pid {
@@ -159,12 +145,7 @@ impl Cluster {
         }
         for (at, node) in cluster.nodes.iter_mut().flatten().enumerate() {
             let ready = node.wait_for_line("ready");
-            assert!(
-                ready.is_some(),
-                "node {}: {}",
-                at + 1,
-                log_of(directory, at)
-            );
+            assert!(ready.is_some(), "node {}: {}", at + 1, log_of(directory, at));
         }
         cluster
     }
@@ -199,10 +180,7 @@ impl Cluster {
 
     /// The value for `--endpoint`.
     pub(crate) fn endpoints(&self) -> String {
-        (0..self.len())
-            .map(|at| self.grpc(at))
-            .collect::<Vec<_>>()
-            .join(",")
+        (0..self.len()).map(|at| self.grpc(at)).collect::<Vec<_>>().join(",")
     }
 
     pub(crate) fn data_dir(&self, at: usize) -> PathBuf {
@@ -228,9 +206,8 @@ impl Cluster {
     /// Like `start_node`, with `more` replacing the cluster's extra arguments.
     pub(crate) fn start_node_with(&mut self, at: usize, more: &[String]) {
         assert!(self.nodes[at].is_none(), "node {at} runs already");
-        let peers: Vec<_> = (0..self.nodes.len())
-            .map(|at| format!("{}={}", at + 1, self.grpc(at)))
-            .collect();
+        let peers: Vec<_> =
+            (0..self.nodes.len()).map(|at| format!("{}={}", at + 1, self.grpc(at))).collect();
         let local = |frontend| self.address(at, frontend);
         let data = self.data_dir(at);
         // A single node is started without `--peers`, as a user would.
@@ -250,11 +227,7 @@ impl Cluster {
             Some(machines) => machines.kontiki(at),
             None => kontiki(),
         };
-        self.nodes[at] = Some(Process::spawn(
-            command,
-            &args,
-            &log_path(&self.directory, at),
-        ));
+        self.nodes[at] = Some(Process::spawn(command, &args, &log_path(&self.directory, at)));
     }
 
     /// Kills a node with SIGKILL.
@@ -281,10 +254,7 @@ impl Cluster {
     }
 
     pub(crate) fn signal(&self, at: usize, signal: Signal) {
-        self.nodes[at]
-            .as_ref()
-            .expect("the node runs")
-            .signal(signal);
+        self.nodes[at].as_ref().expect("the node runs").signal(signal);
     }
 
     /// Stops every node gracefully; each must exit with code 0.
@@ -316,10 +286,7 @@ impl Cluster {
     /// The index of the leader with the highest term.
     pub(crate) async fn leader(&self) -> Option<usize> {
         let statuses = self.statuses().await;
-        let newest = statuses
-            .iter()
-            .flatten()
-            .max_by_key(|status| (status.term, status.leader))?;
+        let newest = statuses.iter().flatten().max_by_key(|status| (status.term, status.leader))?;
         usize::try_from(newest.leader).ok()?.checked_sub(1)
     }
 
@@ -330,17 +297,11 @@ impl Cluster {
             let statuses = self.statuses().await;
             let all = statuses.iter().flatten();
             let last = all.clone().map(|status| status.last_index).max();
-            let applied = all
-                .clone()
-                .filter(|status| Some(status.applied) == last)
-                .count();
+            let applied = all.clone().filter(|status| Some(status.applied) == last).count();
             if applied == self.len() && all.clone().any(|s| s.leader == s.node_id) {
                 return;
             }
-            assert!(
-                Instant::now() < deadline,
-                "the nodes do not converge: {statuses:#?}"
-            );
+            assert!(Instant::now() < deadline, "the nodes do not converge: {statuses:#?}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
@@ -355,9 +316,6 @@ pub(crate) fn log_of(directory: &Path, at: usize) -> String {
 }
 
 pub(crate) fn client_of(addresses: impl IntoIterator<Item = String>) -> Client {
-    let options = Options {
-        timeout: DEADLINE,
-        ..Options::new(addresses)
-    };
+    let options = Options { timeout: DEADLINE, ..Options::new(addresses) };
     Client::new(&options).expect("the addresses are fine")
 }

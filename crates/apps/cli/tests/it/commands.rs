@@ -27,11 +27,7 @@ impl Shell {
             .spawn()
             .unwrap();
         child.stdin.take().unwrap().write_all(input).unwrap();
-        let Output {
-            status,
-            stdout,
-            stderr,
-        } = child.wait_with_output().unwrap();
+        let Output { status, stdout, stderr } = child.wait_with_output().unwrap();
         let text = |bytes| String::from_utf8(bytes).unwrap();
         (status.code(), text(stdout), text(stderr))
     }
@@ -39,11 +35,7 @@ impl Shell {
     #[track_caller]
     fn check(&self, words: &[&str], code: i32, printed: &str) {
         let (found, out, errors) = self.run(words);
-        assert_eq!(
-            (found, out.as_str()),
-            (Some(code), printed),
-            "{words:?}: {errors}"
-        );
+        assert_eq!((found, out.as_str()), (Some(code), printed), "{words:?}: {errors}");
     }
 }
 
@@ -51,9 +43,7 @@ impl Shell {
 fn every_command_does_what_it_says() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(directory.path(), 1);
-    let shell = Shell {
-        endpoint: cluster.endpoints(),
-    };
+    let shell = Shell { endpoint: cluster.endpoints() };
 
     shell.check(&["get", "name"], 1, "");
     shell.check(&["put", "name", "Kon"], 0, "");
@@ -73,21 +63,13 @@ fn every_command_does_what_it_says() {
     shell.check(&["cas", "other", "x", "--expect-absent"], 0, "");
     let (code, _, errors) = shell.run(&["cas", "name", "x"]);
     assert_eq!(code, Some(2), "an expectation is required: {errors}");
-    shell.check(
-        &["cas", "name", "x", "--expect", "Ra", "--expect-absent"],
-        2,
-        "",
-    );
+    shell.check(&["cas", "name", "x", "--expect", "Ra", "--expect-absent"], 2, "");
 
     let (code, ..) = shell.run_with_input(&["put", "stdin", "-"], b"two\nlines");
     assert_eq!(code, Some(0));
     shell.check(&["list"], 0, "name\tRa\nother\tx\nstdin\ttwo\\nlines\n");
     shell.check(&["list", "--keys-only", "--limit", "2"], 0, "name\nother\n");
-    shell.check(
-        &["list", "--keys-only", "--after", "name"],
-        0,
-        "other\nstdin\n",
-    );
+    shell.check(&["list", "--keys-only", "--after", "name"], 0, "other\nstdin\n");
     shell.check(&["list", "st"], 0, "stdin\ttwo\\nlines\n");
     shell.check(&["list", "st", "--raw"], 0, "stdin\ttwo\nlines\n");
     shell.check(&["del", "name", "other", "missing"], 0, "2\n");
@@ -96,15 +78,9 @@ fn every_command_does_what_it_says() {
 
     let (code, table, errors) = shell.run(&["status"]);
     assert_eq!(code, Some(0), "{errors}");
-    assert!(
-        table.contains("node 1 leads") && table.contains("leader"),
-        "{table}"
-    );
+    assert!(table.contains("node 1 leads") && table.contains("leader"), "{table}");
     let (_, json, _) = shell.run(&["status", "--json"]);
-    assert!(
-        json.contains("\"leader\": 1") && json.contains("\"wal_bytes\""),
-        "{json}"
-    );
+    assert!(json.contains("\"leader\": 1") && json.contains("\"wal_bytes\""), "{json}");
     cluster.stop();
 }
 
@@ -112,19 +88,13 @@ fn every_command_does_what_it_says() {
 fn a_script_compares_and_then_does_one_thing_or_the_other() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(directory.path(), 1);
-    let shell = Shell {
-        endpoint: cluster.endpoints(),
-    };
+    let shell = Shell { endpoint: cluster.endpoints() };
     shell.check(&["put", "stock", "1"], 0, "");
     let script = b"value(\"stock\") > \"0\"\n\nincr stock -1\nput order/7 'paid in full'\n\n\
         get stock\nget --prefix order/\ndel none\n";
     let run = |input: &[u8]| shell.run_with_input(&["txn"], input);
     let (code, printed, errors) = run(script);
-    assert_eq!(
-        (code, &*printed),
-        (Some(0), "SUCCESS\n\n0\n\nOK\n"),
-        "{errors}"
-    );
+    assert_eq!((code, &*printed), (Some(0), "SUCCESS\n\n0\n\nOK\n"), "{errors}");
     let (code, printed, errors) = run(script);
     let expected = "FAILURE\n\nstock\n0\n\norder/7\npaid in full\n\n0\n";
     assert_eq!((code, &*printed), (Some(1), expected), "{errors}");
@@ -150,10 +120,7 @@ fn a_script_compares_and_then_does_one_thing_or_the_other() {
     }
     let (code, _, errors) = run(b"\nput a caf\xe9\n");
     assert_eq!(code, Some(2));
-    assert!(
-        errors.contains("line 2 of the script is not UTF-8"),
-        "{errors}"
-    );
+    assert!(errors.contains("line 2 of the script is not UTF-8"), "{errors}");
     cluster.stop();
 }
 
@@ -161,14 +128,9 @@ fn a_script_compares_and_then_does_one_thing_or_the_other() {
 fn a_reader_that_has_had_enough_is_no_error() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(directory.path(), 1);
-    let shell = Shell {
-        endpoint: cluster.endpoints(),
-    };
+    let shell = Shell { endpoint: cluster.endpoints() };
     let large = vec![b'x'; 1 << 20];
-    assert_eq!(
-        shell.run_with_input(&["put", "large", "-"], &large).0,
-        Some(0)
-    );
+    assert_eq!(shell.run_with_input(&["put", "large", "-"], &large).0, Some(0));
     let mut child = kontiki()
         .args(["get", "large", "--endpoint", &shell.endpoint])
         .stdout(Stdio::piped())
@@ -185,23 +147,15 @@ fn an_endpoint_that_is_another_port_is_named_as_such() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(directory.path(), 1);
     for (frontend, what) in [(0, "a port for Redis clients"), (2, "a port for HTTP")] {
-        let shell = Shell {
-            endpoint: format!("127.0.0.1:{}", cluster.port(0, frontend)),
-        };
-        for words in [
-            &["get", "a", "--timeout", "1"][..],
-            &["put", "a", "b"],
-            &["status"],
-        ] {
+        let shell = Shell { endpoint: format!("127.0.0.1:{}", cluster.port(0, frontend)) };
+        for words in [&["get", "a", "--timeout", "1"][..], &["put", "a", "b"], &["status"]] {
             let (code, _, errors) = shell.run(words);
             assert_eq!(code, Some(2), "{words:?}: {errors}");
             assert!(errors.contains(what), "{words:?}: {errors}");
             assert!(!errors.contains("unknown"), "{words:?}: {errors}");
         }
     }
-    let shell = Shell {
-        endpoint: format!("http://{}/", cluster.grpc(0)),
-    };
+    let shell = Shell { endpoint: format!("http://{}/", cluster.grpc(0)) };
     shell.check(&["put", "a", "b"], 0, "");
     shell.check(&["get", "a"], 0, "b\n");
 }
@@ -212,9 +166,7 @@ fn a_read_without_a_majority_only_says_that_there_is_no_answer() {
     let mut cluster = Cluster::start(directory.path(), 3);
     cluster.kill_node(1);
     cluster.kill_node(2);
-    let shell = Shell {
-        endpoint: cluster.grpc(0),
-    };
+    let shell = Shell { endpoint: cluster.grpc(0) };
     let mut errors = String::new();
     // The leader's lease lets it serve reads alone for a moment.
     wait_until("its lease is over", || {
@@ -244,9 +196,7 @@ fn a_member_that_comes_back_without_its_data_is_reported_by_the_others() {
 fn a_watch_prints_a_line_for_every_change() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(directory.path(), 1);
-    let shell = Shell {
-        endpoint: cluster.endpoints(),
-    };
+    let shell = Shell { endpoint: cluster.endpoints() };
     shell.check(&["put", "a/1", "one"], 0, "");
     let words = ["watch", "a/", "--json", "--from", "1", "--endpoint"];
     let mut args: Vec<String> = words.map(str::to_owned).into();
@@ -266,9 +216,7 @@ fn a_watch_prints_a_line_for_every_change() {
 fn a_watch_of_several_groups_goes_on_where_a_line_says() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(directory.path(), 1);
-    let shell = Shell {
-        endpoint: cluster.endpoints(),
-    };
+    let shell = Shell { endpoint: cluster.endpoints() };
     shard(&cluster, &["join", "2", "--nodes", "1"]);
     let watch = |from: &str, log| {
         let words = ["watch", "key-", "--json", "--from", from, "--endpoint"];
@@ -299,9 +247,7 @@ fn a_watch_of_several_groups_goes_on_where_a_line_says() {
 fn get_of_a_collection_says_how_to_read_it() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(directory.path(), 1);
-    let shell = Shell {
-        endpoint: cluster.endpoints(),
-    };
+    let shell = Shell { endpoint: cluster.endpoints() };
     wait_until("the hash is written", || {
         let mut redis = std::net::TcpStream::connect(cluster.address(0, 0)).unwrap();
         redis.write_all(b"HSET hash f v\r\nQUIT\r\n").unwrap();

@@ -74,11 +74,7 @@ fn browse_collections(browser: &mut Chromium, tab: &Tab, redis: &mut redis::Conn
         ("c:hash", "HSET|c:hash|field|@", "hash of length 1"),
         ("c:list", "RPUSH|c:list|a|@", "list of length 2"),
         ("c:set", "SADD|c:set|a|b|@", "set of length 3"),
-        (
-            "c:stream",
-            "XADD|c:stream|1-1|field|@",
-            "stream of length 1",
-        ),
+        ("c:stream", "XADD|c:stream|1-1|field|@", "stream of length 1"),
         ("c:zset", "ZADD|c:zset|1.5|@", "zset of length 1"),
     ];
     for (_, command, _) in keys {
@@ -128,10 +124,7 @@ fn it_browses_keys_as_text_and_outlives_the_majority() {
     browser.see(&tab, "Keys listed: 100");
     browser.fill(&tab, &[("prefix", r"\x75ser:14*")]);
     browser.press(&tab, "List", 1);
-    browser.expect(
-        &tab,
-        "document.querySelectorAll('#key-list li').length == 10",
-    );
+    browser.expect(&tab, "document.querySelectorAll('#key-list li').length == 10");
     browser.fill(&tab, &[("prefix", "user:")]);
     browser.press(&tab, "List", 1);
     browser.see(&tab, "Keys listed: 100");
@@ -146,10 +139,7 @@ fn it_browses_keys_as_text_and_outlives_the_majority() {
     browser.see(&tab, HOSTILE);
     browser.press(&tab, HOSTILE, 1);
     browser.see(&tab, "no expiry");
-    assert_eq!(
-        browser.ask(&tab, "document.querySelector('pre').textContent"),
-        HOSTILE
-    );
+    assert_eq!(browser.ask(&tab, "document.querySelector('pre').textContent"), HOSTILE);
     assert_eq!(browser.ask(&tab, "document.images.length"), 0);
     browse_collections(&mut browser, &tab, &mut redis);
     check_layout(&mut browser, &tab);
@@ -190,10 +180,7 @@ fn keys_are_shown_only_to_clients_that_may_read_them() {
     };
     let answers = |path: &str, headers: &str, status: &str, text: &str| {
         let response = get(port + 6, &format!("/console/{path}"), headers);
-        assert!(
-            response.starts_with(&format!("HTTP/1.1 {status}")),
-            "{path}: {response}"
-        );
+        assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{path}: {response}");
         assert!(response.contains(text), "{path}: {response}");
     };
     run("MSET a1 hers b1 his");
@@ -230,10 +217,7 @@ fn keys_are_shown_only_to_clients_that_may_read_them() {
     answers("log", ANN, "403", "'kontiki.admin'");
 
     // Without a majority, only a local client with the permission sees the state, and no data.
-    let (near, far) = (
-        format!("{LOCAL}\r\n{ROOT}"),
-        format!("Host: db.example\r\n{ROOT}"),
-    );
+    let (near, far) = (format!("{LOCAL}\r\n{ROOT}"), format!("Host: db.example\r\n{ROOT}"));
     for node in &up.children()[1..] {
         kill_process(*node, Signal::KILL).unwrap();
     }
@@ -259,14 +243,7 @@ fn check_monitoring_of_survivor(port: u16, permitted: &str, forbidden: &str) {
     let status = |password: &str| {
         let endpoint = format!("127.0.0.1:{}", port + 3);
         let mut command = Command::new(env!("CARGO_BIN_EXE_kontiki"));
-        command.args([
-            "status",
-            "--json",
-            "--endpoint",
-            &endpoint,
-            "--user",
-            "root",
-        ]);
+        command.args(["status", "--json", "--endpoint", &endpoint, "--user", "root"]);
         command.env("KONTIKI_PASSWORD", password).output().unwrap()
     };
     let unhealthy = status("r");
@@ -328,9 +305,7 @@ fn pages_cover_each_database_and_each_type_exactly_once() {
         send(&mut redis, "SELECT|3");
         let mut stream = redis::pipe();
         for (at, name) in (1..).zip(names()) {
-            stream
-                .cmd("XADD")
-                .arg(&["k", &format!("{at}-0"), "f", &name]);
+            stream.cmd("XADD").arg(&["k", &format!("{at}-0"), "f", &name]);
         }
         let fill = |command: &str, items: Vec<String>| format!("{command}|k|{}", items.join("|"));
         let (plain, scored) = (each(&|_, it| it), each(&|at, it| format!("{at}.5|{it}")));
@@ -338,14 +313,8 @@ fn pages_cover_each_database_and_each_type_exactly_once() {
         for (command, mut expected) in [
             (Some(fill("HSET", fields.clone())), fields),
             (Some(fill("SADD", plain.clone())), plain.clone()),
-            (
-                Some(fill("RPUSH", plain)),
-                each(&|at, it| format!("{at}|{it}")),
-            ),
-            (
-                Some(fill("ZADD", scored)),
-                each(&|at, it| format!("{it}|{at}.5")),
-            ),
+            (Some(fill("RPUSH", plain)), each(&|at, it| format!("{at}|{it}"))),
+            (Some(fill("ZADD", scored)), each(&|at, it| format!("{it}|{at}.5"))),
             (None, each(&|at, it| format!("{}-0|f: {it}", at + 1))),
         ] {
             send(&mut redis, "DEL|k");

@@ -35,10 +35,7 @@ fn a_coordinator_shows_its_jobs_live_and_a_region_its_peers() {
 
 fn watch_a_job(browser: &mut Chromium, dir: &Path) {
     let port = free_ports(2);
-    let (grpc, http) = (
-        format!("127.0.0.1:{port}"),
-        format!("127.0.0.1:{}", port + 1),
-    );
+    let (grpc, http) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", port + 1));
     let words = format!("mr coordinator --listen={grpc} --http-listen={http}");
     let _coordinator = start_ready(dir, &words, &[]);
     fs::write(dir.join("input"), "a\n").unwrap();
@@ -54,10 +51,7 @@ fn watch_a_job(browser: &mut Chromium, dir: &Path) {
     browser.see(&tab, "no worker is connected");
     let words = format!("mr worker --endpoint={grpc} --slots=1 --dir=work --name=ann");
     let _worker = start(dir, &words, &[]);
-    browser.expect(
-        &tab,
-        "document.querySelector('.track .running').title.endsWith('running')",
-    );
+    browser.expect(&tab, "document.querySelector('.track .running').title.endsWith('running')");
     browser.see(&tab, "0 of ");
     fs::write(dir.join("gate"), "").unwrap();
     assert_eq!(job.wait(), Some(0));

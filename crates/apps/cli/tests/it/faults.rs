@@ -22,12 +22,8 @@ pub(crate) enum Fault {
     KillAll,
 }
 
-const ALL: [Fault; 4] = [
-    Fault::KillLeader,
-    Fault::PauseLeader,
-    Fault::KillFollower,
-    Fault::KillAll,
-];
+const ALL: [Fault; 4] =
+    [Fault::KillLeader, Fault::PauseLeader, Fault::KillFollower, Fault::KillAll];
 
 /// Injects faults one at a time until `duration` has passed and each kind has occurred. All nodes
 /// are running afterwards. Returns the count of each kind.
@@ -42,15 +38,12 @@ pub(crate) async fn run(
     let mut round = 0;
     while started.elapsed() < duration || done.len() < ALL.len() {
         // Each kind once, then at random, favouring leader kills.
-        let fault = ALL
-            .get(round)
-            .copied()
-            .unwrap_or_else(|| match prng.below(10) {
-                0..5 => Fault::KillLeader,
-                5..8 => Fault::PauseLeader,
-                8 => Fault::KillFollower,
-                _ => Fault::KillAll,
-            });
+        let fault = ALL.get(round).copied().unwrap_or_else(|| match prng.below(10) {
+            0..5 => Fault::KillLeader,
+            5..8 => Fault::PauseLeader,
+            8 => Fault::KillFollower,
+            _ => Fault::KillAll,
+        });
         round += 1;
         sleep(millis(&mut prng, 300, 1_500)).await;
         apply(cluster, fault, &mut prng).await;
@@ -98,11 +91,7 @@ async fn wait_for_leader(cluster: &Cluster) -> usize {
         {
             return leader;
         }
-        assert!(
-            Instant::now() < deadline,
-            "no leader: {:#?}",
-            cluster.statuses().await
-        );
+        assert!(Instant::now() < deadline, "no leader: {:#?}", cluster.statuses().await);
         sleep(Duration::from_millis(50)).await;
     }
 }

@@ -35,11 +35,7 @@ impl Region {
         let mut process = Process::start(&args, &log);
         let ready = process.next_line();
         assert!(ready.is_some(), "{}", fs::read_to_string(&log).unwrap());
-        Self {
-            port,
-            log,
-            _process: process,
-        }
+        Self { port, log, _process: process }
     }
 
     /// Runs `kontiki geo`: the exit code, and both outputs.
@@ -100,9 +96,7 @@ impl Expected {
 
     fn check(&self, region: &Region) {
         let listing = self.listing();
-        wait_until("all values", || {
-            region.ask(&["list"]) == (0, listing.clone())
-        });
+        wait_until("all values", || region.ask(&["list"]) == (0, listing.clone()));
         for (name, count) in &self.counters {
             region.await_answer(&["incr", name, "0"], &count.to_string());
         }
@@ -226,10 +220,7 @@ fn monitoring_shows_loading_and_a_lost_region_until_it_is_forgotten() {
     drop(eu);
     us.await_warning("region eu is unreachable");
     let metrics = us.http("/metrics");
-    assert!(
-        metrics.contains("\nkontiki_geo_peer_up{peer=\"eu\"} 0\n"),
-        "{metrics}"
-    );
+    assert!(metrics.contains("\nkontiki_geo_peer_up{peer=\"eu\"} 0\n"), "{metrics}");
     wait_until("a warning in the log", || {
         let log = fs::read_to_string(&us.log).unwrap();
         log.contains("region eu is unreachable")
@@ -242,12 +233,7 @@ fn monitoring_shows_loading_and_a_lost_region_until_it_is_forgotten() {
 fn a_command_for_the_wrong_port_or_region_names_the_mistake() {
     let (root, port) = (tempfile::tempdir().unwrap(), free_ports(3));
     let eu = Region::start(root.path(), "eu", "eu", port, &[]);
-    let text = said(&run(&[
-        "geo",
-        "get",
-        "k",
-        &format!("--at=localhost:{port}"),
-    ]));
+    let text = said(&run(&["geo", "get", "k", &format!("--at=localhost:{port}")]));
     assert!(text.contains("does not serve the request"), "{text}");
     for (region, why) in [("eu", "cannot forget itself"), ("us", "there is no region")] {
         let (code, text) = eu.ask(&["forget", region]);

@@ -22,11 +22,7 @@ fn serve(dir: &Path, log: &Path, port: u16, more: &str) -> Process {
     );
     let words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();
     let mut process = Process::start(&words, log);
-    assert!(
-        process.next_line().is_some(),
-        "{}",
-        fs::read_to_string(log).unwrap()
-    );
+    assert!(process.next_line().is_some(), "{}", fs::read_to_string(log).unwrap());
     process
 }
 
@@ -35,10 +31,7 @@ fn run(port: u16, words: &str) -> (bool, String) {
     let actor = format!("localhost:{}", port + 1);
     let mut command = kontiki();
     command.envs([("KONTIKI_GEO", &actor), ("KONTIKI_ENDPOINT", &actor)]);
-    command.envs([
-        ("KONTIKI_PASSWORD", "secret"),
-        ("KONTIKI_NEW_PASSWORD", "secret"),
-    ]);
+    command.envs([("KONTIKI_PASSWORD", "secret"), ("KONTIKI_NEW_PASSWORD", "secret")]);
     let output = command.args(words.split_whitespace()).output().unwrap();
     (output.status.success(), said(&output))
 }
@@ -61,10 +54,7 @@ fn the_database_s_commands_manage_users_for_passwords_and_certificates() {
     let _region = serve(&dir, &log, port, &format!("{node} --tls-optional"));
     let check = |words: &str, succeeds: bool, expected: &str| {
         let (has_succeeded, text) = run(port, words);
-        assert!(
-            has_succeeded == succeeds && text.contains(expected),
-            "{words}: {text}"
-        );
+        assert!(has_succeeded == succeeds && text.contains(expected), "{words}: {text}");
     };
     check(&format!("geo put other v {bob}"), true, "");
     check("user add ann --admin", true, "ann  on");
@@ -94,20 +84,14 @@ fn the_database_s_commands_manage_users_for_passwords_and_certificates() {
     };
     let get = || {
         let mut command = Command::new(&redis_cli);
-        command
-            .current_dir(&bob_dir)
-            .args(["-p", &(port + 3).to_string()]);
+        command.current_dir(&bob_dir).args(["-p", &(port + 3).to_string()]);
         let words = "--tls --cacert ca.crt --cert tls.crt --key tls.key GET bob:1";
         said(&command.args(words.split(' ')).output().unwrap())
     };
     assert_eq!(get().trim(), "mine");
     check("user remove bob --user ann", true, "removed 1");
     assert!(get().contains("NOAUTH"));
-    check(
-        &format!("geo get bob:1 {bob}"),
-        false,
-        "authentication is required",
-    );
+    check(&format!("geo get bob:1 {bob}"), false, "authentication is required");
 }
 
 #[test]
@@ -122,26 +106,12 @@ fn a_running_region_is_backed_up_and_restored() {
     drop(region);
     assert!(!run(port, &backup).0, "the failure leaves the file intact");
     let restore = |file: &Path| {
-        run(
-            port,
-            &format!(
-                "geo restore {} --data-dir {}",
-                file.display(),
-                restored.display()
-            ),
-        )
+        run(port, &format!("geo restore {} --data-dir {}", file.display(), restored.display()))
     };
-    assert!(
-        restore(&dir.join("GEO"))
-            .1
-            .contains("not a backup of a geo store")
-    );
+    assert!(restore(&dir.join("GEO")).1.contains("not a backup of a geo store"));
     assert!(restore(&file).1.contains("--region eu"));
     let _region = serve(&restored, &log, port, "");
-    assert_eq!(
-        exchange(port + 3, "GET k\r\nQUIT\r\n"),
-        "$1\r\nv\r\n+OK\r\n"
-    );
+    assert_eq!(exchange(port + 3, "GET k\r\nQUIT\r\n"), "$1\r\nv\r\n+OK\r\n");
 }
 
 #[test]
@@ -162,20 +132,14 @@ fn a_full_disk_is_reported_and_writes_resume_when_there_is_room() {
         acknowledged += replies.matches("\n:").count();
         replies.contains("-MISCONF cannot write to the disk")
     });
-    assert!(
-        fs::read_to_string(&log)
-            .unwrap()
-            .contains("cannot write the log")
-    );
+    assert!(fs::read_to_string(&log).unwrap().contains("cannot write the log"));
     let metrics = exchange(port + 2, "GET /metrics HTTP/1.0\r\n\r\n");
     assert!(!metrics.contains("disk_failures_total 0"), "{metrics}");
     wait_until("the region is not ready and warns", || {
         let replies = exchange(port + 3, &write);
         acknowledged += replies.matches("\n:").count();
         exchange(port + 2, "GET /readyz HTTP/1.0\r\n\r\n").contains(" 503 ")
-            && run(port, "geo status")
-                .1
-                .contains("writes to the disk fail")
+            && run(port, "geo status").1.contains("writes to the disk fail")
     });
     disk.free();
     let replies = exchange(port + 3, &write);
@@ -193,10 +157,7 @@ fn a_region_whose_log_has_failed_exits_and_restarts_with_what_it_acknowledged() 
     let client = redis::Client::open(("127.0.0.1", port + 3)).unwrap();
     let mut connection = client.get_connection().unwrap();
     // The next segment cannot be opened.
-    let few = Rlimit {
-        current: Some(3),
-        maximum: Some(3),
-    };
+    let few = Rlimit { current: Some(3), maximum: Some(3) };
     prlimit(Some(region.pid()), Resource::Nofile, few).unwrap();
     let value = vec![b'v'; 1 << 20];
     let mut set = |at: &u32| redis::cmd("SET").arg(at).arg(&value).exec(&mut connection);

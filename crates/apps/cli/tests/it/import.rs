@@ -16,12 +16,7 @@ use crate::workdir::{Workdir, expect_code};
 const REDIS_5: &[u8] = include_bytes!("../../../../db/rdb/tests/fixtures/redis-5.0.rdb");
 const REDIS_8: &[u8] = include_bytes!("../../../../db/rdb/tests/fixtures/redis-8.8.rdb");
 
-const DISKLESS: [&str; 4] = [
-    "--repl-diskless-sync-delay",
-    "0",
-    "--repl-backlog-size",
-    "16mb",
-];
+const DISKLESS: [&str; 4] = ["--repl-diskless-sync-delay", "0", "--repl-backlog-size", "16mb"];
 
 struct Client(Connection);
 
@@ -52,9 +47,7 @@ impl Client {
 
     /// Waits until an import has applied a write.
     fn wait_for(&mut self, requests: &str, expected: &str) {
-        wait_until(requests, || {
-            self.try_run(requests).is_ok_and(|it| it == expected)
-        });
+        wait_until(requests, || self.try_run(requests).is_ok_and(|it| it == expected));
     }
 }
 
@@ -68,9 +61,7 @@ fn words(value: &Value) -> String {
 }
 
 fn target(cluster: &Cluster) -> String {
-    let addresses: Vec<_> = (0..cluster.len())
-        .map(|at| cluster.address(at, 0))
-        .collect();
+    let addresses: Vec<_> = (0..cluster.len()).map(|at| cluster.address(at, 0)).collect();
     format!("--target {}", addresses.join(","))
 }
 
@@ -99,20 +90,11 @@ fn a_file_is_verified_first_and_overwrites_nothing_unasked() {
     fs::write(dir.path("8.rdb"), REDIS_8).unwrap();
     fs::write(dir.path("cut.rdb"), &REDIS_8[..REDIS_8.len() - 20]).unwrap();
     client.run("SET mine 1|SET hash:small old");
-    dir.fails(
-        &format!("import 5.rdb {target}"),
-        "not empty: it has 2 keys",
-    );
+    dir.fails(&format!("import 5.rdb {target}"), "not empty: it has 2 keys");
     dir.fails(&format!("import cut.rdb --flush {target}"), "truncated");
-    let lost = [
-        "key \"array\" in database 3: a value of the type array",
-        "XADD IDMP",
-    ];
+    let lost = ["key \"array\" in database 3: a value of the type array", "XADD IDMP"];
     assert_says(
-        &expect_code(
-            &mut dir.command(&format!("import 8.rdb --dry-run {target}")),
-            1,
-        ),
+        &expect_code(&mut dir.command(&format!("import 8.rdb --dry-run {target}")), 1),
         &lost,
     );
     assert_eq!(client.run("DBSIZE"), "2");
@@ -124,10 +106,7 @@ fn a_file_is_verified_first_and_overwrites_nothing_unasked() {
     assert_eq!(client.run("GET mine"), "1");
 
     assert_says(
-        &expect_code(
-            &mut dir.command(&format!("import 8.rdb --flush {target}")),
-            1,
-        ),
+        &expect_code(&mut dir.command(&format!("import 8.rdb --flush {target}")), 1),
         &lost,
     );
     for (request, expected) in [
@@ -137,10 +116,7 @@ fn a_file_is_verified_first_and_overwrites_nothing_unasked() {
         ("HPEXPIRETIME expiry:large FIELDS 2 b c", "4102444900002 -1"),
         ("PERSIST expiring", "1"),
         ("FCALL one 0", "1"),
-        (
-            "SELECT 3|XAUTOCLAIM released g c 60000 0 JUSTID",
-            "0-0 1-1 ",
-        ),
+        ("SELECT 3|XAUTOCLAIM released g c 60000 0 JUSTID", "0-0 1-1 "),
     ] {
         assert_eq!(client.run(request), expected, "{request}");
     }
@@ -168,11 +144,7 @@ fn a_live_import_survives_a_failover_and_a_broken_link() {
     shard(&cluster, &["join", "2", "--nodes", "1,2,3"]);
     // Several chunks of every part of a stream, and of a list.
     let fill = "for i=1,5000 do redis.call('xadd','log',i,'f',i) redis.call('rpush','big',i) end";
-    redis::cmd("EVAL")
-        .arg(fill)
-        .arg(0)
-        .exec(&mut source.0)
-        .unwrap();
+    redis::cmd("EVAL").arg(fill).arg(0).exec(&mut source.0).unwrap();
     source.run(
         "XGROUP CREATE log g 0|XREADGROUP GROUP g a COUNT 4500 STREAMS log >|XDEL log 7\
          |XREADGROUP GROUP g b COUNT 9 STREAMS log >|PEXPIREAT big 4102444800000\
@@ -194,22 +166,11 @@ fn a_live_import_survives_a_failover_and_a_broken_link() {
         }
     }
     let library = "#!lua name=lib\nredis.register_function('f', function() return 7 end)";
-    redis::cmd("FUNCTION")
-        .arg("LOAD")
-        .arg(library)
-        .exec(&mut source.0)
-        .unwrap();
-    assert!(
-        import.wait_for_line("resumed").is_some(),
-        "{}",
-        dir.read("import.log")
-    );
+    redis::cmd("FUNCTION").arg("LOAD").arg(library).exec(&mut source.0).unwrap();
+    assert!(import.wait_for_line("resumed").is_some(), "{}", dir.read("import.log"));
     import.signal(Signal::INT);
     assert_eq!(import.wait(), Some(0), "{}", dir.read("import.log"));
-    assert_says(
-        &import.wait_for_line("compared").unwrap(),
-        &["keys: 0 differences"],
-    );
+    assert_says(&import.wait_for_line("compared").unwrap(), &["keys: 0 differences"]);
     for request in [
         "SELECT 0|MGET counter text",
         "LRANGE done 0 -1",
@@ -231,15 +192,8 @@ fn a_live_import_survives_a_failover_and_a_broken_link() {
 
 #[test]
 fn whatever_is_left_out_or_differs_is_named() {
-    let options = [
-        "--repl-diskless-sync",
-        "no",
-        "--databases",
-        "20",
-        "--rename-command",
-        "append",
-        "glue",
-    ];
+    let options =
+        ["--repl-diskless-sync", "no", "--databases", "20", "--rename-command", "append", "glue"];
     let Some(redis) = Redis::start_with(&options) else {
         return;
     };
@@ -261,15 +215,10 @@ fn whatever_is_left_out_or_differs_is_named() {
     import.signal(Signal::TERM);
     assert_eq!(import.wait(), Some(1), "{}", dir.read("import.log"));
     let differing = "string extra gone timed list set zset hash stream stray huge glued";
-    let differing: Vec<_> = differing
-        .split(' ')
-        .map(|it| format!("differs: key \"{it}\""))
-        .collect();
+    let differing: Vec<_> =
+        differing.split(' ').map(|it| format!("differs: key \"{it}\"")).collect();
     let log = dir.read("import.log");
-    assert_says(
-        &log,
-        &differing.iter().map(String::as_str).collect::<Vec<_>>(),
-    );
+    assert_says(&log, &differing.iter().map(String::as_str).collect::<Vec<_>>());
     assert_says(
         &log,
         &[
@@ -299,10 +248,7 @@ fn a_source_that_cannot_continue_leaves_the_copy_usable() {
     let mut import = follow(&dir, &redis, &cluster);
     source.run("DEBUG CHANGE-REPL-ID|CLIENT KILL TYPE replica");
     assert_eq!(import.wait(), Some(2));
-    assert_says(
-        &dir.read("import.log"),
-        &["cannot continue the replication stream"],
-    );
+    assert_says(&dir.read("import.log"), &["cannot continue the replication stream"]);
     let mut client = Client::of(cluster.resp_url(0));
     assert_eq!(client.run("KEYS *"), "session");
     assert!(client.run("TTL session").parse::<u64>().unwrap() < 9_060);
@@ -384,10 +330,7 @@ fn both_sides_may_need_tls_and_a_password() {
     };
     let trust = format!("--source-tls-dir {client}");
     let said = expect_code(&mut import("copy:wrong-s3cret", &trust), 2);
-    assert!(
-        said.contains("WRONGPASS") && !said.contains("s3cret"),
-        "{said}"
-    );
+    assert!(said.contains("WRONGPASS") && !said.contains("s3cret"), "{said}");
     let said = expect_code(&mut import("copy:s3%2Fcret", &trust), 0);
     assert_says(&said, &["compared 1 key: 0 differences"]);
     let mut by_system = import("copy", "");

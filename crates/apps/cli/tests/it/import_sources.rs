@@ -76,10 +76,7 @@ fn a_refused_connection_is_not_blamed_on_credentials() {
     let line = format!("import redis://127.0.0.1:{} --dry-run", free_ports(1));
     let said = expect_code(&mut Workdir::new().command(&line), 2);
     assert!(said.contains("host and port"), "{said}");
-    assert!(
-        !said.contains("password") && !said.contains("TLS"),
-        "{said}"
-    );
+    assert!(!said.contains("password") && !said.contains("TLS"), "{said}");
 }
 
 #[test]
@@ -125,10 +122,7 @@ fn the_replica_of_a_redis_cluster_is_a_source() {
 fn a_url_as_the_target_is_refused_and_not_repeated() {
     let line = "import dump.rdb --target redis://:secret@127.0.0.1:1";
     let said = expect_code(&mut Workdir::new().command(line), 2);
-    assert!(
-        said.contains("not a URL") && !said.contains("secret"),
-        "{said}"
-    );
+    assert!(said.contains("not a URL") && !said.contains("secret"), "{said}");
 }
 
 #[test]
@@ -141,39 +135,28 @@ fn small_values_are_compared_in_bulk_unless_the_source_denies_their_sizes() {
             redis.call('hset', 'h' .. i, 'f', i) redis.call('rpush', 'l' .. i, i) end";
         (redis::cmd("EVAL").arg(fill).arg(0).exec(&mut it.source)).unwrap();
         it.write(&format!("ACL SETUSER default {rule}|SET last 1"));
-        wait_until("the target has caught up", || {
-            call(&mut it.target, "EXISTS last")
-        });
+        wait_until("the target has caught up", || call(&mut it.target, "EXISTS last"));
         for line in "APPEND s1 x|PERSIST s2|HSET h3 g 1|DEL l4 l5|SADD l5 5".split('|') {
             call::<()>(&mut it.target, line);
         }
         let log = it.cut_over(1);
-        let keys = log
-            .lines()
-            .filter_map(|line| line.strip_prefix("differs: key \""));
+        let keys = log.lines().filter_map(|line| line.strip_prefix("differs: key \""));
         let mut keys: Vec<_> = keys.filter_map(|rest| rest.split('"').next()).collect();
         keys.sort_unstable();
         assert_eq!(keys, ["h3", "l4", "l5", "s1", "s2"], "{log}");
         let stats: String = call(&mut it.source, "INFO commandstats");
         let detailed = if rule == "+memory" { 1 } else { 1_000 };
-        assert!(
-            stats.contains(&format!("hlen:calls={detailed},")),
-            "{stats}"
-        );
+        assert!(stats.contains(&format!("hlen:calls={detailed},")), "{stats}");
     }
 }
 
 /// Waits for the target, then lets the source evict once it needs more than `headroom` bytes.
 fn limit_memory(it: &mut Following, headroom: u64) {
     it.write("SET last 1");
-    wait_until("the target has caught up", || {
-        call(&mut it.target, "EXISTS last")
-    });
+    wait_until("the target has caught up", || call(&mut it.target, "EXISTS last"));
     let memory: redis::InfoDict = call(&mut it.source, "INFO memory");
     let limit = memory.get::<u64>("used_memory").unwrap() + headroom;
-    it.write(&format!(
-        "CONFIG SET maxmemory-policy allkeys-random|CONFIG SET maxmemory {limit}"
-    ));
+    it.write(&format!("CONFIG SET maxmemory-policy allkeys-random|CONFIG SET maxmemory {limit}"));
 }
 
 #[test]
@@ -283,9 +266,8 @@ fn commands_between_databases_share_transactions_and_keep_their_order() {
     let Some(mut it) = Following::start("") else {
         return;
     };
-    let moves: Vec<_> = (0..200)
-        .map(|n| format!("SET k{n} a|COPY k{n} c{n}|MOVE k{n} 1"))
-        .collect();
+    let moves: Vec<_> =
+        (0..200).map(|n| format!("SET k{n} a|COPY k{n} c{n}|MOVE k{n} 1")).collect();
     it.write(&format!(
         "MULTI|SELECT 2|{}|SELECT 1|APPEND k0 b|SELECT 0|SET x a|SELECT 1|COPY k0 x DB 0 REPLACE\
          |SELECT 0|APPEND x c|EXEC",
@@ -372,14 +354,8 @@ fn the_stream_is_drained_while_the_dump_loads() {
     import.signal(Signal::INT);
     assert_eq!(import.wait(), Some(0), "{}", dir.read("import.log"));
     let stats: String = call(&mut source, "INFO stats");
-    assert!(
-        stats.contains("sync_full:1\r\nsync_partial_ok:0"),
-        "{stats}"
-    );
-    assert_eq!(
-        call::<u64>(&mut connect(cluster.resp_url(0)), "GET counter"),
-        16
-    );
+    assert!(stats.contains("sync_full:1\r\nsync_partial_ok:0"), "{stats}");
+    assert_eq!(call::<u64>(&mut connect(cluster.resp_url(0)), "GET counter"), 16);
 }
 
 /// What Valkey 9.1 replicates when `f` has expired but is not deleted yet. `HPEXPIREAT` skipped it,
@@ -395,11 +371,8 @@ const STREAM: [&str; 7] = [
 ];
 
 /// The state of that source: the key, a field, its value and its deadline.
-const FIELDS: [(&str, &str, &str, i64); 3] = [
-    ("h", "g", "5", 4_102_444_800_000),
-    ("copy", "f", "1", -1),
-    ("copy", "g", "5", -1),
-];
+const FIELDS: [(&str, &str, &str, i64); 3] =
+    [("h", "g", "5", 4_102_444_800_000), ("copy", "f", "1", -1), ("copy", "g", "5", -1)];
 
 /// The `DUMP` payload of each key.
 type Dumps = BTreeMap<&'static str, Vec<u8>>;
@@ -409,10 +382,7 @@ fn dumps(client: &mut Connection) -> Dumps {
     for (key, field, value, date_ms) in FIELDS {
         call::<()>(client, &format!("HSET {key} {field} {value}"));
         if date_ms > 0 {
-            call::<()>(
-                client,
-                &format!("HPEXPIREAT {key} {date_ms} FIELDS 1 {field}"),
-            );
+            call::<()>(client, &format!("HPEXPIREAT {key} {date_ms} FIELDS 1 {field}"));
         }
     }
     let dumps = ["h", "copy"].map(|key| (key, call(client, &format!("DUMP {key}"))));
@@ -444,10 +414,9 @@ fn answer(words: &[&str], dumps: &Dumps) -> Vec<u8> {
             return [head.as_bytes(), payload, b"\r\n"].concat();
         }
         ["REPLCONF", "ACK", _] => String::new(),
-        ["INFO", _] => bulk(&format!(
-            "redis_version:7.2.4\nmaster_repl_offset:{}\ndb0:keys=2",
-            stream.len()
-        )),
+        ["INFO", _] => {
+            bulk(&format!("redis_version:7.2.4\nmaster_repl_offset:{}\ndb0:keys=2", stream.len()))
+        }
         ["SCAN", ..] => array([bulk("0"), array(["h", "copy"].map(bulk))]),
         ["TYPE", _] => "+hash\r\n".to_owned(),
         ["EXISTS", _] => ":1\r\n".to_owned(),
@@ -455,10 +424,7 @@ fn answer(words: &[&str], dumps: &Dumps) -> Vec<u8> {
         ["PEXPIRETIME", _] => ":-1\r\n".to_owned(),
         ["HSCAN", key, ..] => {
             let fields = FIELDS.into_iter().filter(|it| it.0 == *key);
-            array([
-                bulk("0"),
-                array(fields.flat_map(|it| [it.1, it.2]).map(bulk)),
-            ])
+            array([bulk("0"), array(fields.flat_map(|it| [it.1, it.2]).map(bulk))])
         }
         ["HMGET", key, fields @ ..] => {
             let found = fields.iter().map(|field| find(key, field));
@@ -500,9 +466,7 @@ fn a_field_that_the_source_skipped_as_expired_does_not_live_on() {
         }
     });
     let target = cluster.address(0, 0);
-    let said = dir.succeeds(&format!(
-        "import redis://{address} --target {target} --no-follow"
-    ));
+    let said = dir.succeeds(&format!("import redis://{address} --target {target} --no-follow"));
     assert_eq!(said.matches("copied again:").count(), 2, "{said}");
     for (key, expected) in [("h", [None, Some(5)]), ("copy", [Some(1), Some(5)])] {
         let values: Vec<Option<u64>> = call(&mut client, &format!("HMGET {key} f g"));

@@ -31,10 +31,7 @@ fn many_points(directory: &Path) -> PathBuf {
         for coordinate in 0..4 {
             let noise = (0..4).map(|_| prng.below(1000) as f64 / 250.0).sum::<f64>();
             let comma = if coordinate > 0 { "," } else { "" };
-            text.push_str(&format!(
-                "{comma}{:.3}",
-                center * f64::from(coordinate) + noise
-            ));
+            text.push_str(&format!("{comma}{:.3}", center * f64::from(coordinate) + noise));
         }
         text.push('\n');
     }
@@ -52,11 +49,7 @@ fn kontiki(arguments: &[&str]) -> Command {
 /// `kontiki kmeans run` on a file, into a directory.
 fn job(input: &Path, output: &Path, k: u32, arguments: &[&str]) -> Command {
     let mut command = kontiki(&["run", "--seed", "5", "--tolerance", "0"]);
-    command
-        .arg("--input")
-        .arg(input)
-        .arg("--output")
-        .arg(output);
+    command.arg("--input").arg(input).arg("--output").arg(output);
     command.arg("-k").arg(k.to_string()).args(arguments);
     command
 }
@@ -78,11 +71,7 @@ fn results(directory: &Path) -> Vec<Vec<u8>> {
 /// The reference result: one mapper, one reducer and no faults.
 fn undisturbed(input: &Path, directory: &Path, k: u32) -> Vec<Vec<u8>> {
     let output = directory.join("undisturbed");
-    succeeds(
-        &job(input, &output, k, &["--mappers", "1"])
-            .output()
-            .unwrap(),
-    );
+    succeeds(&job(input, &output, k, &["--mappers", "1"]).output().unwrap());
     results(&output)
 }
 
@@ -116,10 +105,8 @@ fn a3_mappers_reducers_clusters_and_iterations_vary() {
         assert!(first == run("4", "6"), "k {k}");
     }
     let text = fs::read_to_string(directory.path().join("2-1-1/centroids.csv")).unwrap();
-    let mut firsts: Vec<f64> = text
-        .lines()
-        .map(|line| line.split(',').next().unwrap().parse().unwrap())
-        .collect();
+    let mut firsts: Vec<f64> =
+        text.lines().map(|line| line.split(',').next().unwrap().parse().unwrap()).collect();
     firsts.sort_by(f64::total_cmp);
     assert!(firsts[0] < 1.5 && firsts[1] > 9.5, "{text}");
 }
@@ -136,28 +123,19 @@ fn a3_workers_that_fail_half_the_time() {
     let stdout = succeeds(&command.arg("--compat-dir").arg(&compat).output().unwrap());
     assert!(expected == results(&output));
     let dump = fs::read_to_string(compat.join("dump.txt")).unwrap();
-    assert!(
-        dump.contains(": FAILURE\n") && dump.contains(": SUCCESS\n"),
-        "{dump}"
-    );
+    assert!(dump.contains(": FAILURE\n") && dump.contains(": SUCCESS\n"), "{dump}");
     assert!(
         dump.contains("run 1: initial centroids\n") && dump.contains("iteration 1: "),
         "{dump}"
     );
-    assert!(
-        stdout.contains(": FAILURE\n"),
-        "it is on the terminal as well"
-    );
+    assert!(stdout.contains(": FAILURE\n"), "it is on the terminal as well");
 }
 
 #[test]
 fn a3_files_are_laid_out() {
     let directory = tempfile::tempdir().unwrap();
     let input = points(directory.path());
-    let (output, compat) = (
-        directory.path().join("out"),
-        directory.path().join("compat"),
-    );
+    let (output, compat) = (directory.path().join("out"), directory.path().join("compat"));
     let mut command = job(&input, &output, 3, &["--mappers", "2", "--reducers", "2"]);
     succeeds(&command.arg("--compat-dir").arg(&compat).output().unwrap());
     let read = |path: &str| fs::read_to_string(compat.join("Data").join(path)).unwrap();
@@ -168,11 +146,7 @@ fn a3_files_are_laid_out() {
             let text = read(&format!("Mappers/M{mapper}/partition_{partition}.txt"));
             for line in text.lines() {
                 let key: u32 = line.split(',').next().unwrap().parse().unwrap();
-                assert_eq!(
-                    key % 2,
-                    partition - 1,
-                    "keys go to reducers by their remainder"
-                );
+                assert_eq!(key % 2, partition - 1, "keys go to reducers by their remainder");
                 assert_eq!(line.split(',').count(), 3, "{line}");
                 points += 1;
             }
@@ -198,19 +172,13 @@ fn a3_files_are_laid_out() {
 fn children(of: u32) -> Vec<i32> {
     let text = fs::read_to_string(format!("/proc/{of}/task/{of}/children")).unwrap_or_default();
     // The workers are started by several threads.
-    let tasks = fs::read_dir(format!("/proc/{of}/task"))
-        .into_iter()
-        .flatten()
-        .flatten();
+    let tasks = fs::read_dir(format!("/proc/{of}/task")).into_iter().flatten().flatten();
     let mut all = text;
     for task in tasks {
         all.push(' ');
         all.push_str(&fs::read_to_string(task.path().join("children")).unwrap_or_default());
     }
-    let mut ids: Vec<i32> = all
-        .split_whitespace()
-        .filter_map(|id| id.parse().ok())
-        .collect();
+    let mut ids: Vec<i32> = all.split_whitespace().filter_map(|id| id.parse().ok()).collect();
     ids.sort_unstable();
     ids.dedup();
     ids
@@ -264,12 +232,7 @@ fn disturb(what: Signal, since: Since, arguments: &[&str], hits: usize) {
     let mut lines = BufReader::new(master.stdout.take().unwrap()).lines();
     if since == Since::TheSecondIteration {
         let second = |line: &String| line.starts_with("iteration 2");
-        assert!(
-            lines
-                .by_ref()
-                .map_while(Result::ok)
-                .any(|line| second(&line))
-        );
+        assert!(lines.by_ref().map_while(Result::ok).any(|line| second(&line)));
     }
     // Drain the output, so that the master does not block on the pipe.
     let reader = std::thread::spawn(move || lines.count());
@@ -331,16 +294,8 @@ fn worker() -> (Child, String) {
     let mut command = kontiki(&["worker", "--listen", "127.0.0.1:0"]);
     let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
     let mut line = String::new();
-    BufReader::new(child.stdout.take().unwrap())
-        .read_line(&mut line)
-        .unwrap();
-    (
-        child,
-        line.trim()
-            .strip_prefix("listening on ")
-            .unwrap()
-            .to_owned(),
-    )
+    BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
+    (child, line.trim().strip_prefix("listening on ").unwrap().to_owned())
 }
 
 #[test]
@@ -353,14 +308,7 @@ fn workers_started_by_hand_serve_job_after_job() {
     let reducer = workers[2].1.clone();
     let run = |name: &str, more: &[&str]| {
         let output = directory.path().join(name);
-        let arguments = [
-            "--mapper-at",
-            &mappers,
-            "--reducer-at",
-            &reducer,
-            "--mappers",
-            "3",
-        ];
+        let arguments = ["--mapper-at", &mappers, "--reducer-at", &reducer, "--mappers", "3"];
         let arguments = [&arguments[..], more].concat();
         succeeds(&job(&input, &output, 9, &arguments).output().unwrap());
         assert!(expected == results(&output), "{name}");
@@ -393,23 +341,13 @@ fn bad_input_is_one_clear_message() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("bad.csv");
     fs::write(&path, "1,2\n3,4\n5,x\n6,7\n").unwrap();
-    let output = job(&path, &directory.path().join("out"), 2, &[])
-        .output()
-        .unwrap();
+    let output = job(&path, &directory.path().join("out"), 2, &[]).output().unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(2));
-    assert!(
-        stderr.contains("bad.csv, line 3: field 2: `x` is not a number"),
-        "{stderr}"
-    );
-    let output = job(&path, &directory.path().join("out"), 0, &[])
-        .output()
-        .unwrap();
+    assert!(stderr.contains("bad.csv, line 3: field 2: `x` is not a number"), "{stderr}");
+    let output = job(&path, &directory.path().join("out"), 0, &[]).output().unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        stderr.contains("error: --k is 0; it must be from 1 to"),
-        "{stderr}"
-    );
+    assert!(stderr.contains("error: --k is 0; it must be from 1 to"), "{stderr}");
 }
 
 #[test]
@@ -419,16 +357,9 @@ fn predict_gives_the_assignments_of_the_run() {
     let output = directory.path().join("out");
     succeeds(&job(&input, &output, 9, &[]).output().unwrap());
     let mut command = kontiki(&["predict"]);
-    command
-        .arg("--centroids")
-        .arg(output.join("centroids.csv"))
-        .arg("--input")
-        .arg(&input);
+    command.arg("--centroids").arg(output.join("centroids.csv")).arg("--input").arg(&input);
     let lines = succeeds(&command.output().unwrap());
-    assert_eq!(
-        lines.as_bytes(),
-        fs::read(output.join("assignments.csv")).unwrap()
-    );
+    assert_eq!(lines.as_bytes(), fs::read(output.join("assignments.csv")).unwrap());
 }
 
 /// Compares with scikit-learn, if installed, on the same data and initial centroids.
@@ -447,22 +378,14 @@ print(found.inertia_, found.n_iter_)
     };
     let directory = tempfile::tempdir().unwrap();
     let input = many_points(directory.path());
-    let script = Command::new(&python)
-        .args(["-c", SCRIPT])
-        .arg(&input)
-        .output()
-        .unwrap();
+    let script = Command::new(&python).args(["-c", SCRIPT]).arg(&input).output().unwrap();
     assert!(script.status.success(), "{script:?}");
     let text = String::from_utf8(script.stdout).unwrap();
     let mut words = text.split_whitespace();
     let inertia: f64 = words.next().unwrap().parse().unwrap();
     let iterations: u64 = words.next().unwrap().parse().unwrap();
     let output = directory.path().join("out");
-    succeeds(
-        &job(&input, &output, 9, &["--init", "first", "--mappers", "3"])
-            .output()
-            .unwrap(),
-    );
+    succeeds(&job(&input, &output, 9, &["--init", "first", "--mappers", "3"]).output().unwrap());
     let summary = fs::read_to_string(output.join("summary.json")).unwrap();
     let summary: serde_json::Value = serde_json::from_str(&summary).unwrap();
     let ours = summary["inertia"].as_f64().unwrap();

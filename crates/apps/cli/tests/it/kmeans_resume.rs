@@ -8,17 +8,13 @@ use crate::workdir::Workdir;
 /// Points without structure, which take many iterations.
 pub(crate) fn points() -> String {
     let mut prng = stdx::Prng::from_seed(1);
-    (0..300)
-        .map(|_| format!("{},{}\n", prng.next_u64() % 1000, prng.next_u64() % 1000))
-        .collect()
+    (0..300).map(|_| format!("{},{}\n", prng.next_u64() % 1000, prng.next_u64() % 1000)).collect()
 }
 
 /// Starts a job whose iterations are slow, and kills it once its checkpoint has this text.
 fn kill_midway(work: &Workdir, run: &str, progress: &str) {
     let mut master = work.start(&format!("{run} --output out --delay-ms 60"), "log");
-    wait_until("a checkpoint", || {
-        work.read("out/.checkpoint.json").contains(progress)
-    });
+    wait_until("a checkpoint", || work.read("out/.checkpoint.json").contains(progress));
     master.signal(Signal::KILL);
     assert_eq!(master.wait(), None, "it was still running");
 }
@@ -34,16 +30,10 @@ fn a_killed_master_resumes_exactly() {
         work.succeeds(&format!("{run} --mappers 1 --output whole"));
         kill_midway(&work, &format!("{run} --mappers 1"), progress);
         let text = work.succeeds(&format!("{run} --mappers 2 --output out"));
-        assert!(
-            text.contains("resumed from a checkpoint after iteration"),
-            "{text}"
-        );
+        assert!(text.contains("resumed from a checkpoint after iteration"), "{text}");
         assert_eq!(work.list("out"), work.list("whole"));
         for name in ["centroids.csv", "assignments.csv", "convergence.svg"] {
-            assert_eq!(
-                work.read(&format!("out/{name}")),
-                work.read(&format!("whole/{name}"))
-            );
+            assert_eq!(work.read(&format!("out/{name}")), work.read(&format!("whole/{name}")));
         }
     }
 }
@@ -63,9 +53,6 @@ fn the_checkpoint_of_another_job_is_ignored() {
         work.write("out/.checkpoint.json", saved);
         work.write("points.csv", &input);
         let text = work.succeeds(&format!("{run} --output out {more}"));
-        assert!(
-            text.contains("ignoring a checkpoint") && !text.contains("resumed"),
-            "{text}"
-        );
+        assert!(text.contains("ignoring a checkpoint") && !text.contains("resumed"), "{text}");
     }
 }

@@ -16,26 +16,15 @@ fn json_lines_with_lists_ids_and_missing_values() {
     work.write("in.jsonl", rows);
     let run = format!("{RUN} --input in.jsonl");
     work.fails(&run, "--drop id");
-    work.fails(
-        &format!("{run} --drop id"),
-        "in.jsonl, line 3: has a missing value",
-    );
-    work.succeeds(&format!(
-        "{run} --id-column id --weight-column w --missing skip"
-    ));
-    assert_eq!(
-        work.read("kmeans-out/centroids.csv"),
-        "v[0],v[1]\n3,0\n10,10\n"
-    );
+    work.fails(&format!("{run} --drop id"), "in.jsonl, line 3: has a missing value");
+    work.succeeds(&format!("{run} --id-column id --weight-column w --missing skip"));
+    assert_eq!(work.read("kmeans-out/centroids.csv"), "v[0],v[1]\n3,0\n10,10\n");
     let by_id = "id,cluster\n\"a,1\",0\nb,1\nc,-1\nd,0\n";
     assert_eq!(work.read("kmeans-out/assignments-by-id.csv"), by_id);
     let predicted = work.succeeds("kmeans predict --input in.jsonl --missing skip");
     assert!(predicted.starts_with("0\n1\n-1\n0\n"), "{predicted}");
     work.write("in.jsonl", &format!("{rows}{{\"v\":[1,2,3]}}\n"));
-    work.fails(
-        &format!("{run} --columns v --missing skip"),
-        "line 6: `v` has 3 numbers",
-    );
+    work.fails(&format!("{run} --columns v --missing skip"), "line 6: `v` has 3 numbers");
 }
 
 #[test]
@@ -46,34 +35,21 @@ fn a_partition_column_is_a_coordinate_only_on_request() {
     work.succeeds(&format!("{RUN} --input in"));
     assert_eq!(work.read("kmeans-out/centroids.csv"), "x\n1\n6\n");
     work.succeeds(&format!("{RUN} --input in --columns x,year"));
-    assert_eq!(
-        work.read("kmeans-out/centroids.csv"),
-        "x,year\n1,2000\n6,2020\n"
-    );
+    assert_eq!(work.read("kmeans-out/centroids.csv"), "x,year\n1,2000\n6,2020\n");
 }
 
 #[test]
 fn the_output_of_a_job_is_one_table() {
     let work = Workdir::new();
-    let rows: String = (0..20)
-        .map(|at| format!("c{at},{}\n", at % 2 * 100))
-        .collect();
+    let rows: String = (0..20).map(|at| format!("c{at},{}\n", at % 2 * 100)).collect();
     work.write("in.csv", &format!("customer,amount\n{rows}"));
     work.succeeds(
         "mr run groupby --arg by=customer --arg agg=max(amount) -i in.csv -o sums -w 1 -r 3",
     );
     work.succeeds("kmeans run -k 2 --mappers 2 --input sums --id-column customer");
-    assert_eq!(
-        work.read("kmeans-out/assignments-by-id.csv")
-            .lines()
-            .count(),
-        21
-    );
+    assert_eq!(work.read("kmeans-out/assignments-by-id.csv").lines().count(), 21);
     let centroids = work.read("kmeans-out/centroids.csv");
-    assert!(
-        centroids.contains("\n0\n") && centroids.contains("\n100\n"),
-        "{centroids}"
-    );
+    assert!(centroids.contains("\n0\n") && centroids.contains("\n100\n"), "{centroids}");
 }
 
 #[test]

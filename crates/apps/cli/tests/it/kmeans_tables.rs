@@ -14,10 +14,7 @@ fn kmeans(directory: &Path, arguments: &str, stdin: &[u8]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_kontiki"));
     command.arg("kmeans").args(arguments.split(' '));
     command.current_dir(directory).env("TMPDIR", directory);
-    command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
     child.stdin.take().unwrap().write_all(stdin).unwrap();
     child.wait_with_output().unwrap()
@@ -25,11 +22,7 @@ fn kmeans(directory: &Path, arguments: &str, stdin: &[u8]) -> Output {
 
 #[track_caller]
 fn succeeds(output: Output) -> String {
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
 
@@ -46,11 +39,7 @@ fn a_piped_table_is_scaled_and_predicted() {
     assert_eq!(read("assignments.csv"), "0\n1\n0\n1\n-1\n0\n1\n");
     let by_id = "id,cluster\n#1,0\nb,1\nc,0\nd,1\ne,-1\nf,0\ng,1\n";
     assert_eq!(read("assignments-by-id.csv"), by_id);
-    assert_eq!(
-        fs::read_dir(directory).unwrap().count(),
-        1,
-        "no copy of the input is left"
-    );
+    assert_eq!(fs::read_dir(directory).unwrap().count(), 1, "no copy of the input is left");
     let predict = format!("predict {table} --by-id kmeans-out/new.csv");
     let predicted = succeeds(kmeans(directory, &predict, CUSTOMERS.as_bytes()));
     assert_eq!(predicted, read("assignments.csv"));
@@ -71,19 +60,13 @@ fn piped_embeddings_are_clustered_by_angle() {
 #[test]
 fn a_range_of_k_is_compared() {
     let directory = tempfile::tempdir().unwrap();
-    let points: String = (0..30)
-        .map(|at| format!("{}\n", at % 3 * 100 + at / 3))
-        .collect();
+    let points: String = (0..30).map(|at| format!("{}\n", at % 3 * 100 + at / 3)).collect();
     let run = "run --input - --mappers 1 --k 2..4";
     let stdout = succeeds(kmeans(directory.path(), run, points.as_bytes()));
     assert!(stdout.contains("highest at k = 3"), "{stdout}");
     let read =
         |name: &str| fs::read_to_string(directory.path().join("kmeans-out").join(name)).unwrap();
-    assert!(
-        read("sweep.csv").contains("\n3,247.5,"),
-        "{}",
-        read("sweep.csv")
-    );
+    assert!(read("sweep.csv").contains("\n3,247.5,"), "{}", read("sweep.csv"));
     assert_eq!(read("k-4/centroids.csv").lines().count(), 4);
     assert_eq!(read("elbow.svg").matches("<circle ").count(), 3);
     let refused = kmeans(directory.path(), "run --input - --k 4..2", b"");
@@ -95,11 +78,7 @@ fn weights_reach_the_workers() {
     let directory = tempfile::tempdir().unwrap();
     let run = "run --input - --weight-column w --init first --mappers 2 --reducers 2 --k 2";
     // The second centroid starts empty, so it is reseeded with a weighted row.
-    succeeds(kmeans(
-        directory.path(),
-        run,
-        b"x,w\n0,3\n0,3\n4,2\n100,5\n",
-    ));
+    succeeds(kmeans(directory.path(), run, b"x,w\n0,3\n0,3\n4,2\n100,5\n"));
     let centroids = fs::read_to_string(directory.path().join("kmeans-out/centroids.csv"));
     assert_eq!(centroids.unwrap(), "x\n1\n100\n");
 }
@@ -116,36 +95,20 @@ fn results_are_not_written_over_an_input_or_the_model() {
     }
     std::os::unix::fs::symlink("f/a.csv", directory.join("link.csv")).unwrap();
     // Beside the input, the results replace nothing.
-    succeeds(kmeans(
-        directory,
-        "run --input f/a.csv -k 2 --output f",
-        b"",
-    ));
+    succeeds(kmeans(directory, "run --input f/a.csv -k 2 --output f", b""));
     let predict = "predict --centroids f/centroids.csv --input f/a.csv --id-column id";
     for (command, cause) in [
         ("run --input f -k 2 --output f", "is also the output"),
-        (
-            "run --input d/assignments.csv -k 2 --output ./d",
-            "is also the output",
-        ),
+        ("run --input d/assignments.csv -k 2 --output ./d", "is also the output"),
         ("run --input d/k-3 -k 2..3 --output d", "is also the output"),
-        (
-            &format!("{predict} --output link.csv"),
-            "is also the output",
-        ),
+        (&format!("{predict} --output link.csv"), "is also the output"),
         (&format!("{predict} --by-id f/a.csv"), "is also the output"),
-        (
-            &format!("{predict} --output f/centroids.csv"),
-            "is also the output",
-        ),
+        (&format!("{predict} --output f/centroids.csv"), "is also the output"),
         (&format!("{predict} --output o --by-id ./o"), "two outputs"),
     ] {
         let refused = kmeans(directory, command, b"");
         let said = String::from_utf8_lossy(&refused.stderr);
-        assert!(
-            refused.status.code() == Some(2) && said.contains(cause),
-            "{command}: {said}"
-        );
+        assert!(refused.status.code() == Some(2) && said.contains(cause), "{command}: {said}");
     }
     for name in inputs {
         assert_eq!(fs::read_to_string(directory.join(name)).unwrap(), points);

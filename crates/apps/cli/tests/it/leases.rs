@@ -74,11 +74,7 @@ async fn with_the_lease_in_the_log_reads_survive_the_leader_and_writes_wait() {
     choose(&cluster, "log --length 6s");
     let leader = cluster.leader().await.unwrap();
     let client = client_of((0..3).map(|at| cluster.grpc(at)));
-    client
-        .put("key", "value", Expiry::Never)
-        .await
-        .committed()
-        .unwrap();
+    client.put("key", "value", Expiry::Never).await.committed().unwrap();
     cluster.settle().await;
     cluster.kill_node(leader);
     let killed = Instant::now();
@@ -104,10 +100,7 @@ async fn a_leader_that_was_paused_answers_nothing_stale_under_any_policy() {
     for policy in policies {
         choose(&cluster, policy);
         let all = client_of((0..3).map(|at| cluster.grpc(at)));
-        all.put("key", "old", Expiry::Never)
-            .await
-            .committed()
-            .unwrap();
+        all.put("key", "old", Expiry::Never).await.committed().unwrap();
         cluster.settle().await;
         let leader = cluster.leader().await.unwrap();
         let mut wire = Wire::new(&cluster, leader);
@@ -116,11 +109,7 @@ async fn a_leader_that_was_paused_answers_nothing_stale_under_any_policy() {
         cluster.signal(leader, Signal::STOP);
         next_leader(&cluster, leader).await;
         let others = client_of((0..3).filter(|at| *at != leader).map(|at| cluster.grpc(at)));
-        others
-            .put("key", "new", Expiry::Never)
-            .await
-            .committed()
-            .unwrap();
+        others.put("key", "new", Expiry::Never).await.committed().unwrap();
         // It resumes with the request in its socket, still believing that it is the leader.
         wire.send("GET key");
         cluster.signal(leader, Signal::CONT);

@@ -27,12 +27,7 @@ fn one_client_can_not_take_everything() {
     // One second's quota passes as a burst, and the rest is throttled.
     let began = Instant::now();
     let value = "x".repeat(3 << 20);
-    write!(
-        client,
-        "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n{value}\r\n",
-        value.len()
-    )
-    .unwrap();
+    write!(client, "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n{value}\r\n", value.len()).unwrap();
     let mut stored = [0; 5];
     client.read_exact(&mut stored).unwrap();
     assert_eq!(&stored, b"+OK\r\n");
@@ -50,9 +45,7 @@ fn one_client_can_not_take_all_memory() {
     // Each client sends two thirds of the quota, as part of a value that it never completes.
     let mut clients = [connect(), connect()];
     for client in &mut clients {
-        client
-            .set_read_timeout(Some(Duration::from_millis(50)))
-            .unwrap();
+        client.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
         let part = "x".repeat(1_400_000);
         let head = "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$4000000\r\n";
         // One of the two may be disconnected before it has sent everything.
@@ -65,10 +58,7 @@ fn one_client_can_not_take_all_memory() {
         }
         !answers.is_empty()
     });
-    assert!(
-        answers.starts_with("-ERR this client has too much data in flight"),
-        "{answers}"
-    );
+    assert!(answers.starts_with("-ERR this client has too much data in flight"), "{answers}");
     let mut other = connect();
     other.write_all(b"PING\r\n").unwrap();
     let mut answer = [0; 7];

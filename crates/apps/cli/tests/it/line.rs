@@ -64,10 +64,7 @@ fn every_node_has_a_line_frontend() {
         String::from_utf8_lossy(&status.stdout).contains(told)
     });
     let metrics = read_metrics(port + 6);
-    assert!(
-        metrics.contains("\nkontiki_line_connections_dropped_total 1\n"),
-        "{metrics}"
-    );
+    assert!(metrics.contains("\nkontiki_line_connections_dropped_total 1\n"), "{metrics}");
     let log = std::fs::read_to_string(directory.path().join("log")).unwrap();
     assert!(log.contains("disconnected: closed by the client"), "{log}");
     stop(up);

@@ -50,11 +50,7 @@ impl Shell {
 }
 
 fn told(child: Child) -> (Option<i32>, String, String) {
-    let Output {
-        status,
-        stdout,
-        stderr,
-    } = child.wait_with_output().unwrap();
+    let Output { status, stdout, stderr } = child.wait_with_output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     (status.code(), text(stdout), text(stderr))
 }
@@ -65,10 +61,7 @@ fn pid(child: &Child) -> Pid {
 
 fn start(directory: &Path) -> (Cluster, Shell) {
     let cluster = Cluster::start(directory, 1);
-    let shell = Shell {
-        endpoint: cluster.endpoints(),
-        dir: directory.to_path_buf(),
-    };
+    let shell = Shell { endpoint: cluster.endpoints(), dir: directory.to_path_buf() };
     (cluster, shell)
 }
 
@@ -79,17 +72,11 @@ fn a_command_runs_while_the_lock_is_held_and_its_exit_code_comes_back() {
     let inside = "\"$KONTIKI\" lock l; \"$KONTIKI\" put k \"$KONTIKI_LOCK_TOKEN\"; exit 7";
     let (code, shown, errors) = shell.run(&["lock", "l", "--", "sh", "-c", inside]);
     assert_eq!(code, Some(7), "{errors}");
-    assert!(
-        shown.starts_with("held by ") && shown.ends_with("; 0 waiting\n"),
-        "{shown}"
-    );
+    assert!(shown.starts_with("held by ") && shown.ends_with("; 0 waiting\n"), "{shown}");
     let (code, token, _) = shell.run(&["get", "k"]);
     assert_eq!(code, Some(0));
     assert!(shown.contains(token.trim()), "{shown}: {token}");
-    assert_eq!(
-        shell.run(&["lock", "l"]),
-        (Some(1), "free\n".into(), String::new())
-    );
+    assert_eq!(shell.run(&["lock", "l"]), (Some(1), "free\n".into(), String::new()));
 
     // The fencing token is now stale. A token that was never issued is rejected too.
     let fence = format!("l:{}", token.trim());
@@ -116,14 +103,8 @@ fn a_command_runs_while_the_lock_is_held_and_its_exit_code_comes_back() {
     let long = "n".repeat(64 << 10);
     for (words, what) in [
         (&["lock", &long, "--", "true"][..], "1 to 1024 bytes"),
-        (
-            &["lock", "l", "--ttl", "0s", "--", "true"],
-            "between 100 ms and 24 hours",
-        ),
-        (
-            &["lock", "l", "--ttl", "31536000s", "--", "true"],
-            "between 100 ms and 24 hours",
-        ),
+        (&["lock", "l", "--ttl", "0s", "--", "true"], "between 100 ms and 24 hours"),
+        (&["lock", "l", "--ttl", "31536000s", "--", "true"], "between 100 ms and 24 hours"),
     ] {
         let (code, _, errors) = shell.run(words);
         assert_eq!(code, Some(125), "{errors}");
@@ -200,15 +181,11 @@ fn a_waiter_that_was_frozen_during_its_turn_waits_again() {
     let holder = shell.spawn(&["lock", "l", "--", "sh", "-c", first]);
     shell.wait_for("began");
     let waiter = shell.spawn(&["lock", "l", "--ttl", "3s", "--wait", "2m", "--", "true"]);
-    wait_until("it waits", || {
-        shell.run(&["lock", "l"]).1.ends_with("; 1 waiting\n")
-    });
+    wait_until("it waits", || shell.run(&["lock", "l"]).1.ends_with("; 1 waiting\n"));
     kill_process(pid(&waiter), Signal::STOP).unwrap();
     fs::write(directory.path().join("go"), "").unwrap();
     assert_eq!(told(holder).0, Some(0));
-    wait_until("its turn is over", || {
-        shell.run(&["lock", "l"]).0 == Some(1)
-    });
+    wait_until("its turn is over", || shell.run(&["lock", "l"]).0 == Some(1));
     kill_process(pid(&waiter), Signal::CONT).unwrap();
     let (code, _, errors) = told(waiter);
     assert_eq!(code, Some(0), "{errors}");
@@ -220,23 +197,16 @@ fn a_command_whose_lock_is_lost_is_ended() {
     let directory = tempfile::tempdir().unwrap();
     let (cluster, shell) = start(directory.path());
     let stubborn = "trap 'touch asked' TERM; touch began; while :; do sleep 0.05; done";
-    let words = [
-        "lock", "l", "--ttl", "3s", "--grace", "2s", "--", "sh", "-c", stubborn,
-    ];
+    let words = ["lock", "l", "--ttl", "3s", "--grace", "2s", "--", "sh", "-c", stubborn];
     let holder = shell.spawn(&words);
     shell.wait_for("began");
     kill_process(pid(&holder), Signal::STOP).unwrap();
-    wait_until("the lock is free", || {
-        shell.run(&["lock", "l"]).0 == Some(1)
-    });
+    wait_until("the lock is free", || shell.run(&["lock", "l"]).0 == Some(1));
     kill_process(pid(&holder), Signal::CONT).unwrap();
     let (code, _, errors) = told(holder);
     assert_eq!(code, Some(125), "{errors}");
     assert!(errors.contains("the lock \"l\" is lost"), "{errors}");
-    assert!(
-        directory.path().join("asked").exists(),
-        "it was not asked first"
-    );
+    assert!(directory.path().join("asked").exists(), "it was not asked first");
     cluster.stop();
 }
 
@@ -245,15 +215,11 @@ fn a_child_that_outlives_its_shell_is_killed_when_the_lock_is_lost() {
     let directory = tempfile::tempdir().unwrap();
     let (cluster, shell) = start(directory.path());
     let script = "(trap '' TERM; touch began; exec sleep 600) & wait";
-    let words = [
-        "lock", "l", "--ttl", "3s", "--grace", "1s", "--", "sh", "-c", script,
-    ];
+    let words = ["lock", "l", "--ttl", "3s", "--grace", "1s", "--", "sh", "-c", script];
     let holder = shell.spawn(&words);
     shell.wait_for("began");
     kill_process(pid(&holder), Signal::STOP).unwrap();
-    wait_until("the lock is free", || {
-        shell.run(&["lock", "l"]).0 == Some(1)
-    });
+    wait_until("the lock is free", || shell.run(&["lock", "l"]).0 == Some(1));
     kill_process(pid(&holder), Signal::CONT).unwrap();
     // The child holds the output pipes, so this returns only after its end.
     let (code, _, errors) = told(holder);

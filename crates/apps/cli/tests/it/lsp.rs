@@ -23,23 +23,14 @@ struct Running {
 impl Running {
     /// Starts a command that prints its address after the text `before`.
     fn start(words: &[&str], before: &str) -> Self {
-        let mut child = kontiki(words)
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut child =
+            kontiki(words).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let mut errors = BufReader::new(child.stderr.take().unwrap());
         let mut line = String::new();
         errors.read_line(&mut line).unwrap();
-        let rest = line
-            .strip_prefix(before)
-            .unwrap_or_else(|| panic!("{line}"));
+        let rest = line.strip_prefix(before).unwrap_or_else(|| panic!("{line}"));
         let address = rest.split_whitespace().next().unwrap().to_owned();
-        Self {
-            child,
-            errors,
-            address,
-        }
+        Self { child, errors, address }
     }
 
     fn listen(command: &str, more: &[&str]) -> Self {
@@ -152,14 +143,7 @@ fn bench_measures_an_echo_server() {
 #[test]
 fn trace_shows_the_handshake_and_the_message() {
     let receiver = Running::listen("recv", &["--protocol", "v1"]);
-    let words = [
-        "trace",
-        &receiver.address,
-        "--listen",
-        "127.0.0.1:0",
-        "--lose",
-        "5",
-    ];
+    let words = ["trace", &receiver.address, "--listen", "127.0.0.1:0", "--lose", "5"];
     let trace = Running::start(&words, "relaying ");
     let sent = run(&["send", &trace.address, "--protocol", "v1"], "hello\n");
     assert!(sent.status.success(), "{sent:?}");
@@ -178,18 +162,11 @@ fn trouble_gets_one_clear_message() {
     let unanswered = run(&["bench", "127.0.0.1:1", "--epoch", "20"], "");
     assert_eq!(unanswered.status.code(), Some(2));
     let text = String::from_utf8(unanswered.stderr).unwrap();
-    assert!(
-        text.starts_with("error: cannot connect to 127.0.0.1:1"),
-        "{text}"
-    );
+    assert!(text.starts_with("error: cannot connect to 127.0.0.1:1"), "{text}");
     assert!(text.contains("hint: is `kontiki lsp echo`"), "{text}");
     let open = run(&["echo", "--listen", "0.0.0.0:0"], "");
     assert_eq!(open.status.code(), Some(2));
     let key = run(&["send", "127.0.0.1:1", "--server-key", "xyz"], "");
     assert_eq!(key.status.code(), Some(2));
-    assert!(
-        String::from_utf8(key.stderr)
-            .unwrap()
-            .contains("64 hexadecimal digits")
-    );
+    assert!(String::from_utf8(key.stderr).unwrap().contains("64 hexadecimal digits"));
 }

@@ -10,10 +10,7 @@ pub(crate) use testkit::{Process, free_address};
 pub(crate) fn kontiki(dir: &Path, words: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_kontiki"));
     command.arg("market").args(words).current_dir(dir);
-    command
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
 
@@ -49,11 +46,8 @@ impl Lines {
 }
 
 pub(crate) fn serve(dir: &Path, listen: &str) -> (Process, Lines, String) {
-    let mut server = Process(
-        kontiki(dir, &["serve", "--listen", listen, "--web", "off"])
-            .spawn()
-            .unwrap(),
-    );
+    let mut server =
+        Process(kontiki(dir, &["serve", "--listen", listen, "--web", "off"]).spawn().unwrap());
     let mut lines = Lines::of(&mut server);
     let address = lines.next().rsplit(' ').next().unwrap().to_owned();
     assert_eq!(lines.next(), "ready");
@@ -82,14 +76,7 @@ impl Town {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let (server, log, market) = serve(dir.path(), "127.0.0.1:0");
-        Self {
-            dir,
-            _server: server,
-            log,
-            market,
-            shop: free_address(),
-            anna: free_address(),
-        }
+        Self { dir, _server: server, log, market, shop: free_address(), anna: free_address() }
     }
 
     fn run(&self, who: &[&str], words: &[&str]) -> Output {
@@ -141,14 +128,7 @@ fn sell_and_find(town: &mut Town) {
 
 fn wish_and_hear(town: &mut Town) {
     let (shop, anna) = (town.shop.clone(), town.anna.clone());
-    let words = [
-        "buyer",
-        "--market",
-        &town.market,
-        "--listen",
-        &anna,
-        "listen",
-    ];
+    let words = ["buyer", "--market", &town.market, "--listen", &anna, "listen"];
     let mut listening = Process(kontiki(town.dir.path(), &words).spawn().unwrap());
     let mut heard = Lines::of(&mut listening);
     assert_eq!(text(&town.buyer(&["wish", "1"])), "SUCCESS\n");
@@ -161,24 +141,15 @@ fn wish_and_hear(town: &mut Town) {
     assert_eq!(heard.next(), "#######");
     heard.until("The Following Item has been updated:");
     let item = heard.until("Item ID");
-    assert!(
-        item.starts_with("Item ID: 1, Price: $450.50, Name: iPhone"),
-        "{item}"
-    );
+    assert!(item.starts_with("Item ID: 1, Price: $450.50, Name: iPhone"), "{item}");
 }
 
 fn buy_rate_and_delete(town: &mut Town) {
     let (shop, anna) = (town.shop.clone(), town.anna.clone());
-    assert_eq!(
-        text(&town.buyer(&["buy", "1", "--quantity", "3"])),
-        "FAIL\n"
-    );
+    assert_eq!(text(&town.buyer(&["buy", "1", "--quantity", "3"])), "FAIL\n");
     let line = format!("Buy request 3 of item 1, from {anna}");
     assert_eq!(town.log.next(), line);
-    assert_eq!(
-        text(&town.buyer(&["buy", "1", "--quantity", "2"])),
-        "SUCCESS\n"
-    );
+    assert_eq!(text(&town.buyer(&["buy", "1", "--quantity", "2"])), "SUCCESS\n");
     assert_eq!(text(&town.buyer(&["rate", "1", "4"])), "SUCCESS\n");
     let line = town.log.until("rated");
     assert_eq!(line, format!("{anna} rated item 1 with 4 stars."));
@@ -202,24 +173,13 @@ fn the_interactive_programs_read_commands() {
     let (_server, _log, market) = serve(dir.path(), "127.0.0.1:0");
     let address = free_address();
     let words = ["seller", "--market", &market, "--listen", &address];
-    let mut seller = Process(
-        kontiki(dir.path(), &words)
-            .stdin(Stdio::piped())
-            .spawn()
-            .unwrap(),
-    );
+    let mut seller = Process(kontiki(dir.path(), &words).stdin(Stdio::piped()).spawn().unwrap());
     let mut input = seller.0.stdin.take().unwrap();
     let mut output = Lines::of(&mut seller);
     assert_eq!(output.next(), "SUCCESS");
-    writeln!(
-        input,
-        "sell --name 'Red shirt' --category fashion --quantity 3 --price 9.99"
-    )
-    .unwrap();
-    assert_eq!(
-        (output.next(), output.next()),
-        ("SUCCESS".into(), "Item ID: 1".into())
-    );
+    writeln!(input, "sell --name 'Red shirt' --category fashion --quantity 3 --price 9.99")
+        .unwrap();
+    assert_eq!((output.next(), output.next()), ("SUCCESS".into(), "Item ID: 1".into()));
     // The seller registered with a secret that it generated and saved.
     let bought = run(dir.path(), &["buyer", "--market", &market, "buy", "1"]);
     assert_eq!(text(&bought), "SUCCESS\n");
@@ -227,9 +187,7 @@ fn the_interactive_programs_read_commands() {
     assert_eq!(output.until("Quantity"), "Quantity Remaining: 2");
     writeln!(input, "exit").unwrap();
     assert_eq!(seller.0.wait().unwrap().code(), Some(0));
-    let again = [
-        "seller", "--market", &market, "--listen", &address, "delete", "1",
-    ];
+    let again = ["seller", "--market", &market, "--listen", &address, "delete", "1"];
     assert_eq!(text(&run(dir.path(), &again)), "SUCCESS\n");
 }
 
@@ -250,16 +208,9 @@ fn a_killed_market_goes_on_where_it_was() {
     let (_server, _, _) = serve(dir.path(), &market);
     let listen = ["seller", "--market", &market, "--listen", &shop, "listen"];
     let mut listening = Process(kontiki(dir.path(), &listen).spawn().unwrap());
-    assert_eq!(
-        Lines::of(&mut listening).until("Quantity"),
-        "Quantity Remaining: 4"
-    );
+    assert_eq!(Lines::of(&mut listening).until("Quantity"), "Quantity Remaining: 4");
     let audit = run(dir.path(), &["audit", "--market", &market]);
-    assert!(
-        text(&audit).ends_with("no inconsistency found\n"),
-        "{}",
-        text(&audit)
-    );
+    assert!(text(&audit).ends_with("no inconsistency found\n"), "{}", text(&audit));
 }
 
 /// Runs the documented example with generated stubs, and type-checks it if a checker is installed.
@@ -268,33 +219,18 @@ fn python_drives_every_call_if_it_has_grpcio() {
     let Some(python) = testkit::peers::python(&["grpc", "grpc_tools"]) else {
         return;
     };
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../../..")
-        .canonicalize()
-        .unwrap();
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..").canonicalize().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let out = |kind: &str| format!("--{kind}_out={}", dir.path().display());
     let run = |words: &[&str]| {
         let mut command = Command::new(&python);
         let path = dir.path();
-        command
-            .args(words)
-            .current_dir(&root)
-            .env("PYTHONPATH", path)
-            .env("MYPYPATH", path);
+        command.args(words).current_dir(&root).env("PYTHONPATH", path).env("MYPYPATH", path);
         command.env("MYPY_CACHE_DIR", path.join("cache")).output()
     };
     let proto = "proto/kontiki/market/classic/v1/market.proto";
     let (plain, types, grpc) = (out("python"), out("pyi"), out("grpc_python"));
-    let stubs = [
-        "-m",
-        "grpc_tools.protoc",
-        "-Iproto",
-        &plain,
-        &types,
-        &grpc,
-        proto,
-    ];
+    let stubs = ["-m", "grpc_tools.protoc", "-Iproto", &plain, &types, &grpc, proto];
     let generated = run(&stubs).unwrap();
     assert!(generated.status.success(), "{generated:?}");
     let example = "crates/apps/market/examples/tour.py";
@@ -313,9 +249,5 @@ fn python_drives_every_call_if_it_has_grpcio() {
     let (_server, _log, market) = serve(dir.path(), "127.0.0.1:0");
     let tour = run(&[example, &market]).unwrap();
     let trouble = String::from_utf8_lossy(&tour.stderr);
-    assert!(
-        text(&tour).ends_with("done: sold 3 phones\n"),
-        "{}{trouble}",
-        text(&tour)
-    );
+    assert!(text(&tour).ends_with("done: sold 3 phones\n"), "{}{trouble}", text(&tour));
 }

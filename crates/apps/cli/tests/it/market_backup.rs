@@ -22,18 +22,12 @@ struct Market {
 impl Market {
     fn start(mut command: Command) -> Self {
         let (grpc, web) = (free_address(), free_address());
-        command
-            .args(["--listen", &grpc, "--web", &web])
-            .stderr(Stdio::inherit());
+        command.args(["--listen", &grpc, "--web", &web]).stderr(Stdio::inherit());
         let mut process = Process(command.spawn().unwrap());
         let mut lines = Lines::of(&mut process);
         lines.until("ready");
         std::thread::spawn(move || lines.drain());
-        Self {
-            _process: process,
-            grpc,
-            web,
-        }
+        Self { _process: process, grpc, web }
     }
 
     /// Runs a client command, which must succeed.
@@ -78,11 +72,7 @@ fn restored(dir: &Path) -> Market {
     let (code, text) = run(dir, &["restore", "shop.backup", "--data-dir", "new"]);
     assert_eq!(code, 0, "{text}");
     let market = Market::start(kontiki(dir, &["serve", "--data-dir", "new"]));
-    assert!(
-        market
-            .run(dir, &["audit"])
-            .contains("no inconsistency found")
-    );
+    assert!(market.run(dir, &["audit"]).contains("no inconsistency found"));
     market
 }
 
@@ -114,11 +104,7 @@ fn a_backup_during_writes_restores_records_accounts_and_pictures() {
     let (code, text) = run(dir, &["backup", "shop.backup", "--market", &market.grpc]);
     assert!(code == 2 && text.contains("exists"), "{text}");
     let file = dir.join("shop.backup");
-    assert!(
-        cluster::run(&["backup", "check", file.to_str().unwrap()])
-            .status
-            .success()
-    );
+    assert!(cluster::run(&["backup", "check", file.to_str().unwrap()]).status.success());
 
     let copy = restored(dir);
     let items = copy.run(dir, &["export"]);
@@ -131,10 +117,7 @@ fn a_backup_during_writes_restores_records_accounts_and_pictures() {
     assert!(code == 2 && text.contains("not empty"), "{text}");
     let whole = fs::read(&file).unwrap();
     fs::write(&file, &whole[..whole.len() / 2]).unwrap();
-    assert_eq!(
-        run(dir, &["restore", "shop.backup", "--data-dir", "cut"]).0,
-        2
-    );
+    assert_eq!(run(dir, &["restore", "shop.backup", "--data-dir", "cut"]).0, 2);
     assert!(!dir.join("cut").exists());
 }
 
@@ -152,10 +135,7 @@ fn a_market_moves_into_a_cluster_and_back_without_the_clusters_other_keys() {
 
     let cluster = Cluster::start(dir, 1);
     let (endpoints, first) = (cluster.endpoints(), dir.join("first.backup"));
-    for words in [
-        &["restore", first.to_str().unwrap()][..],
-        &["put", "payroll", "x"],
-    ] {
+    for words in [&["restore", first.to_str().unwrap()][..], &["put", "payroll", "x"]] {
         let output = cluster::run(&[words, &["--endpoint", &endpoints]].concat());
         assert!(output.status.success(), "{output:?}");
     }
@@ -176,18 +156,10 @@ fn pictures_in_an_object_store_are_served_and_backed_up() {
     let Some(python) = testkit::peers::python(&["moto", "flask", "flask_cors"]) else {
         return;
     };
-    let (dir, port) = (
-        tempfile::tempdir().unwrap(),
-        testkit::free_ports(1).to_string(),
-    );
+    let (dir, port) = (tempfile::tempdir().unwrap(), testkit::free_ports(1).to_string());
     let mut moto = Command::new(python);
     moto.args(["-m", "moto.server", "-H", "127.0.0.1", "-p", &port]);
-    let mut moto = Process(
-        moto.stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap(),
-    );
+    let mut moto = Process(moto.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
     let mut log = BufReader::new(moto.0.stderr.take().unwrap()).lines();
     assert!(log.any(|line| line.unwrap().contains("Running on")));
     std::thread::spawn(move || log.map_while(Result::ok).count());
@@ -215,42 +187,19 @@ fn a_wrong_configuration_stops_the_start_and_shows_no_secret() {
     let stripe = "api_base = 'http://127.0.0.1:9'\nwebhook_secret = 'whsec_hush'\n";
     let mail = "\u{feff}host = '127.0.0.1'\r\nsecurity = 'none'\r\n";
     for (flag, start, rest, message) in [
-        (
-            "--stripe",
-            stripe,
-            "secret_key = 'pk_test_hush'",
-            "must start with sk_",
-        ),
-        (
-            "--stripe",
-            stripe,
-            "secret_key = sk_test_hush",
-            "config.toml, line 3",
-        ),
+        ("--stripe", stripe, "secret_key = 'pk_test_hush'", "must start with sk_"),
+        ("--stripe", stripe, "secret_key = sk_test_hush", "config.toml, line 3"),
         ("--stripe", stripe, "", "missing field `secret_key`"),
         ("--mail", mail, "from = 'the shop'", "`from` must look like"),
-        (
-            "--mail",
-            mail,
-            "from = 'a@b.example'\npassword = 'hush'",
-            "given together",
-        ),
-        (
-            "--mail",
-            mail,
-            "from = 'a@b.example'\npasword = 'hush'",
-            "unknown field",
-        ),
+        ("--mail", mail, "from = 'a@b.example'\npassword = 'hush'", "given together"),
+        ("--mail", mail, "from = 'a@b.example'\npasword = 'hush'", "unknown field"),
         ("--pictures", "", "", "cannot store pictures in config.toml"),
     ] {
         fs::write(dir.path().join("config.toml"), format!("{start}{rest}")).unwrap();
         let serve = "serve --listen 127.0.0.1:0 --web 127.0.0.1:0 --public-url https://a.example";
         let words: Vec<&str> = serve.split(' ').chain([flag, "config.toml"]).collect();
         let (code, text) = run(dir.path(), &words);
-        assert!(
-            code == 2 && text.contains(message) && !text.contains("hush"),
-            "{text}"
-        );
+        assert!(code == 2 && text.contains(message) && !text.contains("hush"), "{text}");
     }
     let words = "serve --listen 127.0.0.1:0 --web 127.0.0.1:0 --no-direct-payment";
     let (code, text) = run(dir.path(), &words.split(' ').collect::<Vec<_>>());

@@ -58,10 +58,8 @@ async fn kill_markets(
 async fn sell(client: &mut MarketClient<Channel>) -> Vec<u64> {
     let seller_address = "127.0.0.1:9".to_owned();
     let uuid = "u".to_owned();
-    let register = pb::RegisterSellerRequest {
-        seller_address: seller_address.clone(),
-        uuid: uuid.clone(),
-    };
+    let register =
+        pb::RegisterSellerRequest { seller_address: seller_address.clone(), uuid: uuid.clone() };
     client.register_seller(register).await.unwrap();
     let mut ids = Vec::new();
     for item in 0..ITEMS {

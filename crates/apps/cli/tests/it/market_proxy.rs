@@ -55,11 +55,7 @@ fn nginx(dir: &Path, front: &str, servers: &str) -> Option<Process> {
         dir = dir.display(),
     );
     fs::write(dir.join("nginx.conf"), text).unwrap();
-    let process = Command::new(nginx)
-        .arg("-c")
-        .arg(dir.join("nginx.conf"))
-        .spawn()
-        .unwrap();
+    let process = Command::new(nginx).arg("-c").arg(dir.join("nginx.conf")).spawn().unwrap();
     let mut process = Process(process);
     testkit::eventually("nginx listens", || {
         let log = fs::read_to_string(dir.join("nginx.log"));

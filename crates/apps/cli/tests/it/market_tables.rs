@@ -27,11 +27,7 @@ fn a_table_is_put_on_sale_and_what_is_wrong_is_named_with_its_cell() {
     fs::write(dir.path().join("goods.csv"), table).unwrap();
     let import = ["import", "--seller", "harbour books", "goods.csv"];
     let (code, said, trouble) = run(&import);
-    assert_eq!(
-        (code, &*said),
-        (Some(1), "2 new, 0 changed, 4 refused\n"),
-        "{trouble}"
-    );
+    assert_eq!((code, &*said), (Some(1), "2 new, 0 changed, 4 refused\n"), "{trouble}");
     let lines: Vec<&str> = trouble.lines().collect();
     let expected = [
         "note: unknown category, so new items go under Others (--create-categories adds it): Lighting",
@@ -42,10 +38,7 @@ fn a_table_is_put_on_sale_and_what_is_wrong_is_named_with_its_cell() {
     ];
     assert_eq!(lines, expected);
     let exported = run(&["export"]).1;
-    assert!(
-        exported.contains("Brass lamp,Others,1299.50,3,,Harbour Books,,\n"),
-        "{exported}"
-    );
+    assert!(exported.contains("Brass lamp,Others,1299.50,3,,Harbour Books,,\n"), "{exported}");
     assert!(exported.contains("Shelf,Others,20.00,0,"), "{exported}");
 
     let prices = "Nome;Pre\u{e7}o\nBrass lamp;7,50\nStool;3\n";

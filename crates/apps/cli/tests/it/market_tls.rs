@@ -33,28 +33,17 @@ async fn calls_pages_and_callbacks_are_encrypted() {
     let trust = flag(&authority);
     let seller = ["seller", "--market", &market, "--listen", &shop];
     let plain = run(&[&seller[..], &["register"]].concat());
-    assert!(
-        plain.0.is_empty() && plain.1.contains("--tls-dir"),
-        "{plain:?}"
-    );
+    assert!(plain.0.is_empty() && plain.1.contains("--tls-dir"), "{plain:?}");
     let seller = [&seller[..], &[&trust]].concat();
     assert_eq!(run(&[&seller[..], &["register"]].concat()).0, "SUCCESS\n");
     let sell = ["sell", "--name", "Lamp", "--quantity", "5", "--price", "5"];
-    assert_eq!(
-        run(&[&seller[..], &sell].concat()).0,
-        "SUCCESS\nItem ID: 1\n"
-    );
+    assert_eq!(run(&[&seller[..], &sell].concat()).0, "SUCCESS\nItem ID: 1\n");
     // A seller with a certificate listens with TLS, but accepts plaintext from the local market.
-    let words = [
-        "seller", "--market", &market, "--listen", &shop, &own, "listen",
-    ];
+    let words = ["seller", "--market", &market, "--listen", &shop, &own, "listen"];
     let mut listening = Process(kontiki(dir.path(), &words).spawn().unwrap());
     let buy = ["buyer", "--market", &market, &trust, "buy", "1"];
     assert_eq!(run(&buy).0, "SUCCESS\n");
-    assert_eq!(
-        Lines::of(&mut listening).until("Quantity"),
-        "Quantity Remaining: 4"
-    );
+    assert_eq!(Lines::of(&mut listening).until("Quantity"), "Quantity Remaining: 4");
     let audit = run(&["audit", "--market", &market, &trust]);
     assert!(audit.0.ends_with("no inconsistency found\n"), "{audit:?}");
 
@@ -68,9 +57,7 @@ async fn calls_pages_and_callbacks_are_encrypted() {
     assert!(page.contains("; Secure"), "{page}");
     // A client that uses http instead of https gets an explanation.
     let mut plain = TcpStream::connect(&web).unwrap();
-    plain
-        .write_all(b"GET / HTTP/1.1\r\nhost: shop\r\n\r\n")
-        .unwrap();
+    plain.write_all(b"GET / HTTP/1.1\r\nhost: shop\r\n\r\n").unwrap();
     let mut page = String::new();
     plain.read_to_string(&mut page).unwrap();
     assert!(page.contains("use https"), "{page}");

@@ -13,10 +13,7 @@ const FAST: [&str; 4] = ["--epoch-ms", "100", "--epoch-limit", "20"];
 fn kontiki(words: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_kontiki"));
     command.arg("miner").args(words).args(FAST);
-    command
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
 
@@ -43,9 +40,7 @@ impl Process {
         let words: Vec<&str> = ["server", address].into_iter().chain(store).collect();
         let mut process = Self::start(&words);
         let mut line = String::new();
-        BufReader::new(process.0.stdout.take().unwrap())
-            .read_line(&mut line)
-            .unwrap();
+        BufReader::new(process.0.stdout.take().unwrap()).read_line(&mut line).unwrap();
         let address = line.trim().rsplit(' ').next().unwrap().to_owned();
         assert!(address.contains(':'), "{line}");
         (process, address)
@@ -54,27 +49,18 @@ impl Process {
     /// Waits for it to exit, and returns its output and exit code.
     fn ended(mut self) -> (String, Option<i32>) {
         let mut text = String::new();
-        self.0
-            .stdout
-            .take()
-            .unwrap()
-            .read_to_string(&mut text)
-            .unwrap();
+        self.0.stdout.take().unwrap().read_to_string(&mut text).unwrap();
         (text, self.0.wait().unwrap().code())
     }
 }
 
 fn client(address: &str, message: &str, max_nonce: u64) -> Output {
-    kontiki(&["client", address, message, &max_nonce.to_string()])
-        .output()
-        .unwrap()
+    kontiki(&["client", address, message, &max_nonce.to_string()]).output().unwrap()
 }
 
 fn result(message: &str, max_nonce: u64) -> String {
     let kernel = Kernel::all().last().copied().unwrap();
-    let best = Message::new(message.as_bytes())
-        .minimum(kernel, 0..=max_nonce)
-        .unwrap();
+    let best = Message::new(message.as_bytes()).minimum(kernel, 0..=max_nonce).unwrap();
     format!("Result {} {}\n", best.hash, best.nonce)
 }
 
@@ -82,10 +68,7 @@ fn result(message: &str, max_nonce: u64) -> String {
 fn wait_for_progress(reports: &mut BufReader<ChildStderr>) {
     loop {
         let mut line = String::new();
-        assert!(
-            reports.read_line(&mut line).unwrap() > 0,
-            "the client ended"
-        );
+        assert!(reports.read_line(&mut line).unwrap() > 0, "the client ended");
         let done = line.split(' ').next().unwrap().parse::<u64>();
         if done.is_ok_and(|done| done > 0) {
             return;
@@ -97,17 +80,11 @@ fn wait_for_progress(reports: &mut BufReader<ChildStderr>) {
 fn ctest_the_client_prints_the_result() {
     let (_server, address) = Process::server("127.0.0.1:0", None);
     let _worker = Process::start(&["worker", &address, "--threads", "2"]);
-    for (message, max_nonce) in [
-        ("msg", 2),
-        ("msg", 0),
-        ("bradfitz", 9_999),
-        ("two words", 3_000_000),
-    ] {
+    for (message, max_nonce) in
+        [("msg", 2), ("msg", 0), ("bradfitz", 9_999), ("two words", 3_000_000)]
+    {
         let output = client(&address, message, max_nonce);
-        assert_eq!(
-            String::from_utf8(output.stdout).unwrap(),
-            result(message, max_nonce)
-        );
+        assert_eq!(String::from_utf8(output.stdout).unwrap(), result(message, max_nonce));
         assert_eq!(output.status.code(), Some(0));
     }
 }
@@ -134,10 +111,7 @@ fn a_client_that_finds_no_server_says_so() {
     let errors = String::from_utf8(output.stderr).unwrap();
     let line = format!("error: cannot reach a server at {unused}\n");
     assert!(errors.starts_with(&line), "{errors}");
-    assert!(
-        errors.contains("\nhint: is `kontiki miner server`"),
-        "{errors}"
-    );
+    assert!(errors.contains("\nhint: is `kontiki miner server`"), "{errors}");
 }
 
 #[test]
@@ -150,10 +124,7 @@ fn a_key_belongs_to_one_job() {
     };
     assert_eq!(ask("one").status.code(), Some(0));
     let other = ask("other");
-    assert_eq!(
-        (&other.stdout[..], other.status.code()),
-        (&b""[..], Some(2))
-    );
+    assert_eq!((&other.stdout[..], other.status.code()), (&b""[..], Some(2)));
     let errors = String::from_utf8(other.stderr).unwrap();
     assert!(errors.contains("the key belongs to a job"), "{errors}");
 }
@@ -164,22 +135,13 @@ fn mtest_a_worker_that_lost_its_server_exits() {
     let words = ["worker", &address, "--threads", "1", "--reconnect", "0.2"];
     let mut worker = Process::start(&words);
     let mut errors = worker.0.stderr.take().unwrap();
-    assert_eq!(
-        client(&address, "is it there", 1_000).status.code(),
-        Some(0)
-    );
+    assert_eq!(client(&address, "is it there", 1_000).status.code(), Some(0));
     drop(server);
     assert_eq!(worker.ended(), (String::new(), Some(2)));
     let mut text = String::new();
     errors.read_to_string(&mut text).unwrap();
-    assert!(
-        text.contains("is unreachable: trying again for 0.2 s\n"),
-        "{text}"
-    );
-    assert!(
-        text.contains("because: the server is unreachable\n"),
-        "{text}"
-    );
+    assert!(text.contains("is unreachable: trying again for 0.2 s\n"), "{text}");
+    assert!(text.contains("because: the server is unreachable\n"), "{text}");
     assert!(text.contains("firewall"), "{text}");
 }
 
@@ -242,15 +204,7 @@ fn a_job_goes_on_after_its_server_was_killed() {
     let (server, address) = Process::server(&testkit::free_address(), Some(dir.path()));
     let slow = ["worker", &address, "--threads", "1", "--kernel", "portable"];
     let _worker = Process::start(&slow);
-    let words = [
-        "client",
-        &address,
-        "survivor",
-        "6000000",
-        "--progress",
-        "--job-key",
-        "mine",
-    ];
+    let words = ["client", &address, "survivor", "6000000", "--progress", "--job-key", "mine"];
     let mut asking = Process::start(&words);
     let mut reports = BufReader::new(asking.0.stderr.take().unwrap());
     wait_for_progress(&mut reports);
@@ -270,10 +224,7 @@ fn blocks_are_mined() {
         let command = ["miner", "block"].iter().chain(words);
         let mut kontiki = Command::new(env!("CARGO_BIN_EXE_kontiki"));
         let output = kontiki.args(command).output().unwrap();
-        (
-            String::from_utf8(output.stdout).unwrap(),
-            output.status.code(),
-        )
+        (String::from_utf8(output.stdout).unwrap(), output.status.code())
     };
     let (text, code) = block(&[genesis, "--from", "2083000000", "--threads", "2"]);
     assert!(text.starts_with("nonce  2083236893\n"), "{text}");
@@ -298,10 +249,7 @@ fn a_pool_mines_a_block() {
     let block = |words: &[&str]| {
         let words: Vec<&str> = ["block", genesis].iter().chain(words).copied().collect();
         let output = kontiki(&words).output().unwrap();
-        (
-            String::from_utf8(output.stdout).unwrap(),
-            output.status.code(),
-        )
+        (String::from_utf8(output.stdout).unwrap(), output.status.code())
     };
     let (text, code) = block(&["--server", &address, "--from", "2083000000"]);
     assert!(text.starts_with("nonce  2083236893\n"), "{text}");
@@ -326,10 +274,7 @@ fn a_client_that_disappears_leaves_the_pool_to_others() {
     // Dropping it is SIGKILL.
     drop(gone);
     let output = client(&address, "still here", 2_000_000);
-    assert_eq!(
-        String::from_utf8(output.stdout).unwrap(),
-        result("still here", 2_000_000)
-    );
+    assert_eq!(String::from_utf8(output.stdout).unwrap(), result("still here", 2_000_000));
 }
 
 /// The block's validity is checked by independent implementations: see `bench/block-judge`.
@@ -347,9 +292,7 @@ fn a_block_is_made_of_a_template() {
     // One nonce only: if it misses the target, the coinbase has to change.
     let nonce = ["--from", "7", "--to", "7"];
     let words = ["block"].iter().chain(&words).chain(&nonce);
-    let output = kontiki(&words.copied().collect::<Vec<_>>())
-        .output()
-        .unwrap();
+    let output = kontiki(&words.copied().collect::<Vec<_>>()).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     let block = String::from_utf8(output.stdout).unwrap();
     let header: Header = block[..160].parse().unwrap();

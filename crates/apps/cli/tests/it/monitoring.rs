@@ -19,11 +19,7 @@ fn shipped(name: &str) -> PathBuf {
 pub(crate) fn assert_passes(promtool: &mut Command) {
     let output = promtool.output().unwrap();
     let said = [output.stdout, output.stderr].concat();
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&said)
-    );
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&said));
 }
 
 #[test]
@@ -40,18 +36,11 @@ fn the_metrics_of_a_sharded_cluster_pass_promtool() {
         let response = read_metrics(http);
         let (_, metrics) = response.split_once("\r\n\r\n").unwrap();
         let term = |name| metrics.lines().find_map(|line| line.strip_prefix(name));
-        assert_eq!(
-            term("kontiki_term ").unwrap(),
-            term("kontiki_raft_term ").unwrap()
-        );
+        assert_eq!(term("kontiki_term ").unwrap(), term("kontiki_raft_term ").unwrap());
         let file = directory.path().join("metrics");
         fs::write(&file, metrics).unwrap();
         let file = File::open(file).unwrap();
-        assert_passes(
-            Command::new(&promtool)
-                .args(["check", "metrics"])
-                .stdin(file),
-        );
+        assert_passes(Command::new(&promtool).args(["check", "metrics"]).stdin(file));
     }
     up.signal(Signal::INT);
     assert_eq!(up.wait(), Some(0));

@@ -27,13 +27,7 @@ impl Lab<'_> {
     }
 
     fn coordinator(&self, at: usize) -> Process {
-        let words = [
-            "coordinator",
-            "--listen",
-            &self.addresses[at],
-            "--store",
-            &self.store,
-        ];
+        let words = ["coordinator", "--listen", &self.addresses[at], "--store", &self.store];
         let mut coordinator = self.start(&format!("coordinator-{at}"), &words);
         assert!(coordinator.wait_for_line("ready").is_some());
         coordinator
@@ -144,8 +138,6 @@ fn a_coordinator_waits_for_disk_space_and_finishes_its_job() {
     fs::write(&go, "").unwrap();
     lab.hear(0, "jobs are paused", 1);
     disk.free();
-    wait_until("the job succeeds", || {
-        lab.ask(&["status", job.trim()]).contains(" succeeded")
-    });
+    wait_until("the job succeeds", || lab.ask(&["status", job.trim()]).contains(" succeeded"));
     assert!(run(&["mr", "verify", &output]).status.success());
 }

@@ -146,9 +146,7 @@ fn a_full_disk_pauses_the_game_and_players_and_probes_are_told() {
     Player::start(&[&game.web]).hear("The game is paused");
     game.process.signal(Signal::USR2);
     let log = || std::fs::read_to_string(dir.path().join("log")).unwrap();
-    wait_until("a restart is refused", || {
-        log().contains("restart cancelled")
-    });
+    wait_until("a restart is refused", || log().contains("restart cancelled"));
     disk.free();
     ann.hear("The game continues");
     ann.hear("The Bridge");
@@ -168,10 +166,7 @@ fn lines_on_a_pipe_are_done_before_the_end() {
     assert!(seen.contains("You say, \"Hello, world!\""), "{seen}");
     let has_mined = seen.contains("You find 1 coin") || seen.contains("find nothing");
     assert!(has_mined, "{seen}");
-    assert!(
-        seen.ends_with("Everything you have stays yours.\n"),
-        "{seen}"
-    );
+    assert!(seen.ends_with("Everything you have stays yours.\n"), "{seen}");
     assert!(ann.child.0.wait().unwrap().success());
     let wrong = run(&["mud", "play", &game.telnet]);
     assert_eq!(wrong.status.code(), Some(2));
@@ -200,10 +195,8 @@ fn input_that_ends_at_a_password_prompt_changes_no_password() {
 fn a_script_with_a_wrong_password_exits_with_1() {
     let dir = tempfile::tempdir().unwrap();
     let game = Game::start(dir.path(), &[]);
-    for (lines, code) in [
-        ("ann\nyes\nsecret1\nsecret1\nno\nquit\n", 0),
-        ("ann\nwrong\nlook\n", 1),
-    ] {
+    for (lines, code) in [("ann\nyes\nsecret1\nsecret1\nno\nquit\n", 0), ("ann\nwrong\nlook\n", 1)]
+    {
         let mut ann = Player::start(&["--endpoint", &game.web]);
         ann.input.write_all(lines.as_bytes()).unwrap();
         drop(ann.input);
@@ -219,20 +212,14 @@ fn browsers_and_telnet_clients_can_encrypt() {
     let ca = format!("--ca={}", dir.path().join("ca").display());
     let node = dir.path().join("node");
     let out = format!("--out={}", node.display());
-    for words in [
-        &["cert", "init", &ca][..],
-        &["cert", "node", &ca, "localhost", &out],
-    ] {
+    for words in [&["cert", "init", &ca][..], &["cert", "node", &ca, "localhost", &out]] {
         let made = run(words);
         assert!(made.status.success(), "{made:?}");
     }
     let tls = format!("--tls-dir={}", node.display());
     let mut game = Game::start(dir.path(), &[&tls, "--telnet-tls=127.0.0.1:0"]);
     assert!(game.web.starts_with("https://"), "{}", game.web);
-    let line = game
-        .process
-        .wait_for_line("Telnet clients that encrypt")
-        .unwrap();
+    let line = game.process.wait_for_line("Telnet clients that encrypt").unwrap();
     let encrypted = line.rsplit(' ').next().unwrap().trim_end_matches('.');
 
     let authority = format!("--tls-dir={}", dir.path().join("ca").display());

@@ -60,15 +60,9 @@ impl Dialog {
         let output = BufReader::new(child.stdout.take().unwrap());
         let (sender, lines) = sync_channel(1_024);
         std::thread::spawn(move || {
-            output
-                .lines()
-                .map_while(Result::ok)
-                .try_for_each(|it| sender.send(it))
+            output.lines().map_while(Result::ok).try_for_each(|it| sender.send(it))
         });
-        Self {
-            child: market::Process(child),
-            lines,
-        }
+        Self { child: market::Process(child), lines }
     }
 
     fn play(mut command: Command, game: &Game) -> Self {
@@ -76,13 +70,7 @@ impl Dialog {
     }
 
     fn send(&mut self, bytes: &[u8]) {
-        self.child
-            .0
-            .stdin
-            .as_mut()
-            .unwrap()
-            .write_all(bytes)
-            .unwrap();
+        self.child.0.stdin.as_mut().unwrap().write_all(bytes).unwrap();
     }
 
     /// Types lines separated by semicolons, and returns the output up to a line with `answer`.
@@ -91,9 +79,7 @@ impl Dialog {
         self.send(format!("{}\n", lines.replace(';', "\n")).as_bytes());
         let (start, mut seen) = (Instant::now(), String::new());
         while !seen.contains(answer) {
-            let line = self
-                .lines
-                .recv_timeout(DEADLINE.saturating_sub(start.elapsed()));
+            let line = self.lines.recv_timeout(DEADLINE.saturating_sub(start.elapsed()));
             seen += &line.unwrap_or_else(|_| panic!("{lines:?} shows no {answer:?}:\n{seen}"));
             seen.push('\n');
         }
@@ -188,10 +174,7 @@ fn known_players_sign_in_and_the_game_restarts_while_the_accounts_are_unreachabl
     let attempts = [
         ("bob\nsecret2", "Exits:"),
         ("bob\nsecret1", "not the password"),
-        (
-            "cid\nyes\nsecret1\nsecret1",
-            "account database is unreachable",
-        ),
+        ("cid\nyes\nsecret1\nsecret1", "account database is unreachable"),
     ];
     std::thread::scope(|scope| {
         for (lines, answer) in attempts {
@@ -209,10 +192,7 @@ fn known_players_sign_in_and_the_game_restarts_while_the_accounts_are_unreachabl
 fn local_accounts_migrate_to_a_cluster_and_overwrite_none() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(dir.path(), 1);
-    let (flags, data) = (
-        format!("--accounts={}", cluster.grpc(0)),
-        dir.path().join("game"),
-    );
+    let (flags, data) = (format!("--accounts={}", cluster.grpc(0)), dir.path().join("game"));
     let other = Game::start(kontiki(), &dir.path().join("other"), &flags);
     Dialog::play(kontiki(), &other).say("bob;yes;secret2;secret2;no", "Exits:");
     drop(other);
@@ -240,18 +220,10 @@ fn the_accounts_cluster_has_its_own_certificates() {
     let dir = tempfile::tempdir().unwrap();
     let certificates = Certificates::new(dir.path(), "ours");
     let cluster = Cluster::start_with(dir.path(), 1, &[&flag(&certificates.node("node"))]);
-    let (accounts, data) = (
-        format!("--accounts={}", cluster.grpc(0)),
-        dir.path().join("game"),
-    );
-    let words = words(&format!(
-        "mud serve --telnet=off --web=off {accounts} --data-dir"
-    ));
+    let (accounts, data) = (format!("--accounts={}", cluster.grpc(0)), dir.path().join("game"));
+    let words = words(&format!("mud serve --telnet=off --web=off {accounts} --data-dir"));
     let refusal = said(&kontiki().args(words).arg(&data).output().unwrap());
-    assert!(
-        refusal.contains("hint: pass --accounts-tls-dir"),
-        "{refusal}"
-    );
+    assert!(refusal.contains("hint: pass --accounts-tls-dir"), "{refusal}");
 
     let authority = certificates.authority();
     let flags = format!("{accounts} --accounts-tls-dir={}", authority.display());
@@ -275,10 +247,7 @@ fn a_server_waits_for_the_child_of_a_killed_one() {
 
     let mut process = Process::start(&words, &log);
     wait_until("the server waits or fails", || {
-        process.has_ended()
-            || fs::read_to_string(&log)
-                .unwrap()
-                .contains("waiting for another")
+        process.has_ended() || fs::read_to_string(&log).unwrap().contains("waiting for another")
     });
     kill_process(child, Signal::CONT).unwrap();
     let ready = process.wait_for_line("ready");
@@ -301,9 +270,7 @@ impl Host {
 
     fn command(&self, program: &str) -> Command {
         let mut command = Command::new("nsenter");
-        command
-            .env_clear()
-            .envs(std::env::var_os("PATH").map(|it| ("PATH", it)));
+        command.env_clear().envs(std::env::var_os("PATH").map(|it| ("PATH", it)));
         command.arg(format!("--target={}", self.0.child.0.id()));
         command.args(["--user", "--net", "--preserve-credentials", program]);
         command
@@ -314,14 +281,7 @@ impl Host {
     }
 
     fn ip(&self, line: &str) {
-        assert!(
-            self.command("ip")
-                .args(words(line))
-                .status()
-                .unwrap()
-                .success(),
-            "{line}"
-        );
+        assert!(self.command("ip").args(words(line)).status().unwrap().success(), "{line}");
     }
 }
 
@@ -337,10 +297,7 @@ fn regions_on_two_hosts_share_a_world_and_survive_a_partition() {
     unshare.arg("--map-root-user");
     let eu = Host::start(unshare);
     let us = Host::start(eu.command("unshare"));
-    eu.ip(&format!(
-        "link add wan type veth peer name wan netns {}",
-        us.0.child.0.id()
-    ));
+    eu.ip(&format!("link add wan type veth peer name wan netns {}", us.0.child.0.id()));
     for (host, address) in [(&eu, "192.0.2.1"), (&us, "192.0.2.2")] {
         host.ip(&format!("addr add {address}/24 dev wan"));
         host.ip("link set wan up");
@@ -368,9 +325,7 @@ fn regions_on_two_hosts_share_a_world_and_survive_a_partition() {
     let mut bob = Dialog::play(us.kontiki(), &us_game);
     bob.sign_up("bob");
     let meet = |player: &mut Dialog, name: &str| {
-        wait_until(name, || {
-            player.say("who;stats", "steps are left").contains(name)
-        });
+        wait_until(name, || player.say("who;stats", "steps are left").contains(name));
     };
     meet(&mut ann, "Bob, Under");
     meet(&mut bob, "Ann, Under");
@@ -404,10 +359,7 @@ fn a_public_geo_port_needs_consent_and_an_address() {
         let words = words(&format!("mud serve --telnet=off --web=off {flags}"));
         let output = kontiki().args(words).arg(&data).output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr);
-        assert!(
-            !output.status.success() && said.contains(hint),
-            "{flags}: {said}"
-        );
+        assert!(!output.status.success() && said.contains(hint), "{flags}: {said}");
     }
 }
 
@@ -420,11 +372,7 @@ fn check_accepts_the_bundled_worlds_and_names_an_unreachable_room() {
         let text = String::from_utf8(run(words).stdout).unwrap();
         fs::write(&path, &text).unwrap();
         assert!(check().status.success());
-        fs::write(
-            &path,
-            text + "[[room]]\nid = 'attic'\nname = ''\ntext = ''\n",
-        )
-        .unwrap();
+        fs::write(&path, text + "[[room]]\nid = 'attic'\nname = ''\ntext = ''\n").unwrap();
         let output = check();
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(
@@ -438,10 +386,8 @@ fn check_accepts_the_bundled_worlds_and_names_an_unreachable_room() {
 fn input_that_is_not_utf_8_does_not_end_a_game() {
     let dir = tempfile::tempdir().unwrap();
     let port = free_ports(2);
-    let mut region = Process::start(
-        &words(&format!("geo serve --port={port}")),
-        &dir.path().join("log"),
-    );
+    let mut region =
+        Process::start(&words(&format!("geo serve --port={port}")), &dir.path().join("log"));
     region.wait_for_line("ready").unwrap();
     let mut classic =
         Dialog::start(kontiki().args(["mud", "classic", &format!("127.0.0.1:{}", port + 1)]));
@@ -465,20 +411,11 @@ fn typing_in_a_browser_reaches_the_input_after_a_click_on_an_exit() {
     let game = Game::start(kontiki(), &dir.path().join("game"), "");
     let tab = browser.person(&format!("{}/", game.web));
     browser.see(&tab, "Gates:");
-    browser.ask(
-        &tab,
-        "['ann', 'yes', 'secret1', 'secret1', 'no'].forEach(send)",
-    );
+    browser.ask(&tab, "['ann', 'yes', 'secret1', 'secret1', 'no'].forEach(send)");
     browser.see(&tab, "Exits:");
     for (exit, event) in [
-        (
-            "#log button",
-            "new KeyboardEvent('keydown', { key: 'l', bubbles: true })",
-        ),
-        (
-            "#ways button",
-            "new PointerEvent('click', { pointerType: 'mouse', bubbles: true })",
-        ),
+        ("#log button", "new KeyboardEvent('keydown', { key: 'l', bubbles: true })"),
+        ("#ways button", "new PointerEvent('click', { pointerType: 'mouse', bubbles: true })"),
     ] {
         let script = format!(
             "{{ const exit = document.querySelector('{exit}'); exit.focus(); \

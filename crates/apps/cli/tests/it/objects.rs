@@ -12,9 +12,7 @@ use crate::cluster::Cluster;
 mod stores;
 
 fn testdata(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../../compute/kmeans/tests/testdata")
-        .join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../compute/kmeans/tests/testdata").join(name)
 }
 
 /// Runs `kontiki` with the store's environment; panics with its output if it fails.
@@ -32,33 +30,14 @@ fn kmeans_reads_objects_of_every_format() {
     let store = stores::Store::start(|_| true);
     let csv = fs::read(testdata("iris.csv")).unwrap();
     store.put("data/iris/points.csv", csv);
-    store.put(
-        "data/iris.parquet",
-        fs::read(testdata("iris.parquet")).unwrap(),
-    );
-    store.put(
-        "data/start.csv",
-        fs::read(testdata("iris-start.csv")).unwrap(),
-    );
+    store.put("data/iris.parquet", fs::read(testdata("iris.parquet")).unwrap());
+    store.put("data/start.csv", fs::read(testdata("iris-start.csv")).unwrap());
     let directory = tempfile::tempdir().unwrap();
     let local = testdata("iris.csv").display().to_string();
     let centroids = |input: &str, name: &str| {
         let output = directory.path().join(name);
-        let words = [
-            "kmeans",
-            "run",
-            "--input",
-            input,
-            "-k",
-            "3",
-            "--mappers",
-            "2",
-        ];
-        run(
-            &store,
-            &[&words[..], &["--init", "s3://data/start.csv"]].concat(),
-            &output,
-        );
+        let words = ["kmeans", "run", "--input", input, "-k", "3", "--mappers", "2"];
+        run(&store, &[&words[..], &["--init", "s3://data/start.csv"]].concat(), &output);
         let text = fs::read_to_string(output.join("centroids.csv")).unwrap();
         // Parquet has column names.
         text.strip_prefix("a,b,c,d\n").unwrap_or(&text).to_owned()
@@ -94,18 +73,10 @@ fn output_in_one_store_is_input_for_another() {
     let store = stores::Store::start(|_| true);
     store.put("data/text", "to be or not to be\n");
     let words = ["mr", "run", "wordcount", "--workers", "1", "--input"];
-    run(
-        &store,
-        &[&words[..], &["s3://data/text"]].concat(),
-        "gs://data/first/",
-    );
+    run(&store, &[&words[..], &["s3://data/text"]].concat(), "gs://data/first/");
     let counted = store.get("data/first/mr-out-0").unwrap();
     assert_eq!(counted, b"be\t2\nnot\t1\nor\t1\nto\t2\n");
-    run(
-        &store,
-        &[&words[..], &["gs://data/first"]].concat(),
-        "az://data/second",
-    );
+    run(&store, &[&words[..], &["gs://data/first"]].concat(), "az://data/second");
     let counted = store.get("data/second/mr-out-0").unwrap();
     assert_eq!(counted, b"1\t2\n2\t2\nbe\t1\nnot\t1\nor\t1\nto\t1\n");
 }
@@ -120,10 +91,7 @@ fn a_missing_object_is_named() {
     let ended = command.envs(store.environment()).output().unwrap();
     let stderr = String::from_utf8_lossy(&ended.stderr);
     assert_eq!(ended.status.code(), Some(2), "{stderr}");
-    assert!(
-        stderr.contains("the input s3://data/none.csv matches no file"),
-        "{stderr}"
-    );
+    assert!(stderr.contains("the input s3://data/none.csv matches no file"), "{stderr}");
 }
 
 /// One backup needs a multipart upload, and one fits into a single request.
@@ -148,9 +116,8 @@ fn a_cluster_is_backed_up_to_a_store_and_restored_from_it() {
     let mut prng = stdx::Prng::from_seed(1);
     for (url, count) in [("s3://data/deep/small", 1_u8), ("gs://data/large", 24)] {
         for key in 0..count {
-            let value: Vec<u8> = (0..128 << 10)
-                .flat_map(|_| prng.next_u64().to_le_bytes())
-                .collect();
+            let value: Vec<u8> =
+                (0..128 << 10).flat_map(|_| prng.next_u64().to_le_bytes()).collect();
             let mut set = redis::cmd("SET");
             set.arg(key).arg(value).exec(&mut connection).unwrap();
         }
@@ -176,16 +143,10 @@ fn kmeans_writes_to_a_store_with_the_credentials_of_a_profile() {
         keys += &format!("{} = {value}\n", name.to_lowercase());
     }
     work.write(".aws/credentials", &keys);
-    work.write(
-        ".aws/config",
-        &format!("[profile lab]\nendpoint_url = {}\n", store.url()),
-    );
+    work.write(".aws/config", &format!("[profile lab]\nendpoint_url = {}\n", store.url()));
     let run = |line: &str| {
         let mut command = work.command(line);
-        command
-            .env_clear()
-            .env("HOME", work.path(""))
-            .env("AWS_PROFILE", "lab");
+        command.env_clear().env("HOME", work.path("")).env("AWS_PROFILE", "lab");
         // If the profile were not read, the client would still ask no other server.
         command.env("AWS_METADATA_ENDPOINT", store.url());
         crate::workdir::expect_code(&mut command, 0)

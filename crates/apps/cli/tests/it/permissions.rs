@@ -82,10 +82,7 @@ fn certificates_and_job_outputs_follow_the_umask() {
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path();
     fs::write(root.join("input.txt"), "a b a\n").unwrap();
-    for words in [
-        "cert init",
-        "mr run wordcount --input=input.txt --output=out",
-    ] {
+    for words in ["cert init", "mr run wordcount --input=input.txt --output=out"] {
         let code = start(root, words).wait();
         assert_eq!(code, Some(0), "{:?}", fs::read_to_string(root.join("log")));
     }

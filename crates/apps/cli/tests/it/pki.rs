@@ -115,14 +115,7 @@ fn a_user_certificate_with_server_usage_is_only_a_user() {
     succeeds(&["user", "add", "ann", "+get", &file, &endpoint, &node]);
     let store = format!("--store={}/state", pki.path().display());
     let users = format!("--users={}", cluster.endpoints());
-    let words = [
-        "mr",
-        "coordinator",
-        "--listen=127.0.0.1:0",
-        &store,
-        &node,
-        &users,
-    ];
+    let words = ["mr", "coordinator", "--listen=127.0.0.1:0", &store, &node, &users];
     let log = pki.path().join("coordinator.log");
     let mut coordinator = Process::start(&words.map(str::to_owned), &log);
     let line = coordinator.next_line().unwrap();
@@ -183,11 +176,9 @@ fn a_node_says_what_to_do_about_an_unusable_certificate() {
     pki.issue("nameless", &[BOTH_USAGES]);
     pki.issue("client", &["extendedKeyUsage=clientAuth"]);
     fs::write(pki.path().join("old/tls.crt"), VERSION_1).unwrap();
-    pki.sh(
-        "openssl req -x509 -key own/tls.key -subj /CN=own -out own/tls.crt
+    pki.sh("openssl req -x509 -key own/tls.key -subj /CN=own -out own/tls.crt
             cp own/tls.crt own/ca.crt
-            openssl pkey -in own/tls.key -aes128 -passout pass:secret -out locked/tls.key",
-    );
+            openssl pkey -in own/tls.key -aes128 -passout pass:secret -out locked/tls.key");
     for (dir, advice) in [
         ("old", "version 1 certificate: issue it again"),
         ("own", "is self-signed: create a CA"),
@@ -223,10 +214,7 @@ fn a_lost_administrator_password_is_reset_with_a_certificate() {
     cluster.interrupt_node(0);
     cluster.start_node_with(0, &[flag(&rescue.node("node")), "--tls-optional".into()]);
     cluster.wait_ready(0);
-    user(
-        &["passwd", "alice", &flag(&rescue.client("alice"))],
-        &new("known"),
-    );
+    user(&["passwd", "alice", &flag(&rescue.client("alice"))], &new("known"));
     user(&["list"], &alice("known"));
 }
 

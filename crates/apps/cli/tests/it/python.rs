@@ -21,11 +21,7 @@ fn repository() -> PathBuf {
 
 /// Runs a command that must succeed, and returns its standard output.
 fn output(command: &mut Command) -> String {
-    let Output {
-        status,
-        stdout,
-        stderr,
-    } = command.output().unwrap();
+    let Output { status, stdout, stderr } = command.output().unwrap();
     let stdout = String::from_utf8_lossy(&stdout).into_owned();
     let errors = String::from_utf8_lossy(&stderr);
     assert!(status.success(), "{command:?}: {stdout}{errors}");

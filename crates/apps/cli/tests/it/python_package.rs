@@ -13,47 +13,17 @@ fn source() -> PathBuf {
 /// Installs the wheel. Its dependencies, and pip, are borrowed from `peer`, so no index is needed.
 fn install(peer: &Path, work: &Workdir) -> PathBuf {
     let run = |python: &Path, args: &[&str]| {
-        let text = expect_code(
-            Command::new(python).args(args).current_dir(work.path("")),
-            0,
-        );
+        let text = expect_code(Command::new(python).args(args).current_dir(work.path("")), 0);
         text.trim().to_owned()
     };
     let script = source().join("build_wheel.py").display().to_string();
-    let wheel = run(
-        peer,
-        &[
-            &script,
-            env!("CARGO_BIN_EXE_kontiki"),
-            "dist",
-            "--no-compress",
-        ],
-    );
+    let wheel = run(peer, &[&script, env!("CARGO_BIN_EXE_kontiki"), "dist", "--no-compress"]);
     run(peer, &["-m", "venv", "--without-pip", "venv"]);
     let python = work.path("venv/bin/python");
-    let site = [
-        "-c",
-        "import sysconfig; print(sysconfig.get_path('purelib'))",
-    ];
-    let borrowed = run(
-        peer,
-        &[
-            "-c",
-            "import sys; print(*filter(None, sys.path), sep='\\n')",
-        ],
-    );
+    let site = ["-c", "import sysconfig; print(sysconfig.get_path('purelib'))"];
+    let borrowed = run(peer, &["-c", "import sys; print(*filter(None, sys.path), sep='\\n')"]);
     fs::write(Path::new(&run(&python, &site)).join("peer.pth"), borrowed).unwrap();
-    run(
-        &python,
-        &[
-            "-m",
-            "pip",
-            "install",
-            "--no-index",
-            "--disable-pip-version-check",
-            &wheel,
-        ],
-    );
+    run(&python, &["-m", "pip", "install", "--no-index", "--disable-pip-version-check", &wheel]);
     fs::remove_file(work.path(&wheel)).unwrap();
     python
 }
@@ -73,12 +43,7 @@ fn passes_its_tests(module: &str, more: impl FnOnce(&Workdir, &dyn Fn() -> Comma
         command
     };
     let tests = source().join("tests");
-    let text = expect_code(
-        python()
-            .args(["-m", "unittest", module])
-            .env("PYTHONPATH", tests),
-        0,
-    );
+    let text = expect_code(python().args(["-m", "unittest", module]).env("PYTHONPATH", tests), 0);
     assert!(text.trim_end().ends_with("\nOK"), "{text}");
     more(&work, &python);
 }
@@ -86,18 +51,10 @@ fn passes_its_tests(module: &str, more: impl FnOnce(&Workdir, &dyn Fn() -> Comma
 #[test]
 fn the_wheel_has_the_command_and_runs_mapreduce_jobs() {
     passes_its_tests("test_mapreduce", |work, python| {
-        let version = expect_code(
-            Command::new(work.path("venv/bin/kontiki")).arg("--version"),
-            0,
-        );
+        let version = expect_code(Command::new(work.path("venv/bin/kontiki")).arg("--version"), 0);
         assert!(version.starts_with("kontiki "), "{version}");
         let guide = fs::read_to_string(source().join("../docs/guide/mapreduce.md")).unwrap();
-        let example = guide
-            .split("```")
-            .nth(1)
-            .unwrap()
-            .strip_prefix("python")
-            .unwrap();
+        let example = guide.split("```").nth(1).unwrap().strip_prefix("python").unwrap();
         work.write("texts/a.txt", "to be or not to be\nBe brief\n");
         let printed = expect_code(python().args(["-c", example]), 0);
         assert!(printed.starts_with("[('be', 3), ('to', 2)"), "{printed}");
@@ -117,17 +74,12 @@ fn the_sources_pass_ruff_and_mypy() {
     let cache = tempfile::tempdir().unwrap();
     for check in ["ruff check", "ruff format --check", "mypy"] {
         let mut command = Command::new(&peer);
-        command
-            .arg("-m")
-            .args(check.split(' '))
-            .current_dir(source());
+        command.arg("-m").args(check.split(' ')).current_dir(source());
         if check != "mypy" {
             command.arg("--config=pyproject.toml");
         }
         command.args([".", "../xtask/src/schedulers", "../xtask/src/compat"]);
-        command
-            .env("RUFF_NO_CACHE", "true")
-            .env("MYPY_CACHE_DIR", cache.path());
+        command.env("RUFF_NO_CACHE", "true").env("MYPY_CACHE_DIR", cache.path());
         expect_code(&mut command, 0);
     }
 }

@@ -21,10 +21,7 @@ fn kontiki(words: &[&str]) -> String {
     let stderr = String::from_utf8_lossy(&ended.stderr);
     assert!(ended.status.success(), "{words:?}: {stderr}");
     let seconds = started.elapsed().as_secs_f64();
-    println!(
-        "kontiki {} ..: {seconds:.1} s",
-        words[..3.min(words.len())].join(" ")
-    );
+    println!("kontiki {} ..: {seconds:.1} s", words[..3.min(words.len())].join(" "));
     String::from_utf8_lossy(&ended.stdout).into_owned()
 }
 
@@ -61,11 +58,7 @@ fn lines(output: &Path) -> Vec<Vec<u8>> {
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         if name.starts_with("mr-out-") {
             let bytes = fs::read(&path).unwrap();
-            lines.extend(
-                bytes
-                    .split_inclusive(|byte| *byte == b'\n')
-                    .map(<[u8]>::to_vec),
-            );
+            lines.extend(bytes.split_inclusive(|byte| *byte == b'\n').map(<[u8]>::to_vec));
         }
     }
     lines.sort();
@@ -102,11 +95,7 @@ fn words_of_licences_and_documentation() {
             places.entry(word.to_vec()).or_default().insert(file);
         }
     }
-    println!(
-        "{} files, {bytes} bytes, {} words",
-        files.len(),
-        counts.len()
-    );
+    println!("{} files, {bytes} bytes, {} words", files.len(), counts.len());
     let directory = tempfile::tempdir().unwrap();
 
     let found = job("wordcount", &files, &directory.path().join("words"));
@@ -115,11 +104,7 @@ fn words_of_licences_and_documentation() {
     expected.sort();
     assert!(found == expected, "not the counts of a plain loop");
     let most = counts.iter().max_by_key(|(_, count)| **count).unwrap();
-    println!(
-        "most frequent: {:?}, {} times",
-        most.0.escape_ascii().to_string(),
-        most.1
-    );
+    println!("most frequent: {:?}, {} times", most.0.escape_ascii().to_string(), most.1);
 
     let found = job("inverted-index", &files, &directory.path().join("index"));
     let line = |(word, files): (&Vec<u8>, &BTreeSet<&str>)| {
@@ -145,20 +130,13 @@ fn digits_iris_and_blobs_in_the_clusters_of_scikit_learn() {
     for (name, failures) in [("digits", "0"), ("iris", "0.3"), ("blobs", "0.3")] {
         let expected = &all[name];
         let k = expected["k"].to_string();
-        let at = |suffix: &str| {
-            testdata
-                .join(format!("{name}{suffix}.csv"))
-                .display()
-                .to_string()
-        };
+        let at = |suffix: &str| testdata.join(format!("{name}{suffix}.csv")).display().to_string();
         let (input, start) = (at(""), at("-start"));
         let mut centroids: Option<Vec<u8>> = None;
         for (mappers, reducers) in [("1", "1"), ("3", "2"), ("2", "5")] {
             let directory = tempfile::tempdir().unwrap();
             let output = directory.path().display().to_string();
-            let mut words = vec![
-                "kmeans", "run", "--input", &input, "--init", &start, "-k", &k,
-            ];
+            let mut words = vec!["kmeans", "run", "--input", &input, "--init", &start, "-k", &k];
             words.extend(["--mappers", mappers, "--reducers", reducers]);
             words.extend(["--fail-probability", failures]);
             words.extend(["--tolerance", "0", "--output", &output]);
@@ -166,10 +144,7 @@ fn digits_iris_and_blobs_in_the_clusters_of_scikit_learn() {
             let summary = json(&directory.path().join("summary.json"));
             let ours = summary["inertia"].as_f64().unwrap();
             let theirs = expected["inertia"].as_f64().unwrap();
-            assert!(
-                (ours / theirs - 1.0).abs() < 1e-6,
-                "{name}: {ours} but {theirs}"
-            );
+            assert!((ours / theirs - 1.0).abs() < 1e-6, "{name}: {ours} but {theirs}");
             assert_eq!(summary["iterations"], expected["iterations"], "{name}");
             let found = fs::read(directory.path().join("centroids.csv")).unwrap();
             let first = centroids.get_or_insert_with(|| found.clone());

@@ -28,15 +28,9 @@ async fn acknowledged_words_survive_killed_and_paused_leaders() {
     let seed = setting("KONTIKI_DEMO_SEED", 7);
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 3);
-    println!(
-        "{} words, {WRITERS} clients, {duration:?} of faults, seed {seed}",
-        words.len()
-    );
+    println!("{} words, {WRITERS} clients, {duration:?} of faults, seed {seed}", words.len());
     let (work, done) = load(&mut cluster, words, seed, duration).await;
-    assert!(
-        done.contains_key(&Fault::KillLeader),
-        "the schedule kills leaders"
-    );
+    assert!(done.contains_key(&Fault::KillLeader), "the schedule kills leaders");
 
     check(&cluster, &work.words).await;
     println!("every acknowledged word is there, and the nodes agree");
@@ -52,10 +46,7 @@ async fn acknowledged_words_survive_killed_and_paused_leaders() {
 }
 
 pub(crate) fn setting(name: &str, default: u64) -> u64 {
-    std::env::var(name)
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(default)
+    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
 /// Samples `count` words evenly from the list.
@@ -63,9 +54,7 @@ fn words(count: usize) -> Vec<String> {
     let all: Vec<String> = if let Ok(text) = fs::read_to_string(WORD_LIST) {
         text.lines().map(str::to_owned).collect()
     } else {
-        testkit::peers::missing(&format!(
-            "{WORD_LIST} is not installed: using generated words"
-        ));
+        testkit::peers::missing(&format!("{WORD_LIST} is not installed: using generated words"));
         (0..WORD_LIST_LEN).map(|at| format!("word-{at}")).collect()
     };
     let step = (all.len() / count.max(1)).max(1);
@@ -93,10 +82,7 @@ async fn load(
     let taken = started.elapsed().as_secs_f64();
     println!("acknowledged: {} words in {taken:.1} s", work.words.len());
     println!("done to the nodes: {done:?}");
-    println!(
-        "seen by the clients, and tried again: {:?}",
-        work.errors.lock().await
-    );
+    println!("seen by the clients, and tried again: {:?}", work.errors.lock().await);
     (work, done)
 }
 
@@ -105,16 +91,10 @@ async fn check(cluster: &Cluster, words: &[String]) {
     cluster.settle().await;
     let first = contents(cluster, 0).await;
     for word in words {
-        let (value, _) = first
-            .get(word.as_bytes())
-            .unwrap_or_else(|| panic!("{word:?} is lost"));
+        let (value, _) = first.get(word.as_bytes()).unwrap_or_else(|| panic!("{word:?} is lost"));
         assert_eq!(value, value_of(word).as_bytes(), "the value of {word:?}");
     }
-    assert_eq!(
-        first.len(),
-        words.len(),
-        "nothing is there that no client wrote"
-    );
+    assert_eq!(first.len(), words.len(), "nothing is there that no client wrote");
     for at in 1..cluster.len() {
         let other = contents(cluster, at).await;
         assert!(other == first, "node {} differs from node 1", at + 1);
@@ -124,10 +104,7 @@ async fn check(cluster: &Cluster, words: &[String]) {
 /// The keys, values and versions in one node's local state.
 async fn contents(cluster: &Cluster, at: usize) -> BTreeMap<Vec<u8>, (Vec<u8>, u64)> {
     let client = client_of([cluster.grpc(at)]);
-    let mut listing = Listing {
-        consistency: Consistency::Stale,
-        ..Listing::default()
-    };
+    let mut listing = Listing { consistency: Consistency::Stale, ..Listing::default() };
     let mut contents = BTreeMap::new();
     loop {
         let page = client.list(&listing).await.expect("the node answers");

@@ -134,10 +134,7 @@ fn a_text_log_of_fc7205b_opens_whole_and_goes_on() {
 #[test]
 fn a_market_of_62f5bb5_opens_whole_and_goes_on() {
     let directory = tempfile::tempdir().unwrap();
-    unpack(
-        "62f5bb5/market.tar.zst",
-        &directory.path().join("kontiki-market"),
-    );
+    unpack("62f5bb5/market.tar.zst", &directory.path().join("kontiki-market"));
     // The second start reads what the first one wrote.
     for purchases in 0..2 {
         let (_server, _lines, address) = market::serve(directory.path(), "127.0.0.1:0");

@@ -10,11 +10,7 @@ use crate::shards::shard;
 const KEYS: [&str; 3] = ["a", "b", "c"];
 
 fn command(cluster: &Cluster, args: &[&str]) -> Output {
-    run(&[
-        args,
-        &["--endpoint", &cluster.endpoints(), "--timeout", "60"],
-    ]
-    .concat())
+    run(&[args, &["--endpoint", &cluster.endpoints(), "--timeout", "60"]].concat())
 }
 
 fn printed(cluster: &Cluster, args: &[&str]) -> String {
@@ -39,10 +35,7 @@ fn readyz(cluster: &Cluster) -> String {
 
 fn cluster_info(cluster: &Cluster) -> String {
     let mut client = redis::Client::open(cluster.resp_url(0)).unwrap();
-    redis::cmd("CLUSTER")
-        .arg("INFO")
-        .query(&mut client)
-        .unwrap()
+    redis::cmd("CLUSTER").arg("INFO").query(&mut client).unwrap()
 }
 
 fn sharded(directory: &std::path::Path, nodes: &str) -> Cluster {
@@ -154,13 +147,7 @@ fn a_wiped_majority_does_not_form_an_empty_cluster() {
     }
     // A short timeout, because `status` waits for a survivor that still believes that it leads.
     wait_until("both abstain", || {
-        let ran = run(&[
-            "status",
-            "--endpoint",
-            &cluster.endpoints(),
-            "--timeout",
-            "2",
-        ]);
+        let ran = run(&["status", "--endpoint", &cluster.endpoints(), "--timeout", "2"]);
         let status = String::from_utf8_lossy(&ran.stdout);
         let abstains = |id| format!("node {id} does not vote, because node 3 has recorded");
         status.contains(&abstains(1)) && status.contains(&abstains(2))
@@ -182,9 +169,7 @@ fn unavailable_groups_show_everywhere() {
     let line = "unavailable (1 of 2 replicas): groups 2, 3 with 10922 slots";
     let status = wait_for_status(&cluster, |status| status.contains(line));
     assert_eq!(status.status.code(), Some(1));
-    wait_until("no readiness", || {
-        readyz(&cluster).contains("10922 slots are unavailable")
-    });
+    wait_until("no readiness", || readyz(&cluster).contains("10922 slots are unavailable"));
     assert!(readyz(&cluster).contains(" 503 "));
     wait_until("partial readiness", || {
         get(cluster.port(0, 2), "/readyz?partly=1", "Host: localhost").contains(" 200 ")
@@ -194,10 +179,7 @@ fn unavailable_groups_show_everywhere() {
     assert!(info.contains("cluster_slots_fail:10922"), "{info}");
     assert!(info.contains("cluster_groups_under_replicated:1"), "{info}");
     let metrics = read_metrics(cluster.port(0, 2));
-    assert!(
-        metrics.contains("\nkontiki_groups_unavailable 2\n"),
-        "{metrics}"
-    );
+    assert!(metrics.contains("\nkontiki_groups_unavailable 2\n"), "{metrics}");
     let refused = command(&cluster, &["member", "replace", "3"]);
     let error = String::from_utf8_lossy(&refused.stderr);
     assert!(error.contains("group 2 has no majority"), "{error}");

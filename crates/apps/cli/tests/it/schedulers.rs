@@ -60,16 +60,9 @@ fn assert_cleaned_up(work: &Workdir, workers: usize) {
     let tasks = work.list("tasks");
     assert_eq!(tasks.len(), workers, "{}", work.read("log"));
     wait_until("the workers end", || {
-        tasks
-            .iter()
-            .all(|task| !work.read(&format!("tasks/{task}")).contains("RUNNING"))
+        tasks.iter().all(|task| !work.read(&format!("tasks/{task}")).contains("RUNNING"))
     });
-    assert!(
-        !work
-            .list("")
-            .iter()
-            .any(|name| name.starts_with(".kontiki"))
-    );
+    assert!(!work.list("").iter().any(|name| name.starts_with(".kontiki")));
 }
 
 #[test]
@@ -83,32 +76,16 @@ fn mapreduce_survives_a_preempted_worker_and_admits_only_its_own() {
         "wait.sh",
         "touch started; until [ -e go ] || [ ! -e wait.sh ]; do sleep 0.05; done; cat",
     );
-    let mut job = work.start(
-        &format!("mr run {ON} --map 'sh wait.sh' -i in.txt -o out -w 1"),
-        "log",
-    );
+    let mut job =
+        work.start(&format!("mr run {ON} --map 'sh wait.sh' -i in.txt -o out -w 1"), "log");
     wait_until("a task runs", || work.path("started").exists());
 
     let script = work.read("script");
-    let address = script
-        .split("--coordinator=")
-        .nth(1)
-        .unwrap()
-        .split('\'')
-        .next()
-        .unwrap();
+    let address = script.split("--coordinator=").nth(1).unwrap().split('\'').next().unwrap();
     let mut call = Command::new(curl);
-    call.args([
-        "-skI",
-        "--noproxy",
-        "*",
-        "-XPOST",
-        "-Hcontent-type: application/grpc",
-    ]);
+    call.args(["-skI", "--noproxy", "*", "-XPOST", "-Hcontent-type: application/grpc"]);
     let reply = expect_code(
-        call.arg(format!(
-            "https://{address}/kontiki.mapreduce.v1.Coordinator/List"
-        )),
+        call.arg(format!("https://{address}/kontiki.mapreduce.v1.Coordinator/List")),
         0,
     );
     assert!(reply.contains("grpc-status: 16"), "{reply}");
@@ -137,10 +114,7 @@ fn a_program_that_is_preempted_with_its_worker_is_run_again() {
         let program = Pid::from_raw(work.read("group").trim().parse().unwrap()).unwrap();
         preempt_first_worker(&work, Signal::TERM);
         // The worker may have killed it already.
-        assert!(matches!(
-            kill_process_group(program, Signal::TERM),
-            Ok(()) | Err(Errno::SRCH)
-        ));
+        assert!(matches!(kill_process_group(program, Signal::TERM), Ok(()) | Err(Errno::SRCH)));
         assert_eq!(job.wait(), Some(0), "{}", work.read("log"));
         assert_eq!(work.read("out/mr-out-0"), "a\nb\n");
         assert_cleaned_up(&work, 2);
@@ -157,10 +131,7 @@ fn kmeans_survives_a_preempted_worker() {
     wait_until("it iterates", || work.path("out/.checkpoint.json").exists());
     preempt_first_worker(&work, Signal::TERM);
     assert_eq!(job.wait(), Some(0), "{}", work.read("log"));
-    assert_eq!(
-        work.read("out/centroids.csv"),
-        work.read("local/centroids.csv")
-    );
+    assert_eq!(work.read("out/centroids.csv"), work.read("local/centroids.csv"));
     assert_cleaned_up(&work, 2);
 }
 
@@ -173,15 +144,9 @@ fn the_reason_why_workers_cannot_run_is_reported() {
     let kmeans = format!("kmeans run --input in.txt -k 1 {ON}");
     work.fails(&format!("{kmeans} --output out --init typo"), "typo");
     work.fails(&format!("{kmeans} --output in.txt/out"), "in.txt/out");
-    work.fails(
-        &format!("{run} --scheduler-arg --partition=x"),
-        "invalid partition",
-    );
+    work.fails(&format!("{run} --scheduler-arg --partition=x"), "invalid partition");
     assert_cleaned_up(&work, 0);
-    work.fails(
-        &format!("{run} --worker-program /no/kontiki"),
-        "/no/kontiki",
-    );
+    work.fails(&format!("{run} --worker-program /no/kontiki"), "/no/kontiki");
     assert_cleaned_up(&work, 3);
     assert!(!work.path("out").exists());
 }

@@ -172,23 +172,13 @@ fn config_check_judges_the_file_the_variables_and_the_flags_and_writes_nothing()
 fn config_check_refuses_a_trace_file_in_a_missing_directory() {
     let dir = tempfile::tempdir().unwrap();
     for (file, code) in [("trace.txt", 0), ("../trace.txt", 0), ("typo/trace.txt", 2)] {
-        fs::write(
-            dir.path().join("node.toml"),
-            format!("trace-file = '{file}'"),
-        )
-        .unwrap();
+        fs::write(dir.path().join("node.toml"), format!("trace-file = '{file}'")).unwrap();
         let mut command = kontiki();
-        command
-            .args(["config", "check", "node.toml"])
-            .current_dir(&dir);
+        command.args(["config", "check", "node.toml"]).current_dir(&dir);
         let output = command.output().unwrap();
         assert_eq!(output.status.code(), Some(code), "{output:?}");
         let errors = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(
-            errors.contains("typo does not exist"),
-            code == 2,
-            "{errors}"
-        );
+        assert_eq!(errors.contains("typo does not exist"), code == 2, "{errors}");
     }
 }
 

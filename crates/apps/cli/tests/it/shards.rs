@@ -26,9 +26,8 @@ async fn ask(urls: &[String], first: usize, words: &[&str]) -> i64 {
                 .set_connection_timeout(Some(ANSWER_MAX))
                 .set_response_timeout(Some(ANSWER_MAX));
             let client = redis::Client::open(&*urls[at % urls.len()])?;
-            let mut connection = client
-                .get_multiplexed_async_connection_with_config(&config)
-                .await?;
+            let mut connection =
+                client.get_multiplexed_async_connection_with_config(&config).await?;
             let mut command = redis::cmd(words[0]);
             command.arg(&words[1..]);
             command.query_async(&mut connection).await
@@ -137,21 +136,9 @@ fn slots_in_flight_are_reported_until_they_arrive() {
     let json: serde_json::Value =
         serde_json::from_str(&printed(&cluster, &["status", "--json"])).unwrap();
     let leaving = &json["leaving"][0];
-    assert_eq!(
-        (&leaving["group"], &leaving["slots_left"]),
-        (&1.into(), &100.into())
-    );
+    assert_eq!((&leaving["group"], &leaving["slots_left"]), (&1.into(), &100.into()));
     let endpoints = cluster.endpoints();
-    let args = [
-        "shard",
-        "move",
-        "0-199",
-        "2",
-        "--timeout",
-        "60",
-        "--endpoint",
-        &endpoints,
-    ];
+    let args = ["shard", "move", "0-199", "2", "--timeout", "60", "--endpoint", &endpoints];
     let log = directory.path().join("move.log");
     let mut moving = Process::start(&args.map(str::to_owned), &log);
     wait_until("a line without a terminal", || {
@@ -195,14 +182,7 @@ fn an_empty_node_gets_its_part_of_the_groups_and_another_one_goes() {
         shard(&cluster, &["join", group, "--nodes", "1,2"]);
     }
     let endpoints = cluster.endpoints();
-    let plan = [
-        "shard",
-        "plan",
-        "--endpoint",
-        &endpoints,
-        "balance",
-        "--nodes",
-    ];
+    let plan = ["shard", "plan", "--endpoint", &endpoints, "balance", "--nodes"];
     let plan = String::from_utf8(run(&plan).stdout).unwrap();
     assert_eq!(plan.matches(" from the nodes 1,2 to ").count(), 2, "{plan}");
     shard(&cluster, &["balance", "--nodes"]);
@@ -215,20 +195,11 @@ fn an_empty_node_gets_its_part_of_the_groups_and_another_one_goes() {
     shard(&cluster, &["join", "4", "--replicas", "2"]);
     assert!(apart(&nodes_of_groups(&cluster)[2]));
     let drained = printed(&cluster, &["shard", "drain", "4"]);
-    assert!(
-        drained.ends_with("node 4 can be removed: `kontiki member remove 4`\n"),
-        "{drained}"
-    );
+    assert!(drained.ends_with("node 4 can be removed: `kontiki member remove 4`\n"), "{drained}");
     let groups = nodes_of_groups(&cluster);
-    assert!(
-        groups.iter().all(|nodes| matches!(nodes[..], [1 | 2, 3])),
-        "{groups:?}"
-    );
+    assert!(groups.iter().all(|nodes| matches!(nodes[..], [1 | 2, 3])), "{groups:?}");
     let removed = printed(&cluster, &["member", "remove", "4"]);
-    assert!(
-        removed.starts_with("node 4 is no longer a member"),
-        "{removed}"
-    );
+    assert!(removed.starts_with("node 4 is no longer a member"), "{removed}");
 }
 
 /// Waits until the running nodes report `groups` quiesced groups, and each at least a third.
@@ -238,9 +209,8 @@ fn wait_for_quiescence(cluster: &Cluster, groups: u64) {
         let counts: Vec<u64> = running
             .map(|at| {
                 let metrics = read_metrics(cluster.port(at, 2));
-                let count = metrics
-                    .lines()
-                    .find_map(|it| it.strip_prefix("kontiki_groups_dozing "));
+                let count =
+                    metrics.lines().find_map(|it| it.strip_prefix("kontiki_groups_dozing "));
                 count.map_or(0, |it| it.parse().unwrap())
             })
             .collect();

@@ -40,11 +40,7 @@ fn people_sell_buy_once_and_hear_of_it_in_a_browser_while_the_server_is_killed()
     browser.go(&seller, &format!("{shop}/desk"));
     browser.press(&seller, "Open my shop", 1);
     browser.see(&seller, "List an item");
-    let lamp = [
-        ("name", "Desk <b>lamp</b>"),
-        ("price", "12,50"),
-        ("quantity", "5"),
-    ];
+    let lamp = [("name", "Desk <b>lamp</b>"), ("price", "12,50"), ("quantity", "5")];
     browser.fill(&seller, &lamp);
     browser.press(&seller, "Publish the listing", 1);
     browser.see(&seller, "5 left");
@@ -61,10 +57,7 @@ fn people_sell_buy_once_and_hear_of_it_in_a_browser_while_the_server_is_killed()
         browser.fill(&buyer, &ADDRESS);
         browser.press(&buyer, "Order now", 3);
         browser.see(&buyer, "Order confirmed.");
-        browser.see(
-            &news,
-            &format!("Anna bought 1 \u{d7} Desk <b>lamp</b>, {left} left"),
-        );
+        browser.see(&news, &format!("Anna bought 1 \u{d7} Desk <b>lamp</b>, {left} left"));
         if left == 4 {
             browser.press(&buyer, "Rate it", 1);
             browser.see(&buyer, "You gave 5 of 5");
@@ -106,10 +99,7 @@ fn a_variant_is_bought_with_shipping_then_tracked_refunded_and_exported() {
     browser.see(&buyer, "Choose a country");
     browser.fill(&buyer, &ADDRESS);
     browser.fill(&buyer, &[("coupon", "loom10")]);
-    browser.ask(
-        &buyer,
-        "document.querySelector('[name=pay][value=\"\"]').click()",
-    );
+    browser.ask(&buyer, "document.querySelector('[name=pay][value=\"\"]').click()");
     browser.press(&buyer, "Update total", 1);
     browser.see(&buyer, "$62.50");
     browser.press(&buyer, "Order now", 1);
@@ -131,10 +121,7 @@ fn a_variant_is_bought_with_shipping_then_tracked_refunded_and_exported() {
     let export = kontiki(dir.path(), &["orders", "--market", &market]).output();
     let csv = String::from_utf8(export.unwrap().stdout).unwrap();
     assert_eq!(csv.lines().count(), 4, "{csv}");
-    assert!(
-        csv.contains(",LS-M,Linen shirt - M,1,64.00,6.40,57.60,USD,LOOM10,Post,1Z,"),
-        "{csv}"
-    );
+    assert!(csv.contains(",LS-M,Linen shirt - M,1,64.00,6.40,57.60,USD,LOOM10,Post,1Z,"), "{csv}");
 }
 
 #[test]
@@ -147,19 +134,9 @@ fn a_long_price_fits_on_one_line_of_a_card_on_a_phone() {
     let _server = serve(dir.path(), &market, &web);
     let shop = format!("http://{web}");
     let tab = join(&mut browser, &shop, "Anna");
-    std::fs::write(
-        dir.path().join("a.csv"),
-        "name,price,quantity\nYacht,1234567.89,1",
-    )
-    .unwrap();
+    std::fs::write(dir.path().join("a.csv"), "name,price,quantity\nYacht,1234567.89,1").unwrap();
     let import = ["import", "--market", &market, "--seller", "Anna", "a.csv"];
-    assert!(
-        kontiki(dir.path(), &import)
-            .output()
-            .unwrap()
-            .status
-            .success()
-    );
+    assert!(kontiki(dir.path(), &import).output().unwrap().status.success());
     let phone =
         serde_json::json!({"width": 320, "height": 640, "deviceScaleFactor": 1, "mobile": true});
     browser.send(&tab, "Emulation.setDeviceMetricsOverride", &phone);

@@ -78,18 +78,13 @@ impl Pool {
         let mut bytes = *expected.header(extra_nonce).as_bytes();
         bytes[68..72].copy_from_slice(&u32::from_str_radix(time, 16).unwrap().to_le_bytes());
         let mut headers = (0..).map(|nonce| miner_kernels::Header::new(bytes).with_nonce(nonce));
-        let header = headers
-            .find(|it| expected.target().is_met_by(it.hash()))
-            .unwrap();
+        let header = headers.find(|it| expected.target().is_met_by(it.hash())).unwrap();
         let nonce = format!("{:08x}", header.nonce());
         let share = json!(["rig", job[0], own_nonce, time, nonce]);
         assert_eq!(self.call("mining.submit", &share), true);
         (
             format!("kontiki-blocks/1-{}.hex", header.hash()),
-            format!(
-                "{}02{before}{extranonce}{after}abcd\n",
-                hex(header.as_bytes())
-            ),
+            format!("{}02{before}{extranonce}{after}abcd\n", hex(header.as_bytes())),
         )
     }
 }
@@ -109,10 +104,7 @@ fn a_block_is_saved_and_submitted_and_the_next_template_follows() {
 #[test]
 fn a_failed_submit_is_repeated_and_a_parent_is_mined_again_after_a_reorganization() {
     let work = Workdir::new();
-    work.write(
-        "submit.sh",
-        "cat >last; mkdir up && exit 1; cp next.json template.json",
-    );
+    work.write("submit.sh", "cat >last; mkdir up && exit 1; cp next.json template.json");
     let flags = "--template-interval 1s --submit-command 'sh submit.sh'";
     let mut pool = Pool::start(&work, flags);
     let job = pool.job(1);

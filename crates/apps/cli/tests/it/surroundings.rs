@@ -23,9 +23,7 @@ fn closed_streams_change_no_exit_code_and_stop_no_server() {
     nohup.stdin(Stdio::null()).stdout(closed()).stderr(closed());
     let mut up = testkit::Process(nohup.spawn().unwrap());
     let client = |line: &str| work.command(&format!("{line} --endpoint 127.0.0.1:{}", port + 3));
-    wait_until("a write", || {
-        client("put k v").output().unwrap().status.success()
-    });
+    wait_until("a write", || client("put k v").output().unwrap().status.success());
     let pid = Pid::from_child(&up.0);
     kill_process(pid, Signal::HUP).unwrap();
 
@@ -71,16 +69,10 @@ fn idle_connections_leave_a_node_the_descriptors_for_its_log() {
     let mut writer = client.get_connection().unwrap();
     let connect = |_| TcpStream::connect(("127.0.0.1", port)).unwrap();
     let _idle: Vec<_> = (0..256).map(connect).collect();
-    wait_until("a refusal", || {
-        work.read("log").contains("Too many open files")
-    });
+    wait_until("a refusal", || work.read("log").contains("Too many open files"));
     // More than a segment of the log.
     let value = vec![b'x'; 500_000];
     for _ in 0..50 {
-        redis::cmd("SET")
-            .arg("k")
-            .arg(&value)
-            .exec(&mut writer)
-            .unwrap();
+        redis::cmd("SET").arg("k").arg(&value).exec(&mut writer).unwrap();
     }
 }

@@ -16,14 +16,8 @@ const GUIDE: &str = include_str!("../../../../../docs/guide/three-machines.md");
 
 /// Set to the working directory when the test runs inside the namespaces.
 const INSIDE: &str = "KONTIKI_GUIDE_DIRECTORY";
-const NAMESPACES: [&str; 6] = [
-    "--net",
-    "--mount",
-    "--pid",
-    "--fork",
-    "--kill-child",
-    "--mount-proc",
-];
+const NAMESPACES: [&str; 6] =
+    ["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
 const REDIS_PY: &str = "
 from redis.cluster import RedisCluster
@@ -90,9 +84,7 @@ fn sh(machine: Option<&str>, script: &str) -> String {
     let mut command = Command::new(if machine.is_some() { "ip" } else { "env" });
     command.args(machine.iter().flat_map(|name| ["netns", "exec", name]));
     command.env_clear().env("PATH", path);
-    command
-        .env("KONTIKI_NEW_PASSWORD", "hers")
-        .env("KONTIKI_PASSWORD", "hers");
+    command.env("KONTIKI_NEW_PASSWORD", "hers").env("KONTIKI_PASSWORD", "hers");
     let output = command.args(["sh", "-ec", script]).output().unwrap();
     assert!(output.status.success(), "{script}: {}", said(&output));
     said(&output)
@@ -113,11 +105,7 @@ fn start_nodes(machines: &Machines) -> Vec<Process> {
     let mut nodes: Vec<_> = (0..3).map(start).collect();
     for (node, id) in nodes.iter_mut().zip(1..) {
         let ready = node.wait_for_line("ready");
-        assert!(
-            ready.is_some(),
-            "{:?}",
-            fs::read_to_string(format!("db{id}.log"))
-        );
+        assert!(ready.is_some(), "{:?}", fs::read_to_string(format!("db{id}.log")));
     }
     nodes
 }
@@ -141,12 +129,7 @@ fn follow_the_guide(directory: &Path) {
         "--endpoint=db1:7379",
         "--tls-dir=kontiki-ca",
     ]);
-    let refusal = said(
-        &unauthenticated
-            .env("KONTIKI_NEW_PASSWORD", "x")
-            .output()
-            .unwrap(),
-    );
+    let refusal = said(&unauthenticated.env("KONTIKI_NEW_PASSWORD", "x").output().unwrap());
     assert!(refusal.contains("authentication required"), "{refusal}");
 
     let first_user = block("3. Create an administrator", "sh").replace("/etc/kontiki/tls", "db1");

@@ -90,11 +90,7 @@ fn every_listener_trusts_only_its_own_ca() {
         let tls: Vec<_> = tls.iter().map(String::as_str).collect();
         let output = put(&all, &[&tls[..], &[&timeout]].concat());
         assert_eq!(output.status.code(), Some(2), "{}", said(&output));
-        assert!(
-            said(&output).contains(trouble),
-            "{trouble}: {}",
-            said(&output)
-        );
+        assert!(said(&output).contains(trouble), "{trouble}: {}", said(&output));
     }
     assert!(began.elapsed() < DEADLINE);
     let resp = cluster.port(0, 0).to_string();
@@ -102,34 +98,18 @@ fn every_listener_trusts_only_its_own_ca() {
     if let Some(output) = cli(&["--tls", "--cacert", &ca, "get", "k"]) {
         assert_eq!(said(&output), "v\n");
         let output = cli(&["--tls", "--cacert", &foreign, "get", "k"]).unwrap();
-        assert!(
-            said(&output).contains("certificate verify failed"),
-            "{}",
-            said(&output)
-        );
+        assert!(said(&output).contains("certificate verify failed"), "{}", said(&output));
         let output = cli(&["get", "k"]).unwrap();
-        assert!(
-            said(&output).contains("this port speaks TLS only"),
-            "{}",
-            said(&output)
-        );
+        assert!(said(&output).contains("this port speaks TLS only"), "{}", said(&output));
     }
     let url = format!("https://localhost:{}/metrics", cluster.port(0, 2));
     if let Some(output) = try_run("curl", &["-sS", "--cacert", &ca, &url]) {
-        assert!(
-            said(&output).contains("kontiki_is_leader"),
-            "{}",
-            said(&output)
-        );
+        assert!(said(&output).contains("kontiki_is_leader"), "{}", said(&output));
         let output = try_run("curl", &["-sS", "--cacert", &foreign, &url]).unwrap();
         assert_eq!(output.status.code(), Some(60), "{}", said(&output));
         let plain = url.replace("https", "http");
         let output = try_run("curl", &["-sS", &plain]).unwrap();
-        assert!(
-            said(&output).contains("this port speaks TLS only"),
-            "{}",
-            said(&output)
-        );
+        assert!(said(&output).contains("this port speaks TLS only"), "{}", said(&output));
     }
     // A node with another authority's certificate stays alone.
     cluster.kill_node(2);
@@ -158,10 +138,7 @@ fn certificates_that_are_no_good_are_refused_at_the_start() {
     fs::copy(ours.node("other").join("tls.key"), node.join("tls.key")).unwrap();
     assert!(refusal(&node).contains("is not the private key of"));
     let old = ours.0.join("old");
-    ours.make(
-        "node",
-        &["a", "--days=0", &format!("--out={}", old.display())],
-    );
+    ours.make("node", &["a", "--days=0", &format!("--out={}", old.display())]);
     wait_until("it has ended", || Tls::open(&old, Demand::Always).is_err());
     assert!(refusal(&old).contains("has expired"));
     let others = Certificates::new(directory.path(), "others");
@@ -174,16 +151,8 @@ fn certificates_that_are_no_good_are_refused_at_the_start() {
     assert!(said(&output).contains("not in ca.crt"), "{}", said(&output));
     assert!(refusal(&ours.authority()).contains("tls.crt"));
     assert!(refusal(directory.path()).contains("ca.crt"));
-    let output = run(&[
-        "cert",
-        "init",
-        &format!("--ca={}", ours.authority().display()),
-    ]);
-    assert!(
-        said(&output).contains("already has a CA"),
-        "{}",
-        said(&output)
-    );
+    let output = run(&["cert", "init", &format!("--ca={}", ours.authority().display())]);
+    assert!(said(&output).contains("already has a CA"), "{}", said(&output));
 }
 
 #[test]
@@ -200,9 +169,7 @@ fn a_renewed_certificate_is_taken_without_a_restart() {
     };
     get();
     ours.node("node");
-    wait_until("the new one is used", || {
-        log().contains("reloaded the certificates in")
-    });
+    wait_until("the new one is used", || log().contains("reloaded the certificates in"));
     get();
     // Another node's private key.
     fs::copy(ours.node("other").join("tls.key"), node.join("tls.key")).unwrap();
@@ -243,10 +210,7 @@ fn a_certificate_says_who_its_client_is() {
     assert_eq!(call(&root, &["put", "a", "b"]).status.code(), Some(0));
     assert_eq!(call(&ann, &["get", "a"]).stdout, b"b\n");
     // Once the user is deleted, its certificate grants nothing.
-    assert_eq!(
-        call(&root, &["user", "remove", "ann"]).status.code(),
-        Some(0)
-    );
+    assert_eq!(call(&root, &["user", "remove", "ann"]).status.code(), Some(0));
     assert!(said(&call(&ann, &["get", "a"])).contains("authentication required"));
 }
 
@@ -258,12 +222,7 @@ async fn a_cluster_moves_to_tls_node_by_node_without_a_failed_write() {
     let mut cluster = Cluster::start(directory.path(), 3);
     let addresses: Vec<_> = (0..3).map(|at| cluster.grpc(at)).collect();
     let client = |tls| {
-        Client::new(&Options {
-            timeout: DEADLINE,
-            tls,
-            ..Options::new(addresses.clone())
-        })
-        .unwrap()
+        Client::new(&Options { timeout: DEADLINE, tls, ..Options::new(addresses.clone()) }).unwrap()
     };
     let plain = client(None);
     let encrypted = client(Some(Tls::open(&ours.authority(), Demand::Always).unwrap()));
@@ -330,10 +289,6 @@ fn up_prints_commands_that_work_with_tls() {
     if try_run("redis-cli", &["--version"]).is_some() && try_run("curl", &["--version"]).is_some() {
         assert!(output.status.success(), "{script}: {}", said(&output));
         assert!(said(&output).contains("PONG"), "{}", said(&output));
-        assert!(
-            said(&output).contains("kontiki_is_leader"),
-            "{}",
-            said(&output)
-        );
+        assert!(said(&output).contains("kontiki_is_leader"), "{}", said(&output));
     }
 }

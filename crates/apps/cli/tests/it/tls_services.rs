@@ -43,19 +43,13 @@ fn jobs_run_over_tls_and_a_refused_client_is_told_why_at_once() {
     };
     for (tls, trouble) in [
         (vec![], "speaks TLS only"),
-        (
-            vec![flag(&others.authority())],
-            "a CA that is not in ca.crt",
-        ),
+        (vec![flag(&others.authority())], "a CA that is not in ca.crt"),
     ] {
         let tls: Vec<_> = tls.iter().map(String::as_str).collect();
         let output = submit(&tls);
         assert_eq!(output.status.code(), Some(2), "{output:?}");
         let said = said(&output);
-        assert!(
-            said.contains(trouble) && said.contains("--tls-dir"),
-            "{said}"
-        );
+        assert!(said.contains(trouble) && said.contains("--tls-dir"), "{said}");
     }
     let output = submit(&[&ann]);
     assert_eq!(output.status.code(), Some(0), "{}", said(&output));
@@ -80,18 +74,12 @@ fn mappers_elsewhere_are_called_encrypted() {
     };
     let failed = job(&[]);
     assert_eq!(failed.status.code(), Some(2), "{failed:?}");
-    assert!(
-        said(&failed).contains("speaks TLS only"),
-        "{}",
-        said(&failed)
-    );
+    assert!(said(&failed).contains("speaks TLS only"), "{}", said(&failed));
     let done = job(&[&ann]);
     assert_eq!(done.status.code(), Some(0), "{}", said(&done));
     assert!(said(&done).contains("4 points"), "{}", said(&done));
     drop(mappers);
-    wait_until("the result", || {
-        Path::new(&output).join("centroids.csv").exists()
-    });
+    wait_until("the result", || Path::new(&output).join("centroids.csv").exists());
 }
 
 #[test]
@@ -140,9 +128,7 @@ fn a_user_who_loses_permissions_in_the_cluster_is_refused_by_its_services() {
     let (points, output) = (path("points.csv"), path("clusters"));
     let cluster_points = |who: &str| {
         let words = ["kmeans", "run", "-k2", "--input", &points, "--output"];
-        said(&run(
-            &[&words[..], &[&output, "--mapper-at", &mapper, who]].concat()
-        ))
+        said(&run(&[&words[..], &[&output, "--mapper-at", &mapper, who]].concat()))
     };
     assert!(cluster_points(&bob).contains("no permission to run 'kontiki.jobs'"));
     assert!(cluster_points(&ann).contains("4 points"));
@@ -172,10 +158,7 @@ fn a_service_exits_if_the_cluster_with_its_users_is_unreachable() {
     let output = run(&["mr", "coordinator", &store, "--users=127.0.0.1:1"]);
     assert_eq!(output.status.code(), Some(2), "{output:?}");
     let said = said(&output);
-    assert!(
-        said.contains("127.0.0.1:1") && said.contains("hint: --users"),
-        "{said}"
-    );
+    assert!(said.contains("127.0.0.1:1") && said.contains("hint: --users"), "{said}");
 }
 
 #[tokio::test]
@@ -184,8 +167,6 @@ async fn a_service_waits_for_its_users_less_than_a_client_does_by_default() {
     testkit::clock::go_virtual();
     let began = tokio::time::Instant::now();
     let opened = kv::service::Users::open(&addresses, None);
-    testkit::clock::within("a failure", opened)
-        .await
-        .unwrap_err();
+    testkit::clock::within("a failure", opened).await.unwrap_err();
     assert!(began.elapsed() < Duration::from_secs(8));
 }

@@ -4,9 +4,7 @@ use crate::cluster::{Cluster, Process, run};
 
 /// The words of the first row that begins with `first`, in the table with this first column.
 fn row<'a>(report: &'a str, table: &str, first: &str) -> Vec<&'a str> {
-    let rows = report
-        .lines()
-        .map(|it| Vec::from_iter(it.split_whitespace()));
+    let rows = report.lines().map(|it| Vec::from_iter(it.split_whitespace()));
     let mut rows = rows.skip_while(|row| row.first() != Some(&table));
     let found = rows.find(|row| row.first() == Some(&first));
     found.unwrap_or_else(|| panic!("no {table} {first} in:\n{report}"))
@@ -54,12 +52,7 @@ fn it_reports_traffic_and_outlives_the_node_that_it_was_given() {
             break;
         }
     }
-    let once = run(&[
-        "top",
-        "--interval=100ms",
-        "--endpoint",
-        &cluster.endpoints(),
-    ]);
+    let once = run(&["top", "--interval=100ms", "--endpoint", &cluster.endpoints()]);
     assert_eq!(once.status.code(), Some(1), "{once:?}");
     let report = String::from_utf8(once.stdout).unwrap();
     assert_eq!(report.matches(" of 3 nodes up").count(), 1, "{report}");

@@ -50,16 +50,8 @@ impl Up {
         let ready = process.wait_for_line("ready");
         let log = std::fs::read_to_string(directory.join("log")).unwrap_or_default();
         let ready = ready.unwrap_or_else(|| panic!("it gets ready: {log}"));
-        assert!(
-            ready.contains(&format!("{nodes} of {nodes} nodes serve")),
-            "{ready}"
-        );
-        Self {
-            process,
-            ready,
-            resp: port,
-            grpc: port + 3,
-        }
+        assert!(ready.contains(&format!("{nodes} of {nodes} nodes serve")), "{ready}");
+        Self { process, ready, resp: port, grpc: port + 3 }
     }
 
     pub(crate) fn redis(&self, node: u16) -> redis::Connection {
@@ -83,16 +75,9 @@ fn a_cluster_keeps_its_data_over_a_restart_and_stops_in_order() {
     let pids = up.process.children();
     assert_eq!(pids.len(), 3);
     // Written at one node, read at each of them, over both protocols.
-    redis::cmd("SET")
-        .arg("a")
-        .arg("1")
-        .exec(&mut up.redis(0))
-        .unwrap();
+    redis::cmd("SET").arg("a").arg("1").exec(&mut up.redis(0)).unwrap();
     for node in 0..3 {
-        let value: String = redis::cmd("GET")
-            .arg("a")
-            .query(&mut up.redis(node))
-            .unwrap();
+        let value: String = redis::cmd("GET").arg("a").query(&mut up.redis(node)).unwrap();
         assert_eq!(value, "1", "node {}", node + 1);
         let endpoint = format!("127.0.0.1:{}", up.grpc + node);
         assert_eq!(run(&["get", "a", "--endpoint", &endpoint]).stdout, b"1\n");
@@ -118,11 +103,7 @@ fn a_cluster_keeps_its_data_over_a_restart_and_stops_in_order() {
 fn a_node_that_dies_is_reported_and_the_others_serve_on() {
     let directory = tempfile::tempdir().unwrap();
     let mut up = Up::start(directory.path(), free_ports(9), "3");
-    redis::cmd("SET")
-        .arg("a")
-        .arg("1")
-        .exec(&mut up.redis(0))
-        .unwrap();
+    redis::cmd("SET").arg("a").arg("1").exec(&mut up.redis(0)).unwrap();
     let pids = up.process.children();
     kill_process(pids[0], Signal::KILL).unwrap();
     let log = directory.path().join("log");
@@ -143,10 +124,7 @@ fn a_node_that_dies_is_reported_and_the_others_serve_on() {
     });
     up.process.signal(Signal::INT);
     let stopped = up.process.wait_for_line("stopped").unwrap();
-    assert!(
-        stopped.contains("1 of 3 nodes shut down cleanly"),
-        "{stopped}"
-    );
+    assert!(stopped.contains("1 of 3 nodes shut down cleanly"), "{stopped}");
     assert_eq!(up.process.wait(), Some(0));
 }
 
@@ -159,10 +137,7 @@ fn children_stop_when_their_parent_is_killed() {
     for pid in pids {
         wait_until("the orphan stops", || test_kill_process(pid).is_err());
     }
-    assert!(
-        TcpStream::connect(("127.0.0.1", resp)).is_err(),
-        "the port is free"
-    );
+    assert!(TcpStream::connect(("127.0.0.1", resp)).is_err(), "the port is free");
 }
 
 #[test]
@@ -170,11 +145,7 @@ fn a_directory_has_one_cluster_at_a_time() {
     let directory = tempfile::tempdir().unwrap();
     let (port, other) = (free_ports(9), free_ports(9));
     let up = Up::start(directory.path(), port, "3");
-    redis::cmd("SET")
-        .arg("a")
-        .arg("1")
-        .exec(&mut up.redis(0))
-        .unwrap();
+    redis::cmd("SET").arg("a").arg("1").exec(&mut up.redis(0)).unwrap();
     for port in [port, other] {
         let output = refusal(&command(directory.path(), port, &[]));
         let text = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -199,22 +170,14 @@ fn a_directory_keeps_the_format_of_its_log() {
     let port = free_ports(9);
     let text = ["--log-format", "text"];
     let mut up = Up::start_with(directory.path(), port, "3", &text);
-    redis::cmd("SET")
-        .arg("a")
-        .arg("1")
-        .exec(&mut up.redis(0))
-        .unwrap();
+    redis::cmd("SET").arg("a").arg("1").exec(&mut up.redis(0)).unwrap();
     up.process.signal(Signal::INT);
     assert_eq!(up.process.wait(), Some(0));
 
     let mut up = Up::start(directory.path(), port, "3");
     let value: String = redis::cmd("GET").arg("a").query(&mut up.redis(1)).unwrap();
     assert_eq!(value, "1");
-    redis::cmd("SET")
-        .arg("b")
-        .arg("2")
-        .exec(&mut up.redis(0))
-        .unwrap();
+    redis::cmd("SET").arg("b").arg("2").exec(&mut up.redis(0)).unwrap();
     up.process.signal(Signal::INT);
     assert_eq!(up.process.wait(), Some(0));
     let log = std::fs::read_to_string(directory.path().join("data/node-1/logs.txt")).unwrap();

@@ -62,11 +62,7 @@ impl Layout<'_> {
 
     fn wait_ready(&self, process: &mut Process, node: u16) {
         let ready = process.wait_for_line("ready");
-        assert!(
-            ready.is_some(),
-            "{}",
-            log_of(self.directory, usize::from(node - 1))
-        );
+        assert!(ready.is_some(), "{}", log_of(self.directory, usize::from(node - 1)));
     }
 
     /// Runs an old node that must refuse to start, and returns its error.
@@ -77,11 +73,7 @@ impl Layout<'_> {
     }
 
     fn command(&self, args: &[&str]) -> Output {
-        run(&[
-            args,
-            &["--endpoint", &self.address(1, 1), "--timeout", "60"],
-        ]
-        .concat())
+        run(&[args, &["--endpoint", &self.address(1, 1), "--timeout", "60"]].concat())
     }
 
     fn status(&self) -> String {
@@ -100,9 +92,7 @@ impl Layout<'_> {
                 let count: i64 = redis::cmd("INCR").arg(key).query(&mut connection).unwrap();
                 assert_eq!(count, round, "{key}");
             }
-            let counts = redis::cmd("MGET")
-                .arg(&keys)
-                .query::<Vec<i64>>(&mut connection);
+            let counts = redis::cmd("MGET").arg(&keys).query::<Vec<i64>>(&mut connection);
             assert_eq!(counts.unwrap(), [round; 3]);
             rounds.store(round, Ordering::Relaxed);
         }
@@ -150,15 +140,10 @@ fn a_sharded_cluster_of_the_previous_release_is_upgraded_with_no_failed_request(
         ));
     };
     let directory = tempfile::tempdir().unwrap();
-    let layout = Layout {
-        directory: directory.path(),
-        first_port: free_ports(3 * (NODES + 1)),
-        old_binary,
-    };
+    let layout =
+        Layout { directory: directory.path(), first_port: free_ports(3 * (NODES + 1)), old_binary };
     let mut nodes = [1, 2, 3].map(|node| layout.start(layout.old(), node));
-    (1..)
-        .zip(&mut nodes)
-        .for_each(|(node, process)| layout.wait_ready(process, node));
+    (1..).zip(&mut nodes).for_each(|(node, process)| layout.wait_ready(process, node));
     let joined = layout.command(&["shard", "join", "2", "--nodes", "1,2,3", "--count", "2"]);
     assert!(joined.status.success(), "{joined:?}");
     let rounds = <[AtomicI64; 3]>::default();
@@ -174,10 +159,7 @@ fn a_sharded_cluster_of_the_previous_release_is_upgraded_with_no_failed_request(
     restart(1, kontiki());
     restart(2, kontiki());
     let status = layout.status();
-    assert!(
-        status.contains("waits for the upgrade of node 3\n"),
-        "{status}"
-    );
+    assert!(status.contains("waits for the upgrade of node 3\n"), "{status}");
     // Until the last node is upgraded, any node can be rolled back.
     restart(2, layout.old());
     restart(3, kontiki());
@@ -187,14 +169,8 @@ fn a_sharded_cluster_of_the_previous_release_is_upgraded_with_no_failed_request(
         wait_until("the new level", || layout.status().contains(&enabled));
     });
     let refusal = layout.refusal(4);
-    assert!(
-        refusal.contains("n4 is too old for this cluster"),
-        "{refusal}"
-    );
+    assert!(refusal.contains("n4 is too old for this cluster"), "{refusal}");
     drop(nodes);
     let refusal = layout.refusal(1);
-    assert!(
-        refusal.contains("another program version's layout"),
-        "{refusal}"
-    );
+    assert!(refusal.contains("another program version's layout"), "{refusal}");
 }

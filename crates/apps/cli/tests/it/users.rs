@@ -91,9 +91,7 @@ fn a_password_that_one_node_has_checked_is_known_to_the_others() {
 async fn users_outlive_all_nodes_and_a_leader_of_old_brings_none_back() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 3);
-    command("ACL SETUSER ann on >hers ~* +@all")
-        .exec(&mut connect(&cluster, 0))
-        .unwrap();
+    command("ACL SETUSER ann on >hers ~* +@all").exec(&mut connect(&cluster, 0)).unwrap();
     (0..3).for_each(|at| cluster.kill_node(at));
     (0..3).for_each(|at| cluster.start_node(at));
     (0..3).for_each(|at| cluster.wait_ready(at));
@@ -108,8 +106,7 @@ async fn users_outlive_all_nodes_and_a_leader_of_old_brings_none_back() {
         let removed = command("ACL DELUSER ann").query::<u64>(&mut other);
         removed == Ok(0)
     });
-    ann.send_packed_command(&command("GET key").get_packed_command())
-        .unwrap();
+    ann.send_packed_command(&command("GET key").get_packed_command()).unwrap();
     cluster.signal(leader, Signal::CONT);
     let answer = ann.recv_response();
     let is_refused = matches!(answer, Err(_) | Ok(Value::ServerError(_)));
@@ -139,9 +136,7 @@ async fn all_clients_are_back_within_ten_seconds_of_their_leaders_death() {
             }
         });
     }
-    tokio::time::timeout(testkit::DEADLINE, coming.join_all())
-        .await
-        .unwrap();
+    tokio::time::timeout(testkit::DEADLINE, coming.join_all()).await.unwrap();
     let took = began.elapsed();
     println!("{clients} clients were back after {took:.1?}");
     if env::var_os("KONTIKI_CLIENTS").is_some() {

@@ -63,12 +63,7 @@ fn assert_replacement_is_detected(is_sharded: bool) {
     let changes: Vec<_> = (0..KEYS).map(|_| next_change(&mut running)).collect();
     let last = &changes[KEYS - 1];
     let from = (last["from"].as_str()).map_or_else(|| last["revision"].to_string(), str::to_owned);
-    let saved = [
-        "--from",
-        &from,
-        "--origin",
-        last["origin"].as_str().unwrap(),
-    ];
+    let saved = ["--from", &from, "--origin", last["origin"].as_str().unwrap()];
     let mut resumed = watch(&cluster, &path("resumed.log"), &saved);
     assert_eq!(next_change(&mut resumed)["origin"], last["origin"]);
     drop(resumed);

@@ -33,9 +33,8 @@ impl Workdir {
     /// The names in a subdirectory, sorted.
     pub(crate) fn list(&self, name: &str) -> Vec<String> {
         let entries = fs::read_dir(self.path(name)).unwrap();
-        let mut names: Vec<String> = entries
-            .map(|it| it.unwrap().file_name().into_string().unwrap())
-            .collect();
+        let mut names: Vec<String> =
+            entries.map(|it| it.unwrap().file_name().into_string().unwrap()).collect();
         names.sort();
         names
     }
@@ -47,11 +46,7 @@ impl Workdir {
         let words = mapreduce_data::split_command(&line.replace("$HERE", here)).unwrap();
         let path = format!("{here}/bin:{}", std::env::var("PATH").unwrap());
         let mut command = kontiki();
-        command
-            .args(words)
-            .current_dir(here)
-            .env("PATH", path)
-            .stdin(Stdio::null());
+        command.args(words).current_dir(here).env("PATH", path).stdin(Stdio::null());
         command
     }
 
@@ -76,11 +71,7 @@ impl Workdir {
 /// Runs a command that must exit with this code; returns its standard output and error.
 #[track_caller]
 pub(crate) fn expect_code(command: &mut Command, code: i32) -> String {
-    let Output {
-        status,
-        stdout,
-        stderr,
-    } = command.output().unwrap();
+    let Output { status, stdout, stderr } = command.output().unwrap();
     let text = String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned();
     assert_eq!(status.code(), Some(code), "{command:?}: {text}");
     text

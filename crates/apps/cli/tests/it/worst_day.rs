@@ -106,20 +106,10 @@ async fn a_survivor_becomes_a_cluster_of_its_own() {
     std::os::unix::fs::symlink(&disk, &into).unwrap();
     let (out, errors) = kontiki(&["recover", text(&one), "--into", text(&into)], 0);
     assert!(disk.join("engine").exists());
-    assert!(
-        errors.contains("WARNING: WRITES MAY BE MISSING"),
-        "{errors}"
-    );
+    assert!(errors.contains("WARNING: WRITES MAY BE MISSING"), "{errors}");
     assert!(errors.contains("the other nodes (2, 3)"), "{errors}");
-    assert!(
-        out.contains(&format!("--node-id 1 --data-dir {}", text(&into))),
-        "{out}"
-    );
-    assert_eq!(
-        fs::read_dir(&new).unwrap().count(),
-        1,
-        "nothing else is left"
-    );
+    assert!(out.contains(&format!("--node-id 1 --data-dir {}", text(&into))), "{out}");
+    assert_eq!(fs::read_dir(&new).unwrap().count(), 1, "nothing else is left");
 
     let cluster = Cluster::start(&new, 1);
     let client = client_of([cluster.grpc(0)]);
@@ -147,20 +137,11 @@ async fn what_is_left_of_several_groups_becomes_one() {
     fs::create_dir(&new).unwrap();
     let (one, two) = (old.data_dir(0), old.data_dir(1));
     let (_, errors) = kontiki(&["recover", text(&two), "--into", text(&into)], 2);
-    assert!(
-        errors.contains("are in none of these directories"),
-        "{errors}"
-    );
-    assert!(
-        errors.contains("hint: name the directories of more"),
-        "{errors}"
-    );
+    assert!(errors.contains("are in none of these directories"), "{errors}");
+    assert!(errors.contains("hint: name the directories of more"), "{errors}");
     assert!(!into.exists());
     let (_, errors) = kontiki(&["recover", text(&one), "--into", text(&into)], 0);
-    assert!(
-        errors.contains("WARNING: WRITES MAY BE MISSING"),
-        "{errors}"
-    );
+    assert!(errors.contains("WARNING: WRITES MAY BE MISSING"), "{errors}");
     assert_eq!(fs::read_dir(&new).unwrap().count(), 1);
     let cluster = Cluster::start(&new, 1);
     let client = client_of([cluster.grpc(0)]);
@@ -194,11 +175,8 @@ async fn recovered(out: &str, into: &Path) -> (Process, Client, BTreeMap<Vec<u8>
     let (_, node) = out.split_once("--node-id ").unwrap();
     let node = node.split(' ').next().unwrap();
     let port = free_ports(3);
-    let mut words = vec![
-        "serve".to_owned(),
-        format!("--node-id={node}"),
-        format!("--data-dir={}", text(into)),
-    ];
+    let mut words =
+        vec!["serve".to_owned(), format!("--node-id={node}"), format!("--data-dir={}", text(into))];
     for (at, frontend) in ["resp", "grpc", "http"].iter().enumerate() {
         let port = port + u16::try_from(at).unwrap();
         words.push(format!("--{frontend}-listen=127.0.0.1:{port}"));
@@ -254,9 +232,7 @@ async fn groups_killed_during_migrations_and_transactions_become_one() {
     let (_, errors) = kontiki(&[&["recover"], &words[..]].concat(), 2);
     assert!(errors.contains("that is a majority"), "{errors}");
     let (out, errors) = kontiki(&[&["recover", "--force"], &words[..]].concat(), 0);
-    let (_, lost) = errors
-        .split_once("the slots ")
-        .expect("it says what is lost");
+    let (_, lost) = errors.split_once("the slots ").expect("it says what is lost");
     let lost: SlotSet = lost.split(' ').next().unwrap().parse().unwrap();
     // A third of all slots, less those among the first 7,001 that have migrated to other groups.
     assert!((3_922..=5_462).contains(&lost.len()), "{lost}");
@@ -291,15 +267,9 @@ async fn one_group_that_has_lost_its_majority_is_reason_to_recover() {
     }
     let [one, two, three] = [0, 1, 2].map(|at| old.data_dir(at));
     let into = directory.path().join("new");
-    let (_, errors) = kontiki(
-        &["recover", text(&two), text(&three), "--into", text(&into)],
-        2,
-    );
+    let (_, errors) = kontiki(&["recover", text(&two), text(&three), "--into", text(&into)], 2);
     assert!(errors.contains("that is a majority"), "{errors}");
-    let (out, _) = kontiki(
-        &["recover", text(&one), text(&two), "--into", text(&into)],
-        0,
-    );
+    let (out, _) = kontiki(&["recover", text(&one), text(&two), "--into", text(&into)], 0);
     let (_process, _, found) = recovered(&out, &into).await;
     assert_eq!(found.len(), 60);
 }
@@ -341,18 +311,9 @@ async fn a_damaged_survivor_is_preferred_to_an_intact_one_that_is_further_behind
     old.kill_node(leader);
     old.kill_node((leader + 2) % 3);
     let (damaged, intact) = (old.data_dir(leader), old.data_dir(behind));
-    flip(
-        &largest(&damaged, &|name| name.contains("segment-")),
-        300_000,
-    );
+    flip(&largest(&damaged, &|name| name.contains("segment-")), 300_000);
     let into = directory.path().join("new");
-    let words = [
-        "recover",
-        text(&damaged),
-        text(&intact),
-        "--into",
-        text(&into),
-    ];
+    let words = ["recover", text(&damaged), text(&intact), "--into", text(&into)];
     let (output, errors) = kontiki(&words, 0);
     assert!(errors.contains("The log is damaged at byte"), "{errors}");
     assert!(output.contains(text(&damaged)), "{output}");
@@ -371,9 +332,7 @@ async fn is_repaired(cluster: &Cluster, at: usize, says: &str) {
     wait_until("the damage is found", || {
         log_of(&directory, at).contains("this node can't read its data")
     });
-    wait_until("it is repaired", || {
-        log_of(&directory, at).contains("resync complete")
-    });
+    wait_until("it is repaired", || log_of(&directory, at).contains("resync complete"));
     assert!(log_of(&directory, at).contains(says), "{says}");
     assert!(!aside.exists());
     cluster.settle().await;
@@ -433,11 +392,7 @@ async fn a_repaired_node_regains_its_vote_and_its_zone() {
     have_zones(&cluster).await;
     let client = client_of((0..3).map(|at| cluster.grpc(at)));
     for number in 0..30 {
-        let put = client.put(
-            format!("key:{number}"),
-            vec![number; 1 << 20],
-            Expiry::Never,
-        );
+        let put = client.put(format!("key:{number}"), vec![number; 1 << 20], Expiry::Never);
         put.await.committed().unwrap();
     }
     cluster.settle().await;
@@ -528,7 +483,5 @@ fn a_node_that_no_peer_can_help_says_what_is_wrong() {
     let log = largest(&cluster.data_dir(0), &|name| name.contains("segment-"));
     flip(&log, 100);
     cluster.start_node(0);
-    wait_until("it gives up", || {
-        log_of(directory.path(), 0).contains("corrupt at byte")
-    });
+    wait_until("it gives up", || log_of(directory.path(), 0).contains("corrupt at byte"));
 }

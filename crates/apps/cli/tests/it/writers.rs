@@ -41,14 +41,7 @@ pub(crate) struct Work {
 impl Work {
     pub(crate) fn new(words: Vec<String>, urls: Vec<String>, duration: Duration) -> Arc<Self> {
         let (next, errors) = (AtomicUsize::new(0), Mutex::default());
-        Arc::new(Self {
-            words,
-            urls,
-            duration,
-            started: Instant::now(),
-            next,
-            errors,
-        })
+        Arc::new(Self { words, urls, duration, started: Instant::now(), next, errors })
     }
 
     /// The next word, when it is due.
@@ -84,10 +77,7 @@ pub(crate) async fn write(work: Arc<Work>, first_node: usize) {
                 connection = None;
                 node += 1;
             }
-            assert!(
-                Instant::now() < deadline,
-                "{word:?} was never acknowledged: {error}"
-            );
+            assert!(Instant::now() < deadline, "{word:?} was never acknowledged: {error}");
             sleep(PAUSE).await;
         }
     }
@@ -106,16 +96,10 @@ async fn set(
             .set_connection_timeout(Some(ANSWER_MAX))
             .set_response_timeout(Some(ANSWER_MAX));
         let client = redis::Client::open(url)?;
-        let new = client
-            .get_multiplexed_async_connection_with_config(&config)
-            .await?;
+        let new = client.get_multiplexed_async_connection_with_config(&config).await?;
         connection.insert(new)
     };
-    redis::cmd("SET")
-        .arg(key)
-        .arg(value)
-        .query_async(connection)
-        .await
+    redis::cmd("SET").arg(key).arg(value).query_async(connection).await
 }
 
 /// The name of an error, if it is retryable.

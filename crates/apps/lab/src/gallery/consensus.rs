@@ -45,9 +45,7 @@ pub(super) fn figure_8() -> [Run; 2] {
         stage.elect(1)?;
         stage.until(500, &|stage| {
             let progress = stage.raft(1).progress();
-            progress
-                .iter()
-                .any(|it| it.id == node(3) && it.matched.get() >= 2)
+            progress.iter().any(|it| it.id == node(3) && it.matched.get() >= 2)
         })?;
         stage.say("x=1 is now on a majority: n1, n2 and n3. The entry of term 3 is not.");
         stage.partition(&[&[2, 3, 4, 5]]);
@@ -61,10 +59,7 @@ pub(super) fn figure_8() -> [Run; 2] {
 }
 
 pub(super) fn membership() -> [Run; 2] {
-    let cast = Cast {
-        spares: 1,
-        ..Cast::of(4, PlantedBug::SingleServerChanges)
-    };
+    let cast = Cast { spares: 1, ..Cast::of(4, PlantedBug::SingleServerChanges) };
     let held = "n2 refused the second change, so no two disjoint quorums existed. Neither side of \
                 the partition committed anything.";
     cast.perform(held, |stage| {
@@ -132,10 +127,8 @@ pub(super) fn stale_read() -> [Run; 2] {
     let cast = Cast {
         adjust: |number, machine, is_guarded| {
             slow_to_step_down(number, machine);
-            machine.config.lease = is_guarded.then(|| Lease {
-                duration: ms(280),
-                ..Lease::default()
-            });
+            machine.config.lease =
+                is_guarded.then(|| Lease { duration: ms(280), ..Lease::default() });
         },
         ..Cast::of(3, PlantedBug::ReadWithoutRound)
     };
@@ -160,10 +153,7 @@ pub(super) fn lease_transfer() -> [Run; 2] {
         adjust: |_, machine, _| {
             machine.config.election_timeout_min = ms(600);
             machine.config.election_timeout_max = ms(610);
-            machine.config.lease = Some(Lease {
-                duration: ms(550),
-                ..Lease::default()
-            });
+            machine.config.lease = Some(Lease { duration: ms(550), ..Lease::default() });
         },
         ..Cast::of(3, PlantedBug::LeaseKeptOnTransfer)
     };

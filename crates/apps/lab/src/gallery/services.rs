@@ -13,11 +13,7 @@ const SEEDS_MAX: u64 = 500;
 const JOB_DEADLINE: Duration = Duration::from_secs(12);
 
 /// One teller and an auditor on two shards.
-const BANK: Settings = Settings {
-    groups: 2,
-    tellers: 1,
-    ..Settings::QUIET
-};
+const BANK: Settings = Settings { groups: 2, tellers: 1, ..Settings::QUIET };
 
 /// A sharding exhibit.
 struct Search {
@@ -36,10 +32,7 @@ impl Search {
     fn run(&self) -> [Run; 2] {
         let (property, symptom) = self.property;
         let record = |seed, planted| {
-            let settings = Settings {
-                planted,
-                ..self.settings
-            };
+            let settings = Settings { planted, ..self.settings };
             Story::new(seed, settings).record(property, self.script)
         };
         let mut seed = self.first_seed;
@@ -80,10 +73,7 @@ pub(super) fn moving_slot() -> [Run; 2] {
     search.run()
 }
 
-const LOSSY_BANK: Settings = Settings {
-    network: Network::Unreliable,
-    ..BANK
-};
+const LOSSY_BANK: Settings = Settings { network: Network::Unreliable, ..BANK };
 
 pub(super) fn unilateral_abort() -> [Run; 2] {
     let search = Search {
@@ -110,11 +100,7 @@ pub(super) fn read_skew() -> [Run; 2] {
 pub(super) fn double_execution() -> [Run; 2] {
     let search = Search {
         bug: Planted::SessionsStay,
-        settings: Settings {
-            counters: 1,
-            tellers: 0,
-            ..LOSSY_BANK
-        },
+        settings: Settings { counters: 1, tellers: 0, ..LOSSY_BANK },
         property: ("exactly-once execution", "increment"),
         first_seed: 82,
         script: spread,

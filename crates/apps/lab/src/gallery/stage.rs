@@ -56,12 +56,7 @@ pub(super) struct Cast {
 
 impl Cast {
     pub(super) const fn of(voters: u64, bug: PlantedBug) -> Self {
-        Self {
-            voters,
-            spares: 0,
-            bug: Some(bug),
-            adjust: |_, _, _| {},
-        }
+        Self { voters, spares: 0, bug: Some(bug), adjust: |_, _, _| {} }
     }
 
     /// Runs a script without the safeguard, then with it. `held` is the verdict of a correct run.
@@ -137,12 +132,7 @@ impl Stage {
             world.start(node(number)).expect("its settings are valid");
         }
         world.record();
-        Self {
-            world,
-            leaders: BTreeMap::new(),
-            applied: BTreeMap::new(),
-            calls: Vec::new(),
-        }
+        Self { world, leaders: BTreeMap::new(), applied: BTreeMap::new(), calls: Vec::new() }
     }
 
     pub(super) fn say(&mut self, text: &str) {
@@ -263,11 +253,7 @@ impl Stage {
                 let is_it = |it: &Entry| (it.index, it.term) == (proposed.index, proposed.term);
                 let is_applied = |stage: &Self| stage.replica(number).applied.iter().any(is_it);
                 let is_applied = self.until(REPLY_MS, &is_applied)?;
-                Some(if is_applied {
-                    Outcome::Done
-                } else {
-                    Outcome::Unknown
-                })
+                Some(if is_applied { Outcome::Done } else { Outcome::Unknown })
             }
         };
         self.finish(number, called, Operation::Put(value), outcome)
@@ -316,13 +302,7 @@ impl Stage {
         };
         // The one client waits for each reply, so its calls are in sequence even within an instant.
         let moment = Instant::from_nanos(self.calls.len() as u64);
-        self.calls.push(Call {
-            client: 0,
-            operation,
-            outcome,
-            called: moment,
-            returned: moment,
-        });
+        self.calls.push(Call { client: 0, operation, outcome, called: moment, returned: moment });
         let Found::Counterexample(found) = linear::search(&self.calls, STATES_MAX, u64::MAX) else {
             return Ok(());
         };

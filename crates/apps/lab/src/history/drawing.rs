@@ -51,11 +51,7 @@ impl Drawing {
         let ends: BTreeSet<_> = ends.flatten().collect();
         let step = |end| ends.range(..end).count();
         let rows = shown.iter().map(|at| {
-            let Record {
-                line,
-                process,
-                call,
-            } = &records[*at];
+            let Record { line, process, call } = &records[*at];
             Row {
                 line: *line,
                 process: printable(process),
@@ -166,10 +162,8 @@ fn writer(records: &[Record], value: &Bytes, reader: &Call) -> Option<usize> {
 
 fn explain(key: &str, records: &[Record], found: &Counterexample) -> String {
     let Record { line, call, .. } = &records[found.culprit];
-    let mut text = format!(
-        "No order of the operations explains line {line}: {}. ",
-        describe(key, call)
-    );
+    let mut text =
+        format!("No order of the operations explains line {line}: {}. ", describe(key, call));
     let value = quote(found.value.as_ref());
     text += &if found.order.is_empty() {
         "No operation returned before it, and every key starts as nil.".to_owned()
@@ -194,10 +188,7 @@ fn explain(key: &str, records: &[Record], found: &Counterexample) -> String {
         match writer(records, seen, call).map(|at| &records[at]) {
             None => text += &format!(" No operation that may have succeeded writes {seen_text}."),
             Some(write) if write.call.called > call.returned => {
-                text += &format!(
-                    " Only later, at line {}, is {seen_text} written.",
-                    write.line
-                );
+                text += &format!(" Only later, at line {}, is {seen_text} written.", write.line);
             }
             Some(write) if write.call.outcome == Outcome::Unknown => {
                 text += &format!(" Line {} may have written {seen_text}.", write.line);

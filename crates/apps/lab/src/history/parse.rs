@@ -90,9 +90,7 @@ fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Malformed> {
 fn object(text: &str) -> Result<Fields, String> {
     const EXPECTED: &str = "expected one JSON object per line";
     if text.starts_with('[') {
-        return Err(format!(
-            "{EXPECTED}, found an array: convert it with jq -c '.[]'"
-        ));
+        return Err(format!("{EXPECTED}, found an array: convert it with jq -c '.[]'"));
     }
     if text.starts_with("{:") {
         return Err(format!("{EXPECTED}, found EDN: convert it to JSON"));
@@ -103,9 +101,9 @@ fn object(text: &str) -> Result<Fields, String> {
     match serde_json::from_str(text) {
         Ok(Value::Object(fields)) => Ok(Fields(fields)),
         Ok(_) => Err(EXPECTED.to_owned()),
-        Err(error) if error.is_eof() => Err(format!(
-            "{EXPECTED}, but this one is incomplete: join its lines with jq -c"
-        )),
+        Err(error) if error.is_eof() => {
+            Err(format!("{EXPECTED}, but this one is incomplete: join its lines with jq -c"))
+        }
         Err(error) => {
             let error = error.to_string().replace(" at line 1 column", " at column");
             Err(format!("{EXPECTED}: {error}"))
@@ -123,8 +121,7 @@ impl Fields {
     }
 
     fn get(&self, name: &str) -> Result<&Value, String> {
-        self.find(name)
-            .ok_or_else(|| format!("the field \"{name}\" is missing"))
+        self.find(name).ok_or_else(|| format!("the field \"{name}\" is missing"))
     }
 
     /// A value that may be null.
@@ -133,8 +130,7 @@ impl Fields {
     }
 
     fn text(&self, name: &str) -> Result<String, String> {
-        self.optional(name)?
-            .ok_or_else(|| format!("\"{name}\" must not be null"))
+        self.optional(name)?.ok_or_else(|| format!("\"{name}\" must not be null"))
     }
 
     /// One of a fixed set of words, in lower case and without a keyword's colon.
@@ -291,11 +287,7 @@ impl Parser {
             called,
             returned,
         };
-        let record = Record {
-            line,
-            process,
-            call,
-        };
+        let record = Record { line, process, call };
         self.push(key, record, may_count);
         Ok(())
     }
@@ -319,16 +311,8 @@ impl Parser {
                     called: now,
                     returned: now,
                 };
-                let record = Record {
-                    line,
-                    process: process.clone(),
-                    call,
-                };
-                let invocation = Invocation {
-                    key,
-                    function,
-                    record,
-                };
+                let record = Record { line, process: process.clone(), call };
+                let invocation = Invocation { key, function, record };
                 self.open.insert(process, invocation);
                 Ok(())
             }
@@ -351,10 +335,9 @@ impl Parser {
                 self.push(key, open.record, kind != "fail");
                 Ok(())
             }
-            (other, _) => Err(format!(
-                "unknown type \"{}\": use invoke, ok, fail or info",
-                printable(other)
-            )),
+            (other, _) => {
+                Err(format!("unknown type \"{}\": use invoke, ok, fail or info", printable(other)))
+            }
         }
     }
 

@@ -18,54 +18,22 @@ const EXPECTED: [(&str, &str, &str); 15] = [
         "n2 refuses the change",
     ),
     ("double-vote", "n1 and n3 both lead term 1", "n2 restarts"),
-    (
-        "outdated-leader",
-        "n1 applied x=1 (term 1) and n3 applies no-op",
-        "get x at n2 -> \"1\"",
-    ),
-    (
-        "stale-read",
-        "n1 returned \"1\" after \"2\" was acknowledged",
-        "n1 acquires a lease",
-    ),
-    (
-        "lease-transfer",
-        "n1 returned \"1\" after \"2\" was acknowledged",
-        "n1 gives up its lease",
-    ),
-    (
-        "early-read",
-        "n2 returned nil after \"1\" was acknowledged",
-        "get x at n2 -> \"1\"",
-    ),
+    ("outdated-leader", "n1 applied x=1 (term 1) and n3 applies no-op", "get x at n2 -> \"1\""),
+    ("stale-read", "n1 returned \"1\" after \"2\" was acknowledged", "n1 acquires a lease"),
+    ("lease-transfer", "n1 returned \"1\" after \"2\" was acknowledged", "n1 gives up its lease"),
+    ("early-read", "n2 returned nil after \"1\" was acknowledged", "get x at n2 -> \"1\""),
     (
         "missing-fsync",
         "n1 applied x=1 (term 1) and n2 applies no-op",
         "put x \"1\" at n1 -> no reply",
     ),
-    (
-        "torn-write",
-        "applied x=1234 (term 1) and n3 applies x=1200 (term 1)",
-        "wrong checksum",
-    ),
+    ("torn-write", "applied x=1234 (term 1) and n3 applies x=1200 (term 1)", "wrong checksum"),
     ("moving-slot", "must total 0", "takes over the slots"),
     ("unilateral-abort", "must total 0", "takes over the slots"),
     ("read-skew", "must total 0", "takes over the slots"),
-    (
-        "double-execution",
-        "exactly-once execution: increment",
-        "takes over the slots",
-    ),
-    (
-        "straggler",
-        "did not finish within 12 s",
-        "a speculative copy",
-    ),
-    (
-        "zombie-delete",
-        "x was deleted, but region 1 returns it",
-        "get x at region 2 -> nil",
-    ),
+    ("double-execution", "exactly-once execution: increment", "takes over the slots"),
+    ("straggler", "did not finish within 12 s", "a speculative copy"),
+    ("zombie-delete", "x was deleted, but region 1 returns it", "get x at region 2 -> nil"),
 ];
 
 #[test]
@@ -75,10 +43,7 @@ fn each_invariant_is_violated_without_its_safeguard_and_holds_with_it() {
         let (answer, text) = run_sim(&["gallery", name]);
         assert_eq!(answer, Answer::Yes, "{text}");
         let without = ["Without the safeguard", "VIOLATED", violation];
-        assert_has(
-            &text,
-            &[without, ["With the safeguard", guarded, "OK:"]].concat(),
-        );
+        assert_has(&text, &[without, ["With the safeguard", guarded, "OK:"]].concat());
     }
 }
 

@@ -58,10 +58,7 @@ fn files_as_editors_save_them_give_the_same_result() {
         STALE.replace('\n', "\r").into(),
         format!("{STALE}\n  \n").into(),
         STALE.trim_end().into(),
-        STALE
-            .replace(":\"1\"", ":1.0")
-            .replace("\"key\"", "\"Key\"")
-            .into(),
+        STALE.replace(":\"1\"", ":1.0").replace("\"key\"", "\"Key\"").into(),
         utf16(u16::to_le_bytes),
         utf16(u16::to_be_bytes),
     ];
@@ -91,18 +88,12 @@ fn a_malformed_line_is_named_with_its_reason() {
     ];
     for (from, to, reason) in cases {
         let history = format!("{good}\n{}{good}", good.replace(from, to));
-        assert_has(
-            &check_with(history, &[]).unwrap_err(),
-            &["line 3: ", reason],
-        );
+        assert_has(&check_with(history, &[]).unwrap_err(), &["line 3: ", reason]);
     }
     let error = |bytes: &[u8]| check_with(bytes, &[]).unwrap_err();
     assert_has(&error(b"\n\n"), &["no operations"]);
     assert_has(&error(b"\x1f\x8b\x08"), &["compressed"]);
-    assert_has(
-        &error(&[good.as_bytes(), b"\xe9"].concat()),
-        &["line 2: invalid UTF-8"],
-    );
+    assert_has(&error(&[good.as_bytes(), b"\xe9"].concat()), &["line 2: invalid UTF-8"]);
 }
 
 #[test]
@@ -126,24 +117,12 @@ fn jepsen_events_are_paired_by_process() {
 {"process":0,"type":"ok","f":"read","value":2}
 {"process":2,"type":"invoke","f":"write","value":3}
 "#;
-    assert_has(
-        &check(history).1,
-        &["Linearizable", "Operations: 4. Keys: 1."],
-    );
+    assert_has(&check(history).1, &["Linearizable", "Operations: 4. Keys: 1."]);
     let (answer, text) = check(history.replace(r#"1,"type":"info""#, r#"1,"type":"fail""#));
     assert_eq!(answer, Answer::No);
-    assert_has(
-        &text,
-        &[
-            "explains line 6",
-            "No operation that may have succeeded writes \"2\"",
-        ],
-    );
+    assert_has(&text, &["explains line 6", "No operation that may have succeeded writes \"2\""]);
     let unpaired = check_with(history.replacen("\"ok\"", "\"invoke\"", 1), &[]);
-    assert_has(
-        &unpaired.unwrap_err(),
-        &["line 3: process 0 has not completed", "line 1"],
-    );
+    assert_has(&unpaired.unwrap_err(), &["line 3: process 0 has not completed", "line 1"]);
 }
 
 #[test]
@@ -179,23 +158,13 @@ fn verdicts_and_culprits_match_an_exhaustive_search() {
         let mut prng = Prng::from_seed(seed);
         let draw = |nth| {
             let (called, writes) = (prng.below(20) * 10, prng.chance(3, 5));
-            let value = if writes {
-                prng.range(1..3)
-            } else {
-                prng.below(3)
-            };
+            let value = if writes { prng.range(1..3) } else { prng.below(3) };
             (called, called + prng.below(12) * 10 + nth, writes, value)
         };
         let calls: Vec<Small> = (0..7).map(draw).collect();
         let lines = calls.iter().map(|&(called, returned, writes, value)| {
             let (op, text) = (if writes { "put" } else { "get" }, value.to_string());
-            line(
-                "x",
-                op,
-                (value > 0).then_some(&*text),
-                (called, returned),
-                "ok",
-            )
+            line("x", op, (value > 0).then_some(&*text), (called, returned), "ok")
         });
         let (answer, text) = check(lines.collect::<String>());
         let unexplained = (1..).zip(&calls);
@@ -247,23 +216,14 @@ fn long_values_that_differ_in_the_middle_are_told_apart() {
     let (answer, text) = check(put + &line("k", "get", Some(&read), (2, 3), "ok"));
     assert_eq!(answer, Answer::No);
     let words: Vec<&str> = text.split_whitespace().collect();
-    assert!(
-        words.join(" ").contains("From byte 40, it saw \"2x"),
-        "{text}"
-    );
+    assert!(words.join(" ").contains("From byte 40, it saw \"2x"), "{text}");
 }
 
 #[test]
 fn unanswered_appends_that_nobody_read_do_not_make_a_long_history_hard() {
     let (mut history, mut value) = (String::new(), String::new());
     for nth in 0..30 {
-        history += &line(
-            "k",
-            "append",
-            Some(&format!("lost {nth};")),
-            (0, 1),
-            "unknown",
-        );
+        history += &line("k", "append", Some(&format!("lost {nth};")), (0, 1), "unknown");
     }
     for nth in 1..=1_000 {
         let (part, at) = (format!("{nth:032}"), 4 * nth);

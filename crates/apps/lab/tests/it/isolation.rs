@@ -52,13 +52,7 @@ fn only_the_laboratory_links_the_planted_core_and_the_simulators() {
         names.sort();
         names
     };
-    for dependency in [
-        "raft-planted",
-        "raft-sim",
-        "shard-sim",
-        "geo-sim",
-        "mapreduce-sim",
-    ] {
+    for dependency in ["raft-planted", "raft-sim", "shard-sim", "geo-sim", "mapreduce-sim"] {
         assert_eq!(users(dependency), ["lab"], "{dependency}");
     }
     assert_eq!(users("lab"), ["cli", "fuzz-bodies"]);

@@ -50,16 +50,8 @@ fn the_gallery_page_replays_with_the_keyboard_and_the_slider() {
     fs::write(&path, page + READER).unwrap();
     let output = Command::new(browser)
         // The sandbox refuses to run as root, and the page is our own.
-        .args([
-            "--headless=new",
-            "--no-sandbox",
-            "--disable-gpu",
-            "--no-first-run",
-        ])
-        .args([
-            "--disable-background-networking",
-            "--disable-component-update",
-        ])
+        .args(["--headless=new", "--no-sandbox", "--disable-gpu", "--no-first-run"])
+        .args(["--disable-background-networking", "--disable-component-update"])
         .args(["--user-data-dir=profile", "--dump-dom"])
         .arg(format!("file://{}", path.display()))
         .current_dir(&directory)

@@ -53,12 +53,7 @@ fn recording_does_not_change_a_run() {
 fn verbosity_adds_operations_and_then_messages() {
     let (answer, brief) = run_sim(&["raft", "--seed", "0x2"]);
     assert_eq!(answer, Answer::Yes);
-    let parts = [
-        "seed 2",
-        "becomes the leader of term",
-        "Operations since",
-        "OK:",
-    ];
+    let parts = ["seed 2", "becomes the leader of term", "Operations since", "OK:"];
     assert_has(&brief, &parts);
     assert!(!brief.contains(": get k"), "{brief}");
     let (_, operations) = run_sim(&["raft", "-v"]);
@@ -80,9 +75,6 @@ fn wrong_arguments_are_explained() {
     let error = |words| try_sim(words).unwrap_err();
     assert_has(&error(&["paxos"]), &["paxos", "raft, kv, shard"]);
     assert_has(&error(&["raft", "--seed", "x"]), &["such as 7 or 0x5eed"]);
-    assert_has(
-        &error(&["raft", "--seeds", "2", "--html", "a"]),
-        &["cannot be used with"],
-    );
+    assert_has(&error(&["raft", "--seeds", "2", "--html", "a"]), &["cannot be used with"]);
     assert_has(&error(&["gallery", "figure-9"]), &["figure-8"]);
 }

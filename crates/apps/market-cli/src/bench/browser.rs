@@ -78,18 +78,11 @@ impl Browser {
             body.len()
         );
         self.stream.write_all(request.as_bytes()).await?;
-        let mut page = Page {
-            status: 0,
-            text: String::new(),
-            to: String::new(),
-        };
+        let mut page = Page { status: 0, text: String::new(), to: String::new() };
         let mut length = 0;
         loop {
             let mut line = String::new();
-            ensure!(
-                self.stream.read_line(&mut line).await? > 0,
-                "the shop closed the connection"
-            );
+            ensure!(self.stream.read_line(&mut line).await? > 0, "the shop closed the connection");
             let line = line.trim_end();
             match line.split_once(": ") {
                 Some(("content-length", text)) => length = text.parse()?,
@@ -101,10 +94,7 @@ impl Browser {
                 }
                 None if line.is_empty() => break,
                 None => {
-                    let status = line
-                        .split(' ')
-                        .nth(1)
-                        .context("malformed HTTP status line")?;
+                    let status = line.split(' ').nth(1).context("malformed HTTP status line")?;
                     page.status = status.parse()?;
                 }
                 Some(_) => {}

@@ -47,10 +47,10 @@ pub(super) async fn run(place: &PlaceArgs, items: u64, pace: &Pace) -> Result<Re
     let items: Arc<[u64]> = ids.into();
     let clients = (0..CONNECTIONS).map(|_| place.market());
     let clients = clients.collect::<Result<Vec<_>>>()?;
-    let buyers = clients.iter().cycle().map(|client| Buyer {
-        client: client.clone(),
-        items: Arc::clone(&items),
-    });
+    let buyers = clients
+        .iter()
+        .cycle()
+        .map(|client| Buyer { client: client.clone(), items: Arc::clone(&items) });
     let together = if pace.rate.is_some() { OPEN } else { CLOSED };
     pace::run(buyers.take(together).collect(), pace).await
 }

@@ -96,18 +96,9 @@ pub(super) fn item(number: u64) -> pb::SellItemRequest {
     for _ in 0..8 {
         // A skewed distribution: the first words occur in far more texts than the last.
         let rare = (prng.below(WORDS) + 1) * (prng.below(WORDS) + 1) / WORDS;
-        text.push(format!(
-            "{} {} {}",
-            prng.pick(LOOKS),
-            prng.pick(STUFFS),
-            word(rare)
-        ));
+        text.push(format!("{} {} {}", prng.pick(LOOKS), prng.pick(STUFFS), word(rare)));
     }
-    let categories = [
-        pb::Category::Electronics,
-        pb::Category::Fashion,
-        pb::Category::Others,
-    ];
+    let categories = [pb::Category::Electronics, pb::Category::Fashion, pb::Category::Others];
     pb::SellItemRequest {
         product_name: format!("{look} {stuff} {thing} {maker} K{number}"),
         category: prng.pick(&categories).into(),

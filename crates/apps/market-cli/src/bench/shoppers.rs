@@ -50,9 +50,7 @@ struct Shopper {
 }
 
 fn task(prng: &mut Prng) -> Task {
-    let all = TASKS
-        .iter()
-        .flat_map(|(task, weight)| (0..*weight).map(|_| *task));
+    let all = TASKS.iter().flat_map(|(task, weight)| (0..*weight).map(|_| *task));
     prng.pick(&all.collect::<Vec<_>>())
 }
 
@@ -153,10 +151,7 @@ impl Shopper {
             let pause = PAUSE.start() + self.prng.below(PAUSE.end() - PAUSE.start());
             sleep(Duration::from_millis(pause)).await;
         }
-        Ok(Times {
-            took: self.browser.took,
-            failed: self.failed,
-        })
+        Ok(Times { took: self.browser.took, failed: self.failed })
     }
 }
 

@@ -24,20 +24,10 @@ async fn listen(
 ) -> Result<Streaming<pb::Notification>> {
     // Unreachable: this top-level domain has no hosts.
     let address = format!("listener-{number}.invalid:1");
-    let wish = pb::AddToWishListRequest {
-        item_id,
-        buyer_address: address.clone(),
-    };
+    let wish = pb::AddToWishListRequest { item_id, buyer_address: address.clone() };
     let wished = client.add_to_wish_list(wish).await?.into_inner();
-    ensure!(
-        wished.reason.is_empty(),
-        "cannot add to the wishlist: {}",
-        wished.reason
-    );
-    let listen = pb::NotificationsRequest {
-        address,
-        ..pb::NotificationsRequest::default()
-    };
+    ensure!(wished.reason.is_empty(), "cannot add to the wishlist: {}", wished.reason);
+    let listen = pb::NotificationsRequest { address, ..pb::NotificationsRequest::default() };
     Ok(client.notifications(listen).await?.into_inner())
 }
 
@@ -77,11 +67,7 @@ pub(super) async fn run(place: &PlaceArgs, count: u64) -> Result<Report> {
         uuid: stall.uuid,
     };
     let updated = stall.client.update_item(update).await?.into_inner();
-    ensure!(
-        updated.reason.is_empty(),
-        "cannot update the item: {}",
-        updated.reason
-    );
+    ensure!(updated.reason.is_empty(), "cannot update the item: {}", updated.reason);
     let mut times = Times::default();
     while let Some(heard) = hearing.join_next().await {
         times.took.push(heard??);

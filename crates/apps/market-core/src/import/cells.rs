@@ -52,11 +52,7 @@ fn narrow(c: char) -> char {
 
 /// Adds the leading zero that `WooCommerce` omits in `.75`.
 pub(super) fn price(text: &str) -> String {
-    let zero = if text.starts_with(['.', ',']) {
-        "0"
-    } else {
-        ""
-    };
+    let zero = if text.starts_with(['.', ',']) { "0" } else { "" };
     format!("{zero}{text}")
 }
 
@@ -101,10 +97,7 @@ const BLOCKS: [&str; 9] = ["p", "br", "div", "li", "ul", "ol", "tr", "h", "hr"];
 /// Converts a description that may be HTML to plain text.
 pub(super) fn plain_text(text: &str) -> String {
     let lower = text.to_ascii_lowercase();
-    if !["</", "<br", "<p>", "<img ", "<!--"]
-        .iter()
-        .any(|it| lower.contains(it))
-    {
+    if !["</", "<br", "<p>", "<img ", "<!--"].iter().any(|it| lower.contains(it)) {
         return without_entities(text);
     }
     let (mut plain, mut at) = (String::with_capacity(text.len()), 0);
@@ -197,10 +190,7 @@ mod tests {
             ),
             ("One<br/>two<br>three", "One\ntwo\nthree"),
             ("<h2 class=\"x\">Big</h2>small", "Big\nsmall"),
-            (
-                "<P>Under < 5 kg, > 2 kg</P><!-- a > b -->",
-                "Under < 5 kg, > 2 kg",
-            ),
+            ("<P>Under < 5 kg, > 2 kg</P><!-- a > b -->", "Under < 5 kg, > 2 kg"),
             ("<script>if (a < b) {}</script>R&D &amp;lt;", "R&D &lt;"),
             ("<tr><td>Size</td><td>M</td></tr>", "Size M"),
             ("<b>open</b> <a href", "open <a href"),

@@ -60,10 +60,7 @@ pub enum Column {
 /// The headings of each column, best first. The first one is also the column's name.
 const HEADINGS: &[(Column, &[&str])] = &[
     (Column::Name, &["name", "title", "product", "product name"]),
-    (
-        Column::Category,
-        &["category", "categories", "product category", "kind"],
-    ),
+    (Column::Category, &["category", "categories", "product category", "kind"]),
     (
         Column::Price,
         &[
@@ -89,27 +86,14 @@ const HEADINGS: &[(Column, &[&str])] = &[
             "amount",
         ],
     ),
-    (
-        Column::Description,
-        &[
-            "description",
-            "body (html)",
-            "body html",
-            "text",
-            "details",
-            "body",
-        ],
-    ),
+    (Column::Description, &["description", "body (html)", "body html", "text", "details", "body"]),
     (Column::ShortDescription, &["short description"]),
     (Column::SalePrice, &["sale price"]),
     (Column::SaleStart, &["sale start", "date sale price starts"]),
     (Column::SaleEnd, &["sale end", "date sale price ends"]),
     (Column::Currency, &["currency", "currency code"]),
     (Column::Seller, &["seller"]),
-    (
-        Column::Published,
-        &["published", "published on online store"],
-    ),
+    (Column::Published, &["published", "published on online store"]),
     (Column::Status, &["status"]),
     (Column::InStock, &["in stock", "in stock?"]),
     (Column::Type, &["type"]),
@@ -117,23 +101,9 @@ const HEADINGS: &[(Column, &[&str])] = &[
     (Column::Id, &["id"]),
     (Column::Sku, &["sku", "variant sku"]),
     (Column::Parent, &["parent"]),
-    (
-        Column::Option1,
-        &[
-            "option1",
-            "variant",
-            "option1 value",
-            "attribute 1 value(s)",
-        ],
-    ),
-    (
-        Column::Option2,
-        &["option2", "option2 value", "attribute 2 value(s)"],
-    ),
-    (
-        Column::Option3,
-        &["option3", "option3 value", "attribute 3 value(s)"],
-    ),
+    (Column::Option1, &["option1", "variant", "option1 value", "attribute 1 value(s)"]),
+    (Column::Option2, &["option2", "option2 value", "attribute 2 value(s)"]),
+    (Column::Option3, &["option3", "option3 value", "attribute 3 value(s)"]),
 ];
 
 /// Headings that often mean something else; using one is worth a note.
@@ -161,10 +131,7 @@ impl FromStr for Column {
         let found = columns().find(|column| column.headings()[0] == fold(name));
         found.ok_or_else(|| {
             let names: Vec<String> = columns().map(|column| column.to_string()).collect();
-            TableError(format!(
-                "unknown column {name:?}: use one of {}",
-                names.join(", ")
-            ))
+            TableError(format!("unknown column {name:?}: use one of {}", names.join(", ")))
         })
     }
 }
@@ -190,10 +157,7 @@ impl FromStr for Mapping {
     fn from_str(text: &str) -> Result<Self, TableError> {
         let expected = || TableError("expected COLUMN=HEADING, such as price=Preis".to_owned());
         let (column, heading) = text.split_once('=').ok_or_else(expected)?;
-        Ok(Self {
-            column: column.parse()?,
-            heading: heading.trim().to_owned(),
-        })
+        Ok(Self { column: column.parse()?, heading: heading.trim().to_owned() })
     }
 }
 
@@ -225,9 +189,7 @@ pub(super) fn locate(headings: &[String], mappings: &[Mapping]) -> BTreeMap<Colu
         found.extend(at.map(|at| (*column, at)));
     }
     let has_no_better_price = mapping(Column::Price).is_none()
-        && found
-            .get(&Column::Price)
-            .is_none_or(|at| DOUBTFUL.contains(&&*headings[*at]));
+        && found.get(&Column::Price).is_none_or(|at| DOUBTFUL.contains(&&*headings[*at]));
     if has_no_better_price && let Some(at) = found.remove(&Column::SalePrice) {
         found.insert(Column::Price, at);
     }
@@ -240,9 +202,7 @@ pub(super) fn check(headings: &[String], mappings: &[Mapping]) -> Result<(), Tab
     let has = |column| found.contains_key(&column);
     let mut mapped = mappings.iter().filter(|it| !it.heading.is_empty());
     if let Some(Mapping { heading, .. }) = mapped.find(|it| !has(it.column)) {
-        return Err(TableError(format!(
-            "there is no heading {heading:?} among {headings:?}"
-        )));
+        return Err(TableError(format!("there is no heading {heading:?} among {headings:?}")));
     }
     // `WooCommerce` does not translate ID and SKU, but its export needs its name column mapped.
     let is_price_list = has(Column::Sku) && !has(Column::Id);

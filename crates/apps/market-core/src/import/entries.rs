@@ -15,9 +15,8 @@ use crate::text::is_same;
 const SUMS: [&str; 5] = ["total", "totals", "grand total", "sum", "subtotal"];
 
 /// Values of the status column for products that are not on sale.
-const NOT_ON_SALE: [&str; 7] = [
-    "draft", "archived", "unlisted", "inactive", "disabled", "private", "pending",
-];
+const NOT_ON_SALE: [&str; 7] =
+    ["draft", "archived", "unlisted", "inactive", "disabled", "private", "pending"];
 
 /// Examples that one note lists.
 const EXAMPLES_MAX: usize = 10;
@@ -46,20 +45,11 @@ pub fn plan(text: &str, options: &Options) -> Result<Plan, TableError> {
     let outcomes = rows.iter().map(|row| {
         let product = product_key(row).and_then(|key| products.get(&key).copied());
         let product = product.unwrap_or(row);
-        Reader {
-            row,
-            product,
-            options,
-        }
-        .read(&mut notes)
+        Reader { row, product, options }.read(&mut notes)
     });
     let outcomes: Vec<_> = outcomes.collect();
-    let mut plan = Plan {
-        creates_categories: options.creates_categories,
-        ..Plan::default()
-    };
-    plan.columns
-        .extend(rows.first().into_iter().flat_map(Row::mappings));
+    let mut plan = Plan { creates_categories: options.creates_categories, ..Plan::default() };
+    plan.columns.extend(rows.first().into_iter().flat_map(Row::mappings));
     let (mut names, mut skus) = (BTreeMap::new(), BTreeMap::new());
     for (row, outcome) in rows.into_iter().zip(outcomes) {
         match outcome {
@@ -78,8 +68,7 @@ pub fn plan(text: &str, options: &Options) -> Result<Plan, TableError> {
                 };
                 if let Some((text, first)) = text.zip(first) {
                     let why = format!("{text:?} is a duplicate of {first}");
-                    plan.refused
-                        .push((row.place(), row.error(Some(column), &why)));
+                    plan.refused.push((row.place(), row.error(Some(column), &why)));
                     continue;
                 }
                 // Shopify allows several variants to share a SKU.
@@ -100,10 +89,7 @@ pub fn plan(text: &str, options: &Options) -> Result<Plan, TableError> {
 
 fn column_notes(plan: &Plan, options: &Options) -> Vec<String> {
     let is_mapped = |column| options.mappings.iter().any(|it| it.column == column);
-    let doubtful = plan
-        .columns
-        .iter()
-        .filter(|it| it.is_doubtful() && !is_mapped(it.column));
+    let doubtful = plan.columns.iter().filter(|it| it.is_doubtful() && !is_mapped(it.column));
     let mut notes: Vec<String> = doubtful
         .map(|it| {
             let (heading, column) = (&it.heading, it.column);
@@ -142,12 +128,8 @@ fn products(rows: &[Row]) -> BTreeMap<String, &Row> {
 
 /// How a variant's row refers to its product. Shopify names a product in its first row only.
 fn product_key(row: &Row) -> Option<String> {
-    let handle = row
-        .get(Column::Handle)
-        .filter(|_| row.get(Column::Name).is_none());
-    handle
-        .or_else(|| row.get(Column::Parent))
-        .map(str::to_owned)
+    let handle = row.get(Column::Handle).filter(|_| row.get(Column::Name).is_none());
+    handle.or_else(|| row.get(Column::Parent)).map(str::to_owned)
 }
 
 /// Recognizes `WooCommerce`'s export, in whose Type column the values stay English.
@@ -187,12 +169,10 @@ impl Notes {
     }
 
     fn into_lines(self) -> impl Iterator<Item = String> {
-        self.0
-            .into_iter()
-            .map(|(note, (examples, more))| match more {
-                0 => format!("{note}: {}", examples.join(", ")),
-                more => format!("{note}: {} and {more} more rows", examples.join(", ")),
-            })
+        self.0.into_iter().map(|(note, (examples, more))| match more {
+            0 => format!("{note}: {}", examples.join(", ")),
+            more => format!("{note}: {} and {more} more rows", examples.join(", ")),
+        })
     }
 }
 
@@ -223,12 +203,7 @@ impl Reader<'_> {
             );
             return Err((None, why));
         }
-        let own = [
-            Column::Name,
-            Column::Price,
-            Column::Quantity,
-            Column::Option1,
-        ];
+        let own = [Column::Name, Column::Price, Column::Quantity, Column::Option1];
         if row.get(Column::Handle).is_some() && own.iter().all(|it| row.get(*it).is_none()) {
             return Ok(Outcome::Part);
         }
@@ -275,9 +250,7 @@ impl Reader<'_> {
                 false => is_one_of(text, &["0", "-1", "false", "no"]),
             };
             row.get(Column::Published).is_some_and(is_unpublished)
-                || row
-                    .get(Column::Status)
-                    .is_some_and(|it| is_one_of(it, &NOT_ON_SALE))
+                || row.get(Column::Status).is_some_and(|it| is_one_of(it, &NOT_ON_SALE))
         };
         if is_hidden(self.row) || is_hidden(self.product) {
             Some(SKIP_DRAFT)
@@ -310,9 +283,7 @@ impl Reader<'_> {
         };
         let details = [Column::Category, Column::Type, Column::Description];
         if is_one_of(name, &SUMS) && details.iter().all(|it| row.get(*it).is_none()) {
-            return Err(refuse(format!(
-                "{name:?} looks like a summary row, not like an item"
-            )));
+            return Err(refuse(format!("{name:?} looks like a summary row, not like an item")));
         }
         let mut values = Vec::new();
         for column in OPTIONS.into_iter().filter(|it| row.get(*it).is_some()) {
@@ -334,10 +305,7 @@ impl Reader<'_> {
                 None => name.rsplit_once(" - ").unwrap_or((name, &values)),
             }
         };
-        let listing = Listing {
-            option: self.decoded(option).into(),
-            ..Listing::default()
-        };
+        let listing = Listing { option: self.decoded(option).into(), ..Listing::default() };
         let option = Some(listing.option.to_string()).filter(|it| !it.is_empty());
         Ok((listing.name(&self.decoded(product)), option))
     }
@@ -382,12 +350,8 @@ impl Reader<'_> {
 
     /// The name of one of the shop's categories or of a new one, or else a built-in category.
     fn category(&self, notes: &mut Notes) -> (Option<String>, Option<Category>) {
-        let kind = self
-            .inherited(Column::Type)
-            .filter(|_| !is_woocommerce(self.row));
-        let texts = [self.inherited(Column::Category), kind]
-            .into_iter()
-            .flatten();
+        let kind = self.inherited(Column::Type).filter(|_| !is_woocommerce(self.row));
+        let texts = [self.inherited(Column::Category), kind].into_iter().flatten();
         let texts: Vec<String> = texts.map(|text| self.decoded(text)).collect();
         // Only WooCommerce lists several categories. Elsewhere a comma is part of a name.
         let is_separator = |c: char| c == ',' && is_woocommerce(self.row);
@@ -419,10 +383,7 @@ impl Reader<'_> {
                 [one, other] if one != other => "could have the day or the month first",
                 [admits, ..] => return Ok(admits),
             };
-            Err((
-                Some(column),
-                format!("{text:?} {why}: write it like 2026-01-31"),
-            ))
+            Err((Some(column), format!("{text:?} {why}: write it like 2026-01-31")))
         };
         let start = admits_today(Column::SaleStart, Ordering::Greater);
         match (start, admits_today(Column::SaleEnd, Ordering::Less)) {
@@ -452,10 +413,7 @@ impl Reader<'_> {
         // WooCommerce writes "parent" where all variations share one count.
         let text = row.get(Column::Quantity);
         if let Some(text) = text.filter(|text| !(is_woocommerce(row) && *text == "parent")) {
-            if text
-                .strip_prefix('-')
-                .is_some_and(|it| cells::quantity(it).is_ok())
-            {
+            if text.strip_prefix('-').is_some_and(|it| cells::quantity(it).is_ok()) {
                 notes.add(NOTE_NEGATIVE, row.name());
                 return Ok(Some(0));
             }

@@ -6,14 +6,8 @@ use crate::Currency;
 use crate::listing::Listing;
 
 /// The columns of every export.
-pub(super) const HEADINGS: [&str; 6] = [
-    "name",
-    "category",
-    "price",
-    "quantity",
-    "description",
-    "seller",
-];
+pub(super) const HEADINGS: [&str; 6] =
+    ["name", "category", "price", "quantity", "description", "seller"];
 
 /// A spreadsheet evaluates cells that start with one of these, unless an apostrophe precedes it.
 const FORMULAS: [char; 4] = ['=', '+', '-', '@'];
@@ -47,29 +41,17 @@ pub struct Exported {
 /// and `sku` are added if any item has one; `name` is then the product's name.
 #[must_use]
 pub fn write(items: &[Exported], as_json: bool) -> String {
-    let has_currency = items
-        .iter()
-        .any(|it| it.currency.is_some_and(|it| it != Currency::USD));
+    let has_currency = items.iter().any(|it| it.currency.is_some_and(|it| it != Currency::USD));
     let optional = [
         has_currency.then_some("currency"),
-        items
-            .iter()
-            .any(|it| !it.option.is_empty())
-            .then_some("variant"),
+        items.iter().any(|it| !it.option.is_empty()).then_some("variant"),
         items.iter().any(|it| !it.sku.is_empty()).then_some("sku"),
     ];
     let columns = || HEADINGS.map(Some).into_iter().chain(optional);
     let headings: Vec<&str> = columns().flatten().collect();
-    let mut text = if as_json {
-        String::new()
-    } else {
-        headings.join(",") + "\n"
-    };
+    let mut text = if as_json { String::new() } else { headings.join(",") + "\n" };
     for item in items {
-        let listing = Listing {
-            option: item.option.as_str().into(),
-            ..Listing::default()
-        };
+        let listing = Listing { option: item.option.as_str().into(), ..Listing::default() };
         let product = listing.product(&item.name);
         let values: [Value; 9] = [
             product.unwrap_or(&item.name).into(),

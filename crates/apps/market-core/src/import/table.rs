@@ -63,10 +63,9 @@ impl Row {
 
     /// The columns that were found.
     pub(super) fn mappings(&self) -> impl Iterator<Item = Mapping> {
-        self.cells.iter().map(|(column, (heading, _))| Mapping {
-            column: *column,
-            heading: heading.clone(),
-        })
+        self.cells
+            .iter()
+            .map(|(column, (heading, _))| Mapping { column: *column, heading: heading.clone() })
     }
 }
 
@@ -79,25 +78,14 @@ struct Layout {
 
 impl Layout {
     fn new(headings: Vec<String>, mappings: &[Mapping], is_json: bool) -> Self {
-        Self {
-            columns: locate(&headings, mappings),
-            headings,
-            is_json,
-        }
+        Self { columns: locate(&headings, mappings), headings, is_json }
     }
 
     fn row(&self, place: usize, cells: &[String]) -> Row {
         let cells = self.columns.iter().map(|(column, at)| {
             let text = cells.get(*at).map_or("", |text| text.trim());
-            let text = if self.is_json {
-                text
-            } else {
-                unescape_formula(text)
-            };
-            (
-                *column,
-                (self.headings[*at].trim().to_owned(), text.to_owned()),
-            )
+            let text = if self.is_json { text } else { unescape_formula(text) };
+            (*column, (self.headings[*at].trim().to_owned(), text.to_owned()))
         });
         let has = |name: &&str| self.headings.iter().any(|heading| heading == name);
         Row {
@@ -169,9 +157,7 @@ fn records(
         }
     }
     if let Some(line) = quoted {
-        return Err(TableError(format!(
-            "line {line}: a quote is opened and never closed"
-        )));
+        return Err(TableError(format!("line {line}: a quote is opened and never closed")));
     }
     if !cell.is_empty() || !record.is_empty() {
         record.push(cell);
@@ -216,26 +202,17 @@ fn read_csv(text: &str, mappings: &[Mapping]) -> Result<Vec<Row>, TableError> {
     check(&headings, mappings)?;
     let width = headings.len();
     // A decimal comma can push a cell under an empty last heading.
-    let named = headings
-        .iter()
-        .rposition(|it| delimiter != ',' || !it.trim().is_empty());
+    let named = headings.iter().rposition(|it| delimiter != ',' || !it.trim().is_empty());
     let named = named.map_or(0, |last| last + 1);
     let layout = Layout::new(headings, mappings, false);
     // Some programs end every row with a delimiter. A surplus in some rows only means that their
     // cells have shifted, even if the last one is empty.
-    let shortest = records
-        .as_slice()
-        .iter()
-        .map(|(_, cells)| cells.len())
-        .min();
+    let shortest = records.as_slice().iter().map(|(_, cells)| cells.len()).min();
     let allowed = shortest.unwrap_or(0).max(width);
     let rows = records.map(|(place, cells)| {
         let has_surplus_text = cells.iter().skip(named).any(|it| !it.trim().is_empty());
         let overflows = has_surplus_text || cells.len() > allowed;
-        Row {
-            overflow: overflows.then_some((cells.len(), named)),
-            ..layout.row(place, &cells)
-        }
+        Row { overflow: overflows.then_some((cells.len(), named)), ..layout.row(place, &cells) }
     });
     Ok(rows.collect())
 }
@@ -258,9 +235,7 @@ fn read_json(text: &str, mappings: &[Mapping]) -> Result<Vec<Row>, TableError> {
             [] => {}
             [list] => items = list.clone(),
             _ => {
-                return Err(TableError(format!(
-                    "expected one list of items, found {keys:?}"
-                )));
+                return Err(TableError(format!("expected one list of items, found {keys:?}")));
             }
         }
     }

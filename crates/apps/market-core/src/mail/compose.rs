@@ -64,19 +64,10 @@ pub fn queue_notices(draft: &mut Draft<'_>) -> Result<(), Halt> {
                 let text = format!(
                     "The order of {buyer} was cancelled. Do not send:\n\n{lines}\nYour orders:"
                 );
-                (
-                    format!("Order {number} is cancelled"),
-                    text,
-                    "/desk".to_owned(),
-                )
+                (format!("Order {number} is cancelled"), text, "/desk".to_owned())
             }
         };
-        let content = Content {
-            subject,
-            text,
-            page,
-            life: DELIVERY_TIME_MAX,
-        };
+        let content = Content { subject, text, page, life: DELIVERY_TIME_MAX };
         queue(draft, &recipient, contact, content);
     }
     Ok(())

@@ -54,10 +54,7 @@ pub fn request(draft: &mut Draft<'_>, party: &Party, token: &str, page: &str) ->
     if contact.resets.len() >= LINKS_MAX {
         return Ok(());
     }
-    contact.resets.push(Link {
-        digest: Some(digest(token)),
-        until: now.after(LINK_LIFE),
-    });
+    contact.resets.push(Link { digest: Some(digest(token)), until: now.after(LINK_LIFE) });
     let content = Content {
         subject: "Reset your password".to_owned(),
         text: format!(

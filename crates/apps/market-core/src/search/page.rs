@@ -102,10 +102,7 @@ impl Index {
             offer(position, category);
         }
         let ranked = best.into_sorted_vec().into_iter();
-        let cursors = ranked.map(|(rank, inverse)| Cursor {
-            rank,
-            item: u64::MAX - inverse,
-        });
+        let cursors = ranked.map(|(rank, inverse)| Cursor { rank, item: u64::MAX - inverse });
         (found(cursors, query.most), counts)
     }
 }

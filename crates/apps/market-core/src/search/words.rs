@@ -72,9 +72,8 @@ pub(super) fn is_like(wanted: &[char], word: &str, errors_max: usize) -> bool {
     for (line, c) in word.chars().enumerate() {
         row[0] = line + 1;
         for (at, &letter) in wanted.iter().enumerate() {
-            let mut distance = (last[at] + usize::from(letter != c))
-                .min(last[at + 1] + 1)
-                .min(row[at] + 1);
+            let mut distance =
+                (last[at] + usize::from(letter != c)).min(last[at + 1] + 1).min(row[at] + 1);
             if at > 0 && letter == previous && wanted[at - 1] == c {
                 distance = distance.min(before[at - 1] + 1);
             }
@@ -96,14 +95,8 @@ mod tests {
     #[test]
     fn letters_without_a_decomposition_are_folded() {
         for (text, plain) in [
-            (
-                "Fu\u{df} FU\u{1e9e} \u{d8}l \u{141}\u{f3}d\u{17a}",
-                "fuss fuss ol lodz",
-            ),
-            (
-                "\u{110}ak I\u{15f}\u{131}k \u{152}uf \u{c6}ble",
-                "dak isik oeuf aeble",
-            ),
+            ("Fu\u{df} FU\u{1e9e} \u{d8}l \u{141}\u{f3}d\u{17a}", "fuss fuss ol lodz"),
+            ("\u{110}ak I\u{15f}\u{131}k \u{152}uf \u{c6}ble", "dak isik oeuf aeble"),
             ("\u{3c9}\u{3c2}", "\u{3a9}\u{3a3}"),
             (&*"\u{df}".repeat(40), &*"s".repeat(80)),
         ] {

@@ -26,29 +26,19 @@ fn market() -> Market {
         used: 0,
         pending: Vec::new(),
     };
-    market
-        .run(move |draft| issue(draft, "TEN", &coupon))
-        .unwrap();
+    market.run(move |draft| issue(draft, "TEN", &coupon)).unwrap();
     let anna = Party::account("anna");
     let hold = Duration::from_secs(60);
     let buyer = anna.clone();
-    market
-        .run(move |draft| set(draft, &buyer, item, 2, hold))
-        .unwrap();
+    market.run(move |draft| set(draft, &buyer, item, 2, hold)).unwrap();
     let taken = Method::Taken {
         provider: "demo".into(),
         reference: "p".into(),
         amount: Money::new(1_800, Currency::USD),
     };
-    market
-        .run(move |draft| check_out(draft, &anna, "a", Some("TEN"), &taken))
-        .unwrap();
-    market
-        .run(move |draft| rate(draft, &party(1), item, 4, None))
-        .unwrap();
-    market
-        .run(move |draft| wish(draft, &party(1), item))
-        .unwrap();
+    market.run(move |draft| check_out(draft, &anna, "a", Some("TEN"), &taken)).unwrap();
+    market.run(move |draft| rate(draft, &party(1), item, 4, None)).unwrap();
+    market.run(move |draft| wish(draft, &party(1), item)).unwrap();
     market.assert_sound();
     market
 }
@@ -67,74 +57,21 @@ fn plant(prefix: &str, from: &str, to: &str) -> Vec<String> {
 #[test]
 fn ten_planted_errors_are_found() {
     for (prefix, from, to, found) in [
-        (
-            "market/{shelf.",
-            "\"stock\":3",
-            "\"stock\":4",
-            "has a stock of 4",
-        ),
+        ("market/{shelf.", "\"stock\":3", "\"stock\":4", "has a stock of 4"),
         ("market/{shelf.", "\"stock\":3", "\"stock\":-1", "oversold"),
-        (
-            "market/{order.",
-            "\"quantity\":2",
-            "\"quantity\":1",
-            "the ledger 2",
-        ),
-        (
-            "market/{order.",
-            "\"minor\":1800",
-            "\"minor\":1700",
-            "1700 charged",
-        ),
-        (
-            "market/{order.",
-            "\"price\":1000",
-            "\"price\":900",
-            "1800 was charged",
-        ),
-        (
-            "market/{order.",
-            "\"request\":\"a\"",
-            "\"request\":\"b\"",
-            "idempotency key",
-        ),
+        ("market/{order.", "\"quantity\":2", "\"quantity\":1", "the ledger 2"),
+        ("market/{order.", "\"minor\":1800", "\"minor\":1700", "1700 charged"),
+        ("market/{order.", "\"price\":1000", "\"price\":900", "1800 was charged"),
+        ("market/{order.", "\"request\":\"a\"", "\"request\":\"b\"", "idempotency key"),
         ("market/{inbox.", "\"last\":1", "\"last\":2", "not 1 to 2"),
-        (
-            "market/{notice.",
-            "\"number\":1",
-            "\"number\":3",
-            "not 1 to 1",
-        ),
-        (
-            "market/{item.",
-            "\"stars\":4",
-            "\"stars\":5",
-            "shows 5 stars",
-        ),
-        (
-            "market/{coupon.",
-            "\"used\":1",
-            "\"used\":2",
-            "counts 2 uses",
-        ),
-        (
-            "market/catalogue",
-            "\"items\":1",
-            "\"items\":2",
-            "counts 2 items",
-        ),
-        (
-            "market/{wishing.",
-            "c:127.0.0.1:1",
-            "c:127.0.0.1:2",
-            "wish list index",
-        ),
+        ("market/{notice.", "\"number\":1", "\"number\":3", "not 1 to 1"),
+        ("market/{item.", "\"stars\":4", "\"stars\":5", "shows 5 stars"),
+        ("market/{coupon.", "\"used\":1", "\"used\":2", "counts 2 uses"),
+        ("market/catalogue", "\"items\":1", "\"items\":2", "counts 2 items"),
+        ("market/{wishing.", "c:127.0.0.1:1", "c:127.0.0.1:2", "wish list index"),
     ] {
         let findings = plant(prefix, from, to);
-        assert!(
-            findings.iter().any(|it| it.contains(found)),
-            "{found}: {findings:?}"
-        );
+        assert!(findings.iter().any(|it| it.contains(found)), "{found}: {findings:?}");
     }
 }
 
@@ -145,30 +82,17 @@ fn more_is_held_than_there_is_only_while_it_is_held() {
         let hold = format!("{{\"by\":\"b\",\"quantity\":4,\"until\":{until}}}");
         let shelf = format!("\"stock\":3,\"holds\":[{hold}]");
         let findings = plant("market/{shelf.", "\"stock\":3", &shelf);
-        let expected = if is_found {
-            vec!["item 1 has 4 held of 3"]
-        } else {
-            Vec::new()
-        };
+        let expected = if is_found { vec!["item 1 has 4 held of 3"] } else { Vec::new() };
         assert_eq!(findings, expected, "until {until}, at {now}");
     }
 }
 
 #[test]
 fn a_lost_record_is_found() {
-    for prefix in [
-        "market/{journal.",
-        "market/{order.",
-        "market/{notice.",
-        "market/{shelf.",
-    ] {
+    for prefix in ["market/{journal.", "market/{order.", "market/{notice.", "market/{shelf."] {
         let mut market = market();
         let keys = market.database.records.keys();
-        let lost = keys
-            .rev()
-            .find(|key| key.starts_with(prefix))
-            .unwrap()
-            .clone();
+        let lost = keys.rev().find(|key| key.starts_with(prefix)).unwrap().clone();
         market.database.records.remove(&lost);
         let findings = market.database.audit(market.now).findings;
         assert!(!findings.is_empty(), "{lost}");

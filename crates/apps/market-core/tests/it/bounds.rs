@@ -18,11 +18,7 @@ fn shop() -> Party {
 }
 
 fn purchase(buyer: Party, items: impl IntoIterator<Item = u64>) -> Purchase {
-    let wanted = |item| Wanted {
-        item,
-        quantity: 1,
-        seen: None,
-    };
+    let wanted = |item| Wanted { item, quantity: 1, seen: None };
     Purchase {
         buyer,
         request: "a".to_owned(),
@@ -40,11 +36,9 @@ fn ask(market: &mut Market, purchase: &Purchase) -> Result<Order, Refusal> {
 #[test]
 fn the_highest_price_and_the_largest_stock_can_be_sold() {
     let mut market = Market::new();
-    for (quantity, cents, is_fine) in [
-        (QUANTITY_MAX, PRICE_MAX, true),
-        (QUANTITY_MAX + 1, 1, false),
-        (1, PRICE_MAX + 1, false),
-    ] {
+    for (quantity, cents, is_fine) in
+        [(QUANTITY_MAX, PRICE_MAX, true), (QUANTITY_MAX + 1, 1, false), (1, PRICE_MAX + 1, false)]
+    {
         let goods = goods("Lamp", quantity, cents);
         let outcome = market.run(move |draft| sell(draft, &shop(), &goods));
         assert_eq!(outcome.is_ok(), is_fine, "{quantity} at {cents}");
@@ -84,10 +78,7 @@ fn an_item_waits_in_so_many_carts_and_payments_until_they_end() {
         market.run(move |draft| set(draft, &Party::account("anna"), item, 1, HOLD))
     };
     let later = Purchase {
-        method: Method::Later {
-            provider: "demo".into(),
-            patience: HOLD,
-        },
+        method: Method::Later { provider: "demo".into(), patience: HOLD },
         ..purchase(Party::account("anna"), [item])
     };
     let error = cart(&mut market).unwrap_err().to_string();
@@ -114,11 +105,7 @@ fn so_many_pay_with_a_coupon_at_once() {
     let pending = (0..HOLDS_MAX).map(|number| {
         let buyer = Party::account(&format!("b{number}"));
         let order = OrderId::of(&buyer, "a");
-        Pending {
-            buyer,
-            order,
-            until,
-        }
+        Pending { buyer, order, until }
     });
     let coupon = Coupon {
         seller: shop(),
@@ -130,15 +117,10 @@ fn so_many_pay_with_a_coupon_at_once() {
         used: 0,
         pending: pending.collect(),
     };
-    market
-        .run(move |draft| issue(draft, "half", &coupon))
-        .unwrap();
+    market.run(move |draft| issue(draft, "half", &coupon)).unwrap();
     let mut wanted = purchase(Party::account("anna"), [item]);
     wanted.coupon = Some("half".to_owned());
-    wanted.method = Method::Later {
-        provider: "demo".into(),
-        patience: HOLD,
-    };
+    wanted.method = Method::Later { provider: "demo".into(), patience: HOLD };
     let error = ask(&mut market, &wanted).unwrap_err().to_string();
     assert!(error.contains("too many unpaid orders use it"), "{error}");
     market.now = until;
@@ -155,26 +137,16 @@ fn so_many_pay_with_a_coupon_at_once() {
 fn who_came_last_loses_what_is_held_when_there_are_fewer() {
     let mut market = Market::new();
     let item = market.sell(&shop(), "Lamp", 6);
-    for (name, quantity, hold) in [
-        ("dora", 1, HOLD / 2),
-        ("anna", 2, HOLD),
-        ("ben", 2, HOLD),
-        ("cara", 1, HOLD),
-    ] {
+    for (name, quantity, hold) in
+        [("dora", 1, HOLD / 2), ("anna", 2, HOLD), ("ben", 2, HOLD), ("cara", 1, HOLD)]
+    {
         let buyer = Party::account(name);
-        market
-            .run(move |draft| set(draft, &buyer, item, quantity, hold))
-            .unwrap();
+        market.run(move |draft| set(draft, &buyer, item, quantity, hold)).unwrap();
     }
     // For Dora it is too late.
     market.now = market.now.after(HOLD / 2);
-    let fewer = Change {
-        quantity: Some(3),
-        ..Change::default()
-    };
-    market
-        .run(move |draft| update(draft, &shop(), item, &fewer))
-        .unwrap();
+    let fewer = Change { quantity: Some(3), ..Change::default() };
+    market.run(move |draft| update(draft, &shop(), item, &fewer)).unwrap();
     let shelf: Shelf = market.database.get(&item).unwrap();
     let holds = shelf.holds.iter().map(|hold| (&*hold.by, hold.quantity));
     assert_eq!(holds.collect::<Vec<_>>(), [("u:anna", 2), ("u:ben", 1)]);
@@ -186,9 +158,8 @@ fn who_came_last_loses_what_is_held_when_there_are_fewer() {
 fn large_orders_are_written_a_few_at_a_time() {
     let mut market = Market::new();
     let sellers = [shop(), Party::account("books")];
-    let items: Vec<u64> = (0..20)
-        .map(|number| market.sell(&sellers[number % 2], "Lamp", 1_000))
-        .collect();
+    let items: Vec<u64> =
+        (0..20).map(|number| market.sell(&sellers[number % 2], "Lamp", 1_000)).collect();
     // Load all needed records into the cache.
     ask(&mut market, &purchase(party(1), items.clone())).unwrap();
     for number in 2..202 {
@@ -197,10 +168,7 @@ fn large_orders_are_written_a_few_at_a_time() {
         let rule = move |draft: &mut market_core::Draft<'_>| buy(draft, &purchase);
         market.desk.push(request(rule, answer));
     }
-    assert!(matches!(
-        market.desk.next(market.now),
-        Some(Action::Commit(_))
-    ));
+    assert!(matches!(market.desk.next(market.now), Some(Action::Commit(_))));
     // About 4,000 records and entries together: 24 for each order.
     assert_eq!(market.desk.waiting(), 36);
 }

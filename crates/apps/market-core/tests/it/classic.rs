@@ -14,11 +14,7 @@ fn purchase(buyer: &Party, request: &str, item: u64, quantity: i64) -> Purchase 
     Purchase {
         buyer: buyer.clone(),
         request: request.to_owned(),
-        wanted: vec![Wanted {
-            item,
-            quantity,
-            seen: None,
-        }],
+        wanted: vec![Wanted { item, quantity, seen: None }],
         coupon: None,
         method: Method::Direct,
     }
@@ -30,15 +26,11 @@ fn an_address_is_registered_once_and_proven_by_its_uuid() {
     let seller = party(1);
     let again = seller.clone();
     let other = seller.clone();
-    market
-        .run(move |draft| register(draft, &seller, "a-b"))
-        .unwrap();
+    market.run(move |draft| register(draft, &seller, "a-b")).unwrap();
     let error = market.run(move |draft| register(draft, &again, "c-d"));
     assert!(matches!(error, Err(Refusal::Exists(_))), "{error:?}");
     let proof = other.clone();
-    market
-        .run(move |draft| prove(draft, &proof, "a-b"))
-        .unwrap();
+    market.run(move |draft| prove(draft, &proof, "a-b")).unwrap();
     let error = market.run(move |draft| prove(draft, &other, "c-d"));
     assert!(matches!(error, Err(Refusal::Forbidden(_))), "{error:?}");
 }
@@ -59,9 +51,7 @@ fn bad_goods_are_refused_with_a_reason() {
         ("a", 1, i64::MAX, "at most"),
     ] {
         let goods = goods(name, quantity, cents);
-        let error = market
-            .run(move |draft| sell(draft, &party(1), &goods))
-            .unwrap_err();
+        let error = market.run(move |draft| sell(draft, &party(1), &goods)).unwrap_err();
         assert!(error.to_string().contains(reason), "{error}");
     }
     assert_eq!(market.assert_sound().items, 0);
@@ -116,22 +106,14 @@ fn texts_are_bounded_to_the_last_byte() {
 fn only_the_owner_changes_and_removes() {
     let mut market = Market::new();
     let id = market.sell(&party(1), "iPhone", 5);
-    let change = Change {
-        price: Some(1),
-        quantity: Some(1),
-        ..Change::default()
-    };
+    let change = Change { price: Some(1), quantity: Some(1), ..Change::default() };
     let mine = change.clone();
     let error = market.run(move |draft| update(draft, &party(2), id, &change));
     assert!(matches!(error, Err(Refusal::Forbidden(_))), "{error:?}");
     let error = market.run(move |draft| withdraw(draft, &party(2), id));
     assert!(matches!(error, Err(Refusal::Forbidden(_))), "{error:?}");
-    market
-        .run(move |draft| update(draft, &party(1), id, &mine))
-        .unwrap();
-    market
-        .run(move |draft| withdraw(draft, &party(1), id))
-        .unwrap();
+    market.run(move |draft| update(draft, &party(1), id, &mine)).unwrap();
+    market.run(move |draft| withdraw(draft, &party(1), id)).unwrap();
     let error = market.run(move |draft| withdraw(draft, &party(1), id));
     assert!(matches!(error, Err(Refusal::Gone { .. })), "{error:?}");
     assert!(market.database.get::<Item>(&id).unwrap().gone);
@@ -149,9 +131,7 @@ fn the_last_unit_has_one_buyer_though_twenty_want_it_at_once() {
         })
         .collect();
     market.settle();
-    let bought = answers
-        .iter()
-        .filter(|answer| answer.recv().unwrap().is_ok());
+    let bought = answers.iter().filter(|answer| answer.recv().unwrap().is_ok());
     assert_eq!(bought.count(), 1);
     assert_eq!(market.database.get::<Shelf>(&id).unwrap().stock, 0);
     assert_eq!(market.assert_sound().sold, 1);
@@ -201,15 +181,10 @@ fn an_update_is_told_to_all_who_wished_once_each() {
     for number in 0..450 {
         // Wishing twice is idempotent.
         for _ in 0..2 {
-            market
-                .run(move |draft| wish(draft, &party(1_000 + number), id))
-                .unwrap();
+            market.run(move |draft| wish(draft, &party(1_000 + number), id)).unwrap();
         }
     }
-    let change = Change {
-        quantity: Some(0),
-        ..Change::default()
-    };
+    let change = Change { quantity: Some(0), ..Change::default() };
     let fan = market.run(move |draft| update(draft, &party(1), id, &change));
     let fan = fan.unwrap().unwrap();
     while market.run(move |draft| tell(draft, fan)).unwrap() {}
@@ -233,9 +208,7 @@ fn stars_are_one_to_five_and_once() {
         assert!(matches!(error, Err(Refusal::Invalid(_))), "{error:?}");
     }
     for (buyer, stars) in [(2, 5), (3, 4), (4, 4)] {
-        market
-            .run(move |draft| rate(draft, &party(buyer), id, stars, None))
-            .unwrap();
+        market.run(move |draft| rate(draft, &party(buyer), id, stars, None)).unwrap();
     }
     let error = market.run(move |draft| rate(draft, &party(2), id, 1, None));
     assert!(matches!(error, Err(Refusal::Exists(_))), "{error:?}");

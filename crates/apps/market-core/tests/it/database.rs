@@ -20,10 +20,9 @@ pub(crate) struct Database {
 
 impl Database {
     pub(crate) fn load(&self, keys: &[Key]) -> Vec<Loaded> {
-        let found = keys.iter().map(|key| Loaded {
-            key: key.clone(),
-            found: self.records.get(key.as_str()).cloned(),
-        });
+        let found = keys
+            .iter()
+            .map(|key| Loaded { key: key.clone(), found: self.records.get(key.as_str()).cloned() });
         found.collect()
     }
 
@@ -35,11 +34,7 @@ impl Database {
         });
         if !holds {
             let keys: Vec<Key> = commit.compare.iter().map(|(key, _)| key.clone()).collect();
-            return Err(if commit.read_back {
-                self.load(&keys)
-            } else {
-                Vec::new()
-            });
+            return Err(if commit.read_back { self.load(&keys) } else { Vec::new() });
         }
         let mut versions = Vec::new();
         for (key, value) in &commit.put {
@@ -70,9 +65,7 @@ impl Database {
     pub(crate) fn notices(&self, party: &Party) -> Vec<Notice> {
         let prefix = Notice::prefix(party);
         let records = self.begin_with(&prefix);
-        records
-            .flat_map(|(key, bytes)| Notice::read(key, bytes).unwrap())
-            .collect()
+        records.flat_map(|(key, bytes)| Notice::read(key, bytes).unwrap()).collect()
     }
 
     pub(crate) fn audit(&self, now: Moment) -> Report {
@@ -110,8 +103,7 @@ impl Market {
         rule: impl FnMut(&mut Draft<'_>) -> Result<T, Halt> + Send + 'static,
     ) -> Receiver<Result<T, Refusal>> {
         let (sender, receiver) = sync_channel(1);
-        self.desk
-            .push(request(rule, move |answer| sender.send(answer).unwrap()));
+        self.desk.push(request(rule, move |answer| sender.send(answer).unwrap()));
         receiver
     }
 
@@ -152,8 +144,7 @@ impl Market {
     /// Lists an item for 10.00.
     pub(crate) fn sell(&mut self, seller: &Party, name: &str, quantity: i64) -> u64 {
         let (seller, goods) = (seller.clone(), goods(name, quantity, 1_000));
-        self.run(move |draft| market_core::goods::sell(draft, &seller, &goods))
-            .unwrap()
+        self.run(move |draft| market_core::goods::sell(draft, &seller, &goods)).unwrap()
     }
 
     pub(crate) fn assert_sound(&self) -> Report {

@@ -87,8 +87,7 @@ impl Life {
         let outcome = self.market.run(rule);
         self.counts[usize::from(outcome.is_err())] += 1;
         let bells = self.market.desk.take_bells();
-        self.print
-            .add(format!("{outcome:?} {bells:?}\n").as_bytes());
+        self.print.add(format!("{outcome:?} {bells:?}\n").as_bytes());
         outcome
     }
 
@@ -111,25 +110,15 @@ impl Life {
 
     fn list(&mut self) {
         let seller = self.seller();
-        let currency = if self.prng.chance(1, 8) {
-            "JPY".parse().unwrap()
-        } else {
-            Currency::USD
-        };
+        let currency = if self.prng.chance(1, 8) { "JPY".parse().unwrap() } else { Currency::USD };
         let goods = Goods {
             name: format!("thing {}", self.prng.below(20)),
-            category: *self
-                .prng
-                .choose(&[Category::Electronics, Category::Fashion])
-                .unwrap(),
+            category: *self.prng.choose(&[Category::Electronics, Category::Fashion]).unwrap(),
             description: "as it is".to_owned(),
             quantity: self.number(9) - 1,
             price: Money::new(self.number(3_000), currency),
         };
-        if self
-            .run(move |draft| announce(draft, &seller, &goods))
-            .is_ok()
-        {
+        if self.run(move |draft| announce(draft, &seller, &goods)).is_ok() {
             self.items += 1;
         }
     }
@@ -165,10 +154,7 @@ impl Life {
             self.requests += 1;
         }
         let request = format!("r{}", self.requests);
-        let coupon = self
-            .prng
-            .choose(&CODES)
-            .filter(|_| !self.requests.is_multiple_of(3));
+        let coupon = self.prng.choose(&CODES).filter(|_| !self.requests.is_multiple_of(3));
         let method = match self.prng.below(5) {
             0 | 1 => Method::Direct,
             2 => Method::Taken {
@@ -176,13 +162,9 @@ impl Life {
                 reference: request.as_str().into(),
                 amount: Money::new(self.number(3_000), Currency::USD),
             },
-            _ => Method::Later {
-                provider: "demo".into(),
-                patience: HOLD_TIMEOUT,
-            },
+            _ => Method::Later { provider: "demo".into(), patience: HOLD_TIMEOUT },
         };
-        self.orders
-            .push((buyer.clone(), OrderId::of(&buyer, &request)));
+        self.orders.push((buyer.clone(), OrderId::of(&buyer, &request)));
         let _refused_or_not =
             self.run(move |draft| check_out(draft, &buyer, &request, coupon.copied(), &method));
     }
@@ -192,21 +174,14 @@ impl Life {
         let mut id = self.order();
         if self.prng.chance(1, 5) {
             let buyer = self.buyer();
-            id = (
-                buyer.clone(),
-                OrderId::of(&buyer, &format!("r{}", self.requests + 1)),
-            );
+            id = (buyer.clone(), OrderId::of(&buyer, &format!("r{}", self.requests + 1)));
         }
         let order = self.market.database.get::<Order>(&id);
         let due = order.map_or(Money::new(1_000, Currency::USD), |order| order.total());
         let message = Message {
             provider: "demo".into(),
             reference: format!("p{}", self.prng.below(50)).into(),
-            event: if self.prng.chance(1, 5) {
-                Event::Declined
-            } else {
-                Event::Paid
-            },
+            event: if self.prng.chance(1, 5) { Event::Declined } else { Event::Paid },
             amount: Money::new(due.minor + i64::from(self.prng.chance(1, 6)), due.currency),
         };
         let _refused_or_not = self.run(move |draft| on_message(draft, &id, &message));
@@ -218,11 +193,7 @@ impl Life {
         if self.prng.chance(1, 2) {
             let _refused_or_not = self.run(move |draft| ship(draft, &seller, &id));
         } else {
-            let who = if self.prng.chance(1, 2) {
-                seller
-            } else {
-                id.0.clone()
-            };
+            let who = if self.prng.chance(1, 2) { seller } else { id.0.clone() };
             let _refused_or_not = self.run(move |draft| cancel(draft, &who, &id));
         }
     }
@@ -248,10 +219,7 @@ impl Life {
             seller: self.seller(),
             off,
             least: self.number(2_000),
-            until: self
-                .prng
-                .chance(1, 2)
-                .then_some(self.market.now.after(until)),
+            until: self.prng.chance(1, 2).then_some(self.market.now.after(until)),
             uses_max: self.prng.below(8),
             buyer_uses_max: self.prng.below(4),
             used: 0,
@@ -336,10 +304,7 @@ fn an_audit_sees_the_moment_of_its_snapshot_while_the_market_goes_on() {
                     life.step();
                 }
             }
-            let end = Commit {
-                delete: vec![Snapshot::key(&())],
-                ..Commit::default()
-            };
+            let end = Commit { delete: vec![Snapshot::key(&())], ..Commit::default() };
             life.market.database.commit(&end).unwrap();
             for (key, bytes) in life.market.database.begin_with(&snapshot.images()) {
                 view.restore(key, bytes).unwrap();

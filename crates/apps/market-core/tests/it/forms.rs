@@ -23,10 +23,7 @@ fn submit(market: &mut Market, item: u64, baseline: Baseline, typed: &Goods) -> 
 }
 
 fn reprice(market: &mut Market, item: u64, cents: i64) {
-    let change = Change {
-        price: Some(cents),
-        ..Change::default()
-    };
+    let change = Change { price: Some(cents), ..Change::default() };
     let outcome = market.run(move |draft| update(draft, &shop(), item, &change));
     outcome.unwrap();
 }
@@ -40,10 +37,7 @@ fn saving_a_description_keeps_a_sale_and_a_price_from_meanwhile() {
     buy(&mut market, item, "a", None, Method::Direct);
     reprice(&mut market, item, 1_500);
     typed.description = "One of a kind.\r\nBlue.".to_owned();
-    assert_eq!(
-        submit(&mut market, item, baseline, &typed),
-        Outcome::Saved(None)
-    );
+    assert_eq!(submit(&mut market, item, baseline, &typed), Outcome::Saved(None));
     let saved = form(&market, item);
     assert_eq!(saved.description, "One of a kind.\nBlue.");
     assert_eq!((saved.quantity, saved.price.minor), (0, 1_500));
@@ -61,25 +55,16 @@ fn a_field_that_changed_on_both_sides_is_a_conflict_until_it_is_saved_again() {
         reprice(&mut market, item, 1_500);
         let before = form(&market, item);
         (typed.quantity, typed.name) = (quantity, "Blue vase".to_owned());
-        let Outcome::Conflict {
-            reason,
-            merged,
-            baseline,
-        } = submit(&mut market, item, shown, &typed)
+        let Outcome::Conflict { reason, merged, baseline } =
+            submit(&mut market, item, shown, &typed)
         else {
             panic!("{quantity} was saved");
         };
-        assert!(
-            reason.to_string().contains("(the stock is now 4)"),
-            "{reason}"
-        );
+        assert!(reason.to_string().contains("(the stock is now 4)"), "{reason}");
         assert_eq!(form(&market, item), before);
         typed.price = Money::new(1_500, Currency::USD);
         assert_eq!(merged, typed);
-        assert_eq!(
-            submit(&mut market, item, baseline, &merged),
-            Outcome::Saved(None)
-        );
+        assert_eq!(submit(&mut market, item, baseline, &merged), Outcome::Saved(None));
         assert_eq!(form(&market, item), typed);
     }
 }

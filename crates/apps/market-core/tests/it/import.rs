@@ -33,11 +33,7 @@ fn describe(plan: &Plan) -> String {
                     it.name, it.price, it.quantity
                 )
             }
-            Err(fault) => writeln!(
-                text,
-                "{}",
-                row.error(fault.column, &fault.refusal.to_string())
-            ),
+            Err(fault) => writeln!(text, "{}", row.error(fault.column, &fault.refusal.to_string())),
         }
         .unwrap();
     }
@@ -55,11 +51,7 @@ fn import(tables: &[&str]) -> String {
     let text = results.collect::<Vec<_>>().join("\n");
     // Sources are ASCII.
     let escaped = |c: char| {
-        if c.is_ascii() {
-            c.to_string()
-        } else {
-            c.escape_unicode().to_string()
-        }
+        if c.is_ascii() { c.to_string() } else { c.escape_unicode().to_string() }
     };
     text.chars().map(escaped).collect()
 }
@@ -81,11 +73,7 @@ fn spreadsheet_layouts_give_the_same_item() {
         "{\"name\": \"Lamp\", \"price\": 1299.5, \"stock\": 2, \"tags\": []}",
         "{\"products\": [{\"name\": \"Lamp\", \"price\": 1299.5, \"quantity\": 2}]}",
     ] {
-        assert_eq!(
-            import(&[text]),
-            "Lamp | Others | $1,299.50 | 2 | \"\"\n",
-            "{text}"
-        );
+        assert_eq!(import(&[text]), "Lamp | Others | $1,299.50 | 2 | \"\"\n", "{text}");
     }
 }
 
@@ -227,11 +215,7 @@ fn woocommerce_sales_variations_and_uncounted_stock() {
     "#]]
     .assert_eq(&import(&[WOOCOMMERCE]));
     let text = describe(&read(WOOCOMMERCE, &["sale-price="], Some(25)).unwrap());
-    for line in [
-        "Mug | Others | $12 | 6",
-        "Cap | Fashion | $20 | 25",
-        "Socks | Fashion | $9 | 0",
-    ] {
+    for line in ["Mug | Others | $12 | 6", "Cap | Fashion | $20 | 25", "Socks | Fashion | $9 | 0"] {
         assert!(text.contains(line), "{text}");
     }
 }
@@ -246,10 +230,7 @@ fn sale_dates_are_compared_as_dates() {
         ("12/01/2025 0:00,01/31/2026 23:59", "$50"),
         ("2025-12-19T08:00:00,2025/12/19", "$50"),
         ("soon,2025-12-18", "$100"),
-        (
-            ",next week",
-            "\"sale-end\": \"next week\" is not a date: write it like",
-        ),
+        (",next week", "\"sale-end\": \"next week\" is not a date: write it like"),
         (",31/01/20", "is not a date"),
         ("2025-13-01,", "is not a date"),
     ] {
@@ -262,15 +243,8 @@ fn sale_dates_are_compared_as_dates() {
         now: Moment::from_millis(1_750_000_000_000),
         ..Options::default()
     };
-    let plan = plan(
-        "name,price,sale-price,sale-end\nLamp,100,50,01/12/2025",
-        &options,
-    )
-    .unwrap();
-    assert!(
-        describe(&plan).contains("the day or the month first"),
-        "{plan:?}"
-    );
+    let plan = plan("name,price,sale-price,sale-end\nLamp,100,50,01/12/2025", &options).unwrap();
+    assert!(describe(&plan).contains("the day or the month first"), "{plan:?}");
 }
 
 #[test]
@@ -278,10 +252,7 @@ fn columns_can_be_mapped() {
     let text = "ID,Tipo,Nome,Publicado,Descri\u{e7}\u{e3}o,Estoque,Prec\u{327}o\n\
                 1,simple,Caneca,1,De barro.\\nAzul.,4,\"12,50\"\n2,simple,Jarra,-1,,1,3";
     let error = read(text, &[], None).unwrap_err().to_string();
-    assert!(
-        error.contains("--column name=HEADING") && error.contains("Estoque"),
-        "{error}"
-    );
+    assert!(error.contains("--column name=HEADING") && error.contains("Estoque"), "{error}");
     let mappings = [
         "name=nome",
         "price=Pre\u{e7}o",
@@ -297,10 +268,7 @@ fn columns_can_be_mapped() {
     let notes = read(text, &mappings[..3], None).unwrap().notes;
     assert!(notes[0].contains("--column published="), "{notes:?}");
     let error = read(text, &["name=Nome", "price=Valor"], None).unwrap_err();
-    assert!(
-        error.to_string().contains("no heading \"Valor\""),
-        "{error}"
-    );
+    assert!(error.to_string().contains("no heading \"Valor\""), "{error}");
     for text in ["price", "colour=Cor"] {
         text.parse::<Mapping>().unwrap_err();
     }
@@ -321,11 +289,7 @@ fn an_update_keeps_what_the_table_lacks_and_never_changes_the_currency() {
     };
     for (text, cents, quantity) in [
         ("name,price,quantity\nLamp,27.00,9", 2_700, Some(9)),
-        (
-            "name,price,category,description\nLamp,27.00,Lighting,",
-            2_700,
-            None,
-        ),
+        ("name,price,category,description\nLamp,27.00,Lighting,", 2_700, None),
         ("name,stock\nLamp,0", 2_500, Some(0)),
     ] {
         let (goods, change) = update(text, Currency::USD).unwrap();
@@ -343,11 +307,9 @@ fn an_update_keeps_what_the_table_lacks_and_never_changes_the_currency() {
 
 #[test]
 fn an_export_is_read_back_verbatim_without_other_sellers_rows() {
-    for (description, code) in [
-        ("Why <i> needs </i>.\n\n&amp; more; \\n", "USD"),
-        ("=1+1", "JPY"),
-        ("'-", "EUR"),
-    ] {
+    for (description, code) in
+        [("Why <i> needs </i>.\n\n&amp; more; \\n", "USD"), ("=1+1", "JPY"), ("'-", "EUR")]
+    {
         let currency: Currency = code.parse().unwrap();
         let own = Exported {
             name: "Tag \"Primer\", &lt;".to_owned(),
@@ -359,18 +321,11 @@ fn an_export_is_read_back_verbatim_without_other_sellers_rows() {
             currency: Some(currency),
             ..Exported::default()
         };
-        let other = Exported {
-            seller: "ben".to_owned(),
-            ..own.clone()
-        };
+        let other = Exported { seller: "ben".to_owned(), ..own.clone() };
         for as_json in [false, true] {
             let text = write(&[own.clone(), other.clone()], as_json);
             let plan = read(&text, &[], None).unwrap();
-            assert_eq!(
-                (plan.entries.len(), plan.skipped, plan.notes.len()),
-                (1, 1, 1),
-                "{text}"
-            );
+            assert_eq!((plan.entries.len(), plan.skipped, plan.notes.len()), (1, 1, 1), "{text}");
             let entry = &plan.entries[0].1;
             let (goods, _) = resolve(entry, None, currency).unwrap();
             assert_eq!((&goods.name, &*goods.description), (&own.name, description));
@@ -390,11 +345,7 @@ fn headings_of_woocommerce_can_mean_something_else() {
         "Name,Price,In stock\nDune,9.99,3",
     ] {
         let usual = import(&["name,price,quantity\nDune,9.99,3"]);
-        assert_eq!(
-            import(&[text]).lines().next(),
-            usual.lines().next(),
-            "{text}"
-        );
+        assert_eq!(import(&[text]).lines().next(), usual.lines().next(), "{text}");
     }
 }
 

@@ -1,9 +1,6 @@
 //! The market's rules on an in-memory database: their effects and refusals, several servers that
 //! sell the same goods while transactions are lost and retried, and the audit.
-#![expect(
-    clippy::unwrap_used,
-    reason = "tests: helpers are not recognised as such"
-)]
+#![expect(clippy::unwrap_used, reason = "tests: helpers are not recognised as such")]
 
 mod audit;
 mod bounds;

@@ -30,10 +30,7 @@ pub(crate) fn shop() -> Party {
 }
 
 fn later() -> Method {
-    Method::Later {
-        provider: "demo".into(),
-        patience: HOLD,
-    }
+    Method::Later { provider: "demo".into(), patience: HOLD }
 }
 
 pub(crate) fn put(market: &mut Market, buyer: Party, item: u64, count: i64) -> Result<(), Refusal> {
@@ -62,15 +59,9 @@ fn cancel_as(market: &mut Market, who: Party, order: &OrderId) -> Order {
 
 fn report(market: &mut Market, order: &Order, event: Event) {
     let id = (anna(), order.id.clone());
-    let message = Message {
-        provider: "demo".into(),
-        reference: "p".into(),
-        event,
-        amount: order.total(),
-    };
-    market
-        .run(move |draft| on_message(draft, &id, &message))
-        .unwrap();
+    let message =
+        Message { provider: "demo".into(), reference: "p".into(), event, amount: order.total() };
+    market.run(move |draft| on_message(draft, &id, &message)).unwrap();
 }
 
 fn issue_half(market: &mut Market) {
@@ -84,9 +75,7 @@ fn issue_half(market: &mut Market) {
         used: 0,
         pending: Vec::new(),
     };
-    market
-        .run(move |draft| issue(draft, "half", &coupon))
-        .unwrap();
+    market.run(move |draft| issue(draft, "half", &coupon)).unwrap();
 }
 
 #[test]
@@ -116,10 +105,7 @@ fn press_pay(market: &mut Market, order: &Order) -> Result<(), Refusal> {
 #[test]
 fn beginning_a_late_payment_reserves_the_goods_and_the_coupon_again() {
     let mut market = Market::new();
-    let (vase, lamp) = (
-        market.sell(&shop(), "Vase", 1),
-        market.sell(&shop(), "Lamp", 1),
-    );
+    let (vase, lamp) = (market.sell(&shop(), "Vase", 1), market.sell(&shop(), "Lamp", 1));
     issue_half(&mut market);
     let order = buy(&mut market, vase, "a", Some("half"), later());
     market.now = market.now.after(HOLD * 2);
@@ -145,10 +131,7 @@ fn a_payment_does_not_begin_once_the_coupon_is_used_elsewhere() {
     market.now = market.now.after(HOLD * 2);
     buy(&mut market, item, "b", Some("half"), Method::Direct);
     let refusal = press_pay(&mut market, &order).unwrap_err().to_string();
-    assert!(
-        refusal.contains("the coupon of this order is no longer"),
-        "{refusal}"
-    );
+    assert!(refusal.contains("the coupon of this order is no longer"), "{refusal}");
     market.assert_sound();
 }
 
@@ -156,19 +139,13 @@ fn a_payment_does_not_begin_once_the_coupon_is_used_elsewhere() {
 fn cancelling_reduces_the_amount_due_and_returns_that_sellers_coupon() {
     let mut market = Market::new();
     let books = Party::account("books");
-    let (lamp, book) = (
-        market.sell(&shop(), "Lamp", 5),
-        market.sell(&books, "Book", 5),
-    );
+    let (lamp, book) = (market.sell(&shop(), "Lamp", 5), market.sell(&books, "Book", 5));
     issue_half(&mut market);
     let used = |market: &Market| market.database.get::<Coupon>("half").unwrap().used;
     put(&mut market, anna(), book, 1).unwrap();
     let id = buy(&mut market, lamp, "a", Some("half"), Method::Direct).id;
     let order = cancel_as(&mut market, books, &id);
-    assert_eq!(
-        (order.remaining().minor, order.is_cancelled()),
-        (500, false)
-    );
+    assert_eq!((order.remaining().minor, order.is_cancelled()), (500, false));
     assert_eq!(used(&market), 1);
     for _ in 0..2 {
         let order = cancel_as(&mut market, anna(), &id);
@@ -187,9 +164,7 @@ fn cancelling_removes_the_rating_of_that_order_only() {
     let [first, second] =
         ["a", "b"].map(|key| buy(&mut market, item, key, None, Method::Direct).id);
     let basis = first.clone();
-    market
-        .run(move |draft| rate(draft, &anna(), item, 2, Some(&basis)))
-        .unwrap();
+    market.run(move |draft| rate(draft, &anna(), item, 2, Some(&basis))).unwrap();
     let rating = |market: &Market| market.database.get::<Item>(&item).unwrap().rating;
     cancel_as(&mut market, anna(), &second);
     assert_eq!(rating(&market), Rating { stars: 2, count: 1 });
@@ -217,55 +192,33 @@ fn changing_a_quantity_does_not_accept_a_higher_price() {
     let mut market = Market::new();
     let item = market.sell(&shop(), "Lamp", 5);
     put(&mut market, anna(), item, 1).unwrap();
-    let dearer = Change {
-        price: Some(2_000),
-        ..Change::default()
-    };
-    market
-        .run(move |draft| update(draft, &shop(), item, &dearer))
-        .unwrap();
+    let dearer = Change { price: Some(2_000), ..Change::default() };
+    market.run(move |draft| update(draft, &shop(), item, &dearer)).unwrap();
     put(&mut market, anna(), item, 2).unwrap();
     let refused = market.run(|draft| check_out(draft, &anna(), "a", None, &Method::Direct));
-    assert!(
-        matches!(refused, Err(Refusal::Dearer { .. })),
-        "{refused:?}"
-    );
+    assert!(matches!(refused, Err(Refusal::Dearer { .. })), "{refused:?}");
 }
 
 #[test]
 fn adding_to_a_cart_adds() {
     let mut market = Market::new();
     let item = market.sell(&shop(), "Lamp", 5);
-    for (quantity, is_added) in [
-        (4, true),
-        (1, true),
-        (1, false),
-        (-1, false),
-        (i64::MAX, false),
-    ] {
+    for (quantity, is_added) in [(4, true), (1, true), (1, false), (-1, false), (i64::MAX, false)] {
         let outcome = market.run(move |draft| add(draft, &anna(), item, quantity, HOLD));
         assert_eq!(outcome.is_ok(), is_added, "{quantity}");
     }
-    assert_eq!(
-        market.database.get::<Cart>(&anna()).unwrap().lines[0].quantity,
-        5
-    );
+    assert_eq!(market.database.get::<Cart>(&anna()).unwrap().lines[0].quantity, 5);
 }
 
 /// Does a server's background work; returns how often Ben has been told that the item is back.
 fn told_back(market: &mut Market, item: u64) -> usize {
     market.run(move |draft| resolve(draft, item)).unwrap();
     let keys = market.database.records.keys();
-    for id in keys
-        .filter_map(|key| FanId::of_key(key))
-        .collect::<Vec<_>>()
-    {
+    for id in keys.filter_map(|key| FanId::of_key(key)).collect::<Vec<_>>() {
         while market.run(move |draft| tell(draft, id)).unwrap() {}
     }
     let notices = market.database.notices(&ben()).into_iter();
-    notices
-        .filter(|notice| matches!(notice.news, News::Back { .. }))
-        .count()
+    notices.filter(|notice| matches!(notice.news, News::Back { .. })).count()
 }
 
 #[test]
@@ -291,20 +244,12 @@ fn wishers_are_told_once_however_a_hold_ends() {
         ),
         (
             |market, item| {
-                let change = Change {
-                    quantity: Some(3),
-                    ..Change::default()
-                };
-                market
-                    .run(move |draft| update(draft, &shop(), item, &change))
-                    .unwrap();
+                let change = Change { quantity: Some(3), ..Change::default() };
+                market.run(move |draft| update(draft, &shop(), item, &change)).unwrap();
             },
             1,
         ),
-        (
-            |market, item| drop(buy(market, item, "a", None, Method::Direct)),
-            0,
-        ),
+        (|market, item| drop(buy(market, item, "a", None, Method::Direct)), 0),
     ];
     for (case, (end, expected)) in ends.into_iter().enumerate() {
         let mut market = Market::new();
@@ -316,30 +261,19 @@ fn wishers_are_told_once_however_a_hold_ends() {
         for _ in 0..2 {
             assert_eq!(told_back(&mut market, item), expected, "case {case}");
         }
-        assert_eq!(
-            market.database.begin_with(RESERVED).count(),
-            0,
-            "case {case}"
-        );
+        assert_eq!(market.database.begin_with(RESERVED).count(), 0, "case {case}");
     }
 }
 
 #[test]
 fn an_item_is_bought_and_rated_only_where_it_was_listed() {
     let mut market = Market::new();
-    let (web, grpc) = (
-        market.sell(&shop(), "Lamp", 5),
-        market.sell(&party(1), "Radio", 5),
-    );
+    let (web, grpc) = (market.sell(&shop(), "Lamp", 5), market.sell(&party(1), "Radio", 5));
     for (item, is_allowed) in [(web, false), (grpc, true)] {
         let purchase = Purchase {
             buyer: party(2),
             request: format!("k{item}"),
-            wanted: vec![Wanted {
-                item,
-                quantity: 1,
-                seen: None,
-            }],
+            wanted: vec![Wanted { item, quantity: 1, seen: None }],
             coupon: None,
             method: Method::Direct,
         };
@@ -359,9 +293,7 @@ fn a_payment_for_a_withdrawn_item_is_refunded_although_units_have_come_back() {
     let paid = buy(&mut market, item, "a", None, later());
     report(&mut market, &paid, Event::Paid);
     let due = buy(&mut market, item, "b", None, later());
-    market
-        .run(move |draft| market_core::goods::withdraw(draft, &shop(), item))
-        .unwrap();
+    market.run(move |draft| market_core::goods::withdraw(draft, &shop(), item)).unwrap();
     cancel_as(&mut market, shop(), &paid.id);
     report(&mut market, &due, Event::Paid);
     let order: Order = market.database.get(&(anna(), due.id)).unwrap();
@@ -373,10 +305,7 @@ fn a_payment_for_a_withdrawn_item_is_refunded_although_units_have_come_back() {
 #[test]
 fn an_administrator_cancels_only_the_part_that_the_buyer_sells_and_she_is_told() {
     let mut market = Market::new();
-    let (own, other) = (
-        market.sell(&anna(), "Cup", 1),
-        market.sell(&shop(), "Vase", 1),
-    );
+    let (own, other) = (market.sell(&anna(), "Cup", 1), market.sell(&shop(), "Vase", 1));
     put(&mut market, anna(), own, 1).unwrap();
     let order = buy(&mut market, other, "a", None, later());
     report(&mut market, &order, Event::Paid);

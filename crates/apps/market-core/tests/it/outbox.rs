@@ -73,15 +73,9 @@ fn an_order_and_its_mail_are_committed_together_and_once() {
     let [buyer, seller] = &outbox(&market)[..] else {
         panic!("{:?}", outbox(&market));
     };
-    assert_eq!(
-        (&*buyer.to, &*seller.to),
-        ("anna@example.com", "shop@example.com")
-    );
+    assert_eq!((&*buyer.to, &*seller.to), ("anna@example.com", "shop@example.com"));
     for mail in [buyer, seller] {
-        assert!(
-            mail.text.contains("2 x Lamp: $20\n2 x Desk: $20\n"),
-            "{mail:?}"
-        );
+        assert!(mail.text.contains("2 x Lamp: $20\n2 x Desk: $20\n"), "{mail:?}");
     }
     market.assert_sound();
 }
@@ -125,10 +119,7 @@ fn a_single_owner_writes_as_the_shop_and_hears_of_a_failed_refund() {
     let [mail] = &mails[..] else {
         panic!("{mails:?}");
     };
-    assert!(
-        mail.text.contains("$10 to anna failed: card closed"),
-        "{mail:?}"
-    );
+    assert!(mail.text.contains("$10 to anna failed: card closed"), "{mail:?}");
 }
 
 #[test]
@@ -139,23 +130,16 @@ fn a_failed_message_backs_off_and_only_one_server_claims_it() {
     for _ in 0..13 {
         let mail = outbox(&market).remove(0);
         market.now = mail.due;
-        market
-            .run(move |draft| mail::defer(draft, &mail, "busy"))
-            .unwrap();
+        market.run(move |draft| mail::defer(draft, &mail, "busy")).unwrap();
         pauses.push((outbox(&market)[0].due.as_millis() - market.now.as_millis()) / 1_000);
     }
-    assert_eq!(
-        pauses,
-        [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024, 1_800, 1_800]
-    );
+    assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024, 1_800, 1_800]);
     let seen = outbox(&market).remove(0);
     let mut claim = |mail: Mail| market.run(move |draft| mail::claim(draft, &mail, LINK_LIFE));
     let claimed = claim(seen.clone()).unwrap().unwrap();
     assert_eq!(claim(seen), Ok(None));
     assert_eq!((claimed.failures, &*claimed.error), (13, "busy"));
-    market
-        .run(move |draft| mail::finish(draft, &claimed))
-        .unwrap();
+    market.run(move |draft| mail::finish(draft, &claimed)).unwrap();
     assert_eq!(outbox(&market), []);
 }
 
@@ -163,18 +147,14 @@ fn a_failed_message_backs_off_and_only_one_server_claims_it() {
 fn an_accounts_queue_is_bounded() {
     let mut market = market_with_addresses();
     let notify = |market: &mut Market| {
-        market
-            .run(|draft| reset::password_changed(draft, &anna()))
-            .unwrap();
+        market.run(|draft| reset::password_changed(draft, &anna())).unwrap();
     };
     for _ in 0..=QUEUED_MAX {
         notify(&mut market);
     }
     assert_eq!(outbox(&market).len(), QUEUED_MAX as usize);
     let first = outbox(&market).remove(0);
-    market
-        .run(move |draft| mail::finish(draft, &first))
-        .unwrap();
+    market.run(move |draft| mail::finish(draft, &first)).unwrap();
     notify(&mut market);
     assert_eq!(outbox(&market).len(), QUEUED_MAX as usize);
 }
@@ -208,19 +188,8 @@ fn reset_links_are_single_use_expiring_and_rate_limited() {
 
 #[test]
 fn an_address_is_one_plain_mailbox() {
-    assert_eq!(
-        check_address(" o'a.b+c@x-1.example "),
-        Ok("o'a.b+c@x-1.example")
-    );
-    for bad in [
-        "",
-        "a",
-        "a@b",
-        "a..b@c.d",
-        "a@b.c\r\nBcc: d@e.f",
-        "a@b.c, d@e.f",
-        "A <a@b.c>",
-    ] {
+    assert_eq!(check_address(" o'a.b+c@x-1.example "), Ok("o'a.b+c@x-1.example"));
+    for bad in ["", "a", "a@b", "a..b@c.d", "a@b.c\r\nBcc: d@e.f", "a@b.c, d@e.f", "A <a@b.c>"] {
         check_address(bad).unwrap_err();
     }
 }
@@ -242,10 +211,7 @@ fn every_picture_is_either_listed_or_marked_for_deletion() {
     };
     let counts = |market: &Market| {
         let gallery = market.database.get::<Gallery>(&item).unwrap_or_default();
-        (
-            gallery.pictures.len(),
-            market.database.begin_with(UNUSED).count(),
-        )
+        (gallery.pictures.len(), market.database.begin_with(UNUSED).count())
     };
     // The sweeper may have deleted the files of such a slow upload.
     add(&mut market, 99, GRACE).unwrap_err();
@@ -254,16 +220,10 @@ fn every_picture_is_either_listed_or_marked_for_deletion() {
     }
     add(&mut market, PICTURES_MAX, Duration::ZERO).unwrap_err();
     assert_eq!(counts(&market), (PICTURES_MAX, 1));
-    market
-        .run(move |draft| picture::detach(draft, &anna(), item, "0"))
-        .unwrap_err();
-    market
-        .run(move |draft| picture::detach(draft, &shop(), item, "0"))
-        .unwrap();
+    market.run(move |draft| picture::detach(draft, &anna(), item, "0")).unwrap_err();
+    market.run(move |draft| picture::detach(draft, &shop(), item, "0")).unwrap();
     assert_eq!(counts(&market), (PICTURES_MAX - 1, 2));
-    market
-        .run(move |draft| withdraw(draft, &shop(), item))
-        .unwrap();
+    market.run(move |draft| withdraw(draft, &shop(), item)).unwrap();
     assert_eq!(counts(&market), (0, PICTURES_MAX + 1));
 }
 
@@ -271,11 +231,7 @@ fn every_picture_is_either_listed_or_marked_for_deletion() {
 fn a_withdrawn_variant_leaves_its_pictures_to_another() {
     let mut market = Market::new();
     let items = ["Lamp - S", "Lamp - M", "Lamp - L"].map(|name| market.sell(&shop(), name, 1));
-    let photo = Picture {
-        id: "1".into(),
-        source: "1".into(),
-        format: Format::Jpeg,
-    };
+    let photo = Picture { id: "1".into(), source: "1".into(), format: Format::Jpeg };
     let prepared = photo.clone();
     let prepared = market.run(move |draft| picture::prepare(draft, &shop(), items[0], &prepared));
     prepared.unwrap();

@@ -70,18 +70,9 @@ fn query(prng: &mut Prng) -> Query {
     let least = i64::try_from(prng.below(20)).unwrap();
     Query {
         text,
-        category: prng
-            .choose(&Category::ALL)
-            .copied()
-            .filter(|_| least % 2 == 0),
-        price: if prng.chance(1, 3) {
-            least..=least + 20
-        } else {
-            0..=i64::MAX
-        },
-        order: *prng
-            .choose(&[Order::Best, Order::Newest, Order::Cheapest])
-            .unwrap(),
+        category: prng.choose(&Category::ALL).copied().filter(|_| least % 2 == 0),
+        price: if prng.chance(1, 3) { least..=least + 20 } else { 0..=i64::MAX },
+        order: *prng.choose(&[Order::Best, Order::Newest, Order::Cheapest]).unwrap(),
         after: None,
         most: 1 + prng.index(12),
     }

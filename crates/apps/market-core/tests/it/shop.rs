@@ -29,10 +29,7 @@ fn shop() -> Party {
 }
 
 fn later() -> Method {
-    Method::Later {
-        provider: "demo".into(),
-        patience: HOLD,
-    }
+    Method::Later { provider: "demo".into(), patience: HOLD }
 }
 
 fn put(market: &mut Market, buyer: Party, item: u64, quantity: i64) -> Result<(), Refusal> {
@@ -57,9 +54,7 @@ fn paid(market: &mut Market, buyer: &Party, order: &OrderId, reference: &str, ce
         event: Event::Paid,
         amount: Money::new(cents, Currency::USD),
     };
-    market
-        .run(move |draft| on_message(draft, &id, &message))
-        .unwrap();
+    market.run(move |draft| on_message(draft, &id, &message)).unwrap();
 }
 
 fn stock(market: &Market, item: u64) -> i64 {
@@ -96,10 +91,7 @@ fn a_cart_is_ordered_once_whatever_the_keys() {
         .map(|key| market.ask(move |draft| check_out(draft, &anna(), key, None, &Method::Direct)))
         .collect();
     market.settle();
-    let ids: Vec<OrderId> = same
-        .iter()
-        .map(|it| it.recv().unwrap().unwrap().id)
-        .collect();
+    let ids: Vec<OrderId> = same.iter().map(|it| it.recv().unwrap().unwrap().id).collect();
     assert!(ids.iter().all(|id| *id == ids[0]));
     for answer in others {
         let error = answer.recv().unwrap().unwrap_err();
@@ -114,21 +106,13 @@ fn a_higher_price_is_confirmed_and_a_lower_one_taken() {
     let mut market = Market::new();
     let item = market.sell(&shop(), "Lamp", 10);
     let reprice = |market: &mut Market, cents| {
-        let change = Change {
-            price: Some(cents),
-            ..Change::default()
-        };
-        market
-            .run(move |draft| update(draft, &shop(), item, &change))
-            .unwrap();
+        let change = Change { price: Some(cents), ..Change::default() };
+        market.run(move |draft| update(draft, &shop(), item, &change)).unwrap();
     };
     put(&mut market, anna(), item, 1).unwrap();
     reprice(&mut market, 1_500);
     let error = order(&mut market, anna(), "a", None, Method::Direct).unwrap_err();
-    assert!(
-        error.to_string().contains("$10 is now $15, confirm"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("$10 is now $15, confirm"), "{error}");
     market.run(|draft| agree(draft, &anna())).unwrap();
     let first = order(&mut market, anna(), "a", None, Method::Direct).unwrap();
     assert_eq!(first.total().minor, 1_500);
@@ -150,16 +134,9 @@ fn a_removed_item_is_told_of_and_old_orders_keep_it() {
     put(&mut market, ben(), item, 1).unwrap();
     let old = order(&mut market, ben(), "a", None, Method::Direct).unwrap();
     put(&mut market, anna(), item, 1).unwrap();
-    market
-        .run(move |draft| withdraw(draft, &shop(), item))
-        .unwrap();
+    market.run(move |draft| withdraw(draft, &shop(), item)).unwrap();
     let error = order(&mut market, anna(), "a", None, Method::Direct).unwrap_err();
-    assert!(
-        error
-            .to_string()
-            .contains("Lamp (item 1) is no longer sold"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("Lamp (item 1) is no longer sold"), "{error}");
     let old: Order = market.database.get(&(ben(), old.id)).unwrap();
     assert_eq!((&*old.lines[0].name, old.total().minor), ("Lamp", 1_000));
     market.assert_sound();
@@ -180,9 +157,7 @@ fn messages_about_payments_come_early_late_twice_or_never() {
     assert_eq!(stock(&market, item), 0);
     // No payment arrives: the goods are released, and sold to another buyer.
     let id = (anna(), early);
-    market
-        .run(move |draft| cancel(draft, &anna(), &id))
-        .unwrap();
+    market.run(move |draft| cancel(draft, &anna(), &id)).unwrap();
     put(&mut market, anna(), item, 1).unwrap();
     let never = order(&mut market, anna(), "never", None, later()).unwrap();
     put(&mut market, ben(), item, 1).unwrap_err();
@@ -213,19 +188,10 @@ fn a_part_of_an_order_is_cancelled_and_its_money_goes_back() {
     let order = order(&mut market, anna(), "a", None, taken).unwrap();
     let id = (anna(), order.id);
     let (sent, off, both) = (id.clone(), id.clone(), id.clone());
-    market
-        .run(move |draft| ship(draft, &shop(), &sent))
-        .unwrap();
-    market
-        .run(move |draft| cancel(draft, &Party::account("books"), &off))
-        .unwrap();
-    let error = market
-        .run(move |draft| cancel(draft, &anna(), &both))
-        .unwrap_err();
-    assert!(
-        error.to_string().contains("already been shipped"),
-        "{error}"
-    );
+    market.run(move |draft| ship(draft, &shop(), &sent)).unwrap();
+    market.run(move |draft| cancel(draft, &Party::account("books"), &off)).unwrap();
+    let error = market.run(move |draft| cancel(draft, &anna(), &both)).unwrap_err();
+    assert!(error.to_string().contains("already been shipped"), "{error}");
     let order: Order = market.database.get(&id).unwrap();
     assert_eq!(order.payments[0].back, 1_000);
     assert_eq!((stock(&market, lamp), stock(&market, book)), (3, 5));
@@ -290,9 +256,7 @@ fn coupons_are_used_so_often_and_no_more() {
         used: 0,
         pending: Vec::new(),
     };
-    market
-        .run(move |draft| issue(draft, "summer", &coupon))
-        .unwrap();
+    market.run(move |draft| issue(draft, "summer", &coupon)).unwrap();
     let buyers: Vec<Party> = (0..10).map(|n| Party::account(&format!("b{n}"))).collect();
     for buyer in &buyers {
         put(&mut market, buyer.clone(), item, 1).unwrap();
@@ -308,20 +272,11 @@ fn coupons_are_used_so_often_and_no_more() {
         })
         .collect();
     market.settle();
-    let orders: Vec<Order> = answers
-        .iter()
-        .filter_map(|it| it.recv().unwrap().ok())
-        .collect();
+    let orders: Vec<Order> = answers.iter().filter_map(|it| it.recv().unwrap().ok()).collect();
     assert_eq!(orders.len(), 3);
     assert!(orders.iter().all(|order| order.total().minor == 750));
     put(&mut market, buyers[0].clone(), item, 1).unwrap();
-    let again = order(
-        &mut market,
-        buyers[0].clone(),
-        "b",
-        Some("SUMMER"),
-        Method::Direct,
-    );
+    let again = order(&mut market, buyers[0].clone(), "b", Some("SUMMER"), Method::Direct);
     assert!(again.unwrap_err().to_string().contains("used"));
     market.assert_sound();
 }
@@ -394,9 +349,7 @@ fn a_coupon_counts_as_used_while_a_payment_is_awaited() {
     let id = (anna(), use_it(&mut market, anna(), "a").unwrap().id);
     let error = use_it(&mut market, ben(), "a").unwrap_err();
     assert!(error.to_string().contains("it was used up"), "{error}");
-    market
-        .run(move |draft| cancel(draft, &anna(), &id))
-        .unwrap();
+    market.run(move |draft| cancel(draft, &anna(), &id)).unwrap();
     // The same holds for an unpaid order, to the second.
     use_it(&mut market, ben(), "b").unwrap();
     market.now = market.now.after(HOLD - Duration::from_millis(1));
@@ -423,13 +376,8 @@ fn a_coupon_is_for_its_sellers_goods_in_its_currency_until_it_ends() {
         buyer_uses_max: 9,
         ..half()
     };
-    let yen = Coupon {
-        off: Off::Amount(Money::new(500, "JPY".parse().unwrap())),
-        ..half()
-    };
-    market
-        .run(move |draft| issue(draft, "off", &coupon))
-        .unwrap();
+    let yen = Coupon { off: Off::Amount(Money::new(500, "JPY".parse().unwrap())), ..half() };
+    market.run(move |draft| issue(draft, "off", &coupon)).unwrap();
     market.run(move |draft| issue(draft, "yen", &yen)).unwrap();
     put(&mut market, anna(), lamp, 1).unwrap();
     put(&mut market, anna(), book, 3).unwrap();
@@ -446,11 +394,7 @@ fn a_coupon_is_for_its_sellers_goods_in_its_currency_until_it_ends() {
     market.now = now;
     // The discount is capped at the goods' price, and excludes other sellers' goods.
     let order = ask(&mut market, "off").unwrap();
-    let off: Vec<_> = order
-        .lines
-        .iter()
-        .map(|line| (line.item, line.off))
-        .collect();
+    let off: Vec<_> = order.lines.iter().map(|line| (line.item, line.off)).collect();
     assert_eq!(off, [(lamp, 2_000), (book, 0)]);
     market.assert_sound();
 }
@@ -460,21 +404,12 @@ fn who_bought_rates_once() {
     let mut market = Market::new();
     let item = market.sell(&shop(), "Lamp", 5);
     put(&mut market, anna(), item, 1).unwrap();
-    let bought = order(&mut market, anna(), "a", None, Method::Direct)
-        .unwrap()
-        .id;
+    let bought = order(&mut market, anna(), "a", None, Method::Direct).unwrap().id;
     let (first, second, third) = (bought.clone(), bought.clone(), bought);
-    market
-        .run(move |draft| rate(draft, &anna(), item, 4, Some(&first)))
-        .unwrap();
-    market
-        .run(move |draft| rate(draft, &anna(), item, 1, Some(&second)))
-        .unwrap_err();
+    market.run(move |draft| rate(draft, &anna(), item, 4, Some(&first))).unwrap();
+    market.run(move |draft| rate(draft, &anna(), item, 1, Some(&second))).unwrap_err();
     let by_other_buyer = market.run(move |draft| rate(draft, &ben(), item, 1, Some(&third)));
-    assert!(
-        matches!(by_other_buyer, Err(Refusal::Forbidden(_))),
-        "{by_other_buyer:?}"
-    );
+    assert!(matches!(by_other_buyer, Err(Refusal::Forbidden(_))), "{by_other_buyer:?}");
     market.assert_sound();
 }
 

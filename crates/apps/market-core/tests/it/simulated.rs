@@ -78,11 +78,7 @@ impl World {
 
     fn desk(&mut self) -> (Desk, u64, bool) {
         self.lives += 1;
-        (
-            Desk::new(&format!("life-{}", self.lives)),
-            self.lives,
-            false,
-        )
+        (Desk::new(&format!("life-{}", self.lives)), self.lives, false)
     }
 
     fn date(&self) -> Moment {
@@ -90,9 +86,7 @@ impl World {
     }
 
     fn soon(&mut self) -> Instant {
-        let delay = self
-            .prng
-            .duration(Duration::from_micros(200)..Duration::from_millis(8));
+        let delay = self.prng.duration(Duration::from_micros(200)..Duration::from_millis(8));
         self.now.after(delay)
     }
 
@@ -107,10 +101,7 @@ impl World {
             wanted,
             coupon: None,
             method: if buyer.is_multiple_of(3) {
-                Method::Later {
-                    provider: "demo".into(),
-                    patience: Duration::from_secs(60),
-                }
+                Method::Later { provider: "demo".into(), patience: Duration::from_secs(60) }
             } else {
                 Method::Direct
             },
@@ -137,8 +128,7 @@ impl World {
         self.desks[server].0.push(request(rule, answer));
         // A buyer without a reply asks another server.
         let again = self.now.after(Duration::from_millis(200));
-        self.events
-            .push(again, Happening::Ask(buyer, (server + 1) % SERVERS));
+        self.events.push(again, Happening::Ask(buyer, (server + 1) % SERVERS));
         self.wake(server);
     }
 
@@ -167,13 +157,9 @@ impl World {
             if self.prng.chance(1, 3) {
                 return;
             }
-            at = at.after(
-                self.prng
-                    .duration(Duration::ZERO..Duration::from_millis(60)),
-            );
+            at = at.after(self.prng.duration(Duration::ZERO..Duration::from_millis(60)));
         }
-        self.events
-            .push(at, Happening::Act(server, life, action, reply));
+        self.events.push(at, Happening::Act(server, life, action, reply));
     }
 
     fn step(&mut self, event: Happening) {
@@ -189,8 +175,7 @@ impl World {
                 };
                 if reply == Reply::Comes {
                     let at = self.soon();
-                    self.events
-                        .push(at, Happening::Answered(server, life, answer));
+                    self.events.push(at, Happening::Answered(server, life, answer));
                 }
             }
             Happening::Answered(server, life, answer) => {
@@ -223,11 +208,7 @@ impl World {
 
 fn wish(buyer: u64) -> (Party, Vec<Wanted>) {
     let party = Party::account(&format!("b{buyer}"));
-    let wanted = |item, quantity| Wanted {
-        item,
-        quantity,
-        seen: None,
-    };
+    let wanted = |item, quantity| Wanted { item, quantity, seen: None };
     // Some name an item twice: both draw on one stock.
     let item = 1 + buyer % ITEMS;
     let lines = vec![wanted(item, 1), wanted(1 + (buyer / 2) % ITEMS, 1)];
@@ -245,23 +226,16 @@ fn run(seed: u64) -> Fingerprint {
     for buyer in 0..BUYERS {
         let at = world.prng.duration(Duration::ZERO..Duration::from_secs(1));
         let server = world.prng.index(SERVERS);
-        world
-            .events
-            .push(Instant::EPOCH.after(at), Happening::Ask(buyer, server));
+        world.events.push(Instant::EPOCH.after(at), Happening::Ask(buyer, server));
     }
     for _ in 0..6 {
         let at = world.prng.duration(Duration::ZERO..Duration::from_secs(1));
         let server = world.prng.index(SERVERS);
-        world
-            .events
-            .push(Instant::EPOCH.after(at), Happening::Kill(server));
+        world.events.push(Instant::EPOCH.after(at), Happening::Kill(server));
     }
     while let Some((at, event)) = world.events.pop() {
         world.now = at;
-        assert!(
-            at < Instant::EPOCH.after(Duration::from_secs(60)),
-            "seed {seed} doesn't end"
-        );
+        assert!(at < Instant::EPOCH.after(Duration::from_secs(60)), "seed {seed} doesn't end");
         world.step(event);
     }
     let report = world.database.audit(world.date());
@@ -275,10 +249,7 @@ fn run(seed: u64) -> Fingerprint {
         let id = (party.clone(), OrderId::of(&party, "once"));
         let found: Option<Order> = world.database.get(&id);
         // A buyer who retried may get a refusal, although the first attempt succeeds later.
-        assert!(
-            answer.is_err() || found.is_some(),
-            "seed {seed}, buyer {buyer}: {answer:?}"
-        );
+        assert!(answer.is_err() || found.is_some(), "seed {seed}, buyer {buyer}: {answer:?}");
         if found.is_some() && !buyer.is_multiple_of(7) {
             sold += 2;
         }

@@ -82,9 +82,7 @@ impl World {
         let (seller, listing, stock) = (self.seller(), self.listing(), 5 + self.number(30));
         let name = listing.name(&format!("Shirt {}", self.number(3)));
         let goods = goods(&name, stock, 1 + self.number(3_000));
-        let created = self
-            .market
-            .run(move |it| create(it, &seller, &goods, &listing));
+        let created = self.market.run(move |it| create(it, &seller, &goods, &listing));
         self.stock.extend(created.ok().map(|id| (id, stock)));
     }
 
@@ -103,9 +101,7 @@ impl World {
                 price: 500,
                 quantity: 9,
             };
-            let added = self
-                .market
-                .run(move |it| add_variant(it, &seller, id, &new));
+            let added = self.market.run(move |it| add_variant(it, &seller, id, &new));
             self.stock.extend(added.ok().map(|id| (id, 9)));
         } else {
             // The form showed a stock that is long out of date.
@@ -113,16 +109,8 @@ impl World {
             let shown = self.market.database.get::<Listing>(&id).unwrap_or_default();
             let shown = Some((Baseline::of(&goods), shown.explicit(item.category)));
             goods.name = listing.name(&format!("Shirt {}", self.number(3)));
-            let form = Form {
-                shown,
-                goods,
-                listing,
-            };
-            if self
-                .market
-                .run(move |it| save(it, &seller, id, &form))
-                .is_ok()
-            {
+            let form = Form { shown, goods, listing };
+            if self.market.run(move |it| save(it, &seller, id, &form)).is_ok() {
                 self.count("edit");
             }
         }
@@ -136,9 +124,7 @@ impl World {
                 it.owner.clone_from(&owner);
                 Ok(())
             };
-            self.market
-                .run(move |it| settings::change(it, &change))
-                .unwrap();
+            self.market.run(move |it| settings::change(it, &change)).unwrap();
             return;
         }
         let rate = Rate {
@@ -149,9 +135,7 @@ impl World {
             per_extra_unit: self.number(50),
             free_from: self.prng.chance(1, 2).then_some(4_000),
         };
-        self.market
-            .run(move |it| put_rate(it, &seller, None, &rate))
-            .unwrap();
+        self.market.run(move |it| put_rate(it, &seller, None, &rate)).unwrap();
     }
 
     /// Fills a new buyer's cart, and returns the parts that ordering it would create.
@@ -161,11 +145,7 @@ impl World {
             (0..3).map(|_| self.item()).map(|it| (it.id, it)).collect();
         for (number, item) in items {
             let (buyer, units) = (id.0.clone(), 1 + self.number(3));
-            if self
-                .market
-                .run(move |it| set(it, &buyer, number, units, HOLD))
-                .is_ok()
-            {
+            if self.market.run(move |it| set(it, &buyer, number, units, HOLD)).is_ok() {
                 let part = parts.entry(item.seller.clone()).or_insert_with(|| Part {
                     id: id.clone(),
                     seller: item.seller.clone(),
@@ -185,23 +165,13 @@ impl World {
     fn buy(&mut self) {
         self.orders += 1;
         let buyer = Party::account(&format!("buyer {}", self.orders));
-        let (id, is_direct) = (
-            (buyer.clone(), OrderId::of(&buyer, "key")),
-            self.prng.chance(1, 3),
-        );
+        let (id, is_direct) = ((buyer.clone(), OrderId::of(&buyer, "key")), self.prng.chance(1, 3));
         let mut parts = self.fill_cart(&id, is_direct);
         let address = address(self.prng.choose(&["DE", "US", "JP"]).unwrap());
         let (mut rates, mut is_possible) = (BTreeMap::new(), !parts.is_empty());
         for part in &mut parts {
-            let all = self
-                .market
-                .database
-                .get::<Rates>(&part.seller)
-                .unwrap_or_default()
-                .list;
-            let named = all
-                .iter()
-                .rfind(|it| it.1.countries.contains(&address.country));
+            let all = self.market.database.get::<Rates>(&part.seller).unwrap_or_default().list;
+            let named = all.iter().rfind(|it| it.1.countries.contains(&address.country));
             let Some((id, rate)) =
                 named.or_else(|| all.iter().find(|it| it.1.countries.is_empty()))
             else {
@@ -224,10 +194,7 @@ impl World {
             method: if is_direct {
                 Method::Direct
             } else {
-                Method::Later {
-                    provider,
-                    patience: HOLD,
-                }
+                Method::Later { provider, patience: HOLD }
             },
             shown: None,
             destination: Destination::Address(Box::new(address)),
@@ -236,10 +203,7 @@ impl World {
         let order = self.market.run(move |it| place(it, &checkout));
         assert_eq!(order.is_ok(), is_possible, "{order:?}");
         if let Ok(order) = order {
-            assert_eq!(
-                order.total().minor,
-                parts.iter().map(|it| it.money).sum::<i64>()
-            );
+            assert_eq!(order.total().minor, parts.iter().map(|it| it.money).sum::<i64>());
             self.settle(id, &order, parts);
         }
     }
@@ -252,38 +216,22 @@ impl World {
                 event: Event::Paid,
                 amount: order.total(),
             };
-            self.market
-                .run(move |it| on_message(it, &id, &message))
-                .unwrap();
+            self.market.run(move |it| on_message(it, &id, &message)).unwrap();
             self.held += order.total().minor;
         }
         for (item, units) in parts.iter().flat_map(|part| &part.units) {
             *self.stock.get_mut(item).unwrap() -= units;
         }
-        self.count(if order.shipping().minor > 0 {
-            "charged"
-        } else {
-            "free"
-        });
+        self.count(if order.shipping().minor > 0 { "charged" } else { "free" });
         self.parts.extend(parts);
     }
 
     fn deliver(&mut self, at: usize) {
-        let Part {
-            id,
-            seller,
-            is_shipped,
-            ..
-        } = self.parts[at].clone();
+        let Part { id, seller, is_shipped, .. } = self.parts[at].clone();
         if self.prng.chance(2, 3) {
             let (shown, number) = (Tracking::default(), "1Z".into());
-            let typed = Tracking {
-                number,
-                ..Tracking::default()
-            };
-            self.market
-                .run(move |it| ship_tracked(it, &seller, &id, &shown, &typed))
-                .unwrap();
+            let typed = Tracking { number, ..Tracking::default() };
+            self.market.run(move |it| ship_tracked(it, &seller, &id, &shown, &typed)).unwrap();
             self.parts[at].is_shipped = true;
             return;
         }
@@ -314,9 +262,7 @@ impl World {
         // The second request is a double click.
         for _ in 0..2 {
             let (part, request) = (part.clone(), request.clone());
-            let granted = self
-                .market
-                .run(move |it| grant(it, &part.seller, &part.id, &request));
+            let granted = self.market.run(move |it| grant(it, &part.seller, &part.id, &request));
             assert_eq!(granted.is_ok(), is_accepted, "{granted:?}");
         }
         if is_accepted {
@@ -324,11 +270,7 @@ impl World {
             self.parts[at].units.insert(item, kept - units);
             self.parts[at].money -= amount;
             self.parts[at].refunds += 1;
-            self.count(if amount == part.money {
-                "full refund"
-            } else {
-                "partial refund"
-            });
+            self.count(if amount == part.money { "full refund" } else { "partial refund" });
         }
     }
 
@@ -359,21 +301,13 @@ impl World {
         let paid = self.parts.iter().filter(|part| !part.is_direct);
         assert_eq!(self.held, paid.map(|part| part.money).sum::<i64>());
         for (item, stock) in &self.stock {
-            assert_eq!(
-                self.market.database.get::<Shelf>(item).unwrap().stock,
-                *stock
-            );
+            assert_eq!(self.market.database.get::<Shelf>(item).unwrap().stock, *stock);
         }
         for part in &self.parts {
             let order: Order = self.market.database.get(&part.id).unwrap();
             let csv = rows(&part.id.0, &order, &part.seller);
-            let amounts = csv
-                .lines()
-                .map(|row| row.split(',').nth(13).unwrap().replace('.', ""));
-            assert_eq!(
-                amounts.map(|it| it.parse::<i64>().unwrap()).sum::<i64>(),
-                part.money
-            );
+            let amounts = csv.lines().map(|row| row.split(',').nth(13).unwrap().replace('.', ""));
+            assert_eq!(amounts.map(|it| it.parse::<i64>().unwrap()).sum::<i64>(), part.money);
         }
         self.market.assert_sound();
     }
@@ -400,8 +334,5 @@ fn money_and_stock_are_conserved_through_variants_shipping_and_refunds() {
         }
         seen = world.seen;
     }
-    assert!(
-        seen.len() == 6 && seen.values().all(|it| *it >= 20),
-        "{seen:?}"
-    );
+    assert!(seen.len() == 6 && seen.values().all(|it| *it >= 20), "{seen:?}");
 }

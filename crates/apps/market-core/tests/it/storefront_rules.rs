@@ -40,11 +40,7 @@ fn ann() -> Party {
 
 fn list(market: &mut Market, product: &str, option: &str, sku: &str) -> Result<u64, Refusal> {
     let (option, sku, category) = (option.into(), sku.into(), None);
-    let listing = Listing {
-        option,
-        sku,
-        category,
-    };
+    let listing = Listing { option, sku, category };
     let goods = goods(&listing.name(product), 5, 1_000);
     market.run(move |draft| create(draft, &ann(), &goods, &listing))
 }
@@ -55,17 +51,11 @@ fn form(market: &Market, id: u64) -> Form {
     let listing = market.database.get::<Listing>(&id).unwrap_or_default();
     let listing = listing.explicit(item.category);
     let shown = Some((Baseline::of(&goods), listing.clone()));
-    Form {
-        shown,
-        goods,
-        listing,
-    }
+    Form { shown, goods, listing }
 }
 
 fn submit(market: &mut Market, id: u64, form: Form) -> Outcome {
-    market
-        .run(move |draft| save(draft, &ann(), id, &form))
-        .unwrap()
+    market.run(move |draft| save(draft, &ann(), id, &form)).unwrap()
 }
 
 /// Orders two units of item 1, and ships them.
@@ -102,22 +92,14 @@ fn skus_and_options_are_unique_until_their_item_is_withdrawn() {
         ("L", " SH-M", "Shirt - M already has the SKU SH-M"),
         ("M ", "other", "Shirt already has the variant M"),
     ] {
-        assert_eq!(
-            list(&mut market, "Shirt", option, sku)
-                .unwrap_err()
-                .to_string(),
-            why
-        );
+        assert_eq!(list(&mut market, "Shirt", option, sku).unwrap_err().to_string(), why);
     }
     market.run(|draft| withdraw(draft, &ann(), 1)).unwrap();
     assert_eq!(list(&mut market, "Shirt", "M", "sh-m"), Ok(2));
     for size in 1..100 {
         list(&mut market, "Shirt", &size.to_string(), "").unwrap();
     }
-    assert!(matches!(
-        list(&mut market, "Shirt", "XL", ""),
-        Err(Refusal::Limit(_))
-    ));
+    assert!(matches!(list(&mut market, "Shirt", "XL", ""), Err(Refusal::Limit(_))));
     market.assert_sound();
 }
 
@@ -135,15 +117,9 @@ fn an_edit_reaches_all_variants_and_a_stale_form_undoes_nothing() {
     first.listing.category = Some(added.unwrap());
     submit(&mut market, 1, first.clone());
     stale.listing.sku = "M2".into();
-    assert_eq!(
-        submit(&mut market, 2, stale.clone()),
-        Outcome::Saved(Vec::new())
-    );
+    assert_eq!(submit(&mut market, 2, stale.clone()), Outcome::Saved(Vec::new()));
     let Form { goods, listing, .. } = form(&market, 2);
-    assert_eq!(
-        (&*goods.name, &*goods.description),
-        ("Blouse - M", "Linen.")
-    );
+    assert_eq!((&*goods.name, &*goods.description), ("Blouse - M", "Linen."));
     assert_eq!((goods.price.minor, &*listing.sku), (1_000, "M2"));
     assert_eq!(listing.category, first.listing.category);
 
@@ -176,29 +152,15 @@ fn a_product_is_found_and_counted_once_on_any_page() {
         ("shirt sku2", search::Order::Best, &[2]),
     ] {
         let (text, price) = (text.to_owned(), 0..=i64::MAX);
-        let mut query = Query {
-            text,
-            category: None,
-            price,
-            order,
-            after: None,
-            most: 1,
-        };
+        let mut query = Query { text, category: None, price, order, after: None, most: 1 };
         for (at, item) in expected.iter().enumerate() {
             let (found, counts) = index.find_in(&query, &|_| true);
-            assert_eq!(
-                (found.items, counts[&CategoryId::OTHERS]),
-                (vec![*item], expected.len())
-            );
+            assert_eq!((found.items, counts[&CategoryId::OTHERS]), (vec![*item], expected.len()));
             assert_eq!(found.next.is_some(), at + 1 < expected.len());
             query.after = found.next;
         }
     }
-    assert_eq!(
-        index.named("shirt", None).len(),
-        8,
-        "the classic service lists every item"
-    );
+    assert_eq!(index.named("shirt", None).len(), 8, "the classic service lists every item");
 }
 
 #[test]
@@ -207,23 +169,14 @@ fn categories_keep_their_ids_and_refuse_stale_renames() {
     let (tea, first) = (all.add(" Tea ").unwrap(), all.named("electronics").unwrap());
     assert_eq!(all.add("TEA"), Ok(tea));
     all.rename(tea, "Tea", "Teas").unwrap();
-    assert!(matches!(
-        all.rename(tea, "Tea", "Chai"),
-        Err(Refusal::State(_))
-    ));
-    assert!(matches!(
-        all.rename(tea, "Teas", "fashion"),
-        Err(Refusal::Exists(_))
-    ));
+    assert!(matches!(all.rename(tea, "Tea", "Chai"), Err(Refusal::State(_))));
+    assert!(matches!(all.rename(tea, "Teas", "fashion"), Err(Refusal::Exists(_))));
     for _ in 0..2 {
         all.move_before(tea, first).unwrap();
     }
     all.remove(first).unwrap();
     all.remove(CategoryId::OTHERS).unwrap_err();
-    assert_eq!(
-        Vec::from_iter(all.iter().map(|it| it.1)),
-        ["Teas", "Fashion", "Others"]
-    );
+    assert_eq!(Vec::from_iter(all.iter().map(|it| it.1)), ["Teas", "Fashion", "Others"]);
     assert_eq!(all.name(first), "Others");
 }
 
@@ -234,69 +187,29 @@ fn addresses_are_checked_and_written_as_their_country_expects() {
         ("Germany", "01234 Port\nOR\nGermany"),
         ("GB", "Port\nOR\n01234\nUnited Kingdom"),
     ] {
-        assert_eq!(
-            address(country).to_string(),
-            format!("Ada\n1 Quay\n{label}")
-        );
+        assert_eq!(address(country).to_string(), format!("Ada\n1 Quay\n{label}"));
     }
-    let bare = |country| {
-        Address {
-            postal_code: " ".into(),
-            ..address(country)
-        }
-        .checked()
-    };
-    assert_eq!(
-        bare("DE").unwrap_err().to_string(),
-        "the postal code is missing"
-    );
-    assert_eq!(
-        bare("HK").unwrap().to_string(),
-        "Ada\n1 Quay\nPort\nOR\nHong Kong"
-    );
-    assert_eq!(
-        Country::parse_list("eu de, New Zealand; US,")
-            .unwrap()
-            .len(),
-        29
-    );
+    let bare = |country| Address { postal_code: " ".into(), ..address(country) }.checked();
+    assert_eq!(bare("DE").unwrap_err().to_string(), "the postal code is missing");
+    assert_eq!(bare("HK").unwrap().to_string(), "Ada\n1 Quay\nPort\nOR\nHong Kong");
+    assert_eq!(Country::parse_list("eu de, New Zealand; US,").unwrap().len(), 29);
     Country::parse_list("DE, Atlantis").unwrap_err();
 }
 
 #[test]
 fn settings_and_legal_pages_merge_or_refuse_concurrent_edits() {
     let shown = Settings::default();
-    let named = |name: &str| Settings {
-        name: name.into(),
-        ..Settings::default()
-    };
+    let named = |name: &str| Settings { name: name.into(), ..Settings::default() };
     let mut current = named("Oak");
-    current
-        .merge(
-            &shown,
-            &Settings {
-                owner: Some(ann()),
-                ..Settings::default()
-            },
-        )
-        .unwrap();
+    current.merge(&shown, &Settings { owner: Some(ann()), ..Settings::default() }).unwrap();
     assert_eq!((&*current.name, &current.owner), ("Oak", &Some(ann())));
-    assert!(matches!(
-        current.merge(&shown, &named("Elm")),
-        Err(Refusal::State(_))
-    ));
-    assert!(matches!(
-        current.merge(&shown, &named(" ")),
-        Err(Refusal::Invalid(_))
-    ));
+    assert!(matches!(current.merge(&shown, &named("Elm")), Err(Refusal::State(_))));
+    assert!(matches!(current.merge(&shown, &named(" ")), Err(Refusal::Invalid(_))));
 
     let mut market = Market::new();
-    for (shown, text, is_saved, pages) in [
-        (0, "a", true, 1),
-        (0, "a", true, 1),
-        (0, "b", false, 1),
-        (1, "", true, 0),
-    ] {
+    for (shown, text, is_saved, pages) in
+        [(0, "a", true, 1), (0, "a", true, 1), (0, "b", false, 1), (1, "", true, 0)]
+    {
         let saved = market.run(move |draft| save_page(draft, Legal::Terms, shown, text));
         let settings: Settings = market.database.get(&()).unwrap();
         assert_eq!((saved.is_ok(), settings.pages.len()), (is_saved, pages));
@@ -308,13 +221,7 @@ fn the_order_export_escapes_formulas_and_filters_by_date() {
     let mut market = Market::new();
     list(&mut market, "=SUM(A1)", "", "+1").unwrap();
     let street = "1 Quay; =2+2 \"x\"".into();
-    let order = order(
-        &mut market,
-        Address {
-            street,
-            ..address("DE")
-        },
-    );
+    let order = order(&mut market, Address { street, ..address("DE") });
     let buyer = Party::account("@ada");
     let csv = rows(&buyer, &order, &ann()).replace(order.id.as_str(), "ID");
     expect![[r#"
@@ -333,11 +240,7 @@ fn the_order_export_escapes_formulas_and_filters_by_date() {
         ("", "", "lost", "", None),
     ] {
         let filter = Filter::parse(from, to, status, text).ok();
-        assert_eq!(
-            filter.map(|it| it.parts(&buyer, &order).len()),
-            count,
-            "{from} {to}"
-        );
+        assert_eq!(filter.map(|it| it.parts(&buyer, &order).len()), count, "{from} {to}");
     }
 }
 
@@ -350,85 +253,43 @@ fn the_audit_finds_wrong_refunds_shipping_charges_and_skus() {
     let key = Order::key(&(Party::account("@ada"), order(&mut market, address("DE")).id));
     market.assert_sound();
     for (key, old, new, finding) in [
-        (
-            &key,
-            "\"amount\":250",
-            "\"amount\":2001",
-            "refunded more than it cost",
-        ),
-        (
-            &key,
-            "{\"1\":1}",
-            "{\"1\":2}",
-            "has 0 of item 1, the ledger 1",
-        ),
+        (&key, "\"amount\":250", "\"amount\":2001", "refunded more than it cost"),
+        (&key, "{\"1\":1}", "{\"1\":2}", "has 0 of item 1, the ledger 1"),
         (&key, "\"shipped\"", "\"open\"", "is not for a shipped part"),
-        (
-            &key,
-            "\"direct\"",
-            "\"paid\"",
-            "costs 1750, but 0 was charged",
-        ),
-        (
-            &Listing::key(&2),
-            "\"b\"",
-            "\"A\"",
-            "items 1 and 2 both have the SKU A",
-        ),
+        (&key, "\"direct\"", "\"paid\"", "costs 1750, but 0 was charged"),
+        (&Listing::key(&2), "\"b\"", "\"A\"", "items 1 and 2 both have the SKU A"),
     ] {
         let mut database = market.database.clone();
         let (bytes, _) = database.records.get_mut(key.as_str()).unwrap();
-        *bytes = String::from_utf8_lossy(bytes)
-            .replace(old, new)
-            .into_bytes();
+        *bytes = String::from_utf8_lossy(bytes).replace(old, new).into_bytes();
         let findings = database.audit(market.now).findings;
-        assert!(
-            findings.iter().any(|it| it.contains(finding)),
-            "{finding}: {findings:?}"
-        );
+        assert!(findings.iter().any(|it| it.contains(finding)), "{finding}: {findings:?}");
     }
 }
 
 /// Imports a table, and describes each row's result.
 fn import(market: &mut Market, text: &str, creates_category: bool) -> String {
-    let options = Options {
-        creates_categories: creates_category,
-        ..Options::default()
-    };
+    let options = Options { creates_categories: creates_category, ..Options::default() };
     let plan = plan(text, &options).unwrap();
     let mut lines = plan.notes;
     lines.extend(plan.refused.into_iter().map(|(_, why)| why));
     for (row, entry) in plan.entries {
         let items = (1..).map_while(|id| market.database.get::<Item>(&id));
-        let named = items
-            .filter(|it| *it.name == entry.stored_name())
-            .map(|it| it.id)
-            .collect();
+        let named = items.filter(|it| *it.name == entry.stored_name()).map(|it| it.id).collect();
         let (seller, currency) = (ann(), Currency::USD);
-        let target = Target {
-            seller,
-            named,
-            currency,
-            creates_category,
-            is_dry_run: false,
-        };
-        lines.push(
-            match market
-                .run(move |draft| apply(draft, &entry, &target))
-                .unwrap()
-            {
-                Ok(it) => format!(
-                    "{}: {} | {} | {} | {} | {}",
-                    it.id,
-                    it.goods.name,
-                    it.listing.option,
-                    it.listing.sku,
-                    it.category,
-                    it.goods.price
-                ),
-                Err(fault) => row.error(fault.column, &fault.refusal.to_string()),
-            },
-        );
+        let target = Target { seller, named, currency, creates_category, is_dry_run: false };
+        lines.push(match market.run(move |draft| apply(draft, &entry, &target)).unwrap() {
+            Ok(it) => format!(
+                "{}: {} | {} | {} | {} | {}",
+                it.id,
+                it.goods.name,
+                it.listing.option,
+                it.listing.sku,
+                it.category,
+                it.goods.price
+            ),
+            Err(fault) => row.error(fault.column, &fault.refusal.to_string()),
+        });
     }
     lines.join("\n") + "\n\n"
 }
@@ -445,12 +306,7 @@ fn imports_create_variants_and_categories_and_match_rows_by_sku() {
     let renames =
         "name,variant,sku,price,quantity\nBeanie,,cap,8,1\nBlouse,,001,42,1\nTee,Blue,002,1,1";
     let mut market = Market::new();
-    let tables = [
-        (shopify, true),
-        (woo, true),
-        (prices, false),
-        (renames, false),
-    ];
+    let tables = [(shopify, true), (woo, true), (prices, false), (renames, false)];
     let results = tables.map(|(text, creates)| import(&mut market, text, creates));
     expect![[r#"
         a repeated or overlong SKU is left out: line 4

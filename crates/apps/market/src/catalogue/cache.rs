@@ -83,8 +83,7 @@ impl Cache {
             is_hidden: !self.settings.admits(&item.seller),
         };
         self.index.insert_at(item, &placement);
-        self.listings
-            .extend(listing.map(|it| (item.id, Arc::new(it))));
+        self.listings.extend(listing.map(|it| (item.id, Arc::new(it))));
     }
 
     fn remove(&mut self, id: u64) {

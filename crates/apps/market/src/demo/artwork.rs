@@ -4,10 +4,7 @@
 const DRAWINGS: [(&str, &str); 27] = [
     ("Desk lamp", include_str!("artwork/desk-lamp.svg")),
     ("Reading light", include_str!("artwork/reading-light.svg")),
-    (
-        "Wireless headphones",
-        include_str!("artwork/headphones.svg"),
-    ),
+    ("Wireless headphones", include_str!("artwork/headphones.svg")),
     ("Portable radio", include_str!("artwork/radio.svg")),
     ("USB-C charger", include_str!("artwork/charger.svg")),
     ("Mechanical keyboard", include_str!("artwork/keyboard.svg")),

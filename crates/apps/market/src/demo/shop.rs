@@ -14,10 +14,8 @@ use crate::shop::Shop;
 use crate::web::{ADMIN, Site};
 
 /// The sellers whose items get a category of their own.
-const CATEGORIES: [(&str, &str); 2] = [
-    ("Harbour Books", "Books & games"),
-    ("Kitchen Corner", "Kitchen"),
-];
+const CATEGORIES: [(&str, &str); 2] =
+    [("Harbour Books", "Books & games"), ("Kitchen Corner", "Kitchen")];
 
 /// Each option with its stock.
 type Options = [(&'static str, i64); 4];
@@ -25,16 +23,8 @@ type Options = [(&'static str, i64); 4];
 /// Products with variants: the name, the SKUs' prefix and the options. The first variant is the
 /// item that exists already, and keeps its stock.
 const VARIANTS: [(&str, &str, Options); 2] = [
-    (
-        "Linen shirt",
-        "LS",
-        [("S", 0), ("M", 12), ("L", 4), ("XL", 0)],
-    ),
-    (
-        "Canvas sneakers",
-        "CS",
-        [("38", 0), ("40", 9), ("42", 14), ("44", 3)],
-    ),
+    ("Linen shirt", "LS", [("S", 0), ("M", 12), ("L", 4), ("XL", 0)]),
+    ("Canvas sneakers", "CS", [("38", 0), ("40", 9), ("42", 14), ("44", 3)]),
 ];
 
 /// The name, the countries, the price and the amount from which shipping is free.
@@ -69,9 +59,7 @@ pub(super) async fn furnish(site: &Site) -> Result<(), DemoError> {
             settings.name = "Harbour Market".into();
             settings.tagline = "Useful things from four small shops. Pay with play money.".into();
             settings.price_note = "Prices include tax.".into();
-            CATEGORIES
-                .iter()
-                .try_for_each(|(_, name)| settings.categories.add(name).map(drop))
+            CATEGORIES.iter().try_for_each(|(_, name)| settings.categories.add(name).map(drop))
         })
     };
     shop.counter.run(rule).await?;
@@ -141,11 +129,7 @@ async fn describe(shop: &Shop, offer: &Offer) -> Result<(), Refusal> {
     let mut goods = fields_of(item, offer.left);
     goods.name = listing.name(&item.name);
     let shown = None;
-    let form = Form {
-        shown,
-        goods,
-        listing,
-    };
+    let form = Form { shown, goods, listing };
     let (seller, id) = (item.seller.clone(), item.id);
     let rule = move |draft: &mut Draft<'_>| {
         listing::save(draft, &seller, id, &form)?;

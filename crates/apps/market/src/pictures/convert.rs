@@ -42,10 +42,7 @@ pub(crate) fn convert(file: &[u8]) -> Result<Files, Refusal> {
     }
     let mut full = DynamicImage::from(shrink(image, FULL_SIDE).into_rgb8());
     full.apply_orientation(orientation);
-    Ok(Files {
-        full: encode(&full),
-        thumbnail: encode(&shrink(full, THUMBNAIL_SIDE)),
-    })
+    Ok(Files { full: encode(&full), thumbnail: encode(&shrink(full, THUMBNAIL_SIDE)) })
 }
 
 pub(crate) fn damaged() -> Refusal {
@@ -91,14 +88,8 @@ fn format(file: &[u8]) -> Result<ImageFormat, Refusal> {
         Ok(ImageFormat::Jpeg) if !is_whole_jpeg(file) => Err(damaged()),
         Ok(format @ (ImageFormat::Jpeg | ImageFormat::Png | ImageFormat::WebP)) => Ok(format),
         _ if file.is_empty() => Err(Refusal::invalid("the file is empty")),
-        _ if matches!(
-            file.get(4..12),
-            Some(b"ftypheic" | b"ftypheix" | b"ftypmif1")
-        ) =>
-        {
-            Err(Refusal::invalid(
-                "HEIC is not supported: export the picture as JPEG",
-            ))
+        _ if matches!(file.get(4..12), Some(b"ftypheic" | b"ftypheix" | b"ftypmif1")) => {
+            Err(Refusal::invalid("HEIC is not supported: export the picture as JPEG"))
         }
         _ => Err(unsupported()),
     }

@@ -147,11 +147,7 @@ impl Stripe {
             Ok(created) => Ok(created.failure()),
             // The whole payment was refunded in the Dashboard, so the buyer has the money.
             Err(ApiError::Status { code, .. }) if code == "charge_already_refunded" => Ok(None),
-            Err(ApiError::Status {
-                status: 400 | 402 | 404,
-                message,
-                ..
-            }) => Ok(Some(message)),
+            Err(ApiError::Status { status: 400 | 402 | 404, message, .. }) => Ok(Some(message)),
             // The outcome of a 5xx is indeterminate, so the retry must keep the same key.
             Err(error) => Err(error),
         }
@@ -165,18 +161,13 @@ impl Stripe {
             let page: List = self.get(&["refunds"], &query).await?;
             after = page.data.last().map(|last| last.id.clone());
             let found = page.data.into_iter().find(|refund| {
-                let mark = refund
-                    .metadata
-                    .as_ref()
-                    .and_then(|it| it.get("kontiki_refund"));
+                let mark = refund.metadata.as_ref().and_then(|it| it.get("kontiki_refund"));
                 mark.is_some_and(|mark| mark == id)
             });
             if found.is_some() || !page.has_more {
                 return Ok(found);
             }
         }
-        Err(ApiError::Transport(
-            "the payment has too many refunds".to_owned(),
-        ))
+        Err(ApiError::Transport("the payment has too many refunds".to_owned()))
     }
 }

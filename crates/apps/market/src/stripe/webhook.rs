@@ -85,9 +85,7 @@ fn verify(secret: &str, header: &str, body: &[u8], now: Moment) -> Result<(), Re
         let why = "Stripe-Signature does not match: check `webhook_secret`";
         return Err(Refusal::Forbidden(why.into()));
     }
-    let age = time
-        .parse()
-        .map(|it| (now.as_millis() / 1_000).abs_diff(it));
+    let age = time.parse().map(|it| (now.as_millis() / 1_000).abs_diff(it));
     if !age.is_ok_and(|seconds| seconds <= TOLERANCE.as_secs()) {
         let why = "the timestamp of Stripe-Signature is more than five minutes off";
         return Err(Refusal::Forbidden(why.into()));
@@ -115,20 +113,12 @@ mod tests {
         let (time, body) = (1_700_000_000, br#"{"id":"evt_1"}"#);
         let good = format!("t={time},v1={SIGNED}");
         assert!(check(&good, body, time + 300));
-        assert!(check(
-            &format!("t={time},v1=00,v0=11,v1={SIGNED}"),
-            body,
-            time
-        ));
+        assert!(check(&format!("t={time},v1=00,v0=11,v1={SIGNED}"), body, time));
         assert!(!check(&good, body, time + 301));
         assert!(!check(&good, body, time - 301));
         assert!(!check(&good, b"{}", time));
         assert!(!check(&good.replace("v1", "v0"), body, time));
-        assert!(!check(
-            &good.replace("t=17", "t=18"),
-            body,
-            time + 100_000_000
-        ));
+        assert!(!check(&good.replace("t=17", "t=18"), body, time + 100_000_000));
         for end in 0..good.len() {
             assert!(!check(&format!("{}\u{e9}", &good[..end]), body, time));
             assert!(!check(&good[..end], body, time));

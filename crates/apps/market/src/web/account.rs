@@ -43,11 +43,7 @@ enum AccountForm {
 fn next(fields: &Fields) -> &str {
     let to = fields.text("to");
     let is_ours = to.starts_with('/') && !to[1..].starts_with(['/', '\\']);
-    if is_ours && !to.contains(char::is_control) {
-        to
-    } else {
-        "/"
-    }
+    if is_ours && !to.contains(char::is_control) { to } else { "/" }
 }
 
 fn form(site: &Site, way: AccountForm, fields: &Fields, trouble: Option<&str>) -> Markup {
@@ -162,12 +158,7 @@ pub(super) async fn join(
 ) -> Page {
     let (name, password) = (fields.text("name"), fields.raw("password"));
     if let Err(refusal) = check_password(password).and_then(|()| email::check(&fields)) {
-        let page = form(
-            &site,
-            AccountForm::Join,
-            &fields,
-            Some(&refusal.to_string()),
-        );
+        let page = form(&site, AccountForm::Join, &fields, Some(&refusal.to_string()));
         let mut response = Frame::default().page("Sign up", &page);
         *response.status_mut() = axum::http::StatusCode::UNPROCESSABLE_ENTITY;
         return Ok(response);
@@ -177,8 +168,7 @@ pub(super) async fn join(
     let session = match site.join(name, password, &[]).await {
         Ok(person) => {
             if fields.has("email") {
-                site.set_email(party_of(&person), fields.text("email"))
-                    .await?;
+                site.set_email(party_of(&person), fields.text("email")).await?;
             }
             people.sign_in_from(&source, name, password).await
         }
@@ -256,9 +246,7 @@ pub(super) async fn leave(
     let people = &site.visitors.people;
     let name = &member.person.name;
     let source = source(&headers, client.origin);
-    people
-        .sign_in_from(&source, name, fields.raw("password"))
-        .await?;
+    people.sign_in_from(&source, name, fields.raw("password")).await?;
     site.clear(&member.party).await?;
     people.remove(name).await?;
     let mut response = see("/");

@@ -39,8 +39,7 @@ impl Row {
     /// The unit price; 0 if the item is no longer sold.
     fn price(&self) -> i64 {
         let item = self.item.as_ref();
-        item.filter(|_| self.is_sold)
-            .map_or(0, |item| item.price.minor)
+        item.filter(|_| self.is_sold).map_or(0, |item| item.price.minor)
     }
 
     fn currency(&self) -> Option<Currency> {
@@ -119,10 +118,7 @@ pub(super) async fn order(State(site): State<Arc<Site>>, member: Member, fields:
             destination: delivery::destination(&fields)?,
             rates: delivery::chosen_rates(&fields),
         };
-        site.shop
-            .counter
-            .run(move |draft| place(draft, &checkout))
-            .await
+        site.shop.counter.run(move |draft| place(draft, &checkout)).await
     };
     match placed.await {
         Ok(order) => Ok(see(&format!("/orders/{}", order.id))),
@@ -158,9 +154,7 @@ impl Site {
             let shelf = shelves.iter().find(|(found, _)| *found == key);
             let item = self.shop.catalogue.item(line.item).await?;
             rows.push(Row {
-                is_sold: item
-                    .as_ref()
-                    .is_some_and(|it| !it.gone && settings.admits(&it.seller)),
+                is_sold: item.as_ref().is_some_and(|it| !it.gone && settings.admits(&it.seller)),
                 item,
                 left: shelf.map_or(0, |(_, it)| it.free_for(member.party.id(), now())),
                 line,
@@ -176,9 +170,7 @@ impl Site {
         let rows = self.rows(cart.unwrap_or_default(), member).await?;
         let is_dearer = rows.iter().any(|row| row.price() > row.line.seen);
         let mut currencies = rows.iter().filter_map(Row::currency);
-        let is_mixed = currencies
-            .next()
-            .is_some_and(|first| currencies.any(|it| it != first));
+        let is_mixed = currencies.next().is_some_and(|first| currencies.any(|it| it != first));
         let main = html! {
             h1 { "Your cart" }
             @if rows.is_empty() {
@@ -203,12 +195,7 @@ impl Site {
 
     fn row(&self, row: &Row) -> Markup {
         let currency = row.currency().unwrap_or(self.shop.currency);
-        let CartLine {
-            item,
-            quantity,
-            seen,
-            until,
-        } = row.line;
+        let CartLine { item, quantity, seen, until } = row.line;
         let price = row.price();
         html! {
             li {

@@ -33,11 +33,8 @@ const ITEMS_MAX: usize = 1_000;
 
 /// The navigation of a seller's pages.
 pub(super) fn tabs(current: &str) -> Markup {
-    let pages = [
-        ("/desk", "Overview"),
-        ("/desk/orders", "Orders"),
-        ("/desk/shipping", "Shipping rates"),
-    ];
+    let pages =
+        [("/desk", "Overview"), ("/desk/orders", "Orders"), ("/desk/shipping", "Shipping rates")];
     frame::tabs("Your shop", &pages, current)
 }
 

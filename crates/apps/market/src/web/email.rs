@@ -126,10 +126,7 @@ pub(super) async fn reset(
     let too_long =
         || Refusal::invalid(format!("a password has at most {PASSWORD_BYTES_MAX} bytes"));
     let fits = (password.len() <= PASSWORD_BYTES_MAX).then_some(());
-    if let Err(refusal) = fits
-        .ok_or_else(too_long)
-        .and_then(|()| check_password(password))
-    {
+    if let Err(refusal) = fits.ok_or_else(too_long).and_then(|()| check_password(password)) {
         return site.reset_page(&fields, Some(&refusal)).await;
     }
     let party = Party::of_id(fields.text("account")).ok_or_else(reset::invalid)?;
@@ -138,14 +135,7 @@ pub(super) async fn reset(
     site.shop.counter.run(rule).await?;
     let people = &site.visitors.people;
     // A later account can have the same name.
-    if people
-        .find(party.name())
-        .await?
-        .as_ref()
-        .map(party_of)
-        .as_ref()
-        != Some(&party)
-    {
+    if people.find(party.name()).await?.as_ref().map(party_of).as_ref() != Some(&party) {
         return Err(reset::invalid().into());
     }
     people.reset_password(party.name(), password).await?;
@@ -167,9 +157,7 @@ impl Site {
     }
 
     fn check_mail(&self) -> Result<(), PageError> {
-        self.has_mail()
-            .then_some(())
-            .ok_or_else(PageError::not_found)
+        self.has_mail().then_some(()).ok_or_else(PageError::not_found)
     }
 
     pub(super) async fn set_email(&self, party: Party, address: &str) -> Result<(), Refusal> {

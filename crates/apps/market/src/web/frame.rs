@@ -34,9 +34,7 @@ pub(super) async fn with_settings(
     request: Request,
     next: Next,
 ) -> Response {
-    SETTINGS
-        .scope(site.shop.catalogue.settings(), next.run(request))
-        .await
+    SETTINGS.scope(site.shop.catalogue.settings(), next.run(request)).await
 }
 
 /// The visitor's details that the page layout shows.
@@ -249,10 +247,7 @@ mod tests {
             ..Frame::default()
         };
         let page = frame.top(&Settings::default()).into_string();
-        assert!(
-            !page.contains("<script>") && !page.contains("<img"),
-            "{page}"
-        );
+        assert!(!page.contains("<script>") && !page.contains("<img"), "{page}");
         assert!(page.contains("&lt;script&gt;") && page.contains("&quot;&gt;&lt;img"));
     }
 

@@ -70,9 +70,7 @@ pub(super) async fn catalogue(
         ("", None) => "All items",
         (words, _) => words,
     };
-    let is_front = ["q", "in", "from", "to", "after"]
-        .iter()
-        .all(|it| !asked.has(it));
+    let is_front = ["q", "in", "from", "to", "after"].iter().all(|it| !asked.has(it));
     let main = html! {
         @if is_front && !settings.tagline.is_empty() {
             div.hero { h1 dir="auto" { (settings.name) } p dir="auto" { (settings.tagline) } }
@@ -366,12 +364,7 @@ pub(super) async fn seller(
         return Err(PageError::not_found());
     }
     let mut items: Vec<_> = page.offers.into_iter().map(|offer| offer.item).collect();
-    items.retain(|item| {
-        catalogue
-            .variants(item)
-            .first()
-            .is_some_and(|it| it.id == item.id)
-    });
+    items.retain(|item| catalogue.variants(item).first().is_some_and(|it| it.id == item.id));
     let products = catalogue.products(&items).await?;
     let link = format!("/sellers?name={}&after=", in_address(seller.id()));
     let frame = site.frame(&visitor).await?;

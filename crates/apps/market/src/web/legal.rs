@@ -31,9 +31,7 @@ pub(super) async fn show(
 /// Renders plain text: a blank line separates paragraphs, and `# ` starts a heading.
 fn prose(text: &str) -> Markup {
     fn heading(line: &str) -> Option<&str> {
-        line.strip_prefix('#')?
-            .trim_start_matches('#')
-            .strip_prefix(' ')
+        line.strip_prefix('#')?.trim_start_matches('#').strip_prefix(' ')
     }
     let is_text = |line: &str| heading(line).is_none() && !line.trim().is_empty();
     let lines: Vec<&str> = text.lines().collect();

@@ -44,13 +44,7 @@ impl Shop {
     async fn told(&self, notice: &Notice) -> Result<NoticeText, Refusal> {
         let about = |item: &u64| format!("/items/{item}");
         let (text, page) = match &notice.news {
-            News::Sold {
-                item,
-                quantity,
-                left,
-                buyer,
-                ..
-            } => {
+            News::Sold { item, quantity, left, buyer, .. } => {
                 let name = self.name_of(*item).await?;
                 let text = format!("{buyer} bought {quantity} \u{d7} {name}, {left} left");
                 (text, "/desk".to_owned())
@@ -63,9 +57,7 @@ impl Shop {
                 let name = self.name_of(*item).await?;
                 (format!("{name} was updated: it costs {price}"), about(item))
             }
-            News::Cheaper {
-                item, was, price, ..
-            } => {
+            News::Cheaper { item, was, price, .. } => {
                 let name = self.name_of(*item).await?;
                 (format!("{name} costs {price} now, not {was}"), about(item))
             }

@@ -56,10 +56,7 @@ impl Site {
             let csv = HEADER.to_owned() + &records.export_orders(&filter).await?.concat();
             let headers = [
                 (header::CONTENT_TYPE, "text/csv; charset=utf-8"),
-                (
-                    header::CONTENT_DISPOSITION,
-                    "attachment; filename=\"orders.csv\"",
-                ),
+                (header::CONTENT_DISPOSITION, "attachment; filename=\"orders.csv\""),
                 (header::CACHE_CONTROL, "no-store"),
             ];
             return Ok((headers, csv).into_response());
@@ -110,9 +107,7 @@ fn filters(path: &str, asked: &Fields) -> Markup {
 
 fn row(buyer: &Party, order: &Order, filter: &Filter) -> Markup {
     let sellers = filter.parts(buyer, order);
-    let kept = sellers
-        .iter()
-        .filter(|it| Status::of(order, it) != Status::Cancelled);
+    let kept = sellers.iter().filter(|it| Status::of(order, it) != Status::Cancelled);
     let total = kept.map(|it| order.refundable(it).minor).sum();
     let lines = sellers.iter().flat_map(|seller| order.lines_of(seller));
     let lines = lines.map(|line| format!("{} \u{d7} {}", line.quantity, line.name));

@@ -27,9 +27,7 @@ pub(super) async fn list(
     member: Member,
     QueryFields(asked): QueryFields,
 ) -> Page {
-    let from = asked
-        .has("from")
-        .then(|| OrderId::typed(asked.text("from")));
+    let from = asked.has("from").then(|| OrderId::typed(asked.text("from")));
     let (orders, next) = site.orders(&member.party, from).await?;
     let main = html! {
         h1 { "Your orders" }
@@ -55,11 +53,7 @@ pub(super) async fn list(
 }
 
 fn summary(order: &Order) -> String {
-    let names: Vec<String> = order
-        .lines
-        .iter()
-        .map(|line| line.name.to_string())
-        .collect();
+    let names: Vec<String> = order.lines.iter().map(|line| line.name.to_string()).collect();
     // Names may contain commas.
     names.join(" \u{b7} ")
 }
@@ -79,10 +73,7 @@ fn amount(order: &Order) -> Markup {
 
 /// The total after cancellations and refunds.
 fn net(order: &Order) -> Money {
-    Money::new(
-        order.remaining().minor - order.refunded().minor,
-        order.currency,
-    )
+    Money::new(order.remaining().minor - order.refunded().minor, order.currency)
 }
 
 /// The order's status, in a few words.
@@ -97,11 +88,7 @@ fn state(order: &Order) -> &'static str {
     }
     if order.refunded().minor > 0 && !has(PartState::Open) {
         let is_full = net(order).minor == 0;
-        return if is_full {
-            "Refunded"
-        } else {
-            "Shipped, partly refunded"
-        };
+        return if is_full { "Refunded" } else { "Shipped, partly refunded" };
     }
     match (has(PartState::Open), has(PartState::Cancelled)) {
         (true, false) => "Being prepared",
@@ -152,9 +139,7 @@ pub(super) async fn give_stars(
 
 impl Member {
     pub(super) fn visitor(&self) -> Visitor {
-        Visitor {
-            person: Some(self.person.clone()),
-        }
+        Visitor { person: Some(self.person.clone()) }
     }
 }
 

@@ -176,10 +176,7 @@ pub(super) async fn hear(
         crate::stripe::webhook::receive(&site.shop, stripe, &headers, &body).await?;
         return Ok(StatusCode::NO_CONTENT);
     }
-    let provider = site
-        .payments
-        .named(&name)
-        .ok_or_else(PageError::not_found)?;
+    let provider = site.payments.named(&name).ok_or_else(PageError::not_found)?;
     check(provider, &headers, &body)?;
     site.told(provider, &body).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -202,10 +199,7 @@ impl Site {
             return Err(Refusal::invalid("an amount must be more than 0"));
         }
         let buyer = Party::of_id(&told.buyer);
-        let id = (
-            buyer.unwrap_or_else(|| Party::account(&told.buyer)),
-            told.order,
-        );
+        let id = (buyer.unwrap_or_else(|| Party::account(&told.buyer)), told.order);
         let message = Message {
             provider: provider.name.clone(),
             reference: told.reference,
@@ -258,10 +252,7 @@ pub(super) async fn owed(
     headers: HeaderMap,
     uri: Uri,
 ) -> Result<Response, PageError> {
-    let provider = site
-        .payments
-        .named(&name)
-        .ok_or_else(PageError::not_found)?;
+    let provider = site.payments.named(&name).ok_or_else(PageError::not_found)?;
     let asked = uri.path_and_query().map_or("", |it| it.as_str());
     check(provider, &headers, asked.as_bytes())?;
     let fields = Fields::read(uri.query().unwrap_or_default().as_bytes());
@@ -271,12 +262,8 @@ pub(super) async fn owed(
         return Err(Refusal::Forbidden(why.into()).into());
     }
     let refunds = site.refunds(&name).await?.into_iter();
-    let owed: Vec<PendingRefund> = refunds
-        .map(|(key, of)| PendingRefund {
-            refund: key.as_str().to_owned(),
-            of,
-        })
-        .collect();
+    let owed: Vec<PendingRefund> =
+        refunds.map(|(key, of)| PendingRefund { refund: key.as_str().to_owned(), of }).collect();
     let text = serde_json::to_string(&owed).expect("records have keys that are texts");
     Ok(([(header::CONTENT_TYPE, "application/json")], text).into_response())
 }
@@ -288,10 +275,7 @@ pub(super) async fn given_back(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<StatusCode, PageError> {
-    let provider = site
-        .payments
-        .named(&name)
-        .ok_or_else(PageError::not_found)?;
+    let provider = site.payments.named(&name).ok_or_else(PageError::not_found)?;
     check(provider, &headers, &body)?;
     let key = String::from_utf8_lossy(&body);
     let mut refunds = site.refunds(&name).await?.into_iter();

@@ -57,21 +57,14 @@ async fn thumbnail(State(site): State<Arc<Site>>, Path(id): Path<u64>, asked: He
     let item = item.ok_or_else(PageError::not_found)?;
     let (_, pictures) = site.pictures_of(&item).await?;
     let first = pictures.first();
-    let tag = format!(
-        "\"{}\"",
-        first.map_or_else(|| item.category.name(), |it| &it.id)
-    );
+    let tag = format!("\"{}\"", first.map_or_else(|| item.category.name(), |it| &it.id));
     let known = asked.get(header::IF_NONE_MATCH).map(|it| it.to_str());
     let response = if known.is_some_and(|known| known.is_ok_and(|it| it.contains(&tag))) {
         StatusCode::NOT_MODIFIED.into_response()
     } else if let Some(picture) = first {
         site.picture_file(picture, &picture.thumbnail()).await?
     } else {
-        (
-            [(header::CONTENT_TYPE, "image/svg+xml")],
-            placeholder(&item),
-        )
-            .into_response()
+        ([(header::CONTENT_TYPE, "image/svg+xml")], placeholder(&item)).into_response()
     };
     let headers = [(header::ETAG, &*tag), (header::CACHE_CONTROL, "no-cache")];
     Ok((headers, response).into_response())
@@ -213,10 +206,7 @@ impl Site {
             return Ok((item.id, own.pictures));
         }
         let variants = self.shop.catalogue.variants(item).into_iter();
-        let variants: Vec<u64> = variants
-            .map(|it| it.id)
-            .filter(|id| *id != item.id)
-            .collect();
+        let variants: Vec<u64> = variants.map(|it| it.id).filter(|id| *id != item.id).collect();
         let galleries = records.many::<Gallery>(variants.iter().map(Gallery::key).collect());
         let mut galleries = galleries.await?.into_iter();
         let found = galleries.find(|(_, gallery)| !gallery.pictures.is_empty());
@@ -228,11 +218,7 @@ impl Site {
     }
 
     async fn picture_file(&self, picture: &Picture, name: &str) -> Result<Response, PageError> {
-        let content = self
-            .services
-            .pictures
-            .get(&self.shop.records.store, name)
-            .await?;
+        let content = self.services.pictures.get(&self.shop.records.store, name).await?;
         let kind = match picture.format {
             Format::Jpeg => "image/jpeg",
             Format::Svg => "image/svg+xml",

@@ -40,9 +40,7 @@ struct Erased(Arc<dyn Fn(Request, Arc<Site>) -> Reply + Send + Sync>);
 
 impl Erased {
     fn new<T>(handler: impl Handler<T, Arc<Site>, Future = Reply>) -> Self {
-        Self(Arc::new(move |request, site| {
-            handler.clone().call(request, site)
-        }))
+        Self(Arc::new(move |request, site| handler.clone().call(request, site)))
     }
 }
 

@@ -95,10 +95,7 @@ async fn processing(site: &Site, member: &Member, order: &OrderId) -> Page {
 impl Site {
     /// Returns the Stripe client if `provider` names it.
     pub(super) fn stripe(&self, provider: &str) -> Option<&Stripe> {
-        self.services
-            .stripe
-            .as_ref()
-            .filter(|_| provider == PROVIDER)
+        self.services.stripe.as_ref().filter(|_| provider == PROVIDER)
     }
 
     /// Expires the session of a cancelled order. If that fails and the buyer still pays, the
@@ -143,10 +140,7 @@ impl Site {
     ) -> Result<Option<Session>, Refusal> {
         let payment = (&id.0, order, to_amount(order.total())?);
         let contact = self.shop.records.get::<Contact>(&id.0).await?;
-        let (email, url) = (
-            contact.unwrap_or_default().address,
-            &self.services.public_url,
-        );
+        let (email, url) = (contact.unwrap_or_default().address, &self.services.public_url);
         match stripe.create_session(payment, checkout, &email, url).await {
             Ok(session) => {
                 let state = State::Created(session.id.clone());

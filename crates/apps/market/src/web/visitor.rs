@@ -98,9 +98,9 @@ impl Site {
         }
         let known = name.to_owned();
         let life = self.shop.counter.run(move |draft| join(draft, &known));
-        let life = life.await.map_err(|refusal| StoreError::Unavailable {
-            what: refusal.to_string().into(),
-        })?;
+        let life = life
+            .await
+            .map_err(|refusal| StoreError::Unavailable { what: refusal.to_string().into() })?;
         let mark = format!("{LIFE}{life}");
         let mut roles = roles.to_vec();
         if life > 1 {
@@ -208,9 +208,7 @@ impl Site {
         let person = people.find(name).await?.ok_or(PeopleError::Unknown)?;
         if person.has_role(role) != is_held {
             let roles = person.roles.iter().map(String::as_str);
-            let roles = roles
-                .filter(|it| *it != role)
-                .chain(is_held.then_some(role));
+            let roles = roles.filter(|it| *it != role).chain(is_held.then_some(role));
             people.set_roles(name, &Vec::from_iter(roles)).await?;
         }
         Ok(())
@@ -245,10 +243,7 @@ impl Tokens {
         let mut tokens = Self::default();
         let cookies = headers.get_all(header::COOKIE).into_iter();
         for cookies in cookies.filter_map(|it| it.to_str().ok()) {
-            for (name, value) in cookies
-                .split(';')
-                .filter_map(|it| it.trim().split_once('='))
-            {
+            for (name, value) in cookies.split(';').filter_map(|it| it.trim().split_once('=')) {
                 match name {
                     ACCESS => tokens.access = Some(value.to_owned()),
                     REFRESH => tokens.refresh = Some(value.to_owned()),
@@ -276,11 +271,7 @@ fn cookie(name: &str, value: &str, life: Duration, is_encrypted: bool) -> Header
 /// Sets or clears the session cookies.
 pub(super) fn keep(response: &mut Response, session: Option<&Session>, request: &HeaderMap) {
     let (access, refresh, life) = session.map_or(("", "", Duration::ZERO), |session| {
-        (
-            session.access_token.as_str(),
-            session.refresh_token.as_str(),
-            SESSION_LIFE,
-        )
+        (session.access_token.as_str(), session.refresh_token.as_str(), SESSION_LIFE)
     });
     let is_encrypted = is_encrypted(request);
     for (name, value) in [(ACCESS, access), (REFRESH, refresh)] {
@@ -314,11 +305,7 @@ pub(super) fn source(headers: &HeaderMap, peer: Origin) -> String {
 
 /// Whether a request is same-origin, or not from a browser.
 fn is_own(headers: &HeaderMap) -> bool {
-    let text = |name| {
-        headers
-            .get(name)
-            .and_then(|it: &HeaderValue| it.to_str().ok())
-    };
+    let text = |name| headers.get(name).and_then(|it: &HeaderValue| it.to_str().ok());
     if let Some(site) = text("sec-fetch-site") {
         return matches!(site, "same-origin" | "none");
     }
@@ -421,10 +408,7 @@ mod tests {
                 let line = HeaderValue::from_bytes(line.as_bytes()).unwrap();
                 headers.append("x-forwarded-for", line);
             }
-            let peer = Origin {
-                address: peer.parse().unwrap(),
-                is_encrypted: false,
-            };
+            let peer = Origin { address: peer.parse().unwrap(), is_encrypted: false };
             assert_eq!(source(&headers, peer), expected, "{lines:?}");
         }
     }

@@ -12,35 +12,21 @@ use crate::world::{OK, Running, seller_with_item};
 
 async fn admin(market: &Running) -> Browser {
     Browser::join(&market.web, "root").await;
-    let (mut office, name) = (
-        market::client::office(&market.address).unwrap(),
-        "root".to_owned(),
-    );
+    let (mut office, name) = (market::client::office(&market.address).unwrap(), "root".to_owned());
     office.appoint(AppointRequest { name }).await.unwrap();
     let mut admin = Browser::new(&market.web);
-    admin
-        .post("/sign-in", &[("name", "root"), ("password", "long enough")])
-        .await;
+    admin.post("/sign-in", &[("name", "root"), ("password", "long enough")]).await;
     admin
 }
 
 /// Submits the settings form of `page` with some fields changed.
 async fn save_settings(admin: &mut Browser, page: &Answer, changes: &[(&str, &str)]) -> Answer {
-    let names = [
-        "name",
-        "shown-name",
-        "tagline",
-        "shown-tagline",
-        "owner",
-        "shown-owner",
-    ];
+    let names = ["name", "shown-name", "tagline", "shown-tagline", "owner", "shown-owner"];
     let values = names.map(|name| page.field(name));
     let owner = format!("u:{}", values[5]);
     let mut fields = Vec::from_iter(names.into_iter().zip(values.iter().map(String::as_str)));
     fields.extend((!values[5].is_empty()).then_some(("owner-id", &*owner)));
-    admin
-        .post("/admin/settings", &[&fields, changes].concat())
-        .await
+    admin.post("/admin/settings", &[&fields, changes].concat()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -48,21 +34,11 @@ async fn settings_and_legal_pages_survive_stale_forms_and_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let market = Running::start(dir.path()).await;
     let (mut admin, mut anna) = (admin(&market).await, seller(&market, "Anna").await);
-    for page in [
-        "orders",
-        "users",
-        "categories",
-        "coupons",
-        "settings",
-        "legal/terms",
-    ] {
+    for page in ["orders", "users", "categories", "coupons", "settings", "legal/terms"] {
         let path = format!("/admin/{page}");
         assert_eq!(admin.get(&path).await.status, 200, "{path}");
         assert_eq!(anna.get(&path).await.status, 403, "{path}");
-        assert!(
-            page == "orders" || anna.post(&path, &[]).await.status == 403,
-            "{path}"
-        );
+        assert!(page == "orders" || anna.post(&path, &[]).await.status == 403, "{path}");
     }
     let form = admin.get("/admin/settings").await;
     for (change, status) in [
@@ -76,16 +52,10 @@ async fn settings_and_legal_pages_survive_stale_forms_and_a_restart() {
         assert!(status == 303 || page.field("tagline") == "Since today");
     }
     assert_eq!(anna.get("/legal/terms").await.status, 404);
-    let long = format!(
-        "# Scope\r\n<b>All</b>\r\nsales\r\n\r\n{}",
-        "\u{e9}".repeat(40_000)
-    );
+    let long = format!("# Scope\r\n<b>All</b>\r\nsales\r\n\r\n{}", "\u{e9}".repeat(40_000));
     for (text, status) in [(&*long, 303), ("stale", 409)] {
         let fields = [("revision", "0"), ("text", text)];
-        assert_eq!(
-            admin.post("/admin/legal/terms", &fields).await.status,
-            status
-        );
+        assert_eq!(admin.post("/admin/legal/terms", &fields).await.status, status);
     }
     market.stop().await;
 
@@ -111,8 +81,7 @@ async fn a_single_owner_shop_hides_other_sellers_until_it_is_opened_again() {
     sell(&mut ben, "Canoe", "10", "5").await;
     put(&mut anna, "1", "1").await;
     let open = order(&mut anna, "before", "", "").await.to;
-    anna.post("/wishes", &[("item", "1"), ("wish", "yes")])
-        .await;
+    anna.post("/wishes", &[("item", "1"), ("wish", "yes")]).await;
     put(&mut anna, "1", "1").await;
     let form = admin.get("/admin/settings").await;
     save_settings(&mut admin, &form, &[("owner", "owner")]).await;
@@ -129,13 +98,7 @@ async fn a_single_owner_shop_hides_other_sellers_until_it_is_opened_again() {
     assert!(refused.text.contains(">Anna<") && !refused.text.contains("Sign in"));
     let sent = [("buyer", "u:Anna"), ("order", &open[8..]), ("do", "sent")];
     assert_eq!(ben.post("/desk/orders", &sent).await.to, "/desk");
-    assert_eq!(
-        owner
-            .post("/me/remove", &[("password", "long enough")])
-            .await
-            .status,
-        409
-    );
+    assert_eq!(owner.post("/me/remove", &[("password", "long enough")]).await.status, 409);
 
     let mut client = market.client();
     let buy = pb::BuyItemRequest {
@@ -166,25 +129,15 @@ async fn imported_variants_share_a_card_and_an_export_imports_unchanged() {
         let report = import(&market, table, is_dry_run).await;
         assert!(report.refused.is_empty() && report.imported.iter().all(|it| it.1.is_new));
     }
-    let new = [
-        ("new-option", "XL"),
-        ("new-price", "44"),
-        ("new-quantity", "0"),
-    ];
-    assert_eq!(
-        ann.post("/desk/items/1/variants", &new).await.to,
-        "/desk/items/4"
-    );
+    let new = [("new-option", "XL"), ("new-price", "44"), ("new-quantity", "0")];
+    assert_eq!(ann.post("/desk/items/1/variants", &new).await.to, "/desk/items/4");
     assert_eq!(ann.post("/desk/items/1/variants", &new).await.status, 409);
     let csv = "name,category,price,quantity,description,seller,variant,sku\n\
                Linen Shirt,Shirts,40.00,0,,ann,S,LS-S\nLinen Shirt,Shirts,40.00,7,,ann,M,LS-M\n\
                Linen Shirt,Shirts,44.00,5,,ann,L,LS-L\nLinen Shirt,Shirts,44.00,0,,ann,XL,\n";
     for as_json in [false, true] {
         let report = import(&market, &exported(&market, as_json).await, false).await;
-        assert_eq!(
-            (report.imported.len(), &*exported(&market, false).await),
-            (4, csv)
-        );
+        assert_eq!((report.imported.len(), &*exported(&market, false).await), (4, csv));
     }
     for (path, target) in [
         ("/?in=shirts", 2),
@@ -199,16 +152,10 @@ async fn imported_variants_share_a_card_and_an_export_imports_unchanged() {
         assert_shows(&page, "from </span>$40");
     }
     assert_shows(&admin.get("/items/2").await, "SKU <bdi>LS-M");
-    let rename = [
-        ("category", "3"),
-        ("shown-name", "Shirts"),
-        ("name", "Tops"),
-    ];
+    let rename = [("category", "3"), ("shown-name", "Shirts"), ("name", "Tops")];
     admin.post("/admin/categories", &rename).await;
     assert_shows(&admin.get("/items/4").await, "/?in=Tops");
-    admin
-        .post("/admin/categories", &[("category", "3"), ("remove", "yes")])
-        .await;
+    admin.post("/admin/categories", &[("category", "3"), ("remove", "yes")]).await;
     assert_shows(&admin.get("/?in=Others").await, "Linen Shirt");
     assert_eq!(admin.post("/admin/categories", &rename).await.status, 409);
     market.assert_sound().await;
@@ -232,12 +179,7 @@ async fn check_out(buyer: &mut Browser, path: &str, country: &str, rate: &str) -
 /// Orders two lamps for $20 with $6 of shipping, and pays. Returns the order's number.
 async fn buy_with_shipping(shop: &mut Browser, anna: &mut Browser) -> String {
     sell(shop, "Lamp", "10", "5").await;
-    let rate = [
-        ("name", "Post"),
-        ("countries", "EU"),
-        ("price", "4"),
-        ("extra", "1"),
-    ];
+    let rate = [("name", "Post"), ("countries", "EU"), ("price", "4"), ("extra", "1")];
     shop.post("/desk/shipping", &rate).await;
     put(anna, "1", "2").await;
     assert_shows(&check_out(anna, "/cart/review", "DE", "").await, "$25");
@@ -260,8 +202,7 @@ async fn buy_with_shipping(shop: &mut Browser, anna: &mut Browser) -> String {
     let paid = format!(
         r#"{{"buyer":"Anna","order":"{number}","reference":"r","event":"paid","amount":{{"minor":2600,"currency":"USD"}}}}"#
     );
-    anna.send("POST", "/payments/bank", &signed(&paid), &paid)
-        .await;
+    anna.send("POST", "/payments/bank", &signed(&paid), &paid).await;
     number
 }
 
@@ -275,29 +216,16 @@ async fn check_refunds_and_export(
     let path = format!("/payments/bank/refunds?at={now}");
     let owed = anna.send("GET", &path, &signed(&path), "").await.text;
     let owed: Vec<Value> = serde_json::from_str(&owed).unwrap();
-    assert_eq!(
-        Vec::from_iter(owed.iter().map(|it| &it["amount"]["minor"])),
-        [1_000, 1_600]
-    );
+    assert_eq!(Vec::from_iter(owed.iter().map(|it| &it["amount"]["minor"])), [1_000, 1_600]);
 
     let csv = admin.get("/admin/orders?csv=yes").await.text;
     let amounts = Vec::from_iter(csv.lines().filter_map(|row| row.split(',').nth(13)));
     assert_eq!(amounts, ["amount", "20.00", "6.00", "-10.00", "-16.00"]);
-    assert!(
-        csv.contains(",Post,1Z,'=Anna,1 Quay,,Port,,01234,DE,"),
-        "{csv}"
-    );
+    assert!(csv.contains(",Post,1Z,'=Anna,1 Quay,,Port,,01234,DE,"), "{csv}");
     assert_eq!(shop.get("/desk/orders?csv=yes").await.text, csv);
-    assert_eq!(
-        anna.get("/desk/orders?csv=yes").await.text.lines().count(),
-        1
-    );
+    assert_eq!(anna.get("/desk/orders?csv=yes").await.text.lines().count(), 1);
     let mut office = market::client::office(&market.address).unwrap();
-    let mut chunks = office
-        .orders(OrdersRequest::default())
-        .await
-        .unwrap()
-        .into_inner();
+    let mut chunks = office.orders(OrdersRequest::default()).await.unwrap().into_inner();
     let mut streamed = String::new();
     while let Some(chunk) = chunks.message().await.unwrap() {
         streamed += &chunk.csv;
@@ -312,28 +240,12 @@ async fn an_order_is_charged_shipping_tracked_refunded_in_parts_and_exported() {
     let (mut admin, mut shop) = (admin(&market).await, seller(&market, "Shop").await);
     let mut anna = seller(&market, "Anna").await;
     let number = buy_with_shipping(&mut shop, &mut anna).await;
-    let part = [
-        ("buyer", "u:Anna"),
-        ("order", &number),
-        ("seller", "u:Shop"),
-        ("currency", "USD"),
-    ];
+    let part = [("buyer", "u:Anna"), ("order", &number), ("seller", "u:Shop"), ("currency", "USD")];
     let refund = |shown, amount| {
-        vec![
-            ("do", "refund"),
-            ("refunds", shown),
-            ("amount", amount),
-            ("restock-1", "1"),
-        ]
+        vec![("do", "refund"), ("refunds", shown), ("amount", amount), ("restock-1", "1")]
     };
-    let sent = |number, url| {
-        vec![
-            ("do", "sent"),
-            ("carrier", "Post"),
-            ("number", number),
-            ("url", url),
-        ]
-    };
+    let sent =
+        |number, url| vec![("do", "sent"), ("carrier", "Post"), ("number", number), ("url", url)];
     for (fields, status) in [
         (refund("0", "10"), 409),
         (sent("1Z", "javascript:alert(1)"), 422),
@@ -346,23 +258,13 @@ async fn an_order_is_charged_shipping_tracked_refunded_in_parts_and_exported() {
     ] {
         let fields = [&part[..], &fields].concat();
         assert_eq!(anna.post("/desk/orders", &fields).await.status, 404);
-        assert_eq!(
-            shop.post("/desk/orders", &fields).await.status,
-            status,
-            "{fields:?}"
-        );
+        assert_eq!(shop.post("/desk/orders", &fields).await.status, status, "{fields:?}");
     }
     assert_shows(&anna.get("/news").await, "tracking: Post 1Z");
     assert_shows(&anna.get("/orders").await, "Shipped, partly refunded");
-    let page = admin
-        .post("/desk/orders", &[&part[..], &refund("1", "16")].concat())
-        .await
-        .to;
+    let page = admin.post("/desk/orders", &[&part[..], &refund("1", "16")].concat()).await.to;
     assert_shows(&admin.get(&page).await, "yet to confirm $26");
-    assert_shows(
-        &anna.get(&format!("/orders/{number}")).await,
-        "refunded in full",
-    );
+    assert_shows(&anna.get(&format!("/orders/{number}")).await, "refunded in full");
     assert_shows(&shop.get("/items/1").await, "5 left");
 
     check_refunds_and_export(&market, admin, shop, anna).await;
@@ -390,12 +292,8 @@ async fn an_administrator_manages_orders_coupons_and_accounts() {
         put(&mut anna, "1", "1").await;
         order(&mut anna, &key.to_string(), "", "ten").await;
     }
-    let pages = count_pages(
-        &mut admin,
-        "/admin/orders?q=anna&status=open",
-        "Earlier orders",
-        "Lamp",
-    );
+    let pages =
+        count_pages(&mut admin, "/admin/orders?q=anna&status=open", "Earlier orders", "Lamp");
     assert_eq!(pages.await, [50, 1]);
     assert_eq!(admin.get("/admin/orders?from=yesterday").await.status, 422);
     admin.post("/admin/coupons", &[("code", "TEN")]).await;
@@ -403,10 +301,7 @@ async fn an_administrator_manages_orders_coupons_and_accounts() {
     assert_shows(&coupons, "Used 51 of 99");
     assert_shows(&coupons, ", ended ");
 
-    assert_eq!(
-        admin.get("/admin/users").await.text.matches("<li>").count(),
-        3
-    );
+    assert_eq!(admin.get("/admin/users").await.text.matches("<li>").count(), 3);
     for (user, action, status) in [
         ("u:root", "demote", 409),
         ("u:Shop", "delete", 409),
@@ -415,18 +310,10 @@ async fn an_administrator_manages_orders_coupons_and_accounts() {
         ("u:Anna", "delete", 303),
     ] {
         let fields = [("user", user), ("do", action), ("password", "another one")];
-        assert_eq!(
-            admin.post("/admin/users", &fields).await.status,
-            status,
-            "{user} {action}"
-        );
+        assert_eq!(admin.post("/admin/users", &fields).await.status, status, "{user} {action}");
     }
-    shop.post("/sign-in", &[("name", "Shop"), ("password", "another one")])
-        .await;
-    assert_eq!(
-        shop.get("/admin/users").await.text.matches("<li>").count(),
-        2
-    );
+    shop.post("/sign-in", &[("name", "Shop"), ("password", "another one")]).await;
+    assert_eq!(shop.get("/admin/users").await.text.matches("<li>").count(), 2);
     // A stale page must not promote the next account with that name.
     Browser::join(&market.web, "Anna").await;
     let stale = [("user", "u:Anna"), ("do", "promote")];

@@ -18,11 +18,8 @@ async fn concurrent_audits_find_nothing_while_buyers_order() {
     let mut buyers = JoinSet::new();
     for port in 2..6 {
         let (mut client, bought) = (market.client(), bought.clone());
-        let request = pb::BuyItemRequest {
-            item_id,
-            quantity: 1,
-            buyer_address: format!("127.0.0.1:{port}"),
-        };
+        let request =
+            pb::BuyItemRequest { item_id, quantity: 1, buyer_address: format!("127.0.0.1:{port}") };
         buyers.spawn(async move {
             for _ in 0..PURCHASES_MAX {
                 let reply = client.buy_item(request.clone()).await.unwrap();

@@ -24,10 +24,7 @@ impl Answer {
     /// The value of a hidden field of the page.
     pub(crate) fn field(&self, name: &str) -> String {
         let begin = format!("name=\"{name}\" value=\"");
-        let (_, rest) = self
-            .text
-            .split_once(&begin)
-            .expect("the page has this field");
+        let (_, rest) = self.text.split_once(&begin).expect("the page has this field");
         let value = rest.split('"').next().unwrap();
         value.replace("&amp;", "&")
     }
@@ -35,24 +32,14 @@ impl Answer {
 
 impl Browser {
     pub(crate) fn new(address: &str) -> Self {
-        Self {
-            address: address.to_owned(),
-            cookies: BTreeMap::new(),
-        }
+        Self { address: address.to_owned(), cookies: BTreeMap::new() }
     }
 
     /// A browser that has signed up.
     pub(crate) async fn join(address: &str, name: &str) -> Self {
         let mut browser = Self::new(address);
-        let answer = browser
-            .post("/sign-up", &[("name", name), ("password", "long enough")])
-            .await;
-        assert_eq!(
-            (answer.status, answer.to.as_str()),
-            (303, "/"),
-            "{}",
-            answer.text
-        );
+        let answer = browser.post("/sign-up", &[("name", name), ("password", "long enough")]).await;
+        assert_eq!((answer.status, answer.to.as_str()), (303, "/"), "{}", answer.text);
         browser
     }
 
@@ -68,10 +55,7 @@ impl Browser {
             if page.contains(text) {
                 return;
             }
-            assert!(
-                tokio::time::Instant::now() < deadline,
-                "no {text:?} in {page}"
-            );
+            assert!(tokio::time::Instant::now() < deadline, "no {text:?} in {page}");
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     }
@@ -129,10 +113,6 @@ impl Browser {
                 _ => {}
             }
         }
-        Answer {
-            status: head[9..12].parse().unwrap(),
-            to,
-            text: text.to_owned(),
-        }
+        Answer { status: head[9..12].parse().unwrap(), to, text: text.to_owned() }
     }
 }

@@ -18,10 +18,8 @@ async fn register_seller_once_for_an_address() {
         ("nowhere", "a", FAILED),
         ("127.0.0.1:6003", "", FAILED),
     ] {
-        let asked = pb::RegisterSellerRequest {
-            seller_address: address.to_owned(),
-            uuid: uuid.to_owned(),
-        };
+        let asked =
+            pb::RegisterSellerRequest { seller_address: address.to_owned(), uuid: uuid.to_owned() };
         let reply = client.register_seller(asked).await.unwrap().into_inner();
         assert_eq!(reply.status, status, "{address}: {}", reply.reason);
         assert_eq!(reply.reason.is_empty(), status == OK);
@@ -94,30 +92,16 @@ async fn update_and_delete_item_are_the_owner_s() {
             uuid: uuid.to_owned(),
         };
         let reply = client.update_item(asked).await.unwrap().into_inner();
-        assert_eq!(
-            reply.status, status,
-            "{port} {uuid} {price_cents} {quantity}"
-        );
+        assert_eq!(reply.status, status, "{port} {uuid} {price_cents} {quantity}");
     }
-    for (port, uuid, status) in [
-        (6002, "u-1", FAILED),
-        (6001, "x", FAILED),
-        (6001, "u-1", OK),
-    ] {
+    for (port, uuid, status) in [(6002, "u-1", FAILED), (6001, "x", FAILED), (6001, "u-1", OK)] {
         let shown = pb::DisplaySellerItemsRequest {
             seller_address: "127.0.0.1:6001".to_owned(),
             uuid: "u-1".to_owned(),
         };
-        let shown = client
-            .display_seller_items(shown)
-            .await
-            .unwrap()
-            .into_inner();
+        let shown = client.display_seller_items(shown).await.unwrap().into_inner();
         assert_eq!((shown.status, shown.items.len()), (OK, 1));
-        assert_eq!(
-            (shown.items[0].price_cents, shown.items[0].quantity),
-            (700, 3)
-        );
+        assert_eq!((shown.items[0].price_cents, shown.items[0].quantity), (700, 3));
         let asked = pb::DeleteItemRequest {
             item_id,
             seller_address: format!("127.0.0.1:{port}"),
@@ -137,21 +121,14 @@ async fn display_seller_items_shows_all_of_one_seller() {
     let mut client = market.client();
     let item_id = seller_with_item(&mut client, "127.0.0.1:6001", 5).await;
     seller_with_item(&mut client, "127.0.0.1:6002", 7).await;
-    for (port, uuid, count) in [
-        (6001, "", Some(1)),
-        (6001, "u-1", Some(1)),
-        (6001, "x", None),
-        (6003, "", None),
-    ] {
+    for (port, uuid, count) in
+        [(6001, "", Some(1)), (6001, "u-1", Some(1)), (6001, "x", None), (6003, "", None)]
+    {
         let asked = pb::DisplaySellerItemsRequest {
             seller_address: format!("127.0.0.1:{port}"),
             uuid: uuid.to_owned(),
         };
-        let reply = client
-            .display_seller_items(asked)
-            .await
-            .unwrap()
-            .into_inner();
+        let reply = client.display_seller_items(asked).await.unwrap().into_inner();
         assert_eq!(reply.status == OK, count.is_some());
         assert_eq!(reply.items.len(), count.unwrap_or(0));
         if let Some(item) = reply.items.first() {
@@ -187,10 +164,7 @@ async fn search_item_by_name_and_category() {
         ("pear", 0, Some(0)),
         ("", 9, None),
     ] {
-        let asked = pb::SearchItemRequest {
-            item_name: name.to_owned(),
-            category,
-        };
+        let asked = pb::SearchItemRequest { item_name: name.to_owned(), category };
         let reply = client.search_item(asked).await.unwrap().into_inner();
         assert_eq!(reply.status == OK, count.is_some(), "{name} {category}");
         assert_eq!(reply.items.len(), count.unwrap_or(0), "{name} {category}");
@@ -211,18 +185,10 @@ async fn buy_item_never_oversells() {
         buyer_address: format!("127.0.0.1:{port}"),
     };
     for (id, quantity) in [(item_id, 0), (item_id, -1), (item_id, 22), (99, 1)] {
-        let reply = client
-            .buy_item(buy(id, quantity, 7000))
-            .await
-            .unwrap()
-            .into_inner();
+        let reply = client.buy_item(buy(id, quantity, 7000)).await.unwrap().into_inner();
         assert_eq!(reply.status, FAILED, "{id} {quantity}");
     }
-    let reply = client
-        .buy_item(buy(item_id, 20, 7000))
-        .await
-        .unwrap()
-        .into_inner();
+    let reply = client.buy_item(buy(item_id, 20, 7000)).await.unwrap().into_inner();
     assert_eq!(reply.status, OK, "{}", reply.reason);
     assert_eq!(seller.next().await.quantity, 1);
     let mut last = tokio::task::JoinSet::new();
@@ -277,19 +243,13 @@ async fn rate_item_once_with_one_to_five_stars() {
         (7002, 4, OK),
         (7003, 4, OK),
     ] {
-        let asked = pb::RateItemRequest {
-            item_id,
-            buyer_address: format!("127.0.0.1:{port}"),
-            stars,
-        };
+        let asked =
+            pb::RateItemRequest { item_id, buyer_address: format!("127.0.0.1:{port}"), stars };
         let reply = client.rate_item(asked).await.unwrap().into_inner();
         assert_eq!(reply.status, status, "{port} {stars}: {}", reply.reason);
     }
     let found = client.search_item(pb::SearchItemRequest::default()).await;
     let item = found.unwrap().into_inner().items.remove(0);
-    assert_eq!(
-        (item.ratings, format!("{:.4}", item.rating)),
-        (3, "4.3333".to_owned())
-    );
+    assert_eq!((item.ratings, format!("{:.4}", item.rating)), (3, "4.3333".to_owned()));
     market.stop().await;
 }

@@ -42,20 +42,13 @@ async fn a_first_import_opens_the_shop_and_every_item_is_on_some_page() {
     }
     let report = import(&market, &text, false).await;
     assert_eq!((report.imported.len(), report.refused), (1_001, Vec::new()));
-    assert_eq!(
-        count_pages(&mut ann, "/desk", "More items", "Bead").await,
-        [1_000, 1]
-    );
+    assert_eq!(count_pages(&mut ann, "/desk", "More items", "Bead").await, [1_000, 1]);
     let pages = count_pages(&mut ann, "/sellers?name=u%3Aann", "More", "Bead").await;
     assert_eq!(pages, [500, 500, 1]);
     for item in 1..=201 {
-        ann.post("/wishes", &[("item", &item.to_string()), ("wish", "yes")])
-            .await;
+        ann.post("/wishes", &[("item", &item.to_string()), ("wish", "yes")]).await;
     }
-    assert_eq!(
-        count_pages(&mut ann, "/wishes", "More", "Bead").await,
-        [200, 1]
-    );
+    assert_eq!(count_pages(&mut ann, "/wishes", "More", "Bead").await, [200, 1]);
     market.assert_sound().await;
     market.stop().await;
 }
@@ -106,19 +99,9 @@ async fn an_unknown_sku_neither_replaces_an_item_nor_joins_a_product() {
     let report = import(&market, "name,sku,price\nShirt,007,6\nCup,C1,2", false).await;
     assert_eq!((report.imported.len(), report.refused), (2, Vec::new()));
     // `Put` replaces all fields, including the SKU.
-    let goods = Some(Goods {
-        sku: "C2".to_owned(),
-        ..report.imported[1].1.goods.clone().unwrap()
-    });
+    let goods = Some(Goods { sku: "C2".to_owned(), ..report.imported[1].1.goods.clone().unwrap() });
     let mut office = market::client::office(&market.address).unwrap();
-    assert!(
-        !office
-            .put(PutRequest { goods })
-            .await
-            .unwrap()
-            .get_ref()
-            .is_new
-    );
+    assert!(!office.put(PutRequest { goods }).await.unwrap().get_ref().is_new);
     market.assert_sound().await;
     market.stop().await;
 }
@@ -135,10 +118,8 @@ async fn a_lost_connection_is_one_error_and_the_import_can_be_repeated() {
     // A proxy that fails after some hundred replies.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let office = market::client::office(&listener.local_addr().unwrap().to_string()).unwrap();
-    let (from_server, mut to_server) = TcpStream::connect(&market.address)
-        .await
-        .unwrap()
-        .into_split();
+    let (from_server, mut to_server) =
+        TcpStream::connect(&market.address).await.unwrap().into_split();
     let proxy = tokio::spawn(async move {
         let (mut from_client, mut to_client) = listener.accept().await.unwrap().0.into_split();
         let mut replies = from_server.take(30_000);
@@ -148,10 +129,7 @@ async fn a_lost_connection_is_one_error_and_the_import_can_be_repeated() {
         }
     });
     let plan = plan(&text, &Options::default()).unwrap();
-    let status = run(&office, "ann", plan, false)
-        .await
-        .map(drop)
-        .unwrap_err();
+    let status = run(&office, "ann", plan, false).await.map(drop).unwrap_err();
     assert!(is_outage(&status), "{status:?}");
     proxy.await.unwrap();
 
@@ -169,14 +147,9 @@ async fn created_categories_keep_the_order_of_the_table() {
     for number in 0..300 {
         writeln!(text, "Bead {number},1.50,1,Kind {}", number % 30).unwrap();
     }
-    let options = Options {
-        creates_categories: true,
-        ..Options::default()
-    };
+    let options = Options { creates_categories: true, ..Options::default() };
     let mut office = market::client::office(&market.address).unwrap();
-    let report = run(&office, "ann", plan(&text, &options).unwrap(), false)
-        .await
-        .unwrap();
+    let report = run(&office, "ann", plan(&text, &options).unwrap(), false).await.unwrap();
     assert_eq!((report.imported.len(), report.refused.len()), (300, 1));
     let categories = office.categories(CategoriesRequest {}).await.unwrap();
     let expected: Vec<String> = (0..30).map(|number| format!("Kind {number}")).collect();

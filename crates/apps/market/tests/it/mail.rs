@@ -30,10 +30,7 @@ struct Received {
 impl Received {
     /// The path of the link in the text.
     fn link(&self) -> &str {
-        self.text
-            .lines()
-            .find_map(|line| line.strip_prefix(URL))
-            .unwrap()
+        self.text.lines().find_map(|line| line.strip_prefix(URL)).unwrap()
     }
 }
 
@@ -55,10 +52,7 @@ impl Smtp {
             lines.try_for_each(|line| sender.blocking_send(line))
         });
         assert_eq!(lines.recv().await.unwrap(), "ready");
-        Some(Self {
-            _process: process,
-            lines,
-        })
+        Some(Self { _process: process, lines })
     }
 
     async fn next(&mut self) -> Received {
@@ -90,19 +84,13 @@ async fn start(dir: &Path, config: MailConfig) -> Running {
 
 async fn join(market: &Running, name: &str, mailbox: &str) -> Browser {
     let (mut browser, email) = (Browser::new(&market.web), format!("{mailbox}@example.com"));
-    let fields = [
-        ("name", name),
-        ("password", "long enough"),
-        ("email", &email),
-    ];
+    let fields = [("name", name), ("password", "long enough"), ("email", &email)];
     assert_eq!(browser.post("/sign-up", &fields).await.to, "/");
     browser
 }
 
 async fn ask_for_link(market: &Running, who: &str) -> (u16, String, String) {
-    let answer = Browser::new(&market.web)
-        .post("/forgot", &[("who", who)])
-        .await;
+    let answer = Browser::new(&market.web).post("/forgot", &[("who", who)]).await;
     (answer.status, answer.to, answer.text)
 }
 
@@ -133,10 +121,7 @@ async fn buyers_and_sellers_get_mail_about_their_orders() {
     order(&mut anna, "first", "", "").await;
     let confirmation = smtp.expect("anna", "is confirmed").await;
     assert_eq!(confirmation.link(), page);
-    assert_eq!(
-        confirmation.headers["from"],
-        "Kontiki Market <orders@shop.example>"
-    );
+    assert_eq!(confirmation.headers["from"], "Kontiki Market <orders@shop.example>");
     let sale = smtp.expect("oak", "New order").await;
     for text in ["2 x Caf\u{e9} table: $25", "1 Quay", "directly"] {
         assert!(confirmation.text.contains(text), "{confirmation:?}");
@@ -145,34 +130,18 @@ async fn buyers_and_sellers_get_mail_about_their_orders() {
     let number = page.rsplit('/').next().unwrap();
     let sent = [("buyer", "u:Anna"), ("order", number), ("do", "sent")];
     shop.post("/desk/orders", &sent).await;
-    assert!(
-        smtp.expect("anna", number)
-            .await
-            .text
-            .contains("Oak has sent it")
-    );
+    assert!(smtp.expect("anna", number).await.text.contains("Oak has sent it"));
 
     // An unpaid order is confirmed when it is paid.
     put(&mut anna, "1", "1").await;
     let page = order(&mut anna, "second", "demo", "").await.to;
     let link = anna.get(&format!("{page}/pay")).await.to;
     let link = link.split_once('?').unwrap().1;
-    anna.post("/demo-pay", &[("link", link), ("way", "twice")])
-        .await;
-    assert!(
-        smtp.expect("anna", "is confirmed")
-            .await
-            .text
-            .contains("received your payment")
-    );
+    anna.post("/demo-pay", &[("link", link), ("way", "twice")]).await;
+    assert!(smtp.expect("anna", "is confirmed").await.text.contains("received your payment"));
     smtp.expect("oak", "New order").await;
     anna.post(&format!("{page}/cancel"), &[]).await;
-    assert!(
-        smtp.expect("anna", "Update")
-            .await
-            .text
-            .contains("$12.50 back")
-    );
+    assert!(smtp.expect("anna", "Update").await.text.contains("$12.50 back"));
     smtp.expect("oak", "is cancelled").await;
     queues_show(&market, "Oak", "The outbox is empty").await;
     assert_eq!(anna.get("/admin/queues").await.status, 403);
@@ -204,21 +173,12 @@ async fn a_reset_link_works_once_and_requests_reveal_no_accounts() {
     anna.get(first.link()).await;
     let form = anna.get(first.link()).await;
     let (account, token) = (form.field("account"), form.field("token"));
-    let with = |password| {
-        [
-            ("account", &*account),
-            ("token", &*token),
-            ("password", password),
-        ]
-    };
+    let with = |password| [("account", &*account), ("token", &*token), ("password", password)];
     assert_eq!(anna.post("/reset", &with("short")).await.status, 422);
     assert_eq!(anna.post("/reset", &with("a new password")).await.to, "/me");
     assert!(anna.get("/me").await.text.contains("anna@example.com"));
     smtp.expect("anna", "password was changed").await;
-    assert_eq!(
-        anna.post("/reset", &with("yet another one")).await.status,
-        403
-    );
+    assert_eq!(anna.post("/reset", &with("yet another one")).await.status, 403);
     assert_eq!(anna.get(second.link()).await.status, 403);
     old_session.wait_for("/", "Sign in").await;
     let fields = [("name", "Anna & Co"), ("password", "a new password")];
@@ -258,13 +218,7 @@ async fn tls_verifies_the_server_and_the_password_is_checked() {
         std::fs::write(dir.path().join(key), made.signing_key.serialize_pem()).unwrap();
     }
     for (name, security, ca, password, error) in [
-        (
-            "starttls",
-            MailSecurity::Starttls,
-            "other.crt",
-            "secret",
-            "certificate",
-        ),
+        ("starttls", MailSecurity::Starttls, "other.crt", "secret", "certificate"),
         ("tls", MailSecurity::Tls, "tls.crt", "wrong", "(535)"),
     ] {
         let (port, home) = (free_ports(1), dir.path().join(name));

@@ -1,8 +1,5 @@
 //! A market server over real sockets: the seller and buyer RPCs, and client callbacks.
-#![expect(
-    clippy::unwrap_used,
-    reason = "tests: helpers are not recognised as such"
-)]
+#![expect(clippy::unwrap_used, reason = "tests: helpers are not recognised as such")]
 
 mod admin;
 mod audit;

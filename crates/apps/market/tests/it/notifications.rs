@@ -17,26 +17,13 @@ async fn update(market: &Running, seller: &str, item_id: u64, quantity: i64) {
         seller_address: seller.to_owned(),
         uuid: "u-1".to_owned(),
     };
-    let reply = market
-        .client()
-        .update_item(asked)
-        .await
-        .unwrap()
-        .into_inner();
+    let reply = market.client().update_item(asked).await.unwrap().into_inner();
     assert_eq!(reply.status, OK, "{}", reply.reason);
 }
 
 async fn wish(market: &Running, item_id: u64, buyer: &str) {
-    let asked = pb::AddToWishListRequest {
-        item_id,
-        buyer_address: buyer.to_owned(),
-    };
-    let reply = market
-        .client()
-        .add_to_wish_list(asked)
-        .await
-        .unwrap()
-        .into_inner();
+    let asked = pb::AddToWishListRequest { item_id, buyer_address: buyer.to_owned() };
+    let reply = market.client().add_to_wish_list(asked).await.unwrap().into_inner();
     assert_eq!(reply.status, OK, "{}", reply.reason);
 }
 
@@ -110,11 +97,8 @@ async fn notifications_are_streamed_from_any_number_on() {
     let mut client = market.client();
     let seller = "127.0.0.1:6001";
     let item_id = seller_with_item(&mut client, seller, 5).await;
-    let buy = pb::BuyItemRequest {
-        item_id,
-        quantity: 1,
-        buyer_address: "127.0.0.1:7001".to_owned(),
-    };
+    let buy =
+        pb::BuyItemRequest { item_id, quantity: 1, buyer_address: "127.0.0.1:7001".to_owned() };
     for _ in 0..3 {
         client.buy_item(buy.clone()).await.unwrap();
     }
@@ -125,11 +109,7 @@ async fn notifications_are_streamed_from_any_number_on() {
     };
     let wrong_token = client.notifications(listen("guess", 0)).await.unwrap_err();
     assert_eq!(wrong_token.code(), tonic::Code::PermissionDenied);
-    let mut news = client
-        .notifications(listen("u-1", 1))
-        .await
-        .unwrap()
-        .into_inner();
+    let mut news = client.notifications(listen("u-1", 1)).await.unwrap().into_inner();
     let mut next = async || {
         let news = time::timeout(LONG, news.message()).await.unwrap();
         let news = news.unwrap().unwrap();

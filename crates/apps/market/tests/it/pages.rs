@@ -44,18 +44,11 @@ async fn stale_forms_neither_restore_stock_nor_order_another_cart() {
     let mut cart = anna.get("/cart").await;
     // In another tab.
     put(&mut anna, "1", "1").await;
-    for (pay, status, text) in [
-        ("", 409, "$50"),
-        ("gone", 409, "no longer available"),
-        ("", 303, ""),
-    ] {
+    for (pay, status, text) in
+        [("", 409, "$50"), ("gone", 409, "no longer available"), ("", 303, "")]
+    {
         let (key, shown) = (cart.field("key"), cart.field("shown"));
-        let fields = [
-            ("key", &*key),
-            ("shown", &shown),
-            ("pay", pay),
-            ("address", "1 Quay"),
-        ];
+        let fields = [("key", &*key), ("shown", &shown), ("pay", pay), ("address", "1 Quay")];
         cart = anna.post("/cart/order", &fields).await;
         assert_eq!(cart.status, status);
         assert_shows(&cart, text);
@@ -75,10 +68,7 @@ async fn stale_forms_neither_restore_stock_nor_order_another_cart() {
     put(&mut anna, "1", "2").await;
     let form = shop.get("/desk/items/1").await;
     edit(&mut shop, &form, "0").await;
-    assert_shows(
-        &anna.get("/cart").await,
-        "sold out or reserved by other buyers",
-    );
+    assert_shows(&anna.get("/cart").await, "sold out or reserved by other buyers");
     market.assert_sound().await;
     market.stop().await;
 }
@@ -87,24 +77,17 @@ async fn stale_forms_neither_restore_stock_nor_order_another_cart() {
 async fn an_order_page_follows_declines_shipping_and_cancellations() {
     let dir = tempfile::tempdir().unwrap();
     let market = Running::start(dir.path()).await;
-    let (mut shop, mut books) = (
-        seller(&market, "Shop").await,
-        seller(&market, "Books").await,
-    );
+    let (mut shop, mut books) = (seller(&market, "Shop").await, seller(&market, "Books").await);
     sell(&mut shop, "Lamp", "50", "5").await;
     sell(&mut books, "Book", "25", "5").await;
     let mut anna = Browser::join(&market.web, "Anna").await;
     put(&mut anna, "1", "1").await;
     let page = order(&mut anna, "card", "demo", "").await.to;
-    for (way, text) in [
-        ("decline", "You can try again."),
-        ("pay", "Order confirmed and paid."),
-    ] {
+    for (way, text) in [("decline", "You can try again."), ("pay", "Order confirmed and paid.")] {
         let pay = link(&anna.get(&page).await, "Pay $50").unwrap();
         let checkout = anna.get(&pay).await.to;
         let (_, query) = checkout.split_once('?').unwrap();
-        anna.post("/demo-pay", &[("link", query), ("way", way)])
-            .await;
+        anna.post("/demo-pay", &[("link", query), ("way", way)]).await;
         assert_shows(&anna.get(&page).await, text);
     }
     let sent = [("buyer", "u:Anna"), ("order", &page[8..]), ("do", "sent")];
@@ -123,26 +106,11 @@ async fn an_order_page_follows_declines_shipping_and_cancellations() {
     anna.post(&format!("{page}/cancel"), &[]).await;
     assert_shows(&anna.get(&page).await, "There is nothing to pay.");
 
-    let coupon = [
-        ("code", "ten"),
-        ("off", "10%"),
-        ("uses", "5"),
-        ("each", "5"),
-        ("days", "3"),
-    ];
+    let coupon = [("code", "ten"), ("off", "10%"), ("uses", "5"), ("each", "5"), ("days", "3")];
     shop.post("/desk/coupons", &coupon).await;
     let code = shop.get("/desk").await.field("code");
-    assert_eq!(
-        books
-            .post("/desk/coupons/end", &[("code", &code)])
-            .await
-            .status,
-        404
-    );
-    assert_eq!(
-        shop.post("/desk/coupons/end", &[("code", &code)]).await.to,
-        "/desk"
-    );
+    assert_eq!(books.post("/desk/coupons/end", &[("code", &code)]).await.status, 404);
+    assert_eq!(shop.post("/desk/coupons/end", &[("code", &code)]).await.to, "/desk");
     put(&mut anna, "1", "1").await;
     assert_shows(&order(&mut anna, "late", "", "ten").await, "it has expired");
     market.assert_sound().await;
@@ -152,15 +120,10 @@ async fn an_order_page_follows_declines_shipping_and_cancellations() {
 /// Waits on the live news stream, from the first notice on, for one that contains `text`.
 async fn wait_for_news(browser: &Browser, text: &str) {
     let (mut stream, head) = browser.connect("GET", "/news/live?after=0").await;
-    stream
-        .write_all(format!("{head}\r\n").as_bytes())
-        .await
-        .unwrap();
+    stream.write_all(format!("{head}\r\n").as_bytes()).await.unwrap();
     let mut lines = BufReader::new(stream).lines();
     let found = async { while !lines.next_line().await.unwrap().unwrap().contains(text) {} };
-    tokio::time::timeout(crate::world::LONG, found)
-        .await
-        .unwrap();
+    tokio::time::timeout(crate::world::LONG, found).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -189,17 +152,12 @@ async fn a_guests_choice_survives_sign_in_and_wishers_hear_when_a_hold_ends() {
     guests[0].post("/cart", &remove).await;
     wait_for_news(&guests[2], "Vase is back in stock").await;
 
-    assert_eq!(
-        link(&guests[0].get("/items/1").await, "Edit the listing"),
-        None
-    );
+    assert_eq!(link(&guests[0].get("/items/1").await, "Edit the listing"), None);
     let mut office = market::client::office(&market.address).unwrap();
     let name = "Anna".to_owned();
     office.appoint(AppointRequest { name }).await.unwrap();
     let mut admin = Browser::new(&market.web);
-    admin
-        .post("/sign-in", &[("name", "Anna"), ("password", "long enough")])
-        .await;
+    admin.post("/sign-in", &[("name", "Anna"), ("password", "long enough")]).await;
     let form = link(&admin.get("/items/1").await, "Edit the listing").unwrap();
     assert_eq!(admin.get(&form).await.status, 200);
     market.stop().await;
@@ -234,10 +192,7 @@ async fn orders_and_news_continue_on_further_pages() {
         put(&mut anna, "1", "1").await;
         orders.push(order(&mut anna, &key.to_string(), "", "").await.to);
     }
-    assert_eq!(
-        count_pages(&mut shop, "/desk", "More orders to ship", "1 Quay").await,
-        [100, 1]
-    );
+    assert_eq!(count_pages(&mut shop, "/desk", "More orders to ship", "1 Quay").await, [100, 1]);
     assert_eq!(
         count_pages(&mut shop, "/news", "Earlier notifications", "Anna bought").await,
         [100, 1]
@@ -246,10 +201,7 @@ async fn orders_and_news_continue_on_further_pages() {
         let sent = [("buyer", "u:Anna"), ("order", &page[8..]), ("do", "sent")];
         shop.post("/desk/orders", &sent).await;
     }
-    assert_eq!(
-        count_pages(&mut shop, "/desk", "Earlier orders", "1 Quay").await,
-        [100, 1]
-    );
+    assert_eq!(count_pages(&mut shop, "/desk", "Earlier orders", "1 Quay").await, [100, 1]);
     market.stop().await;
 }
 
@@ -268,27 +220,12 @@ async fn the_currency_is_stored_and_each_frontend_sells_only_its_own_items() {
     assert!(listed.contains("Price: $500, Name: iPhone"), "{listed}");
 
     let buyer_address = "127.0.0.1:2".to_owned();
-    let buy = pb::BuyItemRequest {
-        item_id: 1,
-        quantity: 1,
-        buyer_address: buyer_address.clone(),
-    };
+    let buy = pb::BuyItemRequest { item_id: 1, quantity: 1, buyer_address: buyer_address.clone() };
     let bought = client.buy_item(buy).await.unwrap().into_inner();
     assert_eq!(bought.status, FAILED);
-    assert!(
-        bought.reason.contains("only in the web shop"),
-        "{}",
-        bought.reason
-    );
-    let rate = pb::RateItemRequest {
-        item_id: 1,
-        buyer_address,
-        stars: 1,
-    };
-    assert_eq!(
-        client.rate_item(rate).await.unwrap().into_inner().status,
-        FAILED
-    );
+    assert!(bought.reason.contains("only in the web shop"), "{}", bought.reason);
+    let rate = pb::RateItemRequest { item_id: 1, buyer_address, stars: 1 };
+    assert_eq!(client.rate_item(rate).await.unwrap().into_inner().status, FAILED);
     let mut anna = Browser::join(&market.web, "Anna").await;
     let refused = put(&mut anna, &radio.to_string(), "1").await;
     assert_eq!(refused.status, 403);

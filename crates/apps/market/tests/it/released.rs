@@ -59,11 +59,7 @@ async fn check_books(market: &Running, expected: &Value) {
         "listed": it.listed, "sold": it.sold, "stock": it.stock,
     });
     assert_eq!((&figures, it.findings), (&expected["audit"], Vec::new()));
-    let mut ledger = office
-        .ledger(LedgerRequest::default())
-        .await
-        .unwrap()
-        .into_inner();
+    let mut ledger = office.ledger(LedgerRequest::default()).await.unwrap().into_inner();
     let mut lines = 0;
     while ledger.message().await.unwrap().is_some() {
         lines += 1;
@@ -97,32 +93,19 @@ async fn check_classic(market: &Running, classic: &Value) {
 async fn check_pages(people: &People, expected: &Value) {
     let page = async |name: &str, path: &str| people[name].clone().get(path).await;
     for order in list(&expected["orders"]) {
-        let page = page(
-            text(&order["buyer"]),
-            &format!("/orders/{}", text(&order["id"])),
-        )
-        .await;
+        let page = page(text(&order["buyer"]), &format!("/orders/{}", text(&order["id"]))).await;
         let total = Money::parse(text(&order["total"]), Currency::USD).unwrap();
         assert_shows(&page, &total.to_string());
         assert_shows(&page, text(&order["address"]));
         assert_shows(&page, order["coupon"].as_str().unwrap_or_default());
         for line in list(&order["lines"]) {
-            assert_shows(
-                &page,
-                &format!("{}</a><p>{} \u{d7}", text(&line[0]), line[1]),
-            );
+            assert_shows(&page, &format!("{}</a><p>{} \u{d7}", text(&line[0]), line[1]));
         }
     }
-    for (key, path) in [
-        ("to_send", "/desk"),
-        ("wishes", "/wishes"),
-        ("unread_news", "/news"),
-    ] {
+    for (key, path) in [("to_send", "/desk"), ("wishes", "/wishes"), ("unread_news", "/news")] {
         for (name, words) in expected[key].as_object().unwrap() {
             let page = page(name, path).await;
-            list(words)
-                .iter()
-                .for_each(|word| assert_shows(&page, text(word)));
+            list(words).iter().for_each(|word| assert_shows(&page, text(word)));
         }
     }
     for (name, path, shown) in [
@@ -147,12 +130,7 @@ async fn go_on(market: &Running, people: &People, expected: &Value) {
     let mut bank = Browser::new(&market.web);
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
     let path = format!("/payments/bank/refunds?at={now}");
-    let owed: Value = bank
-        .send("GET", &path, &signed(&path), "")
-        .await
-        .text
-        .parse()
-        .unwrap();
+    let owed: Value = bank.send("GET", &path, &signed(&path), "").await.text.parse().unwrap();
     let refund = json!([{"reference": owed[0]["reference"], "amount": owed[0]["amount"]}]);
     assert_eq!((list(&owed).len(), &refund), (1, &expected["refunds"]));
 
@@ -162,22 +140,14 @@ async fn go_on(market: &Running, people: &People, expected: &Value) {
         "amount": {"minor": 1_737, "currency": "USD"},
     });
     let paid = paid.to_string();
-    let reply = bank
-        .send("POST", "/payments/bank", &signed(&paid), &paid)
-        .await;
+    let reply = bank.send("POST", "/payments/bank", &signed(&paid), &paid).await;
     assert_eq!(reply.status, 204);
     let mut ann = people["ann"].clone();
-    assert_shows(
-        &ann.get(&format!("/orders/{unpaid}")).await,
-        "Order confirmed and paid.",
-    );
+    assert_shows(&ann.get(&format!("/orders/{unpaid}")).await, "Order confirmed and paid.");
 
     // Cancelling a stored order returns its coupon and removes its rating.
     let direct = format!("/orders/{}/cancel", text(&expected["orders"][1]["id"]));
-    assert_eq!(
-        people["Bj\u{f6}rn"].clone().post(&direct, &[]).await.status,
-        303
-    );
+    assert_eq!(people["Bj\u{f6}rn"].clone().post(&direct, &[]).await.status, 303);
     assert_shows(&ann.get("/items/1").await, "from 1 buyer");
     put(&mut ann, "2", "1").await;
     assert_eq!(order(&mut ann, "new", "", "ONCE").await.status, 303);

@@ -50,20 +50,10 @@ impl Shop {
             sellers.push(shop);
         }
         let cart = anna.get("/cart").await.text;
-        assert!(
-            cart.contains("(Stripe)") && !cart.contains("Directly to"),
-            "{cart}"
-        );
+        assert!(cart.contains("(Stripe)") && !cart.contains("Directly to"), "{cart}");
         assert_eq!(order(&mut anna, "direct", "", "").await.status, 409);
         let page = order(&mut anna, "key", "stripe", "").await.to;
-        Self {
-            market,
-            stripe,
-            anna,
-            sellers,
-            page,
-            _dir: dir,
-        }
+        Self { market, stripe, anna, sellers, page, _dir: dir }
     }
 
     async fn pay(&mut self) -> Answer {
@@ -77,24 +67,14 @@ impl Shop {
     async fn post_event(&self, secret: &str, time: u64, kind: &str, object: &Value) -> u16 {
         let body = json!({"id": "evt_1", "type": kind, "data": {"object": object}}).to_string();
         let mac = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).unwrap();
-        let signature = mac
-            .chain_update(format!("{time}.{body}"))
-            .finalize()
-            .into_bytes();
+        let signature = mac.chain_update(format!("{time}.{body}")).finalize().into_bytes();
         let header = format!("stripe-signature: t={time},v1={signature:x}\r\n");
         let mut stripe = Browser::new(&self.market.web);
-        stripe
-            .send("POST", "/payments/stripe", &header, &body)
-            .await
-            .status
+        stripe.send("POST", "/payments/stripe", &header, &body).await.status
     }
 
     async fn event(&self, kind: &str, object: &Value) {
-        assert_eq!(
-            self.post_event(WEBHOOK_SECRET, unix_seconds(), kind, object)
-                .await,
-            204
-        );
+        assert_eq!(self.post_event(WEBHOOK_SECRET, unix_seconds(), kind, object).await, 204);
     }
 
     /// Pays the order, and lets the webhook report it.
@@ -107,21 +87,14 @@ impl Shop {
     async fn act_as_seller(&mut self, at: usize, action: &str) {
         let number = self.page.rsplit('/').next().unwrap();
         let fields = [("buyer", "u:Anna"), ("order", number), ("do", action)];
-        assert_eq!(
-            self.sellers[at].post("/desk/orders", &fields).await.status,
-            303
-        );
+        assert_eq!(self.sellers[at].post("/desk/orders", &fields).await.status, 303);
     }
 
     /// Waits until Stripe has accepted all refunds, and returns their amounts.
     async fn refunded(&self) -> Vec<Value> {
         queues_show(&self.market, "Anna", NO_PENDING_REFUND).await;
         let account = self.stripe.lock();
-        account
-            .refunds
-            .iter()
-            .map(|it| it["amount"].clone())
-            .collect()
+        account.refunds.iter().map(|it| it["amount"].clone()).collect()
     }
 
     async fn end(self) {
@@ -138,36 +111,18 @@ async fn clicks_share_one_session_and_only_a_signed_event_pays_once() {
         let (mut anna, path) = (shop.anna.clone(), format!("{}/pay", shop.page));
         clicks.spawn(async move { anna.get(&path).await.to });
     }
-    assert_eq!(
-        clicks.join_all().await,
-        ["https://pay.example/cs_test_0"; 5]
-    );
+    assert_eq!(clicks.join_all().await, ["https://pay.example/cs_test_0"; 5]);
     // Opening the return page pays nothing.
     let back = format!("{}/paid", shop.page);
     assert_eq!(shop.anna.get(&back).await.to, shop.page);
     let session = shop.stripe.lock().complete("paid");
-    assert_eq!(
-        session["success_url"],
-        format!("https://shop.example{back}")
-    );
-    assert_eq!(
-        (&session["amount_total"], &session["currency"]),
-        (&json!(1_250), &json!("usd"))
-    );
+    assert_eq!(session["success_url"], format!("https://shop.example{back}"));
+    assert_eq!((&session["amount_total"], &session["currency"]), (&json!(1_250), &json!("usd")));
     let now = unix_seconds();
-    assert_eq!(
-        shop.post_event("whsec_other", now, COMPLETED, &session)
-            .await,
-        403
-    );
-    assert_eq!(
-        shop.post_event(WEBHOOK_SECRET, now - 400, COMPLETED, &session)
-            .await,
-        403
-    );
+    assert_eq!(shop.post_event("whsec_other", now, COMPLETED, &session).await, 403);
+    assert_eq!(shop.post_event(WEBHOOK_SECRET, now - 400, COMPLETED, &session).await, 403);
     // Events of other applications and shops on the same account.
-    shop.event("customer.created", &json!({"id": "cus_1"}))
-        .await;
+    shop.event("customer.created", &json!({"id": "cus_1"})).await;
     let mut foreign = session.clone();
     foreign["metadata"]["kontiki_order"] = json!("0000-0000-0000");
     shop.event(COMPLETED, &foreign).await;
@@ -197,18 +152,14 @@ async fn a_buyer_can_pay_after_an_error_an_expiry_and_a_failed_debit() {
     let debit = shop.stripe.lock().complete("unpaid");
     shop.event(COMPLETED, &debit).await;
     assert!(shop.pay().await.text.contains("being processed"));
-    shop.event("checkout.session.async_payment_failed", &debit)
-        .await;
+    shop.event("checkout.session.async_payment_failed", &debit).await;
     shop.event(COMPLETED, &debit).await;
     assert!(shop.order_text().await.contains("declined"));
     assert_eq!(shop.pay().await.to, "https://pay.example/cs_test_2");
 
     // No webhook arrives: the return from Stripe completes the order.
     shop.stripe.lock().complete("paid");
-    assert_eq!(
-        shop.anna.get(&format!("{}/paid", shop.page)).await.to,
-        shop.page
-    );
+    assert_eq!(shop.anna.get(&format!("{}/paid", shop.page)).await.to, shop.page);
     assert!(shop.order_text().await.contains("900 ISK paid"));
     shop.end().await;
 }
@@ -236,14 +187,8 @@ async fn equal_refunds_after_shipping_are_separate_refunds() {
     // The second form is a repeated click on the first.
     for (earlier, amount) in [("0", "2.50"), ("0", "2.50"), ("1", "2.50"), ("2", "5")] {
         let order = [("buyer", "u:Anna"), ("order", number), ("do", "refund")];
-        let refund = [
-            ("currency", "EUR"),
-            ("refunds", earlier),
-            ("amount", amount),
-        ];
-        let answer = shop.sellers[0]
-            .post("/desk/orders", &[order, refund].concat())
-            .await;
+        let refund = [("currency", "EUR"), ("refunds", earlier), ("amount", amount)];
+        let answer = shop.sellers[0].post("/desk/orders", &[order, refund].concat()).await;
         assert_eq!(answer.status, 303, "{}", answer.text);
     }
     let mut amounts = shop.refunded().await;
@@ -289,26 +234,15 @@ async fn rejected_and_failed_refunds_reach_the_administrator_and_the_buyer() {
     shop.event("refund.failed", &refund).await;
     shop.event("refund.failed", &refund).await;
     let page = admin.get("/admin/queues").await.text;
-    assert!(
-        page.contains("expired_or_canceled_card") && !page.contains("disputed"),
-        "{page}"
-    );
+    assert!(page.contains("expired_or_canceled_card") && !page.contains("disputed"), "{page}");
     let order = shop.anna.get("/orders").await.text;
     let (_, order) = order.split_once("href=\"/orders/").unwrap();
     let (order, _) = order.split_once('"').unwrap();
     let page = shop.anna.get(&format!("/orders/{order}")).await.text;
-    assert_eq!(
-        page.matches("failed at the payment provider").count(),
-        1,
-        "{page}"
-    );
+    assert_eq!(page.matches("failed at the payment provider").count(), 1, "{page}");
     let news = shop.anna.get("/news").await.text;
     for amount in ["$5", "$7"] {
-        assert_eq!(
-            news.matches(&format!("refund of {amount} failed")).count(),
-            1,
-            "{news}"
-        );
+        assert_eq!(news.matches(&format!("refund of {amount} failed")).count(), 1, "{news}");
     }
     shop.end().await;
 }
@@ -316,12 +250,7 @@ async fn rejected_and_failed_refunds_reach_the_administrator_and_the_buyer() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_total_below_stripes_minimum_is_explained() {
     let mut shop = Shop::with_order("USD", &["0.10"]).await;
-    assert!(
-        shop.pay()
-            .await
-            .text
-            .contains("Stripe cannot take this amount")
-    );
+    assert!(shop.pay().await.text.contains("Stripe cannot take this amount"));
     shop.end().await;
 }
 

@@ -34,12 +34,7 @@ pub(crate) async fn put(buyer: &mut Browser, item: &str, quantity: &str) -> Answ
 }
 
 pub(crate) async fn order(buyer: &mut Browser, key: &str, pay: &str, coupon: &str) -> Answer {
-    let fields = [
-        ("key", key),
-        ("pay", pay),
-        ("coupon", coupon),
-        ("address", "1 Quay\nHarbour"),
-    ];
+    let fields = [("key", key), ("pay", pay), ("coupon", coupon), ("address", "1 Quay\nHarbour")];
     buyer.post("/cart/order", &fields).await
 }
 
@@ -48,10 +43,7 @@ async fn a_buyer_joins_finds_buys_once_and_rates() {
     let dir = tempfile::tempdir().unwrap();
     let market = Running::start(dir.path()).await;
     let mut shop = seller(&market, "Oak & Co").await;
-    assert_eq!(
-        sell(&mut shop, "Desk lamp", "1.299,50", "3").await.to,
-        "/items/1"
-    );
+    assert_eq!(sell(&mut shop, "Desk lamp", "1.299,50", "3").await.to, "/items/1");
     // A visitor is redirected to the sign-in page, and back afterwards.
     let mut anna = Browser::new(&market.web);
     let found = anna.get("/?q=lmap").await;
@@ -80,23 +72,13 @@ async fn a_buyer_joins_finds_buys_once_and_rates() {
     let item = anna.get("/items/1").await.text;
     assert!(item.contains("4.00 of 5, from 1 buyer"), "{item}");
     // The seller is notified and ships the order, and the buyer is notified.
-    assert!(
-        shop.get("/news")
-            .await
-            .text
-            .contains("Anna bought 2 \u{d7} Desk lamp, 1 left")
-    );
+    assert!(shop.get("/news").await.text.contains("Anna bought 2 \u{d7} Desk lamp, 1 left"));
     let desk = shop.get("/desk").await;
     assert!(desk.text.contains("1 Quay\nHarbour"), "{}", desk.text);
     let (buyer, number) = (desk.field("buyer"), desk.field("order"));
     let sent = [("buyer", &*buyer), ("order", &*number), ("do", "sent")];
     assert_eq!(shop.post("/desk/orders", &sent).await.to, "/desk");
-    assert!(
-        anna.get("/news")
-            .await
-            .text
-            .contains("Oak &amp; Co has sent it")
-    );
+    assert!(anna.get("/news").await.text.contains("Oak &amp; Co has sent it"));
     market.assert_sound().await;
     market.stop().await;
 }
@@ -144,29 +126,14 @@ async fn texts_of_users_stay_texts() {
     assert_eq!(page.status, 404);
     let page = page.text + &order(&mut anna, "k", "", "").await.to;
     let mut pages = vec![page];
-    for path in [
-        "/",
-        "/items/1",
-        "/cart",
-        "/orders",
-        "/?q=%3Cscript%3E&in=%22%3E&from=%3Cb%3E",
-    ] {
+    for path in ["/", "/items/1", "/cart", "/orders", "/?q=%3Cscript%3E&in=%22%3E&from=%3Cb%3E"] {
         pages.push(anna.get(path).await.text);
     }
-    for path in [
-        "/desk",
-        "/news",
-        "/me",
-        "/desk/items/1",
-        "/sign-in?to=%22%3E%3Cscript%3E",
-    ] {
+    for path in ["/desk", "/news", "/me", "/desk/items/1", "/sign-in?to=%22%3E%3Cscript%3E"] {
         pages.push(shop.get(path).await.text);
     }
     for page in pages {
-        assert!(
-            !page.contains("<script>") && !page.contains("<b>"),
-            "{page}"
-        );
+        assert!(!page.contains("<script>") && !page.contains("<b>"), "{page}");
     }
     market.stop().await;
 }
@@ -193,27 +160,15 @@ async fn bad_input_is_refused_with_the_form_as_it_was() {
     }
     sell(&mut shop, "Lamp", "1", "1").await;
     let mut anna = Browser::join(&market.web, "Anna").await;
-    for (item, quantity, status) in [
-        ("1", "2", 409),
-        ("1", "-1", 422),
-        ("1", "x", 422),
-        ("9", "1", 404),
-    ] {
-        assert_eq!(
-            put(&mut anna, item, quantity).await.status,
-            status,
-            "{item} {quantity}"
-        );
+    for (item, quantity, status) in
+        [("1", "2", 409), ("1", "-1", 422), ("1", "x", 422), ("9", "1", 404)]
+    {
+        assert_eq!(put(&mut anna, item, quantity).await.status, status, "{item} {quantity}");
     }
     assert_eq!(order(&mut anna, "k", "", "").await.status, 409);
     let short = [("name", "Ben"), ("password", "short")];
     assert_eq!(anna.post("/sign-up", &short).await.status, 422);
-    for path in [
-        "/nowhere",
-        "/items/x",
-        "/items/99999999999999999999",
-        "/orders/x",
-    ] {
+    for path in ["/nowhere", "/items/x", "/items/99999999999999999999", "/orders/x"] {
         assert_eq!(anna.get(path).await.status, 404, "{path}");
     }
     let whole = "a=".to_owned() + &"x".repeat(100_000);
@@ -242,10 +197,7 @@ async fn a_user_cannot_act_for_another() {
     assert_eq!(ben.post(&format!("{page}/stars"), &stars).await.status, 404);
     // A form on another site, sent by Anna's browser.
     let fields = [("item", "1"), ("quantity", "5")];
-    for headers in [
-        "sec-fetch-site: cross-site\r\n",
-        "origin: http://evil.example\r\n",
-    ] {
+    for headers in ["sec-fetch-site: cross-site\r\n", "origin: http://evil.example\r\n"] {
         let forged = anna.post_from(headers, "/cart", &fields).await;
         assert_eq!(forged.status, 403, "{headers}");
     }
@@ -277,23 +229,10 @@ async fn who_takes_a_name_again_gets_nothing_of_who_had_it() {
     let refused = anna.post("/me/remove", &remove("long enough")).await;
     assert_eq!(refused.status, 409, "{}", refused.text);
     assert_eq!(ben.post(&format!("{sold}/cancel"), &[]).await.to, sold);
-    assert_eq!(
-        anna.post("/me/remove", &remove("long enough")).await.to,
-        "/"
-    );
+    assert_eq!(anna.post("/me/remove", &remove("long enough")).await.to, "/");
     assert_eq!(anna.get("/orders").await.to, "/sign-in?to=%2Forders");
-    assert_eq!(
-        ben.get("/items/2")
-            .await
-            .text
-            .matches("no longer sold")
-            .count(),
-        1
-    );
-    assert!(
-        ben.get("/items/1").await.text.contains("4 left"),
-        "nothing is kept for her"
-    );
+    assert_eq!(ben.get("/items/2").await.text.matches("no longer sold").count(), 1);
+    assert!(ben.get("/items/1").await.text.contains("4 left"), "nothing is kept for her");
 
     for name in ["Anna", "anna"] {
         let mut again = Browser::join(&market.web, name).await;
@@ -307,10 +246,7 @@ async fn who_takes_a_name_again_gets_nothing_of_who_had_it() {
         assert!(!cart.contains("1 Quay"), "an address is forgotten: {cart}");
         let own = order(&mut again, "k", "", "").await.to;
         assert!(own.starts_with("/orders/") && own != bought, "{own}");
-        assert_eq!(
-            again.post("/me/remove", &remove("long enough")).await.to,
-            "/"
-        );
+        assert_eq!(again.post("/me/remove", &remove("long enough")).await.to, "/");
     }
     market.assert_sound().await;
     market.stop().await;
@@ -322,13 +258,7 @@ async fn payments_come_once_twice_or_not_at_all() {
     let market = Running::start(dir.path()).await;
     let mut shop = seller(&market, "Shop").await;
     sell(&mut shop, "Lamp", "10", "5").await;
-    let coupon = [
-        ("code", "ten"),
-        ("off", "10%"),
-        ("uses", "5"),
-        ("each", "5"),
-        ("days", "3"),
-    ];
+    let coupon = [("code", "ten"), ("off", "10%"), ("uses", "5"), ("each", "5"), ("days", "3")];
     assert_eq!(shop.post("/desk/coupons", &coupon).await.to, "/desk");
     let mut anna = Browser::join(&market.web, "Anna").await;
     for (way, state) in [
@@ -344,9 +274,7 @@ async fn payments_come_once_twice_or_not_at_all() {
         assert_eq!(anna.get(&cheaper).await.status, 403);
         assert!(anna.get(&link).await.text.contains("$9"));
         let (_, query) = link.split_once('?').unwrap();
-        let done = anna
-            .post("/demo-pay", &[("link", query), ("way", way)])
-            .await;
+        let done = anna.post("/demo-pay", &[("link", query), ("way", way)]).await;
         assert_eq!(done.to, page);
         let order = anna.get(&page).await.text;
         assert!(order.contains(state), "{way}: {order}");
@@ -358,12 +286,7 @@ async fn payments_come_once_twice_or_not_at_all() {
         }
     }
     let forged = r#"{"buyer":"Anna","order":"X","reference":"r","event":"paid","amount":{"minor":1,"currency":"USD"}}"#;
-    let answer = anna.send(
-        "POST",
-        "/payments/demo",
-        "kontiki-signature: 00\r\n",
-        forged,
-    );
+    let answer = anna.send("POST", "/payments/demo", "kontiki-signature: 00\r\n", forged);
     assert_eq!(answer.await.status, 403);
     market.assert_sound().await;
     market.stop().await;
@@ -393,10 +316,7 @@ async fn a_provider_elsewhere_takes_money_and_gives_it_back() {
     let (query, signature) = query.split_once("&signature=").unwrap();
     assert_eq!(address, &*bank().page);
     assert!(signed(query).contains(signature), "the link is signed");
-    assert!(
-        query.contains("&buyer=Anna+%26+Co&amount=1250&currency=USD&"),
-        "{query}"
-    );
+    assert!(query.contains("&buyer=Anna+%26+Co&amount=1250&currency=USD&"), "{query}");
 
     let mut bank = Browser::new(&market.web);
     let number = page.strip_prefix("/orders/").unwrap();
@@ -404,23 +324,13 @@ async fn a_provider_elsewhere_takes_money_and_gives_it_back() {
         r#"{{"buyer":"Anna & Co","order":"{number}","reference":"r-1","event":"paid","amount":{{"minor":1250,"currency":"USD"}}}}"#
     );
     for _ in 0..2 {
-        let told = bank
-            .send("POST", "/payments/bank", &signed(&paid), &paid)
-            .await;
+        let told = bank.send("POST", "/payments/bank", &signed(&paid), &paid).await;
         assert_eq!(told.status, 204, "{}", told.text);
     }
-    assert!(
-        anna.get(&page)
-            .await
-            .text
-            .contains("Order confirmed and paid.")
-    );
+    assert!(anna.get(&page).await.text.contains("Order confirmed and paid."));
     anna.post(&format!("{page}/cancel"), &[]).await;
 
-    let now = std::time::SystemTime::UNIX_EPOCH
-        .elapsed()
-        .unwrap()
-        .as_millis();
+    let now = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis();
     for (at, status) in [(now, 200), (now - 3_600_000, 403)] {
         let asked = format!("/payments/bank/refunds?at={at}");
         let owed = bank.send("GET", &asked, &signed(&asked), "").await;
@@ -452,10 +362,8 @@ async fn the_last_one_has_one_buyer() {
     let dir = tempfile::tempdir().unwrap();
     let market = Arc::new(Running::start(dir.path()).await);
     let mut shop = seller(&market, "Shop").await;
-    let (mut anna, mut ben) = (
-        Browser::join(&market.web, "Anna").await,
-        Browser::join(&market.web, "Ben").await,
-    );
+    let (mut anna, mut ben) =
+        (Browser::join(&market.web, "Anna").await, Browser::join(&market.web, "Ben").await);
     for round in 1..=100 {
         sell(&mut shop, "The last one", "1", "1").await;
         let (item, key) = (round.to_string(), format!("k{round}"));

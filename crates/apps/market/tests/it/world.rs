@@ -67,9 +67,7 @@ impl Running {
             console: Console::silent(),
             seed: u64::from(std::process::id()) << 20 | u64::from(dir.exists()),
         };
-        let server = Server::open_with(config, currency, integrations)
-            .await
-            .unwrap();
+        let server = Server::open_with(config, currency, integrations).await.unwrap();
         let address = server.local_addr().to_string();
         let web = server.web_addr().unwrap().to_string();
         let (stop, stopped) = oneshot::channel::<()>();
@@ -77,20 +75,12 @@ impl Running {
             let stopped = async move { drop(stopped.await) };
             server.run(stopped).await.unwrap();
         });
-        Self {
-            address,
-            web,
-            stop,
-            server,
-        }
+        Self { address, web, stop, server }
     }
 
     pub(crate) async fn stop(self) {
         drop(self.stop);
-        tokio::time::timeout(LONG, self.server)
-            .await
-            .unwrap()
-            .unwrap();
+        tokio::time::timeout(LONG, self.server).await.unwrap().unwrap();
     }
 
     pub(crate) fn client(&self) -> MarketClient<Channel> {
@@ -118,17 +108,11 @@ impl End {
         let address = ear.local_addr().to_string();
         let (sender, heard) = mpsc::channel(10_000);
         let serving = tokio::spawn(async move {
-            let hear = ear.hear(
-                move |item| sender.try_send(item.clone()).unwrap(),
-                std::future::pending(),
-            );
+            let hear = ear
+                .hear(move |item| sender.try_send(item.clone()).unwrap(), std::future::pending());
             hear.await.unwrap();
         });
-        Self {
-            address,
-            heard,
-            serving,
-        }
+        Self { address, heard, serving }
     }
 
     pub(crate) async fn next(&mut self) -> pb::Item {
@@ -152,10 +136,8 @@ pub(crate) async fn seller_with_item(
 ) -> u64 {
     let seller_address = address.to_owned();
     let uuid = "u-1".to_owned();
-    let register = pb::RegisterSellerRequest {
-        seller_address: seller_address.clone(),
-        uuid: uuid.clone(),
-    };
+    let register =
+        pb::RegisterSellerRequest { seller_address: seller_address.clone(), uuid: uuid.clone() };
     let reply = client.register_seller(register).await.unwrap().into_inner();
     assert_eq!((reply.status, reply.reason.as_str()), (OK, ""));
     let sell = pb::SellItemRequest {

@@ -27,10 +27,7 @@ pub(super) enum KeyAction {
 }
 
 #[derive(Debug, Default)]
-#[expect(
-    clippy::struct_excessive_bools,
-    reason = "each is something else that the game has said"
-)]
+#[expect(clippy::struct_excessive_bools, reason = "each is something else that the game has said")]
 pub(super) struct App {
     pub(super) log: VecDeque<Paragraph>,
     /// The scroll offset, in rows from the bottom.
@@ -198,10 +195,7 @@ impl App {
     /// Start of the word that ends at `end`.
     fn word_start(&self, end: usize) -> usize {
         let before = &self.line[..end];
-        let trimmed = before
-            .iter()
-            .rposition(|it| *it != ' ')
-            .map_or(0, |at| at + 1);
+        let trimmed = before.iter().rposition(|it| *it != ' ').map_or(0, |at| at + 1);
         let space = before[..trimmed].iter().rposition(|it| *it == ' ');
         space.map_or(0, |at| at + 1)
     }
@@ -213,18 +207,10 @@ impl App {
         }
         if self.completing.is_none() {
             let is_begun = self.cursor > 0 && self.line[self.cursor - 1] != ' ';
-            let start = if is_begun {
-                self.word_start(self.cursor)
-            } else {
-                self.cursor
-            };
+            let start = if is_begun { self.word_start(self.cursor) } else { self.cursor };
             let word: String = self.line[start..self.cursor].iter().collect();
             let words = self.candidates(&word.to_lowercase(), start == 0);
-            self.completing = Some(Completing {
-                start,
-                words,
-                next: 0,
-            });
+            self.completing = Some(Completing { start, words, next: 0 });
         }
         let Some(completing) = &mut self.completing else {
             return;
@@ -241,10 +227,7 @@ impl App {
 
     /// Completion candidates: exits and commands for the first word, then recently seen names.
     fn candidates(&self, word: &str, is_first: bool) -> Vec<String> {
-        let ways = self
-            .scene
-            .iter()
-            .flat_map(|scene| scene.exits.keys().cloned());
+        let ways = self.scene.iter().flat_map(|scene| scene.exits.keys().cloned());
         let lately = self.log.iter().rev().take(NAMES_FROM).flatten();
         let named = lately.filter(|(style, _)| matches!(&**style, "person" | "thing"));
         // The last word identifies a thing: "lamp" for "a brass lamp".
@@ -299,17 +282,11 @@ mod tests {
         let mut app = App::default();
         for text in ["look", "mine 3"] {
             write(&mut app, text);
-            assert_eq!(
-                press(&mut app, KeyCode::Enter),
-                KeyAction::Send(text.to_owned())
-            );
+            assert_eq!(press(&mut app, KeyCode::Enter), KeyAction::Send(text.to_owned()));
         }
         app.hear(ServerMessage::Secret(true));
         write(&mut app, "secret1");
-        assert_eq!(
-            press(&mut app, KeyCode::Enter),
-            KeyAction::Send("secret1".to_owned())
-        );
+        assert_eq!(press(&mut app, KeyCode::Enter), KeyAction::Send("secret1".to_owned()));
         app.hear(ServerMessage::Secret(false));
         write(&mut app, "dra");
         press(&mut app, KeyCode::Up);
@@ -320,12 +297,7 @@ mod tests {
         press(&mut app, KeyCode::Down);
         press(&mut app, KeyCode::Down);
         assert_eq!(line(&app), "dra");
-        assert!(
-            !app.log
-                .iter()
-                .flatten()
-                .any(|(_, text)| text.contains("secret1"))
-        );
+        assert!(!app.log.iter().flatten().any(|(_, text)| text.contains("secret1")));
     }
 
     #[test]

@@ -32,9 +32,7 @@ pub(super) async fn play(
     let (end, mut ended) = mpsc::channel::<()>(1);
     let has_typed = Arc::new(AtomicBool::new(false));
     let (lines, flag) = (typed.clone(), Arc::clone(&has_typed));
-    std::thread::Builder::new()
-        .name("lines".to_owned())
-        .spawn(move || read(&lines, &flag, end))?;
+    std::thread::Builder::new().name("lines".to_owned()).spawn(move || read(&lines, &flag, end))?;
     let mut terminal = Terminal::default();
     // The idle deadline, set at the end of input.
     let mut silent_at = None;

@@ -33,9 +33,7 @@ pub(super) async fn play(
     mut news: mpsc::Receiver<ServerMessage>,
 ) -> Result<()> {
     let (to, mut events) = mpsc::channel(64);
-    std::thread::Builder::new()
-        .name("keys".to_owned())
-        .spawn(move || read(&to))?;
+    std::thread::Builder::new().name("keys".to_owned()).spawn(move || read(&to))?;
     let mut app = App::default();
     let mut terminal = ratatui::try_init()?;
     let played = async {
@@ -93,11 +91,7 @@ fn read(to: &mpsc::Sender<Event>) {
 }
 
 fn draw(frame: &mut Frame<'_>, app: &mut App) {
-    let rows = [
-        Constraint::Length(1),
-        Constraint::Min(1),
-        Constraint::Length(1),
-    ];
+    let rows = [Constraint::Length(1), Constraint::Min(1), Constraint::Length(1)];
     let [head, middle, foot] = Layout::vertical(rows).areas(frame.area());
     frame.render_widget(heading(app), head);
     let log = if middle.width >= SIDE_FROM && app.scene.is_some() && !app.is_reader {
@@ -155,11 +149,7 @@ fn draw_log(frame: &mut Frame<'_>, app: &mut App, area: Rect) {
     let shown: Vec<Line<'_>> = rows.into_iter().skip(start).take(end - start).collect();
     // Align to the bottom.
     let empty = u16::try_from(height - shown.len()).unwrap_or(0);
-    let area = Rect {
-        y: area.y + empty,
-        height: area.height - empty,
-        ..area
-    };
+    let area = Rect { y: area.y + empty, height: area.height - empty, ..area };
     frame.render_widget(Paragraph::new(shown), area);
 }
 
@@ -168,17 +158,12 @@ fn wrap(paragraph: &[(String, String)], width: usize) -> Vec<Line<'static>> {
     let pieces = paragraph.iter().map(|(name, text)| (&**name, &**text));
     let rows = mud::ansi::wrap(&pieces.collect::<Vec<_>>(), width, |name| name == "talk");
     let span = |(name, text): (&str, String)| Span::styled(text, style(name));
-    rows.into_iter()
-        .map(|row| row.into_iter().map(span).collect())
-        .collect()
+    rows.into_iter().map(|row| row.into_iter().map(span).collect()).collect()
 }
 
 fn draw_line(frame: &mut Frame<'_>, app: &App, area: Rect) {
-    let line: String = if app.is_secret {
-        "*".repeat(app.line.len())
-    } else {
-        app.line.iter().collect()
-    };
+    let line: String =
+        if app.is_secret { "*".repeat(app.line.len()) } else { app.line.iter().collect() };
     let before: String = line.chars().take(app.cursor).collect();
     let prompt = Span::styled(&*app.prompt, style("exit"));
     let start = prompt.width();
@@ -193,17 +178,12 @@ fn draw_line(frame: &mut Frame<'_>, app: &App, area: Rect) {
 }
 
 fn draw_side(frame: &mut Frame<'_>, app: &App, area: Rect) {
-    let block = Block::new()
-        .borders(Borders::LEFT)
-        .border_style(Style::new().fg(Color::Indexed(240)));
+    let block =
+        Block::new().borders(Borders::LEFT).border_style(Style::new().fg(Color::Indexed(240)));
     let inner = block.inner(area);
     frame.render_widget(block, area);
-    let rows = [
-        Constraint::Length(2),
-        Constraint::Min(1),
-        Constraint::Length(2),
-        Constraint::Length(4),
-    ];
+    let rows =
+        [Constraint::Length(2), Constraint::Min(1), Constraint::Length(2), Constraint::Length(4)];
     let [name, map, ways, problem] = Layout::vertical(rows).areas(inner);
     if let Some(scene) = &app.scene {
         let rows = wrap_words(&scene.name, usize::from(name.width), "title");
@@ -263,11 +243,7 @@ fn draw_problem(frame: &mut Frame<'_>, vitals: &Vitals, area: Rect) {
         .ratio(ratio.clamp(0.0, 1.0))
         .gauge_style(Style::new().fg(Color::Green).bg(Color::Indexed(238)));
     frame.render_widget(bar, gauge);
-    let text = format!(
-        "{} of {} steps are left",
-        number(vitals.left),
-        number(vitals.steps)
-    );
+    let text = format!("{} of {} steps are left", number(vitals.left), number(vitals.steps));
     frame.render_widget(Line::from(text), left);
     let text = format!("Your power: {}", number(vitals.power));
     frame.render_widget(Line::from(text), power);
@@ -297,11 +273,8 @@ mod tests {
     #[test]
     fn rows_end_between_words() {
         let piece = |style: &str, text: &str| (style.to_owned(), text.to_owned());
-        let paragraph = [
-            piece("plain", "You see "),
-            piece("thing", "a brass lamp"),
-            piece("plain", ".\nYes"),
-        ];
+        let paragraph =
+            [piece("plain", "You see "), piece("thing", "a brass lamp"), piece("plain", ".\nYes")];
         let rows = wrap(&paragraph, 14);
         let rows: Vec<String> = rows.iter().map(ToString::to_string).collect();
         assert_eq!(rows, ["You see a", "brass lamp.", "Yes"]);
@@ -310,10 +283,7 @@ mod tests {
     #[test]
     fn a_long_chinese_sentence_is_shown_whole() {
         let mut app = App::default();
-        app.hear(ServerMessage::Text(vec![(
-            "talk".to_owned(),
-            "\u{4e2d}".repeat(90),
-        )]));
+        app.hear(ServerMessage::Text(vec![("talk".to_owned(), "\u{4e2d}".repeat(90))]));
         let mut terminal =
             ratatui::Terminal::new(ratatui::backend::TestBackend::new(64, 12)).unwrap();
         terminal.draw(|frame| draw(frame, &mut app)).unwrap();

@@ -65,11 +65,7 @@ impl Target {
     pub(super) fn new(address: &str, tls: Option<Tls>) -> Self {
         let address = address.split_once("://").map_or(address, |(_, rest)| rest);
         let (address, prefix) = address.split_at(address.find('/').unwrap_or(address.len()));
-        Self {
-            address: address.to_owned(),
-            prefix: prefix.trim_end_matches('/').to_owned(),
-            tls,
-        }
+        Self { address: address.to_owned(), prefix: prefix.trim_end_matches('/').to_owned(), tls }
     }
 
     pub(super) async fn connect(&self) -> Result<Socket> {

@@ -223,10 +223,7 @@ impl Game {
             Pending::Paid { from, to, amount } => {
                 let (payer, name) = (self.name_of(&from), self.name_of(&to));
                 self.receive(&to, amount);
-                self.tell(
-                    &from,
-                    format!("You give {} {}.", person(&name), coins(amount)),
-                );
+                self.tell(&from, format!("You give {} {}.", person(&name), coins(amount)));
                 let text = format!("{} gives you {}.", person(&payer), coins(amount));
                 self.spread(&from, Audience::Person(to), &text);
                 self.release(&from);

@@ -39,10 +39,7 @@ impl Game {
         self.edits.insert(id, edit);
         self.tell(
             who,
-            good(&format!(
-                "Done: {what}. {} takes it back.",
-                crate::paint::plain(&exit("undo"))
-            )),
+            good(&format!("Done: {what}. {} takes it back.", crate::paint::plain(&exit("undo")))),
         );
     }
 
@@ -79,11 +76,7 @@ impl Game {
     /// An unused id derived from a name.
     fn new_id(&self, name: &str) -> String {
         let plain = |letter: char| {
-            if letter.is_ascii_alphanumeric() {
-                letter
-            } else {
-                '-'
-            }
+            if letter.is_ascii_alphanumeric() { letter } else { '-' }
         };
         let id: String = name.to_lowercase().chars().map(plain).take(24).collect();
         let id = id.trim_matches('-');
@@ -101,10 +94,8 @@ impl Game {
     pub(crate) fn dig(&mut self, who: &str, rest: &str) {
         let (Some((way, name)), Some((here, mut room))) = (around(rest, "to"), self.here(who))
         else {
-            return self.tell(
-                who,
-                format!("Where, and to what? {}", exit("dig north to The Garden")),
-            );
+            return self
+                .tell(who, format!("Where, and to what? {}", exit("dig north to The Garden")));
         };
         let way = direction(way);
         if room.exits.contains_key(&way) {
@@ -154,10 +145,7 @@ impl Game {
     /// `unlink`
     pub(crate) fn unlink(&mut self, who: &str, rest: &str) {
         let way = direction(rest);
-        if !self
-            .here(who)
-            .is_some_and(|(_, room)| room.exits.contains_key(&way))
-        {
+        if !self.here(who).is_some_and(|(_, room)| room.exits.contains_key(&way)) {
             return self.tell(who, bad("There is no such exit."));
         }
         self.change_room(who, &format!("the exit {way} is gone"), |room| {
@@ -168,10 +156,7 @@ impl Game {
     /// `rename`
     pub(crate) fn rename(&mut self, who: &str, name: &str) {
         if name.is_empty() {
-            return self.tell(
-                who,
-                format!("What is it called? {}", exit("rename The Garden")),
-            );
+            return self.tell(who, format!("What is it called? {}", exit("rename The Garden")));
         }
         self.change_room(who, &format!("this is {name}"), |room| {
             name.clone_into(&mut room.name);
@@ -183,10 +168,7 @@ impl Game {
         if text.is_empty() {
             return self.tell(
                 who,
-                format!(
-                    "What does it look like? {}",
-                    exit("describe Roses, and a bench.")
-                ),
+                format!("What does it look like? {}", exit("describe Roses, and a bench.")),
             );
         }
         if let Some((wanted, text)) = text.split_once(" = ") {
@@ -244,9 +226,7 @@ impl Game {
     pub(crate) fn destroy(&mut self, who: &str, rest: &str) {
         let here = Place::Room(self.room_of(who));
         let mine = Place::Person(who.to_owned());
-        let found = self
-            .find_thing(rest, &mine)
-            .or_else(|| self.find_thing(rest, &here));
+        let found = self.find_thing(rest, &mine).or_else(|| self.find_thing(rest, &here));
         let Some(id) = found else {
             return self.tell(who, bad(&format!("There is no {rest} here.")));
         };
@@ -258,24 +238,13 @@ impl Game {
 
     /// `changes`
     pub(crate) fn changes(&mut self, who: &str, rest: &str) {
-        let earlier = rest
-            .parse()
-            .map_or(0, |first: usize| first.saturating_sub(1));
+        let earlier = rest.parse().map_or(0, |first: usize| first.saturating_sub(1));
         let mut text = title("Changes, the last one first");
-        for (number, edit) in (1..)
-            .zip(self.edits.values().rev())
-            .skip(earlier)
-            .take(CHANGES_SHOWN)
+        for (number, edit) in (1..).zip(self.edits.values().rev()).skip(earlier).take(CHANGES_SHOWN)
         {
-            let ago = span(Duration::from_millis(
-                self.now_ms().saturating_sub(edit.at_ms),
-            ));
+            let ago = span(Duration::from_millis(self.now_ms().saturating_sub(edit.at_ms)));
             let undone = if edit.undone { " (taken back)" } else { "" };
-            text += &format!(
-                "\n{number}. {}, {ago} ago: {}{undone}",
-                person(&edit.by),
-                edit.what
-            );
+            text += &format!("\n{number}. {}, {ago} ago: {}{undone}", person(&edit.by), edit.what);
         }
         if self.edits.is_empty() {
             text += "\nNobody has changed anything yet.";
@@ -303,10 +272,7 @@ impl Game {
         let Some((id, mut edit)) = found.map(|(id, edit)| (id.clone(), edit.clone())) else {
             return self.tell(
                 who,
-                format!(
-                    "There is nothing to take back. {} lists what was done.",
-                    exit("changes")
-                ),
+                format!("There is nothing to take back. {} lists what was done.", exit("changes")),
             );
         };
         if !self.stands(&edit) {
@@ -332,10 +298,7 @@ impl Game {
     /// The ids of the edits of a room or thing that are not undone.
     fn edits_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a String> {
         let is_of = move |edit: &Edit| !edit.undone && edit.keys.iter().any(|it| it.0 == name);
-        self.edits
-            .iter()
-            .filter(move |(_, edit)| is_of(edit))
-            .map(|(id, _)| id)
+        self.edits.iter().filter(move |(_, edit)| is_of(edit)).map(|(id, _)| id)
     }
 
     /// Whether an edit's results are still current. A thing's location does not count.
@@ -346,11 +309,8 @@ impl Game {
                 return held == *after || held == self.reconciled(name, after.as_deref());
             };
             let after: Option<Thing> = decode(after.as_deref().map(str::as_bytes));
-            let somewhere = |thing: &Thing| Thing {
-                place: Place::Gone,
-                respawn_ms: 0,
-                ..thing.clone()
-            };
+            let somewhere =
+                |thing: &Thing| Thing { place: Place::Gone, respawn_ms: 0, ..thing.clone() };
             self.things.get(id).map(somewhere) == after.as_ref().map(somewhere)
         };
         edit.keys.iter().all(stands)
@@ -360,9 +320,7 @@ impl Game {
     fn reconciled(&self, name: &str, record: Option<&str>) -> Option<String> {
         let mut room: Room = decode(record.map(str::as_bytes))?;
         crate::directions::canonicalize(&mut room.exits);
-        Some(encode(
-            &self.with_file_exits(name.strip_prefix("room/")?, room),
-        ))
+        Some(encode(&self.with_file_exits(name.strip_prefix("room/")?, room)))
     }
 
     /// Restores a room or thing. A player who has taken the thing keeps it, if it still exists.

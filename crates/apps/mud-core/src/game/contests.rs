@@ -34,9 +34,7 @@ impl Round {
 impl Game {
     /// Resumes a contest from the state saved by the previous run.
     pub(super) fn go_on_with_contest(&mut self, at: usize, round: Round) {
-        let left = round
-            .turns_at
-            .map_or(Duration::ZERO, |due| due.since(self.now));
+        let left = round.turns_at.map_or(Duration::ZERO, |due| due.since(self.now));
         // The world file may have shortened it.
         let contest = &self.world.contests[at];
         let minutes = match round.is_running {
@@ -79,10 +77,7 @@ impl Game {
     }
 
     fn end_contest(&mut self, at: usize) {
-        let (name, prize) = (
-            self.world.contests[at].name.clone(),
-            self.world.contests[at].coins,
-        );
+        let (name, prize) = (self.world.contests[at].name.clone(), self.world.contests[at].coins);
         let kind = self.world.contests[at].kind;
         let round = core::mem::take(&mut self.rounds[at]);
         let winners: Vec<String> = match kind {
@@ -100,10 +95,7 @@ impl Game {
             }
             ContestKind::Fight => Vec::new(),
         };
-        let names: Vec<String> = winners
-            .iter()
-            .map(|who| person(&self.name_of(who)))
-            .collect();
+        let names: Vec<String> = winners.iter().map(|who| person(&self.name_of(who))).collect();
         let text = match kind {
             _ if names.is_empty() => format!("{} is over. Nobody has won.", title(&name)),
             _ => format!(
@@ -139,10 +131,8 @@ impl Game {
         if let Some(at) = self.running(&self.room_of(who), ContestKind::Race) {
             let score = self.rounds[at].scores.entry(who.to_owned()).or_default();
             *score += 1;
-            let text = format!(
-                "That counts: {score} so far in {}.",
-                title(&self.world.contests[at].name)
-            );
+            let text =
+                format!("That counts: {score} so far in {}.", title(&self.world.contests[at].name));
             self.tell(who, text);
         }
     }
@@ -184,10 +174,7 @@ impl Game {
             self.end_contest(at);
             return false;
         }
-        self.tell(
-            who,
-            format!("It works. {} for all of you.", steps_left(left)),
-        );
+        self.tell(who, format!("It works. {} for all of you.", steps_left(left)));
         true
     }
 
@@ -195,20 +182,9 @@ impl Game {
     pub(crate) fn contests(&mut self, who: &str, _: &str) {
         let mut text = title("Contests");
         for (contest, round) in self.world.contests.iter().zip(&self.rounds) {
-            let due = round
-                .turns_at
-                .map_or(Duration::ZERO, |at| at.since(self.now));
-            let when = if round.is_running {
-                "runs for another"
-            } else {
-                "begins in"
-            };
-            text += &format!(
-                "\n{} {when} {}. {}",
-                title(&contest.name),
-                span(due),
-                contest.text
-            );
+            let due = round.turns_at.map_or(Duration::ZERO, |at| at.since(self.now));
+            let when = if round.is_running { "runs for another" } else { "begins in" };
+            text += &format!("\n{} {when} {}. {}", title(&contest.name), span(due), contest.text);
         }
         self.tell(who, text);
     }

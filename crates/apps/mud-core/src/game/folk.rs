@@ -26,8 +26,7 @@ impl Game {
     /// An NPC in a room, by whole words or by prefixes.
     pub(super) fn find_folk(&self, wanted: &str, room: &str) -> Option<usize> {
         let by_prefix = || self.folk_in(room).find(|(_, it)| means(&it.name, wanted));
-        self.folk_named(wanted, room)
-            .or_else(|| Some(by_prefix()?.0))
+        self.folk_named(wanted, room).or_else(|| Some(by_prefix()?.0))
     }
 
     pub(super) fn plan_stroll(&mut self, at: usize) {

@@ -29,8 +29,7 @@ impl Game {
     /// Whether a name belongs to a character that another region created.
     #[must_use]
     pub fn is_name_held_elsewhere(&self, name: &str) -> bool {
-        self.registered(name)
-            .is_some_and(|who| self.has_other_home(&who))
+        self.registered(name).is_some_and(|who| self.has_other_home(&who))
     }
 
     /// The id for a character created now.
@@ -65,8 +64,7 @@ impl Game {
     /// The character with exactly this name or id, online or not.
     pub(super) fn registered(&self, typed: &str) -> Option<String> {
         // Names that predate normalization were only lower-cased.
-        self.holder(&typed.to_lowercase())
-            .or_else(|| self.holder(&normalized(typed)))
+        self.holder(&typed.to_lowercase()).or_else(|| self.holder(&normalized(typed)))
     }
 
     /// Picks a character by its whole name, or by an unambiguous prefix. The whole name of a
@@ -110,18 +108,13 @@ impl Game {
     /// What other players type to address a character.
     pub(super) fn handle<'a>(&self, who: &'a str) -> &'a str {
         let name = base(who);
-        if name == who || self.holder(name).is_some_and(|it| it == who) {
-            name
-        } else {
-            who
-        }
+        if name == who || self.holder(name).is_some_and(|it| it == who) { name } else { who }
     }
 
     /// A character's name as it is shown.
     pub(super) fn name_of(&self, who: &str) -> String {
         let region = &self.handle(who)[base(who).len()..];
-        self.character(who)
-            .map_or_else(|| who.to_owned(), |it| format!("{}{region}", it.name))
+        self.character(who).map_or_else(|| who.to_owned(), |it| format!("{}{region}", it.name))
     }
 
     pub(super) fn is_admin(&self, who: &str) -> bool {
@@ -131,9 +124,7 @@ impl Game {
     /// Adds a character to the index of confusable names.
     pub(super) fn index_name(&mut self, who: &str) {
         for skeleton in skeletons(base(who)) {
-            self.skeletons
-                .entry(skeleton)
-                .or_insert_with(|| base(who).to_owned());
+            self.skeletons.entry(skeleton).or_insert_with(|| base(who).to_owned());
         }
     }
 

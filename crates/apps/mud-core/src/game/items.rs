@@ -59,10 +59,7 @@ impl Game {
         if !self.world.thing(kind).is_some_and(|it| it.wear) {
             return self.tell(who, format!("You can't wear {name}."));
         }
-        if !self
-            .character_mut(who)
-            .is_some_and(|it| it.worn.insert(kind.to_owned()))
-        {
+        if !self.character_mut(who).is_some_and(|it| it.worn.insert(kind.to_owned())) {
             return self.tell(who, "You are wearing it already.");
         }
         self.save(who);
@@ -76,10 +73,7 @@ impl Game {
         let Some((id, name)) = self.own_thing(who, rest) else {
             return;
         };
-        if !self
-            .character_mut(who)
-            .is_some_and(|it| it.worn.remove(kind_of(&id)))
-        {
+        if !self.character_mut(who).is_some_and(|it| it.worn.remove(kind_of(&id))) {
             return self.tell(who, "You are not wearing it.");
         }
         self.save(who);

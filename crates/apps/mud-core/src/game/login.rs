@@ -117,10 +117,7 @@ impl Game {
 
     /// Enters a stage with a custom prompt.
     fn ask_with(&mut self, id: SessionId, stage: Stage, prompt: &str) {
-        let is_secret = matches!(
-            stage,
-            Stage::Password(..) | Stage::Choose(_) | Stage::Repeat(..)
-        );
+        let is_secret = matches!(stage, Stage::Password(..) | Stage::Choose(_) | Stage::Repeat(..));
         if let Some(session) = self.sessions.get_mut(&id) {
             session.stage = stage;
         }
@@ -151,9 +148,7 @@ impl Game {
             Stage::Choose(name) if line.chars().count() < PASSWORD_MIN => {
                 self.say(
                     id,
-                    &bad(&format!(
-                        "That is too short: {PASSWORD_MIN} characters at least."
-                    )),
+                    &bad(&format!("That is too short: {PASSWORD_MIN} characters at least.")),
                 );
                 self.ask_for(id, Stage::Choose(name));
             }
@@ -175,10 +170,7 @@ impl Game {
             }
             Stage::Password(name, tries) => {
                 let password = line.to_owned();
-                let account = Account::SignIn {
-                    name: base(&name).to_owned(),
-                    password,
-                };
+                let account = Account::SignIn { name: base(&name).to_owned(), password };
                 self.sign(id, Stage::Password(name, tries), account);
             }
             Stage::Reader(name) => match is_yes(line) {
@@ -205,10 +197,7 @@ impl Game {
             Err(error) => return self.refuse(id, &format!("{line} can't be a name: {error}.")),
         };
         if self.is_distinct(id, &name) {
-            self.say(
-                id,
-                &format!("Nobody here is called {} yet.", person(&shown(&name))),
-            );
+            self.say(id, &format!("Nobody here is called {} yet.", person(&shown(&name))));
             self.ask_for(id, Stage::IsNew(name));
         }
     }
@@ -219,10 +208,7 @@ impl Game {
         if let Some(other) = &other {
             self.refuse(
                 id,
-                &format!(
-                    "{} could be mistaken for {other}. Choose another name.",
-                    shown(name)
-                ),
+                &format!("{} could be mistaken for {other}. Choose another name.", shown(name)),
             );
         }
         other.is_none()
@@ -255,10 +241,7 @@ impl Game {
         };
         match answer {
             // A new account never opens a character that another region has created meanwhile.
-            Ok(()) => match self
-                .character_for(&who)
-                .filter(|it| !is_new && !self.is_foreign(it))
-            {
+            Ok(()) => match self.character_for(&who).filter(|it| !is_new && !self.is_foreign(it)) {
                 Some(who) => self.enter(id, &who),
                 None => self.ask_for(id, Stage::Reader(base(&who).to_owned())),
             },
@@ -281,9 +264,7 @@ impl Game {
                 self.ask_for(id, Stage::Password(who, 0));
             }
             Err(NotSigned::Elsewhere)
-                if self
-                    .character(&who)
-                    .is_some_and(|it| it.home == self.region) =>
+                if self.character(&who).is_some_and(|it| it.home == self.region) =>
             {
                 self.refuse(id, ACCOUNT_LOST);
             }
@@ -311,10 +292,7 @@ impl Game {
             room: self.world.start.clone(),
             level: self.world.rules.levels[0].name.clone(),
             home: self.region.clone(),
-            settings: Settings {
-                reader,
-                ..Settings::default()
-            },
+            settings: Settings { reader, ..Settings::default() },
             made_ms: self.now_ms(),
             ..Character::default()
         };
@@ -322,10 +300,7 @@ impl Game {
         self.save(who);
         self.index_name(who);
         let intro = World::paragraphs(&self.world.intro);
-        self.say(
-            id,
-            &format!("{}\n{intro}", good(&format!("Welcome, {}.", shown(name)))),
-        );
+        self.say(id, &format!("{}\n{intro}", good(&format!("Welcome, {}.", shown(name)))));
         self.reward(who, ("start", 0), self.world.coins, "");
         self.enter(id, who);
     }
@@ -353,10 +328,7 @@ impl Game {
         self.world.rules.equip(&mut person.character.computers);
         let (reader, name) = (person.character.settings.reader, self.name_of(who));
         if let Some(old) = old.filter(|old| *old != id) {
-            self.say(
-                old,
-                &bad("You have come in from somewhere else, and go on there."),
-            );
+            self.say(old, &bad("You have come in from somewhere else, and go on there."));
             self.end(old);
         }
         if let Some(session) = self.sessions.get_mut(&id) {
@@ -379,10 +351,7 @@ impl Game {
         self.show(id, Shown::Playing(self.subject(who)));
         self.show(id, Shown::Prompt("> ".to_owned()));
         if was_here {
-            self.say(
-                id,
-                &format!("Welcome back, {}.", crate::paint::person(&name)),
-            );
+            self.say(id, &format!("Welcome back, {}.", crate::paint::person(&name)));
             self.act(who, "is back.");
         } else {
             self.act(who, "comes in.");
@@ -413,10 +382,7 @@ impl Game {
         let friends: Vec<String> = friends.map(|(name, _)| name.clone()).collect();
         for friend in friends {
             if self.room_of(&friend) != self.room_of(who) {
-                self.tell(
-                    &friend,
-                    format!("Your friend {} has come in.", person(&name)),
-                );
+                self.tell(&friend, format!("Your friend {} has come in.", person(&name)));
             }
         }
     }
@@ -432,12 +398,8 @@ impl Game {
     }
 
     fn publish_presence(&mut self, who: &str, lost: bool, entered_ms: u64) {
-        let presence = Presence {
-            region: self.region.clone(),
-            lost,
-            since_ms: self.now_ms(),
-            entered_ms,
-        };
+        let presence =
+            Presence { region: self.region.clone(), lost, since_ms: self.now_ms(), entered_ms };
         let record = crate::records::encode(&presence);
         self.set_presence(who, Some(presence));
         self.keep(key("here", who), Some(record));

@@ -49,20 +49,14 @@ impl Game {
         }
         let text = match commands::meant(word, &may) {
             Some(meant) => format!("There is no {word}. Did you mean {}?", exit(meant)),
-            None => format!(
-                "There is no {word} here. {} lists what there is.",
-                exit("help")
-            ),
+            None => format!("There is no {word} here. {} lists what there is.", exit("help")),
         };
         self.tell(who, text);
     }
 
     /// The command that a word stands for in this world.
     fn unaliased<'a>(&'a self, word: &'a str) -> &'a str {
-        self.world
-            .aliases
-            .get(&normalized(word))
-            .map_or(word, String::as_str)
+        self.world.aliases.get(&normalized(word)).map_or(word, String::as_str)
     }
 
     /// A predicate for the commands that a player may use.
@@ -70,10 +64,7 @@ impl Game {
         let roles = Role::ALL.map(|role| self.has_role(who, role));
         move |command: &Command| match command.role() {
             None => true,
-            Some(role) => Role::ALL
-                .iter()
-                .zip(roles)
-                .any(|(it, has)| *it == role && has),
+            Some(role) => Role::ALL.iter().zip(roles).any(|(it, has)| *it == role && has),
         }
     }
 
@@ -82,9 +73,8 @@ impl Game {
         let may = self.permissions(who);
         let text = if rest.is_empty() {
             let aliases = self.world.aliases.iter();
-            let aliases: Vec<String> = aliases
-                .map(|(alias, to)| format!("{} ({to})", exit(alias)))
-                .collect();
+            let aliases: Vec<String> =
+                aliases.map(|(alias, to)| format!("{} ({to})", exit(alias))).collect();
             let mut text = commands::overview(may);
             if !aliases.is_empty() {
                 text += &format!("\nAlso, in this world: {}", aliases.join(", "));
@@ -105,17 +95,10 @@ impl Game {
             return self.show_room(who, false);
         }
         let room = self.room_of(who);
-        let ways = self
-            .rooms
-            .get(&room)
-            .map(|room| room.exits.clone())
-            .unwrap_or_default();
+        let ways = self.rooms.get(&room).map(|room| room.exits.clone()).unwrap_or_default();
         let way = ways.keys().find(|way| **way == direction(wanted));
         if let Some(way) = way {
-            let there = self
-                .rooms
-                .get(&ways[way])
-                .map_or("nothing", |room| &room.name);
+            let there = self.rooms.get(&ways[way]).map_or("nothing", |room| &room.name);
             let text = format!("{} leads to {}.", exit(way), title(there));
             return self.tell(who, text);
         }
@@ -156,11 +139,7 @@ impl Game {
         let worn = self.character(who).map(|it| &it.worn);
         let name = |(id, it): (&String, &crate::world::Thing)| {
             let is_worn = worn.is_some_and(|worn| worn.contains(kind_of(id)));
-            format!(
-                "{}{}",
-                thing(&it.name),
-                if is_worn { " (worn)" } else { "" }
-            )
+            format!("{}{}", thing(&it.name), if is_worn { " (worn)" } else { "" })
         };
         things.map(name).collect()
     }
@@ -222,11 +201,7 @@ impl Game {
             text += &format!("\n{}: {}.", self.world.phrases.sold_here, exit("shop"));
         }
         let ways: Vec<String> = room.exits.keys().map(|way| exit(way)).collect();
-        let ways = if ways.is_empty() {
-            "none".to_owned()
-        } else {
-            list(&ways)
-        };
+        let ways = if ways.is_empty() { "none".to_owned() } else { list(&ways) };
         text += &format!("\nExits: {ways}.");
         let things = self.things.at(&Place::Room(id.clone()));
         let things: Vec<String> = things.map(|(_, it)| thing(&it.name)).collect();
@@ -268,12 +243,7 @@ impl Game {
     pub(crate) fn exits(&mut self, who: &str, _: &str) {
         let id = self.room_of(who);
         let mut text = title("Exits");
-        let ways = self
-            .rooms
-            .get(&id)
-            .map(|room| &room.exits)
-            .into_iter()
-            .flatten();
+        let ways = self.rooms.get(&id).map(|room| &room.exits).into_iter().flatten();
         for (way, to) in ways {
             let name = self.rooms.get(to).map_or("nowhere", |room| &room.name);
             let note = self.locked(who, way).map_or("", |_| " (locked)");
@@ -309,17 +279,11 @@ impl Game {
                 text += "\nNobody.";
             }
             for (id, it) in people.iter().take(LISTED_MAX) {
-                let place = self
-                    .rooms
-                    .get(&it.character.room)
-                    .map_or("", |room| &room.name);
+                let place = self.rooms.get(&it.character.room).map_or("", |room| &room.name);
                 let lost = it.presence.as_ref().filter(|presence| presence.lost);
                 let note = lost.map_or_else(String::new, |presence| {
                     let since = self.now_ms().saturating_sub(presence.since_ms);
-                    format!(
-                        ", link lost {} ago",
-                        span(core::time::Duration::from_millis(since))
-                    )
+                    format!(", link lost {} ago", span(core::time::Duration::from_millis(since)))
                 });
                 let (name, level) = (person(&self.name_of(id)), &self.level_of(id).name);
                 write!(text, "\n{name}, {level}, {place}{note}")

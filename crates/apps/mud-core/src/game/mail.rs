@@ -72,9 +72,7 @@ impl Game {
         let mail = &self.people[who].mail;
         let mut text = title("Mail");
         for letter in mail.values() {
-            let age = span(Duration::from_millis(
-                self.now_ms().saturating_sub(letter.at_ms),
-            ));
+            let age = span(Duration::from_millis(self.now_ms().saturating_sub(letter.at_ms)));
             let from = person(&self.name_of(&letter.from));
             text += &format!("\n{from}, {age} ago: {}", talk(&letter.text));
         }
@@ -88,10 +86,8 @@ impl Game {
 
     fn clear_mail(&mut self, who: &str) {
         let mail = self.people.get(who).into_iter().flat_map(|it| &it.mail);
-        let read: Vec<String> = mail
-            .filter(|(_, it)| it.is_read)
-            .map(|(id, _)| id.clone())
-            .collect();
+        let read: Vec<String> =
+            mail.filter(|(_, it)| it.is_read).map(|(id, _)| id.clone()).collect();
         for id in read {
             self.see_mail(&id, None);
             self.keep(key("mail", &id), None);

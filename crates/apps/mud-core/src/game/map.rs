@@ -76,17 +76,8 @@ impl Game {
     pub(super) fn scene(&self, who: &str, session: SessionId) -> Option<Scene> {
         let id = self.room_of(who);
         let room = self.rooms.get(&id)?;
-        let map = if self.mapless.contains(&session) {
-            Vec::new()
-        } else {
-            self.around(&id)
-        };
-        Some(Scene {
-            name: room.name.clone(),
-            exits: room.exits.clone(),
-            id,
-            map,
-        })
+        let map = if self.mapless.contains(&session) { Vec::new() } else { self.around(&id) };
+        Some(Scene { name: room.name.clone(), exits: room.exits.clone(), id, map })
     }
 
     /// A room and those around it, nearest first. Up is drawn as north, and down as south.
@@ -112,13 +103,7 @@ impl Game {
                 exits.push(Exit { x: right, y: down });
             }
             let name = here.name.clone();
-            map.push(Spot {
-                id: at,
-                name,
-                x,
-                y,
-                exits,
-            });
+            map.push(Spot { id: at, name, x, y, exits });
         }
         map
     }

@@ -36,14 +36,11 @@ impl Game {
             self.heard(key);
         }
         if self.unheard.contains_key(key) {
-            self.ignored
-                .insert(key.to_owned(), value.map(<[u8]>::to_vec));
+            self.ignored.insert(key.to_owned(), value.map(<[u8]>::to_vec));
             return;
         }
         self.ignored.remove(key);
-        let name = key
-            .strip_prefix(PREFIX)
-            .and_then(|name| name.split_once('/'));
+        let name = key.strip_prefix(PREFIX).and_then(|name| name.split_once('/'));
         match name {
             Some(("person", who))
                 if self.people.get(who).is_some_and(|it| it.session.is_some()) =>
@@ -246,10 +243,7 @@ impl Game {
 
     /// Applies a remote change to a thing, and tells a player who loses it.
     fn see_thing(&mut self, id: &str, thing: Option<Thing>) {
-        let before = self
-            .things
-            .get(id)
-            .map(|thing| (thing.place.clone(), thing.name.clone()));
+        let before = self.things.get(id).map(|thing| (thing.place.clone(), thing.name.clone()));
         self.set_thing(id, thing);
         let after = self.things.get(id).map(|thing| &thing.place);
         if let Some((Place::Person(who), name)) = before
@@ -267,10 +261,7 @@ impl Game {
     /// Delivers the messages that arrived during a planned restart: those that the last run has not
     /// `heard`. After a crash that is unknown, and none is delivered.
     pub(super) fn hear_early_talks(&mut self, heard: Option<BTreeMap<String, u64>>) {
-        let all = self
-            .new_talks
-            .iter()
-            .map(|(id, talk)| (id.clone(), talk.at_ms));
+        let all = self.new_talks.iter().map(|(id, talk)| (id.clone(), talk.at_ms));
         self.talks_heard = heard.unwrap_or_else(|| all.collect());
         self.deliver_talks();
     }
@@ -313,11 +304,8 @@ impl Game {
         if age > max {
             return;
         }
-        let text = if age > FRESH {
-            format!("({} ago) {}", span(age), talk.text)
-        } else {
-            talk.text
-        };
+        let text =
+            if age > FRESH { format!("({} ago) {}", span(age), talk.text) } else { talk.text };
         if let Audience::Person(who) = &talk.to {
             if let Some(person) = self.people.get_mut(who)
                 && !talk.from.is_empty()
@@ -344,16 +332,13 @@ impl Game {
     /// Whether a player is connected to this region.
     #[must_use]
     pub fn is_connected(&self, who: &str) -> bool {
-        self.registered(who)
-            .is_some_and(|who| self.people[&who].session.is_some())
+        self.registered(who).is_some_and(|who| self.people[&who].session.is_some())
     }
 
     /// All things, and where they are.
     #[must_use]
     pub fn things_by_place(&self) -> Vec<(&str, String)> {
         let things = self.things.iter();
-        things
-            .map(|(id, thing)| (id.as_str(), crate::records::encode(&thing.place)))
-            .collect()
+        things.map(|(id, thing)| (id.as_str(), crate::records::encode(&thing.place))).collect()
     }
 }

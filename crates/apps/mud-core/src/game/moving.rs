@@ -30,17 +30,9 @@ impl Game {
             return self.exits(who, "");
         }
         let room = self.room_of(who);
-        let exits = self
-            .rooms
-            .get(&room)
-            .map(|room| room.exits.clone())
-            .unwrap_or_default();
+        let exits = self.rooms.get(&room).map(|room| room.exits.clone()).unwrap_or_default();
         // By the name of the exit, or by that of the room behind it.
-        let leads = |to: &String| {
-            self.rooms
-                .get(to)
-                .is_some_and(|room| means(&room.name, &wanted))
-        };
+        let leads = |to: &String| self.rooms.get(to).is_some_and(|room| means(&room.name, &wanted));
         let way = exits
             .keys()
             // `north` is not short for `northwest`.
@@ -57,19 +49,12 @@ impl Game {
         let exits = self.rooms.get(&room).map(|room| room.exits.keys());
         let ways: Vec<String> = exits.into_iter().flatten().map(|way| exit(way)).collect();
         let ways = crate::paint::list(&ways);
-        self.tell(
-            who,
-            format!("{} Exits: {ways}.", bad(&format!("There is no way {way}."))),
-        );
+        self.tell(who, format!("{} Exits: {ways}.", bad(&format!("There is no way {way}."))));
     }
 
     fn walk(&mut self, who: &str, way: &str) {
         let from = self.room_of(who);
-        let to = self
-            .rooms
-            .get(&from)
-            .and_then(|room| room.exits.get(way))
-            .cloned();
+        let to = self.rooms.get(&from).and_then(|room| room.exits.get(way)).cloned();
         let Some(to) = to.filter(|to| self.rooms.contains_key(to)) else {
             return self.tell(who, bad("This way leads nowhere any more."));
         };
@@ -122,11 +107,8 @@ impl Game {
     pub(super) fn evacuate(&mut self, room: &str) {
         let start = self.world.start.clone();
         let people = self.inside.get(room).into_iter().flatten();
-        let ours = people.filter(|who| {
-            self.people
-                .get(*who)
-                .is_some_and(|it| it.is_here(&self.region))
-        });
+        let ours =
+            people.filter(|who| self.people.get(*who).is_some_and(|it| it.is_here(&self.region)));
         for who in ours.cloned().collect::<Vec<_>>() {
             self.tell(&who, bad("The room around you is no more."));
             self.arrive(&who, &start);

@@ -64,17 +64,10 @@ impl Game {
         let other = self.known(who, name, usage)?;
         let (minutes, why) = first(rest);
         let Some(minutes) = minutes.parse::<u64>().ok().filter(|it| *it <= MINUTES_MAX) else {
-            self.tell(
-                who,
-                format!("For how many minutes, and why? {}", exit(usage)),
-            );
+            self.tell(who, format!("For how many minutes, and why? {}", exit(usage)));
             return None;
         };
-        let why = if why.is_empty() {
-            "no reason was given"
-        } else {
-            why
-        };
+        let why = if why.is_empty() { "no reason was given" } else { why };
         Some((other, minutes, why.to_owned()))
     }
 
@@ -96,10 +89,7 @@ impl Game {
             return self.tell(who, format!("{name} may speak again."));
         }
         let left = span(Duration::from_secs(minutes * 60));
-        self.tell(
-            &other,
-            bad(&format!("You can't say anything for {left}: {why}")),
-        );
+        self.tell(&other, bad(&format!("You can't say anything for {left}: {why}")));
         self.tell(who, format!("{name} is silent for {left}."));
     }
 
@@ -109,21 +99,11 @@ impl Game {
         let Some(other) = self.find_person(name, None) else {
             return self.tell(who, format!("Whom? {}", exit("kick bob take a break")));
         };
-        if !self
-            .people
-            .get(&other)
-            .is_some_and(|it| it.is_here(&self.region))
-        {
-            return self.tell(
-                who,
-                "They are connected to another region: a moderator there can do it.",
-            );
+        if !self.people.get(&other).is_some_and(|it| it.is_here(&self.region)) {
+            return self
+                .tell(who, "They are connected to another region: a moderator there can do it.");
         }
-        let why = if why.is_empty() {
-            String::new()
-        } else {
-            format!(" {why}")
-        };
+        let why = if why.is_empty() { String::new() } else { format!(" {why}") };
         self.tell(&other, bad(&format!("You are sent home.{why}")));
         self.leave(&other, "is sent home.");
         let name = person(&self.name_of(&other));
@@ -159,10 +139,7 @@ impl Game {
 
     /// Disconnects a player who is banned and in this region.
     pub(super) fn enforce_ban(&mut self, who: &str) {
-        let is_here = self
-            .people
-            .get(who)
-            .is_some_and(|it| it.is_here(&self.region));
+        let is_here = self.people.get(who).is_some_and(|it| it.is_here(&self.region));
         if is_here && let Some(ban) = self.ban_of(who) {
             self.tell(who, bad(&format!("You have to leave, for {ban}")));
             self.leave(who, "has to leave.");
@@ -179,13 +156,8 @@ impl Game {
         }
         let mut text = title("Reports");
         for it in self.complaints.values() {
-            let ago = span(Duration::from_millis(
-                self.now_ms().saturating_sub(it.at_ms),
-            ));
-            let room = self
-                .rooms
-                .get(&it.room)
-                .map_or("somewhere", |room| &room.name);
+            let ago = span(Duration::from_millis(self.now_ms().saturating_sub(it.at_ms)));
+            let room = self.rooms.get(&it.room).map_or("somewhere", |room| &room.name);
             text += &format!(
                 "\n{}, {ago} ago, in {room}: {}",
                 person(&it.by),
@@ -202,10 +174,7 @@ impl Game {
 
     /// Removes the reports that were listed to a moderator.
     fn clear_reports(&mut self, who: &str) {
-        let read = self
-            .people
-            .get_mut(who)
-            .map(|it| core::mem::take(&mut it.reports_read));
+        let read = self.people.get_mut(who).map(|it| core::mem::take(&mut it.reports_read));
         for id in read.unwrap_or_default() {
             if self.complaints.remove(&id).is_some() {
                 self.keep(key("complaint", &id), None);
@@ -230,10 +199,7 @@ impl Game {
             return self.tell(who, format!("Which role, on or off? {}", exit(usage)));
         };
         if !self.is_admin(who) {
-            return self.tell(
-                who,
-                "Only an administrator can do that: see --admin of the server.",
-            );
+            return self.tell(who, "Only an administrator can do that: see --admin of the server.");
         }
         self.set_standing(&other, role.name(), encode(&(on == "on")));
         let name = person(&self.name_of(&other));
@@ -241,11 +207,7 @@ impl Game {
         self.tell(who, format!("{name} {text} a {}.", role.name()));
         self.tell(
             &other,
-            format!(
-                "You are {} a {}.",
-                if on == "on" { "now" } else { "no longer" },
-                role.name()
-            ),
+            format!("You are {} a {}.", if on == "on" { "now" } else { "no longer" }, role.name()),
         );
     }
 

@@ -78,9 +78,7 @@ impl Game {
             [_, new, _] if new.chars().count() < PASSWORD_MIN => {
                 self.end_dialog(
                     id,
-                    bad(&format!(
-                        "That is too short: {PASSWORD_MIN} characters at least."
-                    )),
+                    bad(&format!("That is too short: {PASSWORD_MIN} characters at least.")),
                 );
             }
             [old, new, again] if new == again => {

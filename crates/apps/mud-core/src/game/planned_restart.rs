@@ -84,10 +84,7 @@ impl Game {
             ..Rest::default()
         };
         let rounds = core::mem::take(&mut self.rounds);
-        rest.rounds = (0..rounds.len())
-            .map(|at| self.round_key(at))
-            .zip(rounds)
-            .collect();
+        rest.rounds = (0..rounds.len()).map(|at| self.round_key(at)).zip(rounds).collect();
         for (id, session) in core::mem::take(&mut self.sessions) {
             match session.stage {
                 Stage::Playing(who) => {
@@ -202,9 +199,7 @@ impl Game {
     fn saved_fight_in(&self, room: &str) -> Option<usize> {
         let rounds = &self.rest.as_ref()?.rounds;
         self.world.contests.iter().enumerate().position(|(at, it)| {
-            let is_running = rounds
-                .get(&self.round_key(at))
-                .is_some_and(Round::is_running);
+            let is_running = rounds.get(&self.round_key(at)).is_some_and(Round::is_running);
             is_running && it.kind == ContestKind::Fight && it.room == room
         })
     }
@@ -235,10 +230,8 @@ impl Game {
         if core::mem::take(&mut person.resumes_dialog) {
             person.typed.push_back("password".to_owned());
         }
-        let (typed, missed) = (
-            core::mem::take(&mut person.typed),
-            core::mem::take(&mut person.missed),
-        );
+        let (typed, missed) =
+            (core::mem::take(&mut person.typed), core::mem::take(&mut person.missed));
         let is_solving = (person.work).is_some_and(|work| !matches!(work.kind, Kind::Mine(_)));
         if let Some(session) = self.sessions.get_mut(&id) {
             session.stage = Stage::Playing(who.to_owned());

@@ -62,10 +62,8 @@ impl Game {
         let mut folk = self.world.folk.iter();
         match folk.find(|folk| means(&folk.name, name) || means(&folk.id, name)) {
             Some(folk) => {
-                let (name, room) = (
-                    person(&folk.name),
-                    self.room_name(folk.room_at(self.now_ms())),
-                );
+                let (name, room) =
+                    (person(&folk.name), self.room_name(folk.room_at(self.now_ms())));
                 capital(&format!("{name} is not here, but in {room}."))
             }
             None => bad(&format!("There is no {name} here.")),
@@ -115,10 +113,7 @@ impl Game {
             let Some(&at) = character.quests.get(&quest.id) else {
                 continue;
             };
-            let task = quest
-                .steps
-                .get(at)
-                .map_or("Done.", |step| step.task.as_str());
+            let task = quest.steps.get(at).map_or("Done.", |step| step.task.as_str());
             text += &format!("\n{}: {task}", quest.name);
         }
         let is_open =
@@ -146,9 +141,7 @@ impl Game {
     /// The next step of a player's quest.
     fn next_step(&self, who: &str, at: usize) -> Option<&Step> {
         let quest = &self.world.quests[at];
-        quest
-            .steps
-            .get(*self.character(who)?.quests.get(&quest.id)?)
+        quest.steps.get(*self.character(who)?.quests.get(&quest.id)?)
     }
 
     /// Advances each quest whose next step `is_done`, and past steps whose flag is set.
@@ -158,9 +151,7 @@ impl Game {
                 self.finish_step(who, at);
             }
             while let Some(flag) = self.next_step(who, at).and_then(|it| it.flag.as_ref())
-                && self
-                    .character(who)
-                    .is_some_and(|it| it.flags.contains(flag))
+                && self.character(who).is_some_and(|it| it.flags.contains(flag))
             {
                 self.finish_step(who, at);
             }
@@ -179,12 +170,7 @@ impl Game {
         self.tell(who, quest.steps[done - 1].text.clone());
         if done == quest.steps.len() {
             self.tell(who, good(&format!("You have done it: {}.", quest.name)));
-            self.reward(
-                who,
-                (&format!("quest/{}", quest.id), 0),
-                quest.coins,
-                &quest.name,
-            );
+            self.reward(who, (&format!("quest/{}", quest.id), 0), quest.coins, &quest.name);
         }
     }
 
@@ -230,14 +216,7 @@ impl Game {
             self.finish_step(who, quest);
             self.progress(who, |_| false);
             self.consume(id);
-            self.act(
-                who,
-                &format!(
-                    "gives {} to {}.",
-                    thing(&self.things[id].name),
-                    person(&name)
-                ),
-            );
+            self.act(who, &format!("gives {} to {}.", thing(&self.things[id].name), person(&name)));
         } else if !self.trigger(who, Cause::Give(id, at)) {
             self.tell(who, bad(&capital(&format!("{name} doesn't want it."))));
         }

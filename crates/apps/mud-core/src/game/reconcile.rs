@@ -44,26 +44,18 @@ impl Game {
     fn follow_file(&mut self) {
         let keys = |undone: bool| -> BTreeSet<String> {
             let edits = self.edits.values().filter(|edit| edit.undone == undone);
-            edits
-                .flat_map(|edit| &edit.keys)
-                .map(|it| it.0.clone())
-                .collect()
+            edits.flat_map(|edit| &edit.keys).map(|it| it.0.clone()).collect()
         };
         let (undone, standing) = (keys(true), keys(false));
         let mut rooms = self.world.rooms();
-        for id in undone
-            .difference(&standing)
-            .filter_map(|key| key.strip_prefix("room/"))
-        {
+        for id in undone.difference(&standing).filter_map(|key| key.strip_prefix("room/")) {
             match rooms.remove(id) {
                 Some(_) => self.set_room(id, None),
                 None => drop(self.rooms.remove(id)),
             }
         }
-        let unedited = self
-            .things
-            .iter()
-            .filter(|(id, _)| !standing.contains(&format!("thing/{id}")));
+        let unedited =
+            self.things.iter().filter(|(id, _)| !standing.contains(&format!("thing/{id}")));
         let current = unedited.filter_map(|(id, stored)| {
             let thing = Thing {
                 place: stored.place.clone(),
@@ -98,10 +90,8 @@ impl Game {
             room.is_some_and(|room| room.exits.contains_key(way))
         };
         let edits = self.edits.values().filter(|edit| !edit.undone);
-        edits
-            .flat_map(|edit| &edit.keys)
-            .any(|(key, before, after)| {
-                key.strip_prefix("room/") == Some(id) && has(before) && !has(after)
-            })
+        edits.flat_map(|edit| &edit.keys).any(|(key, before, after)| {
+            key.strip_prefix("room/") == Some(id) && has(before) && !has(after)
+        })
     }
 }

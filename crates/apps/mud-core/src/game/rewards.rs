@@ -43,9 +43,7 @@ pub(super) struct Rewards {
 
 impl Rewards {
     fn is_paid(&self, claim: &Claim) -> bool {
-        self.receipts
-            .get(&claim.receipt)
-            .is_some_and(|paid| *paid >= claim.serial)
+        self.receipts.get(&claim.receipt).is_some_and(|paid| *paid >= claim.serial)
     }
 }
 
@@ -62,10 +60,7 @@ impl Game {
             return;
         }
         // For characters that predate `home`, all regions agree on the first region by name.
-        let home = self
-            .character(who)
-            .map(|it| &it.home)
-            .filter(|it| !it.is_empty());
+        let home = self.character(who).map(|it| &it.home).filter(|it| !it.is_empty());
         let first = self.regions.keys().fold(&self.region, Ord::min);
         let claim = Claim {
             who: who.to_owned(),
@@ -80,10 +75,8 @@ impl Game {
             return self.tell(who, "You have been paid for this before.");
         }
         if !self.pays(&claim) && self.silence_of(&claim.payer) > FRESH {
-            let text = format!(
-                "Your coins will come when the region {} can be reached.",
-                claim.payer
-            );
+            let text =
+                format!("Your coins will come when the region {} can be reached.", claim.payer);
             self.tell(who, text);
         }
         self.keep(key("claim", &claim.id()), Some(encode(&claim)));
@@ -92,9 +85,7 @@ impl Game {
     }
 
     fn silence_of(&self, region: &str) -> Duration {
-        self.regions
-            .get(region)
-            .map_or(Duration::MAX, |heard| self.now.since(*heard))
+        self.regions.get(region).map_or(Duration::MAX, |heard| self.now.since(*heard))
     }
 
     fn pays(&self, claim: &Claim) -> bool {
@@ -104,11 +95,7 @@ impl Game {
 
     /// Starts the payments that are due from this region.
     pub(super) fn pay_claims(&mut self) {
-        let due = self
-            .rewards
-            .claims
-            .values()
-            .filter(|it| self.is_open && self.pays(it));
+        let due = self.rewards.claims.values().filter(|it| self.is_open && self.pays(it));
         for claim in due.cloned().collect::<Vec<_>>() {
             let remove = (key("claim", &claim.id()), None);
             if self.rewards.is_paid(&claim) {

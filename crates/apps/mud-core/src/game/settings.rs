@@ -57,19 +57,11 @@ impl Game {
             return;
         };
         let line = |name: &str, on: bool, text: &str| {
-            format!(
-                "\n{} is {}: {text}",
-                exit(name),
-                if on { "on" } else { "off" }
-            )
+            format!("\n{} is {}: {text}", exit(name), if on { "on" } else { "off" })
         };
         let mut text = title("Settings");
         text += &line("reader", settings.reader, "plain lines for a screen reader");
-        text += &line(
-            "brief",
-            settings.brief,
-            "rooms without their description when you come in",
-        );
+        text += &line("brief", settings.brief, "rooms without their description when you come in");
         text += &line("quiet", settings.quiet, "nothing of the chat");
         text += &format!("\nChange one with {}.", exit("settings brief on"));
         self.tell(who, text);

@@ -12,10 +12,7 @@ impl Game {
     /// Whether a player may send this text. If not, tells them why.
     pub(super) fn may_speak(&mut self, who: &str, text: &str, usage: &str) -> bool {
         if text.is_empty() {
-            self.tell(
-                who,
-                format!("What? Type it behind the word: {}", exit(usage)),
-            );
+            self.tell(who, format!("What? Type it behind the word: {}", exit(usage)));
             return false;
         }
         let Some(standing) = self.people.get(who).map(|person| &person.standing) else {
@@ -84,37 +81,23 @@ impl Game {
         self.tell(who, format!("You tell {name}, {said}"));
         let lost = self.people.get(other).and_then(|it| it.presence.as_ref());
         if lost.is_some_and(|presence| presence.lost) {
-            self.tell(
-                who,
-                format!("{name} has lost the connection, and will read it afterwards."),
-            );
+            self.tell(who, format!("{name} has lost the connection, and will read it afterwards."));
         }
         if let Some(it) = self.people.get_mut(other)
             && !it.character.ignored.contains(who)
         {
             it.last_from = Some(who.to_owned());
         }
-        self.spread(
-            who,
-            Audience::Person(other.to_owned()),
-            &format!("{me} tells you, {said}"),
-        );
+        self.spread(who, Audience::Person(other.to_owned()), &format!("{me} tells you, {said}"));
     }
 
     /// `reply`
     pub(crate) fn reply(&mut self, who: &str, text: &str) {
-        let last = self
-            .people
-            .get(who)
-            .and_then(|person| person.last_from.clone());
+        let last = self.people.get(who).and_then(|person| person.last_from.clone());
         let Some(other) = last else {
             return self.tell(who, "Nobody has told you anything yet.");
         };
-        if self
-            .people
-            .get(&other)
-            .is_none_or(|it| it.presence.is_none())
-        {
+        if self.people.get(&other).is_none_or(|it| it.presence.is_none()) {
             let name = person(&self.name_of(&other));
             return self.tell(who, format!("{name} is not here any more."));
         }
@@ -176,10 +159,7 @@ impl Game {
     ) -> Option<String> {
         if name.is_empty() {
             let names = self.character(who).map(of).unwrap_or_default();
-            let names: Vec<String> = names
-                .iter()
-                .map(|name| person(&self.name_of(name)))
-                .collect();
+            let names: Vec<String> = names.iter().map(|name| person(&self.name_of(name))).collect();
             let text = if names.is_empty() {
                 format!("You have no {what}.")
             } else {

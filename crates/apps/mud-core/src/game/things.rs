@@ -59,10 +59,7 @@ impl Game {
         }
         match self.find_thing(rest, &here) {
             Some(id) => self.take_thing(who, &id),
-            None if self
-                .find_thing(rest, &Place::Person(who.to_owned()))
-                .is_some() =>
-            {
+            None if self.find_thing(rest, &Place::Person(who.to_owned())).is_some() => {
                 self.tell(who, "You have it already.");
             }
             None => self.tell(who, bad(&format!("There is no {rest} here."))),
@@ -83,21 +80,10 @@ impl Game {
         if it.many {
             // One personal copy per player.
             let own = format!("{id}~{who}");
-            if self
-                .things
-                .get(&own)
-                .is_some_and(|own| own.place != Place::Gone)
-            {
-                return self.tell(
-                    who,
-                    format!("You have had {name}. Leave some for the others."),
-                );
+            if self.things.get(&own).is_some_and(|own| own.place != Place::Gone) {
+                return self.tell(who, format!("You have had {name}. Leave some for the others."));
             }
-            let copy = Thing {
-                many: false,
-                place: Place::Person(who.to_owned()),
-                ..it
-            };
+            let copy = Thing { many: false, place: Place::Person(who.to_owned()), ..it };
             self.things.insert(&own, copy);
             self.put(&own, Place::Person(who.to_owned()));
         } else {
@@ -143,10 +129,7 @@ impl Game {
             );
             return self.tell(who, text);
         };
-        let amount = what
-            .trim_end_matches("coins")
-            .trim_end_matches("coin")
-            .trim();
+        let amount = what.trim_end_matches("coins").trim_end_matches("coin").trim();
         if let Ok(amount) = amount.replace(',', "").parse::<u64>() {
             return self.pay(who, whom, amount);
         }
@@ -187,11 +170,7 @@ impl Game {
         }
         self.hold(who);
         let from = who.to_owned();
-        let deal = Deal::Move {
-            from: from.clone(),
-            to: to.clone(),
-            amount,
-        };
+        let deal = Deal::Move { from: from.clone(), to: to.clone(), amount };
         self.ask(Pending::Paid { from, to, amount }, deal, Vec::new());
     }
 

@@ -42,26 +42,17 @@ impl Game {
             return self.tell(who, bad(&format!("You have no {what}.")));
         };
         let room = self.room_of(who);
-        let other = self
-            .find_person(whom, Some(&room))
-            .filter(|other| other != who);
+        let other = self.find_person(whom, Some(&room)).filter(|other| other != who);
         let Some(buyer) = other else {
             return self.tell(who, bad(&format!("There is no {whom} here.")));
         };
-        if !self
-            .people
-            .get(&buyer)
-            .is_some_and(|it| it.is_here(&self.region))
-        {
+        if !self.people.get(&buyer).is_some_and(|it| it.is_here(&self.region)) {
             let text = "They are connected to another region: give things and coins instead.";
             return self.tell(who, bad(text));
         }
         let (name, seller) = (thing(&self.things[&id].name), self.name_of(who));
         let (shown, price_shown) = (person(&self.name_of(&buyer)), coins(price));
-        self.tell(
-            who,
-            format!("You offer {name} to {shown} for {price_shown}."),
-        );
+        self.tell(who, format!("You offer {name} to {shown} for {price_shown}."));
         let text = format!(
             "{} offers you {name} for {price_shown}. Type {} or {}.",
             person(&seller),
@@ -90,17 +81,12 @@ impl Game {
     /// The offer that a player has received from `name`. Without a name, the only one.
     fn received(&self, who: &str, name: &str) -> Option<(String, String)> {
         let sellers = self.offers.keys().filter(|(_, buyer)| buyer == who);
-        Some((
-            self.pick(name, sellers.map(|(seller, _)| seller))?,
-            who.to_owned(),
-        ))
+        Some((self.pick(name, sellers.map(|(seller, _)| seller))?, who.to_owned()))
     }
 
     /// `accept`
     pub(crate) fn accept(&mut self, who: &str, name: &str) {
-        let offer = self
-            .received(who, name)
-            .and_then(|pair| self.offers.remove(&pair));
+        let offer = self.received(who, name).and_then(|pair| self.offers.remove(&pair));
         let Some(mut offer) = offer.filter(|it| !it.is_withdrawn) else {
             let text = if name.is_empty() && self.offers.keys().any(|(_, buyer)| buyer == who) {
                 format!("Whose offer? {}", exit("accept .."))
@@ -110,11 +96,7 @@ impl Game {
             return self.tell(who, text);
         };
         let owned = Place::Person(offer.seller.clone());
-        let Some(mut it) = self
-            .things
-            .get(&offer.thing)
-            .cloned()
-            .filter(|it| it.place == owned)
+        let Some(mut it) = self.things.get(&offer.thing).cloned().filter(|it| it.place == owned)
         else {
             return self.tell(who, "They don't have it any more.");
         };
@@ -127,8 +109,7 @@ impl Game {
                 exit(&format!("accept {}", self.handle(&offer.seller)))
             );
             offer.is_changed = false;
-            self.offers
-                .insert((offer.seller.clone(), offer.buyer.clone()), offer);
+            self.offers.insert((offer.seller.clone(), offer.buyer.clone()), offer);
             return self.tell(who, text);
         }
         if !self.can_carry(who, 1) {
@@ -138,11 +119,8 @@ impl Game {
         self.things.put(&offer.thing, Place::Gone);
         it.place = Place::Person(offer.buyer.clone());
         let write = (key("thing", &offer.thing), Some(encode(&it)));
-        let deal = Deal::Move {
-            from: offer.buyer.clone(),
-            to: offer.seller.clone(),
-            amount: offer.price,
-        };
+        let deal =
+            Deal::Move { from: offer.buyer.clone(), to: offer.seller.clone(), amount: offer.price };
         self.hold(who);
         self.ask(Pending::Traded(offer), deal, vec![write]);
     }
@@ -156,14 +134,8 @@ impl Game {
         let (name, price) = (thing(&it.name), coins(offer.price));
         let (seller, buyer) = (self.name_of(&offer.seller), self.name_of(&offer.buyer));
         self.receive(&offer.seller, offer.price);
-        self.tell(
-            &offer.buyer,
-            format!("You buy {name} from {} for {price}.", person(&seller)),
-        );
-        self.tell(
-            &offer.seller,
-            format!("{} buys {name} from you for {price}.", person(&buyer)),
-        );
+        self.tell(&offer.buyer, format!("You buy {name} from {} for {price}.", person(&seller)));
+        self.tell(&offer.seller, format!("{} buys {name} from you for {price}.", person(&buyer)));
         self.release(&offer.buyer);
     }
 
@@ -182,30 +154,20 @@ impl Game {
 
     /// `decline`
     pub(crate) fn decline(&mut self, who: &str, name: &str) {
-        let received = self
-            .received(who, name)
-            .and_then(|pair| self.offers.remove(&pair));
+        let received = self.received(who, name).and_then(|pair| self.offers.remove(&pair));
         let seller = received.filter(|it| !it.is_withdrawn).map(|it| it.seller);
         let Some(other) = seller.or_else(|| self.withdraw(who, name)) else {
             return self.tell(who, "There is no such offer.");
         };
         self.tell(who, "The offer is gone.");
-        self.tell(
-            &other,
-            format!("{} wants no trade.", person(&self.name_of(who))),
-        );
+        self.tell(&other, format!("{} wants no trade.", person(&self.name_of(who))));
     }
 
     /// Withdraws a player's offer to `name`, and returns the buyer.
     fn withdraw(&mut self, who: &str, name: &str) -> Option<String> {
-        let own = self
-            .offers
-            .values()
-            .filter(|it| it.seller == who && !it.is_withdrawn);
+        let own = self.offers.values().filter(|it| it.seller == who && !it.is_withdrawn);
         let buyer = self.pick(name, own.map(|it| &it.buyer))?;
-        self.offers
-            .get_mut(&(who.to_owned(), buyer.clone()))?
-            .is_withdrawn = true;
+        self.offers.get_mut(&(who.to_owned(), buyer.clone()))?.is_withdrawn = true;
         Some(buyer)
     }
 }

@@ -23,9 +23,7 @@ impl Game {
     /// The id of a carried thing of a kind.
     pub(super) fn carried_of_kind(&self, who: &str, kind: &str) -> Option<String> {
         let mut carried = self.things.at(&Place::Person(who.to_owned()));
-        carried
-            .find(|(id, _)| kind_of(id) == kind)
-            .map(|(id, _)| id.clone())
+        carried.find(|(id, _)| kind_of(id) == kind).map(|(id, _)| id.clone())
     }
 
     pub(super) fn wears(&self, who: &str, kind: &str) -> bool {
@@ -50,19 +48,14 @@ impl Game {
             && needs.flags.iter().all(is_set)
             && !needs.unless.iter().any(is_set)
             && needs.quests.iter().all(is_done)
-            && needs
-                .level
-                .as_ref()
-                .is_none_or(|it| rules.rank(it) <= rules.rank(&character.level))
+            && needs.level.as_ref().is_none_or(|it| rules.rank(it) <= rules.rank(&character.level))
     }
 
     /// The text of the first lock that keeps a player from taking an exit of their room.
     pub(super) fn locked(&self, who: &str, way: &str) -> Option<String> {
         let room = &self.character(who)?.room;
         let mut locks = self.world.locks_of(room, way);
-        locks
-            .find(|lock| !self.meets(who, &lock.needs))
-            .map(|lock| bad(&lock.text))
+        locks.find(|lock| !self.meets(who, &lock.needs)).map(|lock| bad(&lock.text))
     }
 
     fn matches(&self, who: &str, trigger: &Trigger, cause: Cause<'_>) -> bool {
@@ -82,31 +75,18 @@ impl Game {
         };
         let is_present = |id: &String| self.folk_in(&character.room).any(|(_, it)| it.id == *id);
         is_event
-            && trigger
-                .room
-                .as_ref()
-                .is_none_or(|room| *room == character.room)
+            && trigger.room.as_ref().is_none_or(|room| *room == character.room)
             && trigger.folk.as_ref().is_none_or(is_present)
-            && trigger
-                .once
-                .as_ref()
-                .is_none_or(|flag| !character.flags.contains(flag))
+            && trigger.once.as_ref().is_none_or(|flag| !character.flags.contains(flag))
     }
 
     /// Fires the first trigger that matches and whose condition holds, or else shows the first
     /// `otherwise`. Returns whether the player was told anything.
     pub(super) fn trigger(&mut self, who: &str, cause: Cause<'_>) -> bool {
-        let mut matching = self
-            .world
-            .triggers
-            .iter()
-            .filter(|it| self.matches(who, it, cause));
+        let mut matching = self.world.triggers.iter().filter(|it| self.matches(who, it, cause));
         let can_fire = |it: &&Trigger| {
             self.meets(who, &it.needs)
-                && it
-                    .take
-                    .iter()
-                    .all(|kind| self.carried_of_kind(who, kind).is_some())
+                && it.take.iter().all(|kind| self.carried_of_kind(who, kind).is_some())
         };
         if let Some(trigger) = matching.clone().find(can_fire).cloned() {
             self.fire(who, &trigger, cause);

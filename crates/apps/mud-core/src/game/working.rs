@@ -34,8 +34,7 @@ pub(super) enum Kind {
 
 impl Game {
     fn rank_of(&self, who: &str) -> usize {
-        self.character(who)
-            .map_or(0, |it| self.world.rules.rank(&it.level))
+        self.character(who).map_or(0, |it| self.world.rules.rank(&it.level))
     }
 
     pub(super) fn level_of(&self, who: &str) -> &Level {
@@ -49,18 +48,13 @@ impl Game {
         };
         let worn = character.worn.iter().filter(|kind| self.wears(who, kind));
         let bonuses = worn.filter_map(|kind| Some(self.world.thing(kind)?.bonus_percent));
-        self.world
-            .rules
-            .power(&character.computers, bonuses.fold(0, u64::saturating_add))
+        self.world.rules.power(&character.computers, bonuses.fold(0, u64::saturating_add))
     }
 
     /// A line that lists a player's goods.
     pub(super) fn goods_of(&self, who: &str) -> String {
         let rules = &self.world.rules;
-        let owned = self
-            .character(who)
-            .into_iter()
-            .flat_map(|it| rules.owned(&it.computers));
+        let owned = self.character(who).into_iter().flat_map(|it| rules.owned(&it.computers));
         let owned: Vec<String> = owned
             .map(|(index, count)| format!("{} {}", number(count), rules.goods[index].id))
             .collect();
@@ -69,9 +63,7 @@ impl Game {
 
     fn attempt(&mut self, who: &str) -> Attempt {
         let holdings = self.people.get(who).map(|it| &it.character.computers);
-        holdings.map_or(Attempt::Fails, |it| {
-            self.world.rules.attempt(&mut self.prng, it)
-        })
+        holdings.map_or(Attempt::Fails, |it| self.world.rules.attempt(&mut self.prng, it))
     }
 
     /// Ends a player's work, if any, and tells them.
@@ -82,8 +74,7 @@ impl Game {
     }
 
     fn is_solving(&self, who: &str) -> bool {
-        self.work_of(who)
-            .is_some_and(|kind| !matches!(kind, Kind::Mine(_)))
+        self.work_of(who).is_some_and(|kind| !matches!(kind, Kind::Mine(_)))
     }
 
     pub(super) fn begin_work(&mut self, who: &str, kind: Kind) {
@@ -96,10 +87,7 @@ impl Game {
     }
 
     pub(super) fn work_of(&self, who: &str) -> Option<Kind> {
-        self.people
-            .get(who)
-            .and_then(|it| it.work)
-            .map(|work| work.kind)
+        self.people.get(who).and_then(|it| it.work).map(|work| work.kind)
     }
 
     /// Whether a player is at work, or has yet to be told the result.
@@ -120,10 +108,7 @@ impl Game {
     /// Makes a player's next attempt, if it is due.
     pub(super) fn work_on(&mut self, who: &str) {
         let work = self.people.get(who).and_then(|it| it.work);
-        match work
-            .filter(|work| work.due <= self.now)
-            .map(|work| work.kind)
-        {
+        match work.filter(|work| work.due <= self.now).map(|work| work.kind) {
             Some(Kind::Mine(left)) => self.mine_once(who, left),
             Some(kind @ Kind::Solve(_)) if self.may_play_elsewhere(who) => {
                 self.begin_work(who, kind);
@@ -153,16 +138,10 @@ impl Game {
 
     /// `mine`
     pub(crate) fn mine(&mut self, who: &str, rest: &str) {
-        let times = if rest.is_empty() {
-            Ok(1)
-        } else {
-            rest.parse::<u32>()
-        };
+        let times = if rest.is_empty() { Ok(1) } else { rest.parse::<u32>() };
         let Some(times) = times.ok().filter(|times| (1..=TIMES_MAX).contains(times)) else {
-            let text = format!(
-                "How often? From 1 to {TIMES_MAX} times, as in {}.",
-                exit("mine 10")
-            );
+            let text =
+                format!("How often? From 1 to {TIMES_MAX} times, as in {}.", exit("mine 10"));
             return self.tell(who, text);
         };
         if self.is_solving(who) {
@@ -197,10 +176,7 @@ impl Game {
     }
 
     pub(super) fn mined(&mut self, who: &str, found: u64, balance: u64) {
-        self.tell(
-            who,
-            format!("You find {}. You have {}.", coins(found), coins(balance)),
-        );
+        self.tell(who, format!("You find {}. You have {}.", coins(found), coins(balance)));
     }
 
     /// `shop`
@@ -226,18 +202,13 @@ impl Game {
         if !self.sells(who) {
             text += &format!("\nThey are sold in {}.", self.shop_name());
         } else if let Some(best) = best {
-            text += &format!(
-                "\n{} buys as many as you can pay.",
-                exit(&format!("buy {best}"))
-            );
+            text += &format!("\n{} buys as many as you can pay.", exit(&format!("buy {best}")));
         }
         self.tell(who, text);
     }
 
     pub(super) fn sells(&self, who: &str) -> bool {
-        self.rooms
-            .get(&self.room_of(who))
-            .is_some_and(|room| room.shop)
+        self.rooms.get(&self.room_of(who)).is_some_and(|room| room.shop)
     }
 
     pub(super) fn shop_name(&self) -> String {
@@ -289,26 +260,17 @@ impl Game {
             return Err(format!("They are sold in {}.", self.shop_name()));
         }
         if self.world.rules.unlocks_at(good) > self.rank_of(who) {
-            return Err(format!(
-                "The seller shakes his head: no {} for your level yet.",
-                good.id
-            ));
+            return Err(format!("The seller shakes his head: no {} for your level yet.", good.id));
         }
         if self.is_solving(who) {
-            return Err(format!(
-                "Not while you solve a problem. Type {} first.",
-                exit("stop")
-            ));
+            return Err(format!("Not while you solve a problem. Type {} first.", exit("stop")));
         }
         let owned = buyer.character.computers.count(&good.id);
         let affordable = good.affordable(owned, buyer.coins);
         let count = count.unwrap_or(affordable);
         if owned.saturating_add(count.max(1)) > good.units_max() {
             let (max, owned) = (number(good.units_max()), number(owned));
-            return Err(format!(
-                "You can use at most {max} {}, and have {owned}.",
-                good.id
-            ));
+            return Err(format!("You can use at most {max} {}, and have {owned}.", good.id));
         }
         let price = good.cost(owned, count.max(1));
         if count == 0 || count > affordable {
@@ -357,10 +319,7 @@ impl Game {
             let problem = level.name.clone();
             let pending = Pending::Worked(who.to_owned(), self.rank_of(who), steps);
             self.ask(pending, Deal::Work { problem, steps }, Vec::new());
-        } else if self
-            .work_of(who)
-            .is_some_and(|it| matches!(it, Kind::Read | Kind::Solve(_)))
-        {
+        } else if self.work_of(who).is_some_and(|it| matches!(it, Kind::Read | Kind::Solve(_))) {
             // The world file has lost this level's problem.
             self.stop_work(who);
         }
@@ -411,10 +370,8 @@ impl Game {
         let left = number(left);
         match self.work_of(who) {
             Some(Kind::Read) => {
-                let text = fill(
-                    &self.world.phrases.solve_start,
-                    &[&level.name, &left, &number(size)],
-                );
+                let text =
+                    fill(&self.world.phrases.solve_start, &[&level.name, &left, &number(size)]);
                 // Set only now, or the prompt would be printed twice.
                 self.set_prompt(who, "(solving) > ");
                 self.tell(who, text);
@@ -445,10 +402,7 @@ impl Game {
             it.character.level_ms = now_ms;
             it.problem_left = next.steps.unwrap_or(0);
         }
-        let unlocked = rules
-            .goods
-            .iter()
-            .filter(|it| rules.unlocks_at(it) == rank + 1);
+        let unlocked = rules.goods.iter().filter(|it| rules.unlocks_at(it) == rank + 1);
         let unlocked: Vec<String> = unlocked.map(|it| it.id.clone()).collect();
         let solved = fill(&phrases.solved, &[&next.name]);
         let text = match next.steps {
@@ -456,10 +410,7 @@ impl Game {
             Some(_) if unlocked.is_empty() => format!("{solved}."),
             Some(_) => format!("{solved}, and may buy {}.", list(&unlocked)),
         };
-        let news = fill(
-            &phrases.solved_news,
-            &[&name, &rules.levels[rank].name, &next.name],
-        );
+        let news = fill(&phrases.solved_news, &[&name, &rules.levels[rank].name, &next.name]);
         self.save(who);
         self.tell(who, good(&text));
         self.spread(who, Audience::All, &news);

@@ -74,8 +74,7 @@ impl World {
 
     /// Whether there can be another of a thing after one is used up.
     fn is_renewable(&self, id: &String) -> bool {
-        self.thing(id)
-            .is_some_and(|it| it.many || it.respawn_minutes > 0)
+        self.thing(id).is_some_and(|it| it.many || it.respawn_minutes > 0)
             || self.triggers.iter().any(|it| it.give.contains(id))
     }
 }
@@ -108,21 +107,13 @@ impl<'a> Reach<'a> {
                 continue;
             }
             for (way, to) in &room.exits {
-                if world
-                    .locks_of(&room.id, way)
-                    .all(|lock| self.meets(&lock.needs))
-                {
+                if world.locks_of(&room.id, way).all(|lock| self.meets(&lock.needs)) {
                     self.rooms.insert(to);
                 }
             }
         }
         for thing in &world.things {
-            if !thing.fixed
-                && thing
-                    .room
-                    .as_ref()
-                    .is_some_and(|it| self.rooms.contains(it))
-            {
+            if !thing.fixed && thing.room.as_ref().is_some_and(|it| self.rooms.contains(it)) {
                 self.things.insert(&thing.id);
             }
         }

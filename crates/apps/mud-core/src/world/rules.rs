@@ -73,10 +73,8 @@ pub(crate) enum Attempt {
 
 impl Default for Rules {
     fn default() -> Self {
-        let level = |level: classic::Level| Level {
-            name: level.name().to_owned(),
-            steps: level.steps(),
-        };
+        let level =
+            |level: classic::Level| Level { name: level.name().to_owned(), steps: level.steps() };
         let good = |(kind, level): (Hardware, classic::Level)| Good {
             id: kind.name().to_owned(),
             price: kind.price(),
@@ -101,9 +99,7 @@ impl Default for Rules {
 impl Rules {
     pub(super) fn validate(&self) -> Result<(), String> {
         if !(1..=ATTEMPT_SECONDS_MAX).contains(&self.attempt_seconds) {
-            return Err(format!(
-                "rules: `attempt_seconds` must be 1 to {ATTEMPT_SECONDS_MAX}"
-            ));
+            return Err(format!("rules: `attempt_seconds` must be 1 to {ATTEMPT_SECONDS_MAX}"));
         }
         if self.mine_percent > 100 || self.loss_percent > 100 {
             return Err("rules: `mine_percent` and `loss_percent` must be at most 100".to_owned());
@@ -116,9 +112,7 @@ impl Rules {
         }
         for (rank, Level { name, steps }) in self.levels.iter().enumerate() {
             if name.trim().is_empty() || self.find_level(name) != Some(rank) {
-                return Err(format!(
-                    "level `{name}`: each level needs a name of its own"
-                ));
+                return Err(format!("level `{name}`: each level needs a name of its own"));
             }
             if *steps == Some(0) || steps.is_none() != (rank + 1 == self.levels.len()) {
                 return Err(format!(
@@ -132,11 +126,7 @@ impl Rules {
             if self.find_good(&good.id) != Some(index) || good.id.parse::<u64>().is_ok() {
                 return fail("each good needs an id of its own that is not a number");
             }
-            if let Some(level) = good
-                .level
-                .as_ref()
-                .filter(|it| self.find_level(it).is_none())
-            {
+            if let Some(level) = good.level.as_ref().filter(|it| self.find_level(it).is_none()) {
                 return fail(&format!("there is no level `{level}`"));
             }
             good.validate().or_else(|why| fail(&why))?;
@@ -243,11 +233,7 @@ impl Good {
     }
 
     const fn units_limit(&self) -> u64 {
-        if self.growth_percent == 0 {
-            FLAT_UNITS_MAX
-        } else {
-            GROWING_UNITS_MAX
-        }
+        if self.growth_percent == 0 { FLAT_UNITS_MAX } else { GROWING_UNITS_MAX }
     }
 
     pub(crate) fn units_max(&self) -> u64 {
@@ -262,9 +248,7 @@ impl Good {
             move |price: &u64| Some((price.saturating_mul(factor) / 100).min(COINS_MAX * 1_000));
         let prices = core::iter::successors(Some(self.price * 1_000), grow);
         let units = (0..self.units_max()).zip(prices);
-        units
-            .filter(move |(unit, _)| *unit >= owned)
-            .map(|(_, price)| price / 1_000)
+        units.filter(move |(unit, _)| *unit >= owned).map(|(_, price)| price / 1_000)
     }
 
     /// Total price of `count` more units. `owned + count` must not exceed `max`.
@@ -272,10 +256,7 @@ impl Good {
         if self.growth_percent == 0 {
             return self.price * count;
         }
-        (0..count)
-            .zip(self.prices(owned))
-            .map(|(_, price)| price)
-            .sum()
+        (0..count).zip(self.prices(owned)).map(|(_, price)| price).sum()
     }
 
     /// How many more units `coins` buy.
@@ -302,22 +283,11 @@ mod tests {
             toml::from_str("id='a'\nprice=100\npower=1\ngrowth_percent=10\nmax=4").unwrap();
         assert_eq!(good.prices(0).collect::<Vec<_>>(), [100, 110, 121, 133]);
         assert_eq!(
-            (
-                good.cost(1, 2),
-                good.affordable(1, 230),
-                good.affordable(1, 231)
-            ),
+            (good.cost(1, 2), good.affordable(1, 230), good.affordable(1, 231)),
             (231, 1, 2)
         );
-        assert_eq!(
-            (good.affordable(1, u64::MAX), good.affordable(9, u64::MAX)),
-            (3, 0)
-        );
-        let steep = Good {
-            growth_percent: u64::MAX,
-            max: None,
-            ..good
-        };
+        assert_eq!((good.affordable(1, u64::MAX), good.affordable(9, u64::MAX)), (3, 0));
+        let steep = Good { growth_percent: u64::MAX, max: None, ..good };
         assert_eq!(steep.cost(1, 999), 999 * COINS_MAX);
     }
 
@@ -331,10 +301,7 @@ mod tests {
             while elapsed < Duration::from_secs(365 * 86_400) {
                 // One draw stands for all 100 attempts.
                 elapsed += 100 * rules.pause(&mut prng);
-                let found = 100
-                    * rules
-                        .mine(&mut prng, rules.power(&holdings, 100))
-                        .unwrap_or(0);
+                let found = 100 * rules.mine(&mut prng, rules.power(&holdings, 100)).unwrap_or(0);
                 earned = earned.checked_add(found).unwrap();
                 coins += found;
                 for good in rules.goods.iter().rev() {
@@ -346,12 +313,7 @@ mod tests {
                     }
                 }
             }
-            assert!(
-                rules
-                    .goods
-                    .iter()
-                    .all(|it| holdings.count(&it.id) == it.units_max())
-            );
+            assert!(rules.goods.iter().all(|it| holdings.count(&it.id) == it.units_max()));
             assert!(earned < u64::MAX / 100, "{earned}");
         }
     }

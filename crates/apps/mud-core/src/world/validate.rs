@@ -107,9 +107,7 @@ impl Validator<'_> {
             let at = format!("folk `{}`", folk.id);
             rooms.resolve(&at, folk.rooms())?;
             if folk.route.is_empty() != (folk.move_minutes == 0) {
-                return Err(format!(
-                    "{at}: `route` and `move_minutes` must be given together"
-                ));
+                return Err(format!("{at}: `route` and `move_minutes` must be given together"));
             }
             minutes(&at, "move_minutes", folk.move_minutes)?;
         }
@@ -156,8 +154,7 @@ impl Validator<'_> {
 
     fn trigger(&self, at: &str, trigger: &Trigger) -> Result<(), String> {
         trigger.validate().map_err(|why| format!("{at}: {why}"))?;
-        self.rooms
-            .resolve(at, trigger.room.iter().chain(&trigger.teleport))?;
+        self.rooms.resolve(at, trigger.room.iter().chain(&trigger.teleport))?;
         let things = trigger.thing.iter().chain(&trigger.give);
         self.things.resolve(at, things.chain(&trigger.take))?;
         self.folk.resolve(at, &trigger.folk)?;

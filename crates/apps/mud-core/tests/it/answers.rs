@@ -52,9 +52,7 @@ impl Alone {
             assert!(self.types(line).sign.is_empty());
         }
         let asked = self.types("secret1").sign;
-        let [(ID, Account::SignUp { name, password })] = &asked[..] else {
-            panic!("{asked:?}")
-        };
+        let [(ID, Account::SignUp { name, password })] = &asked[..] else { panic!("{asked:?}") };
         assert_eq!((name.as_str(), password.as_str()), ("bob", "secret1"));
     }
 }
@@ -63,10 +61,7 @@ impl Alone {
 fn who_cannot_come_in_is_told_why() {
     let later = NotSigned::Later("no majority".to_owned());
     for (answer, text) in [
-        (
-            NotSigned::Taken,
-            "This name has an account already. If it is yours, type its password.",
-        ),
+        (NotSigned::Taken, "This name has an account already. If it is yours, type its password."),
         (
             NotSigned::Elsewhere,
             "This name belongs to somebody whose account is in another region. Connect there.",
@@ -132,9 +127,7 @@ fn coins_that_cannot_be_had_are_explained() {
             alone.types(line);
         }
         let bought = alone.types("buy cpu 2").bank;
-        let [(ticket, Deal::Pay(who, 2), writes)] = &bought[..] else {
-            panic!("{bought:?}")
-        };
+        let [(ticket, Deal::Pay(who, 2), writes)] = &bought[..] else { panic!("{bought:?}") };
         assert_eq!((who.as_str(), writes.len()), ("bob", 1));
         assert!(alone.types("stop").is_empty(), "it waits");
         alone.game.on_banked(alone.now, *ticket, Err(refused));
@@ -155,10 +148,7 @@ fn a_line_typed_ahead_of_the_sign_in_sees_the_balance() {
         alone.game.on_banked(alone.now, ticket, Ok(7));
     }
     let said = texts(&alone.game.take()).concat();
-    assert!(
-        said.contains("You have 7 coins.") && said.contains("93 of 100"),
-        "{said}"
-    );
+    assert!(said.contains("You have 7 coins.") && said.contains("93 of 100"), "{said}");
 }
 
 #[test]

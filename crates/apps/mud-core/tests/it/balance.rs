@@ -27,10 +27,8 @@ impl Bot {
         for (_, shown) in stage.unseen.iter().filter(|(name, _)| name == self.name) {
             match shown {
                 Shown::Vitals(vitals) => {
-                    self.rank = LEVELS
-                        .iter()
-                        .position(|it| *it == vitals.level)
-                        .unwrap_or(LEVELS.len());
+                    self.rank =
+                        LEVELS.iter().position(|it| *it == vitals.level).unwrap_or(LEVELS.len());
                     self.power = vitals.power;
                 }
                 Shown::Prompt(prompt) => self.is_solving = prompt != "> ",
@@ -64,19 +62,11 @@ fn career(names: &[&'static str], units: u64) -> Duration {
         sign_up(&mut stage, name);
         stage.type_line(name, "down");
         stage.type_line(name, "down");
-        bots.push(Bot {
-            name,
-            rank: 0,
-            power: 1,
-            is_solving: false,
-        });
+        bots.push(Bot { name, rank: 0, power: 1, is_solving: false });
     }
     let start = stage.now;
     while bots.iter().any(|bot| bot.rank < LEVELS.len()) {
-        assert!(
-            stage.now.since(start) < 12 * HOUR,
-            "{units} units never retire"
-        );
+        assert!(stage.now.since(start) < 12 * HOUR, "{units} units never retire");
         for bot in &bots {
             bot.act(&mut stage, units);
         }

@@ -104,15 +104,9 @@ fn run(seed: u64, lines: &[&str]) -> Fingerprint {
     };
     for name in NAMES {
         let places = [one, two].map(|region| region.game.place_of(name));
-        assert_eq!(
-            places[0], places[1],
-            "seed {seed}: {name} is seen in two places"
-        );
+        assert_eq!(places[0], places[1], "seed {seed}: {name} is seen in two places");
         let connected = [one, two].map(|region| region.game.is_connected(name));
-        assert!(
-            connected != [true, true],
-            "seed {seed}: {name} plays in two regions"
-        );
+        assert!(connected != [true, true], "seed {seed}: {name} plays in two regions");
     }
     assert_eq!(
         one.game.things_by_place(),

@@ -48,10 +48,7 @@ fn lines_and_descriptions_are_cut_off() {
     let said = stage.answer("bob", &format!("say {}", "x".repeat(1_100)));
     assert_eq!(said, [format!("You say, \"{}\"", "x".repeat(996))]);
     let about = stage.answer("bob", &format!("about {}", "y".repeat(400)));
-    assert_eq!(
-        about,
-        [format!("Who looks at you sees: {}", "y".repeat(300))]
-    );
+    assert_eq!(about, [format!("Who looks at you sees: {}", "y".repeat(300))]);
 }
 
 #[test]
@@ -65,15 +62,9 @@ fn a_player_carries_at_most_fifty_things() {
     assert_eq!(taken.pop().as_deref(), Some("You can't carry more."));
     assert_eq!(taken, ["You take a hat."; 50]);
     assert_eq!(stage.answer("bob", "get hat"), ["You take a hat."]);
-    assert_eq!(
-        stage.answer("bob", "give hat to ann"),
-        ["Ann can't carry more."]
-    );
+    assert_eq!(stage.answer("bob", "give hat to ann"), ["Ann can't carry more."]);
     stage.type_line("ann", "drop hat");
-    assert_eq!(
-        stage.answer("bob", "give hat to ann"),
-        ["You give a hat to Ann."]
-    );
+    assert_eq!(stage.answer("bob", "give hat to ann"), ["You give a hat to Ann."]);
 }
 
 /// `aa`, `ab`, ..
@@ -137,10 +128,7 @@ fn two_hundred_lines_are_kept_for_who_is_away() {
         stage.pass(SECOND);
     }
     let seen = stage.sees("bob", |stage| sign_in(stage, "bob", 0));
-    let told: Vec<&String> = seen
-        .iter()
-        .filter(|line| line.starts_with("Ann tells you"))
-        .collect();
+    let told: Vec<&String> = seen.iter().filter(|line| line.starts_with("Ann tells you")).collect();
     assert_eq!(told.len(), 200);
     assert_eq!(told[0], "Ann tells you, \"1\"");
 }
@@ -150,11 +138,7 @@ fn what_was_said_in_another_region_gets_old() {
     let hour = 3_600 * SECOND;
     for (line, wait, heard) in [
         ("tell bob hi", 20 * SECOND, Some("Ann tells you, \"hi\"")),
-        (
-            "tell bob hi",
-            20 * SECOND + MS,
-            Some("(20 seconds ago) Ann tells you, \"hi\""),
-        ),
+        ("tell bob hi", 20 * SECOND + MS, Some("(20 seconds ago) Ann tells you, \"hi\"")),
         ("say hi", 15 * SECOND, Some("Ann says, \"hi\"")),
         ("say hi", 15 * SECOND + MS, None),
         ("chat hi", 24 * hour, Some("(24 hours ago) [chat] Ann: hi")),
@@ -195,10 +179,7 @@ fn silence_and_exile_end_in_time() {
     assert!(seen[0].starts_with("For how many minutes"), "{seen:?}");
     stage.type_line("ann", "mute bob 1 loud");
     stage.pass(60 * SECOND - MS);
-    assert_eq!(
-        stage.answer("bob", "say hi"),
-        ["You can't say anything for 1 second: loud"]
-    );
+    assert_eq!(stage.answer("bob", "say hi"), ["You can't say anything for 1 second: loud"]);
     stage.pass(MS);
     assert_eq!(stage.answer("bob", "say hi"), ["You say, \"hi\""]);
     stage.type_line("ann", "ban bob 1 rude");

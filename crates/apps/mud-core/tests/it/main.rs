@@ -64,11 +64,7 @@ fn read_aloud() {
     let marks = |line: &str| {
         let mut longest = (0, 0);
         for letter in line.chars() {
-            longest.0 = if letter.is_ascii_punctuation() {
-                longest.0 + 1
-            } else {
-                0
-            };
+            longest.0 = if letter.is_ascii_punctuation() { longest.0 + 1 } else { 0 };
             longest.1 = longest.1.max(longest.0);
         }
         longest.1

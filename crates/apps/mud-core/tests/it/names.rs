@@ -48,17 +48,10 @@ fn lookalikes_of_players_and_npcs_are_refused() {
     let mut stage = with(&["pay", "tom"]);
     stage.restart(0);
     stage.connect("new", 0);
-    for (name, other) in [
-        ("\u{420}\u{430}\u{443}", "Pay"),
-        ("Torn", "Tom"),
-        ("Librarian", "the librarian"),
-    ] {
-        expect(
-            &mut stage,
-            "new",
-            name,
-            &format!("could be mistaken for {other}."),
-        );
+    for (name, other) in
+        [("\u{420}\u{430}\u{443}", "Pay"), ("Torn", "Tom"), ("Librarian", "the librarian")]
+    {
+        expect(&mut stage, "new", name, &format!("could be mistaken for {other}."));
     }
 }
 
@@ -67,20 +60,11 @@ fn a_stored_name_that_would_be_refused_today_still_signs_in() {
     let (mut stage, name) = (with(&["bob"]), "\u{430}nn");
     let record =
         format!(r#"{{"name":"{name}","room":"cafe","level":"PhD","computers":[1,2,0,0,0]}}"#);
-    stage.regions[0]
-        .store
-        .insert(format!("mud/person/{name}"), (1, Some(record)));
-    stage
-        .passwords
-        .insert(name.to_owned(), "secret1".to_owned());
+    stage.regions[0].store.insert(format!("mud/person/{name}"), (1, Some(record)));
+    stage.passwords.insert(name.to_owned(), "secret1".to_owned());
     stage.restart(0);
     stage.connect("old", 0);
-    expect(
-        &mut stage,
-        "old",
-        &format!("{name};secret1;i"),
-        "1 cpu and 2 gpu",
-    );
+    expect(&mut stage, "old", &format!("{name};secret1;i"), "1 cpu and 2 gpu");
 }
 
 #[test]
@@ -112,12 +96,7 @@ fn a_player_named_after_an_npc_gets_no_quest_items() {
     }
     stage.world = mud_core::World::parse(OLD_GATES).unwrap();
     stage.hand_over(0, true);
-    expect(
-        &mut stage,
-        "bob",
-        "ask librarian;give thesis to librarian",
-        "You have done it",
-    );
+    expect(&mut stage, "bob", "ask librarian;give thesis to librarian", "You have done it");
     expect(&mut stage, "cid", "give thesis to lib", "You have done it");
 }
 
@@ -140,16 +119,8 @@ fn an_offer_that_changed_is_not_accepted_unseen() {
         "offer cup to bob for 90;offer cup to bob for 90",
     ] {
         let mut stage = with(&["ann", "bob"]);
-        play(
-            &mut stage,
-            "ann",
-            "east;get cup;west;west;west;get paint;home",
-        );
-        play(
-            &mut stage,
-            "ann",
-            &format!("offer cup to bob for 1;{change}"),
-        );
+        play(&mut stage, "ann", "east;get cup;west;west;west;get paint;home");
+        play(&mut stage, "ann", &format!("offer cup to bob for 1;{change}"));
         expect(&mut stage, "bob", "accept ann", "Ann has changed the offer");
         play(&mut stage, "ann", "offer cup to bob for 50");
         expect(
@@ -159,11 +130,6 @@ fn an_offer_that_changed_is_not_accepted_unseen() {
             "a cup of coffee for 50 coins. Type accept ann again",
         );
         assert_eq!(stage.accounts["bob"], 100);
-        expect(
-            &mut stage,
-            "bob",
-            "accept ann",
-            "You buy a cup of coffee from Ann for 50 coins.",
-        );
+        expect(&mut stage, "bob", "accept ann", "You buy a cup of coffee from Ann for 50 coins.");
     }
 }

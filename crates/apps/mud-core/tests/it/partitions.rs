@@ -44,12 +44,7 @@ fn a_quest_finished_on_both_sides_pays_once() {
         let mut stage = partitioned(OLD_GATES, "quit");
         for at in order {
             sign_in(&mut stage, "bob", at);
-            expect(
-                &mut stage,
-                "bob",
-                &format!("{ROBOT};quit"),
-                "You have done it",
-            );
+            expect(&mut stage, "bob", &format!("{ROBOT};quit"), "You have done it");
         }
         stage.heal();
         stage.pass(10 * SECOND);
@@ -64,12 +59,7 @@ fn a_quest_lost_in_the_merge_does_not_pay_again() {
     sign_in(&mut stage, "bob", 1);
     play(&mut stage, "bob", "east;west;settings brief on");
     stage.heal();
-    expect(
-        &mut stage,
-        "bob",
-        ROBOT,
-        "You have been paid for this before.",
-    );
+    expect(&mut stage, "bob", ROBOT, "You have been paid for this before.");
     assert_eq!(coins(&stage), 15);
 }
 
@@ -77,22 +67,12 @@ fn a_quest_lost_in_the_merge_does_not_pay_again() {
 fn a_reward_earned_away_from_home_survives_restarts_and_arrives_after_the_partition() {
     let mut stage = partitioned(OLD_GATES, "quit");
     sign_in(&mut stage, "bob", 1);
-    expect(
-        &mut stage,
-        "bob",
-        ROBOT,
-        "when the region eu can be reached",
-    );
+    expect(&mut stage, "bob", ROBOT, "when the region eu can be reached");
     stage.restart(0);
     stage.hand_over(1, false);
     assert_eq!(coins(&stage), 0);
     stage.heal();
-    expect(
-        &mut stage,
-        "bob",
-        ";;",
-        "Half of a robot brings you 15 coins.",
-    );
+    expect(&mut stage, "bob", ";;", "Half of a robot brings you 15 coins.");
     expect(&mut stage, "bob", "stats", "You have 15 coins.");
 }
 
@@ -126,12 +106,7 @@ fn a_thing_sold_on_both_sides_pays_once_and_again_after_it_respawns() {
     assert_eq!(coins(&stage), 7);
     stage.hand_over(1, true);
     stage.pass(600 * SECOND);
-    expect(
-        &mut stage,
-        "bob",
-        &format!("{fetch};sell paint;;"),
-        "brings you 7 coins",
-    );
+    expect(&mut stage, "bob", &format!("{fetch};sell paint;;"), "brings you 7 coins");
     assert_eq!(coins(&stage), 14);
 }
 
@@ -142,43 +117,19 @@ fn a_name_registered_on_both_sides_makes_two_characters() {
     stage.direct("the regions are cut off");
     for (at, player) in ["first", "second"].into_iter().enumerate() {
         stage.connect(player, at);
-        play(
-            &mut stage,
-            player,
-            &format!("ann;yes;{player}-pw;{player}-pw;no"),
-        );
+        play(&mut stage, player, &format!("ann;yes;{player}-pw;{player}-pw;no"));
     }
     play(&mut stage, "first", &format!("{ROBOT};quit"));
     play(&mut stage, "second", "east;get coffee;quit");
     stage.heal();
 
     stage.connect("first", 0);
-    expect(
-        &mut stage,
-        "first",
-        "ann;second-pw",
-        "That is not the password.",
-    );
+    expect(&mut stage, "first", "ann;second-pw", "That is not the password.");
     expect(&mut stage, "first", "first-pw;i", "You have 15 coins.");
     stage.connect("second", 1);
-    expect(
-        &mut stage,
-        "second",
-        "ann@eu",
-        "account is in another region",
-    );
-    expect(
-        &mut stage,
-        "second",
-        "ann;second-pw",
-        "Others see you as Ann@us.",
-    );
-    expect(
-        &mut stage,
-        "second",
-        "i",
-        "You have 0 coins.\nComputers: 1 cpu.\nYou carry a cup",
-    );
+    expect(&mut stage, "second", "ann@eu", "account is in another region");
+    expect(&mut stage, "second", "ann;second-pw", "Others see you as Ann@us.");
+    expect(&mut stage, "second", "i", "You have 0 coins.\nComputers: 1 cpu.\nYou carry a cup");
     expect(&mut stage, "second", "tell ann hello", "You tell Ann,");
     expect(&mut stage, "first", "tell ann@us hello", "You tell Ann@us,");
     // Only the first is the administrator called ann.
@@ -193,12 +144,7 @@ fn a_new_account_does_not_open_a_character_that_appeared_meanwhile() {
     stage.connect("late", 1);
     play(&mut stage, "late", "bob;yes;other-pw");
     sign_up(&mut stage, "bob");
-    expect(
-        &mut stage,
-        "late",
-        "other-pw;no",
-        "Others see you as Bob@us.",
-    );
+    expect(&mut stage, "late", "other-pw;no", "Others see you as Bob@us.");
     expect(&mut stage, "bob", "look", "Bob@us is here.");
 }
 
@@ -209,10 +155,7 @@ fn a_lost_account_is_not_said_to_be_in_another_region() {
     for (at, text) in [(0, "has lost the account"), (1, "in another region")] {
         stage.connect("bob", at);
         expect(&mut stage, "bob", "bob;secret1", text);
-        assert_eq!(
-            stage.regions[at].game.is_name_held_elsewhere("Bob"),
-            at == 1
-        );
+        assert_eq!(stage.regions[at].game.is_name_held_elsewhere("Bob"), at == 1);
     }
 }
 
@@ -233,11 +176,7 @@ fn a_ban_disconnects_a_player_in_another_region_when_it_arrives() {
             stage.heal();
         }
         assert!(!stage.regions[1].game.is_connected("bob"));
-        assert!(
-            stage.log().contains("for 59 minutes: spam"),
-            "{}",
-            stage.log()
-        );
+        assert!(stage.log().contains("for 59 minutes: spam"), "{}", stage.log());
     }
 }
 
@@ -247,21 +186,14 @@ fn an_administrator_cannot_be_banned() {
     sign_up(&mut stage, "ann");
     sign_up(&mut stage, "bob");
     play(&mut stage, "ann", "role bob moderator on;ban bob 0");
-    expect(
-        &mut stage,
-        "bob",
-        "ban ann 5 coup",
-        "An administrator cannot be banned.",
-    );
+    expect(&mut stage, "bob", "ban ann 5 coup", "An administrator cannot be banned.");
 
     // A region with other administrators can store such a ban.
     play(&mut stage, "ann", "ban bob 5 coup");
     let mut records = stage.regions[0].store.iter();
     let (key, (_, ban)) = records.find(|(key, _)| key.contains("ban/bob")).unwrap();
     let (key, ban) = (key.replace("bob", "ann"), ban.clone().unwrap());
-    stage.regions[0]
-        .game
-        .on_record(stage.now, &key, Some(ban.as_bytes()), false);
+    stage.regions[0].game.on_record(stage.now, &key, Some(ban.as_bytes()), false);
     play(&mut stage, "ann", "quit");
     sign_in(&mut stage, "ann", 0);
     assert!(stage.regions[0].game.is_connected("ann"));
@@ -324,10 +256,7 @@ fn chat_in_a_partition_outlasts_movement_and_a_restart() {
     stage.hand_over(0, true);
     play(&mut stage, "ann", "chat second");
     let heard = stage.sees("bob", Stage::heal).join("\n");
-    assert!(
-        heard.contains("first") && heard.contains("second"),
-        "{heard}"
-    );
+    assert!(heard.contains("first") && heard.contains("second"), "{heard}");
 }
 
 #[test]

@@ -21,16 +21,8 @@ fn mail_waits_for_an_offline_player_in_any_region() {
     expect(&mut stage, "bob", "mail ann See you at eight.", "is sent");
     stage.restart(1);
     let seen = stage.sees("ann", |stage| sign_in(stage, "ann", 1));
-    assert!(
-        seen.contains(&"You have 1 letter: mail.".to_owned()),
-        "{seen:?}"
-    );
-    expect(
-        &mut stage,
-        "ann",
-        "mail",
-        "Bob, 1 second ago: See you at eight.",
-    );
+    assert!(seen.contains(&"You have 1 letter: mail.".to_owned()), "{seen:?}");
+    expect(&mut stage, "ann", "mail", "Bob, 1 second ago: See you at eight.");
     // One that arrives before `mail clear` is not cleared unread.
     play(&mut stage, "bob", "mail ann Make it nine.");
     let seen = play(&mut stage, "ann", "mail clear;mail");
@@ -55,11 +47,7 @@ fn the_leaderboard_lists_ten_and_the_player() {
         stage.pass(std::time::Duration::from_secs(1));
         sign_up(&mut stage, &format!("z{letter}"));
     }
-    play(
-        &mut stage,
-        "bob",
-        "east;ask barista;west;down;down;down;say hello world;quit",
-    );
+    play(&mut stage, "bob", "east;ask barista;west;down;down;down;say hello world;quit");
     let seen = stage.answer("zj", "top");
     assert_eq!(seen[1], "1. Bob, Undergraduate, 1 quest, power 1");
     assert_eq!(seen[2], "2. Ann, Undergraduate, 0 quests, power 1");
@@ -83,10 +71,7 @@ fn a_password_change_needs_the_old_one_and_revokes_resume_tokens() {
         ("secret1;short;short", "too short"),
         ("secret1;new secret;new secrets", "do not match"),
         ("secret1;", "stays as it is"),
-        (
-            "secret1;new  secret;new  secret",
-            "Your password is changed.",
-        ),
+        ("secret1;new  secret;new  secret", "Your password is changed."),
     ] {
         expect(&mut stage, "bob", &format!("password;{answers}"), text);
     }
@@ -94,18 +79,11 @@ fn a_password_change_needs_the_old_one_and_revokes_resume_tokens() {
     stage.hand_over(0, true);
     expect(&mut stage, "bob", "quit", "Goodbye");
     for (subject, is_valid) in [(old, false), (new, true)] {
-        stage.regions[1]
-            .game
-            .on_return(stage.now, SessionId(99), &subject);
+        stage.regions[1].game.on_return(stage.now, SessionId(99), &subject);
         assert_eq!(stage.regions[1].game.is_connected("bob"), is_valid);
     }
     stage.connect("bob", 0);
-    expect(
-        &mut stage,
-        "bob",
-        "bob;secret1",
-        "That is not the password.",
-    );
+    expect(&mut stage, "bob", "bob;secret1", "That is not the password.");
     expect(&mut stage, "bob", "new  secret", "Exits:");
 }
 
@@ -126,10 +104,7 @@ fn an_unconfirmed_password_change_revokes_resume_tokens() {
 fn a_restart_during_a_password_change_stores_no_password_and_asks_again() {
     let mut stage = ann_and_bob();
     // Enough lines that the rest is still queued.
-    for line in ["look"; 30]
-        .into_iter()
-        .chain(["password", "secret1", "secret2"])
-    {
+    for line in ["look"; 30].into_iter().chain(["password", "secret1", "secret2"]) {
         stage.type_line("bob", line);
     }
     stage.type_line("ann", "password");
@@ -140,12 +115,7 @@ fn a_restart_during_a_password_change_stores_no_password_and_asks_again() {
     stage.hand_over(0, false);
     for name in ["ann", "bob"] {
         stage.pass(std::time::Duration::from_secs(5));
-        expect(
-            &mut stage,
-            name,
-            "secret1;secret3;secret3",
-            "Your password is changed.",
-        );
+        expect(&mut stage, name, "secret1;secret3;secret3", "Your password is changed.");
     }
 }
 

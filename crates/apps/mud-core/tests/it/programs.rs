@@ -28,9 +28,7 @@ fn vitals(stage: &mut Stage) -> Vec<Vitals> {
 
 fn places(map: &[Spot]) -> BTreeMap<&str, (i32, i32)> {
     let place = |spot: &Spot| (spot.x, spot.y);
-    map.iter()
-        .map(|spot| (spot.id.as_str(), place(spot)))
-        .collect()
+    map.iter().map(|spot| (spot.id.as_str(), place(spot))).collect()
 }
 
 #[test]
@@ -38,16 +36,8 @@ fn a_map_shows_what_is_around() {
     let mut stage = Stage::new(&["eu"]);
     sign_up(&mut stage, "ann");
     let scene = scenes(&mut stage).pop().unwrap();
-    assert_eq!(
-        (scene.id.as_str(), scene.name.as_str()),
-        ("floor-5", "Fifth Floor: The Entrance")
-    );
-    let exits = [
-        ("down", "floor-4"),
-        ("east", "cafe"),
-        ("up", "floor-6"),
-        ("west", "bridge"),
-    ];
+    assert_eq!((scene.id.as_str(), scene.name.as_str()), ("floor-5", "Fifth Floor: The Entrance"));
+    let exits = [("down", "floor-4"), ("east", "cafe"), ("up", "floor-6"), ("west", "bridge")];
     let exits = exits.map(|(way, to)| (way.to_owned(), to.to_owned()));
     assert_eq!(scene.exits, exits.into());
     let around = [
@@ -120,10 +110,8 @@ fn programs_are_told_when_a_players_state_changes() {
     stage.accounts.insert("ann".to_owned(), 5);
     stage.unseen.clear();
     stage.type_line("ann", "give 5 to bob");
-    let coins: Vec<(String, u64)> = vitals(&mut stage)
-        .into_iter()
-        .map(|vitals| (vitals.name, vitals.coins))
-        .collect();
+    let coins: Vec<(String, u64)> =
+        vitals(&mut stage).into_iter().map(|vitals| (vitals.name, vitals.coins)).collect();
     assert_eq!(coins, [("Bob".to_owned(), 5)]);
 }
 
@@ -148,10 +136,7 @@ fn only_passwords_are_secrets() {
         ("Do you use a screen reader? (yes or no) ", false),
         ("> ", false),
     ];
-    assert_eq!(
-        asked,
-        expected.map(|(prompt, secret)| (prompt.to_owned(), secret))
-    );
+    assert_eq!(asked, expected.map(|(prompt, secret)| (prompt.to_owned(), secret)));
 }
 
 #[test]
@@ -161,10 +146,7 @@ fn only_an_administrator_restarts_the_game() {
         sign_up(&mut stage, name);
     }
     stage.type_line("ann", "role bob moderator on");
-    assert_eq!(
-        stage.answer("bob", "restart"),
-        ["Only an administrator can do that."]
-    );
+    assert_eq!(stage.answer("bob", "restart"), ["Only an administrator can do that."]);
     assert_eq!(stage.restart, None);
     assert_eq!(stage.answer("ann", "restart"), ["The game is restarting."]);
     assert_eq!(stage.restart, Some(SessionId(1)));

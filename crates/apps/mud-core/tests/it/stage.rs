@@ -112,9 +112,7 @@ impl Stage {
         happen(self);
         let mark = format!("{name}| ");
         let lines = self.log[before..].lines();
-        lines
-            .filter_map(|line| Some(line.strip_prefix(&mark)?.to_owned()))
-            .collect()
+        lines.filter_map(|line| Some(line.strip_prefix(&mark)?.to_owned())).collect()
     }
 
     /// Types a line, and returns the player's output.
@@ -125,9 +123,7 @@ impl Stage {
     /// Runs a script, and returns the transcript.
     pub(crate) fn play(mut self, script: &str) -> String {
         for line in script.lines() {
-            let is_seen = line
-                .split_once('|')
-                .is_some_and(|(name, _)| is_name(name.trim_end()));
+            let is_seen = line.split_once('|').is_some_and(|(name, _)| is_name(name.trim_end()));
             if is_seen {
                 continue;
             }
@@ -148,11 +144,7 @@ impl Stage {
         match words[..] {
             [name, "connects"] => self.connect(name, 0),
             [name, "connects", "to", region] => {
-                let at = self
-                    .regions
-                    .iter()
-                    .position(|it| it.name == region)
-                    .unwrap();
+                let at = self.regions.iter().position(|it| it.name == region).unwrap();
                 self.connect(name, at);
             }
             [name, "loses", "the", "connection"] => self.lose(name),
@@ -259,11 +251,8 @@ impl Stage {
     /// Heals the partition: the regions exchange their writes, and the last writer wins.
     pub(crate) fn heal(&mut self) {
         self.is_cut = false;
-        let all: Vec<(String, Held)> = self
-            .regions
-            .iter()
-            .flat_map(|it| it.store.clone())
-            .collect();
+        let all: Vec<(String, Held)> =
+            self.regions.iter().flat_map(|it| it.store.clone()).collect();
         for (key, held) in all {
             self.offer(&key, &held);
         }
@@ -306,9 +295,7 @@ impl Stage {
                 let stored = self.passwords.get_mut(&key).filter(|it| **it == change.old);
                 let answer = stored.map(|it| *it = change.new).ok_or(NotSigned::Wrong);
                 let answer = answer.and_then(|()| self.password_outcome.clone());
-                self.regions[at]
-                    .game
-                    .on_password_changed(self.now, id, answer);
+                self.regions[at].game.on_password_changed(self.now, id, answer);
             }
             for (id, shown) in output.show {
                 self.see(at, id, &shown);
@@ -334,11 +321,7 @@ impl Stage {
             |accounts: &BTreeMap<String, u64>, who: &str| accounts.get(who).copied().unwrap_or(0);
         let have = |accounts: &BTreeMap<String, u64>, who: &str, amount: u64| {
             let balance = balance(accounts, who);
-            if balance < amount {
-                Err(Refused::TooLittle(balance))
-            } else {
-                Ok(())
-            }
+            if balance < amount { Err(Refused::TooLittle(balance)) } else { Ok(()) }
         };
         match deal {
             Deal::Look(who) => Ok(balance(&self.accounts, who)),

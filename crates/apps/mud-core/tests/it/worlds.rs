@@ -67,18 +67,12 @@ fn unplayable_worlds_load_and_their_problems_are_named() {
     let lock = "coins = 1\n[[lock]]\nroom = 'hall'\nexit = 'Door'\ntext = ''\nneeds.has = ['pot']";
     let exits = r#", n = "yard", exit = "yard""#;
     for (changes, problem) in [
-        (
-            &[(exits, ""), ("coins = 1", lock)][..],
-            "room `yard` cannot be reached from `hall`",
-        ),
+        (&[(exits, ""), ("coins = 1", lock)][..], "room `yard` cannot be reached from `hall`"),
         (
             &[("many = true", "fixed = true")],
             "quest `greet` is impossible: thing `pot` cannot be taken",
         ),
-        (
-            &[(", many = true", "")],
-            "quest `greet` can be finished by one player only",
-        ),
+        (&[(", many = true", "")], "quest `greet` can be finished by one player only"),
         (
             &[("say = \"Good  evening\"", "flag = 'x'")],
             "quest `greet` is impossible: no trigger can set flag `x`",
@@ -87,29 +81,15 @@ fn unplayable_worlds_load_and_their_problems_are_named() {
             &[("coins = 1", "coins = 1\nneeds.quests = ['greet']")],
             "quest `greet` is impossible: its `needs`",
         ),
+        (&[("steps = [{", "steps = []\n#")], "quest `greet` is impossible: it has no steps"),
+        (&[("Door =", "north =")], "room `hall`: exit `n` duplicates exit `north`"),
+        (&[("Door =", "Home =")], "room `hall`: typing `home` does not take this exit"),
         (
-            &[("steps = [{", "steps = []\n#")],
-            "quest `greet` is impossible: it has no steps",
-        ),
-        (
-            &[("Door =", "north =")],
-            "room `hall`: exit `n` duplicates exit `north`",
-        ),
-        (
-            &[("Door =", "Home =")],
-            "room `hall`: typing `home` does not take this exit",
-        ),
-        (
-            &[(
-                "coins = 1",
-                "coins = 1\n[[trigger]]\non = 'wear'\nthing = 'hat'\ntext = ''",
-            )],
+            &[("coins = 1", "coins = 1\n[[trigger]]\non = 'wear'\nthing = 'hat'\ntext = ''")],
             "trigger 1 can never fire",
         ),
     ] {
-        let text = changes
-            .iter()
-            .fold(INN.to_owned(), |text, (from, to)| text.replace(from, to));
+        let text = changes.iter().fold(INN.to_owned(), |text, (from, to)| text.replace(from, to));
         let problems = World::parse(&text).unwrap().problems();
         assert!(
             problems.first().is_some_and(|it| it.starts_with(problem)),
@@ -121,40 +101,17 @@ fn unplayable_worlds_load_and_their_problems_are_named() {
 #[test]
 fn bad_rules_and_triggers_are_refused_with_the_reason() {
     for (more, error) in [
-        (
-            "[rules]\nattempt_seconds = 0",
-            "`attempt_seconds` must be 1 to",
-        ),
+        ("[rules]\nattempt_seconds = 0", "`attempt_seconds` must be 1 to"),
         ("[rules]\nburn_percent = 95", "must be below 100"),
-        (
-            "[rules]\nlevel = [{ name = 'A', steps = 1 }]",
-            "the last has none",
-        ),
-        (
-            "[rules]\nlevel = [{ name = 'A' }]",
-            "good `cpu`: there is no level `Undergraduate`",
-        ),
-        (
-            "[rules]\ngood = [{ id = 'a', price = 0, power = 1 }]",
-            "good `a`: `price` must be 1 to",
-        ),
+        ("[rules]\nlevel = [{ name = 'A', steps = 1 }]", "the last has none"),
+        ("[rules]\nlevel = [{ name = 'A' }]", "good `cpu`: there is no level `Undergraduate`"),
+        ("[rules]\ngood = [{ id = 'a', price = 0, power = 1 }]", "good `a`: `price` must be 1 to"),
         ("[aliases]\nfish = 'swim'", "there is no command `swim`"),
-        (
-            "[[trigger]]\non = 'enter'\ntext = ''\ncoins = 1",
-            "trigger 1: `coins` needs `once`",
-        ),
-        (
-            "[[trigger]]\non = 'use'\ntext = ''\nthing = 'x'",
-            "trigger 1: there is no thing `x`",
-        ),
-        (
-            "[[lock]]\nroom = 'yard'\nexit = 'w'\ntext = ''\nneeds = {}",
-            "there is no exit `west`",
-        ),
+        ("[[trigger]]\non = 'enter'\ntext = ''\ncoins = 1", "trigger 1: `coins` needs `once`"),
+        ("[[trigger]]\non = 'use'\ntext = ''\nthing = 'x'", "trigger 1: there is no thing `x`"),
+        ("[[lock]]\nroom = 'yard'\nexit = 'w'\ntext = ''\nneeds = {}", "there is no exit `west`"),
     ] {
-        let found = World::parse(&format!("{INN}{more}"))
-            .unwrap_err()
-            .to_string();
+        let found = World::parse(&format!("{INN}{more}")).unwrap_err().to_string();
         assert!(found.contains(error), "{found}");
     }
 }
@@ -164,11 +121,7 @@ fn triggers_that_teleport_do_not_loop() {
     let bounce = |room, to| {
         format!("[[trigger]]\non = 'enter'\nroom = '{room}'\ntext = 'Boing.'\nteleport = '{to}'\n")
     };
-    let mut stage = ann_in(&format!(
-        "{INN}{}{}",
-        bounce("yard", "hall"),
-        bounce("hall", "yard")
-    ));
+    let mut stage = ann_in(&format!("{INN}{}{}", bounce("yard", "hall"), bounce("hall", "yard")));
     assert_eq!(play(&mut stage, "ann", "n").matches("Boing.").count(), 1);
     assert_eq!(stage.regions[0].game.place_of("ann"), Some("hall"));
 }
@@ -191,22 +144,13 @@ fn edited_rooms_gain_the_exits_of_a_newer_file_unless_they_were_unlinked() {
     stage.world = World::gates();
     stage.hand_over(0, true);
     expect(&mut stage, "ann", "look", "Exits: north and south.");
-    expect(
-        &mut stage,
-        "ann",
-        "undo;undo;look",
-        "Exits: south and west.",
-    );
+    expect(&mut stage, "ann", "undo;undo;look", "Exits: south and west.");
 }
 
 #[test]
 fn a_newer_file_changes_moved_things_and_rooms_whose_edits_were_undone() {
     let mut stage = ann_in(INN);
-    play(
-        &mut stage,
-        "ann",
-        "get hat;describe Oops;undo;door;describe Mine;s",
-    );
+    play(&mut stage, "ann", "get hat;describe Oops;undo;door;describe Mine;s");
     let newer = INN.replace(r#""a hat", text = """#, r#""a hat", text = "Felt.""#);
     stage.world = World::parse(&newer.replace("Two\n", "Three\n")).unwrap();
     stage.hand_over(0, true);
@@ -277,12 +221,7 @@ fn every_quest_of_the_default_world_can_be_finished() {
     follow(&mut stage, World::GATES, first);
     for (level, steps) in [("Undergraduate", 1_500), ("Masters", 60_000)] {
         stage.problems.insert(level.to_owned(), steps - 1);
-        expect(
-            &mut stage,
-            "ann",
-            &format!("solve{}", ";".repeat(30)),
-            "It is solved.",
-        );
+        expect(&mut stage, "ann", &format!("solve{}", ";".repeat(30)), "It is solved.");
     }
     let second = "@office-dean, ask dean, @tunnel-mainframe, say resume, @office-dean,
         give punched card to dean, say gown, wear gown, i=a black gown (worn), stats=up to 28 coins,

@@ -25,10 +25,7 @@ impl Player {
         let mut client = ClassicClient::new(channel.unwrap());
         let (lines, requests) = mpsc::channel(16);
         let responses = client.play(ReceiverStream::new(requests)).await.unwrap();
-        let mut player = Self {
-            lines,
-            responses: responses.into_inner(),
-        };
+        let mut player = Self { lines, responses: responses.into_inner() };
         assert_eq!(player.answer().await.1, "Your name: ");
         player
     }
@@ -54,28 +51,19 @@ impl Player {
 
 async fn server(actors: usize) -> Server {
     let mut options = geo::Options::new("eu", 0, actors);
-    options.services = Some(Arc::new(
-        |local: geo::Local, routes: tonic::service::Routes| {
-            let game = Classic::new(local).with_second(Duration::ZERO);
-            routes.add_service(game.service())
-        },
-    ));
+    options.services = Some(Arc::new(|local: geo::Local, routes: tonic::service::Routes| {
+        let game = Classic::new(local).with_second(Duration::ZERO);
+        routes.add_service(game.service())
+    }));
     Server::start(options).await.unwrap()
 }
 
 /// The first number after a text.
 fn number(text: &str, after: &str) -> u64 {
-    let rest = text
-        .split(after)
-        .nth(1)
-        .unwrap_or_else(|| panic!("{after:?} in {text}"));
+    let rest = text.split(after).nth(1).unwrap_or_else(|| panic!("{after:?} in {text}"));
     let digits = rest.chars().skip_while(|letter| !letter.is_ascii_digit());
     let digits = digits.take_while(|letter| letter.is_ascii_digit() || *letter == ',');
-    digits
-        .filter(char::is_ascii_digit)
-        .collect::<String>()
-        .parse()
-        .unwrap()
+    digits.filter(char::is_ascii_digit).collect::<String>().parse().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -96,22 +84,12 @@ async fn a_career_from_the_first_coin_to_the_masters() {
     assert!(bob.play("move 7").await.contains("at 7 now"));
     assert!(bobby.play("map").await.contains("bob"));
 
-    bob.lines
-        .send(PlayRequest {
-            line: "solve".to_owned(),
-        })
-        .await
-        .unwrap();
+    bob.lines.send(PlayRequest { line: "solve".to_owned() }).await.unwrap();
     let (text, prompt) = bob.answer().await;
     assert!(text.contains("100 steps are left"), "{text}");
     assert_eq!(prompt, "(solving) > ");
     loop {
-        bob.lines
-            .send(PlayRequest {
-                line: "solve".to_owned(),
-            })
-            .await
-            .unwrap();
+        bob.lines.send(PlayRequest { line: "solve".to_owned() }).await.unwrap();
         let (text, prompt) = bob.answer().await;
         if text.contains("You are Masters now") {
             break;
@@ -162,22 +140,12 @@ async fn a_player_cannot_write_their_own_coins() {
     let server = server(1).await;
     let client = Client::new(Always::new(&server.actors()[0].to_string()));
     let mut stub = client.stub().unwrap();
-    let deposit = geo::proto::DepositRequest {
-        account: "@classic/coins/bob".into(),
-        amount: 1_000,
-    };
-    assert_eq!(
-        stub.deposit(deposit).await.unwrap_err().code(),
-        tonic::Code::PermissionDenied
-    );
+    let deposit =
+        geo::proto::DepositRequest { account: "@classic/coins/bob".into(), amount: 1_000 };
+    assert_eq!(stub.deposit(deposit).await.unwrap_err().code(), tonic::Code::PermissionDenied);
     let put = client.put("@classic/level/bob", "Professor").await;
     assert_eq!(put.unwrap_err().code(), tonic::Code::PermissionDenied);
-    let add = geo::proto::AddRequest {
-        counter: "@classic/computers/bob/dark_matter".into(),
-        amount: 1,
-    };
-    assert_eq!(
-        stub.add(add).await.unwrap_err().code(),
-        tonic::Code::PermissionDenied
-    );
+    let add =
+        geo::proto::AddRequest { counter: "@classic/computers/bob/dark_matter".into(), amount: 1 };
+    assert_eq!(stub.add(add).await.unwrap_err().code(), tonic::Code::PermissionDenied);
 }

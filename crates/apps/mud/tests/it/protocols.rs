@@ -25,13 +25,8 @@ async fn a_changed_password_replaces_the_old_one() {
     let server = start(None).await;
     let mut ann = Client::connect(server.telnet()).await;
     ann.sign_up("Ann").await;
-    ann.say(
-        "password\r\nwrong\r\nsecret2\r\nsecret2",
-        "not your current",
-    )
-    .await;
-    ann.say("password\r\nsecret1\r\nsecret2\r\nsecret2", "is changed")
-        .await;
+    ann.say("password\r\nwrong\r\nsecret2\r\nsecret2", "not your current").await;
+    ann.say("password\r\nsecret1\r\nsecret2\r\nsecret2", "is changed").await;
     let mut ann = Client::connect(server.telnet()).await;
     ann.say("ann\r\nsecret1", "not the password").await;
     ann.say("secret2", "Welcome back").await;

@@ -19,10 +19,7 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) async fn connect(address: Option<SocketAddr>) -> Self {
-        Self {
-            stream: TcpStream::connect(address.unwrap()).await.unwrap(),
-            seen: Vec::new(),
-        }
+        Self { stream: TcpStream::connect(address.unwrap()).await.unwrap(), seen: Vec::new() }
     }
 
     pub(crate) async fn send(&mut self, bytes: &[u8]) {
@@ -64,9 +61,7 @@ impl Client {
 }
 
 fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {
-    bytes
-        .windows(wanted.len())
-        .position(|window| window == wanted)
+    bytes.windows(wanted.len()).position(|window| window == wanted)
 }
 
 pub(crate) async fn start(dir: Option<&Path>) -> Server {
@@ -176,8 +171,7 @@ async fn a_restart_disconnects_no_player() {
         server.restart().await;
         for number in 0..5 {
             let text = format!("{round} and {number}");
-            ann.say(&format!("say {text}"), &format!("\"{text}\""))
-                .await;
+            ann.say(&format!("say {text}"), &format!("\"{text}\"")).await;
         }
     }
     let exits = ann.say("exits", "The Fence").await;

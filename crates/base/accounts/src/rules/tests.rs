@@ -1,16 +1,7 @@
 use super::*;
 
 fn catalogue() -> Catalogue {
-    let names = [
-        "get",
-        "set",
-        "del",
-        "select",
-        "client",
-        "client|id",
-        "client|kill",
-        "x.y",
-    ];
+    let names = ["get", "set", "del", "select", "client", "client|id", "client|kill", "x.y"];
     let own = |name| Categories::of_command(name).or_else(|| Categories::of_name(b"write"));
     Catalogue::new(names.map(|name| (name, own(name).unwrap())))
 }
@@ -19,8 +10,7 @@ fn user(rules: &str) -> (Catalogue, User) {
     let catalogue = catalogue();
     let mut user = User::new(&catalogue);
     for rule in merge(words(rules.as_bytes())).unwrap() {
-        user.set(&catalogue, &rule)
-            .unwrap_or_else(|error| panic!("{rules}: {error}"));
+        user.set(&catalogue, &rule).unwrap_or_else(|error| panic!("{rules}: {error}"));
     }
     (catalogue, user)
 }
@@ -28,11 +18,8 @@ fn user(rules: &str) -> (Catalogue, User) {
 fn may(rules: &str, command: &str, arguments: &[&str], access: Access) -> Result<(), Denied> {
     let (catalogue, user) = user(rules);
     let command = catalogue.find(command.as_bytes()).unwrap().unwrap();
-    let keys: Vec<_> = arguments
-        .iter()
-        .enumerate()
-        .map(|(at, key)| (at + 1, key.as_bytes(), access))
-        .collect();
+    let keys: Vec<_> =
+        arguments.iter().enumerate().map(|(at, key)| (at + 1, key.as_bytes(), access)).collect();
     user.check(&Asked {
         command,
         first_argument: arguments.first().map(|it| it.as_bytes()),
@@ -48,63 +35,23 @@ fn rules_allow_what_redis_allows() {
         ("+get", "get", &["a"], read, Err(Denied::Key(1))),
         ("+get ~a*", "get", &["ab", "b"], read, Err(Denied::Key(2))),
         ("+@read ~a*", "get", &["ab"], read, Ok(())),
-        (
-            "+@all -@write allkeys",
-            "set",
-            &["a"],
-            write,
-            Err(Denied::Command),
-        ),
+        ("+@all -@write allkeys", "set", &["a"], write, Err(Denied::Command)),
         ("+@all -@write +set allkeys", "set", &["a"], write, Ok(())),
         ("+@all %R~a", "get", &["a"], read, Ok(())),
         ("+@all %R~a", "set", &["a"], write, Err(Denied::Key(1))),
         ("+@all %R~a %w~a", "set", &["a"], both, Ok(())),
         ("+@all %R~a* %W~*", "set", &["a"], both, Err(Denied::Key(1))),
         ("+get ~a (+set ~b)", "set", &["b"], write, Ok(())),
-        (
-            "+get ~a (+set ~b)",
-            "set",
-            &["a"],
-            write,
-            Err(Denied::Key(1)),
-        ),
-        (
-            "+get ~a (+set ~b) clearselectors",
-            "set",
-            &["b"],
-            write,
-            Err(Denied::Command),
-        ),
+        ("+get ~a (+set ~b)", "set", &["a"], write, Err(Denied::Key(1))),
+        ("+get ~a (+set ~b) clearselectors", "set", &["b"], write, Err(Denied::Command)),
         ("+client -client|kill", "client|id", &[], read, Ok(())),
-        (
-            "+client -client|kill",
-            "client|kill",
-            &[],
-            read,
-            Err(Denied::Command),
-        ),
+        ("+client -client|kill", "client|kill", &[], read, Err(Denied::Command)),
         ("+select|0 allkeys", "select", &["0"], Access::NONE, Ok(())),
-        (
-            "+select|0 allkeys",
-            "select",
-            &["1"],
-            Access::NONE,
-            Err(Denied::Command),
-        ),
-        (
-            "+select|0 -select allkeys",
-            "select",
-            &["0"],
-            read,
-            Err(Denied::Command),
-        ),
+        ("+select|0 allkeys", "select", &["1"], Access::NONE, Err(Denied::Command)),
+        ("+select|0 -select allkeys", "select", &["0"], read, Err(Denied::Command)),
         ("+x.y allkeys", "x.y", &["0"], both, Ok(())),
     ] {
-        assert_eq!(
-            may(rules, command, keys, access),
-            expected,
-            "{rules}: {command} {keys:?}"
-        );
+        assert_eq!(may(rules, command, keys, access), expected, "{rules}: {command} {keys:?}");
     }
 }
 
@@ -112,10 +59,7 @@ fn rules_allow_what_redis_allows() {
 fn a_user_describes_itself_with_rules_that_make_it_again() {
     for (rules, text) in [
         ("", "off sanitize-payload resetchannels -@all"),
-        (
-            "on nopass allkeys allchannels +@all",
-            "on nopass sanitize-payload ~* &* +@all",
-        ),
+        ("on nopass allkeys allchannels +@all", "on nopass sanitize-payload ~* &* +@all"),
         (
             "~a %R~b %w~b %W~c &x +GET -@Write",
             "off sanitize-payload ~a ~b %W~c resetchannels &x -@all +get -@write",
@@ -124,10 +68,7 @@ fn a_user_describes_itself_with_rules_that_make_it_again() {
             "+client|id +client -client|kill",
             "off sanitize-payload resetchannels -@all +client -client|kill",
         ),
-        (
-            "+hset +hset -hset",
-            "off sanitize-payload resetchannels -@all -hset",
-        ),
+        ("+hset +hset -hset", "off sanitize-payload resetchannels -@all -hset"),
         (
             "+select|0 (~a +get)",
             "off sanitize-payload resetchannels -@all +select|0 (~a resetchannels -@all +get)",
@@ -140,10 +81,7 @@ fn a_user_describes_itself_with_rules_that_make_it_again() {
     let catalogue = catalogue();
     assert!(User::anybody(&catalogue).is_unrestricted());
     let later = User::parse(&catalogue, b"on +get +later.command ~a");
-    assert_eq!(
-        later.to_string(),
-        "on sanitize-payload ~a resetchannels -@all +get"
-    );
+    assert_eq!(later.to_string(), "on sanitize-payload ~a resetchannels -@all +get");
 }
 
 #[test]
@@ -186,11 +124,7 @@ fn a_prefix_is_covered_by_patterns_with_an_open_end() {
     ] {
         let (catalogue, user) = user(rules);
         let get = catalogue.find(b"get").unwrap().unwrap();
-        assert_eq!(
-            user.covers(get, prefix.as_bytes(), Access::READ),
-            covers,
-            "{rules} {prefix}"
-        );
+        assert_eq!(user.covers(get, prefix.as_bytes(), Access::READ), covers, "{rules} {prefix}");
     }
 }
 
@@ -202,18 +136,9 @@ fn a_later_rule_undoes_an_earlier_one() {
         ("nopass resetpass", disabled),
         ("on nopass +get ~a &b reset", disabled),
         ("skip-sanitize-payload sanitize-payload", disabled),
-        (
-            "skip-sanitize-payload",
-            "off skip-sanitize-payload resetchannels -@all",
-        ),
-        (
-            "allkeys resetkeys ~b",
-            "off sanitize-payload ~b resetchannels -@all",
-        ),
-        (
-            "%RW~a %WR~b %R~c",
-            "off sanitize-payload ~a ~b %R~c resetchannels -@all",
-        ),
+        ("skip-sanitize-payload", "off skip-sanitize-payload resetchannels -@all"),
+        ("allkeys resetkeys ~b", "off sanitize-payload ~b resetchannels -@all"),
+        ("%RW~a %WR~b %R~c", "off sanitize-payload ~a ~b %R~c resetchannels -@all"),
         ("&a &a &b", "off sanitize-payload resetchannels &a &b -@all"),
     ] {
         assert_eq!(user(rules).1.to_string(), text, "{rules}");
@@ -247,11 +172,7 @@ fn a_subcommand_that_is_none_here_is_a_first_argument() {
     assert_eq!(user.set(&catalogue, b"+command|info"), Ok(()));
     let command = catalogue.find(b"command").unwrap().unwrap();
     let may = |argument: &str| {
-        user.check(&Asked {
-            command,
-            first_argument: Some(argument.as_bytes()),
-            keys: &[],
-        })
+        user.check(&Asked { command, first_argument: Some(argument.as_bytes()), keys: &[] })
     };
     assert_eq!(may("info"), Ok(()));
     assert_eq!(may("count"), Err(Denied::Command));
@@ -271,10 +192,7 @@ fn a_user_has_a_bounded_number_of_passwords() {
         assert_eq!(user.passwords.len(), at + 1);
     }
     assert!(!user.needs_no_password);
-    assert_eq!(
-        user.add_password(&hash(PASSWORDS_MAX)),
-        Err(RuleError::TooMany)
-    );
+    assert_eq!(user.add_password(&hash(PASSWORDS_MAX)), Err(RuleError::TooMany));
     let limits = format!(
         "a user has at most {PASSWORDS_MAX} passwords and {} KiB of rules",
         RULES_BYTES_MAX / 1024
@@ -336,12 +254,7 @@ fn a_parenthesis_in_a_pattern_does_not_end_its_selector() {
 fn rules_about_subcommands_outside_the_catalogue_are_accepted_and_enforced() {
     let catalogue = mixed_catalogue();
     let mut user = User::anybody(&catalogue);
-    for rule in [
-        "+debug|object",
-        "-debug|jmap",
-        "+client|pause",
-        "-command|docs",
-    ] {
+    for rule in ["+debug|object", "-debug|jmap", "+client|pause", "-command|docs"] {
         assert_eq!(user.set(&catalogue, rule.as_bytes()), Ok(()), "{rule}");
     }
     assert!(!user.is_unrestricted());

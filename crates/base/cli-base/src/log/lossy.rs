@@ -29,11 +29,7 @@ pub(super) struct Lossy {
 
 impl Lossy {
     pub(super) const fn new(stream: File) -> Self {
-        Self {
-            stream,
-            dropped: 0,
-            is_torn: false,
-        }
+        Self { stream, dropped: 0, is_torn: false }
     }
 
     /// Writes a line, including its newline. After a gap, `notice` makes a line that reports the

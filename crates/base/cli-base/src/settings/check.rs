@@ -70,11 +70,7 @@ pub async fn run(
     command: MakeCommand,
     check: impl AsyncFnOnce(&ArgMatches) -> Result<()>,
 ) -> Result<ExitCode> {
-    let ConfigCommand::Check(CheckArgs {
-        file,
-        service,
-        flags,
-    }) = args.command;
+    let ConfigCommand::Check(CheckArgs { file, service, flags }) = args.command;
     let words = ["kontiki"].iter().chain(service.path);
     let mut words: Vec<_> = words.map(OsString::from).collect();
     words.extend((file.into_iter()).flat_map(|file| [format!("--{CONFIG}").into(), file.into()]));
@@ -86,10 +82,7 @@ pub async fn run(
     let (root, mut out) = (command(), io::stdout().lock());
     let name = service.path.join(" ");
     warn_of_misspelt_variables(&service.settings(&root));
-    writeln!(
-        out,
-        "# Valid for `kontiki {name}`. Other settings have their defaults."
-    )?;
+    writeln!(out, "# Valid for `kontiki {name}`. Other settings have their defaults.")?;
     for arg in service.settings(&root) {
         let key = key_of(arg);
         let source = match matches.value_source(arg.get_id().as_str()) {
@@ -105,11 +98,7 @@ pub async fn run(
 
 /// Warns about variables that differ from a setting's only in case or separators.
 fn warn_of_misspelt_variables(settings: &[&Arg]) {
-    let letters = |name: &OsStr| {
-        name.to_string_lossy()
-            .to_uppercase()
-            .replace(['_', '-'], "")
-    };
+    let letters = |name: &OsStr| name.to_string_lossy().to_uppercase().replace(['_', '-'], "");
     for (name, _) in std::env::vars_os() {
         let mut known = settings.iter().filter_map(|arg| arg.get_env());
         if let Some(meant) = known.find(|it| *it != name && letters(it) == letters(&name)) {

@@ -90,10 +90,7 @@ fn check(arg: &Arg, text: &str) -> Result<(), String> {
         return Ok(());
     };
     let choices = arg.get_possible_values();
-    let choices: Vec<_> = choices
-        .iter()
-        .map(clap::builder::PossibleValue::get_name)
-        .collect();
+    let choices: Vec<_> = choices.iter().map(clap::builder::PossibleValue::get_name).collect();
     Err(match error.source() {
         Some(reason) => reason.to_string(),
         None if choices.is_empty() => format!("{text:?} cannot be used"),

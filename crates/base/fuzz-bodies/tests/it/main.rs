@@ -3,10 +3,7 @@
 //! `FUZZ_SECONDS=60 cargo test -p fuzz-bodies` runs longer. The inputs are the same in every run
 //! and only their number depends on the machine, so findings are reproducible.
 
-#![expect(
-    clippy::print_stdout,
-    reason = "a finding is shown, and how far each target came"
-)]
+#![expect(clippy::print_stdout, reason = "a finding is shown, and how far each target came")]
 
 use std::time::{Duration, Instant};
 
@@ -27,33 +24,20 @@ struct Shown<'a> {
 impl Drop for Shown<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let Self {
-                target,
-                round,
-                input,
-            } = self;
-            println!(
-                "{target} found something in input {round}: {}",
-                input.escape_ascii()
-            );
+            let Self { target, round, input } = self;
+            println!("{target} found something in input {round}: {}", input.escape_ascii());
         }
     }
 }
 
 fn fuzz(name: &str) {
     let target = target(name).expect("the test is named like the target");
-    let seconds = std::env::var("FUZZ_SECONDS")
-        .ok()
-        .and_then(|text| text.parse().ok());
+    let seconds = std::env::var("FUZZ_SECONDS").ok().and_then(|text| text.parse().ok());
     let end = Instant::now() + Duration::from_secs(seconds.unwrap_or(SECONDS));
     let samples = (target.samples)();
     assert!(!samples.is_empty(), "a target has samples to start from");
     for (input, round) in samples.iter().zip(0..) {
-        let _shown = Shown {
-            target: target.name,
-            round,
-            input,
-        };
+        let _shown = Shown { target: target.name, round, input };
         (target.run)(input);
     }
     let mut mutator = Mutator::new(SEED, samples);
@@ -61,11 +45,7 @@ fn fuzz(name: &str) {
     while Instant::now() < end {
         for _ in 0..100 {
             let input = mutator.next_input();
-            let _shown = Shown {
-                target: target.name,
-                round,
-                input: &input,
-            };
+            let _shown = Shown { target: target.name, round, input: &input };
             (target.run)(&input);
             round += 1;
         }
@@ -138,15 +118,9 @@ fn every_target_has_a_test_a_binary_and_a_row_in_the_docs() {
             manifest.contains(&format!("name = \"{name}\"")),
             "{name} is not in fuzz/Cargo.toml"
         );
-        assert!(
-            page.contains(&format!("`{name}`")),
-            "{name} is not in docs/internals/fuzzing.md"
-        );
+        assert!(page.contains(&format!("`{name}`")), "{name} is not in docs/internals/fuzzing.md");
         let source = fuzz.join("fuzz_targets").join(format!("{name}.rs"));
         let source = std::fs::read_to_string(&source).unwrap();
-        assert!(
-            source.contains(&format!("run(\"{name}\", ")),
-            "{name} runs another target"
-        );
+        assert!(source.contains(&format!("run(\"{name}\", ")), "{name} runs another target");
     }
 }

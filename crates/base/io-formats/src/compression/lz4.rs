@@ -26,11 +26,7 @@ enum State {
 impl<R: Read> Frames<R> {
     pub(super) fn new(compressed: R) -> Self {
         Self {
-            decoder: FrameDecoder::new(Watched {
-                compressed,
-                ahead: Vec::new(),
-                ended: false,
-            }),
+            decoder: FrameDecoder::new(Watched { compressed, ahead: Vec::new(), ended: false }),
             state: State::Between,
         }
     }
@@ -48,11 +44,8 @@ impl<R: Read> Frames<R> {
             };
             compressed.skip(length)?;
         }
-        self.state = if compressed.ahead.starts_with(&LEGACY) {
-            State::Legacy
-        } else {
-            State::Within
-        };
+        self.state =
+            if compressed.ahead.starts_with(&LEGACY) { State::Legacy } else { State::Within };
         Ok(true)
     }
 }
@@ -90,10 +83,7 @@ impl<R: Read> Watched<R> {
     /// Peeks at up to `count` bytes.
     fn look(&mut self, count: usize) -> io::Result<()> {
         let missing = count.saturating_sub(self.ahead.len()) as u64;
-        self.compressed
-            .by_ref()
-            .take(missing)
-            .read_to_end(&mut self.ahead)?;
+        self.compressed.by_ref().take(missing).read_to_end(&mut self.ahead)?;
         Ok(())
     }
 
@@ -130,9 +120,8 @@ mod tests {
     use super::*;
 
     fn frame(text: &[u8]) -> Vec<u8> {
-        let info = FrameInfo::new()
-            .block_size(BlockSize::Max64KB)
-            .block_mode(BlockMode::Independent);
+        let info =
+            FrameInfo::new().block_size(BlockSize::Max64KB).block_mode(BlockMode::Independent);
         let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
         encoder.write_all(text).unwrap();
         encoder.finish().unwrap()

@@ -90,9 +90,8 @@ pub(super) fn connect(
     url: &Url,
     options: impl Iterator<Item = (String, String)>,
 ) -> object_store::Result<Arc<dyn ObjectStore>> {
-    let mut builder = MicrosoftAzureBuilder::new()
-        .with_url(url.as_str())
-        .with_http_connector(Connector);
+    let mut builder =
+        MicrosoftAzureBuilder::new().with_url(url.as_str()).with_http_connector(Connector);
     for (name, value) in options {
         if let Ok(key) = name.to_ascii_lowercase().parse() {
             builder = builder.with_config(key, value);

@@ -10,12 +10,7 @@ use std::path::{Path, PathBuf};
 type Settings = BTreeMap<String, String>;
 
 /// Settings that get credentials by running a program or calling a service.
-const UNSUPPORTED: [&str; 4] = [
-    "role_arn",
-    "sso_session",
-    "sso_start_url",
-    "credential_process",
-];
+const UNSUPPORTED: [&str; 4] = ["role_arn", "sso_session", "sso_start_url", "credential_process"];
 
 /// The variables that the selected profile adds to an environment.
 pub(super) fn variables(
@@ -42,13 +37,9 @@ pub(super) fn variables(
     let mut found = Vec::new();
     if get("AWS_ACCESS_KEY_ID").is_none() {
         if chosen.is_some() && sources.is_empty() {
-            return Err(format!(
-                "AWS_PROFILE is `{name}`, but no profile file has that profile"
-            ));
+            return Err(format!("AWS_PROFILE is `{name}`, but no profile file has that profile"));
         }
-        let keys = sources
-            .iter()
-            .find(|source| source.contains_key("aws_access_key_id"));
+        let keys = sources.iter().find(|source| source.contains_key("aws_access_key_id"));
         // A profile with a role has keys only in order to assume it.
         let is_used = |key: &&str| (keys.is_none() || *key == "role_arn") && setting(key).is_some();
         if let Some(key) = UNSUPPORTED.into_iter().find(is_used) {
@@ -57,11 +48,7 @@ pub(super) fn variables(
                  eval \"$(aws configure export-credentials --format env)\" first"
             ));
         }
-        for key in [
-            "aws_access_key_id",
-            "aws_secret_access_key",
-            "aws_session_token",
-        ] {
+        for key in ["aws_access_key_id", "aws_secret_access_key", "aws_session_token"] {
             let value = keys.and_then(|keys| keys.get(key));
             found.extend(value.map(|value| (key.to_uppercase(), value.clone())));
         }
@@ -101,10 +88,7 @@ fn section(text: &str, wanted: &str) -> Option<Settings> {
         let indentation = line.len() - line.trim_start().len();
         let line = line.trim();
         if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            is_inside = name
-                .replace('"', "")
-                .split_whitespace()
-                .eq(wanted.split_whitespace());
+            is_inside = name.replace('"', "").split_whitespace().eq(wanted.split_whitespace());
             block = None;
             if is_inside {
                 settings.get_or_insert_default();
@@ -118,9 +102,7 @@ fn section(text: &str, wanted: &str) -> Option<Settings> {
             if value.is_empty() {
                 block = Some((key, indentation));
             } else if block.as_ref().is_none_or(|(service, _)| service == "s3") {
-                settings
-                    .get_or_insert_default()
-                    .insert(key, value.to_owned());
+                settings.get_or_insert_default().insert(key, value.to_owned());
             }
         }
     }
@@ -143,9 +125,7 @@ mod tests {
                       endpoint_url = http://127.0.0.1:9\nsqs =\n  endpoint_url = other\nregion = south\n\
                       [profile sso]\nsso_session = office\n";
         std::fs::write(aws.join("config"), config).unwrap();
-        let environment = environment
-            .iter()
-            .map(|&(name, value)| (name.into(), value.into()));
+        let environment = environment.iter().map(|&(name, value)| (name.into(), value.into()));
         let found = variables(&environment.collect::<Vec<_>>(), Some(home.path()))?;
         let values: Vec<String> = found.into_iter().map(|(_, value)| value).collect();
         Ok(values.join(" "))
@@ -154,28 +134,14 @@ mod tests {
     #[test]
     fn the_environment_wins_over_the_selected_profile() {
         assert_eq!(resolve(&[]).unwrap(), "A a=/+ north");
-        assert_eq!(
-            resolve(&[("AWS_PROFILE", "lab")]).unwrap(),
-            "B b south http://127.0.0.1:9"
-        );
+        assert_eq!(resolve(&[("AWS_PROFILE", "lab")]).unwrap(), "B b south http://127.0.0.1:9");
         assert_eq!(resolve(&[("AWS_ACCESS_KEY_ID", "E")]).unwrap(), "north");
-        assert_eq!(
-            resolve(&[("AWS_DEFAULT_REGION", "east")]).unwrap(),
-            "A a=/+"
-        );
+        assert_eq!(resolve(&[("AWS_DEFAULT_REGION", "east")]).unwrap(), "A a=/+");
     }
 
     #[test]
     fn an_unusable_profile_is_an_error() {
-        assert!(
-            resolve(&[("AWS_PROFILE", "typo")])
-                .unwrap_err()
-                .contains("no profile file has")
-        );
-        assert!(
-            resolve(&[("AWS_PROFILE", "sso")])
-                .unwrap_err()
-                .contains("export-credentials")
-        );
+        assert!(resolve(&[("AWS_PROFILE", "typo")]).unwrap_err().contains("no profile file has"));
+        assert!(resolve(&[("AWS_PROFILE", "sso")]).unwrap_err().contains("export-credentials"));
     }
 }

@@ -17,10 +17,7 @@ pub(super) struct Directory {
 
 impl Directory {
     pub(super) fn new(location: &str) -> Self {
-        Self {
-            location: location.to_owned(),
-            path: PathBuf::from(location),
-        }
+        Self { location: location.to_owned(), path: PathBuf::from(location) }
     }
 
     fn at(&self, name: &str) -> PathBuf {

@@ -74,11 +74,7 @@ pub enum StorageError {
 
 impl StorageError {
     pub(crate) fn disk(path: &Path, action: &'static str, source: io::Error) -> Self {
-        Self::Disk {
-            path: path.to_path_buf(),
-            action,
-            source,
-        }
+        Self::Disk { path: path.to_path_buf(), action, source }
     }
 
     /// Whether the error is transient, so that a retry may succeed.

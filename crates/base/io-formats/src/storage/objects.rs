@@ -54,10 +54,7 @@ pub fn in_memory() -> Result<Arc<dyn Storage>, StorageError> {
 impl Objects {
     pub(super) fn open(location: &str) -> Result<Self, StorageError> {
         let location = location.trim_end_matches('/');
-        let failed = |reason| StorageError::Unsupported {
-            location: location.to_owned(),
-            reason,
-        };
+        let failed = |reason| StorageError::Unsupported { location: location.to_owned(), reason };
         let (bucket, prefix) = split_url(location).map_err(failed)?;
         let store = connect(bucket, OPTIONS).map_err(failed)?;
         Self::new(location, store, prefix)
@@ -68,10 +65,7 @@ impl Objects {
         store: Arc<dyn ObjectStore>,
         prefix: &str,
     ) -> Result<Self, StorageError> {
-        let failed = |reason| StorageError::Unsupported {
-            location: location.to_owned(),
-            reason,
-        };
+        let failed = |reason| StorageError::Unsupported { location: location.to_owned(), reason };
         Ok(Self {
             location: location.to_owned(),
             store,
@@ -116,10 +110,7 @@ impl Objects {
     /// Opens an object of an earlier release, which percent-encoded its name.
     fn open_encoded(&self, name: &str) -> Result<Option<Box<dyn Read>>, StorageError> {
         let encoded = Key::from(name);
-        let (name, is_same) = (
-            encoded.as_ref(),
-            self.key(name) == self.key(encoded.as_ref()),
-        );
+        let (name, is_same) = (encoded.as_ref(), self.key(name) == self.key(encoded.as_ref()));
         let len = if is_same { None } else { self.len(name)? };
         Ok(len.map(|len| self.reader(name, len)))
     }
@@ -160,8 +151,7 @@ impl Objects {
             let Some((len, part)) = sending.pop_front() else {
                 return Ok(());
             };
-            part.wait()
-                .map_err(|error| explain(&self.location, &error))?;
+            part.wait().map_err(|error| explain(&self.location, &error))?;
             Progress::add(&progress.uploaded_bytes, len);
         }
     }
@@ -188,9 +178,7 @@ impl Storage for Objects {
             while let Some(object) = objects.next().await {
                 let location = object?.location;
                 // Other tools create folder marker objects, which have the folder's name.
-                let name = location
-                    .prefix_match(&folder)
-                    .and_then(|mut rest| rest.next());
+                let name = location.prefix_match(&folder).and_then(|mut rest| rest.next());
                 let Some(name) = name.map(|name| name.as_ref().to_owned()) else {
                     continue;
                 };
@@ -218,10 +206,7 @@ impl Storage for Objects {
         let (store, key) = (Arc::clone(&self.store), self.key(name));
         let content = content.to_vec();
         let created = self.ask(async move {
-            match store
-                .put_opts(&key, content.into(), PutMode::Create.into())
-                .await
-            {
+            match store.put_opts(&key, content.into(), PutMode::Create.into()).await {
                 Err(Error::AlreadyExists { .. }) => Ok(Created::Existed),
                 other => other.map(|_| Created::New),
             }
@@ -264,11 +249,7 @@ impl Storage for Objects {
         let sent = self.send(&mut *upload, &mut file, progress, cancel);
         let is_sent = sent.is_ok();
         let completed = self.ask(async move {
-            let completed = if is_sent {
-                upload.complete().await.map(drop)
-            } else {
-                Ok(())
-            };
+            let completed = if is_sent { upload.complete().await.map(drop) } else { Ok(()) };
             if !is_sent || completed.is_err() {
                 // Abort, or the parts take up invisible space. If this fails too, the bucket's
                 // lifecycle rules for incomplete uploads remove them.
@@ -380,15 +361,9 @@ mod tests {
         let draft = storage.draft("tries/x", dir.path());
         std::fs::write(&draft, &content).unwrap();
         let (progress, cancel) = (Progress::new(), Cancel::new());
-        storage
-            .deliver("tries/x", &draft, &progress, &cancel)
-            .unwrap();
+        storage.deliver("tries/x", &draft, &progress, &cancel).unwrap();
         assert_eq!(progress.snapshot().uploaded_bytes, 1_234);
-        let moved = Move {
-            from: "tries/x".to_owned(),
-            to: "result".to_owned(),
-            bytes: 1_234,
-        };
+        let moved = Move { from: "tries/x".to_owned(), to: "result".to_owned(), bytes: 1_234 };
         storage.place(&[moved]).unwrap();
         let mut found = Vec::new();
         let mut file = storage.open("result").unwrap().unwrap();

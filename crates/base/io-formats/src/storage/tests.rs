@@ -74,14 +74,8 @@ fn a_delivered_file_gets_its_name_again_and_again() {
         let draft = storage.draft("tries/x", dir.path());
         fs::write(&draft, "result").unwrap();
         let (progress, cancel) = (Progress::new(), Cancel::new());
-        storage
-            .deliver("tries/x", &draft, &progress, &cancel)
-            .unwrap();
-        let moved = |bytes| Move {
-            from: "tries/x".to_owned(),
-            to: "result-0".to_owned(),
-            bytes,
-        };
+        storage.deliver("tries/x", &draft, &progress, &cancel).unwrap();
+        let moved = |bytes| Move { from: "tries/x".to_owned(), to: "result-0".to_owned(), bytes };
         storage.place(&[moved(6)]).unwrap();
         storage.place(&[moved(6)]).unwrap();
         storage.remove_folder("tries").unwrap();

@@ -83,13 +83,7 @@ fn a_certificate_ends_with_its_intermediate_ca() {
 
 #[test]
 fn a_host_name_has_no_port_list_or_brackets() {
-    for host in [
-        "db1",
-        "db_1.example.org",
-        "*.example.org",
-        "10.0.0.1",
-        "fd00::1",
-    ] {
+    for host in ["db1", "db_1.example.org", "*.example.org", "10.0.0.1", "fd00::1"] {
         assert!(crate::is_host_name(host), "{host}");
     }
     for host in ["db1:7379", "db1,10.0.0.1", "[fd00::1]", ""] {
@@ -99,10 +93,7 @@ fn a_host_name_has_no_port_list_or_brackets() {
 
 fn listen(tls: &Tls) -> Arrivals {
     let listener = bind("127.0.0.1:0", Reach::ThisMachine).unwrap().listener();
-    let entrance = Entrance {
-        tls: Some(tls.clone()),
-        ..Entrance::default()
-    };
+    let entrance = Entrance { tls: Some(tls.clone()), ..Entrance::default() };
     Arrivals::new(listener.unwrap(), entrance)
 }
 
@@ -219,11 +210,9 @@ fn a_malformed_allow_list_is_refused_with_its_line() {
 fn clients_are_told_a_host_that_the_certificate_has() {
     let own = Authority::root("Root").issue("db1", &["localhost", "*.a.b", "db1", "::1"], BOTH);
     let tls = open_server(&own).unwrap();
-    for (preferred, expected) in [
-        (&["::1", "db1"][..], "::1"),
-        (&["10.0.0.1", "x.a.b"], "x.a.b"),
-        (&["10.0.0.1"], "db1"),
-    ] {
+    for (preferred, expected) in
+        [(&["::1", "db1"][..], "::1"), (&["10.0.0.1", "x.a.b"], "x.a.b"), (&["10.0.0.1"], "db1")]
+    {
         assert_eq!(tls.certified_host(preferred).unwrap(), expected);
     }
 }

@@ -14,10 +14,7 @@ const DESCRIPTORS: u64 = 64;
 
 #[tokio::test]
 async fn a_listener_goes_on_when_there_are_file_descriptors_again() {
-    let limit = Rlimit {
-        current: Some(DESCRIPTORS),
-        ..getrlimit(Resource::Nofile)
-    };
+    let limit = Rlimit { current: Some(DESCRIPTORS), ..getrlimit(Resource::Nofile) };
     setrlimit(Resource::Nofile, limit).unwrap();
     let socket = bind("127.0.0.1:0", Reach::ThisMachine).unwrap();
     let address = socket.local_addr();

@@ -94,10 +94,7 @@ fn every_bit_flip_of_a_request_is_survived() {
 fn every_bit_flip_of_a_reply_is_survived() {
     let mut out = BytesMut::new();
     Encoder::new(&mut out, Protocol::Resp3).value(&Value::Map(vec![
-        (
-            Value::Integer(12),
-            Value::Array(vec![Value::Null, Value::Double(0.5)]),
-        ),
+        (Value::Integer(12), Value::Array(vec![Value::Null, Value::Double(0.5)])),
         (Value::Bulk("bulk".into()), Value::Error("ERR no".into())),
     ]));
     for bit in 0..out.len() * 8 {

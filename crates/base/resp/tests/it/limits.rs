@@ -16,11 +16,7 @@ fn request(lengths: &[usize]) -> BytesMut {
 fn refusal(lengths: &[usize]) -> Option<String> {
     let mut decoder = Decoder::new(SMALL);
     let input = request(lengths);
-    let consumed = decoder
-        .decode(&input)
-        .expect("well formed")
-        .expect("whole")
-        .consumed();
+    let consumed = decoder.decode(&input).expect("well formed").expect("whole").consumed();
     assert_eq!(consumed, input.len());
     decoder.refused().map(|why| why.to_string())
 }
@@ -60,11 +56,7 @@ fn a_refused_request_is_read_to_its_end_up_to_its_limit() {
     ] {
         let input = request(lengths);
         for step in [1, 10, input.len()] {
-            assert_eq!(
-                &decode_requests(&input, step, SMALL),
-                outcome,
-                "{lengths:?}"
-            );
+            assert_eq!(&decode_requests(&input, step, SMALL), outcome, "{lengths:?}");
         }
     }
     let (_, error) = decode_requests(&request(&[4_097]), 10, SMALL);
@@ -92,10 +84,7 @@ fn lines_are_as_long_as_their_limit() {
     let longer = decode(&format!("a{ones}1"));
     assert_eq!(longer, Err(ProtocolError::InlineTooLong));
     assert_eq!(decode("*16\r\n"), Ok(None));
-    assert_eq!(
-        decode("*17\r\n"),
-        Err(ProtocolError::InvalidMultibulkLength)
-    );
+    assert_eq!(decode("*17\r\n"), Err(ProtocolError::InvalidMultibulkLength));
 }
 
 #[test]

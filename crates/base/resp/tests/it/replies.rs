@@ -23,26 +23,14 @@ fn both_versions_are_written_as_redis_does() {
         r"+OK\r\n",
         r"+OK\r\n",
     );
-    check(
-        |e| e.error("ERR a\r\nb"),
-        r"-ERR a  b\r\n",
-        r"-ERR a  b\r\n",
-    );
-    check(
-        |e| e.integer(i64::MIN),
-        r":-9223372036854775808\r\n",
-        r":-9223372036854775808\r\n",
-    );
+    check(|e| e.error("ERR a\r\nb"), r"-ERR a  b\r\n", r"-ERR a  b\r\n");
+    check(|e| e.integer(i64::MIN), r":-9223372036854775808\r\n", r":-9223372036854775808\r\n");
     check(|e| e.integer(0), r":0\r\n", r":0\r\n");
     check(|e| e.count(0), r":0\r\n", r":0\r\n");
     check(|e| e.simple("a b"), r"+a b\r\n", r"+a b\r\n");
     check(|e| e.array(3), r"*3\r\n", r"*3\r\n");
     check(|e| e.optional_bulk(None), r"$-1\r\n", r"_\r\n");
-    check(
-        |e| e.optional_bulk(Some(b"a")),
-        r"$1\r\na\r\n",
-        r"$1\r\na\r\n",
-    );
+    check(|e| e.optional_bulk(Some(b"a")), r"$1\r\na\r\n", r"$1\r\na\r\n");
     check(|e| e.bulk(b"a\r\n"), r"$3\r\na\r\n\r\n", r"$3\r\na\r\n\r\n");
     check(|e| e.bulk(b""), r"$0\r\n\r\n", r"$0\r\n\r\n");
     check(
@@ -66,11 +54,7 @@ fn both_versions_are_written_as_redis_does() {
     check(|e| e.boolean(false), r":0\r\n", r"#f\r\n");
     check(|e| e.double(0.5), r"$3\r\n0.5\r\n", r",0.5\r\n");
     check(|e| e.big_number("123"), r"$3\r\n123\r\n", r"(123\r\n");
-    check(
-        |e| e.verbatim(*b"txt", b"hi"),
-        r"$2\r\nhi\r\n",
-        r"=6\r\ntxt:hi\r\n",
-    );
+    check(|e| e.verbatim(*b"txt", b"hi"), r"$2\r\nhi\r\n", r"=6\r\ntxt:hi\r\n");
 }
 
 #[test]
@@ -112,10 +96,7 @@ fn doubles_are_short_and_exact() {
         (f64::NEG_INFINITY, "-inf"),
         (f64::NAN, "nan"),
     ] {
-        assert_eq!(
-            write(Protocol::Resp3, |e| e.double(number)),
-            format!(r",{text}\r\n")
-        );
+        assert_eq!(write(Protocol::Resp3, |e| e.double(number)), format!(r",{text}\r\n"));
     }
 }
 
@@ -123,24 +104,15 @@ fn doubles_are_short_and_exact() {
 fn sample() -> Value {
     let bulk = |text: &'static str| Value::Bulk(Bytes::from_static(text.as_bytes()));
     Value::Map(vec![
-        (
-            bulk("array"),
-            Value::Array(vec![Value::Integer(-7), Value::Null]),
-        ),
-        (
-            Value::Simple(Bytes::from_static(b"set")),
-            Value::Set(vec![bulk("")]),
-        ),
+        (bulk("array"), Value::Array(vec![Value::Integer(-7), Value::Null])),
+        (Value::Simple(Bytes::from_static(b"set")), Value::Set(vec![bulk("")])),
         (Value::Boolean(false), Value::Double(2.5)),
         (
             Value::BigNumber(Bytes::from_static(b"123456789012345678901234567890")),
             Value::Push(vec![Value::Error(Bytes::from_static(b"ERR no"))]),
         ),
         (
-            Value::Verbatim {
-                format: *b"txt",
-                text: Bytes::from_static(b"a\r\nb"),
-            },
+            Value::Verbatim { format: *b"txt", text: Bytes::from_static(b"a\r\nb") },
             Value::Array(vec![Value::Boolean(true), bulk("ten letters")]),
         ),
     ])
@@ -169,10 +141,7 @@ fn an_attribute_is_not_the_reply() {
     let mut input =
         BytesMut::from("|1\r\n+ttl\r\n:9\r\n*2\r\n|1\r\n+a\r\n|0\r\n:1\r\n:2\r\n:3\r\n");
     let value = ValueDecoder::new().decode(&mut input).unwrap();
-    assert_eq!(
-        value,
-        Some(Value::Array(vec![Value::Integer(2), Value::Integer(3)]))
-    );
+    assert_eq!(value, Some(Value::Array(vec![Value::Integer(2), Value::Integer(3)])));
 }
 
 #[test]
@@ -241,22 +210,10 @@ fn many_strings_are_written_as_one_by_one() {
 #[test]
 fn whole_doubles_are_written_as_any_other() {
     let edge = (1_u64 << 53) as f64;
-    for number in [
-        0.0,
-        -0.0,
-        9.0,
-        10.0,
-        -1.0,
-        0.5,
-        edge,
-        edge * 2.0,
-        1e19,
-        1e300,
-    ] {
+    for number in [0.0, -0.0, 9.0, 10.0, -1.0, 0.5, edge, edge * 2.0, 1e19, 1e300] {
         assert_eq!(
             write(Protocol::Resp2, |e| e.double(number)),
-            write(Protocol::Resp2, |e| e
-                .bulk(resp::format_f64(number).as_bytes())),
+            write(Protocol::Resp2, |e| e.bulk(resp::format_f64(number).as_bytes())),
         );
     }
 }

@@ -14,10 +14,8 @@ fn check(input: &str, expected: &str) {
     let mut shown: Vec<String> = requests
         .iter()
         .map(|request| {
-            let words: Vec<String> = request
-                .iter()
-                .map(|word| word.escape_ascii().to_string())
-                .collect();
+            let words: Vec<String> =
+                request.iter().map(|word| word.escape_ascii().to_string()).collect();
             words.join(" ")
         })
         .collect();
@@ -28,10 +26,7 @@ fn check(input: &str, expected: &str) {
 #[test]
 fn arrays_and_lines_are_requests() {
     check("*1\r\n$4\r\nPING\r\n", "PING");
-    check(
-        "*2\r\n$3\r\nGET\r\n$1\r\nk\r\n*1\r\n$4\r\nPING\r\n",
-        "GET k | PING",
-    );
+    check("*2\r\n$3\r\nGET\r\n$1\r\nk\r\n*1\r\n$4\r\nPING\r\n", "GET k | PING");
     check("*2\r\n$3\r\nGET\r\n$0\r\n\r\n", "GET ");
     check("*2\r\n$3\r\nGET\r\n$4\r\n\r\n\0x\r\n", r"GET \r\n\x00x");
     check("PING\r\n", "PING");
@@ -49,41 +44,17 @@ fn errors_are_the_words_of_redis() {
     check("*x\r\n", "-ERR Protocol error: invalid multibulk length");
     check("*\r\n", "-ERR Protocol error: invalid multibulk length");
     check("*01\r\n", "-ERR Protocol error: invalid multibulk length");
-    check(
-        "*1048577\r\n",
-        "-ERR Protocol error: invalid multibulk length",
-    );
-    check(
-        "*99999999999999999999\r\n",
-        "-ERR Protocol error: invalid multibulk length",
-    );
-    check(
-        "*1\r\nPING\r\n",
-        "-ERR Protocol error: expected '$', got 'P'",
-    );
-    check(
-        "*1\r\n\r\n\r\n",
-        "-ERR Protocol error: expected '$', got ' '",
-    );
+    check("*1048577\r\n", "-ERR Protocol error: invalid multibulk length");
+    check("*99999999999999999999\r\n", "-ERR Protocol error: invalid multibulk length");
+    check("*1\r\nPING\r\n", "-ERR Protocol error: expected '$', got 'P'");
+    check("*1\r\n\r\n\r\n", "-ERR Protocol error: expected '$', got ' '");
     check("*1\r\n x\r\n", "-ERR Protocol error: expected '$', got ' '");
-    check(
-        "*1\r\n\x01x\r\n",
-        r"-ERR Protocol error: expected '$', got '\x01'",
-    );
+    check("*1\r\n\x01x\r\n", r"-ERR Protocol error: expected '$', got '\x01'");
     check("*1\r\n$x\r\n", "-ERR Protocol error: invalid bulk length");
     check("*1\r\n$-1\r\n", "-ERR Protocol error: invalid bulk length");
-    check(
-        "*1\r\n$536870913\r\n",
-        "-ERR Protocol error: invalid bulk length",
-    );
-    check(
-        "*1\r\n$2000000000\r\n",
-        "-ERR Protocol error: invalid bulk length",
-    );
-    check(
-        "set k \"v\r\n",
-        "-ERR Protocol error: unbalanced quotes in request",
-    );
+    check("*1\r\n$536870913\r\n", "-ERR Protocol error: invalid bulk length");
+    check("*1\r\n$2000000000\r\n", "-ERR Protocol error: invalid bulk length");
+    check("set k \"v\r\n", "-ERR Protocol error: unbalanced quotes in request");
 }
 
 #[test]
@@ -104,22 +75,14 @@ fn lines_without_an_end_are_bounded() {
 fn who_sends_a_request_over_the_limit_can_go_on_behind_it() {
     let refused = vec![REFUSED.to_vec()];
     let ping = vec![b"PING".to_vec()];
-    for words in [
-        &[3, 513, 2][..],
-        &[400, 400, 400],
-        &[513],
-        &[2, 2, 1_100, 600, 0],
-    ] {
+    for words in [&[3, 513, 2][..], &[400, 400, 400], &[513], &[2, 2, 1_100, 600, 0]] {
         let mut input = BytesMut::new();
         let words: Vec<_> = words.iter().map(|&bytes| vec![b'$'; bytes]).collect();
         encode_request(&mut input, &words);
         encode_request(&mut input, &["PING"]);
         for step in [1, 2, 7, 500, input.len()] {
             let (requests, error) = decode_requests(&input, step, SMALL);
-            assert_eq!(
-                (&requests[..], error),
-                (&[refused.clone(), ping.clone()][..], None)
-            );
+            assert_eq!((&requests[..], error), (&[refused.clone(), ping.clone()][..], None));
         }
     }
 }

@@ -146,11 +146,7 @@ impl Events {
             });
         }
         let head = if events.is_empty() { NONE } else { 0 };
-        Self {
-            events,
-            returns,
-            head,
-        }
+        Self { events, returns, head }
     }
 
     /// A call's event, if no call that is still listed returned before it.
@@ -342,11 +338,7 @@ impl<'a> Order<'a> {
 
     fn place(&mut self, at: usize, next: u32, forced: bool) {
         let call = self.events.events[at].call;
-        self.stack.push(Placed {
-            at,
-            before: self.state,
-            forced,
-        });
+        self.stack.push(Placed { at, before: self.state, forced });
         self.placed.set(call, true);
         self.hash ^= call_hash(call);
         self.state = next;
@@ -379,10 +371,7 @@ impl<'a> Order<'a> {
         let mut at = self.events.head;
         while at != NONE && !self.events.events[at].is_return {
             let Event { call, next, .. } = self.events.events[at];
-            let looked = matches!(
-                self.calls[call].outcome,
-                Outcome::Found(_) | Outcome::Refused
-            );
+            let looked = matches!(self.calls[call].outcome, Outcome::Found(_) | Outcome::Refused);
             if looked && self.values.step(self.state, &self.calls[call]).is_some() {
                 // Its return may be the next event.
                 let after = if next == self.events.returns[call] {
@@ -464,9 +453,7 @@ pub fn search(calls: &[Call], states_max: u64, work_max: u64) -> Found {
     let mut at = order.events.head;
     while order.missing > 0 {
         if tried.count > states_max || tried.work + order.values.work > work_max {
-            return Found::Undecided {
-                states: tried.count,
-            };
+            return Found::Undecided { states: tried.count };
         }
         let event = order.events.events[at];
         if event.is_return {

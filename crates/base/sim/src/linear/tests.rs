@@ -15,13 +15,7 @@ fn at(time: u64) -> Instant {
 }
 
 fn call(span: (u64, u64), operation: Operation, outcome: Outcome) -> Call {
-    Call {
-        client: span.0,
-        operation,
-        outcome,
-        called: at(span.0),
-        returned: at(span.1),
-    }
+    Call { client: span.0, operation, outcome, called: at(span.0), returned: at(span.1) }
 }
 
 fn put(span: (u64, u64), value: &str) -> Call {
@@ -81,54 +75,24 @@ fn sequential_histories() {
         delete((6, 7)),
         get((8, 9), ""),
     ]);
-    passes(vec![
-        append((0, 1), "a"),
-        append((2, 3), "b"),
-        get((4, 5), "ab"),
-    ]);
+    passes(vec![append((0, 1), "a"), append((2, 3), "b"), get((4, 5), "ab")]);
     fails(vec![put((0, 1), "a"), get((2, 3), "")]);
     fails(vec![put((0, 1), "a"), put((2, 3), "b"), get((4, 5), "a")]);
-    fails(vec![
-        append((0, 1), "a"),
-        append((2, 3), "b"),
-        get((4, 5), "ba"),
-    ]);
+    fails(vec![append((0, 1), "a"), append((2, 3), "b"), get((4, 5), "ba")]);
     fails(vec![put((0, 1), "a"), delete((2, 3)), get((4, 5), "a")]);
 }
 
 #[test]
 fn overlapping_calls_may_take_either_order_but_only_one() {
-    passes(vec![
-        put((0, 10), "a"),
-        put((1, 9), "b"),
-        get((11, 12), "a"),
-    ]);
-    passes(vec![
-        put((0, 10), "a"),
-        put((1, 9), "b"),
-        get((11, 12), "b"),
-    ]);
+    passes(vec![put((0, 10), "a"), put((1, 9), "b"), get((11, 12), "a")]);
+    passes(vec![put((0, 10), "a"), put((1, 9), "b"), get((11, 12), "b")]);
     passes(vec![put((0, 10), "a"), get((1, 2), ""), get((3, 4), "a")]);
     // Once the new value has been read, the old one is never read again.
     fails(vec![put((0, 10), "a"), get((1, 2), "a"), get((3, 4), "")]);
-    fails(vec![
-        put((0, 10), "a"),
-        put((0, 10), "b"),
-        get((11, 12), "a"),
-        get((13, 14), "b"),
-    ]);
+    fails(vec![put((0, 10), "a"), put((0, 10), "b"), get((11, 12), "a"), get((13, 14), "b")]);
     // Two concurrent appends: all readers must see the same order.
-    passes(vec![
-        append((0, 9), "a"),
-        append((0, 9), "b"),
-        get((10, 11), "ba"),
-    ]);
-    fails(vec![
-        append((0, 9), "a"),
-        append((0, 9), "b"),
-        get((10, 11), "ba"),
-        get((12, 13), "ab"),
-    ]);
+    passes(vec![append((0, 9), "a"), append((0, 9), "b"), get((10, 11), "ba")]);
+    fails(vec![append((0, 9), "a"), append((0, 9), "b"), get((10, 11), "ba"), get((12, 13), "ab")]);
 }
 
 #[test]
@@ -140,16 +104,8 @@ fn a_call_that_returned_as_another_was_called_overlaps_it() {
 fn an_unknown_write_may_happen_now_later_or_never() {
     passes(vec![unknown(put((0, 0), "a")), get((5, 6), "")]);
     passes(vec![unknown(put((0, 0), "a")), get((5, 6), "a")]);
-    passes(vec![
-        unknown(put((0, 0), "a")),
-        get((5, 6), ""),
-        get((7, 8), "a"),
-    ]);
-    fails(vec![
-        unknown(put((0, 0), "a")),
-        get((5, 6), "a"),
-        get((7, 8), ""),
-    ]);
+    passes(vec![unknown(put((0, 0), "a")), get((5, 6), ""), get((7, 8), "a")]);
+    fails(vec![unknown(put((0, 0), "a")), get((5, 6), "a"), get((7, 8), "")]);
     // A write cannot take effect before its call, or twice.
     fails(vec![get((0, 1), "a"), unknown(put((2, 2), "a"))]);
     fails(vec![unknown(append((0, 0), "a")), get((5, 6), "aa")]);
@@ -165,14 +121,8 @@ fn compare_and_set_tells_what_it_saw() {
         get((6, 7), "b"),
     ]);
     // Two clients acquire the same lock.
-    fails(vec![
-        set_if((0, 9), "", "a", Outcome::Done),
-        set_if((0, 9), "", "b", Outcome::Done),
-    ]);
-    fails(vec![
-        put((0, 1), "a"),
-        set_if((2, 3), "a", "b", Outcome::Refused),
-    ]);
+    fails(vec![set_if((0, 9), "", "a", Outcome::Done), set_if((0, 9), "", "b", Outcome::Done)]);
+    fails(vec![put((0, 1), "a"), set_if((2, 3), "a", "b", Outcome::Refused)]);
     passes(vec![
         put((0, 1), "a"),
         unknown(set_if((2, 2), "a", "b", Outcome::Done)),
@@ -198,12 +148,7 @@ fn many_unanswered_compare_and_sets_are_decided() {
     }
     let chain = |at, old, new| set_if((at, at), old, new, Outcome::Unknown);
     let first = unknown(put((0, 0), "1"));
-    passes(vec![
-        chain(1, "2", "3"),
-        chain(2, "1", "2"),
-        first,
-        get((9, 10), "3"),
-    ]);
+    passes(vec![chain(1, "2", "3"), chain(2, "1", "2"), first, get((9, 10), "3")]);
 }
 
 #[test]
@@ -256,13 +201,7 @@ fn generate(seed: u64, count: u64, keys: u64, clients: u64) -> History {
             }
         };
         let outcome = if lost { Outcome::Unknown } else { outcome };
-        let call = Call {
-            client: number % clients,
-            operation,
-            outcome,
-            called,
-            returned,
-        };
+        let call = Call { client: number % clients, operation, outcome, called, returned };
         history.push(bytes(&key.to_string()), call);
     }
     history
@@ -352,11 +291,7 @@ fn no_witness_changes_a_verdict() {
                 4 => set_if(span, other, value, Outcome::Refused),
                 _ => get(span, value),
             };
-            if prng.chance(1, 4) {
-                unknown(call)
-            } else {
-                call
-            }
+            if prng.chance(1, 4) { unknown(call) } else { call }
         };
         let calls: Vec<Call> = (0..5).map(draw).collect();
         let verdict = with_witness(&calls, (0..12).map(|_| prng.below(6))).check(1_000);

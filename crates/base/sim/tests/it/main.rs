@@ -83,11 +83,7 @@ impl Process for Counter {
         self.next_at = context.now.after(Duration::from_millis(10));
         self.count += 1;
         let word = self.count.to_le_bytes();
-        if context
-            .disk
-            .write("counter", (self.count - 1) % 4 * 8, &word)
-            .is_err()
-        {
+        if context.disk.write("counter", (self.count - 1) % 4 * 8, &word).is_err() {
             context.abort("disk");
             return;
         }
@@ -125,10 +121,7 @@ enum Task {
 fn options() -> WorldOptions {
     WorldOptions {
         network: NetworkOptions::UNRELIABLE,
-        disk: DiskOptions {
-            sync_mean: Duration::from_millis(4),
-            ..DiskOptions::QUICK
-        },
+        disk: DiskOptions { sync_mean: Duration::from_millis(4), ..DiskOptions::QUICK },
         drift_ppm_max: 1_000,
         recording: Recording::Off,
     }
@@ -184,12 +177,7 @@ fn run(seed: u64, syncs_first: bool, plan: &Plan) -> (u64, Result<(), Violation>
 fn plan(seed: u64) -> Plan {
     let mut prng = Prng::from_seed(seed);
     let weights = Weights::swarm(&mut prng, &[]).with("crash", 4);
-    Plan::draw(
-        &mut prng,
-        &weights,
-        Duration::from_secs(10),
-        Duration::from_millis(200),
-    )
+    Plan::draw(&mut prng, &weights, Duration::from_secs(10), Duration::from_millis(200))
 }
 
 #[test]
@@ -212,9 +200,7 @@ fn syncing_before_telling_survives_every_seed() {
 fn the_canary_is_caught_and_shrinks_to_one_fault() {
     let seed = (0..20).find(|&seed| run(seed, false, &plan(seed)).1.is_err());
     let seed = seed.expect("a world that never loses an unsynced write proves nothing");
-    let shrunk = shrink(&plan(seed), 200, |candidate| {
-        run(seed, false, candidate).1.is_err()
-    });
+    let shrunk = shrink(&plan(seed), 200, |candidate| run(seed, false, candidate).1.is_err());
     assert_eq!(shrunk.steps.len(), 1, "{shrunk}");
     let again = run(seed, false, &shrunk).1.unwrap_err();
     assert_eq!(again.property, "counts_up");
@@ -235,10 +221,7 @@ fn a_paused_process_hears_everything_when_it_continues() {
     assert!(world.process(one).unwrap().highest_heard > count_of_two - 10);
     let then = second.after(Duration::from_secs(1));
     while world.step(then).is_some() {}
-    assert!(
-        world.process(one).unwrap().count > 50,
-        "its timer runs again"
-    );
+    assert!(world.process(one).unwrap().count > 50, "its timer runs again");
 }
 
 #[test]

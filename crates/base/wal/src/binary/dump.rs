@@ -21,9 +21,7 @@ pub(crate) fn dump_segments(
     out: &mut dyn Write,
 ) -> Result<(), DumpError> {
     let list = Failure::on("list", disk.root().to_path_buf());
-    let names = disk
-        .list("")
-        .map_err(|source| OpenError::from(list(source)))?;
+    let names = disk.list("").map_err(|source| OpenError::from(list(source)))?;
     for name in &names {
         if let Some(sequence) = segment_sequence(name) {
             dump_segment(disk, name, sequence, payloads, out)?;
@@ -106,10 +104,7 @@ fn dump_records(
     writeln!(out, "  {at}: {ending}")?;
     let end = u32::try_from(at).unwrap_or(u32::MAX);
     if let Some((evidence, synced)) = find_evidence(segment, content, end) {
-        writeln!(
-            out,
-            "  {evidence}: a record says that all before byte {synced} was durable"
-        )?;
+        writeln!(out, "  {evidence}: a record says that all before byte {synced} was durable")?;
     }
     Ok(())
 }

@@ -12,12 +12,8 @@ use crate::shape::BaseRule;
 const SEGMENT_BYTES: u32 = 8 << 10;
 
 fn put_segment(disk: &MemoryDisk, identity: Identity, records: impl FnOnce(u32) -> Vec<u8>) {
-    let header = SegmentHeader {
-        identity,
-        sequence: 1,
-        previous: Ending::default(),
-        bytes: SEGMENT_BYTES,
-    };
+    let header =
+        SegmentHeader { identity, sequence: 1, previous: Ending::default(), bytes: SEGMENT_BYTES };
     let (bytes, salt) = header.to_bytes();
     let mut content = bytes.to_vec();
     content.extend_from_slice(&records(salt));
@@ -59,30 +55,11 @@ pub(crate) fn record_bodies() -> Vec<Vec<u8>> {
         kind: 2,
         payload: "payload".into(),
     });
-    let vote = Some(Vote {
-        term: Term::new(1),
-        vote: Some(NodeId::new(1)),
-    });
-    let base = Base {
-        index: LogIndex::new(2),
-        term: Term::new(1),
-        data: "data".into(),
-    };
+    let vote = Some(Vote { term: Term::new(1), vote: Some(NodeId::new(1)) });
+    let base = Base { index: LogIndex::new(2), term: Term::new(1), data: "data".into() };
     let parts = [
-        Part {
-            group,
-            forgets: true,
-            vote: None,
-            base: None,
-            entries: &[],
-        },
-        Part {
-            group,
-            forgets: false,
-            vote,
-            base: None,
-            entries: &entries,
-        },
+        Part { group, forgets: true, vote: None, base: None, entries: &[] },
+        Part { group, forgets: false, vote, base: None, entries: &entries },
         Part {
             group,
             forgets: false,

@@ -17,9 +17,7 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) fn new(index: Index) -> Self {
-        Self {
-            index: RwLock::new(index),
-        }
+        Self { index: RwLock::new(index) }
     }
 
     pub(super) fn read(&self) -> RwLockReadGuard<'_, Index> {
@@ -90,11 +88,7 @@ impl GroupIndex {
         });
         if !continues || !near {
             let bytes_before = self.bytes;
-            self.points.push_back(Point {
-                first,
-                position,
-                bytes_before,
-            });
+            self.points.push_back(Point { first, position, bytes_before });
         }
         self.bytes += bytes;
         self.last = last;
@@ -107,11 +101,7 @@ impl GroupIndex {
             self.points.clear();
             self.last = base;
         }
-        while self
-            .points
-            .get(1)
-            .is_some_and(|second| second.first <= base.next())
-        {
+        while self.points.get(1).is_some_and(|second| second.first <= base.next()) {
             self.points.pop_front();
         }
     }
@@ -123,9 +113,7 @@ impl GroupIndex {
 
     /// The approximate size of the records with live entries.
     pub(super) fn live_bytes(&self) -> u64 {
-        self.points
-            .front()
-            .map_or(0, |front| self.bytes - front.bytes_before)
+        self.points.front().map_or(0, |front| self.bytes - front.bytes_before)
     }
 
     /// Locates the entries `from..=to`, as pairs of a point and the last entry to read from it.
@@ -136,10 +124,7 @@ impl GroupIndex {
         to: LogIndex,
         bytes_max: usize,
     ) -> impl Iterator<Item = (Position, LogIndex)> + '_ {
-        let start = self
-            .points
-            .partition_point(|point| point.first <= from)
-            .saturating_sub(1);
+        let start = self.points.partition_point(|point| point.first <= from).saturating_sub(1);
         let before = self.points.get(start).map_or(0, |point| point.bytes_before);
         (start..self.points.len())
             .map(|at| (self.points[at], self.points.get(at + 1)))

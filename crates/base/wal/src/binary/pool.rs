@@ -35,14 +35,7 @@ struct Spare {
 
 impl Pool {
     pub(super) const fn new(segment_bytes: u32, count_max: usize) -> Self {
-        Self {
-            spares: Vec::new(),
-            next_number: 1,
-            segment_bytes,
-            count_max,
-            begun: 0,
-            expected: 0,
-        }
+        Self { spares: Vec::new(), next_number: 1, segment_bytes, count_max, begun: 0, expected: 0 }
     }
 
     /// Adopts the spare files of an earlier process, and removes unusable ones.
@@ -52,16 +45,11 @@ impl Pool {
                 continue;
             };
             self.next_number = self.next_number.max(number.saturating_add(1));
-            let file = disk
-                .open(name)
-                .map_err(Failure::on("open", disk.path(name)))?;
-            let size = file
-                .size()
-                .map_err(Failure::on("read the size of", disk.path(name)))?;
+            let file = disk.open(name).map_err(Failure::on("open", disk.path(name)))?;
+            let size = file.size().map_err(Failure::on("read the size of", disk.path(name)))?;
             if size == u64::from(self.segment_bytes) && self.spares.len() < self.count_max {
                 // The sync of its header may have failed.
-                file.forget_cache()
-                    .map_err(Failure::on("read", disk.path(name)))?;
+                file.forget_cache().map_err(Failure::on("read", disk.path(name)))?;
                 let name = name.clone();
                 self.spares.push(Spare {
                     name,
@@ -70,8 +58,7 @@ impl Pool {
                     is_recycled: false,
                 });
             } else {
-                disk.remove(name)
-                    .map_err(Failure::on("remove", disk.path(name)))?;
+                disk.remove(name).map_err(Failure::on("remove", disk.path(name)))?;
             }
         }
         Ok(())
@@ -95,15 +82,8 @@ impl Pool {
     /// Allocates spare files until there is one for each wanted length.
     pub(super) fn reserve(&mut self, disk: &dyn Disk, wanted: &[u32]) -> Result<(), Failure> {
         for (at, &bytes) in wanted.iter().enumerate() {
-            let needed = wanted[..=at]
-                .iter()
-                .filter(|&&other| other == bytes)
-                .count();
-            let there = self
-                .spares
-                .iter()
-                .filter(|spare| spare.bytes == bytes)
-                .count();
+            let needed = wanted[..=at].iter().filter(|&&other| other == bytes).count();
+            let there = self.spares.iter().filter(|spare| spare.bytes == bytes).count();
             if there < needed {
                 self.allocate(disk, bytes)?;
             }
@@ -115,24 +95,13 @@ impl Pool {
         let name = spare_name(self.next_number);
         self.next_number += 1;
         let path = disk.path(&name);
-        let file = disk
-            .create(&name)
-            .map_err(Failure::on("create", path.clone()))?;
+        let file = disk.create(&name).map_err(Failure::on("create", path.clone()))?;
         if let Err(source) = file.allocate(u64::from(bytes)) {
             // If this fails too, the next start removes the leftover file.
             drop(disk.remove(&name));
-            return Err(Failure {
-                action: "allocate space for",
-                path,
-                source,
-            });
+            return Err(Failure { action: "allocate space for", path, source });
         }
-        self.spares.push(Spare {
-            name,
-            file,
-            bytes,
-            is_recycled: false,
-        });
+        self.spares.push(Spare { name, file, bytes, is_recycled: false });
         Ok(())
     }
 
@@ -143,28 +112,15 @@ impl Pool {
         header: SegmentHeader,
     ) -> Result<Active, Failure> {
         self.begun += 1;
-        let at = self
-            .spares
-            .iter()
-            .position(|spare| spare.bytes == header.bytes);
-        let spare = self
-            .spares
-            .swap_remove(at.expect("files are reserved before they are used"));
+        let at = self.spares.iter().position(|spare| spare.bytes == header.bytes);
+        let spare = self.spares.swap_remove(at.expect("files are reserved before they are used"));
         let (bytes, salt) = header.to_bytes();
         let old_path = disk.path(&spare.name);
-        spare
-            .file
-            .write_all_at(&bytes, 0)
-            .map_err(Failure::on("write", old_path.clone()))?;
-        spare
-            .file
-            .sync_data()
-            .map_err(Failure::on("fsync", old_path.clone()))?;
+        spare.file.write_all_at(&bytes, 0).map_err(Failure::on("write", old_path.clone()))?;
+        spare.file.sync_data().map_err(Failure::on("fsync", old_path.clone()))?;
         let name = segment_name(header.sequence);
-        disk.rename(&spare.name, &name)
-            .map_err(Failure::on("rename", old_path))?;
-        disk.sync_dir("")
-            .map_err(Failure::on("fsync", disk.root().to_path_buf()))?;
+        disk.rename(&spare.name, &name).map_err(Failure::on("rename", old_path))?;
+        disk.sync_dir("").map_err(Failure::on("fsync", disk.root().to_path_buf()))?;
         let segment = Arc::new(Segment {
             sequence: header.sequence,
             file: spare.file,
@@ -190,8 +146,7 @@ impl Pool {
             Ok(segment) if reusable => {
                 let name = spare_name(self.next_number);
                 self.next_number += 1;
-                disk.rename(&segment.name, &name)
-                    .map_err(Failure::on("rename", segment.path))?;
+                disk.rename(&segment.name, &name).map_err(Failure::on("rename", segment.path))?;
                 self.spares.push(Spare {
                     name,
                     file: segment.file,
@@ -203,8 +158,7 @@ impl Pool {
             Ok(Segment { name, path, .. }) => remove(disk, &name, path)?,
             Err(shared) => remove(disk, &shared.name, shared.path.clone())?,
         }
-        disk.sync_dir("")
-            .map_err(Failure::on("fsync", disk.root().to_path_buf()))
+        disk.sync_dir("").map_err(Failure::on("fsync", disk.root().to_path_buf()))
     }
 
     /// The target number of spare files.

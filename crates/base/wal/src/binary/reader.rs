@@ -41,21 +41,13 @@ impl BinaryReader {
             return Err(ReadError::Compacted { group, base });
         }
         let Some(found) = found.filter(|_| from <= to && to <= last) else {
-            return Err(ReadError::OutOfRange {
-                group,
-                from,
-                to,
-                first: base.next(),
-                last,
-            });
+            return Err(ReadError::OutOfRange { group, from, to, first: base.next(), last });
         };
-        let spans = found
-            .spans(from, to, bytes_max)
-            .map(|(position, through)| Span {
-                segment: Arc::clone(&index.segments[&position.sequence]),
-                position,
-                through,
-            });
+        let spans = found.spans(from, to, bytes_max).map(|(position, through)| Span {
+            segment: Arc::clone(&index.segments[&position.sequence]),
+            position,
+            through,
+        });
         Ok(spans.collect())
     }
 }
@@ -68,28 +60,18 @@ impl LogReader for BinaryReader {
         to: LogIndex,
         bytes_max: usize,
     ) -> Result<Vec<LogEntry>, ReadError> {
-        let mut wanted = Wanted {
-            group,
-            next: from,
-            entries: Vec::new(),
-            room: bytes_max,
-        };
+        let mut wanted = Wanted { group, next: from, entries: Vec::new(), room: bytes_max };
         let spans = self.spans(group, from, to, bytes_max)?;
         let mut window: Option<Window<'_>> = None;
         for span in &spans {
-            let same = window
-                .take()
-                .filter(|window| window.segment.sequence == span.sequence());
+            let same = window.take().filter(|window| window.segment.sequence == span.sequence());
             let window =
                 window.insert(same.unwrap_or_else(|| Window::new(&span.segment, bytes_max)));
             if !wanted.read_span(span, window)? {
                 break;
             }
         }
-        assert!(
-            !wanted.entries.is_empty(),
-            "at least one entry is always returned"
-        );
+        assert!(!wanted.entries.is_empty(), "at least one entry is always returned");
         Ok(wanted.entries)
     }
 }
@@ -129,9 +111,7 @@ impl Wanted {
             {
                 let body = window.bytes(body_offset, header.body_bytes as usize)?;
                 if crc32c::crc32c(body) != header.body_crc {
-                    return Err(window
-                        .corrupt(offset, "a record with a valid checksum")
-                        .into());
+                    return Err(window.corrupt(offset, "a record with a valid checksum").into());
                 }
                 if !self
                     .take_from(body, span.through)
@@ -186,12 +166,7 @@ impl<'a> Window<'a> {
     fn new(segment: &'a Segment, bytes_max: usize) -> Self {
         const LEAST: usize = 32 << 10;
         let step = bytes_max.saturating_add(LEAST / 2).clamp(LEAST, READ_BYTES);
-        Self {
-            segment,
-            start: 0,
-            buffer: Vec::new(),
-            step,
-        }
+        Self { segment, start: 0, buffer: Vec::new(), step }
     }
 
     /// The bytes at this offset, read if necessary.
@@ -202,13 +177,8 @@ impl<'a> Window<'a> {
         }
         if offset < self.start || end > self.start + self.buffer.len() as u64 {
             self.buffer.resize(count.max(self.step), 0);
-            let filled =
-                read_full_at(&*self.segment.file, &mut self.buffer, offset).map_err(|source| {
-                    ReadError::Io {
-                        path: self.segment.path.clone(),
-                        source,
-                    }
-                })?;
+            let filled = read_full_at(&*self.segment.file, &mut self.buffer, offset)
+                .map_err(|source| ReadError::Io { path: self.segment.path.clone(), source })?;
             self.buffer.truncate(filled);
             self.start = offset;
             if filled < count {

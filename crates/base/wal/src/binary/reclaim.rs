@@ -29,10 +29,7 @@ impl BinaryLog {
     /// Reclaims the oldest segment. Returns false if it is still needed. All writes must be
     /// durable.
     pub(super) fn reclaim(&mut self) -> Result<bool, WalError> {
-        debug_assert_eq!(
-            self.active.synced, self.active.ending.end,
-            "call sync first"
-        );
+        debug_assert_eq!(self.active.synced, self.active.ending.end, "call sync first");
         let (oldest, count) = {
             let index = self.shared.read();
             (index.segments.keys().next().copied(), index.segments.len())
@@ -56,11 +53,7 @@ impl BinaryLog {
             let by_words = group.oldest_segment() == Some(oldest);
             (by_entries || by_words).then(|| Pin {
                 group: id,
-                live_bytes: if by_entries {
-                    group_index.live_bytes()
-                } else {
-                    0
-                },
+                live_bytes: if by_entries { group_index.live_bytes() } else { 0 },
                 entries: by_entries.then(|| (group_index.base.next(), group_index.last)),
             })
         });

@@ -144,19 +144,11 @@ impl Part<'_> {
         let mut flags = if self.forgets { FLAG_FORGETS } else { 0 };
         if let Some(vote) = self.vote {
             flags |= FLAG_VOTE;
-            flags |= if vote.vote.is_some() {
-                FLAG_VOTED_FOR
-            } else {
-                0
-            };
+            flags |= if vote.vote.is_some() { FLAG_VOTED_FOR } else { 0 };
         }
         if let Some((_, rule)) = self.base {
             flags |= FLAG_BASE;
-            flags |= if rule == BaseRule::Reset {
-                FLAG_BASE_RESETS
-            } else {
-                0
-            };
+            flags |= if rule == BaseRule::Reset { FLAG_BASE_RESETS } else { 0 };
         }
         out.extend_from_slice(&[flags, 0, 0, 0]);
         put_len(out, self.entries.len());
@@ -195,11 +187,7 @@ fn put_len(out: &mut Vec<u8>, len: usize) {
 
 /// Decodes only the group of a body.
 pub(super) fn group_of(body: &[u8]) -> Option<GroupId> {
-    Reader {
-        rest: body.get(8..)?,
-    }
-    .u64()
-    .map(GroupId::new)
+    Reader { rest: body.get(8..)? }.u64().map(GroupId::new)
 }
 
 /// Bytes of a body that [`group_of`] needs.
@@ -235,28 +223,14 @@ impl<'a> Body<'a> {
         } else {
             None
         };
-        let base = if flags & FLAG_BASE != 0 {
-            Some(reader.base(flags)?)
-        } else {
-            None
-        };
+        let base = if flags & FLAG_BASE != 0 { Some(reader.base(flags)?) } else { None };
         let next = LogIndex::new(if count > 0 { reader.u64()? } else { 0 });
         let last = next.get().checked_add(u64::from(count))?;
         if count > 0 && (next == LogIndex::ZERO || last == u64::MAX) {
             return None;
         }
-        let entries = Entries {
-            reader,
-            count,
-            next,
-        };
-        Some(Self {
-            group,
-            forgets: flags & FLAG_FORGETS != 0,
-            vote,
-            base,
-            entries,
-        })
+        let entries = Entries { reader, count, next };
+        Some(Self { group, forgets: flags & FLAG_FORGETS != 0, vote, base, entries })
     }
 }
 
@@ -349,11 +323,7 @@ impl<'a> Reader<'a> {
         let index = LogIndex::new(self.u64()?);
         let term = Term::new(self.u64()?);
         let data = Bytes::copy_from_slice(self.sized()?);
-        let rule = if flags & FLAG_BASE_RESETS == 0 {
-            BaseRule::Keep
-        } else {
-            BaseRule::Reset
-        };
+        let rule = if flags & FLAG_BASE_RESETS == 0 { BaseRule::Keep } else { BaseRule::Reset };
         (index.get() < u64::MAX).then_some((Base { index, term, data }, rule))
     }
 
@@ -364,11 +334,6 @@ impl<'a> Reader<'a> {
             return None;
         };
         let payload = self.take(payload_bytes as usize)?;
-        Some(EntryRef {
-            index,
-            term,
-            kind,
-            payload,
-        })
+        Some(EntryRef { index, term, kind, payload })
     }
 }

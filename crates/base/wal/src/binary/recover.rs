@@ -25,31 +25,15 @@ use crate::options::{Identity, Options};
 impl Active {
     /// A segment without records.
     pub(super) fn at_start_of(segment: Arc<Segment>, initialized: u32) -> Self {
-        let ending = Ending {
-            end: SEGMENT_HEADER_BYTES,
-            link: segment.salt,
-        };
-        Self {
-            initialized,
-            segment,
-            ending,
-            synced: SEGMENT_HEADER_BYTES,
-        }
+        let ending = Ending { end: SEGMENT_HEADER_BYTES, link: segment.salt };
+        Self { initialized, segment, ending, synced: SEGMENT_HEADER_BYTES }
     }
 }
 
 impl From<Failure> for OpenError {
     fn from(failure: Failure) -> Self {
-        let Failure {
-            action,
-            path,
-            source,
-        } = failure;
-        Self::Io {
-            action,
-            path,
-            source,
-        }
+        let Failure { action, path, source } = failure;
+        Self::Io { action, path, source }
     }
 }
 
@@ -72,9 +56,7 @@ fn segment_bytes(options: &Options) -> Result<u32, OpenError> {
 /// and no segment is known to have lost it.
 pub(crate) fn create(disk: &dyn Disk, options: &Options) -> Result<(), OpenError> {
     let segment_bytes = segment_bytes(options)?;
-    let names = disk
-        .list("")
-        .map_err(Failure::on("list", disk.root().to_path_buf()))?;
+    let names = disk.list("").map_err(Failure::on("list", disk.root().to_path_buf()))?;
     for name in names.iter().filter(|name| segment_sequence(name).is_some()) {
         remove_unused(disk, name)?;
     }
@@ -102,9 +84,7 @@ pub(crate) fn create(disk: &dyn Disk, options: &Options) -> Result<(), OpenError
 
 /// Removes the first segment if an earlier start was interrupted right after creating it.
 fn remove_unused(disk: &dyn Disk, name: &str) -> Result<(), OpenError> {
-    let file = disk
-        .open(name)
-        .map_err(Failure::on("open", disk.path(name)))?;
+    let file = disk.open(name).map_err(Failure::on("open", disk.path(name)))?;
     let mut start = [0; SEGMENT_HEADER_BYTES as usize + HEADER_BYTES];
     let count =
         read_full_at(&*file, &mut start, 0).map_err(Failure::on("read", disk.path(name)))?;
@@ -122,8 +102,7 @@ fn remove_unused(disk: &dyn Disk, name: &str) -> Result<(), OpenError> {
             found: format!("no such file, but the log {name}").into(),
         }));
     }
-    disk.remove(name)
-        .map_err(Failure::on("remove", disk.path(name)))?;
+    disk.remove(name).map_err(Failure::on("remove", disk.path(name)))?;
     Ok(())
 }
 
@@ -134,9 +113,7 @@ pub(crate) fn recover(
     lock: Option<File>,
 ) -> Result<Opened, OpenError> {
     let mut pool = Pool::new(segment_bytes(options)?, options.spare_segments_max.max(1));
-    let names = disk
-        .list("")
-        .map_err(Failure::on("list", disk.root().to_path_buf()))?;
+    let names = disk.list("").map_err(Failure::on("list", disk.root().to_path_buf()))?;
     let found = open_segments(&*disk, &names, options.identity)?;
     let mut replay = Replay::new(&options.special_kinds);
     let Replayed { stop, closed, tail } = replay_all(&mut replay, &found)?;
@@ -145,8 +122,7 @@ pub(crate) fn recover(
     // Nothing has been modified up to this point.
     let last = &found.last().expect("there is at least one segment").0;
     write_again(last, &stop, &tail)?;
-    disk.sync_dir("")
-        .map_err(Failure::on("fsync", disk.root().to_path_buf()))?;
+    disk.sync_dir("").map_err(Failure::on("fsync", disk.root().to_path_buf()))?;
     pool.adopt(&*disk, &names)?;
 
     let active = Active {
@@ -155,13 +131,8 @@ pub(crate) fn recover(
         synced: stop.ending.end,
         initialized: stop.ending.end,
     };
-    let segments = found
-        .iter()
-        .map(|(segment, _)| (segment.sequence, Arc::clone(segment)));
-    let index = Index {
-        groups: replay.indexes,
-        segments: segments.collect(),
-    };
+    let segments = found.iter().map(|(segment, _)| (segment.sequence, Arc::clone(segment)));
+    let index = Index { groups: replay.indexes, segments: segments.collect() };
     let mut log = BinaryLog {
         disk,
         identity: options.identity,
@@ -178,12 +149,7 @@ pub(crate) fn recover(
     drop(found);
     log.begin_opening(replay.openings + 1)?;
     let identity = options.identity;
-    Ok(Opened {
-        log: Box::new(log),
-        groups,
-        identity,
-        torn_bytes: stop.torn_bytes,
-    })
+    Ok(Opened { log: Box::new(log), groups, identity, torn_bytes: stop.torn_bytes })
 }
 
 /// Opens all segments and checks their headers.
@@ -197,20 +163,14 @@ fn open_segments(
         let Some(sequence) = segment_sequence(name) else {
             continue;
         };
-        let expected = found
-            .last()
-            .map_or(sequence, |(before, _)| before.sequence + 1);
+        let expected = found.last().map_or(sequence, |(before, _)| before.sequence + 1);
         if sequence != expected {
             return Err(missing_segment(disk, expected).into());
         }
-        let file = disk
-            .open(name)
-            .map_err(Failure::on("open", disk.path(name)))?;
+        let file = disk.open(name).map_err(Failure::on("open", disk.path(name)))?;
         let (header, salt) = read_header(disk, name, &*file)?;
         check_header(disk, name, &header, sequence, identity)?;
-        let size = file
-            .size()
-            .map_err(Failure::on("read the size of", disk.path(name)))?;
+        let size = file.size().map_err(Failure::on("read the size of", disk.path(name)))?;
         if size < u64::from(header.bytes) {
             return Err(OpenError::Corrupt(CorruptError {
                 file: disk.path(name),
@@ -258,11 +218,7 @@ pub(super) fn read_header(
             HeaderFault::Checksum => "a header with a wrong checksum",
             HeaderFault::Version(found) => {
                 let file = disk.path(name);
-                return OpenError::NewerVersion {
-                    file,
-                    found,
-                    known: VERSION,
-                };
+                return OpenError::NewerVersion { file, found, known: VERSION };
             }
         };
         OpenError::Corrupt(CorruptError {
@@ -308,17 +264,13 @@ struct Replayed {
 /// Linux marks those pages clean, so a sync alone would report success. The verified bytes are
 /// therefore rewritten.
 fn write_again(last: &Segment, stop: &Stop, tail: &[u8]) -> Result<(), Failure> {
-    last.file
-        .forget_cache()
-        .map_err(Failure::on("read", last.path.clone()))?;
+    last.file.forget_cache().map_err(Failure::on("read", last.path.clone()))?;
     if !tail.is_empty() {
         last.file
             .write_all_at(tail, u64::from(stop.synced))
             .map_err(Failure::on("write", last.path.clone()))?;
     }
-    last.file
-        .sync_data()
-        .map_err(Failure::on("fsync", last.path.clone()))
+    last.file.sync_data().map_err(Failure::on("fsync", last.path.clone()))
 }
 
 /// Replays all segments.
@@ -406,11 +358,9 @@ impl BinaryLog {
     fn begin_opening(&mut self, number: u64) -> Result<(), OpenError> {
         let fail = |error| match error {
             WalError::Poisoned(cause) => match Arc::try_unwrap(cause) {
-                Ok(cause) => OpenError::Io {
-                    action: cause.action,
-                    path: cause.path,
-                    source: cause.source,
-                },
+                Ok(cause) => {
+                    OpenError::Io { action: cause.action, path: cause.path, source: cause.source }
+                }
                 Err(cause) => OpenError::Io {
                     action: cause.action,
                     path: cause.path.clone(),
@@ -444,30 +394,16 @@ impl BinaryLog {
     }
 
     fn write_opening(&mut self, number: u64) -> Result<(), WalError> {
-        let Active {
-            segment,
-            ending,
-            synced,
-            ..
-        } = &mut self.active;
+        let Active { segment, ending, synced, .. } = &mut self.active;
         let body = number.to_le_bytes();
         let header = Header::seal(Kind::Opened, &body, ending.link, *synced, segment.salt);
         let mut record = header.to_bytes().to_vec();
         record.extend_from_slice(&body);
         let written = segment.file.write_all_at(&record, u64::from(ending.end));
         let end = ending.end + u32::try_from(record.len()).expect("a few bytes");
-        *ending = Ending {
-            end,
-            link: header.link,
-        };
+        *ending = Ending { end, link: header.link };
         let path = segment.path.clone();
-        written.map_err(|source| {
-            self.poisoned(Failure {
-                action: "write",
-                path,
-                source,
-            })
-        })?;
+        written.map_err(|source| self.poisoned(Failure { action: "write", path, source }))?;
         self.sync_active()
     }
 }

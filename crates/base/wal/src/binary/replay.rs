@@ -53,10 +53,7 @@ pub(super) struct Stop {
 
 impl Replay {
     pub(super) fn new(special_kinds: &[u8]) -> Self {
-        Self {
-            special_kinds: special_kinds.to_vec(),
-            ..Self::default()
-        }
+        Self { special_kinds: special_kinds.to_vec(), ..Self::default() }
     }
 
     /// Replays a segment's records up to the first that is incomplete or breaks the chain.
@@ -71,9 +68,8 @@ impl Replay {
         let mut link = segment.salt;
         let mut synced = SEGMENT_HEADER_BYTES;
         let mut torn_bytes = 0;
-        while let Some(header) = content
-            .get(at..)
-            .and_then(|rest| Header::parse(rest, segment.salt))
+        while let Some(header) =
+            content.get(at..).and_then(|rest| Header::parse(rest, segment.salt))
         {
             if header.previous != link {
                 break;
@@ -88,31 +84,19 @@ impl Replay {
             if header.kind == Kind::Mark {
                 break;
             }
-            let position = Position {
-                sequence: segment.sequence,
-                offset: offset(at),
-            };
-            self.record(&header, body, position)
-                .ok_or_else(|| CorruptError {
-                    file: segment.path.clone(),
-                    offset: at as u64,
-                    expected: "a decodable record".into(),
-                    found:
-                        "one with a valid checksum and an unknown format (from a newer release?)"
-                            .into(),
-                })?;
+            let position = Position { sequence: segment.sequence, offset: offset(at) };
+            self.record(&header, body, position).ok_or_else(|| CorruptError {
+                file: segment.path.clone(),
+                offset: at as u64,
+                expected: "a decodable record".into(),
+                found: "one with a valid checksum and an unknown format (from a newer release?)"
+                    .into(),
+            })?;
             link = header.link;
             at += usize::try_from(header.record_bytes()).expect("inside the content");
         }
-        let ending = Ending {
-            end: offset(at),
-            link,
-        };
-        Ok(Stop {
-            ending,
-            synced,
-            torn_bytes,
-        })
+        let ending = Ending { end: offset(at), link };
+        Ok(Stop { ending, synced, torn_bytes })
     }
 
     fn record(&mut self, header: &Header, body: &[u8], position: Position) -> Option<()> {

@@ -77,15 +77,9 @@ impl SegmentHeader {
             other => return Err(HeaderFault::Version(other)),
         }
         let header = Self {
-            identity: Identity {
-                cluster: u64_at(bytes, 16),
-                node: NodeId::new(u64_at(bytes, 24)),
-            },
+            identity: Identity { cluster: u64_at(bytes, 16), node: NodeId::new(u64_at(bytes, 24)) },
             sequence: u64_at(bytes, 32),
-            previous: Ending {
-                end: u32_at(bytes, 40),
-                link: u32_at(bytes, 44),
-            },
+            previous: Ending { end: u32_at(bytes, 40), link: u32_at(bytes, 44) },
             bytes: u32_at(bytes, 48),
         };
         Ok((header, salt))
@@ -128,9 +122,7 @@ pub(super) fn segment_sequence(name: &str) -> Option<u64> {
     if digits.len() != 16 {
         return None;
     }
-    u64::from_str_radix(digits, 16)
-        .ok()
-        .filter(|&sequence| segment_name(sequence) == name)
+    u64::from_str_radix(digits, 16).ok().filter(|&sequence| segment_name(sequence) == name)
 }
 
 /// The name of a spare file.

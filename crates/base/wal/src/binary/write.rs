@@ -75,11 +75,7 @@ impl Staged {
             forgets: part.forgets,
             start,
             body_bytes,
-            extent: part
-                .entries
-                .first()
-                .zip(part.entries.last())
-                .map(|(a, b)| (a.index, b.index)),
+            extent: part.entries.first().zip(part.entries.last()).map(|(a, b)| (a.index, b.index)),
             has_vote: part.vote.is_some(),
             base: part.base.map(|(base, rule)| (base.index, rule)),
         });
@@ -116,20 +112,13 @@ impl BinaryLog {
         let before = self.groups.get(&append.group);
         self.staged.undo.push((append.group, before.cloned()));
         let group = self.groups.entry(append.group).or_default();
-        let base = append
-            .base
-            .as_ref()
-            .filter(|base| base.index > group.shape.base());
+        let base = append.base.as_ref().filter(|base| base.index > group.shape.base());
         let base = base.map(|base| (base, group.shape.base_rule(base.index, base.term)));
         if let Some((base, rule)) = base {
             group.shape.rebase(base.index, base.term, rule);
             group.base = base.clone();
         }
-        let gap = |(expected, found)| WalError::Gap {
-            group: append.group,
-            expected,
-            found,
-        };
+        let gap = |(expected, found)| WalError::Gap { group: append.group, expected, found };
         group.shape.check(append.entries).map_err(gap)?;
         for entry in append.entries {
             group.shape.push(entry.index, entry.term);
@@ -139,48 +128,24 @@ impl BinaryLog {
             return Ok(());
         }
         self.reclaim_due |= base.is_some();
-        let Append {
-            group,
-            vote,
-            entries,
-            ..
-        } = *append;
-        self.staged.push(&Part {
-            group,
-            forgets: false,
-            vote,
-            base,
-            entries,
-        })
+        let Append { group, vote, entries, .. } = *append;
+        self.staged.push(&Part { group, forgets: false, vote, base, entries })
     }
 
     /// Stages the record of a compaction, unless there is nothing to compact.
     pub(super) fn stage_compaction(&mut self, id: GroupId, base: &Base) -> Result<(), WalError> {
-        let Some(group) = self
-            .groups
-            .get_mut(&id)
-            .filter(|group| base.index > group.shape.base())
+        let Some(group) = self.groups.get_mut(&id).filter(|group| base.index > group.shape.base())
         else {
             return Ok(());
         };
         self.staged.undo.push((id, Some(group.clone())));
         let within = base.index <= group.shape.last();
-        let rule = if within {
-            BaseRule::Keep
-        } else {
-            BaseRule::Reset
-        };
+        let rule = if within { BaseRule::Keep } else { BaseRule::Reset };
         group.shape.rebase(base.index, base.term, rule);
         group.base = base.clone();
         self.reclaim_due = true;
         let base = Some((base, rule));
-        self.staged.push(&Part {
-            group: id,
-            forgets: false,
-            vote: None,
-            base,
-            entries: &[],
-        })
+        self.staged.push(&Part { group: id, forgets: false, vote: None, base, entries: &[] })
     }
 
     /// Stages a record that invalidates a group's earlier records, if there are any.
@@ -190,13 +155,7 @@ impl BinaryLog {
         };
         self.staged.undo.push((id, Some(group)));
         self.reclaim_due = true;
-        self.staged.push(&Part {
-            group: id,
-            forgets: true,
-            vote: None,
-            base: None,
-            entries: &[],
-        })
+        self.staged.push(&Part { group: id, forgets: true, vote: None, base: None, entries: &[] })
     }
 
     /// Stages a record that repeats a group's live state, so that it needs no older segment.
@@ -208,20 +167,10 @@ impl BinaryLog {
         let Some(group) = self.groups.get(&id) else {
             return Ok(());
         };
-        let rule = if entries.is_empty() {
-            BaseRule::Keep
-        } else {
-            BaseRule::Reset
-        };
+        let rule = if entries.is_empty() { BaseRule::Keep } else { BaseRule::Reset };
         let stated = group.base_segment.is_some() || !entries.is_empty();
         let base = stated.then_some((&group.base, rule));
-        self.staged.push(&Part {
-            group: id,
-            forgets: false,
-            vote: Some(group.vote),
-            base,
-            entries,
-        })
+        self.staged.push(&Part { group: id, forgets: false, vote: Some(group.vote), base, entries })
     }
 
     /// Discards the staged records and undoes their effects.
@@ -288,26 +237,19 @@ impl BinaryLog {
     fn fitting(&self, from: usize) -> usize {
         let mut room = self.active.segment.bytes - self.active.ending.end;
         let records = &self.staged.records[from..];
-        let fits = records
-            .iter()
-            .take_while(|record| match room.checked_sub(record.bytes()) {
-                Some(left) => {
-                    room = left;
-                    true
-                }
-                None => false,
-            });
+        let fits = records.iter().take_while(|record| match room.checked_sub(record.bytes()) {
+            Some(left) => {
+                room = left;
+                true
+            }
+            None => false,
+        });
         from + fits.count()
     }
 
     /// Writes records that fit the active segment.
     fn write_records(&mut self, range: Range<usize>) -> Result<(), WalError> {
-        let Active {
-            segment,
-            ending,
-            synced,
-            ..
-        } = &self.active;
+        let Active { segment, ending, synced, .. } = &self.active;
         let mut after = *ending;
         let buffer = &mut self.staged.buffer;
         for record in &self.staged.records[range.clone()] {
@@ -315,21 +257,14 @@ impl BinaryLog {
             let body = &buffer[body_start..body_start + record.body_bytes];
             let header = Header::seal(Kind::Append, body, after.link, *synced, segment.salt);
             buffer[record.start..body_start].copy_from_slice(&header.to_bytes());
-            after = Ending {
-                end: after.end + record.bytes(),
-                link: header.link,
-            };
+            after = Ending { end: after.end + record.bytes(), link: header.link };
         }
         let start = self.staged.records[range.start].start;
         let bytes = &buffer[start..start + (after.end - ending.end) as usize];
         let written = segment.file.write_all_at(bytes, u64::from(ending.end));
         if let Err(source) = written.and_then(|()| self.active.zero_ahead(after.end)) {
             let path = self.active.segment.path.clone();
-            return Err(self.poisoned(Failure {
-                action: "write",
-                path,
-                source,
-            }));
+            return Err(self.poisoned(Failure { action: "write", path, source }));
         }
         self.index_records(range);
         self.active.ending = after;
@@ -375,12 +310,8 @@ impl BinaryLog {
         };
         let begun = self.pool.begin(&*self.disk, header);
         let active = begun.map_err(|failure| self.poisoned(failure))?;
-        self.closed
-            .insert(self.active.segment.sequence, self.active.ending.end);
-        self.shared
-            .write()
-            .segments
-            .insert(active.segment.sequence, Arc::clone(&active.segment));
+        self.closed.insert(self.active.segment.sequence, self.active.ending.end);
+        self.shared.write().segments.insert(active.segment.sequence, Arc::clone(&active.segment));
         self.active = active;
         self.reclaim_due = true;
         Ok(())
@@ -392,38 +323,21 @@ impl BinaryLog {
             return Ok(());
         }
         self.sync_file()?;
-        let Active {
-            segment,
-            ending,
-            synced,
-            ..
-        } = &self.active;
+        let Active { segment, ending, synced, .. } = &self.active;
         if ((segment.bytes - ending.end) as usize) < HEADER_BYTES {
             return Ok(());
         }
         let mark = Header::seal(Kind::Mark, &[], ending.link, *synced, segment.salt);
-        let written = segment
-            .file
-            .write_all_at(&mark.to_bytes(), u64::from(ending.end));
+        let written = segment.file.write_all_at(&mark.to_bytes(), u64::from(ending.end));
         let path = segment.path.clone();
-        written.map_err(|source| {
-            self.poisoned(Failure {
-                action: "write",
-                path,
-                source,
-            })
-        })
+        written.map_err(|source| self.poisoned(Failure { action: "write", path, source }))
     }
 
     fn sync_file(&mut self) -> Result<(), WalError> {
         if self.active.synced < self.active.ending.end {
             if let Err(source) = self.active.segment.file.sync_data() {
                 let path = self.active.segment.path.clone();
-                return Err(self.poisoned(Failure {
-                    action: "fsync",
-                    path,
-                    source,
-                }));
+                return Err(self.poisoned(Failure { action: "fsync", path, source }));
             }
             self.active.synced = self.active.ending.end;
         }

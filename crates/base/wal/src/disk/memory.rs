@@ -97,10 +97,7 @@ impl MemoryDisk {
     /// An empty disk that reports its paths as being under `root`.
     #[must_use]
     pub fn at(root: &Path) -> Self {
-        Self {
-            root: Some(root.to_path_buf()),
-            ..Self::default()
-        }
+        Self { root: Some(root.to_path_buf()), ..Self::default() }
     }
 
     /// Fails every mutating operation from this number on. That operation may be partly applied.
@@ -152,10 +149,7 @@ impl MemoryDisk {
     #[must_use]
     pub fn content(&self, name: &str) -> Vec<u8> {
         let state = self.lock();
-        state
-            .live
-            .get(name)
-            .map_or_else(Vec::new, |&id| state.files[id].live.clone())
+        state.live.get(name).map_or_else(Vec::new, |&id| state.files[id].live.clone())
     }
 
     /// Writes a file durably.
@@ -193,11 +187,7 @@ impl MemoryDisk {
         };
         let mut after = State {
             dirs: state.dirs.clone(),
-            files: state
-                .files
-                .iter()
-                .map(|file| file.crash(plan, &mut prng))
-                .collect(),
+            files: state.files.iter().map(|file| file.crash(plan, &mut prng)).collect(),
             ..State::default()
         };
         let mut names = state.durable.clone();
@@ -250,10 +240,7 @@ impl State {
     }
 
     fn used_bytes(&self) -> u64 {
-        self.live
-            .values()
-            .map(|&id| self.files[id].live.len() as u64)
-            .sum()
+        self.live.values().map(|&id| self.files[id].live.len() as u64).sum()
     }
 
     fn room_for(&self, id: usize, size: usize) -> io::Result<()> {
@@ -312,12 +299,7 @@ impl FileState {
         if let (CrashPlan::Torn { .. }, Some((offset, bytes))) = (plan, self.pending.get(whole)) {
             write(&mut content, *offset, &bytes[..prng.index(bytes.len() + 1)]);
         }
-        Self {
-            live: content.clone(),
-            durable: content,
-            pending: Vec::new(),
-            is_stuck: false,
-        }
+        Self { live: content.clone(), durable: content, pending: Vec::new(), is_stuck: false }
     }
 }
 
@@ -346,11 +328,7 @@ impl Disk for MemoryDisk {
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<String>> {
-        let prefix = if dir.is_empty() {
-            String::new()
-        } else {
-            format!("{dir}/")
-        };
+        let prefix = if dir.is_empty() { String::new() } else { format!("{dir}/") };
         let state = self.lock();
         let inside = state.live.keys().chain(&state.dirs).filter_map(|name| {
             let rest = name.strip_prefix(&prefix)?;
@@ -402,10 +380,7 @@ impl Disk for MemoryDisk {
     fn remove(&self, name: &str) -> io::Result<()> {
         let mut state = self.lock();
         let complete = state.begin()?;
-        assert!(
-            state.live.contains_key(name),
-            "{name} is removed but doesn't exist"
-        );
+        assert!(state.live.contains_key(name), "{name} is removed but doesn't exist");
         state.change(name, NameChange::Remove);
         finish(complete)
     }
@@ -433,21 +408,14 @@ impl Disk for MemoryDisk {
 
 impl MemoryDisk {
     fn file(&self, name: &str, id: usize) -> Arc<dyn DiskFile> {
-        Arc::new(MemoryFile {
-            disk: self.clone(),
-            name: name.to_owned(),
-            id,
-        })
+        Arc::new(MemoryFile { disk: self.clone(), name: name.to_owned(), id })
     }
 }
 
 #[derive(Debug)]
 struct MemoryFile {
     disk: MemoryDisk,
-    #[expect(
-        dead_code,
-        reason = "shown by Debug, so that a failing test names the file"
-    )]
+    #[expect(dead_code, reason = "shown by Debug, so that a failing test names the file")]
     name: String,
     id: usize,
 }
@@ -460,9 +428,7 @@ impl DiskFile for MemoryFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let state = self.disk.lock();
         let live = &state.files[self.id].live;
-        let start = usize::try_from(offset)
-            .map_err(io::Error::other)?
-            .min(live.len());
+        let start = usize::try_from(offset).map_err(io::Error::other)?.min(live.len());
         let count = buf.len().min(live.len() - start);
         buf[..count].copy_from_slice(&live[start..start + count]);
         Ok(count)
@@ -527,12 +493,7 @@ impl DiskFile for MemoryFile {
         if !state.begin()? {
             return Err(crashed());
         }
-        let FileState {
-            durable,
-            pending,
-            is_stuck,
-            ..
-        } = &mut state.files[self.id];
+        let FileState { durable, pending, is_stuck, .. } = &mut state.files[self.id];
         for (offset, bytes) in pending.drain(..).filter(|_| !*is_stuck) {
             write(durable, offset, &bytes);
         }

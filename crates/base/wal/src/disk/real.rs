@@ -23,18 +23,12 @@ impl RealDisk {
     /// The operating system's error.
     pub fn new(root: &Path) -> io::Result<Self> {
         files::make_dir(root)?;
-        Ok(Self {
-            root: root.to_path_buf(),
-            is_read_only: false,
-        })
+        Ok(Self { root: root.to_path_buf(), is_read_only: false })
     }
 
     /// A directory whose files are opened without write permission.
     pub(crate) fn read_only(root: &Path) -> Self {
-        Self {
-            root: root.to_path_buf(),
-            is_read_only: true,
-        }
+        Self { root: root.to_path_buf(), is_read_only: true }
     }
 }
 
@@ -71,11 +65,7 @@ impl Disk for RealDisk {
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         let path = self.path(name);
-        let file = match File::options()
-            .read(true)
-            .write(!self.is_read_only)
-            .open(&path)
-        {
+        let file = match File::options().read(true).write(!self.is_read_only).open(&path) {
             // Such a log can still be checked and copied. Writing to it fails at its lock.
             Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => File::open(&path),
             opened => opened,

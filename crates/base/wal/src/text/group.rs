@@ -73,9 +73,7 @@ pub(super) fn write_metadata(
     vote: Vote,
     base: &Base,
 ) -> io::Result<Arc<dyn DiskFile>> {
-    let voted = vote
-        .vote
-        .map_or_else(|| "nobody".to_owned(), |node| node.get().to_string());
+    let voted = vote.vote.map_or_else(|| "nobody".to_owned(), |node| node.get().to_string());
     let text = format!(
         "term {}\nvoted for {voted}\nbase index {}\nbase term {}\nbase data {}\n",
         vote.term.get(),
@@ -144,15 +142,7 @@ impl LogFile {
         base: LogIndex,
     ) -> Self {
         let link = first_link(group);
-        Self {
-            file,
-            path,
-            base,
-            last: base,
-            points: Vec::new(),
-            end: 0,
-            link,
-        }
+        Self { file, path, base, last: base, points: Vec::new(), end: 0, link }
     }
 
     /// Indexes an appended line.
@@ -162,11 +152,7 @@ impl LogFile {
             .last()
             .is_some_and(|point| self.end - point.offset < u64::from(INDEX_STEP_BYTES));
         if !near {
-            self.points.push(Point {
-                first: index,
-                offset: self.end,
-                link: self.link,
-            });
+            self.points.push(Point { first: index, offset: self.end, link: self.link });
         }
         self.end += line_bytes as u64;
         self.link = link;
@@ -224,8 +210,7 @@ impl Group {
             return Ok(());
         }
         self.commit = commit;
-        self.metadata
-            .write_all_at(commit_line(commit).as_bytes(), 0)
+        self.metadata.write_all_at(commit_line(commit).as_bytes(), 0)
     }
 
     /// Appends lines for entries that continue the log.
@@ -300,9 +285,7 @@ impl Group {
     pub(super) fn sync(&mut self) -> io::Result<()> {
         if self.dirty {
             self.log.file.sync_data()?;
-            self.log
-                .file
-                .write_all_at(mark(self.log.end).as_bytes(), self.log.end)?;
+            self.log.file.write_all_at(mark(self.log.end).as_bytes(), self.log.end)?;
             self.dirty = false;
             self.clean = true;
         }
@@ -320,12 +303,10 @@ fn kept_lines(
     let mut link = first_link(group);
     let mut kept = Vec::new();
     for line in content.split_inclusive(|&byte| byte == b'\n') {
-        let line = line
-            .strip_suffix(b"\n")
-            .and_then(|line| Line::parse(line, link));
-        let (line, index) = line
-            .and_then(|line| line.position().map(|(index, _)| (line, index)))
-            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "a line was damaged"))?;
+        let line = line.strip_suffix(b"\n").and_then(|line| Line::parse(line, link));
+        let (line, index) =
+            line.and_then(|line| line.position().map(|(index, _)| (line, index)))
+                .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "a line was damaged"))?;
         link = line.link;
         if index > base && index < keep_before {
             kept.push((index, line.text));

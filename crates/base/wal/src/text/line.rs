@@ -80,9 +80,7 @@ fn shown(entry: &LogEntry, payloads: &dyn PayloadText) -> EntryText {
 fn begins_with_a_word(text: &str) -> bool {
     let word = text.split(' ').next().unwrap_or_default();
     word.starts_with(|first: char| first.is_ascii_alphabetic())
-        && word
-            .chars()
-            .all(|char| char.is_ascii_alphanumeric() || char == '-' || char == '_')
+        && word.chars().all(|char| char.is_ascii_alphanumeric() || char == '-' || char == '_')
 }
 
 /// A line with a valid checksum.
@@ -111,11 +109,7 @@ impl<'a> Line<'a> {
             None if durable.is_empty() => None,
             None => return None,
         };
-        Some(Self {
-            text,
-            link: own,
-            durable,
-        })
+        Some(Self { text, link: own, durable })
     }
 
     /// The entry's text, term, index and note.
@@ -143,12 +137,7 @@ impl<'a> Line<'a> {
         } else {
             payloads.parse(text, note)?
         };
-        Some(LogEntry {
-            index,
-            term,
-            kind,
-            payload,
-        })
+        Some(LogEntry { index, term, kind, payload })
     }
 }
 
@@ -161,9 +150,7 @@ pub(super) fn find_evidence(content: &[u8], end: usize) -> Option<usize> {
     for line in content[end..].split_inclusive(|&byte| byte == b'\n') {
         let at = start;
         start += line.len();
-        let line = line
-            .strip_suffix(b"\r\n")
-            .or_else(|| line.strip_suffix(b"\n"));
+        let line = line.strip_suffix(b"\r\n").or_else(|| line.strip_suffix(b"\n"));
         if line.and_then(claim).is_some_and(|durable| durable > end) {
             return Some(at);
         }
@@ -174,11 +161,7 @@ pub(super) fn find_evidence(content: &[u8], end: usize) -> Option<usize> {
 /// The durable offset at the end of a line.
 fn claim(line: &[u8]) -> Option<usize> {
     let number = |digits: &[u8]| str::from_utf8(digits).ok()?.parse::<usize>().ok();
-    let digits = line
-        .iter()
-        .rev()
-        .take_while(|byte| byte.is_ascii_digit())
-        .count();
+    let digits = line.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
     let (before, offset) = line.split_at(line.len() - digits);
     if before.ends_with(b". ") {
         return number(offset);
@@ -187,15 +170,7 @@ fn claim(line: &[u8]) -> Option<usize> {
     if checksum[0] != b':' || !checksum[1..].iter().all(u8::is_ascii_hexdigit) {
         return None;
     }
-    let digits = before
-        .iter()
-        .rev()
-        .take_while(|byte| byte.is_ascii_digit())
-        .count();
+    let digits = before.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
     let (before, offset) = before.split_at(before.len() - digits);
-    if before.ends_with(b" ") {
-        number(offset)
-    } else {
-        None
-    }
+    if before.ends_with(b" ") { number(offset) } else { None }
 }

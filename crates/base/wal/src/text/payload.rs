@@ -43,11 +43,7 @@ impl PayloadText for EscapedText {
 
 /// The fallback rendering of an entry: the number of its kind, and the payload.
 pub(crate) fn plain(kind: u8, payload: &[u8]) -> String {
-    if payload.is_empty() {
-        kind.to_string()
-    } else {
-        format!("{kind} {}", escape(payload))
-    }
+    if payload.is_empty() { kind.to_string() } else { format!("{kind} {}", escape(payload)) }
 }
 
 /// Printable ASCII as it is, everything else as `\n`, `\r`, `\t`, `\\` or `\x1f`.

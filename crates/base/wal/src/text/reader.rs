@@ -53,21 +53,13 @@ impl LogReader for TextReader {
         bytes_max: usize,
     ) -> Result<Vec<LogEntry>, ReadError> {
         let log = self.shared.find(group);
-        let (base, last) = log
-            .as_ref()
-            .map_or_else(Default::default, |log| (log.base, log.last));
+        let (base, last) = log.as_ref().map_or_else(Default::default, |log| (log.base, log.last));
         if from <= base {
             return Err(ReadError::Compacted { group, base });
         }
         let point = log.as_ref().and_then(|log| log.point(from));
         let (Some(log), Some(point)) = (log, point.filter(|_| from <= to && to <= last)) else {
-            return Err(ReadError::OutOfRange {
-                group,
-                from,
-                to,
-                first: base.next(),
-                last,
-            });
+            return Err(ReadError::OutOfRange { group, from, to, first: base.next(), last });
         };
         let mut lines = Lines::new(&log, point.offset, point.link);
         let mut entries: Vec<LogEntry> = Vec::new();
@@ -106,13 +98,7 @@ struct Lines<'a> {
 
 impl<'a> Lines<'a> {
     const fn new(log: &'a LogFile, offset: u64, link: u32) -> Self {
-        Self {
-            log,
-            offset,
-            link,
-            buffer: Vec::new(),
-            used: 0,
-        }
+        Self { log, offset, link, buffer: Vec::new(), used: 0 }
     }
 
     /// The next entry; `None` if the line is damaged.
@@ -143,12 +129,8 @@ impl<'a> Lines<'a> {
             let from = self.offset + start as u64;
             let left = usize::try_from(self.log.end.saturating_sub(from)).unwrap_or(READ_BYTES);
             self.buffer.resize(start + left.min(READ_BYTES), 0);
-            let filled = read_full_at(&*self.log.file, &mut self.buffer[start..], from).map_err(
-                |source| ReadError::Io {
-                    path: self.log.path.clone(),
-                    source,
-                },
-            )?;
+            let filled = read_full_at(&*self.log.file, &mut self.buffer[start..], from)
+                .map_err(|source| ReadError::Io { path: self.log.path.clone(), source })?;
             self.buffer.truncate(start + filled);
             if filled == 0 {
                 return Ok(None);

@@ -24,9 +24,7 @@ use crate::shape::{BaseRule, Shape};
 
 /// Makes sure that a directory without an identity file holds no log.
 pub(crate) fn create(disk: &dyn Disk) -> Result<(), OpenError> {
-    let names = disk
-        .list("")
-        .map_err(fail("list", disk.root().to_path_buf()))?;
+    let names = disk.list("").map_err(fail("list", disk.root().to_path_buf()))?;
     match names.iter().find(|name| group_of_dir(name).is_some()) {
         Some(name) => Err(OpenError::Corrupt(CorruptError {
             file: disk.path(IDENTITY_NAME),
@@ -45,16 +43,10 @@ pub(crate) fn recover(
     payloads: Arc<dyn PayloadText>,
     lock: Option<File>,
 ) -> Result<Opened, OpenError> {
-    let names = disk
-        .list("")
-        .map_err(fail("list", disk.root().to_path_buf()))?;
+    let names = disk.list("").map_err(fail("list", disk.root().to_path_buf()))?;
     let (mut found, mut gone) = (BTreeMap::new(), Vec::new());
     for id in names.iter().filter_map(|name| group_of_dir(name)) {
-        let reading = Reading {
-            disk: &*disk,
-            id,
-            payloads: &*payloads,
-        };
+        let reading = Reading { disk: &*disk, id, payloads: &*payloads };
         match reading.group(&options.special_kinds)? {
             Some(group) => drop(found.insert(id, group)),
             None => gone.push(id),
@@ -69,17 +61,7 @@ pub(crate) fn recover(
     let mut log = TextLog::new(disk, payloads, shared, lock);
     let mut groups = BTreeMap::new();
     let mut torn_bytes = 0;
-    for (
-        id,
-        FoundGroup {
-            mut group,
-            special,
-            torn,
-            stale,
-            tail,
-        },
-    ) in found
-    {
+    for (id, FoundGroup { mut group, special, torn, stale, tail }) in found {
         torn_bytes += torn;
         let made_durable = if stale || torn > 0 {
             let end = group.shape.last().next();
@@ -92,24 +74,13 @@ pub(crate) fn recover(
         groups.insert(id, recovered(&group, special));
         log.insert(id, group);
     }
-    log.disk
-        .sync_dir("")
-        .map_err(fail("fsync", log.disk.root().to_path_buf()))?;
+    log.disk.sync_dir("").map_err(fail("fsync", log.disk.root().to_path_buf()))?;
     let identity = options.identity;
-    Ok(Opened {
-        log: Box::new(log),
-        groups,
-        identity,
-        torn_bytes,
-    })
+    Ok(Opened { log: Box::new(log), groups, identity, torn_bytes })
 }
 
 fn fail(action: &'static str, path: PathBuf) -> impl FnOnce(io::Error) -> OpenError {
-    move |source| OpenError::Io {
-        action,
-        path,
-        source,
-    }
+    move |source| OpenError::Io { action, path, source }
 }
 
 fn recovered(group: &Group, special: Vec<LogEntry>) -> Recovered {
@@ -169,22 +140,14 @@ impl Reading<'_> {
                         expected: "the group's term, vote and base, with a valid checksum".into(),
                         found: shown(&metadata),
                     })?;
-                let found = Metadata {
-                    file: metadata_file,
-                    commit,
-                    vote,
-                    base,
-                };
+                let found = Metadata { file: metadata_file, commit, vote, base };
                 Ok(Some(self.log(found, file, &content, special_kinds)?))
             }
             (None, None) => Ok(None),
             (None, Some((_, content))) if content.is_empty() => Ok(None),
             (metadata, _) => {
-                let name = if metadata.is_none() {
-                    metadata_name(self.id)
-                } else {
-                    log_name(self.id)
-                };
+                let name =
+                    if metadata.is_none() { metadata_name(self.id) } else { log_name(self.id) };
                 Err(OpenError::Corrupt(CorruptError {
                     file: self.disk.path(&name),
                     offset: 0,
@@ -216,11 +179,7 @@ impl Reading<'_> {
     ) -> Result<FoundGroup, CorruptError> {
         let path = self.disk.path(&log_name(self.id));
         let log = LogFile::new(file, path, self.id, LogIndex::ZERO);
-        let mut lines = Lines {
-            log,
-            shape: Shape::default(),
-            special: Vec::new(),
-        };
+        let mut lines = Lines { log, shape: Shape::default(), special: Vec::new() };
         let (mut end, mut proven) = (0, 0);
         while let Some(line) = line_at(content, end) {
             let Some(parsed) = Line::parse(line, lines.log.link) else {
@@ -244,44 +203,16 @@ impl Reading<'_> {
                 shown(line_at(content, end).unwrap_or_default()),
             ));
         }
-        let torn = if at_mark {
-            0
-        } else {
-            (content.len() - end) as u64
-        };
-        let Metadata {
-            file: metadata,
-            commit,
-            vote,
-            base,
-        } = metadata;
+        let torn = if at_mark { 0 } else { (content.len() - end) as u64 };
+        let Metadata { file: metadata, commit, vote, base } = metadata;
         let before = lines.shape.clone();
         lines.rebase(&base)?;
-        let Lines {
-            mut log,
-            shape,
-            special,
-        } = lines;
+        let Lines { mut log, shape, special } = lines;
         log.base = shape.base();
         log.last = shape.last();
         let stale = shape.first() != before.first() || shape.last() != before.last();
-        let group = Group {
-            shape,
-            vote,
-            base,
-            commit,
-            metadata,
-            log,
-            dirty: false,
-            clean: false,
-        };
-        Ok(FoundGroup {
-            group,
-            special,
-            torn,
-            stale,
-            tail: content[proven..end].to_vec(),
-        })
+        let group = Group { shape, vote, base, commit, metadata, log, dirty: false, clean: false };
+        Ok(FoundGroup { group, special, torn, stale, tail: content[proven..end].to_vec() })
     }
 }
 
@@ -303,10 +234,7 @@ impl Lines {
     ) -> Result<(), CorruptError> {
         let entry = line.entry(payloads).ok_or_else(|| {
             let found = "one with a valid checksum and an invalid payload";
-            self.corrupt(
-                "an entry".to_owned(),
-                format!("{found}: {}", line.text).into(),
-            )
+            self.corrupt("an entry".to_owned(), format!("{found}: {}", line.text).into())
         })?;
         let expected = self.shape.last().next();
         if !self.shape.is_empty() && entry.index != expected {
@@ -352,9 +280,7 @@ impl Lines {
 /// The line that begins at `start`, without its line feed; `None` if there is none.
 fn line_at(content: &[u8], start: usize) -> Option<&[u8]> {
     let rest = &content[start..];
-    rest.iter()
-        .position(|&byte| byte == b'\n')
-        .map(|count| &rest[..count])
+    rest.iter().position(|&byte| byte == b'\n').map(|count| &rest[..count])
 }
 
 /// An excerpt of corrupt data, for a message.

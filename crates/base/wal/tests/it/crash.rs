@@ -21,11 +21,7 @@ struct Progress {
 
 fn workload(seed: u64) -> Vec<Operation> {
     let prng = Prng::from_seed(seed);
-    let mut generator = Generator {
-        prng,
-        groups: 4,
-        payload_bytes_max: 150,
-    };
+    let mut generator = Generator { prng, groups: 4, payload_bytes_max: 150 };
     let mut state = State::new();
     let mut operations = Vec::new();
     for _ in 0..70 {
@@ -38,10 +34,7 @@ fn workload(seed: u64) -> Vec<Operation> {
 
 /// Runs operations until one fails.
 fn run(format: &Format, opened: &mut Opened, start: State, operations: &[Operation]) -> Progress {
-    let mut progress = Progress {
-        history: vec![start],
-        durable: 0,
-    };
+    let mut progress = Progress { history: vec![start], durable: 0 };
     for operation in operations {
         let mut state = progress.history.last().unwrap().clone();
         match (operation, format) {
@@ -78,10 +71,7 @@ fn run(format: &Format, opened: &mut Opened, start: State, operations: &[Operati
             Err(error) => {
                 assert!(matches!(error, WalError::Poisoned(_)), "{error}");
                 let again = opened.log.sync().unwrap_err();
-                assert!(
-                    matches!(again, WalError::Poisoned(_)),
-                    "poison is for ever: {again}"
-                );
+                assert!(matches!(again, WalError::Poisoned(_)), "poison is for ever: {again}");
                 break;
             }
         }
@@ -96,38 +86,24 @@ fn run(format: &Format, opened: &mut Opened, start: State, operations: &[Operati
 fn check(format: &Format, found: &State, progress: &Progress, context: &str) {
     let possible = &progress.history[progress.durable..];
     let found = without_empty(found.clone());
-    let exact = possible
-        .iter()
-        .any(|state| without_empty(state.clone()) == found);
+    let exact = possible.iter().any(|state| without_empty(state.clone()) == found);
     if exact {
         return;
     }
-    assert!(
-        matches!(format, Format::Text(_)),
-        "{context}: a state that never was: {found:?}"
-    );
+    assert!(matches!(format, Format::Text(_)), "{context}: a state that never was: {found:?}");
     let ids = possible.iter().flat_map(State::keys).chain(found.keys());
     for id in ids {
         let group = found.get(id).cloned().unwrap_or_default();
-        let fits = possible
-            .iter()
-            .any(|state| state.get(id).cloned().unwrap_or_default() == group);
-        assert!(
-            fits,
-            "{context}: {id} has a state that never was: {group:?}"
-        );
+        let fits = possible.iter().any(|state| state.get(id).cloned().unwrap_or_default() == group);
+        assert!(fits, "{context}: {id} has a state that never was: {group:?}");
     }
 }
 
 fn plans(seed: u64) -> Vec<CrashPlan> {
     let mut plans = vec![CrashPlan::LoseUnsynced, CrashPlan::KeepUnsynced];
     for variant in 0..3 {
-        plans.push(CrashPlan::Sectors {
-            seed: seed * 7 + variant,
-        });
-        plans.push(CrashPlan::Torn {
-            seed: seed * 7 + variant,
-        });
+        plans.push(CrashPlan::Sectors { seed: seed * 7 + variant });
+        plans.push(CrashPlan::Torn { seed: seed * 7 + variant });
     }
     plans
 }
@@ -139,11 +115,7 @@ fn recover(format: &Format, left: &MemoryDisk, progress: &Progress, context: &st
     check(format, &found, progress, context);
     // The recovered state now counts as durable, and the log continues.
     let mut prng = Prng::from_seed(left.operations());
-    let mut generator = Generator {
-        prng: prng.split(),
-        groups: 4,
-        payload_bytes_max: 150,
-    };
+    let mut generator = Generator { prng: prng.split(), groups: 4, payload_bytes_max: 150 };
     left.crash_at(left.operations() + prng.below(20));
     let mut operations = Vec::new();
     let mut state = found.clone();
@@ -154,16 +126,9 @@ fn recover(format: &Format, left: &MemoryDisk, progress: &Progress, context: &st
     }
     let progress = run(format, &mut opened, found, &operations);
     drop(opened);
-    let left = left.crash(CrashPlan::Sectors {
-        seed: prng.next_u64(),
-    });
+    let left = left.crash(CrashPlan::Sectors { seed: prng.next_u64() });
     let again = open(&left, format).unwrap_or_else(|error| panic!("{context}, again: {error}"));
-    check(
-        format,
-        &state_of(&again),
-        &progress,
-        &format!("{context}, again"),
-    );
+    check(format, &state_of(&again), &progress, &format!("{context}, again"));
 }
 
 #[test]
@@ -285,10 +250,7 @@ fn what_was_recovered_after_a_failed_sync_survives_a_power_loss() {
             drop(opened);
             for plan in plans(at) {
                 let after = open(&disk.crash(plan), &format).unwrap();
-                let (kept, found) = (
-                    without_empty(state_of(&after)),
-                    without_empty(found.clone()),
-                );
+                let (kept, found) = (without_empty(state_of(&after)), without_empty(found.clone()));
                 assert!(kept == found, "{context}, {plan:?}");
             }
         }
@@ -330,20 +292,14 @@ fn what_a_crash_left_behind_the_end_never_comes_back() {
         let mut opened = open(&disk, &format).unwrap();
         for (index, payload) in [(1, [b'a'; 100]), (2, [b'b'; 100]), (3, [b'c'; 100])] {
             let entries = [entry(index, &payload)];
-            opened
-                .log
-                .append(&[Append::entries(group, &entries)])
-                .unwrap();
+            opened.log.append(&[Append::entries(group, &entries)]).unwrap();
             if index == 1 {
                 opened.log.sync().unwrap();
             }
         }
         let name = "segment-0000000000000001.wal";
         let mut content = disk.content(name);
-        let second = content
-            .windows(100)
-            .position(|bytes| bytes == [b'b'; 100])
-            .unwrap();
+        let second = content.windows(100).position(|bytes| bytes == [b'b'; 100]).unwrap();
         content[second - 61..second + 100].fill(0);
         let left = disk.crash(CrashPlan::KeepUnsynced);
         left.put(name, &content);
@@ -351,16 +307,9 @@ fn what_a_crash_left_behind_the_end_never_comes_back() {
         let mut opened = open(&left, &format).unwrap();
         assert_eq!(opened.groups[&group].last_index, LogIndex::new(1));
         let entries = [entry(2, &[b'b'; 100][opening_bytes..])];
-        opened
-            .log
-            .append(&[Append::entries(group, &entries)])
-            .unwrap();
+        opened.log.append(&[Append::entries(group, &entries)]).unwrap();
         drop(opened);
         let opened = open(&left, &format).unwrap();
-        assert_eq!(
-            opened.groups[&group].last_index,
-            LogIndex::new(2),
-            "{opening_bytes}"
-        );
+        assert_eq!(opened.groups[&group].last_index, LogIndex::new(2), "{opening_bytes}");
     }
 }

@@ -17,10 +17,7 @@ use wal::{
 
 use crate::model::{self, formats};
 
-const IDENTITY: Identity = Identity {
-    cluster: 0xfeed,
-    node: NodeId::new(3),
-};
+const IDENTITY: Identity = Identity { cluster: 0xfeed, node: NodeId::new(3) };
 
 fn options(format: &Format) -> Options {
     let mut options = Options::new(IDENTITY);
@@ -31,20 +28,11 @@ fn options(format: &Format) -> Options {
 
 fn entry(index: u64, payload: &[u8]) -> LogEntry {
     let payload = Bytes::copy_from_slice(payload);
-    LogEntry {
-        index: LogIndex::new(index),
-        term: Term::new(1),
-        kind: 0,
-        payload,
-    }
+    LogEntry { index: LogIndex::new(index), term: Term::new(1), kind: 0, payload }
 }
 
 fn base(index: u64) -> Base {
-    Base {
-        index: LogIndex::new(index),
-        term: Term::new(1),
-        data: Bytes::new(),
-    }
+    Base { index: LogIndex::new(index), term: Term::new(1), data: Bytes::new() }
 }
 
 #[test]
@@ -54,10 +42,7 @@ fn a_directory_is_opened_by_one_at_a_time() {
         let opened = wal::open(dir.path(), options(&format)).unwrap();
         let error = wal::open(dir.path(), options(&format)).unwrap_err();
         assert!(matches!(error, OpenError::InUse { .. }), "{error}");
-        assert!(
-            error.to_string().contains("in use by another process"),
-            "{error}"
-        );
+        assert!(error.to_string().contains("in use by another process"), "{error}");
         drop(opened);
         wal::open(dir.path(), options(&format)).unwrap();
     }
@@ -71,26 +56,14 @@ fn a_directory_of_another_node_or_cluster_is_refused() {
     drop(wal::open(&path, options(&Format::Binary)).unwrap());
     assert_eq!(wal::identity(&path).unwrap(), Some(IDENTITY));
 
-    for other in [
-        Identity {
-            cluster: 1,
-            ..IDENTITY
-        },
-        Identity {
-            node: NodeId::new(4),
-            ..IDENTITY
-        },
-    ] {
+    for other in
+        [Identity { cluster: 1, ..IDENTITY }, Identity { node: NodeId::new(4), ..IDENTITY }]
+    {
         let error = wal::open(&path, Options::new(other)).unwrap_err();
         let text = error.to_string();
-        assert!(
-            text.contains("belongs to node n3 of cluster 000000000000feed"),
-            "{text}"
-        );
+        assert!(text.contains("belongs to node n3 of cluster 000000000000feed"), "{text}");
     }
-    let error = wal::open(&path, options(&Format::escaped_text()))
-        .unwrap_err()
-        .to_string();
+    let error = wal::open(&path, options(&Format::escaped_text())).unwrap_err().to_string();
     assert!(error.contains("is in the binary format"), "{error}");
 }
 
@@ -154,26 +127,15 @@ fn a_lagging_group_does_not_keep_old_segments() {
     let disk = MemoryDisk::new();
     let mut opened = model::open(&disk, &Format::Binary).unwrap();
     let (busy, lagging, voter) = (GroupId::new(1), GroupId::new(2), GroupId::new(3));
-    let vote = Vote {
-        term: Term::new(9),
-        vote: Some(NodeId::new(2)),
-    };
+    let vote = Vote { term: Term::new(9), vote: Some(NodeId::new(2)) };
     let few = [entry(1, b"one"), entry(2, b"two")];
-    let appends = [
-        Append {
-            vote: Some(vote),
-            ..Append::entries(lagging, &few)
-        },
-        Append::vote(voter, vote),
-    ];
+    let appends =
+        [Append { vote: Some(vote), ..Append::entries(lagging, &few) }, Append::vote(voter, vote)];
     opened.log.append(&appends).unwrap();
     opened.log.sync().unwrap();
     for index in 1..2_000 {
         let entries = [entry(index, &[7; 300])];
-        opened
-            .log
-            .append(&[Append::entries(busy, &entries)])
-            .unwrap();
+        opened.log.append(&[Append::entries(busy, &entries)]).unwrap();
         opened.log.sync().unwrap();
         if index % 20 == 0 {
             opened.log.compact(busy, base(index - 5)).unwrap();
@@ -181,16 +143,9 @@ fn a_lagging_group_does_not_keep_old_segments() {
     }
     opened.log.sync().unwrap();
     let usage = opened.log.usage();
-    assert!(
-        usage.segments <= 6,
-        "600 kB were written in segments of 4 KiB: {usage:?}"
-    );
+    assert!(usage.segments <= 6, "600 kB were written in segments of 4 KiB: {usage:?}");
     assert!(usage.allocated_bytes <= 10 * 4_096, "{usage:?}");
-    let segments = disk
-        .names()
-        .iter()
-        .filter(|name| name.starts_with("segment"))
-        .count();
+    let segments = disk.names().iter().filter(|name| name.starts_with("segment")).count();
     assert_eq!(segments as u64, usage.segments);
 
     drop(opened);
@@ -198,11 +153,7 @@ fn a_lagging_group_does_not_keep_old_segments() {
     assert_eq!(opened.groups[&lagging].vote, vote);
     assert_eq!(opened.groups[&voter].vote, vote);
     let to = LogIndex::new(2);
-    let read = opened
-        .log
-        .reader()
-        .entries(lagging, LogIndex::new(1), to, usize::MAX)
-        .unwrap();
+    let read = opened.log.reader().entries(lagging, LogIndex::new(1), to, usize::MAX).unwrap();
     assert_eq!(read, few);
 }
 
@@ -222,33 +173,20 @@ fn a_full_disk_loses_nothing_and_compaction_still_works() {
         opened.log.sync().unwrap();
     };
     assert!(matches!(error, WalError::DiskFull { .. }), "{error}");
-    assert!(
-        error
-            .to_string()
-            .contains("nothing was written and nothing is lost"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("nothing was written and nothing is lost"), "{error}");
     assert!(last > 60, "{last}");
     let past_the_end = LogIndex::new(last + 1);
     let reader = opened.log.reader();
     let read = reader.entries(group, past_the_end, past_the_end, 1);
-    assert!(
-        matches!(read, Err(ReadError::OutOfRange { .. })),
-        "{read:?}"
-    );
-    let all = reader
-        .entries(group, LogIndex::new(1), LogIndex::new(last), usize::MAX)
-        .unwrap();
+    assert!(matches!(read, Err(ReadError::OutOfRange { .. })), "{read:?}");
+    let all = reader.entries(group, LogIndex::new(1), LogIndex::new(last), usize::MAX).unwrap();
     assert_eq!(all.len() as u64, last);
 
     // The disk is still full, but compaction reclaims space, and then appends succeed.
     opened.log.compact(group, base(last - 1)).unwrap();
     opened.log.sync().unwrap();
     let entries = [entry(last + 1, &[3; 3_000])];
-    opened
-        .log
-        .append(&[Append::entries(group, &entries)])
-        .unwrap();
+    opened.log.append(&[Append::entries(group, &entries)]).unwrap();
     opened.log.sync().unwrap();
     drop(opened);
     let opened = model::open(&disk.crash(CrashPlan::LoseUnsynced), &Format::Binary).unwrap();
@@ -269,15 +207,9 @@ fn a_failed_fsync_closes_the_log_for_ever() {
         let disk = MemoryDisk::new();
         let mut opened = model::open(&disk, &format).unwrap();
         let group = GroupId::new(1);
-        opened
-            .log
-            .append(&[Append::entries(group, &[entry(1, b"first")])])
-            .unwrap();
+        opened.log.append(&[Append::entries(group, &[entry(1, b"first")])]).unwrap();
         opened.log.sync().unwrap();
-        opened
-            .log
-            .append(&[Append::entries(group, &[entry(2, b"second")])])
-            .unwrap();
+        opened.log.append(&[Append::entries(group, &[entry(2, b"second")])]).unwrap();
         disk.fail_at(disk.operations(), io::ErrorKind::Other);
         let error = opened.log.sync().unwrap_err();
         assert!(error.to_string().contains("fsyncgate"), "{error}");
@@ -286,10 +218,7 @@ fn a_failed_fsync_closes_the_log_for_ever() {
             let error = opened.log.sync().unwrap_err();
             assert!(matches!(error, WalError::Poisoned(_)), "{error}");
             let entries = [entry(3, b"third")];
-            let error = opened
-                .log
-                .append(&[Append::entries(group, &entries)])
-                .unwrap_err();
+            let error = opened.log.append(&[Append::entries(group, &entries)]).unwrap_err();
             assert!(matches!(error, WalError::Poisoned(_)), "{error}");
             let error = opened.log.compact(group, base(1)).unwrap_err();
             assert!(matches!(error, WalError::Poisoned(_)), "{error}");
@@ -310,10 +239,7 @@ fn a_gap_is_refused_and_nothing_of_its_batch_is_written() {
         assert!(matches!(error, WalError::Gap { .. }), "{error}");
         // Retry at the same index: the failed append was not accepted.
         let late = [entry(2, b"late")];
-        let error = opened
-            .log
-            .append(&[Append::entries(one, &late)])
-            .unwrap_err();
+        let error = opened.log.append(&[Append::entries(one, &late)]).unwrap_err();
         assert!(matches!(error, WalError::Gap { .. }), "{error}");
         opened.log.append(&[Append::entries(one, &first)]).unwrap();
         opened.log.sync().unwrap();
@@ -378,18 +304,11 @@ fn child_that_writes_until_it_is_killed() {
     let Ok(dir) = std::env::var(CHILD_DIR) else {
         return;
     };
-    let format = if dir.ends_with("text") {
-        Format::escaped_text()
-    } else {
-        Format::Binary
-    };
+    let format = if dir.ends_with("text") { Format::escaped_text() } else { Format::Binary };
     let mut opened = wal::open(Path::new(&dir), options(&format)).unwrap();
     for index in 1.. {
         let entries = [entry(index, format!("entry {index}").as_bytes())];
-        opened
-            .log
-            .append(&[Append::entries(GroupId::new(1), &entries)])
-            .unwrap();
+        opened.log.append(&[Append::entries(GroupId::new(1), &entries)]).unwrap();
         opened.log.sync().unwrap();
         println!("\ndurable {index}");
     }
@@ -404,11 +323,7 @@ fn a_killed_process_has_lost_nothing_that_it_reported_as_durable() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(name);
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args([
-                "--exact",
-                "files::child_that_writes_until_it_is_killed",
-                "--nocapture",
-            ])
+            .args(["--exact", "files::child_that_writes_until_it_is_killed", "--nocapture"])
             .env(CHILD_DIR, &path)
             .stdout(Stdio::piped())
             .spawn()
@@ -417,25 +332,20 @@ fn a_killed_process_has_lost_nothing_that_it_reported_as_durable() {
         let mut reported = 0;
         while reported < 300 {
             let line = lines.next().unwrap().unwrap();
-            reported = line
-                .strip_prefix("durable ")
-                .map_or(reported, |index| index.parse().unwrap());
+            reported =
+                line.strip_prefix("durable ").map_or(reported, |index| index.parse().unwrap());
         }
         child.kill().unwrap();
         child.wait().unwrap();
         for line in lines.map_while(Result::ok) {
-            reported = line
-                .strip_prefix("durable ")
-                .and_then(|it| it.parse().ok())
-                .unwrap_or(reported);
+            reported =
+                line.strip_prefix("durable ").and_then(|it| it.parse().ok()).unwrap_or(reported);
         }
         let opened = wal::open(&path, options(&format)).unwrap();
         let last = opened.groups[&GroupId::new(1)].last_index;
         assert!(last.get() >= reported, "{last} is before {reported}");
         let reader = opened.log.reader();
-        let all = reader
-            .entries(GroupId::new(1), LogIndex::new(1), last, usize::MAX)
-            .unwrap();
+        let all = reader.entries(GroupId::new(1), LogIndex::new(1), last, usize::MAX).unwrap();
         for entry in all {
             assert_eq!(entry.payload, format!("entry {}", entry.index.get()));
         }
@@ -479,10 +389,7 @@ fn commands() -> Vec<LogEntry> {
     let entries = kinds
         .iter()
         .zip(1..)
-        .map(|(&(kind, payload), index)| LogEntry {
-            kind,
-            ..entry(index, payload)
-        });
+        .map(|(&(kind, payload), index)| LogEntry { kind, ..entry(index, payload) });
     entries.collect()
 }
 
@@ -492,24 +399,16 @@ fn the_text_format_is_readable_and_lossless() {
     let format = Format::Text(Arc::new(Commands));
     let group = GroupId::new(0);
     let mut opened = model::open(&disk, &format).unwrap();
-    let vote = Vote {
-        term: Term::new(1),
-        vote: Some(NodeId::new(1)),
-    };
+    let vote = Vote { term: Term::new(1), vote: Some(NodeId::new(1)) };
     let entries = commands();
-    let append = Append {
-        vote: Some(vote),
-        ..Append::entries(group, &entries)
-    };
+    let append = Append { vote: Some(vote), ..Append::entries(group, &entries) };
     opened.log.append(&[append]).unwrap();
     opened.log.sync().unwrap();
     opened.log.show_commit(group, LogIndex::new(5)).unwrap();
     drop(opened);
     let log = String::from_utf8(disk.content("group-0/logs.txt")).unwrap();
-    let shown: Vec<_> = log
-        .lines()
-        .map(|line| line.rsplit_once(" #").map_or(line, |it| it.0))
-        .collect();
+    let shown: Vec<_> =
+        log.lines().map(|line| line.rsplit_once(" #").map_or(line, |it| it.0)).collect();
     assert_eq!(
         shown,
         [
@@ -526,18 +425,11 @@ fn the_text_format_is_readable_and_lossless() {
     let commit = format!("commit length {:<20}\n", 5);
     let begin = "term 1\nvoted for 1\nbase index 0\nbase term 0\nbase data \nchecksum ";
     let rest = metadata.strip_prefix(&commit);
-    assert!(
-        rest.is_some_and(|rest| rest.starts_with(begin)),
-        "{metadata}"
-    );
+    assert!(rest.is_some_and(|rest| rest.starts_with(begin)), "{metadata}");
 
     let opened = model::open(&disk, &format).unwrap();
     let to = LogIndex::new(6);
-    let read = opened
-        .log
-        .reader()
-        .entries(group, LogIndex::new(1), to, usize::MAX)
-        .unwrap();
+    let read = opened.log.reader().entries(group, LogIndex::new(1), to, usize::MAX).unwrap();
     assert_eq!(read, commands());
 }
 
@@ -555,10 +447,7 @@ fn a_log_can_be_checked_without_being_changed() {
         let mut opened = wal::open(&dir, options(&format)).unwrap();
         let group = GroupId::new(4);
         let entries = commands();
-        opened
-            .log
-            .append(&[Append::entries(group, &entries)])
-            .unwrap();
+        opened.log.append(&[Append::entries(group, &entries)]).unwrap();
         opened.log.sync().unwrap();
         // The check also works while the log is open.
         for _ in 0..2 {
@@ -595,15 +484,9 @@ fn a_log_can_be_printed() {
     let disk = MemoryDisk::new();
     let mut opened = model::open(&disk, &Format::Binary).unwrap();
     let group = GroupId::new(4);
-    let vote = Vote {
-        term: Term::new(1),
-        vote: Some(NodeId::new(2)),
-    };
+    let vote = Vote { term: Term::new(1), vote: Some(NodeId::new(2)) };
     let entries = commands();
-    let append = Append {
-        vote: Some(vote),
-        ..Append::entries(group, &entries[..2])
-    };
+    let append = Append { vote: Some(vote), ..Append::entries(group, &entries[..2]) };
     opened.log.append(&[append]).unwrap();
     opened.log.compact(group, base(1)).unwrap();
     opened.log.sync().unwrap();
@@ -625,10 +508,7 @@ spare-0000000000000001.wal: spare segment
     let text = MemoryDisk::new();
     drop(opened);
     let mut opened = model::open(&text, &Format::escaped_text()).unwrap();
-    opened
-        .log
-        .append(&[Append::entries(group, &commands())])
-        .unwrap();
+    opened.log.append(&[Append::entries(group, &commands())]).unwrap();
     let mut out = Vec::new();
     wal::dump_on(&text, &EscapedText, &mut out).unwrap();
     let out = String::from_utf8(out).unwrap();
@@ -645,24 +525,15 @@ fn a_forgotten_group_starts_empty_and_holds_no_space() {
         let disk = MemoryDisk::new();
         let mut opened = wal::open_on(Arc::new(disk.clone()), options(&format)).unwrap();
         let (left, other) = (GroupId::new(7), GroupId::new(8));
-        let vote = Vote {
-            term: Term::new(5),
-            vote: Some(NodeId::new(2)),
-        };
+        let vote = Vote { term: Term::new(5), vote: Some(NodeId::new(2)) };
         let payload = [b'x'; 1_000];
         for index in 1..=400 {
             let entries = [entry(index, &payload)];
-            let appended = Append {
-                vote: Some(vote),
-                ..Append::entries(left, &entries)
-            };
+            let appended = Append { vote: Some(vote), ..Append::entries(left, &entries) };
             opened.log.append(&[appended]).unwrap();
         }
         let entries = [entry(1, b"stays")];
-        opened
-            .log
-            .append(&[Append::entries(other, &entries)])
-            .unwrap();
+        opened.log.append(&[Append::entries(other, &entries)]).unwrap();
         opened.log.sync().unwrap();
         let full = opened.log.usage().bytes;
         opened.log.forget(left).unwrap();

@@ -12,11 +12,7 @@ fn small_log(format: &Format, steps: usize) -> (MemoryDisk, State) {
     let disk = MemoryDisk::new();
     let mut opened = open(&disk, format).unwrap();
     let prng = Prng::from_seed(9);
-    let mut generator = Generator {
-        prng,
-        groups: 3,
-        payload_bytes_max: 60,
-    };
+    let mut generator = Generator { prng, groups: 3, payload_bytes_max: 60 };
     let mut state = State::new();
     for _ in 0..steps {
         let operation = generator.operation(&state);
@@ -31,10 +27,7 @@ fn small_log(format: &Format, steps: usize) -> (MemoryDisk, State) {
 fn open_damaged(disk: &MemoryDisk, format: &Format, state: &State, context: &str) -> bool {
     match open(disk, format) {
         Ok(opened) => {
-            assert!(
-                &without_empty(state_of(&opened)) == state,
-                "{context}: something is gone"
-            );
+            assert!(&without_empty(state_of(&opened)) == state, "{context}: something is gone");
             false
         }
         Err(OpenError::Corrupt(error)) => {
@@ -50,11 +43,7 @@ fn no_flipped_bit_loses_anything_silently() {
     for format in formats() {
         let (disk, state) = small_log(&format, 90);
         let mut refused = 0_u64;
-        for name in disk
-            .names()
-            .iter()
-            .filter(|name| !name.starts_with("spare"))
-        {
+        for name in disk.names().iter().filter(|name| !name.starts_with("spare")) {
             for offset in 0..disk.content(name).len() {
                 for bit in 0..8 {
                     let damaged = disk.crash(CrashPlan::KeepUnsynced);
@@ -83,11 +72,7 @@ fn no_lost_or_zeroed_sector_loses_anything_silently() {
     for format in formats() {
         let (disk, state) = small_log(&format, 410);
         let mut refused = 0_u64;
-        for name in disk
-            .names()
-            .iter()
-            .filter(|name| !name.starts_with("spare"))
-        {
+        for name in disk.names().iter().filter(|name| !name.starts_with("spare")) {
             let content = disk.content(name);
             for start in (0..content.len()).step_by(64) {
                 let damaged = disk.crash(CrashPlan::KeepUnsynced);
@@ -102,10 +87,7 @@ fn no_lost_or_zeroed_sector_loses_anything_silently() {
                 if matches!(format, Format::Text(_)) && end + mark_bytes > content.len() {
                     continue;
                 }
-                if marks(&content)
-                    .iter()
-                    .any(|mark| (start..end).contains(mark))
-                {
+                if marks(&content).iter().any(|mark| (start..end).contains(mark)) {
                     continue;
                 }
                 refused += u64::from(open_damaged(&damaged, &format, &state, &context));
@@ -119,29 +101,20 @@ fn no_lost_or_zeroed_sector_loses_anything_silently() {
 fn a_missing_or_shortened_segment_is_named() {
     let format = Format::Binary;
     let (disk, _) = small_log(&format, 400);
-    let names: Vec<_> = disk
-        .names()
-        .into_iter()
-        .filter(|name| name.starts_with("segment"))
-        .collect();
+    let names: Vec<_> =
+        disk.names().into_iter().filter(|name| name.starts_with("segment")).collect();
     assert!(names.len() >= 3, "{names:?}");
 
     let content = disk.content(&names[1]);
     let damaged = disk.crash(CrashPlan::KeepUnsynced);
     damaged.put(&names[1], &content[..1_000]);
     let error = open(&damaged, &format).unwrap_err().to_string();
-    assert!(
-        error.contains(&names[1]) && error.contains("byte 1000"),
-        "{error}"
-    );
+    assert!(error.contains(&names[1]) && error.contains("byte 1000"), "{error}");
 
     let damaged = disk.crash(CrashPlan::KeepUnsynced);
     wal::disk::Disk::remove(&damaged, &names[1]).unwrap();
     let error = open(&damaged, &format).unwrap_err().to_string();
-    assert!(
-        error.contains(&names[1]) && error.contains("no such file"),
-        "{error}"
-    );
+    assert!(error.contains(&names[1]) && error.contains("no such file"), "{error}");
 
     let damaged = disk.crash(CrashPlan::KeepUnsynced);
     wal::disk::Disk::remove(&damaged, "identity.txt").unwrap();
@@ -161,29 +134,17 @@ fn a_damaged_record_is_told_from_a_torn_one_by_what_follows() {
         kind: 0,
         payload: Bytes::from_static(b"a payload of some length, so that a sector has few records"),
     };
-    let vote = Vote {
-        term: Term::new(1),
-        vote: Some(NodeId::new(2)),
-    };
+    let vote = Vote { term: Term::new(1), vote: Some(NodeId::new(2)) };
     let first = [entry(1), entry(2)];
-    let append = Append {
-        vote: Some(vote),
-        ..Append::entries(group, &first)
-    };
+    let append = Append { vote: Some(vote), ..Append::entries(group, &first) };
     opened.log.append(&[append]).unwrap();
     opened.log.sync().unwrap();
-    opened
-        .log
-        .append(&[Append::entries(group, &[entry(3)])])
-        .unwrap();
+    opened.log.append(&[Append::entries(group, &[entry(3)])]).unwrap();
 
     // Nothing marks the unsynced record as durable, so its damage counts as a torn write.
     let name = "segment-0000000000000001.wal";
     let content = disk.content(name);
-    let third = content
-        .windows(9)
-        .rposition(|window| window == b"a payload")
-        .unwrap();
+    let third = content.windows(9).rposition(|window| window == b"a payload").unwrap();
     let torn = disk.crash(CrashPlan::KeepUnsynced);
     torn.flip(name, third, 1);
     let found = open(&torn, &format).unwrap();
@@ -212,10 +173,7 @@ fn an_edited_text_log_is_refused() {
         let text = String::from_utf8(disk.content(name)).unwrap();
         let lines: Vec<_> = text.split_inclusive('\n').collect();
         let without = |nth| [&lines[..nth], &lines[nth + 1..]].concat().concat();
-        for edited in (0..lines.len())
-            .map(without)
-            .chain([text.replace('\n', "\r\n")])
-        {
+        for edited in (0..lines.len()).map(without).chain([text.replace('\n', "\r\n")]) {
             let damaged = disk.crash(CrashPlan::KeepUnsynced);
             damaged.put(name, edited.as_bytes());
             refused += u64::from(open_damaged(&damaged, &format, &state, &edited));

@@ -23,9 +23,7 @@ impl ForgetfulDisk {
     /// `None`, with a message, when this process may not mount anything.
     fn new() -> Option<Self> {
         let mkfs = testkit::peers::program("mkfs.ext4")?;
-        let disk = Self {
-            dir: TempDir::new().unwrap(),
-        };
+        let disk = Self { dir: TempDir::new().unwrap() };
         let (below, above) = (disk.below(), disk.above());
         fs::create_dir(&below).unwrap();
         fs::create_dir(&above).unwrap();
@@ -55,10 +53,7 @@ impl ForgetfulDisk {
 
     fn mount(&self) -> bool {
         let mut attach = Command::new("losetup");
-        let attached = attach
-            .args(["--find", "--show"])
-            .arg(self.below().join("image"))
-            .output();
+        let attached = attach.args(["--find", "--show"]).arg(self.below().join("image")).output();
         let Ok(attached) = attached else {
             return false;
         };
@@ -121,10 +116,7 @@ fn what_linux_shows_after_a_failed_sync_is_written_again() {
     for format in formats() {
         let dir = disk.above().join(format.name());
         let open = |format: &Format| {
-            let options = Options {
-                segment_bytes: ByteSize::mib(4),
-                ..options(format)
-            };
+            let options = Options { segment_bytes: ByteSize::mib(4), ..options(format) };
             wal::open(&dir, options).unwrap()
         };
         let mut opened = open(&format);

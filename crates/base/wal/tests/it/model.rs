@@ -23,19 +23,14 @@ pub(crate) struct GroupState {
 
 impl GroupState {
     pub(crate) fn last(&self) -> LogIndex {
-        self.entries
-            .last()
-            .map_or(self.base.index, |entry| entry.index)
+        self.entries.last().map_or(self.base.index, |entry| entry.index)
     }
 
     fn term_at(&self, index: LogIndex) -> Option<Term> {
         if index == self.base.index {
             return Some(self.base.term);
         }
-        self.entries
-            .iter()
-            .find(|entry| entry.index == index)
-            .map(|entry| entry.term)
+        self.entries.iter().find(|entry| entry.index == index).map(|entry| entry.term)
     }
 
     fn install(&mut self, base: Base) {
@@ -128,24 +123,13 @@ impl OwnedAppend {
 impl OwnedAppend {
     /// The steps in which the text format makes an append durable.
     pub(crate) fn steps(&self) -> Vec<Self> {
-        let nothing = Self {
-            group: self.group,
-            vote: None,
-            entries: Vec::new(),
-            base: None,
-        };
-        let vote = Self {
-            vote: self.vote,
-            ..nothing.clone()
-        };
-        let base = Self {
-            base: self.base.clone(),
-            ..nothing.clone()
-        };
-        let entries = self.entries.iter().map(|entry| Self {
-            entries: vec![entry.clone()],
-            ..nothing.clone()
-        });
+        let nothing = Self { group: self.group, vote: None, entries: Vec::new(), base: None };
+        let vote = Self { vote: self.vote, ..nothing.clone() };
+        let base = Self { base: self.base.clone(), ..nothing.clone() };
+        let entries = self
+            .entries
+            .iter()
+            .map(|entry| Self { entries: vec![entry.clone()], ..nothing.clone() });
         [vote, base].into_iter().chain(entries).collect()
     }
 }
@@ -185,14 +169,7 @@ impl Generator {
                 let span = known.last().get() - known.base.index.get();
                 let index = LogIndex::new(known.base.index.get() + self.prng.below(span + 1));
                 let term = known.term_at(index).unwrap_or_default();
-                Operation::Compact(
-                    group,
-                    Base {
-                        index,
-                        term,
-                        data: self.payload(),
-                    },
-                )
+                Operation::Compact(group, Base { index, term, data: self.payload() })
             }
         }
     }
@@ -209,35 +186,17 @@ impl Generator {
     fn append(&mut self, state: &mut State) -> OwnedAppend {
         let group = self.group();
         let known = state.entry(group).or_default();
-        let mut append = OwnedAppend {
-            group,
-            vote: None,
-            entries: Vec::new(),
-            base: None,
-        };
-        let newest = known
-            .entries
-            .last()
-            .map_or(known.base.term, |entry| entry.term);
+        let mut append = OwnedAppend { group, vote: None, entries: Vec::new(), base: None };
+        let newest = known.entries.last().map_or(known.base.term, |entry| entry.term);
         if self.prng.chance(1, 4) {
-            let vote = self
-                .prng
-                .chance(1, 2)
-                .then(|| NodeId::new(self.prng.range(1..4)));
-            append.vote = Some(Vote {
-                term: newest.next(),
-                vote,
-            });
+            let vote = self.prng.chance(1, 2).then(|| NodeId::new(self.prng.range(1..4)));
+            append.vote = Some(Vote { term: newest.next(), vote });
         }
         if self.prng.chance(1, 20) {
             let index = LogIndex::new(known.base.index.get() + self.prng.range(1..12));
             let known_term = known.term_at(index).filter(|_| self.prng.chance(1, 2));
             let term = known_term.unwrap_or_else(|| newest.next());
-            let base = Base {
-                index,
-                term,
-                data: self.payload(),
-            };
+            let base = Base { index, term, data: self.payload() };
             known.install(base.clone());
             append.base = Some(base);
         }
@@ -248,11 +207,7 @@ impl Generator {
 
     fn entries(&mut self, known: &GroupState) -> Vec<LogEntry> {
         let end = known.last().get();
-        let back = if self.prng.chance(1, 6) {
-            self.prng.below(6)
-        } else {
-            0
-        };
+        let back = if self.prng.chance(1, 6) { self.prng.below(6) } else { 0 };
         let first = (end + 1 - back.min(end - known.base.index.get())).max(1);
         let term = known.term_at(LogIndex::new(first - 1)).unwrap_or_default();
         let term = Term::new(term.get() + self.prng.below(2) + u64::from(back > 0));
@@ -287,10 +242,7 @@ pub(crate) fn formats() -> [Format; 2] {
 }
 
 pub(crate) fn options(format: &Format) -> Options {
-    let mut options = Options::new(Identity {
-        cluster: 0xc1,
-        node: NodeId::new(1),
-    });
+    let mut options = Options::new(Identity { cluster: 0xc1, node: NodeId::new(1) });
     options.format = format.clone();
     options.segment_bytes = ByteSize::kib(4);
     options.special_kinds = vec![SPECIAL];
@@ -318,14 +270,7 @@ pub(crate) fn state_of(opened: &Opened) -> State {
         let special = entries.iter().filter(|entry| entry.kind == SPECIAL);
         assert_eq!(recovered.special, special.cloned().collect::<Vec<_>>());
         let base = recovered.base.clone();
-        state.insert(
-            group,
-            GroupState {
-                vote: recovered.vote,
-                base,
-                entries,
-            },
-        );
+        state.insert(group, GroupState { vote: recovered.vote, base, entries });
     }
     state
 }

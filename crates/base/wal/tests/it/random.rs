@@ -9,11 +9,7 @@ use crate::model::{Generator, State, formats, open, state_of, without_empty};
 fn run(format: &Format, seed: u64, steps: u32) {
     let disk = MemoryDisk::new();
     let mut prng = Prng::from_seed(seed);
-    let mut generator = Generator {
-        prng: prng.split(),
-        groups: 5,
-        payload_bytes_max: 120,
-    };
+    let mut generator = Generator { prng: prng.split(), groups: 5, payload_bytes_max: 120 };
     let mut state = State::new();
     let mut opened = open(&disk, format).unwrap();
     for step in 0..steps {
@@ -26,11 +22,7 @@ fn run(format: &Format, seed: u64, steps: u32) {
             drop(opened);
             opened = open(&disk, format).unwrap();
             let found = without_empty(state_of(&opened));
-            assert_eq!(
-                found,
-                without_empty(state.clone()),
-                "seed {seed}, step {step}"
-            );
+            assert_eq!(found, without_empty(state.clone()), "seed {seed}, step {step}");
         } else if prng.chance(1, 10) {
             read_something(&opened, &state, &mut prng);
         }
@@ -38,10 +30,7 @@ fn run(format: &Format, seed: u64, steps: u32) {
 }
 
 fn read_something(opened: &Opened, state: &State, prng: &mut Prng) {
-    let groups: Vec<_> = state
-        .iter()
-        .filter(|(_, group)| !group.entries.is_empty())
-        .collect();
+    let groups: Vec<_> = state.iter().filter(|(_, group)| !group.entries.is_empty()).collect();
     let Some(&(&id, group)) = prng.choose(&groups) else {
         return;
     };

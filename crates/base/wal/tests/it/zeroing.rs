@@ -22,12 +22,7 @@ fn operations(count: u64, bytes: usize) -> u64 {
             kind: 0,
             payload: Bytes::from(vec![7; bytes]),
         };
-        let append = Append {
-            group: GroupId::new(1),
-            vote: None,
-            entries: &[entry],
-            base: None,
-        };
+        let append = Append { group: GroupId::new(1), vote: None, entries: &[entry], base: None };
         opened.log.append(&[append]).unwrap();
     }
     disk.operations() - before

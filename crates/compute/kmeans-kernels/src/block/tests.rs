@@ -77,16 +77,12 @@ fn choices_are_exact_and_bounds_hold() {
         for ratio in [[1.0, 30.0, 0.2], [30.0, 0.01, 1.0]][prng.index(2)] {
             let count = [2 + prng.index(46), 48 + prng.index(90), 64][prng.index(3)];
             let mut centers = rows(&mut prng, count, dimension);
-            centers
-                .iter_mut()
-                .for_each(|value| *value *= factor * ratio);
+            centers.iter_mut().for_each(|value| *value *= factor * ratio);
             let centroids = Centroids::new(dimension, &centers);
             let (mut some, is_all) = (centroids.all().to_vec(), prng.chance(2, 3));
             some.retain(|&at| is_all || at < 2 || prng.chance(3, 4));
             let rows: Vec<u32> = match prng.index(4) {
-                0 => (0..=prng.index(BLOCK))
-                    .map(|_| short(prng.index(2 * BLOCK)))
-                    .collect(),
+                0 => (0..=prng.index(BLOCK)).map(|_| short(prng.index(2 * BLOCK))).collect(),
                 1 => (5..short(6 + prng.index(BLOCK))).collect(),
                 _ => (short(BLOCK)..short(2 * BLOCK)).collect(),
             };
@@ -104,14 +100,10 @@ fn choices_are_exact_and_bounds_hold() {
 fn thousands_of_candidates() {
     let mut prng = Prng::from_seed(1);
     for (dimension, count) in [(24, 5000), (300, 300)] {
-        let values: Vec<f64> = (0..(count + 40) * dimension)
-            .map(|_| uniform(&mut prng))
-            .collect();
+        let values: Vec<f64> = (0..(count + 40) * dimension).map(|_| uniform(&mut prng)).collect();
         let (centers, values) = values.split_at(count * dimension);
-        let (points, centroids) = (
-            Points::from_f64(dimension, values),
-            Centroids::new(dimension, centers),
-        );
+        let (points, centroids) =
+            (Points::from_f64(dimension, values), Centroids::new(dimension, centers));
         let (isa, rows) = (Isa::detect(), points.ids().collect::<Vec<_>>());
         let screened = check(isa, &points, &rows, &centroids, centroids.all());
         assert_eq!(screened, is_screened(isa, dimension, count));

@@ -54,14 +54,9 @@ unsafe fn transposed(r: [__m512; 16]) -> [__m512; 16] {
         let mut q = r;
         for rows in 0..4 {
             let o = 4 * rows;
-            let (a, b) = (
-                _mm512_unpacklo_ps(r[o], r[o + 1]),
-                _mm512_unpackhi_ps(r[o], r[o + 1]),
-            );
-            let (c, d) = (
-                _mm512_unpacklo_ps(r[o + 2], r[o + 3]),
-                _mm512_unpackhi_ps(r[o + 2], r[o + 3]),
-            );
+            let (a, b) = (_mm512_unpacklo_ps(r[o], r[o + 1]), _mm512_unpackhi_ps(r[o], r[o + 1]));
+            let (c, d) =
+                (_mm512_unpacklo_ps(r[o + 2], r[o + 3]), _mm512_unpackhi_ps(r[o + 2], r[o + 3]));
             q[o] = _mm512_shuffle_ps::<0x44>(a, c);
             q[o + 1] = _mm512_shuffle_ps::<0xee>(a, c);
             q[o + 2] = _mm512_shuffle_ps::<0x44>(b, d);

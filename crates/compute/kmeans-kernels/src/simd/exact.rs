@@ -47,15 +47,9 @@ pub(super) fn distance_squared<T: Coordinate>(row: &[f32], from: &[T]) -> f64 {
             sums[at] = _mm256_add_pd(sums[at], _mm256_mul_pd(difference, difference));
         }
     }
-    let (low, high) = (
-        _mm256_add_pd(sums[0], sums[2]),
-        _mm256_add_pd(sums[1], sums[3]),
-    );
+    let (low, high) = (_mm256_add_pd(sums[0], sums[2]), _mm256_add_pd(sums[1], sums[3]));
     let four = _mm256_add_pd(low, high);
-    let two = _mm_add_pd(
-        _mm256_castpd256_pd128(four),
-        _mm256_extractf128_pd::<1>(four),
-    );
+    let two = _mm_add_pd(_mm256_castpd256_pd128(four), _mm256_extractf128_pd::<1>(four));
     let mut total = _mm_cvtsd_f64(two) + _mm_cvtsd_f64(_mm_unpackhi_pd(two, two));
     for at in 0..row_rest.len() {
         let difference = f64::from(row_rest[at]) - point_rest[at].into();
@@ -72,9 +66,8 @@ mod tests {
     fn every_instruction_set_gives_the_same_bits() {
         let mut prng = stdx::Prng::from_seed(1);
         for dimension in 1..70 {
-            let values: Vec<f64> = (0..9 * dimension)
-                .map(|_| prng.next_u64() as f64 / 3e17)
-                .collect();
+            let values: Vec<f64> =
+                (0..9 * dimension).map(|_| prng.next_u64() as f64 / 3e17).collect();
             let (center, rows) = values.split_at(dimension);
             let points = Points::from_f64(dimension, rows);
             for isa in Isa::all_here() {

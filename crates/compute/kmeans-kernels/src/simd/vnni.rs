@@ -205,13 +205,7 @@ impl Batch {
     ) -> bool {
         let used = u32::MAX >> (BATCH - rows.len());
         let [_, two, three, four] = ranked.within;
-        let ties = compare::few(
-            block,
-            rows,
-            &ranked.indexes,
-            (two & !four & used, three),
-            outcome,
-        );
+        let ties = compare::few(block, rows, &ranked.indexes, (two & !four & used, three), outcome);
         let rest = ties | (four & used);
         for tile in 0..TILES {
             let lanes = rest >> (tile * WIDTH) & 0xffff;
@@ -271,11 +265,7 @@ impl Ranked {
         limits: Tiles,
         mask: i32,
     ) -> Self {
-        let mut ranked = Self {
-            indexes: [[0; BATCH]; RANKS],
-            within: [0; RANKS],
-            limits,
-        };
+        let mut ranked = Self { indexes: [[0; BATCH]; RANKS], within: [0; RANKS], limits };
         let mask = _mm512_set1_epi32(mask);
         let headroom = _mm512_set1_epi32(quantized.headroom.cast_signed());
         for tile in 0..TILES {

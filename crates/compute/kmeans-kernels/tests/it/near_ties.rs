@@ -69,12 +69,7 @@ fn stateless_scans_choose_the_same_centroids() {
     let centroids = Centroids::new(2, &values[..2 * 18]);
     for isa in Isa::all_here() {
         let mut state = State::default();
-        state.step(
-            isa,
-            &points,
-            &centroids,
-            Scale::new(points.magnitude(), 1000),
-        );
+        state.step(isa, &points, &centroids, Scale::new(points.magnitude(), 1000));
         let mut assigned = Vec::new();
         for_each_block(isa, &points, points.ids(), &centroids, |_, block| {
             assigned.extend_from_slice(block.indexes());

@@ -19,11 +19,7 @@ pub(crate) fn blobs(prng: &mut Prng, rows: usize, dimension: usize, k: usize) ->
     let mut values = Vec::with_capacity(rows * dimension);
     for _ in 0..rows {
         let at = prng.index(k) * dimension;
-        values.extend(
-            places[at..at + dimension]
-                .iter()
-                .map(|place| place + normal(prng)),
-        );
+        values.extend(places[at..at + dimension].iter().map(|place| place + normal(prng)));
     }
     values
 }
@@ -47,24 +43,16 @@ pub(crate) fn check(dimension: usize, values: &[f64], start: &[f64], iterations:
                 let chosen = state.assigned()[row] as usize;
                 let distance = |c: usize| -> f64 {
                     let pairs = x.iter().zip(centroids.row(c));
-                    pairs
-                        .map(|(&x, &c)| (f64::from(x) - f64::from(c)).powi(2))
-                        .sum()
+                    pairs.map(|(&x, &c)| (f64::from(x) - f64::from(c)).powi(2)).sum()
                 };
-                let nearest = (0..centroids.count())
-                    .map(distance)
-                    .fold(f64::INFINITY, f64::min);
+                let nearest = (0..centroids.count()).map(distance).fold(f64::INFINITY, f64::min);
                 assert!(
                     distance(chosen) <= nearest * (1.0 + 1e-13),
                     "{isa}, iteration {iteration}, row {row}: {chosen} at {} but {nearest}",
                     distance(chosen)
                 );
                 for c in 0..chosen {
-                    assert_ne!(
-                        centroids.row(c),
-                        centroids.row(chosen),
-                        "the first of equals"
-                    );
+                    assert_ne!(centroids.row(c), centroids.row(chosen), "the first of equals");
                 }
                 counts[chosen] += 1;
                 for (sum, &x) in sums[chosen * dimension..].iter_mut().zip(x) {
@@ -115,9 +103,8 @@ fn uniform_points_where_bounds_hardly_help() {
 
 #[test]
 fn a_lattice_full_of_ties() {
-    let values: Vec<f64> = (0..40 * 40)
-        .flat_map(|at| [f64::from(at / 40), f64::from(at % 40)])
-        .collect();
+    let values: Vec<f64> =
+        (0..40 * 40).flat_map(|at| [f64::from(at / 40), f64::from(at % 40)]).collect();
     let start = [10.0, 10.0, 10.0, 30.0, 30.0, 10.0, 30.0, 30.0, 20.0, 20.0];
     check(2, &values, &start, 8);
 }
@@ -135,10 +122,7 @@ fn duplicates_of_points_and_of_centroids() {
 #[test]
 fn tight_clusters_far_from_the_origin() {
     let mut prng = Prng::from_seed(4);
-    let values: Vec<f64> = blobs(&mut prng, 600, 4, 8)
-        .into_iter()
-        .map(|x| 50_000.0 + x)
-        .collect();
+    let values: Vec<f64> = blobs(&mut prng, 600, 4, 8).into_iter().map(|x| 50_000.0 + x).collect();
     check(4, &values, &first_rows(4, &values, 8), 6);
 }
 
@@ -146,10 +130,8 @@ fn tight_clusters_far_from_the_origin() {
 fn tiny_and_large_magnitudes() {
     let mut prng = Prng::from_seed(5);
     for factor in [1e-12, 1e12] {
-        let values: Vec<f64> = blobs(&mut prng, 400, 3, 5)
-            .into_iter()
-            .map(|x| factor * x)
-            .collect();
+        let values: Vec<f64> =
+            blobs(&mut prng, 400, 3, 5).into_iter().map(|x| factor * x).collect();
         check(3, &values, &first_rows(3, &values, 5), 5);
     }
 }

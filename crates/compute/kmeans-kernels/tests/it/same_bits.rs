@@ -42,13 +42,8 @@ fn run(
                 states[part] = State::default();
             }
             states[part].step(isa, points, &centroids, scale);
-            sums.iter_mut()
-                .zip(states[part].sums())
-                .for_each(|(a, b)| *a += b);
-            counts
-                .iter_mut()
-                .zip(states[part].counts())
-                .for_each(|(a, b)| *a += b);
+            sums.iter_mut().zip(states[part].sums()).for_each(|(a, b)| *a += b);
+            counts.iter_mut().zip(states[part].counts()).for_each(|(a, b)| *a += b);
         }
         for (at, center) in centers.iter_mut().enumerate() {
             if counts[at / dimension] > 0 {
@@ -81,10 +76,7 @@ fn any_number_of_parts_and_any_loss_of_state() {
     for (dimension, values, k) in data(1) {
         let whole = run(isa, (dimension, &values), k, 1, |_| false);
         for parts in 1..=7 {
-            assert!(
-                whole == run(isa, (dimension, &values), k, parts, |_| false),
-                "{parts}"
-            );
+            assert!(whole == run(isa, (dimension, &values), k, parts, |_| false), "{parts}");
         }
         // Without cached bounds every step computes every distance: this is plain Lloyd.
         assert!(whole == run(isa, (dimension, &values), k, 1, |_| true));
@@ -98,10 +90,7 @@ fn every_instruction_set() {
     for (dimension, values, k) in data(2) {
         let first = run(Isa::Portable, (dimension, &values), k, 2, |_| false);
         for isa in Isa::all_here() {
-            assert!(
-                first == run(isa, (dimension, &values), k, 3, |_| false),
-                "{isa}"
-            );
+            assert!(first == run(isa, (dimension, &values), k, 3, |_| false), "{isa}");
         }
     }
 }
@@ -117,11 +106,7 @@ fn bounds_save_most_of_the_work_on_blobs() {
     let mut evaluated = Vec::new();
     for _ in 0..8 {
         let centroids = Centroids::new(16, &centers).with_distances();
-        evaluated.push(
-            state
-                .step(Isa::detect(), &points, &centroids, scale)
-                .evaluated,
-        );
+        evaluated.push(state.step(Isa::detect(), &points, &centroids, scale).evaluated);
         for (at, center) in centers.iter_mut().enumerate() {
             let count = state.counts()[at / 16];
             if count > 0 {

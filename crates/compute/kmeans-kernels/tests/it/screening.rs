@@ -18,14 +18,9 @@ fn points_without_structure() {
 fn blobs_at_every_scale_and_offset() {
     let mut prng = Prng::from_seed(2);
     let values = blobs(&mut prng, 200, 65, 30);
-    for (factor, offset) in [
-        (1.0, 0.0),
-        (1.0, 40.0),
-        (1.0, 1e5),
-        (1e13, 0.0),
-        (1e-17, 0.0),
-        (1e-35, 0.0),
-    ] {
+    for (factor, offset) in
+        [(1.0, 0.0), (1.0, 40.0), (1.0, 1e5), (1e13, 0.0), (1e-17, 0.0), (1e-35, 0.0)]
+    {
         let values: Vec<f64> = values.iter().map(|x| factor * x + offset).collect();
         check(65, &values, &values[..70 * 65], 3);
     }
@@ -68,10 +63,7 @@ fn long_runs_agree_with_plain_lloyd() {
     let scale = Scale::new(points.magnitude(), points.rows() as u64);
     let mut centers = values[13_970 * dimension..][..k * dimension].to_vec();
     // The second instruction set does no screening.
-    let isas = [
-        Isa::detect(),
-        Isa::all_here().into_iter().take(2).next_back().unwrap(),
-    ];
+    let isas = [Isa::detect(), Isa::all_here().into_iter().take(2).next_back().unwrap()];
     let mut state = State::default();
     for _ in 0..8 {
         let centroids = Centroids::new(dimension, &centers).with_distances();

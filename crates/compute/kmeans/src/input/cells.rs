@@ -52,9 +52,8 @@ pub(crate) fn is_error(text: &[u8]) -> bool {
 }
 
 /// How pandas, R, spreadsheets and databases write a missing value, in any case.
-const MISSING: [&[u8]; 11] = [
-    b"", b"NA", b"N/A", b"#N/A", b"<NA>", b"NaN", b"-NaN", b"null", b"None", b"\\N", b"?",
-];
+const MISSING: [&[u8]; 11] =
+    [b"", b"NA", b"N/A", b"#N/A", b"<NA>", b"NaN", b"-NaN", b"null", b"None", b"\\N", b"?"];
 
 /// Whether a cell stands for a missing value.
 pub(crate) fn is_missing(text: &[u8]) -> bool {
@@ -113,9 +112,7 @@ pub(crate) fn integer(text: &[u8]) -> Option<i64> {
 }
 
 /// Thousands separators: spaces of several widths, apostrophes, and the non-decimal mark.
-const GROUPS: [char; 8] = [
-    ',', '.', ' ', '\'', '\u{a0}', '\u{2009}', '\u{202f}', '\u{2019}',
-];
+const GROUPS: [char; 8] = [',', '.', ' ', '\'', '\u{a0}', '\u{2009}', '\u{202f}', '\u{2019}'];
 
 /// Normalizes a number: no thousands separators, and a decimal point.
 fn plain(text: &str, decimal: Decimal) -> Option<String> {
@@ -184,11 +181,7 @@ fn evidence(text: &[u8]) -> Evidence {
     if !is_group {
         return Evidence::Is(mark);
     }
-    if mark == Decimal::Comma {
-        Evidence::Open
-    } else {
-        Evidence::LikelyPoint
-    }
+    if mark == Decimal::Comma { Evidence::Open } else { Evidence::LikelyPoint }
 }
 
 /// A note on the first cell like `45.000`, if no cell shows that its point is a decimal point.
@@ -343,11 +336,7 @@ mod tests {
         check("0.125", Decimal::Comma, None);
         check("1 234,5", Decimal::Comma, Some(1234.5));
         check("-1.234.567,25", Decimal::Comma, Some(-1_234_567.25));
-        check(
-            "\u{2212}1\u{202f}000,5e3",
-            Decimal::Comma,
-            Some(-1_000_500.0),
-        );
+        check("\u{2212}1\u{202f}000,5e3", Decimal::Comma, Some(-1_000_500.0));
         check("1'000", Decimal::Point, Some(1000.0));
         check("12 34", Decimal::Point, None);
         check("1.5", Decimal::Comma, None);
@@ -374,25 +363,15 @@ mod tests {
 
     #[test]
     fn lines_are_read_by_their_cells() {
-        let cells = Cells {
-            delimiter: Some(b';'),
-            decimal: Decimal::Comma,
-            width: 3,
-            take: vec![2, 0],
-        };
+        let cells =
+            Cells { delimiter: Some(b';'), decimal: Decimal::Comma, width: 3, take: vec![2, 0] };
         let mut row = Vec::new();
-        let mut parse = |line: &str| {
-            cells
-                .parse(line.as_bytes(), false, &mut row)
-                .map(|_| row.clone())
-        };
+        let mut parse =
+            |line: &str| cells.parse(line.as_bytes(), false, &mut row).map(|_| row.clone());
         assert_eq!(parse("1,5;\"a;b\"; \"2\" "), Ok(vec![2.0, 1.5]));
         assert_eq!(parse(";;"), Ok(vec![]));
         assert_eq!(parse("1;x;"), Err("field 3 is empty".to_owned()));
-        assert_eq!(
-            parse("1;x"),
-            Err("has 2 fields where the first point has 3".to_owned())
-        );
+        assert_eq!(parse("1;x"), Err("has 2 fields where the first point has 3".to_owned()));
         assert!(parse("1;\"open").unwrap_err().contains("the quote before"));
         assert!(parse("#N/A;x;1").unwrap_err().contains("a spreadsheet"));
     }

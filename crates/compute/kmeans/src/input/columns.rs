@@ -90,9 +90,7 @@ impl Columns<'_> {
             // The same columns as a model's are taken in its order.
             let is_same =
                 |like: &Vec<usize>| BTreeSet::from_iter(like) == BTreeSet::from_iter(&chosen);
-            self.positions(&reading.like)
-                .filter(is_same)
-                .unwrap_or(chosen)
+            self.positions(&reading.like).filter(is_same).unwrap_or(chosen)
         } else if !reading.like.is_empty() && has_names {
             self.find_like(&reading.like)?
         } else {
@@ -239,10 +237,7 @@ pub(super) fn check_numbers(
     names: &[String],
     wanted: &[String],
 ) -> Result<(), String> {
-    let [first, this] = [first, names].map(|names| Columns {
-        names,
-        count: names.len(),
-    });
+    let [first, this] = [first, names].map(|names| Columns { names, count: names.len() });
     // Columns that are not found are reported by the readers.
     let (Ok(there), Ok(here)) = (first.find_all(wanted), this.find_all(wanted)) else {
         return Ok(());
@@ -312,20 +307,13 @@ mod tests {
     #[test]
     fn columns_are_chosen_by_name_number_and_range() {
         let names = ["id", "x", "y", "3"].map(str::to_owned);
-        let columns = Columns {
-            names: &names,
-            count: 4,
-        };
+        let columns = Columns { names: &names, count: 4 };
         let words = |text: &str| -> Vec<String> {
             let words = text.split(',').filter(|word| !word.is_empty());
             words.map(str::to_owned).collect()
         };
         let choose = |take: &str, drop: &str| {
-            let reading = Reading {
-                columns: words(take),
-                drop: words(drop),
-                ..Reading::default()
-            };
+            let reading = Reading { columns: words(take), drop: words(drop), ..Reading::default() };
             columns.choose(&reading, &[0])
         };
         assert_eq!(choose("", ""), Ok(vec![1, 2, 3]));
@@ -334,10 +322,7 @@ mod tests {
         assert_eq!(choose("3", ""), Ok(vec![3]), "names come before numbers");
         assert_eq!(choose("1-2", "x"), Ok(vec![0]));
         assert_eq!(choose("", "y,4"), Ok(vec![1]));
-        assert_eq!(
-            choose("z", ""),
-            Err("has no column `z`: it has id, x, y, 3".to_owned())
-        );
+        assert_eq!(choose("z", ""), Err("has no column `z`: it has id, x, y, 3".to_owned()));
         assert!(choose("x,2", "").unwrap_err().contains("twice"));
         assert!(choose("x", "x").unwrap_err().contains("no columns left"));
     }

@@ -76,8 +76,5 @@ fn header_in(line: &Line, shape: Shape, reading: &Reading) -> Option<Line> {
         && !names.iter().any(|name| is_number(name))
         && (*names[0] == *b"#" && shape.delimiter.is_some()
             || names.iter().any(|name| is_wanted(name)));
-    is_header.then(|| Line {
-        offset: line.offset,
-        text: text.to_vec(),
-    })
+    is_header.then(|| Line { offset: line.offset, text: text.to_vec() })
 }

@@ -105,10 +105,7 @@ impl Dataset {
         model: &Model,
     ) -> Result<Self, InputError> {
         let like = model.names.iter().filter(|name| !name.is_empty());
-        let reading = Reading {
-            like: like.cloned().collect(),
-            ..reading.clone()
-        };
+        let reading = Reading { like: like.cloned().collect(), ..reading.clone() };
         let ids = Preprocessing {
             id_columns: preprocessing.id_columns.clone(),
             ..Preprocessing::default()
@@ -149,12 +146,10 @@ impl Dataset {
 
     /// One line for each decision about the files that the user should know of.
     pub fn notes(&self) -> impl Iterator<Item = String> {
-        self.notes
-            .iter()
-            .map(|Note { text, first, more }| match more {
-                0 => format!("{first} {text}"),
-                more => format!("{first} {text} (and {more} more files)"),
-            })
+        self.notes.iter().map(|Note { text, first, more }| match more {
+            0 => format!("{first} {text}"),
+            more => format!("{first} {text} (and {more} more files)"),
+        })
     }
 
     /// Advice to scale the columns, if one of them dominates the first rows.
@@ -223,14 +218,9 @@ impl Dataset {
         reading: &Reading,
         preprocessing: &Preprocessing,
     ) -> Result<Self, InputError> {
-        let (ids, weight) = (
-            &preprocessing.id_columns,
-            preprocessing.weight_column.as_slice(),
-        );
-        let reading = Reading {
-            drop: [&reading.drop[..], ids, weight].concat(),
-            ..reading.clone()
-        };
+        let (ids, weight) = (&preprocessing.id_columns, preprocessing.weight_column.as_slice());
+        let reading =
+            Reading { drop: [&reading.drop[..], ids, weight].concat(), ..reading.clone() };
         let (locations, copies) = spool::spool(inputs)?;
         let mut files = mapreduce_data::find_inputs(&locations)?;
         let versions = files.iter().filter_map(|it| Version::of(&it.location));
@@ -259,10 +249,7 @@ impl Dataset {
                 .map_err(|what| InputError::file(&found.location, what))?;
             let reordered = dataset.reordered(&mut facts);
             if let Some(columns) = reordered.map_err(|it| InputError::file(&found.location, it))? {
-                let reading = Reading {
-                    columns,
-                    ..reading.clone()
-                };
+                let reading = Reading { columns, ..reading.clone() };
                 (segments, facts) = inspect(&found, &reading)?.unwrap_or((segments, facts));
             }
             dataset.add(&found.location, segments, facts, (ids, weight))?;
@@ -272,18 +259,11 @@ impl Dataset {
             return Err(InputError::Empty { inputs });
         }
         let is_npy = |file: &&Segment| matches!(file.format, Format::Npy(_));
-        if let Some(file) = dataset
-            .files
-            .iter()
-            .find(is_npy)
-            .filter(|_| !ids.is_empty())
-        {
+        if let Some(file) = dataset.files.iter().find(is_npy).filter(|_| !ids.is_empty()) {
             let location = file.location.clone();
             dataset.id_names.clear();
-            dataset.note(
-                &location,
-                "is a .npy file: id columns are dropped, not reported".to_owned(),
-            );
+            dataset
+                .note(&location, "is a .npy file: id columns are dropped, not reported".to_owned());
         }
         Ok(dataset)
     }
@@ -294,10 +274,7 @@ impl Dataset {
         if !is_comparable || facts.names == self.names {
             return Ok(None);
         }
-        let columns = Columns {
-            names: &facts.names,
-            count: facts.names.len(),
-        };
+        let columns = Columns { names: &facts.names, count: facts.names.len() };
         let Some(places) = columns.positions(&self.names) else {
             let (own, first) = (facts.names.join(", "), self.names.join(", "));
             let names = format!("calls its columns {own}, and the first file {first}");
@@ -307,18 +284,12 @@ impl Dataset {
                     && !facts.names[at].eq_ignore_ascii_case(&self.names[at])
                     && own != Some(at)
             }) {
-                return Err(format!(
-                    "{names}: give them the same names or the same order"
-                ));
+                return Err(format!("{names}: give them the same names or the same order"));
             }
-            facts
-                .notes
-                .push(format!("{names}; they are matched by position"));
+            facts.notes.push(format!("{names}; they are matched by position"));
             return Ok(None);
         };
-        Ok(Some(
-            places.iter().map(|&at| facts.names[at].clone()).collect(),
-        ))
+        Ok(Some(places.iter().map(|&at| facts.names[at].clone()).collect()))
     }
 
     fn add(
@@ -329,10 +300,7 @@ impl Dataset {
         (ids, weight): (&[String], &[String]),
     ) -> Result<(), InputError> {
         let wrong = |what: String| InputError::file(location, what);
-        let columns = Columns {
-            names: &facts.header,
-            count: facts.width,
-        };
+        let columns = Columns { names: &facts.header, count: facts.width };
         let id_places = columns.find_all(ids).map_err(wrong)?;
         let found = facts.dimension;
         if found > DIMENSION_MAX {
@@ -358,9 +326,7 @@ impl Dataset {
             [at] => {
                 // A placeholder: `measure` computes the real weighting.
                 self.transform.weighting = Some(Weighting::UNIFORM);
-                segments
-                    .iter_mut()
-                    .for_each(|segment| segment.append_column(at));
+                segments.iter_mut().for_each(|segment| segment.append_column(at));
             }
             _ => return Err(wrong("--weight-column takes one column".to_owned())),
         }
@@ -378,11 +344,7 @@ impl Dataset {
     fn note(&mut self, location: &str, text: String) {
         match self.notes.iter_mut().find(|note| note.text == text) {
             Some(note) => note.more += 1,
-            None => self.notes.push(Note {
-                text,
-                first: location.to_owned(),
-                more: 0,
-            }),
+            None => self.notes.push(Note { text, first: location.to_owned(), more: 0 }),
         }
     }
 
@@ -416,19 +378,14 @@ impl Dataset {
         }
         if let Some(weighting) = &mut self.transform.weighting {
             if largest < WEIGHT_MIN {
-                return Err(InputError::file(
-                    &self.files[0].location,
-                    "all weights are 0",
-                ));
+                return Err(InputError::file(&self.files[0].location, "all weights are 0"));
             }
             *weighting = Weighting::new(largest, rows);
         }
         if missing == Missing::Mean {
             if let Some(at) = columns.iter().position(|column| column.count == 0) {
-                let what = format!(
-                    "{} has no values, so it has no mean: use --drop",
-                    self.label(at)
-                );
+                let what =
+                    format!("{} has no values, so it has no mean: use --drop", self.label(at));
                 return Err(InputError::file(&self.files[0].location, what));
             }
             self.transform.means = columns.iter().map(|column| column.mean).collect();
@@ -444,17 +401,12 @@ impl Dataset {
         let limit = SHIFT_ROWS.min(SHIFT_VALUES_MAX / dimension) * dimension;
         let (mut sample, mut buffer) = (Vec::new(), vec![0.0; dimension]);
         for file in &self.files {
-            read_segment(
-                file,
-                self.transform.width(),
-                self.transform.missing,
-                |row| {
-                    sample.extend_from_slice(
-                        self.transform.prepare(row, &mut buffer).unwrap_or_default(),
-                    );
-                    sample.len() < limit
-                },
-            )?;
+            read_segment(file, self.transform.width(), self.transform.missing, |row| {
+                sample.extend_from_slice(
+                    self.transform.prepare(row, &mut buffer).unwrap_or_default(),
+                );
+                sample.len() < limit
+            })?;
             if sample.len() >= limit {
                 break;
             }
@@ -496,10 +448,7 @@ impl Dataset {
 
     fn label(&self, at: usize) -> String {
         let name = self.names.get(at);
-        name.map_or_else(
-            || format!("coordinate {}", at + 1),
-            |name| format!("`{name}`"),
-        )
+        name.map_or_else(|| format!("coordinate {}", at + 1), |name| format!("`{name}`"))
     }
 }
 
@@ -519,10 +468,7 @@ pub fn read_small(location: &str) -> Result<(usize, Vec<f64>), InputError> {
 ///
 /// If the file cannot be read or has no points.
 pub fn read_named(location: &str) -> Result<(Vec<String>, Vec<f64>), InputError> {
-    let reading = Reading {
-        header: Header::Text,
-        ..Reading::default()
-    };
+    let reading = Reading { header: Header::Text, ..Reading::default() };
     let dataset = Dataset::find(&[location.to_owned()], &reading, &Preprocessing::default())?;
     let dimension = dataset.dimension();
     let mut values = Vec::new();

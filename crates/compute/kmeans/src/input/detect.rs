@@ -107,10 +107,7 @@ pub(crate) fn detect(lines: &[Line], reading: &Reading) -> Result<Option<Detecte
         return Ok(None);
     };
     // Empty rows between the header and the first point are rows of missing values.
-    let width = detected
-        .cells
-        .as_ref()
-        .map_or(detected.dimension, |cells| cells.width);
+    let width = detected.cells.as_ref().map_or(detected.dimension, |cells| cells.width);
     let first = detected.start;
     for line in lines.iter().rev().filter(|line| line.offset < first) {
         if !is_empty_row(&line.text, width) {
@@ -145,10 +142,7 @@ fn detect_in(lines: &[Line], reading: &Reading) -> Result<Option<Detected>, Reco
     let width = table.rows[first].len();
     table.check_commas(first, width, reading)?;
     let (names, is_index_unnamed) = table.names(first, width);
-    let columns = Columns {
-        names: &names,
-        count: width,
-    };
+    let columns = Columns { names: &names, count: width };
     let points = &table.rows[first..];
     if let Some(dimension) = table.mixed(first, reading)? {
         return Ok(Some(Detected {
@@ -164,10 +158,8 @@ fn detect_in(lines: &[Line], reading: &Reading) -> Result<Option<Detected>, Reco
     let take = columns.choose(reading, &aside)?;
     let has_more = lines.len() >= SAMPLE_LINES;
     for &at in &take {
-        check_column(&columns, (points, has_more), at, take.len()).map_err(|what| RecordError {
-            offset: Some(table.lines[first].offset),
-            what,
-        })?;
+        check_column(&columns, (points, has_more), at, take.len())
+            .map_err(|what| RecordError { offset: Some(table.lines[first].offset), what })?;
         notes.extend(doubt_about_column(&columns, points, at));
     }
     let taken = points.iter().flat_map(|row| {
@@ -183,12 +175,7 @@ fn detect_in(lines: &[Line], reading: &Reading) -> Result<Option<Detected>, Reco
         notes.extend(cells::doubt_about_point(taken));
     }
     warn(&columns, &table, first, &take, reading, &mut notes);
-    let cells = Cells {
-        delimiter: table.delimiter,
-        decimal,
-        width,
-        take,
-    };
+    let cells = Cells { delimiter: table.delimiter, decimal, width, take };
     if decimal == Decimal::Comma {
         let between = table.delimiter.map_or_else(|| "blanks".to_owned(), shown);
         notes.push(match width {
@@ -249,11 +236,7 @@ impl<'a> Table<'a> {
             b',' => reading.decimal != Some(Decimal::Comma) || is_quoted,
             _ => true,
         });
-        let mut table = Self {
-            lines: Vec::new(),
-            rows: Vec::new(),
-            delimiter,
-        };
+        let mut table = Self { lines: Vec::new(), rows: Vec::new(), delimiter };
         for line in lines {
             let cells = cells::split(&line.text, delimiter);
             let row: Vec<_> = cells.into_iter().map(cells::text).collect();
@@ -362,19 +345,12 @@ impl<'a> Table<'a> {
         let numbers: Option<Vec<i64>> = numbers.map(|cell| integer(cell)).collect();
         let numbers = numbers.unwrap_or_default();
         let is_name = matches!(numbers.first(), Some(0 | 1900..2100));
-        if is_name && follow(&numbers) {
-            numbers.len()
-        } else {
-            0
-        }
+        if is_name && follow(&numbers) { numbers.len() } else { 0 }
     }
 
     /// Whether all numbers below the first row have a fraction or an exponent.
     fn has_fractions(&self) -> bool {
-        let mut numbers = self.rows[1..]
-            .iter()
-            .flatten()
-            .filter(|cell| is_number(cell));
+        let mut numbers = self.rows[1..].iter().flatten().filter(|cell| is_number(cell));
         numbers.all(|cell| cell.iter().any(|byte| b".,eE".contains(byte)))
     }
 
@@ -423,11 +399,7 @@ impl<'a> Table<'a> {
         if is_short {
             names.insert(0, String::new());
         }
-        if names.len() == width {
-            (names, is_short)
-        } else {
-            (Vec::new(), false)
-        }
+        if names.len() == width { (names, is_short) } else { (Vec::new(), false) }
     }
 
     /// The numbers per line, if the lines mix several delimiters. Fails if that is ambiguous.
@@ -529,10 +501,7 @@ fn warn(
         ));
     }
     if take.len() > 1 && reading.columns.is_empty() {
-        notes.extend(
-            take.iter()
-                .find_map(|&at| doubt_about_index(columns, points, at)),
-        );
+        notes.extend(take.iter().find_map(|&at| doubt_about_index(columns, points, at)));
     }
 }
 
@@ -548,10 +517,7 @@ fn doubt_about_index(
             "has no name for {label}; if that is a row index, pass --drop {handle}"
         ));
     }
-    let counted: Vec<_> = points
-        .iter()
-        .map(|row| integer(row.get(at)?))
-        .collect::<Option<_>>()?;
+    let counted: Vec<_> = points.iter().map(|row| integer(row.get(at)?)).collect::<Option<_>>()?;
     (counted.len() >= COUNTED_MIN && matches!(counted[0], 0 | 1) && follow(&counted)).then(|| {
         format!("has row numbers in {label}; if they are not a coordinate, leave it out with --drop {handle}")
     })
@@ -566,10 +532,7 @@ mod tests {
         let line = |line: &str| {
             let start = offset;
             offset += line.len() as u64 + 1;
-            Line {
-                offset: start,
-                text: line.as_bytes().to_vec(),
-            }
+            Line { offset: start, text: line.as_bytes().to_vec() }
         };
         text.split('\n').map(line).collect()
     }
@@ -580,9 +543,8 @@ mod tests {
         let detected = detect(&lines, reading).map_err(|wrong| wrong.what)?;
         let detected = detected.ok_or("nothing")?;
         let start = lines.iter().position(|line| line.offset == detected.start);
-        let take = detected
-            .cells
-            .map_or_else(|| (0..detected.dimension).collect(), |cells| cells.take);
+        let take =
+            detected.cells.map_or_else(|| (0..detected.dimension).collect(), |cells| cells.take);
         Ok((start.unwrap(), take, detected.names.join(" ")))
     }
 
@@ -625,10 +587,9 @@ mod tests {
 
     #[test]
     fn a_row_index_in_any_column_gets_a_note() {
-        for (text, advice) in [
-            ("a,b,\n1.5,2,0\n3.5,4,1", "--drop 3"),
-            ("a,id\n7,1\n7,2\n7,3\n7,4\n7,5", "--drop id"),
-        ] {
+        for (text, advice) in
+            [("a,b,\n1.5,2,0\n3.5,4,1", "--drop 3"), ("a,id\n7,1\n7,2\n7,3\n7,4\n7,5", "--drop id")]
+        {
             let found = detect(&lines(text), &Reading::default()).map_err(|wrong| wrong.what);
             let notes = found.unwrap().unwrap().notes;
             assert!(notes.iter().any(|it| it.ends_with(advice)), "{notes:?}");
@@ -647,29 +608,17 @@ mod tests {
         wrong("x,y\nz,w\n1,2", "`z` is not a number");
         wrong("size\n1,5\n2,5", "pass --decimal comma");
         wrong("a,b\n1,5,2,5\n3,5,4,5", "with semicolons");
-        let comma = Reading {
-            decimal: Some(Decimal::Comma),
-            ..Reading::default()
-        };
+        let comma = Reading { decimal: Some(Decimal::Comma), ..Reading::default() };
         assert_eq!(found("1,5 2,5\n3,5 4,5", &comma).unwrap().1, [0, 1]);
         assert_eq!(found("size\n1,5\n2,5", &comma).unwrap().1, [0]);
-        let named = Reading {
-            columns: vec!["2020".to_owned()],
-            header: Header::Yes,
-            ..Reading::default()
-        };
+        let named =
+            Reading { columns: vec!["2020".to_owned()], header: Header::Yes, ..Reading::default() };
         let years = "city,2019,2020\nOslo,1,2\nRome,3,4";
         assert_eq!(found(years, &named), Ok((1, vec![2], "2020".to_owned())));
-        let header = Reading {
-            header: Header::Yes,
-            ..Reading::default()
-        };
+        let header = Reading { header: Header::Yes, ..Reading::default() };
         let series = found(",value\n0,1.5\n1,2.5", &header);
         assert_eq!(series, Ok((1, vec![1], "value".to_owned())));
-        let with_id = Reading {
-            drop: vec!["1".to_owned()],
-            ..Reading::default()
-        };
+        let with_id = Reading { drop: vec!["1".to_owned()], ..Reading::default() };
         assert_eq!(found("a,NA,NA\nb,1,2\nc,3,4", &with_id).unwrap().0, 0);
     }
 }

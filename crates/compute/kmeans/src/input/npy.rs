@@ -179,9 +179,7 @@ pub(crate) fn inspect(
     let location = &found.location;
     let most = found.len.min(HEADER_BYTES_MAX);
     let mut bytes = Vec::new();
-    open_range(location, 0..most)?
-        .read_to_end(&mut bytes)
-        .map_err(InputError::io(location))?;
+    open_range(location, 0..most)?.read_to_end(&mut bytes).map_err(InputError::io(location))?;
     let wrong = |what: String| InputError::file(location, what);
     let (header, data) = header(&bytes).map_err(wrong)?;
     if header.rows == 0 {
@@ -193,10 +191,7 @@ pub(crate) fn inspect(
     let length = length
         .ok_or_else(|| wrong("has the wrong length for its header: is it truncated?".to_owned()))?;
     let width = usize::try_from(header.columns).map_err(|_| wrong("is too wide".to_owned()))?;
-    let columns = Columns {
-        names: &[],
-        count: width,
-    };
+    let columns = Columns { names: &[], count: width };
     let take = columns.choose(reading, &[]).map_err(wrong)?;
     let facts = Facts {
         dimension: take.len(),
@@ -205,20 +200,11 @@ pub(crate) fn inspect(
         width,
         notes: Vec::new(),
     };
-    let order = if header.is_by_columns {
-        Order::Columns { data }
-    } else {
-        Order::Rows
-    };
+    let order = if header.is_by_columns { Order::Columns { data } } else { Order::Rows };
     let segment = Segment {
         location: location.clone(),
         size: found.len,
-        format: Format::Npy(Matrix {
-            kind: header.kind,
-            order,
-            width,
-            take,
-        }),
+        format: Format::Npy(Matrix { kind: header.kind, order, width, take }),
         start: data,
         length,
     };
@@ -232,10 +218,7 @@ fn header(bytes: &[u8]) -> Result<(Header, u64), String> {
     let (version, rest) = rest.split_at_checked(2).ok_or_else(ends)?;
     let width = if version[0] == 1 { 2 } else { 4 };
     let (length, rest) = rest.split_at_checked(width).ok_or_else(ends)?;
-    let length = length
-        .iter()
-        .rev()
-        .fold(0, |length, &byte| length << 8 | usize::from(byte));
+    let length = length.iter().rev().fold(0, |length, &byte| length << 8 | usize::from(byte));
     let before = MAGIC.len() + 2 + width;
     if (before + length) as u64 > HEADER_BYTES_MAX {
         return Err("has a header that is too long".to_owned());
@@ -268,13 +251,8 @@ pub(crate) fn read(
         for at in 0..count {
             source.take(at, &mut row);
             // Branch-free check; NaN fails it too.
-            let fine = row
-                .iter()
-                .fold(true, |fine, value| fine & (value.abs() <= MAGNITUDE_MAX));
-            if let Some(what) = (!fine)
-                .then(|| row_objection(&row, allow_missing))
-                .flatten()
-            {
+            let fine = row.iter().fold(true, |fine, value| fine & (value.abs() <= MAGNITUDE_MAX));
+            if let Some(what) = (!fine).then(|| row_objection(&row, allow_missing)).flatten() {
                 return Err(InputError::Row {
                     path: segment.location.clone(),
                     row: rows_before(segment, matrix)? + done,
@@ -366,9 +344,7 @@ impl<'a> Source<'a> {
 
     /// Reads `count` rows after the first `done` of the segment.
     fn fill(&mut self, done: u64, count: usize) -> Result<(), InputError> {
-        let Self {
-            matrix, segment, ..
-        } = *self;
+        let Self { matrix, segment, .. } = *self;
         let size = usize::try_from(matrix.kind.bytes()).expect("a number is small");
         let failed = InputError::io(&segment.location);
         self.count = count;
@@ -396,9 +372,7 @@ impl<'a> Source<'a> {
 
     /// Takes the coordinates of one of the rows.
     fn take(&mut self, at: usize, row: &mut [f64]) {
-        let Matrix {
-            kind, width, take, ..
-        } = self.matrix;
+        let Matrix { kind, width, take, .. } = self.matrix;
         let (mut first, mut step) = (at, self.count);
         if self.rows.is_some() {
             let bytes = &self.buffer[at * self.row_bytes..(at + 1) * self.row_bytes];
@@ -417,16 +391,10 @@ impl<'a> Source<'a> {
 /// The rows of the file before this segment.
 fn rows_before(segment: &Segment, matrix: &Matrix) -> Result<u64, InputError> {
     let whole = inspect(
-        &Found {
-            input: 0,
-            location: segment.location.clone(),
-            len: segment.size,
-        },
+        &Found { input: 0, location: segment.location.clone(), len: segment.size },
         &Reading::default(),
     )?;
-    Ok(whole.map_or(0, |(whole, _)| {
-        (segment.start - whole.start) / matrix.row_bytes()
-    }))
+    Ok(whole.map_or(0, |(whole, _)| (segment.start - whole.start) / matrix.row_bytes()))
 }
 
 /// Parses a header for the fuzzer: rows, columns, and the offset of the data.
@@ -439,42 +407,29 @@ pub(crate) fn understand(bytes: &[u8]) -> Option<(u64, u64, u64)> {
 fn parse(text: &str) -> Result<Header, String> {
     let after = |key: &str| {
         let rest = text.split_once(key).map(|(_, rest)| rest.trim_start());
-        rest.and_then(|rest| rest.strip_prefix(':'))
-            .map(str::trim_start)
+        rest.and_then(|rest| rest.strip_prefix(':')).map(str::trim_start)
     };
     let quoted = |text: &str| -> Option<String> {
         let rest = text.strip_prefix('\'')?;
         rest.split_once('\'').map(|(name, _)| name.to_owned())
     };
-    let descr = after("'descr'")
-        .and_then(quoted)
-        .ok_or("has no type in its header")?;
+    let descr = after("'descr'").and_then(quoted).ok_or("has no type in its header")?;
     let kind = Kind::from_name(&descr)
         .ok_or_else(|| format!("has dtype `{descr}`: convert it with .astype('f8')"))?;
     let order = after("'fortran_order'").ok_or("has no order in its header")?;
     let is_by_columns = !order.starts_with("False");
     let shape = after("'shape'").and_then(|rest| rest.strip_prefix('(')?.split_once(')'));
     let (shape, _) = shape.ok_or("has no shape in its header")?;
-    let sides = shape
-        .split(',')
-        .map(str::trim)
-        .filter(|side| !side.is_empty());
+    let sides = shape.split(',').map(str::trim).filter(|side| !side.is_empty());
     let sides: Result<Vec<u64>, _> = sides.map(str::parse).collect();
     let (rows, columns) = match sides.as_deref() {
         Ok(&[rows]) => (rows, 1),
         Ok(&[rows, columns]) if columns > 0 => (rows, columns),
         _ => {
-            return Err(format!(
-                "has the shape ({shape}): points are rows of a matrix"
-            ));
+            return Err(format!("has the shape ({shape}): points are rows of a matrix"));
         }
     };
-    Ok(Header {
-        kind,
-        is_by_columns,
-        rows,
-        columns,
-    })
+    Ok(Header { kind, is_by_columns, rows, columns })
 }
 
 #[cfg(test)]
@@ -499,18 +454,9 @@ mod tests {
     fn what_cannot_be_read_is_named() {
         for (text, part) in [
             ("{}", "no type"),
-            (
-                "{'descr': '<c8', 'fortran_order': False, 'shape': (3, 2)}",
-                "<c8",
-            ),
-            (
-                "{'descr': '<f4', 'fortran_order': False, 'shape': (3, 2, 1)}",
-                "(3, 2, 1)",
-            ),
-            (
-                "{'descr': '<f4', 'fortran_order': False, 'shape': (3, x)}",
-                "(3, x)",
-            ),
+            ("{'descr': '<c8', 'fortran_order': False, 'shape': (3, 2)}", "<c8"),
+            ("{'descr': '<f4', 'fortran_order': False, 'shape': (3, 2, 1)}", "(3, 2, 1)"),
+            ("{'descr': '<f4', 'fortran_order': False, 'shape': (3, x)}", "(3, x)"),
         ] {
             assert!(parse(text).unwrap_err().contains(part), "{text}");
         }

@@ -50,16 +50,9 @@ fn skip_spaces(line: &[u8], mut at: usize) -> usize {
 fn not_a_number(line: &[u8], at: usize, field: usize) -> String {
     const SHOWN: usize = 40;
     let is_end = |byte: &u8| matches!(byte, b',' | b';') || is_space(*byte);
-    let start = line[..at]
-        .iter()
-        .rposition(is_end)
-        .map_or(0, |before| before + 1);
+    let start = line[..at].iter().rposition(is_end).map_or(0, |before| before + 1);
     let text = &line[start..];
-    let text = &text[..text
-        .iter()
-        .position(is_end)
-        .unwrap_or(text.len())
-        .min(SHOWN)];
+    let text = &text[..text.iter().position(is_end).unwrap_or(text.len()).min(SHOWN)];
     format!("field {field}{}", wrong(text))
 }
 
@@ -92,18 +85,13 @@ fn number_at(line: &[u8], at: usize) -> Option<(f64, usize)> {
         scale = cursor - first;
         digits += scale;
     }
-    let simple = !line
-        .get(cursor)
-        .is_some_and(|&byte| byte.is_ascii_alphabetic());
+    let simple = !line.get(cursor).is_some_and(|&byte| byte.is_ascii_alphabetic());
     if simple && digits > 0 && digits <= 19 && mantissa <= EXACT_MAX && scale < TENS.len() {
         let value = mantissa as f64 / TENS[scale];
         return Some((if negative { -value } else { value }, cursor));
     }
     let ends = |&byte: &u8| matches!(byte, b',' | b';') || is_space(byte);
-    let end = line[at..]
-        .iter()
-        .position(ends)
-        .map_or(line.len(), |length| at + length);
+    let end = line[at..].iter().position(ends).map_or(line.len(), |length| at + length);
     let text = std::str::from_utf8(&line[at..end]).ok()?;
     Some((text.parse().ok()?, end))
 }
@@ -121,11 +109,7 @@ mod tests {
     fn check(line: &str, expected: Result<&[f64], &str>) {
         let mut row = Vec::new();
         let result = parse(line.as_bytes(), &mut row).map(|()| row);
-        assert_eq!(
-            result.as_deref().map_err(String::as_str),
-            expected,
-            "{line}"
-        );
+        assert_eq!(result.as_deref().map_err(String::as_str), expected, "{line}");
     }
 
     #[test]
@@ -146,10 +130,7 @@ mod tests {
         check("1-2", Err("field 1: `1-2` is not a number"));
         check("1,nan", Err("field 2: `NaN` is not a finite number"));
         check("inf,1", Err("field 1: `inf` is not a finite number"));
-        check(
-            "1e300",
-            Err("field 1: 1e300 is too large: the limit is 1e15, rescale the data"),
-        );
+        check("1e300", Err("field 1: 1e300 is too large: the limit is 1e15, rescale the data"));
         check("", Err("field 1 is empty"));
     }
 

@@ -15,20 +15,12 @@ pub(crate) fn inspect(
         return Ok(None);
     }
     let lists = find_lists(found, &mut table);
-    let names: Vec<String> = table
-        .columns
-        .iter()
-        .map(|column| column.name.clone())
-        .collect();
-    let columns = Columns {
-        names: &names,
-        count: names.len(),
-    };
+    let names: Vec<String> = table.columns.iter().map(|column| column.name.clone()).collect();
+    let columns = Columns { names: &names, count: names.len() };
     let wrong = |what: String| InputError::file(&found.location, what);
     let indexes = table.columns.iter().enumerate();
-    let indexes: Vec<usize> = indexes
-        .filter_map(|(at, column)| column.is_index.then_some(at))
-        .collect();
+    let indexes: Vec<usize> =
+        indexes.filter_map(|(at, column)| column.is_index.then_some(at)).collect();
     let reading = Reading {
         columns: whole_lists(&reading.columns, &names, &lists),
         like: whole_lists(&reading.like, &names, &lists),
@@ -46,19 +38,14 @@ pub(crate) fn inspect(
     }
     let mut notes = Vec::new();
     if let Some(&index) = indexes.iter().find(|index| !take.contains(index)) {
-        notes.push(format!(
-            "has pandas' row index in `{}`, which is left out",
-            names[index]
-        ));
+        notes.push(format!("has pandas' row index in `{}`, which is left out", names[index]));
     }
     let mut lengths: Vec<usize> = take.iter().map(|&at| lists[at]).collect();
     if lengths.iter().all(|&length| length == 0) {
         lengths.clear();
     }
     let segments = row_groups(found, &table, &take, &lengths);
-    let coordinates = take
-        .iter()
-        .flat_map(|&at| coordinate_names(&names[at], lists[at]));
+    let coordinates = take.iter().flat_map(|&at| coordinate_names(&names[at], lists[at]));
     let coordinates: Vec<String> = coordinates.collect();
     let facts = Facts {
         dimension: coordinates.len(),
@@ -98,11 +85,7 @@ fn row_groups(found: &Found, table: &Table, columns: &[usize], lengths: &[usize]
 /// for the others.
 fn find_lists(found: &Found, table: &mut Table) -> Vec<usize> {
     let mut lengths = vec![0; table.columns.len()];
-    if table
-        .columns
-        .iter()
-        .all(|column| column.objection.is_none())
-    {
+    if table.columns.iter().all(|column| column.objection.is_none()) {
         return lengths;
     }
     match Table::list_columns(&found.location, found.len) {
@@ -116,10 +99,7 @@ fn find_lists(found: &Found, table: &mut Table) -> Vec<usize> {
         // This matters only if such a column is chosen.
         Err(error) => {
             for column in &mut table.columns {
-                column.objection = column
-                    .objection
-                    .take()
-                    .map(|what| format!("{what} ({error})"));
+                column.objection = column.objection.take().map(|what| format!("{what} ({error})"));
             }
         }
     }
@@ -211,9 +191,7 @@ fn merge<'a>(
             0 => row.resize(start + length, f64::NAN),
             found if found == length => {}
             found => {
-                return Err(format!(
-                    "has a list of {found} numbers where the first has {length}"
-                ));
+                return Err(format!("has a list of {found} numbers where the first has {length}"));
             }
         }
     }

@@ -22,10 +22,7 @@ pub(super) fn spool(inputs: &[String]) -> Result<(Vec<String>, Vec<TempDir>), In
         }
         let (location, directory) = copy(input).map_err(|error| {
             let directory = std::env::temp_dir();
-            let what = format!(
-                "cannot copy it to {} (TMPDIR): {error}",
-                directory.display()
-            );
+            let what = format!("cannot copy it to {} (TMPDIR): {error}", directory.display());
             InputError::file(input, what)
         })?;
         locations.push(location);
@@ -59,9 +56,6 @@ fn copy(input: &str) -> io::Result<(String, TempDir)> {
     };
     let directory = tempfile::Builder::new().prefix("kontiki-").tempdir()?;
     let path = directory.path().join(name).with_extension(extension);
-    io::copy(
-        &mut start.as_slice().chain(source),
-        &mut File::create(&path)?,
-    )?;
+    io::copy(&mut start.as_slice().chain(source), &mut File::create(&path)?)?;
     Ok((path.display().to_string(), directory))
 }

@@ -44,23 +44,13 @@ pub(crate) fn inspect(
     reading: &Reading,
 ) -> Result<Option<(Vec<Segment>, Facts)>, InputError> {
     let is_partition = |name: &String| {
-        files
-            .iter()
-            .any(|file| format!("/{}", file.location).contains(&format!("/{name}=")))
+        files.iter().any(|file| format!("/{}", file.location).contains(&format!("/{name}=")))
     };
-    let mut named = reading
-        .columns
-        .iter()
-        .chain(&reading.drop)
-        .chain(&reading.like);
+    let mut named = reading.columns.iter().chain(&reading.drop).chain(&reading.like);
     let has_json = files.iter().any(is_json);
     let is_needed = has_json || named.any(is_partition);
-    let is_job_output = |file: &Found| {
-        file.location
-            .rsplit('/')
-            .next()
-            .is_some_and(|name| name == "mr-out-0")
-    };
+    let is_job_output =
+        |file: &Found| file.location.rsplit('/').next().is_some_and(|name| name == "mr-out-0");
     if !is_needed && !files.iter().any(is_job_output) {
         return Ok(None);
     }
@@ -90,9 +80,7 @@ pub(crate) fn inspect(
     let shapes = shapes(&schema, &splits)?;
     let columns =
         choose(&names, &shapes, reading, &aside).map_err(|what| InputError::file(&all, what))?;
-    let coordinates = columns
-        .iter()
-        .flat_map(|&(at, length)| coordinate_names(&names[at], length));
+    let coordinates = columns.iter().flat_map(|&(at, length)| coordinate_names(&names[at], length));
     let coordinates: Vec<String> = coordinates.collect();
     let segment = |split| {
         Range {
@@ -170,9 +158,7 @@ fn scan(
     // Ranges and the elements of lists are not keys, and a search for them would be in vain.
     let is_range = |name: &str| name.split('-').all(|part| part.parse::<usize>().is_ok());
     options.names = [&reading.columns[..], &reading.drop, &reading.like].concat();
-    options
-        .names
-        .retain(|name| has_json && !name.contains('[') && !is_range(name));
+    options.names.retain(|name| has_json && !name.contains('[') && !is_range(name));
     options.are_names_required = !options.names.is_empty();
     options.header = match reading.header {
         Header::Auto | Header::Text => table::Header::Auto,
@@ -194,11 +180,9 @@ fn shapes(schema: &Schema, splits: &[Split]) -> Result<Vec<Result<usize, String>
                     values.clear();
                     *shape = match push_values(cell, &mut values) {
                         Ok(()) if values.is_empty() => None,
-                        Ok(()) => Some(Ok(if cell.kind() == Kind::Nested {
-                            values.len()
-                        } else {
-                            0
-                        })),
+                        Ok(()) => {
+                            Some(Ok(if cell.kind() == Kind::Nested { values.len() } else { 0 }))
+                        }
                         Err(what) => Some(Err(what)),
                     };
                 }
@@ -210,10 +194,7 @@ fn shapes(schema: &Schema, splits: &[Split]) -> Result<Vec<Result<usize, String>
             break;
         }
     }
-    Ok(shapes
-        .into_iter()
-        .map(|shape| shape.unwrap_or(Ok(0)))
-        .collect())
+    Ok(shapes.into_iter().map(|shape| shape.unwrap_or(Ok(0))).collect())
 }
 
 /// The coordinate columns. Those in `aside` are left out unless they are asked for.
@@ -223,19 +204,13 @@ fn choose(
     reading: &Reading,
     aside: &[usize],
 ) -> Result<Vec<(usize, usize)>, String> {
-    let lengths: Vec<usize> = shapes
-        .iter()
-        .map(|shape| *shape.as_ref().unwrap_or(&0))
-        .collect();
+    let lengths: Vec<usize> = shapes.iter().map(|shape| *shape.as_ref().unwrap_or(&0)).collect();
     let reading = Reading {
         columns: whole_lists(&reading.columns, names, &lengths),
         like: whole_lists(&reading.like, names, &lengths),
         ..reading.clone()
     };
-    let columns = Columns {
-        names,
-        count: names.len(),
-    };
+    let columns = Columns { names, count: names.len() };
     let column = |at: usize| match &shapes[at] {
         Ok(length) => Ok((at, *length)),
         Err(what) => Err(format!(
@@ -244,11 +219,7 @@ fn choose(
             columns.handle(at)
         )),
     };
-    columns
-        .choose(&reading, aside)?
-        .into_iter()
-        .map(column)
-        .collect()
+    columns.choose(&reading, aside)?.into_iter().map(column).collect()
 }
 
 impl Range {
@@ -272,13 +243,10 @@ impl Range {
 
     /// Whether the columns exist and have this many coordinates: a range may come from a peer.
     pub(crate) fn has_dimension(&self, dimension: usize) -> bool {
-        let total = self
-            .columns
-            .iter()
-            .try_fold(0_usize, |total, &(at, length)| {
-                self.schema.columns().get(at)?;
-                total.checked_add(length.max(1))
-            });
+        let total = self.columns.iter().try_fold(0_usize, |total, &(at, length)| {
+            self.schema.columns().get(at)?;
+            total.checked_add(length.max(1))
+        });
         total == Some(dimension)
     }
 
@@ -324,9 +292,7 @@ impl Range {
         visit: &mut VisitIds<'_>,
     ) -> Result<(), InputError> {
         for_each_row(&self.split, &self.schema, |row| {
-            let ids = columns
-                .iter()
-                .map(|&at| Cow::Borrowed(row.cells[at].text()));
+            let ids = columns.iter().map(|&at| Cow::Borrowed(row.cells[at].text()));
             Ok(visit(&ids.collect::<Vec<_>>()))
         })
     }
@@ -361,13 +327,8 @@ fn for_each_row(
 /// Appends a cell's number, or those of its list. A missing value or an empty list adds nothing.
 fn push_values(cell: &Cell<'_>, values: &mut Vec<f64>) -> Result<(), String> {
     let text = cell.text().trim_ascii();
-    let list = text
-        .strip_prefix(b"[")
-        .and_then(|rest| rest.strip_suffix(b"]"));
-    match list
-        .filter(|_| cell.kind() == Kind::Nested)
-        .map(<[u8]>::trim_ascii)
-    {
+    let list = text.strip_prefix(b"[").and_then(|rest| rest.strip_suffix(b"]"));
+    match list.filter(|_| cell.kind() == Kind::Nested).map(<[u8]>::trim_ascii) {
         Some([]) => {}
         Some(list) => {
             for item in list.split(|byte| *byte == b',') {
@@ -387,9 +348,7 @@ fn number(text: &[u8]) -> Result<Option<f64>, String> {
         _ if cells::is_missing(text) => Ok(None),
         _ => {
             let text = String::from_utf8_lossy(text);
-            text.parse()
-                .map(Some)
-                .map_err(|_| format!("`{text:.40}` is not a number"))
+            text.parse().map(Some).map_err(|_| format!("`{text:.40}` is not a number"))
         }
     }
 }

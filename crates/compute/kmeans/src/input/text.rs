@@ -58,11 +58,7 @@ pub(crate) fn inspect(
     };
     let mut reader = Reader::open(&split(&segment(&text), &text))?;
     let (is_cuttable, is_plain) = (reader.is_cuttable(), reader.is_plain());
-    let said: Vec<String> = reader
-        .notes()
-        .iter()
-        .map(|note| format!("is {note}"))
-        .collect();
+    let said: Vec<String> = reader.notes().iter().map(|note| format!("is {note}")).collect();
     let lines = first_lines(&mut reader)?;
     let detected =
         detect::detect(&lines, reading).map_err(|RecordError { offset, what }| match offset {
@@ -72,14 +68,7 @@ pub(crate) fn inspect(
     let Some(detected) = detected else {
         return Ok(None);
     };
-    let Detected {
-        start,
-        cells,
-        dimension,
-        names,
-        header,
-        mut notes,
-    } = detected;
+    let Detected { start, cells, dimension, names, header, mut notes } = detected;
     notes.splice(0..0, said);
     text.header = start;
     if is_plain {
@@ -87,12 +76,8 @@ pub(crate) fn inspect(
         text.encoding = Encoding::Bytes;
     }
     // Non-numeric cells may contain line feeds.
-    let has_quotes = lines
-        .iter()
-        .any(|line| line.offset >= start && line.text.contains(&b'"'));
-    let has_text = cells
-        .as_ref()
-        .is_some_and(|cells| cells.take.len() < cells.width);
+    let has_quotes = lines.iter().any(|line| line.offset >= start && line.text.contains(&b'"'));
+    let has_text = cells.as_ref().is_some_and(|cells| cells.take.len() < cells.width);
     let width = cells.as_ref().map_or(dimension, |cells| cells.width);
     text.cells = cells;
     let has_quoted_ends = (has_quotes || has_text) && survey(&segment(&text), &text, &mut notes)?;
@@ -104,13 +89,7 @@ pub(crate) fn inspect(
     if is_cuttable && text.lines == Lines::Quoted {
         notes.push("has line breaks in quotes, so one mapper reads it".to_owned());
     }
-    let facts = Facts {
-        dimension,
-        names,
-        header,
-        width,
-        notes,
-    };
+    let facts = Facts { dimension, names, header, width, notes };
     Ok(Some((segment(&text), facts)))
 }
 
@@ -130,10 +109,7 @@ fn first_lines(reader: &mut Reader) -> Result<Vec<Line>, InputError> {
             } else {
                 plain += 1;
             }
-            lines.push(Line {
-                offset,
-                text: text.to_vec(),
-            });
+            lines.push(Line { offset, text: text.to_vec() });
             if plain == SAMPLE_LINES {
                 return Ok(lines);
             }
@@ -180,12 +156,7 @@ pub(crate) fn read(
     let mut empty: Option<(u64, u64)> = None;
     let check_empty = |offset| match allow_missing {
         true => Ok(()),
-        false => Err(at_line(
-            segment,
-            text,
-            offset,
-            format!("every field is empty{MISSING_HINT}"),
-        )),
+        false => Err(at_line(segment, text, offset, format!("every field is empty{MISSING_HINT}"))),
     };
     let mut reader = Reader::open(&split(segment, text))?;
     while let Some(block) = reader.next_block()? {
@@ -234,11 +205,7 @@ fn has_rows_after(
     if start >= segment.size {
         return Ok(false);
     }
-    let rest = Segment {
-        start,
-        length: segment.size - start,
-        ..segment.clone()
-    };
+    let rest = Segment { start, length: segment.size - start, ..segment.clone() };
     let mut row = Vec::new();
     let mut reader = Reader::open(&split(&rest, text))?;
     while let Some(block) = reader.next_block()? {
@@ -271,12 +238,10 @@ fn parse(
     if is_blank(line) && !(comments::has_mark(line) && cells.is_marked_row(line)) {
         return Ok(Row::Ignored);
     }
-    cells
-        .parse(line, allow_missing, row)
-        .map_err(|what| match cells.parse(line, true, row) {
-            Ok(_) => what + MISSING_HINT,
-            Err(_) => what + comma_hint(cells, line),
-        })
+    cells.parse(line, allow_missing, row).map_err(|what| match cells.parse(line, true, row) {
+        Ok(_) => what + MISSING_HINT,
+        Err(_) => what + comma_hint(cells, line),
+    })
 }
 
 /// Handles a line that is not a point in a file of plain numbers.
@@ -296,9 +261,7 @@ fn parse_irregular(
     let what = error
         .unwrap_or_else(|| format!("has {count} numbers where the first point has {dimension}"));
     let cells = Cells {
-        delimiter: [b',', b';', b'\t']
-            .into_iter()
-            .find(|byte| line.contains(byte)),
+        delimiter: [b',', b';', b'\t'].into_iter().find(|byte| line.contains(byte)),
         decimal: Decimal::Point,
         width: dimension,
         take: (0..dimension).collect(),
@@ -317,10 +280,7 @@ fn parse_irregular(
 
 /// Advice for an invalid line that would be a point with decimal commas; otherwise empty.
 fn comma_hint(cells: &Cells, line: &[u8]) -> &'static str {
-    let cells = Cells {
-        decimal: Decimal::Comma,
-        ..cells.clone()
-    };
+    let cells = Cells { decimal: Decimal::Comma, ..cells.clone() };
     match cells.parse(line, true, &mut Vec::new()) {
         Ok(Row::Point) if line.contains(&b',') => {
             "; if it has decimal commas, pass --decimal comma"
@@ -349,11 +309,7 @@ fn split(segment: &Segment, text: &TextFormat) -> Split {
 
 /// Builds an error with the line number of an offset. Lines are counted only on this path.
 fn at_line(segment: &Segment, text: &TextFormat, offset: u64, what: String) -> InputError {
-    let whole = Segment {
-        start: 0,
-        length: segment.size,
-        ..segment.clone()
-    };
+    let whole = Segment { start: 0, length: segment.size, ..segment.clone() };
     let count = || -> Result<u64, mapreduce_data::InputError> {
         let mut reader = Reader::open(&split(&whole, text))?;
         let mut line = 1;
@@ -368,11 +324,7 @@ fn at_line(segment: &Segment, text: &TextFormat, offset: u64, what: String) -> I
         Ok(line)
     };
     match count() {
-        Ok(line) => InputError::Line {
-            path: segment.location.clone(),
-            line,
-            what,
-        },
+        Ok(line) => InputError::Line { path: segment.location.clone(), line, what },
         Err(error) => error.into(),
     }
 }

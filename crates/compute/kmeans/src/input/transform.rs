@@ -69,10 +69,7 @@ pub(crate) struct Weighting {
 
 impl Weighting {
     /// Every row has mass 1.
-    pub(crate) const UNIFORM: Self = Self {
-        factor: 1.0,
-        unit: 1.0,
-    };
+    pub(crate) const UNIFORM: Self = Self { factor: 1.0, unit: 1.0 };
 
     /// The finest masses whose sum over `rows` rows stays below 2^62.
     pub(crate) fn new(largest: f64, rows: u64) -> Self {
@@ -80,17 +77,10 @@ impl Weighting {
         let unit = 0.5_f64.powi(bits);
         // The power of two above `largest`: its exponent alone, doubled.
         let ceiling = 2.0 * f64::from_bits(largest.to_bits() >> 52 << 52);
-        Self {
-            factor: 1.0 / (unit * ceiling),
-            unit,
-        }
+        Self { factor: 1.0 / (unit * ceiling), unit }
     }
 
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "clamped first"
-    )]
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "clamped first")]
     pub(crate) fn mass(self, weight: f64) -> u64 {
         (weight * self.factor).round().clamp(0.0, 1.0 / self.unit) as u64
     }
@@ -157,25 +147,14 @@ impl Transform {
 
     /// Whether the numbers are usable: they may come from a file or another process.
     pub(crate) fn is_valid(&self) -> bool {
-        let means = if self.missing == Missing::Mean {
-            self.dimension()
-        } else {
-            0
-        };
+        let means = if self.missing == Missing::Mean { self.dimension() } else { 0 };
         let Weighting { factor, unit } = self.weighting();
         self.factors.len() == self.dimension()
             && factor > 0.0
             && (f64::EPSILON..=1.0).contains(&unit)
             && self.means.len() == means
-            && self
-                .factors
-                .iter()
-                .all(|factor| factor.is_finite() && *factor > 0.0)
-            && self
-                .means
-                .iter()
-                .chain(&self.shift)
-                .all(|value| value.is_finite())
+            && self.factors.iter().all(|factor| factor.is_finite() && *factor > 0.0)
+            && self.means.iter().chain(&self.shift).all(|value| value.is_finite())
     }
 
     /// The coordinates of a row, filled in and normalized in `buffer` if they change; `None` if the
@@ -207,15 +186,11 @@ impl Transform {
         const SPREADS_MAX: f64 = 1_024.0;
         let range = |at: usize| {
             let column = centers[at..].iter().step_by(self.dimension());
-            column.fold((f64::MAX, f64::MIN), |(low, high), it| {
-                (low.min(*it), high.max(*it))
-            })
+            column.fold((f64::MAX, f64::MIN), |(low, high), it| (low.min(*it), high.max(*it)))
         };
         let ranges: Vec<(f64, f64)> = (0..self.dimension()).map(range).collect();
         let columns = ranges.iter().zip(&self.factors);
-        let widths = columns
-            .clone()
-            .map(|((low, high), factor)| (high - low) * factor);
+        let widths = columns.clone().map(|((low, high), factor)| (high - low) * factor);
         let spread = widths.fold(0.0, f64::max);
         for (shift, ((low, high), factor)) in self.shift.iter_mut().zip(columns) {
             let nearest = shift.max(*low).min(*high);
@@ -229,18 +204,14 @@ impl Transform {
     pub(crate) fn encode(&self, values: &[f64]) -> Vec<f64> {
         let columns = self.shift.iter().zip(&self.factors).cycle();
         let pairs = values.iter().zip(columns);
-        pairs
-            .map(|(&value, (&shift, &factor))| encode(value, shift, factor))
-            .collect()
+        pairs.map(|(&value, (&shift, &factor))| encode(value, shift, factor)).collect()
     }
 
     /// The inverse of [`Self::encode`].
     pub(crate) fn decode(&self, values: &[f64]) -> Vec<f64> {
         let columns = self.shift.iter().zip(&self.factors).cycle();
         let pairs = values.iter().zip(columns);
-        pairs
-            .map(|(value, (shift, factor))| value / factor + shift)
-            .collect()
+        pairs.map(|(value, (shift, factor))| value / factor + shift).collect()
     }
 
     /// For cosine distance, moves encoded centroids back to length 1.

@@ -36,9 +36,7 @@ impl Checkpoint {
     ///
     /// If `output` is a URL of no known store.
     pub fn of(output: &str) -> Result<Self, JobError> {
-        storage::open(output)
-            .map(Self)
-            .map_err(JobError::output(output))
+        storage::open(output).map(Self).map_err(JobError::output(output))
     }
 
     /// Removes the checkpoint, once the results are complete.
@@ -47,9 +45,7 @@ impl Checkpoint {
     ///
     /// If it exists and cannot be removed.
     pub fn remove(&self) -> Result<(), JobError> {
-        self.0
-            .remove(&[FILE])
-            .map_err(JobError::output(self.0.location()))
+        self.0.remove(&[FILE]).map_err(JobError::output(self.0.location()))
     }
 
     fn read(&self) -> io::Result<Option<Vec<u8>>> {
@@ -130,21 +126,12 @@ impl Saver {
         if started < self.due {
             return;
         }
-        let saved = Saved {
-            version: VERSION,
-            job: self.job.clone(),
-            progress,
-            run,
-        };
+        let saved = Saved { version: VERSION, job: self.job.clone(), progress, run };
         let json = serde_json::to_vec(&saved).expect("a checkpoint is plain data");
         let written = self.checkpoint.0.replace(FILE, &json);
         let pause = started.elapsed() * PAUSE_PER_SAVE;
         // A store that is down takes seconds of retries to fail.
-        let pause_max = if written.is_ok() {
-            PAUSE.1
-        } else {
-            FAILURE_PAUSE_MAX
-        };
+        let pause_max = if written.is_ok() { PAUSE.1 } else { FAILURE_PAUSE_MAX };
         self.due = Instant::now() + pause.min(pause_max);
         if let Err(error) = written
             && !std::mem::replace(&mut self.has_warned, true)
@@ -158,18 +145,13 @@ impl<C: Cluster> Job<'_, C> {
     /// Starts saving checkpoints, and returns the saved progress if it is this job's.
     pub(super) async fn resume(&mut self, checkpoint: &Checkpoint) -> Result<Progress, JobError> {
         let job = self.fingerprint().await?;
-        let bytes = checkpoint
-            .read()
-            .map_err(JobError::output(checkpoint.0.location()))?;
-        let saved = bytes
-            .as_deref()
-            .map(serde_json::from_slice::<Saved<Progress, Run>>);
+        let bytes = checkpoint.read().map_err(JobError::output(checkpoint.0.location()))?;
+        let saved = bytes.as_deref().map(serde_json::from_slice::<Saved<Progress, Run>>);
         let progress = match saved {
             None => Progress::default(),
-            Some(Ok(saved)) if saved.job == job && self.is_valid(&saved) => Progress {
-                current: Some(saved.run),
-                ..saved.progress
-            },
+            Some(Ok(saved)) if saved.job == job && self.is_valid(&saved) => {
+                Progress { current: Some(saved.run), ..saved.progress }
+            }
             Some(_) => {
                 tracing::warn!(
                     "ignoring a checkpoint that is damaged or is for a different input or options"
@@ -208,19 +190,8 @@ impl<C: Cluster> Job<'_, C> {
             Init::File(path) => self.seed_from_file(path)?,
             _ => Vec::new(),
         };
-        let options = Options {
-            mappers: 0,
-            reducers: 0,
-            ..self.options.clone()
-        };
-        let all = (
-            options,
-            start,
-            self.dataset.transform(),
-            self.facts,
-            self.squares,
-            sample,
-        );
+        let options = Options { mappers: 0, reducers: 0, ..self.options.clone() };
+        let all = (options, start, self.dataset.transform(), self.facts, self.squares, sample);
         Ok(Digest::of(format!("{all:?}").as_bytes(), b"").to_string())
     }
 }
@@ -274,12 +245,8 @@ mod exact {
         type Bits = (u32, Option<u64>, Vec<u32>, Vec<u32>, [u64; 4]);
 
         fn pack(&self) -> Self::Bits {
-            let numbers = [
-                self.shift.pack(),
-                self.milliseconds.pack(),
-                self.visited,
-                self.evaluated,
-            ];
+            let numbers =
+                [self.shift.pack(), self.milliseconds.pack(), self.visited, self.evaluated];
             (
                 self.iteration,
                 self.inertia.map(f64::to_bits),

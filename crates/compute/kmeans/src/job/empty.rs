@@ -17,23 +17,16 @@ impl<C: Cluster> Job<'_, C> {
         report: &mut Iteration,
     ) -> Result<(), JobError> {
         let dimension = self.dataset.dimension();
-        let empty: Vec<usize> = (0..sums.counts.len())
-            .filter(|&at| sums.counts[at] == 0)
-            .collect();
+        let empty: Vec<usize> = (0..sums.counts.len()).filter(|&at| sums.counts[at] == 0).collect();
         // Request spares: some of the farthest rows may be the last of their cluster.
         let count = 2 * sums.counts.len();
-        let answer = self
-            .cluster
-            .ask(Question::Farthest { count }, centers)
-            .await?;
+        let answer = self.cluster.ask(Question::Farthest { count }, centers).await?;
         let mut rows = answer.rows.into_iter();
         for target in empty {
             let taken =
                 rows.find(|row| row.key > 0.0 && sums.counts[row.center as usize] > row.mass);
             let Some(row) = taken else {
-                report
-                    .empty
-                    .push(u32::try_from(target).expect("centroids are bounded"));
+                report.empty.push(u32::try_from(target).expect("centroids are bounded"));
                 continue;
             };
             let source = row.center as usize;
@@ -45,9 +38,7 @@ impl<C: Cluster> Job<'_, C> {
             }
             sums.counts[source] -= row.mass;
             sums.counts[target] = row.mass;
-            report
-                .reseeded
-                .push(u32::try_from(target).expect("centroids are bounded"));
+            report.reseeded.push(u32::try_from(target).expect("centroids are bounded"));
         }
         Ok(())
     }

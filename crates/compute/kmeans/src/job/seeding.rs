@@ -35,16 +35,11 @@ impl<C: Cluster> Job<'_, C> {
                 dimension,
             });
         }
-        let columns = Columns {
-            names: &names,
-            count: dimension,
-        };
+        let columns = Columns { names: &names, count: dimension };
         let places = columns.positions(self.dataset.names());
         if let Some(places) = places.filter(|places| places.len() == dimension) {
             let rows = values.chunks_exact(dimension);
-            values = rows
-                .flat_map(|row| places.iter().map(|&at| row[at]))
-                .collect();
+            values = rows.flat_map(|row| places.iter().map(|&at| row[at])).collect();
         } else {
             // Columns are then matched by position, which must not contradict a name.
             let mut wanted = self.dataset.names().iter().enumerate();
@@ -72,20 +67,14 @@ impl<C: Cluster> Job<'_, C> {
     }
 
     async fn random_rows(&mut self, run: u32, count: usize) -> Result<Vec<Row>, JobError> {
-        let question = Question::Smallest {
-            seed: self.seed_of(run),
-            count,
-        };
+        let question = Question::Smallest { seed: self.seed_of(run), count };
         Ok(self.cluster.ask(question, &[]).await?.rows)
     }
 
     pub(super) async fn seed_plus_plus(&mut self, run: u32) -> Result<Vec<f64>, JobError> {
         let mut centers = self.seed_random_one(run).await?;
         for round in 1..self.options.k as u64 {
-            let question = Question::Race {
-                seed: self.seed_of(run),
-                round,
-            };
+            let question = Question::Race { seed: self.seed_of(run), round };
             let answer = self.cluster.ask(question, &centers).await?;
             if let Some(row) = answer.rows.first() {
                 centers.extend(row.values.iter().copied().map(f64::from));
@@ -123,11 +112,7 @@ impl<C: Cluster> Job<'_, C> {
             return self.seed_plus_plus(run).await;
         }
         let answer = self.cluster.ask(Question::Weights, &centers).await?;
-        let candidates = Candidates {
-            values: centers,
-            weights: answer.counts,
-            dimension,
-        };
+        let candidates = Candidates { values: centers, weights: answer.counts, dimension };
         Ok(candidates.choose(self.options.k, seed))
     }
 }
@@ -151,18 +136,12 @@ impl Candidates {
         let trials = 2 + k.ilog2() as usize;
         let count = self.weights.len();
         let points = Points::from_f64(self.dimension, &self.values);
-        let total = self
-            .weights
-            .iter()
-            .map(|&weight| weight as f64)
-            .sum::<f64>();
+        let total = self.weights.iter().map(|&weight| weight as f64).sum::<f64>();
         let weights: Vec<f64> = self.weights.iter().map(|&weight| weight as f64).collect();
         let first = pick(&weights, total, &mut prng);
         let mut centers = self.row(first).to_vec();
         let squares = |center: &[f64]| -> Vec<f64> {
-            (0..count)
-                .map(|at| distance_squared(points.row(at), center))
-                .collect()
+            (0..count).map(|at| distance_squared(points.row(at), center)).collect()
         };
         let mut nearest = squares(&centers);
         for _ in 1..k {
@@ -172,10 +151,7 @@ impl Candidates {
             for _ in 0..trials {
                 let at = pick(&shares, total, &mut prng);
                 let mut closer = squares(self.row(at));
-                closer
-                    .iter_mut()
-                    .zip(&nearest)
-                    .for_each(|(new, old)| *new = new.min(*old));
+                closer.iter_mut().zip(&nearest).for_each(|(new, old)| *new = new.min(*old));
                 let potential: f64 = closer.iter().zip(&weights).map(|(n, w)| n * w).sum();
                 if best.as_ref().is_none_or(|(least, ..)| potential < *least) {
                     best = Some((potential, at, closer));
@@ -196,30 +172,19 @@ impl Candidates {
         let centroids = Centroids::new(self.dimension, centers);
         let mut sums = vec![0.0; centers.len()];
         let mut totals = vec![0.0; centroids.count()];
-        for_each_block(
-            Isa::detect(),
-            points,
-            points.ids(),
-            &centroids,
-            |rows, block| {
-                for (&row, &center) in rows.iter().zip(block.indexes()) {
-                    let weight = self.weights[row as usize] as f64;
-                    let sums = &mut sums[center as usize * self.dimension..];
-                    for (sum, &value) in sums.iter_mut().zip(points.row(row as usize)) {
-                        *sum += weight * f64::from(value);
-                    }
-                    totals[center as usize] += weight;
+        for_each_block(Isa::detect(), points, points.ids(), &centroids, |rows, block| {
+            for (&row, &center) in rows.iter().zip(block.indexes()) {
+                let weight = self.weights[row as usize] as f64;
+                let sums = &mut sums[center as usize * self.dimension..];
+                for (sum, &value) in sums.iter_mut().zip(points.row(row as usize)) {
+                    *sum += weight * f64::from(value);
                 }
-            },
-        );
-        let rows = centers
-            .chunks_exact_mut(self.dimension)
-            .zip(sums.chunks_exact(self.dimension));
+                totals[center as usize] += weight;
+            }
+        });
+        let rows = centers.chunks_exact_mut(self.dimension).zip(sums.chunks_exact(self.dimension));
         for ((center, sums), total) in rows.zip(totals).filter(|(_, total)| *total > 0.0) {
-            center
-                .iter_mut()
-                .zip(sums)
-                .for_each(|(center, sum)| *center = sum / total);
+            center.iter_mut().zip(sums).for_each(|(center, sum)| *center = sum / total);
         }
     }
 

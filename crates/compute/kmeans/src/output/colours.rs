@@ -20,13 +20,8 @@ pub(super) fn choose(centers: &[[f64; 2]]) -> Vec<&'static str> {
             room[colour] = room[colour].min(distance);
         }
         // Ties go to the first colour, so unused colours are taken in order.
-        let best = (0..PALETTE.len()).fold(0, |best, colour| {
-            if room[colour] > room[best] {
-                colour
-            } else {
-                best
-            }
-        });
+        let best = (0..PALETTE.len())
+            .fold(0, |best, colour| if room[colour] > room[best] { colour } else { best });
         chosen.push(best);
     }
     chosen.into_iter().map(|colour| PALETTE[colour]).collect()
@@ -38,18 +33,14 @@ mod tests {
 
     #[test]
     fn neighbours_have_different_colours() {
-        let grid: Vec<[f64; 2]> = (0..64)
-            .map(|at| [f64::from(at % 8), f64::from(at / 8)])
-            .collect();
+        let grid: Vec<[f64; 2]> =
+            (0..64).map(|at| [f64::from(at % 8), f64::from(at / 8)]).collect();
         let colours = choose(&grid);
         assert_eq!(colours[..10], PALETTE);
         for (a, at) in grid.iter().enumerate() {
             for (b, other) in grid.iter().enumerate().skip(a + 1) {
                 let apart = (at[0] - other[0]).hypot(at[1] - other[1]);
-                assert!(
-                    apart > 1.5 || colours[a] != colours[b],
-                    "{at:?} and {other:?}"
-                );
+                assert!(apart > 1.5 || colours[a] != colours[b], "{at:?} and {other:?}");
             }
         }
     }

@@ -43,9 +43,7 @@ impl Destination {
     /// The directory to write the files to.
     #[must_use]
     pub fn directory(&self) -> &Path {
-        self.scratch
-            .as_ref()
-            .map_or_else(|| Path::new(&self.location), TempDir::path)
+        self.scratch.as_ref().map_or_else(|| Path::new(&self.location), TempDir::path)
     }
 
     /// Uploads these files of [`Self::directory`], if the destination is a store.
@@ -57,19 +55,13 @@ impl Destination {
         if self.scratch.is_none() {
             return Ok(());
         }
-        self.upload(files).map_err(|source| JobError::Write {
-            path: PathBuf::from(&self.location),
-            source,
-        })
+        self.upload(files)
+            .map_err(|source| JobError::Write { path: PathBuf::from(&self.location), source })
     }
 
     fn upload(&self, files: &[PathBuf]) -> io::Result<()> {
-        let name_of = |path: &PathBuf| {
-            path.file_name()
-                .unwrap_or_default()
-                .to_string_lossy()
-                .into_owned()
-        };
+        let name_of =
+            |path: &PathBuf| path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let names: Vec<String> = files.iter().map(name_of).collect();
         let store = storage::open(&self.location).map_err(io::Error::other)?;
         let is_new = |name: &str| names.iter().any(|new| new == name);

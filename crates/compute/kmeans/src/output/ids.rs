@@ -37,9 +37,7 @@ pub(super) fn write(
         rows += 1;
         written.is_ok()
     })?;
-    written
-        .and_then(|()| out.flush())
-        .map_err(write_error(path))?;
+    written.and_then(|()| out.flush()).map_err(write_error(path))?;
     if rows != assigned.len() {
         let before = assigned.len();
         return Err(JobError::Refused(format!(

@@ -51,10 +51,7 @@ pub fn check_prediction_output(
                 "cannot write {target}: predictions go to a local file or to standard output"
             )));
         }
-        if targets[..at]
-            .iter()
-            .any(|other| is_same_target(other, target))
-        {
+        if targets[..at].iter().any(|other| is_same_target(other, target)) {
             let target = target.display();
             return Err(JobError::Options(format!(
                 "{target} is given for two outputs: choose another file for one"
@@ -79,10 +76,7 @@ impl Identity {
             return Some(Self::Object(location.to_path_buf()));
         }
         let metadata = fs::metadata(location).ok().filter(fs::Metadata::is_file)?;
-        Some(Self::File {
-            device: metadata.dev(),
-            inode: metadata.ino(),
-        })
+        Some(Self::File { device: metadata.dev(), inode: metadata.ino() })
     }
 }
 
@@ -99,9 +93,7 @@ fn is_same_target(one: &Path, other: &Path) -> bool {
 }
 
 fn check(inputs: &[String], targets: &[PathBuf]) -> Result<(), JobError> {
-    let targets = targets
-        .iter()
-        .filter_map(|target| Some((Identity::of(target)?, target)));
+    let targets = targets.iter().filter_map(|target| Some((Identity::of(target)?, target)));
     let targets: BTreeMap<Identity, &PathBuf> = targets.collect();
     for input in inputs {
         // Listing a store is slow, and needless for a local output.

@@ -27,15 +27,9 @@ pub(super) fn assign_sample(outcome: &Outcome) -> (Points, Vec<u32>) {
     let points = Points::from_f64(outcome.dimension, &outcome.centred_sample);
     let centroids = Centroids::new(outcome.dimension, &outcome.centred);
     let mut assigned = Vec::with_capacity(points.rows());
-    for_each_block(
-        Isa::detect(),
-        &points,
-        points.ids(),
-        &centroids,
-        |_, block| {
-            assigned.extend_from_slice(block.indexes());
-        },
-    );
+    for_each_block(Isa::detect(), &points, points.ids(), &centroids, |_, block| {
+        assigned.extend_from_slice(block.indexes());
+    });
     (points, assigned)
 }
 
@@ -46,12 +40,7 @@ impl<'a> Plot<'a> {
 
     /// A sample of the points in the colours of their centroids.
     pub(super) fn scatter(&self) -> String {
-        let Outcome {
-            dimension,
-            rows,
-            counts,
-            ..
-        } = self.outcome;
+        let Outcome { dimension, rows, counts, .. } = self.outcome;
         // Principal components are computed in the clustered space, that is, after scaling.
         let (sample, centers) = match dimension {
             ..=2 => (&self.outcome.sample, &self.outcome.centers),
@@ -59,10 +48,7 @@ impl<'a> Plot<'a> {
         };
         let plane = Plane::of(sample, *dimension);
         let project = |values: &[f64]| -> Vec<[f64; 2]> {
-            values
-                .chunks_exact(*dimension)
-                .map(|row| plane.project(row))
-                .collect()
+            values.chunks_exact(*dimension).map(|row| plane.project(row)).collect()
         };
         let (points, centers) = (project(sample), project(centers));
         let all = || points.iter().chain(&centers);
@@ -72,10 +58,7 @@ impl<'a> Plot<'a> {
         let (names, note) = if *dimension > 2 {
             let share = 100.0 * plane.share;
             let note = format!(", {share:.0} % of the variance in view");
-            (
-                ["first principal component", "second principal component"],
-                note,
-            )
+            (["first principal component", "second principal component"], note)
         } else {
             let names = match self.names {
                 [x, y] => [x.as_str(), y.as_str()],
@@ -112,16 +95,10 @@ impl<'a> Plot<'a> {
     /// The inertia after every iteration.
     pub(super) fn convergence(&self) -> String {
         let history = &self.outcome.iterations;
-        let known = history
-            .iter()
-            .filter_map(|it| Some((f64::from(it.iteration), it.inertia?)));
+        let known = history.iter().filter_map(|it| Some((f64::from(it.iteration), it.inertia?)));
         let mut series: Vec<(f64, f64)> = known.collect();
         series.push((history.len() as f64 + 1.0, self.outcome.inertia));
-        let ended = if self.outcome.converged {
-            "converged"
-        } else {
-            "stopped"
-        };
+        let ended = if self.outcome.converged { "converged" } else { "stopped" };
         let title = format!("inertia: {ended} after iteration {}", history.len());
         line_chart(&title, ["iteration", "inertia"], &series)
     }
@@ -131,18 +108,12 @@ impl<'a> Plot<'a> {
 pub(super) fn line_chart(title: &str, names: [&str; 2], series: &[(f64, f64)]) -> String {
     let x = Axis {
         step_min: 1.0,
-        ..Axis::of(
-            series.iter().map(|p| p.0),
-            LEFT_MARGIN,
-            WIDTH - MARGIN / 2.0,
-        )
+        ..Axis::of(series.iter().map(|p| p.0), LEFT_MARGIN, WIDTH - MARGIN / 2.0)
     };
     let y = Axis::of(series.iter().map(|p| p.1), HEIGHT - MARGIN, MARGIN);
     let mut svg = frame(title, names, &x, &y);
-    let line: Vec<String> = series
-        .iter()
-        .map(|p| format!("{:.1},{:.1}", x.at(p.0), y.at(p.1)))
-        .collect();
+    let line: Vec<String> =
+        series.iter().map(|p| format!("{:.1},{:.1}", x.at(p.0), y.at(p.1))).collect();
     writeln!(
         svg,
         "<polyline points='{}' fill='none' stroke='{}' stroke-width='2'/>",
@@ -151,12 +122,7 @@ pub(super) fn line_chart(title: &str, names: [&str; 2], series: &[(f64, f64)]) -
     )
     .expect("writing to a string cannot fail");
     for point in series {
-        dot(
-            &mut svg,
-            (x.at(point.0), y.at(point.1)),
-            3.0,
-            colours::FIRST,
-        );
+        dot(&mut svg, (x.at(point.0), y.at(point.1)), 3.0, colours::FIRST);
     }
     svg + "</svg>\n"
 }
@@ -190,13 +156,7 @@ impl Axis {
             _ => (0.0, 1.0),
         };
         let room = (high - low) * 0.04;
-        Self {
-            low: low - room,
-            high: high + room,
-            from,
-            to,
-            step_min: 0.0,
-        }
+        Self { low: low - room, high: high + room, from, to, step_min: 0.0 }
     }
 
     fn at(&self, value: f64) -> f64 {
@@ -208,10 +168,7 @@ impl Axis {
         let rough = ((self.high - self.low) / f64::from(TICKS_MAX)).max(self.step_min);
         let magnitude = 10f64.powf(rough.log10().floor());
         let steps = [1.0, 2.0, 5.0, 10.0].map(|step| step * magnitude);
-        let step = steps
-            .into_iter()
-            .find(|step| *step >= rough)
-            .unwrap_or(rough);
+        let step = steps.into_iter().find(|step| *step >= rough).unwrap_or(rough);
         let first = (self.low / step).ceil();
         let ticks = (0..=TICKS_MAX).map(|at| (first + f64::from(at)) * step);
         let size = self.low.abs().max(self.high.abs());
@@ -303,23 +260,14 @@ mod tests {
         assert_eq!(labels(-0.5, 0.5), "-0.4 -0.2 0 0.2 0.4");
         assert_eq!(labels(0.0, 4e7), "0 1e7 2e7 3e7 4e7");
         assert_eq!(labels(0.0, 4e-5), "0 1e-5 2e-5 3e-5 4e-5");
-        assert_eq!(
-            labels(59.91, 59.9104),
-            "59.9100 59.9101 59.9102 59.9103 59.9104"
-        );
-        assert_eq!(
-            labels(4.998e9, 5.002e9),
-            "4.998e9 4.999e9 5.000e9 5.001e9 5.002e9"
-        );
+        assert_eq!(labels(59.91, 59.9104), "59.9100 59.9101 59.9102 59.9103 59.9104");
+        assert_eq!(labels(4.998e9, 5.002e9), "4.998e9 4.999e9 5.000e9 5.001e9 5.002e9");
     }
 
     #[test]
     fn iterations_and_cluster_counts_have_integer_ticks() {
         let svg = line_chart("", ["k", ""], &[(2.0, 900.0), (3.0, 100.0)]);
-        assert!(
-            svg.contains(">2</text>") && svg.contains(">3</text>"),
-            "{svg}"
-        );
+        assert!(svg.contains(">2</text>") && svg.contains(">3</text>"), "{svg}");
         assert!(!svg.contains(">2."), "{svg}");
     }
 }

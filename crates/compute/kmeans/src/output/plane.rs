@@ -15,40 +15,22 @@ const POWER_ITERATIONS: usize = 100;
 impl Plane {
     /// Two dimensions stay as they are; one is drawn on a line.
     pub(super) fn of(sample: &[f64], dimension: usize) -> Self {
-        let unit = |at: usize| {
-            (0..dimension)
-                .map(|j| f64::from(u8::from(j == at)))
-                .collect()
-        };
-        let mut plane = Self {
-            mean: vec![0.0; dimension],
-            axes: [unit(0), unit(1)],
-            share: 1.0,
-        };
+        let unit = |at: usize| (0..dimension).map(|j| f64::from(u8::from(j == at))).collect();
+        let mut plane = Self { mean: vec![0.0; dimension], axes: [unit(0), unit(1)], share: 1.0 };
         if dimension <= 2 || sample.is_empty() {
             return plane;
         }
         let rows = (sample.len() / dimension) as f64;
         for row in sample.chunks_exact(dimension) {
-            plane
-                .mean
-                .iter_mut()
-                .zip(row)
-                .for_each(|(mean, x)| *mean += x / rows);
+            plane.mean.iter_mut().zip(row).for_each(|(mean, x)| *mean += x / rows);
         }
         let mean = plane.mean.clone();
-        let centred: Vec<f64> = sample
-            .iter()
-            .zip(mean.iter().cycle())
-            .map(|(x, m)| x - m)
-            .collect();
+        let centred: Vec<f64> =
+            sample.iter().zip(mean.iter().cycle()).map(|(x, m)| x - m).collect();
         let total: f64 = centred.iter().map(|x| x * x).sum();
         let first = principal(&centred, dimension, None);
         let second = principal(&centred, dimension, Some(&first));
-        let seen: f64 = [&first, &second]
-            .into_iter()
-            .map(|axis| variance(&centred, axis))
-            .sum();
+        let seen: f64 = [&first, &second].into_iter().map(|axis| variance(&centred, axis)).sum();
         plane.share = if total > 0.0 { seen / total } else { 1.0 };
         plane.axes = [first, second];
         plane
@@ -77,31 +59,22 @@ fn dot(a: &[f64], b: &[f64]) -> f64 {
 }
 
 fn variance(centred: &[f64], axis: &[f64]) -> f64 {
-    centred
-        .chunks_exact(axis.len())
-        .map(|row| dot(row, axis).powi(2))
-        .sum()
+    centred.chunks_exact(axis.len()).map(|row| dot(row, axis).powi(2)).sum()
 }
 
 /// The direction of the largest variance, orthogonal to another: power iteration, from a start
 /// that no symmetry of the data is likely to share.
 fn principal(centred: &[f64], dimension: usize, other: Option<&Vec<f64>>) -> Vec<f64> {
-    let mut axis: Vec<f64> = (0..dimension)
-        .map(|j| 1.0 + 1.0 / (j as f64 + 2.0))
-        .collect();
+    let mut axis: Vec<f64> = (0..dimension).map(|j| 1.0 + 1.0 / (j as f64 + 2.0)).collect();
     for _ in 0..POWER_ITERATIONS {
         let mut next = vec![0.0; dimension];
         for row in centred.chunks_exact(dimension) {
             let along = dot(row, &axis);
-            next.iter_mut()
-                .zip(row)
-                .for_each(|(next, x)| *next += along * x);
+            next.iter_mut().zip(row).for_each(|(next, x)| *next += along * x);
         }
         if let Some(other) = other {
             let along = dot(&next, other);
-            next.iter_mut()
-                .zip(other)
-                .for_each(|(next, x)| *next -= along * x);
+            next.iter_mut().zip(other).for_each(|(next, x)| *next -= along * x);
         }
         let length = dot(&next, &next).sqrt();
         if length == 0.0 {
@@ -110,10 +83,7 @@ fn principal(centred: &[f64], dimension: usize, other: Option<&Vec<f64>>) -> Vec
         axis = next.into_iter().map(|x| x / length).collect();
     }
     // The sign is arbitrary: make it the same on every machine.
-    let largest = axis.iter().fold(
-        0.0f64,
-        |most, x| if x.abs() > most.abs() { *x } else { most },
-    );
+    let largest = axis.iter().fold(0.0f64, |most, x| if x.abs() > most.abs() { *x } else { most });
     if largest < 0.0 {
         axis.iter_mut().for_each(|x| *x = -*x);
     }

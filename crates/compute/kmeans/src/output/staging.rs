@@ -17,9 +17,7 @@ use crate::job::JobError;
 ///
 /// If it cannot be written.
 pub fn write_text(path: &Path, text: &str) -> Result<(), JobError> {
-    write_file(path, |file| {
-        file.write_all(text.as_bytes()).map_err(write_error(path))
-    })
+    write_file(path, |file| file.write_all(text.as_bytes()).map_err(write_error(path)))
 }
 
 /// As [`write_text`], for any content.
@@ -30,10 +28,7 @@ pub(super) fn write_file(
     let in_place = || write(&mut File::create(path).map_err(write_error(path))?);
     let old = fs::symlink_metadata(path).ok();
     // A link, a pipe or a device must stay what it is.
-    if old
-        .as_ref()
-        .is_some_and(|it| !it.is_file() || it.nlink() > 1)
-    {
+    if old.as_ref().is_some_and(|it| !it.is_file() || it.nlink() > 1) {
         return in_place();
     }
     let mut staging = match Staging::new(path.parent().unwrap_or(path)) {
@@ -61,9 +56,7 @@ pub(super) struct Staging {
 
 impl Staging {
     pub(super) fn new(parent: &Path) -> Result<Self, JobError> {
-        let directory = tempfile::Builder::new()
-            .prefix(".kontiki-")
-            .tempdir_in(parent);
+        let directory = tempfile::Builder::new().prefix(".kontiki-").tempdir_in(parent);
         Ok(Self {
             directory: directory.map_err(write_error(parent))?,
             targets: Vec::new(),
@@ -90,9 +83,7 @@ impl Staging {
     }
 
     pub(super) fn add_text(&mut self, target: &Path, text: &str) -> Result<(), JobError> {
-        self.add(target, |file| {
-            file.write_all(text.as_bytes()).map_err(write_error(target))
-        })
+        self.add(target, |file| file.write_all(text.as_bytes()).map_err(write_error(target)))
     }
 
     /// Marks the results of an earlier run that the files added so far do not replace.
@@ -109,10 +100,7 @@ impl Staging {
         let (directory, stale) = &self.stale;
         // A file that the user has named is none of a run's.
         let new = self.targets.iter().map(|target| {
-            let name = target
-                .strip_prefix(directory)
-                .ok()
-                .filter(|_| self.targets.len() > 1);
+            let name = target.strip_prefix(directory).ok().filter(|_| self.targets.len() > 1);
             name.and_then(Path::to_str).unwrap_or_default()
         });
         for step in names::steps(&new.collect::<Vec<_>>(), stale) {

@@ -26,11 +26,7 @@ impl Score {
     /// Scores a finished job.
     #[must_use]
     pub fn of(outcome: &Outcome) -> Self {
-        Self {
-            k: outcome.counts.len(),
-            inertia: outcome.inertia,
-            silhouette: silhouette(outcome),
-        }
+        Self { k: outcome.counts.len(), inertia: outcome.inertia, silhouette: silhouette(outcome) }
     }
 }
 
@@ -45,14 +41,8 @@ pub fn write_sweep(directory: &Path, scores: &[Score]) -> Result<Vec<PathBuf>, J
     let (mut inertias, mut silhouettes) = (Vec::new(), Vec::new());
     for score in scores {
         let silhouette = score.silhouette.map(|value| value.to_string());
-        writeln!(
-            table,
-            "{},{},{}",
-            score.k,
-            score.inertia,
-            silhouette.unwrap_or_default()
-        )
-        .expect("writing to a string cannot fail");
+        writeln!(table, "{},{},{}", score.k, score.inertia, silhouette.unwrap_or_default())
+            .expect("writing to a string cannot fail");
         inertias.push((score.k as f64, score.inertia));
         silhouettes.extend(score.silhouette.map(|value| (score.k as f64, value)));
     }
@@ -60,11 +50,9 @@ pub fn write_sweep(directory: &Path, scores: &[Score]) -> Result<Vec<PathBuf>, J
     let title = "silhouette by number of clusters (higher is better)";
     let silhouette = picture::line_chart(title, ["k", "silhouette"], &silhouettes);
     let mut staging = Staging::new(directory)?;
-    for (name, text) in [
-        (names::SWEEP, table),
-        (names::ELBOW, elbow),
-        (names::SILHOUETTE, silhouette),
-    ] {
+    for (name, text) in
+        [(names::SWEEP, table), (names::ELBOW, elbow), (names::SILHOUETTE, silhouette)]
+    {
         staging.add_text(&directory.join(name), &text)?;
     }
     staging.remove_stale(directory)?;
@@ -79,8 +67,7 @@ fn silhouette(outcome: &Outcome) -> Option<f64> {
     rows.sort_by_key(|&row| crate::chance::bits(0, 0, row as u64));
     rows.truncate(SILHOUETTE_POINTS_MAX);
     let mut counts = vec![0.0; outcome.counts.len()];
-    rows.iter()
-        .for_each(|&row| counts[assigned[row] as usize] += 1.0);
+    rows.iter().for_each(|&row| counts[assigned[row] as usize] += 1.0);
     let mut total = 0.0;
     for &row in &rows {
         let point = &outcome.centred_sample[row * outcome.dimension..][..outcome.dimension];

@@ -45,14 +45,7 @@ impl Near {
         let mut squares = [0.0; BLOCK];
         for first in (0..points.rows()).step_by(BLOCK) {
             let count = BLOCK.min(points.rows() - first);
-            distances_squared(
-                isa,
-                points,
-                first,
-                center,
-                &[0; BLOCK][..count],
-                &mut squares,
-            );
+            distances_squared(isa, points, first, center, &[0; BLOCK][..count], &mut squares);
             let own = &mut self.squares[first..][..count];
             let nearest = &mut self.nearest[first..][..count];
             for at in 0..count {
@@ -73,10 +66,7 @@ impl Near {
         let (mut pairs, mut squares) = ([(0, 0); BLOCK], [0.0; BLOCK]);
         for_each_block(isa, points, points.ids(), &centroids, |rows, block| {
             let own = &self.squares[rows[0] as usize..][..rows.len()];
-            let (floors, indexes) = (
-                &block.floors()[..rows.len()],
-                &block.indexes()[..rows.len()],
-            );
+            let (floors, indexes) = (&block.floors()[..rows.len()], &block.indexes()[..rows.len()]);
             let mut count = 0;
             for at in 0..rows.len() {
                 pairs[count % BLOCK] = (rows[at], indexes[at]);
@@ -111,9 +101,7 @@ impl Near {
             }
         }
         let (key, row) = best;
-        let winner = key
-            .is_finite()
-            .then(|| view.row(row, key, self.nearest[row]));
+        let winner = key.is_finite().then(|| view.row(row, key, self.nearest[row]));
         Answer::of(winner.into_iter())
     }
 
@@ -139,10 +127,7 @@ impl Near {
         for (row, &center) in self.nearest.iter().enumerate() {
             counts[center as usize] += value(row);
         }
-        Answer {
-            counts,
-            ..Answer::default()
-        }
+        Answer { counts, ..Answer::default() }
     }
 
     /// The rows with the largest distances, and those distances. Rows of weight 0 are left out.
@@ -158,11 +143,7 @@ impl Near {
             ranked.select_nth_unstable_by(count, order);
             ranked.truncate(count);
         }
-        Answer::of(
-            ranked
-                .into_iter()
-                .map(|(key, row)| view.row(row, key, self.nearest[row])),
-        )
+        Answer::of(ranked.into_iter().map(|(key, row)| view.row(row, key, self.nearest[row])))
     }
 
     #[inline]
@@ -189,9 +170,8 @@ mod tests {
             let values: Vec<f64> = (0..rows * dimension).map(value).collect();
             let points = Points::from_f64(dimension, &values);
             let (mut centers, mut expected) = (Vec::new(), vec![(f64::INFINITY, 0); rows]);
-            let mut states: Vec<_> = (Isa::all_here().into_iter())
-                .map(|isa| (isa, Near::default()))
-                .collect();
+            let mut states: Vec<_> =
+                (Isa::all_here().into_iter()).map(|isa| (isa, Near::default())).collect();
             for count in [1, 5, 0, 50, 2, 1] {
                 for _ in 0..count {
                     let center = points.row(prng.index(rows)).iter();

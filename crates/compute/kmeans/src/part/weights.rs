@@ -20,11 +20,7 @@ pub(super) struct Weights {
 
 impl Weights {
     pub(super) const fn new(masses: Vec<u64>, unit: f64) -> Self {
-        Self {
-            masses,
-            unit,
-            cache: None,
-        }
+        Self { masses, unit, cache: None }
     }
 
     pub(super) const fn is_uniform(&self) -> bool {

@@ -6,10 +6,7 @@ use tonic::Status;
 macro_rules! array {
     ($number:ty, $encode:ident, $decode:ident) => {
         pub(crate) fn $encode(values: &[$number]) -> Bytes {
-            let bytes: Vec<u8> = values
-                .iter()
-                .flat_map(|value| value.to_le_bytes())
-                .collect();
+            let bytes: Vec<u8> = values.iter().flat_map(|value| value.to_le_bytes()).collect();
             bytes.into()
         }
 
@@ -18,10 +15,7 @@ macro_rules! array {
             if !rest.is_empty() {
                 return Err(Status::invalid_argument("an array is truncated"));
             }
-            Ok(numbers
-                .iter()
-                .map(|bytes| <$number>::from_le_bytes(*bytes))
-                .collect())
+            Ok(numbers.iter().map(|bytes| <$number>::from_le_bytes(*bytes)).collect())
         }
     };
 }
@@ -38,9 +32,7 @@ pub(crate) fn from_u128(value: u128) -> Bytes {
 
 pub(crate) fn to_u128(bytes: &[u8]) -> Result<u128, Status> {
     let bytes = bytes.try_into();
-    bytes
-        .map(u128::from_le_bytes)
-        .map_err(|_| Status::invalid_argument("a total is truncated"))
+    bytes.map(u128::from_le_bytes).map_err(|_| Status::invalid_argument("a total is truncated"))
 }
 
 #[cfg(test)]

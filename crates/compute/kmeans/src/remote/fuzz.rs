@@ -140,11 +140,7 @@ fn sample_part() -> Option<proto::Part> {
 pub fn samples() -> Vec<Vec<u8>> {
     let part = sample_part();
     let centers = codec::from_f64(&[1.0, 2.0, 3.0, 4.0]);
-    let question = Question::Oversample {
-        seed: 1,
-        round: 2,
-        factor: 0.25,
-    };
+    let question = Question::Oversample { seed: 1, round: 2, factor: 0.25 };
     vec![
         encoded(0, &proto::LoadRequest { part: part.clone() }),
         encoded(
@@ -187,12 +183,7 @@ pub fn samples() -> Vec<Vec<u8>> {
                 }],
             },
         ),
-        encoded(
-            6,
-            &proto::AssignReply {
-                centers: codec::from_u32(&[0, 1, 1]),
-            },
-        ),
+        encoded(6, &proto::AssignReply { centers: codec::from_u32(&[0, 1, 1]) }),
     ]
 }
 

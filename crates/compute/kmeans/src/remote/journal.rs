@@ -27,10 +27,8 @@ impl Journal {
     ///
     /// If the file can't be made.
     pub fn create(path: &Path) -> Result<Self, JobError> {
-        let file = File::create(path).map_err(|source| JobError::Write {
-            path: path.to_path_buf(),
-            source,
-        })?;
+        let file = File::create(path)
+            .map_err(|source| JobError::Write { path: path.to_path_buf(), source })?;
         Ok(Self {
             open: Some(Open {
                 path: path.to_path_buf(),
@@ -73,10 +71,7 @@ impl Journal {
         let mut inner = open.inner.lock().unwrap_or_else(PoisonError::into_inner);
         let (file, error) = &mut *inner;
         let result = error.take().map_or_else(|| file.flush(), Err);
-        result.map_err(|source| JobError::Write {
-            path: open.path.clone(),
-            source,
-        })
+        result.map_err(|source| JobError::Write { path: open.path.clone(), source })
     }
 }
 
@@ -99,9 +94,6 @@ mod tests {
 
     #[test]
     fn points_are_short() {
-        assert_eq!(
-            coordinates(&[0.4, 7.199_999_9, -0.000_000_1, 12.0]),
-            "0.4,7.2,0,12"
-        );
+        assert_eq!(coordinates(&[0.4, 7.199_999_9, -0.000_000_1, 12.0]), "0.4,7.2,0,12");
     }
 }

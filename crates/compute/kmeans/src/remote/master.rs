@@ -94,23 +94,15 @@ pub async fn run_in(
                 journal.line(format_args!("run {run}: initial centroids"));
                 journal.centers(centers, dimension);
             }
-            Event::Iterated {
-                report, centers, ..
-            } => {
+            Event::Iterated { report, centers, .. } => {
                 journal.line(format_args!("iteration {}: centroids", report.iteration));
                 journal.centers(centers, dimension);
             }
         }
         observer(event);
     };
-    let outcome = job::run(
-        &mut remote,
-        options,
-        dataset,
-        context.checkpoint.as_ref(),
-        &mut observe,
-    )
-    .await?;
+    let outcome =
+        job::run(&mut remote, options, dataset, context.checkpoint.as_ref(), &mut observe).await?;
     remote.assign(&outcome.centred, outcome.scale, sink).await?;
     remote.write_centroids(&outcome)?;
     journal.close()?;
@@ -194,11 +186,7 @@ impl<'a> Remote<'a> {
                     let request = request.clone();
                     async move {
                         let reply = client.map(request).await?.into_inner();
-                        Ok(if reply.success {
-                            Reply::Success(reply)
-                        } else {
-                            Reply::Failure
-                        })
+                        Ok(if reply.success { Reply::Success(reply) } else { Reply::Failure })
                     }
                 };
                 mappers.call(&task, part as usize, call).await
@@ -226,10 +214,7 @@ impl<'a> Remote<'a> {
     ) -> Result<Vec<proto::ReduceReply>, JobError> {
         let sources: Vec<proto::Source> = (0u32..)
             .zip(&self.places)
-            .map(|(part, address)| proto::Source {
-                part,
-                address: address.clone(),
-            })
+            .map(|(part, address)| proto::Source { part, address: address.clone() })
             .collect();
         let calls = partitions.iter().map(|&partition| {
             let request = proto::ReduceRequest {
@@ -251,11 +236,7 @@ impl<'a> Remote<'a> {
                     async move {
                         let reply = client.reduce(request).await?.into_inner();
                         let answered = reply.success || !reply.missing.is_empty();
-                        Ok(if answered {
-                            Reply::Success(reply)
-                        } else {
-                            Reply::Failure
-                        })
+                        Ok(if answered { Reply::Success(reply) } else { Reply::Failure })
                     }
                 };
                 self.reducers.call(&task, partition as usize, call).await
@@ -354,12 +335,7 @@ impl Cluster for Remote<'_> {
             let mut again = Vec::new();
             for (&partition, reply) in to_reduce.iter().zip(replies) {
                 if reply.missing.is_empty() {
-                    place(
-                        &mut total,
-                        &reply,
-                        partition as usize,
-                        self.partitions as usize,
-                    )?;
+                    place(&mut total, &reply, partition as usize, self.partitions as usize)?;
                 } else {
                     again.push(partition);
                     to_map.extend(reply.missing);
@@ -451,9 +427,7 @@ fn place(
     let dimension = total.sums.len() / total.counts.len();
     let keys = (partition..total.counts.len()).step_by(partitions);
     if counts.len() != keys.len() || sums.len() != keys.len() * dimension {
-        return Err(JobError::Refused(
-            "a reducer sent sums of the wrong shape".to_owned(),
-        ));
+        return Err(JobError::Refused("a reducer sent sums of the wrong shape".to_owned()));
     }
     for ((key, count), row) in keys.zip(counts).zip(sums.chunks_exact(dimension)) {
         total.counts[key] = count;
@@ -494,25 +468,15 @@ impl Setup {
         // Reducers fetch from mappers that were started by hand.
         let tls = self.tls.as_ref().map(Tls::dir);
         words.extend(tls.map(|dir| format!("--fetch-tls-dir={}", dir.display())));
-        words.extend(
-            self.die_at_fetch
-                .map(|fetch| format!("--die-at-fetch={fetch}")),
-        );
-        Launch {
-            program: self.program.clone(),
-            arguments: words,
-        }
+        words.extend(self.die_at_fetch.map(|fetch| format!("--die-at-fetch={fetch}")));
+        Launch { program: self.program.clone(), arguments: words }
     }
 }
 
 /// A unique id, by which workers distinguish jobs.
 fn run_number() -> u64 {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    let nanos = since
-        .as_secs()
-        .wrapping_mul(1_000_000_000)
-        .wrapping_add(u64::from(since.subsec_nanos()));
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let nanos =
+        since.as_secs().wrapping_mul(1_000_000_000).wrapping_add(u64::from(since.subsec_nanos()));
     crate::chance::bits(nanos, 0, u64::from(std::process::id()))
 }

@@ -83,12 +83,7 @@ impl Pool {
         let by_hand = !addresses.is_empty() && roster.is_none();
         let count = roster.map_or(count, Roster::seats);
         let slot = |address: Option<String>| {
-            Mutex::new(Slot {
-                worker: None,
-                generation: 0,
-                address,
-                gone: false,
-            })
+            Mutex::new(Slot { worker: None, generation: 0, address, gone: false })
         };
         Self {
             role,
@@ -128,10 +123,7 @@ impl Pool {
         let mut last = String::new();
         for _ in 0..ATTEMPTS_MAX {
             let (slot, generation, client, address) = self.worker(preferred).await?;
-            self.journal.line(format_args!(
-                "call {task} on {} {slot} at {address}",
-                self.role
-            ));
+            self.journal.line(format_args!("call {task} on {} {slot} at {address}", self.role));
             let result = tokio::select! {
                 result = call(client.clone()) => result,
                 status = self.silence(client) => Err(status),
@@ -157,18 +149,13 @@ impl Pool {
             ) {
                 return Err(JobError::Refused(status.message().to_owned()));
             }
-            self.journal
-                .line(format_args!("  {task}: FAILURE ({})", status.message()));
+            self.journal.line(format_args!("  {task}: FAILURE ({})", status.message()));
             last = status.message().to_owned();
             tracing::warn!(role = self.role, slot, %address, reason = last, "lost a worker");
             let is_silent = status.code() == Code::DeadlineExceeded;
             self.lose(slot, generation, is_silent).await;
         }
-        Err(JobError::Attempts {
-            task: task.to_owned(),
-            attempts: ATTEMPTS_MAX,
-            last,
-        })
+        Err(JobError::Attempts { task: task.to_owned(), attempts: ATTEMPTS_MAX, last })
     }
 
     /// The process ids of the spawned workers.
@@ -176,10 +163,7 @@ impl Pool {
         let mut ids = Vec::new();
         for slot in &self.slots {
             let slot = slot.lock().await;
-            let child = slot
-                .worker
-                .as_ref()
-                .and_then(|worker| worker.child.as_ref());
+            let child = slot.worker.as_ref().and_then(|worker| worker.child.as_ref());
             ids.extend(child.and_then(Child::id));
         }
         ids
@@ -254,8 +238,7 @@ impl Pool {
             if replaces && replaced >= REPLACEMENTS_MAX {
                 return Err(JobError::NobodyLeft(self.role));
             }
-            self.replacements
-                .fetch_add(u32::from(replaces), Ordering::Relaxed);
+            self.replacements.fetch_add(u32::from(replaces), Ordering::Relaxed);
             if let Some(worker) = self.launch_once(launch).await? {
                 return Ok(worker);
             }
@@ -289,11 +272,7 @@ impl Pool {
             return Ok(None);
         };
         tracing::debug!(role = self.role, %address, "started a worker");
-        Ok(Some(Worker {
-            client,
-            address,
-            child: Some(child),
-        }))
+        Ok(Some(Worker { client, address, child: Some(child) }))
     }
 
     /// Connects to a worker that was started by hand.
@@ -306,11 +285,7 @@ impl Pool {
             return None;
         }
         match connect(&address, self.tls.as_ref()).await {
-            Ok(client) => Some(Worker {
-                client,
-                address,
-                child: None,
-            }),
+            Ok(client) => Some(Worker { client, address, child: None }),
             Err(status) => {
                 tracing::warn!(role = self.role, %address, reason = status.message(), "cannot reach a worker");
                 slot.gone = true;
@@ -330,11 +305,7 @@ impl Pool {
         if let (Some(roster), Some(worker)) = (&self.roster, &slot.worker) {
             roster.evict(&worker.address);
         }
-        if let Some(Worker {
-            child: Some(mut child),
-            ..
-        }) = slot.worker.take()
-        {
+        if let Some(Worker { child: Some(mut child), .. }) = slot.worker.take() {
             // The worker may have exited already; a hung one must not linger.
             if let Err(error) = child.kill().await {
                 tracing::debug!(%error, "the worker had already exited");

@@ -92,18 +92,11 @@ impl Roster {
         };
         let arrivals = listener.open(&address.to_string())?;
         let port = arrivals.local_addr().port();
-        let seats = watch::Sender::new(Seats {
-            taken: vec![None; workers.max(1)],
-            spare: Vec::new(),
-        });
+        let seats =
+            watch::Sender::new(Seats { taken: vec![None; workers.max(1)], spare: Vec::new() });
         let mut tasks = JoinSet::new();
         tasks.spawn(accept(arrivals, seats.clone()));
-        Ok(Self {
-            seats,
-            port,
-            no_worker_timeout,
-            _listener: Arc::new(tasks),
-        })
+        Ok(Self { seats, port, no_worker_timeout, _listener: Arc::new(tasks) })
     }
 
     /// The port on which workers register.
@@ -139,24 +132,18 @@ impl Roster {
             order.find_map(|at| Some((at, seats.taken[at].as_ref()?.address.clone())))
         };
         let mut seats = self.seats.subscribe();
-        let found = timeout(
-            self.no_worker_timeout,
-            seats.wait_for(|seats| find(seats).is_some()),
-        )
-        .await;
+        let found =
+            timeout(self.no_worker_timeout, seats.wait_for(|seats| find(seats).is_some())).await;
         let found = found.ok().and_then(|seats| find(&*seats.ok()?));
         found.ok_or_else(|| {
             let seconds = self.no_worker_timeout.as_secs();
-            JobError::Refused(format!(
-                "there was no worker for {seconds} s (--no-worker-timeout)"
-            ))
+            JobError::Refused(format!("there was no worker for {seconds} s (--no-worker-timeout)"))
         })
     }
 
     /// Drops a worker that does not answer. If it is alive, it registers again.
     pub(super) fn evict(&self, address: &str) {
-        self.seats
-            .send_modify(|seats| seats.remove(|member| member.address == address));
+        self.seats.send_modify(|seats| seats.remove(|member| member.address == address));
     }
 }
 
@@ -180,16 +167,9 @@ async fn accept(mut arrivals: Arrivals, seats: watch::Sender<Seats>) {
 async fn register(stream: Stream, seats: watch::Sender<Seats>) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
     let mut line = String::new();
-    timeout(
-        CONNECT_TIMEOUT,
-        (&mut stream).take(ADDRESS_BYTES_MAX).read_line(&mut line),
-    )
-    .await??;
+    timeout(CONNECT_TIMEOUT, (&mut stream).take(ADDRESS_BYTES_MAX).read_line(&mut line)).await??;
     let address: SocketAddr = line.trim().parse().map_err(io::Error::other)?;
-    let member = Arc::new(Member {
-        address: address.to_string(),
-        evicted: Notify::new(),
-    });
+    let member = Arc::new(Member { address: address.to_string(), evicted: Notify::new() });
     seats.send_modify(|seats| seats.add(Arc::clone(&member)));
     tracing::info!(%address, "a worker registered");
     let heartbeats = async {

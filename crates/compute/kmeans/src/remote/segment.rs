@@ -23,13 +23,8 @@ const PREPROCESSED: u32 = 100;
 const MISSING: [Missing; 3] = [Missing::Refuse, Missing::Skip, Missing::Mean];
 
 /// Indexed by wire code.
-const COMPRESSIONS: [Compression; 5] = [
-    Compression::None,
-    Compression::Gzip,
-    Compression::Zstd,
-    Compression::Lz4,
-    Compression::Bzip2,
-];
+const COMPRESSIONS: [Compression; 5] =
+    [Compression::None, Compression::Gzip, Compression::Zstd, Compression::Lz4, Compression::Bzip2];
 
 /// Indexed by wire code.
 const LINES: [Lines; 3] = [Lines::Apart, Lines::Whole, Lines::Quoted];
@@ -108,11 +103,7 @@ pub(super) fn to_proto(segment: &Segment) -> proto::Segment {
         },
         Format::Npy(matrix) => {
             let all = matrix.take.iter().copied().eq(0..matrix.width);
-            let plain = proto::Segment {
-                format: NPY,
-                kind: matrix.kind.name(),
-                ..bare
-            };
+            let plain = proto::Segment { format: NPY, kind: matrix.kind.name(), ..bare };
             let data = match matrix.order {
                 Order::Rows if all => return plain,
                 Order::Rows => 0,
@@ -126,13 +117,7 @@ pub(super) fn to_proto(segment: &Segment) -> proto::Segment {
                 ..plain
             }
         }
-        Format::Parquet {
-            group,
-            before,
-            width,
-            columns,
-            lengths,
-        } => proto::Segment {
+        Format::Parquet { group, before, width, columns, lengths } => proto::Segment {
             format: if !lengths.is_empty() {
                 PARQUET_LISTS
             } else if columns.iter().copied().eq(0..*width) {
@@ -200,11 +185,7 @@ fn text_from_proto(segment: &proto::Segment) -> Option<TextFormat> {
     let delimiter = u8::try_from(segment.delimiter).ok()?;
     let cells = Cells {
         delimiter: (delimiter > 0).then_some(delimiter),
-        decimal: if segment.decimal_comma {
-            Decimal::Comma
-        } else {
-            Decimal::Point
-        },
+        decimal: if segment.decimal_comma { Decimal::Comma } else { Decimal::Point },
         width,
         take,
     };
@@ -258,11 +239,7 @@ pub(super) fn from_proto(segment: &proto::Segment, dimension: usize) -> Option<S
             }
             Format::Npy(Matrix {
                 kind: Kind::from_name(&segment.kind)?,
-                order: if data > 0 {
-                    Order::Columns { data }
-                } else {
-                    Order::Rows
-                },
+                order: if data > 0 { Order::Columns { data } } else { Order::Rows },
                 width,
                 take: columns,
             })

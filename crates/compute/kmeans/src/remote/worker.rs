@@ -92,9 +92,7 @@ pub async fn serve(
         .initial_connection_window_size(super::WINDOW_BYTES);
     let routes = Routes::new(InterceptedService::new(server, guard));
     let serve = |stop| listen::grpc::serve(settings, &listener, routes, arrivals, stop);
-    listen::serve_until(shutdown, serve)
-        .await
-        .map_err(std::io::Error::other)
+    listen::serve_until(shutdown, serve).await.map_err(std::io::Error::other)
 }
 
 /// A run id and a part number.
@@ -138,17 +136,11 @@ pub(super) fn describe(part: Option<proto::Part>) -> Result<Described, Status> {
         return Err(Status::invalid_argument("the part is invalid"));
     };
     let segments = part.segments.iter();
-    let segments: Option<Vec<Segment>> = segments
-        .map(|segment| segment::from_proto(segment, transform.width()))
-        .collect();
+    let segments: Option<Vec<Segment>> =
+        segments.map(|segment| segment::from_proto(segment, transform.width())).collect();
     let segments =
         segments.ok_or_else(|| Status::invalid_argument("a segment has an unknown format"))?;
-    Ok(Described {
-        key: (part.run, part.part),
-        segments,
-        transform,
-        first_row: part.first_row,
-    })
+    Ok(Described { key: (part.run, part.part), segments, transform, first_row: part.first_row })
 }
 
 pub(super) fn centers_of(bytes: &[u8], dimension: usize) -> Result<Vec<f64>, Status> {
@@ -189,8 +181,7 @@ impl State {
             *slot = Some(part);
             Ok(result)
         });
-        task.await
-            .map_err(|error| Status::internal(format!("the task panicked: {error}")))?
+        task.await.map_err(|error| Status::internal(format!("the task panicked: {error}")))?
     }
 
     /// Fault injection before a reply: sleeps, and returns whether to report a failure.
@@ -227,10 +218,7 @@ impl Worker for Service {
     ) -> Result<Response<proto::LoadReply>, Status> {
         let described = describe(request.into_inner().part)?;
         let facts = self.state.with_part(described, |part| part.facts()).await?;
-        Ok(Response::new(proto::LoadReply {
-            rows: facts.rows,
-            magnitude: facts.magnitude,
-        }))
+        Ok(Response::new(proto::LoadReply { rows: facts.rows, magnitude: facts.magnitude }))
     }
 
     async fn map(
@@ -288,9 +276,7 @@ impl Worker for Service {
         if self.state.config.die_at_fetch == Some(fetch) {
             std::process::abort();
         }
-        let found = lock(&self.state.outputs)
-            .get(&(request.run, request.part))
-            .cloned();
+        let found = lock(&self.state.outputs).get(&(request.run, request.part)).cloned();
         let sums = match found {
             Some((step, sums)) if step == request.step => sums,
             _ => return Err(Status::not_found("this worker does not have these sums")),
@@ -363,11 +349,7 @@ impl Worker for Service {
         let assigned = self.state.with_part(described, assign).await?;
         let pieces: Vec<_> = assigned
             .chunks(ASSIGNMENTS_PER_MESSAGE)
-            .map(|piece| {
-                Ok(proto::AssignReply {
-                    centers: codec::from_u32(piece),
-                })
-            })
+            .map(|piece| Ok(proto::AssignReply { centers: codec::from_u32(piece) }))
             .collect();
         Ok(Response::new(Box::pin(tokio_stream::iter(pieces))))
     }
@@ -396,11 +378,8 @@ fn write_partitions(
         files.push(std::io::BufWriter::new(std::fs::File::create(path)?));
     }
     for (row, center) in part.rows() {
-        let point: Vec<f64> = row
-            .iter()
-            .zip(shift)
-            .map(|(&x, shift)| f64::from(x) + shift)
-            .collect();
+        let point: Vec<f64> =
+            row.iter().zip(shift).map(|(&x, shift)| f64::from(x) + shift).collect();
         let file = &mut files[(center % reducers) as usize];
         writeln!(file, "{center},{}", coordinates(&point))?;
     }
@@ -423,13 +402,7 @@ mod tests {
             assert!(read.is_err());
             count
         };
-        assert_eq!(
-            reads(|location, reason| StorageError::Away { location, reason }),
-            READS_MAX
-        );
-        assert_eq!(
-            reads(|location, reason| StorageError::Refused { location, reason }),
-            1
-        );
+        assert_eq!(reads(|location, reason| StorageError::Away { location, reason }), READS_MAX);
+        assert_eq!(reads(|location, reason| StorageError::Refused { location, reason }), 1);
     }
 }

@@ -59,11 +59,7 @@ fn mini_batches_are_the_same_for_any_division() {
     assert!(same(&whole, &run(5)));
     // The inertia is also not much worse than that of a full-batch run.
     let exact = fixture("blobs", 12, 1).0.inertia;
-    assert!(
-        whole.0.inertia < 1.3 * exact,
-        "{} beside {exact}",
-        whole.0.inertia
-    );
+    assert!(whole.0.inertia < 1.3 * exact, "{} beside {exact}", whole.0.inertia);
     assert_eq!(whole.0.iterations.len(), 40);
 }
 
@@ -92,10 +88,7 @@ fn one_file_or_many_files_or_a_directory() {
     };
     let whole = fixture("blobs", 12, 1);
     assert!(same(&whole, &fit(&paths, &options).unwrap()));
-    assert!(same(
-        &whole,
-        &fit(&[directory.path().to_path_buf()], &options).unwrap()
-    ));
+    assert!(same(&whole, &fit(&[directory.path().to_path_buf()], &options).unwrap()));
 }
 
 #[test]
@@ -104,11 +97,7 @@ fn more_parts_than_points() {
     let path = directory.path().join("points.txt");
     fs::write(&path, "0.4, 7.2 \n\n9.5, 1.0 \n0.1,8.1\n").unwrap();
     let run = |mappers| {
-        let options = Options {
-            k: 2,
-            mappers,
-            ..Options::default()
-        };
+        let options = Options { k: 2, mappers, ..Options::default() };
         fit(std::slice::from_ref(&path), &options).unwrap()
     };
     let (outcome, assigned) = run(1);
@@ -123,26 +112,16 @@ fn data_far_from_the_origin_keeps_its_digits() {
     let directory = tempfile::tempdir().unwrap();
     let text = fs::read_to_string(testdata("iris.csv")).unwrap();
     let far = text.lines().map(|line| {
-        let numbers = line
-            .split(',')
-            .map(|x| format!("{}", 1e8 + x.parse::<f64>().unwrap()));
+        let numbers = line.split(',').map(|x| format!("{}", 1e8 + x.parse::<f64>().unwrap()));
         numbers.collect::<Vec<_>>().join(",") + "\n"
     });
     let path = directory.path().join("far.csv");
     fs::write(&path, far.collect::<String>()).unwrap();
     let run = |path| {
-        let options = Options {
-            k: 3,
-            init: Init::First,
-            ..Options::default()
-        };
+        let options = Options { k: 3, init: Init::First, ..Options::default() };
         fit(&[path], &options).unwrap()
     };
     let (near, far) = (run(testdata("iris.csv")), run(path));
     assert_eq!(near.1, far.1);
-    assert!(
-        (near.0.inertia / far.0.inertia - 1.0).abs() < 1e-5,
-        "{}",
-        far.0.inertia
-    );
+    assert!((near.0.inertia / far.0.inertia - 1.0).abs() < 1e-5, "{}", far.0.inertia);
 }

@@ -46,10 +46,7 @@ fn packed_lines() {
     fs::write(&path, gzip.finish().unwrap()).unwrap();
     let error = fit(&[path], &Options::default()).unwrap_err();
     let text = error.to_string();
-    assert!(
-        text.ends_with("iris.csv.gz, line 3: field 2: `x` is not a number"),
-        "{text}"
-    );
+    assert!(text.ends_with("iris.csv.gz, line 3: field 2: `x` is not a number"), "{text}");
 }
 
 #[test]
@@ -72,20 +69,12 @@ fn numpy() {
 #[test]
 fn parquet() {
     check(&[testdata("iris.parquet")]);
-    assert!(
-        Dataset::inspect(&names(&[testdata("iris.parquet")]))
-            .unwrap()
-            .is_binary()
-    );
+    assert!(Dataset::inspect(&names(&[testdata("iris.parquet")])).unwrap().is_binary());
 }
 
 #[test]
 fn parquet_that_is_no_points() {
-    let error = |name| {
-        fit(&[testdata(name)], &Options::default())
-            .unwrap_err()
-            .to_string()
-    };
+    let error = |name| fit(&[testdata(name)], &Options::default()).unwrap_err().to_string();
     let text = error("names.parquet");
     assert!(
         text.contains("names.parquet: its column `name` (BYTE_ARRAY) is not numeric"),

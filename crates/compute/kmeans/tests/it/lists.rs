@@ -50,10 +50,7 @@ fn null_lists_and_null_elements_are_missing_values() {
 fn lists_that_are_not_points_are_refused() {
     let mut world = World::new(Missing::Skip);
     world.reading.columns = words("ragged");
-    fails(
-        world.fit_file(&input(), 2),
-        "row 3: has a list of 3 numbers where the first has 2",
-    );
+    fails(world.fit_file(&input(), 2), "row 3: has a list of 3 numbers where the first has 2");
     world.reading.columns = words("8");
     fails(world.fit_file(&input(), 2), "its column `words");
 }

@@ -1,9 +1,6 @@
 //! End-to-end jobs in one process. Results match scikit-learn; seeding, empty clusters and
 //! mini-batches do not depend on the input split; bad input is rejected with its location.
-#![expect(
-    clippy::unwrap_used,
-    reason = "tests: helpers are not recognised as such"
-)]
+#![expect(clippy::unwrap_used, reason = "tests: helpers are not recognised as such")]
 
 mod bad_input;
 mod divisions;
@@ -24,9 +21,7 @@ use kmeans::{Dataset, Init, Isa, JobError, Options, Outcome};
 
 /// A file of testdata/.
 fn testdata(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/testdata")
-        .join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata").join(name)
 }
 
 /// Converts paths to the strings that the library takes.

@@ -25,11 +25,7 @@ fn check(points: &[[f64; 2]], k: usize) -> Outcome {
     let (outcome, assigned) = fit(points, k);
     let mut inertia = 0.0;
     for (row, [x, y]) in points.iter().enumerate() {
-        assert_eq!(
-            usize::try_from(assigned[row]).unwrap(),
-            row % k,
-            "row {row}"
-        );
+        assert_eq!(usize::try_from(assigned[row]).unwrap(), row % k, "row {row}");
         let center = &outcome.centers[2 * (row % k)..];
         inertia += (x - center[0]).powi(2) + (y - center[1]).powi(2);
     }
@@ -58,24 +54,14 @@ fn one_sentinel_does_not_blur_the_other_points() {
         let (outcome, assigned) = fit(&points, 4);
         assert_eq!(assigned, expected);
         assert_eq!(outcome.counts, [10, 10, 10, 1]);
-        assert!(
-            (outcome.inertia / plain.inertia - 1.0).abs() < 1e-4,
-            "{}",
-            outcome.inertia
-        );
+        assert!((outcome.inertia / plain.inertia - 1.0).abs() < 1e-4, "{}", outcome.inertia);
         assert_eq!(outcome.precision_warning(), None);
     }
 }
 
 #[test]
 fn groups_too_far_apart_for_f32_get_a_warning() {
-    let places = [
-        [0.0, 0.0],
-        [3.0, 0.0],
-        [6.0, 0.0],
-        [1e8, 0.0],
-        [1e8 + 3.0, 0.0],
-    ];
+    let places = [[0.0, 0.0], [3.0, 0.0], [6.0, 0.0], [1e8, 0.0], [1e8 + 3.0, 0.0]];
     let warning = fit(&around(&places, 1.0, 100), 5).0.precision_warning();
     assert!(warning.unwrap().contains("rounded by up to"));
 }

@@ -14,28 +14,19 @@ const CUSTOMERS: &str = "age,income <k>,one\n20,30000,1\n60,50000,1\n22,50000,1\
 fn scaling_gives_columns_equal_weight_and_is_saved() {
     let mut world = World::new(Missing::Refuse);
     let input = world.write("customers.csv", CUSTOMERS);
-    let hint = world
-        .dataset(&input)
-        .unwrap()
-        .scale_hint()
-        .unwrap()
-        .to_owned();
+    let hint = world.dataset(&input).unwrap().scale_hint().unwrap().to_owned();
     assert!(hint.starts_with("`income <k>` varies"), "{hint}");
     let (ages, incomes) = (4.0, 2e8 + 56e8 / 3.0);
     let variances = [2404.0 / 6.0, 165e8 / 6.0 - (29e4_f64 / 6.0).powi(2)];
-    for (scaling, squares) in [
-        (Scaling::Standard, variances),
-        (Scaling::MinMax, [42.0 * 42.0, 36e8]),
-    ] {
+    for (scaling, squares) in
+        [(Scaling::Standard, variances), (Scaling::MinMax, [42.0 * 42.0, 36e8])]
+    {
         world.preprocessing.scaling = scaling;
         assert_eq!(world.dataset(&input).unwrap().scale_hint(), None);
         let (outcome, assigned) = world.fit_file(&input, 2).unwrap();
         assert_eq!(assigned, [0, 1, 0, 1, 0, 1]);
         close(&outcome.centers, &[21.0, 4e4, 1.0, 61.0, 17e4 / 3.0, 1.0]);
-        close(
-            &[outcome.inertia],
-            &[ages / squares[0] + incomes / squares[1]],
-        );
+        close(&[outcome.inertia], &[ages / squares[0] + incomes / squares[1]]);
         let new = world.write("new.csv", "25,60000,1\n58,35000,1\n");
         assert_eq!(world.predict(&new).unwrap().assigned, [0, 1]);
     }
@@ -51,17 +42,11 @@ fn a_model_that_does_not_fit_is_refused() {
     let input = world.write("customers.csv", CUSTOMERS);
     world.fit_file(&input, 2).unwrap();
     let model = world.result("centroids.model.json");
-    world.write(
-        "out/centroids.model.json",
-        model.replace("\"version\": 1", "\"version\": 2"),
-    );
+    world.write("out/centroids.model.json", model.replace("\"version\": 1", "\"version\": 2"));
     fails(world.predict(&input), "has format version 2");
     world.write("out/centroids.model.json", model);
     world.write("out/centroids.csv", "1,2\n");
-    fails(
-        world.predict(&input),
-        "does not fit centroids of 2 coordinates",
-    );
+    fails(world.predict(&input), "does not fit centroids of 2 coordinates");
 }
 
 #[test]
@@ -73,13 +58,8 @@ fn cosine_distance_groups_by_direction() {
     assert_eq!(assigned, [0, 1, 0, 1]);
     close(&outcome.centers[2..], &[-0.5_f64.sqrt(), 0.5_f64.sqrt()]);
     // Twice the sum of the cosine distances.
-    close(
-        &[outcome.inertia],
-        &[4.0 * 0.2 + 4.0 * (1.0 - 1.4 * 0.5_f64.sqrt())],
-    );
-    let found = world
-        .predict(&world.write("new.csv", "50,0\n-7,7\n"))
-        .unwrap();
+    close(&[outcome.inertia], &[4.0 * 0.2 + 4.0 * (1.0 - 1.4 * 0.5_f64.sqrt())]);
+    let found = world.predict(&world.write("new.csv", "50,0\n-7,7\n")).unwrap();
     assert_eq!(found.assigned, [0, 1]);
     assert!(found.inertia < 1e-12, "{}", found.inertia);
     world.preprocessing.scaling = Scaling::Standard;
@@ -91,19 +71,13 @@ fn axes_are_labelled_with_column_names() {
     let world = World::new(Missing::Refuse);
     world.fit("R&D,size <m>\n1,2\n3,4\n", 2).unwrap();
     let svg = world.result("clusters.svg");
-    assert!(
-        svg.contains(">R&amp;D</text>") && svg.contains(">size &lt;m&gt;</text>"),
-        "{svg}"
-    );
+    assert!(svg.contains(">R&amp;D</text>") && svg.contains(">size &lt;m&gt;</text>"), "{svg}");
 }
 
 #[test]
 fn the_silhouette_is_that_of_scikit_learn() {
     // `silhouette_score` for the same clusters.
-    close(
-        &[Score::of(&fixture("iris", 3, 1).0).silhouette.unwrap()],
-        &[0.551_191_604],
-    );
+    close(&[Score::of(&fixture("iris", 3, 1).0).silhouette.unwrap()], &[0.551_191_604]);
     let one = World::new(Missing::Refuse).fit("1\n2\n", 1).unwrap().0;
     assert_eq!(Score::of(&one).silhouette, None);
 }

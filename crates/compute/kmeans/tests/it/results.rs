@@ -18,20 +18,12 @@ fn write(directory: &tempfile::TempDir, name: &str, text: &str) -> PathBuf {
 #[test]
 fn an_empty_cluster_gets_the_farthest_point() {
     let directory = tempfile::tempdir().unwrap();
-    let points = write(
-        &directory,
-        "p.csv",
-        "0,0\n1,0\n0,1\n1,1\n20,20\n21,20\n50,0\n",
-    );
+    let points = write(&directory, "p.csv", "0,0\n1,0\n0,1\n1,1\n20,20\n21,20\n50,0\n");
     // No point is nearest to the last two centroids.
     let start = write(&directory, "start.csv", "0,0\n20,20\n900,900\n950,950\n");
     for mappers in 1..=3 {
-        let options = Options {
-            k: 4,
-            mappers,
-            init: Init::File(start.clone()),
-            ..Options::default()
-        };
+        let options =
+            Options { k: 4, mappers, init: Init::File(start.clone()), ..Options::default() };
         let (outcome, assigned) = fit(std::slice::from_ref(&points), &options).unwrap();
         assert_eq!(outcome.iterations[0].reseeded, [2, 3]);
         assert!(outcome.counts.iter().all(|&count| count > 0));
@@ -46,16 +38,9 @@ fn fewer_different_points_than_clusters_leave_some_empty() {
     let directory = tempfile::tempdir().unwrap();
     let points = write(&directory, "p.csv", &"1,1\n2,2\n".repeat(10));
     for init in [Init::Parallel, Init::PlusPlus, Init::Random] {
-        let options = Options {
-            k: 5,
-            init,
-            ..Options::default()
-        };
+        let options = Options { k: 5, init, ..Options::default() };
         let (outcome, _) = fit(std::slice::from_ref(&points), &options).unwrap();
-        assert_eq!(
-            outcome.counts.iter().filter(|&&count| count == 0).count(),
-            3
-        );
+        assert_eq!(outcome.counts.iter().filter(|&&count| count == 0).count(), 3);
         assert_eq!(outcome.inertia, 0.0);
         assert_eq!(outcome.iterations.last().unwrap().empty.len(), 3);
     }
@@ -63,13 +48,8 @@ fn fewer_different_points_than_clusters_leave_some_empty() {
 
 #[test]
 fn the_best_of_several_runs_is_kept() {
-    let options = |restarts| Options {
-        k: 12,
-        restarts,
-        seed: 3,
-        init: Init::Random,
-        ..Options::default()
-    };
+    let options =
+        |restarts| Options { k: 12, restarts, seed: 3, init: Init::Random, ..Options::default() };
     let input = [testdata("blobs.csv")];
     let (one, _) = fit(&input, &options(1)).unwrap();
     let (many, _) = fit(&input, &options(8)).unwrap();
@@ -78,10 +58,7 @@ fn the_best_of_several_runs_is_kept() {
     let least = many.runs.iter().copied().fold(f64::INFINITY, f64::min);
     assert_eq!(many.inertia, least);
     assert_eq!(many.runs[many.best_run as usize - 1], least);
-    assert!(
-        many.runs.iter().any(|&run| run != least),
-        "other starts end elsewhere"
-    );
+    assert!(many.runs.iter().any(|&run| run != least), "other starts end elsewhere");
 }
 
 #[test]
@@ -108,35 +85,18 @@ fn better_seeding_costs_less() {
 
 #[test]
 fn a_step_never_makes_it_worse() {
-    let options = Options {
-        k: 12,
-        tolerance: 0.0,
-        init: Init::Random,
-        ..Options::default()
-    };
+    let options = Options { k: 12, tolerance: 0.0, init: Init::Random, ..Options::default() };
     let (outcome, _) = fit(&[testdata("blobs.csv")], &options).unwrap();
-    let history: Vec<f64> = outcome
-        .iterations
-        .iter()
-        .filter_map(|it| it.inertia)
-        .collect();
+    let history: Vec<f64> = outcome.iterations.iter().filter_map(|it| it.inertia).collect();
     assert!(history.len() > 5);
-    assert!(
-        history
-            .windows(2)
-            .all(|pair| pair[1] <= pair[0] * (1.0 + 1e-12)),
-        "{history:?}"
-    );
+    assert!(history.windows(2).all(|pair| pair[1] <= pair[0] * (1.0 + 1e-12)), "{history:?}");
     assert!(outcome.inertia <= history[history.len() - 1] * (1.0 + 1e-12));
 }
 
 #[test]
 fn files_are_complete_and_predict_agrees() {
     let directory = tempfile::tempdir().unwrap();
-    let options = Options {
-        k: 10,
-        ..Options::default()
-    };
+    let options = Options { k: 10, ..Options::default() };
     let dataset = Dataset::inspect(&names(&[testdata("digits.csv")])).unwrap();
     let (outcome, assigned) =
         kmeans::local::fit(&dataset, &options, Isa::detect(), &mut |_| {}).unwrap();
@@ -149,22 +109,14 @@ fn files_are_complete_and_predict_agrees() {
     };
     write_results(false);
     let read = |name: &str| fs::read_to_string(directory.path().join(name)).unwrap();
-    let lines: Vec<u32> = read("assignments.csv")
-        .lines()
-        .map(|l| l.parse().unwrap())
-        .collect();
+    let lines: Vec<u32> = read("assignments.csv").lines().map(|l| l.parse().unwrap()).collect();
     assert_eq!(lines, assigned);
     write_results(true);
     assert!(!directory.path().join("assignments.csv").exists());
     let npy = directory.path().join("assignments.npy");
     let (columns, values) = kmeans::read_small(&npy.display().to_string()).unwrap();
     assert_eq!(columns, 1);
-    assert!(
-        values
-            .iter()
-            .zip(&assigned)
-            .all(|(a, &b)| *a == f64::from(b))
-    );
+    assert!(values.iter().zip(&assigned).all(|(a, &b)| *a == f64::from(b)));
     assert_eq!(values.len(), assigned.len());
     let centroids = directory.path().join("centroids.csv");
     let (dimension, centers) = kmeans::read_small(&centroids.display().to_string()).unwrap();
@@ -174,23 +126,13 @@ fn files_are_complete_and_predict_agrees() {
     assert!((found.inertia / outcome.inertia - 1.0).abs() < 1e-9);
     let summary: serde_json::Value = serde_json::from_str(&read("summary.json")).unwrap();
     assert_eq!(summary["rows"], 1797);
-    assert_eq!(
-        summary["history"].as_array().unwrap().len(),
-        outcome.iterations.len()
-    );
-    assert_eq!(
-        read("iterations.csv").lines().count(),
-        1 + outcome.iterations.len()
-    );
-    for (name, circles) in [
-        ("clusters.svg", 1797 + 10),
-        ("convergence.svg", 1 + outcome.iterations.len()),
-    ] {
+    assert_eq!(summary["history"].as_array().unwrap().len(), outcome.iterations.len());
+    assert_eq!(read("iterations.csv").lines().count(), 1 + outcome.iterations.len());
+    for (name, circles) in
+        [("clusters.svg", 1797 + 10), ("convergence.svg", 1 + outcome.iterations.len())]
+    {
         let svg = read(name);
-        assert!(
-            svg.starts_with("<svg ") && svg.ends_with("</svg>\n"),
-            "{name}"
-        );
+        assert!(svg.starts_with("<svg ") && svg.ends_with("</svg>\n"), "{name}");
         assert_eq!(svg.matches("<circle ").count(), circles, "{name}");
         assert!(!svg.contains("NaN") && !svg.contains("inf"), "{name}");
     }

@@ -20,10 +20,7 @@ fn ids_that_start_with_a_hash_are_rows() {
         let (outcome, _) = world.fit(&format!("{header}{rows}"), 2).unwrap();
         assert_eq!(outcome.counts, [150, 150], "{header}");
     }
-    fails(
-        world.fit("id,x,y\na,1,2\n#b,3,oops\nc,4,5\n", 2),
-        "line 3: field 3",
-    );
+    fails(world.fit("id,x,y\na,1,2\n#b,3,oops\nc,4,5\n", 2), "line 3: field 3");
 }
 
 #[test]
@@ -39,11 +36,7 @@ fn a_point_that_is_commented_out_is_reported() {
 fn a_header_may_start_with_a_hash() {
     let mut world = World::new(Missing::Refuse);
     world.reading.columns = words("HP,Attack");
-    for header in [
-        "#,Name,HP,Attack",
-        "#id,Name,HP,Attack",
-        "# id,Name,HP,Attack",
-    ] {
+    for header in ["#,Name,HP,Attack", "#id,Name,HP,Attack", "# id,Name,HP,Attack"] {
         let text = format!("{header}\n1,Aa,45,49\n2,Bb,60,62\n3,Cc,80,82\n4,Dd,39,52\n");
         assert_eq!(world.fit(&text, 2).unwrap().1, [0, 1, 1, 0]);
         assert!(world.result("centroids.csv").starts_with("HP,Attack\n"));
@@ -58,33 +51,15 @@ fn rows_of_only_missing_values_keep_their_place() {
         ("a,b\nNA,NA\n1,1\n9,9\n", 2, &[-1, 0, 1]),
         ("NA,NA\n1,1\n9,9\n", 1, &[-1, 0, 1]),
         ("a\tb\n1\t1\n\t\n9\t9\n", 3, &[0, -1, 1]),
-        (
-            "a;b\r\n1,5;1\r\n;\r\n;\r\n;\r\n9;9\r\n;\r\n",
-            3,
-            &[0, -1, -1, -1, 1],
-        ),
+        ("a;b\r\n1,5;1\r\n;\r\n;\r\n;\r\n9;9\r\n;\r\n", 3, &[0, -1, -1, -1, 1]),
         ("a\n1\n\"\"\n9\n", 3, &[0, -1, 1]),
         // Padding below the table is not data.
-        (
-            "1,1\n9,9\n,\n,\n,\n,\n2,2\n,\n,\n,\n,\n\n",
-            3,
-            &[0, 1, -1, -1, -1, -1, 0],
-        ),
+        ("1,1\n9,9\n,\n,\n,\n,\n2,2\n,\n,\n,\n,\n\n", 3, &[0, 1, -1, -1, -1, -1, 0]),
     ] {
-        let refused = World::new(Missing::Refuse)
-            .fit(text, 2)
-            .unwrap_err()
-            .to_string();
-        assert!(
-            refused.contains(&format!("line {line}: ")),
-            "{text:?}: {refused}"
-        );
+        let refused = World::new(Missing::Refuse).fit(text, 2).unwrap_err().to_string();
+        assert!(refused.contains(&format!("line {line}: ")), "{text:?}: {refused}");
         assert!(refused.contains("--missing skip"), "{text:?}: {refused}");
-        assert_eq!(
-            World::new(Missing::Skip).fit(text, 2).unwrap().1,
-            expected,
-            "{text:?}"
-        );
+        assert_eq!(World::new(Missing::Skip).fit(text, 2).unwrap().1, expected, "{text:?}");
     }
 }
 
@@ -94,10 +69,7 @@ fn missing_values_are_refused_skipped_or_replaced() {
         let text = format!("a,b\n1,1\n9,9\n2,{mark}\n{mark},8\n3,2\n");
         fails(World::new(Missing::Refuse).fit(&text, 2), "line 4: field 2");
         let world = World::new(Missing::Skip);
-        close(
-            &world.fit(&text, 2).unwrap().0.centers,
-            &[2.0, 1.5, 9.0, 9.0],
-        );
+        close(&world.fit(&text, 2).unwrap().0.centers, &[2.0, 1.5, 9.0, 9.0]);
         assert_eq!(world.result("assignments.csv"), "0\n1\n-1\n-1\n0\n");
         assert!(world.result("summary.json").contains("\"skipped_rows\": 2"));
         // The means are 3.75 and 5.
@@ -108,23 +80,15 @@ fn missing_values_are_refused_skipped_or_replaced() {
         let found = world.predict(&world.write("new.csv", "a,b\nNA,8.5\n6.375,8.5\n"));
         close(&[found.unwrap().inertia], &[2.625 * 2.625]);
     }
-    fails(
-        World::new(Missing::Skip).fit("1,1\n2,two\n3,3\n", 2),
-        "`two` is not a number",
-    );
-    fails(
-        World::new(Missing::Skip).fit("1,1\n2,inf\n3,3\n", 2),
-        "not a finite number",
-    );
+    fails(World::new(Missing::Skip).fit("1,1\n2,two\n3,3\n", 2), "`two` is not a number");
+    fails(World::new(Missing::Skip).fit("1,1\n2,inf\n3,3\n", 2), "not a finite number");
 }
 
 #[test]
 fn ids_are_listed_beside_their_clusters() {
     let mut world = World::new(Missing::Skip);
     world.preprocessing.id_columns = words("id");
-    world
-        .fit("id,x\n007,1\n\"a,\"\"b\"\"\",9\n#3,NA\n,\nlast,2\n", 2)
-        .unwrap();
+    world.fit("id,x\n007,1\n\"a,\"\"b\"\"\",9\n#3,NA\n,\nlast,2\n", 2).unwrap();
     let expected = "id,cluster\n007,0\n\"a,\"\"b\"\"\",1\n#3,-1\n,-1\nlast,0\n";
     assert_eq!(world.result("assignments-by-id.csv"), expected);
     world.preprocessing.id_columns.clear();
@@ -160,17 +124,8 @@ fn predict_matches_columns_by_name() {
     let found = world.predict(&swapped).unwrap();
     assert_eq!((found.assigned, found.inertia), (vec![0, 1, 1], 7166.0));
     let renamed = world.write("b.csv", "kg,cm\n50,150\n100,190\n52,260\n");
-    fails(
-        world.predict(&renamed),
-        "has the columns kg, cm, but the centroids have height, weight",
-    );
-    assert_eq!(
-        world
-            .predict(&world.write("c.csv", "150,50\n"))
-            .unwrap()
-            .inertia,
-        2.0
-    );
+    fails(world.predict(&renamed), "has the columns kg, cm, but the centroids have height, weight");
+    assert_eq!(world.predict(&world.write("c.csv", "150,50\n")).unwrap().inertia, 2.0);
     world.reading.columns = words("cm,kg");
     assert_eq!(world.predict(&renamed).unwrap().inertia, 7166.0);
 }
@@ -182,11 +137,7 @@ fn other_files_and_initial_centroids_are_matched_by_name() {
     world.write("b.csv", "Weight,Height\n51,151\n");
     let options = Options {
         k: 2,
-        init: Init::File(
-            world
-                .write("start.csv", "weight,height\n100,190\n50,150\n")
-                .into(),
-        ),
+        init: Init::File(world.write("start.csv", "weight,height\n100,190\n50,150\n").into()),
         ..Options::default()
     };
     let (outcome, _) = crate::fit(&[world.path("a.csv"), world.path("b.csv")], &options).unwrap();
@@ -199,9 +150,7 @@ fn a_failed_job_leaves_the_previous_result() {
     let world = World::new(Missing::Refuse);
     world.fit(PEOPLE, 2).unwrap();
     let snapshot = || {
-        let paths = fs::read_dir(world.path("out"))
-            .unwrap()
-            .map(|entry| entry.unwrap().path());
+        let paths = fs::read_dir(world.path("out")).unwrap().map(|entry| entry.unwrap().path());
         let mut files: Vec<_> = paths.map(|path| (fs::read(&path).ok(), path)).collect();
         files.sort();
         files
@@ -244,9 +193,7 @@ fn a_decimal_comma_after_the_sample_gets_advice() {
 fn a_delimiter_at_the_end_of_each_row_shifts_no_name() {
     let mut world = World::new(Missing::Refuse);
     world.reading.columns = vec!["x".to_owned(), "y".to_owned()];
-    let (outcome, _) = world
-        .fit("id,x,y,z\n7,0,10,500,\n9,2,12,600,\n", 1)
-        .unwrap();
+    let (outcome, _) = world.fit("id,x,y,z\n7,0,10,500,\n9,2,12,600,\n", 1).unwrap();
     assert_eq!(outcome.centers, [1.0, 11.0]);
 }
 
@@ -287,10 +234,8 @@ fn a_header_of_numbers_is_noted_and_known_to_predict() {
 #[test]
 fn files_are_not_matched_by_position_against_their_names() {
     let world = World::new(Missing::Refuse);
-    let inputs = [
-        world.write("a.csv", "x,y,z\n0,10,1\n"),
-        world.write("b.csv", "y,x,height\n11,1,1\n"),
-    ];
+    let inputs =
+        [world.write("a.csv", "x,y,z\n0,10,1\n"), world.write("b.csv", "y,x,height\n11,1,1\n")];
     let error = kmeans::Dataset::inspect_as(&inputs, &world.reading).unwrap_err();
     assert!(error.to_string().contains("the same order"), "{error}");
 }

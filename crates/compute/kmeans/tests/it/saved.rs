@@ -53,12 +53,7 @@ impl World {
 }
 
 fn run(dataset: &Dataset, parts: usize) -> (Outcome, Vec<u32>) {
-    let options = Options {
-        k: 2,
-        mappers: parts,
-        init: Init::First,
-        ..Options::default()
-    };
+    let options = Options { k: 2, mappers: parts, init: Init::First, ..Options::default() };
     kmeans::local::fit(dataset, &options, Isa::detect(), &mut |_| {}).unwrap()
 }
 
@@ -84,10 +79,7 @@ fn check(world: &World, name: &str, bytes: impl AsRef<[u8]>, reading: &Reading) 
 #[track_caller]
 fn refused(world: &World, name: &str, bytes: impl AsRef<[u8]>, part: &str) {
     let path = world.write(name, bytes);
-    let options = Options {
-        k: 2,
-        ..Options::default()
-    };
+    let options = Options { k: 2, ..Options::default() };
     let error = crate::fit(&[path], &options).unwrap_err();
     let (mut text, mut cause) = (error.to_string(), error.source());
     while let Some(inner) = cause {
@@ -106,48 +98,22 @@ fn spreadsheets_and_programs_write_the_same_points_in_many_ways() {
     let dataset = check(&world, "decimal.csv", &decimal, &auto);
     assert_eq!(dataset.names(), ["a", "b", "c"]);
     let said: Vec<String> = dataset.notes().collect();
-    assert!(
-        said[0].ends_with("has decimal commas and `;` between columns"),
-        "{said:?}"
-    );
+    assert!(said[0].ends_with("has decimal commas and `;` between columns"), "{said:?}");
     check(&world, "tabs.txt", lines(comma, "\t"), &auto);
-    check(
-        &world,
-        "sep.csv",
-        format!("sep=;\r\n{}", lines(comma, ";")),
-        &auto,
-    );
+    check(&world, "sep.csv", format!("sep=;\r\n{}", lines(comma, ";")), &auto);
 
     check(&world, "numbers.csv", format!("0,1,2\n{}", plain()), &auto);
     let quoted = lines(|value| format!("\"{value}\""), ",");
-    check(
-        &world,
-        "quoted.csv",
-        format!("\"a\",\"b\",\"c\"\n{quoted}"),
-        &auto,
-    );
+    check(&world, "quoted.csv", format!("\"a\",\"b\",\"c\"\n{quoted}"), &auto);
     check(&world, "marked.csv", format!("\u{feff}{}", plain()), &auto);
-    check(
-        &world,
-        "marked.csv",
-        format!("\u{feff}a,b,c\n{}", plain()),
-        &auto,
-    );
+    check(&world, "marked.csv", format!("\u{feff}a,b,c\n{}", plain()), &auto);
     let text = format!("a,b,c\r\n{}", plain().replace('\n', "\r\n"));
     let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    check(
-        &world,
-        "wide.csv",
-        [&b"\xff\xfe"[..], &wide].concat(),
-        &auto,
-    );
+    check(&world, "wide.csv", [&b"\xff\xfe"[..], &wide].concat(), &auto);
     check(&world, "old.csv", text.replace("\r\n", "\r"), &auto);
     let latin = [b"Gr\xf6\xdfe,H\xf6he,L\xe4nge\n", plain().as_bytes()].concat();
     let dataset = check(&world, "latin.csv", latin, &auto);
-    assert_eq!(
-        dataset.names(),
-        ["Gr\u{f6}\u{df}e", "H\u{f6}he", "L\u{e4}nge"]
-    );
+    assert_eq!(dataset.names(), ["Gr\u{f6}\u{df}e", "H\u{f6}he", "L\u{e4}nge"]);
 }
 
 #[test]
@@ -160,19 +126,12 @@ fn what_programs_write_around_the_points_is_left_out() {
         let line = |(at, line)| format!("{quote}{}{quote},{line}\n", at + first);
         lines.map(line).collect()
     };
-    let dataset = check(
-        &world,
-        "pandas.csv",
-        format!(",a,b,c\n{}", numbered(0, "")),
-        &auto,
-    );
+    let dataset = check(&world, "pandas.csv", format!(",a,b,c\n{}", numbered(0, "")), &auto);
     assert_eq!(dataset.names(), ["a", "b", "c"]);
     let r = format!("\"\",\"a\",\"b\",\"c\"\n{}", numbered(1, "\""));
     check(&world, "r.csv", r, &auto);
     let lines = numbered(0, "");
-    let floats = lines
-        .lines()
-        .map(|line| line.replacen(',', ".0,", 1) + "\n");
+    let floats = lines.lines().map(|line| line.replacen(',', ".0,", 1) + "\n");
     let floats = format!(",a,b,c\n{}", String::from_iter(floats));
     check(&world, "floats.csv", floats, &auto);
 
@@ -252,30 +211,16 @@ fn columns_are_chosen_and_left_out() {
             let words = text.split(',').filter(|word| !word.is_empty());
             words.map(str::to_owned).collect()
         };
-        Reading {
-            columns: words(columns),
-            drop: words(drop),
-            ..Reading::default()
-        }
+        Reading { columns: words(columns), drop: words(drop), ..Reading::default() }
     };
     refused(&world, "l.csv", labelled(",setosa\n"), "--drop species");
-    for reading in [
-        reading("a,b,c", ""),
-        reading("", "species"),
-        reading("1-3", ""),
-    ] {
+    for reading in [reading("a,b,c", ""), reading("", "species"), reading("1-3", "")] {
         check(&world, "l.csv", labelled(",setosa\n"), &reading);
         check(&world, "l.csv", labelled(",\"se,\n\ntosa\"\n"), &reading);
     }
     let wrong = inspect(&world.write("l.csv", labelled(",x\n")), &reading("z", "")).unwrap_err();
-    assert!(
-        wrong.ends_with("has no column `z`: it has a, b, c, species"),
-        "{wrong}"
-    );
-    let header = Reading {
-        header: Header::Yes,
-        ..Reading::default()
-    };
+    assert!(wrong.ends_with("has no column `z`: it has a, b, c, species"), "{wrong}");
+    let header = Reading { header: Header::Yes, ..Reading::default() };
     check(&world, "h.csv", format!("1,2,3\n{}", plain()), &header);
     let minus = plain().replace('-', "\u{2212}");
     check(&world, "minus.csv", minus, &Reading::default());
@@ -284,10 +229,7 @@ fn columns_are_chosen_and_left_out() {
 #[test]
 fn files_may_have_their_columns_in_another_order() {
     let world = World::new();
-    let paths = [
-        world.write("a.csv", "x,y\n1,2\n5,6\n"),
-        world.write("b.csv", "y,x\n2,1\n6,5\n"),
-    ];
+    let paths = [world.write("a.csv", "x,y\n1,2\n5,6\n"), world.write("b.csv", "y,x\n2,1\n6,5\n")];
     let dataset = Dataset::inspect(&names(&paths)).unwrap();
     let (outcome, assigned) = run(&dataset, 2);
     assert_eq!(outcome.centers, [1.0, 2.0, 5.0, 6.0]);
@@ -298,10 +240,7 @@ fn files_may_have_their_columns_in_another_order() {
 fn what_is_missing_or_wrong_is_named_with_its_place() {
     let world = World::new();
     let check = |text: &str, part: &str| refused(&world, "p.csv", text, part);
-    check(
-        "a,b\n1,1\n#N/A,2\n9,9\n8,9\n",
-        "line 3: field 1: `#N/A` is a spreadsheet error",
-    );
+    check("a,b\n1,1\n#N/A,2\n9,9\n8,9\n", "line 3: field 1: `#N/A` is a spreadsheet error");
     check("a\tb\tc\n1\t\t3\n4\t5\t\n", "line 2: field 2 is empty");
     check("1\t2\t3\n4\t5\t6\n7\t\t9\n", "line 3: field 2 is empty");
     check("1,5 2,5\n3,5 4,5\n", "pass --decimal comma");
@@ -313,16 +252,10 @@ fn what_is_missing_or_wrong_is_named_with_its_place() {
 fn centroids_have_the_names_and_no_invented_digits() {
     let world = World::new();
     let text = "0,1\n1086,348\n1087,347\n1190,244\n1185,249\n1193,241\n26,111\n";
-    let reading = Reading {
-        header: Header::Yes,
-        ..Reading::default()
-    };
+    let reading = Reading { header: Header::Yes, ..Reading::default() };
     let path = world.write("duplicates.csv", text);
     let dataset = inspect(&path, &reading).unwrap();
-    let options = Options {
-        k: 6,
-        ..Options::default()
-    };
+    let options = Options { k: 6, ..Options::default() };
     let fitted = kmeans::local::fit(&dataset, &options, Isa::detect(), &mut |_| {});
     let (outcome, assigned) = fitted.unwrap();
     let directory = world.0.path().join("out");
@@ -355,10 +288,7 @@ fn matrices_may_be_stored_by_columns() {
         npy.extend(POINTS.iter().flat_map(|point| point[column].to_be_bytes()));
     }
     check(&world, "values.npy", &npy, &Reading::default());
-    let reading = Reading {
-        drop: vec!["1".to_owned()],
-        ..Reading::default()
-    };
+    let reading = Reading { drop: vec!["1".to_owned()], ..Reading::default() };
     let path = world.write("values.npy", &npy);
     assert_eq!(inspect(&path, &reading).unwrap().dimension(), 2);
 }

@@ -15,23 +15,15 @@ fn check(name: &str) {
         let error = (outcome.inertia / inertia - 1.0).abs();
         assert!(error < 1e-6, "{name}: {} but {inertia}", outcome.inertia);
         assert!(outcome.converged);
-        assert_eq!(
-            outcome.iterations.len() as u64,
-            expected["iterations"].as_u64().unwrap()
-        );
+        assert_eq!(outcome.iterations.len() as u64, expected["iterations"].as_u64().unwrap());
         let counts: Vec<u64> = serde_json::from_value(expected["counts"].clone()).unwrap();
         assert_eq!(outcome.counts, counts, "{name}");
         let centers: Vec<Vec<f64>> = serde_json::from_value(expected["centers"].clone()).unwrap();
         for (ours, theirs) in outcome.centers.iter().zip(centers.iter().flatten()) {
-            assert!(
-                (ours - theirs).abs() < 1e-5 * (1.0 + theirs.abs()),
-                "{ours} but {theirs}"
-            );
+            assert!((ours - theirs).abs() < 1e-5 * (1.0 + theirs.abs()), "{ours} but {theirs}");
         }
         let mut counted = vec![0; k];
-        assigned
-            .iter()
-            .for_each(|&center| counted[center as usize] += 1);
+        assigned.iter().for_each(|&center| counted[center as usize] += 1);
         assert_eq!(counted, counts);
         // The inertia from the sums agrees with the one from the distances.
         let last = outcome.iterations.last().unwrap().inertia.unwrap();

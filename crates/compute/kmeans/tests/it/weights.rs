@@ -23,9 +23,7 @@ fn weights_give_the_result_of_repeated_rows() {
         with_weights += &format!("{weight},{line}\n");
         repeated += &format!("{line}\n").repeat(weight);
     }
-    let (found, assigned) = weighted(Missing::Refuse, "1")
-        .fit(&with_weights, 4)
-        .unwrap();
+    let (found, assigned) = weighted(Missing::Refuse, "1").fit(&with_weights, 4).unwrap();
     let (expected, _) = World::new(Missing::Refuse).fit(&repeated, 4).unwrap();
     close(&found.centers, &expected.centers);
     let history = |outcome: &kmeans::Outcome| -> Vec<f64> {
@@ -76,17 +74,11 @@ fn weights_come_from_parquet_too() {
 #[test]
 fn invalid_weights_are_refused() {
     let world = weighted(Missing::Refuse, "w");
-    fails(
-        world.fit("x,w\n1,1\n2,-3\n", 1),
-        "point 2 of the input has the weight -3",
-    );
+    fails(world.fit("x,w\n1,1\n2,-3\n", 1), "point 2 of the input has the weight -3");
     fails(world.fit("x,w\n1,0\n2,0\n", 1), "all weights are 0");
     let text = "x,w\n1,1\n2,NA\n4,2\n";
     fails(world.fit(text, 1), "line 3: field 2");
-    fails(
-        weighted(Missing::Mean, "w").fit(text, 1),
-        "has the weight NaN",
-    );
+    fails(weighted(Missing::Mean, "w").fit(text, 1), "has the weight NaN");
     let (outcome, assigned) = weighted(Missing::Skip, "w").fit(text, 1).unwrap();
     assert_eq!((outcome.centers, assigned), (vec![3.0], vec![0, -1, 0]));
 }

@@ -26,10 +26,7 @@ impl World {
         Self {
             directory: tempfile::tempdir().unwrap(),
             reading: Reading::default(),
-            preprocessing: Preprocessing {
-                missing,
-                ..Preprocessing::default()
-            },
+            preprocessing: Preprocessing { missing, ..Preprocessing::default() },
         }
     }
 
@@ -53,11 +50,7 @@ impl World {
     }
 
     pub(crate) fn dataset(&self, input: &str) -> Result<Dataset, JobError> {
-        Ok(Dataset::inspect_with(
-            &[input.to_owned()],
-            &self.reading,
-            &self.preprocessing,
-        )?)
+        Ok(Dataset::inspect_with(&[input.to_owned()], &self.reading, &self.preprocessing)?)
     }
 
     pub(crate) fn fit_file(&self, input: &str, k: usize) -> Result<(Outcome, Vec<i32>), JobError> {
@@ -83,21 +76,14 @@ impl World {
         let (outcome, assigned) = whole?;
         results.assign(&assigned)?;
         results.finish(&outcome, &options(1))?;
-        Ok((
-            outcome,
-            assigned.into_iter().map(u32::cast_signed).collect(),
-        ))
+        Ok((outcome, assigned.into_iter().map(u32::cast_signed).collect()))
     }
 
     /// Assigns points to the centroids of the last job.
     pub(crate) fn predict(&self, input: &str) -> Result<Prediction, JobError> {
         let model = Model::read(&self.path("out/centroids.csv").display().to_string())?;
-        let dataset = Dataset::inspect_for(
-            &[input.to_owned()],
-            &self.reading,
-            &self.preprocessing,
-            &model,
-        )?;
+        let dataset =
+            Dataset::inspect_for(&[input.to_owned()], &self.reading, &self.preprocessing, &model)?;
         kmeans::predict(&dataset, model.centroids(), 2, Isa::detect())
     }
 }

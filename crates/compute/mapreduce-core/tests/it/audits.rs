@@ -8,11 +8,7 @@ use mapreduce_core::{
 use crate::bench::{Bench, report};
 
 fn audited(permille: u32) -> Bench {
-    Bench::new(Config {
-        audit_permille: permille,
-        backup_copies_max: 0,
-        ..Config::default()
-    })
+    Bench::new(Config { audit_permille: permille, backup_copies_max: 0, ..Config::default() })
 }
 
 fn run_honestly(bench: &mut Bench, workers: &[u64]) -> Outcome {
@@ -51,10 +47,7 @@ fn an_audit_is_another_workers_if_there_is_one() {
             .map(|map| (map.attempt, map.worker))
             .chain(receipt.reduces.iter().map(|it| (it.attempt, it.worker)))
             .nth(match note.task {
-                TaskId {
-                    stage: Stage::Map,
-                    index,
-                } => index as usize,
+                TaskId { stage: Stage::Map, index } => index as usize,
                 TaskId { index, .. } => index as usize + receipt.maps.len(),
             });
         let (attempt, worker) = winner.unwrap();
@@ -78,21 +71,11 @@ fn an_audit_that_fails_three_times_is_given_up() {
         if !is_audit {
             return bench.finish(worker, &order);
         }
-        let failure = Failure::Worker {
-            message: "no room".to_owned(),
-        };
+        let failure = Failure::Worker { message: "no room".to_owned() };
         bench.say(worker, FromWorker::Failed { attempt, failure });
     });
     assert_eq!(outcome, Outcome::Succeeded);
-    let audits = |event: &&Event| {
-        matches!(
-            event,
-            Event::Started {
-                purpose: Purpose::Audit,
-                ..
-            }
-        )
-    };
+    let audits = |event: &&Event| matches!(event, Event::Started { purpose: Purpose::Audit, .. });
     assert_eq!(bench.told.iter().filter(audits).count(), 5 * 3);
     let receipt = bench.receipt.unwrap();
     assert_eq!(receipt.audits, []);

@@ -14,11 +14,8 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// Two workers, of which the first has two maps and the second one.
 fn two() -> (Bench, [Assignment; 3]) {
-    let mut bench = Bench::new(Config {
-        audit_permille: 0,
-        lease: 600 * SECOND,
-        ..Config::default()
-    });
+    let mut bench =
+        Bench::new(Config { audit_permille: 0, lease: 600 * SECOND, ..Config::default() });
     bench.register(1, 2);
     let mut orders = bench.assigned();
     bench.register(2, 2);
@@ -32,12 +29,7 @@ fn two() -> (Bench, [Assignment; 3]) {
 /// The tasks that got backup attempts, and their workers.
 fn copies(bench: &Bench) -> Vec<(TaskId, u64)> {
     let copy = |event: &Event| match event {
-        Event::Started {
-            task,
-            worker,
-            purpose: Purpose::Backup,
-            ..
-        } => Some((*task, worker.0)),
+        Event::Started { task, worker, purpose: Purpose::Backup, .. } => Some((*task, worker.0)),
         _ => None,
     };
     bench.told.iter().filter_map(copy).collect()
@@ -54,11 +46,7 @@ fn half_as_long_again_as_others_took_is_too_long() {
         bench.wait(3 * SECOND);
         bench.progress(1, second.attempt, part.into());
         let expected = [(TaskId::map(1), 2)];
-        assert_eq!(
-            copies(&bench),
-            expected[usize::from(!is_copied)..],
-            "{part}"
-        );
+        assert_eq!(copies(&bench), expected[usize::from(!is_copied)..], "{part}");
         bench.wait(SECOND);
         bench.progress(1, second.attempt, 0.01.into());
         assert!(copies(&bench).len() <= 1, "one copy is enough");

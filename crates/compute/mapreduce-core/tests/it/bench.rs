@@ -10,11 +10,7 @@ use mapreduce_core::{
 };
 use stdx::Instant;
 
-pub(crate) const PLAN: Plan = Plan {
-    maps: 3,
-    reduces: 2,
-    seed: 1,
-};
+pub(crate) const PLAN: Plan = Plan { maps: 3, reduces: 2, seed: 1 };
 
 /// The job, and what it sent.
 pub(crate) struct Bench {
@@ -73,9 +69,7 @@ impl Bench {
 
     pub(crate) fn say(&mut self, worker: u64, message: FromWorker) -> Heard {
         let epoch = self.job.epoch();
-        let heard = self
-            .job
-            .on_message(self.now, WorkerId(worker), epoch, message);
+        let heard = self.job.on_message(self.now, WorkerId(worker), epoch, message);
         self.settle();
         heard
     }
@@ -110,12 +104,10 @@ impl Bench {
     /// The assignments sent since the last call.
     pub(crate) fn assigned(&mut self) -> Vec<(u64, Assignment)> {
         let sent = core::mem::take(&mut self.sent);
-        let assigned = sent
-            .into_iter()
-            .filter_map(|(worker, message)| match message {
-                ToWorker::Assign(assignment) => Some((worker.0, assignment)),
-                _ => None,
-            });
+        let assigned = sent.into_iter().filter_map(|(worker, message)| match message {
+            ToWorker::Assign(assignment) => Some((worker.0, assignment)),
+            _ => None,
+        });
         assigned.collect()
     }
 
@@ -129,18 +121,11 @@ impl Bench {
         let most = Duration::from_secs(24 * 3600);
         let start = self.now;
         while self.job.outcome().is_none() {
-            assert!(
-                self.now.since(start) < most,
-                "it never ends: {:#?}",
-                self.job.view()
-            );
+            assert!(self.now.since(start) < most, "it never ends: {:#?}", self.job.view());
             self.wait(Duration::from_secs(1));
             for worker in workers {
                 let running = self.running.entry(WorkerId(*worker)).or_default();
-                let running = running
-                    .iter()
-                    .map(|attempt| (*attempt, 0.0.into()))
-                    .collect();
+                let running = running.iter().map(|attempt| (*attempt, 0.0.into())).collect();
                 self.say(*worker, FromWorker::Status { running });
             }
             // Messages sent in response wait for the next round, so that time advances.
@@ -173,11 +158,8 @@ impl Bench {
 
 /// An honest report.
 pub(crate) fn report(assignment: &Assignment) -> Report {
-    let tally = Tally {
-        records: 1,
-        bytes: 1,
-        digest: Digest(u128::from(assignment.task.index) + 1),
-    };
+    let tally =
+        Tally { records: 1, bytes: 1, digest: Digest(u128::from(assignment.task.index) + 1) };
     match assignment.task.stage {
         Stage::Map => Report::Map(MapDone {
             input: tally,

@@ -57,16 +57,7 @@ fn with_a_worker_that_hangs() {
     let mut bench = Bench::new(Config::default());
     bench.register(1, 2);
     let error = error(bench.run(&[1], |_, _, _| {}));
-    assert!(
-        matches!(
-            error,
-            JobError::TaskFailed {
-                last: Failure::Stalled { .. },
-                ..
-            }
-        ),
-        "{error}"
-    );
+    assert!(matches!(error, JobError::TaskFailed { last: Failure::Stalled { .. }, .. }), "{error}");
 }
 
 #[test]
@@ -82,38 +73,26 @@ fn with_workers_that_come_and_go() {
             bench.register(next, 1);
         }
     }));
-    assert!(
-        matches!(error, JobError::TaskLost { times: 21, .. }),
-        "{error}"
-    );
+    assert!(matches!(error, JobError::TaskLost { times: 21, .. }), "{error}");
 }
 
 #[test]
 fn with_code_that_fails_at_another_record_each_time() {
-    let config = Config {
-        skip_max: 2,
-        ..Config::default()
-    };
+    let config = Config { skip_max: 2, ..Config::default() };
     let mut bench = Bench::new(config);
     bench.register(1, 1);
     let mut record = 0;
     let error = error(bench.run(&[1], |bench, worker, message| {
         if let ToWorker::Assign(assignment) = message {
             record += 1;
-            let failure = Failure::User {
-                record: Some(record),
-                message: "no".to_owned(),
-                certain: false,
-            };
+            let failure =
+                Failure::User { record: Some(record), message: "no".to_owned(), certain: false };
             let attempt = assignment.attempt;
             bench.say(worker, FromWorker::Failed { attempt, failure });
         }
     }));
     // 4 errors, and 2 for each of the 2 records that may be skipped.
-    assert!(
-        matches!(error, JobError::TaskFailed { times: 8, .. }),
-        "{error}"
-    );
+    assert!(matches!(error, JobError::TaskFailed { times: 8, .. }), "{error}");
 }
 
 /// A worker's failure report for a record that no retry can process.
@@ -144,11 +123,7 @@ fn with_an_input_that_no_other_try_will_take() {
 
 #[test]
 fn a_record_that_is_certainly_wrong_is_left_out_after_one_try() {
-    let config = Config {
-        skip_max: 1,
-        audit_permille: 0,
-        ..Config::default()
-    };
+    let config = Config { skip_max: 1, audit_permille: 0, ..Config::default() };
     let mut bench = Bench::new(config);
     bench.register(1, 1);
     let mut tries = BTreeSet::new();
@@ -193,26 +168,13 @@ fn with_outputs_that_are_always_lost() {
         ToWorker::Moved { attempt, source } => {
             let (map, source) = (source.map, source.attempt);
             for _ in 0..3 {
-                bench.say(
-                    worker,
-                    FromWorker::FetchFailed {
-                        attempt,
-                        map,
-                        source,
-                    },
-                );
+                bench.say(worker, FromWorker::FetchFailed { attempt, map, source });
             }
         }
         _ => {}
     }));
     let known = matches!(error, JobError::OutputLost { times: 21, .. })
-        || matches!(
-            error,
-            JobError::TaskFailed {
-                last: Failure::Stalled { .. },
-                ..
-            }
-        );
+        || matches!(error, JobError::TaskFailed { last: Failure::Stalled { .. }, .. });
     assert!(known, "{error}");
 }
 
@@ -251,23 +213,14 @@ fn with_reports_of_the_wrong_shape() {
         }
     }));
     assert!(
-        matches!(
-            error,
-            JobError::TaskFailed {
-                last: Failure::Malformed { .. },
-                ..
-            }
-        ),
+        matches!(error, JobError::TaskFailed { last: Failure::Malformed { .. }, .. }),
         "{error}"
     );
 }
 
 #[test]
 fn when_its_time_is_over() {
-    let config = Config {
-        deadline: Some(Duration::from_secs(30)),
-        ..Config::default()
-    };
+    let config = Config { deadline: Some(Duration::from_secs(30)), ..Config::default() };
     let mut bench = Bench::new(config);
     bench.register(1, 2);
     let error = error(bench.run(&[1], |_, _, _| {}));

@@ -9,26 +9,16 @@ use mapreduce_core::{
 use crate::bench::Bench;
 
 fn user(record: Option<u64>, certain: bool) -> Failure {
-    Failure::User {
-        record,
-        message: "no number".to_owned(),
-        certain,
-    }
+    Failure::User { record, message: "no number".to_owned(), certain }
 }
 
 fn worker() -> Failure {
-    Failure::Worker {
-        message: "no room".to_owned(),
-    }
+    Failure::Worker { message: "no room".to_owned() }
 }
 
 /// Runs a job whose first map always fails; `failure` gives the failure for each attempt number.
 fn fails(skip_max: u32, failure: impl Fn(u64) -> Failure) -> (JobError, Vec<Event>) {
-    let mut bench = Bench::new(Config {
-        audit_permille: 0,
-        skip_max,
-        ..Config::default()
-    });
+    let mut bench = Bench::new(Config { audit_permille: 0, skip_max, ..Config::default() });
     bench.register(1, 1);
     let mut tries = BTreeSet::new();
     let outcome = bench.run(&[1], |bench, worker, message| {
@@ -61,11 +51,7 @@ fn each_kind_of_failure_has_its_budget() {
         (worker(), default.failures_max),
     ] {
         let (error, _) = fails(0, |_| failure.clone());
-        let expected = JobError::TaskFailed {
-            task: TaskId::map(0),
-            times,
-            last: failure,
-        };
+        let expected = JobError::TaskFailed { task: TaskId::map(0), times, last: failure };
         assert_eq!(error, expected);
     }
 }
@@ -81,21 +67,15 @@ fn so_many_bad_records_may_be_left_out_and_no_more() {
         record: 3,
     };
     assert_eq!(error, expected);
-    let skipped: Vec<_> = told
-        .iter()
-        .filter(|event| matches!(event, Event::Skipped { .. }))
-        .collect();
+    let skipped: Vec<_> =
+        told.iter().filter(|event| matches!(event, Event::Skipped { .. })).collect();
     let skip = |record| Event::Skipped { map: 0, record };
     assert_eq!(skipped, [&skip(1), &skip(2)]);
 }
 
 #[test]
 fn errors_say_whose_fault_it_was_and_how_often() {
-    let failed = |times, last| JobError::TaskFailed {
-        task: TaskId::map(4),
-        times,
-        last,
-    };
+    let failed = |times, last| JobError::TaskFailed { task: TaskId::map(4), times, last };
     let bad = |message: &str| JobError::TooManyBadRecords {
         allowed: 2,
         message: message.to_owned(),
@@ -103,23 +83,14 @@ fn errors_say_whose_fault_it_was_and_how_often() {
         record: 9,
     };
     for (error, text) in [
-        (
-            failed(1, worker()),
-            "task m4 failed once; last error: the worker failed: no room",
-        ),
+        (failed(1, worker()), "task m4 failed once; last error: the worker failed: no room"),
         (
             failed(4, user(None, false)),
             "task m4 failed 4 times; last error: the job's own code failed: no number",
         ),
         (failed(1, user(None, true)), "no number"),
-        (
-            bad(""),
-            "more than 2 bad records; the last one: record 9 of task m4",
-        ),
-        (
-            bad("line 9: no number"),
-            "more than 2 bad records; the last one: line 9: no number",
-        ),
+        (bad(""), "more than 2 bad records; the last one: record 9 of task m4"),
+        (bad("line 9: no number"), "more than 2 bad records; the last one: line 9: no number"),
     ] {
         assert_eq!(error.to_string(), text);
     }

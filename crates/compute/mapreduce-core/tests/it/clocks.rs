@@ -11,11 +11,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// Without audits and backups, which have their own timers.
 fn quiet() -> Config {
-    Config {
-        audit_permille: 0,
-        backup_copies_max: 0,
-        ..Config::default()
-    }
+    Config { audit_permille: 0, backup_copies_max: 0, ..Config::default() }
 }
 
 #[test]
@@ -43,10 +39,7 @@ fn a_worker_whose_connection_broke_is_awaited_for_a_moment() {
     assert_eq!(bench.state(1), "awaited");
     bench.register(2, 1);
     bench.wait(MS);
-    assert_eq!(
-        (bench.state(1), bench.state(2)),
-        ("lost".into(), "connected".into())
-    );
+    assert_eq!((bench.state(1), bench.state(2)), ("lost".into(), "connected".into()));
 }
 
 #[test]
@@ -68,11 +61,7 @@ fn an_unacknowledged_order_is_repeated() {
 
 #[test]
 fn an_attempt_that_gets_no_further_is_given_up() {
-    let mut bench = Bench::new(Config {
-        stall: 60 * SECOND,
-        lease: 600 * SECOND,
-        ..quiet()
-    });
+    let mut bench = Bench::new(Config { stall: 60 * SECOND, lease: 600 * SECOND, ..quiet() });
     bench.register(1, 1);
     let attempt = bench.assigned()[0].1.attempt;
     bench.wait(30 * SECOND);
@@ -94,11 +83,7 @@ fn an_attempt_that_gets_no_further_is_given_up() {
 
 #[test]
 fn a_job_ends_at_its_deadline_or_without_workers() {
-    let config = Config {
-        deadline: Some(90 * SECOND),
-        lease: 600 * SECOND,
-        ..quiet()
-    };
+    let config = Config { deadline: Some(90 * SECOND), lease: 600 * SECOND, ..quiet() };
     let mut bench = Bench::new(config);
     bench.wait(60 * SECOND - MS);
     // A worker registers just in time, and leaves.
@@ -117,17 +102,12 @@ fn a_job_ends_at_its_deadline_or_without_workers() {
 
 #[test]
 fn a_worker_that_fails_again_and_again_is_spared_for_a_while() {
-    let mut bench = Bench::new(Config {
-        lease: 600 * SECOND,
-        ..quiet()
-    });
+    let mut bench = Bench::new(Config { lease: 600 * SECOND, ..quiet() });
     bench.register(1, 1);
     for failures in 1..=4 {
         assert_eq!(bench.state(1), "connected", "{failures}");
         let attempt = bench.assigned()[0].1.attempt;
-        let failure = mapreduce_core::Failure::Worker {
-            message: "no room".to_owned(),
-        };
+        let failure = mapreduce_core::Failure::Worker { message: "no room".to_owned() };
         bench.say(1, FromWorker::Failed { attempt, failure });
     }
     assert_eq!(bench.state(1), "benched");

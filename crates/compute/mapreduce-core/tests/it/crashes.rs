@@ -11,11 +11,7 @@ use crate::bench::{Bench, PLAN, report};
 #[test]
 fn test_crash() {
     const WORKERS: [u64; 3] = [1, 2, 3];
-    let plan = Plan {
-        maps: 8,
-        reduces: 10,
-        ..PLAN
-    };
+    let plan = Plan { maps: 8, reduces: 10, ..PLAN };
     let mut bench = Bench::new(Config::default());
     bench.job = Job::open(Config::default(), plan, &[], 7, bench.now);
     bench.journal.clear();

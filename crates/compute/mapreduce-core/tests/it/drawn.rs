@@ -87,10 +87,7 @@ impl World {
                     }
                     Action::Journal { seq, batch } => {
                         assert_eq!(seq, self.journal.len() as u64, "one place after the other");
-                        assert!(
-                            self.writing.replace((seq, batch)).is_none(),
-                            "one at a time"
-                        );
+                        assert!(self.writing.replace((seq, batch)).is_none(), "one at a time");
                     }
                     Action::Publish(receipt) => {
                         check_receipt(&receipt).unwrap();
@@ -168,11 +165,7 @@ impl World {
         let hand = self.hands.get_mut(&worker).expect("it is there");
         if !hand.knows_us {
             hand.knows_us = true;
-            let held = |(attempt, task): (AttemptId, TaskId), state| Held {
-                attempt,
-                task,
-                state,
-            };
+            let held = |(attempt, task): (AttemptId, TaskId), state| Held { attempt, task, state };
             let running = hand.running.values().map(|it| (it.attempt, it.task));
             let running = running.map(|it| held(it, HeldState::Running));
             let outputs = hand.outputs.iter().map(|(attempt, task)| (*attempt, *task));
@@ -205,9 +198,7 @@ impl World {
                     let part = f64::from(u32::try_from(self.prng.below(11)).unwrap()) / 10.0;
                     (attempt, part.into())
                 });
-                FromWorker::Status {
-                    running: running.collect(),
-                }
+                FromWorker::Status { running: running.collect() }
             }
         };
         self.say(worker, message);

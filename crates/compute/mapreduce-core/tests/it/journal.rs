@@ -27,15 +27,8 @@ fn a_batch_has_room_for_four_thousand_extents() {
     // Each commit adds a weight of eight, and ten file marks weigh one.
     for (reduces, marks, together) in [(1_992, 0, 2), (1_993, 0, 1), (1_990, 20, 2), (1_990, 30, 1)]
     {
-        let config = Config {
-            audit_permille: 0,
-            ..Config::default()
-        };
-        let plan = Plan {
-            maps: 4,
-            reduces,
-            seed: 1,
-        };
+        let config = Config { audit_permille: 0, ..Config::default() };
+        let plan = Plan { maps: 4, reduces, seed: 1 };
         let mut job = Job::open(config, plan, &[], 7, NOW);
         assert_eq!(batches(&mut job), [1], "it begins");
         job.on_journaled(NOW, 0);
@@ -43,19 +36,12 @@ fn a_batch_has_room_for_four_thousand_extents() {
         let epoch = job.epoch();
         job.on_message(NOW, WORKER, epoch, FromWorker::Register { slots: 4, held });
         let order = |action| match action {
-            Action::Send {
-                message: ToWorker::Assign(order),
-                ..
-            } => Some(order),
+            Action::Send { message: ToWorker::Assign(order), .. } => Some(order),
             _ => None,
         };
         let orders: Vec<Assignment> = actions(&mut job).into_iter().filter_map(order).collect();
         assert_eq!(orders.len(), 4);
-        let tally = Tally {
-            records: 1,
-            bytes: 1,
-            digest: Digest(1),
-        };
+        let tally = Tally { records: 1, bytes: 1, digest: Digest(1) };
         for order in orders {
             let done = MapDone {
                 input: tally,

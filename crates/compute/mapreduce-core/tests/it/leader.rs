@@ -105,11 +105,7 @@ fn a_write_whose_answer_was_lost_still_counts() {
 
 /// The store's answer when another coordinator holds the key.
 fn found(version: u64) -> Answer {
-    let term = Term {
-        owner: 1,
-        address: String::new(),
-        renewed: 3,
-    };
+    let term = Term { owner: 1, address: String::new(), renewed: 3 };
     Answer::Found(Some((version, term)))
 }
 
@@ -130,11 +126,7 @@ fn a_standby_takes_the_key_at_the_timeout_and_not_before() {
         }
         assert_eq!(second.poll_ask(at(9_000)), Some(Ask::Read));
         second.on_answer(at(answered), found(11));
-        let term = Term {
-            owner: 2,
-            address: String::new(),
-            renewed: 0,
-        };
+        let term = Term { owner: 2, address: String::new(), renewed: 0 };
         let expected = Some(11);
         let write = takes.then_some(Ask::Write { term, expected });
         assert_eq!(second.poll_ask(at(answered)), write, "{answered}");

@@ -1,9 +1,6 @@
 //! The state machine alone: every job ends, whatever its workers report, and a live leader is not
 //! deposed.
-#![expect(
-    clippy::unwrap_used,
-    reason = "tests: helpers are not recognised as such"
-)]
+#![expect(clippy::unwrap_used, reason = "tests: helpers are not recognised as such")]
 
 mod audits;
 mod backups;

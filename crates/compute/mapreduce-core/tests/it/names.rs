@@ -28,21 +28,10 @@ fn digests_are_read_as_they_are_written() {
 
 #[test]
 fn tallies_are_compared_by_their_records_and_not_by_their_bytes() {
-    let one = Tally {
-        records: 2,
-        bytes: 10,
-        digest: Digest(u128::MAX),
-    };
+    let one = Tally { records: 2, bytes: 10, digest: Digest(u128::MAX) };
     assert!(one.same_records(&Tally { bytes: 11, ..one }));
     assert!(!one.same_records(&Tally { records: 3, ..one }));
-    assert!(!one.same_records(&Tally {
-        digest: Digest(0),
-        ..one
-    }));
-    let both = Tally {
-        records: 4,
-        bytes: 20,
-        digest: Digest(u128::MAX - 1),
-    };
+    assert!(!one.same_records(&Tally { digest: Digest(0), ..one }));
+    let both = Tally { records: 4, bytes: 20, digest: Digest(u128::MAX - 1) };
     assert_eq!(one.plus(one), both);
 }

@@ -10,11 +10,8 @@ const MS: Duration = Duration::from_millis(1);
 
 /// The first worker has run all maps, and the second is running the reduces.
 fn reducing() -> (Bench, Vec<Assignment>) {
-    let mut bench = Bench::new(Config {
-        audit_permille: 0,
-        backup_copies_max: 0,
-        ..Config::default()
-    });
+    let mut bench =
+        Bench::new(Config { audit_permille: 0, backup_copies_max: 0, ..Config::default() });
     bench.register(1, 3);
     let maps = bench.assigned();
     bench.say(1, FromWorker::Draining);
@@ -35,11 +32,7 @@ fn reducing() -> (Bench, Vec<Assignment>) {
 fn complain(bench: &mut Bench, reduce: &Assignment) {
     let (attempt, source) = (reduce.attempt, reduce.sources[0].attempt);
     let map = 0;
-    let message = FromWorker::FetchFailed {
-        attempt,
-        map,
-        source,
-    };
+    let message = FromWorker::FetchFailed { attempt, map, source };
     bench.say(2, message);
 }
 
@@ -52,11 +45,7 @@ fn an_output_is_lost_at_the_third_complaint() {
     complain(&mut bench, &reduces[0]);
     assert_eq!(bench.job.view().maps.done, 2);
     let orders = bench.assigned();
-    assert_eq!(
-        orders.len(),
-        1,
-        "where reduces wait there is room for one map"
-    );
+    assert_eq!(orders.len(), 1, "where reduces wait there is room for one map");
     // The new output is served from its new location, and its failures are counted from zero.
     bench.finish(2, &orders[0].1);
     let moved = |(_, message): &(WorkerId, ToWorker)| match message {
@@ -94,21 +83,13 @@ fn complaints_that_make_no_sense_change_nothing() {
     let (mut bench, reduces) = reducing();
     let (attempt, source) = (reduces[0].attempt, reduces[0].sources[0].attempt);
     for map in [3, u32::MAX] {
-        let message = FromWorker::FetchFailed {
-            attempt,
-            map,
-            source,
-        };
+        let message = FromWorker::FetchFailed { attempt, map, source };
         bench.say(2, message);
     }
     assert_eq!(bench.sent, []);
     // The first worker doesn't have that reduce.
     let map = 0;
-    let message = FromWorker::FetchFailed {
-        attempt,
-        map,
-        source,
-    };
+    let message = FromWorker::FetchFailed { attempt, map, source };
     bench.say(1, message);
     assert_eq!(bench.sent, [(WorkerId(1), ToWorker::Cancel { attempt })]);
     assert_eq!(bench.job.view().maps.done, 3);

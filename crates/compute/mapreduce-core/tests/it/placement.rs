@@ -7,17 +7,11 @@ use mapreduce_core::{Config, Failure, FromWorker};
 use crate::bench::Bench;
 
 fn quiet() -> Config {
-    Config {
-        audit_permille: 0,
-        backup_copies_max: 0,
-        ..Config::default()
-    }
+    Config { audit_permille: 0, backup_copies_max: 0, ..Config::default() }
 }
 
 fn fail(bench: &mut Bench, worker: u64, attempt: mapreduce_core::AttemptId) {
-    let failure = Failure::Worker {
-        message: "no room".to_owned(),
-    };
+    let failure = Failure::Worker { message: "no room".to_owned() };
     bench.say(worker, FromWorker::Failed { attempt, failure });
 }
 
@@ -40,10 +34,7 @@ fn tasks_go_where_most_room_is_and_not_back_to_where_they_failed() {
 
 #[test]
 fn a_worker_that_fails_too_often_comes_after_all_others() {
-    let mut bench = Bench::new(Config {
-        bench_after: 1,
-        ..quiet()
-    });
+    let mut bench = Bench::new(Config { bench_after: 1, ..quiet() });
     bench.register(2, 3);
     let maps = bench.assigned();
     fail(&mut bench, 2, maps[0].1.attempt);
@@ -58,10 +49,7 @@ fn a_worker_that_fails_too_often_comes_after_all_others() {
 
 #[test]
 fn a_task_that_a_broken_worker_fails_waits_for_a_busy_one() {
-    let mut bench = Bench::new(Config {
-        lease: Duration::from_secs(600),
-        ..quiet()
-    });
+    let mut bench = Bench::new(Config { lease: Duration::from_secs(600), ..quiet() });
     bench.register(1, 1);
     let (_, slow) = bench.assigned().remove(0);
     bench.register(2, 1);

@@ -9,10 +9,7 @@ use crate::bench::{Bench, report};
 
 /// The receipt of a job whose tasks use counters, and whose maps skip a record.
 fn receipt() -> Receipt {
-    let mut bench = Bench::new(Config {
-        audit_permille: 0,
-        ..Config::default()
-    });
+    let mut bench = Bench::new(Config { audit_permille: 0, ..Config::default() });
     bench.register(1, 2);
     let outcome = bench.run(&[1], |bench, worker, message| {
         let ToWorker::Assign(assignment) = message else {
@@ -36,11 +33,7 @@ fn receipt() -> Receipt {
 }
 
 fn tally(records: u64, digest: u128) -> Tally {
-    Tally {
-        records,
-        bytes: records,
-        digest: Digest(digest),
-    }
+    Tally { records, bytes: records, digest: Digest(digest) }
 }
 
 #[test]
@@ -64,22 +57,10 @@ fn a_receipt_that_does_not_add_up_is_refused() {
     type Change = fn(&mut Receipt);
     let cases: [(Change, &str); 13] = [
         (|it| it.version = 2, "unknown version 2"),
-        (
-            |it| it.plan.maps = 4,
-            "the number of tasks does not match the plan",
-        ),
-        (
-            |it| it.plan.reduces = 1,
-            "the number of tasks does not match the plan",
-        ),
-        (
-            |it| _ = it.reduces[1].done.consumed.pop(),
-            "r1 did not read one extent of each map",
-        ),
-        (
-            |it| it.maps[2].done.extents.truncate(1),
-            "m2 has no extent for r1",
-        ),
+        (|it| it.plan.maps = 4, "the number of tasks does not match the plan"),
+        (|it| it.plan.reduces = 1, "the number of tasks does not match the plan"),
+        (|it| _ = it.reduces[1].done.consumed.pop(), "r1 did not read one extent of each map"),
+        (|it| it.maps[2].done.extents.truncate(1), "m2 has no extent for r1"),
         (
             |it| it.reduces[0].done.consumed[0].records = 2,
             "the records r0 read differ from those m0 wrote for it",
@@ -96,31 +77,17 @@ fn a_receipt_that_does_not_add_up_is_refused() {
             |it| _ = it.maps[0].done.counters.remove("lines"),
             "the counters are not the sum of the tasks' counters",
         ),
-        (
-            |it| it.skipped = 2,
-            "the skipped records are not the sum of the maps'",
-        ),
-        (
-            |it| it.maps[1].done.skipped.push(8),
-            "the skipped records are not the sum of the maps'",
-        ),
+        (|it| it.skipped = 2, "the skipped records are not the sum of the maps'"),
+        (|it| it.maps[1].done.skipped.push(8), "the skipped records are not the sum of the maps'"),
         (
             |it| {
                 let (attempt, worker) = (it.maps[0].attempt, it.maps[0].worker);
-                let note = |task, same| AuditNote {
-                    task,
-                    attempt,
-                    worker,
-                    same,
-                };
+                let note = |task, same| AuditNote { task, attempt, worker, same };
                 it.audits = vec![note(TaskId::map(0), true), note(TaskId::reduce(1), false)];
             },
             "task r1 is not deterministic",
         ),
-        (
-            |it| _ = it.maps.pop(),
-            "the number of tasks does not match the plan",
-        ),
+        (|it| _ = it.maps.pop(), "the number of tasks does not match the plan"),
     ];
     for (change, why) in cases {
         let mut wrong = receipt();

@@ -7,11 +7,7 @@ use mapreduce_core::{Config, FromWorker, Outcome, Stage, ToWorker, WorkerId};
 use crate::bench::{Bench, PLAN};
 
 fn quick() -> Config {
-    Config {
-        audit_permille: 0,
-        backup_copies_max: 0,
-        ..Config::default()
-    }
+    Config { audit_permille: 0, backup_copies_max: 0, ..Config::default() }
 }
 
 /// A worker repeats its report while the reply is in flight. Its output must stay, because it is
@@ -51,11 +47,7 @@ fn a_reduce_is_told_of_every_map_or_of_none() {
     }
     // The reduce assignments are lost, and so is a worker with its map outputs.
     let orders = bench.assigned();
-    assert!(
-        orders
-            .iter()
-            .all(|(_, order)| order.task.stage == Stage::Reduce)
-    );
+    assert!(orders.iter().all(|(_, order)| order.task.stage == Stage::Reduce));
     assert!(!orders.is_empty());
     bench.job.on_disconnected(bench.now, WorkerId(1));
     bench.wait(Duration::from_millis(600));

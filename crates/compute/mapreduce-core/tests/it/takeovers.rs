@@ -13,19 +13,11 @@ const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
 fn quiet() -> Config {
-    Config {
-        audit_permille: 0,
-        backup_copies_max: 0,
-        ..Config::default()
-    }
+    Config { audit_permille: 0, backup_copies_max: 0, ..Config::default() }
 }
 
 fn held(order: &Assignment, state: HeldState) -> Held {
-    Held {
-        attempt: order.attempt,
-        task: order.task,
-        state,
-    }
+    Held { attempt: order.attempt, task: order.task, state }
 }
 
 const fn attempt(epoch: u64, number: u64) -> AttemptId {
@@ -104,11 +96,7 @@ fn a_worker_keeps_what_is_a_result_or_may_become_one() {
         let (mut bench, orders) = taken_over();
         let mut all = vec![held(&orders[0], output), held(&orders[1], output)];
         all.retain(|_| worker == 1);
-        all.push(Held {
-            attempt,
-            task,
-            state,
-        });
+        all.push(Held { attempt, task, state });
         bench.register_with(worker, 3, all);
         let discard = ToWorker::Discard { attempt };
         let outcome = match bench.sent.back() {
@@ -158,11 +146,8 @@ fn failures_count_under_every_coordinator() {
         bench.register(1, 1);
         bench.wait(SECOND);
         let (worker, order) = bench.assigned().remove(0);
-        let failure = Failure::User {
-            record: None,
-            message: "no number".to_owned(),
-            certain: false,
-        };
+        let failure =
+            Failure::User { record: None, message: "no number".to_owned(), certain: false };
         let attempt = order.attempt;
         bench.say(worker, FromWorker::Failed { attempt, failure });
         assert_eq!(bench.job.view().failures, times);
@@ -186,10 +171,7 @@ fn actions(job: &mut Job) -> Vec<Action> {
 /// The workers that the job sends `Welcome` to now.
 fn welcomed(job: &mut Job) -> Vec<u64> {
     let welcome = |action| match action {
-        Action::Send {
-            worker,
-            message: ToWorker::Welcome,
-        } => Some(worker.0),
+        Action::Send { worker, message: ToWorker::Welcome } => Some(worker.0),
         _ => None,
     };
     actions(job).into_iter().filter_map(welcome).collect()
@@ -223,13 +205,8 @@ fn workers_that_are_unknown_or_of_another_epoch_are_ignored() {
         let heard = job.on_message(now, WorkerId(worker), Epoch(epoch), message);
         (heard, job.is_fenced())
     };
-    let register = || FromWorker::Register {
-        slots: 1,
-        held: Vec::new(),
-    };
-    let status = || FromWorker::Status {
-        running: Vec::new(),
-    };
+    let register = || FromWorker::Register { slots: 1, held: Vec::new() };
+    let status = || FromWorker::Status { running: Vec::new() };
     assert_eq!(hear(1, 2, status()), (Heard::Unregistered, false));
     assert_eq!(hear(1, 1, register()), (Heard::Yes, false));
     assert_eq!(hear(1, 2, status()), (Heard::Yes, false));

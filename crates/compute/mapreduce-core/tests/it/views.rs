@@ -12,11 +12,7 @@ use crate::bench::{Bench, PLAN};
 const SECOND: Duration = Duration::from_secs(1);
 
 fn quiet() -> Config {
-    Config {
-        audit_permille: 0,
-        backup_copies_max: 0,
-        ..Config::default()
-    }
+    Config { audit_permille: 0, backup_copies_max: 0, ..Config::default() }
 }
 
 #[test]
@@ -25,26 +21,11 @@ fn a_view_says_how_far_stages_and_attempts_are() {
     bench.register(1, 2);
     let orders = bench.assigned();
     bench.wait(2 * SECOND);
-    let half = Progress {
-        part: 0.5,
-        records: 10,
-        bytes: 100,
-        status: "reads".to_owned(),
-    };
+    let half = Progress { part: 0.5, records: 10, bytes: 100, status: "reads".to_owned() };
     bench.progress(1, orders[0].1.attempt, half.clone());
     let view = bench.job.view();
-    let maps = StageView {
-        total: 3,
-        done: 0,
-        running: 2,
-        progress: 0.5,
-        records: 10,
-        bytes: 100,
-    };
-    let reduces = StageView {
-        total: 2,
-        ..StageView::default()
-    };
+    let maps = StageView { total: 3, done: 0, running: 2, progress: 0.5, records: 10, bytes: 100 };
+    let reduces = StageView { total: 2, ..StageView::default() };
     assert_eq!((view.maps, view.reduces), (maps, reduces));
     let attempt = |at: usize, progress| AttemptView {
         attempt: orders[at].1.attempt,
@@ -56,21 +37,11 @@ fn a_view_says_how_far_stages_and_attempts_are() {
     };
     let attempts = [attempt(0, half), attempt(1, Progress::default())];
     assert_eq!(view.attempts, attempts);
-    let worker = WorkerView {
-        worker: WorkerId(1),
-        state: "connected".to_owned(),
-        slots: 2,
-        running: 2,
-    };
+    let worker =
+        WorkerView { worker: WorkerId(1), state: "connected".to_owned(), slots: 2, running: 2 };
     assert_eq!(view.workers, [worker]);
     bench.finish(1, &orders[0].1);
-    let maps = StageView {
-        done: 1,
-        progress: 1.0,
-        records: 1,
-        bytes: 1,
-        ..maps
-    };
+    let maps = StageView { done: 1, progress: 1.0, records: 1, bytes: 1, ..maps };
     assert_eq!(bench.job.view().maps, maps);
 }
 
@@ -118,17 +89,11 @@ fn a_view_names_the_phase() {
 
 #[test]
 fn an_attempt_that_reads_records_is_not_stalled() {
-    let mut bench = Bench::new(Config {
-        stall: 3 * SECOND,
-        ..quiet()
-    });
+    let mut bench = Bench::new(Config { stall: 3 * SECOND, ..quiet() });
     bench.register(1, 1);
     let attempt = bench.assigned()[0].1.attempt;
     let mut is_running_after = |records| {
-        let progress = Progress {
-            records,
-            ..Progress::from(1.0)
-        };
+        let progress = Progress { records, ..Progress::from(1.0) };
         bench.progress(1, attempt, progress);
         bench.wait(SECOND);
         (bench.job.view().attempts.iter()).any(|it| it.attempt == attempt)

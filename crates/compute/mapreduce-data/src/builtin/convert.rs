@@ -32,10 +32,7 @@ pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError>
     let mut args = arguments.args.clone();
     args.retain(|name, _| !is_parquet || name != "output");
     Ok(Arc::new(Convert {
-        table: TableArgs::parse(&Arguments {
-            job: arguments.job,
-            args: &args,
-        })?,
+        table: TableArgs::parse(&Arguments { job: arguments.job, args: &args })?,
         plan: TablePlan::read(arguments)?,
         maps: map_tasks(&args)?.unwrap_or(1),
         types: is_parquet.then(|| arguments.value(TYPES).unwrap_or_default().to_owned()),

@@ -74,11 +74,7 @@ fn parse_aggregates(text: &str) -> Option<Vec<Aggregate>> {
             _ => return None,
         };
         let (label, column) = (label.to_owned(), column.map(str::to_owned));
-        Some(Aggregate {
-            label,
-            function,
-            column,
-        })
+        Some(Aggregate { label, function, column })
     };
     items.map(str::trim).map(parse).collect()
 }
@@ -101,15 +97,9 @@ impl GroupBy {
             found.map_err(|reason| SpecError::argument("groupby", argument, &reason))
         };
         let keys = self.by.iter().map(|name| find("by", name));
-        let columns = self
-            .aggregates
-            .iter()
-            .map(|aggregate| aggregate.column.as_ref());
+        let columns = self.aggregates.iter().map(|aggregate| aggregate.column.as_ref());
         let columns = columns.map(|name| name.map(|name| find("agg", name)).transpose());
-        Ok((
-            keys.collect::<Result<_, _>>()?,
-            columns.collect::<Result<_, _>>()?,
-        ))
+        Ok((keys.collect::<Result<_, _>>()?, columns.collect::<Result<_, _>>()?))
     }
 }
 
@@ -119,10 +109,7 @@ impl Job for GroupBy {
     }
 
     fn split_mapper(&self, split: &Split, _: &TaskContext) -> Result<Box<dyn Mapper>, TaskError> {
-        let plan = self
-            .plan
-            .clone()
-            .ok_or_else(|| TaskError::user(unplanned()))?;
+        let plan = self.plan.clone().ok_or_else(|| TaskError::user(unplanned()))?;
         let (keys, columns) = self.bind(&plan.schema)?;
         let decoder = Decoder::open(Arc::new(plan.schema.clone()), split)?;
         // A table without columns has no rows.
@@ -155,9 +142,7 @@ impl Job for GroupBy {
             }
             labels.push(label);
         }
-        let header = plan
-            .dialect
-            .header(keys.iter().chain(&labels).map(String::as_str));
+        let header = plan.dialect.header(keys.iter().chain(&labels).map(String::as_str));
         Ok(Box::new(GroupReducer {
             header: HeaderLine::new(header, context),
             dialect: plan.dialect,
@@ -182,10 +167,7 @@ impl Job for GroupBy {
     }
 
     fn plan_inputs(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {
-        let columns = self
-            .aggregates
-            .iter()
-            .filter_map(|aggregate| aggregate.column.as_ref());
+        let columns = self.aggregates.iter().filter_map(|aggregate| aggregate.column.as_ref());
         let names: Vec<String> = self.by.iter().chain(columns).cloned().collect();
         self.table.plan(plan, &names, |schema| {
             for (aggregate, index) in self.aggregates.iter().zip(self.bind(schema)?.1) {

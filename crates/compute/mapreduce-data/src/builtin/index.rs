@@ -11,9 +11,7 @@ use crate::function::{Combiner, Emit, Job, Mapper, Output, Record, Reducer, Task
 use crate::limits;
 
 pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError> {
-    Ok(Arc::new(Index {
-        words: Words::parse(arguments)?,
-    }))
+    Ok(Arc::new(Index { words: Words::parse(arguments)? }))
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -120,9 +118,7 @@ mod tests {
 
     #[test]
     fn lists_of_files_are_merged_in_order() {
-        let mut index = Index {
-            words: Words::Letters,
-        };
+        let mut index = Index { words: Words::Letters };
         let mut merge = |left: &[u8], right: &[u8]| {
             let mut into = left.to_vec();
             index.merge(b"", &mut into, right).unwrap();

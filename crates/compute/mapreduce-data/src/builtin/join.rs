@@ -60,9 +60,7 @@ impl Join {
 impl Job for Join {
     fn mapper(&self, _: &TaskContext) -> Result<Box<dyn Mapper>, UserError> {
         let plan = self.plan.as_ref();
-        let delimiters = plan
-            .and_then(|plan| plan.delimiters)
-            .ok_or_else(unplanned)?;
+        let delimiters = plan.and_then(|plan| plan.delimiters).ok_or_else(unplanned)?;
         self.line_mapper(delimiters)
     }
 
@@ -116,19 +114,10 @@ impl Job for Join {
 
     /// Callers that skip `plan_inputs` keep their splits, and get a join of delimited lines.
     fn prepare(&self, splits: &[Split], _: u32, cancel: &Cancel) -> Result<Args, TaskError> {
-        if self
-            .plan
-            .as_ref()
-            .is_some_and(|plan| plan.delimiters.is_none())
-        {
+        if self.plan.as_ref().is_some_and(|plan| plan.delimiters.is_none()) {
             return Ok(Args::new());
         }
-        let plan = InputPlan {
-            splits,
-            header: Header::None,
-            is_format_chosen: true,
-            cancel,
-        };
+        let plan = InputPlan { splits, header: Header::None, is_format_chosen: true, cancel };
         let delimiters = self.args.detect_delimiters(&plan)?;
         Ok(Args::from([("delimiter".to_owned(), delimiters)]))
     }
@@ -209,10 +198,7 @@ struct JoinMapper {
 impl JoinMapper {
     fn new(plan: &Arc<JoinPlan>, side: usize) -> Self {
         let own = &plan.sides[side];
-        let columns = own
-            .schema
-            .as_ref()
-            .map_or(&[][..], |schema| schema.columns());
+        let columns = own.schema.as_ref().map_or(&[][..], |schema| schema.columns());
         let output = |index: usize, name: &str| OutputColumn {
             index,
             kind: columns.get(index).map_or(Kind::Text, |column| column.kind),
@@ -301,10 +287,7 @@ impl JoinMapper {
                     continue;
                 };
                 self.rows += 1;
-                out.emit(
-                    &pairs[start + self.key_prefix_len..middle],
-                    &pairs[middle..end],
-                )?;
+                out.emit(&pairs[start + self.key_prefix_len..middle], &pairs[middle..end])?;
             }
         }
         Ok(())
@@ -462,9 +445,7 @@ impl Reducer for JoinReducer {
                     }
                 }
                 _ => {
-                    return Err(UserError::new(
-                        "the splits are not in the order of the inputs",
-                    ));
+                    return Err(UserError::new("the splits are not in the order of the inputs"));
                 }
             }
         }
@@ -481,11 +462,7 @@ impl Reducer for JoinReducer {
     }
 
     fn finish(&mut self, out: &mut dyn Output) -> Result<(), UserError> {
-        for (side, count) in SIDES
-            .into_iter()
-            .zip(self.unmatched)
-            .filter(|(_, count)| *count > 0)
-        {
+        for (side, count) in SIDES.into_iter().zip(self.unmatched).filter(|(_, count)| *count > 0) {
             let name = format!("rows of the {side} input whose key has no match");
             out.count("join", &name, i64::try_from(count).unwrap_or(i64::MAX));
         }

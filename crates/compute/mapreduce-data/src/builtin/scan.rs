@@ -9,9 +9,7 @@ pub(super) fn spaces(piece: &[u8], base: usize, out: &mut [u32]) -> usize {
         // SAFETY: the CPU has these instructions.
         return unsafe { x86::spaces(piece, base, out) };
     }
-    scan(piece, base, out, |chunk| {
-        mask(chunk, |byte| byte == b' ' || byte.wrapping_sub(9) < 5)
-    })
+    scan(piece, base, out, |chunk| mask(chunk, |byte| byte == b' ' || byte.wrapping_sub(9) < 5))
 }
 
 /// As `spaces`, for every byte that is not an ASCII letter.
@@ -21,9 +19,7 @@ pub(super) fn others(piece: &[u8], base: usize, out: &mut [u32]) -> usize {
         // SAFETY: the CPU has these instructions.
         return unsafe { x86::others(piece, base, out) };
     }
-    scan(piece, base, out, |chunk| {
-        mask(chunk, |byte| !byte.is_ascii_alphabetic())
-    })
+    scan(piece, base, out, |chunk| mask(chunk, |byte| !byte.is_ascii_alphabetic()))
 }
 
 #[cfg(target_arch = "x86_64")]
@@ -36,17 +32,12 @@ fn wide() -> bool {
 /// One bit for each byte.
 fn mask(chunk: &[u8; 64], separates: impl Fn(u8) -> bool) -> u64 {
     let bits = chunk.iter().enumerate();
-    bits.fold(0, |mask, (at, byte)| {
-        mask | u64::from(separates(*byte)) << at
-    })
+    bits.fold(0, |mask, (at, byte)| mask | u64::from(separates(*byte)) << at)
 }
 
 #[inline(always)]
 fn scan(piece: &[u8], base: usize, out: &mut [u32], mask: impl Fn(&[u8; 64]) -> u64) -> usize {
-    assert!(
-        out.len() >= piece.len() + 64,
-        "there is room for every byte"
-    );
+    assert!(out.len() >= piece.len() + 64, "there is room for every byte");
     let mut at = u32::try_from(base).expect("blocks are shorter than 4 GiB");
     let mut found = 0;
     let (chunks, rest) = piece.as_chunks::<64>();
@@ -101,17 +92,13 @@ mod x86 {
     #[target_feature(enable = "avx2,bmi1,popcnt")]
     pub(super) fn spaces(piece: &[u8], base: usize, out: &mut [u32]) -> usize {
         // SAFETY: this function enables the target features, and the closure is inlined here.
-        super::scan(piece, base, out, |chunk| unsafe {
-            masks(chunk, space_mask)
-        })
+        super::scan(piece, base, out, |chunk| unsafe { masks(chunk, space_mask) })
     }
 
     #[target_feature(enable = "avx2,bmi1,popcnt")]
     pub(super) fn others(piece: &[u8], base: usize, out: &mut [u32]) -> usize {
         // SAFETY: this function enables the target features, and the closure is inlined here.
-        super::scan(piece, base, out, |chunk| !unsafe {
-            masks(chunk, letter_mask)
-        })
+        super::scan(piece, base, out, |chunk| !unsafe { masks(chunk, letter_mask) })
     }
 
     /// # Safety
@@ -172,9 +159,7 @@ mod tests {
             let mut out = vec![0; len + 64];
             let places = |separates: &dyn Fn(u8) -> bool| {
                 let at = (0_u32..).zip(&bytes[..len]);
-                at.filter(|(_, byte)| separates(**byte))
-                    .map(|(at, _)| at + 5)
-                    .collect::<Vec<_>>()
+                at.filter(|(_, byte)| separates(**byte)).map(|(at, _)| at + 5).collect::<Vec<_>>()
             };
             let found = spaces(&bytes[..len], 5, &mut out);
             let is_space = |byte| byte == b' ' || (9..=13).contains(&byte);

@@ -32,16 +32,12 @@ pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError>
             let parsed: Option<Vec<Vec<u8>>> = text.split(',').map(from_hex).collect();
             let parsed = parsed.filter(|keys| keys.is_sorted());
             parsed.ok_or_else(|| {
-                arguments.error(
-                    "boundaries",
-                    "must be sorted keys in hexadecimal, with commas between",
-                )
+                arguments
+                    .error("boundaries", "must be sorted keys in hexadecimal, with commas between")
             })?
         }
     };
-    Ok(Arc::new(Sort {
-        boundaries: Arc::new(boundaries),
-    }))
+    Ok(Arc::new(Sort { boundaries: Arc::new(boundaries) }))
 }
 
 #[derive(Debug)]
@@ -82,10 +78,7 @@ impl Job for Sort {
             };
             boundaries.push(hex::encode(&key[..key.len().min(BOUNDARY_BYTES_MAX)]));
         }
-        Ok(Args::from([(
-            "boundaries".to_owned(),
-            boundaries.join(","),
-        )]))
+        Ok(Args::from([("boundaries".to_owned(), boundaries.join(","))]))
     }
 }
 
@@ -128,11 +121,7 @@ fn sample(splits: &[Split], partitions: u32, cancel: &Cancel) -> Result<Vec<Vec<
                     part.format = line_format(&split.format);
                 }
             }
-            let most = if packed {
-                share * PLACE_BYTES
-            } else {
-                PLACE_BYTES
-            };
+            let most = if packed { share * PLACE_BYTES } else { PLACE_BYTES };
             take_lines(&part, most, &mut sample)?;
         }
     }

@@ -71,10 +71,7 @@ impl TableArgs {
     ) -> Result<(Vec<Split>, Args), TaskError> {
         let mut scan = Scan::read(plan.splits, self.options(plan, 0, names), plan.cancel)?;
         scan.assume_header();
-        let dialect = self
-            .output
-            .or_else(|| scan.dialect())
-            .unwrap_or(Dialect::Csv(b','));
+        let dialect = self.output.or_else(|| scan.dialect()).unwrap_or(Dialect::Csv(b','));
         let (schema, splits) = scan.finish()?;
         check(&schema)?;
         Ok((splits, plan_args(&TablePlan { schema, dialect })))
@@ -121,11 +118,7 @@ pub(super) fn check_order(column: &Column, cell: &Cell<'_>) -> Result<(), UserEr
 /// values have units or decimal commas. `has_text` tells whether text occurred after the sample.
 pub(super) fn note_text_order(column: Option<&Column>, has_text: bool, out: &mut dyn Emit) {
     if let Some(column) = column.filter(|column| has_text || column.kind == Kind::Text) {
-        out.count(
-            "table",
-            &format!("splits in which `{}` was compared as text", column.name),
-            1,
-        );
+        out.count("table", &format!("splits in which `{}` was compared as text", column.name), 1);
     }
 }
 
@@ -139,11 +132,7 @@ pub(super) fn not_a_number(what: &str, cell: &Cell<'_>) -> UserError {
 /// A comma-separated list. An item that contains a comma is quoted as in CSV.
 pub(super) fn list(text: &str) -> Vec<String> {
     let items = fields::split(text.as_bytes(), b',').into_iter();
-    let items = items.map(|item| {
-        String::from_utf8_lossy(&fields::unquote(item))
-            .trim()
-            .to_owned()
-    });
+    let items = items.map(|item| String::from_utf8_lossy(&fields::unquote(item)).trim().to_owned());
     items.collect()
 }
 

@@ -59,10 +59,7 @@ impl Job for Top {
     }
 
     fn split_mapper(&self, split: &Split, _: &TaskContext) -> Result<Box<dyn Mapper>, TaskError> {
-        let plan = self
-            .plan
-            .clone()
-            .ok_or_else(|| TaskError::user(unplanned()))?;
+        let plan = self.plan.clone().ok_or_else(|| TaskError::user(unplanned()))?;
         Ok(Box::new(TopMapper {
             column: self.bind(&plan.schema)?,
             decoder: Decoder::open(Arc::new(plan.schema.clone()), split)?,
@@ -93,8 +90,7 @@ impl Job for Top {
 
     fn plan_inputs(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {
         let names = core::slice::from_ref(&self.by);
-        self.table
-            .plan(plan, names, |schema| self.bind(schema).map(drop))
+        self.table.plan(plan, names, |schema| self.bind(schema).map(drop))
     }
 }
 

@@ -11,9 +11,7 @@ use crate::function::{
 use crate::split::Format;
 
 pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError> {
-    Ok(Arc::new(WordCount {
-        words: Words::parse(arguments)?,
-    }))
+    Ok(Arc::new(WordCount { words: Words::parse(arguments)? }))
 }
 
 #[derive(Debug)]

@@ -132,10 +132,7 @@ fn is_mark(character: char) -> bool {
         let HirKind::Class(Class::Unicode(class)) = class.into_kind() else {
             unreachable!("a category is a class of characters");
         };
-        class
-            .iter()
-            .map(|range| (range.start(), range.end()))
-            .collect()
+        class.iter().map(|range| (range.start(), range.end())).collect()
     });
     let at = marks.partition_point(|(_, end)| *end < character);
     marks.get(at).is_some_and(|(start, _)| *start <= character)
@@ -310,10 +307,7 @@ fn load(text: &[u8], start: usize, len: usize) -> Key {
     let [low_mask, high_mask] = MASKS[len & 15];
     let (low, high) = bytes.split_at(8);
     let number = |bytes: &[u8]| u64::from_le_bytes(bytes.try_into().expect("eight bytes"));
-    [
-        number(low) & low_mask,
-        number(high) & high_mask | (len as u64) << 56,
-    ]
+    [number(low) & low_mask, number(high) & high_mask | (len as u64) << 56]
 }
 
 /// Which bytes belong to a word of each length.
@@ -406,27 +400,16 @@ mod tests {
     fn words_are_what_they_say() {
         let words = |words: Words, line: &str| {
             let words = words.of(line.as_bytes());
-            words
-                .map(|word| String::from_utf8(word.to_vec()).unwrap())
-                .collect::<Vec<_>>()
+            words.map(|word| String::from_utf8(word.to_vec()).unwrap()).collect::<Vec<_>>()
         };
         let line = "  it's a\td\u{e9}j\u{e0}-vu,\r";
-        assert_eq!(
-            words(Words::Whitespace, line),
-            ["it's", "a", "d\u{e9}j\u{e0}-vu,"]
-        );
-        assert_eq!(
-            words(Words::Letters, line),
-            ["it", "s", "a", "d\u{e9}j\u{e0}", "vu"]
-        );
+        assert_eq!(words(Words::Whitespace, line), ["it's", "a", "d\u{e9}j\u{e0}-vu,"]);
+        assert_eq!(words(Words::Letters, line), ["it", "s", "a", "d\u{e9}j\u{e0}", "vu"]);
         assert_eq!(words(Words::Letters, ""), [""; 0]);
         let hindi = "\u{939}\u{93f}\u{928}\u{94d}\u{926}\u{940}";
         let persian = "\u{645}\u{6cc}\u{200c}\u{62e}";
         let line = format!("{hindi}, cafe\u{301}s \u{301} {persian} a\u{200c} b");
-        assert_eq!(
-            words(Words::Letters, &line),
-            [hindi, "cafe\u{301}s", persian, "a", "b"]
-        );
+        assert_eq!(words(Words::Letters, &line), [hindi, "cafe\u{301}s", persian, "a", "b"]);
         let composed = Words::Letters.composed("cafe\u{301}s".as_bytes());
         assert_eq!(&*composed, "caf\u{e9}s".as_bytes());
     }
@@ -457,9 +440,8 @@ mod tests {
 
     #[test]
     fn many_words_are_handed_on_in_time() {
-        let text: Vec<u8> = (0..WORDS_MAX + 10)
-            .flat_map(|word| format!("{word} ").into_bytes())
-            .collect();
+        let text: Vec<u8> =
+            (0..WORDS_MAX + 10).flat_map(|word| format!("{word} ").into_bytes()).collect();
         let [table, plain] = both(Words::Whitespace, &text);
         assert_eq!(table.len(), WORDS_MAX + 10);
         assert_eq!(table, plain);

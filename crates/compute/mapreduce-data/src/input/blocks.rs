@@ -53,13 +53,7 @@ impl<'a> Block<'a> {
 
     /// Each record's offset in the decompressed file, and its bytes without the terminator.
     pub fn records(&self) -> impl Iterator<Item = (u64, &'a [u8])> + use<'a> {
-        let Self {
-            bytes,
-            position,
-            ends,
-            skip_blank,
-            narrow,
-        } = *self;
+        let Self { bytes, position, ends, skip_blank, narrow } = *self;
         let stored_len = move |text: &[u8]| stored_len(text, narrow);
         let (mut at, mut next) = (0, position);
         core::iter::from_fn(move || {
@@ -252,26 +246,14 @@ impl Reader {
             used: 0,
             filled: 0,
             position: start,
-            end: if packed || rows {
-                u64::MAX
-            } else {
-                split.start + split.len
-            },
+            end: if packed || rows { u64::MAX } else { split.start + split.len },
             unaligned: split.start > 0 && !rows,
             header: header && split.start == 0,
-            state: if split.len == 0 {
-                State::Done
-            } else {
-                State::Reading
-            },
+            state: if split.len == 0 { State::Done } else { State::Reading },
             digest: StreamDigest::new(),
             page: None,
             converted: Vec::new(),
-            found: Found {
-                is_cuttable: !packed,
-                is_plain: true,
-                notes: Vec::new(),
-            },
+            found: Found { is_cuttable: !packed, is_plain: true, notes: Vec::new() },
         }
     }
 
@@ -314,17 +296,10 @@ impl Reader {
             if let Some(text) = self.page.and_then(|page| page.convert(bytes)) {
                 self.converted = text;
                 self.digest.update(&self.converted);
-                return Ok(Some(Block {
-                    bytes: &self.converted,
-                    narrow: true,
-                    ..block
-                }));
+                return Ok(Some(Block { bytes: &self.converted, narrow: true, ..block }));
             }
             self.digest.update(bytes);
-            return Ok(Some(Block {
-                bytes: &self.buffer[start..end],
-                ..block
-            }));
+            return Ok(Some(Block { bytes: &self.buffer[start..end], ..block }));
         }
     }
 

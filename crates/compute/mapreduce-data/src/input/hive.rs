@@ -12,9 +12,7 @@ pub(crate) fn partitions(location: &str) -> Vec<(String, Option<String>)> {
     if around.starts_with('_') && around.rsplit_once('.').is_some_and(|it| it.1 == "steps") {
         return Vec::new();
     }
-    let pairs = directories
-        .split('/')
-        .filter_map(|name| name.split_once('='));
+    let pairs = directories.split('/').filter_map(|name| name.split_once('='));
     let mut found: Vec<(String, Option<String>)> = Vec::new();
     for (name, value) in pairs.filter(|(name, _)| !name.is_empty()) {
         let name = unescape(name);
@@ -50,10 +48,7 @@ mod tests {
     fn directories_name_columns() {
         let path = "/a/y=1/=x/y=2024/city=S%C3%A3o%20P%/n=__HIVE_DEFAULT_PARTITION__/f=1.csv";
         let found = partitions(path);
-        let found: Vec<_> = found
-            .iter()
-            .map(|(n, v)| (n.as_str(), v.as_deref()))
-            .collect();
+        let found: Vec<_> = found.iter().map(|(n, v)| (n.as_str(), v.as_deref())).collect();
         let city = ("city", Some("S\u{e3}o P%"));
         assert_eq!(found, [("y", Some("2024")), city, ("n", None)]);
         assert_eq!(partitions("/y=1/_day=2.steps/1/mr-out-0"), []);

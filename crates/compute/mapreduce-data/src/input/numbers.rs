@@ -78,10 +78,7 @@ impl Table {
     }
 }
 
-#[cfg_attr(
-    not(feature = "parquet"),
-    expect(unused_variables, reason = "every call is refused")
-)]
+#[cfg_attr(not(feature = "parquet"), expect(unused_variables, reason = "every call is refused"))]
 impl Table {
     /// The columns that hold lists of numbers: the index and name of each, and the length of its
     /// first list that is not empty.
@@ -155,10 +152,7 @@ impl NumberTable {
                 reason: format!("its column `{}` {what}", column.name),
             }),
         });
-        Ok(Self {
-            columns: columns.collect::<Result<_, _>>()?,
-            groups,
-        })
+        Ok(Self { columns: columns.collect::<Result<_, _>>()?, groups })
     }
 
     /// Calls `visit` with the rows of one row group until it returns false. Null reads as NaN.

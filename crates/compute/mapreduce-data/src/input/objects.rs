@@ -53,11 +53,7 @@ fn named(
     key: &str,
 ) -> Result<Vec<(String, u64)>, InputError> {
     let is_folder = key.is_empty() || key.ends_with('/');
-    let own = if is_folder {
-        None
-    } else {
-        head(store, location, key)?
-    };
+    let own = if is_folder { None } else { head(store, location, key)? };
     let own = own.map(|own| (own.location.to_string(), own.size));
     // An empty object may stand for a folder, as in Azure's hierarchical namespace.
     if own.as_ref().is_some_and(|(_, size)| *size > 0) {
@@ -89,10 +85,8 @@ fn matching(
     }
     let pattern = glob::Pattern::new(key.trim_end_matches('/'))
         .map_err(|error| unsupported(location, format!("invalid pattern: {error}")))?;
-    let options = glob::MatchOptions {
-        require_literal_separator: true,
-        ..glob::MatchOptions::new()
-    };
+    let options =
+        glob::MatchOptions { require_literal_separator: true, ..glob::MatchOptions::new() };
     let is_selected = |(name, _): &&(String, u64)| {
         let mut paths = parents(name).chain([name.as_str()]);
         is_in(name, prefix) && paths.any(|path| pattern.matches_with(path, options))
@@ -104,9 +98,7 @@ fn matching(
 fn is_in(name: &str, folder: &str) -> bool {
     let rest = match folder.trim_end_matches('/') {
         "" => Some(name),
-        folder => name
-            .strip_prefix(folder)
-            .and_then(|rest| rest.strip_prefix('/')),
+        folder => name.strip_prefix(folder).and_then(|rest| rest.strip_prefix('/')),
     };
     rest.is_some_and(|rest| !rest.split('/').any(|part| part.starts_with(['.', '_'])))
 }
@@ -237,13 +229,7 @@ pub(super) fn open(
     let (base, key) = split_url(location)?;
     let (store, path) = (connect(base)?, parse(location, key)?);
     let range = start..end.max(start);
-    let reader = ObjectReader::new(
-        runtime(location)?,
-        store,
-        path,
-        Version::new(planned),
-        range,
-    );
+    let reader = ObjectReader::new(runtime(location)?, store, path, Version::new(planned), range);
     Ok(explained(location, reader))
 }
 
@@ -274,8 +260,5 @@ fn runtime(location: &str) -> Result<&'static Runtime, InputError> {
 }
 
 fn unsupported(location: &str, reason: String) -> InputError {
-    InputError::Unsupported {
-        location: location.to_owned(),
-        reason,
-    }
+    InputError::Unsupported { location: location.to_owned(), reason }
 }

@@ -36,10 +36,7 @@ pub(super) fn open(
     let failed = |error| InputError::io(location, error);
     let (mut head, mut source) = peek(file).map_err(failed)?;
     let found = packing::recognise(&head, named);
-    let unsupported = |reason| InputError::Unsupported {
-        location: location.to_owned(),
-        reason,
-    };
+    let unsupported = |reason| InputError::Unsupported { location: location.to_owned(), reason };
     let compression = found.map_err(unsupported)?;
     if compression != Compression::None {
         source = packing::unpack(compression, source).map_err(failed)?;

@@ -49,9 +49,7 @@ pub(super) fn row_groups(location: &str, len: u64) -> Result<Vec<u64>, InputErro
     let groups = guarded(|| {
         let reader = TableFile::open(chunks, |_| true)?;
         let groups = reader.metadata().row_groups().iter();
-        Ok(groups
-            .map(|group| u64::try_from(group.compressed_size()).unwrap_or(0))
-            .collect())
+        Ok(groups.map(|group| u64::try_from(group.compressed_size()).unwrap_or(0)).collect())
     });
     groups.map_err(|error| InputError::io(location, error))
 }
@@ -108,9 +106,7 @@ pub(crate) fn declared(split: &Split) -> Result<BTreeMap<String, Declared>, Inpu
 pub(super) fn open(split: &Split) -> Result<Box<dyn Read>, InputError> {
     let chunks = Chunks::open(&split.location, split.file_len)?;
     let rows = Rows::open(chunks, &split.location, chosen(split));
-    Ok(Box::new(
-        rows.map_err(|error| InputError::io(&split.location, error))?,
-    ))
+    Ok(Box::new(rows.map_err(|error| InputError::io(&split.location, error))?))
 }
 
 /// Whether a row group belongs to a split.
@@ -153,17 +149,9 @@ impl Rows {
             let reader = TableFile::open(chunks, chosen)?;
             let schema = reader.metadata().file_metadata().schema_descr();
             let writer = RowWriter::new(schema.root_schema_ptr(), hive::partitions(location));
-            Ok((
-                RowIter::from_file_into(Box::new(reader.with_int96_as_bytes()?)),
-                writer,
-            ))
+            Ok((RowIter::from_file_into(Box::new(reader.with_int96_as_bytes()?)), writer))
         })?;
-        Ok(Self {
-            rows,
-            writer,
-            lines: Vec::new(),
-            at: 0,
-        })
+        Ok(Self { rows, writer, lines: Vec::new(), at: 0 })
     }
 
     /// Generates the next lines; none at the end.

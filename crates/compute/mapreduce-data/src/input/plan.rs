@@ -13,13 +13,7 @@ use crate::limits;
 use crate::split::{Compression, CsvOptions, Format, InputOptions, Split};
 
 /// Names that Kontiki, Hadoop and Spark write next to a job's output. They are never data.
-const METADATA: [&str; 5] = [
-    "_kontiki",
-    "_SUCCESS",
-    "_temporary",
-    "_metadata",
-    "_common_metadata",
-];
+const METADATA: [&str; 5] = ["_kontiki", "_SUCCESS", "_temporary", "_metadata", "_common_metadata"];
 
 /// Smaller splits are not resized: their tasks are too short for an idle slot to matter.
 const BALANCED_BYTES_MIN: u64 = 32 << 20;
@@ -149,9 +143,7 @@ fn cut_all(found: Vec<Found>, options: &InputOptions) -> Result<Vec<Split>, Inpu
     for found in found {
         cut(found, options, split_bytes, &mut splits)?;
         if splits.len() > limits::SPLITS_MAX {
-            return Err(InputError::TooManySplits {
-                limit: limits::SPLITS_MAX,
-            });
+            return Err(InputError::TooManySplits { limit: limits::SPLITS_MAX });
         }
     }
     Ok(splits)
@@ -168,9 +160,7 @@ fn find(input: u32, location: &str, found: &mut Vec<Found>) -> Result<(), InputE
     if path.exists() {
         return add(input, path, found);
     }
-    let missing = || InputError::Missing {
-        location: location.to_owned(),
-    };
+    let missing = || InputError::Missing { location: location.to_owned() };
     if !location.contains(['*', '?', '[']) {
         return Err(missing());
     }
@@ -187,9 +177,8 @@ fn find(input: u32, location: &str, found: &mut Vec<Found>) -> Result<(), InputE
             InputError::io(&shown, error.into())
         })?;
         let is_named = |name| location.split('/').any(|part| part.starts_with(name));
-        let is_metadata = METADATA
-            .iter()
-            .any(|name| !is_named(*name) && path.iter().any(|part| part == *name));
+        let is_metadata =
+            METADATA.iter().any(|name| !is_named(*name) && path.iter().any(|part| part == *name));
         if path.is_file() && !is_metadata && !is_hidden(&path, location) {
             add(input, &path, found)?;
         }
@@ -230,15 +219,9 @@ fn is_hidden(path: &Path, pattern: &str) -> bool {
 fn find_objects(input: u32, location: &str, found: &mut Vec<Found>) -> Result<(), InputError> {
     let objects = super::objects::list(location)?;
     if objects.is_empty() {
-        return Err(InputError::Missing {
-            location: location.to_owned(),
-        });
+        return Err(InputError::Missing { location: location.to_owned() });
     }
-    found.extend(objects.into_iter().map(|(location, len)| Found {
-        input,
-        location,
-        len,
-    }));
+    found.extend(objects.into_iter().map(|(location, len)| Found { input, location, len }));
     Ok(())
 }
 
@@ -272,11 +255,7 @@ fn add(input: u32, path: &Path, found: &mut Vec<Found>) -> Result<(), InputError
                 .to_owned(),
         });
     }
-    found.push(Found {
-        input,
-        location,
-        len: metadata.len(),
-    });
+    found.push(Found { input, location, len: metadata.len() });
     Ok(())
 }
 
@@ -339,10 +318,7 @@ fn guess(location: &str) -> (Format, Compression) {
     let format = if is(&inner, &["csv"]) {
         Format::Csv(CsvOptions::default())
     } else if is(&inner, &["tsv"]) {
-        Format::Csv(CsvOptions {
-            delimiter: b'\t',
-            ..CsvOptions::default()
-        })
+        Format::Csv(CsvOptions { delimiter: b'\t', ..CsvOptions::default() })
     } else if is(&inner, &["jsonl", "ndjson"]) {
         Format::JsonLines
     } else if is(&inner, &["parquet"]) {
@@ -359,23 +335,11 @@ fn cut(
     split_bytes: u64,
     splits: &mut Vec<Split>,
 ) -> Result<(), InputError> {
-    let Found {
-        input,
-        location,
-        len,
-    } = found;
+    let Found { input, location, len } = found;
     let (guessed, compression) = guess(&location);
     let format = options.format.clone().unwrap_or(guessed);
     if format == Format::Parquet {
-        return cut_parquet(
-            &Found {
-                input,
-                location,
-                len,
-            },
-            split_bytes,
-            splits,
-        );
+        return cut_parquet(&Found { input, location, len }, split_bytes, splits);
     }
     let whole = Split {
         input,
@@ -392,9 +356,7 @@ fn cut(
         _ => 1,
     };
     if count > limits::SPLITS_MAX as u64 {
-        return Err(InputError::TooManySplits {
-            limit: limits::SPLITS_MAX,
-        });
+        return Err(InputError::TooManySplits { limit: limits::SPLITS_MAX });
     }
     if count > 1 {
         cut_text(&whole, count, splits)
@@ -481,10 +443,7 @@ mod tests {
 
     #[test]
     fn names_say_what_files_are() {
-        assert_eq!(
-            guess("a/b.csv.gz"),
-            (Format::Csv(CsvOptions::default()), Compression::Gzip)
-        );
+        assert_eq!(guess("a/b.csv.gz"), (Format::Csv(CsvOptions::default()), Compression::Gzip));
         assert_eq!(guess("b.JSONL"), (Format::JsonLines, Compression::None));
         assert_eq!(guess("b.zst"), (Format::Text, Compression::Zstd));
         assert_eq!(guess("b"), (Format::Text, Compression::None));
@@ -493,14 +452,7 @@ mod tests {
     #[test]
     fn inputs_are_files_directories_and_patterns_in_order() {
         let dir = tempfile::tempdir().unwrap();
-        for name in [
-            "b.txt",
-            "a.txt",
-            "_SUCCESS",
-            ".hidden",
-            "sub/c.txt",
-            "d.log",
-        ] {
+        for name in ["b.txt", "a.txt", "_SUCCESS", ".hidden", "sub/c.txt", "d.log"] {
             let path = dir.path().join(name);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, "x\n").unwrap();
@@ -512,10 +464,7 @@ mod tests {
             splits.into_iter().map(name).collect::<Vec<_>>()
         };
         assert_eq!(names(&[at("")]), ["a.txt", "b.txt", "d.log", "sub/c.txt"]);
-        assert_eq!(
-            names(&[at("*.txt"), at("d.log")]),
-            ["a.txt", "b.txt", "d.log"]
-        );
+        assert_eq!(names(&[at("*.txt"), at("d.log")]), ["a.txt", "b.txt", "d.log"]);
         assert_eq!(names(&[at("**/c.txt")]), ["sub/c.txt"]);
         assert_eq!(names(&[at("sub/**")]), ["sub/c.txt"]);
         for missing in [at("none"), at("*.none")] {
@@ -541,19 +490,8 @@ mod tests {
     #[test]
     fn large_splits_fill_the_last_wave() {
         let count = |mib: u64, slots| (mib << 20).div_ceil(balanced(mib << 20, 64 << 20, slots));
-        let found = [
-            (128, 2),
-            (140, 2),
-            (141, 2),
-            (270, 2),
-            (930, 2),
-            (930, 1),
-            (930, 8),
-        ];
-        assert_eq!(
-            found.map(|(mib, slots)| count(mib, slots)),
-            [2, 2, 4, 4, 14, 15, 16]
-        );
+        let found = [(128, 2), (140, 2), (141, 2), (270, 2), (930, 2), (930, 1), (930, 8)];
+        assert_eq!(found.map(|(mib, slots)| count(mib, slots)), [2, 2, 4, 4, 14, 15, 16]);
         assert_eq!(balanced(1_001, 100, 2), 100);
         assert_eq!(balanced(u64::MAX, u64::MAX, 2), u64::MAX);
     }
@@ -564,20 +502,11 @@ mod tests {
         let path = dir.path().join("a");
         fs::write(&path, vec![b'\n'; 1_001]).unwrap();
         let inputs = [path.display().to_string()];
-        let options = InputOptions {
-            split_bytes: 500,
-            ..InputOptions::default()
-        };
+        let options = InputOptions { split_bytes: 500, ..InputOptions::default() };
         let splits = plan(&inputs, &options).unwrap();
-        let parts: Vec<_> = splits
-            .iter()
-            .map(|split| (split.start, split.len))
-            .collect();
+        let parts: Vec<_> = splits.iter().map(|split| (split.start, split.len)).collect();
         assert_eq!(parts, [(0, 333), (333, 334), (667, 334)]);
-        let options = InputOptions {
-            splits_min: 10,
-            ..InputOptions::default()
-        };
+        let options = InputOptions { splits_min: 10, ..InputOptions::default() };
         assert_eq!(plan(&inputs, &options).unwrap().len(), 10);
     }
 }

@@ -207,9 +207,8 @@ mod tests {
             let (mut text, mut known) = (Vec::new(), Vec::new());
             for _ in 0..12 {
                 for field in 0..3 {
-                    let content: String = (0..prng.index(5))
-                        .map(|_| pieces[prng.index(pieces.len())])
-                        .collect();
+                    let content: String =
+                        (0..prng.index(5)).map(|_| pieces[prng.index(pieces.len())]).collect();
                     let end = if field < 2 { "," } else { "\n" };
                     text.extend_from_slice(format!("\"{content}\"{end}").as_bytes());
                 }
@@ -218,10 +217,7 @@ mod tests {
             for place in 1..text.len() {
                 let found = start(&text[place - 1..], b',').map(|start| place - 1 + start);
                 let shown = String::from_utf8_lossy(&text);
-                assert!(
-                    found.is_none_or(|found| known.contains(&found)),
-                    "{place}: {shown}"
-                );
+                assert!(found.is_none_or(|found| known.contains(&found)), "{place}: {shown}");
             }
         }
     }

@@ -175,11 +175,7 @@ pub fn find_record(splits: &[Split], position: u64) -> Result<Option<Place>, Inp
     // Lines are counted from the start of the file, whatever part of it the task had.
     let whole = match split.format {
         Format::Parquet => split.clone(),
-        _ => Split {
-            start: 0,
-            len: split.file_len,
-            ..split.clone()
-        },
+        _ => Split { start: 0, len: split.file_len, ..split.clone() },
     };
     let mut reader = Reader::open(&whole)?;
     let first = reader.position();
@@ -237,17 +233,12 @@ mod tests {
 
     #[test]
     fn thousands_of_small_files_share_tasks_within_both_bounds() {
-        let splits: Vec<Split> = (0..20_000)
-            .map(|n| split(&n.to_string(), 0, 15, 15))
-            .collect();
+        let splits: Vec<Split> = (0..20_000).map(|n| split(&n.to_string(), 0, 15, 15)).collect();
         let options = InputOptions::default();
         let groups = group_splits(splits.clone(), &options);
         assert_eq!(groups.len(), 254);
         assert_eq!(groups.concat(), splits, "each once, in order");
-        let options = InputOptions {
-            split_bytes: 150,
-            ..options
-        };
+        let options = InputOptions { split_bytes: 150, ..options };
         assert_eq!(sizes(&group_splits(splits, &options)), [10; 2_000]);
     }
 

@@ -28,8 +28,7 @@ pub(super) fn open_stored(split: &Split, start: u64) -> Result<Box<dyn Read>, In
     }
     let mut file = open_file(location, split.file_len)?;
     if start > 0 {
-        file.seek(SeekFrom::Start(start))
-            .map_err(|error| InputError::io(location, error))?;
+        file.seek(SeekFrom::Start(start)).map_err(|error| InputError::io(location, error))?;
     }
     Ok(Box::new(file))
 }

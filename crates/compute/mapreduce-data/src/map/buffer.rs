@@ -53,18 +53,13 @@ pub(crate) fn sort_entries<'a>(entries: &mut [u128], key_at: impl Fn(usize) -> &
 /// Sorts entries that differ only in their offsets, by which they are already ordered.
 fn sort_alike<'a>(entries: &mut [u128], key_at: &impl Fn(usize) -> &'a [u8]) {
     let first = key_at(place_of(entries[0]));
-    if entries[1..]
-        .iter()
-        .all(|entry| key_at(place_of(*entry)) == first)
-    {
+    if entries[1..].iter().all(|entry| key_at(place_of(*entry)) == first) {
         return;
     }
-    entries.sort_unstable_by(
-        |a, b| match key_at(place_of(*a)).cmp(key_at(place_of(*b))) {
-            Ordering::Equal => a.cmp(b),
-            order => order,
-        },
-    );
+    entries.sort_unstable_by(|a, b| match key_at(place_of(*a)).cmp(key_at(place_of(*b))) {
+        Ordering::Equal => a.cmp(b),
+        order => order,
+    });
 }
 
 /// Pairs in insertion order, until they are sorted.
@@ -140,8 +135,7 @@ impl SortBuffer {
     #[cold]
     fn reserve(&mut self, first: usize) {
         let entries = self.limit / (first + ENTRY_BYTES);
-        self.entries
-            .reserve_exact(entries.clamp(16, self.limit / ENTRY_BYTES + 1));
+        self.entries.reserve_exact(entries.clamp(16, self.limit / ENTRY_BYTES + 1));
         self.arena.reserve_exact(self.limit.min(ARENA_BYTES_MAX));
     }
 
@@ -243,9 +237,7 @@ mod tests {
             (0, "a", "7"),
             (0, "prefix-shared-1", "0"),
         ];
-        let mut expected = pairs
-            .map(|(p, k, v)| (p, k.to_owned(), v.to_owned()))
-            .to_vec();
+        let mut expected = pairs.map(|(p, k, v)| (p, k.to_owned(), v.to_owned())).to_vec();
         expected.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
         assert_eq!(sorted(&pairs), expected);
     }

@@ -93,10 +93,8 @@ impl<'a> Collector<'a> {
     fn partition(&self, key: &[u8]) -> Result<u32, TaskError> {
         let partition = self.partitioner.partition(key, self.task.partitions);
         if partition >= self.task.partitions {
-            let text = format!(
-                "the partitioner chose {partition} of {} partitions",
-                self.task.partitions
-            );
+            let text =
+                format!("the partitioner chose {partition} of {} partitions", self.task.partitions);
             return Err(user(UserError::Failed(text)));
         }
         Ok(partition)
@@ -109,9 +107,7 @@ impl<'a> Collector<'a> {
             let (Some(table), Some(combiner)) = (&mut self.table, &mut self.combiner) else {
                 return Ok(false);
             };
-            let taken = table
-                .push(key, value, &mut **combiner, || partition)
-                .map_err(user)?;
+            let taken = table.push(key, value, &mut **combiner, || partition).map_err(user)?;
             if taken == Taken::Yes {
                 return Ok(true);
             }
@@ -143,11 +139,7 @@ impl<'a> Collector<'a> {
         let extents = self.write_memory(&mut file)?;
         let path = file.path().to_path_buf();
         let file = Arc::new(file.finish()?);
-        self.spills.push(Spill {
-            path,
-            file,
-            extents,
-        });
+        self.spills.push(Spill { path, file, extents });
         self.spilled += 1;
         Progress::add(&self.progress.spills, 1);
         let fan_in = fan_in(self.task.memory_bytes);
@@ -223,14 +215,7 @@ impl<'a> Collector<'a> {
         let path = file.path().to_path_buf();
         let file = Arc::new(file.finish()?);
         remove(&oldest)?;
-        self.spills.insert(
-            0,
-            Spill {
-                path,
-                file,
-                extents,
-            },
-        );
+        self.spills.insert(0, Spill { path, file, extents });
         Ok(())
     }
 
@@ -335,19 +320,13 @@ impl Emit for Collector<'_> {
 }
 
 fn user(source: UserError) -> TaskError {
-    TaskError::User {
-        record: None,
-        source,
-    }
+    TaskError::User { record: None, source }
 }
 
 /// The memory limit of one buffer: half of the task's if a combiner needs a second for its output.
 fn memory(task: &MapTask, context: &TaskContext) -> usize {
     let two = task.job.combiner().is_none()
-        && task
-            .job
-            .run_combiner(context)
-            .is_ok_and(|combiner| combiner.is_some());
+        && task.job.run_combiner(context).is_ok_and(|combiner| combiner.is_some());
     let limit = usize::try_from(task.memory_bytes).unwrap_or(usize::MAX);
     if two { limit / 2 } else { limit }
 }
@@ -361,10 +340,7 @@ pub(crate) fn fan_in(memory_bytes: u64) -> usize {
 pub(crate) fn disk_error(path: &std::path::Path, error: RunError) -> TaskError {
     match error {
         RunError::Io(error) => TaskError::disk(path, "read", error),
-        RunError::Corrupt(source) => TaskError::Corrupt {
-            path: path.to_path_buf(),
-            source,
-        },
+        RunError::Corrupt(source) => TaskError::Corrupt { path: path.to_path_buf(), source },
     }
 }
 

@@ -108,8 +108,7 @@ impl CombineTable {
         self.arena.extend_from_slice(value);
         self.slots.push(slot);
         let slots = &self.slots;
-        self.table
-            .insert_unique(hash, index, |index| slots[*index as usize].hash);
+        self.table.insert_unique(hash, index, |index| slots[*index as usize].hash);
         self.taken += 1;
         Ok(Taken::Yes)
     }
@@ -120,17 +119,9 @@ impl CombineTable {
         value: &[u8],
         combiner: &mut dyn Combiner,
     ) -> Result<Taken, UserError> {
-        let Slot {
-            key,
-            key_len,
-            value: at,
-            value_len,
-            room,
-            ..
-        } = self.slots[index];
+        let Slot { key, key_len, value: at, value_len, room, .. } = self.slots[index];
         self.scratch.clear();
-        self.scratch
-            .extend_from_slice(part(&self.arena, at, value_len));
+        self.scratch.extend_from_slice(part(&self.arena, at, value_len));
         combiner.merge(part(&self.arena, key, key_len), &mut self.scratch, value)?;
         let len = self.scratch.len();
         if len <= room as usize {
@@ -158,9 +149,7 @@ impl CombineTable {
             self.order.push(entry(slot.partition, head, number(index)));
         }
         let (slots, arena) = (&self.slots, &self.arena);
-        sort_entries(&mut self.order, |index| {
-            part(arena, slots[index].key, slots[index].key_len)
-        });
+        sort_entries(&mut self.order, |index| part(arena, slots[index].key, slots[index].key_len));
     }
 
     /// The partition, key and value at this index in sort order.

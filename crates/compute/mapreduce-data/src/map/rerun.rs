@@ -18,12 +18,7 @@ pub(crate) fn run(
     progress: &Progress,
     take: &mut Take<'_>,
 ) -> Result<(), TaskError> {
-    let mut out = Pairs {
-        take,
-        counters,
-        progress,
-        failure: None,
-    };
+    let mut out = Pairs { take, counters, progress, failure: None };
     let result = guard::call(|| {
         let mut next = 0;
         while next < buffer.len() {
@@ -38,10 +33,7 @@ pub(crate) fn run(
         reducer.finish(&mut out)
     });
     let failure = out.failure;
-    result.map_err(|error| TaskError::User {
-        record: None,
-        source: failure.unwrap_or(error),
-    })
+    result.map_err(|error| TaskError::User { record: None, source: failure.unwrap_or(error) })
 }
 
 struct Group<'a> {

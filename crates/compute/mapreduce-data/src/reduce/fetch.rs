@@ -22,24 +22,11 @@ const IN_PLACE_MAX: usize = 64;
 #[derive(Debug)]
 pub(crate) enum Part {
     /// A fetched extent in memory, not verified yet.
-    Fetched {
-        map_task: u32,
-        extent: Extent,
-        bytes: Vec<u8>,
-    },
+    Fetched { map_task: u32, extent: Extent, bytes: Vec<u8> },
     /// An extent in its source's file, not verified yet.
-    InPlace {
-        map_task: u32,
-        extent: Extent,
-        file: Arc<File>,
-        start: u64,
-    },
+    InPlace { map_task: u32, extent: Extent, file: Arc<File>, start: u64 },
     /// A fetched extent on disk, verified on arrival.
-    OnDisk {
-        map_task: u32,
-        extent: Extent,
-        path: PathBuf,
-    },
+    OnDisk { map_task: u32, extent: Extent, path: PathBuf },
     /// Several adjacent parts, merged.
     Merged { extent: Extent, path: PathBuf },
 }
@@ -62,12 +49,9 @@ impl Part {
         };
         Ok(match self {
             Self::Fetched { bytes, .. } => Cursor::in_memory(core::mem::take(bytes), Check::Digest),
-            Self::InPlace {
-                file,
-                extent,
-                start,
-                ..
-            } => Cursor::in_file(Arc::clone(file), *start, extent.len, Check::Digest),
+            Self::InPlace { file, extent, start, .. } => {
+                Cursor::in_file(Arc::clone(file), *start, extent.len, Check::Digest)
+            }
             Self::OnDisk { path, extent, .. } => {
                 Cursor::in_file(open(path)?, 0, extent.len, Check::Digest)
             }
@@ -79,15 +63,9 @@ impl Part {
 
     /// The totals that were read, checked against its map task's report.
     pub(crate) fn consumed(&self, cursor: &Cursor) -> Result<Option<Consumed>, TaskError> {
-        let (Self::Fetched {
-            map_task, extent, ..
-        }
-        | Self::InPlace {
-            map_task, extent, ..
-        }
-        | Self::OnDisk {
-            map_task, extent, ..
-        }) = self
+        let (Self::Fetched { map_task, extent, .. }
+        | Self::InPlace { map_task, extent, .. }
+        | Self::OnDisk { map_task, extent, .. }) = self
         else {
             return Ok(None);
         };
@@ -161,23 +139,14 @@ impl<'a> Fetcher<'a> {
             self.cancel.check()?;
             match source.next_located().map_err(failed)? {
                 None => break,
-                Some(Located::InFile {
-                    map_task,
-                    extent,
-                    file,
-                    start,
-                }) if extent.len > limits::BLOCK_BYTES as u64
-                    && in_place < IN_PLACE_MAX
-                    && self.seen.insert(map_task) =>
+                Some(Located::InFile { map_task, extent, file, start })
+                    if extent.len > limits::BLOCK_BYTES as u64
+                        && in_place < IN_PLACE_MAX
+                        && self.seen.insert(map_task) =>
                 {
                     in_place += 1;
                     let file = Arc::new(file);
-                    let part = Part::InPlace {
-                        map_task,
-                        extent,
-                        file,
-                        start,
-                    };
+                    let part = Part::InPlace { map_task, extent, file, start };
                     self.parts.push((map_task, part));
                 }
                 Some(other) => self.take(other.into_fetched().map_err(failed)?)?,
@@ -188,11 +157,7 @@ impl<'a> Fetcher<'a> {
     }
 
     fn take(&mut self, fetched: Fetched<'_>) -> Result<(), TaskError> {
-        let Fetched {
-            map_task,
-            extent,
-            body,
-        } = fetched;
+        let Fetched { map_task, extent, body } = fetched;
         let failed = |source| TaskError::Source { map_task, source };
         if !self.seen.insert(map_task) {
             return Err(failed(SourceError::Differs {
@@ -217,11 +182,7 @@ impl<'a> Fetcher<'a> {
                     bytes
                 }
             };
-            Part::Fetched {
-                map_task,
-                extent,
-                bytes,
-            }
+            Part::Fetched { map_task, extent, bytes }
         } else {
             match body {
                 Body::Whole(bytes) => self.write_down(map_task, extent, &mut &*bytes)?,
@@ -246,24 +207,18 @@ impl<'a> Fetcher<'a> {
         let verified = verify(body, extent.len, &mut |bytes| writer.write_all(bytes));
         verified.map_err(|error| match error {
             VerifyError::Sink(error) => failed(error),
-            VerifyError::Run(RunError::Io(error)) => TaskError::Source {
-                map_task,
-                source: SourceError::Io(error),
-            },
-            VerifyError::Run(RunError::Corrupt(error)) => TaskError::Source {
-                map_task,
-                source: SourceError::Corrupt(error),
-            },
+            VerifyError::Run(RunError::Io(error)) => {
+                TaskError::Source { map_task, source: SourceError::Io(error) }
+            }
+            VerifyError::Run(RunError::Corrupt(error)) => {
+                TaskError::Source { map_task, source: SourceError::Corrupt(error) }
+            }
         })?;
         writer.flush().map_err(failed)?;
         drop(writer);
         self.spills += 1;
         Progress::add(&self.progress.spills, 1);
-        Ok(Part::OnDisk {
-            map_task,
-            extent,
-            path,
-        })
+        Ok(Part::OnDisk { map_task, extent, path })
     }
 
     fn path(&mut self, name: &str) -> PathBuf {
@@ -329,7 +284,5 @@ impl<'a> Fetcher<'a> {
 fn lightest(parts: &[Part], count: usize) -> usize {
     let weight = |window: &[Part]| window.iter().map(Part::bytes).sum::<u64>();
     let windows = parts.windows(count).enumerate();
-    windows
-        .min_by_key(|(_, window)| weight(window))
-        .map_or(0, |(at, _)| at)
+    windows.min_by_key(|(_, window)| weight(window)).map_or(0, |(at, _)| at)
 }

@@ -106,10 +106,7 @@ impl<'a> Lines<'a> {
         let len = self.buffer.len() as u64;
         self.written.bytes += len;
         Progress::add(&self.progress.output_bytes, len);
-        Progress::add(
-            &self.progress.output_records,
-            self.written.records - self.told,
-        );
+        Progress::add(&self.progress.output_records, self.written.records - self.told);
         self.told = self.written.records;
         self.buffer.clear();
         self.unsynced += len;
@@ -162,14 +159,12 @@ impl Syncer {
         // The clone shares the file's writeback error state, so no error is lost between the two.
         let file = file.try_clone()?;
         let (wake, woken) = sync_channel(1);
-        let thread = thread::Builder::new()
-            .name("sync".to_owned())
-            .spawn(move || {
-                for () in woken {
-                    sync_and_evict(&file)?;
-                }
-                sync_and_evict(&file)
-            })?;
+        let thread = thread::Builder::new().name("sync".to_owned()).spawn(move || {
+            for () in woken {
+                sync_and_evict(&file)?;
+            }
+            sync_and_evict(&file)
+        })?;
         Ok(Self { wake, thread })
     }
 
@@ -221,9 +216,7 @@ impl Output for Lines<'_> {
     }
 
     fn write_binary(&mut self, bytes: &[u8], records: u64) -> Result<(), Stopped> {
-        self.binary
-            .get_or_insert_with(StreamDigest::new)
-            .update(bytes);
+        self.binary.get_or_insert_with(StreamDigest::new).update(bytes);
         self.written.records += records;
         self.buffer.extend_from_slice(bytes);
         self.write_if_full()

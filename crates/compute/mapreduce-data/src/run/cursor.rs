@@ -26,11 +26,7 @@ pub(crate) enum Check {
 #[derive(Debug)]
 enum Source {
     Memory,
-    File {
-        file: Arc<File>,
-        start: u64,
-        len: u64,
-    },
+    File { file: Arc<File>, start: u64, len: u64 },
 }
 
 /// Reads one extent from its start to its end.
@@ -90,11 +86,7 @@ impl Cursor {
 
     #[inline]
     fn data(&self) -> &[u8] {
-        if self.in_place {
-            &self.memory
-        } else {
-            &self.block
-        }
+        if self.in_place { &self.memory } else { &self.block }
     }
 
     #[inline]
@@ -167,9 +159,7 @@ impl Cursor {
     ) -> Result<(), RunError> {
         let (stored, unpacked) = (header.stored as usize, header.unpacked as usize);
         let torn = || corrupt(at, "the extent ends within a block");
-        let begin = usize::try_from(at)
-            .map_err(|_| torn())?
-            .saturating_add(HEADER_BYTES);
+        let begin = usize::try_from(at).map_err(|_| torn())?.saturating_add(HEADER_BYTES);
         match &self.source {
             Source::Memory => {
                 let block = self.memory.get(begin..begin.saturating_add(stored));
@@ -187,11 +177,7 @@ impl Cursor {
                     return Err(torn());
                 }
                 let packed = header.kind == Kind::Lz4;
-                let into = if packed {
-                    &mut self.stored
-                } else {
-                    &mut self.block
-                };
+                let into = if packed { &mut self.stored } else { &mut self.block };
                 into.resize(stored, 0);
                 file.read_exact_at(into, start + begin as u64)?;
                 Header::check(bytes, into, at)?;

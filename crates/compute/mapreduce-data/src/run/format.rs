@@ -26,10 +26,7 @@ impl From<io::Error> for RunError {
 }
 
 pub(crate) fn corrupt(offset: u64, reason: impl Into<String>) -> RunError {
-    RunError::Corrupt(CorruptError {
-        offset,
-        reason: reason.into(),
-    })
+    RunError::Corrupt(CorruptError { offset, reason: reason.into() })
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -91,13 +88,8 @@ impl Header {
             2 => Kind::End,
             kind => return Err(corrupt(at, format!("unknown block kind {kind}"))),
         };
-        let header = Self {
-            kind,
-            number: word(4),
-            stored: word(8),
-            unpacked: word(12),
-            records: word(16),
-        };
+        let header =
+            Self { kind, number: word(4), stored: word(8), unpacked: word(12), records: word(16) };
         if header.number != number {
             let reason = format!("found block {}, expected block {number}", header.number);
             return Err(corrupt(at, reason));
@@ -175,13 +167,7 @@ mod tests {
 
     #[test]
     fn a_header_is_checked() {
-        let header = Header {
-            kind: Kind::Raw,
-            number: 3,
-            stored: 4,
-            unpacked: 4,
-            records: 1,
-        };
+        let header = Header { kind: Kind::Raw, number: 3, stored: 4, unpacked: 4, records: 1 };
         let bytes = header.encode(b"abcd");
         assert_eq!(Header::decode(&bytes, 3, 0).unwrap(), header);
         assert!(Header::check(&bytes, b"abcd", 0).is_ok());

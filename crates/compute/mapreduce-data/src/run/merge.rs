@@ -56,10 +56,7 @@ pub(crate) struct Merge {
 impl Merge {
     pub(crate) fn new(cursors: Vec<Cursor>) -> Result<Self, MergeError> {
         let count = cursors.len();
-        let mut merge = Self {
-            cursors,
-            tree: vec![EXHAUSTED; count.max(1)],
-        };
+        let mut merge = Self { cursors, tree: vec![EXHAUSTED; count.max(1)] };
         let mut winners = vec![EXHAUSTED; 2 * count.max(1)];
         for source in 0..count {
             winners[count + source] = merge.next_entry(source)?;

@@ -71,12 +71,7 @@ impl<W: Write> RunWriter<W> {
         self.buffer.extend_from_slice(key);
         self.buffer.extend_from_slice(value);
         self.block_records += 1;
-        count(
-            &mut self.extent,
-            &self.buffer[start..],
-            key.len(),
-            self.digests,
-        );
+        count(&mut self.extent, &self.buffer[start..], key.len(), self.digests);
         Ok(())
     }
 
@@ -127,8 +122,7 @@ impl<W: Write> RunWriter<W> {
             self.untried -= 1;
             return false;
         }
-        self.packed
-            .resize(lz4_flex::block::get_maximum_output_size(block.len()), 0);
+        self.packed.resize(lz4_flex::block::get_maximum_output_size(block.len()), 0);
         let packed = lz4_flex::block::compress_into(block, &mut self.packed).unwrap_or(usize::MAX);
         if packed > enough {
             if self.compression == ShuffleCompression::Auto {
@@ -150,11 +144,7 @@ impl<W: Write> RunWriter<W> {
             number: self.number,
             stored: length(block.len()),
             unpacked: length(unpacked),
-            records: if kind == Kind::End {
-                0
-            } else {
-                self.block_records
-            },
+            records: if kind == Kind::End { 0 } else { self.block_records },
         };
         head[self.block - HEADER_BYTES..].copy_from_slice(&header.encode(block));
         self.number += 1;
@@ -173,12 +163,7 @@ impl<W: Write> RunWriter<W> {
             if self.block_records > 0 {
                 self.end_block()?;
             }
-            let Extent {
-                records,
-                bytes,
-                digest,
-                ..
-            } = self.extent;
+            let Extent { records, bytes, digest, .. } = self.extent;
             self.buffer.extend_from_slice(&records.to_le_bytes());
             self.buffer.extend_from_slice(&bytes.to_le_bytes());
             self.buffer.extend_from_slice(&digest.to_bytes());
@@ -189,10 +174,7 @@ impl<W: Write> RunWriter<W> {
         let end = self.offset + (self.buffer.len() - HEADER_BYTES) as u64;
         self.extent.len = end - self.extent.offset;
         self.number = 0;
-        let next = Extent {
-            offset: end,
-            ..Extent::default()
-        };
+        let next = Extent { offset: end, ..Extent::default() };
         Ok(core::mem::replace(&mut self.extent, next))
     }
 
@@ -235,10 +217,7 @@ impl RunFile {
             .truncate(true)
             .open(path)
             .map_err(|error| TaskError::disk(path, "create", error))?;
-        Ok(Self {
-            path: path.to_path_buf(),
-            writer: RunWriter::new(file, compression, digests),
-        })
+        Ok(Self { path: path.to_path_buf(), writer: RunWriter::new(file, compression, digests) })
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -264,9 +243,7 @@ impl RunFile {
 
     pub(crate) fn finish(self) -> Result<File, TaskError> {
         let path = self.path;
-        self.writer
-            .finish()
-            .map_err(|error| TaskError::disk(&path, "write", error))
+        self.writer.finish().map_err(|error| TaskError::disk(&path, "write", error))
     }
 
     #[cold]

@@ -24,17 +24,11 @@ pub fn split(command: &str) -> Result<Vec<String>, SpecError> {
                 quote = Some(character);
                 word.get_or_insert_default();
             }
-            (Some('"'), '\\')
-                if characters
-                    .peek()
-                    .is_some_and(|next| "\\\"$`".contains(*next)) =>
-            {
+            (Some('"'), '\\') if characters.peek().is_some_and(|next| "\\\"$`".contains(*next)) => {
                 word.get_or_insert_default().extend(characters.next());
             }
             (None, '\\') => {
-                let next = characters
-                    .next()
-                    .ok_or_else(|| error("ends with a backslash"))?;
+                let next = characters.next().ok_or_else(|| error("ends with a backslash"))?;
                 word.get_or_insert_default().push(next);
             }
             (None, _) if character.is_ascii_whitespace() => words.extend(word.take()),
@@ -74,10 +68,7 @@ mod tests {
             ("python3 m.py", &["python3", "m.py"]),
             ("  a\t'b c'  \"d \\\" e\" ", &["a", "b c", "d \" e"]),
             ("a '' b\\ c", &["a", "", "b c"]),
-            (
-                "sh -c 'cut -f1 | tr a-z A-Z'",
-                &["sh", "-c", "cut -f1 | tr a-z A-Z"],
-            ),
+            ("sh -c 'cut -f1 | tr a-z A-Z'", &["sh", "-c", "cut -f1 | tr a-z A-Z"]),
             ("a\"b\"'c'", &["abc"]),
             ("a \"it's\"", &["a", "it's"]),
             ("a \"\\n\" '\\'", &["a", "\\n", "\\"]),

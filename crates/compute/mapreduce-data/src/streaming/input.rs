@@ -36,13 +36,8 @@ pub(super) struct Feed {
 impl Input {
     pub(super) fn parse(env: &BTreeMap<String, String>) -> Result<Self, SpecError> {
         Ok(Self {
-            header: env
-                .get(settings::HEADER)
-                .map_or(Ok(Header::Auto), |text| text.parse())?,
-            rows: env
-                .get(settings::ROWS)
-                .map(|text| text.parse())
-                .transpose()?,
+            header: env.get(settings::HEADER).map_or(Ok(Header::Auto), |text| text.parse())?,
+            rows: env.get(settings::ROWS).map(|text| text.parse()).transpose()?,
             schema: read_plan(env)?.map(Arc::new),
         })
     }
@@ -66,11 +61,7 @@ impl Input {
         if let Some(dialect) = self.rows {
             let unplanned = || SpecError::Task("table rows need plan_job".to_owned());
             let schema = self.schema.clone().ok_or_else(unplanned)?;
-            let named = if dialect == Dialect::Json {
-                Dialect::Csv(b',')
-            } else {
-                dialect
-            };
+            let named = if dialect == Dialect::Json { Dialect::Csv(b',') } else { dialect };
             feed.columns = named.header(schema.names());
             feed.is_repeated = self.header == Header::Repeat && dialect != Dialect::Json;
             feed.rows = Some((Decoder::open(Arc::clone(&schema), split)?, dialect, schema));

@@ -11,9 +11,7 @@ pub(crate) struct TaskRanges(pub(crate) u32);
 
 impl Partitioner for TaskRanges {
     fn partition(&self, key: &[u8], partitions: u32) -> u32 {
-        let task = key
-            .first_chunk()
-            .map_or(0, |bytes| u32::from_be_bytes(*bytes));
+        let task = key.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes));
         let at = u64::from(task) * u64::from(partitions) / u64::from(self.0.max(1));
         u32::try_from(at).unwrap_or(u32::MAX).min(partitions - 1)
     }

@@ -29,10 +29,7 @@ const READ_BYTES: usize = 64 << 10;
 /// The limit on consecutive reads of one pipe, for fairness to the others.
 const READS: usize = 32;
 /// The interval of cancellation checks while the program is silent.
-const LOOK: Timespec = Timespec {
-    tv_sec: 0,
-    tv_nsec: 50_000_000,
-};
+const LOOK: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
 
 /// While a program writes output or reports, its status changes at least this often. Nothing else
 /// shows that it works, since the pipe takes much input at once.
@@ -72,9 +69,7 @@ pub(crate) struct Program {
 
 impl fmt::Debug for Program {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Program")
-            .field("command", &self.command)
-            .finish_non_exhaustive()
+        f.debug_struct("Program").field("command", &self.command).finish_non_exhaustive()
     }
 }
 
@@ -123,10 +118,8 @@ impl Program {
             prepare(&stderr)?;
             Ok((child, stdin, stdout, stderr))
         };
-        let (child, stdin, stdout, stderr) = start().map_err(|source| UserError::Start {
-            command: command.clone(),
-            source,
-        })?;
+        let (child, stdin, stdout, stderr) =
+            start().map_err(|source| UserError::Start { command: command.clone(), source })?;
         Ok(Self {
             command,
             child,
@@ -180,10 +173,7 @@ impl Program {
         if text.is_empty() {
             return Ok(());
         }
-        let mut log = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(&self.log)?;
+        let mut log = OpenOptions::new().create(true).append(true).open(&self.log)?;
         let used = usize::try_from(log.metadata()?.len()).unwrap_or(usize::MAX);
         let room = limits::STDERR_SAVED_BYTES.saturating_sub(used);
         log.write_all(&text[..text.len().min(room)])
@@ -295,10 +285,7 @@ impl Program {
                 0 => String::new(),
                 count => format!(", {count} reports"),
             };
-            sink.status(&format!(
-                "wrote {} bytes{reports}{separator}{text}",
-                self.output_bytes
-            ));
+            sink.status(&format!("wrote {} bytes{reports}{separator}{text}", self.output_bytes));
         }
     }
 
@@ -381,10 +368,7 @@ pub(crate) fn lines(
 
 fn check_length(len: usize) -> Result<(), UserError> {
     if len > limits::RECORD_BYTES_MAX {
-        let text = format!(
-            "wrote a line of more than {} bytes",
-            limits::RECORD_BYTES_MAX
-        );
+        let text = format!("wrote a line of more than {} bytes", limits::RECORD_BYTES_MAX);
         return Err(UserError::Failed(text));
     }
     Ok(())
@@ -392,11 +376,7 @@ fn check_length(len: usize) -> Result<(), UserError> {
 
 pub(crate) fn pass_on(report: Report<'_>, sink: &mut dyn Sink) {
     match report {
-        Report::Counter {
-            group,
-            name,
-            amount,
-        } => sink.count(group, name, amount),
+        Report::Counter { group, name, amount } => sink.count(group, name, amount),
         Report::Status(text) => sink.status(text),
         Report::Text => {}
     }

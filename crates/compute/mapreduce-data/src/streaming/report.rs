@@ -6,11 +6,7 @@ use crate::limits;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Report<'a> {
     /// `reporter:counter:GROUP,NAME,AMOUNT`
-    Counter {
-        group: &'a str,
-        name: &'a str,
-        amount: i64,
-    },
+    Counter { group: &'a str, name: &'a str, amount: i64 },
     /// `reporter:status:TEXT`
     Status(&'a str),
     /// Any other line, including a malformed report.
@@ -33,11 +29,7 @@ pub(crate) fn parse(line: &[u8]) -> Report<'_> {
         let (group, rest) = counter.split_once(',')?;
         let (name, amount) = rest.rsplit_once(',')?;
         let amount = amount.trim().parse().ok()?;
-        Some(Report::Counter {
-            group,
-            name,
-            amount,
-        })
+        Some(Report::Counter { group, name, amount })
     });
     counter.unwrap_or(Report::Text)
 }
@@ -78,8 +70,7 @@ impl Errors {
                 self.head.extend(self.partial.iter().take(room));
                 self.tail.extend_from_slice(&self.partial);
                 if self.tail.len() > 2 * limits::STDERR_TAIL_BYTES {
-                    self.tail
-                        .drain(..self.tail.len() - limits::STDERR_TAIL_BYTES);
+                    self.tail.drain(..self.tail.len() - limits::STDERR_TAIL_BYTES);
                 }
             }
             report => take(report),
@@ -90,9 +81,7 @@ impl Errors {
     /// The end of the text, without reports.
     pub(crate) fn tail(&self) -> String {
         let start = self.tail.len().saturating_sub(limits::STDERR_TAIL_BYTES);
-        String::from_utf8_lossy(&self.tail[start..])
-            .trim_end()
-            .to_owned()
+        String::from_utf8_lossy(&self.tail[start..]).trim_end().to_owned()
     }
 }
 
@@ -102,26 +91,11 @@ mod tests {
 
     #[test]
     fn reports_are_read() {
-        let counter = |group, name, amount| Report::Counter {
-            group,
-            name,
-            amount,
-        };
+        let counter = |group, name, amount| Report::Counter { group, name, amount };
         assert_eq!(parse(b"reporter:counter:g,n,5"), counter("g", "n", 5));
-        assert_eq!(
-            parse(b"reporter:counter:g,a,b,-1\r"),
-            counter("g", "a,b", -1)
-        );
-        assert_eq!(
-            parse(b"reporter:status:half: done"),
-            Report::Status("half: done")
-        );
-        for text in [
-            &b"reporter:counter:g,5"[..],
-            b"reporter:counter:g,n,x",
-            b"hello",
-            b"",
-        ] {
+        assert_eq!(parse(b"reporter:counter:g,a,b,-1\r"), counter("g", "a,b", -1));
+        assert_eq!(parse(b"reporter:status:half: done"), Report::Status("half: done"));
+        for text in [&b"reporter:counter:g,5"[..], b"reporter:counter:g,n,x", b"hello", b""] {
             assert_eq!(parse(text), Report::Text);
         }
     }

@@ -37,10 +37,7 @@ impl FromStr for Order {
             "number" => Kind::Number,
             _ => return Err(SpecError::Task(format!("unknown secondary sort `{text}`"))),
         };
-        Ok(Self {
-            kind,
-            is_descending: descending.is_some(),
-        })
+        Ok(Self { kind, is_descending: descending.is_some() })
     }
 }
 

@@ -38,18 +38,10 @@ pub(super) fn is_spelled(field: &[u8], text: &str) -> bool {
 
 impl<'a> Cell<'a> {
     /// A missing value.
-    pub const NULL: Self = Self {
-        kind: Kind::Null,
-        text: Cow::Borrowed(&[]),
-        source: None,
-    };
+    pub const NULL: Self = Self { kind: Kind::Null, text: Cow::Borrowed(&[]), source: None };
 
     pub(crate) fn new(kind: Kind, text: impl Into<Cow<'a, [u8]>>) -> Self {
-        Self {
-            kind,
-            text: text.into(),
-            source: None,
-        }
+        Self { kind, text: text.into(), source: None }
     }
 
     /// A CSV field, as text or null.
@@ -57,23 +49,13 @@ impl<'a> Cell<'a> {
         let text = fields::unquote(field);
         let is_null = text.is_empty() || null.is_some_and(|null| is_spelled(field, null));
         let is_unclosed = field.first() == Some(&b'"') && text.len() == field.len();
-        let cell = if is_null {
-            Self::NULL
-        } else {
-            Self::new(Kind::Text, text)
-        };
-        Self {
-            source: (!is_unclosed).then_some((delimiter, field)),
-            ..cell
-        }
+        let cell = if is_null { Self::NULL } else { Self::new(Kind::Text, text) };
+        Self { source: (!is_unclosed).then_some((delimiter, field)), ..cell }
     }
 
     /// The same value without a copy of its text.
     pub(super) fn borrowed(&self) -> Cell<'_> {
-        Cell {
-            text: Cow::Borrowed(&self.text),
-            ..*self
-        }
+        Cell { text: Cow::Borrowed(&self.text), ..*self }
     }
 
     /// The type of the value.
@@ -372,9 +354,9 @@ impl FromStr for Dialect {
             "csv" => Ok(Self::Csv(b',')),
             "tsv" => Ok(Self::Csv(b'\t')),
             "jsonl" => Ok(Self::Json),
-            _ => Err(SpecError::Task(format!(
-                "unknown row format `{text}`: use csv, tsv or jsonl"
-            ))),
+            _ => {
+                Err(SpecError::Task(format!("unknown row format `{text}`: use csv, tsv or jsonl")))
+            }
         }
     }
 }

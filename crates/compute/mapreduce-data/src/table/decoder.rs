@@ -48,19 +48,15 @@ impl Decoder {
         let partitions = input::partitions(&split.location).into_iter();
         let partitions = partitions.filter_map(|(name, value)| Some((*index.get(&name)?, value?)));
         let partitions = partitions.collect();
-        let unsupported = |reason| InputError::Unsupported {
-            location: split.location.clone(),
-            reason,
-        };
+        let unsupported =
+            |reason| InputError::Unsupported { location: split.location.clone(), reason };
         let layout = match split.format {
             Format::Csv(csv) => {
                 let first = csv.header.then(|| sample::first_record(split));
                 let first = first.transpose()?.flatten();
                 let find = |name: String| {
                     let changed = || {
-                        unsupported(format!(
-                            "its column `{name}` is new since the job was planned"
-                        ))
+                        unsupported(format!("its column `{name}` is new since the job was planned"))
                     };
                     index.get(&name).copied().ok_or_else(changed)
                 };
@@ -77,17 +73,12 @@ impl Decoder {
                     header: first.map(|(position, _)| position),
                 }
             }
-            Format::JsonLines | Format::Parquet => Layout::Json {
-                index,
-                is_parquet: split.format == Format::Parquet,
-            },
+            Format::JsonLines | Format::Parquet => {
+                Layout::Json { index, is_parquet: split.format == Format::Parquet }
+            }
             Format::Text => return Err(unsupported("it was not planned as a table".to_owned())),
         };
-        Ok(Self {
-            schema,
-            layout,
-            partitions,
-        })
+        Ok(Self { schema, layout, partitions })
     }
 
     pub(super) fn schema(&self) -> &Schema {
@@ -98,9 +89,7 @@ impl Decoder {
     #[inline]
     pub(super) fn fields(&self) -> Option<(u8, &[usize])> {
         match &self.layout {
-            Layout::Csv {
-                delimiter, targets, ..
-            } => Some((*delimiter, targets)),
+            Layout::Csv { delimiter, targets, .. } => Some((*delimiter, targets)),
             Layout::Json { .. } => None,
         }
     }
@@ -132,17 +121,12 @@ impl Decoder {
         record: &'a [u8],
     ) -> Result<Option<Row<'a>>, String> {
         let columns = self.schema.columns();
-        let mut row = Row {
-            cells: vec![Cell::NULL; columns.len()],
-            extra: Vec::new(),
-        };
+        let mut row = Row { cells: vec![Cell::NULL; columns.len()], extra: Vec::new() };
         for (at, value) in &self.partitions {
             row.cells[*at] = Cell::new(Kind::Text, value.as_bytes()).typed(columns[*at].kind);
         }
         match &self.layout {
-            Layout::Csv {
-                delimiter, targets, ..
-            } => {
+            Layout::Csv { delimiter, targets, .. } => {
                 let is_blank = !record.contains(delimiter) && record.trim_ascii().is_empty();
                 if is_blank || self.is_header(position) {
                     return Ok(None);
@@ -193,9 +177,6 @@ impl Decoder {
 impl<'a> Row<'a> {
     /// The fields of a delimited record as text, however many there are.
     pub(crate) fn of_fields(record: &'a [u8], delimiter: u8) -> Self {
-        Self {
-            cells: sample::cells(record, delimiter, None),
-            extra: Vec::new(),
-        }
+        Self { cells: sample::cells(record, delimiter, None), extra: Vec::new() }
     }
 }

@@ -83,9 +83,8 @@ mod tests {
         let (mut prng, mut starts) = (stdx::Prng::from_seed(1), Vec::new());
         for round in 0..5_000 {
             let alphabet = &b"abc,\""[..4 + round % 2];
-            let record: Vec<u8> = (0..prng.index(200))
-                .map(|_| alphabet[prng.index(alphabet.len())])
-                .collect();
+            let record: Vec<u8> =
+                (0..prng.index(200)).map(|_| alphabet[prng.index(alphabet.len())]).collect();
             starts.clear();
             let is_closed = find(&record, b',', &mut starts);
             assert!(is_closed || record.contains(&b'"'));

@@ -17,11 +17,7 @@ pub(super) fn members(text: &[u8]) -> Option<Vec<(Cow<'_, str>, Cell<'_>)>> {
         let (key, after) = split_value(rest)?;
         let (value, after) = split_value(after.strip_prefix(b":")?)?;
         members.push((string(key)?, cell(value)?));
-        rest = if after.is_empty() {
-            after
-        } else {
-            after.strip_prefix(b",")?
-        };
+        rest = if after.is_empty() { after } else { after.strip_prefix(b",")? };
     }
     Some(members)
 }
@@ -80,10 +76,7 @@ mod tests {
     fn members_keep_their_order_and_text() {
         let text = br#" { "z" : 1.10, "a\"":"x\n" ,"m":[1,{"b":"}"}],"t":true,"n":null } "#;
         let found = members(text).unwrap();
-        let found: Vec<_> = found
-            .iter()
-            .map(|(k, v)| (&**k, v.kind(), v.text()))
-            .collect();
+        let found: Vec<_> = found.iter().map(|(k, v)| (&**k, v.kind(), v.text())).collect();
         let expected: [(&str, Kind, &[u8]); 5] = [
             ("z", Kind::Number, b"1.10"),
             ("a\"", Kind::Text, b"x\n"),
@@ -92,14 +85,7 @@ mod tests {
             ("n", Kind::Null, b""),
         ];
         assert_eq!(found, expected);
-        for other in [
-            "[1]",
-            "{1:2}",
-            "{\"a\"}",
-            "{\"a\":1 \"b\":2}",
-            "{",
-            "{a},{b}",
-        ] {
+        for other in ["[1]", "{1:2}", "{\"a\"}", "{\"a\":1 \"b\":2}", "{", "{a},{b}"] {
             assert!(members(other.as_bytes()).is_none(), "{other}");
         }
     }

@@ -27,10 +27,7 @@ pub struct Layout {
 
 impl Layout {
     pub(crate) fn new(dialect: Dialect, is_named: bool) -> Self {
-        Self {
-            dialect,
-            has_header: is_named && dialect != Dialect::Json,
-        }
+        Self { dialect, has_header: is_named && dialect != Dialect::Json }
     }
 }
 
@@ -39,10 +36,7 @@ pub(crate) fn keep_rows_whole(splits: &[Split]) -> Result<Vec<Split>, InputError
     let (mut manifests, mut out) = (Manifests::default(), Vec::new());
     for file in sample::files(splits) {
         if let Some(Dialect::Csv(delimiter)) = manifests.layout(&file[0])?.map(|it| it.dialect) {
-            let csv = CsvOptions {
-                delimiter,
-                ..CsvOptions::default()
-            };
+            let csv = CsvOptions { delimiter, ..CsvOptions::default() };
             sample::reformat(file, &Format::Csv(csv), &mut out)?;
         } else {
             out.extend_from_slice(file);

@@ -78,10 +78,8 @@ impl<M: RowMapper> TableMapper<M> {
     /// `used` tells which columns the mapper reads.
     pub(crate) fn new(mapper: M, decoder: Decoder, used: impl Fn(usize) -> bool) -> Self {
         let names = decoder.schema().names().enumerate();
-        let (used, names): (Vec<usize>, Vec<String>) = names
-            .filter(|(at, _)| used(*at))
-            .map(|(at, name)| (at, name.to_owned()))
-            .unzip();
+        let (used, names): (Vec<usize>, Vec<String>) =
+            names.filter(|(at, _)| used(*at)).map(|(at, name)| (at, name.to_owned())).unzip();
         let defaults = decoder.defaults();
         let mut sources = vec![usize::MAX; defaults.len()];
         let stored = decoder.fields().map_or(&used[..], |(_, targets)| targets);
@@ -186,11 +184,7 @@ impl<M: RowMapper> Mapper for TableMapper<M> {
         rows: &mut Range<usize>,
         out: &mut dyn Emit,
     ) -> Result<(), UserError> {
-        let batch = Columns {
-            batch,
-            sources: &self.sources,
-            defaults: &self.defaults,
-        };
+        let batch = Columns { batch, sources: &self.sources, defaults: &self.defaults };
         self.mapper.map_rows(&batch, rows, out)
     }
 

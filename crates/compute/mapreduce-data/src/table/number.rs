@@ -57,9 +57,7 @@ impl<'a> Number<'a> {
             _ => {}
         }
         let (whole, rest) = leading_digits(text);
-        let (fraction, rest) = rest
-            .strip_prefix(b".")
-            .map_or((&[][..], rest), leading_digits);
+        let (fraction, rest) = rest.strip_prefix(b".").map_or((&[][..], rest), leading_digits);
         let exponent: i32 = match rest {
             [] => 0,
             [b'e' | b'E', exponent @ ..] => core::str::from_utf8(exponent).ok()?.parse().ok()?,
@@ -79,11 +77,7 @@ impl<'a> Number<'a> {
         if digits[1].is_empty() {
             digits[0] = trim_end(digits[0]);
         }
-        Some(Self::Finite(Decimal {
-            is_negative,
-            digits,
-            point,
-        }))
+        Some(Self::Finite(Decimal { is_negative, digits, point }))
     }
 
     /// Whether text of unknown type is a number. With a leading zero or plus sign it is not: postal
@@ -109,11 +103,7 @@ impl<'a> Number<'a> {
             Self::Special(f64::NEG_INFINITY) => out.push(0),
             Self::Finite(decimal) if decimal.is_zero() => out.push(2),
             Self::Finite(decimal) => {
-                let (class, mask) = if decimal.is_negative {
-                    (1, 0xff)
-                } else {
-                    (3, 0)
-                };
+                let (class, mask) = if decimal.is_negative { (1, 0xff) } else { (3, 0) };
                 let point = (decimal.point.cast_unsigned() ^ (1 << 31)).to_be_bytes();
                 let bytes = point.into_iter().chain(decimal.digits()).chain([0]);
                 out.push(class);
@@ -177,11 +167,7 @@ pub(crate) fn fixed_of_text(text: &[u8]) -> Option<i128> {
     }
     let decimals = point.map_or(0, |at| unsigned.len() - at - 1);
     let fixed = (u128::from(number) * u128::from(POWERS_OF_TEN[18 - decimals])).cast_signed();
-    Some(if unsigned.len() < text.len() {
-        -fixed
-    } else {
-        fixed
-    })
+    Some(if unsigned.len() < text.len() { -fixed } else { fixed })
 }
 
 /// The shortest decimal text of a float in millionths, if it has at most six decimals and 15 digits.
@@ -247,11 +233,7 @@ fn trim_start(digits: &[u8]) -> &[u8] {
 }
 
 fn trim_end(digits: &[u8]) -> &[u8] {
-    let zeros = digits
-        .iter()
-        .rev()
-        .take_while(|digit| **digit == b'0')
-        .count();
+    let zeros = digits.iter().rev().take_while(|digit| **digit == b'0').count();
     &digits[..digits.len() - zeros]
 }
 
@@ -282,10 +264,7 @@ impl Sum {
         }
         if limb != 0 {
             let scale = 10_i64.pow(power.rem_euclid(LIMB_DIGITS).unsigned_abs());
-            self.add_limb(
-                power.div_euclid(LIMB_DIGITS),
-                i128::from(sign * limb * scale),
-            );
+            self.add_limb(power.div_euclid(LIMB_DIGITS), i128::from(sign * limb * scale));
         }
     }
 
@@ -317,17 +296,9 @@ impl Sum {
         }
         let (is_negative, limbs) = match self.carried(1) {
             Some(limbs) => (false, limbs),
-            None => (
-                true,
-                self.carried(-1)
-                    .expect("the negation of a negative sum is positive"),
-            ),
+            None => (true, self.carried(-1).expect("the negation of a negative sum is positive")),
         };
-        let padded: Vec<String> = limbs
-            .iter()
-            .rev()
-            .map(|limb| format!("{limb:018}"))
-            .collect();
+        let padded: Vec<String> = limbs.iter().rev().map(|limb| format!("{limb:018}")).collect();
         let padded = padded.concat();
         let digits = trim_start(padded.as_bytes());
         let lowest = self.0.first().map_or(0, |(place, _)| *place);
@@ -350,9 +321,7 @@ impl Sum {
         let (mut limbs, mut carry) = (Vec::new(), 0);
         // The carry out of an `i128` fits in two more limbs.
         for place in *lowest..=highest + 2 {
-            carry += terms
-                .next_if(|term| term.0 == place)
-                .map_or(0, |term| sign * term.1);
+            carry += terms.next_if(|term| term.0 == place).map_or(0, |term| sign * term.1);
             limbs.push(carry.rem_euclid(LIMB));
             carry = carry.div_euclid(LIMB);
         }
@@ -407,17 +376,7 @@ mod tests {
             assert_eq!(out, expected.as_bytes(), "{text}");
             assert_eq!(sum(&[text]), expected);
         }
-        for text in [
-            "",
-            "-",
-            ".",
-            "1e",
-            "1,5",
-            "0x10",
-            "1e999",
-            "2024-01-01",
-            "e5",
-        ] {
+        for text in ["", "-", ".", "1e", "1,5", "0x10", "1e999", "2024-01-01", "e5"] {
             assert!(Number::parse(text.as_bytes()).is_none(), "{text}");
         }
     }

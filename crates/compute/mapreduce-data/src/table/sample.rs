@@ -19,9 +19,8 @@ const BYTES_MAX: usize = 256 << 10;
 pub(super) const SEARCH_BYTES_MAX: usize = 256 << 20;
 /// Common spellings of a missing value. They are not null unless the user says so, but they are no
 /// evidence about a header or about a column's type.
-const NULLS: [&[u8]; 10] = [
-    b"NA", b"N/A", b"n/a", b"#N/A", b"NULL", b"null", b"None", b"\\N", b"-", b"?",
-];
+const NULLS: [&[u8]; 10] =
+    [b"NA", b"N/A", b"n/a", b"#N/A", b"NULL", b"null", b"None", b"\\N", b"-", b"?"];
 
 /// A record and its position in the file.
 pub(super) type Record = (u64, Vec<u8>);
@@ -33,12 +32,7 @@ pub(super) fn files(splits: &[Split]) -> impl Iterator<Item = &[Split]> {
 
 /// The whole text file that a split is part of.
 fn whole(split: &Split, format: Format) -> Split {
-    Split {
-        start: 0,
-        len: split.file_len,
-        format,
-        ..split.clone()
-    }
+    Split { start: 0, len: split.file_len, format, ..split.clone() }
 }
 
 /// The first non-blank records of a split's file, including any header.
@@ -48,10 +42,7 @@ pub(super) fn records(
     max: usize,
 ) -> Result<Vec<Record>, InputError> {
     let format = match format {
-        Format::Csv(csv) => Format::Csv(CsvOptions {
-            header: false,
-            ..*csv
-        }),
+        Format::Csv(csv) => Format::Csv(CsvOptions { header: false, ..*csv }),
         other => other.clone(),
     };
     let mut reader = Reader::open(&whole(split, format))?;
@@ -138,9 +129,7 @@ pub(super) fn split_fields(record: &[u8], delimiter: u8) -> Vec<&[u8]> {
 
 pub(super) fn cells<'a>(record: &'a [u8], delimiter: u8, null: Option<&str>) -> Vec<Cell<'a>> {
     let fields = split_fields(record, delimiter).into_iter();
-    fields
-        .map(|field| Cell::of_field(field, delimiter, null))
-        .collect()
+    fields.map(|field| Cell::of_field(field, delimiter, null)).collect()
 }
 
 /// The column names in a header. Empty and repeated names are made unique.
@@ -156,11 +145,7 @@ pub(super) fn names(header: &[u8], delimiter: u8) -> Vec<String> {
         }
         name
     };
-    cells(header, delimiter, None)
-        .iter()
-        .enumerate()
-        .map(name)
-        .collect()
+    cells(header, delimiter, None).iter().enumerate().map(name).collect()
 }
 
 pub(super) fn is_missing(cell: &Cell<'_>) -> bool {
@@ -169,11 +154,7 @@ pub(super) fn is_missing(cell: &Cell<'_>) -> bool {
 
 /// The type that a sampled CSV value suggests for its column.
 pub(super) fn suggested_kind(cell: &Cell<'_>) -> Kind {
-    if is_missing(cell) {
-        Kind::Null
-    } else {
-        cell.inferred()
-    }
+    if is_missing(cell) { Kind::Null } else { cell.inferred() }
 }
 
 /// The evidence in a file's rows on whether the first one is a header.
@@ -246,11 +227,7 @@ pub(super) fn header_below_titles(
     };
     let at = rows.iter().take_while(is_title).count();
     let is_wanted = |cell: &Cell<'_>| {
-        let is_own = |name: &String| {
-            cell.text()
-                .trim_ascii()
-                .eq_ignore_ascii_case(name.as_bytes())
-        };
+        let is_own = |name: &String| cell.text().trim_ascii().eq_ignore_ascii_case(name.as_bytes());
         cell.inferred() == Kind::Text && names.iter().any(is_own)
     };
     let is_header = (1..=TITLE_ROWS_MAX).contains(&at)
@@ -298,10 +275,7 @@ pub(super) fn reformat(
     if file.len() > 1 && quoting(format).is_some() && quoting(format) != quoting(&file[0].format) {
         return input::cut_text(&whole(&file[0], format.clone()), file.len() as u64, out);
     }
-    out.extend(file.iter().map(|split| Split {
-        format: format.clone(),
-        ..split.clone()
-    }));
+    out.extend(file.iter().map(|split| Split { format: format.clone(), ..split.clone() }));
     Ok(())
 }
 
@@ -313,19 +287,12 @@ pub(super) fn is_later_part(location: &str) -> bool {
 
 /// The first part of the job output that a later part belongs to.
 pub(crate) fn first_part(split: &Split) -> Result<Split, InputError> {
-    let directory = split
-        .location
-        .rsplit_once('/')
-        .map_or(".", |(parent, _)| parent);
+    let directory = split.location.rsplit_once('/').map_or(".", |(parent, _)| parent);
     let location = format!("{directory}/mr-out-0");
     let Some(file_len) = input::len_now(&location)? else {
         return Err(InputError::Missing { location });
     };
-    Ok(Split {
-        location,
-        file_len,
-        ..split.clone()
-    })
+    Ok(Split { location, file_len, ..split.clone() })
 }
 
 /// Marks the first record of every CSV or text file as a header, which is not read as a record.
@@ -335,10 +302,7 @@ pub(crate) fn skip_headers(splits: &[Split]) -> Result<Vec<Split>, InputError> {
         let split = &file[0];
         let csv = match split.format {
             Format::Csv(csv) => csv,
-            Format::Text => CsvOptions {
-                multiline: false,
-                ..CsvOptions::default()
-            },
+            Format::Text => CsvOptions { multiline: false, ..CsvOptions::default() },
             Format::JsonLines | Format::Parquet => {
                 out.extend_from_slice(file);
                 continue;

@@ -112,12 +112,9 @@ impl<'a> Scan<'a> {
             && scan.options.header == Header::Auto
             && first.is_undecided()
             && first.columns.iter().all(|column| column.kind == Kind::Null)
-            && rest
-                .iter()
-                .filter_map(|file| file.first.as_ref())
-                .any(|row| {
-                    row.kinds.len() == first.columns.len() && row.kinds.contains(&Kind::Number)
-                })
+            && rest.iter().filter_map(|file| file.first.as_ref()).any(|row| {
+                row.kinds.len() == first.columns.len() && row.kinds.contains(&Kind::Number)
+            })
         {
             first.set_header();
         }
@@ -251,43 +248,27 @@ impl<'a> Scan<'a> {
         let Some((first, one)) = found.next() else {
             return Ok(());
         };
-        found
-            .find(|(_, other)| *other != one)
-            .map_or(Ok(()), |(second, other)| {
-                let reason =
-                    format!("must be given: {first} uses {one:?} and {second} uses {other:?}");
-                Err(SpecError::argument("table", "delimiter", &reason))
-            })
+        found.find(|(_, other)| *other != one).map_or(Ok(()), |(second, other)| {
+            let reason = format!("must be given: {first} uses {one:?} and {second} uses {other:?}");
+            Err(SpecError::argument("table", "delimiter", &reason))
+        })
     }
 
     fn time_digits(&self, table: &Columns) -> BTreeSet<(usize, u32)> {
-        let columns = self
-            .files
-            .iter()
-            .flat_map(|file| file.names().zip(&file.time_digits));
-        columns
-            .filter_map(|(name, digits)| Some((table.index[name], (*digits)?)))
-            .collect()
+        let columns = self.files.iter().flat_map(|file| file.names().zip(&file.time_digits));
+        columns.filter_map(|(name, digits)| Some((table.index[name], (*digits)?))).collect()
     }
 
     fn schema(&self) -> Schema {
         let mut columns = Columns::default();
-        let named = || {
-            self.files
-                .iter()
-                .filter(|file| file.is_named() && !file.columns.is_empty())
-        };
+        let named = || self.files.iter().filter(|file| file.is_named() && !file.columns.is_empty());
         for column in named().flat_map(|file| &file.columns) {
             columns.add(&column.name, column.kind);
         }
         let lead = named().next().map(|file| file.columns.len());
         for file in self.files.iter().filter(|file| !file.is_named()) {
             let top = file.first.iter().flat_map(|first| &first.kinds);
-            let kinds = file
-                .columns
-                .iter()
-                .zip(top)
-                .map(|(column, top)| column.kind.unify(*top));
+            let kinds = file.columns.iter().zip(top).map(|(column, top)| column.kind.unify(*top));
             for (at, kind) in kinds.enumerate().take(lead.unwrap_or(usize::MAX)) {
                 let known = columns.all.get(at).map(|column| column.name.clone());
                 columns.add(&known.unwrap_or_else(|| positional_name(at)), kind);
@@ -311,18 +292,11 @@ impl<'a> Scan<'a> {
             let partitions = input::partitions(location);
             let partitions = partitions.iter().map(|(name, _)| name.as_str());
             let own: BTreeSet<&str> = file.names().chain(partitions).collect();
-            for (_, at) in columns
-                .index
-                .iter()
-                .filter(|(name, _)| !own.contains(name.as_str()))
-            {
+            for (_, at) in columns.index.iter().filter(|(name, _)| !own.contains(name.as_str())) {
                 gaps.entry(*at).or_insert_with(|| location.clone());
             }
         }
-        let formatted = self
-            .files
-            .iter()
-            .flat_map(|file| file.formatted_in(&columns));
+        let formatted = self.files.iter().flat_map(|file| file.formatted_in(&columns));
         Schema {
             formatted: formatted.collect(),
             time_digits: self.time_digits(&columns),
@@ -377,11 +351,7 @@ impl<'a> File<'a> {
         let (split, mut file) = (&splits[0], Self::new(splits));
         file.is_recorded = true;
         let Dialect::Csv(delimiter) = layout.dialect else {
-            file.read_json(&sample::records(
-                split,
-                &Format::JsonLines,
-                sample::ROWS_MAX,
-            )?);
+            file.read_json(&sample::records(split, &Format::JsonLines, sample::ROWS_MAX)?);
             return Ok(file);
         };
         let has_header = match options.header {
@@ -455,9 +425,7 @@ impl<'a> File<'a> {
     /// [`Self::formatted`], by index in the table.
     fn formatted_in(&self, table: &Columns) -> Vec<(usize, String)> {
         let place = |(at, reason): &(usize, String)| {
-            let named = self
-                .is_named()
-                .then(|| table.index[&self.columns[*at].name]);
+            let named = self.is_named().then(|| table.index[&self.columns[*at].name]);
             let index = named.unwrap_or(*at);
             (index < table.all.len()).then(|| (index, reason.clone()))
         };
@@ -469,15 +437,11 @@ impl<'a> File<'a> {
             return;
         };
         let null = options.null.as_deref();
-        let rows = records
-            .iter()
-            .map(|(_, record)| sample::cells(record, delimiter, null));
+        let rows = records.iter().map(|(_, record)| sample::cells(record, delimiter, null));
         let rows: Vec<Vec<Cell<'_>>> = rows.collect();
         let column = |(at, name)| {
             let below = rows[1..].iter().filter_map(|row| row.get(at));
-            let kind = below
-                .map(sample::suggested_kind)
-                .fold(Kind::Null, Kind::unify);
+            let kind = below.map(sample::suggested_kind).fold(Kind::Null, Kind::unify);
             Column { name, kind }
         };
         let names = sample::names(record, delimiter).into_iter();
@@ -574,33 +538,24 @@ fn layout(
     lead: Option<(u8, usize)>,
 ) -> Result<(CsvOptions, Vec<Record>), InputError> {
     let width = |records: &[Record], delimiter: u8| {
-        let mut widths = records
-            .iter()
-            .map(|(_, text)| sample::split_fields(text, delimiter).len());
+        let mut widths =
+            records.iter().map(|(_, text)| sample::split_fields(text, delimiter).len());
         let first = widths.next()?;
         (first > 1 && widths.all(|width| width == first)).then_some(first)
     };
     let detect = |records: &[Record]| {
         let like_lead = lead.filter(|(delimiter, len)| width(records, *delimiter) == Some(*len));
         let lines = records.iter().map(|(_, text)| text.as_slice());
-        let known = options
-            .delimiter
-            .or_else(|| like_lead.map(|(delimiter, _)| delimiter));
+        let known = options.delimiter.or_else(|| like_lead.map(|(delimiter, _)| delimiter));
         known
             .or_else(|| width(records, b'\t').map(|_| b'\t'))
             .or_else(|| fields::delimiter(lines))
             // After a stray quote, only `width` sees the rest of the line.
-            .or_else(|| {
-                (*b";,|")
-                    .into_iter()
-                    .find(|it| width(records, *it).is_some())
-            })
+            .or_else(|| (*b";,|").into_iter().find(|it| width(records, *it).is_some()))
     };
     if let Format::Csv(csv) = split.format {
         let is_usual = matches!(csv.delimiter, b',' | b'\t') || options.delimiter.is_some();
-        let delimiter = detect(&records)
-            .filter(|_| is_usual)
-            .unwrap_or(csv.delimiter);
+        let delimiter = detect(&records).filter(|_| is_usual).unwrap_or(csv.delimiter);
         return Ok((CsvOptions { delimiter, ..csv }, records));
     }
     let text = |delimiter: Option<u8>, multiline| CsvOptions {

@@ -142,10 +142,7 @@ impl<'a> Value<'a> {
         let Some(point) = point.filter(|at| matches!(text[..*at], [.., b':', _, _])) else {
             return dialect.write(&cell.key(Kind::Text), out);
         };
-        let own = text[point + 1..]
-            .iter()
-            .take_while(|byte| byte.is_ascii_digit())
-            .count();
+        let own = text[point + 1..].iter().take_while(|byte| byte.is_ascii_digit()).count();
         let (time, zone) = text.split_at(point + 1 + own);
         let zeros = vec![b'0'; (digits as usize).saturating_sub(own)];
         dialect.write(&Cell::new(Kind::Text, [time, &zeros, zone].concat()), out);
@@ -155,10 +152,7 @@ impl<'a> Value<'a> {
 /// Whether numbers never need quotes.
 #[inline]
 pub(crate) const fn has_bare_numbers(dialect: Dialect) -> bool {
-    matches!(
-        dialect,
-        Dialect::Json | Dialect::Csv(b',' | b';' | b'\t' | b'|')
-    )
+    matches!(dialect, Dialect::Json | Dialect::Csv(b',' | b';' | b'\t' | b'|'))
 }
 
 #[cfg(test)]
@@ -167,18 +161,11 @@ mod tests {
     use crate::table::number::Sum;
 
     const KINDS: [Kind; 4] = [Kind::Null, Kind::Boolean, Kind::Number, Kind::Text];
-    const DIALECTS: [Dialect; 4] = [
-        Dialect::Json,
-        Dialect::Csv(b','),
-        Dialect::Csv(b';'),
-        Dialect::Csv(b'.'),
-    ];
+    const DIALECTS: [Dialect; 4] =
+        [Dialect::Json, Dialect::Csv(b','), Dialect::Csv(b';'), Dialect::Csv(b'.')];
 
     fn check(value: Value<'_>) {
-        for (column, dialect) in KINDS
-            .into_iter()
-            .flat_map(|kind| DIALECTS.map(|d| (kind, d)))
-        {
+        for (column, dialect) in KINDS.into_iter().flat_map(|kind| DIALECTS.map(|d| (kind, d))) {
             let cell = value.cell(column);
             assert_eq!(value.is_null(), cell.kind() == Kind::Null, "{value:?}");
             let (mut found, mut expected) = (Vec::new(), Vec::new());
@@ -201,13 +188,11 @@ mod tests {
     #[test]
     fn shortcuts_agree_with_cells() {
         let mut prng = stdx::Prng::from_seed(2);
-        let pieces = [
-            "0", "1", "7", "999999", ".", "-", "+", "e", " ", ";", "\"\"", "NA", "true", "\\",
-        ];
+        let pieces =
+            ["0", "1", "7", "999999", ".", "-", "+", "e", " ", ";", "\"\"", "NA", "true", "\\"];
         for _ in 0..3_000 {
-            let text: String = (0..prng.index(6))
-                .map(|_| pieces[prng.index(pieces.len())])
-                .collect();
+            let text: String =
+                (0..prng.index(6)).map(|_| pieces[prng.index(pieces.len())]).collect();
             check(Value::Text(text.as_bytes()));
             for field in [format!("\"{text}\""), text] {
                 check(Value::of_field(field.as_bytes(), b',', Some("NA")));

@@ -10,35 +10,17 @@ use crate::world::{World, builtin};
 #[test]
 fn groupby_follows_sql() {
     let world = &mut World::new();
-    world.write(
-        "d/year=2023/a.csv",
-        "k,x,s\na,0.1,q\na,0.2,p\nb,,r\n,10,NA\n",
-    );
+    world.write("d/year=2023/a.csv", "k,x,s\na,0.1,q\na,0.2,p\nb,,r\n,10,NA\n");
     world.write("d/year=2024/a.csv", "x,s,k\n9,z,\n-1.5,y,a\n");
     let input = [world.path("d").display().to_string()];
     let agg = ("agg", "count, count(x),sum(x),mean(x),min(x),max(x),min(s)");
     let expected = "k,count,count(x),sum(x),mean(x),min(x),max(x),min(s)\n\
                     a,3,3,-1.2,-0.39999999999999997,-1.5,0.2,p\nb,1,0,,,,,r\n,2,2,19,9.5,9,10,z\n";
-    check(
-        world,
-        &builtin("groupby", &[("by", "k"), agg, ("null", "NA")]),
-        &input,
-        expected,
-    );
+    check(world, &builtin("groupby", &[("by", "k"), agg, ("null", "NA")]), &input, expected);
     let by_year = builtin("groupby", &[("by", "year"), ("output", "jsonl")]);
-    check(
-        world,
-        &by_year,
-        &input,
-        "{\"year\":2023,\"count\":4}\n{\"year\":2024,\"count\":2}",
-    );
+    check(world, &by_year, &input, "{\"year\":2023,\"count\":4}\n{\"year\":2024,\"count\":2}");
     let empty = [world.write("empty.csv", "x,y\n")];
-    check(
-        world,
-        &builtin("groupby", &[("agg", "count,sum(x)")]),
-        &empty,
-        "count,sum(x)\n0,\n",
-    );
+    check(world, &builtin("groupby", &[("agg", "count,sum(x)")]), &empty, "count,sum(x)\n0,\n");
 }
 
 #[test]
@@ -47,28 +29,17 @@ fn groupby_and_top_agree_with_a_plain_loop() {
     world.split_bytes = 5_000;
     let mut prng = Prng::from_seed(9);
     let rows: Vec<(usize, i64)> = (0..4_000)
-        .map(|_| {
-            (
-                prng.index(300),
-                i64::try_from(prng.index(2_000)).unwrap() - 1_000,
-            )
-        })
+        .map(|_| (prng.index(300), i64::try_from(prng.index(2_000)).unwrap() - 1_000))
         .collect();
     let line = |(key, x): &(usize, i64)| format!("k{key},{x}\n");
-    let input = [world.write(
-        "a.csv",
-        format!("k,x\n{}", rows.iter().map(line).collect::<String>()),
-    )];
+    let input =
+        [world.write("a.csv", format!("k,x\n{}", rows.iter().map(line).collect::<String>()))];
     let mut groups: BTreeMap<usize, Vec<i64>> = BTreeMap::new();
     for (key, x) in &rows {
         groups.entry(*key).or_default().push(*x);
     }
     let group = |(key, all): (&usize, &Vec<i64>)| {
-        format!(
-            "k{key},{},{}",
-            all.iter().sum::<i64>(),
-            all.iter().min().unwrap()
-        )
+        format!("k{key},{},{}", all.iter().sum::<i64>(), all.iter().min().unwrap())
     };
     let mut expected: Vec<String> = groups.iter().map(group).collect();
     expected.push("k,sum(x),min(x)".to_owned());
@@ -80,10 +51,7 @@ fn groupby_and_top_agree_with_a_plain_loop() {
         rows.sort_by_key(|row| (sign * row.1, line(row)));
         let expected: String = rows.iter().take(25).map(line).collect();
         let job = builtin("top", &[("by", "x"), ("n", "25"), ("order", order)]);
-        assert_eq!(
-            world.run(&job, &input)[0],
-            format!("k,x\n{expected}").as_bytes()
-        );
+        assert_eq!(world.run(&job, &input)[0], format!("k,x\n{expected}").as_bytes());
     }
 }
 
@@ -131,9 +99,7 @@ fn numbers_are_not_silently_ordered_as_text() {
     refused(world, &job, &input, "`NA` is not a number");
     let job = builtin("groupby", &[("agg", "max(n)"), ("null", "NA")]);
     check(world, &job, &input, "max(n)\n12\n");
-    let made = world
-        .try_run(&builtin("top", &[("by", "price")]), &input)
-        .unwrap();
+    let made = world.try_run(&builtin("top", &[("by", "price")]), &input).unwrap();
     let name = "table:splits in which `price` was compared as text";
     assert_eq!(made.maps[0].counters.value(name), Some(1));
 }
@@ -175,10 +141,7 @@ fn formatted_dates_and_numbers_are_not_ordered_as_text() {
 fn top_puts_nulls_last_and_orders_text() {
     let world = &mut World::new();
     let input = [world.write("a.csv", "s,n\n,1\nab,2\na,3\nb,4\n")];
-    assert_eq!(
-        output(world, &builtin("top", &[("by", "s")]), &input),
-        "s,n\nb,4\nab,2\na,3\n,1\n"
-    );
+    assert_eq!(output(world, &builtin("top", &[("by", "s")]), &input), "s,n\nb,4\nab,2\na,3\n,1\n");
 }
 
 #[test]
@@ -187,10 +150,7 @@ fn text_after_an_empty_sample_is_reported_when_it_is_ordered() {
     let name = "table:splits in which `v` was compared as text";
     for (last, expected) in [("\"9,5\"", 1), ("9.5", 0)] {
         let input = [world.write("a.csv", format!("k,v\n{}2,{last}\n", "1,\n".repeat(1_500)))];
-        for job in [
-            builtin("top", &[("by", "v")]),
-            builtin("groupby", &[("agg", "max(v)")]),
-        ] {
+        for job in [builtin("top", &[("by", "v")]), builtin("groupby", &[("agg", "max(v)")])] {
             assert_eq!(counter(&world, &job, &input, name), expected, "{job:?}");
         }
     }
@@ -199,10 +159,7 @@ fn text_after_an_empty_sample_is_reported_when_it_is_ordered() {
 #[test]
 fn json_words_like_inf_are_numbers_only_among_numbers() {
     let world = &mut World::new();
-    let words = world.write(
-        "a.jsonl",
-        "{\"w\":\"inf\"}\n{\"w\":\"Inf\"}\n{\"w\":\"nan\"}\n",
-    );
+    let words = world.write("a.jsonl", "{\"w\":\"inf\"}\n{\"w\":\"Inf\"}\n{\"w\":\"nan\"}\n");
     let numbers = world.write("b.jsonl", "{\"w\":1}\n");
     let job = builtin("groupby", &[("by", "w"), ("output", "csv")]);
     let inputs = [words, numbers];

@@ -116,10 +116,7 @@ fn aggregates_are_those_of_the_same_rows_as_json() {
     let agg = "count,count(never),sum(cents),sum(x),mean(y),min(y),max(id),max(day),min(count)";
     for by in ["flag", "day,flag", "y", "name,code,flag"] {
         let job = builtin("groupby", &[("by", by), ("agg", agg), ("output", "csv")]);
-        assert!(
-            world.lines(&job, &parquet) == world.lines(&job, &json),
-            "{by}"
-        );
+        assert!(world.lines(&job, &parquet) == world.lines(&job, &json), "{by}");
     }
 }
 
@@ -134,12 +131,7 @@ fn flat_columns_beside_nested_ones_keep_their_meaning() {
     );
     check(world, &flat, &input, expected);
     let expected = r#"{"floats":["NaN","Infinity","-Infinity"],"count":1}"#;
-    check(
-        world,
-        &builtin("groupby", &[("by", "floats")]),
-        &input,
-        expected,
-    );
+    check(world, &builtin("groupby", &[("by", "floats")]), &input, expected);
 }
 
 #[test]
@@ -161,11 +153,7 @@ fn a_bad_row_is_found_and_skipped_and_the_input_can_be_verified() {
     };
     for row in 1..=3 {
         let error = run_map(&task, &Progress::new(), &cancel).unwrap_err();
-        let TaskError::User {
-            record: Some(record),
-            ..
-        } = error
-        else {
+        let TaskError::User { record: Some(record), .. } = error else {
             panic!("{error}");
         };
         assert_eq!(find_record(&splits, record).unwrap().unwrap().line, row);
@@ -174,14 +162,10 @@ fn a_bad_row_is_found_and_skipped_and_the_input_can_be_verified() {
     let made = run_map(&task, &Progress::new(), &cancel).unwrap();
     assert!(made.skipped.iter().eq(&task.skip));
     let columns = task.job.columns_read();
-    let now = read_columns_like(&splits[0], columns.as_deref(), &|now| {
-        now.digest == made.input_digest
-    })
-    .unwrap();
-    assert_eq!(
-        (now.records, now.bytes, now.digest),
-        (3, made.input_bytes, made.input_digest)
-    );
+    let now =
+        read_columns_like(&splits[0], columns.as_deref(), &|now| now.digest == made.input_digest)
+            .unwrap();
+    assert_eq!((now.records, now.bytes, now.digest), (3, made.input_bytes, made.input_digest));
 }
 
 /// The digest is from the receipt of `groupby --arg by=name` when it still hashed every column.

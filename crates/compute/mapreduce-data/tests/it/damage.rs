@@ -75,20 +75,14 @@ fn reduce(world: &World, source: &mut dyn ShuffleSource) -> Result<ReduceOutput,
         memory_bytes: 4 << 20,
         dir: world.path("reduce"),
         output: world.path("output"),
-        options: OutputOptions {
-            durability: Durability::Cached,
-            ..OutputOptions::default()
-        },
+        options: OutputOptions { durability: Durability::Cached, ..OutputOptions::default() },
     };
     run_reduce(&task, source, &Progress::new(), &Cancel::new())
 }
 
 fn expect_source(result: Result<ReduceOutput, TaskError>, what: &str) -> SourceError {
     match result {
-        Err(TaskError::Source {
-            map_task: 7,
-            source,
-        }) => source,
+        Err(TaskError::Source { map_task: 7, source }) => source,
         other => panic!("{what}: {other:?}"),
     }
 }
@@ -101,11 +95,7 @@ fn a_bit_that_flips_anywhere_is_found() {
         let bytes = fs::read(&output.file).unwrap();
         let extent = output.extents[0];
         assert_eq!((extent.offset, extent.len), (0, bytes.len() as u64));
-        let given = |bytes: Vec<u8>| Given {
-            extent,
-            bytes,
-            given: false,
-        };
+        let given = |bytes: Vec<u8>| Given { extent, bytes, given: false };
         let whole = reduce(&world, &mut given(bytes.clone())).unwrap();
         assert_eq!(whole.consumed[0].digest, extent.digest);
         let mut prng = Prng::from_seed(13);
@@ -119,19 +109,9 @@ fn a_bit_that_flips_anywhere_is_found() {
             };
             damaged[at] ^= 1 << prng.index(8);
             let source = expect_source(reduce(&world, &mut given(damaged)), "a flipped bit");
-            assert!(
-                matches!(source, SourceError::Corrupt(_)),
-                "byte {at}: {source:?}"
-            );
+            assert!(matches!(source, SourceError::Corrupt(_)), "byte {at}: {source:?}");
         }
-        for len in [
-            0,
-            10,
-            24,
-            bytes.len() / 2,
-            bytes.len() - 56,
-            bytes.len() - 1,
-        ] {
+        for len in [0, 10, 24, bytes.len() / 2, bytes.len() - 56, bytes.len() - 1] {
             let mut torn = given(bytes[..len].to_vec());
             expect_source(reduce(&world, &mut torn), "torn off");
             // The same with the extent's length truncated to match.
@@ -151,10 +131,7 @@ fn blocks_that_are_missing_or_out_of_order_are_found() {
     let bytes = fs::read(&output.file).unwrap();
     // Each block stores its length.
     let mut starts = vec![0];
-    while let Some(header) = bytes
-        .get(*starts.last().unwrap()..)
-        .filter(|rest| !rest.is_empty())
-    {
+    while let Some(header) = bytes.get(*starts.last().unwrap()..).filter(|rest| !rest.is_empty()) {
         let stored = u32::from_le_bytes(header[8..12].try_into().unwrap()) as usize;
         starts.push(starts.last().unwrap() + 24 + stored);
     }
@@ -162,10 +139,7 @@ fn blocks_that_are_missing_or_out_of_order_are_found() {
     let count = starts.len() - 1;
     assert!(count >= 2, "{count} blocks");
     let last = block(count - 1).to_vec();
-    let extent = |bytes: &[u8]| Extent {
-        len: bytes.len() as u64,
-        ..output.extents[0]
-    };
+    let extent = |bytes: &[u8]| Extent { len: bytes.len() as u64, ..output.extents[0] };
     let all: Vec<&[u8]> = (0..count).map(block).collect();
     let without_first = all[1..].concat();
     let doubled = [all[0], &all.concat()].concat();
@@ -176,16 +150,9 @@ fn blocks_that_are_missing_or_out_of_order_are_found() {
         ("something behind it", followed),
         ("only the end", last),
     ] {
-        let mut given = Given {
-            extent: extent(&changed),
-            bytes: changed,
-            given: false,
-        };
+        let mut given = Given { extent: extent(&changed), bytes: changed, given: false };
         let source = expect_source(reduce(&world, &mut given), what);
-        assert!(
-            matches!(source, SourceError::Corrupt(_)),
-            "{what}: {source:?}"
-        );
+        assert!(matches!(source, SourceError::Corrupt(_)), "{what}: {source:?}");
     }
 }
 
@@ -194,11 +161,7 @@ fn another_extent_than_the_map_task_reported_is_found() {
     let world = World::new();
     let output = map(&world, ShuffleCompression::Auto);
     let bytes = fs::read(&output.file).unwrap();
-    let mut given = Given {
-        extent: output.extents[0],
-        bytes,
-        given: false,
-    };
+    let mut given = Given { extent: output.extents[0], bytes, given: false };
     given.extent.digest = Digest::of(b"other", b"");
     let source = expect_source(reduce(&world, &mut given), "another digest");
     assert!(matches!(source, SourceError::Differs { .. }), "{source:?}");
@@ -216,13 +179,7 @@ fn a_file_that_is_gone_is_the_sources_fault() {
     fs::remove_file(&output.file).unwrap();
     let maps = [output];
     let error = reduce(&world, &mut LocalSource::new(0, &maps)).unwrap_err();
-    let expected = matches!(
-        error,
-        TaskError::Source {
-            map_task: 0,
-            source: SourceError::Io(_)
-        }
-    );
+    let expected = matches!(error, TaskError::Source { map_task: 0, source: SourceError::Io(_) });
     assert!(expected, "{error:?}");
 }
 

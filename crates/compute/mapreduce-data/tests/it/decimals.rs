@@ -37,18 +37,10 @@ fn the_output_has_a_decimal_type_that_holds_every_file() {
     let whole = write(&world, "c.parquet", "DECIMAL(10,0)", &[7]);
     let text = world.write("d.csv", "x\n1.5\n");
     let cases = [
-        (
-            vec![&cents],
-            "DECIMAL(18,2)",
-            "9999999999999999.99 -0.05 0.00",
-        ),
+        (vec![&cents], "DECIMAL(18,2)", "9999999999999999.99 -0.05 0.00"),
         (vec![&whole], "DECIMAL(10)", "7"),
         (vec![&fine, &whole], "DECIMAL(15,5)", "-12.50000 7.00000"),
-        (
-            vec![&cents, &fine],
-            "DECIMAL(21,5)",
-            "9999999999999999.99000 -0.05000 0.00000 -12.50000",
-        ),
+        (vec![&cents, &fine], "DECIMAL(21,5)", "9999999999999999.99000 -0.05000 0.00000 -12.50000"),
         (vec![&fine, &text], "DOUBLE", "-12.5 1.5"),
     ];
     for (inputs, kind, values) in cases {
@@ -63,33 +55,13 @@ fn text_is_a_decimal_only_if_a_double_would_change_it() {
     world.partitions = 1;
     let long = "12345678901234567890.123456789";
     let cases = [
-        (
-            "1234567890123456.71 -.5 7",
-            "DECIMAL(18,2)",
-            "1234567890123456.71 -0.50 7.00",
-        ),
-        (
-            "9007199254740993 0.5",
-            "DECIMAL(17,1)",
-            "9007199254740993.0 0.5",
-        ),
+        ("1234567890123456.71 -.5 7", "DECIMAL(18,2)", "1234567890123456.71 -0.50 7.00"),
+        ("9007199254740993 0.5", "DECIMAL(17,1)", "9007199254740993.0 0.5"),
         (long, "DECIMAL(29,9)", long),
-        (
-            "0.30000000000000004 1.50000000000000000",
-            "DOUBLE",
-            "0.30000000000000004 1.5",
-        ),
+        ("0.30000000000000004 1.50000000000000000", "DOUBLE", "0.30000000000000004 1.5"),
         ("0.10000000000000001", "DOUBLE", "0.1"),
-        (
-            "1234567890123456.71 1e-3",
-            "DOUBLE",
-            "1234567890123456.8 0.001",
-        ),
-        (
-            "0.1234567890123456789012345678901234567891",
-            "DOUBLE",
-            "0.12345678901234568",
-        ),
+        ("1234567890123456.71 1e-3", "DOUBLE", "1234567890123456.8 0.001"),
+        ("0.1234567890123456789012345678901234567891", "DOUBLE", "0.12345678901234568"),
     ];
     for (given, kind, values) in cases {
         let input = world.write("a.csv", format!("x\n{}\n", given.replace(' ', "\n")));
@@ -114,12 +86,7 @@ fn a_column_without_values_keeps_its_type() {
 fn a_sum_of_decimals_keeps_its_digits() {
     let mut world = World::new();
     world.partitions = 1;
-    let input = write(
-        &world,
-        "a.parquet",
-        "DECIMAL(18,2)",
-        &[999_999_999_999_999_999, 2],
-    );
+    let input = write(&world, "a.parquet", "DECIMAL(18,2)", &[999_999_999_999_999_999, 2]);
     let job = builtin("groupby", &[("agg", "sum(x)"), ("output", "jsonl")]);
     let rows = String::from_utf8(world.run(&job, &[input]).concat()).unwrap();
     let rows = world.write("rows.jsonl", rows.replace("sum(x)", "x"));

@@ -95,25 +95,16 @@ fn groups_beyond_the_memory_are_those_of_a_model() {
         let sum = cents().reduce(|sum, term| sum + term);
         let [min, sum, max] = [cents().min(), sum, cents().max()].map(amount);
         let (key, rows, count) = (field(*key), all.len(), cents().count());
-        format!(
-            "{key},{part},{rows},{min},{},{sum},{count},{max}",
-            part * rows
-        )
+        format!("{key},{part},{rows},{min},{},{sum},{count},{max}", part * rows)
     });
     let expected = normalized(lines.chain([format!("key,part,{agg}")]).collect());
-    let job = builtin(
-        "groupby",
-        &[("by", "key,part"), ("agg", agg), ("output", "csv")],
-    );
+    let job = builtin("groupby", &[("by", "key,part"), ("agg", agg), ("output", "csv")]);
     for file in files(&mut world, "a", &rows) {
         let input = [file];
         let first = world.try_run(&job, &input).unwrap();
         let made = &first.maps[0];
         assert!(made.emitted_records > groups.len() as u64 && made.spills > 0);
-        let outputs = first
-            .reduces
-            .iter()
-            .map(|reduce| std::fs::read(&reduce.file).unwrap());
+        let outputs = first.reduces.iter().map(|reduce| std::fs::read(&reduce.file).unwrap());
         let found = crate::world::sorted_lines(&outputs.collect::<Vec<_>>());
         assert!(normalized(found) == expected, "{input:?}");
         // Every attempt uses different hash seeds.
@@ -126,10 +117,7 @@ fn joins_are_those_of_nested_loops() {
     let mut world = World::new();
     world.split_bytes = 20_000;
     let (left, right) = (rows(2, 600, 300), rows(3, 6_000, 400));
-    let (lefts, rights) = (
-        files(&mut world, "a", &left),
-        files(&mut world, "b", &right),
-    );
+    let (lefts, rights) = (files(&mut world, "a", &left), files(&mut world, "b", &right));
     let values = |row: &Row| format!("{},{}", row.part, amount(row.cents));
     let key = |row: &Row| field(row.key.as_deref());
     let is_match = |a: &Row, b: &Row| a.key.is_some() && a.key == b.key;
@@ -138,18 +126,10 @@ fn joins_are_those_of_nested_loops() {
         let matches = right.iter().filter(|b| is_match(a, b));
         inner.extend(matches.map(|b| format!("{},{},{}", key(a), values(a), values(b))));
     }
-    let only_left = left
-        .iter()
-        .filter(|a| !right.iter().any(|b| is_match(a, b)));
-    let only_left: Vec<_> = only_left
-        .map(|a| format!("{},{},,", key(a), values(a)))
-        .collect();
-    let only_right = right
-        .iter()
-        .filter(|b| !left.iter().any(|a| is_match(a, b)));
-    let only_right: Vec<_> = only_right
-        .map(|b| format!("{},,,{}", key(b), values(b)))
-        .collect();
+    let only_left = left.iter().filter(|a| !right.iter().any(|b| is_match(a, b)));
+    let only_left: Vec<_> = only_left.map(|a| format!("{},{},,", key(a), values(a))).collect();
+    let only_right = right.iter().filter(|b| !left.iter().any(|a| is_match(a, b)));
+    let only_right: Vec<_> = only_right.map(|b| format!("{},,,{}", key(b), values(b))).collect();
     let cases = [
         ("inner", inner.clone()),
         ("left", [&inner[..], &only_left].concat()),
@@ -157,10 +137,8 @@ fn joins_are_those_of_nested_loops() {
         ("full", [&inner[..], &only_left, &only_right].concat()),
     ];
     for (how, expected) in cases {
-        let (job, expected) = (
-            builtin("join", &[("how", how), ("output", "csv")]),
-            normalized(expected),
-        );
+        let (job, expected) =
+            (builtin("join", &[("how", how), ("output", "csv")]), normalized(expected));
         for (left, right) in lefts.iter().zip(&rights) {
             let found = world.lines(&job, &[left.clone(), right.clone()]);
             assert!(normalized(found) == expected, "{how}, {left}");

@@ -52,13 +52,8 @@ fn long_lines_are_read_and_too_long_ones_refused() {
     assert_eq!(found, [3 << 20, 700_000]);
     let input = [world.write("long", vec![b'a'; (64 << 20) + 2_000_000])];
     world.split_bytes = 1 << 40;
-    let error = world
-        .try_run(&builtin("distinct", &[]), &input)
-        .unwrap_err();
-    let expected = matches!(
-        error,
-        TaskError::Input(InputError::RecordTooLong { offset: 0, .. })
-    );
+    let error = world.try_run(&builtin("distinct", &[]), &input).unwrap_err();
+    let expected = matches!(error, TaskError::Input(InputError::RecordTooLong { offset: 0, .. }));
     assert!(expected, "{error:?}");
 }
 
@@ -84,20 +79,11 @@ fn packed_files_are_unpacked() {
         let input = [world.write(name, &bytes)];
         assert_eq!(world.splits(&input).len(), 1);
         assert_ne!(world.splits(&input)[0].compression, Compression::None);
-        assert_eq!(
-            world.lines(&builtin("wordcount", &[]), &input),
-            word_counts(&text),
-            "{name}"
-        );
+        assert_eq!(world.lines(&builtin("wordcount", &[]), &input), word_counts(&text), "{name}");
         // A truncated file is an error, not a lower word count.
         let input = [world.write(name, &bytes[..bytes.len() * 2 / 3])];
-        let error = world
-            .try_run(&builtin("wordcount", &[]), &input)
-            .unwrap_err();
-        assert!(
-            matches!(error, TaskError::Input(InputError::Io { .. })),
-            "{name}: {error:?}"
-        );
+        let error = world.try_run(&builtin("wordcount", &[]), &input).unwrap_err();
+        assert!(matches!(error, TaskError::Input(InputError::Io { .. })), "{name}: {error:?}");
     }
 }
 
@@ -105,11 +91,7 @@ fn packed_files_are_unpacked() {
 fn files_of_the_real_packers_are_read() {
     let world = World::new();
     let text = text(10, 200_000);
-    for (program, name) in [
-        ("gzip", "text.gz"),
-        ("zstd", "text.zst"),
-        ("lz4", "text.lz4"),
-    ] {
+    for (program, name) in [("gzip", "text.gz"), ("zstd", "text.zst"), ("lz4", "text.lz4")] {
         if !have(program) {
             continue;
         }
@@ -125,11 +107,7 @@ fn files_of_the_real_packers_are_read() {
         let packed = packer.wait_with_output().unwrap().stdout;
         feeder.join().unwrap().unwrap();
         let input = [world.write(name, packed)];
-        assert_eq!(
-            world.lines(&builtin("wordcount", &[]), &input),
-            word_counts(&text),
-            "{name}"
-        );
+        assert_eq!(world.lines(&builtin("wordcount", &[]), &input), word_counts(&text), "{name}");
     }
 }
 
@@ -142,13 +120,8 @@ fn csv_has_headers_and_quoted_line_ends() {
     }
     let input = [world.write("a.csv", &csv)];
     world.split_bytes = 64;
-    let format = |multiline| {
-        Some(Format::Csv(CsvOptions {
-            delimiter: b',',
-            header: true,
-            multiline,
-        }))
-    };
+    let format =
+        |multiline| Some(Format::Csv(CsvOptions { delimiter: b',', header: true, multiline }));
     world.input.format = format(true);
     assert!(world.splits(&input).len() > 10, "it is cut at records");
     let made = world.try_run(&builtin("distinct", &[]), &input).unwrap();
@@ -156,10 +129,7 @@ fn csv_has_headers_and_quoted_line_ends() {
     assert_eq!(records.sum::<u64>(), 50);
     world.input.format = format(false);
     let made = world.try_run(&builtin("distinct", &[]), &input).unwrap();
-    assert_eq!(
-        made.maps.iter().map(|map| map.input_records).sum::<u64>(),
-        100
-    );
+    assert_eq!(made.maps.iter().map(|map| map.input_records).sum::<u64>(), 100);
 }
 
 #[test]
@@ -169,16 +139,7 @@ fn json_lines_are_checked() {
     assert_eq!(lines(&world, &input), ["[2]", "{\"a\": 1}"]);
     let input = [world.write("b.jsonl", "{\"a\": 1}\n{\"a\": \n")];
     let error = world.try_run(&builtin("sort", &[]), &input).unwrap_err();
-    assert!(
-        matches!(
-            error,
-            TaskError::User {
-                record: Some(9),
-                ..
-            }
-        ),
-        "{error:?}"
-    );
+    assert!(matches!(error, TaskError::User { record: Some(9), .. }), "{error:?}");
 }
 
 #[test]
@@ -215,10 +176,7 @@ fn a_file_that_lost_bytes_since_it_was_planned_is_refused() {
         compression: ShuffleCompression::Auto,
     };
     let error = run_map(&task, &Progress::new(), &Cancel::new()).unwrap_err();
-    assert!(
-        matches!(error, TaskError::Input(InputError::Io { .. })),
-        "{error:?}"
-    );
+    assert!(matches!(error, TaskError::Input(InputError::Io { .. })), "{error:?}");
 }
 
 #[test]
@@ -227,13 +185,9 @@ fn a_pattern_matches_a_hidden_name_only_with_a_dot() {
     for name in ["g/a.txt", "g/._a.txt", "g/.old/a.txt", "g/d/b.txt"] {
         world.write(name, "line\n");
     }
-    for (pattern, count) in [
-        ("g/**/*.txt", 2),
-        ("g/*", 1),
-        ("g/./d/../*.txt", 1),
-        ("g/.old/*", 1),
-        ("g/._*", 1),
-    ] {
+    for (pattern, count) in
+        [("g/**/*.txt", 2), ("g/*", 1), ("g/./d/../*.txt", 1), ("g/.old/*", 1), ("g/._*", 1)]
+    {
         let splits = world.splits(&[world.path(pattern).display().to_string()]);
         assert_eq!(splits.len(), count, "{pattern}");
     }

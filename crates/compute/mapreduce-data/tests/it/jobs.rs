@@ -22,11 +22,7 @@ fn word_count_counts_whatever_the_splits_and_threads() {
         world.split_bytes = split_bytes;
         world.threads = threads;
         world.compression = compression;
-        assert_eq!(
-            world.run(&job, &input),
-            first,
-            "{split_bytes} bytes a split"
-        );
+        assert_eq!(world.run(&job, &input), first, "{split_bytes} bytes a split");
     }
 }
 
@@ -35,16 +31,8 @@ fn words_can_be_letters_as_in_the_original() {
     let world = World::new();
     let input = [world.write("text", "It's 10 o'clock: it's d\u{e9}j\u{e0}-vu\nO!\n")];
     let lines = world.lines(&builtin("wordcount", &[("words", "letters")]), &input);
-    let expected = [
-        "It\t1",
-        "O\t1",
-        "clock\t1",
-        "d\u{e9}j\u{e0}\t1",
-        "it\t1",
-        "o\t1",
-        "s\t2",
-        "vu\t1",
-    ];
+    let expected =
+        ["It\t1", "O\t1", "clock\t1", "d\u{e9}j\u{e0}\t1", "it\t1", "o\t1", "s\t2", "vu\t1"];
     assert_eq!(lines, expected);
 }
 
@@ -54,10 +42,7 @@ fn sort_gives_a_total_order_over_all_files() {
     world.partitions = 5;
     world.threads = 2;
     let text = text(2, 300_000);
-    let inputs = [
-        world.write("a", &text),
-        world.write("b", "last line without an end"),
-    ];
+    let inputs = [world.write("a", &text), world.write("b", "last line without an end")];
     let outputs = world.run(&builtin("sort", &[]), &inputs);
     let mut expected: Vec<&str> = text.lines().collect();
     expected.push("last line without an end");
@@ -67,10 +52,7 @@ fn sort_gives_a_total_order_over_all_files() {
     assert_eq!(found, expected);
     let total: usize = outputs.iter().map(Vec::len).sum();
     let largest = outputs.iter().map(Vec::len).max().unwrap();
-    assert!(
-        largest < total / 2,
-        "the sample spreads the keys: {largest} of {total}"
-    );
+    assert!(largest < total / 2, "the sample spreads the keys: {largest} of {total}");
 }
 
 #[test]
@@ -80,10 +62,7 @@ fn sort_of_few_or_no_lines_has_empty_files() {
     let input = [world.write("none", "")];
     assert_eq!(world.run(&builtin("sort", &[]), &input).concat(), b"");
     let input = [world.write("two", "b\na\nb\n")];
-    assert_eq!(
-        world.run(&builtin("sort", &[]), &input).concat(),
-        b"a\nb\nb\n"
-    );
+    assert_eq!(world.run(&builtin("sort", &[]), &input).concat(), b"a\nb\nb\n");
 }
 
 #[test]
@@ -104,10 +83,7 @@ fn grep_says_where_lines_match() {
     let input = [world.write("text", text)];
     let found = world.lines(&builtin("grep", &[("pattern", r"yes \d")]), &input);
     let at = &input[0];
-    assert_eq!(
-        found,
-        [format!("{at}:12:and yes 2"), format!("{at}:3:yes 1")]
-    );
+    assert_eq!(found, [format!("{at}:12:and yes 2"), format!("{at}:3:yes 1")]);
 }
 
 #[test]
@@ -133,18 +109,9 @@ fn join_pairs_the_lines_of_two_inputs() {
     world.split_bytes = 20;
     let left: Vec<(u32, u32)> = (0..60).map(|n| (n % 20, n)).collect();
     let right: Vec<(u32, u32)> = (0..40).map(|n| (n % 25 + 5, n)).collect();
-    let left_text: String = left
-        .iter()
-        .map(|(key, n)| format!("l{n},\"{key}\"\n"))
-        .collect();
-    let right_text: String = right
-        .iter()
-        .map(|(key, n)| format!("{key},r{n}\n"))
-        .collect();
-    let inputs = [
-        world.write("left.csv", left_text),
-        world.write("right.csv", right_text),
-    ];
+    let left_text: String = left.iter().map(|(key, n)| format!("l{n},\"{key}\"\n")).collect();
+    let right_text: String = right.iter().map(|(key, n)| format!("{key},r{n}\n")).collect();
+    let inputs = [world.write("left.csv", left_text), world.write("right.csv", right_text)];
     let job = builtin("join", &[("delimiter", ","), ("key", "2,1")]);
     let mut by_key: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
     for (key, n) in right {
@@ -168,11 +135,8 @@ fn join_pairs_the_lines_of_two_inputs() {
 fn join_takes_the_delimiter_of_its_inputs() {
     let world = World::new();
     let join = builtin("join", &[]);
-    let [csv, tsv, text] = [
-        world.write("a.csv", "1,a\n"),
-        world.write("b.tsv", "1\tb\n"),
-        world.write("c", "1\tc\n"),
-    ];
+    let [csv, tsv, text] =
+        [world.write("a.csv", "1,a\n"), world.write("b.tsv", "1\tb\n"), world.write("c", "1\tc\n")];
     let found = world.lines(&join, &[tsv, text.clone()]);
     assert_eq!(found, ["1\tb\tc"]);
     let found = world.lines(&join, &[csv.clone(), text]);
@@ -181,10 +145,7 @@ fn join_takes_the_delimiter_of_its_inputs() {
     world.write("several/b.csv", "1;b\n");
     let several = world.path("several").display().to_string();
     let error = world.try_run(&join, &[csv, several]).unwrap_err();
-    assert!(
-        error.to_string().contains("`delimiter`: must be given"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("`delimiter`: must be given"), "{error}");
 }
 
 #[test]

@@ -10,30 +10,17 @@ const ORDERS: &str = "order,customer_id,total\n10,1,5.5\n11,2,7\n12,,9\n13,4,1\n
 #[test]
 fn empty_keys_match_nothing_and_outer_joins_keep_their_rows() {
     let world = &mut World::new();
-    let inputs = [
-        world.write("c.csv", CUSTOMERS),
-        world.write("o.csv", ORDERS),
-    ];
+    let inputs = [world.write("c.csv", CUSTOMERS), world.write("o.csv", ORDERS)];
     let inner = "id,name,order,total\n1,Ann,10,5.5\n2,Bob,11,7\n";
     let (left, right) = ("3,Cy,,\n,Nobody,,\n,Unknown,,\n", ",,12,9\n4,,13,1\n");
-    for key in [
-        ("key", "1,2"),
-        ("key", "id,customer_id"),
-        ("on", "ID=customer_id"),
-    ] {
+    for key in [("key", "1,2"), ("key", "id,customer_id"), ("on", "ID=customer_id")] {
         check(world, &builtin("join", &[key]), &inputs, inner);
     }
-    for (how, more) in [
-        ("left", [left, ""]),
-        ("right", ["", right]),
-        ("full", [left, right]),
-    ] {
+    for (how, more) in [("left", [left, ""]), ("right", ["", right]), ("full", [left, right])] {
         let job = builtin("join", &[("on", "id=customer_id"), ("how", how)]);
         check(world, &job, &inputs, &format!("{inner}{}", more.concat()));
     }
-    let made = world
-        .try_run(&builtin("join", &[("key", "1,2")]), &inputs)
-        .unwrap();
+    let made = world.try_run(&builtin("join", &[("key", "1,2")]), &inputs).unwrap();
     let name = "join:rows of the first input with an empty key";
     assert_eq!(made.maps[0].counters.value(name), Some(2));
 }
@@ -47,19 +34,11 @@ fn files_are_matched_by_column_name() {
     world.write("months/4.csv", "name,id\n");
     world.write("months/5.csv", "");
     let months = world.path("months").display().to_string();
-    let inputs = [
-        months,
-        world.write("t.csv", "town,id\nOslo,1\nRome,2\nBern,3\n"),
-    ];
+    let inputs = [months, world.write("t.csv", "town,id\nOslo,1\nRome,2\nBern,3\n")];
     let expected = "id,name,town\n1,Ann,Oslo\n2,Bob,Rome\n3,\"Cy, Jr\",Bern\n";
     check(world, &builtin("join", &[]), &inputs, expected);
     world.write("months/6.csv", "key,name\n4,Di\n");
-    refused(
-        world,
-        &builtin("join", &[]),
-        &inputs,
-        "6.csv has no column `id`",
-    );
+    refused(world, &builtin("join", &[]), &inputs, "6.csv has no column `id`");
 }
 
 #[test]
@@ -80,12 +59,7 @@ fn a_key_that_appears_late_in_json_is_not_dropped() {
     let inputs = [world.write("a.jsonl", rows), world.write("t.csv", TOWNS)];
     let found = world.lines(&builtin("join", &[]), &inputs);
     assert_eq!(found, [r#"{"id":1,"late":true,"town":"Oslo"}"#]);
-    refused(
-        &world,
-        &builtin("join", &[("output", "csv")]),
-        &inputs,
-        "the key `late`",
-    );
+    refused(&world, &builtin("join", &[("output", "csv")]), &inputs, "the key `late`");
 }
 
 #[test]
@@ -96,12 +70,7 @@ fn keys_may_have_several_columns_and_codes_stay_text() {
         world.write("b.tsv", "day\tzip\tm\n1.0\t007\t.5\n"),
     ];
     let job = builtin("join", &[("on", "zip,day"), ("output", "jsonl")]);
-    check(
-        world,
-        &job,
-        &inputs,
-        r#"{"zip":"007","day":1,"n":1,"m":0.5}"#,
-    );
+    check(world, &job, &inputs, r#"{"zip":"007","day":1,"n":1,"m":0.5}"#);
 }
 
 #[test]
@@ -115,25 +84,10 @@ fn headers_above_text_are_found_by_their_names() {
     let (people, cities) = ("name,city\nann,oslo\n", "city,land\noslo,no\n");
     let by_name = builtin("join", &[("key", "city")]);
     join(people, cities, &by_name, "city,name,land\noslo,ann,no\n");
-    join(
-        people,
-        "name,pet\nann,cat\n",
-        &plain,
-        "name,city,pet\nann,oslo,cat\n",
-    );
-    join(
-        "ann,oslo\nbob,rome\n",
-        "cy,dog\nann,cat\n",
-        &plain,
-        "ann,oslo,cat\n",
-    );
+    join(people, "name,pet\nann,cat\n", &plain, "name,city,pet\nann,oslo,cat\n");
+    join("ann,oslo\nbob,rome\n", "cy,dog\nann,cat\n", &plain, "ann,oslo,cat\n");
     let forced = plain.with_setting(settings::HEADER, "skip");
-    join(
-        "k,2024\n1,2\n",
-        "j,2025\n1,3\n",
-        &forced,
-        "k,2024,2025\n1,2,3\n",
-    );
+    join("k,2024\n1,2\n", "j,2025\n1,3\n", &forced, "k,2024,2025\n1,2,3\n");
 }
 
 #[test]
@@ -157,9 +111,8 @@ fn a_join_stored_without_a_plan_still_runs() {
     };
     let progress = mapreduce_data::Progress::new();
     let maps = (0..).zip(&splits).map(task);
-    let maps: Vec<_> = maps
-        .map(|task| mapreduce_data::run_map(&task, &progress, &cancel).unwrap())
-        .collect();
+    let maps: Vec<_> =
+        maps.map(|task| mapreduce_data::run_map(&task, &progress, &cancel).unwrap()).collect();
     let reduce = mapreduce_data::ReduceTask {
         partition: 0,
         job,
@@ -181,9 +134,6 @@ fn a_join_of_numbers_with_text_is_reported() {
     for (last, expected) in [("X9", 1), ("9", 0)] {
         let left = world.write("a.csv", format!("id,a\n1,1\n{last},2\n"));
         let inputs = [left, world.write("b.csv", "id,b\n1.0,p\n")];
-        assert_eq!(
-            counter(&world, &builtin("join", &[]), &inputs, name),
-            expected
-        );
+        assert_eq!(counter(&world, &builtin("join", &[]), &inputs, name), expected);
     }
 }

@@ -16,22 +16,11 @@ fn mappers_see_each_row_once_however_many_there_are() {
         streaming("cat", &[(settings::HEADER, "skip")]),
         builtin("distinct", &[]).with_setting(settings::HEADER, "skip"),
     ] {
-        assert_eq!(
-            sorted(&output(world, &job, &input)),
-            sorted(rows),
-            "{job:?}"
-        );
+        assert_eq!(sorted(&output(world, &job, &input)), sorted(rows), "{job:?}");
     }
     world.split_bytes = 11;
-    let job = streaming(
-        "printenv mapreduce_map_input_columns",
-        &[(settings::HEADER, "skip")],
-    );
-    assert_eq!(
-        world.lines(&job, &input),
-        ["id,town"; 3],
-        "it is split, too"
-    );
+    let job = streaming("printenv mapreduce_map_input_columns", &[(settings::HEADER, "skip")]);
+    assert_eq!(world.lines(&job, &input), ["id,town"; 3], "it is split, too");
 }
 
 #[test]
@@ -42,16 +31,8 @@ fn mappers_get_rows_in_one_format() {
         world.write("b.jsonl", "{\"s\":\"z\",\"id\":2}\n"),
     ];
     let job = streaming("cat", &[(settings::ROWS, "jsonl")]);
-    check(
-        world,
-        &job,
-        &inputs,
-        "{\"id\":1,\"s\":\"x\\ny\"}\n{\"id\":2,\"s\":\"z\"}",
-    );
-    let job = streaming(
-        "cat",
-        &[(settings::ROWS, "csv"), (settings::HEADER, "repeat")],
-    );
+    check(world, &job, &inputs, "{\"id\":1,\"s\":\"x\\ny\"}\n{\"id\":2,\"s\":\"z\"}");
+    let job = streaming("cat", &[(settings::ROWS, "csv"), (settings::HEADER, "repeat")]);
     assert_eq!(world.lines(&job, &inputs[1..]), ["s,id", "z,2"]);
 }
 
@@ -67,15 +48,10 @@ fn listed_keys_are_counted_and_keep_their_place_among_other_pairs() {
     assert_eq!(String::from_utf8(found).unwrap(), expected);
 
     // These fill the table, so the first key is emitted twice.
-    let keys = (0..90)
-        .chain([0])
-        .map(|at| format!("\t{at:02}{}\n", "k".repeat(100_000)));
+    let keys = (0..90).chain([0]).map(|at| format!("\t{at:02}{}\n", "k".repeat(100_000)));
     let input = [world.write("long", keys.collect::<String>())];
     let found = String::from_utf8(world.run(&job, &input).concat()).unwrap();
-    assert_eq!(
-        found.lines().filter(|line| line.ends_with("k\t1")).count(),
-        91
-    );
+    assert_eq!(found.lines().filter(|line| line.ends_with("k\t1")).count(), 91);
 }
 
 #[test]

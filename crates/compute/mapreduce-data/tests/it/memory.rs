@@ -35,18 +35,11 @@ fn a_sort_of_ten_times_the_memory_spills_and_gives_the_same() {
     let made = world.try_run(&builtin("sort", &[]), &input).unwrap();
     crate::world::check(&made);
     assert_eq!(made.maps.len(), 1);
-    assert!(
-        made.maps[0].spills >= 10,
-        "the map side spilled {}",
-        made.maps[0].spills
-    );
+    assert!(made.maps[0].spills >= 10, "the map side spilled {}", made.maps[0].spills);
     let reduce_spills: u64 = made.reduces.iter().map(|reduce| reduce.spills).sum();
     assert!(reduce_spills > 0, "the reduce side did not spill");
-    let found: Vec<Vec<u8>> = made
-        .reduces
-        .iter()
-        .map(|reduce| fs::read(&reduce.file).unwrap())
-        .collect();
+    let found: Vec<Vec<u8>> =
+        made.reduces.iter().map(|reduce| fs::read(&reduce.file).unwrap()).collect();
     assert!(found.concat() == expected, "not the same lines");
     assert!(!world.path("scratch").exists(), "nothing is left over");
 }
@@ -74,9 +67,7 @@ fn many_map_tasks_are_merged_in_several_passes() {
 fn combining_within_little_memory_gives_the_same_map_output() {
     let mut world = World::new();
     // Each line is a distinct word, so that the table fills.
-    let text: String = (0..300_000_u64)
-        .map(|n| format!("word-{}\n", n * 7919 % 250_007))
-        .collect();
+    let text: String = (0..300_000_u64).map(|n| format!("word-{}\n", n * 7919 % 250_007)).collect();
     let input = [world.write("text.csv", &text)];
     world.split_bytes = 1 << 40;
     let job = builtin("wordcount", &[]);
@@ -87,20 +78,12 @@ fn combining_within_little_memory_gives_the_same_map_output() {
     let small = world.try_run(&job, &input).unwrap();
     assert!(small.maps[0].spills > 0);
     let digests = |extents: &[mapreduce_data::Extent]| {
-        let of = extents
-            .iter()
-            .map(|extent| (extent.records, extent.bytes, extent.digest));
+        let of = extents.iter().map(|extent| (extent.records, extent.bytes, extent.digest));
         of.collect::<Vec<_>>()
     };
-    assert_eq!(
-        digests(&large.maps[0].extents),
-        digests(&small.maps[0].extents)
-    );
-    let outputs: Vec<Vec<u8>> = small
-        .reduces
-        .iter()
-        .map(|reduce| fs::read(&reduce.file).unwrap())
-        .collect();
+    assert_eq!(digests(&large.maps[0].extents), digests(&small.maps[0].extents));
+    let outputs: Vec<Vec<u8>> =
+        small.reduces.iter().map(|reduce| fs::read(&reduce.file).unwrap()).collect();
     assert_eq!(crate::world::sorted_lines(&outputs), word_counts(&text));
 }
 
@@ -143,20 +126,10 @@ fn too_little_memory_or_no_partition_is_refused() {
     let mut world = World::new();
     let input = [world.write("text", "a\n")];
     world.memory_bytes = 1_000;
-    let error = world
-        .try_run(&builtin("wordcount", &[]), &input)
-        .unwrap_err();
-    assert!(
-        matches!(error, TaskError::Spec(SpecError::Task(_))),
-        "{error}"
-    );
+    let error = world.try_run(&builtin("wordcount", &[]), &input).unwrap_err();
+    assert!(matches!(error, TaskError::Spec(SpecError::Task(_))), "{error}");
     world.memory_bytes = 8 << 20;
     world.partitions = 0;
-    let error = world
-        .try_run(&builtin("wordcount", &[]), &input)
-        .unwrap_err();
-    assert!(
-        matches!(error, TaskError::Spec(SpecError::Task(_))),
-        "{error}"
-    );
+    let error = world.try_run(&builtin("wordcount", &[]), &input).unwrap_err();
+    assert!(matches!(error, TaskError::Spec(SpecError::Task(_))), "{error}");
 }

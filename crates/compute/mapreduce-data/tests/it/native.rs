@@ -40,8 +40,7 @@ impl Job for Positions {
 
 impl Partitioner for Positions {
     fn partition(&self, key: &[u8], partitions: u32) -> u32 {
-        self.partition
-            .unwrap_or_else(|| mapreduce_data::key_hash(key) % partitions)
+        self.partition.unwrap_or_else(|| mapreduce_data::key_hash(key) % partitions)
     }
 }
 
@@ -54,11 +53,7 @@ impl Mapper for Positions {
             }
         }
         out.count("test", "lines", 1);
-        let key = record
-            .bytes
-            .split(|byte| *byte == b' ')
-            .next()
-            .unwrap_or(b"");
+        let key = record.bytes.split(|byte| *byte == b' ').next().unwrap_or(b"");
         out.emit(key, record.position.to_string().as_bytes())?;
         Ok(())
     }
@@ -87,13 +82,9 @@ impl Reducer for Positions {
 
 fn world(on_bad: OnBad, partition: Option<u32>) -> (World, FunctionSpec) {
     let mut world = World::new();
-    world.registry = world.registry.with("positions", move |_| {
-        Ok(Arc::new(Positions { on_bad, partition }))
-    });
-    let spec = FunctionSpec::Native {
-        name: "positions".to_owned(),
-        args: Args::new(),
-    };
+    world.registry =
+        world.registry.with("positions", move |_| Ok(Arc::new(Positions { on_bad, partition })));
+    let spec = FunctionSpec::Native { name: "positions".to_owned(), args: Args::new() };
     (world, spec)
 }
 
@@ -109,10 +100,8 @@ fn the_values_of_a_key_come_in_the_order_of_the_input() {
         expected[n % 7].1.push(position.to_string());
         position += line.len() + 1;
     }
-    let expected: Vec<String> = expected
-        .iter()
-        .map(|(key, positions)| format!("{key}\t{}", positions.join(",")))
-        .collect();
+    let expected: Vec<String> =
+        expected.iter().map(|(key, positions)| format!("{key}\t{}", positions.join(","))).collect();
     let mut outputs = Vec::new();
     for (split_bytes, threads) in [(1 << 30, 1), (999, 2), (100, 4)] {
         world.split_bytes = split_bytes;
@@ -130,16 +119,10 @@ fn counters_come_from_both_sides_and_left_values_are_counted() {
     let made = world.try_run(&job, &input).unwrap();
     crate::world::check(&made);
     assert_eq!(made.maps[0].counters.value("test:lines"), Some(4));
-    let keys: i64 = made
-        .reduces
-        .iter()
-        .filter_map(|reduce| reduce.counters.value("test:keys"))
-        .sum();
+    let keys: i64 =
+        made.reduces.iter().filter_map(|reduce| reduce.counters.value("test:keys")).sum();
     assert_eq!(keys, 2);
-    assert_eq!(
-        made.reduces.iter().map(|reduce| reduce.keys).sum::<u64>(),
-        3
-    );
+    assert_eq!(made.reduces.iter().map(|reduce| reduce.keys).sum::<u64>(), 3);
 }
 
 #[test]
@@ -168,11 +151,8 @@ fn a_bad_record_is_named_and_can_be_skipped() {
             };
             assert_eq!(record, Some(bad));
             let text = source.to_string();
-            let expected = if on_bad == OnBad::Fail {
-                "a bad line"
-            } else {
-                "panicked: a very bad line"
-            };
+            let expected =
+                if on_bad == OnBad::Fail { "a bad line" } else { "panicked: a very bad line" };
             assert_eq!(text, expected);
         }
         let output = run(&[4, 14]).unwrap();
@@ -186,10 +166,7 @@ fn a_partition_that_is_not_there_is_the_partitioners_fault() {
     let (world, job) = world(OnBad::Fail, Some(3));
     let input = [world.write("text", "a 1\n")];
     let error = world.try_run(&job, &input).unwrap_err();
-    assert!(
-        matches!(error, TaskError::User { record: None, .. }),
-        "{error:?}"
-    );
+    assert!(matches!(error, TaskError::User { record: None, .. }), "{error:?}");
 }
 
 /// Sums numbers, grouped by their floor.
@@ -204,10 +181,7 @@ impl TypedJob for Sums {
         let text = core::str::from_utf8(record.bytes).map_err(|_| UserError::new("not UTF-8"))?;
         let number: f64 = text.parse().map_err(|_| UserError::new("not a number"))?;
         pairs.count("test", "numbers", 1);
-        #[expect(
-            clippy::cast_possible_truncation,
-            reason = "the test's numbers are small"
-        )]
+        #[expect(clippy::cast_possible_truncation, reason = "the test's numbers are small")]
         pairs.emit(&(number.floor() as i64), &number)
     }
 
@@ -241,26 +215,11 @@ fn typed_jobs_have_keys_in_their_order() {
     world.partitions = 2;
     world.split_bytes = 1 << 30;
     world.registry = world.registry.with("sums", |_| Ok(Typed::job(Sums)));
-    let job = FunctionSpec::Native {
-        name: "sums".to_owned(),
-        args: Args::new(),
-    };
+    let job = FunctionSpec::Native { name: "sums".to_owned(), args: Args::new() };
     let input = [world.write("numbers", "1.5\n-300.5\n2\n1.25\n-2\n-1.5\n0\n")];
     let outputs = world.run(&job, &input);
-    assert_eq!(
-        outputs,
-        [&b"-301\t-300.5\n-2\t-3.5\n"[..], b"0\t0\n1\t2.75\n2\t2\n"]
-    );
+    assert_eq!(outputs, [&b"-301\t-300.5\n-2\t-3.5\n"[..], b"0\t0\n1\t2.75\n2\t2\n"]);
     let input = [world.write("numbers", "1.5\nx\n")];
     let error = world.try_run(&job, &input).unwrap_err();
-    assert!(
-        matches!(
-            error,
-            TaskError::User {
-                record: Some(4),
-                ..
-            }
-        ),
-        "{error:?}"
-    );
+    assert!(matches!(error, TaskError::User { record: Some(4), .. }), "{error:?}");
 }

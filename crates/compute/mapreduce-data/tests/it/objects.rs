@@ -83,9 +83,7 @@ fn selected_in_a_store() {
         ("r[12]/*", "r1/y"),
     ] {
         let found = find_inputs(&[format!("s3://bucket/{input}")]).unwrap();
-        let keys = found
-            .iter()
-            .map(|found| &found.location["s3://bucket/".len()..]);
+        let keys = found.iter().map(|found| &found.location["s3://bucket/".len()..]);
         assert_eq!(keys.collect::<Vec<_>>().join(" "), expected, "{input}");
     }
 }
@@ -148,11 +146,7 @@ fn a_copy_that_the_store_has_not_ended_is_waited_for() {
         let mut environment = store.environment();
         environment.push((SCHEMES, "az".to_owned()));
         run_apart("objects::output_in_a_store", &environment);
-        assert_eq!(
-            store.get("bucket/az/result-0").unwrap(),
-            b"small",
-            "{end:?}"
-        );
+        assert_eq!(store.get("bucket/az/result-0").unwrap(), b"small", "{end:?}");
         assert_eq!(store.get("bucket/az/result-1").unwrap(), small().as_bytes());
         assert_eq!(store.get("bucket/az/tries/0"), None);
     }

@@ -32,22 +32,14 @@ fn write_packed(world: &World, groups: i64, rows: i64, compression: Compression)
     let mut writer = SerializedFileWriter::new(file, schema, properties).unwrap();
     for group in 0..groups {
         let numbers: Vec<i64> = (group * rows..(group + 1) * rows).collect();
-        let names: Vec<ByteArray> = numbers
-            .iter()
-            .map(|n| ByteArray::from(format!("name \"{n}\"").as_str()))
-            .collect();
+        let names: Vec<ByteArray> =
+            numbers.iter().map(|n| ByteArray::from(format!("name \"{n}\"").as_str())).collect();
         let mut row_group = writer.next_row_group().unwrap();
         let mut column = row_group.next_column().unwrap().unwrap();
-        column
-            .typed::<Int64Type>()
-            .write_batch(&numbers, None, None)
-            .unwrap();
+        column.typed::<Int64Type>().write_batch(&numbers, None, None).unwrap();
         column.close().unwrap();
         let mut column = row_group.next_column().unwrap().unwrap();
-        column
-            .typed::<ByteArrayType>()
-            .write_batch(&names, None, None)
-            .unwrap();
+        column.typed::<ByteArrayType>().write_batch(&names, None, None).unwrap();
         column.close().unwrap();
         row_group.close().unwrap();
     }
@@ -59,9 +51,8 @@ fn write_packed(world: &World, groups: i64, rows: i64, compression: Compression)
 fn every_row_is_a_line_of_json_however_row_groups_are_cut() {
     let mut world = World::new();
     let input = [write(&world, 5, 40)];
-    let mut expected: Vec<String> = (0..200)
-        .map(|n| format!("{{\"n\":{n},\"name\":\"name \\\"{n}\\\"\"}}"))
-        .collect();
+    let mut expected: Vec<String> =
+        (0..200).map(|n| format!("{{\"n\":{n},\"name\":\"name \\\"{n}\\\"\"}}")).collect();
     expected.sort();
     for (split_bytes, splits) in [(1, 5), (1 << 30, 1)] {
         world.split_bytes = split_bytes;
@@ -103,26 +94,17 @@ fn write_numbers(world: &World) -> String {
         let mut row_group = writer.next_row_group().unwrap();
         let a: Vec<f32> = rows.iter().map(|&n| n as f32 / 2.0).collect();
         let mut column = row_group.next_column().unwrap().unwrap();
-        column
-            .typed::<FloatType>()
-            .write_batch(&a, None, None)
-            .unwrap();
+        column.typed::<FloatType>().write_batch(&a, None, None).unwrap();
         column.close().unwrap();
         let mut column = row_group.next_column().unwrap().unwrap();
-        column
-            .typed::<Int64Type>()
-            .write_batch(&rows, None, None)
-            .unwrap();
+        column.typed::<Int64Type>().write_batch(&rows, None, None).unwrap();
         column.close().unwrap();
         // Every seventh is null.
         let levels: Vec<i16> = rows.iter().map(|n| i16::from(n % 7 != 0)).collect();
         let there = rows.iter().filter(|&n| n % 7 != 0);
         let c: Vec<f64> = there.map(|&n| n as f64 * 10.0).collect();
         let mut column = row_group.next_column().unwrap().unwrap();
-        column
-            .typed::<DoubleType>()
-            .write_batch(&c, Some(&levels), None)
-            .unwrap();
+        column.typed::<DoubleType>().write_batch(&c, Some(&levels), None).unwrap();
         column.close().unwrap();
         row_group.close().unwrap();
     }
@@ -144,11 +126,7 @@ fn numbers_are_read_by_row_groups_without_text() {
             let n = f64::from(next);
             assert_eq!(row[..2], [n / 2.0, n]);
             let null = next % 7 == 0;
-            assert!(if null {
-                row[2].is_nan()
-            } else {
-                row[2] == n * 10.0
-            });
+            assert!(if null { row[2].is_nan() } else { row[2] == n * 10.0 });
             next += 1;
             true
         })
@@ -185,9 +163,7 @@ fn decimals_in_bytes_and_half_floats_are_numbers_also_in_lists() {
         let levels = |levels: &'static [i16]| is_list.then_some(levels);
         let mut column = group.next_column().unwrap().unwrap();
         let typed = column.typed::<FixedLenByteArrayType>();
-        typed
-            .write_batch(&values, levels(&[1, 1]), levels(&[0, 0]))
-            .unwrap();
+        typed.write_batch(&values, levels(&[1, 1]), levels(&[0, 0])).unwrap();
         column.close().unwrap();
     }
     group.close().unwrap();
@@ -208,12 +184,7 @@ fn what_holds_no_numbers_or_is_no_parquet_is_refused() {
     let world = World::new();
     let names = write(&world, 1, 3);
     let error = NumberTable::inspect(&names, 0).unwrap_err();
-    assert!(
-        error
-            .to_string()
-            .contains("its column `name` (BYTE_ARRAY) is not numeric"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("its column `name` (BYTE_ARRAY) is not numeric"), "{error}");
     let text = world.write("text.parquet", "1,2\n3,4\n");
     let error = NumberTable::inspect(&text, 8).unwrap_err();
     assert!(matches!(error, InputError::Io { .. }), "{error}");
@@ -235,10 +206,7 @@ fn write_column<T: parquet::data_type::DataType>(
     let mut group = writer.next_row_group().unwrap();
     let mut column = group.next_column().unwrap().unwrap();
     let levels = vec![1; values.len()];
-    column
-        .typed::<T>()
-        .write_batch(values, Some(&levels), None)
-        .unwrap();
+    column.typed::<T>().write_batch(values, Some(&levels), None).unwrap();
     column.close().unwrap();
     group.close().unwrap();
     writer.close().unwrap();
@@ -256,17 +224,11 @@ fn dates_may_be_any_that_fit() {
     let lines = world.lines(&builtin("sort", &[]), &input);
     assert_eq!(lines.len(), 4);
     assert!(lines.contains(&"{\"t\":\"1970-01-01 00:00:00.000000000 +00:00\"}".to_owned()));
-    assert!(
-        lines.iter().any(|line| line.contains("\"+289")),
-        "{lines:?}"
-    );
+    assert!(lines.iter().any(|line| line.contains("\"+289")), "{lines:?}");
     let schema = "message m { optional int32 d (DATE); }";
     let input = [write_column::<Int32Type>(&world, schema, &[i32::MAX, 0])];
     let lines = world.lines(&builtin("sort", &[]), &input);
-    assert_eq!(
-        lines,
-        ["{\"d\":\"+5881580-07-11\"}", "{\"d\":\"1970-01-01\"}"]
-    );
+    assert_eq!(lines, ["{\"d\":\"+5881580-07-11\"}", "{\"d\":\"1970-01-01\"}"]);
 }
 
 /// Some writers give offset 0 for a missing dictionary.
@@ -275,9 +237,8 @@ fn a_dictionary_at_byte_0_is_none() {
     let world = World::new();
     let path = write_numbers(&world);
     let bytes = std::fs::read(&path).unwrap();
-    let metadata = ParquetMetaDataReader::new()
-        .parse_and_finish(&bytes::Bytes::from(bytes.clone()))
-        .unwrap();
+    let metadata =
+        ParquetMetaDataReader::new().parse_and_finish(&bytes::Bytes::from(bytes.clone())).unwrap();
     let mut metadata = metadata.into_builder();
     for group in metadata.take_row_groups() {
         let mut group = group.into_builder();
@@ -285,11 +246,7 @@ fn a_dictionary_at_byte_0_is_none() {
             // Those that have a dictionary keep it.
             let column = match column.dictionary_page_offset() {
                 Some(_) => column,
-                None => column
-                    .into_builder()
-                    .set_dictionary_page_offset(Some(0))
-                    .build()
-                    .unwrap(),
+                None => column.into_builder().set_dictionary_page_offset(Some(0)).build().unwrap(),
             };
             group = group.add_column_metadata(column);
         }
@@ -297,9 +254,7 @@ fn a_dictionary_at_byte_0_is_none() {
     }
     let footer = u32::from_le_bytes(*bytes[bytes.len() - 8..].first_chunk().unwrap());
     let mut changed = bytes[..bytes.len() - 8 - footer as usize].to_vec();
-    ParquetMetaDataWriter::new(&mut changed, &metadata.build())
-        .finish()
-        .unwrap();
+    ParquetMetaDataWriter::new(&mut changed, &metadata.build()).finish().unwrap();
     let changed = [world.write("changed.parquet", changed)];
     let lines = world.lines(&builtin("sort", &[]), &changed);
     assert_eq!(lines, world.lines(&builtin("sort", &[]), &[path]));
@@ -311,10 +266,7 @@ fn some_columns_are_numbers_and_integers_mean_what_they_say() {
     let path = write(&world, 1, 3);
     let len = std::fs::metadata(&path).unwrap().len();
     let table = Table::inspect(&path, len).unwrap();
-    let objections = table
-        .columns
-        .iter()
-        .map(|column| column.objection.is_some());
+    let objections = table.columns.iter().map(|column| column.objection.is_some());
     assert_eq!(objections.collect::<Vec<_>>(), [false, true]);
     let mut found = Vec::new();
     Table::read(&path, len, 0, &[0], |row| {

@@ -52,10 +52,7 @@ fn a_job_can_name_a_json_key_that_is_not_in_the_sample() {
     world.split_bytes = 4096;
     let early = "{\"k\":\"v\",\"n\":{\"v\":1}}\n".repeat(1_100);
     let late = "{\"k\":\"v\",\"v\":9}\n{\"k\":\"v\",\"v\":10}\n";
-    let input = [
-        world.write("a.jsonl", &early),
-        world.write("b.jsonl", format!("{early}{late}")),
-    ];
+    let input = [world.write("a.jsonl", &early), world.write("b.jsonl", format!("{early}{late}"))];
     let job = builtin("groupby", &[("agg", "count,sum(v),max(v)")]);
     let expected = r#"{"count":2202,"sum(v)":19,"max(v)":10}"#;
     assert_eq!(world.lines(&job, &input), [expected]);

@@ -15,9 +15,7 @@ fn utf16(text: &str) -> Vec<u8> {
 #[test]
 fn encodings_and_line_ends_do_not_matter_however_files_are_cut() {
     let mut world = World::new();
-    let text: String = (0..400)
-        .map(|n| format!("Stra\u{df}e {} caf\u{e9} {n}\n", n % 7))
-        .collect();
+    let text: String = (0..400).map(|n| format!("Stra\u{df}e {} caf\u{e9} {n}\n", n % 7)).collect();
     let latin: Vec<u8> = text.chars().map(|c| u8::try_from(c).unwrap()).collect();
     let expected = word_counts(&text);
     let mut maps = Vec::new();
@@ -44,10 +42,7 @@ fn encodings_and_line_ends_do_not_matter_however_files_are_cut() {
 #[test]
 fn what_was_decided_is_counted() {
     let world = World::new();
-    let input = [
-        world.write("a", b"Gr\xf6\xdfe\n"),
-        world.write("b", utf16("x y\n")),
-    ];
+    let input = [world.write("a", b"Gr\xf6\xdfe\n"), world.write("b", utf16("x y\n"))];
     let made = world.try_run(&builtin("wordcount", &[]), &input).unwrap();
     let counters = made.maps.iter().flat_map(|map| map.counters.iter());
     let names: Vec<&str> = counters.map(|(name, _)| name).collect();
@@ -68,10 +63,7 @@ fn a_stated_encoding_is_believed() {
     world.input.encoding = "windows-1251".parse().unwrap();
     assert_eq!(count(&world), ["\u{416}\t2"]);
     world.input.encoding = Encoding::Bytes;
-    assert_eq!(
-        world.run(&builtin("wordcount", &[]), &input).concat(),
-        b"\xc6\t2\n"
-    );
+    assert_eq!(world.run(&builtin("wordcount", &[]), &input).concat(), b"\xc6\t2\n");
 }
 
 #[test]
@@ -107,9 +99,7 @@ fn packing_is_known_by_content() {
         ("a.xz", b"\xfd7zXZ\0..", "xz -dk"),
     ] {
         let input = [world.write(name, bytes)];
-        let error = world
-            .try_run(&builtin("wordcount", &[]), &input)
-            .unwrap_err();
+        let error = world.try_run(&builtin("wordcount", &[]), &input).unwrap_err();
         let text = match error {
             TaskError::Input(InputError::Io { source, .. }) => source.to_string(),
             other => other.to_string(),
@@ -119,16 +109,10 @@ fn packing_is_known_by_content() {
 }
 
 fn join(world: &World, args: &[(&str, &str)], left: &[u8], right: &[u8]) -> Vec<String> {
-    let input = [
-        world.write("left.csv", left),
-        world.write("right.csv", right),
-    ];
+    let input = [world.write("left.csv", left), world.write("right.csv", right)];
     let output = world.run(&builtin("join", args), &input).concat();
-    let mut lines: Vec<String> = String::from_utf8(output)
-        .unwrap()
-        .split_inclusive('\n')
-        .map(str::to_owned)
-        .collect();
+    let mut lines: Vec<String> =
+        String::from_utf8(output).unwrap().split_inclusive('\n').map(str::to_owned).collect();
     lines.sort();
     lines
 }
@@ -137,21 +121,10 @@ fn join(world: &World, args: &[(&str, &str)], left: &[u8], right: &[u8]) -> Vec<
 fn joined_files_may_be_saved_in_any_way() {
     let world = World::new();
     let check = |left: &str, right: &str, expected: &[&str]| {
-        assert_eq!(
-            join(&world, &[], left.as_bytes(), right.as_bytes()),
-            expected
-        );
+        assert_eq!(join(&world, &[], left.as_bytes(), right.as_bytes()), expected);
     };
-    check(
-        "\"Smith, J\",10\n",
-        "\"Smith, J\",Oslo\n",
-        &["\"Smith, J\",10,Oslo\n"],
-    );
-    check(
-        "\u{feff}1,Ann\n2,Bob\n",
-        "1,Oslo\n2,Rome\n",
-        &["1,Ann,Oslo\n", "2,Bob,Rome\n"],
-    );
+    check("\"Smith, J\",10\n", "\"Smith, J\",Oslo\n", &["\"Smith, J\",10,Oslo\n"]);
+    check("\u{feff}1,Ann\n2,Bob\n", "1,Oslo\n2,Rome\n", &["1,Ann,Oslo\n", "2,Bob,Rome\n"]);
     check(
         "id;name\n1;Ann\n2;Bob\n",
         "id;city\n1;Oslo\n2;Rome\n",
@@ -167,10 +140,7 @@ fn joined_files_may_be_saved_in_any_way() {
     let joined = join(&world, &key, b"a,1\nb,2\n\n", b"x,1\n");
     assert_eq!(joined, ["1,a,x\n"]);
     let chosen = [("delimiter", "tab |")];
-    assert_eq!(
-        join(&world, &chosen, b"1\ta,b\n", b"1|c\n"),
-        ["1\ta,b\tc\n"]
-    );
+    assert_eq!(join(&world, &chosen, b"1\ta,b\n", b"1|c\n"), ["1\ta,b\tc\n"]);
 }
 
 #[test]

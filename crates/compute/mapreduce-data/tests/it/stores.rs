@@ -104,9 +104,7 @@ pub(crate) fn environment(url: &str, key: &str) -> Vec<(&'static str, String)> {
         ("BUCKET", "another"),
     ];
     let pairs = pairs.into_iter();
-    pairs
-        .map(|(name, value)| (name, value.to_owned()))
-        .collect()
+    pairs.map(|(name, value)| (name, value.to_owned())).collect()
 }
 
 pub(crate) struct Request {
@@ -119,10 +117,7 @@ pub(crate) struct Request {
 
 impl Request {
     fn parameter(&self, name: &str) -> Option<String> {
-        let pairs = self
-            .query
-            .split('&')
-            .filter_map(|pair| pair.split_once('='));
+        let pairs = self.query.split('&').filter_map(|pair| pair.split_once('='));
         let mut values = pairs.filter(|(known, _)| *known == name);
         values.next().map(|(_, value)| decoded(value))
     }
@@ -142,11 +137,7 @@ fn serve(stream: &TcpStream, shared: &Shared) {
         };
         let head = format!("HTTP/1.1 {status}\r\n{length}{headers}\r\n");
         let mut writer = stream;
-        if writer
-            .write_all(head.as_bytes())
-            .and_then(|()| writer.write_all(&body))
-            .is_err()
-        {
+        if writer.write_all(head.as_bytes()).and_then(|()| writer.write_all(&body)).is_err() {
             return;
         }
     }
@@ -172,13 +163,7 @@ fn read_request(reader: &mut BufReader<&TcpStream>) -> Option<Request> {
     let length: usize = length.and_then(|text| text.parse().ok()).unwrap_or(0);
     let mut body = vec![0; length];
     reader.read_exact(&mut body).ok()?;
-    Some(Request {
-        method,
-        path,
-        query,
-        headers,
-        body,
-    })
+    Some(Request { method, path, query, headers, body })
 }
 
 /// `a%2Fb` is `a/b`.
@@ -269,11 +254,7 @@ fn read(request: &Request, bytes: &[u8]) -> Answer {
     if start >= end {
         return error("416 Range Not Satisfiable", "InvalidRange");
     }
-    let head = format!(
-        "Content-Range: bytes {start}-{}/{}\r\n{STAMPS}",
-        end - 1,
-        bytes.len()
-    );
+    let head = format!("Content-Range: bytes {start}-{}/{}\r\n{STAMPS}", end - 1, bytes.len());
     ("206 Partial Content", head, bytes[start..end].to_vec())
 }
 
@@ -281,9 +262,7 @@ fn read(request: &Request, bytes: &[u8]) -> Answer {
 fn list(request: &Request, objects: &Objects, dialect: Dialect) -> Answer {
     let bucket = format!("{}/", request.path.trim_end_matches('/'));
     let prefix = request.parameter("prefix").unwrap_or_default();
-    let after = request
-        .parameter("continuation-token")
-        .or_else(|| request.parameter("marker"));
+    let after = request.parameter("continuation-token").or_else(|| request.parameter("marker"));
     let after = after.unwrap_or_default();
     let mut page = String::new();
     let mut rest = objects

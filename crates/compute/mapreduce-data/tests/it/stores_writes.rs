@@ -10,11 +10,7 @@ pub(crate) type Uploads = BTreeMap<usize, BTreeMap<usize, Vec<u8>>>;
 
 /// Headers that make a write conditional on the object not existing.
 const CONDITIONS: [&str; 2] = ["if-none-match", "x-goog-if-generation-match"];
-const SOURCES: [&str; 3] = [
-    "x-amz-copy-source",
-    "x-goog-copy-source",
-    "x-ms-copy-source",
-];
+const SOURCES: [&str; 3] = ["x-amz-copy-source", "x-goog-copy-source", "x-ms-copy-source"];
 
 /// A header that a gate adds to make an Azure copy asynchronous. It gives the number of polls until
 /// the copy ends, and the result (`3 success`, `3 failed`, `3 aborted`).
@@ -69,10 +65,7 @@ pub(super) fn change(
         ("PUT", None) => put(request, dialect, objects, copies),
         ("POST", Some(upload)) => {
             let parts = uploads.remove(&upload).unwrap_or_default();
-            objects.insert(
-                request.path.clone(),
-                parts.into_values().flatten().collect(),
-            );
+            objects.insert(request.path.clone(), parts.into_values().flatten().collect());
             document(
                 "<CompleteMultipartUploadResult><ETag>1</ETag></CompleteMultipartUploadResult>",
             )
@@ -99,11 +92,7 @@ pub(super) fn change(
 
 fn put(request: &Request, dialect: Dialect, objects: &mut Objects, copies: &mut Copies) -> Answer {
     let is_new = !objects.contains_key(&request.path);
-    if !is_new
-        && CONDITIONS
-            .iter()
-            .any(|name| request.headers.contains_key(*name))
-    {
+    if !is_new && CONDITIONS.iter().any(|name| request.headers.contains_key(*name)) {
         return if dialect == Dialect::Azure {
             error("409 Conflict", "BlobAlreadyExists")
         } else {
@@ -119,20 +108,14 @@ fn put(request: &Request, dialect: Dialect, objects: &mut Objects, copies: &mut 
     // `bucket/key`, or a whole URL.
     let source = source
         .split_once("://")
-        .map_or(source.as_str(), |(_, rest)| {
-            rest.split_once('/').map_or("", |(_, path)| path)
-        });
+        .map_or(source.as_str(), |(_, rest)| rest.split_once('/').map_or("", |(_, path)| path));
     let source = format!("/{}", decoded(source));
     let later = request.headers.get(COPY_LATER);
     if let Some((looks, end)) = later.and_then(|text| text.split_once(' '))
         && dialect == Dialect::Azure
         && objects.contains_key(&source)
     {
-        let copy = Unfinished {
-            source,
-            looks_left: looks.parse().unwrap(),
-            end: end.to_owned(),
-        };
+        let copy = Unfinished { source, looks_left: looks.parse().unwrap(), end: end.to_owned() };
         copies.insert(request.path.clone(), copy);
         // The new blob exists immediately, but is empty.
         objects.insert(request.path.clone(), Vec::new());

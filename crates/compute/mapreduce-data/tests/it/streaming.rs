@@ -47,42 +47,23 @@ fn scripts_count_words_with_and_without_a_combiner() {
     let reduce = format!("python3 '{}'", world.write("reduce.py", REDUCE));
     let text = text(6, 150_000);
     let input = [world.write("text", &text)];
-    let made = world
-        .try_run(&streaming(&map, Some(&reduce)), &input)
-        .unwrap();
-    let tasks: i64 = made
-        .maps
-        .iter()
-        .filter_map(|map| map.counters.value("words:tasks"))
-        .sum();
+    let made = world.try_run(&streaming(&map, Some(&reduce)), &input).unwrap();
+    let tasks: i64 = made.maps.iter().filter_map(|map| map.counters.value("words:tasks")).sum();
     assert_eq!(usize::try_from(tasks), Ok(made.maps.len()));
-    let outputs: Vec<Vec<u8>> = made
-        .reduces
-        .iter()
-        .map(|reduce| fs::read(&reduce.file).unwrap())
-        .collect();
+    let outputs: Vec<Vec<u8>> =
+        made.reduces.iter().map(|reduce| fs::read(&reduce.file).unwrap()).collect();
     assert_eq!(crate::world::sorted_lines(&outputs), word_counts(&text));
-    let FunctionSpec::Streaming(mut spec) = streaming(&map, Some(&reduce)) else {
-        unreachable!()
-    };
+    let FunctionSpec::Streaming(mut spec) = streaming(&map, Some(&reduce)) else { unreachable!() };
     spec.combine = Some(reduce);
     world.memory_bytes = 4 << 20;
-    let combined = world
-        .try_run(&FunctionSpec::Streaming(spec), &input)
-        .unwrap();
+    let combined = world.try_run(&FunctionSpec::Streaming(spec), &input).unwrap();
     let pairs = |made: &mapreduce_data::local::LocalOutput| {
         let extents = made.maps.iter().flat_map(|map| &map.extents);
         extents.map(|extent| extent.records).sum::<u64>()
     };
-    assert!(
-        pairs(&combined) < pairs(&made) / 2,
-        "the combiner merged pairs"
-    );
-    let again: Vec<Vec<u8>> = combined
-        .reduces
-        .iter()
-        .map(|reduce| fs::read(&reduce.file).unwrap())
-        .collect();
+    assert!(pairs(&combined) < pairs(&made) / 2, "the combiner merged pairs");
+    let again: Vec<Vec<u8>> =
+        combined.reduces.iter().map(|reduce| fs::read(&reduce.file).unwrap()).collect();
     assert_eq!(again, outputs);
 }
 
@@ -103,19 +84,11 @@ fn a_program_that_writes_far_more_than_it_reads_does_not_lock_up() {
     world.split_bytes = 1 << 30;
     // Each line produces 200; the mapper reads nothing while it writes them.
     let map = r#"sh -c 'while read line; do yes "$line" | head -n 200; echo noise >&2; done'"#;
-    let text: String = (0..60)
-        .map(|n| format!("{n:03}-{}\n", "x".repeat(2_000)))
-        .collect();
+    let text: String = (0..60).map(|n| format!("{n:03}-{}\n", "x".repeat(2_000))).collect();
     let input = [world.write("text", &text)];
     let lines = world.lines(&streaming(map, None), &input);
     assert_eq!(lines.len(), 60 * 200);
-    assert!(
-        lines
-            .iter()
-            .step_by(200)
-            .map(String::as_str)
-            .eq(text.lines())
-    );
+    assert!(lines.iter().step_by(200).map(String::as_str).eq(text.lines()));
 }
 
 #[test]
@@ -123,10 +96,7 @@ fn a_program_that_stops_reading_is_fine_if_it_ends_well() {
     let mut world = World::new();
     world.split_bytes = 1 << 30;
     let input = [world.write("text", "line\n".repeat(500_000))];
-    assert_eq!(
-        world.lines(&streaming("head -n 2", None), &input),
-        ["line", "line"]
-    );
+    assert_eq!(world.lines(&streaming("head -n 2", None), &input), ["line", "line"]);
 }
 
 #[test]
@@ -136,25 +106,16 @@ fn a_failure_has_the_exit_code_and_the_end_of_standard_error() {
     let fails = "sh -c 'cat >/dev/null; echo reporter:status:x >&2; echo it broke >&2; exit 3'";
     for job in [streaming(fails, None), streaming("cat", Some(fails))] {
         let error = world.try_run(&job, &input).unwrap_err();
-        let TaskError::User {
-            record: None,
-            source: UserError::Exit { status, stderr, .. },
-        } = error
+        let TaskError::User { record: None, source: UserError::Exit { status, stderr, .. } } =
+            error
         else {
             panic!("{error:?}");
         };
-        assert_eq!(
-            (status.as_str(), stderr.as_str()),
-            ("exit code 3", "it broke")
-        );
+        assert_eq!((status.as_str(), stderr.as_str()), ("exit code 3", "it broke"));
     }
     let killed = streaming("sh -c 'kill -9 $$'", None);
     let error = world.try_run(&killed, &input).unwrap_err();
-    let TaskError::User {
-        source: UserError::Exit { status, .. },
-        ..
-    } = error
-    else {
+    let TaskError::User { source: UserError::Exit { status, .. }, .. } = error else {
         panic!("{error:?}");
     };
     assert_eq!(status, "signal 9");
@@ -164,16 +125,8 @@ fn a_failure_has_the_exit_code_and_the_end_of_standard_error() {
 fn a_program_that_is_not_there_can_not_be_started() {
     let world = World::new();
     let input = [world.write("text", "line\n")];
-    let error = world
-        .try_run(&streaming("no-such-program-here", None), &input)
-        .unwrap_err();
-    let expected = matches!(
-        error,
-        TaskError::User {
-            source: UserError::Start { .. },
-            ..
-        }
-    );
+    let error = world.try_run(&streaming("no-such-program-here", None), &input).unwrap_err();
+    let expected = matches!(error, TaskError::User { source: UserError::Start { .. }, .. });
     assert!(expected, "{error:?}");
 }
 
@@ -183,10 +136,7 @@ fn programs_know_their_task() {
     world.partitions = 2;
     let map = "sh -c 'cat >/dev/null; echo $mapreduce_job_reduces $mapreduce_task_partition $mapreduce_map_input_file'";
     let input = [world.write("text", "line\n")];
-    assert_eq!(
-        world.lines(&streaming(map, None), &input),
-        [format!("2 0 {}", input[0])]
-    );
+    assert_eq!(world.lines(&streaming(map, None), &input), [format!("2 0 {}", input[0])]);
 }
 
 #[test]
@@ -206,16 +156,7 @@ fn assert_leaves_nothing(end: &str) {
     let map = format!("sh -c 'sleep 987654 & echo $! >{mark}; head -c 70000000 /dev/zero{end}'");
     let input = [world.write("text", "line\n")];
     let error = world.try_run(&streaming(&map, None), &input).unwrap_err();
-    assert!(
-        matches!(
-            error,
-            TaskError::User {
-                source: UserError::Failed(_),
-                ..
-            }
-        ),
-        "{error:?}"
-    );
+    assert!(matches!(error, TaskError::User { source: UserError::Failed(_), .. }), "{error:?}");
     let pid = fs::read_to_string(&mark).unwrap();
     let alive = Command::new("sh")
         .args([
@@ -228,10 +169,7 @@ fn assert_leaves_nothing(end: &str) {
         ])
         .status()
         .unwrap();
-    assert!(
-        !alive.success(),
-        "the sleeping child was killed with its group"
-    );
+    assert!(!alive.success(), "the sleeping child was killed with its group");
 }
 
 #[test]

@@ -43,9 +43,7 @@ pub(crate) fn refused(world: &World, job: &FunctionSpec, inputs: &[String], part
 }
 
 pub(crate) fn streaming(map: &str, settings: &[(&str, &str)]) -> FunctionSpec {
-    let env = settings
-        .iter()
-        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+    let env = settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     FunctionSpec::Streaming(StreamingSpec {
         map: map.to_owned(),
         env: env.collect(),
@@ -63,10 +61,7 @@ pub(crate) fn counter(world: &World, job: &FunctionSpec, inputs: &[String], name
 
 #[test]
 fn the_output_of_a_table_job_is_a_table() {
-    for (left, format) in [
-        ("id,note\n1,\"one\ntwo\"\n2,b\n3,c\n", "csv"),
-        (TOWNS, "jsonl"),
-    ] {
+    for (left, format) in [("id,note\n1,\"one\ntwo\"\n2,b\n3,c\n", "csv"), (TOWNS, "jsonl")] {
         let world = &mut World::new();
         let inputs = [world.write("a.csv", left), world.write("b.csv", CUSTOMERS)];
         let parts = world.run(&builtin("join", &[("output", format)]), &inputs);
@@ -91,14 +86,8 @@ fn the_output_of_a_table_job_is_a_table() {
 #[test]
 fn a_line_break_survives_in_a_file_without_an_extension() {
     let world = &mut World::new();
-    let inputs = [
-        world.write("mr-out-0", "1,\"one\ntwo\",x\n"),
-        world.write("t.csv", TOWNS),
-    ];
-    assert_eq!(
-        output(world, &builtin("join", &[]), &inputs),
-        "1,\"one\ntwo\",x,Oslo\n"
-    );
+    let inputs = [world.write("mr-out-0", "1,\"one\ntwo\",x\n"), world.write("t.csv", TOWNS)];
+    assert_eq!(output(world, &builtin("join", &[]), &inputs), "1,\"one\ntwo\",x,Oslo\n");
     // The quotes in word counts are not CSV quotes.
     let counts = [world.write("counts", "\"The\t5\nend\"\t7\nof\t6\n")];
     let top = builtin("top", &[("by", "2"), ("n", "2")]);
@@ -112,45 +101,15 @@ fn mistakes_are_named() {
     let (one, two) = ([towns.clone()], [towns.clone(), towns.clone()]);
     let join = builtin("join", &[]);
     refused(&world, &join, &one, "exactly two inputs");
-    refused(
-        &world,
-        &join,
-        &[towns.clone(), towns.clone(), towns.clone()],
-        "and has 3",
-    );
+    refused(&world, &join, &[towns.clone(), towns.clone(), towns.clone()], "and has 3");
     let job = builtin("join", &[("key", "city")]);
-    refused(
-        &world,
-        &job,
-        &two,
-        "no column `city`; the columns are [id, town]",
-    );
+    refused(&world, &job, &two, "no column `city`; the columns are [id, town]");
     let ragged = [world.write("r.csv", "id,a\n1,x\n2,y,z\n"), towns];
-    refused(
-        &world,
-        &join,
-        &ragged,
-        "expected 2 fields delimited by ',', found 3",
-    );
-    refused(
-        &world,
-        &builtin("groupby", &[("agg", "sum(town)")]),
-        &one,
-        "`Oslo` is not a number",
-    );
-    refused(
-        &world,
-        &builtin("groupby", &[("agg", "median(id)")]),
-        &one,
-        "`agg`",
-    );
+    refused(&world, &join, &ragged, "expected 2 fields delimited by ',', found 3");
+    refused(&world, &builtin("groupby", &[("agg", "sum(town)")]), &one, "`Oslo` is not a number");
+    refused(&world, &builtin("groupby", &[("agg", "median(id)")]), &one, "`agg`");
     let late = [world.write("l.csv", format!("n\n{}oops\n", "1\n".repeat(1_500)))];
-    refused(
-        &world,
-        &builtin("top", &[("by", "n")]),
-        &late,
-        "`oops` is not a number",
-    );
+    refused(&world, &builtin("top", &[("by", "n")]), &late, "`oops` is not a number");
 }
 
 #[test]
@@ -159,16 +118,8 @@ fn a_json_array_and_a_decimal_comma_are_refused_with_their_cause() {
     let sum = builtin("groupby", &[("agg", "sum(n)")]);
     for (name, text, cause) in [
         ("line.json", "[{\"n\":1},{\"n\":2}]", "a JSON array"),
-        (
-            "indented.json",
-            "[\n  {\n    \"n\": 1\n  }\n]\n",
-            "a JSON array",
-        ),
-        (
-            "comma.csv",
-            "town;n\nOslo;1,5\nRome;2\n",
-            "write numbers as in -1234.5",
-        ),
+        ("indented.json", "[\n  {\n    \"n\": 1\n  }\n]\n", "a JSON array"),
+        ("comma.csv", "town;n\nOslo;1,5\nRome;2\n", "write numbers as in -1234.5"),
     ] {
         refused(&world, &sum, &[world.write(name, text)], cause);
     }
@@ -180,16 +131,8 @@ fn a_header_is_not_counted_as_a_row() {
     let count = builtin("groupby", &[]);
     let input = [world.write("a.csv", "name,city\nann,oslo\n")];
     check(world, &count, &input, "count\n1\n");
-    check(
-        world,
-        &count.with_setting(settings::HEADER, "none"),
-        &input,
-        "count\n2\n",
-    );
-    let parts = [
-        world.write("mr-out-0", "name,n\n"),
-        world.write("mr-out-1", "ann,1\n"),
-    ];
+    check(world, &count.with_setting(settings::HEADER, "none"), &input, "count\n2\n");
+    let parts = [world.write("mr-out-0", "name,n\n"), world.write("mr-out-1", "ann,1\n")];
     check(world, &count, &parts, "count\n1\n");
 }
 
@@ -199,27 +142,14 @@ fn a_header_below_titles_is_refused_instead_of_read_as_data() {
     let plain = world.write("plain.csv", "id,town,size\n3,Bern,1\n");
     let table = "id,town,size\n1,Oslo,7\n2,Rome,9\n";
     let cause = "header seems to be `id,town,size`";
-    for titles in [
-        "Report,,\n,,\n",
-        "Report\n\n",
-        "# From: a, b, c\n# Rows: 2\n",
-    ] {
+    for titles in ["Report,,\n,,\n", "Report\n\n", "# From: a, b, c\n# Rows: 2\n"] {
         let titled = world.write("titled.csv", format!("{titles}{table}"));
         let inputs = [plain.clone(), titled];
         refused(&world, &builtin("groupby", &[]), &inputs, cause);
         refused(&world, &builtin("join", &[]), &inputs, cause);
-        refused(
-            &world,
-            &builtin("top", &[("by", "size")]),
-            &inputs[1..],
-            cause,
-        );
+        refused(&world, &builtin("top", &[("by", "size")]), &inputs[1..], cause);
     }
-    for data in [
-        "#1,a,2\n#2,b,3\n4,c,5\n",
-        "1,,\n2,b,3\n4,c,5\n",
-        "#,a,b\n1,x,2\n2,y,3\n3,z,4\n",
-    ] {
+    for data in ["#1,a,2\n#2,b,3\n4,c,5\n", "1,,\n2,b,3\n4,c,5\n", "#,a,b\n1,x,2\n2,y,3\n3,z,4\n"] {
         let input = [world.write("data.csv", data)];
         check(&mut world, &builtin("groupby", &[]), &input, "count\n3\n");
     }
@@ -261,12 +191,7 @@ fn a_row_of_one_blank_value_is_not_a_blank_line() {
     let input = [world.write("a.csv", csv)];
     check(world, &builtin("groupby", &[]), &input, "count\n3\n");
     let input = [world.write("b.csv", "k,v\n1,\n")];
-    check(
-        world,
-        &builtin("groupby", &[("agg", "max(v)")]),
-        &input,
-        "max(v)\n\"\"\n",
-    );
+    check(world, &builtin("groupby", &[("agg", "max(v)")]), &input, "max(v)\n\"\"\n");
 }
 
 #[test]
@@ -330,10 +255,7 @@ fn a_late_boolean_or_array_is_not_the_largest_number() {
     for late in ["true", "[1]"] {
         let rows = format!("{}{{\"v\":{late}}}\n", "{\"v\":1}\n".repeat(1_200));
         let input = [world.write("a.jsonl", rows)];
-        for job in [
-            builtin("groupby", &[("agg", "max(v)")]),
-            builtin("top", &[("by", "v")]),
-        ] {
+        for job in [builtin("groupby", &[("agg", "max(v)")]), builtin("top", &[("by", "v")])] {
             refused(&world, &job, &input, "is not a number");
         }
     }

@@ -36,9 +36,7 @@ fn binary_formats_are_not_counted_as_words() {
     ];
     let job = builtin("wordcount", &[]);
     for (name, bytes, part) in cases {
-        let error = world
-            .try_run(&job, &[world.write(name, bytes)])
-            .unwrap_err();
+        let error = world.try_run(&job, &[world.write(name, bytes)]).unwrap_err();
         assert!(error.to_string().contains(part), "{name}: {error}");
     }
     for name in ["orcs.txt", "example.com.br"] {
@@ -64,11 +62,7 @@ fn metadata_next_to_an_output_is_not_input() {
     let data = world.write("one/mr-out-0", "a\n");
     let receipt = world.write("one/_kontiki/receipt.json", "{}\n");
     let at = |name: &str| world.path(name).display().to_string();
-    let expanded = vec![
-        world.write("one/_SUCCESS", ""),
-        at("one/_kontiki"),
-        data.clone(),
-    ];
+    let expanded = vec![world.write("one/_SUCCESS", ""), at("one/_kontiki"), data.clone()];
     let locations = |inputs: &[String]| -> Vec<(u32, String)> {
         let found = find_inputs(inputs).unwrap().into_iter();
         found.map(|found| (found.input, found.location)).collect()
@@ -76,11 +70,7 @@ fn metadata_next_to_an_output_is_not_input() {
     for inputs in [expanded, vec![at("one/*")], vec![at("one/**/*")]] {
         assert_eq!(locations(&inputs), [(0, data.clone())], "{inputs:?}");
     }
-    assert_eq!(
-        locations(&[at("one/_kontiki/*.json")]),
-        [(0, receipt)],
-        "asked for by name"
-    );
+    assert_eq!(locations(&[at("one/_kontiki/*.json")]), [(0, receipt)], "asked for by name");
 }
 
 #[test]

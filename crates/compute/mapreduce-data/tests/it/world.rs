@@ -50,10 +50,7 @@ impl World {
     }
 
     pub(crate) fn splits(&self, inputs: &[String]) -> Vec<Split> {
-        let options = InputOptions {
-            split_bytes: self.split_bytes,
-            ..self.input.clone()
-        };
+        let options = InputOptions { split_bytes: self.split_bytes, ..self.input.clone() };
         plan_splits(inputs, &options).unwrap()
     }
 
@@ -72,29 +69,17 @@ impl World {
             memory_bytes: self.memory_bytes,
             scratch: self.path("scratch"),
             output,
-            options: OutputOptions {
-                durability: Durability::Cached,
-                ..OutputOptions::default()
-            },
+            options: OutputOptions { durability: Durability::Cached, ..OutputOptions::default() },
             compression: self.compression,
         };
-        local::run(
-            spec,
-            &self.registry,
-            &self.splits(inputs),
-            &options,
-            &Cancel::new(),
-        )
+        local::run(spec, &self.registry, &self.splits(inputs), &options, &Cancel::new())
     }
 
     /// Runs a job and returns the bytes of each output file.
     pub(crate) fn run(&self, spec: &FunctionSpec, inputs: &[String]) -> Vec<Vec<u8>> {
         let made = self.try_run(spec, inputs).unwrap();
         check(&made);
-        made.reduces
-            .iter()
-            .map(|reduce| fs::read(&reduce.file).unwrap())
-            .collect()
+        made.reduces.iter().map(|reduce| fs::read(&reduce.file).unwrap()).collect()
     }
 
     /// All lines of a job's output, sorted.
@@ -122,10 +107,7 @@ pub(crate) fn sorted_lines(outputs: &[Vec<u8>]) -> Vec<String> {
     let mut lines: Vec<String> = outputs
         .iter()
         .flat_map(|output| {
-            String::from_utf8_lossy(output)
-                .lines()
-                .map(str::to_owned)
-                .collect::<Vec<_>>()
+            String::from_utf8_lossy(output).lines().map(str::to_owned).collect::<Vec<_>>()
         })
         .collect();
     lines.sort();
@@ -133,14 +115,8 @@ pub(crate) fn sorted_lines(outputs: &[Vec<u8>]) -> Vec<String> {
 }
 
 pub(crate) fn builtin(name: &str, args: &[(&str, &str)]) -> FunctionSpec {
-    let args: Args = args
-        .iter()
-        .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
-        .collect();
-    FunctionSpec::Builtin {
-        name: name.to_owned(),
-        args,
-    }
+    let args: Args = args.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
+    FunctionSpec::Builtin { name: name.to_owned(), args }
 }
 
 /// Lines of words, a few of them frequent.
@@ -167,10 +143,7 @@ pub(crate) fn word_counts(text: &str) -> Vec<String> {
     for word in text.split_ascii_whitespace() {
         *counts.entry(word).or_default() += 1;
     }
-    let mut lines: Vec<String> = counts
-        .iter()
-        .map(|(word, n)| format!("{word}\t{n}"))
-        .collect();
+    let mut lines: Vec<String> = counts.iter().map(|(word, n)| format!("{word}\t{n}")).collect();
     lines.sort();
     lines
 }

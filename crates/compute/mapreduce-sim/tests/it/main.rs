@@ -2,10 +2,7 @@
 //!
 //! The published result always matches a sequential run, despite crashes of every worker and at
 //! every journal step, lost and duplicated messages, zombies and two coordinators.
-#![expect(
-    clippy::print_stdout,
-    reason = "tests tell how soon a planted bug was found"
-)]
+#![expect(clippy::print_stdout, reason = "tests tell how soon a planted bug was found")]
 
 mod planted;
 mod unchanged;
@@ -65,9 +62,7 @@ fn kill_at_every_step(scenario: &Scenario) -> u32 {
 
 #[test]
 fn sim_the_coordinator_is_killed_at_every_step_of_the_journal() {
-    let runs: u32 = (0..12)
-        .map(|seed| kill_at_every_step(&Scenario::quiet(seed)))
-        .sum();
+    let runs: u32 = (0..12).map(|seed| kill_at_every_step(&Scenario::quiet(seed))).sum();
     assert!(runs > 100, "{runs} runs");
 }
 

@@ -21,9 +21,8 @@ fn finds_in(bug: PlantedBug, expected: &[Found], seeds: u64, change: fn(&mut Sce
         scenario.config.planted = Some(bug);
         if let Err(failure) = run_with(&scenario) {
             let sim::Violation { property, detail } = &failure.violation;
-            let right = expected
-                .iter()
-                .any(|(name, words)| name == property && detail.contains(words));
+            let right =
+                expected.iter().any(|(name, words)| name == property && detail.contains(words));
             assert!(right, "seed {seed} fails for another reason: {failure}");
             println!("{bug:?} is found by seed {seed}: {property}: {detail}");
             return;
@@ -60,10 +59,7 @@ fn sim_finds_early_visibility() {
 
 #[test]
 fn sim_finds_a_zombie_that_is_believed() {
-    let expected = [
-        ("winners' files exist", "is not there"),
-        (COMMITS, ", then "),
-    ];
+    let expected = [("winners' files exist", "is not there"), (COMMITS, ", then ")];
     finds_in(PlantedBug::ZombieAccepted, &expected, 50, |scenario| {
         scenario.hasty = false;
     });
@@ -92,10 +88,7 @@ fn sim_finds_a_fenced_coordinator_that_goes_on() {
 
 #[test]
 fn sim_finds_a_mismatch_that_is_ignored() {
-    let expected = [
-        (RECEIPT, "differ from those"),
-        (RECEIPT, "is not deterministic"),
-    ];
+    let expected = [(RECEIPT, "differ from those"), (RECEIPT, "is not deterministic")];
     finds(PlantedBug::MismatchIgnored, &expected, 400);
 }
 

@@ -11,12 +11,8 @@ fn drawn_runs_do_what_they_did() {
     for seed in 0..20 {
         let run = mapreduce_sim::run(seed).unwrap_or_else(|failure| panic!("{failure}"));
         write!(page, "seed {seed}: {:016x}, ", run.hash).unwrap();
-        writeln!(
-            page,
-            "{} batches, {} failures, epoch {}",
-            run.batches, run.failures, run.epoch
-        )
-        .unwrap();
+        writeln!(page, "{} batches, {} failures, epoch {}", run.batches, run.failures, run.epoch)
+            .unwrap();
     }
     expect_file!["../testdata/unchanged.txt"].assert_eq(&page);
 }

@@ -79,21 +79,12 @@ pub(crate) async fn coordinator(
         let http = http_listen.map(|address| format!("--http-listen={address}"));
         words.into_iter().chain(tls).chain(http).collect()
     };
-    let listen = fleet.map_or_else(
-        || "127.0.0.1:0".to_owned(),
-        |fleet| fleet.listen().to_string(),
-    );
+    let listen = fleet.map_or_else(|| "127.0.0.1:0".to_owned(), |fleet| fleet.listen().to_string());
     let mut first = command(program, &words(&listen))?;
-    let mut child = first
-        .stdout(Stdio::piped())
-        .spawn()
-        .context("cannot start the coordinator")?;
+    let mut child = first.stdout(Stdio::piped()).spawn().context("cannot start the coordinator")?;
     let output = child.stdout.take().ok_or_else(|| Error::new("no output"))?;
     let mut lines = BufReader::new(output).lines();
-    let line = lines
-        .next_line()
-        .await
-        .context("cannot read the coordinator's output")?;
+    let line = lines.next_line().await.context("cannot read the coordinator's output")?;
     let address = line
         .as_deref()
         .and_then(|line| line.strip_prefix(READY))
@@ -146,12 +137,7 @@ pub(crate) fn worker(
     };
     let child = start()?;
     // User code may crash the worker; the job's own failure limits bound that.
-    Ok(keep(
-        format!("worker {number}"),
-        child,
-        limits::RESTARTS_MAX,
-        start,
-    ))
+    Ok(keep(format!("worker {number}"), child, limits::RESTARTS_MAX, start))
 }
 
 fn keep(

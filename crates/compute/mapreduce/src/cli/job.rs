@@ -47,12 +47,7 @@ pub(crate) struct JobArgs {
     format: Option<FormatName>,
     /// Text encoding, such as utf-16le or windows-1252; `bytes` disables conversion [default:
     /// detected]
-    #[arg(
-        long,
-        default_value = "auto",
-        hide_default_value = true,
-        value_name = "NAME"
-    )]
+    #[arg(long, default_value = "auto", hide_default_value = true, value_name = "NAME")]
     encoding: Encoding,
     /// Input size of one map task [default: 64 MiB; 512 MiB for groupby]
     #[arg(long, value_name = "SIZE")]
@@ -132,10 +127,8 @@ impl JobArgs {
         for text in &self.then {
             steps.push(StepArgs::parse_step(text)?);
         }
-        let steps: Vec<StepArgs> = steps
-            .into_iter()
-            .flat_map(|step| step.expand(registry))
-            .collect();
+        let steps: Vec<StepArgs> =
+            steps.into_iter().flat_map(|step| step.expand(registry)).collect();
         let output = located(&self.output)?;
         let is_bucket = storage::is_remote(&output) && Path::new(&output).iter().count() <= 2;
         if steps.len() > 1 && is_bucket {
@@ -158,10 +151,7 @@ impl JobArgs {
                 request.overwrite = true;
                 request.options.output.separator = b'\t';
             }
-            jobs.push(Step {
-                request,
-                files: side_files::read(&step.files)?,
-            });
+            jobs.push(Step { request, files: side_files::read(&step.files)? });
         }
         // Otherwise this would be noticed only after the earlier steps have run.
         if jobs.len() > 1 && !self.overwrite && publish::has_output(&*storage::open(&output)?)? {
@@ -172,9 +162,7 @@ impl JobArgs {
 
     /// Waits as long as a scheduler's queue may take, unless the user set a timeout.
     pub(crate) fn expect_queue(&mut self) {
-        self.limits
-            .no_worker_timeout
-            .get_or_insert_with(|| launch::QUEUE_SECONDS.into());
+        self.limits.no_worker_timeout.get_or_insert_with(|| launch::QUEUE_SECONDS.into());
     }
 
     fn split_bytes(&self, function: &FunctionSpec) -> u64 {
@@ -209,11 +197,7 @@ impl JobArgs {
             [one] => *one,
             _ => return Err(Error::new("--separator must be one character, or tab")),
         };
-        let durability = if self.no_sync {
-            Durability::Cached
-        } else {
-            Durability::Synced
-        };
+        let durability = if self.no_sync { Durability::Cached } else { Durability::Synced };
         let split_bytes = self.split_bytes(&function);
         Ok(JobRequest {
             id: None,
@@ -231,10 +215,7 @@ impl JobArgs {
             reduces: step.reduces.unwrap_or(slots),
             options: TaskOptions {
                 memory_bytes: self.memory.get(),
-                output: OutputOptions {
-                    separator,
-                    durability,
-                },
+                output: OutputOptions { separator, durability },
                 compression: ShuffleCompression::default(),
             },
             config: self.limits.config()?,
@@ -287,19 +268,12 @@ impl LimitArgs {
         Ok(Config {
             lease: seconds("--lease", self.lease)?,
             stall: seconds("--task-timeout", self.task_timeout)?,
-            no_worker: seconds(
-                "--no-worker-timeout",
-                self.no_worker_timeout.unwrap_or(60.0),
-            )?,
+            no_worker: seconds("--no-worker-timeout", self.no_worker_timeout.unwrap_or(60.0))?,
             deadline,
             user_failures_max: self.max_failures.max(1),
             failures_max: self.max_worker_failures.max(1),
             skip_max: self.skip_bad_records,
-            backup_copies_max: if self.no_backups {
-                0
-            } else {
-                default.backup_copies_max
-            },
+            backup_copies_max: if self.no_backups { 0 } else { default.backup_copies_max },
             audit_permille: permille(self.audit),
             ..default
         })
@@ -336,9 +310,7 @@ fn located(input: &str) -> Result<String, Error> {
         return Ok(input.to_owned());
     }
     let path = absolute(Path::new(input))?;
-    path.into_os_string()
-        .into_string()
-        .map_err(|_| Error::new(format!("{input} is not UTF-8")))
+    path.into_os_string().into_string().map_err(|_| Error::new(format!("{input} is not UTF-8")))
 }
 
 #[cfg(test)]

@@ -16,15 +16,8 @@ const PARTS: f64 = 1000.0;
 /// Where progress is shown.
 #[derive(Debug)]
 pub(crate) enum Display {
-    Bars {
-        maps: Bar,
-        reduces: Bar,
-        _all: MultiProgress,
-    },
-    Lines {
-        last: Instant,
-        text: String,
-    },
+    Bars { maps: Bar, reduces: Bar, _all: MultiProgress },
+    Lines { last: Instant, text: String },
 }
 
 /// A stage's progress bar.
@@ -43,10 +36,7 @@ pub(crate) struct Bar {
 impl Display {
     pub(crate) fn new() -> Self {
         if !std::io::stderr().is_terminal() {
-            return Self::Lines {
-                last: Instant::now(),
-                text: String::new(),
-            };
+            return Self::Lines { last: Instant::now(), text: String::new() };
         }
         let all = MultiProgress::new();
         let bar = |name: &'static str| {
@@ -63,11 +53,7 @@ impl Display {
             }
         };
         let (maps, reduces) = (bar("map"), bar("reduce"));
-        Self::Bars {
-            maps,
-            reduces,
-            _all: all,
-        }
+        Self::Bars { maps, reduces, _all: all }
     }
 
     pub(crate) fn show(&mut self, status: &Status) {

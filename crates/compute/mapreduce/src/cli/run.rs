@@ -102,9 +102,7 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
     let mut steps = args.job.clone().into_steps(&program.registry, slots)?;
     let claims = name_steps(&mut steps)?;
     let storage = Arc::clone(&claims.last().expect("there is a step").0);
-    let fleet = Fleet::prepare(&args.launch)
-        .await
-        .context("cannot use the scheduler")?;
+    let fleet = Fleet::prepare(&args.launch).await.context("cannot use the scheduler")?;
     let scratch = Scratch::take(&*storage, args.dir.as_deref().filter(|_| fleet.is_none()))?;
     if let Err(error) = prepare_outputs(&*storage, &steps, scratch.is_alone()) {
         scratch.leave();
@@ -112,21 +110,14 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
     }
     let (ask, asked) = watch::channel(None);
     let job = async {
-        let processes = Processes {
-            program: &program,
-            args: &args,
-            workers,
-            scratch: &scratch,
-        };
+        let processes = Processes { program: &program, args: &args, workers, scratch: &scratch };
         let result = processes.run(fleet, &steps, &mut started, asked).await;
         let claims = if result.is_err() { claims } else { Vec::new() };
         let cleanup = tokio::task::spawn_blocking(move || {
             claims.iter().for_each(abandon);
             scratch.leave();
         });
-        cleanup
-            .await
-            .context("cannot remove the run's temporary files")?;
+        cleanup.await.context("cannot remove the run's temporary files")?;
         let (status, request) = result?;
         conclude(&status, request, started.elapsed())
     };
@@ -173,11 +164,7 @@ fn name_steps(steps: &mut [Step]) -> Result<Vec<Claim>, Error> {
     let first = new_id(publish::RUN);
     let mut claims = Vec::new();
     for (number, Step { request, .. }) in (1..).zip(steps) {
-        let id = if number == 1 {
-            first.clone()
-        } else {
-            format!("{first}s{number}")
-        };
+        let id = if number == 1 { first.clone() } else { format!("{first}s{number}") };
         request.id = Some(id.clone());
         claims.push((storage::open(&request.output)?, id));
     }
@@ -214,19 +201,13 @@ impl Processes<'_> {
         started: &mut Instant,
         mut asked: watch::Receiver<Option<&'static str>>,
     ) -> Result<(Status, &'s JobRequest), Error> {
-        let Self {
-            program,
-            args,
-            scratch,
-            ..
-        } = *self;
+        let Self { program, args, scratch, .. } = *self;
         let http = args.http_listen.as_deref();
         let (coordinator, address) =
             children::coordinator(program, &scratch.state, fleet.as_ref(), http).await?;
         tracing::info!(address, "the coordinator listens");
-        let mut local: SocketAddr = address
-            .parse()
-            .context("the coordinator's address is invalid")?;
+        let mut local: SocketAddr =
+            address.parse().context("the coordinator's address is invalid")?;
         match local.ip() {
             IpAddr::V4(Ipv4Addr::UNSPECIFIED) => local.set_ip(Ipv4Addr::LOCALHOST.into()),
             IpAddr::V6(Ipv6Addr::UNSPECIFIED) => local.set_ip(Ipv6Addr::LOCALHOST.into()),
@@ -290,17 +271,8 @@ impl Processes<'_> {
             format!("--slots={}", self.args.slots),
             format!("--log-level={}", self.program.log_level),
         ]);
-        arguments.extend(
-            self.args
-                .dir
-                .iter()
-                .map(|dir| format!("--dir={}", dir.display())),
-        );
-        Workers {
-            count: self.workers,
-            cpus: self.args.slots,
-            arguments,
-        }
+        arguments.extend(self.args.dir.iter().map(|dir| format!("--dir={}", dir.display())));
+        Workers { count: self.workers, cpus: self.args.slots, arguments }
     }
 }
 
@@ -357,13 +329,7 @@ fn conclude(status: &Status, request: &JobRequest, took: Duration) -> Result<Exi
                     "inspect the record, or allow more with --skip-bad-records".to_owned()
                 }
                 JobError::TaskFailed {
-                    last:
-                        Failure::User {
-                            certain: true,
-                            record,
-                            ..
-                        },
-                    ..
+                    last: Failure::User { certain: true, record, .. }, ..
                 } => match record {
                     Some(_) => "fix the record, or skip up to N bad records with \
                                 --skip-bad-records N"

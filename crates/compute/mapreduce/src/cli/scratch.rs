@@ -30,9 +30,7 @@ impl Scratch {
         if let Some(output) = storage.directory() {
             if output.exists() && !output.is_dir() {
                 let output = output.display();
-                return Err(Error::new(format!(
-                    "the output {output} is not a directory"
-                )));
+                return Err(Error::new(format!("the output {output} is not a directory")));
             }
             let meta = output.join(publish::META);
             made.push(meta.clone());
@@ -58,12 +56,7 @@ impl Scratch {
             children::remove(&work);
         }
         files::make_private_dir(&work).context(format!("cannot create {}", work.display()))?;
-        Ok(Self {
-            state,
-            work,
-            made,
-            lock,
-        })
+        Ok(Self { state, work, made, lock })
     }
 
     /// Whether no other run can have written to the output meanwhile.

@@ -155,12 +155,8 @@ pub(crate) async fn worker(args: WorkerArgs, program: Program) -> Result<ExitCod
         listen: args.listen,
         door: args.listener.door().await?,
         advertise: args.advertise,
-        dir: args
-            .dir
-            .unwrap_or_else(|| std::env::temp_dir().join("kontiki-mr")),
-        name: args
-            .name
-            .unwrap_or_else(|| format!("worker {}", std::process::id())),
+        dir: args.dir.unwrap_or_else(|| std::env::temp_dir().join("kontiki-mr")),
+        name: args.name.unwrap_or_else(|| format!("worker {}", std::process::id())),
         patience: Duration::from_secs(args.patience),
         registry: program.registry,
     };
@@ -173,34 +169,17 @@ pub(crate) async fn worker(args: WorkerArgs, program: Program) -> Result<ExitCod
         announce(&format!("Metrics are at {}metrics", port.url()));
     }
     // Without the parent, no job needs the map outputs.
-    worker::run_with_http(
-        config,
-        port,
-        args.scheduled,
-        leave,
-        parent_gone(args.as_child),
-    )
-    .await?;
-    Ok(ExitCode::from(if args.scheduled {
-        launch::PREEMPTED_EXIT_CODE
-    } else {
-        0
-    }))
+    worker::run_with_http(config, port, args.scheduled, leave, parent_gone(args.as_child)).await?;
+    Ok(ExitCode::from(if args.scheduled { launch::PREEMPTED_EXIT_CODE } else { 0 }))
 }
 
 /// Prints a line, unless a stalled reader has left standard output full.
 fn announce(line: &str) {
     use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-    let (stdout, timeout) = (
-        std::io::stdout(),
-        Timespec::try_from(Duration::from_millis(200)).ok(),
-    );
-    if poll(
-        &mut [PollFd::new(&stdout, PollFlags::OUT)],
-        timeout.as_ref(),
-    ) == Ok(0)
-    {
+    let (stdout, timeout) =
+        (std::io::stdout(), Timespec::try_from(Duration::from_millis(200)).ok());
+    if poll(&mut [PollFd::new(&stdout, PollFlags::OUT)], timeout.as_ref()) == Ok(0) {
         tracing::warn!("standard output is full, so this was not printed: {line}");
     } else {
         say!("{line}");

@@ -74,12 +74,7 @@ pub(crate) async fn status(args: StatusArgs) -> Result<ExitCode, Error> {
         print_json(&status);
         return Ok(ExitCode::SUCCESS);
     }
-    say!(
-        "{} {} {}",
-        status.summary.id,
-        status.summary.name,
-        state_words(&status.summary.state)
-    );
+    say!("{} {} {}", status.summary.id, status.summary.name, state_words(&status.summary.state));
     if let Some(error) = &status.summary.error {
         say!("  because: {error}");
     }
@@ -121,13 +116,7 @@ pub(crate) async fn list(args: ListArgs) -> Result<ExitCode, Error> {
             print_json(&job);
         } else {
             let state = state_words(&job.state);
-            say!(
-                "{:<21} {:<10} {:<20} {}",
-                job.id,
-                state,
-                job.name,
-                job.output
-            );
+            say!("{:<21} {:<10} {:<20} {}", job.id, state, job.name, job.output);
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -161,10 +150,7 @@ pub(crate) fn verify(args: &VerifyArgs) -> Result<ExitCode, Error> {
         HumanCount(found.verdict.output.records),
         counted(found.files as u64, "file")
     );
-    say!(
-        "  {} tasks were rerun with identical output",
-        found.verdict.audits
-    );
+    say!("  {} tasks were rerun with identical output", found.verdict.audits);
     if args.output_only {
         return Ok(ExitCode::SUCCESS);
     }
@@ -173,11 +159,7 @@ pub(crate) fn verify(args: &VerifyArgs) -> Result<ExitCode, Error> {
     list_inputs("the input has changed since", &inputs.changed);
     list_inputs("input that can't be compared", &inputs.unread);
     let is_same = inputs.changed.is_empty() && inputs.unread.is_empty();
-    Ok(if is_same {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::from(1)
-    })
+    Ok(if is_same { ExitCode::SUCCESS } else { ExitCode::from(1) })
 }
 
 /// Lists the first few inputs, as there may be thousands.
@@ -210,16 +192,9 @@ pub(crate) fn conclusion(status: &Status, output: &str, took: Duration) {
     if let Ok(verdict) = check_receipt(&receipt) {
         let line = |what: &str, tally: &mapreduce_core::Tally, more: String| {
             let records = HumanCount(tally.records);
-            say!(
-                "  {what:<9} {records} records, {}{more}",
-                HumanBytes(tally.bytes)
-            );
+            say!("  {what:<9} {records} records, {}{more}", HumanBytes(tally.bytes));
         };
-        line(
-            "input",
-            &verdict.input,
-            format!(", {}", counted(receipt.plan.maps.into(), "map")),
-        );
+        line("input", &verdict.input, format!(", {}", counted(receipt.plan.maps.into(), "map")));
         line("shuffled", &verdict.shuffled, String::new());
         let files = counted(receipt.plan.reduces.into(), "file");
         let reduces = format!(", {files} in {output}");

@@ -87,10 +87,7 @@ impl StepArgs {
             ["groupby", "join", "top"].contains(&name)
                 && registry.names().all(|native| native != name)
         };
-        let output = self
-            .arguments
-            .iter_mut()
-            .rfind(|word| word.starts_with("output="));
+        let output = self.arguments.iter_mut().rfind(|word| word.starts_with("output="));
         match output {
             Some(word) if word == PARQUET && self.job.as_deref().is_some_and(is_table_job) => {
                 "output=jsonl".clone_into(word);

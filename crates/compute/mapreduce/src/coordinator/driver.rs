@@ -166,12 +166,7 @@ impl Driver {
 
     fn enter(&mut self, summary: Summary, input_bytes: u64) {
         let id = summary.id.clone();
-        let status = Status {
-            summary,
-            view: None,
-            elapsed: Duration::ZERO,
-            input_bytes,
-        };
+        let status = Status { summary, view: None, elapsed: Duration::ZERO, input_bytes };
         self.jobs.insert(id, watch::Sender::new(status));
     }
 
@@ -244,13 +239,8 @@ impl Driver {
         };
         let mut history = History::open(&spec.id, Arc::clone(&storage), &self.scratch).await;
         history.add(EntryContent::Opened(job.epoch().0));
-        let mut running = Running {
-            spec,
-            job,
-            history,
-            since: tokio::time::Instant::now(),
-            storage,
-        };
+        let mut running =
+            Running { spec, job, history, since: tokio::time::Instant::now(), storage };
         for peer in self.peers.values() {
             running.register(peer, now, self.running.len() + 1);
         }
@@ -281,30 +271,19 @@ impl Driver {
     async fn on_input(&mut self, input: Input) -> Result<(), End> {
         let now = self.now();
         match input {
-            Input::Connected {
-                connection,
-                hello,
-                held,
-                sender,
-            } => self.on_connected(connection, hello, held, sender),
-            Input::Said {
-                connection,
-                worker,
-                job,
-                epoch,
-                message,
-            } => self.on_said(connection, worker, &job, epoch, message),
+            Input::Connected { connection, hello, held, sender } => {
+                self.on_connected(connection, hello, held, sender)
+            }
+            Input::Said { connection, worker, job, epoch, message } => {
+                self.on_said(connection, worker, &job, epoch, message)
+            }
             Input::Disconnected { connection, worker } => {
                 let known = self.peers.get(&worker);
                 if known.is_some_and(|peer| peer.connection == connection) {
                     self.disconnect(worker);
                 }
             }
-            Input::Submit {
-                request,
-                files,
-                reply,
-            } => self.plan(*request, files, reply),
+            Input::Submit { request, files, reply } => self.plan(*request, files, reply),
             Input::Planned { spec, reply } => self.on_planned(*spec, reply).await,
             Input::List(reply) => {
                 let all = self.jobs.values().map(|job| job.borrow().summary.clone());
@@ -368,12 +347,7 @@ impl Driver {
     ) {
         let id = WorkerId(hello.worker);
         let now = self.now();
-        let peer = Peer {
-            connection,
-            hello,
-            held,
-            sender,
-        };
+        let peer = Peer { connection, hello, held, sender };
         let conflict = |other: &Peer| peer::unreachable(&peer.hello, &other.hello);
         if let Some(reason) = self.peers.values().find_map(conflict) {
             return peer.reject(reason);
@@ -399,12 +373,8 @@ impl Driver {
                 && !self.running.contains_key(&job)
                 && let Ok(body) = encode(&ToWorker::Close)
             {
-                let envelope = Envelope {
-                    job,
-                    epoch: u64::MAX,
-                    body,
-                    details: bytes::Bytes::new(),
-                };
+                let envelope =
+                    Envelope { job, epoch: u64::MAX, body, details: bytes::Bytes::new() };
                 peer.send(coordinator_message::Kind::Envelope(envelope));
             }
         }
@@ -495,11 +465,9 @@ impl Driver {
         if let Err(error) = persisted {
             give_back(&spec).await;
             let splits = spec.splits.len();
-            return Err(
-                Error::new(format!("cannot persist a job with {splits} splits"))
-                    .because(error)
-                    .hint(persist_hint(splits)),
-            );
+            return Err(Error::new(format!("cannot persist a job with {splits} splits"))
+                .because(error)
+                .hint(persist_hint(splits)));
         }
         self.enter(summary, spec.input_bytes());
         self.queue.push_back(spec.id.clone());
@@ -542,8 +510,7 @@ impl Driver {
             // No journal has this kill, so store it before the claim is released.
             self.store_end(id, outcome.clone()).await?;
             self.queue.remove(at);
-            self.closing
-                .insert(id.to_owned(), spec.request.output.clone());
+            self.closing.insert(id.to_owned(), spec.request.output.clone());
             finalize::close(spec, None, outcome, self.inputs.clone());
             return Ok(());
         }
@@ -575,8 +542,7 @@ impl Driver {
                         running.journal(self.persisted.clone(), self.inputs.clone(), seq, batch);
                     }
                     Action::Publish(receipt) => {
-                        self.closing
-                            .insert(id.clone(), running.spec.request.output.clone());
+                        self.closing.insert(id.clone(), running.spec.request.output.clone());
                         running.publish(self.inputs.clone(), *receipt);
                     }
                     Action::Remove { attempt, task } => running.remove(attempt, task),
@@ -600,8 +566,7 @@ impl Driver {
         for peer in self.peers.values_mut() {
             peer.held.remove(id);
         }
-        self.closing
-            .insert(id.to_owned(), spec.request.output.clone());
+        self.closing.insert(id.to_owned(), spec.request.output.clone());
         finalize::close(spec, Some(history), outcome, self.inputs.clone());
     }
 

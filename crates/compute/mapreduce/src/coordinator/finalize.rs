@@ -19,11 +19,7 @@ use crate::wire::v1::SideFile;
 /// The event loop waits this long to learn whether a job that was just planned holds its claim.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) type Submission = (
-    JobRequest,
-    Vec<SideFile>,
-    oneshot::Sender<Result<String, Error>>,
-);
+pub(super) type Submission = (JobRequest, Vec<SideFile>, oneshot::Sender<Result<String, Error>>);
 
 /// Stores the history of a job that has run, cleans up after a failure, and reports
 /// [`Input::Closed`].

@@ -113,10 +113,7 @@ impl History {
 
     pub(crate) fn add(&mut self, what: EntryContent) {
         if self.backlog.len() < BACKLOG_BYTES_MAX {
-            let line = serde_json::to_vec(&Entry {
-                at: wall_ms(),
-                what,
-            });
+            let line = serde_json::to_vec(&Entry { at: wall_ms(), what });
             self.backlog.extend(line.expect("an entry is plain data"));
             self.backlog.push(b'\n');
         }
@@ -141,9 +138,7 @@ impl History {
         if self.opening.as_ref().is_some_and(JoinHandle::is_finished) {
             self.finish_opening().await;
         }
-        let is_late = self
-            .behind
-            .is_some_and(|since| since.elapsed() >= limits::HISTORY_EVERY);
+        let is_late = self.behind.is_some_and(|since| since.elapsed() >= limits::HISTORY_EVERY);
         let is_busy = self.delivery.as_ref().is_some_and(|d| !d.is_finished());
         if !is_late || is_busy || self.opening.is_some() || self.storage.directory().is_some() {
             return;
@@ -321,19 +316,13 @@ impl Entry {
                 Event::Benched(worker) => {
                     format!("{worker} is deprioritized after repeated failures")
                 }
-                Event::Started {
-                    attempt,
-                    task,
-                    worker,
-                    purpose,
-                } => format!("{task} {attempt} starts on {worker} ({purpose:?})"),
+                Event::Started { attempt, task, worker, purpose } => {
+                    format!("{task} {attempt} starts on {worker} ({purpose:?})")
+                }
                 Event::Reported { attempt } => format!("{attempt} has reported"),
-                Event::Done {
-                    attempt,
-                    task,
-                    worker,
-                    how,
-                } => format!("{task} {attempt} on {worker}: {}", how_words(how)),
+                Event::Done { attempt, task, worker, how } => {
+                    format!("{task} {attempt} on {worker}: {}", how_words(how))
+                }
                 Event::OutputLost { map } => format!("the output of m{map} is lost"),
                 Event::Skipped { map, record } => {
                     format!("record {record} of m{map} is skipped")

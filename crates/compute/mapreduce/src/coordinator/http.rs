@@ -86,14 +86,7 @@ impl Service for Pages {
     }
 
     fn metrics(&self) -> Reply<'_, Exposition> {
-        Box::pin(async move {
-            Ok(self
-                .overview()
-                .await
-                .as_ref()
-                .map(metrics)
-                .unwrap_or_default())
-        })
+        Box::pin(async move { Ok(self.overview().await.as_ref().map(metrics).unwrap_or_default()) })
     }
 
     fn authorize<'a>(&'a self, request: &'a Request) -> Reply<'a, ()> {
@@ -196,11 +189,7 @@ fn problems(overview: Option<&Overview>) -> Vec<Problem> {
     let mut problems = Vec::new();
     if workers.is_empty() && jobs.iter().any(|job| state_name(job) == "running") {
         let text = "Jobs are waiting, and no worker is connected. Start one.";
-        problems.push(problem(
-            true,
-            text,
-            "kontiki mr worker --endpoint COORDINATOR",
-        ));
+        problems.push(problem(true, text, "kontiki mr worker --endpoint COORDINATOR"));
     }
     if let Some(latest) = jobs.first().filter(|job| state_name(job) == "failed") {
         let command = format!("kontiki mr logs {}", latest.summary.id);

@@ -29,12 +29,7 @@ impl Leader {
         let clock = time::Instant::now();
         let times = LeaderTimes::new(limits::LEADER_RENEW, limits::LEADER_TIMEOUT);
         let leadership = Leadership::new(owner, address.to_string(), times, now(clock));
-        Self {
-            store,
-            clock,
-            leadership,
-            failing: None,
-        }
+        Self { store, clock, leadership, failing: None }
     }
 
     /// Waits until this coordinator leads.
@@ -107,11 +102,7 @@ impl Leader {
     async fn ask(&self, ask: Ask) -> Result<Answer, Error> {
         match ask {
             Ask::Read => {
-                let found = self
-                    .store
-                    .get(KEY)
-                    .await
-                    .context("cannot read the leader key")?;
+                let found = self.store.get(KEY).await.context("cannot read the leader key")?;
                 let Some(found) = found else {
                     return Ok(Answer::Found(None));
                 };

@@ -26,9 +26,7 @@ impl Peer {
     /// The slots that each of `jobs` running jobs may use. It is rounded up, so that a new job
     /// starts at once even if long tasks occupy the worker.
     pub(crate) fn share(&self, jobs: usize) -> u32 {
-        self.hello
-            .slots
-            .div_ceil(u32::try_from(jobs.max(1)).unwrap_or(u32::MAX))
+        self.hello.slots.div_ceil(u32::try_from(jobs.max(1)).unwrap_or(u32::MAX))
     }
 
     /// Registers the worker with a job, unless it is too old to run jobs of that format.
@@ -42,11 +40,7 @@ impl Peer {
     ) {
         if format > self.hello.job_format.max(limits::FORMAT_TOGETHER) {
             let worker = &self.hello.name;
-            tracing::warn!(
-                worker,
-                job = job_id,
-                "the worker is too old for this job: upgrade it"
-            );
+            tracing::warn!(worker, job = job_id, "the worker is too old for this job: upgrade it");
             return;
         }
         let held = self.held.get(job_id).cloned().unwrap_or_default();
@@ -70,9 +64,7 @@ impl Peer {
     pub(crate) fn reject(self, reason: String) {
         tracing::warn!(worker = self.hello.name, "rejected a worker: {reason}");
         // The queue is empty, so this fails only if the worker has already gone.
-        let _gone = self
-            .sender
-            .try_send(Err(tonic::Status::failed_precondition(reason)));
+        let _gone = self.sender.try_send(Err(tonic::Status::failed_precondition(reason)));
     }
 }
 
@@ -81,11 +73,7 @@ pub(crate) fn unreachable(new: &Hello, other: &Hello) -> Option<String> {
     if new.network.is_empty() || other.network.is_empty() || new.network == other.network {
         return None;
     }
-    let (local, remote) = if new.is_local {
-        (new, other)
-    } else {
-        (other, new)
-    };
+    let (local, remote) = if new.is_local { (new, other) } else { (other, new) };
     local.is_local.then(|| {
         format!(
             "`{}` serves map output at {}, which `{}` on another host cannot reach",
@@ -104,11 +92,7 @@ mod tests {
     fn an_older_worker_joins_only_jobs_that_it_understands() {
         for (job_format, format, workers) in [(0, 2, 1), (0, 3, 0), (3, 3, 1)] {
             let now = Instant::from_nanos(1);
-            let plan = Plan {
-                maps: 1,
-                reduces: 1,
-                seed: 0,
-            };
+            let plan = Plan { maps: 1, reduces: 1, seed: 0 };
             let mut job = Job::open(Config::default(), plan, &[], 1, now);
             while let Some(action) = job.poll_action() {
                 if let Action::Journal { seq, .. } = action {
@@ -117,12 +101,7 @@ mod tests {
             }
             let peer = Peer {
                 connection: 1,
-                hello: Hello {
-                    job_format,
-                    worker: 1,
-                    slots: 1,
-                    ..Hello::default()
-                },
+                hello: Hello { job_format, worker: 1, slots: 1, ..Hello::default() },
                 held: HashMap::new(),
                 sender: mpsc::channel(1).0,
             };
@@ -144,11 +123,7 @@ mod tests {
         assert_eq!(unreachable(&worker("a", false), &b), None);
         assert_eq!(unreachable(&a, &worker("", false)), None, "an older worker");
         for (new, other) in [(&a, &b), (&b, &a)] {
-            assert!(
-                unreachable(new, other)
-                    .unwrap()
-                    .starts_with("`on a` serves")
-            );
+            assert!(unreachable(new, other).unwrap().starts_with("`on a` serves"));
         }
     }
 }

@@ -26,9 +26,7 @@ pub(crate) fn plan(
     side_files::check(files)?;
     let id = request.id.take().unwrap_or_else(|| new_id("j"));
     if !publish::is_id(&id) {
-        return Err(Error::new(
-            "a job's name must be at most 32 lowercase letters and digits",
-        ));
+        return Err(Error::new("a job's name must be at most 32 lowercase letters and digits"));
     }
     let storage = storage::open(&request.output)?;
     if storage.directory().is_some_and(Path::is_relative) {
@@ -40,14 +38,8 @@ pub(crate) fn plan(
     let splits = find_inputs(&request)?;
     refuse_own_output(&*storage, &splits)?;
     let (partitions, cancel) = (request.reduces.max(1), Cancel::new());
-    let planned = plan_job(
-        &request.function,
-        registry,
-        &splits,
-        &request.input,
-        partitions,
-        &cancel,
-    );
+    let planned =
+        plan_job(&request.function, registry, &splits, &request.input, partitions, &cancel);
     let (mut function, splits) = planned.context("cannot plan the job")?;
     let groups = group_splits(splits, &request.input).into_iter();
     let splits: Result<Vec<MapInput>, _> = groups.map(MapInput::try_from).collect();
@@ -56,11 +48,7 @@ pub(crate) fn plan(
     if request.reduces == 0 || function.is_convert() {
         function = function.with_setting(settings::MAP_ONLY, &maps.to_string());
         let slots = u32::try_from(request.input.splits_min).unwrap_or(u32::MAX);
-        let files = if request.reduces == 0 {
-            slots
-        } else {
-            request.reduces
-        };
+        let files = if request.reduces == 0 { slots } else { request.reduces };
         request.reduces = maps.min(files).clamp(1, data_limits::PARTITIONS_MAX);
     }
     // The output is touched last, when nothing about the job itself can fail any more.
@@ -71,11 +59,7 @@ pub(crate) fn plan(
         }
     })?;
     let is_plain = splits.iter().all(|input| input.single().is_some());
-    let plan = Plan {
-        maps,
-        reduces: request.reduces,
-        seed: stdx::random_id(),
-    };
+    let plan = Plan { maps, reduces: request.reduces, seed: stdx::random_id() };
     Ok(JobSpec {
         format: if request.function.has_settings() {
             limits::FORMAT_SETTINGS
@@ -129,27 +113,21 @@ fn find_inputs(request: &JobRequest) -> Result<Vec<Split>, Error> {
 fn refuse_own_output(storage: &dyn Storage, splits: &[Split]) -> Result<(), Error> {
     let output = storage.location();
     // Check folders, not files: thousands of files share a few folders.
-    let folder = |split: &Split| {
-        split
-            .location
-            .rsplit_once('/')
-            .map(|(folder, _)| folder.to_owned())
-    };
+    let folder =
+        |split: &Split| split.location.rsplit_once('/').map(|(folder, _)| folder.to_owned());
     let folders: BTreeSet<String> = splits.iter().filter_map(folder).collect();
     let is_within = |folder: &String| match storage.directory().map(Path::canonicalize) {
-        Some(Ok(output)) => Path::new(folder)
-            .canonicalize()
-            .is_ok_and(|folder| folder.starts_with(&output)),
+        Some(Ok(output)) => {
+            Path::new(folder).canonicalize().is_ok_and(|folder| folder.starts_with(&output))
+        }
         // There is no such directory yet.
         Some(Err(_)) => false,
         // By segments, because `s3://bucket//out` is `s3://bucket/out`.
         None => Path::new(folder).starts_with(output),
     };
     match folders.iter().find(|folder| is_within(folder)) {
-        Some(folder) => Err(
-            Error::new(format!("the input {folder} is in the output {output}"))
-                .hint("choose another --output"),
-        ),
+        Some(folder) => Err(Error::new(format!("the input {folder} is in the output {output}"))
+            .hint("choose another --output")),
         None => Ok(()),
     }
 }

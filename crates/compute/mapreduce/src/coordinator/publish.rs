@@ -97,11 +97,7 @@ pub(crate) fn attempt_file(
     task: TaskId,
     attempt: AttemptId,
 ) -> String {
-    let extension = if function.writes_parquet() {
-        PARQUET
-    } else {
-        ""
-    };
+    let extension = if function.writes_parquet() { PARQUET } else { "" };
     format!("{job}-{task}-{attempt}{extension}")
 }
 
@@ -160,10 +156,7 @@ pub(crate) fn not_empty(location: &str) -> Error {
 
 /// The error for an output that another job has claimed.
 pub(crate) fn claimed(location: &str, job: &str) -> Error {
-    Error::new(format!(
-        "job {job} is writing to {location}, or was interrupted"
-    ))
-    .hint(
+    Error::new(format!("job {job} is writing to {location}, or was interrupted")).hint(
         "choose another --output; if that job is no longer running, add --overwrite to replace it",
     )
 }
@@ -187,10 +180,8 @@ pub(crate) fn prepare(storage: &dyn Storage, job: &str, overwrite: bool) -> Resu
     }
     let earlier = publisher(storage)?;
     if earlier.as_deref() == Some(job) {
-        return Err(Error::new(format!(
-            "{location} holds the output of an earlier job {job}"
-        ))
-        .hint("give the new job another ID"));
+        return Err(Error::new(format!("{location} holds the output of an earlier job {job}"))
+            .hint("give the new job another ID"));
     }
     if claimant.is_some() {
         release(storage)?;
@@ -254,10 +245,8 @@ fn claim(storage: &dyn Storage, job: &str) -> Result<(), Error> {
     if storage.create(CLAIM, job.as_bytes())? == Created::Existed
         && claimant(storage)?.as_deref() != Some(job)
     {
-        return Err(
-            Error::new(format!("another job has started writing to {location}"))
-                .hint("choose another --output"),
-        );
+        return Err(Error::new(format!("another job has started writing to {location}"))
+            .hint("choose another --output"));
     }
     if storage.create(CLAIM, job.as_bytes())? == Created::New {
         storage.remove(&[CLAIM])?;
@@ -302,10 +291,8 @@ fn output_files(storage: &dyn Storage) -> Result<Vec<String>, Error> {
     let mut entries = storage.entries("", is_foreign)?;
     if let Some(foreign) = entries.iter().find(|name| is_foreign(name)) {
         let location = storage.location();
-        return Err(
-            Error::new(format!("{location}/{foreign} was not written by a job"))
-                .hint("--overwrite replaces the output of a job only: choose another --output"),
-        );
+        return Err(Error::new(format!("{location}/{foreign} was not written by a job"))
+            .hint("--overwrite replaces the output of a job only: choose another --output"));
     }
     entries.retain(|name| is_output(name));
     Ok(entries)
@@ -361,10 +348,7 @@ fn publish_once(
     receipt: &Receipt,
 ) -> Result<(), Error> {
     let location = storage.location();
-    let manifest = Manifest {
-        table,
-        ..manifest_of(job, receipt)
-    };
+    let manifest = Manifest { table, ..manifest_of(job, receipt) };
     // Without the claim there is nothing to commit: an earlier call did it, or another job took
     // over the output.
     if claimant(storage)?.as_deref() == Some(job) {
@@ -395,9 +379,7 @@ fn publish_once(
     let own: BTreeSet<&str> = moves.iter().map(|file| file.to.as_str()).collect();
     let entries = storage.entries("", |_| false)?;
     let stale = entries.iter().map(String::as_str);
-    let stale: Vec<&str> = stale
-        .filter(|name| is_output(name) && !own.contains(name))
-        .collect();
+    let stale: Vec<&str> = stale.filter(|name| is_output(name) && !own.contains(name)).collect();
     storage.remove(&stale)?;
     storage.place(&moves)?;
     let json = serde_json::to_vec_pretty(receipt).context("cannot write the receipt")?;

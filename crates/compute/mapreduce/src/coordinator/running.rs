@@ -29,8 +29,7 @@ impl Running {
     /// Adds a worker that is shared by this many running jobs.
     pub(crate) fn register(&mut self, peer: &Peer, now: Instant, jobs: usize) {
         let id = WorkerId(peer.hello.worker).to_string();
-        self.history
-            .add(EntryContent::Named(id, peer.hello.name.clone()));
+        self.history.add(EntryContent::Named(id, peer.hello.name.clone()));
         peer.register(&mut self.job, now, &self.spec.id, self.spec.format, jobs);
     }
 
@@ -117,11 +116,7 @@ impl Running {
         let job = self.spec.id.clone();
         let splits = self.spec.splits.clone();
         // Only built-in jobs read by column, so a native job need not be resolved.
-        let functions = self
-            .spec
-            .request
-            .function
-            .resolve(&mapreduce_data::Registry::new());
+        let functions = self.spec.request.function.resolve(&mapreduce_data::Registry::new());
         let functions = functions.ok();
         let columns = functions.as_ref().and_then(|job| job.columns_read());
         let table = functions.and_then(|job| job.output_layout());

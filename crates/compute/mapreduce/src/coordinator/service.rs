@@ -44,13 +44,7 @@ impl Service {
         (leader_timeout, not_leading): (Duration, &'static str),
         scratch: PathBuf,
     ) -> Self {
-        Self {
-            leading,
-            leader_timeout,
-            not_leading,
-            scratch,
-            connections: AtomicU64::new(1),
-        }
+        Self { leading, leader_timeout, not_leading, scratch, connections: AtomicU64::new(1) }
     }
 
     /// Returns the event loop, waiting briefly for the store to open. A standby returns an error.
@@ -76,10 +70,7 @@ impl Service {
 
     async fn watch(&self, job: String) -> Result<watch::Receiver<crate::spec::Status>, Status> {
         let (reply, answer) = oneshot::channel();
-        let input = Input::Watch {
-            job: job.clone(),
-            reply,
-        };
+        let input = Input::Watch { job: job.clone(), reply };
         let found = self.ask(input, answer).await?;
         found.ok_or_else(|| Status::not_found(format!("there is no job {job}")))
     }
@@ -125,10 +116,7 @@ impl Coordinator for Service {
         let worker = WorkerId(hello.worker);
         let input = Input::Connected {
             connection,
-            hello: Hello {
-                held: bytes::Bytes::new(),
-                ..hello
-            },
+            hello: Hello { held: bytes::Bytes::new(), ..hello },
             held,
             sender,
         };
@@ -144,24 +132,13 @@ impl Coordinator for Service {
     ) -> Result<Response<SubmitReply>, Status> {
         let request = request.into_inner();
         if ![limits::FORMAT, limits::FORMAT_SETTINGS].contains(&request.format) {
-            return Err(Status::invalid_argument(
-                "unknown format: run the same version",
-            ));
+            return Err(Status::invalid_argument("unknown format: run the same version"));
         }
         let job: JobRequest =
             decode(&request.request).map_err(|e| Status::invalid_argument(e.line()))?;
         let (reply, answer) = oneshot::channel();
         let (files, request) = (request.files, Box::new(job));
-        let result = self
-            .ask(
-                Input::Submit {
-                    request,
-                    files,
-                    reply,
-                },
-                answer,
-            )
-            .await?;
+        let result = self.ask(Input::Submit { request, files, reply }, answer).await?;
         let job = result.map_err(|error| status_of(&error))?;
         Ok(Response::new(SubmitReply { job }))
     }
@@ -248,10 +225,7 @@ impl Coordinator for Service {
             let start = entries.first().map_or(0, |entry| entry.at);
             // `Reported` is only for the timeline: the attempt's end follows immediately.
             let told = |entry: &history::Entry| {
-                !matches!(
-                    entry.what,
-                    history::EntryContent::Event(Event::Reported { .. })
-                )
+                !matches!(entry.what, history::EntryContent::Event(Event::Reported { .. }))
             };
             for entry in entries.into_iter().filter(told) {
                 let text = entry.line(start);
@@ -301,7 +275,5 @@ async fn listen(
             return;
         }
     }
-    let _gone = inputs
-        .send(Input::Disconnected { connection, worker })
-        .await;
+    let _gone = inputs.send(Input::Disconnected { connection, worker }).await;
 }

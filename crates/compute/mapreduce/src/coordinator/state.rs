@@ -90,10 +90,7 @@ impl State {
     pub(crate) async fn summaries(&self) -> Result<Vec<Summary>, Error> {
         let found = self.store.list(b"mr/job/").await;
         let found = found.context("cannot list the jobs")?;
-        found
-            .iter()
-            .map(|(_, found)| wire::decode(&found.value))
-            .collect()
+        found.iter().map(|(_, found)| wire::decode(&found.value)).collect()
     }
 
     pub(crate) async fn spec(&self, id: &str) -> Result<JobSpec, Error> {
@@ -120,9 +117,7 @@ impl State {
         let mut batches = Vec::with_capacity(found.len());
         for (at, (key, found)) in found.iter().enumerate() {
             if key.as_ref() != log_key(id, at as u64).as_bytes() {
-                return Err(Error::new(format!(
-                    "the journal of job {id} has no batch {at}"
-                )));
+                return Err(Error::new(format!("the journal of job {id} has no batch {at}")));
             }
             batches.push(wire::decode(&found.value)?);
         }
@@ -135,11 +130,7 @@ impl State {
         let value = wire::encode(batch)?;
         let mut last = None;
         for _ in 0..limits::STORE_TRIES_MAX {
-            match self
-                .store
-                .put_if(key.as_bytes(), &value, Expected::Absent)
-                .await
-            {
+            match self.store.put_if(key.as_bytes(), &value, Expected::Absent).await {
                 Ok(Ok(_)) => return Ok(Written::Durable),
                 // An earlier attempt of ours may have written it: a batch records its writer.
                 Ok(Err(_)) => match self.store.get(key.as_bytes()).await {
@@ -195,10 +186,7 @@ mod tests {
     #[test]
     fn only_a_job_with_many_splits_is_told_to_make_fewer() {
         let small = persist_hint(2);
-        assert!(
-            small.contains("--dir") && !small.contains("--split-size"),
-            "{small}"
-        );
+        assert!(small.contains("--dir") && !small.contains("--split-size"), "{small}");
         assert!(persist_hint(100_000).contains("--split-size"));
     }
 

@@ -92,11 +92,7 @@ fn like(split: &Split) -> Split {
     Split {
         location: String::new(),
         // For Parquet, lengths count row groups.
-        len: if split.len == split.file_len {
-            0
-        } else {
-            split.len
-        },
+        len: if split.len == split.file_len { 0 } else { split.len },
         file_len: 0,
         ..split.clone()
     }
@@ -105,23 +101,16 @@ fn like(split: &Split) -> Split {
 impl Run {
     fn of(splits: &[Split]) -> Self {
         let first = &splits[0];
-        let folder = splits
-            .iter()
-            .fold(first.location.as_str(), |common, split| {
-                let same = common.bytes().zip(split.location.bytes());
-                let same = same.take_while(|(one, other)| one == other).count();
-                // Both strings are cut after a slash, which is a character boundary.
-                let end = common.as_bytes()[..same]
-                    .iter()
-                    .rposition(|byte| *byte == b'/');
-                &common[..end.map_or(0, |end| end + 1)]
-            });
+        let folder = splits.iter().fold(first.location.as_str(), |common, split| {
+            let same = common.bytes().zip(split.location.bytes());
+            let same = same.take_while(|(one, other)| one == other).count();
+            // Both strings are cut after a slash, which is a character boundary.
+            let end = common.as_bytes()[..same].iter().rposition(|byte| *byte == b'/');
+            &common[..end.map_or(0, |end| end + 1)]
+        });
         let file = |split: &Split| (split.location[folder.len()..].to_owned(), split.file_len);
         Self {
-            like: Split {
-                location: folder.to_owned(),
-                ..like(first)
-            },
+            like: Split { location: folder.to_owned(), ..like(first) },
             files: splits.iter().map(file).collect(),
         }
     }
@@ -161,18 +150,14 @@ mod tests {
         let split = split("/in/a", 5, 9, Format::Text);
         let json = serde_json::to_string(&MapInput::from(split.clone())).unwrap();
         assert_eq!(json, serde_json::to_string(&split).unwrap());
-        assert_eq!(
-            serde_json::from_str::<MapInput>(&json).unwrap().single(),
-            Some(&split)
-        );
+        assert_eq!(serde_json::from_str::<MapInput>(&json).unwrap().single(), Some(&split));
     }
 
     #[test]
     fn files_of_one_folder_take_little_more_than_their_names() {
         let name = |number| format!("/data/a long way/down/\u{fc}{number}.txt");
-        let mut splits: Vec<Split> = (10..99)
-            .map(|number| split(&name(number), number, number, Format::Text))
-            .collect();
+        let mut splits: Vec<Split> =
+            (10..99).map(|number| split(&name(number), number, number, Format::Text)).collect();
         let json = |splits: &[Split]| {
             let input = MapInput::try_from(splits.to_vec()).unwrap();
             let json = serde_json::to_string(&input).unwrap();

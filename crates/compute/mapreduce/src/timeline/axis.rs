@@ -11,39 +11,18 @@ struct Unit {
 }
 
 const UNITS: [Unit; 4] = [
-    Unit {
-        name: "ms",
-        millis: 1.0,
-        steps: &[1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0],
-    },
-    Unit {
-        name: "s",
-        millis: 1_000.0,
-        steps: &[0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 15.0, 30.0],
-    },
-    Unit {
-        name: "min",
-        millis: 60_000.0,
-        steps: &[1.0, 2.0, 5.0, 10.0, 15.0, 30.0],
-    },
-    Unit {
-        name: "h",
-        millis: 3_600_000.0,
-        steps: &[1.0, 2.0, 4.0, 8.0, 24.0, 168.0],
-    },
+    Unit { name: "ms", millis: 1.0, steps: &[1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0] },
+    Unit { name: "s", millis: 1_000.0, steps: &[0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 15.0, 30.0] },
+    Unit { name: "min", millis: 60_000.0, steps: &[1.0, 2.0, 5.0, 10.0, 15.0, 30.0] },
+    Unit { name: "h", millis: 3_600_000.0, steps: &[1.0, 2.0, 4.0, 8.0, 24.0, 168.0] },
 ];
 
 /// The positions and labels of the ticks on an axis of `millis` milliseconds.
 pub(super) fn marks(millis: f64) -> Vec<(f64, String)> {
-    let all = UNITS
-        .iter()
-        .flat_map(|unit| unit.steps.iter().map(move |step| (unit, *step)));
+    let all = UNITS.iter().flat_map(|unit| unit.steps.iter().map(move |step| (unit, *step)));
     let fits = |(unit, step): &(&Unit, f64)| millis / (unit.millis * step) <= MARKS_MAX;
-    let (unit, step) = all
-        .clone()
-        .find(fits)
-        .or_else(|| all.last())
-        .expect("there are units, and each has steps");
+    let (unit, step) =
+        all.clone().find(fits).or_else(|| all.last()).expect("there are units, and each has steps");
     let mut marks = vec![(0.0, "0".to_owned())];
     // Bounded: a job that runs for years gets a crowded but finite axis.
     for count in 1..1_000_u32 {
@@ -84,10 +63,7 @@ mod tests {
             said(812.0),
             "0, 100 ms, 200 ms, 300 ms, 400 ms, 500 ms, 600 ms, 700 ms, 800 ms"
         );
-        assert_eq!(
-            said(1_700.0),
-            "0, 0.2 s, 0.4 s, 0.6 s, 0.8 s, 1 s, 1.2 s, 1.4 s, 1.6 s"
-        );
+        assert_eq!(said(1_700.0), "0, 0.2 s, 0.4 s, 0.6 s, 0.8 s, 1 s, 1.2 s, 1.4 s, 1.6 s");
         assert_eq!(said(3_100.0), "0, 0.5 s, 1 s, 1.5 s, 2 s, 2.5 s, 3 s");
         assert_eq!(
             said(100_000.0),

@@ -122,11 +122,7 @@ impl Picture {
             _ => None,
         });
         // The failure reason may span several lines, and is in the history.
-        let how = ended
-            .unwrap_or("runs")
-            .split(':')
-            .next()
-            .unwrap_or_default();
+        let how = ended.unwrap_or("runs").split(':').next().unwrap_or_default();
         let took = axis::duration(millis);
         self.put(format_args!(
             "<text x=\"16\" y=\"28\" font-size=\"18\" font-weight=\"600\">The job {} after {took}</text>",
@@ -251,9 +247,7 @@ pub(super) fn names(entries: &[Entry]) -> BTreeMap<WorkerId, &str> {
         _ => None,
     });
     let number = |id: &str| u64::from_str_radix(id.strip_prefix('w')?, 16).ok();
-    named
-        .filter_map(|(id, name)| Some((WorkerId(number(id)?), name.as_str())))
-        .collect()
+    named.filter_map(|(id, name)| Some((WorkerId(number(id)?), name.as_str()))).collect()
 }
 
 /// A bar's tooltip. `unfinished` describes an attempt without an outcome.
@@ -289,10 +283,7 @@ fn shortened(name: &str) -> String {
     if name.chars().count() <= LETTERS_MAX {
         return name.to_owned();
     }
-    name.chars()
-        .take(LETTERS_MAX - 1)
-        .chain(['\u{2026}'])
-        .collect()
+    name.chars().take(LETTERS_MAX - 1).chain(['\u{2026}']).collect()
 }
 
 fn escape(text: &str) -> String {

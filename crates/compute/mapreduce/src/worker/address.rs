@@ -27,10 +27,7 @@ impl ShuffleAddress {
         Self {
             // An explicit address is trusted: it may be the end of a tunnel.
             is_local: is_local && config.advertise.is_none(),
-            address: config
-                .advertise
-                .clone()
-                .unwrap_or_else(|| bound.to_string()),
+            address: config.advertise.clone().unwrap_or_else(|| bound.to_string()),
             network: network().unwrap_or_default(),
         }
     }

@@ -98,11 +98,7 @@ fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
 }
 
 fn failure(error: &TaskError, work: &Work) -> Failure {
-    let certain = |message| Failure::User {
-        record: None,
-        message,
-        certain: true,
-    };
+    let certain = |message| Failure::User { record: None, message, certain: true };
     match error {
         TaskError::User { record, source } => user_failure(*record, source, work),
         TaskError::Input(input) if input.is_lasting() => certain(describe(error)),
@@ -110,14 +106,10 @@ fn failure(error: &TaskError, work: &Work) -> Failure {
             map_task,
             source: SourceError::Corrupt(_) | SourceError::Differs { .. },
         } => Failure::Conservation { map: *map_task },
-        TaskError::Limit { .. } | TaskError::Spec(_) => Failure::User {
-            record: None,
-            message: describe(error),
-            certain: is_builtin(work),
-        },
-        _ => Failure::Worker {
-            message: describe(error),
-        },
+        TaskError::Limit { .. } | TaskError::Spec(_) => {
+            Failure::User { record: None, message: describe(error), certain: is_builtin(work) }
+        }
+        _ => Failure::Worker { message: describe(error) },
     }
 }
 
@@ -145,18 +137,13 @@ fn user_failure(record: Option<u64>, source: &UserError, work: &Work) -> Failure
     let is_input = matches!(source, UserError::Input(_));
     let message = match (place, is_builtin(work) && !is_input) {
         (Some(place), false) => format!("{place}: {said}"),
-        (Some(place), true) => format!(
-            "{} failed at {place}: {said}",
-            work.details.function.label()
-        ),
+        (Some(place), true) => {
+            format!("{} failed at {place}: {said}", work.details.function.label())
+        }
         (None, false) => said,
         (None, true) => format!("{} failed: {said}", work.details.function.label()),
     };
-    Failure::User {
-        record,
-        message,
-        certain: is_input || is_builtin(work),
-    }
+    Failure::User { record, message, certain: is_input || is_builtin(work) }
 }
 
 fn map(work: &Work) -> Result<(Report, Option<Output>), TaskError> {
@@ -171,23 +158,12 @@ fn map(work: &Work) -> Result<(Report, Option<Output>), TaskError> {
         partitions: work.details.reduces,
         memory_bytes: work.details.options.memory_bytes,
         dir: work.dir.clone(),
-        skip: work
-            .assignment
-            .skip
-            .iter()
-            .copied()
-            .collect::<BTreeSet<_>>(),
+        skip: work.assignment.skip.iter().copied().collect::<BTreeSet<_>>(),
         compression: work.details.options.compression,
     };
     let output = run_map_of(&task, more, &work.progress, &work.cancel)?;
     let report = Report::Map(map_done(&output));
-    Ok((
-        report,
-        Some(Output {
-            file: output.file,
-            extents: output.extents,
-        }),
-    ))
+    Ok((report, Some(Output { file: output.file, extents: output.extents })))
 }
 
 fn map_done(output: &MapOutput) -> MapDone {
@@ -196,11 +172,8 @@ fn map_done(output: &MapOutput) -> MapDone {
         bytes: extent.bytes,
         digest: Digest(extent.digest.to_u128()),
     });
-    let mut counters: std::collections::BTreeMap<String, i64> = output
-        .counters
-        .iter()
-        .map(|(name, value)| (name.to_owned(), value))
-        .collect();
+    let mut counters: std::collections::BTreeMap<String, i64> =
+        output.counters.iter().map(|(name, value)| (name.to_owned(), value)).collect();
     let emitted = i64::try_from(output.emitted_records).unwrap_or(i64::MAX);
     counters.insert("engine:map records emitted".to_owned(), emitted);
     let spills = i64::try_from(output.spills).unwrap_or(i64::MAX);
@@ -257,24 +230,16 @@ fn reduce(work: &Work, mut extents: Extents) -> Result<(Report, Option<Output>),
 
 fn reduce_done(output: &ReduceOutput, file: String, maps: u32) -> ReduceDone {
     // Maps with no output for this reduce were not fetched, and are not listed.
-    let mut consumed: Vec<Consumed> = (0..maps)
-        .map(|map| Consumed {
-            map,
-            records: 0,
-            digest: Digest(0),
-        })
-        .collect();
+    let mut consumed: Vec<Consumed> =
+        (0..maps).map(|map| Consumed { map, records: 0, digest: Digest(0) }).collect();
     for one in &output.consumed {
         if let Some(place) = consumed.get_mut(one.map_task as usize) {
             place.records = one.records;
             place.digest = Digest(one.digest.to_u128());
         }
     }
-    let mut counters: std::collections::BTreeMap<String, i64> = output
-        .counters
-        .iter()
-        .map(|(name, value)| (name.to_owned(), value))
-        .collect();
+    let mut counters: std::collections::BTreeMap<String, i64> =
+        output.counters.iter().map(|(name, value)| (name.to_owned(), value)).collect();
     let keys = i64::try_from(output.keys).unwrap_or(i64::MAX);
     counters.insert("engine:reduce keys".to_owned(), keys);
     let spills = i64::try_from(output.spills).unwrap_or(i64::MAX);

@@ -74,10 +74,7 @@ pub(crate) struct Channels {
 
 impl Channels {
     pub(crate) fn new(dialer: Dialer) -> Self {
-        Self {
-            dialer,
-            by_address: tokio::sync::Mutex::default(),
-        }
+        Self { dialer, by_address: tokio::sync::Mutex::default() }
     }
 
     async fn to(&self, address: &str) -> Result<Signed, Error> {
@@ -118,15 +115,8 @@ pub(crate) struct Fetcher {
 /// A fetched extent.
 #[derive(Debug)]
 pub(crate) enum Delivery {
-    Extent {
-        map: u32,
-        extent: Extent,
-        body: Kept,
-    },
-    Failed {
-        map: u32,
-        error: Error,
-    },
+    Extent { map: u32, extent: Extent, body: Kept },
+    Failed { map: u32, error: Error },
     End,
 }
 
@@ -149,10 +139,7 @@ impl Fetcher {
         let slots = Arc::new(Semaphore::new(limits::FETCHES_MAX));
         let mut tasks = tokio::task::JoinSet::new();
         for map in 0..self.maps {
-            let empty = self
-                .sources
-                .get(map)
-                .is_some_and(|(source, _)| source.tally.records == 0);
+            let empty = self.sources.get(map).is_some_and(|(source, _)| source.tally.records == 0);
             if empty {
                 continue;
             }
@@ -222,11 +209,7 @@ impl Fetcher {
         if source.worker == self.me {
             return self.open_own(source);
         }
-        let channel = self
-            .channels
-            .to(address)
-            .await
-            .map_err(FetchFailure::There)?;
+        let channel = self.channels.to(address).await.map_err(FetchFailure::There)?;
         let mut client =
             ShuffleClient::new(channel).max_decoding_message_size(limits::MESSAGE_BYTES_MAX);
         let host_local = self.open_host_local(source, address);
@@ -281,12 +264,12 @@ impl Fetcher {
         let key = (self.job.clone(), source.attempt);
         match self.outputs.open(&key, self.partition) {
             Ok(Some((file, extent))) => Ok((extent, Kept::File(file, extent.offset))),
-            Ok(None) => Err(FetchFailure::There(Error::new(
-                "this worker no longer has the map output",
-            ))),
-            Err(error) => Err(FetchFailure::There(
-                Error::new("cannot open the output").because(error),
-            )),
+            Ok(None) => {
+                Err(FetchFailure::There(Error::new("this worker no longer has the map output")))
+            }
+            Err(error) => {
+                Err(FetchFailure::There(Error::new("cannot open the output").because(error)))
+            }
         }
     }
 }
@@ -339,8 +322,7 @@ impl Spool {
         match self {
             Self::Memory(bytes) => bytes.extend_from_slice(data),
             Self::File(file, written) => {
-                file.write_all(data)
-                    .context("cannot write fetched map output")?;
+                file.write_all(data).context("cannot write fetched map output")?;
                 *written += data.len() as u64;
             }
         }
@@ -370,22 +352,11 @@ impl ShuffleSource for Extents {
 
     fn next_located(&mut self) -> Result<Option<Located<'_>>, (u32, SourceError)> {
         match self.receiver.blocking_recv() {
-            Some(Delivery::Extent {
-                map: map_task,
-                extent,
-                body,
-            }) => Ok(Some(match body {
-                Kept::Memory(bytes) => Located::Fetched(Fetched {
-                    map_task,
-                    extent,
-                    body: Body::Whole(bytes),
-                }),
-                Kept::File(file, start) => Located::InFile {
-                    map_task,
-                    extent,
-                    file,
-                    start,
-                },
+            Some(Delivery::Extent { map: map_task, extent, body }) => Ok(Some(match body {
+                Kept::Memory(bytes) => {
+                    Located::Fetched(Fetched { map_task, extent, body: Body::Whole(bytes) })
+                }
+                Kept::File(file, start) => Located::InFile { map_task, extent, file, start },
             })),
             Some(Delivery::Failed { map, error }) => {
                 Err((map, SourceError::Io(io::Error::other(error.line()))))
@@ -413,15 +384,9 @@ mod tests {
     fn source(number: u64, records: u64) -> Source {
         Source {
             map: 0,
-            attempt: AttemptId {
-                epoch: Epoch(1),
-                number,
-            },
+            attempt: AttemptId { epoch: Epoch(1), number },
             worker: WorkerId(2),
-            tally: Tally {
-                records,
-                ..Tally::default()
-            },
+            tally: Tally { records, ..Tally::default() },
         }
     }
 
@@ -456,12 +421,7 @@ mod tests {
         let file = dir.join(MAP_OUTPUT_FILE);
         std::fs::write(&file, &bytes).unwrap();
         let outputs = Arc::new(Outputs::default());
-        let extents = vec![Extent {
-            offset,
-            len,
-            records: 1,
-            ..Extent::default()
-        }];
+        let extents = vec![Extent { offset, len, records: 1, ..Extent::default() }];
         outputs.insert(key, Output { file, extents });
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -471,11 +431,7 @@ mod tests {
         sources.put(source, address);
         for (root, expected) in [(&shared, offset), (&other, 0)] {
             let fetched = fetcher(root.path().to_owned(), &sources).fetch_one(0).await;
-            let Some(Delivery::Extent {
-                body: Kept::File(file, start),
-                ..
-            }) = fetched
-            else {
+            let Some(Delivery::Extent { body: Kept::File(file, start), .. }) = fetched else {
                 panic!("{fetched:?}");
             };
             let mut found = vec![0; bytes.len() - 7];

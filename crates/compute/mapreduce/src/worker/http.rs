@@ -29,9 +29,7 @@ impl Service for Pages {
         reply(match load {
             _ if load.is_draining => Err(Refusal::unavailable("the worker is draining")),
             _ if load.is_connected => Ok(()),
-            _ => Err(Refusal::unavailable(
-                "no coordinator has accepted this worker",
-            )),
+            _ => Err(Refusal::unavailable("no coordinator has accepted this worker")),
         })
     }
 
@@ -41,11 +39,7 @@ impl Service for Pages {
         let help = "Task attempts that are running.";
         text.value("kontiki_mr_worker_attempts", help, load.attempts);
         let help = "1 while the worker accepts no new tasks.";
-        text.value(
-            "kontiki_mr_worker_draining",
-            help,
-            u8::from(load.is_draining),
-        );
+        text.value("kontiki_mr_worker_draining", help, u8::from(load.is_draining));
         reply(Ok(text))
     }
 

@@ -38,9 +38,7 @@ pub(crate) struct Outputs {
 impl Outputs {
     fn lock(&self) -> MutexGuard<'_, HashMap<Key, Output>> {
         // A panic elsewhere can't leave the table half changed.
-        self.by_attempt
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.by_attempt.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn insert(&self, key: Key, output: Output) {

@@ -56,15 +56,8 @@ enum Next {
 /// A message from an attempt's thread.
 #[derive(Debug)]
 pub(crate) enum FromAttempt {
-    Ended {
-        key: Key,
-        ended: Ended,
-    },
-    FetchFailed {
-        key: Key,
-        map: u32,
-        source: AttemptId,
-    },
+    Ended { key: Key, ended: Ended },
+    FetchFailed { key: Key, map: u32, source: AttemptId },
 }
 
 #[derive(Debug)]
@@ -198,9 +191,7 @@ impl Worker {
                 }
             }
             self.flush(&sender).await?;
-            let late = self
-                .drain_until
-                .is_some_and(|until| Instant::now() >= until);
+            let late = self.drain_until.is_some_and(|until| Instant::now() >= until);
             if late || self.draining && self.has_nothing() {
                 return Ok(End::Left);
             }
@@ -244,11 +235,7 @@ impl Worker {
     fn hello(&self) -> Result<Hello, Error> {
         let mut held: HashMap<String, Vec<Held>> = HashMap::new();
         let mut add = |key: &Key, task: TaskId, state: HeldState| {
-            held.entry(key.0.clone()).or_default().push(Held {
-                attempt: key.1,
-                task,
-                state,
-            });
+            held.entry(key.0.clone()).or_default().push(Held { attempt: key.1, task, state });
         };
         for (key, running) in &self.running {
             add(key, running.task, HeldState::Running);
@@ -360,9 +347,7 @@ impl Worker {
                     self.running.insert(key, running);
                     return;
                 }
-                Err(error) => Failure::Worker {
-                    message: error.line(),
-                },
+                Err(error) => Failure::Worker { message: error.line() },
             },
             Err(failure) => failure,
         };
@@ -370,18 +355,8 @@ impl Worker {
     }
 
     fn report_failure(&mut self, key: Key, task: TaskId, failure: Failure) {
-        let message = FromWorker::Failed {
-            attempt: key.1,
-            failure,
-        };
-        self.unacked.insert(
-            key,
-            Unacked {
-                task,
-                message,
-                sent: None,
-            },
-        );
+        let message = FromWorker::Failed { attempt: key.1, failure };
+        self.unacked.insert(key, Unacked { task, message, sent: None });
     }
 
     fn prepare(
@@ -487,11 +462,7 @@ impl Worker {
             FromAttempt::Ended { key, ended } => self.on_ended(key, ended),
             FromAttempt::FetchFailed { key, map, source } => {
                 let attempt = key.1;
-                let message = FromWorker::FetchFailed {
-                    attempt,
-                    map,
-                    source,
-                };
+                let message = FromWorker::FetchFailed { attempt, map, source };
                 self.say(sender, &key.0, &message).await?;
             }
         }
@@ -523,14 +494,7 @@ impl Worker {
             }
             Ended::Cancelled => return self.remove_files(&key),
         };
-        self.unacked.insert(
-            key,
-            Unacked {
-                task: running.task,
-                message,
-                sent: None,
-            },
-        );
+        self.unacked.insert(key, Unacked { task: running.task, message, sent: None });
     }
 
     /// Sends reports that are new or were not acknowledged for long.
@@ -538,10 +502,7 @@ impl Worker {
         let now = Instant::now();
         let mut due = Vec::new();
         for (key, unacked) in &mut self.unacked {
-            if unacked
-                .sent
-                .is_none_or(|sent| now - sent >= limits::REPORT_AGAIN)
-            {
+            if unacked.sent.is_none_or(|sent| now - sent >= limits::REPORT_AGAIN) {
                 unacked.sent = Some(now);
                 due.push((key.0.clone(), unacked.message.clone()));
             }
@@ -652,10 +613,7 @@ fn address_of(details: &Details, source: &Source) -> String {
     details.addresses.get(&name).cloned().unwrap_or_default()
 }
 
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "a part of a whole, for people and estimates"
-)]
+#[expect(clippy::cast_precision_loss, reason = "a part of a whole, for people and estimates")]
 fn progress_of(running: &Running) -> Said {
     let now = running.progress.snapshot();
     let part = |done: u64, all: u64| (done as f64 / all.max(1) as f64).min(1.0);
@@ -676,12 +634,7 @@ fn progress_of(running: &Running) -> Said {
             } else {
                 (fetched + merged) / (fetched + 1.0)
             };
-            Said {
-                part,
-                records: now.output_records,
-                bytes: now.output_bytes,
-                status: now.status,
-            }
+            Said { part, records: now.output_records, bytes: now.output_bytes, status: now.status }
         }
     }
 }

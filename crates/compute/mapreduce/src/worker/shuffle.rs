@@ -34,15 +34,9 @@ impl Shuffle for Service {
         &self,
         request: Request<FetchRequest>,
     ) -> Result<Response<Self::FetchStream>, Status> {
-        let FetchRequest {
-            job,
-            attempt,
-            partition,
-            omit_data,
-        } = request.into_inner();
-        let attempt = attempt
-            .parse()
-            .map_err(|error| Status::invalid_argument(format!("{error}")))?;
+        let FetchRequest { job, attempt, partition, omit_data } = request.into_inner();
+        let attempt =
+            attempt.parse().map_err(|error| Status::invalid_argument(format!("{error}")))?;
         let (sender, receiver) = mpsc::channel(limits::CHUNKS_MAX);
         let outputs = Arc::clone(&self.outputs);
         tokio::task::spawn_blocking(move || {
@@ -67,10 +61,7 @@ fn send(
     sender: &mpsc::Sender<Result<Chunk, Status>>,
 ) -> Result<(), Status> {
     let json = wire::encode(extent).map_err(|error| Status::internal(error.line()))?;
-    let first = Chunk {
-        extent: json,
-        data: Bytes::new(),
-    };
+    let first = Chunk { extent: json, data: Bytes::new() };
     if sender.blocking_send(Ok(first)).is_err() {
         return Ok(());
     }
@@ -84,10 +75,7 @@ fn send(
         let mut data = BytesMut::zeroed(size);
         file.read_exact(&mut data)
             .map_err(|error| Status::data_loss(format!("cannot read the output: {error}")))?;
-        let chunk = Chunk {
-            extent: Bytes::new(),
-            data: data.freeze(),
-        };
+        let chunk = Chunk { extent: Bytes::new(), data: data.freeze() };
         if sender.blocking_send(Ok(chunk)).is_err() {
             return Ok(());
         }

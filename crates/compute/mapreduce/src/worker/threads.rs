@@ -30,11 +30,7 @@ impl Threads {
             mark_idle();
             report(result);
         });
-        let idle = self
-            .idle
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .pop();
+        let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
         if let Some(thread) = idle {
             match thread.send(task) {
                 Ok(()) => return Ok(()),

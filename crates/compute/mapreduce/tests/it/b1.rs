@@ -50,14 +50,7 @@ fn test_job_count() {
     let lab = Lab::new(8);
     let log = lab.tokens("log", 0);
     let argument = format!("map-log={}", log.display());
-    let flags = [
-        "--workers",
-        "4",
-        "--arg",
-        &argument,
-        "--arg",
-        "map-sleep=1000",
-    ];
+    let flags = ["--workers", "4", "--arg", &argument, "--arg", "map-sleep=1000"];
     succeeded(&lab.run("words", &flags));
     assert_eq!(count(&log), 8, "each map ran once");
 }
@@ -66,14 +59,7 @@ fn test_job_count() {
 #[test]
 fn test_early_exit() {
     let lab = Lab::new(3);
-    let flags = [
-        "--workers",
-        "3",
-        "--reduces",
-        "3",
-        "--arg",
-        "reduce-sleep=700",
-    ];
+    let flags = ["--workers", "3", "--reduces", "3", "--arg", "reduce-sleep=700"];
     let mut run = lab.command("words", &flags).spawn().unwrap();
     let success = lab.output().join("_SUCCESS");
     eventually("success", || {
@@ -113,8 +99,5 @@ fn test_crash() {
         assert_eq!(count(&tokens), 0, "every fault happened");
     }
     assert!(!summary.contains(" 0 attempts failed"), "{summary}");
-    assert!(
-        started.elapsed() < Duration::from_secs(120),
-        "the original's limit"
-    );
+    assert!(started.elapsed() < Duration::from_secs(120), "the original's limit");
 }

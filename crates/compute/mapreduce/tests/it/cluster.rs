@@ -19,11 +19,7 @@ pub(crate) struct Cluster<'a> {
 impl<'a> Cluster<'a> {
     pub(crate) fn new(lab: &'a Lab) -> Self {
         let (coordinator, address) = lab.coordinator(&testkit::free_address());
-        Self {
-            lab,
-            coordinator,
-            address,
-        }
+        Self { lab, coordinator, address }
     }
 
     pub(crate) fn worker(&self) -> Process {

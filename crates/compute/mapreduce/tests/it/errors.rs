@@ -14,20 +14,14 @@ fn output_that_exists_is_not_touched() {
     assert!(text.contains("hint: choose another --output"), "{text}");
     let text = failed(&lab.run("words", &["--workers", "1", "--overwrite"]));
     assert!(text.contains("was not written by a job"), "{text}");
-    assert_eq!(
-        fs::read_to_string(lab.output().join("mine")).unwrap(),
-        "precious"
-    );
+    assert_eq!(fs::read_to_string(lab.output().join("mine")).unwrap(), "precious");
 }
 
 #[test]
 fn output_of_an_earlier_job_can_be_replaced() {
     let lab = Lab::new(1);
     succeeded(&lab.run("words", &["--workers", "1", "--reduces", "5"]));
-    succeeded(&lab.run(
-        "words",
-        &["--workers", "1", "--reduces", "2", "--overwrite"],
-    ));
+    succeeded(&lab.run("words", &["--workers", "1", "--reduces", "2", "--overwrite"]));
     assert_eq!(lab.lines(), lab.expected_words());
     assert_eq!(count(&lab.output()), 4, "two files, _SUCCESS, _kontiki");
 }
@@ -83,15 +77,7 @@ fn input_that_a_built_in_job_cannot_use_is_named_after_one_try() {
     fs::write(&right, "x,1\ny\n").unwrap();
     let mut command = lab.program();
     command
-        .args([
-            "run",
-            "join",
-            "--workers",
-            "1",
-            "--arg",
-            "key=1,2",
-            "--input",
-        ])
+        .args(["run", "join", "--workers", "1", "--arg", "key=1,2", "--input"])
         .args([&left, &right])
         .arg("--output")
         .arg(lab.output());
@@ -109,14 +95,8 @@ fn a_damaged_file_is_named_after_one_try() {
     let damaged = lab.input().join("damaged.gz");
     let path = damaged.display();
     for (bytes, expected) in [
-        (
-            &b"\x1f\x8b\x08 and no more"[..],
-            format!("failed: cannot read {path}"),
-        ),
-        (
-            b"\0\x01 no gzip at all",
-            format!("failed: {path}: its name says"),
-        ),
+        (&b"\x1f\x8b\x08 and no more"[..], format!("failed: cannot read {path}")),
+        (b"\0\x01 no gzip at all", format!("failed: {path}: its name says")),
     ] {
         fs::write(&damaged, bytes).unwrap();
         let text = failed(&lab.run("words", &["--workers", "1"]));
@@ -129,17 +109,9 @@ fn workers_that_die_again_and_again_end_the_job() {
     let lab = Lab::new(1);
     let tokens = lab.tokens("exits", 1_000);
     let argument = format!("map-exit={}", tokens.display());
-    let text = failed(&lab.run(
-        "words",
-        &[
-            "--workers",
-            "1",
-            "--arg",
-            &argument,
-            "--no-worker-timeout",
-            "5",
-        ],
-    ));
+    let text = failed(
+        &lab.run("words", &["--workers", "1", "--arg", &argument, "--no-worker-timeout", "5"]),
+    );
     let known = text.contains("workers were lost") || text.contains("no worker for");
     assert!(known, "{text}");
 }

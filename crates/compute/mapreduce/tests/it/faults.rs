@@ -10,14 +10,7 @@ use crate::lab::{Lab, count, eventually, failed, program, succeeded};
 #[test]
 fn half_of_all_answers_are_failures() {
     let lab = Lab::new(6);
-    let flags = [
-        "--workers",
-        "2",
-        "--arg",
-        "map-coin=",
-        "--arg",
-        "reduce-coin=",
-    ];
+    let flags = ["--workers", "2", "--arg", "map-coin=", "--arg", "reduce-coin="];
     let more = ["--max-failures", "200", "--reduces", "3"];
     succeeded(&lab.run("words", &[&flags[..], &more[..]].concat()));
     assert_eq!(lab.lines(), lab.expected_words());
@@ -80,15 +73,8 @@ fn the_coordinator_is_killed_again_and_again() {
     let receipt = std::fs::read_to_string(lab.output().join("_kontiki/receipt.json")).unwrap();
     assert!(receipt.contains("\"epoch\""));
     let history = std::fs::read_to_string(lab.output().join("_kontiki/history.jsonl")).unwrap();
-    assert!(
-        history.matches("opened").count() >= 2,
-        "a second coordinator carried on"
-    );
-    assert!(
-        count(&log) < 24,
-        "what was done is not done again: {}",
-        count(&log)
-    );
+    assert!(history.matches("opened").count() >= 2, "a second coordinator carried on");
+    assert!(count(&log) < 24, "what was done is not done again: {}", count(&log));
 }
 
 #[test]
@@ -104,9 +90,7 @@ fn a_stopped_worker_is_replaced_and_its_late_report_is_harmless() {
     zombie.signal("-STOP");
     let _worker = cluster.worker();
     // The reduces are slow enough for the zombie to come back before the end.
-    eventually("the zombie is lost", || {
-        cluster.logs(&job).contains("is lost")
-    });
+    eventually("the zombie is lost", || cluster.logs(&job).contains("is lost"));
     zombie.signal("-CONT");
     cluster.wait(&job);
     assert_eq!(lab.lines(), lab.expected_words());
@@ -160,9 +144,7 @@ fn a_coordinator_that_cannot_go_on_ends_the_run() {
 
 /// The child of `parent` whose command line contains `word`.
 fn child(parent: u32, word: &str) -> String {
-    let listed = Command::new("ps")
-        .args(["-eo", "pid=,ppid=,args="])
-        .output();
+    let listed = Command::new("ps").args(["-eo", "pid=,ppid=,args="]).output();
     let listed = String::from_utf8(listed.unwrap().stdout).unwrap();
     let parent = parent.to_string();
     let mut lines = listed.lines().map(|line| line.split_whitespace());

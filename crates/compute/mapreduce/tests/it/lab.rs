@@ -48,11 +48,7 @@ impl Lab {
             }
             fs::write(input.join(format!("pg-{file}.txt")), text).unwrap();
         }
-        Self {
-            dir,
-            url: None,
-            environment: Vec::new(),
-        }
+        Self { dir, url: None, environment: Vec::new() }
     }
 
     /// Redirects results to an object store.
@@ -171,9 +167,7 @@ impl Lab {
             let path = entry.unwrap().path();
             let text = fs::read_to_string(&path).unwrap();
             let words = text.split(|c: char| !c.is_ascii_alphabetic());
-            words
-                .filter(|word| !word.is_empty())
-                .for_each(|word| take(word, &path));
+            words.filter(|word| !word.is_empty()).for_each(|word| take(word, &path));
         }
     }
 }
@@ -193,18 +187,8 @@ pub(crate) fn read_lines(output: &Path) -> Vec<String> {
     let mut lines = Vec::new();
     for entry in fs::read_dir(output).unwrap() {
         let path = entry.unwrap().path();
-        if path
-            .file_name()
-            .unwrap()
-            .to_string_lossy()
-            .starts_with("mr-out-")
-        {
-            lines.extend(
-                fs::read_to_string(&path)
-                    .unwrap()
-                    .lines()
-                    .map(str::to_owned),
-            );
+        if path.file_name().unwrap().to_string_lossy().starts_with("mr-out-") {
+            lines.extend(fs::read_to_string(&path).unwrap().lines().map(str::to_owned));
         }
     }
     lines.sort();
@@ -220,11 +204,7 @@ pub(crate) fn count(dir: &Path) -> usize {
 pub(crate) fn succeeded(output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        output.status.success(),
-        "{}\n{text}\n{errors}",
-        output.status
-    );
+    assert!(output.status.success(), "{}\n{text}\n{errors}", output.status);
     text
 }
 

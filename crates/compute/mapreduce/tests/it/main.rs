@@ -4,10 +4,7 @@
 //! The result must always match a sequential run, and failures must be reported clearly. The
 //! processes are the example `mr_jobs`. Faults consume tokens (files), so that each test knows that
 //! its fault happened.
-#![expect(
-    clippy::unwrap_used,
-    reason = "tests: helpers are not recognised as such"
-)]
+#![expect(clippy::unwrap_used, reason = "tests: helpers are not recognised as such")]
 
 mod b1;
 mod cluster;

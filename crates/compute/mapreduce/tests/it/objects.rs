@@ -48,9 +48,7 @@ impl Trap {
             *state = State::Holding;
             request.path[1..].clone_into(&mut self.path.lock().unwrap());
             self.changed.notify_all();
-            let over = self
-                .changed
-                .wait_while(state, |state| *state == State::Holding);
+            let over = self.changed.wait_while(state, |state| *state == State::Holding);
             drop(over.unwrap());
         }
     }
@@ -61,10 +59,7 @@ impl Trap {
         let state = self.state.lock().unwrap();
         let is_set = |state: &mut State| *state == State::Set;
         let timeout = Duration::from_secs(60);
-        let (_state, waited) = self
-            .changed
-            .wait_timeout_while(state, timeout, is_set)
-            .unwrap();
+        let (_state, waited) = self.changed.wait_timeout_while(state, timeout, is_set).unwrap();
         assert!(!waited.timed_out(), "{} was not written", self.name);
         self.path.lock().unwrap().clone()
     }
@@ -97,26 +92,16 @@ fn a_result_in_a_store_is_used_like_one_in_a_directory() {
     let rooms_text = rooms.display().to_string();
     let flags = ["--workers", "2", "--reduces", "3", "--dir", &rooms_text];
     let summary = succeeded(&lab.run("words", &flags));
-    assert!(
-        summary.contains("s3://lab/out/_kontiki/receipt.json"),
-        "{summary}"
-    );
+    assert!(summary.contains("s3://lab/out/_kontiki/receipt.json"), "{summary}");
     assert_eq!(found(&store, 3), expected(3, 3));
     assert_eq!(count(&rooms), 0, "nothing is left behind");
-    for name in [
-        "_SUCCESS",
-        "_kontiki/history.jsonl",
-        "_kontiki/timeline.svg",
-    ] {
+    for name in ["_SUCCESS", "_kontiki/history.jsonl", "_kontiki/timeline.svg"] {
         assert!(store.get(&format!("lab/out/{name}")).is_some(), "{name}");
     }
     assert!(store.get("lab/out/_kontiki/attempts/job").is_none());
 
     let again = failed(&lab.run("words", &flags));
-    assert!(
-        again.contains("the output s3://lab/out is not empty"),
-        "{again}"
-    );
+    assert!(again.contains("the output s3://lab/out is not empty"), "{again}");
     succeeded(&lab.run("words", &[&flags[..], &["--overwrite"]].concat()));
     let verify = || lab.program().args(["verify", OUTPUT]).output().unwrap();
     assert!(succeeded(&verify()).contains("9 shuffle transfers"));
@@ -159,14 +144,7 @@ fn a_job_is_published_once_whichever_process_is_killed() {
     let (first, _second) = (cluster.worker(), cluster.worker());
     let log = lab.tokens("log", 0);
     let log_text = format!("reduce-log={}", log.display());
-    let flags = [
-        "--reduces",
-        "3",
-        "--arg",
-        &log_text,
-        "--arg",
-        "reduce-sleep=300",
-    ];
+    let flags = ["--reduces", "3", "--arg", &log_text, "--arg", "reduce-sleep=300"];
     let job = cluster.submit(&flags);
     eventually("both workers reduce", || count(&log) >= 2);
     drop(first);
@@ -182,10 +160,7 @@ fn a_job_is_published_once_whichever_process_is_killed() {
     name.release();
     let expected = expected(4, 3);
     assert_eq!(found(&store, 3), expected);
-    assert_eq!(
-        store.get("lab/out/_kontiki/manifest.json").unwrap(),
-        published
-    );
+    assert_eq!(store.get("lab/out/_kontiki/manifest.json").unwrap(), published);
     assert!(count(&log) > 3, "the lost reduce ran again");
     succeeded(&lab.program().args(["verify", OUTPUT]).output().unwrap());
     let logs = cluster.logs(&job);
@@ -260,15 +235,11 @@ fn a_worker_that_may_not_write_says_so() {
     let cluster = Cluster::new(&lab);
     let _worker = unauthorized.worker(&cluster.address);
     let job = cluster.submit(&["--reduces", "1", "--max-worker-failures", "2"]);
-    eventually("the job fails", || {
-        cluster.status(&job).contains(" failed\n")
-    });
+    eventually("the job fails", || cluster.status(&job).contains(" failed\n"));
     let status = cluster.status(&job);
     let refused = "access to s3://lab/out was refused (403 Forbidden, AccessDenied)";
     assert!(status.contains(refused), "{status}");
-    eventually("its claim ends", || {
-        store.get("lab/out/_kontiki/attempts/job").is_none()
-    });
+    eventually("its claim ends", || store.get("lab/out/_kontiki/attempts/job").is_none());
 }
 
 #[test]
@@ -357,13 +328,9 @@ fn a_superseded_job_leaves_no_history_in_the_store() {
     let second = cluster.submit(&["--overwrite"]);
     eventually("the first job has ended", || {
         let listed = cluster.ask(&["list"]);
-        listed
-            .lines()
-            .any(|it| it.contains(&first) && it.contains("failed"))
+        listed.lines().any(|it| it.contains(&first) && it.contains("failed"))
     });
-    let history = store
-        .get("lab/out/_kontiki/history.jsonl")
-        .unwrap_or_default();
+    let history = store.get("lab/out/_kontiki/history.jsonl").unwrap_or_default();
     assert!(!String::from_utf8_lossy(&history).contains("took over"));
     let _worker = cluster.worker();
     cluster.wait(&second);

@@ -16,13 +16,7 @@ fn run(lab: &Lab, words: &[&str]) -> Output {
 }
 
 fn verify(lab: &Lab) {
-    succeeded(
-        &lab.program()
-            .arg("verify")
-            .arg(lab.output())
-            .output()
-            .unwrap(),
-    );
+    succeeded(&lab.program().arg("verify").arg(lab.output()).output().unwrap());
 }
 
 /// Every file under a directory.
@@ -47,10 +41,7 @@ fn a_failed_overwrite_leaves_the_earlier_output_intact() {
     let again = |map| run(&lab, &["--map", map, "--input", "in", "--overwrite"]);
     let text = failed(&again("sh -c 'echo broken >&2; exit 1'"));
     assert!(text.contains("_kontiki/pending/history.jsonl"), "{text}");
-    assert!(
-        text.contains("`sh -c 'echo broken >&2; exit 1'` ended"),
-        "{text}"
-    );
+    assert!(text.contains("`sh -c 'echo broken >&2; exit 1'` ended"), "{text}");
     let after = files(&lab.output());
     for (path, bytes) in &before {
         assert!(after.get(path) == Some(bytes), "{}", path.display());
@@ -59,11 +50,7 @@ fn a_failed_overwrite_leaves_the_earlier_output_intact() {
     succeeded(&again("echo new"));
     verify(&lab);
     assert!(lab.lines().iter().all(|line| line == "new"));
-    assert_eq!(
-        files(&lab.output()).len(),
-        before.len() - 1,
-        "one part fewer, and no remains"
-    );
+    assert_eq!(files(&lab.output()).len(), before.len() - 1, "one part fewer, and no remains");
     let history = lab.output().join("_kontiki/history.jsonl");
     assert_ne!(fs::read(&history).unwrap(), before[&history]);
 }
@@ -85,10 +72,7 @@ fn a_map_only_job_ships_its_files_and_keeps_standard_error() {
     verify(&lab);
     assert!(said.contains("/_kontiki/logs/run"), "{said}");
     let logs = files(&lab.output().join("_kontiki/logs"));
-    assert!(
-        logs.len() >= 2 && logs.values().all(|text| text == b"starting\n"),
-        "{logs:?}"
-    );
+    assert!(logs.len() >= 2 && logs.values().all(|text| text == b"starting\n"), "{logs:?}");
 }
 
 #[test]
@@ -96,9 +80,7 @@ fn a_join_reads_tables() {
     let lab = Lab::new(0);
     fs::write(lab.path("a.csv"), "name,id\nAnn,1\nBob,2\n").unwrap();
     fs::write(lab.path("b.jsonl"), "{\"id\":1,\"town\":\"Oslo\"}\n").unwrap();
-    let job = [
-        "join", "--arg", "on=id", "--arg", "how=left", "--input", "a.csv", "b.jsonl",
-    ];
+    let job = ["join", "--arg", "on=id", "--arg", "how=left", "--input", "a.csv", "b.jsonl"];
     succeeded(&run(&lab, &job));
     assert_eq!(lab.lines(), ["1,Ann,Oslo", "2,Bob,", "id,name,town"]);
     verify(&lab);
@@ -110,10 +92,7 @@ fn what_cannot_work_is_refused_before_the_job_starts() {
     for (job, part) in [
         ("words --input /dev/stdin", "save the data to a file"),
         ("words --input in --reduces 0", "map-only"),
-        (
-            "--map cat --file missing.py --input in",
-            "cannot read --file missing.py",
-        ),
+        ("--map cat --file missing.py --input in", "cannot read --file missing.py"),
         ("join --input in", "exactly two inputs"),
     ] {
         let text = failed(&run(&lab, &job.split(' ').collect::<Vec<_>>()));
@@ -127,9 +106,7 @@ fn a_step_knows_the_header_and_delimiter_of_the_one_before() {
     let lab = Lab::new(0);
     let chain = |job: &str, then: &str, table: &str| {
         fs::write(lab.path("a.csv"), table).unwrap();
-        let words = job
-            .split(' ')
-            .chain(["--input", "a.csv", "--then", then, "--overwrite"]);
+        let words = job.split(' ').chain(["--input", "a.csv", "--then", then, "--overwrite"]);
         succeeded(&run(&lab, &words.collect::<Vec<_>>()));
         lab.lines()
     };
@@ -139,10 +116,7 @@ fn a_step_knows_the_header_and_delimiter_of_the_one_before() {
     let found = chain("groupby --arg by=k", json, "k\nk\n");
     assert_eq!(found, [r#"{"k":"k","count":1}"#]);
     let found = chain("groupby --arg by=k", json, "k,v\n\"a\tb\",1\n\"c\td\",2\n");
-    assert_eq!(
-        found,
-        [r#"{"k":"a\tb","count":1}"#, r#"{"k":"c\td","count":1}"#]
-    );
+    assert_eq!(found, [r#"{"k":"a\tb","count":1}"#, r#"{"k":"c\td","count":1}"#]);
     fs::write(lab.path("b.csv"), "id,m\n2,b\n").unwrap();
     let found = chain("join --input b.csv", "groupby", "id,n\n1,a\n");
     assert_eq!(found, ["0", "count"]);
@@ -151,23 +125,15 @@ fn a_step_knows_the_header_and_delimiter_of_the_one_before() {
 #[test]
 fn outputs_whose_headers_differ_are_not_matched_by_position() {
     let lab = Lab::new(0);
-    let rows: String = (0..20)
-        .map(|n| format!("x{n},y{n}\n"))
-        .collect::<Vec<_>>()
-        .concat();
+    let rows: String = (0..20).map(|n| format!("x{n},y{n}\n")).collect::<Vec<_>>().concat();
     fs::write(lab.path("t.csv"), format!("a,b\n{rows}")).unwrap();
     let job = |line: &str| run(&lab, &line.split(' ').collect::<Vec<_>>());
     for (by, name) in [("a,b", "ab"), ("a,b", "same"), ("b,a", "ba")] {
-        succeeded(&job(&format!(
-            "groupby --arg by={by} --reduces 3 --input t.csv"
-        )));
+        succeeded(&job(&format!("groupby --arg by={by} --reduces 3 --input t.csv")));
         fs::rename(lab.output(), lab.path(name)).unwrap();
     }
     let text = failed(&job("groupby --arg by=a --input ab --input ba"));
     assert!(text.contains("has other columns than"), "{text}");
     succeeded(&job("groupby --arg by=a --input ab --input same"));
-    assert_eq!(
-        lab.lines().iter().filter(|it| it.ends_with(",2")).count(),
-        20
-    );
+    assert_eq!(lab.lines().iter().filter(|it| it.ends_with(",2")).count(), 20);
 }

@@ -8,10 +8,7 @@ use crate::lab::{Lab, failed, program, succeeded};
 #[test]
 fn a_receipt_is_checked_again_offline() {
     let lab = Lab::new(3);
-    succeeded(&lab.run(
-        "words",
-        &["--workers", "2", "--reduces", "3", "--audit", "1"],
-    ));
+    succeeded(&lab.run("words", &["--workers", "2", "--reduces", "3", "--audit", "1"]));
     let verify = || {
         let mut command = Command::new(program());
         command.arg("verify").arg(lab.output());
@@ -19,10 +16,7 @@ fn a_receipt_is_checked_again_offline() {
     };
     let text = succeeded(&verify());
     assert!(text.contains("9 shuffle transfers"), "{text}");
-    assert!(
-        text.contains("6 tasks were rerun with identical output"),
-        "{text}"
-    );
+    assert!(text.contains("6 tasks were rerun with identical output"), "{text}");
     let svg = fs::read_to_string(lab.output().join("_kontiki/timeline.svg")).unwrap();
     assert!(svg.contains("audited, the same"));
     let file = lab.output().join("mr-out-1");
@@ -38,11 +32,7 @@ fn the_receipt_of_an_earlier_program_is_still_checked() {
     let output = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/out");
     let verify = |flags: &[&str]| {
         let mut command = Command::new(program());
-        command
-            .args(["verify", output])
-            .args(flags)
-            .output()
-            .unwrap()
+        command.args(["verify", output]).args(flags).output().unwrap()
     };
     let text = succeeded(&verify(&["--output-only"]));
     assert!(text.contains("6,000 records in"), "{text}");
@@ -68,10 +58,7 @@ fn inputs_that_changed_since_are_told_from_output_that_was_altered() {
 
     let file = lab.input().join("pg-0.txt");
     let original = fs::read_to_string(&file).unwrap();
-    let changed = [
-        original.replacen("waa", "wzz", 1),
-        format!("{original}one more line\n"),
-    ];
+    let changed = [original.replacen("waa", "wzz", 1), format!("{original}one more line\n")];
     for changed in changed {
         fs::write(&file, changed).unwrap();
         let (code, text) = verify(&[]);
@@ -114,9 +101,7 @@ fn bad_records_are_skipped_and_counted() {
     let summary = succeeded(&lab.run("words", &skip));
     assert!(summary.contains("1 record skipped"), "{summary}");
     let expected: Vec<String> = lab.expected_words();
-    let expected: Vec<String> = expected
-        .into_iter()
-        .filter(|line| !line.starts_with("poison"))
-        .collect();
+    let expected: Vec<String> =
+        expected.into_iter().filter(|line| !line.starts_with("poison")).collect();
     assert_eq!(lab.lines(), expected);
 }

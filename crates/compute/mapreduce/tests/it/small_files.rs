@@ -19,15 +19,11 @@ fn lab() -> Lab {
 
 fn letters(number: usize) -> String {
     let letter = |n: usize| char::from(b'a' + u8::try_from(n % 26).unwrap());
-    [letter(number / 676), letter(number / 26), letter(number)]
-        .iter()
-        .collect()
+    [letter(number / 676), letter(number / 26), letter(number)].iter().collect()
 }
 
 fn bytes_of(lab: &Lab, name: &str) -> u64 {
-    fs::metadata(lab.output().join("_kontiki").join(name))
-        .unwrap()
-        .len()
+    fs::metadata(lab.output().join("_kontiki").join(name)).unwrap().len()
 }
 
 #[test]
@@ -72,13 +68,7 @@ fn functions_are_still_told_which_file_a_record_is_from() {
     let output = lab.path("names");
     let mut command = lab.program();
     command
-        .args([
-            "run",
-            "--workers",
-            "2",
-            "--map",
-            "sh -c 'echo $mapreduce_map_input_file; cat >&2'",
-        ])
+        .args(["run", "--workers", "2", "--map", "sh -c 'echo $mapreduce_map_input_file; cat >&2'"])
         .arg("--input")
         .arg(lab.input())
         .arg("--output")

@@ -11,20 +11,9 @@ use crate::lab::{Lab, Process, count, eventually, failed, succeeded};
 fn start(lab: &Lab) -> Process {
     let log = lab.tokens("log", 0);
     let log_text = format!("map-log={}", log.display());
-    let flags = [
-        "--workers",
-        "1",
-        "--arg",
-        "map-sleep=60000",
-        "--arg",
-        &log_text,
-    ];
+    let flags = ["--workers", "1", "--arg", "map-sleep=60000", "--arg", &log_text];
     let mut command = lab.command("words", &flags);
-    let child: Child = command
-        .stdin(Stdio::null())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let child: Child = command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     eventually("a map runs", || count(&log) > 0);
     std::fs::remove_dir_all(log).unwrap();
     Process(child)
@@ -70,11 +59,7 @@ fn the_next_run_takes_over_what_a_killed_one_left() {
     let said = String::from_utf8_lossy(&next.stderr);
     assert!(said.contains("note: removed the leftover files"), "{said}");
     assert_eq!(lab.lines(), lab.expected_words());
-    assert_eq!(
-        count(&lab.output().join("_kontiki")),
-        5,
-        "no state, no work"
-    );
+    assert_eq!(count(&lab.output().join("_kontiki")), 5, "no state, no work");
 }
 
 /// The job's coordinator may be alive elsewhere, which only the job's owner can know.
@@ -111,14 +96,8 @@ fn slurm_workers_are_found_and_cancelled_on_the_cluster_that_has_them() {
     command.stderr(std::fs::File::create(lab.path("log")).unwrap());
     let mut run = Process(command.spawn().unwrap());
     let read = |name| std::fs::read_to_string(lab.path(name)).unwrap();
-    eventually("the worker is pending", || {
-        read("log").contains("workers: 0 running")
-    });
-    assert!(
-        read("log").contains("1 waiting (Priority)"),
-        "{}",
-        read("log")
-    );
+    eventually("the worker is pending", || read("log").contains("workers: 0 running"));
+    assert!(read("log").contains("1 waiting (Priority)"), "{}", read("log"));
     run.signal("-TERM");
     run.0.wait().unwrap();
     let calls = read("calls");

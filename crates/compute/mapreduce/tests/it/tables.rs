@@ -11,14 +11,7 @@ fn write_table(lab: &Lab) -> Vec<String> {
     let rows: String = (0..3_000).map(row).collect();
     let csv = lab.input().join("a.csv");
     fs::write(&csv, format!("key,amount,note\n{rows}")).unwrap();
-    let flags = [
-        "--arg",
-        "output=parquet",
-        "--workers",
-        "1",
-        "--reduces",
-        "1",
-    ];
+    let flags = ["--arg", "output=parquet", "--workers", "1", "--reduces", "1"];
     succeeded(&lab.run("convert", &flags));
     fs::remove_file(csv).unwrap();
     let converted = lab.output().join("mr-out-0.parquet");
@@ -67,9 +60,7 @@ fn lost_partial_aggregates_are_computed_again() {
     let submit = ["submit", "groupby", "--detach", "--reduces", "60"];
     let places = ["--input", &input, "--output", &output];
     let job = cluster.ask(&[&submit[..], &places, &GROUPBY].concat());
-    eventually("a map is done", || {
-        cluster.logs(job.trim()).contains("done")
-    });
+    eventually("a map is done", || cluster.logs(job.trim()).contains("done"));
     drop(first);
     let _second = cluster.worker();
     cluster.wait(job.trim());

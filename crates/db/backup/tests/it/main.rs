@@ -31,9 +31,7 @@ fn snapshot(keys: usize, value: impl Fn(usize) -> Vec<u8>) -> Vec<u8> {
         batch.put(format!("key:{key}").as_bytes(), &value(key));
     }
     payload.extend_from_slice(batch.bytes());
-    engine
-        .apply(LogIndex::new(1), Term::new(1), &payload, None)
-        .unwrap();
+    engine.apply(LogIndex::new(1), Term::new(1), &payload, None).unwrap();
     let mut bytes = Vec::new();
     engine.snapshot().unwrap().read_to_end(&mut bytes).unwrap();
     bytes
@@ -110,10 +108,7 @@ fn every_flipped_bit_and_every_cut_is_found() {
     }
     let longer = [&file[..], b"x"].concat();
     let error = read(&longer).unwrap_err().to_string();
-    assert!(
-        error.contains("trailing data after the end block"),
-        "{error}"
-    );
+    assert!(error.contains("trailing data after the end block"), "{error}");
 }
 
 /// Corruption is also located in a backup of several blocks, whose order is checked too.
@@ -122,9 +117,7 @@ fn damage_in_a_large_backup_is_named_to_the_block() {
     let mut prng = Prng::from_seed(2);
     let file = write(&snapshot(6_000, |key| {
         let byte = (key % 251) as u8;
-        (0..700_u16)
-            .map(|at| byte.wrapping_mul(at as u8) ^ 0x5a)
-            .collect()
+        (0..700_u16).map(|at| byte.wrapping_mul(at as u8) ^ 0x5a).collect()
     }));
     for _ in 0..60 {
         let at = prng.index(file.len());
@@ -143,18 +136,10 @@ fn damage_in_a_large_backup_is_named_to_the_block() {
 #[test]
 fn other_files_and_newer_backups_are_told_apart() {
     let error = |file: &[u8]| read(file).unwrap_err().to_string();
-    for file in [
-        &b""[..],
-        b"PK\x03\x04",
-        b"kontiki",
-        b"REDIS0011\xfa\x09redis-ver",
-    ] {
+    for file in [&b""[..], b"PK\x03\x04", b"kontiki", b"REDIS0011\xfa\x09redis-ver"] {
         assert!(error(file).contains("this is not a backup"));
     }
     let newer = error(b"kontiki backup 7\nwhatever");
-    assert!(
-        newer.contains("format 7") && newer.contains("use a newer one"),
-        "{newer}"
-    );
+    assert!(newer.contains("format 7") && newer.contains("use a newer one"), "{newer}");
     assert!(error(b"kontiki backup x\n").contains("damaged at byte 0"));
 }

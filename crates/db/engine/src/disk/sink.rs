@@ -39,11 +39,7 @@ impl Sink<'_> {
         key: &[u8],
         exists: bool,
     ) -> Result<(), EngineError> {
-        let parts = [
-            &self.disk.own_key(KIND_DEADLINE)[..],
-            &deadline_ms.to_be_bytes(),
-            key,
-        ];
+        let parts = [&self.disk.own_key(KIND_DEADLINE)[..], &deadline_ms.to_be_bytes(), key];
         self.put_stored(&parts, exists.then_some(&[]))
     }
 
@@ -76,10 +72,9 @@ impl Disk {
                 self.budget.store(left, Ordering::Relaxed);
                 Ok(())
             }
-            None => Err(EngineError::DiskFull {
-                action: "write a checkpoint",
-                path: self.path.clone(),
-            }),
+            None => {
+                Err(EngineError::DiskFull { action: "write a checkpoint", path: self.path.clone() })
+            }
         }
     }
 
@@ -107,9 +102,7 @@ impl Disk {
         };
         let state = ingestion.write(self.own_key(KIND_STATE).as_slice(), saved.encode().as_ref());
         state.map_err(self.failed("write a checkpoint"))?;
-        ingestion
-            .finish()
-            .map_err(self.failed("finish a checkpoint"))?;
+        ingestion.finish().map_err(self.failed("finish a checkpoint"))?;
         // Now and then the LSM merges several checkpoints.
         if let Some(compactor) = &self.compactor {
             compactor.request();

@@ -106,12 +106,7 @@ struct Encoder {
 
 impl Encoder {
     fn new(start: &[u8]) -> Self {
-        Self {
-            start: start.into(),
-            last: start.to_vec(),
-            bytes: Vec::new(),
-            keys: 0,
-        }
+        Self { start: start.into(), last: start.to_vec(), bytes: Vec::new(), keys: 0 }
     }
 
     fn shared_with(&self, key: &[u8]) -> usize {
@@ -170,10 +165,7 @@ struct Decoder<'b> {
 
 impl<'b> Decoder<'b> {
     fn new(start: &[u8], block: &'b [u8]) -> Self {
-        Self {
-            key: start.to_vec(),
-            rest: block,
-        }
+        Self { key: start.to_vec(), rest: block }
     }
 
     fn next_key(&mut self) -> Option<&[u8]> {

@@ -9,10 +9,7 @@ pub(super) struct KeyLog {
 
 impl KeyLog {
     pub(super) fn with_capacity(bytes: usize) -> Self {
-        Self {
-            bytes: Vec::with_capacity(bytes),
-            len: 0,
-        }
+        Self { bytes: Vec::with_capacity(bytes), len: 0 }
     }
 
     #[inline]
@@ -26,10 +23,7 @@ impl KeyLog {
 
     /// A log of this one's entries, then those of `newer`.
     pub(super) fn followed_by(&self, newer: &Self) -> Self {
-        Self {
-            bytes: [&self.bytes[..], &newer.bytes].concat(),
-            len: self.len + newer.len,
-        }
+        Self { bytes: [&self.bytes[..], &newer.bytes].concat(), len: self.len + newer.len }
     }
 
     /// The number of entries.

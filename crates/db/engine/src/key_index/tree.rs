@@ -17,9 +17,7 @@ pub(super) struct Tree {
 
 impl Default for Tree {
     fn default() -> Self {
-        Self {
-            leaves: vec![Arc::default()],
-        }
+        Self { leaves: vec![Arc::default()] }
     }
 }
 
@@ -42,11 +40,7 @@ impl Tree {
                 leaf.update(&newer, spill, &mut leaves)?;
             }
         }
-        Ok(if leaves.is_empty() {
-            Self::default()
-        } else {
-            Self { leaves }
-        })
+        Ok(if leaves.is_empty() { Self::default() } else { Self { leaves } })
     }
 
     /// Visits the keys that `query` wants, with `newer` changes applied, until `visit` returns
@@ -65,9 +59,10 @@ impl Tree {
             false => key <= start,
         };
         for at in self.position(start)..self.leaves.len() {
-            let count = self.leaves.get(at + 1).map_or(newer.len(), |next| {
-                newer.partition_point(|&(key, _)| *key < *next.start)
-            });
+            let count = self
+                .leaves
+                .get(at + 1)
+                .map_or(newer.len(), |next| newer.partition_point(|&(key, _)| *key < *next.start));
             let in_leaf;
             (in_leaf, newer) = newer.split_at(count);
             if !self.leaves[at].for_each(in_leaf.iter().copied(), &mut filter)? {

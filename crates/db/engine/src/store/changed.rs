@@ -13,10 +13,7 @@ pub(crate) struct Changed {
 impl Changed {
     #[inline]
     pub(crate) fn new(slot: u16, hash: u64) -> Self {
-        Self {
-            slot: slot.to_le_bytes(),
-            hash: hash.to_le_bytes(),
-        }
+        Self { slot: slot.to_le_bytes(), hash: hash.to_le_bytes() }
     }
 
     pub(crate) fn slot(self) -> u16 {

@@ -67,9 +67,7 @@ impl Store {
         };
         let (flags, old_bytes) = (entry.flags(), entry.memory_bytes());
         if flags & pending != 0 || !entry.splice(splice) {
-            let copy = entry
-                .value()
-                .map(|(meta, it)| (meta, splice.applied_to(it)));
+            let copy = entry.value().map(|(meta, it)| (meta, splice.applied_to(it)));
             return copy.map_or(Ok(()), |(meta, page)| self.put(key, meta, &page));
         }
         self.resident_bytes = self.resident_bytes + entry.memory_bytes() - old_bytes;

@@ -50,32 +50,22 @@ fn exported(engine: &dyn Engine) -> BTreeMap<Vec<u8>, Vec<u8>> {
         }
         next = piece.next;
     }
-    let (_, gone) = engine
-        .view()
-        .export_keys(all.keys().map(Vec::as_slice))
-        .unwrap();
+    let (_, gone) = engine.view().export_keys(all.keys().map(Vec::as_slice)).unwrap();
     assert!(gone.is_empty(), "{gone:?}");
     all
 }
 
 #[test]
 fn both_engines_keep_the_same_answers() {
-    for (seed, sessions) in [
-        (0, (20, 30)),
-        (1, (20, 9_000)),
-        (2, (9_000, 90_000)),
-        (3, (300, 90)),
-    ] {
+    for (seed, sessions) in [(0, (20, 30)), (1, (20, 9_000)), (2, (9_000, 90_000)), (3, (300, 90))]
+    {
         let dir = temporary();
         let options = Options {
             photo_bytes_max: ByteSize::mib(seed % 2),
             memory_bytes_max: ByteSize::bytes(if seed == 3 { 2_000 } else { 1 << 30 }),
             ..Options::default()
         };
-        let (real, model) = (
-            FjallEngine::open(dir.path(), options).unwrap(),
-            MemoryEngine::new(),
-        );
+        let (real, model) = (FjallEngine::open(dir.path(), options).unwrap(), MemoryEngine::new());
         let both: [&dyn Engine; 2] = [&real, &model];
         let mut prng = Prng::from_seed(seed);
         for step in 1..=100 {
@@ -83,12 +73,7 @@ fn both_engines_keep_the_same_answers() {
             let [ours, theirs] = both.map(|engine| {
                 let mut replies = Vec::new();
                 engine
-                    .apply(
-                        engine.applied().next(),
-                        Term::new(1),
-                        &payload,
-                        Some(&mut replies),
-                    )
+                    .apply(engine.applied().next(), Term::new(1), &payload, Some(&mut replies))
                     .unwrap();
                 let stats = engine.stats();
                 (replies, stats.keys, stats.expiring_keys, stats.data_bytes)
@@ -97,14 +82,8 @@ fn both_engines_keep_the_same_answers() {
             let [ours, theirs] = both.map(|it| it.next_deadline().unwrap_or(u64::MAX));
             assert!(ours <= theirs, "nothing expires unnoticed");
             if step % 25 == 0 {
-                assert!(
-                    exported(&real) == exported(&model),
-                    "seed {seed}, step {step}"
-                );
-                assert!(
-                    bytes_of(&real) == bytes_of(&model),
-                    "seed {seed}, step {step}"
-                );
+                assert!(exported(&real) == exported(&model), "seed {seed}, step {step}");
+                assert!(bytes_of(&real) == bytes_of(&model), "seed {seed}, step {step}");
                 real.checkpoint().unwrap();
             }
         }

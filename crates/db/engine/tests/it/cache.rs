@@ -31,9 +31,7 @@ fn put(engine: &FjallEngine, numbers: Range<u64>, byte: u8) {
 fn delete(engine: &FjallEngine, numbers: Range<u64>) {
     let mut batch = Batch::new();
     for key in numbers.map(key) {
-        batch.push(&Command::Delete {
-            keys: vec![&key[..]],
-        });
+        batch.push(&Command::Delete { keys: vec![&key[..]] });
     }
     apply(engine, &batch);
 }
@@ -200,10 +198,7 @@ fn admissions_and_reloads_change_no_reply() {
 fn a_large_slot_that_was_reloaded_is_whole_after_a_checkpoint_that_rewrites_everything() {
     let dir = temporary();
     drop(filled(dir.path()));
-    let options = Options {
-        outdated_bytes_max: ByteSize::bytes(0),
-        ..Options::default()
-    };
+    let options = Options { outdated_bytes_max: ByteSize::bytes(0), ..Options::default() };
     let engine = Arc::new(FjallEngine::open(dir.path(), options).unwrap());
     evict_all(&engine);
     limit(&engine, 64 * MIB);
@@ -225,10 +220,7 @@ fn a_look_up_in_a_new_checkpoint_reads_only_a_part_of_its_filter_and_index() {
         counters.split_whitespace().nth(1).unwrap().parse().unwrap()
     };
     let dir = temporary();
-    let options = Options {
-        cache_bytes: ByteSize::bytes(0),
-        ..Options::default()
-    };
+    let options = Options { cache_bytes: ByteSize::bytes(0), ..Options::default() };
     let engine = FjallEngine::open(dir.path(), options).unwrap();
     put(&engine, 0..2 * KEYS, 1);
     engine.checkpoint().unwrap();

@@ -45,9 +45,7 @@ fn child(dir: &Path, seed: u64) {
         if LogIndex::new(number) <= engine.applied() {
             continue;
         }
-        engine
-            .apply(LogIndex::new(number), Term::new(1), &payload, None)
-            .unwrap();
+        engine.apply(LogIndex::new(number), Term::new(1), &payload, None).unwrap();
         if chance == 0 {
             writeln!(out, "persisted {}", engine.persist().unwrap().get()).unwrap();
         } else if chance == 1 {
@@ -110,9 +108,7 @@ fn a_killed_engine_is_brought_back_by_the_log() {
             assert!(engine.applied().get() >= persisted);
             while model.applied() < engine.applied() {
                 let payload = entries.payload();
-                model
-                    .apply(model.applied().next(), Term::new(1), &payload, None)
-                    .unwrap();
+                model.apply(model.applied().next(), Term::new(1), &payload, None).unwrap();
             }
             compare(&engine, &model);
             for _ in 0..20 {

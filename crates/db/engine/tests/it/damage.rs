@@ -20,14 +20,7 @@ fn filled(dir: &Path) -> FjallEngine {
     let mut workload = Workload::new(1, 500);
     workload.clears = false;
     for number in 1..=200 {
-        engine
-            .apply(
-                LogIndex::new(number),
-                Term::new(1),
-                &workload.payload(),
-                None,
-            )
-            .unwrap();
+        engine.apply(LogIndex::new(number), Term::new(1), &workload.payload(), None).unwrap();
     }
     engine.persist().unwrap();
     engine
@@ -45,25 +38,13 @@ fn a_directory_in_use_is_refused() {
 fn a_newer_format_is_refused() {
     let dir = temporary();
     drop(filled(dir.path()));
-    fs::write(
-        dir.path().join("CURRENT"),
-        "kontiki-engine 2 generation 1\n",
-    )
-    .unwrap();
+    fs::write(dir.path().join("CURRENT"), "kontiki-engine 2 generation 1\n").unwrap();
     let error = open(dir.path()).unwrap_err();
     assert!(matches!(error, EngineError::Format { .. }), "{error:?}");
     assert!(error.to_string().contains("format 2"), "{error}");
-    for text in [
-        "",
-        "kontiki-engine 1",
-        "something else",
-        "kontiki-engine 1 generation x",
-    ] {
+    for text in ["", "kontiki-engine 1", "something else", "kontiki-engine 1 generation x"] {
         fs::write(dir.path().join("CURRENT"), text).unwrap();
-        assert!(
-            matches!(open(dir.path()), Err(EngineError::Corrupt { .. })),
-            "{text:?}"
-        );
+        assert!(matches!(open(dir.path()), Err(EngineError::Corrupt { .. })), "{text:?}");
     }
 }
 
@@ -75,9 +56,7 @@ fn a_first_start_that_was_interrupted_is_made_up_for() {
     for path in &all {
         // Simulates a crash before this file was written.
         let _ = fs::remove_file(dir.path().join("CURRENT"));
-        fs::remove_file(path)
-            .or_else(|_| fs::metadata(dir.path()).map(|_| ()))
-            .unwrap();
+        fs::remove_file(path).or_else(|_| fs::metadata(dir.path()).map(|_| ())).unwrap();
         let engine = open(dir.path()).unwrap();
         assert_eq!(engine.applied(), LogIndex::ZERO, "{path:?}");
     }
@@ -97,14 +76,7 @@ fn a_lost_marker_does_not_make_an_empty_database() {
 fn records_that_another_group_wrote_are_not_ours() {
     let dir = temporary();
     drop(filled(dir.path()));
-    let other = FjallEngine::open(
-        dir.path(),
-        Options {
-            group: 7,
-            ..Options::default()
-        },
-    )
-    .unwrap();
+    let other = FjallEngine::open(dir.path(), Options { group: 7, ..Options::default() }).unwrap();
     assert!(other.view().is_empty());
     assert_eq!(other.applied(), LogIndex::ZERO);
 }
@@ -119,24 +91,11 @@ fn a_gap_in_the_log_poisons_and_a_replay_does_nothing() {
     let mut payload = BytesMut::new();
     begin_payload(&mut payload, 1);
     payload.extend_from_slice(batch.bytes());
-    engine
-        .apply(
-            LogIndex::new(200),
-            Term::new(1),
-            &payload,
-            Some(&mut replies),
-        )
-        .unwrap();
+    engine.apply(LogIndex::new(200), Term::new(1), &payload, Some(&mut replies)).unwrap();
     assert!(replies.is_empty());
     assert!(!engine.view().is_empty());
     let gap = engine.apply(LogIndex::new(202), Term::new(1), &payload, None);
-    assert!(matches!(
-        gap,
-        Err(EngineError::Gap {
-            index: 202,
-            applied: 200
-        })
-    ));
+    assert!(matches!(gap, Err(EngineError::Gap { index: 202, applied: 200 })));
     let next = engine.apply(LogIndex::new(201), Term::new(1), &payload, None);
     assert!(matches!(next, Err(EngineError::Poisoned)));
     assert!(matches!(engine.checkpoint(), Err(EngineError::Poisoned)));
@@ -146,9 +105,7 @@ fn a_gap_in_the_log_poisons_and_a_replay_does_nothing() {
 fn an_entry_that_cannot_be_understood_poisons() {
     let dir = temporary();
     let engine = filled(dir.path());
-    let error = engine
-        .apply(LogIndex::new(201), Term::new(1), b"\x09nonsense", None)
-        .unwrap_err();
+    let error = engine.apply(LogIndex::new(201), Term::new(1), b"\x09nonsense", None).unwrap_err();
     assert!(matches!(error, EngineError::Entry(_)));
     assert!(error.source().is_some());
     assert!(matches!(engine.persist(), Err(EngineError::Poisoned)));
@@ -196,10 +153,7 @@ fn flipped_bits_are_refused_or_harmless() {
                 Err(_) => refused += 1,
                 Ok(engine) => {
                     assert_eq!(
-                        engine
-                            .view()
-                            .list(&ListQuery::new(b"", None, 10_000))
-                            .unwrap(),
+                        engine.view().list(&ListQuery::new(b"", None, 10_000)).unwrap(),
                         expected
                     );
                     harmless += 1;
@@ -236,9 +190,7 @@ fn after_a_read_has_found_damage_every_byte_of_the_tables_is_checked() {
 fn a_small_generation_with_the_old_layout_is_rewritten_once() {
     let dir = temporary();
     let current = dir.path().join("CURRENT");
-    let old = fjall::Database::builder(dir.path().join("generation-1"))
-        .open()
-        .unwrap();
+    let old = fjall::Database::builder(dir.path().join("generation-1")).open().unwrap();
     (old.keyspace("records", fjall::KeyspaceCreateOptions::default)).unwrap();
     drop(old);
     fs::write(&current, "kontiki-engine 1 generation 1\n").unwrap();
@@ -246,9 +198,5 @@ fn a_small_generation_with_the_old_layout_is_rewritten_once() {
     let engine = open(dir.path()).unwrap();
     engine.persist().unwrap();
     assert!(crate::snapshots::bytes_of(&engine) == expected);
-    assert!(
-        fs::read_to_string(current)
-            .unwrap()
-            .contains("generation 2")
-    );
+    assert!(fs::read_to_string(current).unwrap().contains("generation 2"));
 }

@@ -21,10 +21,7 @@ fn apply(engine: &dyn Engine, now_ms: u64, batch: &Batch) {
 }
 
 fn grant(owner: &[u8]) -> Passed {
-    Passed {
-        name: b"lock"[..].into(),
-        owner: owner.into(),
-    }
+    Passed { name: b"lock"[..].into(), owner: owner.into() }
 }
 
 /// Queues three owners, releases the first, lets the second expire, and installs a snapshot.
@@ -40,10 +37,7 @@ fn run(engine: &dyn Engine) {
     }
     apply(engine, 1, &batch);
     batch.clear();
-    batch.push(&Command::Lock(LockCommand::Release {
-        name: b"lock",
-        who: Claimant::Owner(b"a"),
-    }));
+    batch.push(&Command::Lock(LockCommand::Release { name: b"lock", who: Claimant::Owner(b"a") }));
     batch.put(b"key", b"value");
     apply(engine, 2, &batch);
     apply(engine, 200, &Batch::new());
@@ -64,14 +58,8 @@ fn subscribers_get_every_effect() {
         engine.subscribe(Box::new(move |effects| sink.lock().push(effects.clone())));
         run(engine);
         let seen = seen.lock();
-        let seen = seen
-            .iter()
-            .map(|it| (it.index().get(), it.iter().collect()));
-        let put = Effect::Changed(Change::Put {
-            key: b"key",
-            value: b"value",
-            version: 1,
-        });
+        let seen = seen.iter().map(|it| (it.index().get(), it.iter().collect()));
+        let put = Effect::Changed(Change::Put { key: b"key", value: b"value", version: 1 });
         assert_eq!(
             seen.collect::<Vec<(_, Vec<_>)>>(),
             [

@@ -15,10 +15,7 @@ const KEYS: usize = 5 * SWEEP_RECORDS_MIN;
 const DEADLINE_MS: u64 = 1_000;
 
 fn apply(engine: &dyn Engine, now_ms: u64, batch: &Batch) -> Vec<Reply> {
-    let stamp = Stamp {
-        now_ms,
-        calendar_ahead_ms: None,
-    };
+    let stamp = Stamp { now_ms, calendar_ahead_ms: None };
     let (rules, mut payload, mut replies) = (Rules::BoundedExpiry, BytesMut::new(), Vec::new());
     PayloadHeader { rules, stamp }.encode(&mut payload);
     payload.extend_from_slice(batch.bytes());
@@ -32,12 +29,7 @@ fn key(number: usize) -> Vec<u8> {
 }
 
 fn idempotent<'a>(token: &'a [u8], command: Command<'a>) -> Command<'a> {
-    let name = RequestName {
-        bytes: token,
-        sequence: 0,
-        previous: None,
-        keep_ms: DEADLINE_MS,
-    };
+    let name = RequestName { bytes: token, sequence: 0, previous: None, keep_ms: DEADLINE_MS };
     Command::Once(Box::new(Once { name, command }))
 }
 
@@ -93,9 +85,7 @@ fn replicas_remove_the_same_records_whatever_is_on_disk() {
         if seed % 2 == 0 {
             // A group with pages sweeps record by record.
             let members: Vec<_> = (0..200).map(key).collect();
-            let arguments = [&b"set"[..]]
-                .into_iter()
-                .chain(members.iter().map(|it| &it[..]));
+            let arguments = [&b"set"[..]].into_iter().chain(members.iter().map(|it| &it[..]));
             batch.push(&Command::Call(Call::new(Op::named("sadd"), arguments, 0)));
         }
         assert_eq!(apply(&real, 0, &batch), apply(&model, 0, &batch));

@@ -93,27 +93,20 @@ fn a_checkpoint_without_room_is_undone_and_leaves_nothing_behind() {
 fn records_that_are_changed_over_and_over_take_their_size_a_few_times_at_most() {
     const KEYS: u64 = 2_000;
     let dir = temporary();
-    let options = Options {
-        outdated_bytes_max: ByteSize::bytes(0),
-        ..Options::default()
-    };
+    let options = Options { outdated_bytes_max: ByteSize::bytes(0), ..Options::default() };
     let engine = FjallEngine::open(dir.path(), options).unwrap();
     let mut prng = Prng::from_seed(1);
     let mut change = |keys: u64| {
         let mut batch = Batch::new();
         for number in 0..keys {
-            let value: Vec<_> = (0..32)
-                .flat_map(|_| prng.next_u64().to_le_bytes())
-                .collect();
+            let value: Vec<_> = (0..32).flat_map(|_| prng.next_u64().to_le_bytes()).collect();
             batch.put(format!("key:{number}").as_bytes(), &value);
         }
         apply(&engine, &batch);
     };
     let tables = || {
         let tables = tables(dir.path()).into_iter();
-        tables
-            .map(|file| file.metadata().unwrap().len())
-            .sum::<u64>()
+        tables.map(|file| file.metadata().unwrap().len()).sum::<u64>()
     };
     let content = |engine: &FjallEngine| {
         let view = engine.view();
@@ -144,10 +137,7 @@ fn records_that_are_changed_over_and_over_take_their_size_a_few_times_at_most() 
 #[test]
 fn applying_goes_on_when_its_own_checkpoint_finds_no_room() {
     let dir = temporary();
-    let options = Options {
-        dirty_bytes_max: ByteSize::kib(8),
-        ..Options::default()
-    };
+    let options = Options { dirty_bytes_max: ByteSize::kib(8), ..Options::default() };
     let engine = FjallEngine::open(dir.path(), options).unwrap();
     engine.set_checkpoint_budget(Some(0));
     for round in 0..20 {
@@ -163,10 +153,7 @@ fn applying_goes_on_when_its_own_checkpoint_finds_no_room() {
 #[test]
 fn it_is_saturated_before_an_entry_waits_and_only_while_a_checkpoint_can_help() {
     let dir = temporary();
-    let options = Options {
-        dirty_bytes_max: ByteSize::kib(256),
-        ..Options::default()
-    };
+    let options = Options { dirty_bytes_max: ByteSize::kib(256), ..Options::default() };
     let engine = FjallEngine::open(dir.path(), options).unwrap();
     let saturate = || {
         let mut sizes = (1..100).map(|step| 100 * step);
@@ -206,10 +193,7 @@ fn what_came_and_went_since_a_checkpoint_is_hardly_reason_for_another() {
 #[test]
 fn a_snapshot_without_room_is_refused_and_can_be_made_later() {
     let dir = temporary();
-    let options = Options {
-        photo_bytes_max: ByteSize::bytes(0),
-        ..Options::default()
-    };
+    let options = Options { photo_bytes_max: ByteSize::bytes(0), ..Options::default() };
     let engine = FjallEngine::open(dir.path(), options).unwrap();
     fill(&engine, 1, 100);
     engine.set_checkpoint_budget(Some(10));
@@ -244,12 +228,8 @@ fn a_real_disk_that_fills_up_is_survived() {
     fill(&engine, 2, 10_000);
     let ballast = disk.path().join("ballast");
     while fs::write(&ballast, vec![1; 1 << 20]).is_ok() {
-        fs::rename(
-            &ballast,
-            disk.path()
-                .join(format!("ballast-{}", files(disk.path()).len())),
-        )
-        .unwrap();
+        fs::rename(&ballast, disk.path().join(format!("ballast-{}", files(disk.path()).len())))
+            .unwrap();
     }
     let error = engine.checkpoint().unwrap_err();
     assert!(error.is_disk_full(), "{error}");

@@ -22,9 +22,7 @@ pub(crate) fn apply(engine: &dyn Engine, now_ms: u64, command: &Command<'_>) -> 
     payload.extend_from_slice(batch.bytes());
     let mut replies = Vec::new();
     let index = engine.applied().next();
-    engine
-        .apply(index, Term::new(1), &payload, Some(&mut replies))
-        .unwrap();
+    engine.apply(index, Term::new(1), &payload, Some(&mut replies)).unwrap();
     replies.remove(0)
 }
 
@@ -91,18 +89,12 @@ fn a_snapshot_of_a_halt_shows_that_moment_whatever_is_written_behind_it() {
     assert!(snapshots[0] == snapshots[1]);
     let copy = MemoryEngine::new();
     copy.install(&mut &snapshots[0][..]).unwrap();
-    assert_eq!(
-        &*copy.view().get(b"key:7").unwrap().unwrap().value,
-        b"before"
-    );
+    assert_eq!(&*copy.view().get(b"key:7").unwrap().unwrap().value, b"before");
     assert!(copy.view().exists(b"last").unwrap());
     assert_eq!(copy.view().len(), 201);
     // The engine keeps working normally.
     real.checkpoint().unwrap();
-    assert_eq!(
-        &*real.view().get(b"key:7").unwrap().unwrap().value,
-        b"later"
-    );
+    assert_eq!(&*real.view().get(b"key:7").unwrap().unwrap().value, b"later");
 }
 
 #[test]
@@ -125,17 +117,13 @@ fn the_snapshots_of_all_groups_become_one_as_of_a_single_group() {
     let (home, other) = (MemoryEngine::new(), MemoryEngine::new());
     apply(&other, 70_000, &shift(ShiftStep::Found));
     let slots: SlotSet = (8_000..16_384).collect();
-    let open = ShiftStep::Open {
-        slots: slots.clone(),
-    };
+    let open = ShiftStep::Open { slots: slots.clone() };
     assert_eq!(apply(&other, 70_000, &shift(open)), Reply::Ok);
     let names: Vec<_> = (0..300).map(|number| format!("key:{number}")).collect();
     for name in &names {
         apply(&home, 1_000, &put(name, b"old"));
     }
-    let freeze = ShiftStep::Freeze {
-        slots: slots.clone(),
-    };
+    let freeze = ShiftStep::Freeze { slots: slots.clone() };
     assert_eq!(apply(&home, 1_000, &shift(freeze)), Reply::Ok);
     for step in [ShiftStep::Seal { versions: vec![] }, ShiftStep::Take] {
         assert_eq!(apply(&other, 70_000, &shift(step)), Reply::Ok);
@@ -174,8 +162,5 @@ fn the_snapshots_of_all_groups_become_one_as_of_a_single_group() {
     let real = FjallEngine::open(dir.path(), Options::default()).unwrap();
     real.install(&mut &bytes[..]).unwrap();
     let missing = Union::open([&snapshots[1][..]]).map(drop).unwrap_err();
-    assert!(
-        missing.to_string().contains("none of the groups"),
-        "{missing}"
-    );
+    assert!(missing.to_string().contains("none of the groups"), "{missing}");
 }

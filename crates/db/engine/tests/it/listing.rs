@@ -35,9 +35,7 @@ fn churn(prng: &mut Prng) -> Batch {
     for _ in 0..40 {
         batch.put(&key(prng.below(2 * KEYS)), b"new");
         let deleted = key(prng.below(2 * KEYS));
-        batch.push(&Command::Delete {
-            keys: vec![&deleted],
-        });
+        batch.push(&Command::Delete { keys: vec![&deleted] });
     }
     let name = RequestName {
         bytes: &prng.next_u64().to_le_bytes(),
@@ -55,10 +53,7 @@ const SMALL: ByteSize = ByteSize::bytes(100_000);
 
 /// An engine with [`KEYS`] checkpointed keys, and its model.
 fn loaded(dir: &Path, memory_bytes_max: ByteSize) -> (FjallEngine, MemoryEngine) {
-    let options = Options {
-        memory_bytes_max,
-        ..Options::default()
-    };
+    let options = Options { memory_bytes_max, ..Options::default() };
     let real = FjallEngine::open(dir, options).unwrap();
     let model = MemoryEngine::new();
     let mut batch = Batch::new();
@@ -118,16 +113,10 @@ fn the_index_gives_the_pages_of_a_scan() {
             let after = key(prng.below(2 * KEYS));
             for prefix in [&b""[..], b"key:1", b"key:77", b"nothing"] {
                 let query = ListQuery::new(prefix, Some(&after), 7);
-                assert_eq!(
-                    real.view().list(&query).unwrap(),
-                    model.view().list(&query).unwrap()
-                );
+                assert_eq!(real.view().list(&query).unwrap(), model.view().list(&query).unwrap());
             }
         }
-        assert_eq!(
-            real.view().list(&all).unwrap(),
-            model.view().list(&all).unwrap()
-        );
+        assert_eq!(real.view().list(&all).unwrap(), model.view().list(&all).unwrap());
     }
 }
 

@@ -65,12 +65,8 @@ impl Pair {
     fn apply_payload(&mut self, payload: bytes::BytesMut) {
         let index = self.model.applied().next();
         let (mut real, mut model) = (Vec::new(), Vec::new());
-        self.model
-            .apply(index, Term::new(1), &payload, Some(&mut model))
-            .unwrap();
-        self.real
-            .apply(index, Term::new(1), &payload, Some(&mut real))
-            .unwrap();
+        self.model.apply(index, Term::new(1), &payload, Some(&mut model)).unwrap();
+        self.real.apply(index, Term::new(1), &payload, Some(&mut real)).unwrap();
         assert_eq!(real, model, "replies to entry {index}");
         self.log.push((index, payload));
     }
@@ -95,21 +91,13 @@ impl Pair {
         let after = self.workload.key();
         for prefix in [&b"key:1"[..], b"{t}:", b"nothing"] {
             let real = real.list(&ListQuery::new(prefix, Some(&after), 7)).unwrap();
-            assert_eq!(
-                real,
-                model
-                    .list(&ListQuery::new(prefix, Some(&after), 7))
-                    .unwrap()
-            );
+            assert_eq!(real, model.list(&ListQuery::new(prefix, Some(&after), 7)).unwrap());
         }
         for name in [b"l", b"m", b"n"] {
             assert_eq!(real.lock(name), model.lock(name));
         }
         let slot = kv_core::hash_slot(b"t");
-        assert_eq!(
-            real.count_in_slot(slot).unwrap(),
-            model.count_in_slot(slot).unwrap()
-        );
+        assert_eq!(real.count_in_slot(slot).unwrap(), model.count_in_slot(slot).unwrap());
         let keys = |keys: Vec<Bytes>| keys.into_iter().collect::<BTreeSet<_>>();
         let every = |_: &[u8]| true;
         let expected = keys(model.keys(100_000, &every).unwrap());
@@ -140,8 +128,7 @@ impl Pair {
 
     /// Runs a checkpoint that usually hits a full disk.
     fn checkpoint_on_a_full_disk(&mut self) {
-        self.real
-            .set_checkpoint_budget(Some(self.prng.below(4_000)));
+        self.real.set_checkpoint_budget(Some(self.prng.below(4_000)));
         match self.real.checkpoint() {
             Ok(_) => self.log.clear(),
             Err(error) => {
@@ -162,9 +149,7 @@ impl Pair {
         assert!(self.real.applied() <= self.model.applied());
         for (index, payload) in &self.log {
             // Entries at or before the applied index are skipped.
-            self.real
-                .apply(*index, Term::new(1), payload, None)
-                .unwrap();
+            self.real.apply(*index, Term::new(1), payload, None).unwrap();
         }
         assert_eq!(self.real.applied(), self.model.applied());
     }
@@ -232,16 +217,8 @@ fn so_it_does_with_runs_of_collection_writes_and_patched_strings() {
         let mut pair = Pair::new(seed, 100, memory_bytes);
         (pair.workload.clears, pair.workload.has_collections) = (false, true);
         pair.run(700);
-        let bits = pair
-            .real
-            .view()
-            .get(b"bits")
-            .unwrap()
-            .map(|it| it.value.to_vec());
-        assert_eq!(
-            bits.unwrap(),
-            *pair.model.view().get(b"bits").unwrap().unwrap().value
-        );
+        let bits = pair.real.view().get(b"bits").unwrap().map(|it| it.value.to_vec());
+        assert_eq!(bits.unwrap(), *pair.model.view().get(b"bits").unwrap().unwrap().value);
         let next = pair.real.history().next().max(pair.model.history().next());
         (0..50).for_each(|_| pair.apply());
         let changes = pair.real.history().since(next, usize::MAX);
@@ -315,8 +292,7 @@ fn checkpoints_taken_while_entries_are_applied_are_states_between_two_entries() 
             });
             for number in 1..=3_000 {
                 let payload = pair.workload.payload();
-                real.apply(LogIndex::new(number), Term::new(1), &payload, None)
-                    .unwrap();
+                real.apply(LogIndex::new(number), Term::new(1), &payload, None).unwrap();
                 payloads.push(payload);
                 // On a busy machine all entries could be applied before the other thread is
                 // scheduled.
@@ -325,10 +301,7 @@ fn checkpoints_taken_while_entries_are_applied_are_states_between_two_entries() 
             stop.send(()).unwrap();
             checkpoints.join().unwrap()
         });
-        assert!(
-            indexes.iter().any(|index| index.get() % 3_000 != 0),
-            "{indexes:?}"
-        );
+        assert!(indexes.iter().any(|index| index.get() % 3_000 != 0), "{indexes:?}");
         // What is on disk is the state at the last checkpoint's index.
         drop(std::mem::replace(
             &mut pair.real,
@@ -340,9 +313,7 @@ fn checkpoints_taken_while_entries_are_applied_are_states_between_two_entries() 
         assert!(Some(&last) >= indexes.last(), "{last} {indexes:?}");
         for (number, payload) in (1..).zip(&payloads) {
             if LogIndex::new(number) <= last {
-                pair.model
-                    .apply(LogIndex::new(number), Term::new(1), payload, None)
-                    .unwrap();
+                pair.model.apply(LogIndex::new(number), Term::new(1), payload, None).unwrap();
             }
         }
         pair.compare_all();

@@ -19,11 +19,7 @@ use crate::workload::temporary;
 const KEYS: u64 = 10_000;
 
 fn key(number: u64) -> Vec<u8> {
-    let tag = if number.is_multiple_of(2) {
-        "{tag}"
-    } else {
-        ""
-    };
+    let tag = if number.is_multiple_of(2) { "{tag}" } else { "" };
     format!("{tag}key-{number}").into_bytes()
 }
 
@@ -32,10 +28,7 @@ fn leaving() -> SlotSet {
 }
 
 fn open(dir: &Path, memory_kib: u64) -> FjallEngine {
-    let options = Options {
-        memory_bytes_max: ByteSize::kib(memory_kib),
-        ..Options::default()
-    };
+    let options = Options { memory_bytes_max: ByteSize::kib(memory_kib), ..Options::default() };
     FjallEngine::open(dir, options).unwrap()
 }
 
@@ -128,9 +121,6 @@ fn what_stays_is_sent_while_records_leave_memory_and_come_back() {
         }
         assert_eq!(missing, BTreeMap::new(), "seed {seed}");
         assert!(engine.stats().evictions > 0);
-        assert!(
-            bytes < 2 * engine.stats().data_bytes,
-            "seed {seed}: {bytes}"
-        );
+        assert!(bytes < 2 * engine.stats().data_bytes, "seed {seed}: {bytes}");
     }
 }

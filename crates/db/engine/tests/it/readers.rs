@@ -22,10 +22,7 @@ fn increments(prng: &mut Prng) -> BytesMut {
     let mut batch = Batch::new();
     for _ in 0..20 {
         let key = key(prng.below(KEYS));
-        batch.push(&Command::Increment {
-            key: key.as_bytes(),
-            by: 1,
-        });
+        batch.push(&Command::Increment { key: key.as_bytes(), by: 1 });
     }
     let mut payload = BytesMut::new();
     begin_payload(&mut payload, 1);
@@ -44,10 +41,7 @@ fn watch(engine: &FjallEngine, seed: u64, stop: &AtomicBool) -> u64 {
         let found = view.get(key(number).as_bytes()).unwrap();
         let value = found.map_or(0, |found| parse_i64(&found.value).unwrap());
         let last = &mut last[usize::try_from(number).unwrap()];
-        assert!(
-            *last <= value,
-            "counter {number} went from {last} back to {value}"
-        );
+        assert!(*last <= value, "counter {number} went from {last} back to {value}");
         *last = value;
         count += 1;
     }
@@ -57,10 +51,7 @@ fn watch(engine: &FjallEngine, seed: u64, stop: &AtomicBool) -> u64 {
 #[test]
 fn nothing_that_was_read_is_unread_while_records_move_between_memory_and_disk() {
     let dir = temporary();
-    let options = Options {
-        memory_bytes_max: ByteSize::kib(8),
-        ..Options::default()
-    };
+    let options = Options { memory_bytes_max: ByteSize::kib(8), ..Options::default() };
     let engine = FjallEngine::open(dir.path(), options).unwrap();
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -82,28 +73,15 @@ fn nothing_that_was_read_is_unread_while_records_move_between_memory_and_disk() 
                 engine.checkpoint().unwrap();
             }
             let payload = increments(&mut prng);
-            engine
-                .apply(engine.applied().next(), Term::new(1), &payload, None)
-                .unwrap();
+            engine.apply(engine.applied().next(), Term::new(1), &payload, None).unwrap();
         }
         stop.store(true, Ordering::Relaxed);
         checkpoints.join().unwrap();
-        assert!(
-            watchers
-                .map(|watcher| watcher.join().unwrap())
-                .iter()
-                .all(|&count| count > 0)
-        );
+        assert!(watchers.map(|watcher| watcher.join().unwrap()).iter().all(|&count| count > 0));
     });
     let view = engine.view();
-    let items = view
-        .list(&ListQuery::new(b"counter:", None, 10_000))
-        .unwrap()
-        .items;
-    let sum: i64 = items
-        .iter()
-        .map(|item| parse_i64(&item.value).unwrap())
-        .sum();
+    let items = view.list(&ListQuery::new(b"counter:", None, 10_000)).unwrap().items;
+    let sum: i64 = items.iter().map(|item| parse_i64(&item.value).unwrap()).sum();
     assert_eq!(sum, i64::from(ENTRIES) * 20);
     drop(view);
     let stats = engine.stats();

@@ -24,10 +24,7 @@ impl Redis {
         let server = testkit::Redis::start_with(options)?;
         let stream = TcpStream::connect(server.address()).unwrap();
         stream.set_nodelay(true).unwrap();
-        Some(Self {
-            _server: server,
-            stream: BufReader::new(stream),
-        })
+        Some(Self { _server: server, stream: BufReader::new(stream) })
     }
 
     fn call(&mut self, arguments: &[&[u8]]) -> Answer {
@@ -89,10 +86,9 @@ fn answer_of(reply: Reply, name: &str) -> Answer {
         (Reply::Error(ReplyError::TooLarge), _) => {
             Answer::Error("ERR string exceeds maximum allowed size (proto-max-bulk-len)".to_owned())
         }
-        (Reply::Error(ReplyError::InvalidExpireTime), name) => Answer::Error(format!(
-            "ERR invalid expire time in '{}' command",
-            name.to_lowercase()
-        )),
+        (Reply::Error(ReplyError::InvalidExpireTime), name) => {
+            Answer::Error(format!("ERR invalid expire time in '{}' command", name.to_lowercase()))
+        }
         (Reply::Error(error), _) => Answer::Error(format!("ERR {error}")),
         (other, _) => panic!("unexpected reply {other:?}"),
     }
@@ -159,9 +155,7 @@ impl Draw {
             let digits = 1 + self.prng.below(25);
             let mut text = String::new();
             for at in 0..digits {
-                text.push(char::from(
-                    b'0' + u8::try_from(self.prng.below(10)).unwrap(),
-                ));
+                text.push(char::from(b'0' + u8::try_from(self.prng.below(10)).unwrap()));
                 if at == digits / 2 {
                     text.push('.');
                 }
@@ -185,105 +179,54 @@ impl Draw {
         let (key, other, value, at_ms) = (self.key(), self.key(), self.value(), self.at_ms());
         let at_text = at_ms.to_string().into_bytes();
         let deadline = Deadline::At(at_ms);
-        let by = *self
-            .prng
-            .choose(&[1, -1, 7, i64::MAX, i64::MIN + 1, 1_000])
-            .unwrap();
+        let by = *self.prng.choose(&[1, -1, 7, i64::MAX, i64::MIN + 1, 1_000]).unwrap();
         let mut put = Put::new(&key, &value);
         match self.prng.below(18) {
             0 | 1 => self.draw_set(&key, &value, at_ms, run),
             2 => {
                 put.condition = Condition::IfAbsent;
-                run(
-                    "SETNX",
-                    vec![key.clone(), value.clone()],
-                    &Command::Put(put),
-                );
+                run("SETNX", vec![key.clone(), value.clone()], &Command::Put(put));
             }
             3 => {
                 put.returning = Returning::Old;
-                run(
-                    "GETSET",
-                    vec![key.clone(), value.clone()],
-                    &Command::Put(put),
-                );
+                run("GETSET", vec![key.clone(), value.clone()], &Command::Put(put));
             }
-            4 => run(
-                "GETDEL",
-                vec![key.clone()],
-                &Command::GetDelete { key: &key },
-            ),
+            4 => run("GETDEL", vec![key.clone()], &Command::GetDelete { key: &key }),
             5 => self.draw_getex(&key, at_ms, run),
             6 => {
                 let returning = AppendReturning::NewLength;
-                let command = Command::Append {
-                    key: &key,
-                    value: &value,
-                    returning,
-                };
+                let command = Command::Append { key: &key, value: &value, returning };
                 run("APPEND", vec![key.clone(), value.clone()], &command);
             }
             7 => {
-                let offset = if self.prng.chance(1, 20) {
-                    600 << 20
-                } else {
-                    self.prng.below(30)
-                };
-                let command = Command::SetRange {
-                    key: &key,
-                    offset,
-                    value: &value,
-                };
+                let offset = if self.prng.chance(1, 20) { 600 << 20 } else { self.prng.below(30) };
+                let command = Command::SetRange { key: &key, offset, value: &value };
                 let offset = offset.to_string().into_bytes();
-                run(
-                    "SETRANGE",
-                    vec![key.clone(), offset, value.clone()],
-                    &command,
-                );
+                run("SETRANGE", vec![key.clone(), offset, value.clone()], &command);
             }
-            8 => run(
-                "INCR",
-                vec![key.clone()],
-                &Command::Increment { key: &key, by: 1 },
-            ),
+            8 => run("INCR", vec![key.clone()], &Command::Increment { key: &key, by: 1 }),
             9 => {
                 let command = Command::Increment { key: &key, by };
-                run(
-                    "INCRBY",
-                    vec![key.clone(), by.to_string().into_bytes()],
-                    &command,
-                );
+                run("INCRBY", vec![key.clone(), by.to_string().into_bytes()], &command);
             }
             10 => {
                 let command = Command::Increment { key: &key, by: -by };
-                run(
-                    "DECRBY",
-                    vec![key.clone(), by.to_string().into_bytes()],
-                    &command,
-                );
+                run("DECRBY", vec![key.clone(), by.to_string().into_bytes()], &command);
             }
             11 | 12 => {
-                let command = Command::IncrementFloat {
-                    key: &key,
-                    by: &value,
-                };
+                let command = Command::IncrementFloat { key: &key, by: &value };
                 run("INCRBYFLOAT", vec![key.clone(), value.clone()], &command);
             }
             13 => {
                 let only = self.prng.chance(1, 2);
                 let pairs = vec![(&key[..], &value[..]), (&other[..], b"x")];
-                let command = Command::MultiPut {
-                    pairs,
-                    only_if_none_exists: only,
-                };
+                let command = Command::MultiPut { pairs, only_if_none_exists: only };
                 let name = if only { "MSETNX" } else { "MSET" };
                 let arguments = vec![key.clone(), value.clone(), other.clone(), b"x".to_vec()];
                 run(name, arguments, &command);
             }
             14 => {
-                let command = Command::Delete {
-                    keys: vec![&key, &other],
-                };
+                let command = Command::Delete { keys: vec![&key, &other] };
                 run("DEL", vec![key.clone(), other.clone()], &command);
             }
             15 => {
@@ -301,28 +244,12 @@ impl Draw {
                 if !word.is_empty() {
                     arguments.push(word.as_bytes().to_vec());
                 }
-                run(
-                    "PEXPIREAT",
-                    arguments,
-                    &Command::Expire {
-                        key: &key,
-                        deadline,
-                        condition,
-                    },
-                );
+                run("PEXPIREAT", arguments, &Command::Expire { key: &key, deadline, condition });
             }
-            16 => run(
-                "PERSIST",
-                vec![key.clone()],
-                &Command::Persist { key: &key },
-            ),
+            16 => run("PERSIST", vec![key.clone()], &Command::Persist { key: &key }),
             _ => {
                 let only_if_absent = self.prng.chance(1, 2);
-                let command = Command::Rename {
-                    source: &key,
-                    target: &other,
-                    only_if_absent,
-                };
+                let command = Command::Rename { source: &key, target: &other, only_if_absent };
                 let name = if only_if_absent { "RENAMENX" } else { "RENAME" };
                 run(name, vec![key.clone(), other.clone()], &command);
             }
@@ -385,49 +312,28 @@ fn apply(engine: &MemoryEngine, now_ms: i64, command: &Command<'_>) -> Reply {
     begin_payload(&mut payload, u64::try_from(now_ms).unwrap());
     payload.extend_from_slice(batch.bytes());
     let mut replies = Vec::new();
-    engine
-        .apply(
-            engine.applied().next(),
-            Term::new(1),
-            &payload,
-            Some(&mut replies),
-        )
-        .unwrap();
+    engine.apply(engine.applied().next(), Term::new(1), &payload, Some(&mut replies)).unwrap();
     replies.pop().unwrap()
 }
 
 /// Everything in the engine: key, value, deadline as `PEXPIRETIME` gives it.
 fn contents(engine: &MemoryEngine) -> Vec<(Vec<u8>, Vec<u8>, i64)> {
-    let items = engine
-        .view()
-        .list(&ListQuery::new(b"", None, 1_000))
-        .unwrap()
-        .items;
+    let items = engine.view().list(&ListQuery::new(b"", None, 1_000)).unwrap().items;
     items
         .into_iter()
         .map(|item| {
             let deadline = i64::try_from(item.meta.expires_ms).unwrap();
-            (
-                item.key.to_vec(),
-                item.value.to_vec(),
-                if deadline == 0 { -1 } else { deadline },
-            )
+            (item.key.to_vec(), item.value.to_vec(), if deadline == 0 { -1 } else { deadline })
         })
         .collect()
 }
 
 fn contents_of_redis(redis: &mut Redis) -> Vec<(Vec<u8>, Vec<u8>, i64)> {
-    let Answer::Array(keys) = redis.call(&[b"KEYS", b"*"]) else {
-        panic!("KEYS")
-    };
+    let Answer::Array(keys) = redis.call(&[b"KEYS", b"*"]) else { panic!("KEYS") };
     let mut all = Vec::new();
     for key in keys {
-        let Answer::Bulk(Some(key)) = key else {
-            panic!("a key")
-        };
-        let Answer::Bulk(value) = redis.call(&[b"GET", &key]) else {
-            panic!("GET")
-        };
+        let Answer::Bulk(Some(key)) = key else { panic!("a key") };
+        let Answer::Bulk(value) = redis.call(&[b"GET", &key]) else { panic!("GET") };
         let Answer::Integer(deadline) = redis.call(&[b"PEXPIRETIME", &key]) else {
             panic!("PEXPIRETIME")
         };
@@ -450,10 +356,7 @@ fn random_commands_have_the_outcome_that_redis_gives_them() {
     for seed in 0..10 {
         redis.call(&[b"FLUSHALL"]);
         let engine = MemoryEngine::new();
-        let mut draw = Draw {
-            prng: Prng::from_seed(seed),
-            now_ms,
-        };
+        let mut draw = Draw { prng: Prng::from_seed(seed), now_ms };
         for step in 0..1_000 {
             draw.draw(&mut |name, arguments, command| {
                 let mut words = vec![name.as_bytes()];
@@ -477,9 +380,7 @@ fn compare_patterns(redis: &mut Redis) {
     const ALPHABET: &[u8] = b"ab-*?[]^\\c";
     let mut prng = Prng::from_seed(77);
     let mut draw = |length: usize| -> Vec<u8> {
-        (0..prng.index(length) + 1)
-            .map(|_| *prng.choose(ALPHABET).unwrap())
-            .collect()
+        (0..prng.index(length) + 1).map(|_| *prng.choose(ALPHABET).unwrap()).collect()
     };
     redis.call(&[b"FLUSHALL"]);
     let mut keys: Vec<_> = (0..300).map(|_| draw(5)).collect();
@@ -490,9 +391,7 @@ fn compare_patterns(redis: &mut Redis) {
     }
     for _ in 0..3_000 {
         let pattern = draw(7);
-        let Answer::Array(found) = redis.call(&[b"KEYS", &pattern]) else {
-            panic!("KEYS")
-        };
+        let Answer::Array(found) = redis.call(&[b"KEYS", &pattern]) else { panic!("KEYS") };
         let mut expected: Vec<_> = found
             .into_iter()
             .map(|key| match key {
@@ -518,9 +417,7 @@ fn keys_have_the_slots_that_redis_gives_them() {
     let mut prng = Prng::from_seed(78);
     for _ in 0..500 {
         let length = prng.index(40);
-        let key: Vec<u8> = (0..length)
-            .map(|_| *prng.choose(b"ab{}c12").unwrap())
-            .collect();
+        let key: Vec<u8> = (0..length).map(|_| *prng.choose(b"ab{}c12").unwrap()).collect();
         let expected = redis.call(&[b"CLUSTER", b"KEYSLOT", &key]);
         assert_eq!(Answer::Integer(hash_slot(&key).into()), expected, "{key:?}");
     }

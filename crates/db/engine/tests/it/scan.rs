@@ -14,9 +14,7 @@ fn apply(engine: &FjallEngine, batch: &Batch) {
     let mut payload = BytesMut::new();
     begin_payload(&mut payload, 1);
     payload.extend_from_slice(batch.bytes());
-    engine
-        .apply(engine.applied().next(), Term::new(1), &payload, None)
-        .unwrap();
+    engine.apply(engine.applied().next(), Term::new(1), &payload, None).unwrap();
 }
 
 fn put_all(engine: &FjallEngine, keys: impl Iterator<Item = String>) {
@@ -42,11 +40,7 @@ fn what_stays_is_returned_while_tables_split_shrink_and_leave_memory() {
     let mut number = 8_000;
     loop {
         let page = engine.view().scan(cursor, 100, &|_| true).unwrap();
-        assert!(
-            page.keys.len() < 2_000,
-            "a step of bounded size: {}",
-            page.keys.len()
-        );
+        assert!(page.keys.len() < 2_000, "a step of bounded size: {}", page.keys.len());
         seen.extend(page.keys);
         cursor = page.cursor;
         if cursor == 0 {
@@ -61,9 +55,8 @@ fn what_stays_is_returned_while_tables_split_shrink_and_leave_memory() {
             }
             // Other keys are deleted.
             1 => {
-                let gone: Vec<_> = (0..50)
-                    .map(|_| name(8_000 + prng.below(number - 7_999)))
-                    .collect();
+                let gone: Vec<_> =
+                    (0..50).map(|_| name(8_000 + prng.below(number - 7_999))).collect();
                 let mut batch = Batch::new();
                 let keys = gone.iter().map(String::as_bytes).collect();
                 batch.push(&Command::Delete { keys });
@@ -74,10 +67,7 @@ fn what_stays_is_returned_while_tables_split_shrink_and_leave_memory() {
             3 => {
                 engine.persist().unwrap();
                 drop(engine);
-                let small = Options {
-                    memory_bytes_max: ByteSize::kib(300),
-                    ..roomy
-                };
+                let small = Options { memory_bytes_max: ByteSize::kib(300), ..roomy };
                 let options = if steps % 2 == 0 { roomy } else { small };
                 engine = FjallEngine::open(dir.path(), options).unwrap();
             }
@@ -111,10 +101,7 @@ fn a_filter_and_a_foreign_cursor() {
 fn a_large_slot_on_disk_is_read_a_bounded_number_of_times() {
     const KEYS: usize = 48_000;
     let dir = temporary();
-    let options = Options {
-        memory_bytes_max: ByteSize::bytes(0),
-        ..Options::default()
-    };
+    let options = Options { memory_bytes_max: ByteSize::bytes(0), ..Options::default() };
     let engine = FjallEngine::open(dir.path(), options).unwrap();
     put_all(&engine, (0..KEYS).map(|number| format!("{{tag}}{number}")));
     engine.checkpoint().unwrap();
@@ -131,10 +118,7 @@ fn a_large_slot_on_disk_is_read_a_bounded_number_of_times() {
 #[test]
 fn keys_on_both_sides_of_evicted_pages_are_returned() {
     let dir = temporary();
-    let options = Options {
-        memory_bytes_max: ByteSize::bytes(0),
-        ..Options::default()
-    };
+    let options = Options { memory_bytes_max: ByteSize::bytes(0), ..Options::default() };
     let engine = FjallEngine::open(dir.path(), options).unwrap();
     let keys: [&[u8]; 4] = [b"\0\0{a}", b"\0\xff\xff{a}", b"a", b"b"];
     let mut batch = Batch::new();

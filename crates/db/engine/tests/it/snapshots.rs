@@ -23,9 +23,7 @@ fn payload(pairs: &[(String, Vec<u8>)]) -> BytesMut {
 }
 
 fn some_pairs(count: usize) -> Vec<(String, Vec<u8>)> {
-    (0..count)
-        .map(|number| (format!("key:{number}"), vec![7; number % 3_000]))
-        .collect()
+    (0..count).map(|number| (format!("key:{number}"), vec![7; number % 3_000])).collect()
 }
 
 pub(crate) fn bytes_of(engine: &dyn Engine) -> Vec<u8> {
@@ -43,9 +41,7 @@ fn both_engines_give_the_same_bytes() {
     for number in 1..=300 {
         let payload = workload.payload();
         for engine in [&real as &dyn Engine, &model] {
-            engine
-                .apply(LogIndex::new(number), Term::new(3), &payload, None)
-                .unwrap();
+            engine.apply(LogIndex::new(number), Term::new(3), &payload, None).unwrap();
         }
         if number % 60 == 0 {
             assert_eq!(bytes_of(&real), bytes_of(&model));
@@ -69,14 +65,7 @@ fn a_snapshot_shows_nothing_of_what_is_written_while_it_is_read() {
 fn read_while_writing(options: Options) {
     let dir = temporary();
     let engine = FjallEngine::open(dir.path(), options).unwrap();
-    engine
-        .apply(
-            LogIndex::new(1),
-            Term::new(1),
-            &payload(&some_pairs(2_000)),
-            None,
-        )
-        .unwrap();
+    engine.apply(LogIndex::new(1), Term::new(1), &payload(&some_pairs(2_000)), None).unwrap();
     let expected = bytes_of(&engine);
     let mut source = engine.snapshot().unwrap();
     let mut bytes = vec![0; 10_000];
@@ -86,14 +75,7 @@ fn read_while_writing(options: Options) {
     // Change, remove and clear, each with a checkpoint; the old generation is deleted.
     let mut workload = Workload::new(2, 2_000);
     for number in 2..100 {
-        engine
-            .apply(
-                LogIndex::new(number),
-                Term::new(1),
-                &workload.payload(),
-                None,
-            )
-            .unwrap();
+        engine.apply(LogIndex::new(number), Term::new(1), &workload.payload(), None).unwrap();
         if number % 20 == 0 {
             engine.checkpoint().unwrap();
         }
@@ -102,16 +84,12 @@ fn read_while_writing(options: Options) {
     clear.push(&Command::Clear);
     let mut entry = payload(&[]);
     entry.extend_from_slice(clear.bytes());
-    engine
-        .apply(LogIndex::new(100), Term::new(1), &entry, None)
-        .unwrap();
+    engine.apply(LogIndex::new(100), Term::new(1), &entry, None).unwrap();
     engine.checkpoint().unwrap();
     assert!(engine.view().is_empty());
     let other = MemoryEngine::new();
     let entry = payload(&some_pairs(10));
-    other
-        .apply(LogIndex::new(1), Term::new(1), &entry, None)
-        .unwrap();
+    other.apply(LogIndex::new(1), Term::new(1), &entry, None).unwrap();
     engine.install(&mut &bytes_of(&other)[..]).unwrap();
     source.read_to_end(&mut bytes).unwrap();
     assert_eq!(bytes, expected);
@@ -121,31 +99,14 @@ fn read_while_writing(options: Options) {
 fn every_cut_and_every_flipped_bit_is_refused_and_changes_nothing() {
     let dir = temporary();
     let engine = FjallEngine::open(dir.path(), Options::default()).unwrap();
-    engine
-        .apply(
-            LogIndex::new(1),
-            Term::new(1),
-            &payload(&some_pairs(40)),
-            None,
-        )
-        .unwrap();
+    engine.apply(LogIndex::new(1), Term::new(1), &payload(&some_pairs(40)), None).unwrap();
     let kept = bytes_of(&engine);
     let other = MemoryEngine::new();
-    other
-        .apply(
-            LogIndex::new(1),
-            Term::new(9),
-            &payload(&some_pairs(3)),
-            None,
-        )
-        .unwrap();
+    other.apply(LogIndex::new(1), Term::new(9), &payload(&some_pairs(3)), None).unwrap();
     let snapshot = bytes_of(&other);
     let target = MemoryEngine::new();
     let refused = |result: Result<_, EngineError>| {
-        assert!(
-            matches!(result, Err(EngineError::Snapshot { .. })),
-            "{result:?}"
-        );
+        assert!(matches!(result, Err(EngineError::Snapshot { .. })), "{result:?}");
     };
     for end in 0..snapshot.len() {
         refused(target.install(&mut &snapshot[..end]));
@@ -161,10 +122,7 @@ fn every_cut_and_every_flipped_bit_is_refused_and_changes_nothing() {
     assert!(target.view().is_empty());
     assert_eq!(bytes_of(&engine), kept);
     // The intact snapshot is installed, and persists.
-    assert_eq!(
-        engine.install(&mut &snapshot[..]).unwrap(),
-        (LogIndex::new(1), Term::new(9))
-    );
+    assert_eq!(engine.install(&mut &snapshot[..]).unwrap(), (LogIndex::new(1), Term::new(9)));
     assert_eq!(bytes_of(&engine), snapshot);
     drop(engine);
     let engine = FjallEngine::open(dir.path(), Options::default()).unwrap();
@@ -174,21 +132,12 @@ fn every_cut_and_every_flipped_bit_is_refused_and_changes_nothing() {
 #[test]
 fn a_snapshot_has_a_slot_as_it_was_however_many_of_its_records_change() {
     let pairs = |numbers: std::ops::Range<u8>, value: u8| -> Vec<_> {
-        numbers
-            .map(|it| (format!("{{tag}}{it}"), vec![value]))
-            .collect()
+        numbers.map(|it| (format!("{{tag}}{it}"), vec![value])).collect()
     };
     let dir = temporary();
     let engine = FjallEngine::open(dir.path(), Options::default()).unwrap();
     let write = |pairs: Vec<_>| {
-        engine
-            .apply(
-                engine.applied().next(),
-                Term::new(1),
-                &payload(&pairs),
-                None,
-            )
-            .unwrap();
+        engine.apply(engine.applied().next(), Term::new(1), &payload(&pairs), None).unwrap();
     };
     write(pairs(0..30, 0));
     for changed in [28..33, 10..60] {

@@ -24,11 +24,7 @@ const KEYS: u64 = 6_000;
 
 /// Most share a slot, which is split.
 fn key(number: u64) -> Vec<u8> {
-    let tag = if number.is_multiple_of(6) {
-        ""
-    } else {
-        "{tag}"
-    };
+    let tag = if number.is_multiple_of(6) { "" } else { "{tag}" };
     format!("{tag}{number}").into_bytes()
 }
 
@@ -85,10 +81,7 @@ fn keys_expire_at_the_same_entries_while_deadlines_move() {
             0 => Command::Persist { key: &key },
             _ => expiring(&key, step * 37 % 3_000 + 1),
         };
-        assert_eq!(
-            apply(&real, step * 50, &command),
-            apply(&model, step * 50, &command)
-        );
+        assert_eq!(apply(&real, step * 50, &command), apply(&model, step * 50, &command));
         assert_eq!(real.view().len(), model.view().len(), "step {step}");
         assert!(real.next_deadline() <= model.next_deadline());
         if step % 10 == 0 {
@@ -146,10 +139,7 @@ fn work_that_began_cold_misses_no_record_when_the_warm_up_ends() {
     }
     assert_eq!(sent.len() as u64, model.view().len() + 2_000);
     while !preparation.step().unwrap() {}
-    let listed = real
-        .view()
-        .list(&ListQuery::new(b"", None, 10_000))
-        .unwrap();
+    let listed = real.view().list(&ListQuery::new(b"", None, 10_000)).unwrap();
     assert_eq!(listed.items.len(), sent.len());
 }
 
@@ -157,9 +147,7 @@ fn work_that_began_cold_misses_no_record_when_the_warm_up_ends() {
 fn slots_are_dropped_in_the_same_steps_when_the_warm_up_ends_in_between() {
     let dir = temporary();
     let (real, model) = restarted(dir.path());
-    let freeze = shift(ShiftStep::Freeze {
-        slots: SlotSet::all(),
-    });
+    let freeze = shift(ShiftStep::Freeze { slots: SlotSet::all() });
     assert_eq!(apply(&real, 1, &freeze), apply(&model, 1, &freeze));
     let drop_some = shift(ShiftStep::Drop { count_max: 500 });
     for step in 0.. {
@@ -187,11 +175,8 @@ fn a_checkpoint_of_an_earlier_release_costs_one_full_read() {
     drop(newer);
     {
         let open = |path| fjall::Database::builder(path).open().unwrap();
-        let databases = [
-            other.path().join("generation-2"),
-            dir.path().join("generation-1"),
-        ]
-        .map(open);
+        let databases =
+            [other.path().join("generation-2"), dir.path().join("generation-1")].map(open);
         let records = |it: &fjall::Database| it.keyspace("records", Default::default).unwrap();
         let [source, target] = databases.each_ref().map(records);
         let mut ingestion = target.start_ingestion().unwrap();
@@ -205,19 +190,13 @@ fn a_checkpoint_of_an_earlier_release_costs_one_full_read() {
     }
     let real = open_lazily(dir.path());
     assert_eq!(real.stats().resident_keys, KEYS + 1);
-    assert_eq!(
-        apply(&real, 2, &Command::Tick),
-        apply(&model, 2, &Command::Tick)
-    );
+    assert_eq!(apply(&real, 2, &Command::Tick), apply(&model, 2, &Command::Tick));
     real.checkpoint().unwrap();
     drop(real);
     let real = open_lazily(dir.path());
     assert_eq!(real.stats().resident_keys, 0);
     for now_ms in [1_010, 5_010] {
-        assert_eq!(
-            apply(&real, now_ms, &Command::Tick),
-            apply(&model, now_ms, &Command::Tick)
-        );
+        assert_eq!(apply(&real, now_ms, &Command::Tick), apply(&model, now_ms, &Command::Tick));
         assert_eq!(real.view().len(), model.view().len());
     }
 }
@@ -240,9 +219,7 @@ fn a_snapshot_shares_the_memory_budget_with_the_records_that_it_replaces() {
 
     let real = Arc::new(real);
     Arc::clone(&real).warm_up();
-    eventually("all records are loaded", || {
-        real.stats().resident_keys == KEYS + 2
-    });
+    eventually("all records are loaded", || real.stats().resident_keys == KEYS + 2);
     warm_up(&real);
     let reads = real.stats().disk_reads;
     assert!(!real.view().exists(b"absent").unwrap());
@@ -254,12 +231,9 @@ fn a_snapshot_shares_the_memory_budget_with_the_records_that_it_replaces() {
 fn corruption_that_the_warm_up_finds_fails_the_next_open() {
     let dir = temporary();
     drop(restarted(dir.path()));
-    let tables = files(dir.path())
-        .into_iter()
-        .filter(|it| it.parent().unwrap().ends_with("tables"));
-    let table = tables
-        .max_by_key(|it| it.metadata().unwrap().len())
-        .unwrap();
+    let tables =
+        files(dir.path()).into_iter().filter(|it| it.parent().unwrap().ends_with("tables"));
+    let table = tables.max_by_key(|it| it.metadata().unwrap().len()).unwrap();
     let mut bytes = fs::read(&table).unwrap();
     bytes[100] ^= 1;
     fs::write(&table, bytes).unwrap();

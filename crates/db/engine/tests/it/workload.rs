@@ -12,9 +12,7 @@ use stdx::Prng;
 /// A temporary directory, on a memory file system if there is one, because hundreds of checkpoints
 /// would wait for hundreds of fsyncs.
 pub(crate) fn temporary() -> tempfile::TempDir {
-    tempfile::tempdir_in("/dev/shm")
-        .or_else(|_| tempfile::tempdir())
-        .unwrap()
+    tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
 }
 
 /// Generates random entries.
@@ -107,10 +105,7 @@ impl Workload {
     /// A payload that adds to one collection. Long names make deep trees.
     pub(crate) fn insertions(&mut self) -> BytesMut {
         let (mut payload, rules) = (BytesMut::new(), Rules::NEWEST);
-        let stamp = Stamp {
-            now_ms: self.now_ms,
-            calendar_ahead_ms: None,
-        };
+        let stamp = Stamp { now_ms: self.now_ms, calendar_ahead_ms: None };
         PayloadHeader { rules, stamp }.encode(&mut payload);
         let op = Op::named(self.prng.choose(&["hset", "zadd"]).unwrap());
         for _ in 0..100 {
@@ -154,17 +149,9 @@ impl Workload {
         let fence = Fence { name, token };
         let (ttl_ms, wait_ms) = (1 + self.prng.below(1_000), self.prng.below(1_000));
         batch.push(&match self.prng.below(6) {
-            0..3 => Command::Lock(LockCommand::Acquire {
-                name,
-                owner,
-                ttl_ms,
-                wait_ms,
-            }),
+            0..3 => Command::Lock(LockCommand::Acquire { name, owner, ttl_ms, wait_ms }),
             3 => Command::Lock(LockCommand::Renew { fence, ttl_ms }),
-            4 => Command::Lock(LockCommand::Release {
-                name,
-                who: Claimant::Owner(owner),
-            }),
+            4 => Command::Lock(LockCommand::Release { name, who: Claimant::Owner(owner) }),
             _ => Command::Fenced(Box::new(Fenced {
                 fence,
                 command: Command::Increment { key: name, by: 1 },
@@ -201,23 +188,10 @@ impl Workload {
                     .choose(&[Returning::Status, Returning::Old, Returning::Version])
                     .unwrap(),
             }),
-            50..55 => Command::Append {
-                key,
-                value,
-                returning: AppendReturning::OldLength,
-            },
-            55..58 => Command::SetRange {
-                key,
-                offset: self.prng.below(300),
-                value,
-            },
-            58..68 => Command::Delete {
-                keys: vec![key, other],
-            },
-            68..70 => Command::DeleteIf {
-                key,
-                condition: Condition::IfVersion(1),
-            },
+            50..55 => Command::Append { key, value, returning: AppendReturning::OldLength },
+            55..58 => Command::SetRange { key, offset: self.prng.below(300), value },
+            58..68 => Command::Delete { keys: vec![key, other] },
+            68..70 => Command::DeleteIf { key, condition: Condition::IfVersion(1) },
             70..75 => Command::Increment { key, by: 3 },
             75..78 => Command::IncrementFloat { key, by: b"0.25" },
             78..80 => Command::GetDelete { key },

@@ -64,9 +64,9 @@ impl<H: Host> Group<H> {
                 reason: "the other node did not take over in time; this node remains the leader"
                     .into(),
             },
-            TransferOutcome::TargetRemoved => AdminError::Refused {
-                reason: "the other node is no longer a voter".into(),
-            },
+            TransferOutcome::TargetRemoved => {
+                AdminError::Refused { reason: "the other node is no longer a voter".into() }
+            }
         };
         self.transferring = false;
         if let Some(mover) = self.mover.take() {
@@ -93,21 +93,15 @@ impl<H: Host> Group<H> {
         self.host.follow_time();
         self.zone_transfer = ZoneTransfer::default();
         for change in self.changes.drain(..) {
-            self.host
-                .answer_change(change.changer, Err(AdminError::Unknown));
+            self.host.answer_change(change.changer, Err(AdminError::Unknown));
         }
     }
 }
 
 const fn not_leader(leader: Option<NodeId>) -> AdminError {
-    AdminError::NotLeader {
-        leader,
-        address: None,
-    }
+    AdminError::NotLeader { leader, address: None }
 }
 
 fn refused(error: &dyn core::error::Error) -> AdminError {
-    AdminError::Refused {
-        reason: error.to_string().into(),
-    }
+    AdminError::Refused { reason: error.to_string().into() }
 }

@@ -123,11 +123,7 @@ impl<H: Host> Group<H> {
         let mut replies = Vec::with_capacity(count);
         let began = now();
         self.host.apply(entry, Some(&mut replies))?;
-        assert_eq!(
-            replies.len(),
-            count,
-            "the state machine answers every command"
-        );
+        assert_eq!(replies.len(), count, "the state machine answers every command");
         let answered = proposal.parts.len();
         let ended = now();
         self.timing.executed(count, ended.since(began));

@@ -24,12 +24,7 @@ pub(super) struct Queued<W> {
 
 impl<W> Queued<W> {
     pub(super) const fn new() -> Self {
-        Self {
-            submissions: Vec::new(),
-            bytes: 0,
-            commands: 0,
-            due: None,
-        }
+        Self { submissions: Vec::new(), bytes: 0, commands: 0, due: None }
     }
 
     pub(super) const fn take(&mut self) -> Self {
@@ -195,10 +190,7 @@ impl<H: Host> Group<H> {
     /// Each payload has its own allocation, so the log cache's count is what it keeps alive.
     pub(super) fn begin_payload(&self, bytes: usize, calendar_ahead_ms: Option<i64>) -> BytesMut {
         let mut payload = BytesMut::with_capacity(bytes + PAYLOAD_HEADER_BYTES);
-        let stamp = Stamp {
-            now_ms: self.host.now_ms(),
-            calendar_ahead_ms,
-        };
+        let stamp = Stamp { now_ms: self.host.now_ms(), calendar_ahead_ms };
         let rules = self.host.rules();
         PayloadHeader { rules, stamp }.encode(&mut payload);
         payload
@@ -218,9 +210,7 @@ impl<H: Host> Group<H> {
                     commands: waiting.iter().map(|(_, batch)| batch.len()).sum(),
                     bytes,
                 });
-                let parts = waiting
-                    .drain(..)
-                    .map(|(writer, batch)| (writer, batch.len()));
+                let parts = waiting.drain(..).map(|(writer, batch)| (writer, batch.len()));
                 let proposal = Proposal {
                     since: now,
                     deadline: now.after(self.config.execute_timeout),
@@ -243,8 +233,7 @@ impl<H: Host> Group<H> {
                     self.host.give_back(writer, batch, leader);
                 }
                 ProposeError::TooLarge { bytes, bytes_max } => {
-                    self.host
-                        .answer(writer, Err(ExecuteError::TooLarge { bytes, bytes_max }));
+                    self.host.answer(writer, Err(ExecuteError::TooLarge { bytes, bytes_max }));
                 }
                 ProposeError::Overloaded { .. } => {
                     self.host.answer(writer, Err(ExecuteError::Overloaded));

@@ -25,18 +25,12 @@ impl<H: Host> Group<H> {
         let payload = self.begin_payload(0, None).freeze();
         self.tick_not_before = now.after(TICK_PAUSE);
         // A refusal is fine: expiry waits for the next proposal or check.
-        self.tick = self
-            .raft
-            .propose(now, payload)
-            .ok()
-            .map(|proposed| proposed.index);
+        self.tick = self.raft.propose(now, payload).ok().map(|proposed| proposed.index);
     }
 
     /// The time at which [`Self::propose_tick`] is due.
     pub(super) fn next_tick(&self, now: Instant) -> Option<Instant> {
-        let expiry = self
-            .expiry
-            .filter(|_| self.keeps_time && !self.transferring)?;
+        let expiry = self.expiry.filter(|_| self.keeps_time && !self.transferring)?;
         if self.tick.is_some_and(|index| self.raft.applied() < index) {
             return None;
         }
@@ -70,9 +64,7 @@ impl<H: Host> Group<H> {
             return begins;
         };
         let change_ms = ahead_ms.saturating_sub(applied.calendar_ahead_ms());
-        self.host.notice(Notice::CalendarWrong {
-            ahead_ms: change_ms.saturating_neg(),
-        });
+        self.host.notice(Notice::CalendarWrong { ahead_ms: change_ms.saturating_neg() });
         let payload = self.begin_payload(0, Some(ahead_ms));
         // If it is refused, the next check tries again.
         self.raft.propose(now, payload.freeze()).is_ok() || begins

@@ -14,10 +14,7 @@ fn readers_that_come_together_are_answered_together() {
     assert_eq!(trio.groups[1].host.reads, [(1, Ok(())), (2, Ok(()))]);
     trio.groups[0].read(trio.now, [3]);
     trio.groups[0].end();
-    assert_eq!(
-        trio.groups[0].host.reads,
-        [(3, Err(ReadError::ShuttingDown))]
-    );
+    assert_eq!(trio.groups[0].host.reads, [(3, Err(ReadError::ShuttingDown))]);
 }
 
 #[test]
@@ -53,10 +50,7 @@ fn a_leader_that_hands_over_shows_no_lease_takes_no_write_and_names_the_next() {
     trio.submit(0, 1, 1);
     trio.pass(MS);
     let host = &trio.groups[0].host;
-    assert_eq!(
-        host.writes,
-        [(1, Err(ExecuteError::NoLeader { leader: None }))]
-    );
+    assert_eq!(host.writes, [(1, Err(ExecuteError::NoLeader { leader: None }))]);
     assert_eq!(host.transfers, [Ok(id(1))]);
 }
 
@@ -67,10 +61,7 @@ fn a_leader_whose_transfer_fails_says_so_and_serves_again() {
     trio.groups[0].transfer(trio.now, Some(id(1)), Some(()));
     trio.until(|trio| !trio.groups[0].host.transfers.is_empty());
     let told = &trio.groups[0].host.transfers[..];
-    assert!(
-        matches!(told, [Err(AdminError::Refused { .. })]),
-        "{told:?}"
-    );
+    assert!(matches!(told, [Err(AdminError::Refused { .. })]), "{told:?}");
     assert!(trio.shown[0].leadership.serves);
 }
 
@@ -83,10 +74,7 @@ fn a_change_is_done_when_it_is_final_and_unknown_when_its_leader_is_gone() {
     trio.away = Some(0);
     trio.groups[0].change(trio.now, &MembershipChange::Remove(id(2)), ());
     trio.until(|trio| !trio.groups[0].is_leader());
-    assert_eq!(
-        trio.groups[0].host.changes,
-        [Ok(()), Err(AdminError::Unknown)]
-    );
+    assert_eq!(trio.groups[0].host.changes, [Ok(()), Err(AdminError::Unknown)]);
 }
 
 #[test]

@@ -23,15 +23,8 @@ fn a_leader_lets_writers_wait_and_leads_on() {
     (0..5_000).for_each(|_| trio.pass(MS));
     let leader = &mut trio.groups[0];
     assert_eq!((leader.raft.term(), leader.raft.last_index()), (term, last));
-    assert_eq!(
-        leader.host.writes[1..],
-        [(4, Err(ExecuteError::Overloaded))]
-    );
-    assert!(
-        leader
-            .next_look(trio.now)
-            .is_some_and(|at| at <= trio.now.after(MS * 5))
-    );
+    assert_eq!(leader.host.writes[1..], [(4, Err(ExecuteError::Overloaded))]);
+    assert!(leader.next_look(trio.now).is_some_and(|at| at <= trio.now.after(MS * 5)));
 
     leader.host.is_saturated = false;
     trio.until(|trio| trio.groups[0].host.writes.len() == 4);
@@ -48,10 +41,7 @@ fn who_has_waited_for_too_long_is_refused_and_nothing_happens() {
     trio.pass(MS * 5);
     trio.submit(0, 3, 1);
     trio.until(|trio| trio.groups[0].host.writes.len() == 3);
-    let expected = [
-        (2, Err(ExecuteError::Overloaded)),
-        (3, Ok(vec![Reply::Integer(2)])),
-    ];
+    let expected = [(2, Err(ExecuteError::Overloaded)), (3, Ok(vec![Reply::Integer(2)]))];
     assert_eq!(trio.groups[0].host.writes[1..], expected);
 }
 
@@ -62,10 +52,7 @@ fn a_follower_applies_later_and_counts_for_the_majority_meanwhile() {
     trio.away = Some(2);
     trio.submit(0, 2, 1);
     (0..300).for_each(|_| trio.pass(MS));
-    assert_eq!(
-        trio.groups[0].host.writes[1],
-        (2, Ok(vec![Reply::Integer(2)]))
-    );
+    assert_eq!(trio.groups[0].host.writes[1], (2, Ok(vec![Reply::Integer(2)])));
     assert_eq!(trio.groups[1].raft.applied(), applied);
     assert!(trio.groups[0].raft.progress()[0].unfit);
 

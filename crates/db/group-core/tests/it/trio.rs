@@ -50,11 +50,7 @@ pub(crate) struct Notebook {
 impl Notebook {
     /// The host of a node that has restarted, with a key that expired meanwhile.
     pub(crate) fn restarted() -> Self {
-        Self {
-            deadline: Some(1),
-            is_out_of_step: true,
-            ..Self::default()
-        }
+        Self { deadline: Some(1), is_out_of_step: true, ..Self::default() }
     }
 }
 
@@ -194,10 +190,7 @@ impl Trio {
             let members = Membership::of_voters([0, 1, 2].map(id)).with_lease(lease);
             let restored = Restored {
                 hard_state: HardState::default(),
-                base: LogBase {
-                    membership: Arc::new(members),
-                    ..LogBase::default()
-                },
+                base: LogBase { membership: Arc::new(members), ..LogBase::default() },
                 last_index: LogIndex::ZERO,
                 terms: Vec::new(),
                 memberships: Vec::new(),
@@ -222,9 +215,7 @@ impl Trio {
     pub(crate) fn until_another_leads(&mut self, than: Option<usize>) -> usize {
         let leads = |trio: &Self, at: usize| Some(at) != than && trio.groups[at].is_leader();
         self.until(|trio| (0..3).any(|at| leads(trio, at)));
-        (0..3)
-            .find(|at| leads(self, *at))
-            .expect("it was waited for")
+        (0..3).find(|at| leads(self, *at)).expect("it was waited for")
     }
 
     pub(crate) fn transfer_leadership(&mut self, from: usize, to: usize) {
@@ -288,9 +279,7 @@ impl Trio {
         while let Some(envelope) = self.groups[at].raft.poll_transmit() {
             let to = (0..3).find(|to| id(*to) == envelope.to);
             if let Some(to) = to.filter(|to| self.away.is_none_or(|it| it != at && it != *to)) {
-                self.groups[to]
-                    .raft
-                    .on_message(now, id(at), envelope.message);
+                self.groups[to].raft.on_message(now, id(at), envelope.message);
                 busy = true;
             }
         }

@@ -14,10 +14,7 @@ fn counted(counts: &[i64]) -> Outcome {
 
 /// A new leader that waits out a partitioned leader's lease, and doesn't know the cluster time.
 fn waiting(config: Config) -> (Trio, usize) {
-    let lease = Lease {
-        duration: Duration::from_secs(5),
-        ..Lease::default()
-    };
+    let lease = Lease { duration: Duration::from_secs(5), ..Lease::default() };
     let mut trio = Trio::with_lease(config, LeasePolicy::WaitOut(lease));
     trio.until(|trio| trio.shown[0].lease.is_some());
     for group in &mut trio.groups {
@@ -37,21 +34,14 @@ fn what_arrives_behind_an_entry_shares_the_next_and_each_gets_its_own_replies() 
     trio.pass(Duration::ZERO);
     let host = &trio.groups[0].host;
     assert_eq!(host.entries, [1, 2]);
-    let expected = [
-        (1, counted(&[1])),
-        (2, counted(&[2, 3])),
-        (3, counted(&[4])),
-    ];
+    let expected = [(1, counted(&[1])), (2, counted(&[2, 3])), (3, counted(&[4]))];
     assert_eq!(host.writes, expected);
     assert_eq!(trio.groups[0].enough(trio.now), 2, "both are expected back");
 }
 
 #[test]
 fn nothing_gathers_beyond_the_delay_and_no_entry_beyond_its_target() {
-    let mut trio = Trio::new(Config {
-        entry_target: 1,
-        ..CONFIG
-    });
+    let mut trio = Trio::new(Config { entry_target: 1, ..CONFIG });
     trio.away = Some(0);
     (1..=3).for_each(|writer| trio.submit(0, writer, 1));
     trio.pass(CONFIG.entry_delay - MS);
@@ -62,10 +52,7 @@ fn nothing_gathers_beyond_the_delay_and_no_entry_beyond_its_target() {
 
 #[test]
 fn a_batch_of_many_commands_is_split_between_submissions() {
-    let mut trio = Trio::new(Config {
-        entry_target: 1 << 20,
-        ..CONFIG
-    });
+    let mut trio = Trio::new(Config { entry_target: 1 << 20, ..CONFIG });
     trio.submit(0, 1, 1);
     let batch = [(2, 150), (3, 50), (4, 250), (5, 1)];
     trio.groups[0].propose(trio.now, batch.map(|(writer, n)| (writer, increments(n))));
@@ -76,10 +63,7 @@ fn a_batch_of_many_commands_is_split_between_submissions() {
 
 /// A leader that has applied an entry of 200 commands in this time, and has one command in flight.
 fn after_a_full_entry(apply_time: Duration) -> Trio {
-    let mut trio = Trio::new(Config {
-        entry_target: 1 << 20,
-        ..CONFIG
-    });
+    let mut trio = Trio::new(Config { entry_target: 1 << 20, ..CONFIG });
     trio.apply_time = apply_time;
     trio.submit(0, 1, 200);
     trio.pass(Duration::ZERO);
@@ -115,10 +99,7 @@ fn commands_proposed_between_two_applied_entries_follow_both() {
 
 #[test]
 fn a_client_that_returns_between_two_applied_entries_is_not_awaited_again() {
-    let mut trio = Trio::new(Config {
-        entry_target: 1,
-        ..CONFIG
-    });
+    let mut trio = Trio::new(Config { entry_target: 1, ..CONFIG });
     trio.groups[0].propose(trio.now, [1, 2].map(|writer| (writer, increments(1))));
     trio.arriving = Some((1, 1));
     trio.pass(Duration::ZERO);
@@ -131,18 +112,12 @@ fn a_follower_gives_commands_back_and_names_the_leader() {
     let mut trio = Trio::new(CONFIG);
     trio.submit(1, 1, 1);
     let leader = Some(id(0));
-    assert_eq!(
-        trio.groups[1].host.writes,
-        [(1, Err(ExecuteError::NoLeader { leader }))]
-    );
+    assert_eq!(trio.groups[1].host.writes, [(1, Err(ExecuteError::NoLeader { leader }))]);
 }
 
 #[test]
 fn only_a_write_whose_place_was_taken_is_refused_and_those_behind_it_are_unknown() {
-    let mut trio = Trio::new(Config {
-        entry_delay: Duration::ZERO,
-        ..CONFIG
-    });
+    let mut trio = Trio::new(Config { entry_delay: Duration::ZERO, ..CONFIG });
     trio.away = Some(0);
     (1..=2).for_each(|writer| trio.submit(0, writer, 1));
     let leader = Some(id(trio.until_another_leads(Some(0))));
@@ -151,27 +126,18 @@ fn only_a_write_whose_place_was_taken_is_refused_and_those_behind_it_are_unknown
     let writes = &mut trio.groups[0].host.writes;
     writes.sort_by_key(|(writer, _)| *writer);
     let refused = ExecuteError::NoLeader { leader };
-    assert_eq!(
-        *writes,
-        [(1, Err(refused)), (2, Err(ExecuteError::Unknown))]
-    );
+    assert_eq!(*writes, [(1, Err(refused)), (2, Err(ExecuteError::Unknown))]);
 }
 
 #[test]
 fn an_entry_that_takes_too_long_is_unknown() {
-    let mut trio = Trio::new(Config {
-        execute_timeout: 20 * MS,
-        ..CONFIG
-    });
+    let mut trio = Trio::new(Config { execute_timeout: 20 * MS, ..CONFIG });
     trio.away = Some(0);
     trio.submit(0, 1, 1);
     trio.pass(19 * MS);
     assert_eq!(trio.groups[0].host.writes, []);
     trio.pass(MS);
-    assert_eq!(
-        trio.groups[0].host.writes,
-        [(1, Err(ExecuteError::Unknown))]
-    );
+    assert_eq!(trio.groups[0].host.writes, [(1, Err(ExecuteError::Unknown))]);
 }
 
 #[test]
@@ -180,10 +146,7 @@ fn at_the_end_what_is_in_the_log_is_unknown_and_what_is_held_goes_back() {
     (1..=2).for_each(|writer| trio.submit(0, writer, 1));
     trio.groups[0].end();
     let back = ExecuteError::NoLeader { leader: None };
-    assert_eq!(
-        trio.groups[0].host.writes,
-        [(1, Err(ExecuteError::Unknown)), (2, Err(back))]
-    );
+    assert_eq!(trio.groups[0].host.writes, [(1, Err(ExecuteError::Unknown)), (2, Err(back))]);
     assert!(trio.groups[0].publish().is_news);
 }
 
@@ -192,20 +155,13 @@ fn an_old_lease_is_waited_out_by_as_many_as_may_be_held() {
     let (mut trio, leader) = waiting(CONFIG);
     (1..=3).for_each(|writer| trio.submit(leader, writer, 1));
     trio.until(|trio| !trio.groups[leader].has_proposals());
-    let expected = [
-        (3, Err(ExecuteError::Overloaded)),
-        (1, counted(&[1])),
-        (2, counted(&[2])),
-    ];
+    let expected = [(3, Err(ExecuteError::Overloaded)), (1, counted(&[1])), (2, counted(&[2]))];
     assert_eq!(trio.groups[leader].host.writes, expected);
 }
 
 #[test]
 fn no_client_waits_for_an_old_lease_longer_than_for_a_leader() {
-    let (mut trio, leader) = waiting(Config {
-        leader_wait: 10 * MS,
-        ..CONFIG
-    });
+    let (mut trio, leader) = waiting(Config { leader_wait: 10 * MS, ..CONFIG });
     trio.submit(leader, 1, 1);
     trio.pass(10 * MS);
     let back = ExecuteError::NoLeader { leader: None };
@@ -245,10 +201,7 @@ fn a_tick_is_proposed_when_a_deadline_has_come_and_only_then() {
 /// Regression: a truncated tick counted as in flight until the log reached its index again.
 #[test]
 fn a_tick_of_an_earlier_term_blocks_no_later_one() {
-    let mut trio = Trio::new(Config {
-        entry_delay: Duration::ZERO,
-        ..CONFIG
-    });
+    let mut trio = Trio::new(Config { entry_delay: Duration::ZERO, ..CONFIG });
     trio.groups[0].host.deadline = Some(trio.groups[0].host.now_ms() + 10);
     trio.submit(0, 0, 1);
     trio.pass(MS);
@@ -263,10 +216,7 @@ fn a_tick_of_an_earlier_term_blocks_no_later_one() {
 
 #[test]
 fn log_is_kept_for_a_follower_that_lags_unless_the_disk_is_full() {
-    let mut trio = Trio::new(Config {
-        log_keep: 1_000,
-        ..CONFIG
-    });
+    let mut trio = Trio::new(Config { log_keep: 1_000, ..CONFIG });
     let write = |trio: &mut Trio| {
         trio.submit(0, 1, 1);
         trio.pass(MS);
@@ -297,9 +247,7 @@ fn log_is_kept_for_a_live_follower_that_receives_a_snapshot() {
     trio.away = None;
     trio.until(|trio| {
         let followers = trio.groups[0].raft.progress();
-        followers
-            .iter()
-            .any(|it| it.state == raft::ProgressState::Snapshot)
+        followers.iter().any(|it| it.state == raft::ProgressState::Snapshot)
     });
     assert!(!is_compacted_after_a_write(&mut trio));
     assert!(!is_compacted_after_a_write(&mut trio));

@@ -64,10 +64,7 @@ pub(super) fn run(action: Inspect) -> Result<ExitCode> {
 fn check(from: &str) -> Result<()> {
     let (source, bytes) = Place::new(from)?.open()?;
     let mut contents = Contents::open(BufReader::new(source)).map_err(unreadable)?;
-    ensure!(
-        !lacks_slots(contents.machine()),
-        Hint::new(LACKS_SLOTS, "take a new backup")
-    );
+    ensure!(!lacks_slots(contents.machine()), Hint::new(LACKS_SLOTS, "take a new backup"));
     let bar = super::bar(bytes.unwrap_or(0));
     while let Some(records) = contents.next().map_err(unreadable)? {
         require_supported(records)?;
@@ -169,11 +166,7 @@ impl<W: Write> Printer<W> {
     fn head(&mut self, revision: u64, made: Option<(String, String)>) -> Result<()> {
         let (made, cluster) = made.unzip();
         if self.json {
-            let head = Head {
-                revision,
-                made,
-                cluster,
-            };
+            let head = Head { revision, made, cluster };
             return self.line(&head);
         }
         write!(self.out, "revision {revision}")?;

@@ -51,17 +51,8 @@ impl Place {
             !bucket.is_empty() && !key.is_empty() && !key.ends_with('/')
         });
         let (folder, name) = text.rsplit_once('/').unwrap_or_default();
-        ensure!(
-            named,
-            Hint::new(
-                format!("{text} names no object"),
-                "write scheme://bucket/name"
-            )
-        );
-        Ok(Self::Object {
-            folder: folder.to_owned(),
-            name: name.to_owned(),
-        })
+        ensure!(named, Hint::new(format!("{text} names no object"), "write scheme://bucket/name"));
+        Ok(Self::Object { folder: folder.to_owned(), name: name.to_owned() })
     }
 
     /// Opens it for reading; with its length, if that is known.
@@ -110,10 +101,7 @@ impl Place {
             Self::File(path) => match fs::metadata(path) {
                 Ok(meta) if meta.is_dir() => bail!(Hint::new(
                     format!("{} is a directory", path.display()),
-                    format!(
-                        "name a file in it, such as {}",
-                        path.join("kontiki.backup").display()
-                    )
+                    format!("name a file in it, such as {}", path.join("kontiki.backup").display())
                 )),
                 Ok(meta) if meta.is_file() && !force => bail!(exists(&path.display().to_string())),
                 _ => {}
@@ -144,10 +132,7 @@ impl Place {
             },
             Self::Object { folder, name } => {
                 let upload = storage::upload(folder, name, bytes).map_err(explain)?;
-                Target::Object(
-                    Box::new(upload),
-                    (!force).then(|| format!("{folder}/{name}")),
-                )
+                Target::Object(Box::new(upload), (!force).then(|| format!("{folder}/{name}")))
             }
         })
     }
@@ -266,15 +251,8 @@ impl Draft {
                 "wait for it, or choose another name"
             ));
         }
-        file.set_len(0)
-            .with_context(|| format!("cannot write {}", draft.display()))?;
-        Ok(Self {
-            file,
-            waiting: 0,
-            path,
-            draft,
-            force,
-        })
+        file.set_len(0).with_context(|| format!("cannot write {}", draft.display()))?;
+        Ok(Self { file, waiting: 0, path, draft, force })
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -333,17 +311,8 @@ mod tests {
             Place::new("s3://bucket/deep/name").unwrap(),
             object("s3://bucket/deep", "name")
         );
-        assert_eq!(
-            Place::new("gs://bucket/name").unwrap(),
-            object("gs://bucket", "name")
-        );
-        for text in [
-            "hdfs://a/b",
-            "http://a/b",
-            "s3://bucket",
-            "s3://bucket/",
-            "s3:///a",
-        ] {
+        assert_eq!(Place::new("gs://bucket/name").unwrap(), object("gs://bucket", "name"));
+        for text in ["hdfs://a/b", "http://a/b", "s3://bucket", "s3://bucket/", "s3:///a"] {
             Place::new(text).unwrap_err();
         }
     }

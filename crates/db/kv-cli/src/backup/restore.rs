@@ -98,11 +98,7 @@ pub(crate) async fn run(args: RestoreArgs) -> Result<ExitCode> {
             return Err(error.context(Hint::new(text, "remove the cause, then try again")));
         }
     }
-    note!(
-        "{} in {:.1} s",
-        counted(count, "record"),
-        began.elapsed().as_secs_f64()
-    );
+    note!("{} in {:.1} s", counted(count, "record"), began.elapsed().as_secs_f64());
     if args.add_users {
         users::add(&restoring.client, &state).await?;
     } else {
@@ -144,10 +140,7 @@ pub fn check(place: &Place) -> Result<Checked> {
         bar.set_position(contents.file_bytes());
     }
     bar.finish_and_clear();
-    Ok(Checked {
-        count: contents.count(),
-        state: state.freeze(),
-    })
+    Ok(Checked { count: contents.count(), state: state.freeze() })
 }
 
 /// Earlier releases could miss a cluster's first slot migration during a backup.

@@ -46,11 +46,7 @@ impl Writer {
         let run = move || drop(done.send(write(&place, force, bytes, &about, received, &seen)));
         (thread::Builder::new().name("backup".to_owned()).spawn(run))
             .context("cannot start the writer")?;
-        Ok(Self {
-            chunks,
-            cancel,
-            written,
-        })
+        Ok(Self { chunks, cancel, written })
     }
 
     /// Queues a chunk; `None` ends the snapshot. False if the writer has failed: [`Self::finish`]

@@ -77,12 +77,7 @@ impl Authority {
         )?;
         let last_day = Some(params.not_after.date().to_string());
         let issuer = Issuer::new(params, key);
-        Ok(Self {
-            issuer,
-            certificate,
-            has_key_id: true,
-            last_day,
-        })
+        Ok(Self { issuer, certificate, has_key_id: true, last_day })
     }
 
     /// Loads the CA from a directory.
@@ -156,10 +151,8 @@ impl Authority {
                     )
                 })?;
                 params.subject_alt_names = named.subject_alt_names;
-                params.extended_key_usages = vec![
-                    ExtendedKeyUsagePurpose::ServerAuth,
-                    ExtendedKeyUsagePurpose::ClientAuth,
-                ];
+                params.extended_key_usages =
+                    vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
                 params
             }
             Holder::Client(name) => {
@@ -278,9 +271,7 @@ mod tests {
         let old = read();
         // The last file cannot be staged.
         fs::create_dir(dir.join("tls.new")).unwrap();
-        authority
-            .issue(&dir, &holder, Validity::days(1))
-            .unwrap_err();
+        authority.issue(&dir, &holder, Validity::days(1)).unwrap_err();
         assert_eq!(read(), old);
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 4);
     }
@@ -292,10 +283,7 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let made = Authority::make(dir.path(), Validity::days(days)).unwrap();
             let opened = Authority::open(dir.path()).unwrap();
-            assert_eq!(
-                opened.expires_within(Validity::days(days - 1)).unwrap(),
-                None
-            );
+            assert_eq!(opened.expires_within(Validity::days(days - 1)).unwrap(), None);
             let last_day = opened.expires_within(Validity::days(days + 1)).unwrap();
             assert_eq!(last_day, Some(&*made.last_day.unwrap()));
         }
@@ -313,11 +301,7 @@ mod tests {
         assert_eq!(made.iter().filter(|is_made| **is_made).count(), 1);
         let authority = Authority::open(&dir).unwrap();
         authority
-            .issue(
-                &root.path().join("ann"),
-                &Holder::Client("ann"),
-                Validity::days(1),
-            )
+            .issue(&root.path().join("ann"), &Holder::Client("ann"), Validity::days(1))
             .unwrap();
     }
 }

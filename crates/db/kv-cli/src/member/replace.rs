@@ -43,10 +43,7 @@ pub(super) async fn run(args: ReplaceArgs) -> Result<()> {
     let status = status.ok_or_else(|| anyhow!("no node knows a leader: see `kontiki status`"))?;
     if let Some(lost) = status.degraded_groups.iter().find(|it| !it.available) {
         bail!(Hint::new(
-            format!(
-                "group {} has no majority, so its members cannot change",
-                lost.group
-            ),
+            format!("group {} has no majority, so its members cannot change", lost.group),
             "start its other nodes; if they are lost too, see `kontiki recover --help`"
         ));
     }
@@ -134,13 +131,8 @@ async fn is_running(args: &ClientArgs, member: &Member) -> Result<bool> {
 /// The leader would refuse the removal too, but only after the node's replicas were told to move.
 async fn check_majority_without(client: &Client, status: &StatusResponse, id: u64) -> Result<()> {
     let answers = client.status_of_all().await.into_iter();
-    let live: Vec<u64> = answers
-        .filter_map(|(_, it)| Some(it.ok()?.node_id))
-        .collect();
-    let others = status
-        .members
-        .iter()
-        .filter(|it| it.voter && it.node_id != id);
+    let live: Vec<u64> = answers.filter_map(|(_, it)| Some(it.ok()?.node_id)).collect();
+    let others = status.members.iter().filter(|it| it.voter && it.node_id != id);
     let count = others.clone().count();
     // This host may be unable to reach a node that the leader hears, so the leader's count decides.
     let home = status.degraded_groups.iter().find(|it| it.group == 1);

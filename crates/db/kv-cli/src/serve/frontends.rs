@@ -40,16 +40,12 @@ impl Frontends {
     ) -> Result<Self> {
         let http = HttpServer::bind(http_listen, resp.reach)?;
         let resp = RespServer::start(node.handle(), resp)?;
-        let line = line
-            .map(|options| LineServer::start(node.handle(), options))
-            .transpose()?;
-        let incoming = node
-            .grpc_incoming()
-            .context("a gRPC listener is missing or was already taken")?;
+        let line = line.map(|options| LineServer::start(node.handle(), options)).transpose()?;
+        let incoming =
+            node.grpc_incoming().context("a gRPC listener is missing or was already taken")?;
         let (handle, metrics) = (node.handle(), GrpcMetrics::default());
-        let grpc_address = node
-            .listen_address()
-            .context("a listen address is required to serve clients")?;
+        let grpc_address =
+            node.listen_address().context("a listen address is required to serve clients")?;
         let http_address = http.local_addr();
         let (stop, stopping) = watch::channel(false);
         let sources = Sources::new(
@@ -61,9 +57,7 @@ impl Frontends {
         );
         let until = stopped(stopping.clone());
         let grpc = tokio::spawn(async move {
-            grpc::serve(handle, incoming, metrics, until)
-                .await
-                .context("gRPC")
+            grpc::serve(handle, incoming, metrics, until).await.context("gRPC")
         });
         let until = stopped(stopping);
         let http = tokio::spawn(async move { http.serve(sources, until).await.context("HTTP") });
@@ -82,12 +76,7 @@ impl Frontends {
             .line
             .as_ref()
             .map_or_else(String::new, |line| format!(" line={}", line.local_addr()));
-        format!(
-            "resp={} grpc={} http={}{line}",
-            self.resp.local_addr(),
-            self.grpc,
-            self.http
-        )
+        format!("resp={} grpc={} http={}{line}", self.resp.local_addr(), self.grpc, self.http)
     }
 
     /// Finishes the requests in flight and closes. Idle connections are not waited for, because the

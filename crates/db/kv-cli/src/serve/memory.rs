@@ -70,10 +70,7 @@ pub(super) async fn manage(node: &Handle) {
 }
 
 impl Bursts {
-    const NONE: Self = Self {
-        applied_bytes: 0,
-        quiet_intervals: BURST_END,
-    };
+    const NONE: Self = Self { applied_bytes: 0, quiet_intervals: BURST_END };
 
     const fn is_trim_due(&self) -> bool {
         match self.quiet_intervals.checked_sub(BURST_END) {
@@ -92,11 +89,7 @@ impl Bursts {
         };
         self.applied_bytes = applied_bytes;
         let is_burst = self.quiet_intervals < BURST_END;
-        if is_burst == was_burst {
-            None
-        } else {
-            Some(is_burst)
-        }
+        if is_burst == was_burst { None } else { Some(is_burst) }
     }
 }
 

@@ -59,10 +59,7 @@ impl Leaving {
 
     /// The total over all groups, which migrate concurrently.
     fn all(configuration: &Configuration) -> Self {
-        let mut all = Self {
-            left_ms: Some(0),
-            ..Self::default()
-        };
+        let mut all = Self { left_ms: Some(0), ..Self::default() };
         for one in Self::of(configuration) {
             all.slots += one.slots;
             all.slots_left += one.slots_left;
@@ -82,11 +79,7 @@ impl Leaving {
         let mut words = format!("{} of {}", HumanCount(self.slots), counted(total, "slot"));
         let bytes = self.bytes + self.bytes_left;
         if bytes > 0 {
-            words += &format!(
-                ", {} of about {}",
-                HumanBytes(self.bytes),
-                HumanBytes(bytes)
-            );
+            words += &format!(", {} of about {}", HumanBytes(self.bytes), HumanBytes(bytes));
         }
         if self.bytes_per_second > 0 {
             words += &format!(", {}/s", HumanBytes(self.bytes_per_second));
@@ -140,10 +133,7 @@ impl Display {
             let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
             Output::Bar(ProgressBar::new(0).with_style(style))
         } else {
-            Output::Lines {
-                last: Instant::now(),
-                text: String::new(),
-            }
+            Output::Lines { last: Instant::now(), text: String::new() }
         };
         let moved = ((0, 0, 0), Instant::now());
         Self { place, moved }
@@ -221,16 +211,9 @@ mod tests {
             began_ms: 1_000,
             told_ms: 6_000,
         };
-        let other = Departure {
-            group: 2,
-            left_ms: Some(14_001),
-            writes_waited_us: 800,
-            ..one
-        };
-        let mut configuration = Configuration {
-            departures: vec![one, other],
-            ..Configuration::default()
-        };
+        let other = Departure { group: 2, left_ms: Some(14_001), writes_waited_us: 800, ..one };
+        let mut configuration =
+            Configuration { departures: vec![one, other], ..Configuration::default() };
         let all = Leaving::all(&configuration);
         let words = "2,000 of 8,192 slots, 20.00 MiB of about 80.00 MiB, 4.00 MiB/s, 15s left";
         assert_eq!(all.words(), words);

@@ -39,18 +39,8 @@ pub(crate) struct ShownSizing {
 
 impl From<Sizing> for ShownSizing {
     fn from(sizing: Sizing) -> Self {
-        let Sizing {
-            least,
-            most,
-            requests,
-            bytes,
-        } = sizing;
-        Self {
-            least,
-            most,
-            requests,
-            bytes,
-        }
+        let Sizing { least, most, requests, bytes } = sizing;
+        Self { least, most, requests, bytes }
     }
 }
 
@@ -75,18 +65,8 @@ mod tests {
         assert_eq!("1-8".parse(), range(1, 8));
         assert_eq!(" 2 - 2 ".parse(), range(2, 2));
         assert_eq!("3".parse(), range(3, 3));
-        for text in [
-            "",
-            "-",
-            "1-",
-            "-3",
-            "1-2-3",
-            "a-b",
-            "1-99999999999",
-            "0-5",
-            "5-2",
-            "1-100000",
-        ] {
+        for text in ["", "-", "1-", "-3", "1-2-3", "a-b", "1-99999999999", "0-5", "5-2", "1-100000"]
+        {
             assert!(text.parse::<Range>().is_err(), "{text:?}");
         }
     }

@@ -65,11 +65,7 @@ impl Health {
                 (ids, count) => format!("groups {ids} and {} more", count - GROUPS_SHOWN_MAX),
             };
             let slots: u64 = groups.iter().map(|group| group.slots).sum();
-            let state = if available {
-                "under-replicated"
-            } else {
-                "unavailable"
-            };
+            let state = if available { "under-replicated" } else { "unavailable" };
             text +=
                 &format!("\n{state} ({live} of {wanted} replicas): {names} with {slots} slots\n");
         }

@@ -26,11 +26,7 @@ pub(super) struct Answers {
 
 impl Survey {
     pub(super) const fn new(args: ClientArgs) -> Self {
-        Self {
-            args,
-            clients: BTreeMap::new(),
-            members: Vec::new(),
-        }
+        Self { args, clients: BTreeMap::new(), members: Vec::new() }
     }
 
     /// Asks the named nodes, then the members that they know.
@@ -72,10 +68,8 @@ impl Survey {
             );
             return Err(error.context("no node answers"));
         }
-        let ids: BTreeSet<_> = statuses
-            .values()
-            .map(|(_, status)| status.cluster_id.clone())
-            .collect();
+        let ids: BTreeSet<_> =
+            statuses.values().map(|(_, status)| status.cluster_id.clone()).collect();
         if ids.len() > 1 {
             bail!(Hint::new(
                 "the endpoints belong to different clusters",

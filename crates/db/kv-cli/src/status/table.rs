@@ -102,10 +102,7 @@ impl Cluster {
         let Some(newest) = supported.max().filter(|newest| *newest > level) else {
             return format!("\nfeatures  level {level}\n");
         };
-        let older = self
-            .nodes
-            .iter()
-            .filter(|node| node.feature_level_supported < newest);
+        let older = self.nodes.iter().filter(|node| node.feature_level_supported < newest);
         let waited_for = older.map(|node| &node.id).chain(self.unreachable.keys());
         let nodes: Vec<_> = waited_for.map(|id| format!("node {id}")).collect();
         let progress = match nodes.is_empty() {
@@ -177,13 +174,7 @@ impl Cluster {
                 .collect();
             (!listeners.is_empty()).then(|| format!("node {}: {}", node.id, listeners.join(", ")))
         };
-        match self
-            .nodes
-            .iter()
-            .filter_map(of_node)
-            .collect::<Vec<_>>()
-            .as_slice()
-        {
+        match self.nodes.iter().filter_map(of_node).collect::<Vec<_>>().as_slice() {
             [] => String::new(),
             nodes => format!("\nclients  {}\n", nodes.join("; ")),
         }
@@ -198,9 +189,7 @@ impl Cluster {
                 0 => String::new(),
                 answers => format!(", {answers} answers unread"),
             };
-            Some(format!(
-                "node {id}: {active} active, {dropped} dropped{unread}"
-            ))
+            Some(format!("node {id}: {active} active, {dropped} dropped{unread}"))
         });
         match listeners.collect::<Vec<_>>().as_slice() {
             [] => String::new(),
@@ -219,10 +208,7 @@ impl Cluster {
         });
         let mut text = format!("\nzones  {}", zones.collect::<Vec<_>>().join("; "));
         if !self.preferred_zones.is_empty() {
-            text.push_str(&format!(
-                "; leaders in {}",
-                self.preferred_zones.join(", then ")
-            ));
+            text.push_str(&format!("; leaders in {}", self.preferred_zones.join(", then ")));
         }
         if self.commit_zones > 1 {
             text.push_str(&format!("; a commit spans {}", self.commit_zones));
@@ -242,11 +228,7 @@ pub(super) fn aligned_with_text<const N: usize>(rows: &[[String; N]], left: [usi
     for row in rows {
         let cells = row.iter().enumerate().map(|(at, cell)| {
             let width = rows.iter().map(|row| row[at].len()).max().unwrap_or(0);
-            if left.contains(&at) {
-                format!("{cell:<width$}")
-            } else {
-                format!("{cell:>width$}")
-            }
+            if left.contains(&at) { format!("{cell:<width$}") } else { format!("{cell:>width$}") }
         });
         text.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
         text.push('\n');

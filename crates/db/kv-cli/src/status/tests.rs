@@ -31,11 +31,7 @@ fn a_leader_of_an_older_term_does_not_count() {
     assert_eq!((cluster.leader, cluster.term), (2, 4));
     assert_eq!(cluster.nodes[0].lag, 10);
     assert_eq!(cluster.unreachable.keys().collect::<Vec<_>>(), [&3]);
-    assert!(
-        cluster.table().contains("node 3 does not answer"),
-        "{}",
-        cluster.table()
-    );
+    assert!(cluster.table().contains("node 3 does not answer"), "{}", cluster.table());
 }
 
 #[test]
@@ -45,11 +41,7 @@ fn who_answers_and_hears_no_leader_is_cut_off() {
     statuses.extend([status(2, Role::Leader, 3), status(3, Role::Follower, 3)]);
     let cluster = summarise(&statuses, &BTreeMap::new());
     assert_eq!(cluster.cut_off, [1]);
-    assert!(
-        cluster
-            .table()
-            .contains("node 1 is partitioned from the leader")
-    );
+    assert!(cluster.table().contains("node 1 is partitioned from the leader"));
 }
 
 #[test]
@@ -99,17 +91,9 @@ fn clients_that_send_lines_are_counted() {
 
 #[test]
 fn the_clients_of_each_listener_are_counted() {
-    let listener = |name: &str, active, dropped| Door {
-        name: name.to_owned(),
-        active,
-        dropped,
-    };
+    let listener = |name: &str, active, dropped| Door { name: name.to_owned(), active, dropped };
     let (mut first, second) = (status(1, Role::Leader, 3), status(2, Role::Follower, 3));
-    first.1.1.doors = vec![
-        listener("redis", 2, 7),
-        listener("grpc", 1, 0),
-        listener("http", 0, 0),
-    ];
+    first.1.1.doors = vec![listener("redis", 2, 7), listener("grpc", 1, 0), listener("http", 0, 0)];
     let text = summarise(&BTreeMap::from([first, second]), &BTreeMap::new()).table();
     let told = "\nclients  node 1: 1 grpc (0 dropped), 2 redis (7 dropped)\n";
     assert!(text.contains(told), "{text}");
@@ -137,15 +121,10 @@ fn a_wrong_clock_is_named() {
 
 #[test]
 fn a_cluster_without_a_leader_says_so() {
-    let cluster = summarise(
-        &BTreeMap::from([status(1, Role::Follower, 3)]),
-        &BTreeMap::new(),
-    );
+    let cluster = summarise(&BTreeMap::from([status(1, Role::Follower, 3)]), &BTreeMap::new());
     assert_eq!(cluster.leader, 0);
     assert!(
-        cluster
-            .table()
-            .starts_with("cluster 00000000000000aa, term 3, no leader, lease unknown\n")
+        cluster.table().starts_with("cluster 00000000000000aa, term 3, no leader, lease unknown\n")
     );
 }
 

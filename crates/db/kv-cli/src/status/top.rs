@@ -49,11 +49,7 @@ struct Sampler {
 }
 
 pub(crate) async fn run(args: TopArgs) -> Result<ExitCode> {
-    ensure!(
-        args.interval.0 >= INTERVAL_MIN,
-        "--interval must be at least {}",
-        Span(INTERVAL_MIN)
-    );
+    ensure!(args.interval.0 >= INTERVAL_MIN, "--interval must be at least {}", Span(INTERVAL_MIN));
     let is_interactive = io::stdout().is_terminal() && io::stdin().is_terminal();
     let top = async {
         // Before the terminal changes its mode: it may prompt for a password, or fail.
@@ -62,11 +58,7 @@ pub(crate) async fn run(args: TopArgs) -> Result<ExitCode> {
         let mut ticks = tokio::time::interval(args.interval.0);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         ticks.reset();
-        let sampler = Sampler {
-            survey,
-            ticks,
-            before,
-        };
+        let sampler = Sampler { survey, ticks, before };
         match args.count {
             None if is_interactive => interact(sampler).await,
             count => print(sampler, count.unwrap_or(1)).await,
@@ -163,12 +155,7 @@ async fn show(
 /// they do not fit. Returns their first visible line.
 fn draw(screen: &mut ratatui::Frame<'_>, frame: &Frame, (top, left): (u16, u16)) -> u16 {
     let mut head = vec![Line::from(frame.summary.as_str()).bold()];
-    head.extend(
-        frame
-            .problems
-            .iter()
-            .map(|it| Line::from(it.as_str()).red()),
-    );
+    head.extend(frame.problems.iter().map(|it| Line::from(it.as_str()).red()));
     let (mut above, mut below) = (screen.area(), screen.area());
     let columns = usize::from(above.width.max(1));
     let rows: usize = head.iter().map(|it| it.width().div_ceil(columns)).sum();

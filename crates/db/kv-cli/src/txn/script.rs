@@ -43,11 +43,7 @@ fn compare(line: &str) -> Result<Compare, String> {
             return Err(format!("nothing may follow {target}(..)"));
         }
         let with = Some(With::Exists(target == "exists"));
-        return Ok(Compare {
-            key,
-            with,
-            ..Compare::default()
-        });
+        return Ok(Compare { key, with, ..Compare::default() });
     }
     let relations = [
         ("!=", Relation::NotEqual),
@@ -66,9 +62,7 @@ fn compare(line: &str) -> Result<Compare, String> {
         return Err(format!("unexpected {:?} after the comparison", rest.trim()));
     }
     let number = |text: &[u8]| {
-        let number = std::str::from_utf8(text)
-            .ok()
-            .and_then(|it| it.parse().ok());
+        let number = std::str::from_utf8(text).ok().and_then(|it| it.parse().ok());
         number.ok_or_else(|| format!("{target} is compared with a whole number"))
     };
     let with = match target {
@@ -86,11 +80,7 @@ fn compare(line: &str) -> Result<Compare, String> {
             ));
         }
     };
-    Ok(Compare {
-        key,
-        relation: relation.into(),
-        with: Some(with),
-    })
+    Ok(Compare { key, relation: relation.into(), with: Some(with) })
 }
 
 fn operation(line: &str) -> Result<Operation, String> {
@@ -103,30 +93,21 @@ fn operation(line: &str) -> Result<Operation, String> {
             return Err(format!("{text} is not supported in a transaction"));
         }
         // A quoted word is never a flag.
-        texts.push(if is_flag {
-            text
-        } else {
-            text.replace("--prefix", "")
-        });
+        texts.push(if is_flag { text } else { text.replace("--prefix", "") });
         words.push(next);
         rest = after.trim_start();
     }
     let bytes = |at: usize| words[at].clone().into();
     let texts: Vec<&str> = texts.iter().map(String::as_str).collect();
     let kind = match texts[..] {
-        ["put", _, _] => Kind::Put(pb::PutRequest {
-            key: bytes(1),
-            value: bytes(2),
-            ..Default::default()
-        }),
+        ["put", _, _] => {
+            Kind::Put(pb::PutRequest { key: bytes(1), value: bytes(2), ..Default::default() })
+        }
         ["get", "--prefix", _] | ["get", _, "--prefix"] => Kind::List(pb::ListRequest {
             prefix: bytes(if texts[1] == "--prefix" { 2 } else { 1 }),
             ..Default::default()
         }),
-        ["get", _] => Kind::Get(pb::GetRequest {
-            key: bytes(1),
-            ..Default::default()
-        }),
+        ["get", _] => Kind::Get(pb::GetRequest { key: bytes(1), ..Default::default() }),
         ["del", ..] if texts.contains(&"--prefix") => {
             return Err("del --prefix is not supported in a transaction".to_owned());
         }
@@ -160,9 +141,7 @@ fn operation(line: &str) -> Result<Operation, String> {
             ));
         }
     };
-    Ok(Operation {
-        operation: Some(kind),
-    })
+    Ok(Operation { operation: Some(kind) })
 }
 
 /// The next word, bare or in quotation marks, and what follows it. A bare one ends at a space or one
@@ -217,9 +196,7 @@ fn unescape<'a>(text: &'a str, word: &mut Vec<u8>) -> Result<&'a str, String> {
             return Ok(&text[to..]);
         }
         _ => {
-            let control = "0abtnvfr"
-                .find(first)
-                .map(|at| b"\0\x07\x08\t\n\x0b\x0c\r"[at]);
+            let control = "0abtnvfr".find(first).map(|at| b"\0\x07\x08\t\n\x0b\x0c\r"[at]);
             word.extend(control.map_or(first, char::from).to_string().bytes());
             return Ok(&text[first.len_utf8()..]);
         }
@@ -247,12 +224,8 @@ mod tests {
             };
             assert_eq!(put.value, value);
         }
-        for line in [
-            "del a --prefix=true",
-            "del a b --prefix",
-            r#"put k "\ud800""#,
-            r#"put k "\"#,
-        ] {
+        for line in ["del a --prefix=true", "del a b --prefix", r#"put k "\ud800""#, r#"put k "\"#]
+        {
             operation(line).unwrap_err();
         }
     }
@@ -275,10 +248,7 @@ mod tests {
         let [Kind::Put(put), Kind::List(list)] = &kinds(&request.success)[..] else {
             panic!("{request:?}");
         };
-        assert_eq!(
-            (&put.value[..], &list.prefix[..]),
-            (&b"overwrote-key1"[..], &b"k "[..])
-        );
+        assert_eq!((&put.value[..], &list.prefix[..]), (&b"overwrote-key1"[..], &b"k "[..]));
         let [Kind::Put(_), Kind::Delete(delete)] = &kinds(&request.failure)[..] else {
             panic!("{request:?}");
         };
@@ -300,15 +270,9 @@ mod tests {
             ("\nput a", "line 2: put has the wrong number of arguments"),
             ("\nfly a", "line 2: \"fly\" is not an operation"),
             ("\nput a \"b", "line 2: a quotation mark"),
-            (
-                "version(\"a\") = \"x\"",
-                "line 1: version is compared with a whole number",
-            ),
+            ("version(\"a\") = \"x\"", "line 1: version is compared with a whole number"),
             ("mod(\"a\") = \"7\"", "line 1: mod compares with \"0\" only"),
-            (
-                "lease(\"a\") = \"0\"",
-                "line 1: \"lease\" can't be compared",
-            ),
+            ("lease(\"a\") = \"0\"", "line 1: \"lease\" can't be compared"),
             ("\nget a --rev=3", "line 2: --rev=3 is not supported"),
             ("\nget a\n\nget a\n\nget a", "line 6: nothing may follow"),
         ] {

@@ -68,21 +68,10 @@ impl Child {
             .args(["--grpc-listen", &node.grpc.to_string()])
             .args(["--http-listen", &node.http.to_string()])
             .args(node.line.map(|line| format!("--line-listen={line}")))
-            .args([
-                "--cluster-name",
-                plan.cluster_name(),
-                "--peers",
-                &plan.peers(),
-            ])
+            .args(["--cluster-name", plan.cluster_name(), "--peers", &plan.peers()])
+            .args(plan.zone(node).map(|zone| ["--zone", zone]).into_iter().flatten())
             .args(
-                plan.zone(node)
-                    .map(|zone| ["--zone", zone])
-                    .into_iter()
-                    .flatten(),
-            )
-            .args(
-                plan.tls_dir()
-                    .map(|dir| format!("--tls-dir={}", dir.join(NODE_TLS_DIR).display())),
+                plan.tls_dir().map(|dir| format!("--tls-dir={}", dir.join(NODE_TLS_DIR).display())),
             )
             .args(&plan.serve_args)
             // Not passed as a flag, which the user's `serve` arguments may already contain.
@@ -103,18 +92,12 @@ impl Child {
         ] {
             command.env_remove(name);
         }
-        let mut child = command
-            .spawn()
-            .with_context(|| format!("cannot start node {id}"))?;
+        let mut child = command.spawn().with_context(|| format!("cannot start node {id}"))?;
         let input = child.stdin.take();
         let process = child.id().context("it exited immediately")?;
         let (kill, killed) = oneshot::channel();
         tokio::spawn(watch(usize::from(node.at), child, killed, events.clone()));
-        Ok(Self {
-            input,
-            kill: Some(kill),
-            id: process,
-        })
+        Ok(Self { input, kill: Some(kill), id: process })
     }
 
     pub(crate) fn ask_to_stop(&mut self) {

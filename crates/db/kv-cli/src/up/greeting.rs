@@ -50,10 +50,9 @@ pub(crate) fn greeting(nodes: &[(NodePlan, u32)], tls: Option<&Path>) -> String 
         if let Some(line) = first.line {
             text.push_str(&match tls {
                 None => format!("  nc {} {}\n", line.ip(), line.port()),
-                Some(dir) => format!(
-                    "  openssl s_client -quiet -CAfile {}/ca.crt {line}\n",
-                    dir.display()
-                ),
+                Some(dir) => {
+                    format!("  openssl s_client -quiet -CAfile {}/ca.crt {line}\n", dir.display())
+                }
             });
         }
         let scheme = if tls.is_some() { "https" } else { "http" };

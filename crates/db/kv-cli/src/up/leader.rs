@@ -39,27 +39,15 @@ pub(crate) async fn lead_from_first(options: Result<Options>) -> Option<ClusterL
 async fn transfer(options: Result<Options>) -> Result<Option<ClusterLeader>> {
     let options = options?;
     let count = options.addresses.len();
-    let client = Client::new(&Options {
-        timeout: TIMEOUT,
-        ..options
-    })?;
+    let client = Client::new(&Options { timeout: TIMEOUT, ..options })?;
     let answers = client.status_of_all().await;
-    let statuses: Vec<StatusResponse> = answers
-        .into_iter()
-        .filter_map(|(_, answer)| answer.ok())
-        .collect();
-    let leader = statuses
-        .iter()
-        .find(|status| status.leader == status.node_id);
+    let statuses: Vec<StatusResponse> =
+        answers.into_iter().filter_map(|(_, answer)| answer.ok()).collect();
+    let leader = statuses.iter().find(|status| status.leader == status.node_id);
     let Some(leader) = leader else {
         return Ok(None);
     };
-    let led = |by| {
-        Some(ClusterLeader {
-            leader: by,
-            cluster: leader.cluster_id.clone(),
-        })
-    };
+    let led = |by| Some(ClusterLeader { leader: by, cluster: leader.cluster_id.clone() });
     if statuses.len() < count || !should_move(leader) {
         return Ok(led(leader.node_id));
     }
@@ -86,11 +74,7 @@ mod tests {
 
     #[test]
     fn only_a_first_node_that_is_well_takes_over() {
-        let first = Member {
-            node_id: 1,
-            voter: true,
-            ..Member::default()
-        };
+        let first = Member { node_id: 1, voter: true, ..Member::default() };
         let led_by = |node_id, member: &Member| StatusResponse {
             node_id,
             leader: node_id,
@@ -99,22 +83,13 @@ mod tests {
         };
         assert!(should_move(&led_by(2, &first)));
         assert!(!should_move(&led_by(1, &first)));
-        for member in [
-            Member {
-                voter: false,
-                ..first.clone()
-            },
-            Member {
-                lag: 100_000,
-                ..first.clone()
-            },
-        ] {
+        for member in
+            [Member { voter: false, ..first.clone() }, Member { lag: 100_000, ..first.clone() }]
+        {
             assert!(!should_move(&led_by(2, &member)), "{member:?}");
         }
-        let elsewhere = StatusResponse {
-            preferred_zones: vec!["north".to_owned()],
-            ..led_by(2, &first)
-        };
+        let elsewhere =
+            StatusResponse { preferred_zones: vec!["north".to_owned()], ..led_by(2, &first) };
         assert!(!should_move(&elsewhere));
     }
 }

@@ -50,10 +50,7 @@ impl Claim {
         ensure!(
             lock(&parent, PARENT_TIMEOUT).with_context(failed)?,
             Hint::new(
-                format!(
-                    "another `kontiki up` is running the cluster in {}",
-                    directory.display()
-                ),
+                format!("another `kontiki up` is running the cluster in {}", directory.display()),
                 "use that cluster, or stop it with Ctrl-C first; a second one needs its own --data-dir and ports"
             )
         );
@@ -71,10 +68,7 @@ impl Claim {
                 )
             );
         }
-        Ok(Self {
-            _parent: parent,
-            nodes,
-        })
+        Ok(Self { _parent: parent, nodes })
     }
 
     /// Makes child processes started from now on inherit the nodes' lock, until they exit.

@@ -105,13 +105,7 @@ impl Plan {
             check_ports(args, wanted)?;
             make(&args.data_dir, wanted)?
         };
-        let UpArgs {
-            resp_port,
-            grpc_port,
-            http_port,
-            line_port,
-            ..
-        } = *args;
+        let UpArgs { resp_port, grpc_port, http_port, line_port, .. } = *args;
         if args.tls {
             make_certificates(&args.data_dir.join(TLS_DIR))?;
         }
@@ -180,11 +174,8 @@ impl Plan {
 
     /// The members as `--peers` takes them.
     pub(crate) fn peers(&self) -> String {
-        let peers: Vec<_> = self
-            .nodes()
-            .iter()
-            .map(|node| format!("{}={}", node.at + 1, node.grpc))
-            .collect();
+        let peers: Vec<_> =
+            self.nodes().iter().map(|node| format!("{}={}", node.at + 1, node.grpc)).collect();
         peers.join(",")
     }
 }
@@ -197,9 +188,7 @@ fn check_ports(args: &UpArgs, count: u16) -> Result<()> {
         ("--http-port", Some(args.http_port)),
         ("--line-port", args.line_port),
     ];
-    let chosen = ports
-        .into_iter()
-        .filter_map(|(flag, port)| Some((flag, port?)));
+    let chosen = ports.into_iter().filter_map(|(flag, port)| Some((flag, port?)));
     for (flag, port) in chosen {
         ensure!(
             port > 0 && port.checked_add(count - 1).is_some(),
@@ -310,10 +299,7 @@ fn read_shape(directory: &Path) -> Result<Option<Shape>> {
     ensure!(
         entries.flatten().all(|entry| is_lock(&entry)),
         Hint::new(
-            format!(
-                "{} is not empty, and is not a cluster of `kontiki up`",
-                directory.display()
-            ),
+            format!("{} is not empty, and is not a cluster of `kontiki up`", directory.display()),
             "choose another --data-dir; a single node's directory is for `kontiki serve`"
         )
     );
@@ -352,11 +338,7 @@ mod tests {
     fn a_directory_keeps_its_shape_and_its_name() {
         let directory = tempfile::tempdir().unwrap();
         let data = directory.path().join("data");
-        let first = Plan::new(&UpArgs {
-            nodes: Some(1),
-            ..args(&data)
-        })
-        .unwrap();
+        let first = Plan::new(&UpArgs { nodes: Some(1), ..args(&data) }).unwrap();
         let (count, name) = (first.count(), first.cluster_name().to_owned());
         let error = Plan::new(&args(&data)).unwrap_err().to_string();
         assert!(error.starts_with("another `kontiki up` is"), "{error}");
@@ -364,17 +346,8 @@ mod tests {
         let second = Plan::new(&args(&data)).unwrap();
         assert_eq!((count, second.count()), (1, 1));
         assert_eq!(name, second.cluster_name());
-        let error = Plan::new(&UpArgs {
-            nodes: Some(3),
-            ..args(&data)
-        })
-        .unwrap_err();
-        assert!(
-            error
-                .to_string()
-                .ends_with("holds a cluster of 1 nodes, not 3"),
-            "{error}"
-        );
+        let error = Plan::new(&UpArgs { nodes: Some(3), ..args(&data) }).unwrap_err();
+        assert!(error.to_string().ends_with("holds a cluster of 1 nodes, not 3"), "{error}");
     }
 
     #[test]
@@ -428,11 +401,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let args = args(directory.path());
         let (plan, port) = (Plan::new(&args).unwrap(), args.grpc_port);
-        let expected = format!(
-            "1=127.0.0.1:{port},2=127.0.0.1:{},3=127.0.0.1:{}",
-            port + 1,
-            port + 2
-        );
+        let expected =
+            format!("1=127.0.0.1:{port},2=127.0.0.1:{},3=127.0.0.1:{}", port + 1, port + 2);
         assert_eq!(plan.peers(), expected);
     }
 }

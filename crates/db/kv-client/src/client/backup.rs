@@ -56,9 +56,7 @@ impl Client {
         let statuses = self.status_of_all().await;
         let mut ranked: Vec<_> = self.channels.all().into_iter().collect();
         ranked.sort_by_key(|target| {
-            let status = statuses
-                .iter()
-                .find(|(address, _)| *address == target.address);
+            let status = statuses.iter().find(|(address, _)| *address == target.address);
             match status {
                 Some((_, Ok(status))) => {
                     let leads = status.leader == status.node_id;
@@ -89,16 +87,10 @@ async fn begin(target: &Target, request: Request<BackupRequest>) -> Result<Backu
         let mut pieces = client.backup(request).await?.into_inner();
         let first = pieces.message().await?;
         let first = first.ok_or_else(|| Status::unavailable("the node sent nothing"))?;
-        Ok(Backup {
-            begun: first.begun.unwrap_or_default(),
-            first: Some(first.data),
-            pieces,
-        })
+        Ok(Backup { begun: first.begun.unwrap_or_default(), first: Some(first.data), pieces })
     };
     let late = || Status::deadline_exceeded("the node did not start the backup in time");
-    timeout(FIRST_PIECE_MAX, begun)
-        .await
-        .unwrap_or_else(|_| Err(late()))
+    timeout(FIRST_PIECE_MAX, begun).await.unwrap_or_else(|_| Err(late()))
 }
 
 impl Backup {
@@ -114,9 +106,7 @@ impl Backup {
         match timeout(SILENCE_MAX, self.pieces.message()).await {
             Ok(Ok(piece)) => Ok(piece.map(|piece| piece.data)),
             Ok(Err(status)) => Err(Failed::new(&status)),
-            Err(_) => Err(Failed::new(&Status::unavailable(
-                "the node stopped responding",
-            ))),
+            Err(_) => Err(Failed::new(&Status::unavailable("the node stopped responding"))),
         }
     }
 }

@@ -86,11 +86,7 @@ impl Channels {
             .map(|address| connect(address, connections, tls.as_ref()))
             .collect::<Result<_, _>>()?;
         Ok(Self {
-            state: Arc::new(Mutex::new(State {
-                nodes,
-                preferred: 0,
-                turn: 0,
-            })),
+            state: Arc::new(Mutex::new(State { nodes, preferred: 0, turn: 0 })),
             next: Arc::default(),
             has_heard: Arc::default(),
             connections,
@@ -114,9 +110,7 @@ impl Channels {
     /// One connection to each known node.
     pub(super) fn all(&self) -> Vec<Target> {
         let state = self.state.lock();
-        (0..state.nodes.len())
-            .map(|node| target(&state, node, 0))
-            .collect()
+        (0..state.nodes.len()).map(|node| target(&state, node, 0)).collect()
     }
 
     /// How many nodes are known.
@@ -137,10 +131,7 @@ impl Channels {
     /// Remembers the leader that a response names. Returns false if it names none, or the same one.
     pub(super) fn learn(&self, metadata: &MetadataMap) -> bool {
         self.has_heard.store(true, Ordering::Relaxed);
-        let Some(leader) = metadata
-            .get(LEADER_KEY)
-            .and_then(|value| value.to_str().ok())
-        else {
+        let Some(leader) = metadata.get(LEADER_KEY).and_then(|value| value.to_str().ok()) else {
             return false;
         };
         let mut state = self.state.lock();
@@ -172,11 +163,7 @@ impl Channels {
 
 fn target(state: &State, node: usize, next: usize) -> Target {
     let Node { address, channels } = &state.nodes[node];
-    Target {
-        address: address.clone(),
-        channel: channels[next % channels.len()].clone(),
-        node,
-    }
+    Target { address: address.clone(), channel: channels[next % channels.len()].clone(), node }
 }
 
 /// Creates lazy connections to a node.
@@ -201,13 +188,9 @@ fn connect(address: &str, connections: usize, tls: Option<&Tls>) -> Result<Node,
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(FRAME_BYTES);
-    let channels = (0..connections.max(1))
-        .map(|_| grpc::connect_lazy(&endpoint, address, tls))
-        .collect();
-    Ok(Node {
-        address: address.to_owned(),
-        channels,
-    })
+    let channels =
+        (0..connections.max(1)).map(|_| grpc::connect_lazy(&endpoint, address, tls)).collect();
+    Ok(Node { address: address.to_owned(), channels })
 }
 
 #[cfg(test)]

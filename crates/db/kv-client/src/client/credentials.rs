@@ -41,10 +41,7 @@ pub enum CredentialsError {
 impl Credentials {
     /// A user and its password.
     pub fn new(user: impl Into<String>, password: impl Into<String>) -> Self {
-        Self {
-            user: user.into(),
-            password: password.into(),
-        }
+        Self { user: user.into(), password: password.into() }
     }
 
     /// Reads the user from `KONTIKI_USER`, and the password from `KONTIKI_PASSWORD` or the first
@@ -133,9 +130,7 @@ fn is_loopback(address: &str) -> bool {
 /// Omits the password.
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Credentials")
-            .field("user", &self.user)
-            .finish_non_exhaustive()
+        f.debug_struct("Credentials").field("user", &self.user).finish_non_exhaustive()
     }
 }
 

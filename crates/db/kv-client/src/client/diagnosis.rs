@@ -25,10 +25,7 @@ pub(super) struct Search {
 impl Search {
     /// `is_encrypted`: the client uses TLS.
     pub(super) const fn new(is_encrypted: bool) -> Self {
-        Self {
-            is_encrypted,
-            vain: BTreeMap::new(),
-        }
+        Self { is_encrypted, vain: BTreeMap::new() }
     }
 
     /// A better error than the transport's if the server is not a node; otherwise `None`.
@@ -92,11 +89,7 @@ impl Search {
     /// The error that ends the call, once none of the `addresses` addresses has a usable node.
     pub(super) fn end(&self, addresses: usize) -> Option<&Failed> {
         let is_everywhere = self.vain.len() >= addresses;
-        self.vain
-            .values()
-            .flatten()
-            .next()
-            .filter(|_| is_everywhere)
+        self.vain.values().flatten().next().filter(|_| is_everywhere)
     }
 
     /// Whether none of this many addresses can have executed anything.

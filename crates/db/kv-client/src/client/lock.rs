@@ -24,10 +24,7 @@ impl Client {
     #[must_use]
     pub fn fenced(&self, lock: impl Into<Bytes>, token: u64) -> Self {
         let lock = lock.into();
-        Self {
-            fence: Some(kv_pb::Fence { lock, token }),
-            ..self.clone()
-        }
+        Self { fence: Some(kv_pb::Fence { lock, token }), ..self.clone() }
     }
 
     /// Adds this client's fence to a write that has none.
@@ -74,12 +71,7 @@ impl Client {
         name: impl Into<Bytes>,
     ) -> Result<Option<pb::InspectResponse>, Failed> {
         let name = name.into();
-        let request = || {
-            (
-                pb::InspectRequest { name: name.clone() },
-                self.attempt_timeout,
-            )
-        };
+        let request = || (pb::InspectRequest { name: name.clone() }, self.attempt_timeout);
         let found = self.call_lock(self.timeout, request, |mut client, request| async move {
             client.inspect(request).await
         });
@@ -124,11 +116,7 @@ impl Client {
         ttl: Duration,
     ) -> Result<(), Failed> {
         let request = || {
-            let request = pb::RenewRequest {
-                name: name.clone(),
-                token,
-                ttl_ms: millis(ttl),
-            };
+            let request = pb::RenewRequest { name: name.clone(), token, ttl_ms: millis(ttl) };
             (request, self.attempt_timeout)
         };
         let renew = || {
@@ -176,10 +164,7 @@ impl Client {
 
     async fn release(&self, name: Bytes, who: Who) -> Result<bool, Failed> {
         let request = || {
-            let request = pb::ReleaseRequest {
-                name: name.clone(),
-                who: Some(who.clone()),
-            };
+            let request = pb::ReleaseRequest { name: name.clone(), who: Some(who.clone()) };
             (request, self.attempt_timeout)
         };
         let released = self.call_lock(self.timeout, request, |mut client, request| async move {
@@ -221,9 +206,8 @@ impl Client {
                     | Code::Unimplemented
             );
             let is_late = Instant::now() + backoff.delay() > deadline;
-            if let Some(failed) = self
-                .give_up(&mut search, &target, &status, hopeless, is_late)
-                .await
+            if let Some(failed) =
+                self.give_up(&mut search, &target, &status, hopeless, is_late).await
             {
                 return Err(failed);
             }

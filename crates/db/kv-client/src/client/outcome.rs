@@ -87,10 +87,9 @@ impl Failed {
     pub(super) fn at(address: &str, status: &Status) -> Self {
         let failed = Self::new(status);
         match chain(status).find_map(|cause| cause.downcast_ref::<io::Error>()) {
-            Some(error) if was_not_sent(status) => Self {
-                message: format!("{address} can't be reached: {error}").into(),
-                ..failed
-            },
+            Some(error) if was_not_sent(status) => {
+                Self { message: format!("{address} can't be reached: {error}").into(), ..failed }
+            }
             _ => failed,
         }
     }
@@ -118,10 +117,7 @@ impl Error for Failed {}
 
 /// Whether a failed write was certainly not executed: the server reports so, or was never reached.
 pub(super) fn was_not_executed(status: &Status) -> bool {
-    let said = status
-        .metadata()
-        .get(OUTCOME_KEY)
-        .is_some_and(|value| value == OUTCOME_REJECTED);
+    let said = status.metadata().get(OUTCOME_KEY).is_some_and(|value| value == OUTCOME_REJECTED);
     let refused = matches!(
         status.code(),
         Code::InvalidArgument | Code::FailedPrecondition | Code::NotFound | Code::Unimplemented
@@ -137,10 +133,7 @@ pub(super) fn was_not_sent(status: &Status) -> bool {
 /// Whether the caller was refused before the saved reply of an earlier attempt was looked up. Any
 /// other permanent rejection is the result of a write, whichever attempt received it.
 pub(super) fn is_denial(status: &Status) -> bool {
-    matches!(
-        status.code(),
-        Code::Unauthenticated | Code::PermissionDenied
-    )
+    matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied)
 }
 
 /// Whether a retry of the write may succeed.
@@ -187,11 +180,7 @@ mod tests {
         assert!(!was_not_executed(&Status::aborted("leadership lost")));
         assert!(!was_not_executed(&Status::deadline_exceeded("too late")));
         assert!(!was_not_executed(&Status::cancelled("gone")));
-        assert!(was_not_executed(&Status::invalid_argument(
-            "the key is empty"
-        )));
-        assert!(!may_work_later(&Status::invalid_argument(
-            "the key is empty"
-        )));
+        assert!(was_not_executed(&Status::invalid_argument("the key is empty")));
+        assert!(!may_work_later(&Status::invalid_argument("the key is empty")));
     }
 }

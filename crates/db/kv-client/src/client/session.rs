@@ -51,10 +51,7 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    const ALL: Self = Self {
-        first: 0,
-        last: SLOT_COUNT - 1,
-    };
+    const ALL: Self = Self { first: 0, last: SLOT_COUNT - 1 };
 
     /// The slots that the answer to a write names. An unsharded cluster names none.
     pub(super) fn named_in(metadata: &MetadataMap) -> Self {
@@ -73,11 +70,7 @@ pub(super) struct Session(pb::Once, Slots);
 
 impl Sessions {
     pub(super) fn new() -> Self {
-        Self(Arc::new(Inner {
-            id: unique_id(),
-            begun: AtomicU32::new(0),
-            free: Mutex::default(),
-        }))
+        Self(Arc::new(Inner { id: unique_id(), begun: AtomicU32::new(0), free: Mutex::default() }))
     }
 
     /// Takes an idle session for a write to `key`, or starts one.
@@ -87,11 +80,7 @@ impl Sessions {
         }
         let mut name = BytesMut::from(&*self.0.id);
         name.put_u32_le(self.0.begun.fetch_add(1, Ordering::Relaxed));
-        let once = pb::Once {
-            session: name.freeze(),
-            sequence: 1,
-            previous_key: Bytes::new(),
-        };
+        let once = pb::Once { session: name.freeze(), sequence: 1, previous_key: Bytes::new() };
         Session(once, Slots::ALL)
     }
 

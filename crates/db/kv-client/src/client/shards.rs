@@ -9,9 +9,7 @@ use super::{Client, Outcome, Repeat};
 impl Client {
     /// The shard configuration with this number, or the latest.
     pub async fn shards(&self, number: Option<u64>) -> Outcome<Configuration> {
-        let request = pb::QueryRequest {
-            number: number.unwrap_or(0),
-        };
+        let request = pb::QueryRequest { number: number.unwrap_or(0) };
         self.attempt_write(request, Repeat::Always, |channel, request| async move {
             ShardsClient::new(channel).query(request).await
         })
@@ -24,10 +22,7 @@ impl Client {
         change: pb::change_request::Change,
         dry_run: bool,
     ) -> Outcome<Configuration> {
-        let request = pb::ChangeRequest {
-            change: Some(change),
-            dry_run,
-        };
+        let request = pb::ChangeRequest { change: Some(change), dry_run };
         let repeat = Repeat::IfNotExecuted;
         self.attempt_write(request, repeat, |channel, request| async move {
             ShardsClient::new(channel).change(request).await

@@ -10,11 +10,7 @@ use super::{Client, Failed, Outcome, Repeat};
 impl Client {
     /// Creates or changes a user, with rules in the syntax of `ACL SETUSER`.
     pub async fn set_user(&self, name: &str, rules: Vec<Bytes>, scope: UserScope) -> Outcome<User> {
-        let request = pb::SetUserRequest {
-            name: name.to_owned(),
-            rules,
-            scope: scope.into(),
-        };
+        let request = pb::SetUserRequest { name: name.to_owned(), rules, scope: scope.into() };
         let call =
             |channel, request| async move { AccountsClient::new(channel).set_user(request).await };
         let done = self.attempt_write(request, Repeat::IfNotExecuted, call);
@@ -40,11 +36,7 @@ impl Client {
     ) -> Result<pb::AdmitResponse, Failed> {
         let call =
             |channel, request| async move { AccountsClient::new(channel).admit(request).await };
-        let repeat = if once {
-            Repeat::IfNotExecuted
-        } else {
-            Repeat::Always
-        };
+        let repeat = if once { Repeat::IfNotExecuted } else { Repeat::Always };
         match self.attempt_write(request, repeat, call).await {
             Outcome::Committed(response) => Ok(response),
             Outcome::Rejected(failed) | Outcome::Unknown(failed) => Err(failed),

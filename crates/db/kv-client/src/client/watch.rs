@@ -94,9 +94,7 @@ impl Client {
         Watch {
             client: self.clone(),
             prefix: prefix.into(),
-            places: places
-                .map(|(group, from)| (group, GroupPosition::new(from)))
-                .collect(),
+            places: places.map(|(group, from)| (group, GroupPosition::new(from))).collect(),
             origin: Bytes::new(),
             call: None,
             gone: HistoryMisses::default(),
@@ -163,9 +161,8 @@ impl Watch {
             let failing_for = since.get_or_insert_with(Instant::now).elapsed();
             let is_late = !self.is_outage && failing_for + backoff.delay() > self.client.timeout;
             let client = &self.client;
-            if let Some(failed) = client
-                .give_up(&mut search, &target, &status, hopeless, is_late)
-                .await
+            if let Some(failed) =
+                client.give_up(&mut search, &target, &status, hopeless, is_late).await
             {
                 return Err(failed);
             }

@@ -53,12 +53,7 @@ struct Until {
 
 impl Until {
     fn new(body: Body, pass: Pass, side: Side) -> Self {
-        Self {
-            body,
-            side,
-            end: Box::pin(end(pass)),
-            has_ended: false,
-        }
+        Self { body, side, end: Box::pin(end(pass)), has_ended: false }
     }
 }
 

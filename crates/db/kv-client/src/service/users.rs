@@ -59,15 +59,10 @@ impl Users {
         let mut options = Options::from_environment(addresses)?;
         options.tls = tls.cloned().or(options.tls);
         (options.timeout, options.attempt_timeout) = (TIMEOUT, ATTEMPT_TIMEOUT);
-        let users = Self(Arc::new(Shared {
-            client: Client::new(&options)?,
-            passes: Mutex::default(),
-        }));
+        let users =
+            Self(Arc::new(Shared { client: Client::new(&options)?, passes: Mutex::default() }));
         // A probe: any answer shows that the cluster is reachable.
-        let probe = AdmitRequest {
-            command: JOBS.to_owned(),
-            ..AdmitRequest::default()
-        };
+        let probe = AdmitRequest { command: JOBS.to_owned(), ..AdmitRequest::default() };
         users.ask(&probe, false).await?;
         Ok(users)
     }

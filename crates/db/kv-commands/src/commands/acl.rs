@@ -12,13 +12,11 @@ const ACL: &[Spec] = &[
         "6.0.0",
         "The categories, or the commands of one.",
     ),
-    Spec::control("acl|deluser", -3, Control::DeleteUser)
-        .flags(ADMIN)
-        .docs(
-            "server",
-            "6.0.0",
-            "Removes users, and ends their connections.",
-        ),
+    Spec::control("acl|deluser", -3, Control::DeleteUser).flags(ADMIN).docs(
+        "server",
+        "6.0.0",
+        "Removes users, and ends their connections.",
+    ),
     Spec::local("acl|dryrun", -4).flags(ADMIN).docs(
         "server",
         "7.0.0",
@@ -29,12 +27,8 @@ const ACL: &[Spec] = &[
         "6.0.0",
         "Generates a secure random password.",
     ),
-    Spec::local("acl|getuser", 3)
-        .flags(ADMIN)
-        .docs("server", "6.0.0", "The rules of a user."),
-    Spec::local("acl|list", 2)
-        .flags(ADMIN)
-        .docs("server", "6.0.0", "All users, as rules."),
+    Spec::local("acl|getuser", 3).flags(ADMIN).docs("server", "6.0.0", "The rules of a user."),
+    Spec::local("acl|list", 2).flags(ADMIN).docs("server", "6.0.0", "All users, as rules."),
     Spec::local("acl|load", 2).flags(ADMIN).docs(
         "server",
         "6.0.0",
@@ -50,12 +44,12 @@ const ACL: &[Spec] = &[
         "6.0.0",
         "Fails: the cluster keeps the users.",
     ),
-    Spec::control("acl|setuser", -3, Control::SetUser)
-        .flags(ADMIN)
-        .docs("server", "6.0.0", "Makes or changes a user."),
-    Spec::local("acl|users", 2)
-        .flags(ADMIN)
-        .docs("server", "6.0.0", "The names of all users."),
+    Spec::control("acl|setuser", -3, Control::SetUser).flags(ADMIN).docs(
+        "server",
+        "6.0.0",
+        "Makes or changes a user.",
+    ),
+    Spec::local("acl|users", 2).flags(ADMIN).docs("server", "6.0.0", "The names of all users."),
     Spec::local("acl|whoami", 2).flags(QUIET).docs(
         "server",
         "6.0.0",

@@ -15,20 +15,10 @@ fn bitfield_access(request: &Request<'_>) -> Option<Access> {
 
 pub(crate) const SPECS: &[Spec] = &[
     call!("setbit").docs("bitmap", "2.2.0", "Sets or clears a bit."),
-    call!("getbit")
-        .flags(Flags::FAST)
-        .docs("bitmap", "2.2.0", "The bit at an offset."),
+    call!("getbit").flags(Flags::FAST).docs("bitmap", "2.2.0", "The bit at an offset."),
     call!("bitcount").docs("bitmap", "2.6.0", "The number of set bits."),
-    call!("bitpos").docs(
-        "bitmap",
-        "2.8.7",
-        "The offset of the first set or clear bit.",
-    ),
-    call!("bitop").docs(
-        "bitmap",
-        "2.6.0",
-        "Stores a bitwise combination of strings.",
-    ),
+    call!("bitpos").docs("bitmap", "2.8.7", "The offset of the first set or clear bit."),
+    call!("bitop").docs("bitmap", "2.6.0", "Stores a bitwise combination of strings."),
     call!("bitfield").option_access(bitfield_access).docs(
         "bitmap",
         "3.2.0",
@@ -44,11 +34,7 @@ pub(crate) const SPECS: &[Spec] = &[
         "2.8.9",
         "Adds elements to a HyperLogLog.",
     ),
-    call!("pfcount").docs(
-        "hyperloglog",
-        "2.8.9",
-        "Estimates the number of distinct elements.",
-    ),
+    call!("pfcount").docs("hyperloglog", "2.8.9", "Estimates the number of distinct elements."),
     call!("pfmerge").docs("hyperloglog", "2.8.9", "Stores the union of HyperLogLogs."),
     call!("pfdebug").flags(Flags::ADMIN).docs(
         "hyperloglog",

@@ -36,13 +36,11 @@ const CLUSTER: &[Spec] = &[
         "7.2.0",
         "The leader's node id; not in Redis.",
     ),
-    Spec::control("cluster|migrateslots", -7, Control::MigrateSlots)
-        .flags(Flags::ADMIN)
-        .docs(
-            "cluster",
-            "9.0.0",
-            "Migrates slots to the group that a node leads.",
-        ),
+    Spec::control("cluster|migrateslots", -7, Control::MigrateSlots).flags(Flags::ADMIN).docs(
+        "cluster",
+        "9.0.0",
+        "Migrates slots to the group that a node leads.",
+    ),
     Spec::control("cluster|cancelslotmigrations", 2, Control::CancelMigrations)
         .flags(Flags::ADMIN)
         .docs("cluster", "9.0.0", "Cancels all slot migrations."),
@@ -51,13 +49,11 @@ const CLUSTER: &[Spec] = &[
         "9.0.0",
         "Lists the slot migrations.",
     ),
-    Spec::control("cluster|migration", -3, Control::Migration)
-        .flags(Flags::ADMIN)
-        .docs(
-            "cluster",
-            "8.4.0",
-            "IMPORT migrates slots to a group that this node leads; STATUS; CANCEL.",
-        ),
+    Spec::control("cluster|migration", -3, Control::Migration).flags(Flags::ADMIN).docs(
+        "cluster",
+        "8.4.0",
+        "IMPORT migrates slots to a group that this node leads; STATUS; CANCEL.",
+    ),
     Spec::local("cluster|help", 2).docs("cluster", "5.0.0", "The subcommands."),
 ];
 

@@ -4,35 +4,36 @@ use crate::flags::Flags;
 use crate::spec::{Control, Spec};
 
 const CONNECTION: Flags = Flags::NOSCRIPT.with(Flags::FAST);
-const SIGN_IN: Flags = CONNECTION
-    .with(Flags::LOADING)
-    .with(Flags::STALE)
-    .with(Flags::NO_AUTH);
+const SIGN_IN: Flags = CONNECTION.with(Flags::LOADING).with(Flags::STALE).with(Flags::NO_AUTH);
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::local("ping", -1)
-        .flags(Flags::FAST)
-        .docs("connection", "1.0.0", "Tests the connection."),
-    Spec::local("echo", 2)
-        .flags(Flags::FAST)
-        .docs("connection", "1.0.0", "Returns its argument."),
-    Spec::local("quit", -1)
-        .flags(CONNECTION.with(Flags::NO_AUTH).with(Flags::IMMEDIATE))
-        .docs("connection", "1.0.0", "Closes the connection."),
-    Spec::local("reset", 1)
-        .flags(CONNECTION.with(Flags::NO_AUTH).with(Flags::IMMEDIATE))
-        .docs("connection", "6.2.0", "Resets the connection's state."),
+    Spec::local("ping", -1).flags(Flags::FAST).docs("connection", "1.0.0", "Tests the connection."),
+    Spec::local("echo", 2).flags(Flags::FAST).docs("connection", "1.0.0", "Returns its argument."),
+    Spec::local("quit", -1).flags(CONNECTION.with(Flags::NO_AUTH).with(Flags::IMMEDIATE)).docs(
+        "connection",
+        "1.0.0",
+        "Closes the connection.",
+    ),
+    Spec::local("reset", 1).flags(CONNECTION.with(Flags::NO_AUTH).with(Flags::IMMEDIATE)).docs(
+        "connection",
+        "6.2.0",
+        "Resets the connection's state.",
+    ),
     Spec::local("select", 2).flags(Flags::FAST).docs(
         "connection",
         "1.0.0",
         "Selects a database, from 0 to 15.",
     ),
-    Spec::control("auth", -2, Control::Auth)
-        .flags(SIGN_IN)
-        .docs("connection", "1.0.0", "Authenticates the connection."),
-    Spec::control("hello", -1, Control::Hello)
-        .flags(SIGN_IN)
-        .docs("connection", "6.0.0", "Negotiates the protocol version."),
+    Spec::control("auth", -2, Control::Auth).flags(SIGN_IN).docs(
+        "connection",
+        "1.0.0",
+        "Authenticates the connection.",
+    ),
+    Spec::control("hello", -1, Control::Hello).flags(SIGN_IN).docs(
+        "connection",
+        "6.0.0",
+        "Negotiates the protocol version.",
+    ),
 ];
 
 const QUIET: Flags = Flags::NOSCRIPT;
@@ -63,27 +64,27 @@ const CLIENT: &[Spec] = &[
         "6.2.0",
         "Information about the connection.",
     ),
-    Spec::local("client|list", -2)
-        .flags(QUIET.with(Flags::ADMIN))
-        .docs("connection", "2.4.0", "Information about all connections."),
-    Spec::local("client|kill", -3)
-        .flags(QUIET.with(Flags::ADMIN))
-        .docs("connection", "2.4.0", "Ends connections."),
-    Spec::local("client|no-evict", 3)
-        .flags(QUIET.with(Flags::ADMIN))
-        .docs(
-            "connection",
-            "7.0.0",
-            "Accepted: no connection is ever evicted.",
-        ),
+    Spec::local("client|list", -2).flags(QUIET.with(Flags::ADMIN)).docs(
+        "connection",
+        "2.4.0",
+        "Information about all connections.",
+    ),
+    Spec::local("client|kill", -3).flags(QUIET.with(Flags::ADMIN)).docs(
+        "connection",
+        "2.4.0",
+        "Ends connections.",
+    ),
+    Spec::local("client|no-evict", 3).flags(QUIET.with(Flags::ADMIN)).docs(
+        "connection",
+        "7.0.0",
+        "Accepted: no connection is ever evicted.",
+    ),
     Spec::local("client|no-touch", 3).flags(QUIET).docs(
         "connection",
         "7.2.0",
         "Accepted: access times are not tracked.",
     ),
-    Spec::local("client|reply", 3)
-        .flags(QUIET)
-        .docs("connection", "3.2.0", "Accepts ON."),
+    Spec::local("client|reply", 3).flags(QUIET).docs("connection", "3.2.0", "Accepts ON."),
     Spec::local("client|tracking", -3).flags(QUIET).docs(
         "connection",
         "6.0.0",
@@ -104,13 +105,11 @@ const CLIENT: &[Spec] = &[
         "6.0.0",
         "The client that receives the invalidations.",
     ),
-    Spec::local("client|unblock", -3)
-        .flags(QUIET.with(Flags::ADMIN))
-        .docs(
-            "connection",
-            "5.0.0",
-            "Ends a blocking command of a client.",
-        ),
+    Spec::local("client|unblock", -3).flags(QUIET.with(Flags::ADMIN)).docs(
+        "connection",
+        "5.0.0",
+        "Ends a blocking command of a client.",
+    ),
     Spec::local("client|help", 2).docs("connection", "5.0.0", "The subcommands."),
 ];
 

@@ -23,10 +23,7 @@ fn parse_condition(request: &Request<'_>) -> Result<ExpireCondition, CommandErro
         } else if is(word, "LT") {
             lt = true;
         } else {
-            return Err(CommandError::new(format!(
-                "ERR Unsupported option {}",
-                text(word)
-            )));
+            return Err(CommandError::new(format!("ERR Unsupported option {}", text(word))));
         }
     }
     if nx && (xx || gt || lt) {
@@ -59,11 +56,7 @@ fn set_deadline(
     let millis = integer(&request[2])?
         .checked_mul(factor)
         .ok_or_else(|| CommandError::invalid_expire(name))?;
-    batch.push(&Command::Expire {
-        key: key(request, 1)?,
-        deadline: deadline(millis),
-        condition,
-    });
+    batch.push(&Command::Expire { key: key(request, 1)?, deadline: deadline(millis), condition });
     Ok(Shape::Plain)
 }
 
@@ -84,9 +77,7 @@ fn pexpireat(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandE
 }
 
 fn persist(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
-    batch.push(&Command::Persist {
-        key: key(request, 1)?,
-    });
+    batch.push(&Command::Persist { key: key(request, 1)? });
     Ok(Shape::Plain)
 }
 
@@ -121,11 +112,7 @@ fn time_left(results: &mut Results<'_>, key: &[u8]) -> Result<i64, CommandError>
 
 /// Whole seconds, rounded to the nearest.
 const fn seconds(millis: i64) -> i64 {
-    if millis < 0 {
-        millis
-    } else {
-        millis.saturating_add(500) / 1_000
-    }
+    if millis < 0 { millis } else { millis.saturating_add(500) / 1_000 }
 }
 
 fn ttl(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
@@ -154,44 +141,44 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::FAST)
         .keys(Keys::ONE)
         .docs("generic", "1.0.0", "Sets a key's TTL in seconds."),
-    Spec::write("pexpire", -3, pexpire)
-        .flags(Flags::FAST)
-        .keys(Keys::ONE)
-        .docs("generic", "2.6.0", "Sets a key's TTL in milliseconds."),
-    Spec::write("expireat", -3, expireat)
-        .flags(Flags::FAST)
-        .keys(Keys::ONE)
-        .docs(
-            "generic",
-            "1.2.0",
-            "Sets a key's expiry as a Unix time in seconds.",
-        ),
-    Spec::write("pexpireat", -3, pexpireat)
-        .flags(Flags::FAST)
-        .keys(Keys::ONE)
-        .docs(
-            "generic",
-            "2.6.0",
-            "Sets a key's expiry as a Unix time in milliseconds.",
-        ),
-    Spec::write("persist", 2, persist)
-        .flags(Flags::FAST)
-        .keys(Keys::ONE)
-        .docs("generic", "2.2.0", "Removes a key's expiry."),
-    Spec::read("ttl", 2, meta, ttl)
-        .flags(Flags::FAST)
-        .keys(Keys::ONE)
-        .docs("generic", "1.0.0", "A key's TTL in seconds."),
-    Spec::read("pttl", 2, meta, pttl)
-        .flags(Flags::FAST)
-        .keys(Keys::ONE)
-        .docs("generic", "2.6.0", "A key's TTL in milliseconds."),
-    Spec::read("expiretime", 2, meta, expiretime)
-        .flags(Flags::FAST)
-        .keys(Keys::ONE)
-        .docs("generic", "7.0.0", "When a key expires, in seconds."),
-    Spec::read("pexpiretime", 2, meta, pexpiretime)
-        .flags(Flags::FAST)
-        .keys(Keys::ONE)
-        .docs("generic", "7.0.0", "When a key expires, in milliseconds."),
+    Spec::write("pexpire", -3, pexpire).flags(Flags::FAST).keys(Keys::ONE).docs(
+        "generic",
+        "2.6.0",
+        "Sets a key's TTL in milliseconds.",
+    ),
+    Spec::write("expireat", -3, expireat).flags(Flags::FAST).keys(Keys::ONE).docs(
+        "generic",
+        "1.2.0",
+        "Sets a key's expiry as a Unix time in seconds.",
+    ),
+    Spec::write("pexpireat", -3, pexpireat).flags(Flags::FAST).keys(Keys::ONE).docs(
+        "generic",
+        "2.6.0",
+        "Sets a key's expiry as a Unix time in milliseconds.",
+    ),
+    Spec::write("persist", 2, persist).flags(Flags::FAST).keys(Keys::ONE).docs(
+        "generic",
+        "2.2.0",
+        "Removes a key's expiry.",
+    ),
+    Spec::read("ttl", 2, meta, ttl).flags(Flags::FAST).keys(Keys::ONE).docs(
+        "generic",
+        "1.0.0",
+        "A key's TTL in seconds.",
+    ),
+    Spec::read("pttl", 2, meta, pttl).flags(Flags::FAST).keys(Keys::ONE).docs(
+        "generic",
+        "2.6.0",
+        "A key's TTL in milliseconds.",
+    ),
+    Spec::read("expiretime", 2, meta, expiretime).flags(Flags::FAST).keys(Keys::ONE).docs(
+        "generic",
+        "7.0.0",
+        "When a key expires, in seconds.",
+    ),
+    Spec::read("pexpiretime", 2, meta, pexpiretime).flags(Flags::FAST).keys(Keys::ONE).docs(
+        "generic",
+        "7.0.0",
+        "When a key expires, in milliseconds.",
+    ),
 ];

@@ -10,11 +10,7 @@ pub(crate) const SPECS: &[Spec] = &[
     call!("geohash").docs("geo", "3.2.0", "The geohashes of members."),
     call!("geodist").docs("geo", "3.2.0", "The distance between two members."),
     call!("geosearch").docs("geo", "6.2.0", "The members within a circle or a box."),
-    call!("geosearchstore").docs(
-        "geo",
-        "6.2.0",
-        "Stores the members within a circle or a box.",
-    ),
+    call!("geosearchstore").docs("geo", "6.2.0", "Stores the members within a circle or a box."),
     call!("georadius").keys(Keys::ONE).docs(
         "geo",
         "3.2.0",

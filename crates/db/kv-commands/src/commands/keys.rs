@@ -69,20 +69,12 @@ fn scan(request: &Request<'_>) -> Result<Listing, CommandError> {
         } else if is(word, "TYPE") {
             // An unknown name selects a type that no key has.
             let mut kinds = (1..).map_while(Kind::from_u8);
-            kind = Some(
-                kinds
-                    .find(|it| is(value, it.name()))
-                    .unwrap_or(Kind::Answer),
-            );
+            kind = Some(kinds.find(|it| is(value, it.name())).unwrap_or(Kind::Answer));
         } else {
             return Err(CommandError::SYNTAX);
         }
     }
-    let goal = Goal::Page {
-        cursor,
-        count: count.min(SCAN_COUNT_MAX).unsigned_abs(),
-        kind,
-    };
+    let goal = Goal::Page { cursor, count: count.min(SCAN_COUNT_MAX).unsigned_abs(), kind };
     Ok(Listing::new(goal, pattern))
 }
 
@@ -96,21 +88,13 @@ fn dbsize(_: &Request<'_>) -> Result<Listing, CommandError> {
 
 fn rename(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
     let (source, target) = (key(request, 1)?, key(request, 2)?);
-    batch.push(&Command::Rename {
-        source,
-        target,
-        only_if_absent: false,
-    });
+    batch.push(&Command::Rename { source, target, only_if_absent: false });
     Ok(Shape::Plain)
 }
 
 fn renamenx(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
     let (source, target) = (key(request, 1)?, key(request, 2)?);
-    batch.push(&Command::Rename {
-        source,
-        target,
-        only_if_absent: true,
-    });
+    batch.push(&Command::Rename { source, target, only_if_absent: true });
     Ok(Shape::Plain)
 }
 
@@ -135,30 +119,31 @@ pub(super) fn keys_in_slot(request: &Request<'_>) -> Result<Listing, CommandErro
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::write("del", -2, del)
-        .growth(Growth::Replaces)
-        .keys(Keys::ALL)
-        .docs("generic", "1.0.0", "Deletes keys."),
-    Spec::write("unlink", -2, del)
-        .flags(Flags::FAST)
-        .keys(Keys::ALL)
-        .docs("generic", "4.0.0", "Deletes keys; here the same as DEL."),
-    Spec::read("exists", -2, meta, exists)
-        .flags(Flags::FAST)
-        .keys(Keys::ALL)
-        .docs("generic", "1.0.0", "How many of the keys exist."),
-    Spec::read("touch", -2, meta, exists)
-        .flags(Flags::FAST)
-        .keys(Keys::ALL)
-        .docs(
-            "generic",
-            "3.2.1",
-            "How many of the keys exist; nothing else is touched.",
-        ),
-    Spec::read("type", 2, meta, type_of)
-        .flags(Flags::FAST)
-        .keys(Keys::ONE)
-        .docs("generic", "1.0.0", "The type of a value."),
+    Spec::write("del", -2, del).growth(Growth::Replaces).keys(Keys::ALL).docs(
+        "generic",
+        "1.0.0",
+        "Deletes keys.",
+    ),
+    Spec::write("unlink", -2, del).flags(Flags::FAST).keys(Keys::ALL).docs(
+        "generic",
+        "4.0.0",
+        "Deletes keys; here the same as DEL.",
+    ),
+    Spec::read("exists", -2, meta, exists).flags(Flags::FAST).keys(Keys::ALL).docs(
+        "generic",
+        "1.0.0",
+        "How many of the keys exist.",
+    ),
+    Spec::read("touch", -2, meta, exists).flags(Flags::FAST).keys(Keys::ALL).docs(
+        "generic",
+        "3.2.1",
+        "How many of the keys exist; nothing else is touched.",
+    ),
+    Spec::read("type", 2, meta, type_of).flags(Flags::FAST).keys(Keys::ONE).docs(
+        "generic",
+        "1.0.0",
+        "The type of a value.",
+    ),
     call!("dump").docs("generic", "2.6.0", "Serializes a value in Redis's format."),
     call!("restore").docs("generic", "2.6.0", "Creates a key from the result of DUMP."),
     Spec::listing("keys", 2, keys).docs(
@@ -177,21 +162,14 @@ pub(crate) const SPECS: &[Spec] = &[
         "1.0.0",
         "The number of keys.",
     ),
-    Spec::write("rename", 3, rename)
-        .growth(Growth::Unbounded)
-        .keys(Keys::TWO)
-        .docs(
-            "generic",
-            "1.0.0",
-            "Renames a key, overwriting the destination.",
-        ),
+    Spec::write("rename", 3, rename).growth(Growth::Unbounded).keys(Keys::TWO).docs(
+        "generic",
+        "1.0.0",
+        "Renames a key, overwriting the destination.",
+    ),
     Spec::write("renamenx", 3, renamenx)
         .growth(Growth::Unbounded)
         .flags(Flags::FAST)
         .keys(Keys::TWO)
-        .docs(
-            "generic",
-            "1.0.0",
-            "Renames a key if the destination does not exist.",
-        ),
+        .docs("generic", "1.0.0", "Renames a key if the destination does not exist."),
 ];

@@ -132,10 +132,7 @@ mod tests {
     #[test]
     fn runs_are_contiguous_in_both_strings() {
         let run = |starts, length| Run { starts, length };
-        assert_eq!(
-            common_runs(b"ohmytext", b"mynewtext"),
-            [run([4, 5], 4), run([2, 0], 2)]
-        );
+        assert_eq!(common_runs(b"ohmytext", b"mynewtext"), [run([4, 5], 4), run([2, 0], 2)]);
         assert_eq!(common_runs(b"", b"x"), []);
     }
 }

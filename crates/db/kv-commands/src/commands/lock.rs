@@ -19,10 +19,7 @@ fn unlock(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandErro
 }
 
 fn extend(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
-    let fence = Fence {
-        name: lock_name(&request[1])?,
-        token: unsigned(&request[2])?,
-    };
+    let fence = Fence { name: lock_name(&request[1])?, token: unsigned(&request[2])? };
     let ttl_ms = unsigned(&request[3])?;
     check_ttl(ttl_ms).map_err(CommandError::generic)?;
     batch.push(&Command::Lock(LockCommand::Renew { fence, ttl_ms }));
@@ -38,20 +35,18 @@ pub(crate) const SPECS: &[Spec] = &[
             "7.2.0",
             "Acquires a lock, optionally waiting for it, and returns its fencing token.",
         ),
-    Spec::write("kontiki.extend", 4, extend)
-        .flags(Flags::FAST)
-        .keys(Keys::ONE)
-        .docs("generic", "7.2.0", "Renews a lock."),
-    Spec::write("kontiki.unlock", 3, unlock)
-        .flags(Flags::FAST)
-        .keys(Keys::ONE)
-        .docs("generic", "7.2.0", "Frees a lock."),
+    Spec::write("kontiki.extend", 4, extend).flags(Flags::FAST).keys(Keys::ONE).docs(
+        "generic",
+        "7.2.0",
+        "Renews a lock.",
+    ),
+    Spec::write("kontiki.unlock", 3, unlock).flags(Flags::FAST).keys(Keys::ONE).docs(
+        "generic",
+        "7.2.0",
+        "Frees a lock.",
+    ),
     Spec::control("kontiki.fence", -4, Control::Fence)
         .flags(Flags::NOSCRIPT.with(Flags::LOADING).with(Flags::STALE))
         .keys(Keys::ONE)
-        .docs(
-            "transactions",
-            "7.2.0",
-            "Runs a command only while a lock is held under a token.",
-        ),
+        .docs("transactions", "7.2.0", "Runs a command only while a lock is held under a token."),
 ];

@@ -10,10 +10,7 @@ use crate::reply::Shape;
 use crate::spec::{Growth, Spec};
 
 fn add(request: &Request<'_>, batch: &mut Batch, by: i64) -> Result<Shape, CommandError> {
-    batch.push(&Command::Increment {
-        key: key(request, 1)?,
-        by,
-    });
+    batch.push(&Command::Increment { key: key(request, 1)?, by });
     Ok(Shape::Plain)
 }
 
@@ -41,38 +38,36 @@ fn incrbyfloat(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, Comman
     if Extended::parse(by).is_none() {
         return Err(CommandError::NOT_A_FLOAT);
     }
-    batch.push(&Command::IncrementFloat {
-        key: key(request, 1)?,
-        by,
-    });
+    batch.push(&Command::IncrementFloat { key: key(request, 1)?, by });
     Ok(Shape::Plain)
 }
 
 const COUNTER: Flags = Flags::DENYOOM.with(Flags::FAST);
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::write("incr", 2, incr)
-        .growth(Growth::Replaces)
-        .flags(COUNTER)
-        .keys(Keys::ONE)
-        .docs("string", "1.0.0", "Adds 1 to a number."),
-    Spec::write("decr", 2, decr)
-        .growth(Growth::Replaces)
-        .flags(COUNTER)
-        .keys(Keys::ONE)
-        .docs("string", "1.0.0", "Subtracts 1 from a number."),
-    Spec::write("incrby", 3, incrby)
-        .growth(Growth::Replaces)
-        .flags(COUNTER)
-        .keys(Keys::ONE)
-        .docs("string", "1.0.0", "Adds to a number."),
-    Spec::write("decrby", 3, decrby)
-        .growth(Growth::Replaces)
-        .flags(COUNTER)
-        .keys(Keys::ONE)
-        .docs("string", "1.0.0", "Subtracts from a number."),
-    Spec::write("incrbyfloat", 3, incrbyfloat)
-        .flags(COUNTER)
-        .keys(Keys::ONE)
-        .docs("string", "2.6.0", "Adds a decimal number to a number."),
+    Spec::write("incr", 2, incr).growth(Growth::Replaces).flags(COUNTER).keys(Keys::ONE).docs(
+        "string",
+        "1.0.0",
+        "Adds 1 to a number.",
+    ),
+    Spec::write("decr", 2, decr).growth(Growth::Replaces).flags(COUNTER).keys(Keys::ONE).docs(
+        "string",
+        "1.0.0",
+        "Subtracts 1 from a number.",
+    ),
+    Spec::write("incrby", 3, incrby).growth(Growth::Replaces).flags(COUNTER).keys(Keys::ONE).docs(
+        "string",
+        "1.0.0",
+        "Adds to a number.",
+    ),
+    Spec::write("decrby", 3, decrby).growth(Growth::Replaces).flags(COUNTER).keys(Keys::ONE).docs(
+        "string",
+        "1.0.0",
+        "Subtracts from a number.",
+    ),
+    Spec::write("incrbyfloat", 3, incrbyfloat).flags(COUNTER).keys(Keys::ONE).docs(
+        "string",
+        "2.6.0",
+        "Adds a decimal number to a number.",
+    ),
 ];

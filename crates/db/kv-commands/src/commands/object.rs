@@ -45,24 +45,26 @@ const OBJECT: &[Spec] = &[
         "2.2.3",
         "The encoding that Redis would use for the value.",
     ),
-    Spec::read("object|refcount", 3, meta, refcount)
-        .keys(Keys::SECOND)
-        .docs("generic", "2.2.3", "How many keys share the value: one."),
-    Spec::read("object|idletime", 3, meta, idletime)
-        .keys(Keys::SECOND)
-        .docs("generic", "2.2.3", "Not tracked."),
-    Spec::read("object|freq", 3, meta, freq)
-        .keys(Keys::SECOND)
-        .docs("generic", "4.0.0", "Not tracked."),
+    Spec::read("object|refcount", 3, meta, refcount).keys(Keys::SECOND).docs(
+        "generic",
+        "2.2.3",
+        "How many keys share the value: one.",
+    ),
+    Spec::read("object|idletime", 3, meta, idletime).keys(Keys::SECOND).docs(
+        "generic",
+        "2.2.3",
+        "Not tracked.",
+    ),
+    Spec::read("object|freq", 3, meta, freq).keys(Keys::SECOND).docs(
+        "generic",
+        "4.0.0",
+        "Not tracked.",
+    ),
     Spec::local("object|help", 2).docs("generic", "6.2.0", "The subcommands."),
 ];
 
 const MEMORY: &[Spec] = &[
-    call!("memory|usage").docs(
-        "server",
-        "4.0.0",
-        "An estimate of the memory that a key takes.",
-    ),
+    call!("memory|usage").docs("server", "4.0.0", "An estimate of the memory that a key takes."),
     Spec::local("memory|help", 2).docs("server", "4.0.0", "The subcommands."),
 ];
 

@@ -17,36 +17,11 @@ const fn query(name: &'static str, arity: i32, since: &'static str, summary: &'s
 }
 
 const PUBSUB: &[Spec] = &[
-    query(
-        "pubsub|channels",
-        -2,
-        "2.8.0",
-        "The channels that have subscribers.",
-    ),
-    query(
-        "pubsub|numsub",
-        -2,
-        "2.8.0",
-        "The number of subscribers of channels.",
-    ),
-    query(
-        "pubsub|numpat",
-        2,
-        "2.8.0",
-        "The number of subscribed patterns.",
-    ),
-    query(
-        "pubsub|shardchannels",
-        -2,
-        "7.0.0",
-        "The shard channels that have subscribers.",
-    ),
-    query(
-        "pubsub|shardnumsub",
-        -2,
-        "7.0.0",
-        "The number of subscribers of shard channels.",
-    ),
+    query("pubsub|channels", -2, "2.8.0", "The channels that have subscribers."),
+    query("pubsub|numsub", -2, "2.8.0", "The number of subscribers of channels."),
+    query("pubsub|numpat", 2, "2.8.0", "The number of subscribed patterns."),
+    query("pubsub|shardchannels", -2, "7.0.0", "The shard channels that have subscribers."),
+    query("pubsub|shardnumsub", -2, "7.0.0", "The number of subscribers of shard channels."),
     Spec::local("pubsub|help", 2).docs("pubsub", "6.2.0", "The subcommands."),
 ];
 
@@ -60,11 +35,9 @@ pub(crate) const SPECS: &[Spec] = &[
     publication("publish").docs("pubsub", "2.0.0", "Sends a message to a channel."),
     publication("spublish").docs("pubsub", "7.0.0", "Sends a message to a shard channel."),
     Spec::container("pubsub", PUBSUB).docs("pubsub", "2.8.0", "The subscriptions of all nodes."),
-    Spec::local("monitor", 1)
-        .flags(Flags::ADMIN.with(Flags::NOSCRIPT))
-        .docs(
-            "server",
-            "1.0.0",
-            "Streams the commands that this node receives.",
-        ),
+    Spec::local("monitor", 1).flags(Flags::ADMIN.with(Flags::NOSCRIPT)).docs(
+        "server",
+        "1.0.0",
+        "Streams the commands that this node receives.",
+    ),
 ];

@@ -16,9 +16,7 @@ const fn runs(name: &'static str, since: &'static str, text: &'static str) -> Sp
 }
 
 const fn local(name: &'static str, since: &'static str, text: &'static str) -> Spec {
-    Spec::local(name, 2)
-        .flags(Flags::NOSCRIPT)
-        .docs("scripting", since, text)
+    Spec::local(name, 2).flags(Flags::NOSCRIPT).docs("scripting", since, text)
 }
 
 #[rustfmt::skip]

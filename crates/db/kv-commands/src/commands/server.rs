@@ -57,41 +57,40 @@ const LATENCY: &[Spec] = &[
     Spec::local("latency|help", 2).docs("server", "2.8.13", "The subcommands."),
 ];
 
-pub(crate) const SPECS: &[Spec] = &[
-    Spec::local("time", 1)
-        .flags(Flags::FAST)
-        .docs("server", "2.6.0", "The time of this node."),
-    Spec::local("role", 1)
-        .flags(Flags::NOSCRIPT.with(Flags::FAST))
-        .docs(
+pub(crate) const SPECS: &[Spec] =
+    &[
+        Spec::local("time", 1).flags(Flags::FAST).docs("server", "2.6.0", "The time of this node."),
+        Spec::local("role", 1).flags(Flags::NOSCRIPT.with(Flags::FAST)).docs(
             "server",
             "2.8.12",
             "Always master: every node accepts writes.",
         ),
-    Spec::local("wait", 3).only_flags(Flags::NOSCRIPT).docs(
-        "generic",
-        "3.0.0",
-        "How many other nodes have every acknowledged write.",
-    ),
-    Spec::local("readonly", 1).flags(Flags::FAST).docs(
-        "cluster",
-        "3.0.0",
-        "Allows bounded-staleness reads on this connection.",
-    ),
-    Spec::local("readwrite", 1).flags(Flags::FAST).docs(
-        "cluster",
-        "3.0.0",
-        "Makes reads of this connection linearizable again.",
-    ),
-    Spec::local("lolwut", -1)
-        .only_flags(Flags::READONLY.with(Flags::FAST))
-        .docs("server", "5.0.0", "The version."),
-    Spec::container("debug", DEBUG)
-        .flags(OPERATOR.with(Flags::LOADING).with(Flags::STALE))
-        .docs("server", "1.0.0", "For testing clients."),
-    Spec::container("slowlog", SLOWLOG).docs("server", "2.2.12", "Slow commands."),
-    Spec::container("latency", LATENCY).docs("server", "2.8.13", "Latency spikes."),
-];
+        Spec::local("wait", 3).only_flags(Flags::NOSCRIPT).docs(
+            "generic",
+            "3.0.0",
+            "How many other nodes have every acknowledged write.",
+        ),
+        Spec::local("readonly", 1).flags(Flags::FAST).docs(
+            "cluster",
+            "3.0.0",
+            "Allows bounded-staleness reads on this connection.",
+        ),
+        Spec::local("readwrite", 1).flags(Flags::FAST).docs(
+            "cluster",
+            "3.0.0",
+            "Makes reads of this connection linearizable again.",
+        ),
+        Spec::local("lolwut", -1).only_flags(Flags::READONLY.with(Flags::FAST)).docs(
+            "server",
+            "5.0.0",
+            "The version.",
+        ),
+        Spec::container("debug", DEBUG)
+            .flags(OPERATOR.with(Flags::LOADING).with(Flags::STALE))
+            .docs("server", "1.0.0", "For testing clients."),
+        Spec::container("slowlog", SLOWLOG).docs("server", "2.2.12", "Slow commands."),
+        Spec::container("latency", LATENCY).docs("server", "2.8.13", "Latency spikes."),
+    ];
 
 pub(crate) const COMMAND_SPECS: &[Spec] =
     &[Spec::local("command", -1).docs("server", "2.8.13", "The table of commands.")];
@@ -102,9 +101,7 @@ const CONFIG: &[Spec] = &[
         "2.0.0",
         "Parameters and their values.",
     ),
-    Spec::local("config|set", -4)
-        .flags(OPERATOR)
-        .docs("server", "2.0.0", "Changes parameters."),
+    Spec::local("config|set", -4).flags(OPERATOR).docs("server", "2.0.0", "Changes parameters."),
     Spec::local("config|resetstat", 2).flags(OPERATOR).docs(
         "server",
         "2.0.0",

@@ -29,17 +29,11 @@ const XINFO: &[Spec] = &[
 ];
 
 pub(crate) const SPECS: &[Spec] = &[
-    call!("xadd")
-        .flags(Flags::FAST)
-        .docs("stream", "5.0.0", "Appends an entry to a stream."),
-    call!("xlen")
-        .flags(Flags::FAST)
-        .docs("stream", "5.0.0", "The number of entries."),
+    call!("xadd").flags(Flags::FAST).docs("stream", "5.0.0", "Appends an entry to a stream."),
+    call!("xlen").flags(Flags::FAST).docs("stream", "5.0.0", "The number of entries."),
     call!("xrange").docs("stream", "5.0.0", "The entries in a range of IDs."),
     call!("xrevrange").docs("stream", "5.0.0", "The entries in a range, newest first."),
-    call!("xdel")
-        .flags(Flags::FAST)
-        .docs("stream", "5.0.0", "Deletes entries."),
+    call!("xdel").flags(Flags::FAST).docs("stream", "5.0.0", "Deletes entries."),
     call!("xdelex").flags(Flags::FAST).since_level_5().docs(
         "stream",
         "8.2.0",
@@ -51,9 +45,7 @@ pub(crate) const SPECS: &[Spec] = &[
         "Acknowledges pending entries and deletes them.",
     ),
     call!("xtrim").docs("stream", "5.0.0", "Deletes the oldest entries."),
-    call!("xsetid")
-        .flags(Flags::FAST)
-        .docs("stream", "5.0.0", "Sets a stream's last ID."),
+    call!("xsetid").flags(Flags::FAST).docs("stream", "5.0.0", "Sets a stream's last ID."),
     call!("xread").flags(Flags::BLOCKING).docs(
         "stream",
         "5.0.0",
@@ -64,9 +56,7 @@ pub(crate) const SPECS: &[Spec] = &[
         "5.0.0",
         "Delivers entries to a consumer of a group.",
     ),
-    call!("xack")
-        .flags(Flags::FAST)
-        .docs("stream", "5.0.0", "Acknowledges pending entries."),
+    call!("xack").flags(Flags::FAST).docs("stream", "5.0.0", "Acknowledges pending entries."),
     call!("xpending").only_flags(Flags::READONLY).docs(
         "stream",
         "5.0.0",

@@ -44,29 +44,31 @@ fn mget(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::read("get", 2, value, get)
-        .flags(Flags::FAST)
-        .keys(Keys::ONE)
-        .docs("string", "1.0.0", "The value of a key."),
-    Spec::read("mget", -2, value, mget)
-        .flags(Flags::FAST)
-        .keys(Keys::ALL)
-        .docs(
-            "string",
-            "1.0.0",
-            "The values of several keys, read atomically.",
-        ),
-    Spec::read("strlen", 2, length, zero_if_absent)
-        .flags(Flags::FAST)
-        .keys(Keys::ONE)
-        .docs("string", "2.2.0", "The length of a value."),
-    Spec::read("digest", 2, digest, plain)
-        .flags(Flags::FAST)
-        .keys(Keys::ONE)
-        .docs("string", "8.4.0", "The XXH3 digest of a value."),
-    Spec::read("getrange", 4, range, plain)
-        .keys(Keys::ONE)
-        .docs("string", "2.4.0", "A part of a value."),
+    Spec::read("get", 2, value, get).flags(Flags::FAST).keys(Keys::ONE).docs(
+        "string",
+        "1.0.0",
+        "The value of a key.",
+    ),
+    Spec::read("mget", -2, value, mget).flags(Flags::FAST).keys(Keys::ALL).docs(
+        "string",
+        "1.0.0",
+        "The values of several keys, read atomically.",
+    ),
+    Spec::read("strlen", 2, length, zero_if_absent).flags(Flags::FAST).keys(Keys::ONE).docs(
+        "string",
+        "2.2.0",
+        "The length of a value.",
+    ),
+    Spec::read("digest", 2, digest, plain).flags(Flags::FAST).keys(Keys::ONE).docs(
+        "string",
+        "8.4.0",
+        "The XXH3 digest of a value.",
+    ),
+    Spec::read("getrange", 4, range, plain).keys(Keys::ONE).docs(
+        "string",
+        "2.4.0",
+        "A part of a value.",
+    ),
     Spec::read("substr", 4, range, plain).keys(Keys::ONE).docs(
         "string",
         "1.0.0",

@@ -78,8 +78,7 @@ impl<'a> Options<'a> {
     }
 
     fn condition(&self) -> Condition<'a> {
-        self.condition
-            .map_or(Condition::Always, |(_, condition)| condition)
+        self.condition.map_or(Condition::Always, |(_, condition)| condition)
     }
 }
 
@@ -110,11 +109,7 @@ fn parse_deadline(unit: &str, number: &[u8], name: &str) -> Result<Deadline, Com
         .checked_mul(factor)
         .filter(|&millis| millis > 0)
         .ok_or_else(|| CommandError::invalid_expire(name))?;
-    Ok(if unit.ends_with("AT") {
-        Deadline::At(millis)
-    } else {
-        Deadline::After(millis)
-    })
+    Ok(if unit.ends_with("AT") { Deadline::At(millis) } else { Deadline::After(millis) })
 }
 
 fn set(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
@@ -129,11 +124,7 @@ fn set(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> 
         value: &request[2],
         expiry: options.expiry.unwrap_or(Expiry::Clear),
         condition: options.condition(),
-        returning: if options.old {
-            Returning::Old
-        } else {
-            Returning::Status
-        },
+        returning: if options.old { Returning::Old } else { Returning::Status },
     }));
     Ok(Shape::Plain)
 }
@@ -146,10 +137,7 @@ fn set_access(request: &Request<'_>) -> Option<Access> {
 
 fn setnx(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
     let put = Put::new(key(request, 1)?, &request[2]);
-    batch.push(&Command::Put(Put {
-        condition: Condition::IfAbsent,
-        ..put
-    }));
+    batch.push(&Command::Put(Put { condition: Condition::IfAbsent, ..put }));
     Ok(Shape::Flag)
 }
 
@@ -169,19 +157,13 @@ fn set_for(
 ) -> Result<Shape, CommandError> {
     let deadline = parse_deadline(unit, &request[2], name)?;
     let put = Put::new(key(request, 1)?, &request[3]);
-    batch.push(&Command::Put(Put {
-        expiry: Expiry::Set(deadline),
-        ..put
-    }));
+    batch.push(&Command::Put(Put { expiry: Expiry::Set(deadline), ..put }));
     Ok(Shape::Plain)
 }
 
 fn getset(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
     let put = Put::new(key(request, 1)?, &request[2]);
-    batch.push(&Command::Put(Put {
-        returning: Returning::Old,
-        ..put
-    }));
+    batch.push(&Command::Put(Put { returning: Returning::Old, ..put }));
     Ok(Shape::Plain)
 }
 
@@ -211,19 +193,14 @@ fn delifeq(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandErr
 }
 
 fn getdel(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
-    batch.push(&Command::GetDelete {
-        key: key(request, 1)?,
-    });
+    batch.push(&Command::GetDelete { key: key(request, 1)? });
     Ok(Shape::Plain)
 }
 
 fn getex(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
     let options = Options::parse(request, 2, false)?;
     let expiry = options.expiry.unwrap_or(Expiry::Keep);
-    batch.push(&Command::GetExpire {
-        key: key(request, 1)?,
-        expiry,
-    });
+    batch.push(&Command::GetExpire { key: key(request, 1)?, expiry });
     Ok(Shape::Plain)
 }
 
@@ -242,11 +219,7 @@ fn setrange(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandEr
     if !value.is_empty() && offset.saturating_add(value.len() as u64) > VALUE_BYTES_MAX as u64 {
         return Err(CommandError::TOO_LARGE);
     }
-    batch.push(&Command::SetRange {
-        key: key(request, 1)?,
-        offset,
-        value,
-    });
+    batch.push(&Command::SetRange { key: key(request, 1)?, offset, value });
     Ok(Shape::Plain)
 }
 
@@ -269,113 +242,84 @@ fn put_pairs(
     }
     let pairs = (1..request.len())
         .step_by(2)
-        .map(|index| {
-            Ok((
-                key(request, index)?,
-                request.get(index + 1).unwrap_or_default(),
-            ))
-        })
+        .map(|index| Ok((key(request, index)?, request.get(index + 1).unwrap_or_default())))
         .collect::<Result<Vec<_>, CommandError>>()?;
-    batch.push(&Command::MultiPut {
-        pairs,
-        only_if_none_exists,
-    });
+    batch.push(&Command::MultiPut { pairs, only_if_none_exists });
     Ok(Shape::Plain)
 }
 
-pub(crate) const SPECS: &[Spec] = &[
-    Spec::write("set", -3, set)
-        .option_access(set_access)
-        .growth(Growth::Replaces)
-        .flags(Flags::DENYOOM)
-        .keys(Keys::ONE)
-        .docs(
-            "string",
-            "1.0.0",
-            "Stores a value, conditionally and with an expiry if asked.",
-        ),
-    Spec::write("setnx", 3, setnx)
-        .flags(Flags::DENYOOM.with(Flags::FAST))
-        .keys(Keys::ONE)
-        .docs(
-            "string",
-            "1.0.0",
-            "Stores a value if the key does not exist.",
-        ),
-    Spec::write("setex", 4, setex)
-        .flags(Flags::DENYOOM)
-        .keys(Keys::ONE)
-        .docs(
+pub(crate) const SPECS: &[Spec] =
+    &[
+        Spec::write("set", -3, set)
+            .option_access(set_access)
+            .growth(Growth::Replaces)
+            .flags(Flags::DENYOOM)
+            .keys(Keys::ONE)
+            .docs("string", "1.0.0", "Stores a value, conditionally and with an expiry if asked."),
+        Spec::write("setnx", 3, setnx)
+            .flags(Flags::DENYOOM.with(Flags::FAST))
+            .keys(Keys::ONE)
+            .docs("string", "1.0.0", "Stores a value if the key does not exist."),
+        Spec::write("setex", 4, setex).flags(Flags::DENYOOM).keys(Keys::ONE).docs(
             "string",
             "2.0.0",
             "Stores a value that expires after seconds.",
         ),
-    Spec::write("psetex", 4, psetex)
-        .flags(Flags::DENYOOM)
-        .keys(Keys::ONE)
-        .docs(
+        Spec::write("psetex", 4, psetex).flags(Flags::DENYOOM).keys(Keys::ONE).docs(
             "string",
             "2.6.0",
             "Stores a value that expires after milliseconds.",
         ),
-    Spec::write("getset", 3, getset)
-        .flags(Flags::DENYOOM.with(Flags::FAST))
-        .keys(Keys::ONE)
-        .docs("string", "1.0.0", "Stores a value and returns the old one."),
-    Spec::write("getdel", 2, getdel)
-        .flags(Flags::FAST)
-        .keys(Keys::ONE)
-        .docs("string", "6.2.0", "Returns the value and deletes the key."),
-    Spec::write("delex", -2, delex)
-        .option_access(|request| (request.len() > 2).then_some(Access::BOTH))
-        .flags(Flags::FAST)
-        .keys(Keys::ONE)
-        .docs(
+        Spec::write("getset", 3, getset)
+            .flags(Flags::DENYOOM.with(Flags::FAST))
+            .keys(Keys::ONE)
+            .docs("string", "1.0.0", "Stores a value and returns the old one."),
+        Spec::write("getdel", 2, getdel).flags(Flags::FAST).keys(Keys::ONE).docs(
             "string",
-            "8.4.0",
-            "Deletes a key if its value, or the value's digest, is as expected.",
+            "6.2.0",
+            "Returns the value and deletes the key.",
         ),
-    Spec::write("delifeq", 3, delifeq)
-        .flags(Flags::FAST)
-        .keys(Keys::ONE)
-        .docs("string", "9.0.0", "Valkey's form of DELEX with IFEQ."),
-    Spec::write("getex", -2, getex)
-        .flags(Flags::FAST)
-        .keys(Keys::ONE)
-        .docs(
+        Spec::write("delex", -2, delex)
+            .option_access(|request| (request.len() > 2).then_some(Access::BOTH))
+            .flags(Flags::FAST)
+            .keys(Keys::ONE)
+            .docs(
+                "string",
+                "8.4.0",
+                "Deletes a key if its value, or the value's digest, is as expected.",
+            ),
+        Spec::write("delifeq", 3, delifeq).flags(Flags::FAST).keys(Keys::ONE).docs(
+            "string",
+            "9.0.0",
+            "Valkey's form of DELEX with IFEQ.",
+        ),
+        Spec::write("getex", -2, getex).flags(Flags::FAST).keys(Keys::ONE).docs(
             "string",
             "6.2.0",
             "Returns the value and changes the expiry.",
         ),
-    Spec::write("append", 3, append)
-        .flags(Flags::DENYOOM.with(Flags::FAST))
-        .keys(Keys::ONE)
-        .docs("string", "2.0.0", "Adds to the end of a value."),
-    Spec::write("setrange", 4, setrange)
-        .growth(Growth::Unbounded)
-        .flags(Flags::DENYOOM)
-        .keys(Keys::ONE)
-        .docs(
+        Spec::write("append", 3, append)
+            .flags(Flags::DENYOOM.with(Flags::FAST))
+            .keys(Keys::ONE)
+            .docs("string", "2.0.0", "Adds to the end of a value."),
+        Spec::write("setrange", 4, setrange)
+            .growth(Growth::Unbounded)
+            .flags(Flags::DENYOOM)
+            .keys(Keys::ONE)
+            .docs("string", "2.2.0", "Overwrites a part of a value, padding with zero bytes."),
+        Spec::write("mset", -3, mset)
+            .growth(Growth::Replaces)
+            .flags(Flags::DENYOOM)
+            .keys(Keys::PAIRS)
+            .docs("string", "1.0.1", "Stores several values atomically."),
+        call!("msetex").since_level_5().docs(
             "string",
-            "2.2.0",
-            "Overwrites a part of a value, padding with zero bytes.",
+            "8.4.0",
+            "Stores several values, conditionally and with an expiry if asked.",
         ),
-    Spec::write("mset", -3, mset)
-        .growth(Growth::Replaces)
-        .flags(Flags::DENYOOM)
-        .keys(Keys::PAIRS)
-        .docs("string", "1.0.1", "Stores several values atomically."),
-    call!("msetex").since_level_5().docs(
-        "string",
-        "8.4.0",
-        "Stores several values, conditionally and with an expiry if asked.",
-    ),
-    Spec::write("msetnx", -3, msetnx)
-        .flags(Flags::DENYOOM)
-        .keys(Keys::PAIRS)
-        .docs(
+        Spec::write("msetnx", -3, msetnx).flags(Flags::DENYOOM).keys(Keys::PAIRS).docs(
             "string",
             "1.0.1",
             "Stores several values if none of the keys exists.",
         ),
-];
+    ];

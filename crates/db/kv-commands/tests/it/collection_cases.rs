@@ -93,29 +93,17 @@ fn fields_that_are_due_are_hidden_before_they_are_removed() {
     const DUE: usize = 2_000;
     let mut server = Server::default();
     let pairs: Vec<_> = (0..DUE).map(|n| format!("due{n} x")).collect();
-    server.expect(&format!(
-        "HSETEX h PX 5 FIELDS {DUE} {} => :1",
-        pairs.join(" ")
-    ));
+    server.expect(&format!("HSETEX h PX 5 FIELDS {DUE} {} => :1", pairs.join(" ")));
     server.expect("HSET h a 1 b 1 c 1 => :3");
     server.now_ms += 5;
     let names = |reply: String| -> BTreeSet<String> {
-        let names = reply
-            .split(' ')
-            .filter(|it| it.starts_with(char::is_alphabetic));
+        let names = reply.split(' ').filter(|it| it.starts_with(char::is_alphabetic));
         names.map(str::to_owned).collect()
     };
-    for request in [
-        "HKEYS h",
-        "HRANDFIELD h -60",
-        "HRANDFIELD h 5",
-        "HSCAN h 0 COUNT 9999 NOVALUES",
-    ] {
-        assert_eq!(
-            names(server.text(request)),
-            names("a b c".into()),
-            "{request}"
-        );
+    for request in
+        ["HKEYS h", "HRANDFIELD h -60", "HRANDFIELD h 5", "HSCAN h 0 COUNT 9999 NOVALUES"]
+    {
+        assert_eq!(names(server.text(request)), names("a b c".into()), "{request}");
     }
     server.expect(
         "HLEN h => :3
@@ -126,10 +114,7 @@ fn fields_that_are_due_are_hidden_before_they_are_removed() {
          HINCRBY h due999 1 => :1
          HTTL h FIELDS 1 due999 => *1 :-1",
     );
-    assert!(
-        server.storage.records.0.len() > 20,
-        "the fields are still stored"
-    );
+    assert!(server.storage.records.0.len() > 20, "the fields are still stored");
     server.expect(
         "COPY h copy => :1
          HDEL copy a b c due999 => :4
@@ -168,25 +153,17 @@ fn random_elements_are_uniform_and_distinct() {
             let reply = server.text(request);
             let chosen: Vec<_> = reply.split(' ').skip(1).map(str::to_owned).collect();
             assert!(repeats == 1 || BTreeSet::from_iter(&chosen).len() == 100);
-            chosen
-                .into_iter()
-                .for_each(|it| *counts.entry(it).or_insert(0) += 1);
+            chosen.into_iter().for_each(|it| *counts.entry(it).or_insert(0) += 1);
         }
         // The mean is 200, and these bounds are over eight standard deviations from it.
         assert_eq!(counts.len(), 200);
-        assert!(
-            counts.values().all(|it| (80..340).contains(it)),
-            "{counts:?}"
-        );
+        assert!(counts.values().all(|it| (80..340).contains(it)), "{counts:?}");
     }
     let mut popped = BTreeSet::new();
     for request in ["SPOP s", "SPOP s 120", "SPOP s 1", "SPOP s 77", "SPOP s"] {
         let reply = server.text(request);
         for member in reply.split(' ').filter(|it| it.starts_with('m')) {
-            assert!(
-                popped.insert(member.to_owned()),
-                "{member} was popped twice"
-            );
+            assert!(popped.insert(member.to_owned()), "{member} was popped twice");
         }
     }
     assert_eq!(popped, BTreeSet::from_iter(members));
@@ -221,10 +198,7 @@ fn huge_counts_are_refused_and_change_nothing() {
         (&scan, "shorter pattern"),
     ] {
         let reply = server.text(request);
-        assert!(
-            reply.starts_with("-ERR") && reply.contains(refusal),
-            "{reply:.200}"
-        );
+        assert!(reply.starts_with("-ERR") && reply.contains(refusal), "{reply:.200}");
     }
     assert!(server.storage.records == before);
 }

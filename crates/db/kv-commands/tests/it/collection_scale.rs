@@ -16,9 +16,7 @@ fn filled(command: &str, element: &str, count: u64) -> Server {
     let mut server = Server::default();
     for start in (0..count).step_by(10_000) {
         let numbers = start..count.min(start + 10_000);
-        let words: Vec<_> = numbers
-            .map(|n| element.replace('#', &n.to_string()))
-            .collect();
+        let words: Vec<_> = numbers.map(|n| element.replace('#', &n.to_string())).collect();
         let reply = server.text(&format!("{command} k {}", words.join(" ")));
         assert!(reply.starts_with(':'), "{reply}");
     }
@@ -29,15 +27,9 @@ fn assert_logarithmic(server: &mut Server, requests: &str) {
     assert!(server.storage.records.0.len() > 10 * TOUCHED_MAX);
     for request in requests.split('|') {
         let reply = server.text(request);
-        assert!(
-            !reply.starts_with('-') && reply != ":0" && reply != "$-1",
-            "{request}: {reply}"
-        );
+        assert!(!reply.starts_with('-') && reply != ":0" && reply != "$-1", "{request}: {reply}");
         let touched = server.storage.touched;
-        assert!(
-            touched <= TOUCHED_MAX,
-            "{request} touched {touched} records"
-        );
+        assert!(touched <= TOUCHED_MAX, "{request} touched {touched} records");
     }
 }
 
@@ -83,11 +75,7 @@ fn one_member_of_a_large_sorted_set_costs_a_logarithm() {
 fn a_large_range_leaves_a_sorted_set_at_once_and_its_index_gradually() {
     let mut server = filled("ZADD", "# m#", 20_000);
     server.expect("ZREMRANGEBYSCORE k 10 (19990 => :19980");
-    assert!(
-        server.storage.touched < 19_980 / 10,
-        "{}",
-        server.storage.touched
-    );
+    assert!(server.storage.touched < 19_980 / 10, "{}", server.storage.touched);
     server.expect(
         "ZSCORE k m500 => $-1
          ZRANK k m19990 => :10
@@ -101,11 +89,7 @@ fn a_large_range_leaves_a_sorted_set_at_once_and_its_index_gradually() {
         server.expect("ZMSCORE k m19000 m19001 => *2 -1 $-1\nZCARD k => :22");
         server.now_ms += 1;
     }
-    assert!(
-        server.storage.records.0.len() < 30,
-        "{}",
-        server.storage.records.0.len()
-    );
+    assert!(server.storage.records.0.len() < 30, "{}", server.storage.records.0.len());
 }
 
 #[test]
@@ -113,9 +97,7 @@ fn a_capped_sorted_set_costs_the_same_after_many_removals() {
     let mut server = filled("ZADD", "# m#", 1_000);
     let records = server.storage.records.0.len();
     for n in 1_000..10_000 {
-        server.expect(&format!(
-            "ZADD k {n} m{n} => :1\nZREMRANGEBYRANK k 0 -1001 => :1"
-        ));
+        server.expect(&format!("ZADD k {n} m{n} => :1\nZREMRANGEBYRANK k 0 -1001 => :1"));
         assert!(server.storage.touched <= TOUCHED_MAX);
     }
     assert!(server.storage.records.0.len() <= 2 * records);
@@ -133,9 +115,7 @@ fn a_scan_returns_every_lasting_element_once_while_others_come_and_go() {
         for step in 0.. {
             let reply = server.text(&format!("{scan} k {cursor} COUNT 7"));
             seen.extend(
-                reply
-                    .split(' ')
-                    .filter_map(|it| it.strip_prefix('m')?.parse::<u64>().ok()),
+                reply.split(' ').filter_map(|it| it.strip_prefix('m')?.parse::<u64>().ok()),
             );
             cursor = reply.split(' ').nth(1).unwrap().parse().unwrap();
             if cursor == 0 {
@@ -145,19 +125,12 @@ fn a_scan_returns_every_lasting_element_once_while_others_come_and_go() {
             // Even-numbered elements are never removed, though their scores and values change.
             for _ in 0..5 {
                 let written = element.replace("m#", &format!("m{}", prng.below(4_000)));
-                server.text(&format!(
-                    "{add} k {}",
-                    written.replace('#', &step.to_string())
-                ));
+                server.text(&format!("{add} k {}", written.replace('#', &step.to_string())));
                 server.text(&format!("{remove} k m{}", 2 * prng.below(2_000) + 1));
             }
         }
         seen.retain(|n| n % 2 == 0 && *n < 2_000);
-        assert_eq!(
-            (seen.len(), BTreeSet::from_iter(&seen).len()),
-            (1_000, 1_000),
-            "{scan}"
-        );
+        assert_eq!((seen.len(), BTreeSet::from_iter(&seen).len()), (1_000, 1_000), "{scan}");
         server.expect(&format!("{scan} k 18446744073709551615 => *2 0 *0"));
     }
 }

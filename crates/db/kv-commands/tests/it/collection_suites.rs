@@ -30,12 +30,7 @@ fn fill(word: &str, prng: &mut Prng) -> Option<Vec<String>> {
         "E" => element(prng),
         "F" => format!("e{}", prng.below(8)),
         "D" => prng.below(30).to_string(),
-        "I" => pick(
-            prng,
-            &[
-                "0", "1", "2", "5", "-1", "-2", "-7", "90", "-150", "9999", "-9999",
-            ],
-        ),
+        "I" => pick(prng, &["0", "1", "2", "5", "-1", "-2", "-7", "90", "-150", "9999", "-9999"]),
         "N" => pick(prng, &["0", "1", "2", "3", "40", "300", "-1", "-3"]),
         "S" => score(prng),
         "BOUND" => pick(prng, &["", "", "("]) + &score(prng),
@@ -47,9 +42,7 @@ fn fill(word: &str, prng: &mut Prng) -> Option<Vec<String>> {
         "WHEN" => pick(prng, &["NX", "XX", "GT", "LT"]),
         "DATE" => (4_000_000_000 + prng.below(4)).to_string(),
         "DATEMS" => (4_000_000_000_000 + prng.below(4_000)).to_string(),
-        "TEXT" => (0..prng.below(12))
-            .map(|_| pick(prng, &["a", "b", "c"]))
-            .collect(),
+        "TEXT" => (0..prng.below(12)).map(|_| pick(prng, &["a", "b", "c"])).collect(),
         _ => return many(word, prng),
     };
     Some(vec![one])
@@ -74,12 +67,7 @@ fn many(word: &str, prng: &mut Prng) -> Option<Vec<String>> {
 }
 
 fn check(groups: &'static [&'static str], templates: &'static str) {
-    Suite {
-        groups,
-        templates,
-        fill,
-    }
-    .run();
+    Suite { groups, templates, fill }.run();
 }
 
 #[test]

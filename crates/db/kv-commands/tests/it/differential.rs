@@ -70,9 +70,7 @@ impl Suite {
     fn parse(&self) -> Vec<Template> {
         let parse = |text: &'static str| {
             let mut marks: Vec<_> = text.split(' ').collect();
-            let name = marks
-                .iter()
-                .position(|it| it.starts_with(char::is_alphabetic));
+            let name = marks.iter().position(|it| it.starts_with(char::is_alphabetic));
             let words = marks.split_off(name.expect("a template names a command"));
             Template { marks, words }
         };
@@ -252,11 +250,7 @@ impl Frame {
     }
 
     fn show(&self) -> String {
-        let own = format!(
-            "{}{:.200}",
-            char::from(self.kind),
-            self.text.escape_ascii().to_string()
-        );
+        let own = format!("{}{:.200}", char::from(self.kind), self.text.escape_ascii().to_string());
         let parts = [own].into_iter().chain(self.items.iter().map(Self::show));
         parts.collect::<Vec<_>>().join(" ")
     }

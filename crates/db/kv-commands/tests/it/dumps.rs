@@ -22,9 +22,7 @@ enum Peer {
 impl Peer {
     /// Runs a command line; `$` stands for the payload.
     fn run(&mut self, line: &str, payload: &[u8]) -> Value {
-        let words = line
-            .split(' ')
-            .map(|it| if it == "$" { payload } else { it.as_bytes() });
+        let words = line.split(' ').map(|it| if it == "$" { payload } else { it.as_bytes() });
         let (words, mut bytes): (Vec<_>, _) = (words.collect(), BytesMut::new());
         match self {
             Self::Ours(server) => bytes = server.call(&words),
@@ -83,29 +81,16 @@ fn cases(count: usize) -> Vec<(Vec<String>, Vec<String>)> {
     let each = |line: &dyn Fn(usize) -> String| (0..count).map(line).collect::<Vec<_>>();
     let all = |lines: &str| lines.split('|').map(str::to_owned).collect::<Vec<_>>();
     let counted = |name: &str, lines| [all(&format!("{name} k")), lines].concat();
-    let entries = each(&|at| {
-        format!(
-            "XADD k {}-{} f{} {}",
-            at / 3 + 1,
-            at % 3 * 40_000,
-            at / 50,
-            item(at)
-        )
-    });
+    let entries =
+        each(&|at| format!("XADD k {}-{} f{} {}", at / 3 + 1, at % 3 * 40_000, at / 50, item(at)));
     let groups = all(
         "XGROUP CREATE k idle 1-0|XGROUP CREATE k g 0|XREADGROUP GROUP g a COUNT 3 STREAMS k >\
          |XCLAIM k g b 0 1-40000 RETRYCOUNT 9|XDEL k 1-0",
     );
     vec![
         (each(&|at| format!("APPEND k {}", item(at))), all("GET k")),
-        (
-            each(&|at| format!("PFADD k {}", item(at))),
-            all("PFCOUNT k"),
-        ),
-        (
-            each(&|at| format!("RPUSH k {}", item(at))),
-            all("LRANGE k 0 -1"),
-        ),
+        (each(&|at| format!("PFADD k {}", item(at))), all("PFCOUNT k")),
+        (each(&|at| format!("RPUSH k {}", item(at))), all("LRANGE k 0 -1")),
         (
             each(&|at| format!("SADD k {}", item(at))),
             counted("SCARD", each(&|at| format!("SISMEMBER k {}", item(at)))),
@@ -120,15 +105,10 @@ fn cases(count: usize) -> Vec<(Vec<String>, Vec<String>)> {
         ),
         (
             [entries, groups].concat(),
-            all(
-                "XRANGE k - +|XREVRANGE k + -|XPENDING k g|XPENDING k idle|XADD k 1-* f v\
-                 |XREADGROUP GROUP g a STREAMS k 0|XREADGROUP GROUP idle c COUNT 1 STREAMS k >",
-            ),
+            all("XRANGE k - +|XREVRANGE k + -|XPENDING k g|XPENDING k idle|XADD k 1-* f v\
+                 |XREADGROUP GROUP g a STREAMS k 0|XREADGROUP GROUP idle c COUNT 1 STREAMS k >"),
         ),
-        (
-            all("XGROUP CREATE k g 5-5 MKSTREAM"),
-            all("XLEN k|XPENDING k g"),
-        ),
+        (all("XGROUP CREATE k g 5-5 MKSTREAM"), all("XLEN k|XPENDING k g")),
     ]
 }
 
@@ -142,26 +122,16 @@ fn payloads_are_interchangeable_with_redis() {
         for peer in &mut peers {
             peer.run("DEL k", b"");
             for line in &writes {
-                assert!(
-                    !matches!(peer.run(line, b""), Value::Error(_)),
-                    "{line:.80}"
-                );
+                assert!(!matches!(peer.run(line, b""), Value::Error(_)), "{line:.80}");
             }
             payloads.push(peer.dump("k"));
             originals.push(reads.iter().map(|it| peer.run(it, b"")).collect::<Vec<_>>());
         }
         for (from, to) in [(0, 0), (0, 1), (1, 0)] {
             let context = format!("{:.20} from {from} to {to}", writes[0]);
-            assert_eq!(
-                peers[to].run("RESTORE k 0 $ REPLACE", &payloads[from]),
-                OK,
-                "{context}"
-            );
+            assert_eq!(peers[to].run("RESTORE k 0 $ REPLACE", &payloads[from]), OK, "{context}");
             for (read, original) in reads.iter().zip(&originals[to]) {
-                assert!(
-                    peers[to].run(read, b"") == *original,
-                    "{context}: {read:.80}"
-                );
+                assert!(peers[to].run(read, b"") == *original, "{context}: {read:.80}");
             }
         }
     }
@@ -184,11 +154,7 @@ fn options_and_errors_match_redis() {
     let (damaged, empty) = ([b"\x01", &valid[1..]].concat(), rdb::write_functions([]));
     for payload in [&valid[..], &twice, &damaged, &empty, &valid[..5], b""] {
         for line in LINES.split('|') {
-            assert_eq!(
-                ours.run(line, payload),
-                theirs.run(line, payload),
-                "{line}: {payload:?}"
-            );
+            assert_eq!(ours.run(line, payload), theirs.run(line, payload), "{line}: {payload:?}");
         }
     }
 }
@@ -199,28 +165,15 @@ fn deadlines_of_keys_and_fields_are_restored() {
     let now_ms = server.now_ms;
     let field =
         |name, after_ms: Option<u64>| Element::Field(name, b"v", after_ms.map(|it| now_ms + it));
-    let fields = [
-        field(b"due", Some(0)),
-        field(b"soon", Some(50)),
-        field(b"kept", None),
-    ];
+    let fields = [field(b"due", Some(0)), field(b"soon", Some(50)), field(b"kept", None)];
     server.call(&[&b"RESTORE"[..], b"h", b"900", &payload(&fields)]);
-    assert_eq!(
-        server.storage.events,
-        [("restore".to_owned(), b"h".to_vec())]
-    );
+    assert_eq!(server.storage.events, [("restore".to_owned(), b"h".to_vec())]);
     server.expect("PTTL h => :900\nHPTTL h FIELDS 3 due soon kept => *3 :-2 :50 :-1");
     let dump = server.call(&["DUMP", "h"]);
     assert!(dump.ends_with(&[&payload(&fields[1..])[..], b"\r\n"].concat()));
     server.now_ms += 50;
     server.expect("HKEYS h => *1 kept");
-    server.call(&[
-        &b"RESTORE"[..],
-        b"h",
-        b"0",
-        &payload(&fields[..1]),
-        b"REPLACE",
-    ]);
+    server.call(&[&b"RESTORE"[..], b"h", b"0", &payload(&fields[..1]), b"REPLACE"]);
     assert_eq!(server.storage.events, [("del".to_owned(), b"h".to_vec())]);
     server.expect("EXISTS h => :0");
 }
@@ -235,24 +188,12 @@ fn append_extends_a_value_and_a_failure_changes_nothing() {
         ("RESTORE l 0 $ APPEND", &item, "OK"),
         ("RESTORE l 0 $ APPEND REPLACE", &item, "syntax"),
         ("RESTORE l 0 $ APPEND", &entry(1), "WRONGTYPE"),
-        (
-            "RESTORE l 9223372036854775807 $ REPLACE",
-            &item,
-            "invalid expire time",
-        ),
-        (
-            "RESTORE l 0 $ REPLACE",
-            &rdb::write_functions([&b"x"[..]]),
-            "Bad data format",
-        ),
+        ("RESTORE l 9223372036854775807 $ REPLACE", &item, "invalid expire time"),
+        ("RESTORE l 0 $ REPLACE", &rdb::write_functions([&b"x"[..]]), "Bad data format"),
         ("LLEN l", &item, "Integer(2)"),
         ("PTTL l", &item, "Integer(5000)"),
         ("RESTORE s 0 $", &entry(2), "OK"),
-        (
-            "RESTORE s 0 $ APPEND",
-            &entry(2),
-            "smaller than the target stream top item",
-        ),
+        ("RESTORE s 0 $ APPEND", &entry(2), "smaller than the target stream top item"),
         ("RESTORE s 0 $ APPEND", &entry(3), "OK"),
         ("XLEN s", &item, "Integer(2)"),
     ] {

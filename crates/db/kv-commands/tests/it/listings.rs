@@ -31,10 +31,7 @@ fn meta_of(key: &[u8]) -> Meta {
     } else {
         Kind::String
     };
-    Meta {
-        kind,
-        ..key_only(Bytes::new()).meta
-    }
+    Meta { kind, ..key_only(Bytes::new()).meta }
 }
 
 impl Keyspace {

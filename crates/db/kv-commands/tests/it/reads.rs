@@ -92,13 +92,7 @@ fn answer(spec: &Spec, request: &Request<'_>, source: Source<'_>) -> String {
     };
     let mut bytes = BytesMut::new();
     let mut out = Encoder::new(&mut bytes, Protocol::Resp3);
-    match read.answer(
-        spec,
-        request,
-        source,
-        &mut Context::new(&|| NOW_MS),
-        &mut out,
-    ) {
+    match read.answer(spec, request, source, &mut Context::new(&|| NOW_MS), &mut out) {
         Ok(()) => String::from_utf8_lossy(&bytes).replace("\r\n", " "),
         Err(error) => {
             assert!(bytes.is_empty(), "{request:?}");

@@ -46,10 +46,7 @@ fn generated_ids_follow_the_clock_and_never_decrease() {
 #[test]
 fn idle_entries_are_listed_from_among_recent_ones() {
     let mut server = stream(300, "v");
-    assert_eq!(
-        delivered(&mut server, "XREADGROUP GROUP g a STREAMS s >"),
-        300
-    );
+    assert_eq!(delivered(&mut server, "XREADGROUP GROUP g a STREAMS s >"), 300);
     server.expect(
         "XCLAIM s g b 0 1-1 1-200 1-299 IDLE 50 JUSTID => *3 1-1 1-200 1-299
          XPENDING s g IDLE 50 - + 9 => *3 *4 1-1 b :50 :1 *4 1-200 b :50 :1 *4 1-299 b :50 :1
@@ -62,10 +59,7 @@ fn idle_entries_are_listed_from_among_recent_ones() {
 #[test]
 fn an_idle_entry_moves_to_another_consumer() {
     let mut server = stream(2, "v");
-    assert_eq!(
-        delivered(&mut server, "XREADGROUP GROUP g a STREAMS s >"),
-        2
-    );
+    assert_eq!(delivered(&mut server, "XREADGROUP GROUP g a STREAMS s >"), 2);
     server.now_ms += 999;
     server.expect(
         "XREADGROUP GROUP g b STREAMS s > => *-1
@@ -124,10 +118,7 @@ fn one_entry_of_a_large_stream_costs_a_logarithm() {
     let mut server = stream(3 * STREAM_DELIVERY_ENTRIES_MAX + 9, &"v".repeat(50));
     for consumer in ["a", "b", "a"] {
         let request = format!("XREADGROUP GROUP g {consumer} STREAMS s >");
-        assert_eq!(
-            delivered(&mut server, &request),
-            STREAM_DELIVERY_ENTRIES_MAX
-        );
+        assert_eq!(delivered(&mut server, &request), STREAM_DELIVERY_ENTRIES_MAX);
     }
     assert!(server.storage.records.0.len() > 20 * TOUCHED_MAX);
     let requests = "XADD s 1-* f v|XLEN s|XRANGE s 1-15000 + COUNT 2|XREVRANGE s 1-15000 - COUNT 2\
@@ -137,10 +128,7 @@ fn one_entry_of_a_large_stream_costs_a_logarithm() {
         |XINFO STREAM s|XINFO GROUPS s|XADD s MAXLEN 30000 1-* f v|XTRIM s MAXLEN 29999";
     for request in requests.split('|') {
         let reply = server.text(request);
-        assert!(
-            !reply.starts_with('-') && reply != ":0",
-            "{request}: {reply}"
-        );
+        assert!(!reply.starts_with('-') && reply != ":0", "{request}: {reply}");
         let touched = server.storage.touched;
         assert!(touched <= TOUCHED_MAX, "{request} touched {touched}");
     }

@@ -131,12 +131,7 @@ fn fill(placeholder: &str, prng: &mut Prng) -> Option<Vec<String>> {
 }
 
 fn run(groups: &'static [&'static str], templates: &'static str) {
-    Suite {
-        groups,
-        templates,
-        fill,
-    }
-    .run();
+    Suite { groups, templates, fill }.run();
 }
 
 #[test]

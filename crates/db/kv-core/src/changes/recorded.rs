@@ -149,11 +149,7 @@ impl<T: Table> Table for Recorded<'_, T> {
         self.changes.touch(T::slot(key), T::bytes(key));
         self.changes.settle(T::bytes(key));
         if self.changes.tells(T::slot(key)) {
-            self.changes.push(Change::Put {
-                key: T::bytes(key),
-                value,
-                version,
-            });
+            self.changes.push(Change::Put { key: T::bytes(key), value, version });
         }
         Ok(version)
     }
@@ -230,11 +226,10 @@ impl<T: Table> Table for Recorded<'_, T> {
         removed: &mut dyn FnMut(&[u8], u16, u64),
     ) -> Result<usize, Self::Error> {
         let changes = &mut *self.changes;
-        self.table
-            .expire(now_ms, count_max, &mut |key, slot, version| {
-                changes.expire(key, slot, version);
-                removed(key, slot, version);
-            })
+        self.table.expire(now_ms, count_max, &mut |key, slot, version| {
+            changes.expire(key, slot, version);
+            removed(key, slot, version);
+        })
     }
 
     #[inline]

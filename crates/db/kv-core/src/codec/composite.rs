@@ -72,9 +72,7 @@ pub(super) fn decode(tag: u8, input: &mut Bytes) -> Result<Reply, DecodeError> {
             let more = take(input, take_bool)?;
             let time = take(input, take_time)?;
             let count = take(input, |rest| take_count(rest, "records"))?;
-            let items = (0..count)
-                .map(|_| take_item(input))
-                .collect::<Result<_, _>>()?;
+            let items = (0..count).map(|_| take_item(input)).collect::<Result<_, _>>()?;
             Ok(Reply::Listing(Box::new(ListPage { items, more, time })))
         }
         _ => {
@@ -96,10 +94,7 @@ pub(super) fn decode(tag: u8, input: &mut Bytes) -> Result<Reply, DecodeError> {
                     Reply::decode(input)
                 })
                 .collect::<Result<_, _>>()?;
-            Ok(Reply::Transaction(Box::new(TransactionReply {
-                succeeded,
-                replies,
-            })))
+            Ok(Reply::Transaction(Box::new(TransactionReply { succeeded, replies })))
         }
     }
 }

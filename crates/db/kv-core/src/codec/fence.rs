@@ -16,10 +16,7 @@ pub(crate) fn put_fence(buf: &mut BytesMut, fence: Fence<'_>) {
 }
 
 pub(super) fn take_fenced<'a>(input: &mut &'a [u8]) -> Result<Fenced<'a>, DecodeError> {
-    let fence = Fence {
-        name: NAME.take(input)?,
-        token: TOKEN.take(input)?,
-    };
+    let fence = Fence { name: NAME.take(input)?, token: TOKEN.take(input)? };
     // No nesting: untrusted input must not control the recursion depth. Also, a retry gets its
     // saved reply even if the lock was lost, so the idempotency key precedes the fence.
     if let Some(&opcode @ (FENCED | ONCE | RESTORE)) = input.first() {

@@ -37,12 +37,7 @@ pub(super) fn take_request<'a>(input: &mut &'a [u8]) -> Result<RequestName<'a>, 
         },
     };
     let keep_ms = take_number(input, "a time")?;
-    Ok(RequestName {
-        bytes,
-        sequence,
-        previous,
-        keep_ms,
-    })
+    Ok(RequestName { bytes, sequence, previous, keep_ms })
 }
 
 pub(super) fn take_once<'a>(input: &mut &'a [u8]) -> Result<Once<'a>, DecodeError> {

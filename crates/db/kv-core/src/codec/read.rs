@@ -42,10 +42,5 @@ pub(super) fn take_read<'a>(input: &mut &'a [u8]) -> Result<ShardRead<'a>, Decod
         let read = types::decode(opcode, input)?.filter(|it| it.is_read() && has_keys(it));
         read.ok_or_else(|| unknown("opcode in a cross-shard read", opcode))
     });
-    Ok(ShardRead {
-        holder,
-        slots,
-        reads: reads.collect::<Result<_, _>>()?,
-        validates,
-    })
+    Ok(ShardRead { holder, slots, reads: reads.collect::<Result<_, _>>()?, validates })
 }

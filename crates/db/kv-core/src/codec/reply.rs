@@ -84,10 +84,7 @@ impl Reply {
             7 => Self::Version(take_number(&mut rest, "a version")?),
             8 => Self::Error(decode_reply_error(&mut rest)?),
             value => {
-                return Err(DecodeError::Unknown {
-                    what: "reply",
-                    value: u64::from(value),
-                });
+                return Err(DecodeError::Unknown { what: "reply", value: u64::from(value) });
             }
         };
         let consumed = input.len() - rest.len();
@@ -140,24 +137,16 @@ fn decode_reply_error(input: &mut &[u8]) -> Result<ReplyError, DecodeError> {
         3 => ReplyError::Overflow,
         4 => ReplyError::NotFinite,
         5 => ReplyError::WrongType,
-        6 => ReplyError::VersionMismatch {
-            current: take_number(input, "a version")?,
-        },
-        7 => ReplyError::ValueMismatch {
-            current: take_number(input, "a version")?,
-        },
+        6 => ReplyError::VersionMismatch { current: take_number(input, "a version")? },
+        7 => ReplyError::ValueMismatch { current: take_number(input, "a version")? },
         8 => ReplyError::TooLarge,
         9 => ReplyError::NoSuchKey,
         10 => ReplyError::InvalidExpireTime,
         11 => ReplyError::AnswerTooLarge,
-        12 => ReplyError::Outdated {
-            latest: take_number(input, "a sequence number")?,
-        },
+        12 => ReplyError::Outdated { latest: take_number(input, "a sequence number")? },
         13 => ReplyError::TooManyAnswers,
         14 => ReplyError::AnswerNotKept,
-        15 => ReplyError::Fenced {
-            current: take_number(input, "a token")?,
-        },
+        15 => ReplyError::Fenced { current: take_number(input, "a token")? },
         16 => ReplyError::UnknownToken,
         17 => ReplyError::TooManyLocks,
         18 => ReplyError::Elsewhere,
@@ -168,10 +157,7 @@ fn decode_reply_error(input: &mut &[u8]) -> Result<ReplyError, DecodeError> {
         40 => ReplyError::Restoring,
         41 => ReplyError::DiskFull,
         value => {
-            return Err(DecodeError::Unknown {
-                what: "error",
-                value: u64::from(value),
-            });
+            return Err(DecodeError::Unknown { what: "error", value: u64::from(value) });
         }
     })
 }

@@ -41,19 +41,11 @@ pub(super) fn put_restore(buf: &mut BytesMut, restore: &Restore<'_>) {
 pub(super) fn take_restore<'a>(input: &mut &'a [u8]) -> Result<Restore<'a>, DecodeError> {
     let id = take_number(input, "a restore")?;
     let step = match take_u8(input, "a step")? {
-        1 => RestoreStep::Begin {
-            state: take_state(input)?,
-        },
-        2 => RestoreStep::Records {
-            records: take_records(input)?,
-        },
-        3 => RestoreStep::End {
-            count: take_number(input, "a count")?,
-        },
+        1 => RestoreStep::Begin { state: take_state(input)? },
+        2 => RestoreStep::Records { records: take_records(input)? },
+        3 => RestoreStep::End { count: take_number(input, "a count")? },
         4 => RestoreStep::Abandon,
-        5 => RestoreStep::Join {
-            state: take_state(input)?,
-        },
+        5 => RestoreStep::Join { state: take_state(input)? },
         6 => RestoreStep::Seal,
         value => {
             let (what, value) = ("step of a restore", u64::from(value));
@@ -119,17 +111,12 @@ fn check_up_to(mut records: &[u8], deadline_max: u64) -> Result<(), DecodeError>
             what: "record, perhaps of a newer release: of kind",
             value: kind,
         })?;
-        for (what, length, length_max) in [
-            ("a key", key.len(), KEY_BYTES_MAX),
-            ("a value", value.len(), VALUE_BYTES_MAX),
-        ] {
+        for (what, length, length_max) in
+            [("a key", key.len(), KEY_BYTES_MAX), ("a value", value.len(), VALUE_BYTES_MAX)]
+        {
             if length > length_max {
                 let length = length as u64;
-                return Err(DecodeError::TooLong {
-                    what,
-                    length,
-                    length_max,
-                });
+                return Err(DecodeError::TooLong { what, length, length_max });
             }
         }
         // Version 0 stands for a key that doesn't exist.

@@ -27,12 +27,7 @@ pub(super) fn put_migration(buf: &mut BytesMut, migration: &Shift<'_>) {
             buf.put_u8(2);
             slots.encode(buf);
         }
-        ShiftStep::Records {
-            round,
-            now_ms,
-            records,
-            gone,
-        } => {
+        ShiftStep::Records { round, now_ms, records, gone } => {
             buf.put_u8(3);
             put_number(buf, *round);
             put_number(buf, *now_ms);
@@ -65,37 +60,24 @@ pub(super) fn take_migration<'a>(input: &mut &'a [u8]) -> Result<Shift<'a>, Deco
     let id = take_number(input, "a migration")?;
     let step = match take_u8(input, "a step")? {
         1 => ShiftStep::Found,
-        2 => ShiftStep::Open {
-            slots: SlotSet::decode(input)?,
-        },
+        2 => ShiftStep::Open { slots: SlotSet::decode(input)? },
         3 => {
             let round = take_number(input, "a round")?;
             let now_ms = take_number(input, "a time")?;
             let records = take_records(input)?;
             let count = take_number(input, "keys")?;
             let gone = (0..count).map(|_| take_key(input));
-            ShiftStep::Records {
-                round,
-                now_ms,
-                records,
-                gone: gone.collect::<Result<_, _>>()?,
-            }
+            ShiftStep::Records { round, now_ms, records, gone: gone.collect::<Result<_, _>>()? }
         }
         4 => {
             let count = take_number(input, "versions")?;
             let versions = (0..count).map(|_| Ok((take_slot(input)?, take_version(input)?)));
-            ShiftStep::Seal {
-                versions: versions.collect::<Result<_, DecodeError>>()?,
-            }
+            ShiftStep::Seal { versions: versions.collect::<Result<_, DecodeError>>()? }
         }
         5 => ShiftStep::Take,
-        6 => ShiftStep::Freeze {
-            slots: SlotSet::decode(input)?,
-        },
+        6 => ShiftStep::Freeze { slots: SlotSet::decode(input)? },
         7 => ShiftStep::Thaw,
-        8 => ShiftStep::Drop {
-            count_max: take_number(input, "a count")?,
-        },
+        8 => ShiftStep::Drop { count_max: take_number(input, "a count")? },
         value => return Err(unknown("step of a migration", value)),
     };
     Ok(Shift { id, step })
@@ -110,12 +92,7 @@ pub(super) fn put_part(buf: &mut BytesMut, part: &Part<'_>) {
             buf.put_u16_le(*decider);
             put_transaction(buf, part);
         }
-        PartStep::Prepare {
-            decider,
-            slots,
-            request,
-            part,
-        } => {
+        PartStep::Prepare { decider, slots, request, part } => {
             buf.put_u16_le(*decider);
             slots.encode(buf);
             put_string(buf, request);
@@ -125,16 +102,8 @@ pub(super) fn put_part(buf: &mut BytesMut, part: &Part<'_>) {
             buf.put_u16_le(*slot);
             buf.put_u8(*decision as u8);
         }
-        PartStep::Finish {
-            slot,
-            decision,
-            keep_ms,
-        }
-        | PartStep::Commit {
-            slot,
-            decision,
-            keep_ms,
-        } => {
+        PartStep::Finish { slot, decision, keep_ms }
+        | PartStep::Commit { slot, decision, keep_ms } => {
             buf.put_u16_le(*slot);
             buf.put_u8(*decision as u8);
             put_number(buf, *keep_ms);
@@ -142,12 +111,7 @@ pub(super) fn put_part(buf: &mut BytesMut, part: &Part<'_>) {
         PartStep::Forget { slot } => buf.put_u16_le(*slot),
         PartStep::Settle { for_ms } | PartStep::Stand { for_ms } => put_number(buf, *for_ms),
         PartStep::Resume => {}
-        PartStep::Claim {
-            slot,
-            decision,
-            name,
-            answer,
-        } => {
+        PartStep::Claim { slot, decision, name, answer } => {
             buf.put_u16_le(*slot);
             buf.put_u8(*decision as u8);
             put_request(buf, *name);
@@ -207,29 +171,17 @@ pub(super) fn take_part<'a>(input: &mut &'a [u8]) -> Result<Part<'a>, DecodeErro
             {
                 return Err(unknown("command without a key in a part", 0));
             }
-            PartStep::Hold {
-                decider,
-                part: Box::new(part),
-            }
+            PartStep::Hold { decider, part: Box::new(part) }
         }
-        2 => PartStep::Decide {
-            slot: take_slot(input)?,
-            decision: take_decision(input)?,
-        },
+        2 => PartStep::Decide { slot: take_slot(input)?, decision: take_decision(input)? },
         3 => PartStep::Finish {
             slot: take_slot(input)?,
             decision: take_decision(input)?,
             keep_ms: take_number(input, "a time")?,
         },
-        4 => PartStep::Forget {
-            slot: take_slot(input)?,
-        },
-        5 => PartStep::Settle {
-            for_ms: take_number(input, "a time")?,
-        },
-        6 => PartStep::Stand {
-            for_ms: take_number(input, "a time")?,
-        },
+        4 => PartStep::Forget { slot: take_slot(input)? },
+        5 => PartStep::Settle { for_ms: take_number(input, "a time")? },
+        6 => PartStep::Stand { for_ms: take_number(input, "a time")? },
         7 => PartStep::Resume,
         8 => PartStep::Claim {
             slot: take_slot(input)?,

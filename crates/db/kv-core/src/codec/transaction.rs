@@ -47,14 +47,8 @@ pub(crate) fn put_transaction(buf: &mut BytesMut, transaction: &Transaction<'_>)
 
 pub(crate) fn take_transaction<'a>(input: &mut &'a [u8]) -> Result<Transaction<'a>, DecodeError> {
     let count = take_count(input, "compares")?;
-    let compares = (0..count)
-        .map(|_| take_compare(input))
-        .collect::<Result<_, _>>()?;
-    Ok(Transaction {
-        compares,
-        then: take_commands(input)?,
-        otherwise: take_commands(input)?,
-    })
+    let compares = (0..count).map(|_| take_compare(input)).collect::<Result<_, _>>()?;
+    Ok(Transaction { compares, then: take_commands(input)?, otherwise: take_commands(input)? })
 }
 
 fn take_compare<'a>(input: &mut &'a [u8]) -> Result<Compare<'a>, DecodeError> {
@@ -71,11 +65,7 @@ fn take_compare<'a>(input: &mut &'a [u8]) -> Result<Compare<'a>, DecodeError> {
         2 => Operand::Value(take_value(input)?),
         value => return Err(unknown("operand", value)),
     };
-    Ok(Compare {
-        key,
-        relation,
-        with,
-    })
+    Ok(Compare { key, relation, with })
 }
 
 fn take_commands<'a>(input: &mut &'a [u8]) -> Result<Vec<Command<'a>>, DecodeError> {

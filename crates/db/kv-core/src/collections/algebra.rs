@@ -237,9 +237,7 @@ impl Expression {
         let mut members = BTreeSet::new();
         if self.operator == Difference && keyspace.rules() >= Rules::BoundedCleanup {
             let len_max = self.inputs[0].0.len(keyspace) / SMALL_INPUT_RATIO;
-            let small = self
-                .inputs
-                .extract_if(1.., |it| it.0.len(keyspace) <= len_max);
+            let small = self.inputs.extract_if(1.., |it| it.0.len(keyspace) <= len_max);
             let small: Vec<_> = small.collect();
             for (input, _) in small {
                 budget.spend(input.len(keyspace), 0)?;
@@ -332,14 +330,7 @@ fn store_set(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output, by:
         Intersection => "sinterstore",
         Difference => "sdiffstore",
     };
-    if let Some(set) = target(
-        keyspace,
-        args[1],
-        Kind::Set,
-        (b's', event),
-        members.len(),
-        out,
-    )? {
+    if let Some(set) = target(keyspace, args[1], Kind::Set, (b's', event), members.len(), out)? {
         for (member, _) in &members {
             sets::add(keyspace, Dictionary(set), member)?;
         }
@@ -349,9 +340,7 @@ fn store_set(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output, by:
 
 fn sintercard(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
     let refusal = Failure::fixed("ERR Number of keys can't be greater than number of args");
-    let (keys, options) = args[2..]
-        .split_at_checked(key_count(args[1])?)
-        .ok_or(refusal)?;
+    let (keys, options) = args[2..].split_at_checked(key_count(args[1])?).ok_or(refusal)?;
     let mut limit = 0;
     for option in options.chunks(2) {
         match option {

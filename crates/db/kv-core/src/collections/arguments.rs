@@ -46,9 +46,7 @@ pub(super) fn end(word: &[u8], [first, last]: [&str; 2]) -> Result<Direction, Fa
 /// Parses an integer with a lower bound. Any other argument gets the error `refusal`.
 pub(super) fn at_least(min: u64, text: &[u8], refusal: &'static str) -> Result<u64, Failure> {
     let number = parse_i64(text).and_then(|number| u64::try_from(number).ok());
-    number
-        .filter(|it| *it >= min)
-        .ok_or_else(|| Failure::fixed(refusal))
+    number.filter(|it| *it >= min).ok_or_else(|| Failure::fixed(refusal))
 }
 
 pub(super) fn non_negative(text: &[u8]) -> Result<u64, Failure> {

@@ -33,9 +33,7 @@ fn offset(text: &[u8], scale: usize) -> Result<usize, Failure> {
     let number = parse_i64(text).and_then(|number| usize::try_from(number).ok());
     let offset = number.and_then(|number| number.checked_mul(scale));
     let offset = offset.filter(|&offset| u32::try_from(offset).is_ok());
-    offset.ok_or(Failure::fixed(
-        "ERR bit offset is not an integer or out of range",
-    ))
+    offset.ok_or(Failure::fixed("ERR bit offset is not an integer or out of range"))
 }
 
 /// A stored string, and the bytes that a command has written over it.
@@ -80,11 +78,8 @@ fn write(
 ) -> Done {
     let (written, old_length) = keyspace.with_string(key, |stored| {
         let stored = stored.unwrap_or_default();
-        let mut draft = Draft {
-            stored,
-            written: BTreeMap::new(),
-            has_grown: stored.len() < length,
-        };
+        let mut draft =
+            Draft { stored, written: BTreeMap::new(), has_grown: stored.len() < length };
         change(&mut draft);
         (draft.written, stored.len())
     })?;
@@ -186,9 +181,7 @@ fn bitop(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done
         _ if !is(operator, "NOT") => return Err(Failure::SYNTAX),
         _ if args.len() == 4 => |_, _| {},
         _ => {
-            return Err(Failure::fixed(
-                "ERR BITOP NOT must be called with a single source key.",
-            ));
+            return Err(Failure::fixed("ERR BITOP NOT must be called with a single source key."));
         }
     };
     let mut result = keyspace.string(args[3])?.unwrap_or_default();
@@ -230,11 +223,7 @@ fn parse_field(encoding: &[u8], position: &[u8]) -> Result<Field, Failure> {
         [b'#', index @ ..] => offset(index, width)?,
         _ => offset(position, 1)?,
     };
-    Ok(Field {
-        offset,
-        width,
-        is_signed,
-    })
+    Ok(Field { offset, width, is_signed })
 }
 
 fn parse_actions(mut rest: &Args<'_>) -> Result<Vec<(Field, Action)>, Failure> {
@@ -279,9 +268,7 @@ fn written_length(actions: &[(Field, Action)]) -> Option<usize> {
 fn bitfield_ro(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
     let actions = parse_actions(&args[2..])?;
     if written_length(&actions).is_some() {
-        return Err(Failure::fixed(
-            "ERR BITFIELD_RO only supports the GET subcommand",
-        ));
+        return Err(Failure::fixed("ERR BITFIELD_RO only supports the GET subcommand"));
     }
     keyspace.with_string(args[1], |bytes| {
         out.array();

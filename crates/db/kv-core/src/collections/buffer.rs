@@ -122,11 +122,7 @@ impl Buffer {
         append(&mut self.spliced);
         let (at, bytes) = (self.push(id, page, None), start..self.spliced.len());
         self.frames[at].is_dirty = true;
-        self.frames[at].splice = Some(Spliced {
-            front,
-            range,
-            bytes,
-        });
+        self.frames[at].splice = Some(Spliced { front, range, bytes });
     }
 
     #[inline]

@@ -38,11 +38,7 @@ impl<'a> Call<'a> {
         } else {
             Arguments::Long(args)
         };
-        Self {
-            op,
-            seed,
-            arguments,
-        }
+        Self { op, seed, arguments }
     }
 
     /// Returns true if the argument after the name is the only key.
@@ -148,11 +144,7 @@ impl<'a> Call<'a> {
                 return Ok(Self::of(op, args[..=count].to_vec(), seed));
             }
             let arguments = Arguments::Short(count.to_le_bytes()[0] + 1, args);
-            return Ok(Self {
-                op,
-                seed,
-                arguments,
-            });
+            return Ok(Self { op, seed, arguments });
         }
         let mut args = Vec::with_capacity(count + 1);
         args.push(op.name.as_bytes());

@@ -91,12 +91,8 @@ pub(super) struct Page {
 
 impl<'a> Scan<'a> {
     pub(super) fn parse(cursor: u64, args: &Args<'a>) -> Result<Self, Failure> {
-        let mut scan = Self {
-            cursor,
-            count: COUNT_DEFAULT,
-            pattern: None,
-            with_values: args[0] != b"sscan",
-        };
+        let mut scan =
+            Self { cursor, count: COUNT_DEFAULT, pattern: None, with_values: args[0] != b"sscan" };
         let mut words = args[3..].iter().copied();
         while let Some(word) = words.next() {
             if is(word, "NOVALUES") && args[0] == b"hscan" {

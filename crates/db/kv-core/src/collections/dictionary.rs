@@ -107,10 +107,8 @@ impl Dictionary {
         value: &[u8],
     ) -> Result<bool, Failure> {
         if self.is_compact(keyspace) {
-            let (len, is_short) = (
-                self.len(keyspace),
-                name.len().max(value.len()) <= COMPACT_ELEMENT_BYTES_MAX,
-            );
+            let (len, is_short) =
+                (self.len(keyspace), name.len().max(value.len()) <= COMPACT_ELEMENT_BYTES_MAX);
             match self.rank(keyspace, name)? {
                 Some(rank) if is_short => {
                     keyspace.set_at(self.map(), rank, name, value)?;

@@ -12,10 +12,8 @@ use crate::limits::OUTPUT_BYTES_MAX;
 use crate::reply::ReplyError;
 use crate::value::Kind;
 
-pub(super) const OPS: &[Op] = &[
-    Op::read(502, "dump", 2, dump),
-    Op::write(503, "restore", -4, restore),
-];
+pub(super) const OPS: &[Op] =
+    &[Op::read(502, "dump", 2, dump), Op::write(503, "restore", -4, restore)];
 
 /// The longest string or packed node of a payload, after decompression.
 const NODE_BYTES_MAX: usize = 32 << 20;
@@ -69,9 +67,8 @@ fn save(keyspace: &mut Keyspace<'_>, key: &[u8], kind: Kind, dump: &mut Dump) ->
         Kind::List => keyspace.scan(collection.map(0), all, Direction::Forward, |_, item| {
             dump.push(Element::Item(item)).is_ok()
         }),
-        Kind::Set => Dictionary(collection).scan(keyspace, all, |member, _| {
-            dump.push(Element::Member(member)).is_ok()
-        }),
+        Kind::Set => Dictionary(collection)
+            .scan(keyspace, all, |member, _| dump.push(Element::Member(member)).is_ok()),
         Kind::SortedSet => {
             SortedSet(collection).scan(keyspace, all, Direction::Forward, |it, score| {
                 dump.push(Element::Scored(it, score)).is_ok()
@@ -197,9 +194,9 @@ fn load(keyspace: &mut Keyspace<'_>, key: &[u8], payload: &[u8], appends: bool) 
     });
     match read {
         Ok(()) | Err(rdb::Error::Stopped) => outcome,
-        Err(rdb::Error::Checksum | rdb::Error::Version(_)) => Err(Failure::fixed(
-            "ERR DUMP payload version or checksum are wrong",
-        )),
+        Err(rdb::Error::Checksum | rdb::Error::Version(_)) => {
+            Err(Failure::fixed("ERR DUMP payload version or checksum are wrong"))
+        }
         Err(_) => Err(BAD_FORMAT),
     }
 }

@@ -51,9 +51,7 @@ impl Failure {
     /// The command `name` got too many or too few arguments.
     #[must_use]
     pub fn wrong_arity(name: &str) -> Self {
-        Self::new(format!(
-            "ERR wrong number of arguments for '{name}' command"
-        ))
+        Self::new(format!("ERR wrong number of arguments for '{name}' command"))
     }
 }
 

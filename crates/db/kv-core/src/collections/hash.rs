@@ -152,9 +152,7 @@ impl<'a> Hash<'a> {
 
     pub(super) fn is_due(self, keyspace: &mut Keyspace<'_>, field: &[u8]) -> Result<bool, Failure> {
         let now_ms = date_ms(keyspace);
-        Ok(self
-            .deadline(keyspace, field)?
-            .is_some_and(|at| at <= now_ms))
+        Ok(self.deadline(keyspace, field)?.is_some_and(|at| at <= now_ms))
     }
 
     /// Takes time linear in the number of due fields.
@@ -239,14 +237,13 @@ impl LiveFields {
         let mut gaps = self.gaps[skipped..].iter().peekable();
         let end = ranks.end.saturating_add((skipped + within) as u64);
         let mut rank = ranks.start;
-        self.fields
-            .scan(keyspace, rank + skipped as u64..end, |field, value| {
-                if gaps.next_if(|gap| **gap == rank).is_some() {
-                    return true;
-                }
-                rank += 1;
-                visit(field, value)
-            })
+        self.fields.scan(keyspace, rank + skipped as u64..end, |field, value| {
+            if gaps.next_if(|gap| **gap == rank).is_some() {
+                return true;
+            }
+            rank += 1;
+            visit(field, value)
+        })
     }
 }
 

@@ -62,9 +62,7 @@ impl Scale {
         let deadline = amount_ms.saturating_add(self.origin_ms(now_ms));
         if deadline > DATE_MS_MAX {
             let name = name.escape_ascii();
-            return Err(Failure::new(format!(
-                "ERR invalid expire time in '{name}' command"
-            )));
+            return Err(Failure::new(format!("ERR invalid expire time in '{name}' command")));
         }
         Ok(deadline)
     }
@@ -124,11 +122,8 @@ impl Events {
     }
 
     fn emit(self, keyspace: &mut Keyspace<'_>, key: &[u8]) {
-        let names = [
-            (self.deleted, "hdel"),
-            (self.scheduled, "hexpire"),
-            (self.persisted, "hpersist"),
-        ];
+        let names =
+            [(self.deleted, "hdel"), (self.scheduled, "hexpire"), (self.persisted, "hpersist")];
         for (_, name) in names.into_iter().filter(|(happened, _)| *happened) {
             keyspace.notify(b'h', name, key);
         }
@@ -142,15 +137,9 @@ fn only_fields<'a>(args: &'a Args<'a>) -> Result<&'a Args<'a>, Failure> {
             "ERR Mandatory argument FIELDS is missing or not at the right position",
         ));
     }
-    let count = at_least(
-        1,
-        args[3],
-        "ERR Number of fields must be a positive integer",
-    )?;
+    let count = at_least(1, args[3], "ERR Number of fields must be a positive integer")?;
     let fields = Some(&args[4..]).filter(|fields| fields.len() as u64 == count);
-    fields.ok_or(Failure::fixed(
-        "ERR The `numfields` parameter must match the number of arguments",
-    ))
+    fields.ok_or(Failure::fixed("ERR The `numfields` parameter must match the number of arguments"))
 }
 
 /// Parses `FIELDS count ..` with `width` arguments per field, before or after other options.
@@ -171,9 +160,7 @@ fn fields_among_options<'a>(
             return Err(Failure::new(format!("ERR unknown argument: {word}")));
         }
         if fields.is_some() {
-            return Err(Failure::fixed(
-                "ERR FIELDS keyword specified multiple times",
-            ));
+            return Err(Failure::fixed("ERR FIELDS keyword specified multiple times"));
         }
         let [count, _, ..] = words else {
             return Err(Failure::fixed(
@@ -258,11 +245,7 @@ fn expire(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output, scale:
             Some(_) => old.is_none_or(|old| deadline < old),
             None => true,
         };
-        let change = if is_allowed {
-            Change::Set(deadline)
-        } else {
-            Change::Keep
-        };
+        let change = if is_allowed { Change::Set(deadline) } else { Change::Keep };
         events.apply(keyspace, hash, field, change)
     })?;
     events.emit(keyspace, args[1]);
@@ -306,20 +289,9 @@ fn hgetex(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Don
     Hash::open(keyspace, args[1])?;
     let (context, mut change) = ((date_ms(keyspace), args[0]), None);
     let fields = fields_among_options(&args[2..], 1, BAD_COUNT, |word, rest| {
-        parse_change(
-            (word, rest),
-            ("PERSIST", Change::Persist),
-            context,
-            &mut change,
-        )
+        parse_change((word, rest), ("PERSIST", Change::Persist), context, &mut change)
     })?;
-    get_and_change(
-        keyspace,
-        args[1],
-        fields,
-        change.unwrap_or(Change::Keep),
-        out,
-    )
+    get_and_change(keyspace, args[1], fields, change.unwrap_or(Change::Keep), out)
 }
 
 fn get_and_change(
@@ -348,12 +320,7 @@ fn hsetex(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Don
     let (context, mut change, mut must_exist) = ((date_ms(keyspace), args[0]), None, None);
     let pairs = fields_among_options(&args[2..], 2, BAD_COUNT, |word, rest| {
         if !is(word, "FXX") && !is(word, "FNX") {
-            return parse_change(
-                (word, rest),
-                ("KEEPTTL", Change::Keep),
-                context,
-                &mut change,
-            );
+            return parse_change((word, rest), ("KEEPTTL", Change::Keep), context, &mut change);
         }
         let refusal = "ERR Only one of FXX or FNX arguments can be specified";
         match must_exist.replace(is(word, "FXX")) {

@@ -23,9 +23,7 @@ const HSET: Insertion = Insertion {
 };
 
 pub(super) const OPS: &[Op] = &[
-    Op::write(100, "hset", -4, hset)
-        .expects(expect_every::<2>)
-        .inserts(&HSET),
+    Op::write(100, "hset", -4, hset).expects(expect_every::<2>).inserts(&HSET),
     Op::read(101, "hget", 3, hget),
     Op::free(102, "hdel", -3, hdel).expects(expect_every::<1>),
     Op::write(103, "hmset", -4, hmset).expects(expect_every::<2>),

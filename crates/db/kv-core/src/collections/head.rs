@@ -47,9 +47,7 @@ impl Head {
 
     /// Returns true if the collection with this encoded head may have other records.
     pub(super) fn may_have_pages(value: &[u8]) -> bool {
-        value
-            .first()
-            .is_some_and(|flags| flags & (HAS_ID | HAS_ALARM) != 0)
+        value.first().is_some_and(|flags| flags & (HAS_ID | HAS_ALARM) != 0)
     }
 
     /// The kind of its record.

@@ -39,9 +39,7 @@ fn with_sketch<T>(
 }
 
 fn load(keyspace: &mut Keyspace<'_>, key: &[u8]) -> Result<Option<Sketch<'static>>, Failure> {
-    keyspace.with_string(key, |bytes| {
-        Ok(bytes.map(parse).transpose()?.map(Sketch::into_owned))
-    })?
+    keyspace.with_string(key, |bytes| Ok(bytes.map(parse).transpose()?.map(Sketch::into_owned)))?
 }
 
 fn store(keyspace: &mut Keyspace<'_>, key: &[u8], mut sketch: Sketch<'_>) -> Done {

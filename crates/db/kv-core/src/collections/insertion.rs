@@ -91,11 +91,7 @@ impl<T: Table> Execution<'_, T> {
         let (kind, last) = (inserter.head.stored_kind(), meta.version + inserter.writes);
         for version in meta.version + 1..=last {
             if version == last {
-                let meta = Meta {
-                    kind,
-                    version,
-                    ..meta
-                };
+                let meta = Meta { kind, version, ..meta };
                 self.put_record(key, meta, &inserter.head.encode())?;
             } else {
                 self.table.emit(Effect::Changed(Change::Put {
@@ -165,10 +161,7 @@ impl<'r> Inserter<'r> {
         }
         for (top, (len, root)) in self.tops.iter().zip(&mut self.head.maps) {
             top.store(table)?;
-            (*len, *root) = (
-                len.saturating_add(self.added),
-                Node::copy_of(top.root().node),
-            );
+            (*len, *root) = (len.saturating_add(self.added), Node::copy_of(top.root().node));
         }
         Ok(())
     }
@@ -179,12 +172,7 @@ impl<'r> Inserter<'r> {
         let (mut scratch, head) = (&mut self.keys[..], &mut self.head);
         let mut maps = SmallVec::<[_; MAPS_MAX]>::new();
         for (top, entries) in self.tops.iter_mut().zip(&self.entries) {
-            maps.push(Descents::new(
-                table,
-                top,
-                entries.iter().take(count),
-                &mut scratch,
-            ));
+            maps.push(Descents::new(table, top, entries.iter().take(count), &mut scratch));
         }
         let (maps, if_present) = (&mut maps[..], self.insertion.if_present);
         for nth in 0..count {

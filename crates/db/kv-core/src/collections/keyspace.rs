@@ -245,8 +245,7 @@ impl<'k> Keyspace<'k> {
         let mut value = self.entries[from].value.clone();
         if let Value::Collection(head) = &mut value {
             self.is_copying = true;
-            self.pages
-                .duplicate(head, &qualify(self.database, target))?;
+            self.pages.duplicate(head, &qualify(self.database, target))?;
         }
         let at = self.replace(target, value)?;
         self.entries[at].expires_ms = expires_ms;
@@ -486,10 +485,7 @@ impl<'k> Keyspace<'k> {
     }
 
     pub(super) fn tree(&mut self, Map(collection, map): Map) -> Result<Tree<'_, 'k>, Failure> {
-        let (entry, ahead) = (
-            &mut self.entries[collection.0],
-            self.lookahead.as_deref_mut(),
-        );
+        let (entry, ahead) = (&mut self.entries[collection.0], self.lookahead.as_deref_mut());
         match &mut entry.value {
             Value::Collection(head) => Ok(Tree::new(&mut self.pages, ahead, &entry.key, head, map)),
             _ => Err(Failure::NO_SUCH_KEY),

@@ -61,11 +61,7 @@ fn push_all(
 ) -> Result<u64, Failure> {
     let list = keyspace.open_or_create(key, Kind::List)?.map(0);
     for element in elements {
-        let rank = if end == Forward {
-            0
-        } else {
-            keyspace.len(list)
-        };
+        let rank = if end == Forward { 0 } else { keyspace.len(list) };
         keyspace.insert_at(list, rank, &[], element)?;
     }
     keyspace.notify(b'l', if end == Forward { "lpush" } else { "rpush" }, key);

@@ -151,10 +151,7 @@ impl Lookahead {
         match candidates.position(is_it) {
             Some(skipped) if id == self.id.as_ref() => {
                 self.next += skipped + 1;
-                Route {
-                    numbers: &self.searches[self.next - 1].route,
-                    hints: &self.hints,
-                }
+                Route { numbers: &self.searches[self.next - 1].route, hints: &self.hints }
             }
             _ => Route::default(),
         }
@@ -183,28 +180,26 @@ impl Lookahead {
             page_key.set_page(visit.page);
             *key = page_key;
         }
-        pages
-            .records
-            .peek_pages(&keys[..visits.len()], &mut |stored| {
-                let Some(visit) = visits.next().map(|nth| self.visits[nth].clone()) else {
-                    return;
-                };
-                let stored = stored.map(NodeRef);
-                let mut frame = pages.buffer.position(id, visit.page);
-                // The first edit of a shared leaf would invalidate its other hints.
-                if visit.level == 0 && visit.searches.len() > 1 {
-                    return;
-                }
-                // A stored page takes only one edit.
-                if let (None, Some(node), 2..) = (frame, stored, visit.searches.len()) {
-                    frame = Some(pages.buffer.push(id, visit.page, Some(Node::copy_of(node))));
-                }
-                let inner = |at| pages.buffer.node(at).filter(|_| visit.level > 0);
-                let node = frame.map_or(stored, |at| inner(at).map(Node::mark));
-                if let Some(node) = node.filter(|it| it.level() == visit.level) {
-                    self.search_node(node, frame, visit.searches);
-                }
-            });
+        pages.records.peek_pages(&keys[..visits.len()], &mut |stored| {
+            let Some(visit) = visits.next().map(|nth| self.visits[nth].clone()) else {
+                return;
+            };
+            let stored = stored.map(NodeRef);
+            let mut frame = pages.buffer.position(id, visit.page);
+            // The first edit of a shared leaf would invalidate its other hints.
+            if visit.level == 0 && visit.searches.len() > 1 {
+                return;
+            }
+            // A stored page takes only one edit.
+            if let (None, Some(node), 2..) = (frame, stored, visit.searches.len()) {
+                frame = Some(pages.buffer.push(id, visit.page, Some(Node::copy_of(node))));
+            }
+            let inner = |at| pages.buffer.node(at).filter(|_| visit.level > 0);
+            let node = frame.map_or(stored, |at| inner(at).map(Node::mark));
+            if let Some(node) = node.filter(|it| it.level() == visit.level) {
+                self.search_node(node, frame, visit.searches);
+            }
+        });
     }
 
     fn search_node(&mut self, node: NodeRef<'_>, frame: Option<usize>, mut searches: Range<usize>) {
@@ -238,12 +233,7 @@ impl Lookahead {
             for entry in &self.sorted[first..searches.start] {
                 self.searches[number_in(*entry)].route[usize::from(level)] = number;
             }
-            self.hints.push(Hint {
-                frame,
-                size,
-                spot: from,
-                child,
-            });
+            self.hints.push(Hint { frame, size, spot: from, child });
         }
     }
 }

@@ -102,11 +102,7 @@ impl EntryPosition {
     pub(super) const FIRST: Self = Self::gap_at(0, FRONT);
 
     pub(super) const fn gap_at(position: usize, offset: usize) -> Self {
-        Self {
-            position,
-            start: offset,
-            end: offset,
-        }
+        Self { position, start: offset, end: offset }
     }
 
     pub(super) const fn is_empty(self) -> bool {
@@ -167,10 +163,7 @@ impl Child {
 pub(super) const VARINT_ROOM: usize = size_of::<u128>();
 
 /// Writes a number in LEB128 with a single store, and returns its length.
-#[expect(
-    clippy::inline_always,
-    reason = "a call costs more than a short number"
-)]
+#[expect(clippy::inline_always, reason = "a call costs more than a short number")]
 #[inline(always)]
 pub(super) fn write_varint(target: &mut [u8], number: u64) -> usize {
     let Ok(number @ ..0x4000) = u16::try_from(number) else {
@@ -202,10 +195,7 @@ pub(super) struct Varints {
 
 impl Varints {
     /// At most two numbers.
-    #[expect(
-        clippy::inline_always,
-        reason = "to move the result would stall on its stores"
-    )]
+    #[expect(clippy::inline_always, reason = "to move the result would stall on its stores")]
     #[inline(always)]
     pub(super) fn of<const N: usize>(numbers: [u64; N]) -> Self {
         let (mut bytes, mut len) = ([0; 10 + VARINT_ROOM], 0);
@@ -304,11 +294,7 @@ impl<'n> NodeRef<'n> {
             false => self.skip(FRONT, position),
         };
         let end = self.skip(start, 1);
-        EntryPosition {
-            position,
-            start,
-            end,
-        }
+        EntryPosition { position, start, end }
     }
 
     /// The key and value of an entry; `None` for a gap.
@@ -390,11 +376,7 @@ impl<'n> NodeRef<'n> {
 
     /// The spot from one suffix of the node to another.
     const fn spot_between(self, position: usize, from: &[u8], to: &[u8]) -> EntryPosition {
-        EntryPosition {
-            position,
-            start: self.0.len() - from.len(),
-            end: self.0.len() - to.len(),
-        }
+        EntryPosition { position, start: self.0.len() - from.len(), end: self.0.len() - to.len() }
     }
 
     /// The number of elements in its subtree.
@@ -461,10 +443,7 @@ impl Node {
     #[inline]
     pub(super) fn mark(&self) -> NodeRef<'_> {
         let is_marked = true;
-        self.1.update(|layout| Layout {
-            is_marked,
-            ..layout
-        });
+        self.1.update(|layout| Layout { is_marked, ..layout });
         self.view()
     }
 
@@ -530,10 +509,7 @@ impl Node {
             return;
         };
         let lengths = Varints::of([key.len() as u64, value.len() as u64]);
-        let (old_len, end) = (
-            self.0.len(),
-            spot.start + lengths.len + key.len() + value.len(),
-        );
+        let (old_len, end) = (self.0.len(), spot.start + lengths.len + key.len() + value.len());
         if end != spot.end {
             let new_len = end + old_len - spot.end;
             self.0.resize(new_len.max(old_len), 0);

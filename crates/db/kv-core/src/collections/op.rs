@@ -77,18 +77,12 @@ impl Op {
 
     /// A command that runs in the log.
     pub(crate) const fn write(number: u16, name: &'static str, arity: i32, run: Run) -> Self {
-        Self {
-            effect: Effect::Writes,
-            ..Self::read(number, name, arity, run)
-        }
+        Self { effect: Effect::Writes, ..Self::read(number, name, arity, run) }
     }
 
     /// A write that only removes data, and so is admitted on a full disk.
     pub(crate) const fn free(number: u16, name: &'static str, arity: i32, run: Run) -> Self {
-        Self {
-            effect: Effect::Frees,
-            ..Self::read(number, name, arity, run)
-        }
+        Self { effect: Effect::Frees, ..Self::read(number, name, arity, run) }
     }
 
     /// Sets the positions of the keys.
@@ -107,10 +101,7 @@ impl Op {
     /// Marks a command that may read keys that it does not name, as `SORT BY` does.
     #[must_use]
     pub const fn unnamed_keys(self, reads_unnamed_keys: fn(&Args<'_>) -> bool) -> Self {
-        Self {
-            reads_unnamed_keys,
-            ..self
-        }
+        Self { reads_unnamed_keys, ..self }
     }
 
     pub(super) const fn expects(self, expect: Expect) -> Self {
@@ -124,10 +115,7 @@ impl Op {
     }
 
     pub(super) const fn across_databases(self) -> Self {
-        Self {
-            spans_databases: true,
-            ..self
-        }
+        Self { spans_databases: true, ..self }
     }
 
     /// Returns true if the arity allows this many arguments, the name included.

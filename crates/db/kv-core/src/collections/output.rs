@@ -85,14 +85,7 @@ pub struct Output {
 
 impl Output {
     pub(super) fn new(is_wanted: bool) -> Self {
-        Self {
-            buf: Vec::new(),
-            open: SmallVec::new(),
-            count: 0,
-            bytes: 0,
-            is_wanted,
-            scalar: None,
-        }
+        Self { buf: Vec::new(), open: SmallVec::new(), count: 0, bytes: 0, is_wanted, scalar: None }
     }
 
     /// Writes `OK`.

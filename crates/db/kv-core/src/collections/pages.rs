@@ -76,10 +76,7 @@ fn prefix_of(id: &Id) -> PageKey {
     PageKey { bytes, len }
 }
 
-#[expect(
-    clippy::inline_always,
-    reason = "to move the key would stall on its stores"
-)]
+#[expect(clippy::inline_always, reason = "to move the key would stall on its stores")]
 #[inline(always)]
 pub(super) fn page_key(id: &Id, page: u64) -> PageKey {
     let mut key = prefix_of(id);
@@ -112,11 +109,7 @@ pub(super) fn id_in(key: &[u8]) -> Option<Id> {
 
 /// The metadata of a page or an alarm, with a deadline (0: none).
 pub(super) const fn hidden(expires_ms: u64) -> Meta {
-    Meta {
-        kind: Kind::Page,
-        version: 0,
-        expires_ms,
-    }
+    Meta { kind: Kind::Page, version: 0, expires_ms }
 }
 
 /// A node on a path.
@@ -148,12 +141,7 @@ pub(super) struct Pages<'k> {
 
 impl<'k> Pages<'k> {
     pub(super) fn new(records: &'k mut dyn Records<Error = Failure>) -> Self {
-        Self {
-            records,
-            buffer: Buffer::default(),
-            ids: 0,
-            discarded: 0,
-        }
+        Self { records, buffer: Buffer::default(), ids: 0, discarded: 0 }
     }
 
     /// Prepares for the next command of a run. Returns false if the last one made an id, which
@@ -178,10 +166,7 @@ impl<'k> Pages<'k> {
         let (salt, now_ms) = (self.records.id_salt(key), self.records.time().now_ms());
         self.ids += 1;
         let numbers = [version, salt, now_ms, self.ids].map(u64::to_le_bytes);
-        Ok(id_of(
-            key,
-            xxh3_128(&[numbers.as_flattened(), key].concat()),
-        ))
+        Ok(id_of(key, xxh3_128(&[numbers.as_flattened(), key].concat())))
     }
 
     /// A page that must exist and have this level. Levels descend, so no cycle is followed.
@@ -197,10 +182,7 @@ impl<'k> Pages<'k> {
     }
 
     /// A page that the caller may write. One that has no frame gets one only if `copies`.
-    #[expect(
-        clippy::inline_always,
-        reason = "a call costs as much as finding a frame"
-    )]
+    #[expect(clippy::inline_always, reason = "a call costs as much as finding a frame")]
     #[inline(always)]
     pub(super) fn visit(
         &mut self,

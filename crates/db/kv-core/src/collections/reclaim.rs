@@ -45,11 +45,7 @@ impl<T: Table> Execution<'_, T> {
             self.table.remove(self.table.key(&alarm))?;
         }
         self.maintain(&mut |keyspace| keyspace.pages().discard_all(&head))?;
-        Ok(head
-            .maps
-            .iter()
-            .map(|(_, root)| root.view().children().count())
-            .sum())
+        Ok(head.maps.iter().map(|(_, root)| root.view().children().count()).sum())
     }
 
     /// Prepares the expiry of a record that is due. `is_settled` tells whether the key that owns
@@ -68,21 +64,14 @@ impl<T: Table> Execution<'_, T> {
                 || it.meta.kind.is_collection() && Head::may_have_pages(it.value)
         });
         let Some((meta, value)) = record.map(|it| (it.meta, it.value.to_vec())) else {
-            return Ok(Prepared {
-                is_due: true,
-                work: 0,
-            });
+            return Ok(Prepared { is_due: true, work: 0 });
         };
         let id = id_in(key);
         let is_alarm = meta.kind == Kind::Page && id.is_none();
         if !is_settled(if is_alarm { &value } else { key }, meta) {
             let expires_ms = self.time.now_ms() + POSTPONED_MS;
-            self.table
-                .postpone(located, Meta { expires_ms, ..meta }, &value)?;
-            return Ok(Prepared {
-                is_due: false,
-                work: 0,
-            });
+            self.table.postpone(located, Meta { expires_ms, ..meta }, &value)?;
+            return Ok(Prepared { is_due: false, work: 0 });
         }
         if meta.kind != Kind::Page {
             let work = self.free_pages(located)?;
@@ -94,10 +83,7 @@ impl<T: Table> Execution<'_, T> {
             Some(id) => keyspace.pages().discard_children(id, NodeRef(&value)),
             None => ring(keyspace, &value).map(|removed| work = removed / ELEMENTS_PER_RECORD),
         })?;
-        Ok(Prepared {
-            is_due: false,
-            work,
-        })
+        Ok(Prepared { is_due: false, work })
     }
 
     /// Runs work that has no client. It fails only on a damaged collection, which it leaves as it is.

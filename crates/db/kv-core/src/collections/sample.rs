@@ -75,11 +75,7 @@ impl Sample {
 
 /// The group for elements with or without their values.
 pub(super) const fn pairs_if(with_values: bool) -> Group {
-    if with_values {
-        Group::Pairs
-    } else {
-        Group::Array
-    }
+    if with_values { Group::Pairs } else { Group::Array }
 }
 
 /// Chooses `count` different ranks below `len`, or all of them, in ascending order.

@@ -24,9 +24,7 @@ const SADD: Insertion = Insertion {
 };
 
 pub(super) const OPS: &[Op] = &[
-    Op::write(300, "sadd", -3, sadd)
-        .expects(expect_every::<1>)
-        .inserts(&SADD),
+    Op::write(300, "sadd", -3, sadd).expects(expect_every::<1>).inserts(&SADD),
     Op::free(301, "srem", -3, srem).expects(expect_every::<1>),
     Op::free(302, "spop", -2, spop).random(),
     Op::free(303, "smove", 4, smove).keys(KeySpec::Range(1, 2)),
@@ -55,9 +53,7 @@ pub(super) fn add(
         return Ok(false);
     }
     match rank_among_integers(keyspace, set, member)? {
-        Some(rank) => keyspace
-            .insert_at(set.map(), rank, member, &[])
-            .map(|()| true),
+        Some(rank) => keyspace.insert_at(set.map(), rank, member, &[]).map(|()| true),
         None => set.put(keyspace, member, &[]),
     }
 }
@@ -155,10 +151,7 @@ fn spop(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done 
     }
     if let Some(set) = set.filter(|_| count != Some(0)) {
         // From the highest rank, so that the others stay valid.
-        for ranks in distinct(keyspace, set.len(keyspace), count.unwrap_or(1))?
-            .into_iter()
-            .rev()
-        {
+        for ranks in distinct(keyspace, set.len(keyspace), count.unwrap_or(1))?.into_iter().rev() {
             let is_compact = set.is_compact(keyspace);
             keyspace.drain(set.map(), ranks, Direction::Forward, |key, _| {
                 out.bulk(if is_compact { key } else { name_of(key) });

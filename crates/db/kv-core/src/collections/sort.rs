@@ -27,21 +27,13 @@ enum Pattern<'a> {
     /// Without `*`: it names no key.
     Constant,
     /// The key `prefix*suffix`, and `->field` if that is a hash.
-    Key {
-        prefix: &'a [u8],
-        suffix: &'a [u8],
-        field: Option<&'a [u8]>,
-    },
+    Key { prefix: &'a [u8], suffix: &'a [u8], field: Option<&'a [u8]> },
 }
 
 impl<'a> Pattern<'a> {
     fn parse(text: &'a [u8]) -> Self {
         let Some(star) = text.iter().position(|byte| *byte == b'*') else {
-            return if text == b"#" {
-                Self::Element
-            } else {
-                Self::Constant
-            };
+            return if text == b"#" { Self::Element } else { Self::Constant };
         };
         let (prefix, rest) = (&text[..star], &text[star + 1..]);
         let arrow = rest.windows(2).position(|pair| pair == b"->");
@@ -67,11 +59,7 @@ impl<'a> Pattern<'a> {
         let found = match self {
             Self::Element => Ok(Some(element.to_vec())),
             Self::Constant => Ok(None),
-            Self::Key {
-                prefix,
-                suffix,
-                field,
-            } => {
+            Self::Key { prefix, suffix, field } => {
                 let key = [prefix, element, suffix].concat();
                 budget.spend(0, key.len())?;
                 match field {
@@ -172,9 +160,7 @@ fn sort(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done 
     }
     let Some(at) = options.target else {
         out.array();
-        values
-            .iter()
-            .for_each(|it| out.optional_bulk(it.as_deref()));
+        values.iter().for_each(|it| out.optional_bulk(it.as_deref()));
         out.end();
         return Ok(());
     };
@@ -239,10 +225,7 @@ fn sorted(
     }
     let [skip, take] = [options.skip, options.take].map(usize::try_from);
     let rows = rows.into_iter().skip(skip.unwrap_or(usize::MAX));
-    Ok(rows
-        .take(take.unwrap_or(usize::MAX))
-        .map(|row| row.2)
-        .collect())
+    Ok(rows.take(take.unwrap_or(usize::MAX)).map(|row| row.2).collect())
 }
 
 fn number(text: &[u8]) -> Result<f64, Failure> {

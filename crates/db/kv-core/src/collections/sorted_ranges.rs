@@ -64,10 +64,9 @@ impl<'a> Cut<'a> {
         match text {
             b"-" => Ok(Self::Start),
             b"+" => Ok(Self::End),
-            [bracket @ (b'[' | b'('), member @ ..] => Ok(Self::Member {
-                member,
-                is_after: is_upper == (*bracket == b'['),
-            }),
+            [bracket @ (b'[' | b'('), member @ ..] => {
+                Ok(Self::Member { member, is_after: is_upper == (*bracket == b'[') })
+            }
             _ => Err(Failure::fixed("ERR min or max not valid string range item")),
         }
     }
@@ -119,10 +118,7 @@ impl<'a> Bounds<'a> {
         Ok(match by {
             By::Rank => Self::Indexes(indexes(min, max)?),
             By::Score => Self::Cuts(Cut::parse_score(min, false)?, Cut::parse_score(max, true)?),
-            By::Member => Self::Cuts(
-                Cut::parse_member(min, false)?,
-                Cut::parse_member(max, true)?,
-            ),
+            By::Member => Self::Cuts(Cut::parse_member(min, false)?, Cut::parse_member(max, true)?),
         })
     }
 
@@ -184,13 +180,7 @@ impl<'a> Query<'a> {
             true => Bounds::parse(by, words[1], words[0])?,
             false => Bounds::parse(by, words[0], words[1])?,
         };
-        Ok(Self {
-            bounds,
-            direction,
-            offset,
-            limit,
-            with_scores,
-        })
+        Ok(Self { bounds, direction, offset, limit, with_scores })
     }
 
     fn ranks(&self, keyspace: &mut Keyspace<'_>, set: SortedSet) -> Result<Range<u64>, Failure> {
@@ -199,11 +189,7 @@ impl<'a> Query<'a> {
         let all_if_negative = |count| u64::try_from(count).unwrap_or(u64::MAX);
         let (among, skip, take) = match self.bounds {
             Bounds::Indexes(_) => (0..set.len(keyspace), ranks.start, ranks.end - ranks.start),
-            Bounds::Cuts(..) => (
-                ranks,
-                all_if_negative(self.offset),
-                all_if_negative(self.limit),
-            ),
+            Bounds::Cuts(..) => (ranks, all_if_negative(self.offset), all_if_negative(self.limit)),
         };
         Ok(window(among, self.direction, skip, take))
     }
@@ -219,14 +205,7 @@ fn range(
     out.begin(pairs_if(query.with_scores));
     if let Some(set) = SortedSet::open(keyspace, args[1])? {
         let ranks = query.ranks(keyspace, set)?;
-        write_range(
-            keyspace,
-            set,
-            ranks,
-            query.direction,
-            query.with_scores,
-            out,
-        )?;
+        write_range(keyspace, set, ranks, query.direction, query.with_scores, out)?;
     }
     out.end();
     Ok(())

@@ -341,12 +341,10 @@ impl SortedSet {
         // A cursor cannot point between members with the same hash.
         while rank < keyspace.len(self.index()) && (leaves < SWEEP_LEAVES || window.cursor == start)
         {
-            rank = keyspace
-                .tree(self.index())?
-                .filter_leaf(rank, &mut |key, value| {
-                    window.cursor = key.first_chunk().copied().unwrap_or(start);
-                    !window.is_stale(name_of(key), value)
-                })?;
+            rank = keyspace.tree(self.index())?.filter_leaf(rank, &mut |key, value| {
+                window.cursor = key.first_chunk().copied().unwrap_or(start);
+                !window.is_stale(name_of(key), value)
+            })?;
             leaves += 1;
         }
         if rank >= keyspace.len(self.index()) {
@@ -432,15 +430,10 @@ impl SortedSet {
             return scan.page(keyspace, self.index());
         }
         let mut page = Page::default();
-        self.scan(
-            keyspace,
-            0..u64::MAX,
-            Direction::Forward,
-            |member, score| {
-                scan.offer(&mut page, member, &encode(score).to_be_bytes());
-                true
-            },
-        )?;
+        self.scan(keyspace, 0..u64::MAX, Direction::Forward, |member, score| {
+            scan.offer(&mut page, member, &encode(score).to_be_bytes());
+            true
+        })?;
         Ok(page)
     }
 
@@ -497,15 +490,10 @@ impl SortedSet {
 
     fn build_index(self, keyspace: &mut Keyspace<'_>) -> Done {
         let mut entries = Vec::new();
-        self.scan(
-            keyspace,
-            0..u64::MAX,
-            Direction::Forward,
-            |member, score| {
-                entries.push((hashed(member), encode(score)));
-                true
-            },
-        )?;
+        self.scan(keyspace, 0..u64::MAX, Direction::Forward, |member, score| {
+            entries.push((hashed(member), encode(score)));
+            true
+        })?;
         entries.sort_unstable();
         for (rank, (key, score)) in (0..).zip(&entries) {
             keyspace.insert_at(self.index(), rank, key, &score.to_be_bytes())?;
@@ -574,10 +562,7 @@ mod tests {
         let negative = positive.iter().rev().map(|score| -score);
         let scores: Vec<f64> = negative.chain([0.0]).chain(positive).collect();
         for pair in scores.windows(2) {
-            assert!(
-                ordered(pair[0], b"\xff") < ordered(pair[1], b""),
-                "{pair:?}"
-            );
+            assert!(ordered(pair[0], b"\xff") < ordered(pair[1], b""), "{pair:?}");
             assert_eq!(split(&ordered(pair[0], b"a")), (pair[0], &b"a"[..]));
         }
         assert_eq!(encode(-0.0), encode(0.0));

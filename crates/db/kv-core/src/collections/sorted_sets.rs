@@ -29,9 +29,7 @@ const ZADD: Insertion = Insertion {
 };
 
 pub(super) const OPS: &[Op] = &[
-    Op::write(400, "zadd", -4, zadd)
-        .expects(expect_added)
-        .inserts(&ZADD),
+    Op::write(400, "zadd", -4, zadd).expects(expect_added).inserts(&ZADD),
     Op::write(401, "zincrby", 4, zadd).expects(expect_added),
     Op::free(402, "zrem", -3, zrem).expects(expect_removed),
     Op::free(403, "zpopmin", -2, |k, a, o| pop(k, a, o, Forward))
@@ -100,11 +98,7 @@ impl Options {
         if self.has(Self::NX) {
             return Ok(None);
         }
-        let new = if self.has(Self::INCR) {
-            old + given
-        } else {
-            given
-        };
+        let new = if self.has(Self::INCR) { old + given } else { given };
         if new.is_nan() {
             return Err(Failure::fixed("ERR resulting score is not a number (NaN)"));
         }
@@ -138,11 +132,7 @@ pub(super) fn zadd(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Outpu
     }
     match is_increment {
         true => write_score(last, out),
-        false => out.count(if options.has(Options::CH) {
-            changed
-        } else {
-            added
-        }),
+        false => out.count(if options.has(Options::CH) { changed } else { added }),
     }
     Ok(())
 }
@@ -176,10 +166,7 @@ fn expect_popped(
     end: Direction,
 ) {
     let count = |args: &Args<'_>| args.get(2).map_or(1, |it| non_negative(it).unwrap_or(0));
-    let count = calls
-        .iter()
-        .map(|it| count(it))
-        .fold(0, u64::saturating_add);
+    let count = calls.iter().map(|it| count(it)).fold(0, u64::saturating_add);
     let set = SortedSet(set);
     let ranks = window(0..set.len(keyspace), end, 0, count.min(KEYS_MAX as u64));
     let _reported_by_the_pop = set.expect_popped(keyspace, ranks, end, ahead);
@@ -254,11 +241,7 @@ fn pop_each(
     if ranks.is_empty() {
         return Ok(());
     }
-    keyspace.notify(
-        b'z',
-        if end == Forward { "zpopmin" } else { "zpopmax" },
-        key,
-    );
+    keyspace.notify(b'z', if end == Forward { "zpopmin" } else { "zpopmax" }, key);
     set.drain(keyspace, ranks, end, write)
 }
 
@@ -270,17 +253,11 @@ fn pop(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output, end: Dire
     };
     out.begin(pairs_if(count.is_some()));
     if let Some(set) = SortedSet::open(keyspace, args[1])? {
-        pop_each(
-            keyspace,
-            (args[1], set),
-            end,
-            count.unwrap_or(1),
-            |member, score| {
-                out.bulk(member);
-                out.double(score);
-                out.has_room()
-            },
-        )?;
+        pop_each(keyspace, (args[1], set), end, count.unwrap_or(1), |member, score| {
+            out.bulk(member);
+            out.double(score);
+            out.has_room()
+        })?;
     }
     out.end();
     Ok(())
@@ -318,10 +295,7 @@ fn zcard(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done
 fn zscore(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
     let set = SortedSet::open(keyspace, args[1])?;
     for member in &args[2..] {
-        write_score(
-            set.map_or(Ok(None), |set| set.score(keyspace, member))?,
-            out,
-        );
+        write_score(set.map_or(Ok(None), |set| set.score(keyspace, member))?, out);
     }
     Ok(())
 }

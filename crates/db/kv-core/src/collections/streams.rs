@@ -59,17 +59,13 @@ fn text(argument: &[u8]) -> std::borrow::Cow<'_, str> {
 /// The error for a missing key or group; `context` ends the sentence.
 fn no_key_or_group(key: &[u8], group: &[u8], context: &str) -> Failure {
     let (key, group) = (text(key), text(group));
-    Failure::new(format!(
-        "NOGROUP No such key '{key}' or consumer group '{group}'{context}"
-    ))
+    Failure::new(format!("NOGROUP No such key '{key}' or consumer group '{group}'{context}"))
 }
 
 /// The error of a subcommand whose key exists but lacks the group.
 fn no_group(args: &Args<'_>) -> Failure {
     let (key, group) = (text(args[2]), text(args[3]));
-    Failure::new(format!(
-        "NOGROUP No such consumer group '{group}' for key name '{key}'"
-    ))
+    Failure::new(format!("NOGROUP No such consumer group '{group}' for key name '{key}'"))
 }
 
 fn subcommand_syntax(container: &str, args: &Args<'_>) -> Failure {

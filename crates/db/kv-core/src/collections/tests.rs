@@ -43,10 +43,7 @@ impl Replica {
         changes.track(SlotSet::all());
         self.versions.get_or_insert_default();
         let mut execution = Execution {
-            table: &mut Recorded {
-                table: &mut self.table,
-                changes: &mut changes,
-            },
+            table: &mut Recorded { table: &mut self.table, changes: &mut changes },
             time: self.machine.time(),
             versions: &mut self.versions,
             locks: &mut Arc::default(),
@@ -133,9 +130,7 @@ fn assert_scan(
 ) -> Done {
     let (start, end) = random_ranks(prng, model.len());
     let mut expected: Vec<_> = model.iter().take(end).skip(start).copied().collect();
-    let direction = *prng
-        .choose(&[Direction::Forward, Direction::Backward])
-        .unwrap();
+    let direction = *prng.choose(&[Direction::Forward, Direction::Backward]).unwrap();
     if direction == Direction::Forward {
         expected.reverse();
     }
@@ -181,9 +176,7 @@ fn a_map_behaves_as_an_ordered_map_and_leaks_no_page() {
             replica.apply(1, &Command::Tick);
         }
         assert_eq!(replica.elements(KEY), Vec::from_iter(model));
-        replica.on_map(KEY, |keyspace, map| {
-            keyspace.remove_range(map, 0..u64::MAX).map(drop)
-        });
+        replica.on_map(KEY, |keyspace, map| keyspace.remove_range(map, 0..u64::MAX).map(drop));
         replica.reclaim();
         assert_eq!(replica.table, MapTable::default(), "seed {seed}");
     }
@@ -229,10 +222,7 @@ fn an_element_or_a_range_costs_a_path_of_records() {
     let mut replica = Replica::with_list(50_000);
     assert!(replica.pages() < 50_000 / 60, "appending fills the pages");
     let written = replica.on_map(KEY, |keyspace, map| keyspace.set_at(map, 25_000, b"", b"x"));
-    assert_eq!(
-        written, 2,
-        "an inner node whose counts are unchanged is not written"
-    );
+    assert_eq!(written, 2, "an inner node whose counts are unchanged is not written");
     let remove =
         |keyspace: &mut Keyspace<'_>, map| keyspace.remove_range(map, 25_000..25_001).map(drop);
     assert_eq!(replica.on_map(KEY, remove), 3);
@@ -253,9 +243,7 @@ fn a_queue_keeps_few_pages_and_a_small_collection_none() {
         });
         assert!(replica.pages() <= 6);
     }
-    replica.on_map(KEY, |keyspace, map| {
-        keyspace.remove_range(map, 0..299).map(drop)
-    });
+    replica.on_map(KEY, |keyspace, map| keyspace.remove_range(map, 0..299).map(drop));
     assert_eq!((replica.pages(), replica.table.count()), (0, 1));
 }
 
@@ -266,24 +254,14 @@ fn every_way_of_losing_a_key_frees_its_pages_gradually() {
         deadline: Deadline::After(after_ms),
         condition: ExpireCondition::Always,
     };
-    let keeping = Put {
-        expiry: Expiry::Keep,
-        ..Put::new(KEY, b"string")
-    };
+    let keeping = Put { expiry: Expiry::Keep, ..Put::new(KEY, b"string") };
     let filled = Replica::with_list(20_000).table;
     for command in [
         Command::Delete { keys: vec![KEY] },
         Command::Put(Put::new(KEY, b"string")),
         Command::Put(keeping),
-        Command::MultiPut {
-            pairs: vec![(KEY, b"string")],
-            only_if_none_exists: false,
-        },
-        Command::Rename {
-            source: b"other",
-            target: KEY,
-            only_if_absent: false,
-        },
+        Command::MultiPut { pairs: vec![(KEY, b"string")], only_if_none_exists: false },
+        Command::Rename { source: b"other", target: KEY, only_if_absent: false },
         expire(1),
         expire(-1),
     ] {
@@ -308,10 +286,7 @@ fn renaming_and_copying_keep_the_elements_in_the_slot_of_the_key() {
     replica.reclaim();
     assert_eq!(replica.pages(), 2 * pages);
     for key in [&b"copy"[..], b"moved"] {
-        replica
-            .table
-            .0
-            .retain(|it, _| hash_slot(it) != hash_slot(KEY));
+        replica.table.0.retain(|it, _| hash_slot(it) != hash_slot(KEY));
         assert_eq!(replica.elements(key), elements);
     }
 }
@@ -336,16 +311,9 @@ fn no_command_reaches_a_page() {
         Command::Put(Put::new(key, b"x")),
         Command::Delete { keys: vec![key] },
         Command::Get { key },
-        Command::Rename {
-            source: KEY,
-            target: key,
-            only_if_absent: false,
-        },
+        Command::Rename { source: KEY, target: key, only_if_absent: false },
     ] {
-        assert_eq!(
-            replica.apply(1, &command),
-            Reply::Error(ReplyError::WrongType)
-        );
+        assert_eq!(replica.apply(1, &command), Reply::Error(ReplyError::WrongType));
     }
     assert_eq!(replica.table, before);
 }
@@ -357,10 +325,7 @@ fn a_collection_does_not_expire_while_its_slot_is_migrating() {
     replica.work(|it| it.set_deadline(KEY, 100)).unwrap();
     let shift = |step| Command::Shift(Box::new(Shift { id: 1, step }));
     let slots = [hash_slot(KEY)].into_iter().collect();
-    assert_eq!(
-        replica.apply(1, &shift(ShiftStep::Freeze { slots })),
-        Reply::Ok
-    );
+    assert_eq!(replica.apply(1, &shift(ShiftStep::Freeze { slots })), Reply::Ok);
     assert_eq!(replica.apply(1_000, &shift(ShiftStep::Thaw)), Reply::Ok);
     assert_eq!(replica.elements(KEY).len(), 500);
     replica.apply(1_000, &Command::Tick);
@@ -382,10 +347,7 @@ fn an_alarm_follows_its_key_and_goes_with_it() {
     alarm(&mut replica, KEY, Some(50));
     replica.work(|it| it.rename(KEY, b"other")).unwrap();
     replica.apply(49, &Command::Tick);
-    assert_eq!(
-        (alarm(&mut replica, b"other", None), replica.pages()),
-        (50, 1)
-    );
+    assert_eq!((alarm(&mut replica, b"other", None), replica.pages()), (50, 1));
     replica.apply(1, &Command::Tick);
     assert_eq!(alarm(&mut replica, b"other", Some(900)), 0);
     replica.apply(1, &Command::Put(Put::new(b"other", b"string")));

@@ -57,13 +57,7 @@ impl<'t, 'k> Tree<'t, 'k> {
         map: u8,
     ) -> Self {
         let map = usize::from(map);
-        Self {
-            pages,
-            lookahead,
-            key,
-            head,
-            map,
-        }
+        Self { pages, lookahead, key, head, map }
     }
 
     /// The number of smaller keys, and whether `key` is present. If so, `found` gets its value.

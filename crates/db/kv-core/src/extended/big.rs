@@ -72,10 +72,8 @@ impl Big {
     /// The highest 128 bits, how far they were shifted right, and whether bits were lost.
     pub(super) fn top_bits(&self) -> (u128, i32, bool) {
         let skipped = self.limbs.len().saturating_sub(4);
-        let top = self.limbs[skipped..]
-            .iter()
-            .rev()
-            .fold(0, |bits, &limb| bits << 32 | u128::from(limb));
+        let top =
+            self.limbs[skipped..].iter().rev().fold(0, |bits, &limb| bits << 32 | u128::from(limb));
         let inexact = self.limbs[..skipped].iter().any(|&limb| limb != 0);
         let shift = i32::try_from(skipped * 32).expect("numbers here have a few thousand limbs");
         (top, shift, inexact)
@@ -139,18 +137,12 @@ impl Big {
         let Some(first) = chunks.pop() else {
             return "0".to_owned();
         };
-        chunks
-            .iter()
-            .rev()
-            .fold(first.to_string(), |text, chunk| format!("{text}{chunk:09}"))
+        chunks.iter().rev().fold(first.to_string(), |text, chunk| format!("{text}{chunk:09}"))
     }
 }
 
 /// The high and low half.
 fn split(number: u64) -> (u32, u32) {
     let [a, b, c, d, e, f, g, h] = number.to_be_bytes();
-    (
-        u32::from_be_bytes([a, b, c, d]),
-        u32::from_be_bytes([e, f, g, h]),
-    )
+    (u32::from_be_bytes([a, b, c, d]), u32::from_be_bytes([e, f, g, h]))
 }

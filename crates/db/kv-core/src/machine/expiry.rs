@@ -56,10 +56,7 @@ impl Sweep {
     /// A sweep with another budget, with which a simulation has a backlog of few keys.
     #[must_use]
     pub const fn at_most(records: usize) -> Self {
-        Self {
-            left: Some(records),
-            is_done: false,
-        }
+        Self { left: Some(records), is_done: false }
     }
 
     /// Returns true once [`StateMachine::sweep`] has nothing more to do.
@@ -185,15 +182,12 @@ impl StateMachine {
             cost += 1 + if counts_work { work } else { 0 };
         }
         let versions = &mut self.versions;
-        let rest = table.expire(
-            now_ms,
-            cost_max.saturating_sub(cost),
-            &mut |_, slot, version| {
+        let rest =
+            table.expire(now_ms, cost_max.saturating_sub(cost), &mut |_, slot, version| {
                 if let Some(versions) = versions {
                     versions.removed(slot, version);
                 }
-            },
-        )?;
+            })?;
         Ok((count + rest, cost + rest))
     }
 
@@ -255,10 +249,7 @@ fn first_due_of<T: Table>(
         records.extend(meta.map(|meta| (meta, alarm)));
     }
     let due = records.into_iter().filter(|(meta, _)| meta.is_due(now_ms));
-    Ok(due
-        .map(|(meta, key)| (meta.expires_ms, key))
-        .min()
-        .map(|it| it.1))
+    Ok(due.map(|(meta, key)| (meta.expires_ms, key)).min().map(|it| it.1))
 }
 
 /// The transaction that a step of two-phase commit prepares or finishes.
@@ -271,10 +262,9 @@ fn transaction_of<'a>(
     };
     match &step.step {
         PartStep::Hold { part, .. } | PartStep::Prepare { part, .. } => Some((**part).clone()),
-        PartStep::Finish { decision, .. } | PartStep::Commit { decision, .. } => (*decision
-            != Decision::Forget)
-            .then_some(shards?)?
-            .prepared(step.id),
+        PartStep::Finish { decision, .. } | PartStep::Commit { decision, .. } => {
+            (*decision != Decision::Forget).then_some(shards?)?.prepared(step.id)
+        }
         _ => None,
     }
 }

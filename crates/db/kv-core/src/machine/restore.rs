@@ -286,13 +286,7 @@ impl StateMachine {
             self.restoring = Some(restoring);
             return Ok(Reply::Integer(came));
         }
-        let Restoring {
-            above,
-            peak,
-            versions,
-            system,
-            ..
-        } = *restoring;
+        let Restoring { above, peak, versions, system, .. } = *restoring;
         if self.system.is_untouched() {
             self.system = system;
         } else {

@@ -71,11 +71,7 @@ pub(super) struct Participation {
 impl Participation {
     const fn new(slots: SlotSet, phase: Phase) -> Self {
         let round = 0;
-        Self {
-            slots,
-            phase,
-            round,
-        }
+        Self { slots, phase, round }
     }
 
     fn is(&self, slots: &SlotSet, phase: Phase) -> bool {
@@ -142,10 +138,7 @@ impl Shards {
         if self.has_slot_locks() && command.is_keyspace_wide() {
             return Some(ReplyError::Held);
         }
-        if matches!(
-            command,
-            Command::List(_) | Command::Count | Command::Database(_)
-        ) {
+        if matches!(command, Command::List(_) | Command::Count | Command::Database(_)) {
             // These would see the records of migrating slots.
             return (!self.in_flight.is_empty()).then_some(ReplyError::Elsewhere);
         }
@@ -261,11 +254,7 @@ impl Shards {
                 value => return Err(unknown("phase", u64::from(value))),
             };
             let round = take_number(input, "a round")?;
-            let participation = Participation {
-                slots,
-                phase,
-                round,
-            };
+            let participation = Participation { slots, phase, round };
             shards.in_flight.insert(id, participation);
         }
         for _ in 0..take_number(input, "parts")? {
@@ -444,9 +433,7 @@ impl StateMachine {
     }
 
     pub(super) fn shards_mut(&mut self) -> &mut Shards {
-        let shards = self
-            .shards
-            .get_or_insert_with(|| Arc::new(Shards::new(SlotSet::all())));
+        let shards = self.shards.get_or_insert_with(|| Arc::new(Shards::new(SlotSet::all())));
         Arc::make_mut(shards)
     }
 
@@ -486,10 +473,7 @@ impl StateMachine {
         while table.remove_slots(&shards.here, CLEAR_CHUNK)? == CLEAR_CHUNK {}
         if let Some(versions) = &mut self.versions {
             let highest = versions.highest();
-            shards
-                .here
-                .iter()
-                .for_each(|slot| versions.removed(slot, highest));
+            shards.here.iter().for_each(|slot| versions.removed(slot, highest));
         }
         Ok(Some(Reply::Ok))
     }
@@ -509,10 +493,7 @@ impl StateMachine {
                 // The group is new, or the slots never left it.
                 _ => None,
             };
-            table.emit(Effect::SlotsServed {
-                slots: after,
-                cause: change,
-            });
+            table.emit(Effect::SlotsServed { slots: after, cause: change });
         }
         Ok(reply)
     }
@@ -537,12 +518,7 @@ impl StateMachine {
                 done(self.shards.is_some())
             }
             ShiftStep::Open { slots } => done(self.shards_mut().open(id, slots)),
-            ShiftStep::Records {
-                round,
-                now_ms,
-                records,
-                gone,
-            } => {
+            ShiftStep::Records { round, now_ms, records, gone } => {
                 let participation = self.shards_mut().in_flight.get_mut(&id);
                 let participation = participation.filter(|it| it.phase == Phase::Coming);
                 let Some(participation) = participation.filter(|it| it.round <= *round) else {

@@ -38,10 +38,7 @@ impl<T: Table> Execution<'_, T> {
                 replies.push(reply);
             }
         }
-        Ok(Reply::Transaction(Box::new(TransactionReply {
-            succeeded,
-            replies,
-        })))
+        Ok(Reply::Transaction(Box::new(TransactionReply { succeeded, replies })))
     }
 
     pub(super) fn all_hold(&mut self, compares: &[Compare<'_>]) -> Result<bool, T::Error> {

@@ -109,9 +109,7 @@ impl<'o> OverlayTable<'o> {
         let mut found = Seen { time, record };
         if wants_record {
             let entries = owners.map(|at| &self.overlay.entries[at]);
-            let owners: Vec<_> = entries
-                .map(|it| (it.key.clone(), it.read_version))
-                .collect();
+            let owners: Vec<_> = entries.map(|it| (it.key.clone(), it.read_version)).collect();
             let (key, compares) = (&owners[0].0, owners.iter());
             let read = Command::Transaction(Box::new(Transaction {
                 compares: compares.map(|it| Compare::version(&it.0, it.1)).collect(),
@@ -201,10 +199,7 @@ impl Table for OverlayTable<'_> {
             false => self.open(key)?,
         };
         let record = self.overlay.entries[at].record.as_ref();
-        Ok(record.map(|(meta, value)| Record {
-            meta: self.convert(key, *meta, 1),
-            value,
-        }))
+        Ok(record.map(|(meta, value)| Record { meta: self.convert(key, *meta, 1), value }))
     }
 
     fn put(&mut self, key: &[u8], meta: Meta, value: &[u8]) -> Result<(), Interrupt> {
@@ -239,11 +234,7 @@ impl Table for OverlayTable<'_> {
         first: impl FnOnce() -> u64,
     ) -> Result<u64, Interrupt> {
         let version = self.get(key)?.map_or_else(first, |it| it.meta.version + 1);
-        let meta = Meta {
-            kind: Kind::String,
-            version,
-            expires_ms: 0,
-        };
+        let meta = Meta { kind: Kind::String, version, expires_ms: 0 };
         self.put(key, meta, value).map(|()| version)
     }
 

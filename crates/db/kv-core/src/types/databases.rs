@@ -86,10 +86,7 @@ impl<T: Table> Execution<'_, T> {
             return Ok(Reply::Ok);
         }
         let counts = self.table.count_databases(&SlotSet::default())?;
-        let keys = [
-            self.keys_of(&counts, first)?,
-            self.keys_of(&counts, second)?,
-        ];
+        let keys = [self.keys_of(&counts, first)?, self.keys_of(&counts, second)?];
         let names: BTreeSet<_> = keys.iter().flatten().map(|key| split(key).1).collect();
         for name in names {
             let (a, b) = (qualify(first, name), qualify(second, name));
@@ -112,14 +109,10 @@ impl<T: Table> Execution<'_, T> {
             (0, _) => counts.iter().sum(),
             (_, count) => count,
         };
-        let (prefix, limit) = (
-            prefix(database),
-            usize::try_from(listed).unwrap_or(usize::MAX),
-        );
-        let page = self.table.list(&ListQuery {
-            keys_only: true,
-            ..ListQuery::new(&prefix, None, limit)
-        })?;
+        let (prefix, limit) = (prefix(database), usize::try_from(listed).unwrap_or(usize::MAX));
+        let page = self
+            .table
+            .list(&ListQuery { keys_only: true, ..ListQuery::new(&prefix, None, limit) })?;
         let keys = page.items.into_iter().map(|item| item.key);
         Ok(keys.filter(|key| split(key).0 == database).collect())
     }

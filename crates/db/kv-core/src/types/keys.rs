@@ -123,23 +123,18 @@ impl<'a> Field<'a> for QueryField {
 
     fn take(&self, input: &mut &'a [u8]) -> Result<ListQuery<'a>, DecodeError> {
         let prefix = take_key(input)?;
-        let after = if take_bool(input)? {
-            Some(take_key(input)?)
-        } else {
-            None
-        };
+        let after = if take_bool(input)? { Some(take_key(input)?) } else { None };
         let limit = take_number(input, "a limit")?;
         Ok(ListQuery {
             prefix,
             after,
-            limit: usize::try_from(limit)
-                .ok()
-                .filter(|limit| *limit <= LIST_ITEMS_MAX)
-                .ok_or(DecodeError::TooLong {
+            limit: usize::try_from(limit).ok().filter(|limit| *limit <= LIST_ITEMS_MAX).ok_or(
+                DecodeError::TooLong {
                     what: "a listing",
                     length: limit,
                     length_max: LIST_ITEMS_MAX,
-                })?,
+                },
+            )?,
             keys_only: take_bool(input)?,
         })
     }
@@ -151,15 +146,11 @@ fn look<R: Records + ?Sized>(
     with_value: bool,
 ) -> Result<Reply, R::Error> {
     let time = records.time();
-    let record = records
-        .get(key)?
-        .filter(|(meta, _)| meta.kind != Kind::Page);
-    let record = record.map(
-        |(meta, value)| match with_value && !meta.kind.is_collection() {
-            true => (meta, Bytes::from(value.into_owned())),
-            false => (meta, Bytes::new()),
-        },
-    );
+    let record = records.get(key)?.filter(|(meta, _)| meta.kind != Kind::Page);
+    let record = record.map(|(meta, value)| match with_value && !meta.kind.is_collection() {
+        true => (meta, Bytes::from(value.into_owned())),
+        false => (meta, Bytes::new()),
+    });
     Ok(Reply::Seen(Box::new(Seen { time, record })))
 }
 
@@ -277,16 +268,8 @@ impl<T: Table> Execution<'_, T> {
             Some(record) => (record.meta, record.value.to_vec()),
             None => return Ok(Reply::Error(ReplyError::NoSuchKey)),
         };
-        let done = if only_if_absent {
-            Reply::Integer(1)
-        } else {
-            Reply::Ok
-        };
-        let refused = if only_if_absent {
-            Reply::Integer(0)
-        } else {
-            Reply::Ok
-        };
+        let done = if only_if_absent { Reply::Integer(1) } else { Reply::Ok };
+        let refused = if only_if_absent { Reply::Integer(0) } else { Reply::Ok };
         if is_same {
             return Ok(refused);
         }
@@ -301,10 +284,7 @@ impl<T: Table> Execution<'_, T> {
                 Err(failure) => return Ok(refusal(failure)),
             }
         } else {
-            let next = Meta {
-                version: self.next_version(target, replaced),
-                ..meta
-            };
+            let next = Meta { version: self.next_version(target, replaced), ..meta };
             self.put_record(target, next, &value)?;
             self.remove(source)?;
         }

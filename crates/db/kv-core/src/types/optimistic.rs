@@ -82,10 +82,7 @@ impl OptimisticCommand<'_> {
     /// Begins a batch whose sender holds reservations. No reservation delays or refuses that batch.
     #[must_use]
     pub const fn priority() -> Command<'static> {
-        Command::Optimistic(OptimisticCommand::Reserve {
-            keys: Vec::new(),
-            for_ms: 0,
-        })
+        Command::Optimistic(OptimisticCommand::Reserve { keys: Vec::new(), for_ms: 0 })
     }
 }
 
@@ -126,11 +123,7 @@ impl crate::batch::Batch {
 
 fn fetch<R: Records + ?Sized>(records: &mut R, key: &[u8], page: &[u8]) -> Result<Reply, R::Error> {
     let time = records.time();
-    let record = if page.is_empty() {
-        records.get(key)?
-    } else {
-        records.page(page)?
-    };
+    let record = if page.is_empty() { records.get(key)? } else { records.page(page)? };
     let record = record.map(|(meta, value)| (meta, Bytes::from(value.into_owned())));
     Ok(Reply::Seen(Box::new(Seen { time, record })))
 }
@@ -189,12 +182,7 @@ fn postpone<T: Table>(
             && !meta.expires_ms.is_multiple_of(POSTPONED_GRID_MS)
             && let Some(at_ms) = expires_ms.checked_next_multiple_of(POSTPONED_GRID_MS)
         {
-            execution.retime(
-                execution.table.key(key),
-                meta,
-                NewDeadline::At(at_ms),
-                &value,
-            )?;
+            execution.retime(execution.table.key(key), meta, NewDeadline::At(at_ms), &value)?;
         }
         let (alarm, table) = (alarm_key(key), &mut *execution.table);
         if table.has_pages()

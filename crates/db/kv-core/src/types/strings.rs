@@ -54,18 +54,12 @@ pub(crate) const SET: u8 = 1;
 /// The longest string that Redis stores in one allocation with its header.
 const EMBEDDED_BYTES_MAX: usize = 44;
 
-const RETURNING: Tags<Returning> = Tags(
-    "returning",
-    &[Returning::Status, Returning::Old, Returning::Version],
-);
+const RETURNING: Tags<Returning> =
+    Tags("returning", &[Returning::Status, Returning::Old, Returning::Version]);
 
 const APPEND_RETURNING: Tags<AppendReturning> = Tags(
     "returning",
-    &[
-        AppendReturning::NewLength,
-        AppendReturning::OldLength,
-        AppendReturning::OldValue,
-    ],
+    &[AppendReturning::NewLength, AppendReturning::OldLength, AppendReturning::OldValue],
 );
 
 opcodes! {
@@ -183,15 +177,8 @@ fn get<R: Records + ?Sized>(records: &mut R, key: &[u8]) -> Result<Reply, R::Err
     let Some((meta, value)) = records.get(key)? else {
         return Ok(Reply::Value(None));
     };
-    let refusal = string(Record {
-        meta,
-        value: &value,
-    })
-    .err();
-    Ok(refusal.map_or_else(
-        || Reply::Value(Some(value.into_owned().into())),
-        Reply::Error,
-    ))
+    let refusal = string(Record { meta, value: &value }).err();
+    Ok(refusal.map_or_else(|| Reply::Value(Some(value.into_owned().into())), Reply::Error))
 }
 
 /// Computes a reply from a string in place.
@@ -203,10 +190,7 @@ fn compute<R: Records + ?Sized>(
     let Some((meta, value)) = records.get(key)? else {
         return Ok(reply(None));
     };
-    let record = string(Record {
-        meta,
-        value: &value,
-    });
+    let record = string(Record { meta, value: &value });
     Ok(record.map_or_else(Reply::Error, |record| reply(Some(record.value))))
 }
 
@@ -222,11 +206,7 @@ fn slice(value: &[u8], start: i64, end: i64) -> &[u8] {
     }
     let len = i64::try_from(value.len()).unwrap_or(i64::MAX);
     let absolute = |index: i64| {
-        if index < 0 {
-            (len + index).max(0)
-        } else {
-            index
-        }
+        if index < 0 { (len + index).max(0) } else { index }
     };
     let (start, end) = (absolute(start), absolute(end).min(len - 1));
     if start > end || len == 0 {
@@ -270,11 +250,7 @@ impl<T: Table> Execution<'_, T> {
         let old = current.and_then(|record| copy_if(wants_old, record.value));
         let meta = current.map(|record| record.meta);
         if let Some(refusal) = refusal {
-            return Ok(if put.returning == Returning::Old {
-                Reply::Value(old)
-            } else {
-                refusal
-            });
+            return Ok(if put.returning == Returning::Old { Reply::Value(old) } else { refusal });
         }
         let version = self.store(key, meta, deadline, put.value)?;
         if deadline != NewDeadline::Past {
@@ -338,11 +314,7 @@ impl<T: Table> Execution<'_, T> {
             let key = self.table.key(key);
             self.overwrite(key, value)?;
         }
-        Ok(if only_if_none_exists {
-            Reply::Integer(1)
-        } else {
-            Reply::Ok
-        })
+        Ok(if only_if_none_exists { Reply::Integer(1) } else { Reply::Ok })
     }
 
     fn append(
@@ -357,10 +329,7 @@ impl<T: Table> Execution<'_, T> {
             Some(Ok(record)) => (Some(record.meta), record.value),
             None => (None, &[][..]),
         };
-        let patch = Patch {
-            length: old.len() + value.len(),
-            parts: &[(old.len(), value)],
-        };
+        let patch = Patch { length: old.len() + value.len(), parts: &[(old.len(), value)] };
         if meta.is_some() && patch.length > VALUE_BYTES_MAX {
             return Ok(Reply::Error(ReplyError::TooLarge));
         }
@@ -387,18 +356,13 @@ impl<T: Table> Execution<'_, T> {
         if value.is_empty() {
             return Ok(integer(old.len()));
         }
-        let end = usize::try_from(offset).ok().and_then(|start| {
-            start
-                .checked_add(value.len())
-                .filter(|&end| end <= VALUE_BYTES_MAX)
-        });
+        let end = usize::try_from(offset)
+            .ok()
+            .and_then(|start| start.checked_add(value.len()).filter(|&end| end <= VALUE_BYTES_MAX));
         let Some(end) = end else {
             return Ok(Reply::Error(ReplyError::TooLarge));
         };
-        let patch = Patch {
-            length: end.max(old.len()),
-            parts: &[(end - value.len(), value)],
-        };
+        let patch = Patch { length: end.max(old.len()), parts: &[(end - value.len(), value)] };
         let padding = (end - value.len()).saturating_sub(old.len());
         if padding > self.allowance.bytes() {
             return Ok(refusal(Failure::CREATES_TOO_MUCH));

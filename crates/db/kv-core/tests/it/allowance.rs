@@ -20,11 +20,7 @@ const LEFT: usize = 500;
 const PADDING_BYTES: usize = 1 << 20;
 
 const fn pad(bytes: usize) -> Command<'static> {
-    Command::SetRange {
-        key: b"padded",
-        offset: bytes as u64,
-        value: b"x",
-    }
+    Command::SetRange { key: b"padded", offset: bytes as u64, value: b"x" }
 }
 
 fn is_refused(reply: &Reply) -> bool {
@@ -37,20 +33,14 @@ fn nearly_spent(rules: Rules) -> Replica {
     replica.apply(&Command::Put(Put::new(b"text", &[1; 5_000])), false);
     replica.apply(&call("xgroup|create CREATE x g 0"), false);
     let (mut entry, mut then) = (BytesMut::new(), Vec::new());
-    let stamp = Stamp {
-        now_ms: replica.0.now_ms(),
-        calendar_ahead_ms: None,
-    };
+    let stamp = Stamp { now_ms: replica.0.now_ms(), calendar_ahead_ms: None };
     PayloadHeader { rules, stamp }.encode(&mut entry);
     for nth in 0..CREATED_BYTES_MAX / PADDING_BYTES {
         let keys = vec![&b"padded"[..]];
         let bytes = PADDING_BYTES - if nth == 0 { LEFT } else { 0 };
         then.extend([pad(bytes), Command::Delete { keys }]);
     }
-    let transaction = Transaction {
-        then,
-        ..Transaction::default()
-    };
+    let transaction = Transaction { then, ..Transaction::default() };
     Command::Transaction(transaction.into()).encode(&mut entry);
     replica.0.apply_entry(&mut replica.1, &entry, None).unwrap();
     replica
@@ -101,12 +91,7 @@ fn a_run_is_refused_where_its_commands_would_be() {
     let mut alone = nearly_spent(Rules::BoundedGrowth);
     let (mut together, mut replies) = (Replica(alone.0.clone(), alone.1.clone()), Vec::new());
     let expected: Vec<_> = run.iter().map(|it| execute(&mut alone, it)).collect();
-    assert!(
-        expected
-            .iter()
-            .map(is_refused)
-            .eq([false, false, true, true])
-    );
+    assert!(expected.iter().map(is_refused).eq([false, false, true, true]));
     let Ok(_) = (together.0).execute_run(&mut together.1, &run, Some(&mut replies));
     assert!(replies == expected && together == alone);
 }

@@ -71,12 +71,7 @@ fn a_batch_takes_all_of_another_and_names_one_command() {
     all.append(&one);
     all.append(&all.clone());
     assert_eq!(arrives(&all), Ok(4));
-    let name = RequestName {
-        bytes: b"token",
-        sequence: 0,
-        previous: None,
-        keep_ms: 1,
-    };
+    let name = RequestName { bytes: b"token", sequence: 0, previous: None, keep_ms: 1 };
     all.push_once(name, &one);
     assert_eq!(arrives(&all), Ok(5));
     let mut rest = all.bytes();
@@ -91,10 +86,7 @@ fn a_batch_takes_all_of_another_and_names_one_command() {
 #[test]
 fn every_way_to_build_a_fenced_command_gives_the_same_one() {
     let (mut one, mut fenced, mut whole) = (Batch::new(), Batch::new(), Batch::new());
-    let fence = Fence {
-        name: b"lock",
-        token: 7,
-    };
+    let fence = Fence { name: b"lock", token: 7 };
     let command = Command::Put(Put::new(b"k", b"v"));
     one.push(&command);
     fenced.push_fenced(fence, &one);
@@ -110,11 +102,7 @@ fn commands_of_one_batch_can_go_on_in_others() {
     mixed.push(&Command::Count);
     let (mut reads, mut writes) = (Batch::new(), Batch::new());
     for (command, encoded) in mixed.each() {
-        let to = if command.is_read() {
-            &mut reads
-        } else {
-            &mut writes
-        };
+        let to = if command.is_read() { &mut reads } else { &mut writes };
         to.push_encoded(encoded);
     }
     assert_eq!([arrives(&reads), arrives(&writes)], [Ok(2), Ok(1)]);
@@ -147,10 +135,7 @@ fn a_payload_header_is_read_as_it_was_written() {
     ] {
         for calendar_ahead_ms in [None, Some(-1), Some(0)] {
             let now_ms = 1 << 40;
-            let stamp = Stamp {
-                now_ms,
-                calendar_ahead_ms,
-            };
+            let stamp = Stamp { now_ms, calendar_ahead_ms };
             let header = PayloadHeader { rules, stamp };
             let mut written = BytesMut::new();
             header.encode(&mut written);

@@ -42,10 +42,7 @@ impl Replica {
         wanted: bool,
     ) -> Option<Reply> {
         let (mut entry, mut replies) = (BytesMut::new(), Vec::new());
-        let stamp = Stamp {
-            now_ms: self.0.now_ms() + after_ms,
-            calendar_ahead_ms: None,
-        };
+        let stamp = Stamp { now_ms: self.0.now_ms() + after_ms, calendar_ahead_ms: None };
         PayloadHeader { rules, stamp }.encode(&mut entry);
         command.encode(&mut entry);
         let wanted = wanted.then_some(&mut replies);
@@ -82,12 +79,8 @@ pub(crate) fn random_line(prng: &mut Prng, op: &Op) -> String {
     let first = words.len();
     while words.len() < op.arity.unsigned_abs() as usize + extra {
         let is_key = words.len() == first && prng.chance(3, 4);
-        let pool = *prng
-            .choose(&[KEYS, NUMBERS, NUMBERS, WORDS, WORDS])
-            .unwrap();
-        let pool: Vec<_> = if is_key { KEYS } else { pool }
-            .split_whitespace()
-            .collect();
+        let pool = *prng.choose(&[KEYS, NUMBERS, NUMBERS, WORDS, WORDS]).unwrap();
+        let pool: Vec<_> = if is_key { KEYS } else { pool }.split_whitespace().collect();
         words.push(prng.choose(&pool).unwrap());
     }
     words.join(" ")
@@ -127,19 +120,10 @@ fn any_arguments_give_one_reply_and_equal_replicas_and_leak_nothing() {
                 follower.apply(&call(&line), false);
             }
             assert!(leader == follower, "{}", op.name);
-            assert!(
-                op.effect != Effect::Reads || leader.1 == start.1,
-                "{}",
-                op.name
-            );
+            assert!(op.effect != Effect::Reads || leader.1 == start.1, "{}", op.name);
             let keys: Vec<_> = leader.1.0.keys().cloned().collect();
             let keys = keys.iter().map(|it| &it[..]).filter(|it| !is_reserved(it));
-            leader.apply(
-                &Command::Delete {
-                    keys: keys.collect(),
-                },
-                false,
-            );
+            leader.apply(&Command::Delete { keys: keys.collect() }, false);
             for _ in 0..3 {
                 leader.apply(&Command::Tick, false);
             }
@@ -160,11 +144,7 @@ impl View for Replica {
     }
 
     fn record(&self, key: &[u8], _: bool) -> Result<Option<(Meta, bytes::Bytes)>, Self::Error> {
-        Ok(self
-            .1
-            .0
-            .get(key)
-            .map(|(meta, value)| (*meta, value.clone().into())))
+        Ok(self.1.0.get(key).map(|(meta, value)| (*meta, value.clone().into())))
     }
 
     fn page(&self, _: &ListQuery<'_>) -> Result<ListPage, Self::Error> {
@@ -238,10 +218,7 @@ fn random_entry(prng: &mut Prng, leader: &Replica) -> Batch {
     let mut overlay = Overlay::new(leader.0.now_ms(), prng.next_u64());
     let source = &mut Applied(Replica(leader.0.clone(), leader.1.clone()));
     overlay.begin_unit();
-    if lines
-        .iter()
-        .all(|line| overlay.execute(source, &call(line)).is_ok())
-    {
+    if lines.iter().all(|line| overlay.execute(source, &call(line)).is_ok()) {
         batch = overlay.commits(&mut BTreeSet::new()).remove(0).batch;
     }
     batch
@@ -258,10 +235,7 @@ fn replicas_agree_after_every_entry_of_mixed_commands_scripts_and_expiry() {
             let mut entry = BytesMut::new();
             begin_payload(&mut entry, leader.0.now_ms() + prng.below(20));
             entry.extend_from_slice(random_entry(prng, &leader).bytes());
-            (leader
-                .0
-                .apply_entry(&mut leader.1, &entry, Some(&mut Vec::new())))
-            .unwrap();
+            (leader.0.apply_entry(&mut leader.1, &entry, Some(&mut Vec::new()))).unwrap();
             (follower.0.apply_entry(&mut follower.1, &entry, None)).unwrap();
             assert!(leader == follower, "seed {seed}, step {step}");
         }

@@ -22,14 +22,8 @@ fn watched<R>(
     [near, far]: &mut [Recording; 2],
     act: impl FnOnce(&mut Recorded<'_, Recorded<'_, MapTable>>) -> R,
 ) -> R {
-    let mut table = Recorded {
-        table,
-        changes: near,
-    };
-    act(&mut Recorded {
-        table: &mut table,
-        changes: far,
-    })
+    let mut table = Recorded { table, changes: near };
+    act(&mut Recorded { table: &mut table, changes: far })
 }
 
 impl World {
@@ -68,9 +62,7 @@ impl World {
     fn touched(&mut self) -> (Vec<String>, bool) {
         let [near, far] = self.changes.each_mut().map(Recording::take_touched);
         assert_eq!(near, far);
-        let Touched {
-            keys, everything, ..
-        } = near;
+        let Touched { keys, everything, .. } = near;
         let keys = keys.iter().map(|key| String::from_utf8_lossy(key).into());
         (keys.collect(), everything)
     }
@@ -78,9 +70,7 @@ impl World {
 
 /// Formats a change: key, event and version.
 fn say(change: Change<'_>) -> String {
-    let key = change
-        .key()
-        .map_or_else(|| "everything".into(), String::from_utf8_lossy);
+    let key = change.key().map_or_else(|| "everything".into(), String::from_utf8_lossy);
     match change {
         Change::Put { value, version, .. } => {
             format!("{key} = {} ({version})", String::from_utf8_lossy(value))
@@ -103,14 +93,7 @@ fn who_watches_is_told_every_change_in_order() {
     assert_eq!(world.apply(&Command::Delete { keys }), Reply::Integer(1));
     world.put("c", "4");
     world.put("a", "5");
-    let told = [
-        "a = 1 (1)",
-        "b = 2 (1)",
-        "a = 3 (2)",
-        "a deleted (2)",
-        "c = 4 (1)",
-        "a = 5 (3)",
-    ];
+    let told = ["a = 1 (1)", "b = 2 (1)", "a = 3 (2)", "a deleted (2)", "c = 4 (1)", "a = 5 (3)"];
     assert_eq!(world.told(), told);
     world.tick(500);
     assert_eq!(world.told(), ["b expired (1)"]);
@@ -144,12 +127,7 @@ fn changes_are_reported_by_the_group_that_serves_the_slot() {
     shift(&mut to, ShiftStep::Open { slots: slots() });
     let bring = |world: &mut World, round, records: &[u8], gone| {
         let now_ms = 0;
-        let step = ShiftStep::Records {
-            round,
-            now_ms,
-            records,
-            gone,
-        };
+        let step = ShiftStep::Records { round, now_ms, records, gone };
         shift(world, step);
     };
     bring(&mut to, 0, &records(&from), Vec::new());
@@ -184,12 +162,7 @@ fn changes_are_reported_by_the_group_that_serves_the_slot() {
 fn answers_to_repeated_requests_are_no_changes() {
     let mut world = World::default();
     let mut request = |sequence, previous, key| {
-        let name = RequestName {
-            bytes: b"session",
-            sequence,
-            previous,
-            keep_ms: 1_000,
-        };
+        let name = RequestName { bytes: b"session", sequence, previous, keep_ms: 1_000 };
         let command = Command::Increment { key, by: 1 };
         let once = Command::Once(Box::new(Once { name, command }));
         assert_eq!(world.apply(&once), Reply::Integer(1));
@@ -207,11 +180,7 @@ fn watches_do_not_change_a_tables_replies() {
     let mut world = World::default();
     // Records of the first release, which kept no version floors.
     for (key, version) in [("a", 5), ("b", 3)] {
-        let meta = Meta {
-            kind: Kind::String,
-            version,
-            expires_ms: 0,
-        };
+        let meta = Meta { kind: Kind::String, version, expires_ms: 0 };
         let record = (meta, b"old".to_vec());
         world.table.0.insert(key.as_bytes().to_vec(), record);
     }
@@ -226,12 +195,7 @@ fn watches_do_not_change_a_tables_replies() {
     assert_eq!(world.told(), ["everything cleared", "a = new (6)"]);
 
     world.table = full_of_answers(10_000);
-    let name = RequestName {
-        bytes: b"token",
-        sequence: 0,
-        previous: None,
-        keep_ms: 1,
-    };
+    let name = RequestName { bytes: b"token", sequence: 0, previous: None, keep_ms: 1 };
     let command = Command::Increment { key: b"n", by: 1 };
     let once = Command::Once(Box::new(Once { name, command }));
     let refused = Reply::Error(ReplyError::TooManyAnswers);
@@ -263,9 +227,7 @@ fn what_is_written_of_slots_that_are_copied_is_noted() {
     assert_eq!(world.touched(), (keys(&["key"]), false));
 
     let remove = |world: &mut World, of: &str| {
-        watched(&mut world.table, &mut world.changes, |table| {
-            table.remove_slots(&slots(of), 10)
-        })
+        watched(&mut world.table, &mut world.changes, |table| table.remove_slots(&slots(of), 10))
     };
     assert_eq!(remove(&mut world, "other"), Ok(2));
     assert_eq!(world.touched(), (keys(&[]), false));
@@ -288,10 +250,7 @@ fn the_changes_of_many_entries_share_their_memory() {
     let mut changes = Recording::default();
     let entries: Vec<_> = (1..=255)
         .map(|version| {
-            changes.push(Change::Deleted {
-                key: b"key",
-                version,
-            });
+            changes.push(Change::Deleted { key: b"key", version });
             changes.take()
         })
         .collect();

@@ -72,36 +72,20 @@ fn a_key_does_not_expire_between_prepare_and_commit() {
         let mut apply = |after_ms, it| replica.apply_by(rules, after_ms, &it, true).unwrap();
         let part = |step| Command::Part(Box::new(Part { id: b"t", step }));
         let expiry = Expiry::Set(Deadline::After(10));
-        apply(
-            1,
-            Command::Put(Put {
-                expiry,
-                ..Put::new(key, b"5")
-            }),
-        );
+        apply(1, Command::Put(Put { expiry, ..Put::new(key, b"5") }));
         let transaction = Transaction {
             compares: vec![Compare::version(key, 1)],
             then: vec![Command::Increment { key, by: -1 }],
             ..Transaction::default()
         };
         let (decider, slot, keep_ms) = (0, hash_slot(key), 1);
-        let hold = PartStep::Prepare {
-            decider,
-            slots,
-            request: b"",
-            part: transaction.into(),
-        };
+        let hold = PartStep::Prepare { decider, slots, request: b"", part: transaction.into() };
         assert_eq!(apply(1, part(hold)), Reply::Integer(1));
         apply(500, Command::Tick);
         let decision = Decision::Then;
-        let Reply::Transaction(done) = apply(
-            500,
-            part(PartStep::Finish {
-                slot,
-                decision,
-                keep_ms,
-            }),
-        ) else {
+        let Reply::Transaction(done) =
+            apply(500, part(PartStep::Finish { slot, decision, keep_ms }))
+        else {
             panic!("it was prepared");
         };
         apply(100, Command::Tick);
@@ -109,20 +93,14 @@ fn a_key_does_not_expire_between_prepare_and_commit() {
     };
     let values = BOTH.map(|rules| run(rules, SlotSet::default()));
     assert_eq!(values[1], run(Rules::BoundedCleanup, SlotSet::all()));
-    assert_eq!(
-        values,
-        [(Reply::Integer(-1), true), (Reply::Integer(4), false)]
-    );
+    assert_eq!(values, [(Reply::Integer(-1), true), (Reply::Integer(4), false)]);
 }
 
 #[test]
 fn an_entry_frees_a_bounded_number_of_pages() {
     let most = BOTH.map(|rules| {
         let (mut replica, mut most) = (Replica::default(), 0);
-        let push = format!(
-            "rpush k {}",
-            words(100, |nth| format!("{nth:1100}").replace(' ', "x"))
-        );
+        let push = format!("rpush k {}", words(100, |nth| format!("{nth:1100}").replace(' ', "x")));
         (0..100).for_each(|_| drop(run(&mut replica, rules, &push)));
         let keys = vec![&b"k"[..]];
         replica.apply_by(rules, 0, &Command::Delete { keys }, false);
@@ -158,11 +136,7 @@ fn an_entry_expires_a_bounded_number_of_fields() {
         let fields = words(256, |nth| format!("f{nth}"));
         for key in 0..40 {
             run(&mut replica, rules, &format!("hset {key} {pairs}"));
-            run(
-                &mut replica,
-                rules,
-                &format!("hpexpire {key} 5 FIELDS 256 {fields}"),
-            );
+            run(&mut replica, rules, &format!("hpexpire {key} 5 FIELDS 256 {fields}"));
         }
         let mut entries = 0;
         while (replica.1.0.values()).any(|(meta, _)| meta.expires_ms != 0) {
@@ -196,18 +170,11 @@ fn the_backlog_of_a_busy_sorted_set_stays_bounded() {
 fn ascending_members_before_a_large_one_share_pages() {
     let counts = BOTH.map(|rules| {
         let mut replica = Replica::default();
-        run(
-            &mut replica,
-            rules,
-            &format!("zadd q inf {}", "x".repeat(2_000)),
-        );
+        run(&mut replica, rules, &format!("zadd q inf {}", "x".repeat(2_000)));
         for nth in 0..1_000 {
             run(&mut replica, rules, &format!("zadd q {nth} m{nth}"));
         }
-        assert_eq!(
-            bulks(&run(&mut replica, rules, "zrange q 999 999")),
-            [b"m999"]
-        );
+        assert_eq!(bulks(&run(&mut replica, rules, "zrange q 999 999")), [b"m999"]);
         pages(&replica)
     });
     assert!(counts[0] > 1_000 && counts[1] < 100, "{counts:?}");

@@ -22,39 +22,17 @@ fn commands() -> Vec<Command<'static>> {
         Command::Get { key },
         Command::Put(Put::new(key, value)),
         Command::Put(Put::new(b"", b"")),
-        Command::SetRange {
-            key,
-            offset: u64::MAX,
-            value,
-        },
-        Command::Delete {
-            keys: vec![key, b"", value],
-        },
-        Command::DeleteIf {
-            key,
-            condition: Condition::IfVersion(300),
-        },
+        Command::SetRange { key, offset: u64::MAX, value },
+        Command::Delete { keys: vec![key, b"", value] },
+        Command::DeleteIf { key, condition: Condition::IfVersion(300) },
         Command::Increment { key, by: i64::MIN },
         Command::IncrementFloat { key, by: b"1.5" },
         Command::GetDelete { key },
-        Command::GetExpire {
-            key,
-            expiry: Expiry::Set(Deadline::After(-1)),
-        },
+        Command::GetExpire { key, expiry: Expiry::Set(Deadline::After(-1)) },
         Command::Persist { key },
-        Command::MultiPut {
-            pairs: vec![(key, value), (value, key)],
-            only_if_none_exists: true,
-        },
-        Command::MultiPut {
-            pairs: vec![],
-            only_if_none_exists: false,
-        },
-        Command::Rename {
-            source: key,
-            target: value,
-            only_if_absent: true,
-        },
+        Command::MultiPut { pairs: vec![(key, value), (value, key)], only_if_none_exists: true },
+        Command::MultiPut { pairs: vec![], only_if_none_exists: false },
+        Command::Rename { source: key, target: value, only_if_absent: true },
         Command::Clear,
         Command::Tick,
         Command::System(Box::new(SystemChange {
@@ -74,21 +52,11 @@ fn commands() -> Vec<Command<'static>> {
 
 fn reads(key: &'static [u8], value: &'static [u8]) -> Vec<Command<'static>> {
     vec![
-        Command::Look {
-            key,
-            with_value: true,
-        },
+        Command::Look { key, with_value: true },
         Command::List(ListQuery::new(key, Some(value), 1_000)),
-        Command::List(ListQuery {
-            keys_only: true,
-            ..ListQuery::default()
-        }),
+        Command::List(ListQuery { keys_only: true, ..ListQuery::default() }),
         Command::String(StringCommand::Length { key }),
-        Command::String(StringCommand::Range {
-            key,
-            start: -3,
-            end: i64::MAX,
-        }),
+        Command::String(StringCommand::Range { key, start: -3, end: i64::MAX }),
         Command::String(StringCommand::Digest { key }),
         Command::String(StringCommand::Encoding { key }),
         Command::Count,
@@ -99,21 +67,12 @@ fn reads(key: &'static [u8], value: &'static [u8]) -> Vec<Command<'static>> {
             reads: vec![Command::Get { key: b"key" }, Command::Count],
             validates: Some(300),
         })),
-        Command::Scan {
-            cursor: 300,
-            count: 10,
-            pattern: b"k*",
-        },
+        Command::Scan { cursor: 300, count: 10, pattern: b"k*" },
     ]
 }
 
 fn once(previous: Option<u16>) -> Command<'static> {
-    let name = RequestName {
-        bytes: b"token",
-        sequence: 300,
-        previous,
-        keep_ms: 600_000,
-    };
+    let name = RequestName { bytes: b"token", sequence: 300, previous, keep_ms: 600_000 };
     let command = Command::Count;
     Command::Once(Box::new(Once { name, command }))
 }
@@ -124,15 +83,8 @@ fn steps() -> Vec<Command<'static>> {
     let versions = vec![(16_383, NUMBER_MAX), (0, 300)];
     let shifts = [
         ShiftStep::Found,
-        ShiftStep::Open {
-            slots: slots.clone(),
-        },
-        ShiftStep::Records {
-            round: 300,
-            now_ms: 300,
-            records: b"",
-            gone: vec![b"key", b""],
-        },
+        ShiftStep::Open { slots: slots.clone() },
+        ShiftStep::Records { round: 300, now_ms: 300, records: b"", gone: vec![b"key", b""] },
         ShiftStep::Seal { versions },
         ShiftStep::Take,
         ShiftStep::Freeze { slots },
@@ -145,10 +97,7 @@ fn steps() -> Vec<Command<'static>> {
         otherwise: vec![],
     };
     let mut parts = vec![
-        PartStep::Hold {
-            decider: 16_383,
-            part: Box::new(held),
-        },
+        PartStep::Hold { decider: 16_383, part: Box::new(held) },
         PartStep::Prepare {
             decider: 300,
             slots: "0-5".parse().unwrap(),
@@ -163,22 +112,14 @@ fn steps() -> Vec<Command<'static>> {
     for decision in [Decision::Forget, Decision::Then, Decision::Otherwise] {
         let slot = 300;
         parts.push(PartStep::Decide { slot, decision });
-        parts.push(PartStep::Finish {
-            slot,
-            decision,
-            keep_ms: 300,
-        });
+        parts.push(PartStep::Finish { slot, decision, keep_ms: 300 });
     }
     let restores = [
-        RestoreStep::Begin {
-            state: b"\x01\x05\0\0\0\0\0\0\0\0\0",
-        },
+        RestoreStep::Begin { state: b"\x01\x05\0\0\0\0\0\0\0\0\0" },
         RestoreStep::Records { records: b"" },
         RestoreStep::End { count: 300 },
         RestoreStep::Abandon,
-        RestoreStep::Join {
-            state: b"\x01\x05\0\0\0\0\0\0\0\0\0",
-        },
+        RestoreStep::Join { state: b"\x01\x05\0\0\0\0\0\0\0\0\0" },
         RestoreStep::Seal,
     ];
     let shifts = shifts.map(|step| Command::Shift(Box::new(Shift { id: 300, step })));
@@ -195,12 +136,7 @@ fn locks(name: &[u8]) -> impl Iterator<Item = Command<'_>> {
     let (fence, ttl_ms) = (Fence { name, token: 300 }, 10_000);
     let claimants = [Claimant::Token(300), Claimant::Owner(b"me")];
     let releases = claimants.map(|who| LockCommand::Release { name, who });
-    let acquire = LockCommand::Acquire {
-        name,
-        owner: b"me",
-        ttl_ms,
-        wait_ms: 0,
-    };
+    let acquire = LockCommand::Acquire { name, owner: b"me", ttl_ms, wait_ms: 0 };
     let others = [acquire, LockCommand::Renew { fence, ttl_ms }];
     let fenced = |command| Command::Fenced(Box::new(Fenced { fence, command }));
     let commands = others.into_iter().chain(releases).map(Command::Lock);
@@ -211,16 +147,8 @@ fn locks(name: &[u8]) -> impl Iterator<Item = Command<'_>> {
 }
 
 fn appends<'a>(key: &'a [u8], value: &'a [u8]) -> impl Iterator<Item = Command<'a>> {
-    let kinds = [
-        AppendReturning::NewLength,
-        AppendReturning::OldLength,
-        AppendReturning::OldValue,
-    ];
-    kinds.into_iter().map(move |returning| Command::Append {
-        key,
-        value,
-        returning,
-    })
+    let kinds = [AppendReturning::NewLength, AppendReturning::OldLength, AppendReturning::OldValue];
+    kinds.into_iter().map(move |returning| Command::Append { key, value, returning })
 }
 
 fn expiries(key: &[u8]) -> impl Iterator<Item = Command<'_>> {
@@ -232,31 +160,20 @@ fn expiries(key: &[u8]) -> impl Iterator<Item = Command<'_>> {
         ExpireCondition::IfSooner,
         ExpireCondition::IfSomeAndSooner,
     ];
-    conditions
-        .into_iter()
-        .map(move |condition| Command::Expire {
-            key,
-            deadline: Deadline::At(-3),
-            condition,
-        })
+    conditions.into_iter().map(move |condition| Command::Expire {
+        key,
+        deadline: Deadline::At(-3),
+        condition,
+    })
 }
 
 /// Every relation and operand, and a command in each list.
 fn transaction<'a>(key: &'a [u8], value: &'a [u8]) -> Transaction<'a> {
-    let relations = [
-        Relation::Equal,
-        Relation::NotEqual,
-        Relation::Less,
-        Relation::Greater,
-    ];
+    let relations = [Relation::Equal, Relation::NotEqual, Relation::Less, Relation::Greater];
     let operands = [Operand::Version(u64::MAX), Operand::Value(value)];
-    let compares = relations.into_iter().flat_map(|relation| {
-        operands.map(|with| Compare {
-            key,
-            relation,
-            with,
-        })
-    });
+    let compares = relations
+        .into_iter()
+        .flat_map(|relation| operands.map(|with| Compare { key, relation, with }));
     Transaction {
         compares: compares.collect(),
         then: vec![Command::Put(Put::new(key, value)), Command::Count],
@@ -287,13 +204,7 @@ fn puts<'a>(key: &'a [u8], value: &'a [u8]) -> Vec<Command<'a>> {
     for expiry in expiries {
         for condition in conditions {
             for returning in [Returning::Status, Returning::Old, Returning::Version] {
-                all.push(Command::Put(Put {
-                    key,
-                    value,
-                    expiry,
-                    condition,
-                    returning,
-                }));
+                all.push(Command::Put(Put { key, value, expiry, condition, returning }));
             }
         }
     }
@@ -310,28 +221,17 @@ fn replies() -> Vec<Reply> {
         Reply::Value(Some(Bytes::from_static(b"value"))),
         Reply::Float(Bytes::from_static(b"1.5")),
         Reply::Version(u64::MAX),
-        Reply::Seen(Box::new(Seen {
-            time: ClusterTime::new(5, -5),
-            record: None,
-        })),
+        Reply::Seen(Box::new(Seen { time: ClusterTime::new(5, -5), record: None })),
         Reply::Listing(Box::default()),
     ];
-    let meta = Meta {
-        kind: Kind::String,
-        version: 300,
-        expires_ms: u64::MAX,
-    };
+    let meta = Meta { kind: Kind::String, version: 300, expires_ms: u64::MAX };
     let value = Bytes::from_static(b"value");
     let seen = Reply::Seen(Box::new(Seen {
         time: ClusterTime::new(u64::MAX, i64::MIN),
         record: Some((meta, value.clone())),
     }));
     let listing = Reply::Listing(Box::new(ListPage {
-        items: vec![ListItem {
-            key: Bytes::from_static(b"key"),
-            meta,
-            value,
-        }],
+        items: vec![ListItem { key: Bytes::from_static(b"key"), meta, value }],
         more: true,
         time: ClusterTime::new(3, 4),
     }));
@@ -371,17 +271,8 @@ fn replies() -> Vec<Reply> {
 }
 
 fn parallel_commit_steps() -> [Command<'static>; 2] {
-    let commit = PartStep::Commit {
-        slot: 300,
-        decision: Decision::Otherwise,
-        keep_ms: 300,
-    };
-    let name = RequestName {
-        bytes: b"session",
-        sequence: 300,
-        previous: Some(7),
-        keep_ms: 300,
-    };
+    let commit = PartStep::Commit { slot: 300, decision: Decision::Otherwise, keep_ms: 300 };
+    let name = RequestName { bytes: b"session", sequence: 300, previous: Some(7), keep_ms: 300 };
     let answers = [Reply::Ok, Reply::Integer(300)].map(|it| &*it.encoded().to_vec().leak());
     let steps = [commit, PartStep::Intend { name, answers }];
     steps.map(|step| Command::Part(Box::new(Part { id: b"id", step })))
@@ -402,10 +293,7 @@ fn commands_round_trip_and_no_part_of_one_is_one() {
         assert_eq!(Command::decode(&mut rest).as_ref(), Ok(&command));
         assert!(rest.is_empty());
         for end in 0..bytes.len() {
-            assert!(
-                Command::decode(&mut &bytes[..end]).is_err(),
-                "{command:?} cut at {end}"
-            );
+            assert!(Command::decode(&mut &bytes[..end]).is_err(), "{command:?} cut at {end}");
         }
     }
 }
@@ -417,10 +305,7 @@ fn replies_round_trip_and_values_are_not_copied() {
         reply.encode(&mut bytes);
         let bytes = bytes.freeze();
         for end in 0..bytes.len() {
-            assert!(
-                Reply::decode(&mut bytes.slice(..end)).is_err(),
-                "{reply:?} cut at {end}"
-            );
+            assert!(Reply::decode(&mut bytes.slice(..end)).is_err(), "{reply:?} cut at {end}");
         }
         let mut rest = bytes.clone();
         let decoded = Reply::decode(&mut rest).unwrap();
@@ -450,36 +335,18 @@ fn the_formats_do_not_change() {
     let mut wire = BytesMut::new();
     encode_replies(&[Reply::Ok, Reply::Integer(1)], &mut wire);
     assert_eq!(&wire[..], b"\x01\x02\0\0\0\x01\x03\x01\0\0\0\0\0\0\0");
-    assert_eq!(
-        decode_replies(wire.freeze()),
-        Ok(vec![Reply::Ok, Reply::Integer(1)])
-    );
+    assert_eq!(decode_replies(wire.freeze()), Ok(vec![Reply::Ok, Reply::Integer(1)]));
 }
 
 #[test]
 fn batches_from_outside_are_checked() {
     let decode = |bytes: &'static [u8]| Batch::decode(Bytes::from_static(bytes)).unwrap_err();
     assert!(matches!(decode(b"\x01\0"), DecodeError::Truncated { .. }));
-    assert!(matches!(
-        decode(b"\x02\0\0\0\0"),
-        DecodeError::Unknown { value: 2, .. }
-    ));
-    assert!(matches!(
-        decode(b"\x01\0\0\0\0x"),
-        DecodeError::Trailing { count: 1 }
-    ));
-    assert!(matches!(
-        decode(b"\x01\x01\0\0\0"),
-        DecodeError::Truncated { .. }
-    ));
-    assert!(matches!(
-        decode(b"\x01\xff\xff\xff\xff"),
-        DecodeError::TooLong { .. }
-    ));
-    assert!(matches!(
-        decode(b"\x01\x01\0\0\0\x63"),
-        DecodeError::Unknown { value: 0x63, .. }
-    ));
+    assert!(matches!(decode(b"\x02\0\0\0\0"), DecodeError::Unknown { value: 2, .. }));
+    assert!(matches!(decode(b"\x01\0\0\0\0x"), DecodeError::Trailing { count: 1 }));
+    assert!(matches!(decode(b"\x01\x01\0\0\0"), DecodeError::Truncated { .. }));
+    assert!(matches!(decode(b"\x01\xff\xff\xff\xff"), DecodeError::TooLong { .. }));
+    assert!(matches!(decode(b"\x01\x01\0\0\0\x63"), DecodeError::Unknown { value: 0x63, .. }));
 }
 
 #[test]
@@ -488,15 +355,10 @@ fn lengths_beyond_their_limits_are_refused() {
     for command in [
         Command::Put(Put::new(&long[..=KEY_BYTES_MAX], b"")),
         Command::Put(Put::new(b"", &long)),
-        Command::Persist {
-            key: &long[..=KEY_BYTES_MAX],
-        },
+        Command::Persist { key: &long[..=KEY_BYTES_MAX] },
     ] {
         let decoded = Command::decode(&mut &encode(&command)[..]).map(|_| ());
-        assert!(
-            matches!(decoded, Err(DecodeError::TooLong { .. })),
-            "{decoded:?}"
-        );
+        assert!(matches!(decoded, Err(DecodeError::TooLong { .. })), "{decoded:?}");
     }
     let largest = Command::Put(Put::new(&long[..KEY_BYTES_MAX], &long[..VALUE_BYTES_MAX]));
     assert_eq!(Command::decode(&mut &encode(&largest)[..]), Ok(largest));
@@ -514,9 +376,7 @@ type Decode<'a> = &'a dyn Fn(usize) -> Result<(), DecodeError>;
 #[test]
 fn counts_reach_their_limits_and_no_further() {
     let delete = |count| {
-        let command = Command::Delete {
-            keys: vec![b""; count],
-        };
+        let command = Command::Delete { keys: vec![b""; count] };
         Command::decode(&mut &encode(&command)[..]).map(drop)
     };
     let transaction = |count| {
@@ -529,10 +389,7 @@ fn counts_reach_their_limits_and_no_further() {
     let reply = |count| {
         let mut bytes = BytesMut::new();
         let replies = vec![Reply::Ok; count];
-        let done = TransactionReply {
-            succeeded: true,
-            replies,
-        };
+        let done = TransactionReply { succeeded: true, replies };
         Reply::Transaction(Box::new(done)).encode(&mut bytes);
         Reply::decode(&mut bytes.freeze()).map(drop)
     };
@@ -555,26 +412,14 @@ fn counts_reach_their_limits_and_no_further() {
 fn numbers_without_a_meaning_are_refused() {
     let slot = 16_384;
     let decision = Decision::Then;
-    let seal = ShiftStep::Seal {
-        versions: vec![(0, NUMBER_MAX + 1)],
-    };
-    let looks_at_all = Transaction {
-        then: vec![Command::Count],
-        ..Transaction::default()
-    };
-    let hold = PartStep::Hold {
-        decider: 0,
-        part: Box::new(looks_at_all),
-    };
+    let seal = ShiftStep::Seal { versions: vec![(0, NUMBER_MAX + 1)] };
+    let looks_at_all = Transaction { then: vec![Command::Count], ..Transaction::default() };
+    let hold = PartStep::Hold { decider: 0, part: Box::new(looks_at_all) };
     for (command, what, value) in [
         (once(Some(slot)), "slot", 16_384),
         (part(PartStep::Decide { slot, decision }), "slot", 16_384),
         (part(hold), "command without a key in a part", 0),
-        (
-            Command::Shift(Box::new(Shift { id: 1, step: seal })),
-            "version",
-            NUMBER_MAX + 1,
-        ),
+        (Command::Shift(Box::new(Shift { id: 1, step: seal })), "version", NUMBER_MAX + 1),
     ] {
         let refused = Err(DecodeError::Unknown { what, value });
         assert_eq!(Command::decode(&mut &encode(&command)[..]), refused);
@@ -582,10 +427,7 @@ fn numbers_without_a_meaning_are_refused() {
     // An offset of 2^64.
     let long = b"\x04\0\x80\x80\x80\x80\x80\x80\x80\x80\x80\x02\0";
     let refused = Command::decode(&mut &long[..]);
-    assert!(
-        matches!(refused, Err(DecodeError::Unknown { what: "number", .. })),
-        "{refused:?}"
-    );
+    assert!(matches!(refused, Err(DecodeError::Unknown { what: "number", .. })), "{refused:?}");
 }
 
 /// Flipped, truncated and random bytes never cause a panic, and whatever decodes round-trips.
@@ -624,7 +466,5 @@ fn apply_all(commands: &[u8]) {
     kv_core::begin_payload(&mut payload, 1_000);
     payload.extend_from_slice(commands);
     let mut table = MapTable::default();
-    StateMachine::default()
-        .apply_entry(&mut table, &payload, Some(&mut Vec::new()))
-        .unwrap();
+    StateMachine::default().apply_entry(&mut table, &payload, Some(&mut Vec::new())).unwrap();
 }

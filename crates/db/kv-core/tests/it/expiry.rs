@@ -25,11 +25,7 @@ struct Sweeper {
 
 impl Sweeper {
     fn new(start: &Replica, budget: usize) -> Self {
-        Self {
-            replica: Replica(start.0.clone(), start.1.clone()),
-            budget,
-            expired: Vec::new(),
-        }
+        Self { replica: Replica(start.0.clone(), start.1.clone()), budget, expired: Vec::new() }
     }
 
     fn apply(&mut self, after_ms: u64, command: &Command<'_>) -> Reply {
@@ -77,18 +73,11 @@ impl Sweeper {
 }
 
 const fn expire(key: &[u8], after_ms: i64) -> Command<'_> {
-    Command::Expire {
-        key,
-        deadline: Deadline::After(after_ms),
-        condition: ExpireCondition::Always,
-    }
+    Command::Expire { key, deadline: Deadline::After(after_ms), condition: ExpireCondition::Always }
 }
 
 fn transaction(then: Vec<Command<'_>>) -> Box<Transaction<'_>> {
-    Box::new(Transaction {
-        then,
-        ..Transaction::default()
-    })
+    Box::new(Transaction { then, ..Transaction::default() })
 }
 
 fn random_command<'a>(prng: &mut Prng, line: &'a str) -> Command<'a> {
@@ -101,18 +90,9 @@ fn random_command<'a>(prng: &mut Prng, line: &'a str) -> Command<'a> {
             ..Put::new(key, b"1")
         }),
         4 => Command::Persist { key },
-        5 => Command::Rename {
-            source: key,
-            target,
-            only_if_absent: prng.chance(1, 2),
-        },
+        5 => Command::Rename { source: key, target, only_if_absent: prng.chance(1, 2) },
         6 => Command::Once(Box::new(Once {
-            name: RequestName {
-                bytes: b"token",
-                sequence: 0,
-                previous: None,
-                keep_ms: 20,
-            },
+            name: RequestName { bytes: b"token", sequence: 0, previous: None, keep_ms: 20 },
             command: Command::Increment { key, by: 1 },
         })),
         7 => Command::Transaction(transaction(vec![Command::Get { key }, call(line)])),
@@ -158,11 +138,7 @@ fn expiring_set() -> Sweeper {
 #[test]
 fn postponed_keys_and_fields_keep_their_versions_until_the_time_is_over() {
     let mut sweeper = Sweeper::new(&filled(200), usize::MAX);
-    for command in [
-        expire(b"s", 5),
-        expire(b"l", 500),
-        call("hpexpire h 5 FIELDS 1 m1"),
-    ] {
+    for command in [expire(b"s", 5), expire(b"l", 500), call("hpexpire h 5 FIELDS 1 m1")] {
         sweeper.apply(0, &command);
     }
     let later = sweeper.replica.1.0[&b"l"[..]].0;
@@ -182,9 +158,7 @@ fn postponed_keys_and_fields_keep_their_versions_until_the_time_is_over() {
 
 #[test]
 fn a_listing_and_a_migration_expire_the_backlog_and_a_count_does_not() {
-    let step = ShiftStep::Freeze {
-        slots: SlotSet::all(),
-    };
+    let step = ShiftStep::Freeze { slots: SlotSet::all() };
     for (command, is_left) in [
         (Command::Count, true),
         (Command::List(ListQuery::new(b"", None, 9)), false),
@@ -199,21 +173,12 @@ fn a_listing_and_a_migration_expire_the_backlog_and_a_count_does_not() {
 #[test]
 fn a_lock_postpones_the_expiry_of_a_collection_only_if_it_came_first() {
     let persist = || transaction(vec![Command::Persist { key: b"s" }]);
-    let prepare = |slots, part| PartStep::Prepare {
-        decider: 0,
-        slots,
-        request: b"",
-        part,
-    };
+    let prepare = |slots, part| PartStep::Prepare { decider: 0, slots, request: b"", part };
     for (locked_after_ms, lives) in [(0, true), (1, false)] {
         for slots in [SlotSet::default(), SlotSet::all()] {
             let mut sweeper = expiring_set();
             sweeper.part(locked_after_ms, prepare(slots, persist()));
-            let commit = PartStep::Finish {
-                slot: 0,
-                decision: Decision::Then,
-                keep_ms: 1,
-            };
+            let commit = PartStep::Finish { slot: 0, decision: Decision::Then, keep_ms: 1 };
             sweeper.part(5, commit);
             assert_eq!(sweeper.stores(b"s"), lives);
             sweeper.finish();
@@ -237,25 +202,13 @@ fn a_cross_shard_read_frees_no_backlog_and_sees_the_keys_that_it_locked_in_time(
     sweeper.apply(0, &expire(b"other", 1));
     let hold = |id: &'static [u8], slots, read| {
         let part = transaction(vec![read]);
-        let step = PartStep::Prepare {
-            decider: 0,
-            slots,
-            request: b"",
-            part,
-        };
+        let step = PartStep::Prepare { decider: 0, slots, request: b"", part };
         Command::Part(Box::new(Part { id, step }))
     };
     sweeper.apply(0, &hold(b"key", SlotSet::default(), call("scard s")));
-    sweeper.apply(
-        5,
-        &hold(b"t", SlotSet::all(), Command::Keys { pattern: b"*" }),
-    );
+    sweeper.apply(5, &hold(b"t", SlotSet::all(), Command::Keys { pattern: b"*" }));
     assert!(sweeper.shows(b"s") && !sweeper.shows(b"other"));
-    let release = PartStep::Finish {
-        slot: 0,
-        decision: Decision::Forget,
-        keep_ms: 1,
-    };
+    let release = PartStep::Finish { slot: 0, decision: Decision::Forget, keep_ms: 1 };
     sweeper.part(0, release);
     assert!(sweeper.stores(b"other"));
 }
@@ -273,14 +226,8 @@ fn a_key_that_had_expired_at_a_backup_is_not_revived_by_the_restore() {
         RestoreStep::Records { records: &records },
         RestoreStep::End { count },
     ] {
-        assert_eq!(
-            copy.apply(10, &Command::Restore(Restore { id: 1, step })),
-            Reply::Ok
-        );
+        assert_eq!(copy.apply(10, &Command::Restore(Restore { id: 1, step })), Reply::Ok);
     }
     assert!(copy.shows(b"l") && !copy.shows(b"s"));
-    assert_eq!(
-        copy.apply(0, &Command::Persist { key: b"s" }),
-        Reply::Integer(0)
-    );
+    assert_eq!(copy.apply(0, &Command::Persist { key: b"s" }), Reply::Integer(0));
 }

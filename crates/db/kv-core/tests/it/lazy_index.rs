@@ -21,10 +21,7 @@ impl Pair {
     /// With ascending scores and members.
     fn filled(len: usize) -> Self {
         let mut pair = Self::default();
-        pair.run(&format!(
-            "zadd z {}",
-            words(len, |nth| format!("{nth} m{nth}"))
-        ));
+        pair.run(&format!("zadd z {}", words(len, |nth| format!("{nth} m{nth}"))));
         pair
     }
 
@@ -125,10 +122,7 @@ fn no_command_sees_a_popped_member() {
 #[test]
 fn a_queue_keeps_a_bounded_number_of_stale_entries() {
     for pop in ["zpopmin z", "zpopmin z 200"] {
-        let (mut pair, batch) = (
-            Pair::filled(2_000),
-            if pop.ends_with('z') { 1 } else { 200 },
-        );
+        let (mut pair, batch) = (Pair::filled(2_000), if pop.ends_with('z') { 1 } else { 200 });
         for first in (2_000..10_000).step_by(batch) {
             let added = words(batch, |nth| format!("{0} m{0}", first + nth));
             pair.run(&format!("zadd z {added}"));

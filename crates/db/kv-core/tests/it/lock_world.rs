@@ -92,13 +92,8 @@ impl Judge {
     fn apply(&mut self, now_ms: u64, log: &[BytesMut]) -> Result<Option<Reply>, String> {
         let mut replies = Vec::new();
         for payload in &log[self.applied..] {
-            let mut table = Recorded {
-                table: &mut self.table,
-                changes: &mut self.changes,
-            };
-            self.machine
-                .apply_entry(&mut table, payload, Some(&mut replies))
-                .unwrap();
+            let mut table = Recorded { table: &mut self.table, changes: &mut self.changes };
+            self.machine.apply_entry(&mut table, payload, Some(&mut replies)).unwrap();
             for passed in self.changes.take_passed() {
                 self.passed(now_ms, &passed)?;
             }
@@ -111,9 +106,7 @@ impl Judge {
     fn passed(&mut self, now_ms: u64, passed: &Passed) -> Result<(), String> {
         let (number, until_ms, ttl_ms) = self.tickets[&*passed.owner];
         if now_ms > until_ms + SLACK_MS {
-            return Err(format!(
-                "{passed:?} at {now_ms} ms, wanted until {until_ms}"
-            ));
+            return Err(format!("{passed:?} at {now_ms} ms, wanted until {until_ms}"));
         }
         if number < self.last_ticket {
             return Err(format!("ticket {number} came after {}", self.last_ticket));
@@ -125,9 +118,7 @@ impl Judge {
     fn granted(&mut self, now_ms: u64, ttl_ms: u64) -> Result<(), String> {
         if now_ms + SLACK_MS < self.promised_until_ms {
             let until_ms = self.promised_until_ms;
-            return Err(format!(
-                "given away at {now_ms} ms, promised until {until_ms}"
-            ));
+            return Err(format!("given away at {now_ms} ms, promised until {until_ms}"));
         }
         self.promised_until_ms = now_ms + ttl_ms;
         Ok(())
@@ -213,16 +204,8 @@ impl Client {
         let (wait_ms, ttl_ms) = (prng.below(6_000), 1_000 + prng.below(2_000));
         // Most messages are fast; some are delayed for seconds.
         let mut message = |ask, after_ms: u64| {
-            let delay_ms = if prng.chance(1, 10) {
-                prng.below(6_000)
-            } else {
-                prng.below(40)
-            };
-            Message {
-                arrival_ms: now_ms + after_ms + delay_ms,
-                owner: self.owner.clone(),
-                ask,
-            }
+            let delay_ms = if prng.chance(1, 10) { prng.below(6_000) } else { prng.below(40) };
+            Message { arrival_ms: now_ms + after_ms + delay_ms, owner: self.owner.clone(), ask }
         };
         match self.phase {
             Phase::Idle => {
@@ -293,9 +276,7 @@ fn live(seed: u64, bug: Option<PlantedBug>) -> Result<(u64, u64), String> {
         for client in &mut clients {
             messages.extend(client.act(now_ms, &mut prng, &judge));
         }
-        let due: Vec<_> = messages
-            .extract_if(.., |message| message.arrival_ms <= now_ms)
-            .collect();
+        let due: Vec<_> = messages.extract_if(.., |message| message.arrival_ms <= now_ms).collect();
         result = due
             .iter()
             .try_for_each(|message| judge.hear(world, message))

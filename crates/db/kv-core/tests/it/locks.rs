@@ -79,10 +79,7 @@ fn a_lock_goes_to_those_who_wait_in_the_order_in_which_they_came() {
     assert_eq!(world.acquire("b", 60_000), Reply::Integer(2));
     assert_eq!(world.acquire("d", 60_000), Reply::Integer(3));
     assert_eq!(world.acquire("c", 60_000), Reply::Integer(1));
-    assert_eq!(
-        [world.turn("d"), world.turn("e")],
-        [Turn::Waits(3), Turn::Out]
-    );
+    assert_eq!([world.turn("d"), world.turn("e")], [Turn::Waits(3), Turn::Out]);
     world.restore();
 
     assert_eq!(world.release(Claimant::Token(first)), Reply::Integer(1));
@@ -122,15 +119,8 @@ fn whose_own_time_to_wait_is_over_never_gets_the_lock() {
     world.now_ms = 15_000;
     assert_eq!(world.acquire("d", 1_000), Reply::Integer(1));
     assert_eq!(world.acquire("b", 1_000), Reply::Integer(2));
-    assert_eq!(
-        world.acquire("d", 0),
-        Reply::Nil,
-        "it doesn't wait any more"
-    );
-    assert_eq!(
-        [world.turn("d"), world.turn("b")],
-        [Turn::Out, Turn::Waits(1)]
-    );
+    assert_eq!(world.acquire("d", 0), Reply::Nil, "it doesn't wait any more");
+    assert_eq!([world.turn("d"), world.turn("b")], [Turn::Out, Turn::Waits(1)]);
 }
 
 #[test]
@@ -140,24 +130,15 @@ fn a_write_takes_effect_only_while_its_lock_is_held() {
     assert_eq!(world.write(7), unknown, "no lock was ever taken");
     let old = world.token("a");
     assert_eq!(world.write(old), Reply::Ok);
-    assert_eq!(
-        [world.write(0), world.write(old + 1)],
-        [unknown.clone(), unknown]
-    );
+    assert_eq!([world.write(0), world.write(old + 1)], [unknown.clone(), unknown]);
     // It has expired and has no waiter: a client that sees it free may rely on that.
     world.now_ms = 10_000;
     let refused = |current| Reply::Error(ReplyError::Fenced { current });
     assert_eq!(world.write(old), refused(0));
     let new = world.token("b");
-    assert_eq!(
-        [world.write(old), world.write(new)],
-        [refused(new), Reply::Ok]
-    );
+    assert_eq!([world.write(old), world.write(new)], [refused(new), Reply::Ok]);
     world.restore();
-    assert_eq!(
-        [world.write(old), world.write(new)],
-        [refused(new), Reply::Ok]
-    );
+    assert_eq!([world.write(old), world.write(new)], [refused(new), Reply::Ok]);
     // Renewal checks the token too.
     let renew = |token| {
         let fence = Fence { name: b"l", token };
@@ -175,10 +156,8 @@ fn a_write_takes_effect_only_while_its_lock_is_held() {
 
 #[test]
 fn who_is_fenced_off_is_told_who_has_the_lock() {
-    for (current, holder) in [
-        (0, "the lock is not held"),
-        (7, "the lock is now held with token 7"),
-    ] {
+    for (current, holder) in [(0, "the lock is not held"), (7, "the lock is now held with token 7")]
+    {
         let told = ReplyError::Fenced { current }.to_string();
         assert_eq!(told, format!("stale fencing token: {holder}"));
     }
@@ -186,10 +165,7 @@ fn who_is_fenced_off_is_told_who_has_the_lock() {
 
 #[test]
 fn a_token_is_above_all_before_it_and_not_below_the_time() {
-    let mut world = World {
-        now_ms: 1_750_000_000_000,
-        ..World::default()
-    };
+    let mut world = World { now_ms: 1_750_000_000_000, ..World::default() };
     let first = world.token("a");
     assert_eq!(first, 1_750_000_000_000);
     world.release(Claimant::Token(first));
@@ -204,23 +180,11 @@ fn a_fenced_request_that_is_repeated_gets_its_first_answer() {
     let mut world = World::default();
     let token = world.token("a");
     let increment = fenced(token, Command::Increment { key: b"n", by: 1 });
-    let name = RequestName {
-        bytes: b"once",
-        sequence: 0,
-        previous: None,
-        keep_ms: 600_000,
-    };
-    let once = Command::Once(Box::new(Once {
-        name,
-        command: increment,
-    }));
+    let name = RequestName { bytes: b"once", sequence: 0, previous: None, keep_ms: 600_000 };
+    let once = Command::Once(Box::new(Once { name, command: increment }));
     assert_eq!(world.apply(&once), Reply::Integer(1));
     world.release(Claimant::Token(token));
-    assert_eq!(
-        world.apply(&once),
-        Reply::Integer(1),
-        "it was executed in time"
-    );
+    assert_eq!(world.apply(&once), Reply::Integer(1), "it was executed in time");
 }
 
 #[test]
@@ -273,10 +237,7 @@ fn no_more_is_held_than_may_be() {
     let mut state = BytesMut::new();
     world.machine.encode(&mut state);
     let bytes = state.len();
-    assert!(
-        (LOCKS_BYTES_MAX * 9 / 10..LOCKS_BYTES_MAX).contains(&bytes),
-        "{bytes}"
-    );
+    assert!((LOCKS_BYTES_MAX * 9 / 10..LOCKS_BYTES_MAX).contains(&bytes), "{bytes}");
     world.now_ms += 5_000;
     assert!(matches!(take(&mut world, 5_000), Reply::Version(_)));
 }

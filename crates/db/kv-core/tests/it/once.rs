@@ -28,16 +28,11 @@ impl World {
         let mut batch = Batch::new();
         batch.push(command);
         let mut payload = BytesMut::new();
-        let stamp = Stamp {
-            now_ms: self.now_ms,
-            calendar_ahead_ms: None,
-        };
+        let stamp = Stamp { now_ms: self.now_ms, calendar_ahead_ms: None };
         PayloadHeader { rules, stamp }.encode(&mut payload);
         payload.extend_from_slice(batch.bytes());
         let mut replies = Vec::new();
-        self.machine
-            .apply_entry(&mut self.table, &payload, Some(&mut replies))
-            .unwrap();
+        self.machine.apply_entry(&mut self.table, &payload, Some(&mut replies)).unwrap();
         replies.pop().unwrap()
     }
 
@@ -52,20 +47,12 @@ impl World {
         previous: Option<u16>,
         command: Command<'_>,
     ) -> Reply {
-        let name = RequestName {
-            bytes: name.as_bytes(),
-            sequence,
-            previous,
-            keep_ms: 1_000,
-        };
+        let name = RequestName { bytes: name.as_bytes(), sequence, previous, keep_ms: 1_000 };
         self.apply(&Command::Once(Box::new(Once { name, command })))
     }
 
     fn put(&mut self, key: &str) -> u64 {
-        let put = Put {
-            returning: Returning::Version,
-            ..Put::new(key.as_bytes(), b"v")
-        };
+        let put = Put { returning: Returning::Version, ..Put::new(key.as_bytes(), b"v") };
         match self.apply(&Command::Put(put)) {
             Reply::Version(version) => version,
             other => panic!("{other:?}"),
@@ -82,11 +69,7 @@ const INCREMENT: Command<'static> = Command::Increment { key: b"n", by: 1 };
 
 /// Appends one byte to a key's value.
 const fn append(key: &[u8]) -> Command<'_> {
-    Command::Append {
-        key,
-        value: b"x",
-        returning: kv_core::AppendReturning::NewLength,
-    }
+    Command::Append { key, value: b"x", returning: kv_core::AppendReturning::NewLength }
 }
 
 #[test]
@@ -96,10 +79,7 @@ fn a_repeated_request_gets_its_first_answer() {
     assert_eq!(world.once("token", 0, INCREMENT), Reply::Integer(1));
     assert_eq!(world.once("other", 0, INCREMENT), Reply::Integer(2));
     // Rejections are saved too.
-    let set = Command::Put(Put {
-        condition: Condition::IfAbsent,
-        ..Put::new(b"n", b"5")
-    });
+    let set = Command::Put(Put { condition: Condition::IfAbsent, ..Put::new(b"n", b"5") });
     assert_eq!(world.once("set", 0, set.clone()), Reply::Nil);
     world.delete("n");
     assert_eq!(world.once("set", 0, set), Reply::Nil);
@@ -118,24 +98,12 @@ fn a_session_keeps_one_answer_and_refuses_what_is_behind_it() {
     assert_eq!(world.once("s", 1, append(b"a")), Reply::Integer(1));
     assert_eq!(world.once("s", 1, append(b"a")), Reply::Integer(1));
     let previous = Some(hash_slot(b"a"));
-    assert_eq!(
-        world.once_after("s", 2, previous, append(b"b")),
-        Reply::Integer(1)
-    );
+    assert_eq!(world.once_after("s", 2, previous, append(b"b")), Reply::Integer(1));
     assert_eq!(world.table.answers().0, 1, "the one before is gone");
-    assert_eq!(
-        world.once_after("s", 3, Some(hash_slot(b"b")), append(b"b")),
-        Reply::Integer(2)
-    );
-    assert_eq!(
-        world.once("s", 2, append(b"b")),
-        Reply::Error(ReplyError::Outdated { latest: 3 })
-    );
+    assert_eq!(world.once_after("s", 3, Some(hash_slot(b"b")), append(b"b")), Reply::Integer(2));
+    assert_eq!(world.once("s", 2, append(b"b")), Reply::Error(ReplyError::Outdated { latest: 3 }));
     let (count, bytes) = world.table.answers();
-    assert!(
-        count == 1 && bytes < 60,
-        "an idle session takes {bytes} bytes"
-    );
+    assert!(count == 1 && bytes < 60, "an idle session takes {bytes} bytes");
     // A read saves no reply.
     assert_eq!(
         world.once("reader", 1, Command::Get { key: b"b" }),
@@ -160,10 +128,7 @@ fn a_request_drops_only_answers_to_earlier_ones() {
 
 #[test]
 fn a_request_is_refused_while_too_much_is_kept() {
-    let mut world = World {
-        table: full_of_answers(10_000),
-        ..World::default()
-    };
+    let mut world = World { table: full_of_answers(10_000), ..World::default() };
     let refused = Reply::Error(ReplyError::TooManyAnswers);
     assert_eq!(world.once("token", 0, INCREMENT), refused);
     world.now_ms = 10_000;
@@ -174,12 +139,7 @@ fn a_request_is_refused_while_too_much_is_kept() {
 fn a_long_reply_of_a_pop_is_saved_until_its_session_releases_it() {
     let push = format!("rpush q {} last", "v".repeat(2 * ANSWER_KEPT_BYTES_MAX));
     let in_session = |sequence, command| {
-        let name = RequestName {
-            bytes: b"pops",
-            sequence,
-            previous: None,
-            keep_ms: 1_000,
-        };
+        let name = RequestName { bytes: b"pops", sequence, previous: None, keep_ms: 1_000 };
         Command::Once(Box::new(Once { name, command }))
     };
     let (key, condition) = (&b"q"[..], Condition::IfVersion(u64::MAX));
@@ -193,10 +153,7 @@ fn a_long_reply_of_a_pop_is_saved_until_its_session_releases_it() {
         // A full group admits the release, and no other request of the session.
         world.table.0.append(&mut full_of_answers(10_000).0);
         let refused = Reply::Error(ReplyError::TooManyAnswers);
-        assert_eq!(
-            world.apply_by(rules, &in_session(2, call("lpop q"))),
-            refused
-        );
+        assert_eq!(world.apply_by(rules, &in_session(2, call("lpop q"))), refused);
         assert_eq!(world.apply_by(rules, &release) != refused, is_kept);
         assert!(world.table.answers().1 < ANSWERS_BYTES_MAX + 1_000);
         let outdated = Reply::Error(ReplyError::Outdated { latest: 2 });
@@ -210,10 +167,7 @@ fn the_key_of_an_answer_holds_no_string() {
     let mut world = World::default();
     world.once("token", 0, INCREMENT);
     let key = &answer_key(hash_slot(b"n"), b"token");
-    let exchange = Put {
-        returning: Returning::Old,
-        ..Put::new(key, b"v")
-    };
+    let exchange = Put { returning: Returning::Old, ..Put::new(key, b"v") };
     for command in [Command::Get { key }, Command::Put(exchange)] {
         let refused = Reply::Error(ReplyError::WrongType);
         assert_eq!(world.apply(&command), refused, "{command:?}");
@@ -233,11 +187,7 @@ fn a_saved_reply_cannot_be_moved_or_given_another_deadline() {
     };
     assert_eq!(world.apply(&expire), Reply::Integer(0));
     assert_eq!(world.apply(&Command::Persist { key }), Reply::Integer(0));
-    let rename = Command::Rename {
-        source: key,
-        target: b"other",
-        only_if_absent: false,
-    };
+    let rename = Command::Rename { source: key, target: b"other", only_if_absent: false };
     assert_eq!(world.apply(&rename), Reply::Error(ReplyError::NoSuchKey));
     assert_eq!(world.once("token", 0, INCREMENT), first);
 }
@@ -260,10 +210,7 @@ fn a_transaction_and_a_long_answer_are_remembered() {
     let take = || Command::GetDelete { key: b"long" };
     let taken = world.once("take", 0, take());
     assert_eq!(taken.payload_bytes(), long.len());
-    assert_eq!(
-        world.once("take", 0, take()),
-        Reply::Error(ReplyError::AnswerNotKept)
-    );
+    assert_eq!(world.once("take", 0, take()), Reply::Error(ReplyError::AnswerNotKept));
 }
 
 #[test]
@@ -299,10 +246,7 @@ fn a_recreated_key_never_reuses_a_version() {
 #[test]
 fn entries_of_the_first_release_are_applied_as_they_were() {
     let mut world = World::default();
-    let put = Command::Put(Put {
-        returning: Returning::Version,
-        ..Put::new(b"k", b"v")
-    });
+    let put = Command::Put(Put { returning: Returning::Version, ..Put::new(b"k", b"v") });
     let delete = Command::Delete { keys: vec![b"k"] };
     for _ in 0..2 {
         assert_eq!(world.apply_by(Rules::First, &put), Reply::Version(1));

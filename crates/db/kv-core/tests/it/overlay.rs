@@ -28,9 +28,7 @@ impl Group {
         begin_payload_with_calendar(&mut payload, date_ms - self.behind_ms, ahead_ms);
         payload.extend_from_slice(batch.bytes());
         let (machine, table) = (&mut self.machine, &mut self.table);
-        machine
-            .apply_entry(table, &payload, Some(&mut replies))
-            .unwrap();
+        machine.apply_entry(table, &payload, Some(&mut replies)).unwrap();
         replies
     }
 
@@ -93,11 +91,7 @@ fn random_units_behave_as_in_the_log_and_leak_no_page() {
                 let command = match random.below(100) {
                     0 => Command::Delete { keys: vec![key] },
                     1 if random.chance(1, 4) => Command::Put(Put::new(key, b"1")),
-                    2 => Command::Rename {
-                        source: key,
-                        target: other,
-                        only_if_absent: false,
-                    },
+                    2 => Command::Rename { source: key, target: other, only_if_absent: false },
                     3..15 => call("hdel", &[key, field.as_bytes()]),
                     15..40 => call("hget", &[key, field.as_bytes()]),
                     _ => call("hset", &[key, field.as_bytes(), &value]),
@@ -138,10 +132,7 @@ fn a_conflict_fails_exactly_the_units_that_share_keys() {
 fn a_transaction_creates_no_more_than_a_log_entry_may() {
     let (mut group, mut overlay) = (Group::default(), Overlay::new(DATE_MS, 1));
     let (key, offset, value) = (&b"k"[..], 1 << 20, &b"x"[..]);
-    let steps = [
-        Command::SetRange { key, offset, value },
-        Command::Delete { keys: vec![key] },
-    ];
+    let steps = [Command::SetRange { key, offset, value }, Command::Delete { keys: vec![key] }];
     let transaction = kv_core::Transaction {
         then: steps.into_iter().cycle().take(2 * 1_025).collect(),
         ..Default::default()
@@ -183,20 +174,13 @@ fn a_page_of_a_changed_collection_is_a_conflict() {
 
 #[test]
 fn durations_count_from_the_commit_and_dates_stay() {
-    let mut group = Group {
-        behind_ms: 5_000,
-        ..Group::default()
-    };
+    let mut group = Group { behind_ms: 5_000, ..Group::default() };
     let mut overlay = Overlay::new(DATE_MS, 1);
     overlay.begin_unit();
     let date = Deadline::At(i64::try_from(DATE_MS + 100).unwrap());
     for (key, deadline) in [(b"after", Deadline::After(100)), (b"at_it", date)] {
         let condition = ExpireCondition::Always;
-        let expire = Command::Expire {
-            key,
-            deadline,
-            condition,
-        };
+        let expire = Command::Expire { key, deadline, condition };
         for command in [increment(key), expire, increment(key)] {
             overlay.execute(&mut group, &command).unwrap();
         }
@@ -211,17 +195,12 @@ fn durations_count_from_the_commit_and_dates_stay() {
 fn a_deadline_survives_a_migration_or_a_calendar_correction_before_the_commit() {
     let date = Deadline::At(i64::try_from(DATE_MS + 100).unwrap());
     for (deadline, left_ms) in [(Deadline::After(100), 100), (date, 70)] {
-        let mut group = Group {
-            behind_ms: 50_000,
-            ..Group::default()
-        };
+        let mut group = Group { behind_ms: 50_000, ..Group::default() };
         let mut overlay = Overlay::new(DATE_MS, 1);
         overlay.send_clocks(true);
         overlay.begin_unit();
-        let put = Command::Put(Put {
-            expiry: kv_core::Expiry::Set(deadline),
-            ..Put::new(b"k", b"v")
-        });
+        let put =
+            Command::Put(Put { expiry: kv_core::Expiry::Set(deadline), ..Put::new(b"k", b"v") });
         overlay.execute(&mut group, &put).unwrap();
         // Groups with an earlier and a later cluster time; the same group after a clock step back
         // and forward.
@@ -231,10 +210,7 @@ fn a_deadline_survives_a_migration_or_a_calendar_correction_before_the_commit() 
             (40_000, DATE_MS - 10_000),
             (60_000, DATE_MS + 10_000),
         ] {
-            let mut target = Group {
-                behind_ms,
-                ..Group::default()
-            };
+            let mut target = Group { behind_ms, ..Group::default() };
             target.commit(date_ms + 30, &overlay);
             let expires_ms = target.table.0[&b"k"[..]].0.expires_ms;
             assert_eq!(expires_ms - target.machine.now_ms(), left_ms, "{behind_ms}");
@@ -245,10 +221,8 @@ fn a_deadline_survives_a_migration_or_a_calendar_correction_before_the_commit() 
 #[test]
 fn a_deadline_survives_a_migration_between_two_reads_of_its_slot() {
     for (source_ms, target_ms) in [(50_000, 0), (0, 50_000)] {
-        let [mut source, mut target] = [source_ms, target_ms].map(|behind_ms| Group {
-            behind_ms,
-            ..Group::default()
-        });
+        let [mut source, mut target] =
+            [source_ms, target_ms].map(|behind_ms| Group { behind_ms, ..Group::default() });
         target.run(&Command::Put(Put {
             expiry: kv_core::Expiry::Set(Deadline::After(100)),
             ..Put::new(b"{a}second", b"1")
@@ -274,21 +248,14 @@ fn a_deadline_keeps_its_date_between_groups() {
             self.0[usize::from(command.first_key()?[0] == b'b')].read(command)
         }
     }
-    let mut groups = Two([5_000, 70_000].map(|behind_ms| Group {
-        behind_ms,
-        ..Group::default()
-    }));
+    let mut groups = Two([5_000, 70_000].map(|behind_ms| Group { behind_ms, ..Group::default() }));
     groups.0[0].run(&Command::Put(Put {
         expiry: kv_core::Expiry::Set(Deadline::After(100)),
         ..Put::new(b"a", b"v")
     }));
     let mut overlay = Overlay::new(DATE_MS, 1);
     overlay.begin_unit();
-    let rename = Command::Rename {
-        source: b"a",
-        target: b"b",
-        only_if_absent: false,
-    };
+    let rename = Command::Rename { source: b"a", target: b"b", only_if_absent: false };
     assert_eq!(overlay.execute(&mut groups, &rename), Ok(Reply::Ok));
     let (key, with_value) = (&b"b"[..], false);
     let look = overlay.execute(&mut groups, &Command::Look { key, with_value });

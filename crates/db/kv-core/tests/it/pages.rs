@@ -15,10 +15,7 @@ const WORKLOADS: [(&str, &str); 5] = [
     ("hset h field:# value:#", "hdel h field:# field:# field:#"),
     ("lpush l #|rpush l #|lset l -1 #", "lpop l|rpop l|rpop l 3"),
     ("sadd s member:#", "spop s|spop s 2|srem s member:#"),
-    (
-        "zadd z # member:#|zincrby z # member:#",
-        "zpopmin z|zpopmax z|zrem z member:#",
-    ),
+    ("zadd z # member:#|zincrby z # member:#", "zpopmin z|zpopmax z|zrem z member:#"),
     ("xadd x * field #", "xadd x MAXLEN 2# * field #"),
 ];
 

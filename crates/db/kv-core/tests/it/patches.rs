@@ -55,11 +55,7 @@ impl Watched {
 }
 
 const fn append<'a>(key: &'a [u8], value: &'a [u8]) -> Command<'a> {
-    Command::Append {
-        key,
-        value,
-        returning: AppendReturning::NewLength,
-    }
+    Command::Append { key, value, returning: AppendReturning::NewLength }
 }
 
 #[test]
@@ -125,10 +121,7 @@ fn a_watch_gets_every_value_from_any_retained_revision() {
         let first = oldest.map_or(1, |gone| gone.first.get());
         let from = first + prng.below(round + 2 - first);
         let values = expected[usize::try_from(from).unwrap() - 1..].concat();
-        assert!(
-            watched.values_since(LogIndex::new(from)) == values,
-            "{round}"
-        );
+        assert!(watched.values_since(LogIndex::new(from)) == values, "{round}");
     }
 }
 
@@ -142,10 +135,7 @@ fn a_write_of_one_bit_retains_little_however_long_the_string_is() {
     }
     assert!(watched.history.bytes() < 3 * 250_000);
     let last = watched.values_since(LogIndex::new(501));
-    assert_eq!(
-        (last[0].len(), last[0][61], last[0][62]),
-        (250_001, 255, 240)
-    );
+    assert_eq!((last[0].len(), last[0][61], last[0][62]), (250_001, 255, 240));
 
     watched.history.limit(ByteSize::bytes(1_000));
     watched.apply(&[(b"c", call("setbit c 0 1"))], false);
@@ -155,9 +145,7 @@ fn a_write_of_one_bit_retains_little_however_long_the_string_is() {
 #[test]
 fn an_entry_with_too_many_versions_of_a_large_string_resets_watches() {
     let mut watched = Watched::new(ByteSize::mib(64));
-    let lines: Vec<_> = (0..2_100)
-        .map(|at| format!("setbit a {} 1", (8 << 20) - at))
-        .collect();
+    let lines: Vec<_> = (0..2_100).map(|at| format!("setbit a {} 1", (8 << 20) - at)).collect();
     let commands: Vec<_> = lines.iter().map(|it| (&b"a"[..], call(it))).collect();
     watched.apply(&commands, false);
     assert!(watched.history.since(LogIndex::new(1), 1).is_err());

@@ -23,10 +23,7 @@ struct Replica {
 
 impl Replica {
     fn at(now_ms: u64) -> Self {
-        Self {
-            now_ms,
-            ..Self::default()
-        }
+        Self { now_ms, ..Self::default() }
     }
 
     fn run(&mut self, command: &Command<'_>) -> Reply {
@@ -80,9 +77,7 @@ fn original() -> Replica {
     for _ in 0..4 {
         original.put("removed", "x");
     }
-    original.run(&Command::Delete {
-        keys: vec![b"removed"],
-    });
+    original.run(&Command::Delete { keys: vec![b"removed"] });
     original
 }
 
@@ -130,11 +125,7 @@ fn the_latest_deadline_that_a_write_accepts_is_restored_as_a_distant_one() {
 
 #[test]
 fn a_logged_record_with_a_deadline_that_could_overflow_is_refused() {
-    let meta = Meta {
-        kind: Kind::String,
-        version: 1,
-        expires_ms: NUMBER_MAX,
-    };
+    let meta = Meta { kind: Kind::String, version: 1, expires_ms: NUMBER_MAX };
     let records = &record(b"k", meta, b"");
     let mut bytes = BytesMut::new();
     let step = RestoreStep::Records { records };
@@ -216,12 +207,7 @@ fn versions_of_what_was_cleared_are_raised_too() {
 #[test]
 fn requests_locks_and_records_of_the_system_go_on_where_the_backup_was_made() {
     let increment = Command::Once(Box::new(Once {
-        name: RequestName {
-            bytes: b"token",
-            sequence: 0,
-            previous: None,
-            keep_ms: 600_000,
-        },
+        name: RequestName { bytes: b"token", sequence: 0, previous: None, keep_ms: 600_000 },
         command: Command::Increment { key: b"n", by: 1 },
     }));
     let acquire = Command::Lock(LockCommand::Acquire {
@@ -299,10 +285,7 @@ fn the_state_in_the_middle_survives_a_restart() {
         assert!(StateMachine::decode(&bytes[..end]).is_err(), "{end}");
     }
     // A cluster in that state can't be backed up.
-    let begin = Restore {
-        id: 7,
-        step: RestoreStep::Begin { state: &bytes },
-    };
+    let begin = Restore { id: 7, step: RestoreStep::Begin { state: &bytes } };
     let mut encoded = BytesMut::new();
     Command::Restore(begin).encode(&mut encoded);
     assert!(Command::decode(&mut &encoded[..]).is_err());
@@ -318,11 +301,7 @@ fn records_that_could_harm_later_are_refused_when_they_come() {
     };
     let string = |version, expires_ms| {
         let kind = Kind::String;
-        let meta = Meta {
-            kind,
-            version,
-            expires_ms,
-        };
+        let meta = Meta { kind, version, expires_ms };
         record(b"k", meta, b"")
     };
     encode(&string(1, 0)).unwrap();
@@ -332,20 +311,13 @@ fn records_that_could_harm_later_are_refused_when_they_come() {
     // After two lengths and the key come the header version, then the kind.
     newer[4 + 4 + 1 + 1] = 99;
     let error = encode(&newer).unwrap_err().to_string();
-    assert!(
-        error.contains("newer release") && error.contains("99"),
-        "{error}"
-    );
+    assert!(error.contains("newer release") && error.contains("99"), "{error}");
 }
 
 #[test]
 fn an_answer_is_taken_only_in_the_form_in_which_it_is_kept() {
     let check = |key: &[u8], version, value: &[u8]| {
-        let meta = Meta {
-            kind: Kind::Answer,
-            version,
-            expires_ms: 1,
-        };
+        let meta = Meta { kind: Kind::Answer, version, expires_ms: 1 };
         check_records(&record(key, meta, value)).is_ok()
     };
     let key = &answer_key(7, b"name")[..];
@@ -370,11 +342,7 @@ fn an_answer_is_taken_only_in_the_form_in_which_it_is_kept() {
 fn records_reach_their_limits_and_no_further() {
     let bytes = vec![0; VALUE_BYTES_MAX + 1];
     let check = |key_len, value_len| {
-        let meta = Meta {
-            kind: Kind::String,
-            version: NUMBER_MAX,
-            expires_ms: NUMBER_MAX,
-        };
+        let meta = Meta { kind: Kind::String, version: NUMBER_MAX, expires_ms: NUMBER_MAX };
         check_records(&record(&bytes[..key_len], meta, &bytes[..value_len]))
     };
     assert_eq!(check(KEY_BYTES_MAX, VALUE_BYTES_MAX), Ok(()));
@@ -389,10 +357,7 @@ fn the_state_of_the_first_release_is_taken_unless_its_time_is_damaged() {
     for (now_ms, is_right) in [(NUMBER_MAX, true), (NUMBER_MAX + 1, false)] {
         let mut state = BytesMut::new();
         StateMachine::new(now_ms).encode(&mut state);
-        let begin = Command::Restore(Restore {
-            id: 1,
-            step: RestoreStep::Begin { state: &state },
-        });
+        let begin = Command::Restore(Restore { id: 1, step: RestoreStep::Begin { state: &state } });
         let mut encoded = BytesMut::new();
         begin.encode(&mut encoded);
         assert_eq!(Command::decode(&mut &encoded[..]).is_ok(), is_right);

@@ -18,20 +18,10 @@ use crate::calls::{Replica, call, filled, random_line};
 fn apply(replica: &mut Replica, lines: &[String], uses_runs: bool) -> ((Vec<Reply>, Bytes), usize) {
     let (machine, mut changes) = (&mut replica.0, Recording::default());
     changes.select_events(EventFilter::parse(b"KEAn").unwrap());
-    let mut table = Recorded {
-        table: &mut replica.1,
-        changes: &mut changes,
-    };
+    let mut table = Recorded { table: &mut replica.1, changes: &mut changes };
     let mut entry = BytesMut::new();
-    let stamp = Stamp {
-        now_ms: machine.now_ms() + 1,
-        calendar_ahead_ms: None,
-    };
-    PayloadHeader {
-        rules: Rules::NEWEST,
-        stamp,
-    }
-    .encode(&mut entry);
+    let stamp = Stamp { now_ms: machine.now_ms() + 1, calendar_ahead_ms: None };
+    PayloadHeader { rules: Rules::NEWEST, stamp }.encode(&mut entry);
     machine.apply_entry(&mut table, &entry, None).unwrap();
     let commands: Vec<_> = lines.iter().map(|line| call(line)).collect();
     let (mut replies, mut longest) = (Vec::new(), 0);
@@ -57,16 +47,10 @@ fn assert_same(replicas: &mut [Replica; 2], lines: &[String]) -> usize {
 
 /// Commands that mostly succeed, by key. The first adds and the second removes; `#` is a number.
 const COMMON: [(&str, &str); 6] = [
-    (
-        "h",
-        "hset h m# #|hdel h m# m# m#|hincrby h m# 1|hpexpire h 3 FIELDS 1 m#",
-    ),
+    ("h", "hset h m# #|hdel h m# m# m#|hincrby h m# 1|hpexpire h 3 FIELDS 1 m#"),
     ("l", "lpush l #|rpop l 2|rpush l #|lset l 1 #|ltrim l 1 -2"),
     ("s", "sadd s m#|spop s 2|srem s m#"),
-    (
-        "z",
-        "zadd z # m#|zpopmin z 2|zincrby z 1 m#|zremrangebyrank z 3 5",
-    ),
+    ("z", "zadd z # m#|zpopmin z 2|zincrby z 1 m#|zremrangebyrank z 3 5"),
     ("x", "xadd x * f #|xtrim x MAXLEN #|xadd x MAXLEN ~ # * f #"),
     ("b", "setbit b # 1|setbit b # 0|bitfield b INCRBY u5 # 3"),
 ];
@@ -109,10 +93,8 @@ fn runs_on_deep_trees_give_the_records_of_single_commands() {
     ];
     for (seed, common) in (0..).zip(types.into_iter().cycle().take(6)) {
         let (mut prng, mut replicas) = (Prng::from_seed(seed), <[Replica; 2]>::default());
-        let (common, width) = (
-            common.split('|').collect::<Vec<_>>(),
-            [40, 120][usize::from(seed > 2)],
-        );
+        let (common, width) =
+            (common.split('|').collect::<Vec<_>>(), [40, 120][usize::from(seed > 2)]);
         for round in 0..30 {
             let mut line = || {
                 let pattern = match prng.below(10) {
@@ -157,18 +139,10 @@ fn direct_insertions_give_the_records_of_single_commands() {
         ("sadd k @|spop k 9|sadd k @ @|hset k @ 1", 1..9, 9_000),
         ("sadd k @|sadd k|srem k @", 50..125, 7_000),
         ("sadd k @|spop k", 40..41, 30_000),
-        (
-            "hset k @ %|hset k @|hset k f 1|hpexpire k 2 FIELDS 1 f",
-            40..70,
-            9_000,
-        ),
+        ("hset k @ %|hset k @|hset k f 1|hpexpire k 2 FIELDS 1 f", 40..70, 9_000),
         ("hset k @ !", 20..50, 9_000),
         (&compact, 61..62, 200),
-        (
-            "zadd k # @|zpopmin k 5|zpopmax k|zadd k NX @|zadd k -0 @",
-            45..62,
-            7_000,
-        ),
+        ("zadd k # @|zpopmin k 5|zpopmax k|zadd k NX @|zadd k -0 @", 45..62, 7_000),
         ("zadd k + @|zpopmin k|zadd k # @", 50..51, 7_000),
         ("zadd k 1 @|zadd k inf @", 50..58, 5_000),
         ("zadd k # @|zremrangebyrank k 100 1500", 50..51, 3_000),
@@ -180,11 +154,7 @@ fn direct_insertions_give_the_records_of_single_commands() {
             let mut lines = Vec::new();
             for nth in done..=done + prng.index(300.min(1 + done / 30)) {
                 let is_usual = nth < 2_000 || prng.chance(99, 100);
-                let pattern = patterns[if is_usual {
-                    0
-                } else {
-                    prng.index(patterns.len())
-                }];
+                let pattern = patterns[if is_usual { 0 } else { prng.index(patterns.len()) }];
                 lines.push(expand(&mut prng, pattern, &widths, nth));
                 if prng.chance(1, 300) {
                     lines.extend(lines.last().cloned());
@@ -233,8 +203,5 @@ fn a_watch_gets_the_whole_value_of_a_patched_bitmap() {
         other => panic!("{other:?}"),
     });
     assert_eq!(seen.collect::<Vec<_>>(), [(1, 1), (2, 4_096), (3, 4_097)]);
-    assert_eq!(
-        replica.apply(&call("bitcount b"), true),
-        Some(Reply::Integer(3))
-    );
+    assert_eq!(replica.apply(&call("bitcount b"), true), Some(Reply::Integer(3)));
 }

@@ -54,28 +54,15 @@ fn parse<'a>(words: &[&'a str]) -> Command<'a> {
                 _ => AppendReturning::NewLength,
             },
         },
-        "setrange" => Command::SetRange {
-            key,
-            offset: words[2].parse().unwrap(),
-            value: bytes(words[3]),
-        },
-        "del" => Command::Delete {
-            keys: words[1..].iter().map(|word| bytes(word)).collect(),
-        },
-        "delif" => Command::DeleteIf {
-            key,
-            condition: parse_condition(&words[2..]),
-        },
+        "setrange" => {
+            Command::SetRange { key, offset: words[2].parse().unwrap(), value: bytes(words[3]) }
+        }
+        "del" => Command::Delete { keys: words[1..].iter().map(|word| bytes(word)).collect() },
+        "delif" => Command::DeleteIf { key, condition: parse_condition(&words[2..]) },
         "incrby" => Command::Increment { key, by: number(2) },
-        "incrbyfloat" => Command::IncrementFloat {
-            key,
-            by: bytes(words[2]),
-        },
+        "incrbyfloat" => Command::IncrementFloat { key, by: bytes(words[2]) },
         "getdel" => Command::GetDelete { key },
-        "getex" => Command::GetExpire {
-            key,
-            expiry: parse_expiry(&words[2..]),
-        },
+        "getex" => Command::GetExpire { key, expiry: parse_expiry(&words[2..]) },
         "expire" => Command::Expire {
             key,
             deadline: match parse_expiry(&words[2..4]) {
@@ -93,10 +80,7 @@ fn parse<'a>(words: &[&'a str]) -> Command<'a> {
         },
         "persist" => Command::Persist { key },
         "mset" | "msetnx" => Command::MultiPut {
-            pairs: words[1..]
-                .chunks(2)
-                .map(|pair| (bytes(pair[0]), bytes(pair[1])))
-                .collect(),
+            pairs: words[1..].chunks(2).map(|pair| (bytes(pair[0]), bytes(pair[1]))).collect(),
             only_if_none_exists: words[0] == "msetnx",
         },
         "rename" | "renamenx" => Command::Rename {
@@ -171,11 +155,7 @@ fn print(reply: Reply) -> String {
 /// Runs lines of `command => reply`.
 fn check(script: &str) {
     let mut world = World::default();
-    for line in script
-        .lines()
-        .map(str::trim)
-        .filter(|line| !line.is_empty())
-    {
+    for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (command, expected) = line.split_once(" => ").unwrap_or((line, ""));
         assert_eq!(world.line(command.trim()), expected, "{line}");
     }
@@ -316,11 +296,7 @@ fn a_value_stops_growing_at_its_limit() {
     let mut world = World::default();
     let half = vec![7; VALUE_BYTES_MAX / 2];
     let mut append = |value| {
-        world.apply(&Command::Append {
-            key: b"k",
-            value,
-            returning: AppendReturning::NewLength,
-        })
+        world.apply(&Command::Append { key: b"k", value, returning: AppendReturning::NewLength })
     };
     for length in [VALUE_BYTES_MAX / 2, VALUE_BYTES_MAX] {
         let length = i64::try_from(length).unwrap();
@@ -416,10 +392,8 @@ fn a_put_compares_with_a_value_or_with_its_digest() {
         let mut world = World::default();
         world.line("set held old");
         let mut puts = |key| {
-            let put = Put {
-                condition: Condition::IfMatches(condition),
-                ..Put::new(key, b"written")
-            };
+            let put =
+                Put { condition: Condition::IfMatches(condition), ..Put::new(key, b"written") };
             world.apply(&Command::Put(put)) == Reply::Ok
         };
         let found = (puts(b"held"), puts(b"absent"));
@@ -492,9 +466,7 @@ fn expiry_depends_on_the_log_alone() {
         let mut payload = BytesMut::new();
         begin_payload(&mut payload, (step * 10).saturating_sub(prng.below(100)));
         payload.extend_from_slice(batch.bytes());
-        machine
-            .apply_entry(&mut one, &payload, Some(&mut Vec::new()))
-            .unwrap();
+        machine.apply_entry(&mut one, &payload, Some(&mut Vec::new())).unwrap();
         // The second replica restarts from only its own state and records.
         let mut state = BytesMut::new();
         other.encode(&mut state);
@@ -537,11 +509,7 @@ fn a_date_means_what_the_calendar_says_when_it_is_given() {
 fn only_what_expires_has_a_date_for_that() {
     let time = ClusterTime::new(10_000, 1_000_000);
     for (expires_ms, date_ms) in [(0, 0), (12_000, 1_012_000)] {
-        let meta = Meta {
-            kind: Kind::String,
-            version: 1,
-            expires_ms,
-        };
+        let meta = Meta { kind: Kind::String, version: 1, expires_ms };
         assert_eq!(time.expiry_date_ms(meta), date_ms);
     }
 }

@@ -15,18 +15,11 @@ const SETTLE: PartStep<'_> = PartStep::Settle { for_ms: 100 };
 const STAND: PartStep<'_> = PartStep::Stand { for_ms: 100 };
 
 fn hold(key: &str) -> PartStep<'_> {
-    PartStep::Hold {
-        decider: 0,
-        part: Box::new(add(key)),
-    }
+    PartStep::Hold { decider: 0, part: Box::new(add(key)) }
 }
 
 fn finish(key: &str) -> PartStep<'_> {
-    PartStep::Finish {
-        slot: hash_slot(key.as_bytes()),
-        decision: Decision::Then,
-        keep_ms: 1_000,
-    }
+    PartStep::Finish { slot: hash_slot(key.as_bytes()), decision: Decision::Then, keep_ms: 1_000 }
 }
 
 #[test]
@@ -76,11 +69,7 @@ fn an_abandoned_write_barrier_expires_and_is_invalid() {
     group.now_ms += 99;
     assert_eq!(group.part_of("halt", STAND), Reply::Nil, "it came too late");
     assert_eq!(group.part_of("other", SETTLE), Reply::Integer(0));
-    assert_eq!(
-        group.part_of("other", PartStep::Resume),
-        Reply::Nil,
-        "it never stood"
-    );
+    assert_eq!(group.part_of("other", PartStep::Resume), Reply::Nil, "it never stood");
 }
 
 /// Which of two groups has the authoritative records for a key.
@@ -101,18 +90,12 @@ fn of_two_groups_that_have_a_slot_one_counts() {
     one.put("key", "1");
     assert_eq!(counted(&one, &two, "key"), 0);
     assert_eq!(two.shift(1, ShiftStep::Open { slots: slots() }), Reply::Ok);
-    assert_eq!(
-        one.shift(1, ShiftStep::Freeze { slots: slots() }),
-        Reply::Ok
-    );
+    assert_eq!(one.shift(1, ShiftStep::Freeze { slots: slots() }), Reply::Ok);
     assert_eq!(counted(&one, &two, "key"), 0);
     assert_eq!(two.shift(1, seal()), Reply::Ok);
     assert_eq!(counted(&one, &two, "key"), 0, "both have everything");
     // The source may start dropping the slot before the target knows that it owns it.
-    assert_eq!(
-        one.shift(1, ShiftStep::Drop { count_max: 1 }),
-        Reply::Integer(1)
-    );
+    assert_eq!(one.shift(1, ShiftStep::Drop { count_max: 1 }), Reply::Integer(1));
     assert_eq!(counted(&one, &two, "key"), 1);
     assert_eq!(two.shift(1, ShiftStep::Take), Reply::Ok);
     assert_eq!(counted(&one, &two, "key"), 1);
@@ -121,14 +104,8 @@ fn of_two_groups_that_have_a_slot_one_counts() {
     assert_eq!(one.shift(1, drop_all()), Reply::Ok);
     // The slot migrates back, while a stale group still has its records from the first migration.
     let mut stale = Group::new();
-    assert_eq!(
-        stale.shift(1, ShiftStep::Freeze { slots: slots() }),
-        Reply::Ok
-    );
-    assert_eq!(
-        two.shift(2, ShiftStep::Freeze { slots: slots() }),
-        Reply::Ok
-    );
+    assert_eq!(stale.shift(1, ShiftStep::Freeze { slots: slots() }), Reply::Ok);
+    assert_eq!(two.shift(2, ShiftStep::Freeze { slots: slots() }), Reply::Ok);
     assert_eq!(counted(&stale, &two, "key"), 1);
     // No group has the slot.
     assert_eq!(two.shift(2, drop_all()), Reply::Ok);
@@ -160,18 +137,11 @@ fn what_several_groups_know_becomes_the_state_of_one() {
         wait_ms: 0,
     }));
     let (united, _) = StateMachine::unite(&[&one.machine, &two.machine]).unwrap();
-    assert_eq!(
-        united.versions_of(&SlotSet::all()),
-        [(hash_slot(b"key"), 4)]
-    );
+    assert_eq!(united.versions_of(&SlotSet::all()), [(hash_slot(b"key"), 4)]);
     assert_eq!(united.time(), one.machine.time());
     assert_eq!(united.slots(), None);
     assert_eq!(united.lock(b"lock"), one.machine.lock(b"lock"));
-    let left: Vec<_> = united
-        .system()
-        .list(b"")
-        .map(|(name, _)| &name[..])
-        .collect();
+    let left: Vec<_> = united.system().list(b"").map(|(name, _)| &name[..]).collect();
     assert_eq!(left, [b"users"]);
     assert_eq!(united.without_system().system().revision(), 0);
     // If no group has a record that is kept, the revision is 0.
@@ -206,19 +176,11 @@ fn a_group_among_several_shows_its_part_when_it_is_told_to() {
     let slots = slot_of("key");
     group.shift(1, ShiftStep::Open { slots });
     let join = RestoreStep::Join { state: &state };
-    assert_eq!(
-        group.restore(1, join.clone()),
-        Reply::Nil,
-        "a slot is migrating"
-    );
+    assert_eq!(group.restore(1, join.clone()), Reply::Nil, "a slot is migrating");
     group.shift(1, ShiftStep::Seal { versions: vec![] });
     group.shift(1, ShiftStep::Take);
     let begin = RestoreStep::Begin { state: &state };
-    assert_eq!(
-        group.restore(1, begin.clone()),
-        Reply::Nil,
-        "there are several"
-    );
+    assert_eq!(group.restore(1, begin.clone()), Reply::Nil, "there are several");
     for _ in 0..2 {
         assert_eq!(group.restore(1, join.clone()), Reply::Ok);
     }
@@ -262,21 +224,14 @@ fn a_sealed_part_can_be_given_up_and_users_of_the_cluster_stay() {
     assert_eq!(group.restore(1, RestoreStep::Seal), Reply::Integer(0));
     assert_eq!(group.restore(1, RestoreStep::Abandon), Reply::Ok);
     assert_eq!(group.put("other", "x"), Reply::Ok);
-    assert_eq!(
-        group.restore(2, join()),
-        Reply::Integer(1),
-        "a key is in the way"
-    );
+    assert_eq!(group.restore(2, join()), Reply::Integer(1), "a key is in the way");
     group.run(&Command::Clear);
     for (id, name) in [(3, &b"users/me"[..]), (4, b"users/other")] {
         assert_eq!(group.restore(id, join()), Reply::Ok);
         // The restore's outcome is stored in a system record, so that one stays writable.
         assert!(matches!(group.run(&write(RESTORES)), Reply::Version(_)));
         let records = &records;
-        assert_eq!(
-            group.restore(id, RestoreStep::Records { records }),
-            Reply::Ok
-        );
+        assert_eq!(group.restore(id, RestoreStep::Records { records }), Reply::Ok);
         assert_eq!(group.restore(id, RestoreStep::Seal), Reply::Integer(1));
         assert_eq!(group.restore(id, RestoreStep::End { count: 1 }), Reply::Ok);
         let users: Vec<_> = group.machine.system().list(b"users").collect();

@@ -25,10 +25,7 @@ impl Group {
 
     /// A group that begins without slots.
     pub(crate) fn founded(now_ms: u64) -> Self {
-        let mut group = Self {
-            now_ms,
-            ..Self::default()
-        };
+        let mut group = Self { now_ms, ..Self::default() };
         assert_eq!(group.shift(0, ShiftStep::Found), Reply::Ok);
         group
     }
@@ -88,22 +85,14 @@ pub(crate) const HELD: Reply = Reply::Error(ReplyError::Held);
 /// Moves the slot of a key from one group to another.
 pub(crate) fn migrate_slot(from: &mut Group, to: &mut Group, id: u64, key: &str) {
     let slots = slot_of(key);
-    let open = ShiftStep::Open {
-        slots: slots.clone(),
-    };
+    let open = ShiftStep::Open { slots: slots.clone() };
     assert_eq!(to.shift(id, open), Reply::Ok);
-    let freeze = ShiftStep::Freeze {
-        slots: slots.clone(),
-    };
+    let freeze = ShiftStep::Freeze { slots: slots.clone() };
     assert_eq!(from.shift(id, freeze), Reply::Ok);
     assert_eq!(from.put(key, "late"), ELSEWHERE);
     let records = from.export(&slots);
-    let bring = ShiftStep::Records {
-        round: 1,
-        now_ms: from.now_ms,
-        records: &records,
-        gone: Vec::new(),
-    };
+    let bring =
+        ShiftStep::Records { round: 1, now_ms: from.now_ms, records: &records, gone: Vec::new() };
     assert_eq!(to.shift(id, bring), Reply::Ok);
     assert_eq!(to.get(key), ELSEWHERE);
     let versions = from.machine.versions_of(&slots);
@@ -121,18 +110,13 @@ fn a_slot_moves_with_all_that_is_known_of_its_keys() {
     assert_eq!(two.put("key", "nobody's"), ELSEWHERE);
     one.put("gone", "1");
     let deadline = kv_core::Deadline::After(5_000);
-    one.run(&Command::Put(Put {
-        expiry: Expiry::Set(deadline),
-        ..Put::new(b"{key}2", b"short")
-    }));
+    one.run(&Command::Put(Put { expiry: Expiry::Set(deadline), ..Put::new(b"{key}2", b"short") }));
     assert_eq!(one.put("key", "1"), Reply::Ok);
     assert_eq!(one.put("key", "2"), Reply::Ok);
     for _ in 0..2 {
         one.put("{key}old", "x");
     }
-    one.run(&Command::Delete {
-        keys: vec![b"{key}old"],
-    });
+    one.run(&Command::Delete { keys: vec![b"{key}old"] });
     let removed = one.machine.versions_of(&SlotSet::all());
     assert_eq!(removed, [(hash_slot(b"key"), 2)]);
     migrate_slot(&mut one, &mut two, 1, "key");
@@ -165,9 +149,7 @@ fn freeze(slots: &str) -> ShiftStep<'_> {
     ShiftStep::Freeze { slots }
 }
 
-const SEAL: ShiftStep<'_> = ShiftStep::Seal {
-    versions: Vec::new(),
-};
+const SEAL: ShiftStep<'_> = ShiftStep::Seal { versions: Vec::new() };
 
 #[test]
 fn a_step_may_be_repeated_and_others_keep_away_from_its_slots() {
@@ -204,10 +186,7 @@ fn only_a_new_group_begins_without_slots_and_only_once() {
     assert_eq!(group.shift(0, ShiftStep::Found), Reply::Ok);
     assert_eq!(group.machine.slots(), Some(&SlotSet::from_iter([5])));
     // Nor does it record decisions for slots that it doesn't own.
-    let decide = |slot| PartStep::Decide {
-        slot,
-        decision: Decision::Then,
-    };
+    let decide = |slot| PartStep::Decide { slot, decision: Decision::Then };
     assert_eq!(group.part(decide(5)), Reply::Integer(1));
     assert_eq!(group.part(decide(6)), ELSEWHERE);
     assert_eq!(group.part(PartStep::Forget { slot: 6 }), ELSEWHERE);
@@ -241,17 +220,11 @@ fn a_shift_that_is_given_up_leaves_no_trace() {
     let (mut one, mut two) = (Group::new(), Group::founded(0));
     one.put("key", "1");
     let slots = slot_of("key");
-    let open = ShiftStep::Open {
-        slots: slots.clone(),
-    };
+    let open = ShiftStep::Open { slots: slots.clone() };
     assert_eq!(two.shift(1, open.clone()), Reply::Ok);
     let records = one.export(&slots);
-    let bring = |round| ShiftStep::Records {
-        round,
-        now_ms: 0,
-        records: &records,
-        gone: Vec::new(),
-    };
+    let bring =
+        |round| ShiftStep::Records { round, now_ms: 0, records: &records, gone: Vec::new() };
     assert_eq!(two.shift(1, bring(2)), Reply::Ok);
     assert_eq!(two.shift(1, bring(1)), Reply::Nil, "it comes too late");
     assert_eq!(one.shift(1, ShiftStep::Freeze { slots }), Reply::Ok);
@@ -270,17 +243,10 @@ fn everything_that_is_cleared_is_the_groups_own() {
     let (mut one, mut two) = (Group::new(), Group::founded(0));
     one.put("key", "1");
     let slots = slot_of("key");
-    let open = ShiftStep::Open {
-        slots: slots.clone(),
-    };
+    let open = ShiftStep::Open { slots: slots.clone() };
     two.shift(1, open);
     let records = one.export(&slots);
-    let bring = ShiftStep::Records {
-        round: 0,
-        now_ms: 0,
-        records: &records,
-        gone: Vec::new(),
-    };
+    let bring = ShiftStep::Records { round: 0, now_ms: 0, records: &records, gone: Vec::new() };
     two.shift(1, bring);
     assert_eq!(two.run(&Command::Clear), Reply::Ok);
     assert_eq!(two.table.0.len(), 1, "what is migrating isn't here yet");
@@ -299,16 +265,9 @@ pub(crate) fn add(key: &str) -> Transaction<'_> {
 fn keys_are_held_from_the_question_to_the_end() {
     let mut group = Group::new();
     group.put("a", "1");
-    let hold = |key| PartStep::Hold {
-        decider: 7,
-        part: Box::new(add(key)),
-    };
+    let hold = |key| PartStep::Hold { decider: 7, part: Box::new(add(key)) };
     assert_eq!(group.part(hold("a")), Reply::Integer(1));
-    assert_eq!(
-        group.part(hold("a")),
-        Reply::Integer(1),
-        "it may be repeated"
-    );
+    assert_eq!(group.part(hold("a")), Reply::Integer(1), "it may be repeated");
     assert_eq!(group.get("a"), HELD);
     assert_eq!(group.put("b", "free"), Reply::Ok);
     let slots = slot_of("a");
@@ -317,19 +276,12 @@ fn keys_are_held_from_the_question_to_the_end() {
     assert_eq!(group.machine.parts_since(0), []);
     assert_eq!(group.machine.parts_since(group.now_ms).len(), 1);
     let slot = hash_slot(b"a");
-    let finish = PartStep::Finish {
-        slot,
-        decision: Decision::Then,
-        keep_ms: 1_000,
-    };
+    let finish = PartStep::Finish { slot, decision: Decision::Then, keep_ms: 1_000 };
     let first = group.part(finish.clone());
     let Reply::Transaction(done) = &first else {
         panic!("{first:?}");
     };
-    assert_eq!(
-        (done.succeeded, &done.replies[..]),
-        (true, &[Reply::Integer(2)][..])
-    );
+    assert_eq!((done.succeeded, &done.replies[..]), (true, &[Reply::Integer(2)][..]));
     assert_eq!(group.part(finish), first, "and takes effect once");
     assert_eq!(group.part(hold("a")), Reply::Nil);
     assert_eq!(group.get("a"), value("2"));
@@ -345,16 +297,10 @@ fn what_is_decided_first_counts() {
     assert_eq!(group.part(decide(Decision::Then)), Reply::Integer(1));
     // An aborted part changes nothing.
     group.put("a", "1");
-    let hold = PartStep::Hold {
-        decider: 3,
-        part: Box::new(add("a")),
-    };
+    let hold = PartStep::Hold { decider: 3, part: Box::new(add("a")) };
     group.part(hold);
-    let finish = PartStep::Finish {
-        slot: hash_slot(b"a"),
-        decision: Decision::Forget,
-        keep_ms: 1_000,
-    };
+    let finish =
+        PartStep::Finish { slot: hash_slot(b"a"), decision: Decision::Forget, keep_ms: 1_000 };
     assert_eq!(group.part(finish), Reply::Nil);
     assert_eq!(group.get("a"), value("1"));
 }
@@ -369,18 +315,11 @@ fn each_command_in_parts_has_its_own_decision_and_its_own_answer() {
         ("two", Decision::Otherwise, value("2")),
         ("three", Decision::Then, Reply::Integer(3)),
     ] {
-        let hold = PartStep::Hold {
-            decider: slot,
-            part: Box::new(add("a")),
-        };
+        let hold = PartStep::Hold { decider: slot, part: Box::new(add("a")) };
         assert_eq!(group.part_of(id, hold), Reply::Integer(1));
         let decided = group.part_of(id, PartStep::Decide { slot, decision });
         assert_eq!(decided, Reply::Integer(decision as i64));
-        let finish = PartStep::Finish {
-            slot,
-            decision,
-            keep_ms: 1_000,
-        };
+        let finish = PartStep::Finish { slot, decision, keep_ms: 1_000 };
         let Reply::Transaction(done) = group.part_of(id, finish) else {
             panic!("{id} did not run");
         };
@@ -420,17 +359,9 @@ fn keys_are_held_for_so_many_bytes_of_parts_and_no_more() {
 #[test]
 fn one_attempt_at_a_request_is_decided_for_and_the_others_get_its_answer() {
     let (mut group, slot) = (Group::new(), hash_slot(b"a"));
-    let name = |sequence| RequestName {
-        bytes: b"session",
-        sequence,
-        previous: None,
-        keep_ms: 1_000,
-    };
-    let first = [
-        &Reply::Error(ReplyError::AnswerNotKept).encoded()[..],
-        b"note",
-    ]
-    .concat();
+    let name =
+        |sequence| RequestName { bytes: b"session", sequence, previous: None, keep_ms: 1_000 };
+    let first = [&Reply::Error(ReplyError::AnswerNotKept).encoded()[..], b"note"].concat();
     let claim = |sequence, decision| PartStep::Claim {
         slot,
         decision,
@@ -449,16 +380,9 @@ fn one_attempt_at_a_request_is_decided_for_and_the_others_get_its_answer() {
         assert_eq!(group.part_of(attempt, claim(5, wanted)), reply, "{attempt}");
     }
     for (sequence, text) in [(4, "too old"), (5, "final"), (5, "too late")] {
-        let step = PartStep::Answer {
-            slot,
-            name: name(sequence),
-            answer: &value(text).encoded(),
-        };
+        let step = PartStep::Answer { slot, name: name(sequence), answer: &value(text).encoded() };
         assert_eq!(group.part(step), Reply::Ok);
     }
-    let again = Once {
-        name: name(5),
-        command: Command::Increment { key: b"a", by: 1 },
-    };
+    let again = Once { name: name(5), command: Command::Increment { key: b"a", by: 1 } };
     assert_eq!(group.run(&Command::Once(Box::new(again))), value("final"));
 }

@@ -22,16 +22,8 @@ fn shift(step: ShiftStep<'_>) -> Command<'_> {
 fn a_state_is_written_in_the_oldest_form_that_can_hold_it() {
     let (mut machine, mut table) = (StateMachine::default(), MapTable::default());
     let writes = vec![(&b"name"[..], Some(&b"value"[..]))];
-    let change = SystemChange {
-        writes,
-        ..SystemChange::default()
-    };
-    let acquire = LockCommand::Acquire {
-        name: b"lock",
-        owner: b"me",
-        ttl_ms: 1_000,
-        wait_ms: 0,
-    };
+    let change = SystemChange { writes, ..SystemChange::default() };
+    let acquire = LockCommand::Acquire { name: b"lock", owner: b"me", ttl_ms: 1_000, wait_ms: 0 };
     let slots = SlotSet::from_iter([5]);
     for (command, form) in [
         (Command::Put(Put::new(b"k", b"v")), 1),

@@ -23,9 +23,7 @@ pub(crate) fn apply<T: Table<Error = Infallible>>(
     begin_payload(&mut payload, now_ms);
     payload.extend_from_slice(batch.bytes());
     let mut replies = Vec::new();
-    machine
-        .apply_entry(table, &payload, Some(&mut replies))
-        .unwrap();
+    machine.apply_entry(table, &payload, Some(&mut replies)).unwrap();
     assert_eq!(replies.len(), 1);
     replies.remove(0)
 }
@@ -39,14 +37,7 @@ pub(crate) fn record(key: &[u8], meta: Meta, value: &[u8]) -> Vec<u8> {
 
 /// A table at its size limit for saved replies, which expire at `ends_ms`.
 pub(crate) fn full_of_answers(ends_ms: u64) -> MapTable {
-    let meta = Meta {
-        kind: Kind::Answer,
-        version: 0,
-        expires_ms: ends_ms,
-    };
+    let meta = Meta { kind: Kind::Answer, version: 0, expires_ms: ends_ms };
     let value = vec![0; usize::try_from(ANSWERS_BYTES_MAX).unwrap()];
-    MapTable(BTreeMap::from([(
-        answer_key(0, b"other").to_vec(),
-        (meta, value),
-    )]))
+    MapTable(BTreeMap::from([(answer_key(0, b"other").to_vec(), (meta, value))]))
 }

@@ -19,11 +19,7 @@ fn started(count_ms: u64) -> Timekeeper {
 
 /// Delivers another node's report of its cluster time after `span_ms`.
 fn hear(timekeeper: &mut Timekeeper, span_ms: u64, from: u64, count_ms: u64, leads: bool) -> u64 {
-    let report = ClockReport {
-        date_ms: 0,
-        count_ms: Some(count_ms),
-        leads,
-    };
+    let report = ClockReport { date_ms: 0, count_ms: Some(count_ms), leads };
     timekeeper.heard(later(span_ms), NodeId::new(from), report);
     timekeeper.now_ms(later(span_ms))
 }
@@ -37,11 +33,7 @@ fn the_count_goes_on_by_itself_and_never_falls_behind_what_was_applied() {
     timekeeper.applied(later(2_000), ClusterTime::new(11_000, 0));
     assert_eq!(timekeeper.now_ms(later(2_000)), 13_000);
     assert_eq!(timekeeper.when(later(2_000), 13_400), later(2_400));
-    assert_eq!(
-        timekeeper.when(later(2_000), 12_000),
-        later(2_000),
-        "it is over"
-    );
+    assert_eq!(timekeeper.when(later(2_000), 12_000), later(2_000), "it is over");
 }
 
 #[test]
@@ -54,11 +46,7 @@ fn a_follower_counts_as_its_leader_does() {
         let heard = hear(&mut timekeeper, second * 1_000, 2, right_ms - 100, true);
         assert_eq!(heard, right_ms - late_ms, "after {second} s");
     }
-    assert_eq!(
-        hear(&mut timekeeper, 5_000, 3, 14_000, true),
-        14_000,
-        "a new one"
-    );
+    assert_eq!(hear(&mut timekeeper, 5_000, 3, 14_000, true), 14_000, "a new one");
     assert_eq!(hear(&mut timekeeper, 5_000, 2, 99_000, false), 14_000);
 }
 
@@ -94,20 +82,12 @@ fn the_calendar_is_corrected_once_a_majority_is_half_a_second_off() {
     let applied = ClusterTime::new(10_000, 1_000_000);
     let date = |error_ms| 1_010_000_u64.saturating_add_signed(error_ms);
     let voters: BTreeSet<_> = (1..=3).map(NodeId::new).collect();
-    for (error_ms, correction) in [
-        (0, None),
-        (500, None),
-        (501, Some(1_000_501)),
-        (-500, None),
-        (-501, Some(999_499)),
-    ] {
+    for (error_ms, correction) in
+        [(0, None), (500, None), (501, Some(1_000_501)), (-500, None), (-501, Some(999_499))]
+    {
         let mut timekeeper = Timekeeper::new(NodeId::new(1), NOW, applied);
         for (id, error_ms) in [(2, error_ms), (3, HOUR_MS)] {
-            let report = ClockReport {
-                date_ms: date(error_ms),
-                count_ms: None,
-                leads: false,
-            };
+            let report = ClockReport { date_ms: date(error_ms), count_ms: None, leads: false };
             timekeeper.heard(NOW, NodeId::new(id), report);
         }
         let date_ms = date(error_ms);

@@ -18,9 +18,7 @@ fn apply(table: &mut MapTable, commands: &[Command<'_>]) -> Vec<Reply> {
     payload.extend_from_slice(batch.bytes());
     let mut replies = Vec::new();
     let mut machine = StateMachine::default();
-    machine
-        .apply_entry(table, &payload, Some(&mut replies))
-        .unwrap();
+    machine.apply_entry(table, &payload, Some(&mut replies)).unwrap();
     replies
 }
 
@@ -65,27 +63,11 @@ fn compares_follow_their_relation_and_a_missing_key_has_version_0_and_no_value()
     let mut table = MapTable::default();
     apply(&mut table, &[put(b"k", b"bb"), put(b"k", b"bb")]);
     let mut holds = |key: &[u8], relation, with| {
-        let compare = Compare {
-            key,
-            relation,
-            with,
-        };
+        let compare = Compare { key, relation, with };
         let compares = vec![compare];
-        transact(
-            &mut table,
-            Transaction {
-                compares,
-                ..Transaction::default()
-            },
-        )
-        .succeeded
+        transact(&mut table, Transaction { compares, ..Transaction::default() }).succeeded
     };
-    let relations = [
-        Relation::Equal,
-        Relation::NotEqual,
-        Relation::Less,
-        Relation::Greater,
-    ];
+    let relations = [Relation::Equal, Relation::NotEqual, Relation::Less, Relation::Greater];
     let cases: [(&[u8], Operand<'_>, [bool; 4]); 8] = [
         (b"k", Operand::Version(2), [true, false, false, false]),
         (b"k", Operand::Version(3), [false, true, true, false]),
@@ -129,20 +111,10 @@ fn answers_stay_within_their_limit() {
     let fitting = ANSWER_BYTES_MAX / VALUE_BYTES_MAX;
     let mut then = vec![Command::Get { key: b"long" }; fitting + 1];
     then.extend([Command::Get { key: b"short" }, put(b"after", b"1")]);
-    let done = transact(
-        &mut table,
-        Transaction {
-            then,
-            ..Transaction::default()
-        },
-    );
+    let done = transact(&mut table, Transaction { then, ..Transaction::default() });
     let too_large = Reply::Error(ReplyError::AnswerTooLarge);
     let (values, rest) = done.replies.split_at(fitting);
-    assert!(
-        values
-            .iter()
-            .all(|reply| reply.payload_bytes() == long.len())
-    );
+    assert!(values.iter().all(|reply| reply.payload_bytes() == long.len()));
     assert_eq!(rest, [too_large.clone(), too_large, Reply::Ok]);
 }
 
@@ -154,32 +126,19 @@ fn looks_and_listings_tell_what_is_there() {
     let replies = apply(
         &mut table,
         &[
-            Command::Look {
-                key: b"a:1",
-                with_value: false,
-            },
-            Command::Look {
-                key: b"none",
-                with_value: true,
-            },
+            Command::Look { key: b"a:1", with_value: false },
+            Command::Look { key: b"none", with_value: true },
             Command::List(ListQuery::new(b"a:", Some(b"a:1"), 1)),
             Command::Count,
         ],
     );
-    let [
-        Reply::Seen(there),
-        Reply::Seen(absent),
-        Reply::Listing(page),
-        Reply::Integer(4),
-    ] = &replies[..]
+    let [Reply::Seen(there), Reply::Seen(absent), Reply::Listing(page), Reply::Integer(4)] =
+        &replies[..]
     else {
         panic!("{replies:?}");
     };
     let (meta, value) = there.record.as_ref().unwrap();
-    assert_eq!(
-        (there.time.now_ms(), meta.version, value.len()),
-        (1_000, 1, 0)
-    );
+    assert_eq!((there.time.now_ms(), meta.version, value.len()), (1_000, 1, 0));
     assert_eq!(absent.record, None);
     assert!(page.more);
     assert_eq!(page.items.len(), 1);
@@ -196,10 +155,7 @@ fn a_transaction_put_together_from_batches_is_the_same_and_none_holds_another() 
     };
     let (mut then, mut otherwise) = (Batch::new(), Batch::new());
     transaction.then.iter().for_each(|it| then.push(it));
-    transaction
-        .otherwise
-        .iter()
-        .for_each(|it| otherwise.push(it));
+    transaction.otherwise.iter().for_each(|it| otherwise.push(it));
     let (mut whole, mut parts) = (Batch::new(), Batch::new());
     parts.push_transaction(&transaction.compares, &then, &otherwise);
     whole.push(&Command::Transaction(Box::new(transaction)));

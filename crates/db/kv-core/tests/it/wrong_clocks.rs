@@ -85,9 +85,7 @@ impl Node {
 
     fn apply(&mut self, now_ms: u64, log: &[BytesMut]) {
         for payload in &log[self.applied..] {
-            self.machine
-                .apply_entry(&mut self.table, payload, None)
-                .unwrap();
+            self.machine.apply_entry(&mut self.table, payload, None).unwrap();
         }
         self.applied = log.len();
         let now = self.clock(now_ms);
@@ -133,10 +131,7 @@ impl World {
     }
 
     pub(crate) fn up(&self) -> usize {
-        self.nodes
-            .iter()
-            .filter(|node| node.timekeeper.is_some())
-            .count()
+        self.nodes.iter().filter(|node| node.timekeeper.is_some()).count()
     }
 
     fn has_majority(&self) -> bool {
@@ -210,9 +205,7 @@ impl World {
 
     fn deliver(&mut self) {
         let now_ms = self.now_ms;
-        for (_, to, from, report) in self
-            .reports
-            .extract_if(.., |(arrival, ..)| *arrival <= now_ms)
+        for (_, to, from, report) in self.reports.extract_if(.., |(arrival, ..)| *arrival <= now_ms)
         {
             let node = &mut self.nodes[to];
             let now = node.clock(now_ms);
@@ -351,8 +344,7 @@ impl World {
     fn calendar_error_ms(&self) -> u64 {
         let node = &self.nodes[self.leader.unwrap()];
         let time = node.machine.time();
-        time.date_of(time.now_ms())
-            .abs_diff(BEGINNING_MS + self.now_ms)
+        time.date_of(time.now_ms()).abs_diff(BEGINNING_MS + self.now_ms)
     }
 
     fn leap(&mut self) -> i64 {
@@ -387,10 +379,7 @@ fn clocks_that_leap_by_days_end_nothing_early_or_late_while_the_cluster_runs() {
                 4 => {
                     // All clocks jump together, as with a faulty time server.
                     let leap_ms = world.leap();
-                    world
-                        .nodes
-                        .iter_mut()
-                        .for_each(|node| node.error_ms = leap_ms);
+                    world.nodes.iter_mut().for_each(|node| node.error_ms = leap_ms);
                 }
                 5..8 => world.elect(),
                 8..10 if world.up() == world.nodes.len() => world.stop(at),
@@ -441,13 +430,11 @@ fn a_minority_of_wrong_clocks_changes_nothing_even_after_a_full_restart() {
         let wrong = world.pick();
         for _ in 0..6 {
             world.nodes[wrong].error_ms = world.leap();
-            world.run(Duration::from_secs(15), |world| {
-                match world.prng.below(100) {
-                    0..2 => world.elect(),
-                    2 => world.nodes[wrong].error_ms = world.leap(),
-                    3..13 => world.promise(Deadline::After),
-                    _ => {}
-                }
+            world.run(Duration::from_secs(15), |world| match world.prng.below(100) {
+                0..2 => world.elect(),
+                2 => world.nodes[wrong].error_ms = world.leap(),
+                3..13 => world.promise(Deadline::After),
+                _ => {}
             });
             let error_ms = world.calendar_error_ms();
             assert!(error_ms <= 600, "{error_ms} ms with seed {seed}");

@@ -71,10 +71,8 @@ async fn list_in_order(handle: &Handle, prefix: &[u8], cursor: &str) -> Result<K
     let mut keys: Vec<Vec<u8>> = Vec::new();
     loop {
         let wanted = PAGE_KEYS.saturating_sub(keys.len()).max(1);
-        let query = ListQuery {
-            keys_only: true,
-            ..ListQuery::new(prefix, after.as_deref(), wanted)
-        };
+        let query =
+            ListQuery { keys_only: true, ..ListQuery::new(prefix, after.as_deref(), wanted) };
         let Reply::Listing(page) = read(handle, &Command::List(query)).await? else {
             return Err(unexpected());
         };
@@ -106,11 +104,7 @@ async fn scan(
     let pattern = Some(&pattern[..]).filter(|it| it.len() <= KEY_BYTES_MAX);
     let (mut cursor, mut count, mut keys) = (number(cursor)?, STEP_MIN, Vec::new());
     for _ in 0..STEPS_MAX {
-        let command = Command::Scan {
-            cursor,
-            count,
-            pattern: pattern.unwrap_or_default(),
-        };
+        let command = Command::Scan { cursor, count, pattern: pattern.unwrap_or_default() };
         let Reply::Transaction(step) = read(handle, &command).await? else {
             return Err(unexpected());
         };

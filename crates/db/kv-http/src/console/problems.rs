@@ -18,11 +18,7 @@ pub(super) fn problems(
 ) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut add = |is_severe, text: String, command: &str| {
-        problems.push(Problem {
-            is_severe,
-            text,
-            command: command.to_owned(),
-        });
+        problems.push(Problem { is_severe, text, command: command.to_owned() });
     };
     if let slots @ 1.. = health.slots_unavailable() {
         let text = format!(
@@ -35,11 +31,7 @@ pub(super) fn problems(
         add(true, text.to_owned(), "kontiki status");
     }
     if let Some(trouble) = &status.trouble {
-        let command = if status.disk.full {
-            "df -h"
-        } else {
-            "kontiki status"
-        };
+        let command = if status.disk.full { "df -h" } else { "kontiki status" };
         add(true, format!("On this node, {trouble}."), command);
     } else if let Some(text) = missing_zones(status, live) {
         add(true, text, "kontiki status");
@@ -113,11 +105,7 @@ mod tests {
     #[test]
     fn the_start_command_fits_the_deployment() {
         for (host, is_pod, start) in [
-            (
-                "kontiki-1.peers.db.svc",
-                true,
-                "kubectl describe pod kontiki-1",
-            ),
+            ("kontiki-1.peers.db.svc", true, "kubectl describe pod kontiki-1"),
             ("127.0.0.1", false, "kontiki up"),
             ("::1", false, "kontiki up"),
             ("b.example", false, "systemctl start kontiki"),

@@ -111,10 +111,7 @@ fn migrations(monitor: &Monitor, configuration: &Configuration) -> Value {
         let progress = departure.progress;
         let leaving = (0..SLOT_COUNT).filter(|slot| configuration.holder(*slot) == group);
         let targets = leaving.map(|slot| configuration.wanted(slot));
-        let targets: BTreeSet<_> = targets
-            .filter(|it| *it != group)
-            .map(GroupId::get)
-            .collect();
+        let targets: BTreeSet<_> = targets.filter(|it| *it != group).map(GroupId::get).collect();
         json!({
             "from": group.get(),
             "to": targets,

@@ -89,11 +89,7 @@ mod tests {
     #[test]
     fn what_is_shown_can_be_typed() {
         assert_eq!(shown("a\u{202e}\\n".as_bytes()), r"a\xe2\x80\xae\n");
-        for key in [
-            &b"\\x41"[..],
-            b"\\\0\\x\xff\\x4",
-            "\u{202e}\u{85}\u{e9}".as_bytes(),
-        ] {
+        for key in [&b"\\x41"[..], b"\\\0\\x\xff\\x4", "\u{202e}\u{85}\u{e9}".as_bytes()] {
             assert_eq!(unescape(&shown(key)), key);
         }
     }

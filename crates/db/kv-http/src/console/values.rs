@@ -58,10 +58,7 @@ pub(super) async fn show(
     let allow = |command| access.check(|bounds| bounds.allow(command, &[bare], KeyAccess::READ));
     // Either one tells whether the key exists, and whether it is a string.
     allow("type").or_else(|_| allow("get"))?;
-    let look = Command::Look {
-        key: &key,
-        with_value: true,
-    };
+    let look = Command::Look { key: &key, with_value: true };
     let Reply::Seen(seen) = read(handle, &look).await? else {
         return Err(unexpected());
     };
@@ -102,12 +99,7 @@ impl Reader {
             Kind::Stream => ("xlen", "xrange", Paging::Id, &["ID", "Fields"]),
             Kind::String | Kind::Answer | Kind::Page => return None,
         };
-        Some(Self {
-            length: Op::named(length),
-            page: Op::named(page),
-            paging,
-            columns,
-        })
+        Some(Self { length: Op::named(length), page: Op::named(page), paging, columns })
     }
 
     async fn read(&self, handle: &Handle, key: &[u8], cursor: &str) -> Result<Value, Refusal> {

@@ -75,11 +75,7 @@ impl Repair {
             && let Some(expires_ms) = deadline(source, key, database.has_dates).await?
             && let Value::Bulk(payload) = source.call(Request::of("DUMP").key(key)).await?
         {
-            let event = Event::Key {
-                database: database.number.into(),
-                name: key,
-                expires_ms,
-            };
+            let event = Event::Key { database: database.number.into(), name: key, expires_ms };
             Converter::new(Expiry::At(now_ms())).convert_payload(event, &payload, &mut plan);
         } else if evictions(&self.source).await? > self.evicted {
             // The comparison may have caused this loss, and then the target has the only copy.

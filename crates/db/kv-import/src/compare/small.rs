@@ -72,12 +72,7 @@ impl Database<'_> {
         if self.refuses_sizes.load(Ordering::Relaxed) {
             return Ok(None);
         }
-        let usage = |key| {
-            Request::of("MEMORY USAGE")
-                .key(key)
-                .arg("SAMPLES")
-                .arg(SAMPLES)
-        };
+        let usage = |key| Request::of("MEMORY USAGE").key(key).arg("SAMPLES").arg(SAMPLES);
         match self.source.replies(keys.iter().map(usage).collect()).await {
             // Any other cause also fails the detailed comparison.
             Err(error) if !error.is_transient() => {

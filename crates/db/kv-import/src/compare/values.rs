@@ -52,10 +52,7 @@ impl Pair<'_> {
             (b"none", _) => require(false, "the source lacks it"),
             (b"string", b"string") => self.strings().await,
             (b"list", b"list") => self.ranks(["LLEN", "LRANGE"], &[]).await,
-            (b"zset", b"zset") => {
-                self.ranks(["ZCARD", "ZRANGE"], &["WITHSCORES".into()])
-                    .await
-            }
+            (b"zset", b"zset") => self.ranks(["ZCARD", "ZRANGE"], &["WITHSCORES".into()]).await,
             (b"set", b"set") => self.members().await,
             (b"hash", b"hash") => {
                 self.same_size("HLEN").await?;
@@ -100,10 +97,7 @@ impl Pair<'_> {
                 a == b || (at % width == 1 && score(a) == score(b))
             };
             let are_same = theirs.iter().zip(ours).enumerate().all(is_same);
-            require(
-                are_same && theirs.len() == ours.len(),
-                "its elements differ",
-            )?;
+            require(are_same && theirs.len() == ours.len(), "its elements differ")?;
             if theirs.len() < width * length {
                 return Ok(());
             }
@@ -121,10 +115,7 @@ impl Pair<'_> {
             (next, members) = self.scan(self.source, "SSCAN", cursor).await?;
             if !members.is_empty() {
                 let found = call(self.target, self.on_key("SMISMEMBER").args(&members)).await?;
-                require(
-                    !items(&found).contains(&Value::Integer(0)),
-                    "its members differ",
-                )?;
+                require(!items(&found).contains(&Value::Integer(0)), "its members differ")?;
             }
         }
         Ok(())
@@ -144,10 +135,7 @@ impl Pair<'_> {
             let mut dates = [Value::Null, Value::Null];
             if self.has_field_deadlines {
                 let request = Request::field_deadlines(self.key, &names);
-                dates = [
-                    call(one, request.clone()).await?,
-                    call(other, request).await?,
-                ];
+                dates = [call(one, request.clone()).await?, call(other, request).await?];
             }
             for (at, [name, value]) in pairs.as_chunks::<2>().0.iter().enumerate() {
                 let [own, others] = dates.each_ref().map(|it| items(it).get(at));
@@ -222,11 +210,7 @@ impl Pair<'_> {
     async fn reserve_scan(&self, name: &'static str) -> Checked<Option<SemaphorePermit<'_>>> {
         let (_, elements) = self.scan(self.target, name, "0".into()).await?;
         let budget = u64::from(BYTES_IN_FLIGHT_MAX);
-        let bytes = match elements
-            .into_iter()
-            .map(|it| bytes_of(&Value::Bulk(it)))
-            .sum()
-        {
+        let bytes = match elements.into_iter().map(|it| bytes_of(&Value::Bulk(it))).sum() {
             // The target lacks the key, so its size is unknown.
             0 => budget,
             // The target may have cut this page short, which the source would not do.
@@ -246,16 +230,11 @@ impl Pair<'_> {
     fn page_bytes(&self, page: &Value) -> Checked<u64> {
         let (bytes, largest) = (bytes_of(page), items(page).iter().map(bytes_of).max());
         let fits = bytes - largest.unwrap_or(0) <= u64::from(BYTES_IN_FLIGHT_MAX);
-        (fits || self.page == 1)
-            .then_some(bytes)
-            .ok_or(Mismatch::TooLarge)
+        (fits || self.page == 1).then_some(bytes).ok_or(Mismatch::TooLarge)
     }
 
     async fn both(&self, request: Request) -> Checked<(Value, Value)> {
-        tokio::try_join!(
-            call(self.source, request.clone()),
-            call(self.target, request)
-        )
+        tokio::try_join!(call(self.source, request.clone()), call(self.target, request))
     }
 
     fn on_key(&self, name: &'static str) -> Request {
@@ -283,17 +262,13 @@ async fn call(keys: &Keys, request: Request) -> Checked<Value> {
 }
 
 fn require(holds: bool, reason: &str) -> Checked {
-    holds
-        .then_some(())
-        .ok_or_else(|| Mismatch::Differs(reason.to_owned()))
+    holds.then_some(()).ok_or_else(|| Mismatch::Differs(reason.to_owned()))
 }
 
 /// A string in a reply that has names and values in turn.
 fn property(reply: &Value, name: &str) -> Option<Bytes> {
     let mut pairs = items(reply).as_chunks::<2>().0.iter();
-    pairs
-        .find(|it| string(&it[0]) == name)
-        .map(|it| string(&it[1]))
+    pairs.find(|it| string(&it[0]) == name).map(|it| string(&it[1]))
 }
 
 /// Redis 5 has no exclusive ranges.

@@ -61,11 +61,7 @@ impl Admission {
     ) -> Result<Caller, Denied> {
         if !self.users_are_fresh().await {
             let is_starting = self.permissions().are_unheard_of();
-            return Err(if is_starting {
-                Denied::Starting
-            } else {
-                Denied::Behind
-            });
+            return Err(if is_starting { Denied::Starting } else { Denied::Behind });
         }
         self.authenticate_unconfirmed(applicant, credentials).await
     }

@@ -112,11 +112,8 @@ impl Bounds<'_> {
     ///
     /// The command or key that the user may not use.
     pub fn allow_prefix(&self, prefix: &[u8], keys_only: bool) -> Result<(), Forbidden> {
-        let (command, access) = if keys_only {
-            ("scan", Access::NONE)
-        } else {
-            ("get", Access::READ)
-        };
+        let (command, access) =
+            if keys_only { ("scan", Access::NONE) } else { ("get", Access::READ) };
         let found = self.catalogue.find(command.as_bytes()).flatten();
         if self.known.is_unrestricted()
             || found.is_some_and(|it| self.known.user.covers(it, prefix, access))

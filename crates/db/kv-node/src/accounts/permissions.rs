@@ -75,11 +75,7 @@ impl Place {
     /// Classifies a client by its address, the address it connected to, and the listener's reach.
     #[must_use]
     pub fn of(peer: SocketAddr, local: Option<SocketAddr>, reach: Reach) -> Self {
-        if reach == Reach::Anybody || is_here(peer, local) {
-            Self::Near
-        } else {
-            Self::Far
-        }
+        if reach == Reach::Anybody || is_here(peer, local) { Self::Near } else { Self::Far }
     }
 }
 
@@ -196,11 +192,7 @@ impl Users {
         let administers = catalogue.find(b"acl|setuser").flatten();
         self.iter().any(|known| {
             let may = administers.is_some_and(|command| {
-                let asked = accounts::rules::Asked {
-                    command,
-                    first_argument: None,
-                    keys: &[],
-                };
+                let asked = accounts::rules::Asked { command, first_argument: None, keys: &[] };
                 known.user.check(&asked).is_ok()
             });
             may && known.can_sign_in()
@@ -242,10 +234,7 @@ impl Permissions {
         let before = Arc::clone(&present);
         let users = Users::read(&self.catalogue, records, Some(&before));
         let is_same = users.by_name.len() == before.by_name.len()
-            && users
-                .iter()
-                .zip(before.iter())
-                .all(|(a, b)| Arc::ptr_eq(a, b));
+            && users.iter().zip(before.iter()).all(|(a, b)| Arc::ptr_eq(a, b));
         // The implicit default user has no record, so it is rebuilt every time.
         let is_unused = users.by_name.len() == 1 && users.iter().all(|known| known.version == 0);
         let is_news = !(is_same || is_unused && self.latest.load(Ordering::Relaxed) == 0);
@@ -374,13 +363,7 @@ impl Permissions {
             // There are no user names to guess.
             return Ok(None);
         }
-        let mut caller = Caller {
-            place,
-            count,
-            who: None,
-            proof: Proof::None,
-            early: None,
-        };
+        let mut caller = Caller { place, count, who: None, proof: Proof::None, early: None };
         if let Some(known) = &known
             && caller.is_let_in_as(known)
         {
@@ -389,11 +372,7 @@ impl Permissions {
         }
         let known = known.filter(|known| known.user.is_on);
         let hashes = known.as_ref().map_or_else(Vec::new, |it| it.hashes.clone());
-        let attempt = Attempt {
-            source,
-            name,
-            digest: sha256(password),
-        };
+        let attempt = Attempt { source, name, digest: sha256(password) };
         let found = Passwords::shared().check(attempt, hashes.clone()).await?;
         caller.proof = Proof::Password(match found {
             Some(at) => Arc::clone(&hashes[at]),

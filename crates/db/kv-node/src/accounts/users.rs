@@ -155,10 +155,8 @@ async fn write(
 ) -> Result<bool, UserError> {
     check_administrator(handle, records, writes)?;
     let guard = records.get(GUARD).map_or(0, |record| record.version);
-    let mut change = SystemChange {
-        expected: vec![(GUARD, guard)],
-        writes: vec![(GUARD, Some(b""))],
-    };
+    let mut change =
+        SystemChange { expected: vec![(GUARD, guard)], writes: vec![(GUARD, Some(b""))] };
     change.writes.extend_from_slice(writes);
     let mut batch = Batch::new();
     batch.push(&Command::System(Box::new(change)));
@@ -169,10 +167,7 @@ async fn write(
     }
     handle.database().read_barrier().await?;
     // The apply thread does this too, but perhaps a moment later.
-    handle
-        .admission()
-        .permissions()
-        .applied(handle.database().view().system());
+    handle.admission().permissions().applied(handle.database().view().system());
     Ok(true)
 }
 

@@ -41,13 +41,8 @@ impl Admin {
             ShardError::Read(_)
             | ShardError::Execute(
                 ExecuteError::NoLeader { .. } | ExecuteError::ShuttingDown | ExecuteError::Unknown,
-            ) => AdminError::NotLeader {
-                leader: None,
-                address: None,
-            },
-            error => AdminError::Refused {
-                reason: error.to_string().into(),
-            },
+            ) => AdminError::NotLeader { leader: None, address: None },
+            error => AdminError::Refused { reason: error.to_string().into() },
         })?;
         self.home.dismiss(node).await
     }
@@ -108,10 +103,7 @@ impl Admin {
         preferred: Option<Vec<Zone>>,
         commit: Option<u8>,
     ) -> Result<(), AdminError> {
-        let changes = [
-            preferred.map(ZoneChange::Prefer),
-            commit.map(ZoneChange::Commit),
-        ];
+        let changes = [preferred.map(ZoneChange::Prefer), commit.map(ZoneChange::Commit)];
         for change in changes.into_iter().flatten() {
             self.home.change_zone(change).await?;
         }

@@ -57,13 +57,7 @@ impl Database {
         }
         // Only a leader with a lease knows for certain that the cluster is not sharded.
         let kept = self.try_read().is_none().then(|| batch.clone());
-        if kept.is_some()
-            && !self
-                .home
-                .is_all_at_home(&batch)
-                .await
-                .map_err(execute_error)?
-        {
+        if kept.is_some() && !self.home.is_all_at_home(&batch).await.map_err(execute_error)? {
             return self.home.execute_anywhere(batch, order).await;
         }
         let replies = self.home.execute_in_group(batch).await?;
@@ -179,11 +173,7 @@ impl Database {
             .filter(|ahead_ms| ahead_ms.unsigned_abs() > ASTRAY_MS);
         let ahead_ms = wrong_ms.map_or(0, |ahead_ms| *ahead_ms) - error_ms;
         let size = Duration::from_millis(ahead_ms.unsigned_abs());
-        if ahead_ms < 0 {
-            own.saturating_add(size)
-        } else {
-            own.saturating_sub(size)
-        }
+        if ahead_ms < 0 { own.saturating_add(size) } else { own.saturating_sub(size) }
     }
 
     /// A linearizable view without waiting: at the leader, while its lease is valid.

@@ -80,8 +80,7 @@ impl Monitor {
         let traffic = node.activity.traffic();
         let requests = traffic.resp_commands + traffic.grpc_operations + node.line.lock().requests;
         node.reports.sample(now, requests);
-        node.reports
-            .encode(now, node.full_disk.is_full(), || self.own_report())
+        node.reports.encode(now, node.full_disk.is_full(), || self.own_report())
     }
 
     fn own_report(&self) -> NodeReport {
@@ -145,11 +144,7 @@ impl Monitor {
                 voter: snapshot.membership.is_voter(node_id),
                 matched: progress.map_or_else(
                     || {
-                        if node_id == own {
-                            snapshot.durable
-                        } else {
-                            LogIndex::ZERO
-                        }
+                        if node_id == own { snapshot.durable } else { LogIndex::ZERO }
                     },
                     |peer| peer.matched,
                 ),
@@ -236,9 +231,7 @@ impl Monitor {
     fn all_stats(&self) -> EngineStats {
         let mut stats = self.home.replica.engine.stats();
         let replicas = self.home.node().replicas.all();
-        let others = replicas
-            .iter()
-            .filter(|it| it.group != self.home.replica.group);
+        let others = replicas.iter().filter(|it| it.group != self.home.replica.group);
         for other in others.map(|other| other.engine.stats()) {
             stats.keys += other.keys;
             stats.expiring_keys += other.expiring_keys;
@@ -335,13 +328,7 @@ impl Monitor {
     /// of the groups that it leads or that have no leader, including slots that are moving there.
     #[must_use]
     pub fn scanned_slots(&self) -> SlotSet {
-        let Some(known) = self
-            .home
-            .node()
-            .shards
-            .known()
-            .filter(|_| self.home.is_sharded())
-        else {
+        let Some(known) = self.home.node().shards.known().filter(|_| self.home.is_sharded()) else {
             return SlotSet::all();
         };
         let (configuration, own) = (&known.configuration, self.home.node().identity.node);
@@ -429,10 +416,7 @@ impl Monitor {
         }
         let (deadline, mut is_whole) = (tokio::time::Instant::now() + CATCH_UP_WAIT, true);
         let lost = self.health().degraded.into_iter();
-        let lost: BTreeSet<_> = lost
-            .filter(|it| !it.is_available)
-            .map(|it| it.group)
-            .collect();
+        let lost: BTreeSet<_> = lost.filter(|it| !it.is_available).map(|it| it.group).collect();
         for replica in node.replicas.all() {
             is_whole &= !lost.contains(&replica.group);
             let is_needed = replica.group != CONTROLLER && !lost.contains(&replica.group);
@@ -461,9 +445,7 @@ impl Monitor {
         }
         match self.health().slots_unavailable() {
             slots if slots <= unavailable_max => Ok(()),
-            slots => Err(format!(
-                "{slots} slots are unavailable: see `kontiki status`"
-            )),
+            slots => Err(format!("{slots} slots are unavailable: see `kontiki status`")),
         }
     }
 

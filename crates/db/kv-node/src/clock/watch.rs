@@ -51,10 +51,9 @@ impl fmt::Display for Disruption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::WallSet { by } => write!(f, "the wall clock was stepped by {by:?}"),
-            Self::Leapt { by } => write!(
-                f,
-                "the clock jumped by {by:?}, or the machine was suspended"
-            ),
+            Self::Leapt { by } => {
+                write!(f, "the clock jumped by {by:?}, or the machine was suspended")
+            }
             Self::WrongRate { ppm } => write!(
                 f,
                 "the clock is slewed at {ppm} ppm, which exceeds the drift that leases tolerate"
@@ -81,10 +80,7 @@ pub(crate) struct ClockWatch {
 
 impl ClockWatch {
     pub(crate) const fn new(reading: Reading) -> Self {
-        Self {
-            last: reading,
-            window: reading,
-        }
+        Self { last: reading, window: reading }
     }
 
     /// The time of the last check.

@@ -34,19 +34,12 @@ impl Levels {
     pub(crate) const OLDEST: Self = Self::at(Feature::LEVEL_MIN);
 
     pub(crate) const fn at(level: u32) -> Self {
-        Self {
-            enabled: level,
-            pledged: level,
-            is_founding: false,
-        }
+        Self { enabled: level, pledged: level, is_founding: false }
     }
 
     /// The initial levels of a first member.
     pub(crate) const fn founding(supported: u32) -> Self {
-        Self {
-            is_founding: supported > Feature::LEVEL_MIN,
-            ..Self::OLDEST
-        }
+        Self { is_founding: supported > Feature::LEVEL_MIN, ..Self::OLDEST }
     }
 }
 
@@ -59,10 +52,7 @@ pub(crate) struct Advertisement {
 
 impl Advertisement {
     /// Stands for a peer that advertises nothing.
-    pub(crate) const OLDEST: Self = Self {
-        supported: Feature::LEVEL_MIN,
-        levels: Levels::OLDEST,
-    };
+    pub(crate) const OLDEST: Self = Self { supported: Feature::LEVEL_MIN, levels: Levels::OLDEST };
 }
 
 /// One node's view of the negotiation.
@@ -83,12 +73,7 @@ impl Negotiation {
         levels: Levels,
         founders: BTreeSet<NodeId>,
     ) -> Self {
-        Self {
-            node,
-            own: Advertisement { supported, levels },
-            founders,
-            peers: BTreeMap::new(),
-        }
+        Self { node, own: Advertisement { supported, levels }, founders, peers: BTreeMap::new() }
     }
 
     pub(super) const fn advertisement(&self) -> Advertisement {
@@ -139,9 +124,7 @@ impl Negotiation {
             return levels;
         };
         let supported = others.iter().map(|it| it.supported);
-        let pledged = levels
-            .pledged
-            .max(supported.fold(self.own.supported, u32::min));
+        let pledged = levels.pledged.max(supported.fold(self.own.supported, u32::min));
         let pledges = others.iter().map(|it| it.levels.pledged);
         Levels {
             enabled: levels.enabled.max(pledges.fold(pledged, u32::min)),

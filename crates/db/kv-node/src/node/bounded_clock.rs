@@ -51,14 +51,9 @@ fn bounds(told: libc::c_int, state: &libc::timex) -> Option<TrueTime> {
         state.time.tv_usec
     };
     let seconds = u64::try_from(state.time.tv_sec).ok()?;
-    let now = seconds
-        .checked_mul(1_000_000_000)?
-        .checked_add(u64::try_from(fraction).ok()?)?;
+    let now = seconds.checked_mul(1_000_000_000)?.checked_add(u64::try_from(fraction).ok()?)?;
     let error = u64::try_from(state.maxerror).ok()?.checked_mul(1_000)?;
-    Some(TrueTime {
-        earliest: now.saturating_sub(error),
-        latest: now.saturating_add(error),
-    })
+    Some(TrueTime { earliest: now.saturating_sub(error), latest: now.saturating_add(error) })
 }
 
 #[cfg(test)]
@@ -83,10 +78,7 @@ mod tests {
             (libc::STA_NANO, 1_700_000_000_000_000_500),
         ] {
             let found = bounds(libc::TIME_OK, &state(status, 3));
-            let expected = TrueTime {
-                earliest: now - 20_000,
-                latest: now + 20_000,
-            };
+            let expected = TrueTime { earliest: now - 20_000, latest: now + 20_000 };
             assert_eq!(found, Some(expected));
         }
     }

@@ -34,9 +34,7 @@ impl Shares {
                 memory_bytes_max: ByteSize::bytes(memory),
                 history_bytes_max: ByteSize::bytes(history),
             },
-            dirty_bytes: share(dirty.saturating_mul(CHECKPOINTS_WAITING), |it| {
-                it.dirty_bytes
-            }),
+            dirty_bytes: share(dirty.saturating_mul(CHECKPOINTS_WAITING), |it| it.dirty_bytes),
             log_bytes: level(config.checkpoint_log.get(), logged),
         }
     }

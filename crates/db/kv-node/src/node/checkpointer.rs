@@ -176,9 +176,7 @@ impl CheckpointThread {
             let replicas = self.shared.replicas.all();
             let stats: Vec<_> = replicas.iter().map(|it| it.engine.stats()).collect();
             let logged = replicas.iter().map(|it| {
-                let persisted = pasts
-                    .get(&it.group)
-                    .map_or(0, |it: &Past| it.persisted_bytes);
+                let persisted = pasts.get(&it.group).map_or(0, |it: &Past| it.persisted_bytes);
                 (it.applied_bytes.load(Ordering::Relaxed)).saturating_sub(persisted)
             });
             let shares = Shares::of(&self.shared.config, &stats, logged.collect());
@@ -249,11 +247,7 @@ impl CheckpointThread {
         // by it, so `cleared` is never seen: only the key count shows it afterwards.
         let spares = |after: &EngineStats| {
             let was_cleared = stats.cleared || (stats.keys > 0 && after.keys == 0);
-            if is_full || reclaims || was_cleared {
-                Spares::Drop
-            } else {
-                Spares::Keep
-            }
+            if is_full || reclaims || was_cleared { Spares::Drop } else { Spares::Keep }
         };
         if self.persist(shared, spares)? {
             past.persisted_bytes = applied_bytes;
@@ -307,11 +301,7 @@ impl CheckpointThread {
         let stats = engine.stats();
         let through = LogIndex::new(stats.checkpoint_index);
         let (group, spares) = (replica.group, spares(&stats));
-        self.shared.inbox.control(Control::Compact {
-            group,
-            through,
-            spares,
-        });
+        self.shared.inbox.control(Control::Compact { group, through, spares });
         Ok(done)
     }
 
@@ -342,10 +332,8 @@ impl CheckpointThread {
             }
         }
         let took = began.elapsed();
-        self.shared.disk.lock().saved = Some(Saved {
-            at_seconds: clock::wall_ms() / 1_000,
-            took_seconds: took.as_secs(),
-        });
+        self.shared.disk.lock().saved =
+            Some(Saved { at_seconds: clock::wall_ms() / 1_000, took_seconds: took.as_secs() });
         let metrics = &self.shared.metrics;
         metrics.checkpoints.increment(1);
         metrics.checkpoint_seconds.record(took.as_secs_f64());
@@ -385,10 +373,7 @@ impl CheckpointThread {
         }
     }
 
-    #[expect(
-        clippy::cast_precision_loss,
-        reason = "gauges are floats; sizes stay below 2^53"
-    )]
+    #[expect(clippy::cast_precision_loss, reason = "gauges are floats; sizes stay below 2^53")]
     fn measure(&self) {
         if let Some(home) = self.shared.replicas.get(HOME_GROUP) {
             let index = home.engine.applied().get();
@@ -414,10 +399,8 @@ fn compress_history(replica: &Replica, past: &mut Past, file: Option<&HistoryFil
     if began.elapsed() < QUIET_PERIOD {
         return;
     }
-    let (history, bytes) = (
-        replica.engine.history(),
-        replica.applied_bytes.load(Ordering::Relaxed),
-    );
+    let (history, bytes) =
+        (replica.engine.history(), replica.applied_bytes.load(Ordering::Relaxed));
     past.period = (Instant::now(), bytes, history.next());
     if bytes.saturating_sub(bytes_before) <= QUIET_BYTES_MAX {
         history.compress(revision, file);

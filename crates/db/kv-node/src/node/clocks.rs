@@ -62,10 +62,7 @@ impl Clocks {
         now: Instant,
         clock: &dyn BoundedClock,
     ) -> Option<(Instant, Option<TrueTime>)> {
-        if self
-            .asked
-            .is_some_and(|asked| now.since(asked) < TRUE_TIME_AGE)
-        {
+        if self.asked.is_some_and(|asked| now.since(asked) < TRUE_TIME_AGE) {
             return None;
         }
         let before = clock::now();
@@ -85,10 +82,8 @@ impl Clocks {
         }
         // The reading was taken at some point between the two instants.
         let span = u64::try_from(after.since(before).as_nanos()).unwrap_or(u64::MAX);
-        let bounds = bounds.map(|bounds| TrueTime {
-            latest: bounds.latest.saturating_add(span),
-            ..bounds
-        });
+        let bounds =
+            bounds.map(|bounds| TrueTime { latest: bounds.latest.saturating_add(span), ..bounds });
         Some((after, bounds))
     }
 }

@@ -25,8 +25,7 @@ pub(crate) struct DiskCalls {
 impl DiskCalls {
     /// Runs a call that may block on the disk.
     pub(crate) fn watched<T>(&self, call: impl FnOnce() -> T) -> T {
-        self.since
-            .store(clock::now().as_nanos().max(1), Ordering::Relaxed);
+        self.since.store(clock::now().as_nanos().max(1), Ordering::Relaxed);
         let result = call();
         self.since.store(0, Ordering::Relaxed);
         result

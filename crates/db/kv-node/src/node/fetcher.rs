@@ -60,12 +60,7 @@ pub(crate) fn run(
 ) -> Result<(), String> {
     while let Some(jobs) = queue.take() {
         for (group, fetch) in jobs {
-            let Fetch {
-                id,
-                from,
-                to,
-                bytes_max,
-            } = fetch;
+            let Fetch { id, from, to, bytes_max } = fetch;
             let entries = match reader.entries(group, from, to, bytes_max) {
                 Ok(entries) => {
                     let decoded: Option<Vec<_>> = entries.into_iter().map(decode_entry).collect();
@@ -91,9 +86,7 @@ pub(crate) fn run(
                     None
                 }
             };
-            shared
-                .inbox
-                .control(Control::Fetched(group, Fetched { id, entries }));
+            shared.inbox.control(Control::Fetched(group, Fetched { id, entries }));
         }
     }
     Ok(())

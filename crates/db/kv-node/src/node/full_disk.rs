@@ -89,17 +89,10 @@ impl FullDisk {
 /// Marks the groups that cannot commit without a peer whose disk is full. Runs once per heartbeat.
 pub(crate) fn watch_peers(handle: &ReplicaHandle) {
     let node = handle.node();
-    let (full, live) = (
-        node.reports.full_disks(clock::now()),
-        handle.transport.live_nodes(),
-    );
+    let (full, live) = (node.reports.full_disks(clock::now()), handle.transport.live_nodes());
     for replica in node.replicas.all() {
         let is_needed = !full.is_empty()
-            && needs_full_peer(
-                &replica.published.snapshot().membership.voters,
-                &live,
-                &full,
-            );
+            && needs_full_peer(&replica.published.snapshot().membership.voters, &live, &full);
         let was_needed = replica.needs_full_peer.swap(is_needed, Ordering::AcqRel);
         if is_needed == was_needed || !replica.published.is_leading() {
             continue;
@@ -111,10 +104,7 @@ pub(crate) fn watch_peers(handle: &ReplicaHandle) {
                 replica.group
             );
         } else {
-            tracing::info!(
-                "{} has a majority with free disk space again",
-                replica.group
-            );
+            tracing::info!("{} has a majority with free disk space again", replica.group);
         }
     }
 }

@@ -107,9 +107,7 @@ impl Host for Shell {
             Payload::Data(data) => data,
             Payload::Noop | Payload::Membership(_) => &[],
         };
-        self.replica
-            .engine
-            .apply(entry.index, entry.term, payload, replies)
+        self.replica.engine.apply(entry.index, entry.term, payload, replies)
     }
 
     fn rules(&self) -> Rules {
@@ -187,11 +185,7 @@ impl Host for Shell {
         let own = self.replica.node.identity.node;
         match notice {
             Notice::Packed(payload) => self.note(|| Some(Record::Received(payload.clone()))),
-            Notice::Proposed {
-                submissions,
-                commands,
-                bytes,
-            } => {
+            Notice::Proposed { submissions, commands, bytes } => {
                 let metrics = &self.replica.node.metrics;
                 metrics.entries.increment(1);
                 metrics.commands.increment(commands as u64);
@@ -284,10 +278,7 @@ pub(crate) fn end(group: &mut Group) {
     published.set_inheritance(None, |basis| Inheritance::new(&group.raft, basis));
     let clear = |in_flight: &mut InFlight| *in_flight = InFlight::default();
     published.read_lease.update(false, clear);
-    let over = Leadership {
-        over: true,
-        ..Leadership::default()
-    };
+    let over = Leadership { over: true, ..Leadership::default() };
     published.set_leadership(over, false);
 }
 

@@ -15,10 +15,7 @@ impl OtherGrpc {
     /// A queue of at most `backlog` connections.
     pub(crate) fn new(backlog: usize) -> Self {
         let (sender, receiver) = mpsc::channel(backlog);
-        Self {
-            sender,
-            receiver: Mutex::new(Some(receiver)),
-        }
+        Self { sender, receiver: Mutex::new(Some(receiver)) }
     }
 
     /// Takes the receiver. `Some` only once.

@@ -140,11 +140,7 @@ impl ReplicaHandle {
                 // If the leader is this node, forwarding fails: it is about to lead, or just
                 // stepped down.
                 let given_up = self.give_up_on(leader);
-                match self
-                    .transport
-                    .forward(leader, replica.group, batch, given_up)
-                    .await
-                {
+                match self.transport.forward(leader, replica.group, batch, given_up).await {
                     Err(error @ ExecuteError::NoLeader { .. }) => refused = error,
                     // The leader is shutting down, not this node: another one will be elected.
                     Err(ExecuteError::ShuttingDown) => {
@@ -180,11 +176,7 @@ impl ReplicaHandle {
         }
         let (answer, answered) = ReplySender::channel();
         let responder = Responder::Local { answer };
-        let submission = Submission {
-            group: replica.group,
-            batch,
-            responder,
-        };
+        let submission = Submission { group: replica.group, batch, responder };
         match replica.node.inbox.submit(submission) {
             Ok(()) => {}
             Err((Refusal::Full, _)) => return Ok(Err(ExecuteError::Overloaded)),
@@ -234,10 +226,7 @@ impl ReplicaHandle {
     /// A linearizable view without waiting: at the leader, while its lease is valid.
     pub(crate) fn try_read(&self) -> Option<ReadGuard<'_>> {
         let epoch = self.replica.published.begin_read()?;
-        Some(ReadGuard {
-            replica: &self.replica,
-            epoch,
-        })
+        Some(ReadGuard { replica: &self.replica, epoch })
     }
 
     /// Waits until everything acknowledged before this call is applied here; then [`Self::view`] is
@@ -264,17 +253,12 @@ impl ReplicaHandle {
             loop {
                 let (answer, answered) = oneshot::channel();
                 let question = replica.staleness.ask();
-                replica
-                    .node
-                    .inbox
-                    .read(Reader {
-                        group: replica.group,
-                        answer,
-                    })
-                    .map_err(|refusal| match refusal {
+                replica.node.inbox.read(Reader { group: replica.group, answer }).map_err(
+                    |refusal| match refusal {
                         Refusal::Full => ReadError::Overloaded,
                         Refusal::Closed => ReadError::ShuttingDown,
-                    })?;
+                    },
+                )?;
                 match answered.await {
                     Ok(Err(ReadError::NoLeader { leader })) => {
                         self.wait_for_leader(deadline).await.map_err(read_error)?;
@@ -376,9 +360,7 @@ impl ReplicaHandle {
     pub(crate) async fn replace(&self, node: NodeId, address: &str) -> Result<(), AdminError> {
         let members = || self.replica.published.snapshot().membership;
         if node == self.node().identity.node {
-            return Err(AdminError::Refused {
-                reason: "the leader can't replace itself".into(),
-            });
+            return Err(AdminError::Refused { reason: "the leader can't replace itself".into() });
         }
         if members().is_voter(node) || self.transport.knows_store(node) {
             tracing::warn!("{node} can't read its data: it rejoins as a learner");
@@ -425,9 +407,7 @@ impl ReplicaHandle {
         let reason = format!(
             "without {node} there would be no live majority; first start, replace or remove {down}"
         );
-        Err(AdminError::Refused {
-            reason: reason.into(),
-        })
+        Err(AdminError::Refused { reason: reason.into() })
     }
 
     /// Transfers leadership to a voter, or to the best one. Returns the new leader.
@@ -452,9 +432,7 @@ impl ReplicaHandle {
             return Err(AdminError::ShuttingDown);
         }
         let (answer, answered) = oneshot::channel();
-        self.node()
-            .inbox
-            .control(Control::Admin(self.replica.group, admin(answer)));
+        self.node().inbox.control(Control::Admin(self.replica.group, admin(answer)));
         let result = match timeout(ADMIN_TIMEOUT, answered).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(AdminError::ShuttingDown),

@@ -41,11 +41,7 @@ const CONTROLLER_VERSION_LINE: &str = "kontiki-group 2";
 /// The directories of groups, whether or not the node is still a member.
 fn directories(data_dir: &Path) -> Result<Vec<(GroupId, PathBuf)>, StartError> {
     let dir = data_dir.join("groups");
-    let failed = |source| StartError::Io {
-        action: "read",
-        path: dir.clone(),
-        source,
-    };
+    let failed = |source| StartError::Io { action: "read", path: dir.clone(), source };
     let entries = match fs::read_dir(&dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.map_err(failed)?,
@@ -78,11 +74,7 @@ pub(crate) fn on_disk(data_dir: &Path) -> Result<Vec<(GroupId, Vec<NodeId>)>, St
             // Either the group's creation was interrupted, so it is empty, or the node has left it.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(source) => {
-                return Err(StartError::Io {
-                    action: "read",
-                    path: file,
-                    source,
-                });
+                return Err(StartError::Io { action: "read", path: file, source });
             }
         }
     }
@@ -95,11 +87,7 @@ pub(crate) fn is_hosted(dir: &Path) -> bool {
 }
 
 fn parse(file: &Path, text: &str) -> Result<Vec<NodeId>, StartError> {
-    let malformed = |line, what| StartError::Malformed {
-        file: file.to_path_buf(),
-        line,
-        what,
-    };
+    let malformed = |line, what| StartError::Malformed { file: file.to_path_buf(), line, what };
     let mut lines = text.lines();
     if !matches!(lines.next(), Some(VERSION_LINE | CONTROLLER_VERSION_LINE)) {
         return Err(malformed(1, "expected `kontiki-group 1` or `2`"));
@@ -115,11 +103,7 @@ fn parse(file: &Path, text: &str) -> Result<Vec<NodeId>, StartError> {
 /// Creates a group that is new to this node. May block on the disk.
 fn begin(shared: &Arc<Shared>, group: GroupId, voters: &[NodeId]) -> Result<Group, StartError> {
     let dir = group_dir(&shared.config.data_dir, group);
-    let failed = |source| StartError::Io {
-        action: "make",
-        path: dir.clone(),
-        source,
-    };
+    let failed = |source| StartError::Io { action: "make", path: dir.clone(), source };
     files::make_dir(&dir).map_err(failed)?;
     let voters = if left::is_left(&dir) {
         left::clean_up(&dir).map_err(failed)?;
@@ -142,23 +126,13 @@ fn begin(shared: &Arc<Shared>, group: GroupId, voters: &[NodeId]) -> Result<Grou
     let text = format!("{version}\nvoters {}\n", names.join(","));
     // Written last: a group without this file has never sent a message.
     files::replace(&dir.join("GROUP"), text.as_bytes()).map_err(failed)?;
-    let recovered = Recovered {
-        group,
-        engine,
-        restored,
-        memory,
-    };
+    let recovered = Recovered { group, engine, restored, memory };
     Ok(assemble(shared, recovered))
 }
 
 /// Builds a group from its recovered state.
 pub(crate) fn assemble(shared: &Arc<Shared>, recovered: Recovered) -> Group {
-    let Recovered {
-        group,
-        engine,
-        restored,
-        memory,
-    } = recovered;
+    let Recovered { group, engine, restored, memory } = recovered;
     let config = shared.config.raft.clone().validate();
     let config = config.expect("validated with the node's configuration");
     let node = shared.identity.node;
@@ -182,10 +156,7 @@ pub(crate) fn assemble(shared: &Arc<Shared>, recovered: Recovered) -> Group {
 impl ReplicaHandle {
     /// A handle to this node's replica of another group, if it has one.
     pub(crate) fn of_group(&self, group: GroupId) -> Option<Self> {
-        Some(Self {
-            replica: self.node().replicas.get(group)?,
-            transport: self.transport.clone(),
-        })
+        Some(Self { replica: self.node().replicas.get(group)?, transport: self.transport.clone() })
     }
 
     /// Creates a replica of a group, unless one exists. `voters` are the initial members of a new
@@ -224,10 +195,7 @@ mod tests {
         fs::create_dir_all(groups.join("4")).unwrap();
         fs::write(groups.join("notes"), "").unwrap();
         let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId::new).collect::<Vec<_>>();
-        let expected = [
-            (GroupId::new(3), nodes(&[1, 2])),
-            (GroupId::new(10), nodes(&[])),
-        ];
+        let expected = [(GroupId::new(3), nodes(&[1, 2])), (GroupId::new(10), nodes(&[]))];
         assert_eq!(on_disk(dir.path()).unwrap(), expected);
         fs::write(groups.join("3/GROUP"), "kontiki-group 1\nvoters 1,x\n").unwrap();
         let error = on_disk(dir.path()).unwrap_err().to_string();

@@ -40,15 +40,9 @@ pub(crate) struct Reader {
 #[derive(Debug)]
 pub(crate) enum Admin {
     /// Changes the membership; answered when the change is committed.
-    Change {
-        change: MembershipChange,
-        answer: oneshot::Sender<Result<(), AdminError>>,
-    },
+    Change { change: MembershipChange, answer: oneshot::Sender<Result<(), AdminError>> },
     /// Transfers leadership; answered when another node leads or the transfer fails.
-    Transfer {
-        to: Option<NodeId>,
-        answer: oneshot::Sender<Result<NodeId, AdminError>>,
-    },
+    Transfer { to: Option<NodeId>, answer: oneshot::Sender<Result<NodeId, AdminError>> },
 }
 
 /// All other messages. Each kind is bounded by the worker's own requests, or by operators.
@@ -133,8 +127,7 @@ struct Batching {
 impl Batching {
     fn begin(&mut self, enough: &BTreeMap<GroupId, usize>, waiting: &[Submission]) {
         self.missing.clear();
-        self.missing
-            .extend(enough.iter().map(|(id, count)| (*id, *count)));
+        self.missing.extend(enough.iter().map(|(id, count)| (*id, *count)));
         self.is_over = false;
         waiting.iter().for_each(|it| self.count(it.group));
     }
@@ -150,12 +143,7 @@ impl Batching {
 impl State {
     /// Whether something needs the worker now.
     fn is_urgent(&self) -> bool {
-        let Drained {
-            controls,
-            messages,
-            readers,
-            submissions,
-        } = &self.waiting;
+        let Drained { controls, messages, readers, submissions } = &self.waiting;
         let batching = !self.batching.is_over && self.submission_bytes < GATHERED_BYTES_MAX;
         self.closed
             || !(controls.is_empty() && messages.is_empty() && readers.is_empty())
@@ -172,10 +160,7 @@ pub(crate) struct Inbox {
 
 impl Inbox {
     pub(crate) fn new(limits: Limits) -> Self {
-        Self {
-            state: Mutex::default(),
-            limits,
-        }
+        Self { state: Mutex::default(), limits }
     }
 
     /// Queues commands for the log. Returns them if they are refused.
@@ -251,9 +236,7 @@ impl Inbox {
     /// Fewer wake the worker only if they are large: it could not propose them yet, and a wake-up
     /// costs more than a submission.
     pub(crate) fn gather(&self, enough: &BTreeMap<GroupId, usize>) {
-        let State {
-            batching, waiting, ..
-        } = &mut *self.state.lock();
+        let State { batching, waiting, .. } = &mut *self.state.lock();
         batching.begin(enough, &waiting.submissions);
     }
 
@@ -278,10 +261,7 @@ impl Inbox {
 
     /// Takes everything. `drained` must be empty; its buffers become the inbox's.
     pub(crate) fn take(&self, drained: &mut Drained) {
-        debug_assert!(
-            drained.is_empty(),
-            "what was taken before must be dealt with"
-        );
+        debug_assert!(drained.is_empty(), "what was taken before must be dealt with");
         let mut state = self.state.lock();
         mem::swap(&mut state.waiting, drained);
         state.waker = None;
@@ -322,11 +302,7 @@ mod tests {
     use crate::transport::submission::Responder;
 
     fn inbox() -> Inbox {
-        Inbox::new(Limits {
-            submissions_max: 2,
-            submission_bytes_max: 10,
-            message_bytes_max: 10,
-        })
+        Inbox::new(Limits { submissions_max: 2, submission_bytes_max: 10, message_bytes_max: 10 })
     }
 
     fn received(bytes: usize) -> Received {
@@ -439,19 +415,11 @@ mod tests {
     fn a_closed_inbox_drops_who_waits() {
         let inbox = inbox();
         let (answer, answered) = oneshot::channel();
-        inbox
-            .read(Reader {
-                group: GroupId::new(1),
-                answer,
-            })
-            .unwrap();
+        inbox.read(Reader { group: GroupId::new(1), answer }).unwrap();
         inbox.close();
         assert!(answered.blocking_recv().is_err());
         let (answer, _) = oneshot::channel();
-        let refused = inbox.read(Reader {
-            group: GroupId::new(1),
-            answer,
-        });
+        let refused = inbox.read(Reader { group: GroupId::new(1), answer });
         assert_eq!(refused, Err(Refusal::Closed));
     }
 }

@@ -45,11 +45,7 @@ impl Inheritance {
                 Err(_) => limbo.add_everything(),
             }
         });
-        Self {
-            basis,
-            limbo,
-            latest_ms,
-        }
+        Self { basis, limbo, latest_ms }
     }
 
     /// Whether it still matches the core's state.
@@ -134,32 +130,17 @@ mod tests {
         for payload in entries {
             latest_ms = latest_ms.max(index_entry(payload, &mut limbo).unwrap());
         }
-        let basis = Inherited {
-            until: Instant::EPOCH,
-            committed: LogIndex::ZERO,
-            through: LogIndex::ZERO,
-        };
-        Inheritance {
-            basis,
-            limbo,
-            latest_ms,
-        }
+        let basis =
+            Inherited { until: Instant::EPOCH, committed: LogIndex::ZERO, through: LogIndex::ZERO };
+        Inheritance { basis, limbo, latest_ms }
     }
 
     /// Holds `old`, and `brief` until 1,500 ms.
     fn engine() -> MemoryEngine {
         let engine = MemoryEngine::new();
-        let brief = Put {
-            expiry: Expiry::Set(Deadline::At(1_500)),
-            ..Put::new(b"brief", b"1")
-        };
-        let payload = entry(
-            1_000,
-            &[Command::Put(Put::new(b"old", b"1")), Command::Put(brief)],
-        );
-        engine
-            .apply(LogIndex::new(1), Term::new(1), &payload, None)
-            .unwrap();
+        let brief = Put { expiry: Expiry::Set(Deadline::At(1_500)), ..Put::new(b"brief", b"1") };
+        let payload = entry(1_000, &[Command::Put(Put::new(b"old", b"1")), Command::Put(brief)]);
+        engine.apply(LogIndex::new(1), Term::new(1), &payload, None).unwrap();
         engine
     }
 
@@ -179,11 +160,7 @@ mod tests {
 
     #[test]
     fn what_a_command_in_limbo_may_change_waits() {
-        let rename = Command::Rename {
-            source: b"a",
-            target: b"b",
-            only_if_absent: false,
-        };
+        let rename = Command::Rename { source: b"a", target: b"b", only_if_absent: false };
         let look = Command::Get { key: b"old" };
         let limbo = [entry(1_001, &[rename, look])];
         check(&limbo, &["old", "brief", "c"], &["a", "b"]);

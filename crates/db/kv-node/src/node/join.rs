@@ -39,18 +39,11 @@ pub(crate) async fn ask_in_turn<A: Future<Output = Result<Joined, FrameError>>>(
     for _ in 0..rounds {
         for member in members {
             let mut answer = ask(member.clone()).await;
-            if let Ok(Joined::NotLeader {
-                address: Some(leader),
-            }) = &answer
-            {
+            if let Ok(Joined::NotLeader { address: Some(leader) }) = &answer {
                 answer = ask(leader.clone()).await;
             }
             match answer {
-                Ok(Joined::Done {
-                    cluster,
-                    book,
-                    level,
-                }) => return Ok((cluster, book, level)),
+                Ok(Joined::Done { cluster, book, level }) => return Ok((cluster, book, level)),
                 Ok(Joined::NotLeader { .. }) => {
                     reason = format!("{member} knows no leader at the moment");
                 }

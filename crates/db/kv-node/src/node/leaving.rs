@@ -66,10 +66,7 @@ impl ReplicaHandle {
             return;
         }
         let (answer, rests) = oneshot::channel();
-        shared
-            .node
-            .inbox
-            .control(Control::Leaving(group, Step::Rest(answer)));
+        shared.node.inbox.control(Control::Leaving(group, Step::Rest(answer)));
         // An error means that the node is stopping. It detects its removal again after a restart.
         let Ok(memory) = rests.await else { return };
         let known = loop {
@@ -79,14 +76,8 @@ impl ReplicaHandle {
             }
         };
         let groups = &known.configuration.groups;
-        if groups
-            .get(&group)
-            .is_some_and(|it| it.hosts().any(|node| node == own))
-        {
-            shared
-                .node
-                .inbox
-                .control(Control::Leaving(group, Step::Resume));
+        if groups.get(&group).is_some_and(|it| it.hosts().any(|node| node == own)) {
+            shared.node.inbox.control(Control::Leaving(group, Step::Resume));
             shared.node.replicas.retire(group, false);
             return;
         }
@@ -102,10 +93,7 @@ impl ReplicaHandle {
             sleep(RETRY_PAUSE).await;
         }
         let (answer, is_forgotten) = oneshot::channel();
-        shared
-            .node
-            .inbox
-            .control(Control::Leaving(group, Step::Forget(answer)));
+        shared.node.inbox.control(Control::Leaving(group, Step::Forget(answer)));
         let replica = shared.node.replicas.remove(group);
         if let Some(replica) = &replica {
             replica.waiters.close();

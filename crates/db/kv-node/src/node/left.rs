@@ -32,14 +32,7 @@ pub(crate) struct Memory {
 impl Memory {
     pub(crate) fn of(raft: &Raft) -> Self {
         let (last_term, last_index) = raft.end_to_remember();
-        Self {
-            vote: HardState {
-                term: raft.term(),
-                vote: raft.vote(),
-            },
-            last_index,
-            last_term,
-        }
+        Self { vote: HardState { term: raft.term(), vote: raft.vote() }, last_index, last_term }
     }
 
     /// Reads the state in a group's directory; the default if this node never left the group.
@@ -68,26 +61,17 @@ impl Memory {
         let vote: u64 = vote.ok_or((3, "expected `voted for` and a number"))?;
         let end = line("log ended at ").and_then(|end| end.split_once(" of term "));
         let end = end.and_then(|(index, term)| Some((index.parse().ok()?, term.parse().ok()?)));
-        let (last_index, last_term) = end.ok_or((
-            4,
-            "expected `log ended at`, a number, `of term` and a number",
-        ))?;
+        let (last_index, last_term) =
+            end.ok_or((4, "expected `log ended at`, a number, `of term` and a number"))?;
         Ok(Self {
-            vote: HardState {
-                term: Term::new(term),
-                vote: (vote != 0).then(|| NodeId::new(vote)),
-            },
+            vote: HardState { term: Term::new(term), vote: (vote != 0).then(|| NodeId::new(vote)) },
             last_index: LogIndex::new(last_index),
             last_term: Term::new(last_term),
         })
     }
 
     fn to_text(self) -> String {
-        let Self {
-            vote,
-            last_index,
-            last_term,
-        } = self;
+        let Self { vote, last_index, last_term } = self;
         format!(
             "{VERSION_LINE}\nterm {}\nvoted for {}\nlog ended at {} of term {}\n",
             vote.term.get(),
@@ -149,10 +133,7 @@ mod tests {
         fs::write(dir.path().join("GROUP"), "").unwrap();
         fs::create_dir_all(dir.path().join("engine/1")).unwrap();
         let memory = Memory {
-            vote: HardState {
-                term: Term::new(7),
-                vote: Some(NodeId::new(2)),
-            },
+            vote: HardState { term: Term::new(7), vote: Some(NodeId::new(2)) },
             last_index: LogIndex::new(99),
             last_term: Term::new(6),
         };
@@ -169,23 +150,12 @@ mod tests {
 
     #[test]
     fn the_later_vote_counts() {
-        let vote = |term, node| HardState {
-            term: Term::new(term),
-            vote: Some(NodeId::new(node)),
-        };
-        let memory = Memory {
-            vote: vote(5, 2),
-            ..Memory::default()
-        };
-        for (found, expected) in [
-            (vote(4, 1), vote(5, 2)),
-            (vote(5, 3), vote(5, 3)),
-            (vote(6, 1), vote(6, 1)),
-        ] {
-            let mut restored = Restored {
-                hard_state: found,
-                ..Restored::default()
-            };
+        let vote = |term, node| HardState { term: Term::new(term), vote: Some(NodeId::new(node)) };
+        let memory = Memory { vote: vote(5, 2), ..Memory::default() };
+        for (found, expected) in
+            [(vote(4, 1), vote(5, 2)), (vote(5, 3), vote(5, 3)), (vote(6, 1), vote(6, 1))]
+        {
+            let mut restored = Restored { hard_state: found, ..Restored::default() };
             memory.recall(&mut restored);
             assert_eq!(restored.hard_state, expected);
         }

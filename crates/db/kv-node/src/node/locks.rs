@@ -59,8 +59,7 @@ impl Database {
         wait: Duration,
     ) -> Result<Option<u64>, LockError> {
         let pushes = PushQueue::new(PushLimits::CALL);
-        self.acquire_lock_with((name, owner), ttl, wait, pushes)
-            .await
+        self.acquire_lock_with((name, owner), ttl, wait, pushes).await
     }
 
     /// As [`Self::acquire_lock`], woken through the client's own push queue.
@@ -75,10 +74,7 @@ impl Database {
         check_owner(owner)?;
         let ttl_ms = check_ttl(ttl)?;
         let until = clock::now().after(wait);
-        let grant = Passed {
-            name: name.into(),
-            owner: owner.into(),
-        };
+        let grant = Passed { name: name.into(), owner: owner.into() };
         // Left over from an earlier wait of the same connection.
         drop(pushes.take());
         let registration = self.home.replica.waiters.on_grant(grant, pushes);
@@ -95,12 +91,8 @@ impl Database {
             // The last attempt does not wait, and so leaves the queue. A release would also free a
             // lock that the owner has acquired meanwhile, with a retry at another node.
             let left = until.since(clock::now());
-            let acquire = LockCommand::Acquire {
-                name,
-                owner,
-                ttl_ms,
-                wait_ms: millis(left.min(PLACE_KEPT)),
-            };
+            let acquire =
+                LockCommand::Acquire { name, owner, ttl_ms, wait_ms: millis(left.min(PLACE_KEPT)) };
             match self.run_on_lock(acquire).await {
                 Ok(Reply::Version(token)) => return Ok(Some(token)),
                 Ok(Reply::Nil) => return Ok(None),

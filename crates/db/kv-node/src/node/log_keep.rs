@@ -33,16 +33,10 @@ mod tests {
     fn the_log_follows_the_data_within_its_limits() {
         let config = Config::default();
         let log = |mib: u64, is_disk_full| {
-            let stats = EngineStats {
-                data_bytes: mib << 20,
-                ..EngineStats::default()
-            };
+            let stats = EngineStats { data_bytes: mib << 20, ..EngineStats::default() };
             log_max(&config, &stats, is_disk_full) >> 20
         };
-        assert_eq!(
-            [0, 10, 20, 1_000].map(|mib| log(mib, false)),
-            [32, 40, 80, 256]
-        );
+        assert_eq!([0, 10, 20, 1_000].map(|mib| log(mib, false)), [32, 40, 80, 256]);
         assert_eq!(log(1_000, true), 32);
     }
 }

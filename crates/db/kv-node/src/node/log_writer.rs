@@ -104,9 +104,7 @@ impl LogQueue {
     /// that need it, and they do not overlap those writes.
     fn take_cuts(&self) -> Vec<(GroupId, LogBase)> {
         let mut state = self.state.lock();
-        let cuts = state
-            .jobs
-            .extract_if(.., |job| matches!(job, Job::Compact(..)));
+        let cuts = state.jobs.extract_if(.., |job| matches!(job, Job::Compact(..)));
         let cuts = cuts.filter_map(|job| match job {
             Job::Compact(group, base) => Some((group, base)),
             _ => None,
@@ -131,10 +129,7 @@ impl Write {
     fn new(group: GroupId, persist: &Persist) -> Self {
         Self {
             group,
-            vote: persist.hard_state().map(|state| Vote {
-                term: state.term,
-                vote: state.vote,
-            }),
+            vote: persist.hard_state().map(|state| Vote { term: state.term, vote: state.vote }),
             base: persist.base().map(encode_base),
             entries: persist.entries().iter().map(encode_entry).collect(),
         }
@@ -206,10 +201,8 @@ impl LogWriter {
                 Job::Forget(group, answer) => self.left.push((group, answer)),
             }
         }
-        let writes: Vec<Write> = persists
-            .iter()
-            .map(|(group, persist)| Write::new(*group, persist))
-            .collect();
+        let writes: Vec<Write> =
+            persists.iter().map(|(group, persist)| Write::new(*group, persist)).collect();
         let appends: Vec<Append<'_>> = writes.iter().map(Write::append).collect();
         if !appends.is_empty() && !self.append(&appends)? {
             return Ok(false);
@@ -252,11 +245,7 @@ impl LogWriter {
 
     /// Reclaims one file, if there is one.
     fn give_back(&mut self) -> Result<(), WalError> {
-        let spares = if self.room.is_short {
-            Spares::Drop
-        } else {
-            Spares::Keep
-        };
+        let spares = if self.room.is_short { Spares::Drop } else { Spares::Keep };
         let gave = self.on_disk(|log| log.give_back(spares))?;
         let was_left = mem::replace(&mut self.room.is_left, gave);
         if !gave {

@@ -46,16 +46,11 @@ impl PeerEndpoint {
             let error = ExecuteError::ShuttingDown;
             return submission.responder.answer(Err(error));
         };
-        let handle = ReplicaHandle {
-            replica,
-            transport: transport.clone(),
-        };
+        let handle = ReplicaHandle { replica, transport: transport.clone() };
         transport.spawn(async move {
             let outcome = handle.answer(&submission.batch).await;
             let refusal = ReplyError::AnswerTooLarge;
-            submission
-                .responder
-                .answer(outcome.map(|it| fit_into_frame(it, refusal)));
+            submission.responder.answer(outcome.map(|it| fit_into_frame(it, refusal)));
         });
     }
 }
@@ -112,9 +107,7 @@ impl Owner for PeerEndpoint {
     fn submit(&self, submission: Submission) {
         let Some(replica) = self.replica.node.replicas.get(submission.group) else {
             let leader = None;
-            return submission
-                .responder
-                .answer(Err(ExecuteError::NoLeader { leader }));
+            return submission.responder.answer(Err(ExecuteError::NoLeader { leader }));
         };
         if replica.node.shards.is_sharded() && submission.batch.is_read_only() {
             return self.answer_reads(replica, submission);
@@ -138,11 +131,7 @@ impl Owner for PeerEndpoint {
             // Reports carry the home group's cluster time. Other groups have their own.
             let report = report.map(|report| match replica.group {
                 HOME_GROUP => report,
-                _ => ClockReport {
-                    count_ms: None,
-                    leads: false,
-                    ..report
-                },
+                _ => ClockReport { count_ms: None, leads: false, ..report },
             });
             replica.time.heard(from, report);
         }
@@ -189,10 +178,7 @@ impl Owner for PeerEndpoint {
         Box::pin(async move {
             let transport = self.transport();
             let transport = transport.ok_or(AdminError::ShuttingDown)?;
-            let handle = ReplicaHandle {
-                replica: Arc::clone(&self.replica),
-                transport,
-            };
+            let handle = ReplicaHandle { replica: Arc::clone(&self.replica), transport };
             let members = || self.replica.published.snapshot().membership;
             // The entry that added a learner may be left from a deposed leader. A node that relied
             // on it would wait forever.
@@ -209,9 +195,7 @@ impl Owner for PeerEndpoint {
                 PeerRequest::Join { node, .. } if node == handle.node().identity.node => {
                     let reason =
                         format!("{node} is this member: give the new node another --node-id");
-                    Err(AdminError::Refused {
-                        reason: reason.into(),
-                    })
+                    Err(AdminError::Refused { reason: reason.into() })
                 }
                 PeerRequest::Join { node, address } => {
                     let result = if members.contains(node) && handle.transport.knows_store(node) {
@@ -222,9 +206,7 @@ impl Owner for PeerEndpoint {
                              try again",
                             node.get()
                         );
-                        Err(AdminError::Refused {
-                            reason: reason.into(),
-                        })
+                        Err(AdminError::Refused { reason: reason.into() })
                     } else if members.contains(node) {
                         handle.transport.learn(node, &address);
                         Ok(())

@@ -79,9 +79,7 @@ impl Push {
             Self::Revision(revision) => revision.changes.len(),
             Self::LockGranted(grant) => grant.name.len() + grant.owner.len(),
             Self::Reset | Self::Notice(Notice::Invalidate(None)) => 0,
-            Self::Notice(Notice::Message {
-                message, pattern, ..
-            }) => {
+            Self::Notice(Notice::Message { message, pattern, .. }) => {
                 let pattern = pattern.as_ref().map_or(0, Bytes::len);
                 message.channel.len() + message.payload.len() + pattern
             }
@@ -92,21 +90,14 @@ impl Push {
 
 impl PushLimits {
     /// The limits of a gRPC call or an embedded client.
-    pub const CALL: Self = Self {
-        pushes_max: 1_024,
-        bytes_max: 1 << 20,
-    };
+    pub const CALL: Self = Self { pushes_max: 1_024, bytes_max: 1 << 20 };
 }
 
 impl PushQueue {
     /// An empty queue.
     #[must_use]
     pub fn new(limits: PushLimits) -> Arc<Self> {
-        Arc::new(Self {
-            limits,
-            queued: Mutex::default(),
-            ready: Notify::new(),
-        })
+        Arc::new(Self { limits, queued: Mutex::default(), ready: Notify::new() })
     }
 
     pub(crate) fn push(&self, push: Push) {
@@ -173,10 +164,7 @@ impl PushQueue {
 
 impl Queued {
     fn overflowed() -> Self {
-        Self {
-            has_overflowed: true,
-            ..Self::default()
-        }
+        Self { has_overflowed: true, ..Self::default() }
     }
 }
 
@@ -185,18 +173,12 @@ mod tests {
     use super::*;
 
     fn revision(index: u64, bytes: usize) -> Revision {
-        Revision {
-            index: LogIndex::new(index),
-            changes: vec![0; bytes].into(),
-        }
+        Revision { index: LogIndex::new(index), changes: vec![0; bytes].into() }
     }
 
     #[test]
     fn a_queue_overflows_one_push_past_either_limit_and_then_works_again() {
-        let queue = PushQueue::new(PushLimits {
-            pushes_max: 3,
-            bytes_max: 10,
-        });
+        let queue = PushQueue::new(PushLimits { pushes_max: 3, bytes_max: 10 });
         for (sizes, fits) in [
             (&[1, 1, 1][..], true),
             (&[1, 1, 1, 1], false),

@@ -54,10 +54,7 @@ struct Due {
 impl Schedule {
     /// The data before the node started is unknown, but what it left on disk is not.
     const fn new(stats: &EngineStats) -> Self {
-        Self {
-            peak_bytes: stats.disk_bytes,
-            due: None,
-        }
+        Self { peak_bytes: stats.disk_bytes, due: None }
     }
 
     fn is_due(&mut self, now: Instant, stats: &EngineStats) -> bool {
@@ -138,11 +135,7 @@ impl Reclaimer {
         };
         match thread::Builder::new().name(name).spawn(compact) {
             Ok(thread) => {
-                self.running = Some(Running {
-                    group,
-                    bytes,
-                    thread,
-                });
+                self.running = Some(Running { group, bytes, thread });
             }
             Err(error) => {
                 tracing::warn!("cannot start the compaction of {group}: {error}");

@@ -64,12 +64,7 @@ pub(crate) fn recover(
     voters: &[NodeId],
 ) -> Result<Recovery, StartError> {
     check_log_exists(config, data)?;
-    let Opened {
-        mut log,
-        mut groups,
-        torn_bytes,
-        ..
-    } = open_log(config, data, identity)?;
+    let Opened { mut log, mut groups, torn_bytes, .. } = open_log(config, data, identity)?;
     if torn_bytes > 0 {
         tracing::info!("dropped {torn_bytes} bytes of a write that a crash interrupted");
     }
@@ -108,20 +103,11 @@ pub(crate) fn recover(
         let mut restored = restore(written, &*engine, data.path(), &voters)?;
         let memory = Memory::read(&dir)?;
         memory.recall(&mut restored);
-        recovered.push(Recovered {
-            group,
-            engine,
-            restored,
-            memory,
-        });
+        recovered.push(Recovered { group, engine, restored, memory });
     }
     finish_leaving(data, &mut *log, |group| groups.contains_key(&group))?;
     let home = recovered.remove(0);
-    Ok(Recovery {
-        log,
-        home,
-        others: recovered,
-    })
+    Ok(Recovery { log, home, others: recovered })
 }
 
 /// Refuses to create a new log for a node that has run before, which would forget its votes and
@@ -193,10 +179,7 @@ pub(crate) fn make_snapshots_dir(group_dir: &Path) -> Result<PathBuf, StartError
 }
 
 fn open_log(config: &Config, data: &DataDir, identity: Identity) -> Result<Opened, StartError> {
-    let identity = wal::Identity {
-        cluster: identity.cluster,
-        node: identity.node,
-    };
+    let identity = wal::Identity { cluster: identity.cluster, node: identity.node };
     let mut options = wal::Options::new(identity);
     options.format = match config.log_format {
         LogFormat::Binary => wal::Format::Binary,
@@ -222,11 +205,7 @@ fn link_text_files(data: &DataDir, group: GroupId) -> Result<(), StartError> {
         let target = format!("wal/group-{}/{name}", group.get());
         match std::os::unix::fs::symlink(target, &path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-            linked => linked.map_err(|source| StartError::Io {
-                action: "link",
-                path,
-                source,
-            })?,
+            linked => linked.map_err(|source| StartError::Io { action: "link", path, source })?,
         }
     }
     Ok(())
@@ -254,11 +233,7 @@ fn start_engines(
         }
         let mut engines = Vec::with_capacity(groups.len());
         for thread in opening {
-            engines.extend(
-                thread
-                    .join()
-                    .unwrap_or_else(|it| panic::resume_unwind(it))?,
-            );
+            engines.extend(thread.join().unwrap_or_else(|it| panic::resume_unwind(it))?);
         }
         Ok(engines)
     })
@@ -293,13 +268,7 @@ pub(crate) fn open_engine(
     group: GroupId,
 ) -> Result<Arc<dyn Engine>, StartError> {
     let all = ByteSize::bytes(u64::MAX);
-    Ok(open_engine_lazily(
-        config,
-        dir,
-        group,
-        config.engine_memory,
-        all,
-    )?)
+    Ok(open_engine_lazily(config, dir, group, config.engine_memory, all)?)
 }
 
 /// Opens an engine with this `memory` budget, until the checkpointer assigns its share.
@@ -310,10 +279,7 @@ fn open_engine_lazily(
     memory: ByteSize,
     eager_bytes_max: ByteSize,
 ) -> Result<Arc<FjallEngine>, StartError> {
-    let dirty_max = config
-        .checkpoint_dirty
-        .get()
-        .saturating_mul(DIRTY_MAX_TIMES);
+    let dirty_max = config.checkpoint_dirty.get().saturating_mul(DIRTY_MAX_TIMES);
     let options = engine::Options {
         group: u32::try_from(group.get()).expect("no group with a larger number may join"),
         memory_bytes_max: memory,
@@ -334,10 +300,7 @@ fn open_engine_lazily(
             opened => break opened,
         }
     };
-    let failed = |source| StartError::Engine {
-        dir: dir.to_path_buf(),
-        source,
-    };
+    let failed = |source| StartError::Engine { dir: dir.to_path_buf(), source };
     Ok(Arc::new(opened.map_err(failed)?))
 }
 
@@ -359,12 +322,7 @@ pub(crate) fn write_base(
     group: GroupId,
     base: &LogBase,
 ) -> Result<(), StartError> {
-    let append = Append {
-        group,
-        vote: None,
-        entries: &[],
-        base: Some(encode_base(base)),
-    };
+    let append = Append { group, vote: None, entries: &[], base: Some(encode_base(base)) };
     log.append(&[append])?;
     log.sync()?;
     Ok(())
@@ -378,13 +336,7 @@ pub(crate) fn restore(
     data_dir: &Path,
     voters: &[NodeId],
 ) -> Result<Restored, StartError> {
-    let wal::Recovered {
-        vote,
-        base,
-        last_index,
-        terms,
-        special,
-    } = written;
+    let wal::Recovered { vote, base, last_index, terms, special } = written;
     let applied = engine.applied();
     if applied < base.index || applied > last_index {
         return Err(StartError::Mismatch {
@@ -409,15 +361,8 @@ pub(crate) fn restore(
         }
     });
     Ok(Restored {
-        hard_state: HardState {
-            term: vote.term,
-            vote: vote.vote,
-        },
-        base: LogBase {
-            index: base.index,
-            term: base.term,
-            membership,
-        },
+        hard_state: HardState { term: vote.term, vote: vote.vote },
+        base: LogBase { index: base.index, term: base.term, membership },
         last_index,
         terms,
         memberships: memberships.collect::<Result<_, _>>()?,

@@ -43,11 +43,7 @@ const ASIDE: &str = "damaged";
 const ROUNDS: usize = 240;
 
 pub(crate) const fn identity_of(found: &disk::Identity) -> Identity {
-    Identity {
-        cluster: found.cluster,
-        node: found.node,
-        store: found.store,
-    }
+    Identity { cluster: found.cluster, node: found.node, store: found.store }
 }
 
 /// Whether a start failed because of corruption.
@@ -110,12 +106,10 @@ pub(crate) async fn ask_others(
         }
         transport::replace(tls, &member, asker, own).await
     };
-    ask_in_turn(&others, ROUNDS, ask)
-        .await
-        .map_err(|reason| StartError::Unrepaired {
-            reason: reason.into(),
-            damage: Box::new(damage),
-        })?;
+    ask_in_turn(&others, ROUNDS, ask).await.map_err(|reason| StartError::Unrepaired {
+        reason: reason.into(),
+        damage: Box::new(damage),
+    })?;
     let identity = disk::Identity {
         voters: Vec::new(),
         joining: true,

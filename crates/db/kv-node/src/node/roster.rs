@@ -152,10 +152,7 @@ fn encode(roster: Option<&BTreeSet<Zone>>) -> String {
     let Some(zones) = roster else {
         return "off".to_owned();
     };
-    let words: Vec<_> = ["on"]
-        .into_iter()
-        .chain(zones.iter().map(Zone::name))
-        .collect();
+    let words: Vec<_> = ["on"].into_iter().chain(zones.iter().map(Zone::name)).collect();
     words.join(" ")
 }
 

@@ -68,12 +68,8 @@ fn fail(shared: &Shared, reason: &str) {
 /// Writes to stderr, but does not let a stalled reader keep a failed node alive.
 fn write_last_line(line: String) {
     let (done, is_done) = std::sync::mpsc::sync_channel(1);
-    let write = move || {
-        done.send(std::io::Write::write_all(
-            &mut std::io::stderr(),
-            line.as_bytes(),
-        ))
-    };
+    let write =
+        move || done.send(std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()));
     // There is nowhere to report a failure.
     if thread::Builder::new().spawn(write).is_ok() {
         let _unseen = is_done.recv_timeout(Duration::from_secs(1));
@@ -132,24 +128,17 @@ impl Runner {
     pub(crate) async fn shut_down(self: Arc<Self>, mode: ShutdownMode) {
         let limit = self.home.node.config.shutdown_timeout;
         self.home.node.leave_roster();
-        let home = ReplicaHandle {
-            replica: Arc::clone(&self.home),
-            transport: self.transport.clone(),
-        };
+        let home =
+            ReplicaHandle { replica: Arc::clone(&self.home), transport: self.transport.clone() };
         match mode {
             // A leadership transfer that takes longer than an election gains nothing.
             ShutdownMode::TransferLeadership => {
                 let election = self.home.node.config.raft.election_timeout_max;
                 let groups =
-                    self.home
-                        .node
-                        .replicas
-                        .all()
-                        .into_iter()
-                        .map(|replica| ReplicaHandle {
-                            replica,
-                            transport: self.transport.clone(),
-                        });
+                    self.home.node.replicas.all().into_iter().map(|replica| ReplicaHandle {
+                        replica,
+                        transport: self.transport.clone(),
+                    });
                 let groups =
                     groups.map(|group| transfer_leadership(group, election.min(limit / 2)));
                 groups.collect::<JoinSet<()>>().join_all().await;
@@ -173,16 +162,8 @@ impl Runner {
     }
 
     fn end_in_order(&self, running: Running) {
-        let Running {
-            worker,
-            working,
-            writer,
-            checkpointer,
-            fetcher,
-            snapshots,
-            tasks,
-            data,
-        } = running;
+        let Running { worker, working, writer, checkpointer, fetcher, snapshots, tasks, data } =
+            running;
         // Proposals in flight need the log and the peers until the worker is done.
         let _disconnected = working.recv();
         self.queues.log.close(true);
@@ -194,16 +175,8 @@ impl Runner {
     }
 
     fn end(&self, running: Running) {
-        let Running {
-            worker,
-            working,
-            writer,
-            checkpointer,
-            fetcher,
-            snapshots,
-            tasks,
-            data,
-        } = running;
+        let Running { worker, working, writer, checkpointer, fetcher, snapshots, tasks, data } =
+            running;
         let _disconnected = working.recv();
         join(writer);
         join(checkpointer);

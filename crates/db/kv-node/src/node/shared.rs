@@ -80,9 +80,7 @@ pub(crate) struct Shared {
 
 impl core::fmt::Debug for Shared {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.debug_struct("Shared")
-            .field("identity", &self.identity)
-            .finish_non_exhaustive()
+        f.debug_struct("Shared").field("identity", &self.identity).finish_non_exhaustive()
     }
 }
 

@@ -123,12 +123,7 @@ pub(crate) fn start(config: Valid<Config>) -> Boxed<'static, Result<Node, StartE
             listener,
         };
         let (handle, runner, grpc) = assembly.run(found)?;
-        Ok(Node {
-            handle: Handle::new(handle),
-            listen_address,
-            grpc: Some(grpc),
-            runner,
-        })
+        Ok(Node { handle: Handle::new(handle), listen_address, grpc: Some(grpc), runner })
     })
 }
 
@@ -152,9 +147,7 @@ async fn blocking<T: Send + 'static>(
     let done = spawn_blocking(work).await;
     done.unwrap_or_else(|error| match error.try_into_panic() {
         Ok(panic) => std::panic::resume_unwind(panic),
-        Err(error) => Err(StartError::Join {
-            reason: error.to_string().into(),
-        }),
+        Err(error) => Err(StartError::Join { reason: error.to_string().into() }),
     })
 }
 
@@ -211,11 +204,7 @@ async fn keep_promises(
     }
     let identity = disk::Identity {
         // Zero if an earlier version created the directory.
-        store: if found.store == 0 {
-            stdx::random_id()
-        } else {
-            found.store
-        },
+        store: if found.store == 0 { stdx::random_id() } else { found.store },
         promise,
         ..found.clone()
     };
@@ -233,9 +222,7 @@ fn check_alone(config: &Config, recovery: &Recovery) -> Result<(), StartError> {
     if membership.members().into_iter().eq([config.node_id]) {
         return Ok(());
     }
-    Err(StartError::NotAlone {
-        dir: config.data_dir.clone(),
-    })
+    Err(StartError::NotAlone { dir: config.data_dir.clone() })
 }
 
 /// The cluster id of a name: FNV-1a, which will never change.
@@ -265,12 +252,11 @@ async fn new_identity(
             let own_address = own_address.expect("a joining node has a listener");
             let (cluster, known, level) = join(config, members, own_address).await?;
             book.merge(&known);
-            book.save(&data.join("PEERS"))
-                .map_err(|source| StartError::Io {
-                    action: "write",
-                    path: data.join("PEERS"),
-                    source,
-                })?;
+            book.save(&data.join("PEERS")).map_err(|source| StartError::Io {
+                action: "write",
+                path: data.join("PEERS"),
+                source,
+            })?;
             (cluster, Vec::new(), Levels::at(level))
         }
     };
@@ -293,18 +279,12 @@ async fn join(
     members: &[String],
     own_address: &str,
 ) -> Result<(u64, Book, u32), StartError> {
-    let (tls, node, level) = (
-        config.tls.as_ref(),
-        config.node_id,
-        config.feature_level_max,
-    );
+    let (tls, node, level) = (config.tls.as_ref(), config.node_id, config.feature_level_max);
     let ask = |member: String| async move {
         transport::join(tls, &member, node, own_address, level).await
     };
     let joined = ask_in_turn(members, JOIN_ROUNDS, ask).await;
-    joined.map_err(|reason| StartError::Join {
-        reason: reason.into(),
-    })
+    joined.map_err(|reason| StartError::Join { reason: reason.into() })
 }
 
 /// The parts that a node is built from.
@@ -319,24 +299,11 @@ struct Assembly {
     listener: Option<Listener>,
 }
 
-type Started = (
-    ReplicaHandle,
-    Arc<Runner>,
-    mpsc::Receiver<tokio::net::TcpStream>,
-);
+type Started = (ReplicaHandle, Arc<Runner>, mpsc::Receiver<tokio::net::TcpStream>);
 
 impl Assembly {
     fn run(self, found: disk::Identity) -> Result<Started, StartError> {
-        let Self {
-            config,
-            identity,
-            data,
-            book,
-            stores,
-            features,
-            recovery,
-            listener,
-        } = self;
+        let Self { config, identity, data, book, stores, features, recovery, listener } = self;
         let Recovery { log, home, others } = recovery;
         let trace = open_trace(&config, &data)?;
         let permissions = Permissions::new(kv_commands::catalogue(), home.engine.view().system());
@@ -349,10 +316,8 @@ impl Assembly {
         if !found.joining && members.iter().eq([&identity.node]) {
             node.features.advance(&members);
         }
-        let endpoint = Arc::new(PeerEndpoint {
-            replica: Arc::clone(&replica),
-            transport: OnceLock::new(),
-        });
+        let endpoint =
+            Arc::new(PeerEndpoint { replica: Arc::clone(&replica), transport: OnceLock::new() });
         let no_threads = |source| StartError::Io {
             action: "start the threads for",
             path: node.config.data_dir.clone(),
@@ -373,10 +338,7 @@ impl Assembly {
             closed,
         };
         let transport = Transport::new(parts, runtime::Handle::current());
-        let handle = ReplicaHandle {
-            replica,
-            transport: transport.clone(),
-        };
+        let handle = ReplicaHandle { replica, transport: transport.clone() };
         endpoint.transport.get_or_init(|| transport.downgrade());
         let (peers, links) = mpsc::channel(1);
         let runner = start_threads(&handle, log, groups, data, links).map_err(no_threads)?;
@@ -393,11 +355,7 @@ fn open_trace(config: &Config, data: &DataDir) -> Result<Option<Trace>, StartErr
     };
     let path = data.path().join(file);
     let opened = Trace::open(&path, config.node_id);
-    opened.map(Some).map_err(|source| StartError::Io {
-        action: "open the trace",
-        path,
-        source,
-    })
+    opened.map(Some).map_err(|source| StartError::Io { action: "open the trace", path, source })
 }
 
 /// Builds the node-wide shared state.
@@ -457,11 +415,7 @@ fn start_threads(
 ) -> io::Result<Arc<Runner>> {
     let (shared, transport) = (&handle.replica.node, &handle.transport);
     let config = &shared.config;
-    let step = config
-        .checkpoint_dirty
-        .get()
-        .min(config.checkpoint_log.get())
-        / 2;
+    let step = config.checkpoint_dirty.get().min(config.checkpoint_log.get()) / 2;
     let queues = Queues {
         log: Arc::new(LogQueue::default()),
         fetches: Arc::new(fetcher::Queue::default()),
@@ -508,13 +462,9 @@ fn start_threads(
     let running = Running {
         writer: spawn(shared, "log", move || writer.run())?,
         checkpointer: spawn(shared, "checkpointer", move || checkpointer.run())?,
-        fetcher: spawn(shared, "fetch", move || {
-            fetcher::run(&fetches, &reader, &fetcher_shared)
-        })?,
+        fetcher: spawn(shared, "fetch", move || fetcher::run(&fetches, &reader, &fetcher_shared))?,
         snapshots: spawn(shared, "snapshot", move || snapshots.run())?,
-        worker: spawn(shared, "raft", move || {
-            worker::thread::run(worker, links, at_work)
-        })?,
+        worker: spawn(shared, "raft", move || worker::thread::run(worker, links, at_work))?,
         working,
         tasks: Vec::new(),
         data,
@@ -537,14 +487,8 @@ fn spawn_tasks(
 ) {
     let mut tasks = Vec::new();
     if let Some(listener) = listener {
-        let entrance = Admission {
-            home: handle.clone(),
-        }
-        .entrance(Speech::Http2, HTTP_REFUSAL);
-        let queues = GrpcQueues {
-            plain: grpc,
-            others: handle.node().other_grpc.sender.clone(),
-        };
+        let entrance = Admission { home: handle.clone() }.entrance(Speech::Http2, HTTP_REFUSAL);
+        let queues = GrpcQueues { plain: grpc, others: handle.node().other_grpc.sender.clone() };
         let serving = transport::serve(handle.transport.clone(), listener, entrance, peers, queues);
         tasks.push(tokio::spawn(serving).abort_handle());
     }
@@ -613,10 +557,9 @@ async fn promote_when_ready(
     };
     let running = runner.running.lock();
     let Some(running) = &*running else { return };
-    if let Err(error) = running.data.set_identity(&disk::Identity {
-        joining: stays_learner,
-        ..found
-    }) {
+    if let Err(error) =
+        running.data.set_identity(&disk::Identity { joining: stays_learner, ..found })
+    {
         return tracing::warn!("{}", describe(&error));
     }
     repair::forget(&running.data);

@@ -140,18 +140,11 @@ impl Timekeeping {
 pub fn describe_error(ahead_ms: i64) -> String {
     // Rounded to the nearest second; more precision would not help.
     let seconds = ahead_ms.unsigned_abs().saturating_add(500) / 1_000;
-    let units = [
-        ("d", 86_400, u64::MAX),
-        ("h", 3_600, 24),
-        ("min", 60, 60),
-        ("s", 1, 60),
-    ];
+    let units = [("d", 86_400, u64::MAX), ("h", 3_600, 24), ("min", 60, 60), ("s", 1, 60)];
     let parts = units.map(|(name, unit, most)| (seconds / unit % most, name));
     let parts = parts.iter().skip_while(|(count, _)| *count == 0).take(2);
     let parts = parts.filter(|(count, _)| *count > 0);
-    let parts: Vec<_> = parts
-        .map(|(count, name)| format!("{count} {name}"))
-        .collect();
+    let parts: Vec<_> = parts.map(|(count, name)| format!("{count} {name}")).collect();
     let size = parts.join(" ");
     let direction = if ahead_ms < 0 { "behind" } else { "ahead" };
     format!("{size} {direction}")

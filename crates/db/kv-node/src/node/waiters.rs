@@ -137,11 +137,7 @@ impl Waiters {
         let mut locks = self.locks.lock();
         let queues = locks.entry(grant.clone()).or_default();
         queues.push(Arc::clone(&queue));
-        Registration {
-            waiters: Arc::clone(self),
-            interest: Interest::Lock(grant),
-            queue,
-        }
+        Registration { waiters: Arc::clone(self), interest: Interest::Lock(grant), queue }
     }
 
     /// Registers for the revisions from `next` on that change keys with a prefix. `None` if
@@ -268,10 +264,7 @@ mod tests {
         let subscriber = Arc::clone(&waiters);
         engine.subscribe(Box::new(move |effects| subscriber.deliver(effects)));
         let queue = || PushQueue::new(PushLimits::CALL);
-        let grant = |owner: &[u8]| Passed {
-            name: b"lock"[..].into(),
-            owner: owner.into(),
-        };
+        let grant = |owner: &[u8]| Passed { name: b"lock"[..].into(), owner: owner.into() };
         let locks = [b"b", b"c"].map(|owner| waiters.on_grant(grant(owner), queue()));
         let watches = ["k", "x"].map(|prefix| {
             let from = (&Bytes::from(prefix), LogIndex::new(1));

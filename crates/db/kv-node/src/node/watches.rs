@@ -81,12 +81,7 @@ impl Watch {
             count.fetch_sub(1, Ordering::SeqCst);
             return Err(WatchError::TooMany);
         }
-        Ok(Self {
-            handle,
-            subject,
-            next,
-            registration: None,
-        })
+        Ok(Self { handle, subject, next, registration: None })
     }
 
     /// The first revision that has not been returned.
@@ -134,9 +129,7 @@ impl Watch {
             self.registration = replica.waiters.on_changes(from, history, queue);
             return Ok(None);
         }
-        piece
-            .revisions
-            .retain(|revision| concerns(revision, &prefix));
+        piece.revisions.retain(|revision| concerns(revision, &prefix));
         if piece.revisions.is_empty() {
             self.next = piece.through.next();
             return Ok(None);
@@ -255,14 +248,8 @@ mod tests {
 
         let piece = |from| history.unresolved_since(from, usize::MAX).unwrap();
         let threads = Arc::new(Semaphore::new(1));
-        assert_eq!(
-            resolve(piece(old), Subject::Keys, &threads).await,
-            expected[0]
-        );
+        assert_eq!(resolve(piece(old), Subject::Keys, &threads).await, expected[0]);
         threads.close();
-        assert_eq!(
-            resolve(piece(new), Subject::Keys, &threads).await,
-            expected[1]
-        );
+        assert_eq!(resolve(piece(new), Subject::Keys, &threads).await, expected[1]);
     }
 }

@@ -113,15 +113,7 @@ pub(crate) struct Parts {
 
 impl Worker {
     pub(crate) fn new(parts: Parts) -> Self {
-        let Parts {
-            shared,
-            transport,
-            log,
-            fetches,
-            snapshots,
-            checkpointer,
-            groups,
-        } = parts;
+        let Parts { shared, transport, log, fetches, snapshots, checkpointer, groups } = parts;
         Self {
             heartbeats: NodeHeartbeats::new(&shared.config.raft, clock::now(), stdx::random_id()),
             was_full: false,
@@ -238,10 +230,7 @@ impl Worker {
     /// The time until the next timer.
     fn timeout(&self, now: Instant) -> Option<Duration> {
         let status = self.outdated.then_some(self.status_due);
-        let heartbeat = self
-            .groups
-            .are_several()
-            .then(|| self.heartbeats.poll_timeout());
+        let heartbeat = self.groups.are_several().then(|| self.heartbeats.poll_timeout());
         let deadlines = [self.groups.due(), self.stopping, status, heartbeat];
         let earliest = deadlines.into_iter().flatten().min()?;
         Some(earliest.since(now))
@@ -295,14 +284,10 @@ impl Worker {
             let own = submissions.drain(submissions.partition_point(|it| it.group < id)..);
             match self.groups.wake(id) {
                 Some(group) => group.propose(now, own.map(|it| (it.responder, it.batch))),
-                None => own.for_each(
-                    |Submission {
-                         batch, responder, ..
-                     }| {
-                        // This node doesn't host the group.
-                        responder.not_leader(ExecuteError::NoLeader { leader: None }, batch);
-                    },
-                ),
+                None => own.for_each(|Submission { batch, responder, .. }| {
+                    // This node doesn't host the group.
+                    responder.not_leader(ExecuteError::NoLeader { leader: None }, batch);
+                }),
             }
         }
         for group in self.groups.awake() {
@@ -377,29 +362,17 @@ impl Worker {
                     group.raft.on_snapshot_chunk_read(now, chunk);
                 }
             }
-            Control::ChunkStored {
-                group,
-                snapshot,
-                bytes,
-            } => raft(self, group, &mut |group| {
+            Control::ChunkStored { group, snapshot, bytes } => raft(self, group, &mut |group| {
                 group.raft.on_snapshot_chunk_stored(now, snapshot, bytes);
             }),
-            Control::Installed {
-                group,
-                snapshot,
-                index,
-            } => raft(self, group, &mut |group| {
+            Control::Installed { group, snapshot, index } => raft(self, group, &mut |group| {
                 group.installed(now, snapshot, index);
                 group.host.tell_system();
             }),
             Control::SnapshotFailed(group, failure) => raft(self, group, &mut |group| {
                 group.raft.on_snapshot_failed(now, failure);
             }),
-            Control::Compact {
-                group: id,
-                through,
-                spares,
-            } => {
+            Control::Compact { group: id, through, spares } => {
                 self.compact(id, through);
                 if spares == Spares::Drop {
                     self.writes.push(Job::SaveRoom);
@@ -414,8 +387,7 @@ impl Worker {
             Control::Stop => {
                 // Each group returns its read lease.
                 self.groups.wake_all();
-                self.stopping
-                    .get_or_insert_with(|| now.after(DRAIN_TIMEOUT));
+                self.stopping.get_or_insert_with(|| now.after(DRAIN_TIMEOUT));
             }
         }
     }
@@ -565,48 +537,23 @@ impl Worker {
             let id = group.id;
             let floor = group.raft.base().index;
             self.snapshots.push(match action {
-                SnapshotAction::ReadChunk {
-                    to,
-                    snapshot,
-                    offset,
-                    bytes_max,
-                    floor: needed,
-                } => {
+                SnapshotAction::ReadChunk { to, snapshot, offset, bytes_max, floor: needed } => {
                     let floor = floor.max(needed);
-                    let request = snapshot::ChunkRequest {
-                        to,
-                        snapshot,
-                        offset,
-                        bytes_max,
-                        floor,
-                    };
+                    let request = snapshot::ChunkRequest { to, snapshot, offset, bytes_max, floor };
                     snapshot::Job::Read { group: id, request }
                 }
-                SnapshotAction::Release { to, snapshot } => snapshot::Job::Release {
-                    group: id,
-                    to,
-                    snapshot,
-                },
-                SnapshotAction::StoreChunk {
-                    from: _,
-                    snapshot,
-                    offset,
-                    data,
-                } => snapshot::Job::Store {
-                    group: id,
-                    snapshot,
-                    offset,
-                    data,
-                },
-                SnapshotAction::Install { snapshot, base } => snapshot::Job::Install {
-                    group: id,
-                    snapshot,
-                    base,
-                },
-                SnapshotAction::Discard { snapshot } => snapshot::Job::Discard {
-                    group: id,
-                    snapshot,
-                },
+                SnapshotAction::Release { to, snapshot } => {
+                    snapshot::Job::Release { group: id, to, snapshot }
+                }
+                SnapshotAction::StoreChunk { from: _, snapshot, offset, data } => {
+                    snapshot::Job::Store { group: id, snapshot, offset, data }
+                }
+                SnapshotAction::Install { snapshot, base } => {
+                    snapshot::Job::Install { group: id, snapshot, base }
+                }
+                SnapshotAction::Discard { snapshot } => {
+                    snapshot::Job::Discard { group: id, snapshot }
+                }
             });
             busy = true;
         }
@@ -626,9 +573,7 @@ impl Worker {
         }
         published.set_applied(shown.applied);
         published.set_lease(shown.lease);
-        published.set_inheritance(shown.inherited, |basis| {
-            Inheritance::new(&group.raft, basis)
-        });
+        published.set_inheritance(shown.inherited, |basis| Inheritance::new(&group.raft, basis));
         let is_held = group.raft.read_lease().is_some();
         let update = |in_flight: &mut _| group.update_in_flight(in_flight);
         published.read_lease.update(is_held, update);

@@ -34,9 +34,7 @@ use crate::transport::stream::open;
 /// How often a peer that has waiters is pinged, and the pause before a failed one is dialled again.
 const PROBE_PERIOD: Duration = Duration::from_millis(500);
 
-const MALFORMED: FrameError = FrameError::Malformed {
-    what: "an item of the push protocol",
-};
+const MALFORMED: FrameError = FrameError::Malformed { what: "an item of the push protocol" };
 
 /// Keeps one link to every other member. Never returns.
 ///

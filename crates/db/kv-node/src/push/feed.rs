@@ -93,9 +93,7 @@ async fn flush_while_blind(home: &ReplicaHandle) {
         sleep(FLUSH_PERIOD).await;
         let is_behind = || {
             let replicas = node.replicas.all().into_iter();
-            replicas
-                .filter_map(|it| home.of_group(it.group))
-                .any(|it| it.is_left_behind())
+            replicas.filter_map(|it| home.of_group(it.group)).any(|it| it.is_left_behind())
         };
         let is_following = *node.push.is_following.borrow();
         if !is_following || is_behind() {
@@ -150,11 +148,7 @@ async fn follow_forever(home: &ReplicaHandle) {
 fn deliver(hub: &Hub, group: GroupId, revision: &Revision) {
     hub.broker.invalidate(&revision.changes);
     for (channel, payload) in Event::all(&revision.changes).flat_map(Event::messages) {
-        let message = Message {
-            kind: Kind::Channel,
-            channel,
-            payload,
-        };
+        let message = Message { kind: Kind::Channel, channel, payload };
         hub.broker.deliver(message, Some((group, revision.index)));
     }
 }

@@ -74,9 +74,6 @@ impl Link {
 
     /// Fails all requests.
     pub(super) fn fail(&self, is_stalled: bool) {
-        *self.state.lock() = State {
-            is_stalled,
-            ..State::default()
-        };
+        *self.state.lock() = State { is_stalled, ..State::default() };
     }
 }

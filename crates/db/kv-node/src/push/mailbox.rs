@@ -14,10 +14,7 @@ impl Mailbox {
     /// An empty mailbox. The producer calls `disconnect`, because a slow consumer is stuck writing.
     #[must_use]
     pub fn new(limits: PushLimits, disconnect: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
-        Arc::new(Self {
-            queue: PushQueue::new(limits),
-            disconnect: Box::new(disconnect),
-        })
+        Arc::new(Self { queue: PushQueue::new(limits), disconnect: Box::new(disconnect) })
     }
 
     /// Queues a notice. Never waits.

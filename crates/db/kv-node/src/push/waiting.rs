@@ -20,12 +20,7 @@ pub struct Waiting {
 impl Waiting {
     pub(super) fn new(hub: Arc<Hub>, wanted: Wanted, keys: Vec<Bytes>) -> Self {
         let wake = Arc::new(Notify::new());
-        Self {
-            ticket: hub.arrive(wanted, keys, Arc::clone(&wake)),
-            hub,
-            wake,
-            takes_surplus: true,
-        }
+        Self { ticket: hub.arrive(wanted, keys, Arc::clone(&wake)), hub, wake, takes_surplus: true }
     }
 
     /// The index of the key that the client may take from, given the elements that each key has.

@@ -17,10 +17,7 @@ pub(crate) struct Backoff {
 
 impl Backoff {
     pub(super) fn new(timeout: Duration) -> Self {
-        Self {
-            delays: stdx::Backoff::new(PAUSE_MIN, PAUSE_MAX),
-            until: Instant::now() + timeout,
-        }
+        Self { delays: stdx::Backoff::new(PAUSE_MIN, PAUSE_MAX), until: Instant::now() + timeout }
     }
 
     /// Waits before a retry; false once the deadline has passed.

@@ -49,11 +49,7 @@ impl ReplicaHandle {
             }
             let is_first = queue.is_none();
             let queue = queue.get_or_insert_default();
-            queue.requests.push(Request {
-                batch: batch.clone(),
-                groups,
-                caller,
-            });
+            queue.requests.push(Request { batch: batch.clone(), groups, caller });
             queue.bytes = bytes;
             let count = queue.requests.len();
             queue.window.take_if(|(expected, _)| count >= *expected);

@@ -91,9 +91,7 @@ impl ReplicaHandle {
         };
         let members = home.replica.published.snapshot().membership;
         let homes = members.zones.homes.iter();
-        homes
-            .map(|(id, zone)| (*id, zone.name().to_owned()))
-            .collect()
+        homes.map(|(id, zone)| (*id, zone.name().to_owned())).collect()
     }
 
     fn check_nodes(&self, next: &Configuration) -> Result<(), ShardError> {
@@ -117,9 +115,7 @@ impl ReplicaHandle {
         let writes = records.iter();
         let mut change = SystemChange {
             expected: vec![(RECORD, present.version)],
-            writes: writes
-                .map(|(name, value)| (&name[..], value.as_deref()))
-                .collect(),
+            writes: writes.map(|(name, value)| (&name[..], value.as_deref())).collect(),
         };
         if let Some((name, record)) = &progress {
             change.writes.push((name, Some(record)));

@@ -101,17 +101,14 @@ pub(super) async fn tidy(home: &ReplicaHandle) -> Result<(), ShardError> {
     let writes: Vec<_> = inherited(&system).map(|(name, _)| (name, None)).collect();
     if !writes.is_empty() {
         let expected = Vec::new();
-        home.change_records(HOME_GROUP, SystemChange { expected, writes })
-            .await?;
+        home.change_records(HOME_GROUP, SystemChange { expected, writes }).await?;
     }
     Ok(())
 }
 
 /// The sharding records that an earlier release wrote into the home group.
 fn inherited(home: &SystemRecords) -> impl Iterator<Item = (&[u8], &[u8])> {
-    let records = home
-        .list(RECORD)
-        .filter(|(name, _)| **name != INITIAL_VOTERS);
+    let records = home.list(RECORD).filter(|(name, _)| **name != INITIAL_VOTERS);
     records.map(|(name, record)| (&name[..], &record.value[..]))
 }
 
@@ -153,9 +150,7 @@ impl ReplicaHandle {
     /// Group 0's locally applied records; empty if this node has no replica of it.
     pub(super) fn heard_records(&self) -> SystemRecords {
         let controller = self.node().replicas.get(CONTROLLER);
-        controller.map_or_else(SystemRecords::default, |it| {
-            it.engine.view().system().clone()
-        })
+        controller.map_or_else(SystemRecords::default, |it| it.engine.view().system().clone())
     }
 
     /// Waits for this node's replica of group 0, which may be starting.
@@ -177,16 +172,14 @@ impl ReplicaHandle {
     async fn write_first_records(&self) -> Result<(), ShardError> {
         let system = self.home()?.view().system().clone();
         let mut first = bytes::BytesMut::new();
-        let mut writes: Vec<_> = inherited(&system)
-            .map(|(name, value)| (name, Some(value)))
-            .collect();
+        let mut writes: Vec<_> =
+            inherited(&system).map(|(name, value)| (name, Some(value))).collect();
         if system.get(RECORD).is_none() {
             Configuration::first(self.members()?).encode(&mut first);
             writes.push((RECORD, Some(&first)));
         }
         let expected = vec![(RECORD, 0)];
-        self.change_records(CONTROLLER, SystemChange { expected, writes })
-            .await?;
+        self.change_records(CONTROLLER, SystemChange { expected, writes }).await?;
         Ok(())
     }
 
@@ -223,12 +216,9 @@ mod tests {
         let all = [1, 2, 3].map(NodeId::new);
         let initial_voters = InitialVoters(all.into_iter().zip([0xa, 0xb, ANY_STORE]).collect());
         let initial_voters = InitialVoters::parse(initial_voters.to_text().as_bytes()).unwrap();
-        for (node, store, is_founder) in [
-            (1, 0xa, true),
-            (1, 0xb, false),
-            (3, 0xc, true),
-            (4, 0xa, false),
-        ] {
+        for (node, store, is_founder) in
+            [(1, 0xa, true), (1, 0xb, false), (3, 0xc, true), (4, 0xa, false)]
+        {
             let members = initial_voters.first_members(NodeId::new(node), store);
             assert_eq!(members, if is_founder { &all[..] } else { &[] });
         }

@@ -198,11 +198,8 @@ mod tests {
     #[test]
     fn a_group_comes_to_the_members_of_the_cluster() {
         let mut group = members(&[1, 2, 3], &[]);
-        for cluster in [
-            members(&[1, 2, 3], &[4, 5]),
-            members(&[1, 4, 6], &[2]),
-            members(&[1], &[]),
-        ] {
+        for cluster in [members(&[1, 2, 3], &[4, 5]), members(&[1, 4, 6], &[2]), members(&[1], &[])]
+        {
             while let Some(change) = towards(&cluster, &group) {
                 group = group.apply(&change).unwrap().leave_joint();
             }

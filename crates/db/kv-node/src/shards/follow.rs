@@ -227,10 +227,7 @@ impl Following {
                     self.tellers.spawn(tell(group, watch, teller, asked));
                     break next;
                 }
-                let question = Question::Follow {
-                    from,
-                    subject: self.subject.clone(),
-                };
+                let question = Question::Follow { from, subject: self.subject.clone() };
                 match remote::ask(&self.handle, group, &question).await {
                     Ok((next, answers)) => {
                         self.tellers.spawn(answers.tell(teller, asked));
@@ -410,10 +407,7 @@ pub(crate) async fn begin_here(
     let next = handle.view().applied().next();
     let from = from.unwrap_or(next);
     if from > next {
-        return Err(FollowError::Future {
-            from,
-            latest: LogIndex::new(next.get() - 1),
-        });
+        return Err(FollowError::Future { from, latest: LogIndex::new(next.get() - 1) });
     }
     let kept = handle.replica.engine.history().since(from, 0);
     kept.map_err(WatchError::from)?;

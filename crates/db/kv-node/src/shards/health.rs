@@ -71,25 +71,17 @@ impl Monitor {
         let held = configuration.held_ranges();
         let degraded = with_data(configuration).into_iter().filter_map(|id| {
             let slots = held.get(&id).into_iter().flatten();
-            let slots = slots
-                .map(|(first, last)| usize::from(last - first) + 1)
-                .sum();
+            let slots = slots.map(|(first, last)| usize::from(last - first) + 1).sum();
             // The home group's replicas are the cluster's voters, which only an operator changes.
             let group = configuration.groups.get(&id).filter(|_| id != HOME_GROUP);
             let placement = group.map(|group| {
                 let is_moving = !group.before.is_empty();
-                let nodes = if is_moving {
-                    &group.before
-                } else {
-                    &group.nodes
-                };
+                let nodes = if is_moving { &group.before } else { &group.nodes };
                 (&nodes[..], configuration.replicas_wanted(id))
             });
             self.assess(id, slots, placement, &live)
         });
-        Health {
-            degraded: degraded.collect(),
-        }
+        Health { degraded: degraded.collect() }
     }
 
     /// `placement` is the group's nodes and replica count in the configuration. A local replica

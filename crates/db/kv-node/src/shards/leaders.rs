@@ -47,9 +47,8 @@ impl Succession {
         self.0.take_if(|(node, ..)| Some(*node) != next);
         let Some(next) = next else { return false };
         let snapshot = handle.replica.published.snapshot();
-        let (_, since, last) = *self
-            .0
-            .get_or_insert_with(|| (next, Instant::now(), snapshot.last_index));
+        let (_, since, last) =
+            *self.0.get_or_insert_with(|| (next, Instant::now(), snapshot.last_index));
         // A lag of a few entries may be a gigabyte, or a snapshot, and a transfer blocks writes
         // while the target catches up.
         let mut peers = snapshot.progress.iter();
@@ -101,10 +100,7 @@ fn record_of(group: GroupId) -> Vec<u8> {
 
 fn read(record: &SystemRecord) -> Option<(Term, NodeId)> {
     let (term, node) = str::from_utf8(&record.value).ok()?.split_once(' ')?;
-    Some((
-        Term::new(term.parse().ok()?),
-        NodeId::new(node.parse().ok()?),
-    ))
+    Some((Term::new(term.parse().ok()?), NodeId::new(node.parse().ok()?)))
 }
 
 /// Records in group 0 that this node leads its group, if some nodes have no replica. Returns
@@ -113,10 +109,7 @@ pub(super) async fn announce(handle: &ReplicaHandle) -> Result<bool, ShardError>
     let (group, own) = (handle.replica.group, handle.node().identity.node);
     let known = handle.node().shards.known().filter(|_| group != HOME_GROUP);
     let is_on_few = known.is_some_and(|known| {
-        let (members, it) = (
-            known.configuration.members(),
-            known.configuration.groups.get(&group),
-        );
+        let (members, it) = (known.configuration.members(), known.configuration.groups.get(&group));
         it.is_some_and(|it| it.nodes != members)
     });
     let role = handle.replica.published.leadership();

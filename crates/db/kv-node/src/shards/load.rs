@@ -65,10 +65,7 @@ async fn tell(handle: &ReplicaHandle, requests: &[u64]) -> Result<(), ShardError
     let mut loads = BytesMut::new();
     Loads::new(&requests, bytes.collect()).encode(&mut loads);
     let name = record_of(&handle.node().identity.node.get().to_string());
-    let change = SystemChange {
-        expected: Vec::new(),
-        writes: vec![(&name, Some(&loads))],
-    };
+    let change = SystemChange { expected: Vec::new(), writes: vec![(&name, Some(&loads))] };
     handle.change_records(CONTROLLER, change).await?;
     Ok(())
 }

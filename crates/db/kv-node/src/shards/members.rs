@@ -25,9 +25,7 @@ pub(super) async fn change_members(handle: &ReplicaHandle) -> Result<bool, Shard
         return welcome(handle).await;
     }
     let known = handle.node().shards.known();
-    let wanted = known
-        .as_ref()
-        .and_then(|known| known.configuration.groups.get(&group));
+    let wanted = known.as_ref().and_then(|known| known.configuration.groups.get(&group));
     let Some(wanted) = wanted.filter(|it| !it.before.is_empty()) else {
         return Ok(false);
     };
@@ -87,9 +85,7 @@ async fn welcome(home: &ReplicaHandle) -> Result<bool, ShardError> {
     ready.retain(|node| membership.is_voter(*node) || !present.newcomers.contains(node));
     let homes = home.homes();
     let restored = present.restore_replicas(&homes, &ready);
-    let next = restored
-        .or_else(|| present.fill(&homes, &ready))
-        .unwrap_or(present);
+    let next = restored.or_else(|| present.fill(&homes, &ready)).unwrap_or(present);
     if next == *stored || !home.write_shards(&known, &next).await? {
         return Ok(false);
     }

@@ -52,11 +52,7 @@ struct Times {
 
 impl Times {
     const fn new(now: Instant) -> Self {
-        Self {
-            frozen: None,
-            answered: now,
-            waiting_since: None,
-        }
+        Self { frozen: None, answered: now, waiting_since: None }
     }
 
     const fn begin_copy(&mut self) {
@@ -76,9 +72,7 @@ impl<'h> Migration<'h> {
 
     /// The time for which the moved slots were unavailable; `None` if another node froze them.
     pub(super) fn pause(&self) -> Option<Duration> {
-        let Times {
-            frozen, answered, ..
-        } = *self.times.lock();
+        let Times { frozen, answered, .. } = *self.times.lock();
         frozen.map(|frozen| answered - frozen)
     }
 }
@@ -104,11 +98,7 @@ impl Hands for Migration<'_> {
             let limits = throttle.limits();
             let exported = handle.view().export(&slots, &bookmark, limits.bytes);
             let exported = exported.map_err(|error| failed(&error))?;
-            let Exported {
-                records,
-                data_bytes,
-                next: end,
-            } = exported;
+            let Exported { records, data_bytes, next: end } = exported;
             next = end;
             if records.is_empty() {
                 yield_now().await;
@@ -169,19 +159,10 @@ impl Hands for Migration<'_> {
         let (mut exported, gone) = exported.map_err(|error| failed(&error))?;
         let expired = self.handle.replica.engine.unreported_expiries(&gone);
         for &(key, version) in &expired {
-            let placeholder = Meta {
-                kind: Kind::String,
-                version,
-                expires_ms: 0,
-            };
+            let placeholder = Meta { kind: Kind::String, version, expires_ms: 0 };
             put_record(&mut exported.records, key, placeholder, b"");
         }
-        let step = ShiftStep::Records {
-            round,
-            now_ms,
-            records: &exported.records,
-            gone,
-        };
+        let step = ShiftStep::Records { round, now_ms, records: &exported.records, gone };
         let mut batch = batch_of(id, step);
         if !expired.is_empty() {
             let step = ShiftStep::Records {
@@ -300,10 +281,7 @@ fn heard(sent: Result<Sent, JoinError>) -> Result<(bool, Duration), ExecuteError
 }
 
 fn failed(error: &engine::EngineError) -> ExecuteError {
-    tracing::error!(
-        "could not read records to migrate them: {}",
-        describe(error)
-    );
+    tracing::error!("could not read records to migrate them: {}", describe(error));
     ExecuteError::NoLeader { leader: None }
 }
 

@@ -103,9 +103,7 @@ impl Leader for MigrationSource<'_> {
     }
 
     async fn hand_over(&self, handover: &Handover) -> Result<Outcome<ShardError>, ShardError> {
-        let Handover {
-            slots, from, to, ..
-        } = handover;
+        let Handover { slots, from, to, .. } = handover;
         let migration = Migration::new(self.0);
         let outcome = telling(self.0, handover, hand_over(&migration, handover)).await;
         self.0.replica.engine.track(SlotSet::default());

@@ -144,10 +144,7 @@ impl ReplicaHandle {
             writes: vec![(&name, Some(&record))],
         };
         if let Err(error) = self.change_records(CONTROLLER, change).await {
-            tracing::debug!(
-                "cannot record the migration progress of {}: {error}",
-                handover.from
-            );
+            tracing::debug!("cannot record the migration progress of {}: {error}", handover.from);
         }
     }
 }
@@ -171,29 +168,17 @@ pub(super) async fn telling<T>(
 
 #[expect(clippy::cast_precision_loss, reason = "metrics are floats")]
 fn measure(group: GroupId, slots_left: u64, progress: &Progress) {
-    let Progress {
-        bytes,
-        copied,
-        left,
-        rate,
-        waited_us,
-        ..
-    } = *progress;
+    let Progress { bytes, copied, left, rate, waited_us, .. } = *progress;
     // A group with no slots left to move has no rate.
     let rate = if slots_left > 0 { rate } else { 0 };
-    let time_left = progress
-        .time_left_for(slots_left)
-        .map_or(f64::INFINITY, |it| it.as_secs_f64());
+    let time_left = progress.time_left_for(slots_left).map_or(f64::INFINITY, |it| it.as_secs_f64());
     for (name, value) in [
         ("kontiki_moving_slots", slots_left as f64),
         ("kontiki_moving_copied_bytes", (bytes + copied) as f64),
         ("kontiki_moving_left_bytes", left as f64),
         ("kontiki_moving_bytes_per_second", rate as f64),
         ("kontiki_moving_left_seconds", time_left),
-        (
-            "kontiki_moving_writes_waited_seconds",
-            waited_us as f64 / 1e6,
-        ),
+        ("kontiki_moving_writes_waited_seconds", waited_us as f64 / 1e6),
     ] {
         metrics::gauge!(name, "group" => group.get().to_string()).set(value);
     }
@@ -209,10 +194,7 @@ impl Monitor {
         let departure = |group: &GroupId| {
             let slots_left = leaving.get(group).copied().unwrap_or(0);
             let progress = told(&system, *group, configuration.number);
-            let departure = Departure {
-                slots_left,
-                progress: progress.unwrap_or_default(),
-            };
+            let departure = Departure { slots_left, progress: progress.unwrap_or_default() };
             (slots_left > 0 || progress.is_some()).then_some((*group, departure))
         };
         configuration.groups.keys().filter_map(departure).collect()

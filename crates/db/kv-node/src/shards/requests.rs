@@ -61,9 +61,7 @@ impl Requests {
     /// Takes the counts since the last call.
     pub(super) fn take(&self) -> Vec<u64> {
         let slots = self.slots.iter();
-        slots
-            .map(|count| count.swap(0, Ordering::Relaxed).into())
-            .collect()
+        slots.map(|count| count.swap(0, Ordering::Relaxed).into()).collect()
     }
 }
 

@@ -144,10 +144,8 @@ impl ReplicaHandle {
         loop {
             let known = self.known_shards()?;
             let groups = with_data(&known.configuration);
-            let mut shares: BTreeMap<GroupId, Vec<u8>> = groups
-                .into_iter()
-                .map(|group| (group, Vec::new()))
-                .collect();
+            let mut shares: BTreeMap<GroupId, Vec<u8>> =
+                groups.into_iter().map(|group| (group, Vec::new())).collect();
             let mut rest = records;
             let mut front = rest;
             while let Some((key, _)) = take_record(&mut rest) {
@@ -244,11 +242,7 @@ impl ReplicaHandle {
         let no_leader = ExecuteError::NoLeader { leader: None };
         let home = self.of_group(HOME_GROUP).ok_or(no_leader)?;
         home.read_barrier().await.map_err(|_| no_leader)?;
-        let decided = home
-            .view()
-            .system()
-            .get(name)
-            .map(|record| record.value == RESTORED);
+        let decided = home.view().system().get(name).map(|record| record.value == RESTORED);
         Ok(decided)
     }
 

@@ -179,10 +179,8 @@ impl ReplicaHandle {
         } else {
             handle.execute_in_place(batch).await
         };
-        let is_refused = matches!(
-            outcome,
-            Err(ExecuteError::NoLeader { .. } | ExecuteError::ShuttingDown)
-        );
+        let is_refused =
+            matches!(outcome, Err(ExecuteError::NoLeader { .. } | ExecuteError::ShuttingDown));
         let is_unfit = || handle.replica.is_retired() || is_read_only && handle.is_left_behind();
         let goes_elsewhere = is_refused && is_unfit() && !batch.is_empty();
         (!goes_elsewhere).then_some(outcome)
@@ -194,9 +192,8 @@ impl ReplicaHandle {
         let handle = self.of_group(group)?;
         let known = self.node().shards.known();
         let groups = known.as_ref().map(|it| &it.configuration.groups);
-        let is_changing = groups
-            .and_then(|groups| groups.get(&group))
-            .is_some_and(|it| !it.before.is_empty());
+        let is_changing =
+            groups.and_then(|groups| groups.get(&group)).is_some_and(|it| !it.before.is_empty());
         let hears = || handle.replica.published.leadership().leader.is_some();
         (!is_changing || hears()).then_some(handle)
     }
@@ -260,9 +257,8 @@ impl ReplicaHandle {
                 let own = self.node().identity.node;
                 let nodes = group_of.into_iter().flat_map(Group::hosts);
                 let nodes: Vec<_> = nodes.filter(|node| *node != own).collect();
-                let Some(node) = hint
-                    .take()
-                    .or_else(|| nodes.get(next % nodes.len().max(1)).copied())
+                let Some(node) =
+                    hint.take().or_else(|| nodes.get(next % nodes.len().max(1)).copied())
                 else {
                     return Err(ExecuteError::NoLeader { leader: None });
                 };

@@ -56,9 +56,7 @@ fn next_change(
 ) -> Option<MembershipChange> {
     let (theirs, ours) = (&cluster.zones, &group.zones);
     // A commit can't span more zones than the group is in, now or soon.
-    let reach = theirs
-        .span(group.voters.iter().copied())
-        .min(theirs.span(nodes.iter().copied()));
+    let reach = theirs.span(group.voters.iter().copied()).min(theirs.span(nodes.iter().copied()));
     let commit = theirs.commit.min(u8::try_from(reach).unwrap_or(u8::MAX));
     let mut homes = theirs.homes.iter();
     let moved = homes.find(|(id, zone)| group.contains(**id) && ours.home(**id) != Some(zone));
@@ -66,10 +64,7 @@ fn next_change(
         // First, because nothing else may be able to commit.
         _ if commit.max(1) < ours.commit => ZoneChange::Commit(commit),
         _ if group.lease != cluster.lease => return Some(MembershipChange::Lease(cluster.lease)),
-        Some((id, zone)) => ZoneChange::Home {
-            id: *id,
-            zone: zone.clone(),
-        },
+        Some((id, zone)) => ZoneChange::Home { id: *id, zone: zone.clone() },
         None if commit > ours.commit.max(1) => ZoneChange::Commit(commit),
         None if theirs.preferred != ours.preferred => ZoneChange::Prefer(theirs.preferred.clone()),
         None => return None,
@@ -92,12 +87,7 @@ mod tests {
         cluster.zones.homes = all.into_iter().zip(zones).collect();
         cluster.zones.commit = 3;
         let mut group = Membership::of_voters(all);
-        for (nodes, commit) in [
-            (&all[..], 3),
-            (&all[..3], 2),
-            (&all[..2], 0),
-            (&all[1..], 3),
-        ] {
+        for (nodes, commit) in [(&all[..], 3), (&all[..3], 2), (&all[..2], 0), (&all[1..], 3)] {
             while let Some(change) = next_change(&cluster, &group, nodes) {
                 group = group.apply(&change).unwrap();
             }

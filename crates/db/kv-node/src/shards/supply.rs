@@ -72,11 +72,7 @@ impl Source {
     }
 
     fn serve(self, replica: &Replica) {
-        let Self {
-            barrier,
-            turn,
-            chunks,
-        } = self;
+        let Self { barrier, turn, chunks } = self;
         if let Err(error) = send(replica, &barrier, turn, &chunks) {
             drop(chunks.blocking_send(Err(error.to_string().into())));
         }
@@ -136,17 +132,8 @@ impl Supply {
     fn new(barrier: &Bytes) -> (Source, Self) {
         let (turn, its_turn) = oneshot::channel();
         let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
-        let source = Source {
-            barrier: barrier.clone(),
-            turn: its_turn,
-            chunks: sender,
-        };
-        let supply = Self {
-            turn: Some(turn),
-            chunks,
-            chunk: Bytes::new(),
-            data_bytes: 0,
-        };
+        let source = Source { barrier: barrier.clone(), turn: its_turn, chunks: sender };
+        let supply = Self { turn: Some(turn), chunks, chunk: Bytes::new(), data_bytes: 0 };
         (source, supply)
     }
 
@@ -223,11 +210,8 @@ impl ReplicaHandle {
         Box::pin(async move {
             let mut failure = SupplyError::Restless;
             'attempts: for _ in 0..ATTEMPTS {
-                let id = [
-                    stdx::random_id().to_le_bytes(),
-                    stdx::random_id().to_le_bytes(),
-                ]
-                .concat();
+                let id =
+                    [stdx::random_id().to_le_bytes(), stdx::random_id().to_le_bytes()].concat();
                 let barrier = Bytes::from(id);
                 let groups = with_data(&self.certain_shards().await?.configuration);
                 let mut preparing = JoinSet::new();

@@ -41,17 +41,9 @@ impl Limits {
     /// the commit latency rises. Twice the size is faster, but on saturated CPUs it multiplies the
     /// p99 of clients. Records must be dropped as fast as they are copied, because the next slots
     /// wait for that.
-    const LOADED: Self = Self {
-        bytes: 64 << 10,
-        in_flight: 2,
-        dropped: 1_536,
-    };
+    const LOADED: Self = Self { bytes: 64 << 10, in_flight: 2, dropped: 1_536 };
     /// Batches of twice this size cost more CPU time.
-    const IDLE: Self = Self {
-        bytes: 256 << 10,
-        in_flight: 16,
-        dropped: 4_096,
-    };
+    const IDLE: Self = Self { bytes: 256 << 10, in_flight: 16, dropped: 4_096 };
 }
 
 /// The approximate size of one migration. Client writes to it during the copy must be tracked, and
@@ -93,9 +85,7 @@ impl<'h> Throttle<'h> {
         let changes = history.unresolved_since(mem::replace(&mut self.revision, history.next()), 1);
         let changes = changes.and_then(|it| it.resolve_under(None));
         let is_unchanged = changes.is_ok_and(|it| {
-            it.revisions
-                .iter()
-                .all(|it| Change::all(&it.changes).all(|it| it.key().is_none()))
+            it.revisions.iter().all(|it| Change::all(&it.changes).all(|it| it.key().is_none()))
         });
         let is_seen = mem::replace(&mut self.turn, turn) != turn || !is_unchanged;
         if is_seen {
@@ -104,22 +94,14 @@ impl<'h> Throttle<'h> {
         let has_clients = now < self.clients_until;
         // The initial assumption is no evidence for the next migration.
         if is_seen || !has_clients {
-            shared
-                .node
-                .shards
-                .had_clients
-                .store(is_seen, Ordering::Relaxed);
+            shared.node.shards.had_clients.store(is_seen, Ordering::Relaxed);
         }
         has_clients
     }
 
     /// The limits for the next entry.
     pub(super) fn limits(&mut self) -> Limits {
-        if self.has_clients() {
-            Limits::LOADED
-        } else {
-            Limits::IDLE
-        }
+        if self.has_clients() { Limits::LOADED } else { Limits::IDLE }
     }
 
     /// Pauses if there are clients and the last entry's latency, `took`, shows queueing.
@@ -146,10 +128,7 @@ impl DropCount {
     const SLOW: Duration = Duration::from_millis(100);
 
     pub(super) const fn new() -> Self {
-        Self {
-            count: Self::LEAST,
-            fastest: Duration::MAX,
-        }
+        Self { count: Self::LEAST, fastest: Duration::MAX }
     }
 
     pub(super) fn at_most(&mut self, limit: u64) -> u64 {

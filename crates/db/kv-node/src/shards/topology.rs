@@ -66,8 +66,7 @@ impl Topology {
     /// The slot ranges of a group.
     pub fn runs_of(&self, group: GroupId) -> impl Iterator<Item = (u16, u16)> {
         let runs = self.runs.iter();
-        runs.filter(move |(.., of)| *of == group)
-            .map(|(first, last, _)| (*first, *last))
+        runs.filter(move |(.., of)| *of == group).map(|(first, last, _)| (*first, *last))
     }
 
     /// The groups that a node leads.
@@ -144,12 +143,7 @@ impl Monitor {
             runs.extend(held.iter().map(|&(first, last)| (first, last, *id)));
         }
         runs.sort_unstable();
-        Some(Topology {
-            number: configuration.number,
-            places,
-            groups,
-            runs,
-        })
+        Some(Topology { number: configuration.number, places, groups, runs })
     }
 
     /// The slots that `KEYS` and `DBSIZE` cover at this node when clients ask every primary: those

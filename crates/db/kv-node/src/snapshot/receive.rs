@@ -58,28 +58,18 @@ pub(super) struct Receiver {
 
 impl Receiver {
     pub(super) fn new(dir: PathBuf) -> Self {
-        Self {
-            dir,
-            receiving: None,
-        }
+        Self { dir, receiving: None }
     }
 
     /// Stores a chunk. Returns the number of bytes received so far.
     pub(super) fn store(&mut self, id: SnapshotId, offset: u64, data: &[u8]) -> io::Result<u64> {
         if offset == 0 {
             let path = self.dir.join("receiving");
-            let file = File::options()
-                .read(true)
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .open(path)?;
+            let file =
+                File::options().read(true).write(true).create(true).truncate(true).open(path)?;
             self.receiving = Some(Receiving { id, file, bytes: 0 });
         }
-        let receiving = self
-            .receiving
-            .as_mut()
-            .filter(|receiving| receiving.id == id);
+        let receiving = self.receiving.as_mut().filter(|receiving| receiving.id == id);
         let Some(receiving) = receiving.filter(|receiving| receiving.bytes == offset) else {
             return Err(io::Error::other("a chunk is out of order"));
         };
@@ -132,10 +122,7 @@ impl Receiver {
         (receiving.file.sync_all())
             .and_then(|()| fs::rename(&chunks, &data))
             .inspect_err(|_| remove(&chunks))?;
-        let meta = Installation {
-            group,
-            base: base.clone(),
-        };
+        let meta = Installation { group, base: base.clone() };
         files::sync_names_around(&data)
             .and_then(|()| files::replace(&self.dir.join("install.meta"), &meta.encode()))
             .inspect_err(|_| self.forget())?;
@@ -144,11 +131,7 @@ impl Receiver {
 
     /// Discards the chunks of a snapshot that is no longer needed.
     pub(super) fn discard(&mut self, id: SnapshotId) {
-        if self
-            .receiving
-            .take_if(|receiving| receiving.id == id)
-            .is_some()
-        {
+        if self.receiving.take_if(|receiving| receiving.id == id).is_some() {
             remove(&self.dir.join("receiving"));
         }
     }
@@ -164,11 +147,7 @@ impl Receiver {
 fn install_file(engine: &dyn Engine, dir: &Path, expected: LogIndex) -> Result<(), InstallError> {
     let mut source = BufReader::with_capacity(1 << 20, File::open(dir.join("install.data"))?);
     let (found, _) = engine.install(&mut source).map_err(InstallError::Damaged)?;
-    if found == expected {
-        Ok(())
-    } else {
-        Err(InstallError::WrongIndex { found, expected })
-    }
+    if found == expected { Ok(()) } else { Err(InstallError::WrongIndex { found, expected }) }
 }
 
 /// Removes a file, if it exists. After a failure, the next start removes it.
@@ -219,14 +198,7 @@ impl Installation {
             return None;
         }
         let membership = Arc::new(raft::wire::decode_membership(&mut meta).ok()?);
-        Some(Self {
-            group,
-            base: LogBase {
-                index,
-                term,
-                membership,
-            },
-        })
+        Some(Self { group, base: LogBase { index, term, membership } })
     }
 }
 
@@ -241,37 +213,22 @@ pub(crate) fn pending_installation(
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(source) => {
-            return Err(StartError::Io {
-                action: "read",
-                path,
-                source,
-            });
+            return Err(StartError::Io { action: "read", path, source });
         }
     };
     let what = "it is damaged";
     let Some(installation) = Installation::decode(bytes.into()) else {
-        return Err(StartError::Malformed {
-            file: path,
-            line: 1,
-            what,
-        });
+        return Err(StartError::Malformed { file: path, line: 1, what });
     };
     if engine.applied() < installation.base.index {
         install_file(engine, dir, installation.base.index).map_err(|error| match error {
-            InstallError::Damaged(source) => StartError::Engine {
-                dir: dir.to_path_buf(),
-                source,
-            },
-            InstallError::Io(source) => StartError::Io {
-                action: "read the snapshot in",
-                path: dir.to_path_buf(),
-                source,
-            },
-            InstallError::Incomplete | InstallError::WrongIndex { .. } => StartError::Malformed {
-                file: dir.join("install.data"),
-                line: 1,
-                what,
-            },
+            InstallError::Damaged(source) => StartError::Engine { dir: dir.to_path_buf(), source },
+            InstallError::Io(source) => {
+                StartError::Io { action: "read the snapshot in", path: dir.to_path_buf(), source }
+            }
+            InstallError::Incomplete | InstallError::WrongIndex { .. } => {
+                StartError::Malformed { file: dir.join("install.data"), line: 1, what }
+            }
         })?;
     }
     Ok(Some(installation))
@@ -279,21 +236,14 @@ pub(crate) fn pending_installation(
 
 /// Removes everything that an earlier run left.
 pub(crate) fn clean_up(dir: &Path) -> Result<(), StartError> {
-    let failed = |source| StartError::Io {
-        action: "clean up",
-        path: dir.to_path_buf(),
-        source,
-    };
+    let failed = |source| StartError::Io { action: "clean up", path: dir.to_path_buf(), source };
     // The order matters: without its data, a leftover meta file would stop the next start.
     remove(&dir.join("install.meta"));
     for entry in fs::read_dir(dir).map_err(failed)? {
         let entry = entry.map_err(failed)?;
         // The data directory may have had a folder of this name before its first start.
         let is_own = |start| entry.file_name().to_string_lossy().starts_with(start);
-        if ["install.", "receiving", "sending-"]
-            .into_iter()
-            .any(is_own)
-        {
+        if ["install.", "receiving", "sending-"].into_iter().any(is_own) {
             remove(&entry.path());
         }
     }
@@ -314,9 +264,7 @@ mod tests {
         let mut payload = BytesMut::new();
         begin_payload(&mut payload, 1);
         kv_core::encode_put(&mut payload, b"key", b"value");
-        engine
-            .apply(LogIndex::new(1), Term::new(1), &payload, None)
-            .unwrap();
+        engine.apply(LogIndex::new(1), Term::new(1), &payload, None).unwrap();
         engine
     }
 
@@ -355,19 +303,11 @@ mod tests {
     fn an_interrupted_installation_is_finished_at_the_next_start() {
         let dir = tempfile::tempdir().unwrap();
         let mut receiver = receive(dir.path());
-        receiver
-            .prepare(GroupId::new(1), SnapshotId(9), &base())
-            .unwrap();
+        receiver.prepare(GroupId::new(1), SnapshotId(9), &base()).unwrap();
         drop(receiver);
         let engine = MemoryEngine::new();
         let found = pending_installation(dir.path(), &engine).unwrap().unwrap();
-        assert_eq!(
-            found,
-            Installation {
-                group: GroupId::new(1),
-                base: base()
-            }
-        );
+        assert_eq!(found, Installation { group: GroupId::new(1), base: base() });
         assert_eq!(engine.applied(), LogIndex::new(1));
         assert!(engine.view().exists(b"key").unwrap());
         clean_up(dir.path()).unwrap();
@@ -379,15 +319,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let engine = MemoryEngine::new();
         let mut receiver = receive(dir.path());
-        let other = receiver
-            .install(&engine, GroupId::new(1), SnapshotId(8), &base())
-            .unwrap();
+        let other = receiver.install(&engine, GroupId::new(1), SnapshotId(8), &base()).unwrap();
         assert!(matches!(other, Err(InstallError::Incomplete)));
         let mut receiver = receive(dir.path());
-        receiver
-            .install(&engine, GroupId::new(1), SnapshotId(9), &base())
-            .unwrap()
-            .unwrap();
+        receiver.install(&engine, GroupId::new(1), SnapshotId(9), &base()).unwrap().unwrap();
         assert_eq!(engine.applied(), LogIndex::new(1));
     }
 
@@ -415,9 +350,7 @@ mod tests {
     fn a_damaged_meta_file_stops_the_start() {
         let dir = tempfile::tempdir().unwrap();
         let mut receiver = receive(dir.path());
-        receiver
-            .prepare(GroupId::new(1), SnapshotId(9), &base())
-            .unwrap();
+        receiver.prepare(GroupId::new(1), SnapshotId(9), &base()).unwrap();
         let path = dir.path().join("install.meta");
         let mut meta = fs::read(&path).unwrap();
         meta[10] ^= 1;

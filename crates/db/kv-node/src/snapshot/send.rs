@@ -52,10 +52,7 @@ pub(super) struct Spools {
 
 impl Spools {
     pub(super) fn new(dir: PathBuf) -> Self {
-        Self {
-            dir,
-            spools: Vec::new(),
-        }
+        Self { dir, spools: Vec::new() }
     }
 
     /// Reads a chunk of the snapshot that a follower is receiving, or the first chunk of one that
@@ -65,13 +62,7 @@ impl Spools {
         engine: &dyn Engine,
         request: ChunkRequest,
     ) -> Result<ChunkRead, SendError> {
-        let ChunkRequest {
-            to,
-            snapshot,
-            offset,
-            bytes_max,
-            floor,
-        } = request;
+        let ChunkRequest { to, snapshot, offset, bytes_max, floor } = request;
         let known = self.spools.iter().position(|spool| match snapshot {
             Some(id) => spool.id == id,
             None => spool.index >= floor && spool.index > LogIndex::ZERO,
@@ -123,19 +114,9 @@ impl Spools {
             }
         };
         let index = source.index();
-        tracing::info!(
-            "wrote a snapshot at {index} of {} KiB for followers",
-            length >> 10
-        );
+        tracing::info!("wrote a snapshot at {index} of {} KiB for followers", length >> 10);
         let id = SnapshotId(id);
-        self.spools.push(Spool {
-            id,
-            index,
-            path,
-            file,
-            length,
-            users: BTreeSet::new(),
-        });
+        self.spools.push(Spool { id, index, path, file, length, users: BTreeSet::new() });
         Ok(self.spools.len() - 1)
     }
 
@@ -153,16 +134,10 @@ impl Spools {
 }
 
 fn write_file(path: &Path, source: &mut dyn io::Read) -> io::Result<(File, u64)> {
-    let file = File::options()
-        .read(true)
-        .write(true)
-        .create_new(true)
-        .open(path)?;
+    let file = File::options().read(true).write(true).create_new(true).open(path)?;
     let mut writer = BufWriter::with_capacity(1 << 20, file);
     let length = io::copy(source, &mut writer)?;
-    let file = writer
-        .into_inner()
-        .map_err(io::IntoInnerError::into_error)?;
+    let file = writer.into_inner().map_err(io::IntoInnerError::into_error)?;
     Ok((file, length))
 }
 

@@ -8,11 +8,7 @@ use std::path::{Path, PathBuf};
 use super::SurvivorError;
 
 fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SurvivorError {
-    move |source| SurvivorError::Io {
-        action,
-        path: path.to_path_buf(),
-        source,
-    }
+    move |source| SurvivorError::Io { action, path: path.to_path_buf(), source }
 }
 
 /// Whether a directory is missing or empty.

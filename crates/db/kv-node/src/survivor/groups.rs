@@ -45,9 +45,8 @@ pub(super) fn revive(
         let best = known.max_by_key(|(nth, it)| (it.rank_in(group), *nth));
         best.map(|(nth, _)| nth)
     };
-    let home = best_of(HOME_GROUP).ok_or_else(|| SurvivorError::NoNode {
-        dir: staged.to_path_buf(),
-    })?;
+    let home =
+        best_of(HOME_GROUP).ok_or_else(|| SurvivorError::NoNode { dir: staged.to_path_buf() })?;
 
     let new = DataDir::open(staged)?;
     let old = new.join("old");
@@ -72,9 +71,7 @@ pub(super) fn revive(
     let found = found.collect();
     settle(&groups)?;
     let mut missing = SlotSet::all();
-    divide(&groups)
-        .iter()
-        .for_each(|slots| missing.remove(slots));
+    divide(&groups).iter().for_each(|slots| missing.remove(slots));
     if !missing.is_empty() {
         if lost == Lost::Refuse {
             return Err(SurvivorError::Missing { slots: missing });
@@ -121,11 +118,7 @@ fn take(survivor: &Survivor, dir: &Path, groups: &[GroupId]) -> Result<Taken, Su
     let log = dir.join("wal");
     copy::copy(&survivor.data.join("wal"), &log)?;
     let (opened, mut damage) = open_damaged(&log)?;
-    let mut taken = Taken {
-        groups: Vec::new(),
-        damage: None,
-        committed: LogIndex::ZERO,
-    };
+    let mut taken = Taken { groups: Vec::new(), damage: None, committed: LogIndex::ZERO };
     for &group in groups {
         let from = group_dir(survivor.dir(), group);
         let to = dir.join(group.get().to_string());
@@ -147,11 +140,7 @@ fn take(survivor: &Survivor, dir: &Path, groups: &[GroupId]) -> Result<Taken, Su
             damage = damage.or(ended);
         }
         let node = survivor.node();
-        taken.groups.push(SurvivingGroup {
-            group,
-            node,
-            engine,
-        });
+        taken.groups.push(SurvivingGroup { group, node, engine });
     }
     taken.damage = damage.map(|damage| survivor.damage_in(&log, damage));
     Ok(taken)
@@ -166,10 +155,8 @@ fn make_dir(dir: &Path) -> Result<(), SurvivorError> {
 }
 
 fn open(dir: &Path, group: GroupId) -> Result<FjallEngine, SurvivorError> {
-    open_engine(dir, group).map_err(|source| SurvivorError::Engine {
-        dir: dir.to_path_buf(),
-        source,
-    })
+    open_engine(dir, group)
+        .map_err(|source| SurvivorError::Engine { dir: dir.to_path_buf(), source })
 }
 
 /// Applies a command as if it were the next entry.
@@ -222,9 +209,8 @@ fn settle(groups: &[SurvivingGroup]) -> Result<(), SurvivorError> {
     }
     for (left, slots) in groups.iter().zip(divide(groups)) {
         let underway = left.engine.view().shifts();
-        for Underway { id, phase, .. } in underway
-            .iter()
-            .filter(|shift| !shift.slots.is_disjoint(&slots))
+        for Underway { id, phase, .. } in
+            underway.iter().filter(|shift| !shift.slots.is_disjoint(&slots))
         {
             match phase {
                 Phase::Frozen => shift(&left.engine, *id, ShiftStep::Thaw)?,
@@ -242,19 +228,11 @@ fn empty_group(dir: &Path, slots: SlotSet) -> Result<SurvivingGroup, SurvivorErr
     make_dir(dir)?;
     let engine = open(&dir.join("engine"), group)?;
     shift(&engine, 0, ShiftStep::Found)?;
-    for step in [
-        ShiftStep::Open { slots },
-        ShiftStep::Seal { versions: vec![] },
-        ShiftStep::Take,
-    ] {
+    for step in [ShiftStep::Open { slots }, ShiftStep::Seal { versions: vec![] }, ShiftStep::Take] {
         shift(&engine, 1, step)?;
     }
     let node = NodeId::new(0);
-    Ok(SurvivingGroup {
-        group,
-        node,
-        engine,
-    })
+    Ok(SurvivingGroup { group, node, engine })
 }
 
 fn shift(engine: &FjallEngine, id: u64, step: ShiftStep<'_>) -> Result<(), SurvivorError> {
@@ -282,11 +260,7 @@ fn decide(groups: &[SurvivingGroup]) -> Result<(), SurvivorError> {
                 let commit = recorded.filter(|it| *it != Decision::Forget);
                 decision = commit.unwrap_or(decision);
             }
-            let step = PartStep::Finish {
-                slot: part.slot,
-                decision,
-                keep_ms: KEPT_MS,
-            };
+            let step = PartStep::Finish { slot: part.slot, decision, keep_ms: KEPT_MS };
             run(engine, &Command::Part(Box::new(Part { id, step })))?;
         }
     }
@@ -318,10 +292,7 @@ fn unite(
         .collect::<Result<Vec<_>, _>>()
         .and_then(Union::open)
         .and_then(|mut union| engine.install(&mut union));
-    united.map_err(|source| SurvivorError::Engine {
-        dir: dir.to_path_buf(),
-        source,
-    })
+    united.map_err(|source| SurvivorError::Engine { dir: dir.to_path_buf(), source })
 }
 
 #[cfg(test)]
@@ -380,9 +351,7 @@ mod tests {
             for (key, time_ms) in keys.into_iter().zip(times_ms) {
                 let with_value = false;
                 let reply = run(&united, &Command::Look { key, with_value }).unwrap();
-                let Reply::Seen(seen) = reply else {
-                    panic!("{reply:?}")
-                };
+                let Reply::Seen(seen) = reply else { panic!("{reply:?}") };
                 assert_eq!(seen.record.unwrap().0.expires_ms, time_ms + 60_000);
             }
         }

@@ -31,7 +31,10 @@ pub(crate) enum Record {
         grants: bool,
     },
     /// An answer to a leader's message.
-    Answered { leader: NodeId, accepted: bool },
+    Answered {
+        leader: NodeId,
+        accepted: bool,
+    },
     /// An answer to a candidate.
     Voted {
         candidate: NodeId,
@@ -45,24 +48,19 @@ pub(crate) enum Record {
     /// A read was received.
     Read(Bytes),
     /// Entries were applied.
-    Applied { leading: bool, entries: Entries },
+    Applied {
+        leading: bool,
+        entries: Entries,
+    },
 }
 
 impl Record {
     /// The record for an event, if any.
     pub(crate) const fn of_event(event: &Event) -> Option<Self> {
         match *event {
-            Event::RoleChanged {
-                from,
-                to,
-                term,
-                reason,
-            } => Some(Self::Role {
-                from,
-                to,
-                term,
-                reason,
-            }),
+            Event::RoleChanged { from, to, term, reason } => {
+                Some(Self::Role { from, to, term, reason })
+            }
             Event::LeaseWait { .. } => Some(Self::LeaseWait),
             _ => None,
         }
@@ -80,11 +78,9 @@ impl Record {
                 leader: to,
                 accepted: matches!(reply.outcome, AppendOutcome::Accepted { .. }),
             }),
-            Message::RequestVoteReply(reply) => Some(Self::Voted {
-                candidate: to,
-                term: reply.term,
-                granted: reply.granted,
-            }),
+            Message::RequestVoteReply(reply) => {
+                Some(Self::Voted { candidate: to, term: reply.term, granted: reply.granted })
+            }
             _ => None,
         }
     }
@@ -111,11 +107,7 @@ pub(crate) struct Narrator {
 
 impl Narrator {
     pub(crate) fn new(node: NodeId) -> Self {
-        Self {
-            node,
-            round: (Term::ZERO, Round(0)),
-            waits: false,
-        }
+        Self { node, round: (Term::ZERO, Round(0)), waits: false }
     }
 
     /// Appends the lines of a record, if it has any.
@@ -127,12 +119,7 @@ impl Narrator {
     fn write(&mut self, record: &Record, out: &mut String) -> fmt::Result {
         let node = self.node.get();
         match record {
-            Record::Role {
-                from,
-                to,
-                term,
-                reason,
-            } => {
+            Record::Role { from, to, term, reason } => {
                 self.waits = false;
                 role(out, node, (*from, *to), *term, *reason)
             }
@@ -140,11 +127,7 @@ impl Narrator {
                 self.waits = true;
                 writeln!(out, "New Leader waiting for Old Leader Lease to timeout.")
             }
-            Record::Round {
-                term,
-                round,
-                grants,
-            } => {
+            Record::Round { term, round, grants } => {
                 self.waits &= !grants;
                 if self.waits || (*term, *round) <= self.round {
                     return Ok(());
@@ -166,11 +149,7 @@ fn dealing(out: &mut String, node: u64, record: &Record) -> fmt::Result {
             let leader = leader.get();
             writeln!(out, "Node {node} {answer} AppendEntries RPC from {leader}.")
         }
-        Record::Voted {
-            candidate,
-            term,
-            granted,
-        } => {
+        Record::Voted { candidate, term, granted } => {
             let answer = if *granted { "granted" } else { "denied" };
             let (candidate, term) = (candidate.get(), term.get());
             writeln!(out, "Vote {answer} for Node {candidate} in term {term}.")
@@ -233,10 +212,7 @@ fn role(
         (_, RoleKind::PreCandidate | RoleKind::Candidate)
             if reason == RoleReason::ElectionTimeout =>
         {
-            writeln!(
-                out,
-                "Node {node} election timer timed out, Starting election."
-            )
+            writeln!(out, "Node {node} election timer timed out, Starting election.")
         }
         _ => Ok(()),
     }
@@ -275,12 +251,7 @@ mod tests {
     }
 
     fn turned(from: RoleKind, to: RoleKind, reason: RoleReason) -> Record {
-        let event = Event::RoleChanged {
-            from,
-            to,
-            term: Term::new(4),
-            reason,
-        };
+        let event = Event::RoleChanged { from, to, term: Term::new(4), reason };
         Record::of_event(&event).unwrap()
     }
 
@@ -293,10 +264,7 @@ mod tests {
             commit: LogIndex::ZERO,
             round: Round(round),
             revoked: 0,
-            lease: LeaseGrant {
-                duration: lease,
-                appended_by: 0,
-            },
+            lease: LeaseGrant { duration: lease, appended_by: 0 },
             entries: Entries::default(),
         };
         Record::of_message(n(2), &message.into()).unwrap()
@@ -314,21 +282,10 @@ mod tests {
     #[test]
     fn an_election_is_told() {
         let lines = told([
-            turned(
-                RoleKind::Follower,
-                RoleKind::PreCandidate,
-                RoleReason::ElectionTimeout,
-            ),
-            turned(
-                RoleKind::PreCandidate,
-                RoleKind::Candidate,
-                RoleReason::PreVoteWon,
-            ),
+            turned(RoleKind::Follower, RoleKind::PreCandidate, RoleReason::ElectionTimeout),
+            turned(RoleKind::PreCandidate, RoleKind::Candidate, RoleReason::PreVoteWon),
             turned(RoleKind::Candidate, RoleKind::Leader, RoleReason::Elected),
-            Record::of_event(&Event::LeaseWait {
-                until: Instant::EPOCH,
-            })
-            .unwrap(),
+            Record::of_event(&Event::LeaseWait { until: Instant::EPOCH }).unwrap(),
         ]);
         assert_eq!(
             lines,
@@ -344,11 +301,7 @@ mod tests {
     fn a_round_of_heartbeats_is_one_line_and_none_while_there_is_no_lease() {
         let lease = Duration::from_secs(2);
         let renewed = "Leader 1 sending heartbeat & Renewing Lease";
-        let lines = told([
-            heartbeat(1, lease),
-            heartbeat(1, lease),
-            heartbeat(2, lease),
-        ]);
+        let lines = told([heartbeat(1, lease), heartbeat(1, lease), heartbeat(2, lease)]);
         assert_eq!(lines, [renewed, renewed]);
         let waiting = [Record::LeaseWait, heartbeat(1, Duration::ZERO)];
         assert_eq!(told(waiting.clone()).len(), 1);
@@ -360,28 +313,20 @@ mod tests {
     fn the_end_of_a_leader_is_told() {
         let lost = "Leader 1 lease renewal failed. Stepping Down.";
         let down = "1 Stepping down";
-        for (reason, expected) in [
-            (RoleReason::LeaseLost, vec![lost, down]),
-            (RoleReason::NewerTerm, vec![down]),
-        ] {
+        for (reason, expected) in
+            [(RoleReason::LeaseLost, vec![lost, down]), (RoleReason::NewerTerm, vec![down])]
+        {
             let record = turned(RoleKind::Leader, RoleKind::Follower, reason);
             assert_eq!(told([record]), expected);
         }
-        let record = turned(
-            RoleKind::PreCandidate,
-            RoleKind::Follower,
-            RoleReason::LeaderFound,
-        );
+        let record = turned(RoleKind::PreCandidate, RoleKind::Follower, RoleReason::LeaderFound);
         assert!(told([record]).is_empty());
     }
 
     #[test]
     fn answers_to_others_are_told() {
-        let vote = |granted| RequestVoteReply {
-            term: Term::new(3),
-            granted,
-            old_lease: Duration::ZERO,
-        };
+        let vote =
+            |granted| RequestVoteReply { term: Term::new(3), granted, old_lease: Duration::ZERO };
         let append = |outcome| AppendEntriesReply {
             term: Term::new(3),
             session: Session(0),
@@ -390,10 +335,8 @@ mod tests {
             unfit: false,
             outcome,
         };
-        let accepted = AppendOutcome::Accepted {
-            matched: LogIndex::ZERO,
-            received: LogIndex::ZERO,
-        };
+        let accepted =
+            AppendOutcome::Accepted { matched: LogIndex::ZERO, received: LogIndex::ZERO };
         let rejected = AppendOutcome::Rejected {
             prev_index: LogIndex::ZERO,
             hint_index: LogIndex::ZERO,
@@ -431,10 +374,7 @@ mod tests {
                 payload,
             })
             .collect();
-        let applied = |leading| Record::Applied {
-            leading,
-            entries: entries.clone(),
-        };
+        let applied = |leading| Record::Applied { leading, entries: entries.clone() };
         let lines = told([
             Record::Received(set("x", "6")),
             Record::Read("x".into()),
@@ -453,9 +393,6 @@ mod tests {
             ]
         );
         let long = told([Record::Received(set("x", &"v".repeat(1_000)))]);
-        assert!(
-            long[0].len() < 260 && long[0].ends_with("vv.. request."),
-            "{long:?}"
-        );
+        assert!(long[0].len() < 260 && long[0].ends_with("vv.. request."), "{long:?}");
     }
 }

@@ -118,9 +118,7 @@ async fn converse(
             stream.write_all(&refusal).await?;
             stream.shutdown().await?;
         }
-        return Err(FrameError::Malformed {
-            what: "the preface (another version?)",
-        });
+        return Err(FrameError::Malformed { what: "the preface (another version?)" });
     }
     let mut reader = ItemReader::new(stream);
     let first = timeout(FIRST_BYTES_TIMEOUT, reader.next()).await;
@@ -148,9 +146,7 @@ async fn converse(
         Ok(from) => from,
         Err(error) => {
             let mut refusal = ItemBuilder::new(Kind::Refusal);
-            refusal
-                .body()
-                .extend_from_slice(error.to_string().as_bytes());
+            refusal.body().extend_from_slice(error.to_string().as_bytes());
             writer.write_all(&refusal.finish()).await?;
             writer.shutdown().await?;
             return Err(error);

@@ -36,9 +36,7 @@ pub(crate) struct Book {
 
 impl Book {
     pub(crate) fn address(&self, node: NodeId) -> Option<Arc<str>> {
-        self.entries
-            .get(&node)
-            .map(|entry| Arc::clone(&entry.address))
+        self.entries.get(&node).map(|entry| Arc::clone(&entry.address))
     }
 
     /// The addresses of all nodes but one.
@@ -49,40 +47,24 @@ impl Book {
 
     /// Sets a node's address. Returns true if it changed.
     pub(crate) fn set(&mut self, node: NodeId, address: &str, now_ms: u64) -> bool {
-        if self
-            .entries
-            .get(&node)
-            .is_some_and(|entry| &*entry.address == address)
-        {
+        if self.entries.get(&node).is_some_and(|entry| &*entry.address == address) {
             return false;
         }
         let newer = self.entries.get(&node).map_or(0, |entry| entry.stamp + 1);
-        self.entries.insert(
-            node,
-            Entry {
-                address: address.into(),
-                stamp: now_ms.max(newer),
-            },
-        );
+        self.entries.insert(node, Entry { address: address.into(), stamp: now_ms.max(newer) });
         true
     }
 
     /// Sets an initial address, which any other entry overrides.
     pub(crate) fn suggest(&mut self, node: NodeId, address: &str) {
-        self.entries.entry(node).or_insert_with(|| Entry {
-            address: address.into(),
-            stamp: 0,
-        });
+        self.entries.entry(node).or_insert_with(|| Entry { address: address.into(), stamp: 0 });
     }
 
     /// Merges the newer entries of another book. Returns true if there were any.
     pub(crate) fn merge(&mut self, other: &Self) -> bool {
         let mut changed = false;
         for (node, entry) in &other.entries {
-            let newer = self
-                .entries
-                .get(node)
-                .is_none_or(|known| known.stamp < entry.stamp);
+            let newer = self.entries.get(node).is_none_or(|known| known.stamp < entry.stamp);
             if newer && *node != NodeId::ZERO {
                 self.entries.insert(*node, entry.clone());
                 changed = true;
@@ -103,9 +85,7 @@ impl Book {
     pub(crate) fn decode(body: &mut Bytes) -> Result<Self, FrameError> {
         let count = take_u64(body)?;
         if count > ENTRIES_MAX {
-            return Err(FrameError::Malformed {
-                what: "an address book",
-            });
+            return Err(FrameError::Malformed { what: "an address book" });
         }
         let mut book = Self::default();
         for _ in 0..count {
@@ -125,11 +105,7 @@ impl Book {
                 return Ok(Self::default());
             }
             Err(source) => {
-                return Err(StartError::Io {
-                    action: "read",
-                    path: file.to_path_buf(),
-                    source,
-                });
+                return Err(StartError::Io { action: "read", path: file.to_path_buf(), source });
             }
         };
         let mut book = Self::default();

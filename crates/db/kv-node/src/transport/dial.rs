@@ -36,9 +36,7 @@ pub(crate) async fn dial(tls: Option<&Tls>, address: &str, attempt: Attempt) -> 
     }
     let stream = tls.connect(address).await?;
     if stream.identity() != Some(&Identity::Node) {
-        return Err(io::Error::other(
-            "its certificate is not a node certificate",
-        ));
+        return Err(io::Error::other("its certificate is not a node certificate"));
     }
     Ok(stream)
 }

@@ -186,9 +186,7 @@ impl FrameBuilder {
         let length = u32::try_from(self.buffer.len() - length_at - 4)
             .expect("the largest message stays below ITEM_BYTES_MAX");
         self.buffer[length_at..length_at + 4].copy_from_slice(&length.to_le_bytes());
-        (self.buffer.len() >= RAFT_ITEM_BYTES_TARGET)
-            .then(|| self.finish())
-            .flatten()
+        (self.buffer.len() >= RAFT_ITEM_BYTES_TARGET).then(|| self.finish()).flatten()
     }
 
     /// The item, if anything was added since the last one.
@@ -242,10 +240,7 @@ impl ItemReader<Stream> {
 
 impl<R: AsyncRead + Unpin> ItemReader<R> {
     pub(crate) fn new(stream: R) -> Self {
-        Self {
-            stream,
-            buffer: BytesMut::with_capacity(READ_BYTES),
-        }
+        Self { stream, buffer: BytesMut::with_capacity(READ_BYTES) }
     }
 
     /// The next item; payloads share the read buffer. Cancel-safe.
@@ -382,11 +377,7 @@ pub(crate) fn take_levels(body: &mut Bytes) -> Result<Advertisement, FrameError>
     if ![Levels::OLDEST.enabled, enabled, pledged, supported].is_sorted() {
         return Err(malformed("a level"));
     }
-    let levels = Levels {
-        enabled,
-        pledged,
-        is_founding: take_u8(&mut section)? != 0,
-    };
+    let levels = Levels { enabled, pledged, is_founding: take_u8(&mut section)? != 0 };
     Ok(Advertisement { supported, levels })
 }
 
@@ -436,24 +427,14 @@ pub(crate) fn put_proofs(body: &mut BytesMut, proofs: &[u8]) {
 /// Takes the rest of the body, and returns its proofs section, if any.
 pub(crate) fn take_proofs(body: &mut Bytes) -> Bytes {
     let told = core::mem::take(body);
-    if told.first() == Some(&PROOFS) {
-        told.slice(1..)
-    } else {
-        Bytes::new()
-    }
+    if told.first() == Some(&PROOFS) { told.slice(1..) } else { Bytes::new() }
 }
 
 /// Codes of outcomes on the wire. Zero is success; retired numbers are never used again.
 const OUTCOMES: [(u8, ExecuteError); 6] = [
     (1, ExecuteError::NoLeader { leader: None }),
     (2, ExecuteError::Overloaded),
-    (
-        3,
-        ExecuteError::TooLarge {
-            bytes: 0,
-            bytes_max: 0,
-        },
-    ),
+    (3, ExecuteError::TooLarge { bytes: 0, bytes_max: 0 }),
     (4, ExecuteError::ShuttingDown),
     (5, ExecuteError::DiskFull),
     (6, ExecuteError::Unknown),
@@ -503,13 +484,12 @@ pub(crate) fn decode_outcome(mut body: Bytes) -> Result<(u64, Outcome), FrameErr
         .ok_or(malformed("the code of an outcome"))?;
     let size = |value: u64| usize::try_from(value).unwrap_or(usize::MAX);
     let error = match error {
-        ExecuteError::NoLeader { .. } => ExecuteError::NoLeader {
-            leader: (a != 0).then(|| NodeId::new(a)),
-        },
-        ExecuteError::TooLarge { .. } => ExecuteError::TooLarge {
-            bytes: size(a),
-            bytes_max: size(b),
-        },
+        ExecuteError::NoLeader { .. } => {
+            ExecuteError::NoLeader { leader: (a != 0).then(|| NodeId::new(a)) }
+        }
+        ExecuteError::TooLarge { .. } => {
+            ExecuteError::TooLarge { bytes: size(a), bytes_max: size(b) }
+        }
         other => *other,
     };
     Ok((id, Err(error)))
@@ -574,11 +554,7 @@ mod tests {
 
     #[test]
     fn only_a_large_message_keeps_the_read_buffer_alive() {
-        for (len, is_shared) in [
-            (1, false),
-            (200_000, false),
-            (SHARED_MESSAGE_BYTES_MIN, true),
-        ] {
+        for (len, is_shared) in [(1, false), (200_000, false), (SHARED_MESSAGE_BYTES_MIN, true)] {
             let (group, term) = (GroupId::new(1), Term::new(1));
             let entry = Entry {
                 index: LogIndex::new(1),
@@ -619,16 +595,8 @@ mod tests {
 
     #[test]
     fn clocks_survive_the_wire_and_may_be_missing() {
-        let report = ClockReport {
-            date_ms: 7,
-            count_ms: None,
-            leads: false,
-        };
-        let leader = ClockReport {
-            count_ms: Some(9),
-            leads: true,
-            ..report
-        };
+        let report = ClockReport { date_ms: 7, count_ms: None, leads: false };
+        let leader = ClockReport { count_ms: Some(9), leads: true, ..report };
         for report in [None, Some(report), Some(leader)] {
             let mut body = BytesMut::new();
             put_clocks(&mut body, report);
@@ -641,15 +609,9 @@ mod tests {
 
     #[test]
     fn levels_survive_the_wire_and_may_be_missing() {
-        let newer = |levels| Advertisement {
-            supported: 3,
-            levels,
-        };
-        for advertised in [
-            Advertisement::OLDEST,
-            newer(Levels::founding(3)),
-            newer(Levels::at(2)),
-        ] {
+        let newer = |levels| Advertisement { supported: 3, levels };
+        for advertised in [Advertisement::OLDEST, newer(Levels::founding(3)), newer(Levels::at(2))]
+        {
             let mut body = BytesMut::new();
             put_levels(&mut body, advertised);
             put_proofs(&mut body, b"proofs");
@@ -666,14 +628,9 @@ mod tests {
     fn outcomes_survive_the_wire() {
         let outcomes = [
             Ok(vec![Reply::Ok, Reply::Integer(-7)]),
-            Err(ExecuteError::NoLeader {
-                leader: Some(NodeId::new(3)),
-            }),
+            Err(ExecuteError::NoLeader { leader: Some(NodeId::new(3)) }),
             Err(ExecuteError::NoLeader { leader: None }),
-            Err(ExecuteError::TooLarge {
-                bytes: 9,
-                bytes_max: 8,
-            }),
+            Err(ExecuteError::TooLarge { bytes: 9, bytes_max: 8 }),
             Err(ExecuteError::DiskFull),
             Err(ExecuteError::Unknown),
         ];

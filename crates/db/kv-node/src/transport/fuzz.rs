@@ -53,9 +53,7 @@ pub fn fuzz_frames_samples() -> Vec<Vec<u8>> {
     let raft = full.or_else(|| raft.finish()).unwrap_or_default();
     let outcome = encode_outcome(5, &Ok(vec![Reply::Ok, Reply::Integer(-7)]));
     let refused = encode_outcome(6, &Err(ExecuteError::Unknown));
-    [hello.finish(), raft, outcome, refused]
-        .map(|item| item.to_vec())
-        .to_vec()
+    [hello.finish(), raft, outcome, refused].map(|item| item.to_vec()).to_vec()
 }
 
 /// Reads items until an error or the end of the input.

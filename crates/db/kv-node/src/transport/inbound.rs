@@ -75,13 +75,7 @@ async fn read_items(
     outbox: &Arc<Outbox>,
 ) -> FrameError {
     let receive = |messages, read_leases, heartbeat, bytes| {
-        let received = Received {
-            from,
-            messages,
-            read_leases,
-            heartbeat,
-            bytes,
-        };
+        let received = Received { from, messages, read_leases, heartbeat, bytes };
         if !transport.deliver(received) {
             metrics::counter!("kontiki_peer_received_dropped_total").increment(1);
         }
@@ -104,18 +98,12 @@ async fn read_items(
             Ok((Kind::Forward, body)) => decode_forward(body).map(|(id, group, batch)| {
                 let connection = Arc::clone(outbox);
                 let responder = Responder::Remote { connection, id };
-                transport.owner().submit(Submission {
-                    group,
-                    batch,
-                    responder,
-                });
+                transport.owner().submit(Submission { group, batch, responder });
             }),
             Ok((Kind::Book, mut body)) => {
                 (transport.off_thread(move |it| it.take_book(from, &mut body))).await
             }
-            Ok(_) => Err(FrameError::Malformed {
-                what: "an item on an accepted connection",
-            }),
+            Ok(_) => Err(FrameError::Malformed { what: "an item on an accepted connection" }),
             Err(error) => Err(error),
         };
         if let Err(error) = handled {

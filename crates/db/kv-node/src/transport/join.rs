@@ -45,11 +45,7 @@ const REFUSED: u8 = 2;
 #[derive(Debug)]
 pub(crate) enum Joined {
     /// The request succeeded. `level` is the cluster's feature level.
-    Done {
-        cluster: u64,
-        book: Book,
-        level: u32,
-    },
+    Done { cluster: u64, book: Book, level: u32 },
     /// A redirect to the leader, if its address is known.
     NotLeader { address: Option<String> },
     /// The request was refused.
@@ -88,16 +84,7 @@ pub(crate) async fn replace(
     own: &str,
 ) -> Result<Joined, FrameError> {
     let details = (Advertisement::OLDEST, asker.store);
-    ask(
-        tls,
-        member,
-        asker.cluster,
-        REPLACE,
-        asker.node,
-        own,
-        details,
-    )
-    .await
+    ask(tls, member, asker.cluster, REPLACE, asker.node, own, details).await
 }
 
 /// Reports this node's zone to one member.
@@ -163,9 +150,7 @@ pub(crate) fn decode_answer(mut body: Bytes) -> Result<Joined, FrameError> {
             book: Book::decode(&mut body)?,
             level: take_levels(&mut body)?.levels.enabled,
         },
-        NOT_LEADER => Joined::NotLeader {
-            address: (!text.is_empty()).then_some(text),
-        },
+        NOT_LEADER => Joined::NotLeader { address: (!text.is_empty()).then_some(text) },
         _ => Joined::Refused { reason: text },
     })
 }
@@ -190,14 +175,9 @@ pub(crate) async fn answer_ask(
         JOIN => match features.admit(node, advertised.supported) {
             Ok(()) => {
                 let address = text;
-                transport
-                    .owner()
-                    .asked(PeerRequest::Join { node, address })
-                    .await
+                transport.owner().asked(PeerRequest::Join { node, address }).await
             }
-            Err(reason) => Err(AdminError::Refused {
-                reason: reason.into(),
-            }),
+            Err(reason) => Err(AdminError::Refused { reason: reason.into() }),
         },
         PROMOTE if cluster == own_cluster => {
             transport.owner().asked(PeerRequest::Promote { node }).await
@@ -213,22 +193,18 @@ pub(crate) async fn answer_ask(
         HOME if cluster == own_cluster => {
             let malformed = |_| FrameError::Malformed { what: "a zone" };
             let zone = text.parse().map_err(malformed)?;
-            transport
-                .owner()
-                .asked(PeerRequest::Home { node, zone })
-                .await
+            transport.owner().asked(PeerRequest::Home { node, zone }).await
         }
-        PROMOTE | HOME | REPLACE => Err(AdminError::Refused {
-            reason: "this is another cluster".into(),
-        }),
+        PROMOTE | HOME | REPLACE => {
+            Err(AdminError::Refused { reason: "this is another cluster".into() })
+        }
         _ => return Err(FrameError::Malformed { what: "a request" }),
     };
     let (code, text) = match outcome {
         Ok(()) => (DONE, String::new()),
-        Err(AdminError::NotLeader { address, .. }) => (
-            NOT_LEADER,
-            address.map_or_else(String::new, |address| address.to_string()),
-        ),
+        Err(AdminError::NotLeader { address, .. }) => {
+            (NOT_LEADER, address.map_or_else(String::new, |address| address.to_string()))
+        }
         Err(error) => (REFUSED, error.to_string()),
     };
     let mut item = ItemBuilder::new(Kind::Answer);

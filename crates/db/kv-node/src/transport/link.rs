@@ -103,9 +103,7 @@ impl Link {
         batch: &Batch,
         given_up: impl Future<Output = ()>,
     ) -> Outcome {
-        let no_leader = ExecuteError::NoLeader {
-            leader: Some(self.peer),
-        };
+        let no_leader = ExecuteError::NoLeader { leader: Some(self.peer) };
         let (answer, answered) = ReplySender::channel();
         let id = {
             let mut forwards = self.forwards.lock();
@@ -393,9 +391,7 @@ async fn write_all<W: AsyncWrite + Unpin>(
 pub(crate) fn decode_forward(mut body: Bytes) -> Result<(u64, GroupId, Batch), FrameError> {
     let id = take_u64(&mut body)?;
     let group = GroupId::new(take_u64(&mut body)?);
-    let malformed = FrameError::Malformed {
-        what: "a forwarded batch",
-    };
+    let malformed = FrameError::Malformed { what: "a forwarded batch" };
     let batch = Batch::decode(body).map_err(|_| malformed)?;
     Ok((id, group, batch))
 }

@@ -99,11 +99,7 @@ pub(crate) struct Outbox {
 
 impl Outbox {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self {
-            queue: Mutex::default(),
-            wake: Notify::new(),
-            bytes_max,
-        }
+        Self { queue: Mutex::default(), wake: Notify::new(), bytes_max }
     }
 
     /// Starts accepting items for a new connection.
@@ -130,10 +126,7 @@ impl Outbox {
             return;
         }
         while queue.bytes + bytes.len() > self.bytes_max {
-            let oldest = queue
-                .items
-                .iter()
-                .position(|item| item.class == Class::Replaceable);
+            let oldest = queue.items.iter().position(|item| item.class == Class::Replaceable);
             let Some(dropped) = oldest.and_then(|position| queue.items.remove(position)) else {
                 break;
             };
@@ -227,10 +220,7 @@ mod tests {
         assert!(outbox.push_forward(2, Bytes::from_static(b"x")).is_none());
         let mut items = VecDeque::new();
         assert!(outbox.take(&mut items).await);
-        assert_eq!(
-            items,
-            [Bytes::from_static(b"fwd"), Bytes::from_static(b"newer..")]
-        );
+        assert_eq!(items, [Bytes::from_static(b"fwd"), Bytes::from_static(b"newer..")]);
         assert_eq!(outbox.measure(), (0, 1));
     }
 
@@ -238,18 +228,10 @@ mod tests {
     async fn closing_names_the_forwards_that_were_not_sent() {
         let outbox = Outbox::new(100);
         outbox.open(None);
-        assert!(
-            outbox
-                .push_forward(1, Bytes::from_static(b"sent"))
-                .is_some()
-        );
+        assert!(outbox.push_forward(1, Bytes::from_static(b"sent")).is_some());
         let mut items = VecDeque::new();
         assert!(outbox.take(&mut items).await);
-        assert!(
-            outbox
-                .push_forward(2, Bytes::from_static(b"not sent"))
-                .is_some()
-        );
+        assert!(outbox.push_forward(2, Bytes::from_static(b"not sent")).is_some());
         assert_eq!(outbox.close(), [2]);
         assert!(!outbox.take(&mut items).await);
     }
@@ -266,11 +248,7 @@ mod tests {
             assert!(outbox.take(&mut items).await);
             assert_eq!(items.pop_front().unwrap(), waiting);
         }
-        assert!(
-            timeout(Duration::ZERO, outbox.take(&mut items))
-                .await
-                .is_err()
-        );
+        assert!(timeout(Duration::ZERO, outbox.take(&mut items)).await.is_err());
         outbox.push_raft(Bytes::from_static(b"direct"));
         far.read_exact(&mut got).await.unwrap();
         assert_eq!(&got, b"direct");
@@ -305,11 +283,7 @@ mod tests {
         let outbox = Outbox::new(SHORT_BYTES_MAX);
         outbox.open(Some(near));
         let mut items = VecDeque::new();
-        assert!(
-            timeout(Duration::ZERO, outbox.take(&mut items))
-                .await
-                .is_err()
-        );
+        assert!(timeout(Duration::ZERO, outbox.take(&mut items)).await.is_err());
         let message = Bytes::from(vec![7; SHORT_BYTES_MAX - 1]);
         while outbox.measure().0 == 0 {
             outbox.push_raft(message.clone());

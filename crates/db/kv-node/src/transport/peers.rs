@@ -110,9 +110,7 @@ struct Inner {
 
 impl core::fmt::Debug for Inner {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.debug_struct("Transport")
-            .field("identity", &self.identity)
-            .finish_non_exhaustive()
+        f.debug_struct("Transport").field("identity", &self.identity).finish_non_exhaustive()
     }
 }
 
@@ -130,9 +128,7 @@ pub(crate) struct WeakTransport {
 
 impl WeakTransport {
     pub(crate) fn upgrade(&self) -> Option<Transport> {
-        Some(Transport {
-            inner: self.inner.upgrade()?,
-        })
+        Some(Transport { inner: self.inner.upgrade()? })
     }
 }
 
@@ -193,10 +189,7 @@ impl Transport {
     }
 
     pub(super) fn configured_address(&self, node: NodeId) -> Option<Arc<str>> {
-        self.inner
-            .configured
-            .get(&node)
-            .map(|it| it.as_str().into())
+        self.inner.configured.get(&node).map(|it| it.as_str().into())
     }
 
     pub(crate) fn tls(&self) -> Option<&Tls> {
@@ -236,9 +229,7 @@ impl Transport {
 
     /// A reference that doesn't keep the transport alive.
     pub(crate) fn downgrade(&self) -> WeakTransport {
-        WeakTransport {
-            inner: Arc::downgrade(&self.inner),
-        }
+        WeakTransport { inner: Arc::downgrade(&self.inner) }
     }
 
     pub(crate) fn address(&self, node: NodeId) -> Option<Arc<str>> {
@@ -300,10 +291,7 @@ impl Transport {
         let met = members.iter().filter(|node| self.knows_store(**node));
         let met: BTreeSet<_> = met.collect();
         // Reconnect to new members, so that they announce their store id again.
-        self.inner
-            .links
-            .write()
-            .retain(|node, _| met.contains(node));
+        self.inner.links.write().retain(|node, _| met.contains(node));
         for member in members {
             // The map keeps the link; creating it starts the connection.
             drop(self.link(*member));
@@ -335,12 +323,8 @@ impl Transport {
     /// This node and the peers that it hears from.
     pub(crate) fn live_nodes(&self) -> BTreeSet<NodeId> {
         let (heard, now) = (self.inner.heard.lock(), clock::now());
-        let live = heard
-            .iter()
-            .filter(|(_, at)| now.since(**at) <= SILENCE_MAX);
-        live.map(|(node, _)| *node)
-            .chain([self.inner.identity.node])
-            .collect()
+        let live = heard.iter().filter(|(_, at)| now.since(**at) <= SILENCE_MAX);
+        live.map(|(node, _)| *node).chain([self.inner.identity.node]).collect()
     }
 
     /// The connection to a peer has failed.
@@ -548,33 +532,22 @@ impl Transport {
                 return Err(FrameError::Refused(String::from_utf8_lossy(&body).into()));
             }
             _ => {
-                return Err(FrameError::Malformed {
-                    what: "the first item",
-                });
+                return Err(FrameError::Malformed { what: "the first item" });
             }
         }
         let cluster = take_u64(&mut body)?;
         let from = NodeId::new(take_u64(&mut body)?);
         let to = NodeId::new(take_u64(&mut body)?);
         let store = take_u64(&mut body)?;
-        let Identity {
-            cluster: own_cluster,
-            node: own,
-            store: _,
-        } = self.inner.identity;
+        let Identity { cluster: own_cluster, node: own, store: _ } = self.inner.identity;
         let refusal = if cluster != own_cluster {
             Some(format!(
                 "wrong cluster: {from} belongs to cluster {cluster:016x}, {own} to {own_cluster:016x}"
             ))
         } else if to != own {
-            Some(format!(
-                "wrong node: {from} wants to talk to {to}, but this is {own}"
-            ))
+            Some(format!("wrong node: {from} wants to talk to {to}, but this is {own}"))
         } else if expected.is_some_and(|expected| expected != from) || from == own {
-            Some(format!(
-                "wrong node: expected {}, but {from} answered",
-                expected.unwrap_or(own)
-            ))
+            Some(format!("wrong node: expected {}, but {from} answered", expected.unwrap_or(own)))
         } else {
             self.meet(from, store)
         };

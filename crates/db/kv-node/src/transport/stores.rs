@@ -172,11 +172,7 @@ fn read(file: &Path) -> Result<Vec<(NodeId, u64)>, StartError> {
             source,
         })?,
     };
-    let malformed = |line, what| StartError::Malformed {
-        file: file.to_path_buf(),
-        line,
-        what,
-    };
+    let malformed = |line, what| StartError::Malformed { file: file.to_path_buf(), line, what };
     let mut lines = text.lines();
     if lines.next() != Some(HEADER) {
         return Err(malformed(1, "expected `kontiki 1`"));

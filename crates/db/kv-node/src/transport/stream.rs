@@ -43,9 +43,7 @@ pub(crate) async fn open(
 
 /// Detects a peer that has lost power while this side sends nothing.
 pub(super) fn keep_alive(socket: &TcpStream) -> io::Result<()> {
-    let keepalive = TcpKeepalive::new()
-        .with_time(KEEPALIVE)
-        .with_interval(KEEPALIVE);
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
     SockRef::from(socket).set_tcp_keepalive(&keepalive)
 }
 

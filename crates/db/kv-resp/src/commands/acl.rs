@@ -135,10 +135,7 @@ fn log(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
         }
         Some(count) => parse_i64(count).ok_or(CommandError::NOT_AN_INTEGER)?,
     };
-    let entries = session
-        .frontend
-        .denials
-        .list(usize::try_from(count).unwrap_or(0));
+    let entries = session.frontend.denials.list(usize::try_from(count).unwrap_or(0));
     out.array(entries.len());
     for entry in entries {
         let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);

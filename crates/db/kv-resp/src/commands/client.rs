@@ -23,9 +23,7 @@ type Done = Result<Flow, CommandError>;
 /// Names appear in `CLIENT LIST`, where a space or a line break would be misread.
 pub(super) fn check_label(label: &[u8], what: &str) -> Result<(), CommandError> {
     if label.len() > LABEL_BYTES_MAX {
-        return Err(CommandError::new(format!(
-            "ERR {what} is longer than 1024 bytes"
-        )));
+        return Err(CommandError::new(format!("ERR {what} is longer than 1024 bytes")));
     }
     if label.iter().all(|byte| (b'!'..=b'~').contains(byte)) {
         return Ok(());
@@ -66,10 +64,7 @@ fn setinfo(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'
     } else if is(option, "LIB-VER") {
         (&mut labels.library_version, "lib-ver")
     } else {
-        return Err(CommandError::new(format!(
-            "ERR Unrecognized option '{}'",
-            text(option)
-        )));
+        return Err(CommandError::new(format!("ERR Unrecognized option '{}'", text(option))));
     };
     check_label(value, what)?;
     *slot = value.to_vec();
@@ -81,17 +76,13 @@ fn setinfo(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'
 pub(crate) fn describe(frontend: &Frontend, client: &Client) -> String {
     let labels = client.labels.lock().clone();
     let age = Instant::now().saturating_duration_since(client.since);
-    let idle = age
-        .as_millis()
-        .saturating_sub(u128::from(client.heard_ms.load(Ordering::Relaxed)));
+    let idle = age.as_millis().saturating_sub(u128::from(client.heard_ms.load(Ordering::Relaxed)));
     let command = frontend
         .commands
         .spec(client.last_command.load(Ordering::Relaxed))
         .map_or("NULL", |spec| spec.name);
     let caller = client.caller.lock();
-    let user = caller
-        .who()
-        .map_or_else(|| "(none)".to_owned(), |known| text(&known.name));
+    let user = caller.who().map_or_else(|| "(none)".to_owned(), |known| text(&known.name));
     drop(caller);
     let flags = flags_of(client);
     let pushes = client.pushes.lock();
@@ -111,11 +102,7 @@ pub(crate) fn describe(frontend: &Frontend, client: &Client) -> String {
         text(&labels.name),
         age.as_secs(),
         idle / 1_000,
-        if client.resp3.load(Ordering::Relaxed) {
-            3
-        } else {
-            2
-        },
+        if client.resp3.load(Ordering::Relaxed) { 3 } else { 2 },
         text(&labels.library),
         text(&labels.library_version),
     );
@@ -139,10 +126,7 @@ fn flags_of(client: &Client) -> String {
 }
 
 fn info(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    out.verbatim(
-        *b"txt",
-        describe(session.frontend, session.client).as_bytes(),
-    );
+    out.verbatim(*b"txt", describe(session.frontend, session.client).as_bytes());
     Ok(Flow::Continue)
 }
 
@@ -180,21 +164,13 @@ impl Filter {
         !self.matches_none
             && (self.is_subscribed).is_none_or(|it| it == client.pushes.lock().is_subscribed())
             && self.ids.as_ref().is_none_or(|ids| ids.contains(&client.id))
-            && self
-                .peer
-                .as_ref()
-                .is_none_or(|peer| *peer == client.peer.to_string())
-            && self
-                .local
-                .as_ref()
-                .is_none_or(|local| *local == client.local.to_string())
+            && self.peer.as_ref().is_none_or(|peer| *peer == client.peer.to_string())
+            && self.local.as_ref().is_none_or(|local| *local == client.local.to_string())
             && self.user.as_ref().is_none_or(|user| {
                 let caller = client.caller.lock();
                 caller.who().is_some_and(|known| *known.name == **user)
             })
-            && self
-                .age_secs_min
-                .is_none_or(|age| client.since.elapsed().as_secs() >= age)
+            && self.age_secs_min.is_none_or(|age| client.since.elapsed().as_secs() >= age)
     }
 
     /// Whether the filter matches a client of another frontend.
@@ -210,10 +186,7 @@ impl Filter {
             b"pubsub" => (false, Some(true)),
             b"master" | b"replica" | b"slave" => (true, None),
             _ => {
-                return Err(CommandError::new(format!(
-                    "ERR Unknown client type '{}'",
-                    text(name)
-                )));
+                return Err(CommandError::new(format!("ERR Unknown client type '{}'", text(name))));
             }
         };
         Ok(())
@@ -255,17 +228,15 @@ fn list(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
 }
 
 fn parse_kill(frontend: &Frontend, request: &Request<'_>) -> Result<Filter, CommandError> {
-    let mut filter = Filter {
-        skip_me: true,
-        ..Filter::default()
-    };
+    let mut filter = Filter { skip_me: true, ..Filter::default() };
     let mut words = from(request, 2);
     while let Some(word) = words.next() {
         let value = words.next().ok_or(CommandError::SYNTAX)?;
         if is(word, "ID") {
-            filter.ids = Some(vec![parse_id(value).map_err(|_| {
-                CommandError::fixed("ERR client-id should be greater than 0")
-            })?]);
+            filter.ids = Some(vec![
+                parse_id(value)
+                    .map_err(|_| CommandError::fixed("ERR client-id should be greater than 0"))?,
+            ]);
         } else if is(word, "TYPE") {
             filter.set_type(value)?;
         } else if is(word, "ADDR") {
@@ -273,18 +244,8 @@ fn parse_kill(frontend: &Frontend, request: &Request<'_>) -> Result<Filter, Comm
         } else if is(word, "LADDR") {
             filter.local = Some(text(value));
         } else if is(word, "USER") {
-            if frontend
-                .handle
-                .admission()
-                .permissions()
-                .users()
-                .get(value)
-                .is_none()
-            {
-                return Err(CommandError::new(format!(
-                    "ERR No such user '{}'",
-                    text(value)
-                )));
+            if frontend.handle.admission().permissions().users().get(value).is_none() {
+                return Err(CommandError::new(format!("ERR No such user '{}'", text(value))));
             }
             filter.user = Some(value.to_vec());
         } else if is(word, "MAXAGE") {
@@ -304,10 +265,7 @@ fn kill(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
     // The old form takes an address, and may kill the caller's own connection.
     let old = request.len() == 3;
     let filter = if old {
-        Filter {
-            peer: Some(text(&request[2])),
-            ..Filter::default()
-        }
+        Filter { peer: Some(text(&request[2])), ..Filter::default() }
     } else {
         parse_kill(session.frontend, request)?
     };
@@ -357,9 +315,7 @@ fn reply(_session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_
         return Ok(Flow::Continue);
     }
     if is(&request[2], "OFF") || is(&request[2], "SKIP") {
-        return Err(CommandError::fixed(
-            "ERR CLIENT REPLY OFF and SKIP are not supported",
-        ));
+        return Err(CommandError::fixed("ERR CLIENT REPLY OFF and SKIP are not supported"));
     }
     Err(CommandError::SYNTAX)
 }

@@ -30,10 +30,7 @@ pub(super) fn name_of(session: &Session<'_>, node: NodeId) -> String {
 fn seen(session: &Session<'_>) -> Topology {
     let handle = &session.frontend.handle;
     let own = handle.monitor().node_id();
-    let shown = handle
-        .monitor()
-        .topology()
-        .filter(|_| session.frontend.shows_leaders);
+    let shown = handle.monitor().topology().filter(|_| session.frontend.shows_leaders);
     let mut topology = shown.unwrap_or_else(|| Topology {
         number: handle.monitor().status().term.get(),
         places: Vec::new(),
@@ -47,11 +44,8 @@ fn seen(session: &Session<'_>) -> Topology {
         host: session.client.host(),
         port: session.client.local.port(),
     });
-    let leaders: Vec<NodeId> = topology
-        .groups
-        .values()
-        .filter_map(|nodes| nodes.first().copied())
-        .collect();
+    let leaders: Vec<NodeId> =
+        topology.groups.values().filter_map(|nodes| nodes.first().copied()).collect();
     for nodes in topology.groups.values_mut() {
         let leader = nodes.first().copied();
         // Clients treat a node as a master or as a replica, never as both.
@@ -67,17 +61,10 @@ fn seen(session: &Session<'_>) -> Topology {
 fn info(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     let status = session.frontend.handle.monitor().status();
     let health = session.frontend.handle.monitor().health();
-    let (short, unavailable) = (
-        health.groups_under_replicated(),
-        health.groups_unavailable(),
-    );
+    let (short, unavailable) = (health.groups_under_replicated(), health.groups_unavailable());
     let slots_fail = health.slots_unavailable();
     let slots_ok = usize::from(SLOT_COUNT) - slots_fail;
-    let state = if status.leader.is_some() && slots_fail == 0 {
-        "ok"
-    } else {
-        "fail"
-    };
+    let state = if status.leader.is_some() && slots_fail == 0 { "ok" } else { "fail" };
     let seen = seen(session);
     let (term, nodes, size) = (seen.number, seen.places.len(), seen.groups.len());
     let text = format!(
@@ -104,10 +91,7 @@ fn nodes(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
             name_of(session, place.node),
             seen.number
         );
-        for (first, last) in seen
-            .led_by(place.node)
-            .flat_map(|group| seen.runs_of(group))
-        {
+        for (first, last) in seen.led_by(place.node).flat_map(|group| seen.runs_of(group)) {
             text += &match first == last {
                 true => format!(" {first}"),
                 false => format!(" {first}-{last}"),
@@ -224,14 +208,7 @@ fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
 
 /// The leader's id, for tools: the other frontends report its address.
 fn leader(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    match session
-        .frontend
-        .handle
-        .monitor()
-        .status()
-        .leader
-        .map(NodeId::get)
-    {
+    match session.frontend.handle.monitor().status().leader.map(NodeId::get) {
         Some(leader) => out.integer(i64::try_from(leader).unwrap_or(i64::MAX)),
         None => out.null(),
     }

@@ -90,11 +90,7 @@ fn find(commands: &CommandTable, name: &[u8]) -> Option<&'static Spec> {
     if let Some(command) = commands.find(name) {
         return Some(command.spec);
     }
-    commands
-        .all()
-        .iter()
-        .copied()
-        .find(|spec| is(name, spec.name))
+    commands.all().iter().copied().find(|spec| is(name, spec.name))
 }
 
 fn info(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
@@ -116,11 +112,7 @@ fn write_docs(spec: &Spec, out: &mut Encoder<'_>) {
     let subcommands = spec.subcommands();
     out.bulk(spec.name.as_bytes());
     out.map(if subcommands.is_empty() { 3 } else { 4 });
-    for (key, value) in [
-        ("summary", spec.summary),
-        ("since", spec.since),
-        ("group", spec.group),
-    ] {
+    for (key, value) in [("summary", spec.summary), ("since", spec.since), ("group", spec.group)] {
         out.bulk(key.as_bytes());
         out.bulk(value.as_bytes());
     }
@@ -138,9 +130,7 @@ fn docs(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
     let specs: Vec<&Spec> = if request.len() == 2 {
         commands.top().to_vec()
     } else {
-        from(request, 2)
-            .filter_map(|name| find(commands, name))
-            .collect()
+        from(request, 2).filter_map(|name| find(commands, name)).collect()
     };
     out.map(specs.len());
     for spec in specs {
@@ -163,22 +153,13 @@ fn list(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
             let matches: &dyn Fn(&Spec) -> bool = if is(&request[3], "PATTERN") {
                 &|spec| glob_match(&value.to_ascii_lowercase(), spec.name.as_bytes())
             } else if is(&request[3], "ACLCAT") {
-                &|spec| {
-                    spec.categories()
-                        .names()
-                        .any(|category| is(value, category))
-                }
+                &|spec| spec.categories().names().any(|category| is(value, category))
             } else if is(&request[3], "MODULE") {
                 &|_| false
             } else {
                 return Err(CommandError::SYNTAX);
             };
-            commands
-                .all()
-                .iter()
-                .filter(|spec| matches(spec))
-                .map(|spec| spec.name)
-                .collect()
+            commands.all().iter().filter(|spec| matches(spec)).map(|spec| spec.name).collect()
         }
         _ => return Err(CommandError::SYNTAX),
     };
@@ -204,20 +185,14 @@ fn getkeys(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'
     if let (Handler::Container(subcommands), Some(word)) = (spec.handler, arguments.get(1)) {
         spec = subcommands
             .iter()
-            .find(|spec| {
-                spec.name
-                    .split_once('|')
-                    .is_some_and(|(_, name)| is(word, name))
-            })
+            .find(|spec| spec.name.split_once('|').is_some_and(|(_, name)| is(word, name)))
             .ok_or(CommandError::fixed("ERR Invalid command specified"))?;
     }
     if spec.keys == Keys::NONE && !spec.flags.has(Flags::MOVABLE_KEYS) {
         return Err(CommandError::fixed("ERR The command has no key arguments"));
     }
     if !spec.accepts(arguments.len()) {
-        return Err(CommandError::fixed(
-            "ERR Invalid number of arguments specified for command",
-        ));
+        return Err(CommandError::fixed("ERR Invalid number of arguments specified for command"));
     }
     let inner = request.skip(request.len() - arguments.len());
     let keys: Vec<&[u8]> = spec.keys_of(&inner).collect();

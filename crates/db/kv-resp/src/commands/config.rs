@@ -22,10 +22,7 @@ type Done = Result<Flow, CommandError>;
 const FIXED: &[(&str, &str)] = &[
     ("appendfsync", "always"),
     ("appendonly", "yes"),
-    (
-        "client-output-buffer-limit",
-        "normal 0 0 0 slave 0 0 0 pubsub 33554432 0 0",
-    ),
+    ("client-output-buffer-limit", "normal 0 0 0 slave 0 0 0 pubsub 33554432 0 0"),
     ("cluster-enabled", "no"),
     ("cluster-require-full-coverage", "yes"),
     ("databases", "16"),
@@ -136,16 +133,10 @@ fn parameters(frontend: &Frontend, local_port: u16) -> Vec<(&'static str, String
     let events = frontend.handle.database().event_filter();
     let records = frontend.timings.records.lock();
     parameters.extend([
-        (
-            "latency-monitor-threshold",
-            records.latency_threshold_ms.to_string(),
-        ),
+        ("latency-monitor-threshold", records.latency_threshold_ms.to_string()),
         ("maxclients", frontend.clients.limit().to_string()),
         ("notify-keyspace-events", events.to_string()),
-        (
-            "slowlog-log-slower-than",
-            records.slower_than_us.to_string(),
-        ),
+        ("slowlog-log-slower-than", records.slower_than_us.to_string()),
         ("slowlog-max-len", records.slow_count_max.to_string()),
     ]);
     parameters.push(("port", local_port.to_string()));
@@ -159,11 +150,7 @@ fn get(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
     let patterns: Vec<Vec<u8>> = from(request, 2).map(<[u8]>::to_ascii_lowercase).collect();
     let found: Vec<_> = parameters(session.frontend, session.client.local.port())
         .into_iter()
-        .filter(|(name, _)| {
-            patterns
-                .iter()
-                .any(|pattern| glob_match(pattern, name.as_bytes()))
-        })
+        .filter(|(name, _)| patterns.iter().any(|pattern| glob_match(pattern, name.as_bytes())))
         .collect();
     out.map(found.len());
     for (name, value) in found {
@@ -228,9 +215,7 @@ fn resetstat(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encode
 }
 
 fn rewrite(_session: &mut Session<'_>, _request: &Request<'_>, _out: &mut Encoder<'_>) -> Done {
-    Err(CommandError::fixed(
-        "ERR The server is running without a config file",
-    ))
+    Err(CommandError::fixed("ERR The server is running without a config file"))
 }
 
 fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {

@@ -49,23 +49,14 @@ fn reset(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
     let read_only = session.frontend.read_only;
     session.client.read_only.store(read_only, Ordering::Relaxed);
     let mut labels = session.client.labels.lock();
-    *labels = Labels {
-        name: Vec::new(),
-        ..core::mem::take(&mut *labels)
-    };
+    *labels = Labels { name: Vec::new(), ..core::mem::take(&mut *labels) };
     out.simple("RESET");
     Ok(Flow::Reset)
 }
 
 fn select(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     let database = kv_commands::databases::number(&request[1])?;
-    if database != 0
-        && !session
-            .frontend
-            .handle
-            .database()
-            .supports(Feature::Collections)
-    {
+    if database != 0 && !session.frontend.handle.database().supports(Feature::Collections) {
         return Err(crate::error::not_upgraded("select"));
     }
     session.client.select(database);
@@ -85,11 +76,7 @@ pub(crate) fn hello_words(
     words: &[Vec<u8>],
     present: Protocol,
 ) -> Result<HelloArgs<'_>, CommandError> {
-    let mut hello = HelloArgs {
-        protocol: present,
-        name: None,
-        credentials: None,
-    };
+    let mut hello = HelloArgs { protocol: present, name: None, credentials: None };
     if let Some(number) = words.get(1) {
         hello.protocol = match parse_i64(number) {
             Some(2) => Protocol::Resp2,
@@ -127,10 +114,7 @@ pub(crate) fn hello(session: &mut Session<'_>, words: &HelloArgs<'_>, out: &mut 
         session.client.labels.lock().name = name.to_vec();
     }
     *session.protocol = protocol;
-    session
-        .client
-        .resp3
-        .store(protocol == Protocol::Resp3, Ordering::Relaxed);
+    session.client.resp3.store(protocol == Protocol::Resp3, Ordering::Relaxed);
     out.switch(protocol);
     out.map(7);
     for (key, value) in [
@@ -152,10 +136,5 @@ pub(crate) fn hello(session: &mut Session<'_>, words: &HelloArgs<'_>, out: &mut 
     out.array(0);
 }
 
-pub(super) const HANDLERS: Handlers = &[
-    ("ping", ping),
-    ("echo", echo),
-    ("quit", quit),
-    ("reset", reset),
-    ("select", select),
-];
+pub(super) const HANDLERS: Handlers =
+    &[("ping", ping), ("echo", echo), ("quit", quit), ("reset", reset), ("select", select)];

@@ -19,9 +19,7 @@ fn slowlog_get(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encod
         None => SLOW_COMMANDS_SHOWN,
         Some(Ok(count @ -1..)) => usize::try_from(count).unwrap_or(usize::MAX),
         Some(_) => {
-            return Err(CommandError::fixed(
-                "ERR count should be greater than or equal to -1",
-            ));
+            return Err(CommandError::fixed("ERR count should be greater than or equal to -1"));
         }
     };
     let records = session.frontend.timings.records.lock();
@@ -105,20 +103,14 @@ fn doctor(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'
         0 => "Latency monitoring is off. Enable it with CONFIG SET latency-monitor-threshold \
               <milliseconds>.\n"
             .to_owned(),
-        millis => format!(
-            "Events of {millis} ms or more: {}.\n",
-            records.latencies.len()
-        ),
+        millis => format!("Events of {millis} ms or more: {}.\n", records.latencies.len()),
     };
     for (event, latencies) in &records.latencies {
         let count = latencies.samples.len() as u64;
         let mean = latencies.samples.iter().map(|it| it.1).sum::<u64>() / count.max(1);
         let max = latencies.max_ms;
-        writeln!(
-            report,
-            "{event}: {count} spikes, mean {mean} ms, worst {max} ms."
-        )
-        .map_err(CommandError::generic)?;
+        writeln!(report, "{event}: {count} spikes, mean {mean} ms, worst {max} ms.")
+            .map_err(CommandError::generic)?;
     }
     out.verbatim(*b"txt", report.as_bytes());
     Ok(Flow::Continue)

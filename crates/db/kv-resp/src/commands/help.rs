@@ -8,9 +8,7 @@ use crate::session::{Flow, Handlers, Session};
 /// Lines of a `HELP` subcommand, between Redis's first and last ones.
 pub(super) fn write_help(out: &mut Encoder<'_>, container: &str, lines: &[&str]) {
     out.array(lines.len() + 3);
-    out.simple(&format!(
-        "{container} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"
-    ));
+    out.simple(&format!("{container} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"));
     for line in lines {
         out.simple(line);
     }
@@ -42,10 +40,7 @@ fn memory_help(
     _request: &Request<'_>,
     out: &mut Encoder<'_>,
 ) -> Result<Flow, CommandError> {
-    let lines = [
-        "USAGE <key> [SAMPLES <count>]",
-        "    Estimate the memory of a key.",
-    ];
+    let lines = ["USAGE <key> [SAMPLES <count>]", "    Estimate the memory of a key."];
     write_help(out, "MEMORY", &lines);
     Ok(Flow::Continue)
 }

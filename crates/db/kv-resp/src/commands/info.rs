@@ -102,16 +102,10 @@ fn write_section(name: &str, session: &Session<'_>, status: &NodeStatus, text: &
                 text.line("rdb_last_bgsave_time_sec", saved.took_seconds);
             }
             text.line("rdb_saves", status.disk.saves);
-            text.line(
-                "rdb_last_bgsave_status",
-                if status.disk.full { "err" } else { "ok" },
-            );
+            text.line("rdb_last_bgsave_status", if status.disk.full { "err" } else { "ok" });
             text.line("aof_enabled", 1);
             text.line("aof_rewrite_in_progress", 0);
-            text.line(
-                "aof_last_write_status",
-                if status.disk.full { "err" } else { "ok" },
-            );
+            text.line("aof_last_write_status", if status.disk.full { "err" } else { "ok" });
             text.line("aof_current_size", status.disk.wal_bytes);
         }
         "stats" => stats(frontend, status, text),

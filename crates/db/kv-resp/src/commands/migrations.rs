@@ -37,14 +37,12 @@ fn migrations(session: &Session<'_>, configuration: &Configuration) -> Vec<SlotM
         let way = (configuration.holder(slot), configuration.wanted(slot));
         migrations.entry(way).or_default().push(slot);
     }
-    let migrations = migrations
-        .into_iter()
-        .map(|((from, to), slots)| SlotMigration {
-            from,
-            to,
-            slots: slots.into_iter().collect(),
-            departure: departures.get(&from).copied().unwrap_or_default(),
-        });
+    let migrations = migrations.into_iter().map(|((from, to), slots)| SlotMigration {
+        from,
+        to,
+        slots: slots.into_iter().collect(),
+        departure: departures.get(&from).copied().unwrap_or_default(),
+    });
     migrations.collect()
 }
 
@@ -65,23 +63,12 @@ impl SlotMigration {
 
     /// Times are in seconds.
     fn in_valkeys_words(&self, session: &Session<'_>, name: &str) -> Fields {
-        let Departure {
-            slots_left,
-            progress,
-        } = self.departure;
+        let Departure { slots_left, progress } = self.departure;
         let (source, target, operation) = self.ends(session);
-        let Progress {
-            bytes,
-            copied,
-            left,
-            rate,
-            ..
-        } = progress;
+        let Progress { bytes, copied, left, rate, .. } = progress;
         let (copied, slots) = (bytes + copied, self.slots.len() as u64);
-        let message = format!(
-            "{copied} of about {} bytes copied, {rate} per second",
-            copied + left
-        );
+        let message =
+            format!("{copied} of about {} bytes copied, {rate} per second", copied + left);
         vec![
             ("name", Value::Text(name.to_owned())),
             ("operation", Value::Text(operation.to_owned())),
@@ -95,10 +82,7 @@ impl SlotMigration {
             ("message", Value::Text(message)),
             // Concurrent writes cause no copy-on-write.
             ("cow_size", Value::Number(0)),
-            (
-                "remaining_repl_size",
-                Value::Number(left.saturating_mul(slots) / slots_left.max(1)),
-            ),
+            ("remaining_repl_size", Value::Number(left.saturating_mul(slots) / slots_left.max(1))),
         ]
     }
 
@@ -124,10 +108,7 @@ fn times(progress: &Progress, end_ms: u64) -> Fields {
         ("create_time", Value::Number(progress.began_ms)),
         ("start_time", Value::Number(progress.began_ms)),
         ("end_time", Value::Number(end_ms)),
-        (
-            "write_pause_ms",
-            Value::Number(progress.waited_us.div_ceil(1_000)),
-        ),
+        ("write_pause_ms", Value::Number(progress.waited_us.div_ceil(1_000))),
     ]
 }
 
@@ -155,9 +136,7 @@ pub(super) fn slot_migrations(
     let tasks = known.map_or_else(Vec::new, |known| {
         let name = task(known.configuration.number);
         let migrations = migrations(session, &known.configuration).into_iter();
-        migrations
-            .map(|way| way.in_valkeys_words(session, &name))
-            .collect()
+        migrations.map(|way| way.in_valkeys_words(session, &name)).collect()
     });
     write(out, tasks);
     Ok(Flow::Continue)
@@ -174,17 +153,13 @@ pub(crate) fn migration_status(
     let mut tasks = known.map_or_else(Vec::new, |known| {
         let name = task(known.configuration.number);
         let migrations = migrations(session, &known.configuration).into_iter();
-        migrations
-            .map(|way| way.in_redis_words(session, &name))
-            .collect()
+        migrations.map(|way| way.in_redis_words(session, &name)).collect()
     });
     if tasks.is_empty() {
         // A client that polls a task by id is waiting to see it completed.
         let id = String::from_utf8_lossy(request.get(4).unwrap_or_default()).into_owned();
         let number = u64::from_str_radix(id.trim_start_matches('0'), 16);
-        let moved = number
-            .ok()
-            .and_then(|number| handle.monitor().moved_for(number));
+        let moved = number.ok().and_then(|number| handle.monitor().moved_for(number));
         let mut fields = vec![
             ("id", Value::Text(id)),
             ("state", Value::Text("completed".to_owned())),

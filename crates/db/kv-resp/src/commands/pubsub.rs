@@ -21,9 +21,7 @@ const UNSUBSCRIBED: [&str; 3] = ["unsubscribe", "punsubscribe", "sunsubscribe"];
 /// Bounds the time of matching a pattern, which is proportional to both lengths.
 pub(crate) const fn check_name(name: &[u8]) -> Result<(), CommandError> {
     if name.len() > KEY_BYTES_MAX {
-        return Err(CommandError::fixed(
-            "ERR channel or pattern is longer than 65472 bytes",
-        ));
+        return Err(CommandError::fixed("ERR channel or pattern is longer than 65472 bytes"));
     }
     Ok(())
 }
@@ -132,11 +130,7 @@ fn channels(kind: Kind, session: &Session<'_>, request: &Request<'_>, out: &Enco
     }
     let pattern = request.get(2).unwrap_or(b"*");
     check_name(pattern)?;
-    defer(
-        session,
-        out,
-        Job::Names(kind, Bytes::copy_from_slice(pattern)),
-    )
+    defer(session, out, Job::Names(kind, Bytes::copy_from_slice(pattern)))
 }
 
 fn numsub(kind: Kind, session: &Session<'_>, request: &Request<'_>, out: &Encoder<'_>) -> Done {
@@ -183,8 +177,6 @@ pub(super) const HANDLERS: Handlers = &[
     ("pubsub|shardchannels", of_kind!(channels, Shard)),
     ("pubsub|numsub", of_kind!(numsub, Channel)),
     ("pubsub|shardnumsub", of_kind!(numsub, Shard)),
-    ("pubsub|numpat", |session, _, out| {
-        defer(session, out, Job::PatternCount)
-    }),
+    ("pubsub|numpat", |session, _, out| defer(session, out, Job::PatternCount)),
     ("pubsub|help", help),
 ];

@@ -10,9 +10,7 @@ type Done = Result<Flow, CommandError>;
 
 fn kill(session: &mut Session<'_>, _: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     if !session.frontend.executor.switch.kill() {
-        return Err(CommandError::fixed(
-            "NOTBUSY No scripts in execution right now.",
-        ));
+        return Err(CommandError::fixed("NOTBUSY No scripts in execution right now."));
     }
     out.ok();
     Ok(Flow::Continue)

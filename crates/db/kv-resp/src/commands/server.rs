@@ -56,9 +56,8 @@ fn debug_sleep(_session: &mut Session<'_>, request: &Request<'_>, out: &mut Enco
         .ok()
         .and_then(|text| text.parse().ok())
         .ok_or(CommandError::NOT_A_FLOAT)?;
-    let pause = Duration::try_from_secs_f64(seconds)
-        .map_err(|_| CommandError::NOT_A_FLOAT)?
-        .min(SLEEP_MAX);
+    let pause =
+        Duration::try_from_secs_f64(seconds).map_err(|_| CommandError::NOT_A_FLOAT)?.min(SLEEP_MAX);
     out.ok();
     Ok(Flow::Sleep(pause))
 }
@@ -86,10 +85,7 @@ fn lolwut(_session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'
     if request.get(1).is_some_and(|word| !is(word, "VERSION")) {
         return Err(CommandError::SYNTAX);
     }
-    out.verbatim(
-        *b"txt",
-        format!("Kontiki {}\n", super::version::KONTIKI).as_bytes(),
-    );
+    out.verbatim(*b"txt", format!("Kontiki {}\n", super::version::KONTIKI).as_bytes());
     Ok(Flow::Continue)
 }
 

@@ -99,10 +99,7 @@ fn check_prefixes(new: &[Bytes], earlier: &[Bytes]) -> Result<(), CommandError> 
     }
     for (at, prefix) in new.iter().enumerate() {
         let overlaps = |it: &&Bytes| it.starts_with(prefix) || prefix.starts_with(it);
-        for (others, which) in [
-            (earlier, "an existing"),
-            (&new[at + 1..], "another provided"),
-        ] {
+        for (others, which) in [(earlier, "an existing"), (&new[at + 1..], "another provided")] {
             if let Some(other) = others.iter().find(overlaps) {
                 return Err(CommandError::new(format!(
                     "ERR Prefix '{}' overlaps with {which} prefix '{}'. Prefixes for a single \

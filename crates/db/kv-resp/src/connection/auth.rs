@@ -85,18 +85,12 @@ impl Auth {
         if spec.flags.has(Flags::NO_AUTH) {
             return Ok(());
         }
-        let refuse = |error| Denial {
-            error: CommandError::fixed(error),
-            reason: None,
-        };
+        let refuse = |error| Denial { error: CommandError::fixed(error), reason: None };
         let Some(known) = self.caller.who() else {
             return Err(refuse("NOAUTH Authentication required."));
         };
         if self.is_unconfirmed && !runs_without_proof(frontend, spec) {
-            return Err(Denial {
-                error: Self::unconfirmed_error(frontend),
-                reason: None,
-            });
+            return Err(Denial { error: Self::unconfirmed_error(frontend), reason: None });
         }
         if known.is_unrestricted() {
             return Ok(());
@@ -117,11 +111,9 @@ fn runs_without_proof(frontend: &Frontend, spec: &Spec) -> bool {
     // A node that knows of no users stays open to `INFO` and `CONFIG` while it has no quorum.
     let is_harmless = is_in("connection") && !is_in("admin");
     // If `MULTI` were refused, the commands after it could run one by one.
-    matches!(
-        spec.handler,
-        Handler::Control(Control::Multi | Control::Discard)
-    ) || matches!(spec.handler, Handler::Local)
-        && (is_harmless || frontend.handle.admission().permissions().are_unheard_of())
+    matches!(spec.handler, Handler::Control(Control::Multi | Control::Discard))
+        || matches!(spec.handler, Handler::Local)
+            && (is_harmless || frontend.handle.admission().permissions().are_unheard_of())
 }
 
 /// Whether a user may run a command.
@@ -261,10 +253,7 @@ impl Connection {
     fn set_caller(&mut self, caller: Option<Caller>) {
         if let Some(caller) = caller {
             // Changing the user, as `RESET` does, must not lift the refusal of a partitioned node.
-            self.auth = Auth {
-                is_unconfirmed: self.auth.is_unconfirmed,
-                ..Auth::new(caller)
-            };
+            self.auth = Auth { is_unconfirmed: self.auth.is_unconfirmed, ..Auth::new(caller) };
         }
         self.auth.is_unrestricted = self.auth.caller.is_unrestricted() && !self.auth.is_unconfirmed;
         *self.client.caller.lock() = self.auth.caller.clone();
@@ -273,12 +262,7 @@ impl Connection {
     /// Resets the connection's authentication.
     pub(super) fn forget_caller(&mut self) {
         let place = self.auth.caller.place();
-        let anonymous = self
-            .frontend
-            .handle
-            .admission()
-            .permissions()
-            .anonymous(place);
+        let anonymous = self.frontend.handle.admission().permissions().anonymous(place);
         self.set_caller(Some(anonymous));
     }
 
@@ -286,8 +270,7 @@ impl Connection {
     pub(super) fn log_denial(&self, denial: Denial, origin: Origin) -> CommandError {
         if let Some((reason, object)) = denial.reason {
             let user = self.auth.caller.who().map_or(&[][..], |known| &known.name);
-            self.frontend
-                .note_denial(&self.client, reason, object, user, origin);
+            self.frontend.note_denial(&self.client, reason, object, user, origin);
         }
         denial.error
     }
@@ -413,20 +396,15 @@ impl Connection {
         let frontend = Arc::clone(&self.frontend);
         if control == Control::DeleteUser {
             let names: Vec<&[u8]> = words[2..].iter().map(|name| &name[..]).collect();
-            let removed = users::remove(&frontend.handle, &names)
-                .await
-                .map_err(|error| of_user(&error))?;
+            let removed =
+                users::remove(&frontend.handle, &names).await.map_err(|error| of_user(&error))?;
             Encoder::new(&mut self.output, self.protocol).count(removed);
             return Ok(());
         }
         let rules = words.split_off(3);
         let changed = users::set(&frontend.handle, &words[2], rules, Scope::Either).await;
         let changed = changed.map_err(|error| of_user(&error))?;
-        let is_own = self
-            .auth
-            .caller
-            .who()
-            .is_some_and(|own| own.name == changed.name);
+        let is_own = self.auth.caller.who().is_some_and(|own| own.name == changed.name);
         if is_own {
             self.auth.caller.knows(&changed);
             self.set_caller(None);

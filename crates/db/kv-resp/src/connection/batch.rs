@@ -104,9 +104,7 @@ impl Budget {
             // A storage error is reported by the read itself.
             let view = database.view();
             let length = view.get(key).ok().flatten().map_or(0, |it| it.value.len());
-            self.value_bytes = self
-                .value_bytes
-                .saturating_add(growth.saturating_add(length));
+            self.value_bytes = self.value_bytes.saturating_add(growth.saturating_add(length));
         }
         self.value_bytes <= limits::VALUE_BYTES_BEHIND_WRITES_MAX
     }
@@ -136,10 +134,7 @@ fn length_written(name: &str, request: &Request<'_>) -> usize {
 
 /// A bound on the reply of a collection command; `None` if the head of its key does not give one.
 fn reply_bytes_max(database: &Database, call: &Call<'_>, growth: usize) -> Option<usize> {
-    let ([key], false) = (
-        call.keys(),
-        call.op().is_random || call.reads_unnamed_keys(),
-    ) else {
+    let ([key], false) = (call.keys(), call.op().is_random || call.reads_unnamed_keys()) else {
         return None;
     };
     let view = database.view();
@@ -200,19 +195,14 @@ impl Connection {
                 match &reads[..] {
                     [one] => self.batch.push(one),
                     // Its keys may be in several groups, and must be read at one instant.
-                    _ => self
-                        .batch
-                        .push(&kv_core::Command::Transaction(Box::new(Transaction {
-                            then: reads,
-                            ..Transaction::default()
-                        }))),
+                    _ => self.batch.push(&kv_core::Command::Transaction(Box::new(Transaction {
+                        then: reads,
+                        ..Transaction::default()
+                    }))),
                 }
                 self.pending.push(Pending::Read(command, read, at));
-                self.budget.reads = if is_small {
-                    self.budget.reads + 1
-                } else {
-                    limits::READS_BEHIND_WRITES_MAX
-                };
+                self.budget.reads =
+                    if is_small { self.budget.reads + 1 } else { limits::READS_BEHIND_WRITES_MAX };
             }
             Err(error) => self.refuse(error),
         }
@@ -295,10 +285,7 @@ impl Connection {
     /// Answers a batch that failed. Its reads may still succeed from this node's view.
     async fn answer_failure(&mut self, failure: &CommandError) {
         let database = self.frontend.handle.database();
-        let has_reads = self
-            .pending
-            .iter()
-            .any(|it| matches!(it, Pending::Read(..)));
+        let has_reads = self.pending.iter().any(|it| matches!(it, Pending::Read(..)));
         let no_leader = ReadError::NoLeader { leader: None };
         let barrier = if has_reads && !database.is_sharded() {
             database.read_barrier().await
@@ -365,10 +352,7 @@ mod tests {
             ("setbit k x 1", 0),
             ("bitfield k", 0),
             ("bitfield k SET i64 80 99999999", 10),
-            (
-                "bitfield k OVERFLOW SAT SET u8 0 1 INCRBY U16 #500 1",
-                1_000,
-            ),
+            ("bitfield k OVERFLOW SAT SET u8 0 1 INCRBY U16 #500 1", 1_000),
             ("pfadd k 100000000", 0),
         ] {
             let (input, mut decoder) = (format!("{line}\r\n"), Decoder::new(limits::REQUEST));

@@ -297,11 +297,7 @@ impl Wait {
         };
         while !is_atomic && let Some(reads) = self.blocking.recheck(chosen) {
             let (replies, _) = self.read(reads).await?;
-            match self
-                .blocking
-                .probed(replies)
-                .map(|it| self.waiting.choose(&it))
-            {
+            match self.blocking.probed(replies).map(|it| self.waiting.choose(&it)) {
                 Ok(Some(earlier)) => chosen = earlier,
                 Ok(None) => break,
                 Err(reply) => return Ok(Step::Reply(reply)),
@@ -365,11 +361,8 @@ impl Wait {
         let database = frontend.handle.database();
         let take = self.blocking.take(chosen);
         if !take.is_read() {
-            let pop = Pop {
-                batch: self.session.wrap(take, || random::hex(32)),
-                chosen,
-                session: None,
-            };
+            let pop =
+                Pop { batch: self.session.wrap(take, || random::hex(32)), chosen, session: None };
             return self.pop(pop, false).await;
         }
         let mut reply = query::read(database, &take, None).await?;

@@ -74,10 +74,7 @@ enum Results<'a, 'v> {
 
 impl Plan {
     fn of(frontend: &Frontend, database: u8, queue: &Queue) -> Self {
-        let mut plan = Self {
-            database,
-            ..Self::default()
-        };
+        let mut plan = Self { database, ..Self::default() };
         queue.for_each(|request| {
             let part = plan.add(frontend, request);
             plan.parts.push(part.unwrap_or_else(Part::Refused));
@@ -229,11 +226,7 @@ impl Connection {
     fn write_replies(&mut self, queue: &Queue, plan: &Plan, mut results: Results<'_, '_>) {
         let (frontend, user) = (&*self.frontend, self.auth.user());
         let mut out = Encoder::new(&mut self.output, self.protocol);
-        let mut session = Session {
-            frontend,
-            client: &self.client,
-            protocol: &mut self.protocol,
-        };
+        let mut session = Session { frontend, client: &self.client, protocol: &mut self.protocol };
         let now_ms = || frontend.handle.database().now_ms();
         let mut context = Context::new(&now_ms);
         let mut parts = plan.parts.iter();
@@ -312,7 +305,5 @@ impl<'a> Results<'a, '_> {
 }
 
 fn walk(listing: &Listing, method: Method) -> Walk {
-    listing
-        .clone()
-        .walk(SlotSet::all(), method, random::number())
+    listing.clone().walk(SlotSet::all(), method, random::number())
 }

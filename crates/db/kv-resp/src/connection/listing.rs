@@ -87,18 +87,10 @@ impl Job {
             Method::Any
         };
         let mut walk = self.listing.walk(slots, method, random::number());
-        let is_visible = frontend
-            .handle
-            .admission()
-            .permissions()
-            .listable(user, self.name);
+        let is_visible = frontend.handle.admission().permissions().listable(user, self.name);
         let outcome = complete(&mut walk, database, self.tolerance, is_visible).await;
         if let Some((cursor, slots)) = iteration {
-            let next = if outcome.is_ok() {
-                walk.cursor()
-            } else {
-                cursor
-            };
+            let next = if outcome.is_ok() { walk.cursor() } else { cursor };
             if next != 0 {
                 frontend.scans.pause(next, &slots, Instant::now());
             }

@@ -35,12 +35,7 @@ impl Connection {
             }
         };
         let handle = self.frontend.handle.clone();
-        let Wanted {
-            name,
-            owner,
-            ttl,
-            wait,
-        } = &wanted;
+        let Wanted { name, owner, ttl, wait } = &wanted;
         let caller = self.auth.caller();
         let check = || check_permission(handle.admission().permissions(), caller.clone(), name);
         let mut taken = pin!(handle.database().acquire_lock_while(

@@ -266,14 +266,12 @@ async fn run(
 fn revealed_key(notice: &Notice) -> Option<&[u8]> {
     match notice {
         Notice::Invalidate(key) => key.as_deref(),
-        Notice::Message {
-            message,
-            origin: Some(_),
-            ..
-        } => match message.channel.strip_prefix(b"__keyspace@") {
-            Some(rest) => rest.splitn(2, |byte| *byte == b':').last(),
-            None => Some(&message.payload),
-        },
+        Notice::Message { message, origin: Some(_), .. } => {
+            match message.channel.strip_prefix(b"__keyspace@") {
+                Some(rest) => rest.splitn(2, |byte| *byte == b':').last(),
+                None => Some(&message.payload),
+            }
+        }
         Notice::Message { .. } | Notice::Command(_) => None,
     }
 }
@@ -281,11 +279,7 @@ fn revealed_key(notice: &Notice) -> Option<&[u8]> {
 /// Writes a notice, unless the client has stopped wanting it since it was queued.
 fn write_notice(notice: &Notice, pushes: &Pushes, out: &mut Encoder<'_>) {
     match notice {
-        Notice::Message {
-            message,
-            pattern,
-            origin,
-        } => {
+        Notice::Message { message, pattern, origin } => {
             let (kind, name, title) = match (pattern, message.kind) {
                 (Some(pattern), _) => (Kind::Pattern, pattern, "pmessage"),
                 (None, Kind::Shard) => (Kind::Shard, &message.channel, "smessage"),

@@ -99,10 +99,7 @@ impl KeptTerms {
         let fence = self.fence.as_ref();
         let terms = Terms {
             token: self.token.as_deref(),
-            fence: fence.map(|(name, token)| Fence {
-                name,
-                token: *token,
-            }),
+            fence: fence.map(|(name, token)| Fence { name, token: *token }),
         };
         terms.push(transaction, batch);
     }
@@ -151,10 +148,7 @@ impl Connection {
                 }
                 Handler::Write(write) => {
                     let is_waiting = !self.pending.is_empty();
-                    if !self
-                        .budget
-                        .admits(&self.frontend, command, &request, is_waiting)
-                    {
+                    if !self.budget.admits(&self.frontend, command, &request, is_waiting) {
                         return Some(Next::Execute);
                     }
                     let mut one = Batch::new();

@@ -87,11 +87,7 @@ impl Connection {
             return Ok(());
         }
         let frontend = &*self.frontend;
-        let mut session = Session {
-            frontend,
-            client: &self.client,
-            protocol: &mut self.protocol,
-        };
+        let mut session = Session { frontend, client: &self.client, protocol: &mut self.protocol };
         let mut replies = outcome.encoded.into_iter();
         out.array(replies.len());
         queue.for_each(|request| {

@@ -138,11 +138,9 @@ async fn change(handle: &Handle, requested: Change) -> Result<u64, CommandError>
         }
     };
     let changed = handle.admin().change_shards(change).await;
-    changed
-        .map(|next| next.number)
-        .map_err(|error| match error {
-            ShardError::Read(error) => CommandError::of_read(error),
-            ShardError::Execute(error) => CommandError::of_execute(error),
-            error => CommandError::new(format!("ERR {error}")),
-        })
+    changed.map(|next| next.number).map_err(|error| match error {
+        ShardError::Read(error) => CommandError::of_read(error),
+        ShardError::Execute(error) => CommandError::of_execute(error),
+        error => CommandError::new(format!("ERR {error}")),
+    })
 }

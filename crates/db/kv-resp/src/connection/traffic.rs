@@ -34,12 +34,7 @@ impl Connection {
         }
         let bytes = self.output.len();
         while !self.output.is_empty() {
-            let Self {
-                stream,
-                output,
-                client,
-                ..
-            } = &mut *self;
+            let Self { stream, output, client, .. } = &mut *self;
             let sent = poll_fn(|context| {
                 let written = Pin::new(&mut *stream).poll_write(context, output);
                 if written.is_pending() && client.poll_stopped(context.waker()).is_ready() {
@@ -56,11 +51,7 @@ impl Connection {
         if self.stream.is_encrypted() {
             self.flush_encrypted().await?;
         }
-        self.frontend
-            .stats
-            .thread(self.thread)
-            .bytes_out
-            .add(bytes as u64);
+        self.frontend.stats.thread(self.thread).bytes_out.add(bytes as u64);
         if self.output.capacity() > limits::OUTPUT_BYTES_KEPT {
             self.output = BytesMut::new();
         } else {
@@ -124,12 +115,7 @@ impl Connection {
         };
         self.input.reserve(ahead);
         let room = self.input.capacity() - self.input.len();
-        let Self {
-            stream,
-            input,
-            client,
-            ..
-        } = &mut *self;
+        let Self { stream, input, client, .. } = &mut *self;
         let mut read = pin!(stream.read_buf(input));
         let bytes = poll_fn(|context| {
             let bytes = read.as_mut().poll(context);
@@ -147,14 +133,8 @@ impl Connection {
         self.arrived = Instant::now();
         self.auth.arrived();
         let heard = self.arrived.duration_since(self.client.since).as_millis();
-        self.client
-            .heard_ms
-            .store(u64::try_from(heard).unwrap_or(u64::MAX), Ordering::Relaxed);
-        self.frontend
-            .stats
-            .thread(self.thread)
-            .bytes_in
-            .add(bytes as u64);
+        self.client.heard_ms.store(u64::try_from(heard).unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.frontend.stats.thread(self.thread).bytes_in.add(bytes as u64);
         if let Err(error) = self.hold(self.input.len()) {
             return self.hang_up(&format!("ERR {error}")).await;
         }

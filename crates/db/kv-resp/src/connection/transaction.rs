@@ -118,11 +118,7 @@ impl Connection {
         self.count(command);
         if matches!(control, Control::Watch | Control::Lock) && !open {
             // Leave the request in the input: these handlers still need its arguments.
-            return Some(if control == Control::Watch {
-                Next::Watch
-            } else {
-                Next::Lock
-            });
+            return Some(if control == Control::Watch { Next::Watch } else { Next::Lock });
         }
         if let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) {
             self.done += request.consumed();
@@ -191,9 +187,7 @@ impl Connection {
                 "EXECABORT Transaction discarded because permissions were revoked since it was queued.",
             ))
         } else if queue.refused {
-            Err(CommandError::fixed(
-                "EXECABORT Transaction discarded because of previous errors.",
-            ))
+            Err(CommandError::fixed("EXECABORT Transaction discarded because of previous errors."))
         } else {
             self.execute_queue(&queue, &watched, &terms).await
         };

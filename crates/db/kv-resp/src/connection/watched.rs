@@ -22,8 +22,7 @@ impl Watched {
     /// The comparisons that must hold for the transaction to run.
     pub(super) fn compares(&self) -> Vec<Compare<'_>> {
         let keys = self.keys.iter();
-        keys.map(|(key, version)| Compare::version(key, *version))
-            .collect()
+        keys.map(|(key, version)| Compare::version(key, *version)).collect()
     }
 
     /// Whether no key has changed, as seen in a view.

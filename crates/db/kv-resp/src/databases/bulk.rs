@@ -76,9 +76,7 @@ async fn check_bytes(database: &Database, commands: &Batch) -> Result<(), Comman
 
 /// The total length of the strings among some keys.
 async fn string_bytes(database: &Database, keys: &[Bytes]) -> Result<usize, CommandError> {
-    let lengths = keys
-        .iter()
-        .map(|key| Command::String(StringCommand::Length { key }));
+    let lengths = keys.iter().map(|key| Command::String(StringCommand::Length { key }));
     let lengths = Command::Transaction(Box::new(Transaction {
         then: lengths.collect(),
         ..Transaction::default()
@@ -201,9 +199,7 @@ async fn is_too_slow(database: &Database, command: DatabaseCommand) -> Result<bo
 
 /// Counts the keys of one database, or of all.
 async fn count(database: &Database, number: Option<u8>) -> Result<i64, CommandError> {
-    let command = number.map_or(Command::Count, |it| {
-        Command::Database(DatabaseCommand::Count(it))
-    });
+    let command = number.map_or(Command::Count, |it| Command::Database(DatabaseCommand::Count(it)));
     match read(database, &command, None).await? {
         Reply::Integer(count) => Ok(count),
         Reply::Error(error) => Err(CommandError::of_reply(error, "dbsize")),
@@ -217,11 +213,8 @@ async fn scan(
     number: u8,
     cursor: u64,
 ) -> Result<(u64, Vec<Bytes>), CommandError> {
-    let scan = Command::Scan {
-        cursor,
-        count: SCAN_STEP_KEYS,
-        pattern: &qualify_pattern(number, b"*"),
-    };
+    let scan =
+        Command::Scan { cursor, count: SCAN_STEP_KEYS, pattern: &qualify_pattern(number, b"*") };
     let done = match read(database, &scan, None).await? {
         Reply::Transaction(done) => done,
         Reply::Error(error) => return Err(CommandError::of_reply(error, "scan")),

@@ -61,10 +61,7 @@ impl Libraries {
         self.all = all.collect::<Result<_, CommandError>>()?;
         let mut taken = BTreeSet::new();
         self.all.retain(|(_, library)| {
-            let names = library
-                .functions
-                .iter()
-                .map(|it| it.name.to_ascii_lowercase());
+            let names = library.functions.iter().map(|it| it.name.to_ascii_lowercase());
             let is_hidden = names.clone().any(|name| taken.contains(&name));
             taken.extend(names.filter(|_| !is_hidden));
             !is_hidden
@@ -128,24 +125,18 @@ impl Libraries {
         let mut options = from(request, 2).take(request.len() - 3);
         if let Some(option) = options.find(|it| !is(it, "replace")) {
             let option = text(option);
-            return Err(CommandError::generic(format!(
-                "Unknown option given: {option}"
-            )));
+            return Err(CommandError::generic(format!("Unknown option given: {option}")));
         }
         let (source, replaces) = (&request[request.len() - 1], request.len() > 3);
         check_size(source)?;
-        let name = LibraryHeader::parse(source)
-            .map_err(CommandError::new)?
-            .name;
+        let name = LibraryHeader::parse(source).map_err(CommandError::new)?.name;
         let record = [LIBRARY, name.as_bytes()].concat();
         if record.len() > kv_core::limits::SYSTEM_NAME_BYTES_MAX {
             return Err(CommandError::fixed("ERR the library's name is too long"));
         }
         for _ in 0..ATTEMPTS_MAX {
             if !replaces && self.all.iter().any(|it| it.1.name == name) {
-                return Err(CommandError::generic(format!(
-                    "Library '{name}' already exists"
-                )));
+                return Err(CommandError::generic(format!("Library '{name}' already exists")));
             }
             let library = lua.load(&Script::new(source)).map_err(CommandError::new)?;
             self.check_fit(&library, source.len())?;
@@ -171,9 +162,7 @@ impl Libraries {
         for (_, other) in self.functions().filter(|it| it.0.1.name != library.name) {
             let mut names = library.functions.iter().map(|it| &it.name);
             if let Some(name) = names.find(|it| it.eq_ignore_ascii_case(&other.name)) {
-                return Err(CommandError::generic(format!(
-                    "Function {name} already exists"
-                )));
+                return Err(CommandError::generic(format!("Function {name} already exists")));
             }
         }
         let others = self.all.iter().filter(|it| it.1.name != library.name);
@@ -194,10 +183,7 @@ impl Libraries {
                 let missing = CommandError::fixed("ERR library name argument was not given");
                 pattern = Some(words.next().ok_or(missing)?.to_ascii_lowercase());
             } else {
-                return Err(CommandError::generic(format!(
-                    "Unknown argument {}",
-                    text(word)
-                )));
+                return Err(CommandError::generic(format!("Unknown argument {}", text(word))));
             }
         }
         let listed = self.all.iter().filter(|(_, library)| {

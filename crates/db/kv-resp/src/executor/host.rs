@@ -71,12 +71,7 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) fn new(frontend: Arc<Frontend>, runtime: Rc<Runtime>) -> Self {
-        Self {
-            frontend,
-            runtime,
-            reads: LocalReads::default(),
-            failure: None,
-        }
+        Self { frontend, runtime, reads: LocalReads::default(), failure: None }
     }
 
     /// A linearizable read, wherever its keys are.
@@ -366,9 +361,7 @@ impl Host {
         {
             let (text, reason, object) = explain(user, command, request, denied);
             frontend.note_denial(&caller.client, reason, object, &user.name, Origin::Script);
-            return Err(CommandError::generic(format!(
-                "ACL failure in script: {text}"
-            )));
+            return Err(CommandError::generic(format!("ACL failure in script: {text}")));
         }
         let is_stream_read = |op: &&Op| matches!(op.name, "xread" | "xreadgroup");
         if let Some(op) = command.spec.op.filter(is_stream_read)

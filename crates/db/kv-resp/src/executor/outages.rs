@@ -35,9 +35,7 @@ impl Outages {
         let Failed { groups, keys } = &*self.0.lock();
         keys.contains(key)
             || !groups.is_empty()
-                && database
-                    .group_of(key)
-                    .is_some_and(|it| groups.contains(&Some(it)))
+                && database.group_of(key).is_some_and(|it| groups.contains(&Some(it)))
     }
 
     /// Whether a listing, which reads all groups, would wait.

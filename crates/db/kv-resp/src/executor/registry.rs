@@ -49,10 +49,7 @@ impl Cache {
     pub(super) fn refresh(&mut self, system: &SystemRecords) {
         let flushed = version(system, FLUSHED);
         if flushed != self.flushed {
-            *self = Self {
-                flushed,
-                ..Self::default()
-            };
+            *self = Self { flushed, ..Self::default() };
         }
     }
 
@@ -73,11 +70,7 @@ impl Cache {
     pub(super) fn insert(&mut self, script: &Script) {
         self.uses += 1;
         let entry = (script.clone(), self.uses);
-        if self
-            .scripts
-            .insert(script.sha().to_owned(), entry)
-            .is_none()
-        {
+        if self.scripts.insert(script.sha().to_owned(), entry).is_none() {
             self.bytes += script.source().len();
         }
         while (self.scripts.len() > CACHED_MAX || self.bytes > CACHED_BYTES_MAX)

@@ -212,10 +212,9 @@ impl Rounds {
             let result = match result {
                 Ok(outcome) => Ok(outcome),
                 Err(Stop::Failed(error)) => Err(error),
-                Err(Stop::Postponed(key)) => Ok(Outcome {
-                    postponed: Some((job.work, key)),
-                    ..Outcome::default()
-                }),
+                Err(Stop::Postponed(key)) => {
+                    Ok(Outcome { postponed: Some((job.work, key)), ..Outcome::default() })
+                }
                 Err(Stop::Conflict) => {
                     let since = job.retried_since.get_or_insert_with(Instant::now);
                     if since.elapsed() < RETRY_TIME_MAX {
@@ -344,9 +343,7 @@ impl Rounds {
             result = self.request(caller, command, request).map(|reply| {
                 bytes += reply.len();
                 outcome.encoded.push(Some(reply));
-                outcome
-                    .messages
-                    .append(&mut self.host.borrow_mut().messages);
+                outcome.messages.append(&mut self.host.borrow_mut().messages);
             });
             let has_room = bytes < limits::OUTPUT_BYTES_MAX && outcome.encoded.len() < scripts_max;
             result.is_ok() && has_room && !self.is_full()

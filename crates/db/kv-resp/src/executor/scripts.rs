@@ -16,10 +16,7 @@ use crate::error::CommandError;
 use crate::random;
 
 /// The time is Redis's default for `BUSY`.
-const LIMITS: Limits = Limits {
-    time: Duration::from_secs(5),
-    memory_bytes: 256 << 20,
-};
+const LIMITS: Limits = Limits { time: Duration::from_secs(5), memory_bytes: 256 << 20 };
 
 pub(super) struct Scripts {
     host: Rc<RefCell<Host>>,
@@ -189,9 +186,9 @@ pub(super) fn is_flush_mode(request: &Request<'_>) -> bool {
 fn key_count(count: i64, request: &Request<'_>) -> Result<usize, CommandError> {
     match usize::try_from(count) {
         Ok(count) if count <= request.len() - 3 => Ok(count),
-        Ok(_) => Err(CommandError::fixed(
-            "ERR Number of keys can't be greater than number of args",
-        )),
+        Ok(_) => {
+            Err(CommandError::fixed("ERR Number of keys can't be greater than number of args"))
+        }
         Err(_) => Err(CommandError::fixed("ERR Number of keys can't be negative")),
     }
 }

@@ -11,13 +11,7 @@ pub(super) fn decode(args: &Args<'_>, text: &[u8], settings: Settings) -> Result
         let why = "JSON parser does not support UTF-16 or UTF-32";
         return Err(Error::runtime(why));
     }
-    let mut parser = Parser {
-        args,
-        text,
-        settings,
-        at: 0,
-        start: 0,
-    };
+    let mut parser = Parser { args, text, settings, at: 0, start: 0 };
     let value = args.budget.decode(args.lua, text.len(), || {
         let first = parser.next()?;
         parser.value(first, 0)
@@ -61,9 +55,7 @@ impl Parser<'_> {
             Token::Invalid(why) => why,
         };
         let at = self.start + 1;
-        Error::runtime(format!(
-            "Expected {wanted} but found {found} at character {at}"
-        ))
+        Error::runtime(format!("Expected {wanted} but found {found} at character {at}"))
     }
 
     fn value(&mut self, token: Token, depth: usize) -> Result<Value> {
@@ -214,9 +206,7 @@ fn number(text: &[u8]) -> Option<(usize, f64, bool)> {
     }
     if is_any(end, b"eE") {
         let digits = end + 1 + usize::from(is_any(end + 1, b"+-"));
-        end = Some(run(digits, u8::is_ascii_digit))
-            .filter(|it| *it > digits)
-            .unwrap_or(end);
+        end = Some(run(digits, u8::is_ascii_digit)).filter(|it| *it > digits).unwrap_or(end);
     }
     Some((end, parse(end)?, is_strict))
 }

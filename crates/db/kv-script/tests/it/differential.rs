@@ -54,11 +54,7 @@ impl Pair {
 
     fn finish(mut self) {
         self.differences.truncate(20);
-        assert!(
-            self.differences.is_empty(),
-            "{}",
-            self.differences.join("\n")
-        );
+        assert!(self.differences.is_empty(), "{}", self.differences.join("\n"));
     }
 }
 

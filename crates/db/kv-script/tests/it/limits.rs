@@ -44,10 +44,7 @@ fn nothing_outlasts_the_time_limit() {
 fn nothing_exceeds_the_memory_limit() {
     on_a_large_stack(|| {
         let memory_bytes = 2 << 20;
-        let mut interpreter = interpreter(Limits {
-            memory_bytes,
-            ..GENEROUS
-        });
+        let mut interpreter = interpreter(Limits { memory_bytes, ..GENEROUS });
         for source in [
             "local s = 'x' while true do s = s .. s end",
             "local t = {} while true do t[#t + 1] = {} end",
@@ -78,21 +75,12 @@ fn deep_nesting_and_huge_ranges_are_errors() {
         let mut interpreter = interpreter(GENEROUS);
         for (source, error) in [
             ("local t = {} t[1] = t return t", "reached lua stack limit"),
-            (
-                "local function f() return 1 + f() end f()",
-                "stack overflow",
-            ),
+            ("local function f() return 1 + f() end f()", "stack overflow"),
             ("cmsgpack.unpack(string.rep('\\145', 1e5))", "too deeply"),
             ("cmsgpack.unpack('\\221\\255\\255\\255\\255')", "Missing"),
             ("cmsgpack.unpack(string.rep('\\160', 1e5))", "too many"),
-            (
-                "cjson.decode_max_depth(1e9) cjson.decode(string.rep('[', 1e6))",
-                "too many nested",
-            ),
-            (
-                "local function f() string.gsub('a', 'a', f) end f()",
-                "stack overflow",
-            ),
+            ("cjson.decode_max_depth(1e9) cjson.decode(string.rep('[', 1e6))", "too many nested"),
+            ("local function f() string.gsub('a', 'a', f) end f()", "stack overflow"),
             ("string.find('', string.rep('a?', 1e5))", "too complex"),
             ("unpack({}, -2^31, 2^31 - 1)", "too many results"),
             ("table.insert({}, -2^31 + 1, 1)", "out of bounds"),
@@ -157,10 +145,7 @@ fn libraries_register_functions_and_cannot_call_while_they_load() {
         ("redis.call('ping')", "nonexistent global variable 'call'"),
         ("while true do end", "FUNCTION LOAD timeout"),
         ("return 1", "No functions registered"),
-        (
-            "redis.register_function('a-b', function() end)",
-            "names can",
-        ),
+        ("redis.register_function('a-b', function() end)", "names can"),
     ] {
         let library = Script::new(format!("#!lua name=lib\n{code}").as_bytes());
         let refusal = interpreter.load(&library).unwrap_err();

@@ -13,10 +13,7 @@ use bytes::BytesMut;
 use kv_script::{Abort, Call, Host, Interpreter, KillSwitch, Limits, STACK_BYTES, Script};
 use resp::{Encoder, Protocol, Value, ValueDecoder, encode_request};
 
-const GENEROUS: Limits = Limits {
-    time: Duration::from_secs(60),
-    memory_bytes: 32 << 20,
-};
+const GENEROUS: Limits = Limits { time: Duration::from_secs(60), memory_bytes: 32 << 20 };
 
 /// A connection to Redis. As a host, it runs a script's commands there.
 struct Peer(TcpStream);

@@ -143,17 +143,13 @@ impl Person {
 /// Omits the tokens.
 impl fmt::Debug for Session {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Session")
-            .field("expires_in", &self.expires_in)
-            .finish_non_exhaustive()
+        f.debug_struct("Session").field("expires_in", &self.expires_in).finish_non_exhaustive()
     }
 }
 
 impl fmt::Debug for People {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("People")
-            .field("kind", &self.kind)
-            .finish_non_exhaustive()
+        f.debug_struct("People").field("kind", &self.kind).finish_non_exhaustive()
     }
 }
 
@@ -174,11 +170,7 @@ impl People {
         if !(1..=32).contains(&kind.len()) || !kind.bytes().all(plain) {
             return Err(PeopleError::Kind);
         }
-        Ok(Self {
-            store: store.clone(),
-            kind: kind.into(),
-            trusted: Arc::default(),
-        })
+        Ok(Self { store: store.clone(), kind: kind.into(), trusted: Arc::default() })
     }
 
     /// Creates an account.
@@ -385,11 +377,7 @@ impl People {
         let digest = digest_of(new)?;
         let password = Passwords::shared().hash(digest).await?;
         let stamp = Passwords::shared().random();
-        let reset = |account| Account {
-            password: password.clone(),
-            stamp,
-            ..account
-        };
+        let reset = |account| Account { password: password.clone(), stamp, ..account };
         self.change(name, reset).await.map(drop)
     }
 
@@ -400,10 +388,7 @@ impl People {
     /// [`PeopleError::Unknown`] when no account has this name.
     pub async fn set_roles(&self, name: &str, roles: &[&str]) -> Result<Person, PeopleError> {
         let roles = checked(roles)?;
-        let set = |account| Account {
-            roles: roles.clone(),
-            ..account
-        };
+        let set = |account| Account { roles: roles.clone(), ..account };
         self.change(name, set).await.map(person)
     }
 
@@ -451,9 +436,7 @@ impl People {
         version: u64,
     ) -> Result<bool, StoreError> {
         let key = self.person_key(folded);
-        let txn = Txn::new()
-            .if_version(&key, version)
-            .put(&key, &account.encode());
+        let txn = Txn::new().if_version(&key, version).put(&key, &account.encode());
         Ok(self.store.transact(&txn).await?.succeeded)
     }
 
@@ -466,11 +449,7 @@ impl People {
     ) -> Result<Entry, PeopleError> {
         let entry = self.entry(folded).await?;
         let digest = digest_of(password).map_err(|_| PeopleError::Refused)?;
-        let attempt = Attempt {
-            source,
-            name: &self.person_key(folded),
-            digest,
-        };
+        let attempt = Attempt { source, name: &self.person_key(folded), digest };
         let hashes = entry.iter().map(|it| Arc::from(&*it.account.password));
         let fits = Passwords::shared().check(attempt, hashes.collect()).await?;
         entry.filter(|_| fits.is_some()).ok_or(PeopleError::Refused)
@@ -500,11 +479,7 @@ impl People {
         let stored = |token| known(token, account.stamp).encode();
         let txn = Txn::new()
             .put_for(&self.key("access", &access), &stored(&access), ACCESS_LIFE)
-            .put_for(
-                &self.key("session", &refresh),
-                &stored(&refresh),
-                SESSION_LIFE,
-            );
+            .put_for(&self.key("session", &refresh), &stored(&refresh), SESSION_LIFE);
         let tokens = Session {
             access_token: access.reveal(),
             refresh_token: refresh.reveal(),
@@ -515,9 +490,7 @@ impl People {
 
     async fn end(&self, token: &Token) -> Result<(), StoreError> {
         let parts = ["access", "session", "spent"];
-        let txn = parts
-            .iter()
-            .fold(Txn::new(), |txn, part| txn.delete(&self.key(part, token)));
+        let txn = parts.iter().fold(Txn::new(), |txn, part| txn.delete(&self.key(part, token)));
         self.store.transact(&txn).await?;
         // Takes effect in this process at once, and in others within `TRUST`.
         self.trusted.lock().clear();
@@ -534,10 +507,7 @@ impl People {
 }
 
 fn person(account: Account) -> Person {
-    Person {
-        name: account.name,
-        roles: account.roles,
-    }
+    Person { name: account.name, roles: account.roles }
 }
 
 fn known(token: &Token, stamp: accounts::people::Stamp) -> Known {

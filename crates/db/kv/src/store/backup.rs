@@ -17,11 +17,7 @@ impl Store {
     /// When the store is a cluster, or cannot write a checkpoint.
     pub async fn snapshot(&self) -> Result<Box<dyn Read + Send>, StoreError> {
         let handle = self.node()?;
-        handle
-            .database()
-            .backup_barrier()
-            .await
-            .map_err(unavailable)?;
+        handle.database().backup_barrier().await.map_err(unavailable)?;
         let source = handle.admin().backup().await.map_err(unavailable)?;
         let snapshot = spawn_blocking(move || source.snapshot()).await;
         Ok(snapshot.map_err(unavailable)?.map_err(unavailable)?)

@@ -58,23 +58,12 @@ impl Embedded {
             on_fatal: OnFatal::Stop,
             ..Config::default()
         };
-        let config = config
-            .validate()
-            .expect("nothing in it comes from outside but the directory");
+        let config = config.validate().expect("nothing in it comes from outside but the directory");
         let node = Node::start(config).await?;
         let (handle, failed) = (node.handle(), node.failed());
-        let running = Running {
-            running: Mutex::new(Some((node, handle.clone()))),
-            failed,
-        };
-        let store = Self {
-            node: Arc::new(running),
-            fence: None,
-        };
-        if timeout(READY_TIMEOUT, handle.monitor().wait_ready())
-            .await
-            .is_err()
-        {
+        let running = Running { running: Mutex::new(Some((node, handle.clone()))), failed };
+        let store = Self { node: Arc::new(running), fence: None };
+        if timeout(READY_TIMEOUT, handle.monitor().wait_ready()).await.is_err() {
             let reason = format!("{} did not become ready in time", dir.display());
             let reason = reason.into();
             return Err(store.failure().unwrap_or(StoreError::Failed { reason }));
@@ -85,17 +74,13 @@ impl Embedded {
     pub(super) async fn get(&self, key: &[u8]) -> Result<Option<Found>, StoreError> {
         check(key, &[])?;
         self.read(|view| {
-            Ok(view
-                .get(key)?
-                .map(|found| match found.meta.kind.is_collection() {
-                    true => Err(StoreError::Invalid {
-                        what: ReplyError::WrongType.to_string().into(),
-                    }),
-                    false => Ok(Found {
-                        value: Bytes::copy_from_slice(&found.value),
-                        version: found.meta.version,
-                    }),
-                }))
+            Ok(view.get(key)?.map(|found| match found.meta.kind.is_collection() {
+                true => Err(StoreError::Invalid { what: ReplyError::WrongType.to_string().into() }),
+                false => Ok(Found {
+                    value: Bytes::copy_from_slice(&found.value),
+                    version: found.meta.version,
+                }),
+            }))
         })
         .await?
         .transpose()
@@ -103,10 +88,7 @@ impl Embedded {
 
     pub(super) async fn put(&self, key: &[u8], value: &[u8]) -> Result<u64, StoreError> {
         check(key, value)?;
-        let put = Put {
-            returning: Returning::Version,
-            ..Put::new(key, value)
-        };
+        let put = Put { returning: Returning::Version, ..Put::new(key, value) };
         match self.write(&Command::Put(put)).await? {
             Reply::Version(version) => Ok(version),
             other => Err(unexpected(&other)),
@@ -171,10 +153,7 @@ impl Embedded {
     }
 
     pub(super) fn fenced(&self, lock: Bytes, token: u64) -> Self {
-        Self {
-            node: Arc::clone(&self.node),
-            fence: Some((lock, token)),
-        }
+        Self { node: Arc::clone(&self.node), fence: Some((lock, token)) }
     }
 
     pub(super) async fn delete(&self, key: &[u8]) -> Result<bool, StoreError> {
@@ -205,15 +184,11 @@ impl Embedded {
     ) -> Result<(Vec<(Bytes, Found)>, bool), StoreError> {
         let query = ListQuery::new(prefix, after, PAGE_ENTRIES);
         let prepared = self.handle()?.database().prepare_listing(&query).await;
-        let _prepared = prepared.map_err(|error| StoreError::Failed {
-            reason: error.to_string().into(),
-        })?;
+        let _prepared =
+            prepared.map_err(|error| StoreError::Failed { reason: error.to_string().into() })?;
         let page = self.read(|view| view.list(&query)).await?;
         let found = page.items.into_iter().map(|item| {
-            let found = Found {
-                value: item.value,
-                version: item.meta.version,
-            };
+            let found = Found { value: item.value, version: item.meta.version };
             (item.key, found)
         });
         Ok((found.collect(), page.more))
@@ -270,9 +245,7 @@ impl Embedded {
                     return match reply.expect("the node answers each command") {
                         Reply::Error(
                             error @ (ReplyError::Fenced { .. } | ReplyError::UnknownToken),
-                        ) => Err(StoreError::Fenced {
-                            what: error.to_string().into(),
-                        }),
+                        ) => Err(StoreError::Fenced { what: error.to_string().into() }),
                         reply => Ok(reply),
                     };
                 }
@@ -304,30 +277,24 @@ impl Embedded {
         read: impl Fn(&ReadView<'_>) -> Result<T, EngineError>,
     ) -> Result<T, StoreError> {
         let handle = self.handle()?;
-        let damaged = |error: EngineError| StoreError::Failed {
-            reason: error.to_string().into(),
-        };
+        let damaged = |error: EngineError| StoreError::Failed { reason: error.to_string().into() };
         if let Some(guard) = handle.database().try_read() {
             let found = read(&guard.view()).map_err(damaged)?;
             if guard.confirm() {
                 return Ok(found);
             }
         }
-        handle
-            .database()
-            .read_barrier()
-            .await
-            .map_err(|error| match error {
-                ReadError::ShuttingDown => self.failure().unwrap_or(StoreError::Closed),
-                ReadError::NoLeader { .. }
-                | ReadError::Overloaded
-                | ReadError::Behind
-                | ReadError::TooOld { .. }
-                | ReadError::TimedOut => {
-                    let what = error.to_string().into();
-                    self.failure().unwrap_or(StoreError::Unavailable { what })
-                }
-            })?;
+        handle.database().read_barrier().await.map_err(|error| match error {
+            ReadError::ShuttingDown => self.failure().unwrap_or(StoreError::Closed),
+            ReadError::NoLeader { .. }
+            | ReadError::Overloaded
+            | ReadError::Behind
+            | ReadError::TooOld { .. }
+            | ReadError::TimedOut => {
+                let what = error.to_string().into();
+                self.failure().unwrap_or(StoreError::Unavailable { what })
+            }
+        })?;
         read(&handle.database().view()).map_err(damaged)
     }
 }
@@ -354,7 +321,5 @@ fn unexpected(reply: &Reply) -> StoreError {
         Reply::Error(error) => error.to_string(),
         other => format!("unexpected reply {other:?}"),
     };
-    StoreError::Failed {
-        reason: reason.into(),
-    }
+    StoreError::Failed { reason: reason.into() }
 }

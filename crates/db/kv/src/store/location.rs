@@ -50,10 +50,9 @@ impl FromStr for Location {
         let parts: Vec<String> = text.split(',').map(|it| it.trim().to_owned()).collect();
         match parts.iter().find(|part| !is_address(part)) {
             None => Ok(Self::Cluster(parts)),
-            Some(part) => Err(LocationError::Ambiguous {
-                part: part.as_str().into(),
-                text: text.into(),
-            }),
+            Some(part) => {
+                Err(LocationError::Ambiguous { part: part.as_str().into(), text: text.into() })
+            }
         }
     }
 }
@@ -94,17 +93,9 @@ mod tests {
         let cases = [
             ("pool-data", directory("pool-data"), "pool-data"),
             ("./a:1", directory("./a:1"), "./a:1"),
-            (
-                "/var/lib/kontiki",
-                directory("/var/lib/kontiki"),
-                "/var/lib/kontiki",
-            ),
+            ("/var/lib/kontiki", directory("/var/lib/kontiki"), "/var/lib/kontiki"),
             ("a:1", cluster(&["a:1"]), "a:1"),
-            (
-                "[::1]:7379, b:2",
-                cluster(&["[::1]:7379", "b:2"]),
-                "[::1]:7379,b:2",
-            ),
+            ("[::1]:7379, b:2", cluster(&["[::1]:7379", "b:2"]), "[::1]:7379,b:2"),
         ];
         for (text, location, shown) in cases {
             assert_eq!(text.parse(), Ok(location.clone()), "{text}");

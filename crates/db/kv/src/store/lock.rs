@@ -35,12 +35,7 @@ impl LockService for Embedded {
     }
 
     fn release<'a>(&'a self, name: &'a Bytes, who: Claimant<'a>) -> Call<'a, bool> {
-        Box::pin(async move {
-            database(self)?
-                .release_lock(name, who)
-                .await
-                .map_err(failed)
-        })
+        Box::pin(async move { database(self)?.release_lock(name, who).await.map_err(failed) })
     }
 }
 
@@ -64,9 +59,5 @@ fn failed(error: LockError) -> Failed {
         LockError::Execute(ExecuteError::Unknown) => (Code::Aborted, ""),
         LockError::Execute(_) => (Code::Unavailable, ""),
     };
-    Failed {
-        code,
-        message: error.to_string().into(),
-        reason: reason.into(),
-    }
+    Failed { code, message: error.to_string().into(), reason: reason.into() }
 }

@@ -23,9 +23,7 @@ pub(super) struct Remote {
 impl Remote {
     pub(super) async fn open(addresses: &[String]) -> Result<Self, StoreError> {
         let options = Options::from_environment(addresses)?;
-        let store = Self {
-            client: Client::new(&options)?,
-        };
+        let store = Self { client: Client::new(&options)? };
         // The store's first call then goes to the node that has answered.
         let probe = store.client.with_timeout(OPEN_TIMEOUT);
         let key = Bytes::from_static(PROBE_KEY);
@@ -35,9 +33,7 @@ impl Remote {
         match failed.code {
             // The cluster serves, and the user is limited to other keys.
             Code::PermissionDenied => Ok(store),
-            Code::Unauthenticated => Err(StoreError::Invalid {
-                what: failed.message,
-            }),
+            Code::Unauthenticated => Err(StoreError::Invalid { what: failed.message }),
             _ => Err(match refused(failed) {
                 StoreError::Unavailable { what } => StoreError::Unavailable {
                     what: format!(
@@ -93,9 +89,7 @@ impl Remote {
     }
 
     pub(super) fn fenced(&self, lock: Bytes, token: u64) -> Self {
-        Self {
-            client: self.client.fenced(lock, token),
-        }
+        Self { client: self.client.fenced(lock, token) }
     }
 
     pub(super) async fn delete(&self, key: &[u8]) -> Result<bool, StoreError> {
@@ -140,19 +134,14 @@ impl Remote {
 }
 
 fn found_value(value: client::Value) -> Found {
-    Found {
-        value: value.value,
-        version: value.version,
-    }
+    Found { value: value.value, version: value.version }
 }
 
 fn committed<T>(outcome: Outcome<T>) -> Result<T, StoreError> {
     match outcome {
         Outcome::Committed(answer) => Ok(answer),
         Outcome::Rejected(failed) => Err(refused(failed)),
-        Outcome::Unknown(failed) => Err(StoreError::Unknown {
-            what: failed.message,
-        }),
+        Outcome::Unknown(failed) => Err(StoreError::Unknown { what: failed.message }),
     }
 }
 
@@ -165,9 +154,9 @@ pub(super) fn refused(failed: Failed) -> StoreError {
     }
     match failed.code {
         Code::InvalidArgument | Code::OutOfRange => StoreError::Invalid { what },
-        Code::FailedPrecondition | Code::Unimplemented | Code::DataLoss => StoreError::Failed {
-            reason: what.into(),
-        },
+        Code::FailedPrecondition | Code::Unimplemented | Code::DataLoss => {
+            StoreError::Failed { reason: what.into() }
+        }
         _ => StoreError::Unavailable { what },
     }
 }

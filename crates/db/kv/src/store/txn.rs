@@ -76,10 +76,8 @@ impl Txn {
 
     /// Sets the transaction's idempotency key.
     pub(super) fn named(mut self, name: &[u8]) -> Self {
-        self.request.once = Some(pb::Once {
-            session: Bytes::copy_from_slice(name),
-            ..pb::Once::default()
-        });
+        self.request.once =
+            Some(pb::Once { session: Bytes::copy_from_slice(name), ..pb::Once::default() });
         self
     }
 
@@ -199,11 +197,8 @@ impl Txn {
     }
 
     fn operation(mut self, operation: Operation) -> Self {
-        let list = if self.otherwise {
-            &mut self.request.failure
-        } else {
-            &mut self.request.success
-        };
+        let list =
+            if self.otherwise { &mut self.request.failure } else { &mut self.request.success };
         let operation = Some(operation);
         list.push(pb::Operation { operation });
         self
@@ -232,15 +227,9 @@ pub(super) fn done(response: pb::TxnResponse) -> Result<Done, StoreError> {
             }
         })
     });
-    Ok(Done {
-        succeeded: response.succeeded,
-        answers: answers.collect::<Result<_, _>>()?,
-    })
+    Ok(Done { succeeded: response.succeeded, answers: answers.collect::<Result<_, _>>()? })
 }
 
 fn found(value: pb::Value) -> Found {
-    Found {
-        value: value.value,
-        version: value.version,
-    }
+    Found { value: value.value, version: value.version }
 }

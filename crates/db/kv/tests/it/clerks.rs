@@ -66,13 +66,7 @@ impl Clerk {
         outcome: Outcome,
         called: stdx::Instant,
     ) {
-        let call = Call {
-            client: self.number,
-            operation,
-            outcome,
-            called,
-            returned: self.now(),
-        };
+        let call = Call { client: self.number, operation, outcome, called, returned: self.now() };
         self.history.lock().push(key.into(), call);
     }
 }
@@ -100,11 +94,7 @@ impl Lab {
             history: Arc::clone(&history),
         };
         let clerks = (0..clerks).map(clerk).collect();
-        Self {
-            frontends,
-            lossy,
-            clerks,
-        }
+        Self { frontends, lossy, clerks }
     }
 
     /// Runs all clients concurrently, and waits for them to finish.
@@ -234,15 +224,12 @@ async fn test_put_concurrent_reliable() {
                     break;
                 }
                 let found = clerk.client.get("k", Consistency::Linearizable).await;
-                let (expected, version) = found
-                    .unwrap()
-                    .map_or((None, 0), |it| (Some(it.value), it.version));
+                let (expected, version) =
+                    found.unwrap().map_or((None, 0), |it| (Some(it.value), it.version));
                 let value = Bytes::from(format!("{} {count}", clerk.number));
                 let called = clerk.now();
                 let put =
-                    clerk
-                        .client
-                        .compare_and_set("k", Expected::Version(version), value.clone());
+                    clerk.client.compare_and_set("k", Expected::Version(version), value.clone());
                 let outcome = match put.await.committed().unwrap() {
                     Swap::Stored(_) => {
                         *stored.lock() += 1;
@@ -295,27 +282,16 @@ async fn write_as(handle: &Handle, client: u64, sequence: u64, commands: &[Comma
         let mut one = Batch::new();
         one.push(command);
         let name = (client + at as u64).to_le_bytes();
-        let name = RequestName {
-            bytes: &name,
-            sequence,
-            previous: None,
-            keep_ms: 600_000,
-        };
+        let name = RequestName { bytes: &name, sequence, previous: None, keep_ms: 600_000 };
         batch.push_once(name, &one);
     }
-    let replies = within("writes", handle.database().execute(batch))
-        .await
-        .unwrap();
+    let replies = within("writes", handle.database().execute(batch)).await.unwrap();
     assert!(!replies.iter().any(|reply| matches!(reply, Reply::Error(_))));
 }
 
 fn append<'a>(key: &'a [u8], value: &'a [u8]) -> Command<'a> {
     let returning = AppendReturning::OldLength;
-    Command::Append {
-        key,
-        value,
-        returning,
-    }
+    Command::Append { key, value, returning }
 }
 
 /// Ten clients read a 10 MiB value, which is then overwritten: no copy of it is retained.

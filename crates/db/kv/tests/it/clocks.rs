@@ -57,16 +57,12 @@ async fn put_until(handle: &Handle, key: &str, deadline: Deadline) {
         expiry: Expiry::Set(deadline),
         ..Put::new(key.as_bytes(), b"")
     }));
-    let replies = within("a write", handle.database().execute(batch))
-        .await
-        .unwrap();
+    let replies = within("a write", handle.database().execute(batch)).await.unwrap();
     assert_eq!(replies, [Reply::Ok]);
 }
 
 async fn exists(handle: &Handle, key: &str) -> bool {
-    within("a read", handle.database().read_barrier())
-        .await
-        .unwrap();
+    within("a read", handle.database().read_barrier()).await.unwrap();
     handle.database().view().exists(key.as_bytes()).unwrap()
 }
 
@@ -189,9 +185,7 @@ async fn a_leader_with_a_wrong_clock_moves_no_time_and_is_named() {
         let leader = clocks.cluster.leader().await;
         if leader != n(id) {
             let transfer = clocks.cluster.handle(leader);
-            within("a transfer", transfer.admin().transfer(Some(n(id))))
-                .await
-                .unwrap();
+            within("a transfer", transfer.admin().transfer(Some(n(id)))).await.unwrap();
         }
         clocks.cluster.leader().await;
         assert_normal(&handle).await;
@@ -218,12 +212,7 @@ async fn a_cluster_whose_time_ran_ahead_is_normal_again_when_the_clocks_are_righ
     clocks.start_all().await;
     clocks.cluster.leader().await;
     write(&clocks.cluster.handle(n(1)), "key", "value").await;
-    put_until(
-        &clocks.cluster.handle(n(1)),
-        "long",
-        Deadline::After(600_000),
-    )
-    .await;
+    put_until(&clocks.cluster.handle(n(1)), "long", Deadline::After(600_000)).await;
     clocks.kill_all();
     (1..=3).for_each(|id| clocks.set(n(id), 0));
     clocks.start_all().await;

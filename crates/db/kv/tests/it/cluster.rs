@@ -40,10 +40,7 @@ impl TestCluster {
     pub(crate) fn new_in(dir: &Path, size: u64) -> Self {
         // `RUST_LOG=info` shows the nodes' logs. Another test may have installed the subscriber.
         let filter = tracing_subscriber::EnvFilter::from_default_env();
-        let _ = tracing_subscriber::fmt()
-            .with_env_filter(filter)
-            .with_test_writer()
-            .try_init();
+        let _ = tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init();
         let addresses = (1..=size).map(|id| (n(id), free_address())).collect();
         Self {
             dir: TempDir::new_in(dir).unwrap(),
@@ -74,19 +71,12 @@ impl TestCluster {
         let cluster = if self.addresses.len() == 1 {
             Cluster::Single
         } else {
-            Cluster::Static {
-                name: "test".to_owned(),
-                peers: self.addresses.clone(),
-            }
+            Cluster::Static { name: "test".to_owned(), peers: self.addresses.clone() }
         };
         let mut config = Config {
             node_id: id,
             data_dir: self.data_dir(id),
-            listen: self
-                .addresses
-                .get(&id)
-                .cloned()
-                .unwrap_or_else(free_address),
+            listen: self.addresses.get(&id).cloned().unwrap_or_else(free_address),
             cluster,
             log_segment: ByteSize::mib(1),
             leader_wait: Duration::from_secs(10),
@@ -98,10 +88,7 @@ impl TestCluster {
         config.raft.election_timeout_min = Duration::from_millis(300);
         config.raft.election_timeout_max = Duration::from_millis(600);
         config.raft.heartbeat_interval = Duration::from_millis(50);
-        let lease = raft::Lease {
-            duration: Duration::from_millis(250),
-            drift_ppm: 500,
-        };
+        let lease = raft::Lease { duration: Duration::from_millis(250), drift_ppm: 500 };
         config.raft.lease = Some(lease);
         if let Some(disk) = self.disks.get(&id) {
             config.log_disk = Some(Arc::new(disk.clone()));
@@ -128,10 +115,7 @@ impl TestCluster {
                 match Node::start(config.clone()).await {
                     Err(
                         StartError::Listen(listen::Error::InUse { .. })
-                        | StartError::Engine {
-                            source: EngineError::InUse { .. },
-                            ..
-                        },
+                        | StartError::Engine { source: EngineError::InUse { .. }, .. },
                     ) => tokio::time::sleep(Duration::from_millis(5)).await,
                     result => return result,
                 }
@@ -158,17 +142,13 @@ impl TestCluster {
     pub(crate) async fn leader(&self) -> NodeId {
         let mut found = None;
         self.until("a leader that all nodes know", |statuses| {
-            let leaders: Vec<_> = statuses
-                .iter()
-                .filter(|it| it.role == Role::Leader && it.has_lease)
-                .collect();
+            let leaders: Vec<_> =
+                statuses.iter().filter(|it| it.role == Role::Leader && it.has_lease).collect();
             let [leader] = leaders.as_slice() else {
                 return false;
             };
             found = Some(leader.node_id);
-            statuses
-                .iter()
-                .all(|it| it.leader == found && it.term == leader.term)
+            statuses.iter().all(|it| it.leader == found && it.term == leader.term)
         })
         .await;
         found.unwrap()
@@ -179,11 +159,7 @@ impl TestCluster {
         let mut last = Vec::new();
         let looked = tokio::time::timeout(DEADLINE, async {
             loop {
-                last = self
-                    .nodes
-                    .values()
-                    .map(|node| node.handle().monitor().status())
-                    .collect();
+                last = self.nodes.values().map(|node| node.handle().monitor().status()).collect();
                 if wanted(&last) {
                     return;
                 }
@@ -191,27 +167,19 @@ impl TestCluster {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         });
-        assert!(
-            looked.await.is_ok(),
-            "{what}: did not happen within {DEADLINE:?}: {last:#?}"
-        );
+        assert!(looked.await.is_ok(), "{what}: did not happen within {DEADLINE:?}: {last:#?}");
     }
 
     /// Waits until all running nodes have applied the same entries, and compares their data.
     pub(crate) async fn assert_agreement(&self) {
         self.until("agreement", |statuses| {
             let furthest = statuses.iter().map(|it| it.last_index).max();
-            statuses
-                .iter()
-                .all(|it| Some(it.applied) == furthest && it.committed == it.applied)
+            statuses.iter().all(|it| Some(it.applied) == furthest && it.committed == it.applied)
         })
         .await;
         let mut contents = self.nodes.values().map(|node| contents(&node.handle()));
         let first = contents.next().unwrap();
-        assert!(
-            contents.all(|other| other == first),
-            "the nodes hold different data"
-        );
+        assert!(contents.all(|other| other == first), "the nodes hold different data");
     }
 }
 
@@ -220,9 +188,7 @@ pub(crate) fn contents(handle: &Handle) -> Vec<(Vec<u8>, Vec<u8>)> {
     let (mut found, mut more) = (Vec::new(), true);
     while more {
         let after = found.last().map(|(key, _): &(Vec<u8>, _)| &key[..]);
-        let page = view
-            .list(&kv_core::ListQuery::new(b"", after, 1 << 20))
-            .unwrap();
+        let page = view.list(&kv_core::ListQuery::new(b"", after, 1 << 20)).unwrap();
         more = page.more;
         let items = page.items.into_iter();
         found.extend(items.map(|item| (item.key.to_vec(), item.value.to_vec())));
@@ -238,17 +204,13 @@ pub(crate) fn put(key: &str, value: &str) -> Batch {
 
 /// Writes one key; it must succeed.
 pub(crate) async fn write(handle: &Handle, key: &str, value: &str) {
-    let replies = within("a write", handle.database().execute(put(key, value)))
-        .await
-        .unwrap();
+    let replies = within("a write", handle.database().execute(put(key, value))).await.unwrap();
     assert_eq!(replies, [Reply::Ok]);
 }
 
 /// Reads one key, linearizably.
 pub(crate) async fn read(handle: &Handle, key: &str) -> Option<String> {
-    within("a read", handle.database().read_barrier())
-        .await
-        .unwrap();
+    within("a read", handle.database().read_barrier()).await.unwrap();
     let view = handle.database().view();
     let found = view.get(key.as_bytes()).unwrap();
     found.map(|found| String::from_utf8(found.value.into_owned()).unwrap())

@@ -30,11 +30,7 @@ fn field(number: usize) -> [Vec<u8>; 2] {
 }
 
 fn call<'a>(name: &str, arguments: impl IntoIterator<Item = &'a [u8]>) -> Command<'a> {
-    Command::Call(Call::new(
-        Op::named(name),
-        [KEY].into_iter().chain(arguments),
-        0,
-    ))
+    Command::Call(Call::new(Op::named(name), [KEY].into_iter().chain(arguments), 0))
 }
 
 /// Repeats an idempotent batch until no election interrupts it.
@@ -84,11 +80,7 @@ fn assert_replica(handle: &Handle) {
         assert_value(&reply.unwrap().unwrap(), number);
     }
     let page = view.list(&ListQuery::new(b"", None, 10)).unwrap();
-    let listed: Vec<_> = page
-        .items
-        .iter()
-        .map(|it| (&it.key[..], it.value.len()))
-        .collect();
+    let listed: Vec<_> = page.items.iter().map(|it| (&it.key[..], it.value.len())).collect();
     assert_eq!(listed, [(KEY, 0)]);
     assert_eq!(view.scan(0, 1 << 20, &|_| true).unwrap().keys, [KEY]);
     assert_eq!(view.len(), 1);
@@ -192,9 +184,7 @@ async fn assert_replies(tune: fn(&mut Config), exchanges: &[(&str, String)]) {
     for (request, expected) in exchanges {
         let (request, mut reply) = (format!("{request}\r\n"), String::new());
         stream.write_all(request.as_bytes()).await.unwrap();
-        within("a reply", stream.read_line(&mut reply))
-            .await
-            .unwrap();
+        within("a reply", stream.read_line(&mut reply)).await.unwrap();
         assert!(reply.starts_with(expected), "{request}: {reply}");
     }
 }
@@ -212,11 +202,7 @@ async fn collection_commands_are_refused_until_every_node_supports_them() {
         ("SET s abc\r\nMEMORY USAGE s", "+OK".to_owned()),
         ("", ":60".to_owned()),
     ];
-    assert_replies(
-        |it| it.feature_level_max = Feature::Collections.level() - 1,
-        &exchanges,
-    )
-    .await;
+    assert_replies(|it| it.feature_level_max = Feature::Collections.level() - 1, &exchanges).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -227,11 +213,8 @@ async fn newer_commands_are_refused_until_every_node_supports_them() {
         ("XACKDEL s g IDS 1 1", refusal("xackdel")),
         ("DELIFEQ k v", ":0".to_owned()),
     ];
-    assert_replies(
-        |it| it.feature_level_max = Feature::Redis8Commands.level() - 1,
-        &exchanges,
-    )
-    .await;
+    assert_replies(|it| it.feature_level_max = Feature::Redis8Commands.level() - 1, &exchanges)
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -257,19 +240,8 @@ async fn assert_not_restored(tune: fn(&mut Config), kind: kv_core::Kind) {
     let options = kv::client::Options::new([cluster.address(n(1)).to_owned()]);
     let client = kv::client::Client::new(&options).unwrap();
     let mut records = Vec::new();
-    let meta = kv_core::Meta {
-        kind,
-        version: 1,
-        expires_ms: 0,
-    };
+    let meta = kv_core::Meta { kind, version: 1, expires_ms: 0 };
     kv_core::layout::put_record(&mut records, KEY, meta, b"\0\0");
-    let outcome = within(
-        "a step",
-        client.restore(1, RestoreStep::Records(records.into())),
-    )
-    .await;
-    assert!(
-        format!("{outcome:?}").contains("is upgraded"),
-        "{outcome:?}"
-    );
+    let outcome = within("a step", client.restore(1, RestoreStep::Records(records.into()))).await;
+    assert!(format!("{outcome:?}").contains("is upgraded"), "{outcome:?}");
 }

@@ -17,17 +17,13 @@ async fn fields_expire_while_nothing_is_written() {
     let mut client = node.connect();
     expect(&mut client, "HSETEX slow EX 3600 FIELDS 1 a 1 => :1");
     let first = client.line("HPTTL slow FIELDS 1 a");
-    eventually("the time to live falls", || {
-        client.line("HPTTL slow FIELDS 1 a") != first
-    });
+    eventually("the time to live falls", || client.line("HPTTL slow FIELDS 1 a") != first);
     expect(
         &mut client,
         "HSETEX slow PX 50 FIELDS 1 b 2 => :1
          HSETEX fast PX 50 FIELDS 1 b 2 => :1",
     );
-    eventually("the last field takes its key with it", || {
-        client.line("EXISTS fast") == ":0"
-    });
+    eventually("the last field takes its key with it", || client.line("EXISTS fast") == ":0");
     expect(&mut client, "HKEYS slow => *1 $1 a");
     node.close().await;
 }

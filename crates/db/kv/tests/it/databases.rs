@@ -83,17 +83,13 @@ const TRANSCRIPT: &str = "\
 /// Sends the transcript as one pipeline.
 async fn assert_transcript(handle: Handle) {
     let server = listen(handle, Options::default());
-    let lines = TRANSCRIPT
-        .lines()
-        .map(|it| it.trim().split_once(" => ").unwrap());
+    let lines = TRANSCRIPT.lines().map(|it| it.trim().split_once(" => ").unwrap());
     let (requests, replies): (Vec<_>, Vec<_>) = lines.unzip();
     let mut stream = TcpStream::connect(server.local_addr()).await.unwrap();
     let (sent, mut found) = (requests.join("\r\n") + "\r\n", String::new());
     let sent = sent.replace(" <empty> ", "\r\n\r\n");
     stream.write_all(sent.as_bytes()).await.unwrap();
-    within("the replies", stream.read_to_string(&mut found))
-        .await
-        .unwrap();
+    within("the replies", stream.read_to_string(&mut found)).await.unwrap();
     assert_eq!(found.trim_end().replace("\r\n", " "), replies.join(" "));
 }
 

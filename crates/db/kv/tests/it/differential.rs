@@ -285,12 +285,7 @@ async fn redis_gives_the_same_replies() {
             different.push(format!("{line}\n  redis: {expected}\n  ours:  {found}"));
         }
     }
-    assert!(
-        different.is_empty(),
-        "{} differ:\n{}",
-        different.len(),
-        different.join("\n")
-    );
+    assert!(different.is_empty(), "{} differ:\n{}", different.len(), different.join("\n"));
     frontends.close().await;
 }
 
@@ -301,32 +296,10 @@ const TEMPLATES: &str = "SET K V|SET K V NX|SET K V XX|SET K V GET|SET K V XX GE
     |TYPE K|RENAME K K|RENAMENX K K|TTL K|PERSIST K|GETEX K|GETEX K PERSIST|DBSIZE|UNLINK K\
     |TOUCH K K|SUBSTR K N N";
 const KEYS: [&str; 5] = ["a", "b", "c", "{a}d", ""];
-const VALUES: [&str; 12] = [
-    "",
-    "0",
-    "1",
-    "-1",
-    "10.5",
-    "9223372036854775807",
-    "hello",
-    "007",
-    "1e3",
-    " 2",
-    "abc",
-    "x",
-];
-const NUMBERS: [&str; 10] = [
-    "0",
-    "1",
-    "-1",
-    "5",
-    "-3",
-    "100",
-    "9223372036854775807",
-    "-9223372036854775808",
-    "x",
-    "",
-];
+const VALUES: [&str; 12] =
+    ["", "0", "1", "-1", "10.5", "9223372036854775807", "hello", "007", "1e3", " 2", "abc", "x"];
+const NUMBERS: [&str; 10] =
+    ["0", "1", "-1", "5", "-3", "100", "9223372036854775807", "-9223372036854775808", "x", ""];
 const SMALL: [&str; 6] = ["0", "1", "3", "17", "-1", "x"];
 
 /// A random request over few keys.

@@ -64,9 +64,7 @@ impl Ledger {
 
     /// Acknowledged writes are present, and refused writes are absent.
     async fn check(&self, handle: &Handle) {
-        within("a barrier", handle.database().read_barrier())
-            .await
-            .unwrap();
+        within("a barrier", handle.database().read_barrier()).await.unwrap();
         let view = handle.database().view();
         for (key, fate) in &self.fates {
             let found = view.get(key.as_bytes()).unwrap().is_some();
@@ -194,11 +192,7 @@ async fn a_leader_with_a_full_disk_gives_leadership_away() {
     fill_up(&cluster.disks[&leader]);
     let value = "v".repeat(64 << 10);
     let fill = async {
-        while other
-            .monitor()
-            .leader()
-            .is_some_and(|(known, _)| known == leader)
-        {
+        while other.monitor().leader().is_some_and(|(known, _)| known == leader) {
             if let Err(error) = ledger.write(&other, &value).await {
                 assert!(is_retryable(error), "{error}");
             }
@@ -238,15 +232,8 @@ async fn a_failed_fsync_stops_the_node_and_the_others_go_on() {
     let reason = reason.unwrap().clone().unwrap();
     assert!(!reason.contains('\n'), "one line: {reason}");
     assert!(reason.contains("fsync"), "{reason}");
-    assert!(
-        reason.contains("check the disk, then restart the node"),
-        "{reason}"
-    );
-    let refused = cluster
-        .handle(leader)
-        .database()
-        .execute(put("late", "x"))
-        .await;
+    assert!(reason.contains("check the disk, then restart the node"), "{reason}");
+    let refused = cluster.handle(leader).database().execute(put("late", "x")).await;
     assert_eq!(refused, Err(ExecuteError::ShuttingDown));
     for _ in 0..10 {
         ledger.write_until_acknowledged(&other).await;
@@ -287,11 +274,7 @@ async fn a_leader_whose_disk_hangs_is_replaced_and_nothing_is_lost() {
     ledger.write_until_acknowledged(&other).await;
     cluster.disks[&leader].stall(true);
     let replaced = async {
-        while other
-            .monitor()
-            .leader()
-            .is_none_or(|(known, _)| known == leader)
-        {
+        while other.monitor().leader().is_none_or(|(known, _)| known == leader) {
             if let Err(error) = ledger.write(&other, "value").await {
                 assert!(is_retryable(error), "{error}");
             }
@@ -321,11 +304,7 @@ async fn an_idle_leader_whose_disk_dies_is_replaced() {
     cluster.disks[&leader].stall(true);
     let other = cluster.handle(n(leader.get() % 3 + 1));
     within("another leader", async {
-        while other
-            .monitor()
-            .leader()
-            .is_none_or(|(known, _)| known == leader)
-        {
+        while other.monitor().leader().is_none_or(|(known, _)| known == leader) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     })
@@ -347,11 +326,7 @@ async fn a_leader_whose_disk_is_much_slower_than_the_others_gives_leadership_awa
     ledger.write_until_acknowledged(&other).await;
     cluster.disks[&leader].delay_syncs(Duration::from_millis(120));
     let replaced = async {
-        while other
-            .monitor()
-            .leader()
-            .is_none_or(|(known, _)| known == leader)
-        {
+        while other.monitor().leader().is_none_or(|(known, _)| known == leader) {
             ledger.write_until_acknowledged(&other).await;
         }
     };
@@ -452,11 +427,7 @@ async fn a_checkpoint_without_room_is_made_up_for_when_there_is_space() {
     for _ in 0..200 {
         ledger.write(&handle, &value).await.unwrap();
     }
-    cluster
-        .until("a shorter log", |statuses| {
-            statuses[0].first_index.get() > 1
-        })
-        .await;
+    cluster.until("a shorter log", |statuses| statuses[0].first_index.get() > 1).await;
     ledger.check(&handle).await;
     drop(handle);
     restart_after_power_loss(&mut cluster, n(1)).await;

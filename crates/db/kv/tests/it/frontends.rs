@@ -37,10 +37,7 @@ impl Frontends {
         let mut cluster = TestCluster::started(1).await;
         let node = cluster.nodes.get_mut(&n(1)).unwrap();
         let handle = node.handle();
-        let (incoming, grpc) = (
-            node.grpc_incoming().unwrap(),
-            node.listen_address().unwrap(),
-        );
+        let (incoming, grpc) = (node.grpc_incoming().unwrap(), node.listen_address().unwrap());
         within("readiness", handle.monitor().wait_ready()).await;
         let options = Options {
             listen: "127.0.0.1:0".to_owned(),
@@ -58,25 +55,13 @@ impl Frontends {
         let servers = vec![
             tokio::spawn(async move {
                 let stopping = async { drop(stopping_grpc.await) };
-                grpc::serve(handle, incoming, metrics, stopping)
-                    .await
-                    .unwrap();
+                grpc::serve(handle, incoming, metrics, stopping).await.unwrap();
             }),
             tokio::spawn(async move {
-                web.serve(sources, async { drop(stopping_http.await) })
-                    .await
-                    .unwrap();
+                web.serve(sources, async { drop(stopping_http.await) }).await.unwrap();
             }),
         ];
-        Self {
-            cluster,
-            resp,
-            line,
-            grpc,
-            http,
-            stop: vec![stop_grpc, stop_http],
-            servers,
-        }
+        Self { cluster, resp, line, grpc, http, stop: vec![stop_grpc, stop_http], servers }
     }
 
     pub(crate) fn handle(&self) -> Handle {
@@ -89,8 +74,7 @@ impl Frontends {
 
     pub(crate) async fn close(mut self) {
         for stop in self.stop {
-            stop.send(())
-                .expect("the server runs until it is told to stop");
+            stop.send(()).expect("the server runs until it is told to stop");
         }
         for server in self.servers {
             within("a server's end", server).await.unwrap();
@@ -122,11 +106,7 @@ impl Client {
         let stream = TcpStream::connect(address).unwrap();
         stream.set_nodelay(true).unwrap();
         stream.set_read_timeout(Some(testkit::DEADLINE)).unwrap();
-        Self {
-            stream,
-            input: BytesMut::new(),
-            decoder: ValueDecoder::new(),
-        }
+        Self { stream, input: BytesMut::new(), decoder: ValueDecoder::new() }
     }
 
     pub(crate) fn send(&mut self, bytes: &[u8]) {

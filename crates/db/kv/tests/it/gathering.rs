@@ -50,9 +50,7 @@ async fn commands_that_arrive_while_an_entry_is_in_flight_are_batched() {
     };
     let mut writes = vec![write("first")];
     cluster
-        .until("the first entry", |all| {
-            all.iter().any(|it| it.last_index == before.next())
-        })
+        .until("the first entry", |all| all.iter().any(|it| it.last_index == before.next()))
         .await;
     for key in ["second", "third", "fourth"] {
         writes.push(write(key));
@@ -81,14 +79,11 @@ async fn commands_do_not_wait_longer_than_they_may() {
     let mut last = before;
     for key in ["first", "second", "third"] {
         let handle = handle.clone();
-        writes.push(tokio::spawn(async move {
-            handle.database().execute(put(key, "value")).await
-        }));
+        writes
+            .push(tokio::spawn(async move { handle.database().execute(put(key, "value")).await }));
         last = last.next();
         // Nothing is committed, and yet the next entry is proposed.
-        cluster
-            .until("an entry", |all| all.iter().any(|it| it.last_index == last))
-            .await;
+        cluster.until("an entry", |all| all.iter().any(|it| it.last_index == last)).await;
         assert!(handle_is_waiting(&writes));
     }
     drop(cluster);

@@ -29,10 +29,7 @@ async fn every_call_does_what_it_says() {
     let frontends = Frontends::open().await;
     let client = client(&frontends);
     assert_eq!(get(&client, "k").await, None);
-    assert_eq!(
-        client.put("k", "v", Expiry::Never).await,
-        Outcome::Committed(())
-    );
+    assert_eq!(client.put("k", "v", Expiry::Never).await, Outcome::Committed(()));
     assert_eq!(client.append("k", "w").await, Outcome::Committed(2));
     assert_eq!(get(&client, "k").await.as_deref(), Some("vw"));
     let value = client.get("k", Consistency::Stale).await.unwrap().unwrap();
@@ -55,21 +52,10 @@ async fn every_call_does_what_it_says() {
     assert_eq!(client.delete(keys).await, Outcome::Committed(1));
     let soon = Expiry::After(Duration::from_secs(100));
     assert_eq!(client.put("e", "v", soon).await, Outcome::Committed(()));
-    let value = client
-        .get("e", Consistency::Linearizable)
-        .await
-        .unwrap()
-        .unwrap();
+    let value = client.get("e", Consistency::Linearizable).await.unwrap().unwrap();
     assert!(value.expires_at_ms > 0);
-    assert_eq!(
-        client.put("e", "w", Expiry::Keep).await,
-        Outcome::Committed(())
-    );
-    let kept = client
-        .get("e", Consistency::Linearizable)
-        .await
-        .unwrap()
-        .unwrap();
+    assert_eq!(client.put("e", "w", Expiry::Keep).await, Outcome::Committed(()));
+    let kept = client.get("e", Consistency::Linearizable).await.unwrap().unwrap();
     assert_eq!(kept.expires_at_ms, value.expires_at_ms);
     frontends.close().await;
 }
@@ -79,21 +65,12 @@ async fn listing_goes_page_by_page_in_order() {
     let frontends = Frontends::open().await;
     let client = client(&frontends);
     for index in 0..25 {
-        let done = client
-            .put(format!("list/{index:02}"), "v", Expiry::Never)
-            .await;
+        let done = client.put(format!("list/{index:02}"), "v", Expiry::Never).await;
         assert_eq!(done, Outcome::Committed(()));
     }
-    assert_eq!(
-        client.put("other", "v", Expiry::Never).await,
-        Outcome::Committed(())
-    );
-    let mut listing = Listing {
-        prefix: "list/".into(),
-        limit: Some(10),
-        keys_only: true,
-        ..Listing::default()
-    };
+    assert_eq!(client.put("other", "v", Expiry::Never).await, Outcome::Committed(()));
+    let mut listing =
+        Listing { prefix: "list/".into(), limit: Some(10), keys_only: true, ..Listing::default() };
     let (mut keys, mut pages) = (Vec::new(), 0);
     loop {
         let page = client.list(&listing).await.unwrap();
@@ -106,10 +83,7 @@ async fn listing_goes_page_by_page_in_order() {
         }
     }
     let expected: Vec<_> = (0..25).map(|index| format!("list/{index:02}")).collect();
-    assert_eq!(
-        (keys, pages),
-        (expected.into_iter().map(Bytes::from).collect(), 3)
-    );
+    assert_eq!((keys, pages), (expected.into_iter().map(Bytes::from).collect(), 3));
     frontends.close().await;
 }
 
@@ -118,10 +92,7 @@ async fn a_listing_continues_after_the_empty_key() {
     let frontends = Frontends::open().await;
     (frontends.connect()).call(&["MSET", "", "v", "\0", "v", "a", "v"]);
     let (client, mut keys) = (client(&frontends), Vec::new());
-    let mut listing = Listing {
-        limit: Some(1),
-        ..Listing::default()
-    };
+    let mut listing = Listing { limit: Some(1), ..Listing::default() };
     for _ in 0..3 {
         let page = client.list(&listing).await.unwrap();
         keys.extend(page.entries.into_iter().map(|(key, _)| key));
@@ -152,21 +123,12 @@ async fn a_batch_runs_in_order_and_fails_one_by_one() {
             max_staleness_ms: 0,
         })
     };
-    let operations = [
-        put("a", "1"),
-        get("a"),
-        put("a", "2"),
-        put("", "x"),
-        put("b", "3"),
-        get("a"),
-        get("c"),
-    ]
-    .into_iter()
-    .map(|operation| Operation {
-        operation: Some(operation),
-    })
-    .chain([Operation { operation: None }])
-    .collect();
+    let operations =
+        [put("a", "1"), get("a"), put("a", "2"), put("", "x"), put("b", "3"), get("a"), get("c")]
+            .into_iter()
+            .map(|operation| Operation { operation: Some(operation) })
+            .chain([Operation { operation: None }])
+            .collect();
     let results = client.batch(operations).await.committed().unwrap();
     let shown: Vec<String> = results
         .into_iter()
@@ -182,16 +144,7 @@ async fn a_batch_runs_in_order_and_fails_one_by_one() {
         .collect();
     assert_eq!(
         shown,
-        [
-            "put",
-            "1",
-            "put",
-            "the key is empty",
-            "put",
-            "2",
-            "none",
-            "an operation is missing"
-        ]
+        ["put", "1", "put", "the key is empty", "put", "2", "none", "an operation is missing"]
     );
     frontends.close().await;
 }
@@ -201,11 +154,7 @@ async fn bad_requests_get_a_code_that_says_so() {
     let frontends = Frontends::open().await;
     let endpoint = Channel::from_shared(format!("http://{}", frontends.grpc)).unwrap();
     let mut raw = KvClient::new(endpoint.connect().await.unwrap());
-    let put = |key: Bytes, value: Bytes| pb::PutRequest {
-        key,
-        value,
-        ..pb::PutRequest::default()
-    };
+    let put = |key: Bytes, value: Bytes| pb::PutRequest { key, value, ..pb::PutRequest::default() };
     for (request, message) in [
         (put(Bytes::new(), Bytes::new()), "the key is empty"),
         (
@@ -214,36 +163,21 @@ async fn bad_requests_get_a_code_that_says_so() {
         ),
     ] {
         let status = raw.put(request).await.unwrap_err();
-        assert_eq!(
-            (status.code(), status.message()),
-            (Code::InvalidArgument, message)
-        );
+        assert_eq!((status.code(), status.message()), (Code::InvalidArgument, message));
     }
-    let get = pb::GetRequest {
-        key: "k".into(),
-        consistency: 9,
-        max_staleness_ms: 0,
-    };
-    assert_eq!(
-        raw.get(get).await.unwrap_err().code(),
-        Code::InvalidArgument
-    );
+    let get = pb::GetRequest { key: "k".into(), consistency: 9, max_staleness_ms: 0 };
+    assert_eq!(raw.get(get).await.unwrap_err().code(), Code::InvalidArgument);
     let mut hurried = tonic::Request::new(pb::GetRequest {
         key: "k".into(),
         consistency: 0,
         max_staleness_ms: 0,
     });
-    hurried
-        .metadata_mut()
-        .insert("grpc-timeout", "1n".parse().unwrap());
+    hurried.metadata_mut().insert("grpc-timeout", "1n".parse().unwrap());
     let status = raw.get(hurried).await;
     // Such a short deadline may expire before the request reaches the service.
     assert!(
         status.is_ok()
-            || matches!(
-                status.unwrap_err().code(),
-                Code::DeadlineExceeded | Code::Cancelled
-            )
+            || matches!(status.unwrap_err().code(), Code::DeadlineExceeded | Code::Cancelled)
     );
     frontends.close().await;
 }
@@ -255,9 +189,7 @@ async fn health_and_reflection_are_served() {
     let channel = channel.connect().await.unwrap();
     let mut health = tonic_health::pb::health_client::HealthClient::new(channel.clone());
     for service in ["", "kontiki.kv.v1.Kv", "kontiki.admin.v1.Admin"] {
-        let request = tonic_health::pb::HealthCheckRequest {
-            service: service.to_owned(),
-        };
+        let request = tonic_health::pb::HealthCheckRequest { service: service.to_owned() };
         let answer = health.check(request).await.unwrap().into_inner();
         let serving = tonic_health::pb::health_check_response::ServingStatus::Serving;
         assert_eq!(answer.status, i32::from(serving), "{service:?}");
@@ -272,17 +204,10 @@ async fn health_and_reflection_are_served() {
             ),
         ),
     };
-    let mut answers = reflection
-        .server_reflection_info(tokio_stream::iter([ask]))
-        .await
-        .unwrap()
-        .into_inner();
+    let mut answers =
+        reflection.server_reflection_info(tokio_stream::iter([ask])).await.unwrap().into_inner();
     let answer = format!("{:?}", answers.message().await.unwrap().unwrap());
-    for service in [
-        "kontiki.kv.v1.Kv",
-        "kontiki.admin.v1.Admin",
-        "grpc.health.v1.Health",
-    ] {
+    for service in ["kontiki.kv.v1.Kv", "kontiki.admin.v1.Admin", "grpc.health.v1.Health"] {
         assert!(answer.contains(service), "{service} is not in {answer}");
     }
     frontends.close().await;
@@ -293,13 +218,8 @@ async fn status_names_the_leader_and_its_members() {
     let frontends = Frontends::open().await;
     let client = client(&frontends);
     let all = client.status_of_all().await;
-    let [(_, Ok(status))] = all.as_slice() else {
-        panic!("{all:?}")
-    };
-    assert_eq!(
-        (status.node_id, status.leader, status.members.len()),
-        (1, 1, 1)
-    );
+    let [(_, Ok(status))] = all.as_slice() else { panic!("{all:?}") };
+    assert_eq!((status.node_id, status.leader, status.members.len()), (1, 1, 1));
     assert!(status.has_lease);
     let refused = client.remove_member(7).await;
     assert!(matches!(refused, Outcome::Rejected(_)), "{refused:?}");
@@ -309,10 +229,7 @@ async fn status_names_the_leader_and_its_members() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_connection_is_a_rejection_that_names_the_address() {
     let address = testkit::free_address();
-    let options = Options {
-        timeout: Duration::from_secs(2),
-        ..Options::new([address])
-    };
+    let options = Options { timeout: Duration::from_secs(2), ..Options::new([address]) };
     let client = Client::new(&options).unwrap();
     let outcome = client.put("k", "v", Expiry::Never).await;
     assert!(matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
@@ -386,9 +303,6 @@ async fn a_request_that_cannot_be_retried_is_not_sent_to_a_frozen_node() {
     let frozen = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let addresses = [frozen.local_addr().unwrap(), frontends.grpc].map(|it| it.to_string());
     let client = Client::new(&Options::new(addresses)).unwrap();
-    assert_eq!(
-        client.transfer_leadership(Some(1)).await,
-        Outcome::Committed(1)
-    );
+    assert_eq!(client.transfer_leadership(Some(1)).await, Outcome::Committed(1));
     frontends.close().await;
 }

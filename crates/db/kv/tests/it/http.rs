@@ -7,11 +7,7 @@ use crate::frontends::Frontends;
 
 fn fetch(address: SocketAddr, path: &str) -> (String, String) {
     let mut stream = TcpStream::connect(address).unwrap();
-    write!(
-        stream,
-        "GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
-    )
-    .unwrap();
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
@@ -37,16 +33,11 @@ async fn metrics_health_and_the_page() {
         "kontiki_raft_role{role=\"leader\"} 1",
         "kontiki_engine_keys 1",
     ] {
-        assert!(
-            text.lines().any(|found| found == line),
-            "{line} is not in\n{text}"
-        );
+        assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
     }
     let page = include_str!("../../../../../docs/operations/metrics.md");
     let shown = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-    let counted = include_str!("../../../kv-node/src/node/telemetry.rs")
-        .split("!(\"")
-        .skip(1);
+    let counted = include_str!("../../../kv-node/src/node/telemetry.rs").split("!(\"").skip(1);
     let names = shown.chain(counted).map(|rest| {
         let end = rest.find(|c: char| c != '_' && !c.is_ascii_alphanumeric());
         &rest[..end.unwrap_or(rest.len())]

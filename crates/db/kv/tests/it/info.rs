@@ -22,9 +22,7 @@ fn info(client: &mut Client) -> BTreeMap<String, String> {
 /// `calls=1,usec=2,..` as numbers.
 fn fields(line: &str) -> BTreeMap<&str, f64> {
     let fields = line.split(',').filter_map(|field| field.split_once('='));
-    fields
-        .map(|(name, value)| (name, value.parse().unwrap()))
-        .collect()
+    fields.map(|(name, value)| (name, value.parse().unwrap())).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -61,10 +59,7 @@ async fn time_is_told_for_each_command() {
         let stats = fields(&found[&format!("cmdstat_{name}")]);
         let (usec, each) = (stats["usec"], stats["usec_per_call"]);
         assert_eq!(stats["calls"], calls, "{name}");
-        assert!(
-            each > 0.0 && (usec - each * calls).abs() <= 1.1,
-            "{name}: {stats:?}"
-        );
+        assert!(each > 0.0 && (usec - each * calls).abs() <= 1.1, "{name}: {stats:?}");
         all += usec;
     }
     assert!(all <= passed, "{all} us of {passed} us");
@@ -79,10 +74,7 @@ async fn memory_and_cpu_time_are_those_of_the_process() {
     let found = info(&mut client);
     let number = |name: &str| found[name].parse::<f64>().unwrap();
     assert!(number("used_memory") > 1e6, "{found:?}");
-    assert!(
-        number("used_memory_peak") >= number("used_memory"),
-        "{found:?}"
-    );
+    assert!(number("used_memory_peak") >= number("used_memory"), "{found:?}");
     assert!(number("used_cpu_user") + number("used_cpu_sys") >= 0.0);
     // These would be guesses or constants, not measurements.
     for name in ["mem_fragmentation_ratio", "hz", "rdb_last_save_time"] {

@@ -12,10 +12,7 @@ use stdx::NodeId;
 use crate::cluster::{TestCluster, n, put, read, within, write};
 
 const fn lease(millis: u64) -> Lease {
-    Lease {
-        duration: Duration::from_millis(millis),
-        drift_ppm: 500,
-    }
+    Lease { duration: Duration::from_millis(millis), drift_ppm: 500 }
 }
 
 const fn log(millis: u64) -> LeasePolicy {
@@ -30,16 +27,9 @@ async fn under(policy: LeasePolicy, tune: fn(&mut kv::config::Config)) -> (TestC
         cluster.start(n(id)).await;
     }
     let leader = cluster.leader().await;
-    within(
-        "the change",
-        cluster.handle(leader).admin().set_lease(policy),
-    )
-    .await
-    .unwrap();
+    within("the change", cluster.handle(leader).admin().set_lease(policy)).await.unwrap();
     cluster
-        .until("the policy everywhere", |it| {
-            it.iter().all(|status| status.lease_policy == policy)
-        })
+        .until("the policy everywhere", |it| it.iter().all(|status| status.lease_policy == policy))
         .await;
     (cluster, leader)
 }
@@ -85,9 +75,7 @@ async fn with_the_lease_in_the_log_a_new_leader_serves_reads_before_it_acknowled
         let handle = handle.clone();
         async move { handle.database().execute(put("other", "new")).await }
     });
-    cluster
-        .until("reads", |_| read_now(&handle, "key").is_some())
-        .await;
+    cluster.until("reads", |_| read_now(&handle, "key").is_some()).await;
     assert_eq!(read_now(&handle, "key"), Some(Some(b"value".to_vec())));
     assert_eq!(read_now(&handle, "absent"), Some(None));
     assert!(!handle.monitor().status().has_lease && !writer.is_finished());
@@ -103,9 +91,7 @@ async fn writes_wait_while_a_new_leader_waits_an_old_lease_out() {
     let policy = LeasePolicy::WaitOut(lease(3_000));
     let (mut cluster, leader) = under(policy, |_| {}).await;
     // A successor waits only for a lease that a follower has recorded.
-    cluster
-        .until("a lease", |it| it.iter().any(|status| status.has_lease))
-        .await;
+    cluster.until("a lease", |it| it.iter().any(|status| status.has_lease)).await;
     let killed = Instant::now();
     let next = succeed(&mut cluster, leader).await;
     assert!(read_now(&cluster.handle(next), "key").is_none());
@@ -151,9 +137,7 @@ async fn the_policy_changes_under_load_and_no_read_is_stale() {
         log(300),
     ] {
         let handle = cluster.handle(leader);
-        within("a change", handle.admin().set_lease(policy))
-            .await
-            .unwrap();
+        within("a change", handle.admin().set_lease(policy)).await.unwrap();
         let wants_lease = policy != LeasePolicy::Off;
         let applied = handle.monitor().status().applied.get();
         cluster
@@ -179,10 +163,8 @@ impl BoundedClock for TestClock {
     fn read(&self) -> Option<TrueTime> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
         let now = u64::try_from(now.as_nanos()).unwrap();
-        SURE.load(Ordering::Relaxed).then_some(TrueTime {
-            earliest: now - 1_000_000,
-            latest: now + 1_000_000,
-        })
+        SURE.load(Ordering::Relaxed)
+            .then_some(TrueTime { earliest: now - 1_000_000, latest: now + 1_000_000 })
     }
 }
 
@@ -194,9 +176,7 @@ async fn a_clock_that_is_no_longer_sure_of_the_time_costs_the_lease_and_nothing_
     for sure in [true, false, true] {
         SURE.store(sure, Ordering::Relaxed);
         cluster
-            .until("the lease that the clock allows", |it| {
-                it.iter().any(|it| it.has_lease) == sure
-            })
+            .until("the lease that the clock allows", |it| it.iter().any(|it| it.has_lease) == sure)
             .await;
         let value = sure.to_string();
         write(&cluster.handle(leader), "key", &value).await;
@@ -214,11 +194,9 @@ async fn a_shorter_election_timeout_counts_when_older_promises_are_over() {
         config.raft.election_timeout_max = timeout * 2;
         config
     };
-    for (timeout, waits) in [
-        (long, false),
-        (Duration::from_millis(300), true),
-        (Duration::from_millis(300), false),
-    ] {
+    for (timeout, waits) in
+        [(long, false), (Duration::from_millis(300), true), (Duration::from_millis(300), false)]
+    {
         let began = Instant::now();
         let node = cluster.try_start_with(config(&cluster, timeout)).await;
         // Only a lower bound: even a start without a wait may be slow on a busy machine.

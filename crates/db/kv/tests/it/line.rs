@@ -79,10 +79,7 @@ async fn requests_take_effect_and_other_frontends_see_it() {
     let frontends = Frontends::open().await;
     let mut client = Client::connect(frontends.line.local_addr());
     assert_eq!(client.ask("Get:k\nDelete:k\nGet:k"), NOTHING);
-    assert_eq!(
-        client.ask("Put:k:one\nPut:k:two words\r\nput:k:\nPut:k:one"),
-        NOTHING
-    );
+    assert_eq!(client.ask("Put:k:one\nPut:k:two words\r\nput:k:\nPut:k:one"), NOTHING);
     let values = ["k:one", "k:two words", "k:", "k:one"];
     assert_eq!(client.ask("Get:k"), values);
     let values = ["k:two words", "k:", "k:one", "k:three"];
@@ -100,11 +97,7 @@ async fn requests_take_effect_and_other_frontends_see_it() {
     assert_eq!(redis.line("EXPIRE new 1000"), ":1");
     assert_eq!(client.ask("Update:new:z:b"), NOTHING);
     assert_eq!(redis.line("GET new"), r"$4 a\nb\n");
-    assert_eq!(
-        redis.line("EXPIRE new 1000 XX"),
-        ":1",
-        "it keeps its expiry"
-    );
+    assert_eq!(redis.line("EXPIRE new 1000 XX"), ":1", "it keeps its expiry");
     redis.call(&["SET", "new", "a\nb:c"]);
     assert_eq!(client.ask("Get:new"), ["new:a", "new:b:c"]);
     frontends.close().await;
@@ -122,10 +115,7 @@ async fn a_line_that_makes_no_sense_gets_one_that_says_why() {
         ("Put:k:a:b", "Put takes a key and a value"),
         ("Put::v", "the key is empty"),
         ("Get", "Get takes a key"),
-        (
-            "Update:k:a",
-            "Update takes a key, an old value and a new one",
-        ),
+        ("Update:k:a", "Update takes a key, an old value and a new one"),
         ("Fetch:k", "unknown request"),
         ("hello there", "unknown request"),
         ("\r", "it is empty"),
@@ -151,9 +141,7 @@ async fn a_line_of_2_mib_is_refused_and_reading_goes_on() {
     let frontends = Frontends::open().await;
     let mut client = Client::connect(frontends.line.local_addr());
     let large = "x".repeat(1 << 20);
-    client.send(&format!(
-        "Put:k:{large}{large}\nPut:k:{large}\nPut:k:v\nGet:k\n"
-    ));
+    client.send(&format!("Put:k:{large}{large}\nPut:k:{large}\nPut:k:v\nGet:k\n"));
     let refusal = "ERR line 1, it is longer than 1114048 bytes";
     assert_eq!(client.answer().unwrap(), refusal);
     assert!(client.answer().unwrap() == format!("k:{large}"));
@@ -203,10 +191,7 @@ async fn a_browser_that_was_tricked_writes_nothing() {
     let frontends = Frontends::open().await;
     let mut client = Client::connect(frontends.line.local_addr());
     client.send("POST / HTTP/1.1\r\nHost: localhost\r\n\r\nPut:k:v\n");
-    assert_eq!(
-        client.answer().unwrap(),
-        "ERR line 1, this port does not serve HTTP"
-    );
+    assert_eq!(client.answer().unwrap(), "ERR line 1, this port does not serve HTTP");
     assert_eq!(client.answer(), None);
     let mut client = Client::connect(frontends.line.local_addr());
     assert_eq!(client.ask("Get:k"), NOTHING);
@@ -232,9 +217,7 @@ async fn no_update_is_lost_to_another() {
     let values = Client::connect(address).ask("Get:k");
     assert_eq!(values.len(), 100, "one 0 is replaced, the rest is added");
     for client in 1..=4 {
-        let own = values
-            .iter()
-            .filter_map(|value| value.strip_prefix(&format!("k:{client}_")));
+        let own = values.iter().filter_map(|value| value.strip_prefix(&format!("k:{client}_")));
         let numbers: Vec<u32> = own.map(|number| number.parse().unwrap()).collect();
         assert!(numbers.iter().copied().eq(1..=25), "{client}: {numbers:?}");
     }
@@ -284,19 +267,13 @@ async fn shutdown_waits_for_no_client() {
 async fn more_clients_than_may_be_are_refused() {
     let mut cluster = TestCluster::started(1).await;
     let handle = cluster.handle(n(1));
-    let options = Options {
-        listen: "127.0.0.1:0".to_owned(),
-        clients_max: 1,
-        ..Options::default()
-    };
+    let options =
+        Options { listen: "127.0.0.1:0".to_owned(), clients_max: 1, ..Options::default() };
     let frontend = LineServer::start(handle.clone(), &options).unwrap();
     let mut first = Client::connect(frontend.local_addr());
     assert_eq!(first.ask("Put:k:v"), NOTHING);
     let mut second = Client::connect(frontend.local_addr());
-    assert_eq!(
-        second.answer().unwrap(),
-        "ERR max number of clients reached"
-    );
+    assert_eq!(second.answer().unwrap(), "ERR max number of clients reached");
     assert_eq!(second.answer(), None);
     assert_eq!(first.ask("Get:k"), ["k:v"]);
     drop(first);
@@ -311,9 +288,7 @@ async fn what_one_node_is_told_every_node_knows() {
     let cluster = TestCluster::started(3).await;
     cluster.leader().await;
     let servers = [1, 2, 3].map(|id| open_line(&cluster.handle(n(id))));
-    let mut clients = servers
-        .each_ref()
-        .map(|it| Client::connect(it.local_addr()));
+    let mut clients = servers.each_ref().map(|it| Client::connect(it.local_addr()));
     for (number, writer) in (1..=30).zip([0, 1, 2].into_iter().cycle()) {
         let lines = format!("Put:k:{number}\nUpdate:k:{}:", number - 1);
         assert_eq!(clients[writer].ask(&lines), NOTHING);

@@ -56,11 +56,7 @@ async fn take_turns(client: Client, id: usize, until: Instant, turns: Arc<Atomic
 async fn mutual_exclusion(clients: usize, reliable: bool) {
     let frontends = Frontends::open().await;
     let lossy = Lossy::before(frontends.grpc, clients as u64).await;
-    let address = if reliable {
-        frontends.grpc
-    } else {
-        lossy.address
-    };
+    let address = if reliable { frontends.grpc } else { lossy.address };
     let until = Instant::now() + Duration::from_secs(2);
     let turns = Arc::<AtomicU64>::default();
     let mut tasks = JoinSet::new();
@@ -71,10 +67,7 @@ async fn mutual_exclusion(clients: usize, reliable: bool) {
         ended.unwrap();
     }
     let turns = turns.load(Ordering::Relaxed);
-    assert!(
-        turns >= clients as u64,
-        "{turns} turns of {clients} clients"
-    );
+    assert!(turns >= clients as u64, "{turns} turns of {clients} clients");
     drop(lossy);
     frontends.close().await;
 }
@@ -104,10 +97,7 @@ async fn test_many_clients_unreliable() {
 async fn test_reliable_nested() {
     let frontends = Frontends::open().await;
     let client = client(frontends.grpc);
-    let now = LockOptions {
-        wait: Duration::ZERO,
-        ..LockOptions::default()
-    };
+    let now = LockOptions { wait: Duration::ZERO, ..LockOptions::default() };
     let take = async |name: &'static str| client.lock(name, &now).await.unwrap();
     let outer = take("a").await.unwrap();
     let inner = take("b").await.unwrap();
@@ -120,12 +110,7 @@ async fn test_reliable_nested() {
 }
 
 fn wanted(owner: &'static str, ttl_ms: u64, wait_ms: u64) -> pb::AcquireRequest {
-    pb::AcquireRequest {
-        name: "l".into(),
-        owner: owner.into(),
-        ttl_ms,
-        wait_ms,
-    }
+    pb::AcquireRequest { name: "l".into(), owner: owner.into(), ttl_ms, wait_ms }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -135,11 +120,7 @@ async fn a_waiter_at_any_node_has_the_lock_as_soon_as_it_is_free() {
     let follower = n(leader.get() % 3 + 1);
     let (leading, following) = (cluster.handle(leader), cluster.handle(follower));
     let (ttl, wait) = (Duration::from_secs(60), Duration::from_secs(30));
-    let first = leading
-        .database()
-        .acquire_lock(b"l", b"a", ttl, wait)
-        .await
-        .unwrap();
+    let first = leading.database().acquire_lock(b"l", b"a", ttl, wait).await.unwrap();
     let first = first.unwrap();
     let waiter = following.clone();
     let waiting = tokio::spawn(async move {
@@ -147,13 +128,7 @@ async fn a_waiter_at_any_node_has_the_lock_as_soon_as_it_is_free() {
         (taken.unwrap().unwrap(), Instant::now())
     });
     let is_queued = |lock: &kv_core::HeldLock| lock.waiting == 1;
-    while !leading
-        .database()
-        .view()
-        .lock(b"l")
-        .as_ref()
-        .is_some_and(is_queued)
-    {
+    while !leading.database().view().lock(b"l").as_ref().is_some_and(is_queued) {
         sleep(Duration::from_millis(5)).await;
     }
     let freed = Instant::now();
@@ -170,19 +145,8 @@ async fn a_waiter_at_any_node_has_the_lock_as_soon_as_it_is_free() {
     cluster.kill(leader);
     let name = b"l";
     let fence = |token| Fence { name, token };
-    within(
-        "a renewal",
-        following.database().renew_lock(fence(second), ttl),
-    )
-    .await
-    .unwrap();
-    assert!(
-        following
-            .database()
-            .renew_lock(fence(first), ttl)
-            .await
-            .is_err()
-    );
+    within("a renewal", following.database().renew_lock(fence(second), ttl)).await.unwrap();
+    assert!(following.database().renew_lock(fence(first), ttl).await.is_err());
     drop(following);
     cluster.start(leader).await;
     cluster.leader().await;
@@ -193,13 +157,7 @@ async fn a_waiter_at_any_node_has_the_lock_as_soon_as_it_is_free() {
         cluster.start(n(id)).await;
     }
     cluster.leader().await;
-    let (lock, left) = cluster
-        .handle(n(1))
-        .database()
-        .look_at_lock(name)
-        .await
-        .unwrap()
-        .unwrap();
+    let (lock, left) = cluster.handle(n(1)).database().look_at_lock(name).await.unwrap().unwrap();
     assert_eq!((lock.token, &*lock.owner), (second, &b"b"[..]));
     assert!(left > Duration::from_secs(30), "{left:?}");
 }
@@ -215,10 +173,7 @@ async fn renewed_locks_live_on_while_the_leader_is_lost() {
     let mut held = Vec::new();
     for at in 0..20 {
         let name = format!("job/{at}");
-        let options = LockOptions {
-            ttl: Duration::from_secs(5),
-            ..LockOptions::default()
-        };
+        let options = LockOptions { ttl: Duration::from_secs(5), ..LockOptions::default() };
         held.push(client.lock(name, &options).await.unwrap().unwrap());
     }
     cluster.kill(leader);
@@ -237,28 +192,13 @@ async fn what_cannot_be_is_refused_and_the_limit_is_named() {
     let endpoint = Channel::from_shared(format!("http://{}", frontends.grpc)).unwrap();
     let mut raw = LockClient::new(endpoint.connect().await.unwrap());
     let long = Bytes::from(vec![b'n'; 64 << 10]);
-    let named = |name: Bytes| pb::AcquireRequest {
-        name,
-        ..wanted("a", 1_000, 0)
-    };
+    let named = |name: Bytes| pb::AcquireRequest { name, ..wanted("a", 1_000, 0) };
     for (request, what) in [
-        (
-            named(long),
-            "the name of a lock has 1 to 1024 bytes, not 65536",
-        ),
-        (
-            named(Bytes::new()),
-            "the name of a lock has 1 to 1024 bytes, not 0",
-        ),
-        (
-            wanted("", 1_000, 0),
-            "the owner of a lock has 1 to 256 bytes",
-        ),
+        (named(long), "the name of a lock has 1 to 1024 bytes, not 65536"),
+        (named(Bytes::new()), "the name of a lock has 1 to 1024 bytes, not 0"),
+        (wanted("", 1_000, 0), "the owner of a lock has 1 to 256 bytes"),
         (wanted("a", 0, 0), "between 100 ms and 24 hours"),
-        (
-            wanted("a", 365 * 86_400_000, 0),
-            "between 100 ms and 24 hours",
-        ),
+        (wanted("a", 365 * 86_400_000, 0), "between 100 ms and 24 hours"),
     ] {
         let status = raw.acquire(request).await.unwrap_err();
         assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
@@ -267,34 +207,18 @@ async fn what_cannot_be_is_refused_and_the_limit_is_named() {
     let mut short_deadline = Request::new(wanted("a", 1_000, 60_000));
     short_deadline.set_timeout(Duration::from_secs(5));
     let status = raw.acquire(short_deadline).await.unwrap_err();
-    assert!(
-        status.message().contains("exceeds the call's deadline"),
-        "{status:?}"
-    );
-    let renew = pb::RenewRequest {
-        name: "never".into(),
-        token: 7,
-        ttl_ms: 1_000,
-    };
+    assert!(status.message().contains("exceeds the call's deadline"), "{status:?}");
+    let renew = pb::RenewRequest { name: "never".into(), token: 7, ttl_ms: 1_000 };
     let status = raw.renew(renew).await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition);
-    assert!(
-        status.message().contains("no lock was ever held"),
-        "{status:?}"
-    );
+    assert!(status.message().contains("no lock was ever held"), "{status:?}");
 
     // A waiter that has disconnected does not block the others for long.
     let held = raw.acquire(wanted("a", 60_000, 0)).await.unwrap();
     let token = held.into_inner().token;
     let mut gone = raw.clone();
     let waiting = tokio::spawn(async move { gone.acquire(wanted("b", 60_000, 3_600_000)).await });
-    while frontends
-        .handle()
-        .database()
-        .view()
-        .lock(b"l")
-        .is_none_or(|lock| lock.waiting == 0)
-    {
+    while frontends.handle().database().view().lock(b"l").is_none_or(|lock| lock.waiting == 0) {
         sleep(Duration::from_millis(5)).await;
     }
     waiting.abort();
@@ -326,28 +250,16 @@ async fn redis_clients_have_locks_and_fences() {
     assert_eq!(one.line(&format!("KONTIKI.EXTEND l {token} 60000")), "+OK");
 
     other.send(b"KONTIKI.LOCK l other 60000 30000\r\n");
-    while frontends
-        .handle()
-        .database()
-        .view()
-        .lock(b"l")
-        .is_none_or(|lock| lock.waiting == 0)
-    {
+    while frontends.handle().database().view().lock(b"l").is_none_or(|lock| lock.waiting == 0) {
         sleep(Duration::from_millis(5)).await;
     }
     assert_eq!(one.line(&format!("KONTIKI.UNLOCK l {token}")), ":1");
     let next = show(&other.receive());
     let next = next.strip_prefix(':').unwrap().to_owned();
     let refused = format!("-FENCED stale fencing token: the lock is now held with token {next}");
-    assert_eq!(
-        one.line(&format!("KONTIKI.FENCE l {token} SET k 9")),
-        refused
-    );
+    assert_eq!(one.line(&format!("KONTIKI.FENCE l {token} SET k 9")), refused);
     assert_eq!(whole(&mut one)[3], refused);
-    assert_eq!(
-        one.line(&format!("KONTIKI.EXTEND l {token} 60000")),
-        refused
-    );
+    assert_eq!(one.line(&format!("KONTIKI.EXTEND l {token} 60000")), refused);
     assert_eq!(one.line(&format!("KONTIKI.UNLOCK l {token}")), ":0");
     assert_eq!([one.line(&once), one.line("GET k")], [":2", "$1 3"]);
 
@@ -356,31 +268,19 @@ async fn redis_clients_have_locks_and_fences() {
             "KONTIKI.LOCK l me 0",
             "-ERR the time to live of a lock must be between 100 ms and 24 hours",
         ),
-        (
-            "KONTIKI.LOCK l me x",
-            "-ERR value is not an integer or out of range",
-        ),
-        (
-            "KONTIKI.FENCE l 7 GET k",
-            "-ERR only commands that write need a token",
-        ),
+        ("KONTIKI.LOCK l me x", "-ERR value is not an integer or out of range"),
+        ("KONTIKI.FENCE l 7 GET k", "-ERR only commands that write need a token"),
         (
             "KONTIKI.FENCE l 99999999999999 SET k 1",
             "-FENCED no lock was ever held under this token",
         ),
-        (
-            "KONTIKI.FENCE l x SET k 1",
-            "-ERR value is not an integer or out of range",
-        ),
+        ("KONTIKI.FENCE l x SET k 1", "-ERR value is not an integer or out of range"),
     ] {
         assert_eq!(one.line(line), why, "{line}");
     }
     // Locks are not keys, and survive `FLUSHALL`.
     assert_eq!([one.line("DBSIZE"), one.line("FLUSHALL")], [":1", "+OK"]);
-    assert_eq!(
-        other.line(&format!("KONTIKI.FENCE l {next} SET k 1")),
-        "+OK"
-    );
+    assert_eq!(other.line(&format!("KONTIKI.FENCE l {next} SET k 1")), "+OK");
     frontends.close().await;
 }
 
@@ -394,10 +294,7 @@ async fn services_hold_locks_of_their_store() {
     ] {
         let store = Store::open(&location).await.unwrap();
         // Long enough that a renewal is in time on an overloaded machine.
-        let options = LockOptions {
-            ttl: Duration::from_secs(4),
-            ..LockOptions::default()
-        };
+        let options = LockOptions { ttl: Duration::from_secs(4), ..LockOptions::default() };
         let lock = store.lock(b"job", &options).await.unwrap().unwrap();
         let holder = store.fenced(b"job", lock.token());
         // Longer than the lock lasts without renewal.
@@ -414,10 +311,7 @@ async fn services_hold_locks_of_their_store() {
             holder.transact(&count).await.map(drop),
             holder.delete(b"state").await.map(drop),
         ] {
-            assert!(
-                matches!(refused, Err(StoreError::Fenced { .. })),
-                "{refused:?}"
-            );
+            assert!(matches!(refused, Err(StoreError::Fenced { .. })), "{refused:?}");
         }
         // Unfenced writes still succeed, and a reused idempotency key returns its saved reply.
         store.put(b"state", b"3").await.unwrap();
@@ -435,10 +329,7 @@ async fn a_call_that_times_out_leaves_the_queue_but_never_releases_the_lock() {
     let handle = cluster.handle(cluster.leader().await);
     let (database, ttl) = (handle.database(), Duration::from_secs(600));
     let acquire = async |owner: &[u8], wait| database.acquire_lock(b"l", owner, ttl, wait).await;
-    let token = acquire(b"a", Duration::from_secs(30))
-        .await
-        .unwrap()
-        .unwrap();
+    let token = acquire(b"a", Duration::from_secs(30)).await.unwrap().unwrap();
     // An earlier call of the holder, whose wait ended while its node was paused.
     let late = acquire(b"a", Duration::from_nanos(1)).await;
     assert_eq!(late, Ok(Some(token)));
@@ -452,14 +343,10 @@ async fn the_longest_timeouts_and_waits_are_usable() {
     let frontends = Frontends::open().await;
     let mut options = Options::new([frontends.grpc.to_string()]);
     (options.timeout, options.attempt_timeout) = (Duration::MAX, Duration::MAX);
-    let forever = LockOptions {
-        wait: Duration::MAX,
-        ..LockOptions::default()
-    };
-    for client in [
-        Client::new(&options).unwrap(),
-        client(frontends.grpc).with_timeout(Duration::MAX),
-    ] {
+    let forever = LockOptions { wait: Duration::MAX, ..LockOptions::default() };
+    for client in
+        [Client::new(&options).unwrap(), client(frontends.grpc).with_timeout(Duration::MAX)]
+    {
         let lock = within("the lock", client.lock("l", &forever)).await;
         let lock = lock.unwrap().unwrap();
         let token = lock.token().to_string();

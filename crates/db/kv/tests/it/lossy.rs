@@ -51,11 +51,7 @@ impl Lossy {
                 });
             }
         });
-        Self {
-            address,
-            accepting,
-            lost_answers,
-        }
+        Self { address, accepting, lost_answers }
     }
 
     /// How often a connection broke during the node's reply.

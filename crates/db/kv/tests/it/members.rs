@@ -12,17 +12,11 @@ use crate::cluster::{TestCluster, contents, free_address, n, read, within, write
 /// The configuration of a node that joins the cluster through `member`.
 pub(crate) fn joining(cluster: &TestCluster, id: NodeId, member: NodeId) -> Config {
     let members = vec![cluster.address(member).to_owned()];
-    Config {
-        listen: free_address(),
-        cluster: Cluster::Join { members },
-        ..cluster.config(id)
-    }
+    Config { listen: free_address(), cluster: Cluster::Join { members }, ..cluster.config(id) }
 }
 
 pub(crate) async fn started(config: Config) -> Node {
-    within("joining", Node::start(config.validate().unwrap()))
-        .await
-        .unwrap()
+    within("joining", Node::start(config.validate().unwrap())).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -38,9 +32,7 @@ async fn a_single_node_grows_into_three_by_joining() {
         cluster
             .until("a vote for the new node", |statuses| {
                 let voter = |it: &kv::node::NodeStatus| {
-                    it.members
-                        .iter()
-                        .any(|member| member.node_id == n(id) && member.voter)
+                    it.members.iter().any(|member| member.node_id == n(id) && member.voter)
                 };
                 statuses.len() == usize::try_from(id).unwrap() && statuses.iter().all(voter)
             })
@@ -50,10 +42,7 @@ async fn a_single_node_grows_into_three_by_joining() {
     // The first node is no longer needed.
     cluster.kill(n(1));
     let leader = cluster.leader().await;
-    assert_eq!(
-        read(&cluster.handle(leader), "key-19").await.as_deref(),
-        Some("value")
-    );
+    assert_eq!(read(&cluster.handle(leader), "key-19").await.as_deref(), Some("value"));
     write(&cluster.handle(leader), "after", "value").await;
 }
 
@@ -61,10 +50,7 @@ async fn a_single_node_grows_into_three_by_joining() {
 async fn a_node_cannot_join_with_the_id_of_the_member_that_it_asks() {
     let cluster = TestCluster::started(1).await;
     within("readiness", cluster.handle(n(1)).monitor().wait_ready()).await;
-    let config = Config {
-        node_id: n(1),
-        ..joining(&cluster, n(2), n(1))
-    };
+    let config = Config { node_id: n(1), ..joining(&cluster, n(2), n(1)) };
     let started = within("the refusal", Node::start(config.validate().unwrap())).await;
     let refused = started.map(drop).unwrap_err().to_string();
     assert!(refused.contains("another --node-id"), "{refused}");
@@ -77,49 +63,24 @@ async fn a_member_is_added_promoted_and_removed_by_hand() {
     let handle = cluster.handle(leader);
     write(&handle, "key", "value").await;
     let address = free_address();
-    within("adding", handle.admin().add_member(n(4), &address))
-        .await
-        .unwrap();
-    let again = within("adding", handle.admin().add_member(n(4), &address))
-        .await
-        .unwrap_err();
+    within("adding", handle.admin().add_member(n(4), &address)).await.unwrap();
+    let again = within("adding", handle.admin().add_member(n(4), &address)).await.unwrap_err();
     assert!(matches!(&again, AdminError::Refused { .. }), "{again}");
-    let follower = cluster
-        .nodes
-        .keys()
-        .copied()
-        .find(|id| *id != leader)
-        .unwrap();
-    let config = Config {
-        listen: address,
-        ..joining(&cluster, n(4), follower)
-    };
+    let follower = cluster.nodes.keys().copied().find(|id| *id != leader).unwrap();
+    let config = Config { listen: address, ..joining(&cluster, n(4), follower) };
     let node = started(config).await;
     cluster.nodes.insert(n(4), node);
     let is_voter = |it: &kv::node::NodeStatus| {
-        it.members
-            .iter()
-            .any(|member| member.node_id == n(4) && member.voter)
+        it.members.iter().any(|member| member.node_id == n(4) && member.voter)
     };
-    cluster
-        .until("a vote for node 4", |statuses| {
-            statuses.iter().all(is_voter)
-        })
-        .await;
+    cluster.until("a vote for node 4", |statuses| statuses.iter().all(is_voter)).await;
     cluster.assert_agreement().await;
     assert_eq!(contents(&cluster.handle(n(4))).len(), 1);
     let leader = cluster.leader().await;
-    within(
-        "removing",
-        cluster.handle(leader).admin().remove_member(n(4)),
-    )
-    .await
-    .unwrap();
+    within("removing", cluster.handle(leader).admin().remove_member(n(4))).await.unwrap();
     cluster.nodes.remove(&n(4));
     cluster
-        .until("three members", |statuses| {
-            statuses.iter().all(|it| it.members.len() == 3)
-        })
+        .until("three members", |statuses| statuses.iter().all(|it| it.members.len() == 3))
         .await;
     let leader = cluster.leader().await;
     write(&cluster.handle(leader), "after", "value").await;
@@ -133,10 +94,7 @@ async fn a_mistyped_id_neither_stops_the_cluster_nor_changes_an_address() {
     let [live, dead] = [0, 1].map(|step| n((leader.get() + step) % 3 + 1));
     let handle = cluster.handle(leader);
     let added = within("adding", handle.admin().add_member(live, "127.0.0.1:1")).await;
-    assert!(
-        matches!(added, Err(AdminError::Refused { .. })),
-        "{added:?}"
-    );
+    assert!(matches!(added, Err(AdminError::Refused { .. })), "{added:?}");
     let members = handle.monitor().status().members;
     let member = members.iter().find(|it| it.node_id == live).unwrap();
     assert_eq!(member.address.as_deref(), Some(cluster.address(live)));
@@ -156,34 +114,15 @@ async fn a_mistyped_id_neither_stops_the_cluster_nor_changes_an_address() {
 async fn only_the_leader_changes_members_and_others_say_who_it_is() {
     let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
-    let follower = cluster
-        .nodes
-        .keys()
-        .copied()
-        .find(|id| *id != leader)
-        .unwrap();
-    let error = cluster
-        .handle(follower)
-        .admin()
-        .promote(n(3))
-        .await
-        .unwrap_err();
+    let follower = cluster.nodes.keys().copied().find(|id| *id != leader).unwrap();
+    let error = cluster.handle(follower).admin().promote(n(3)).await.unwrap_err();
     let text = error.to_string();
     let address = cluster.address(leader);
-    assert_eq!(
-        text,
-        format!("this node is not the leader; {leader} at {address} is")
-    );
-    let error = within("an error", cluster.handle(leader).admin().promote(n(3)))
-        .await
-        .unwrap_err();
+    assert_eq!(text, format!("this node is not the leader; {leader} at {address} is"));
+    let error = within("an error", cluster.handle(leader).admin().promote(n(3))).await.unwrap_err();
     assert_eq!(error.to_string(), "n3 is not a learner");
-    let error = within(
-        "an error",
-        cluster.handle(leader).admin().transfer(Some(n(9))),
-    )
-    .await
-    .unwrap_err();
+    let error =
+        within("an error", cluster.handle(leader).admin().transfer(Some(n(9)))).await.unwrap_err();
     assert_eq!(error.to_string(), "n9 is not another voter");
     let handle = cluster.handle(leader);
     let unchanged = within("an answer", handle.admin().transfer(Some(leader))).await;
@@ -194,17 +133,10 @@ async fn only_the_leader_changes_members_and_others_say_who_it_is() {
 async fn a_leader_can_remove_itself() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
-    within(
-        "removing",
-        cluster.handle(leader).admin().remove_member(leader),
-    )
-    .await
-    .unwrap();
+    within("removing", cluster.handle(leader).admin().remove_member(leader)).await.unwrap();
     cluster
         .until("stepping down", |statuses| {
-            statuses
-                .iter()
-                .all(|it| it.node_id != leader || it.role != Role::Leader)
+            statuses.iter().all(|it| it.node_id != leader || it.role != Role::Leader)
         })
         .await;
     cluster.kill(leader);
@@ -246,16 +178,12 @@ async fn a_voter_that_lost_its_data_counts_again_only_after_it_was_removed() {
     // The node cannot rejoin while its id is still a voter, but can after its removal.
     cluster.shut_down(wiped).await;
     std::fs::remove_dir_all(cluster.data_dir(wiped)).unwrap();
-    let config = Config {
-        listen: cluster.address(wiped).to_owned(),
-        ..joining(&cluster, wiped, lagging)
-    };
+    let config =
+        Config { listen: cluster.address(wiped).to_owned(), ..joining(&cluster, wiped, lagging) };
     let refused = cluster.try_start_with(config.clone()).await.unwrap_err();
     assert!(refused.to_string().contains("member remove"), "{refused}");
     let now = cluster.leader().await;
-    within("removing", cluster.handle(now).admin().remove_member(wiped))
-        .await
-        .unwrap();
+    within("removing", cluster.handle(now).admin().remove_member(wiped)).await.unwrap();
     let node = cluster.try_start_with(config).await.unwrap();
     cluster.nodes.insert(wiped, node);
     cluster
@@ -297,10 +225,7 @@ async fn a_learner_that_has_died_is_not_promoted() {
     let mut cluster = TestCluster::started(1).await;
     let handle = cluster.handle(n(1));
     within("readiness", handle.monitor().wait_ready()).await;
-    let config = Config {
-        learner: true,
-        ..joining(&cluster, n(2), n(1))
-    };
+    let config = Config { learner: true, ..joining(&cluster, n(2), n(1)) };
     cluster.nodes.insert(n(2), started(config).await);
     cluster.assert_agreement().await;
     cluster.kill(n(2));

@@ -23,12 +23,7 @@ use crate::shards::{change, group};
 fn named_increment(name: &[u8]) -> Batch {
     let mut one = Batch::new();
     one.push(&Command::Increment { key: b"n", by: 1 });
-    let name = RequestName {
-        bytes: name,
-        sequence: 0,
-        previous: None,
-        keep_ms: 600_000,
-    };
+    let name = RequestName { bytes: name, sequence: 0, previous: None, keep_ms: 600_000 };
     let mut named = Batch::new();
     named.push_once(name, &one);
     named
@@ -92,14 +87,8 @@ async fn redis_clients_repeat_a_command_with_a_token() {
     assert_eq!(one.line("MGET n log"), "*2 $1 9 $1 x");
 
     for (line, why) in [
-        (
-            "KONTIKI.ONCE t6 GET n",
-            "-ERR only commands that write need a token",
-        ),
-        (
-            "KONTIKI.ONCE t6 SET n",
-            "-ERR wrong number of arguments for 'set' command",
-        ),
+        ("KONTIKI.ONCE t6 GET n", "-ERR only commands that write need a token"),
+        ("KONTIKI.ONCE t6 SET n", "-ERR wrong number of arguments for 'set' command"),
         ("KONTIKI.ONCE t6 NOSUCH", "-ERR unknown command"),
     ] {
         let reply = one.line(line);
@@ -112,11 +101,7 @@ async fn redis_clients_repeat_a_command_with_a_token() {
 }
 
 fn once(session: &'static str, sequence: u64, previous_key: &'static str) -> Option<pb::Once> {
-    Some(pb::Once {
-        session: session.into(),
-        sequence,
-        previous_key: previous_key.into(),
-    })
+    Some(pb::Once { session: session.into(), sequence, previous_key: previous_key.into() })
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -165,10 +150,7 @@ async fn a_session_numbers_its_writes() {
     // The key exists by now, but the retry returns the saved reply.
     let again = raw.txn(request.clone()).await.unwrap().into_inner();
     assert_eq!(again, first);
-    let fresh = pb::TxnRequest {
-        once: None,
-        ..request
-    };
+    let fresh = pb::TxnRequest { once: None, ..request };
     assert!(!raw.txn(fresh).await.unwrap().into_inner().succeeded);
     frontends.close().await;
 }
@@ -180,24 +162,13 @@ async fn an_answer_ends_after_its_time() {
     let handle = cluster.handle(n(1));
     let mut one = Batch::new();
     one.push(&Command::Increment { key: b"n", by: 1 });
-    let name = RequestName {
-        bytes: b"brief",
-        sequence: 0,
-        previous: None,
-        keep_ms: 50,
-    };
+    let name = RequestName { bytes: b"brief", sequence: 0, previous: None, keep_ms: 50 };
     let mut named = Batch::new();
     named.push_once(name, &one);
-    assert_eq!(
-        handle.database().execute(named.clone()).await.unwrap(),
-        [Reply::Integer(1)]
-    );
+    assert_eq!(handle.database().execute(named.clone()).await.unwrap(), [Reply::Integer(1)]);
     // This test needs time to pass.
     tokio::time::sleep(Duration::from_millis(200)).await;
-    assert_eq!(
-        handle.database().execute(named).await.unwrap(),
-        [Reply::Integer(2)]
-    );
+    assert_eq!(handle.database().execute(named).await.unwrap(), [Reply::Integer(2)]);
 }
 
 /// The HTTP/2 frames in `bytes` from `at` on: offset, type and flags.
@@ -287,9 +258,7 @@ async fn a_sharded_cluster_names_the_slots_in_which_a_session_should_stay() {
         let alone = raw.delete(delete).await.unwrap().into_parts().0;
         let within = raw.txn(request).await.unwrap().into_parts().0;
         assert_eq!(alone.get(SLOTS_KEY), within.get(SLOTS_KEY));
-        alone
-            .get(SLOTS_KEY)
-            .map(|it| it.to_str().unwrap().to_owned())
+        alone.get(SLOTS_KEY).map(|it| it.to_str().unwrap().to_owned())
     };
     assert_eq!(slots("a", 1).await, None);
     change(&frontends.handle(), |it| it.join(group(2), vec![n(1)])).await;

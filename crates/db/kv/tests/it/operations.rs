@@ -16,10 +16,7 @@ use crate::shards::{change, group, run};
 use crate::watch::{done, open};
 
 fn client(cluster: &TestCluster) -> Client {
-    let addresses = cluster
-        .nodes
-        .keys()
-        .map(|id| cluster.address(*id).to_owned());
+    let addresses = cluster.nodes.keys().map(|id| cluster.address(*id).to_owned());
     Client::new(&Options::new(addresses)).unwrap()
 }
 
@@ -28,10 +25,7 @@ async fn until_health(cluster: &TestCluster, counts: (usize, usize)) -> Health {
     let (handle, mut health) = (cluster.handle(n(1)), Health::default());
     let is_reported = |_: &[_]| {
         health = handle.monitor().health();
-        (
-            health.groups_under_replicated(),
-            health.groups_unavailable(),
-        ) == counts
+        (health.groups_under_replicated(), health.groups_unavailable()) == counts
     };
     cluster.until(&format!("{counts:?}"), is_reported).await;
     health
@@ -62,11 +56,7 @@ async fn a_watch_ends_when_its_cluster_is_replaced_by_one_of_the_same_name() {
     drop(listeners);
     for id in [n(1), n(2)] {
         cluster.kill(id);
-        fs::rename(
-            cluster.data_dir(id),
-            cluster.data_dir(id).with_extension("old"),
-        )
-        .unwrap();
+        fs::rename(cluster.data_dir(id), cluster.data_dir(id).with_extension("old")).unwrap();
     }
     for id in [n(1), n(2)] {
         cluster.start(id).await;
@@ -85,10 +75,7 @@ async fn a_watch_ends_when_its_cluster_is_replaced_by_one_of_the_same_name() {
         }
     });
     let ended = ended.await;
-    assert_eq!(
-        (ended.code, &*ended.reason),
-        (Code::OutOfRange, "HISTORY_GONE")
-    );
+    assert_eq!((ended.code, &*ended.reason), (Code::OutOfRange, "HISTORY_GONE"));
     assert!(ended.message.contains("another cluster"), "{ended}");
 }
 
@@ -101,23 +88,13 @@ async fn grpc_deletes_are_accepted_on_a_full_disk() {
     cluster.shut_down(n(1)).await;
     cluster.tune = |config| config.disk_reserve = ByteSize::bytes(u64::MAX);
     cluster.start(n(1)).await;
-    cluster
-        .until("a full disk", |nodes| nodes[0].disk.full)
-        .await;
+    cluster.until("a full disk", |nodes| nodes[0].disk.full).await;
     let _listener = open(cluster.nodes.get_mut(&n(1)).unwrap());
     let client = client(&cluster);
     assert_eq!(done(client.delete(vec!["a".into()]).await), 1);
-    let delete = pb::DeleteRequest {
-        keys: vec!["b".into()],
-        ..pb::DeleteRequest::default()
-    };
-    let delete = pb::Operation {
-        operation: Some(pb::operation::Operation::Delete(delete)),
-    };
-    let transaction = pb::TxnRequest {
-        success: vec![delete],
-        ..pb::TxnRequest::default()
-    };
+    let delete = pb::DeleteRequest { keys: vec!["b".into()], ..pb::DeleteRequest::default() };
+    let delete = pb::Operation { operation: Some(pb::operation::Operation::Delete(delete)) };
+    let transaction = pb::TxnRequest { success: vec![delete], ..pb::TxnRequest::default() };
     done(client.txn(transaction).await);
     assert_eq!(cluster.handle(n(1)).database().view().len(), 0);
     let refused = client.put("a", "value", Expiry::Never).await.committed();
@@ -127,10 +104,7 @@ async fn grpc_deletes_are_accepted_on_a_full_disk() {
 /// Files may vanish while they are counted.
 fn directory_bytes(path: &Path) -> u64 {
     match fs::read_dir(path) {
-        Ok(entries) => entries
-            .flatten()
-            .map(|it| directory_bytes(&it.path()))
-            .sum(),
+        Ok(entries) => entries.flatten().map(|it| directory_bytes(&it.path())).sum(),
         Err(_) => fs::metadata(path).map_or(0, |file| file.len()),
     }
 }
@@ -150,9 +124,7 @@ async fn disk_space_returns_after_deletes_without_further_writes() {
     for key in &keys {
         let mut batch = Batch::new();
         batch.put(key.as_bytes(), &value);
-        within("a write", handle.database().execute(batch))
-            .await
-            .unwrap();
+        within("a write", handle.database().execute(batch)).await.unwrap();
     }
     let is_on_disk = |nodes: &[kv::node::NodeStatus]| nodes[0].disk.engine_bytes > 28 << 20;
     cluster.until("checkpoints", is_on_disk).await;
@@ -164,14 +136,5 @@ async fn disk_space_returns_after_deletes_without_further_writes() {
     let is_freed =
         |_: &[_]| directory_bytes(&tables) + directory_bytes(&directory.join("wal")) < 16 << 20;
     cluster.until("free space", is_freed).await;
-    assert_eq!(
-        handle
-            .database()
-            .view()
-            .get(b"key-0")
-            .unwrap()
-            .unwrap()
-            .value,
-        &value[..]
-    );
+    assert_eq!(handle.database().view().get(b"key-0").unwrap().unwrap().value, &value[..]);
 }

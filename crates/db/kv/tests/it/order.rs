@@ -61,14 +61,10 @@ async fn line_requests_and_strict_pipelines_take_effect_in_order_across_groups()
     let keys = |prefix: &str| {
         [3, 2, 1].map(|id| {
             let mut keys = (0..).map(|nth| format!("{prefix}{nth}"));
-            keys.find(|key| configuration.holder(hash_slot(key.as_bytes())) == group(id))
-                .unwrap()
+            keys.find(|key| configuration.holder(hash_slot(key.as_bytes())) == group(id)).unwrap()
         })
     };
-    let options = Options {
-        pipeline_order: Order::Strict,
-        ..Options::default()
-    };
+    let options = Options { pipeline_order: Order::Strict, ..Options::default() };
     let (strict, line) = (listen(handle.clone(), options), open_line(&handle));
     let reader = listen(cluster.handle(n(2)), Options::default());
 

@@ -20,14 +20,9 @@ async fn people_sign_in_under_any_spelling_of_their_name() {
     let dir = TempDir::new().unwrap();
     let store = open(&dir).await;
     let people = People::open(&store, "market").unwrap();
-    let made = people
-        .create("Jos\u{e9}", "pass word", &["seller", "buyer", "seller"])
-        .await
-        .unwrap();
-    assert_eq!(
-        (&*made.name, made.roles.join(",")),
-        ("Jos\u{e9}", "buyer,seller".into())
-    );
+    let made =
+        people.create("Jos\u{e9}", "pass word", &["seller", "buyer", "seller"]).await.unwrap();
+    assert_eq!((&*made.name, made.roles.join(",")), ("Jos\u{e9}", "buyer,seller".into()));
     let again = people.create("JOSE\u{301}", "x", &[]).await;
     assert!(matches!(again, Err(PeopleError::Taken)), "{again:?}");
     let session = people.sign_in("jos\u{e9}", "pass word").await.unwrap();
@@ -40,10 +35,7 @@ async fn people_sign_in_under_any_spelling_of_their_name() {
     let players = People::open(&store, "mud").unwrap();
     assert!(is_signed_out(&players.who(&session.access_token).await));
     assert!(players.find("Jos\u{e9}").await.unwrap().is_none());
-    assert!(matches!(
-        People::open(&store, "a/b"),
-        Err(PeopleError::Kind)
-    ));
+    assert!(matches!(People::open(&store, "a/b"), Err(PeopleError::Kind)));
     // Refresh tokens and access tokens are not interchangeable.
     assert!(is_signed_out(&people.who(&session.refresh_token).await));
     assert!(is_signed_out(&people.refresh(&session.access_token).await));

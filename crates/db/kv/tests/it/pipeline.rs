@@ -23,22 +23,15 @@ impl Pipe {
         let mut client = KvClient::new(endpoint.connect().await.unwrap());
         let (requests, stream) = mpsc::channel(10_000);
         let answers = client.pipeline(ReceiverStream::new(stream)).await.unwrap();
-        Self {
-            requests,
-            answers: answers.into_inner(),
-        }
+        Self { requests, answers: answers.into_inner() }
     }
 
     fn send(&self, operations: impl IntoIterator<Item = Operation>) {
         let operations = operations
             .into_iter()
-            .map(|operation| pb::Operation {
-                operation: Some(operation),
-            })
+            .map(|operation| pb::Operation { operation: Some(operation) })
             .collect();
-        self.requests
-            .try_send(pb::BatchRequest { operations })
-            .unwrap();
+        self.requests.try_send(pb::BatchRequest { operations }).unwrap();
     }
 
     async fn answer(&mut self) -> Vec<String> {
@@ -83,11 +76,7 @@ fn append(key: &'static str, value: &'static str) -> Operation {
 }
 
 fn get(key: &'static str) -> Operation {
-    Operation::Get(pb::GetRequest {
-        key: key.into(),
-        consistency: 0,
-        max_staleness_ms: 0,
-    })
+    Operation::Get(pb::GetRequest { key: key.into(), consistency: 0, max_staleness_ms: 0 })
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -118,11 +107,7 @@ fn put_if(key: &'static str, version: u64, then: Operation) -> Operation {
         relation: 0,
         with: Some(pb::compare::With::Version(version)),
     };
-    let list = |operation| {
-        vec![pb::Operation {
-            operation: Some(operation),
-        }]
-    };
+    let list = |operation| vec![pb::Operation { operation: Some(operation) }];
     Operation::Txn(pb::TxnRequest {
         compare: vec![compare],
         success: list(then),

@@ -61,10 +61,7 @@ impl Site {
     }
 
     fn listen(&mut self, id: NodeId) {
-        let options = Options {
-            threads: NonZeroUsize::MIN,
-            ..Options::default()
-        };
+        let options = Options { threads: NonZeroUsize::MIN, ..Options::default() };
         let server = listen(self.cluster.handle(id), options);
         self.servers.insert(id, server);
     }
@@ -107,11 +104,7 @@ impl Client {
     async fn connect(address: SocketAddr) -> Self {
         let stream = TcpStream::connect(address).await.unwrap();
         stream.set_nodelay(true).unwrap();
-        Self {
-            stream,
-            decoder: ValueDecoder::new(),
-            input: BytesMut::new(),
-        }
+        Self { stream, decoder: ValueDecoder::new(), input: BytesMut::new() }
     }
 
     /// Sends one request per line. `''` is the empty argument.

@@ -25,10 +25,7 @@ use crate::topology::listen;
 const LONG: Lease = lease(60);
 
 const fn lease(seconds: u64) -> Lease {
-    Lease {
-        duration: Duration::from_secs(seconds),
-        drift_ppm: 500,
-    }
+    Lease { duration: Duration::from_secs(seconds), drift_ppm: 500 }
 }
 
 /// After the first election only the first node campaigns, so that load does not replace the
@@ -110,9 +107,7 @@ async fn until_holders(cluster: &TestCluster, wanted: &[u64]) {
     cluster
         .until("the wanted holders", |statuses| {
             let holders = statuses.iter().filter(|it| it.has_lease);
-            holders
-                .map(|it| it.node_id.get())
-                .eq(wanted.iter().copied())
+            holders.map(|it| it.node_id.get()).eq(wanted.iter().copied())
         })
         .await;
 }
@@ -120,12 +115,10 @@ async fn until_holders(cluster: &TestCluster, wanted: &[u64]) {
 /// A key's value, if a node can read it without waiting.
 #[expect(clippy::option_option, reason = "not served, or served and absent")]
 fn read_now(handle: &Handle, key: &str) -> Option<Option<String>> {
-    let found = handle
-        .database()
-        .read_now(Scope::Keys(&[key.as_bytes()]), |view| {
-            let found = view.get(key.as_bytes())?;
-            Ok(found.map(|it| String::from_utf8_lossy(&it.value).into_owned()))
-        });
+    let found = handle.database().read_now(Scope::Keys(&[key.as_bytes()]), |view| {
+        let found = view.get(key.as_bytes())?;
+        Ok(found.map(|it| String::from_utf8_lossy(&it.value).into_owned()))
+    });
     found.unwrap()
 }
 
@@ -133,9 +126,7 @@ async fn assert_reply(address: SocketAddr, request: &str, expected: &str) {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut reply = vec![0; expected.len()];
-    within(request, stream.read_exact(&mut reply))
-        .await
-        .unwrap();
+    within(request, stream.read_exact(&mut reply)).await.unwrap();
     assert_eq!(String::from_utf8_lossy(&reply), expected);
 }
 
@@ -182,10 +173,7 @@ async fn only_reads_that_an_entry_in_flight_affects_wait() {
     let resp = listen(leader.clone(), kv::resp_server::Options::default());
     let fields = "HSET hash f v\r\nHPEXPIRE hash 500 FIELDS 1 f\r\n";
     assert_reply(resp.local_addr(), fields, ":1\r\n*1\r\n:1\r\n").await;
-    let brief = Put {
-        expiry: Expiry::Set(Deadline::After(500)),
-        ..Put::new(b"brief", b"1")
-    };
+    let brief = Put { expiry: Expiry::Set(Deadline::After(500)), ..Put::new(b"brief", b"1") };
     run(&leader, &Command::Put(brief)).await;
     read(&holder, "brief").await;
     // From now on every entry stays in flight: it waits for this holder.
@@ -231,11 +219,7 @@ async fn a_partitioned_holder_serves_nothing_stale_and_returns() {
     for id in [1, 2, 3].map(n) {
         let (address, listen) = (cluster.address(id).to_owned(), free_address());
         switch.plug(&address, id, &listen).await;
-        let config = Config {
-            listen,
-            advertise: Some(address),
-            ..cluster.config(id)
-        };
+        let config = Config { listen, advertise: Some(address), ..cluster.config(id) };
         let node = cluster.try_start_with(config).await.unwrap();
         cluster.nodes.insert(id, node);
     }
@@ -359,10 +343,7 @@ async fn a_barrier_at_a_holder_reaches_every_revision_that_a_client_may_know() {
     let cluster = stable_cluster().await;
     let (leader, holder) = (cluster.handle(n(1)), cluster.handle(n(2)));
     // The leader renews this lease often, with entries that change no key.
-    let short = Lease {
-        duration: Duration::from_millis(600),
-        ..LONG
-    };
+    let short = Lease { duration: Duration::from_millis(600), ..LONG };
     choose(&cluster, short, &[]).await.unwrap();
     until_holders(&cluster, &[1, 2, 3]).await;
     let revision = |handle: &Handle| handle.database().view().applied();

@@ -39,19 +39,14 @@ impl Clients {
         let runs = within("slots", runs).await.unwrap();
         let slot = hash_slot(key.as_bytes());
         let number = |value: &Value| redis::from_redis_value::<u16>(value.clone()).unwrap();
-        let run = runs
-            .iter()
-            .find(|run| (number(&run[0])..=number(&run[1])).contains(&slot));
+        let run = runs.iter().find(|run| (number(&run[0])..=number(&run[1])).contains(&slot));
         // First and last slot, then the nodes, each with host and port; the leader is the first of them.
         let Value::Array(leader) = &run.unwrap()[2] else {
             panic!("{runs:?}");
         };
         let port = number(&leader[1]);
         let mut frontends = self.0.iter();
-        frontends
-            .position(|(frontend, _)| frontend.port() == port)
-            .unwrap()
-            + 1
+        frontends.position(|(frontend, _)| frontend.port() == port).unwrap() + 1
     }
 }
 
@@ -103,9 +98,8 @@ async fn a_node_sends_clients_where_their_keys_went() {
     // A migrating slot is served at any node. This migration never ends: the target group has no
     // running node.
     cluster.shut_down(n(3)).await;
-    let leaving = handle
-        .admin()
-        .change_shards(|it| it.join(group(4), vec![n(3)])?.assign(&slot, group(4)));
+    let leaving =
+        handle.admin().change_shards(|it| it.join(group(4), vec![n(3)])?.assign(&slot, group(4)));
     within("the change", leaving).await.unwrap();
     within("node 1 to serve it", async {
         while clients.set(1, key).await.is_err() {
@@ -123,27 +117,18 @@ async fn a_count_fails_instead_of_omitting_a_group_without_a_leader() {
         cluster.start(n(node)).await;
     }
     cluster.leader().await;
-    let options = Options {
-        listen: "127.0.0.1:0".to_owned(),
-        shows_leaders: true,
-        ..Options::default()
-    };
+    let options =
+        Options { listen: "127.0.0.1:0".to_owned(), shows_leaders: true, ..Options::default() };
     let handle = cluster.handle(n(1));
     let frontend = RespServer::start(handle.clone(), &options).unwrap();
     change(&handle, |it| it.join(group(2), vec![n(1), n(2), n(3)])).await;
     let monitor = handle.monitor();
-    let is_shown = |_: &_| {
-        monitor
-            .topology()
-            .is_some_and(|it| it.place(n(1)).is_some())
-    };
+    let is_shown = |_: &_| monitor.topology().is_some_and(|it| it.place(n(1)).is_some());
     cluster.until("the address of node 1", is_shown).await;
     cluster.kill(n(2));
     cluster.kill(n(3));
     let is_leaderless = |_: &_| [1, 2].map(|it| monitor.leader_of(group(it))) == [None; 2];
-    cluster
-        .until("the loss of the leaders", is_leaderless)
-        .await;
+    cluster.until("the loss of the leaders", is_leaderless).await;
 
     let client = redis::Client::open(format!("redis://{}/", frontend.local_addr())).unwrap();
     let count = tokio::task::spawn_blocking(move || {

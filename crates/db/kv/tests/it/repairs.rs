@@ -60,12 +60,7 @@ async fn a_node_with_a_damaged_log_comes_back_to_all_of_its_groups() {
     content[2_000] ^= 1;
     fs::write(&log, content).unwrap();
     // A write that is forwarded to a leader which has just died has an unknown outcome.
-    let is_led = |_: &_| {
-        handle
-            .monitor()
-            .leader_of(group(2))
-            .is_some_and(|it| it != n(2))
-    };
+    let is_led = |_: &_| handle.monitor().leader_of(group(2)).is_some_and(|it| it != n(2));
     cluster.until("a live leader of group 2", is_led).await;
     set(&handle, "key-0", "second").await;
 

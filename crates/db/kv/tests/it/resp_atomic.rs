@@ -25,11 +25,8 @@ fn pipeline(client: &mut Client, requests: &[&str]) -> Vec<String> {
 async fn half_of_a_transaction_is_never_visible() {
     let frontends = Frontends::open().await;
     let over = AtomicBool::new(false);
-    let (mut writer, mut crowd, mut reader) = (
-        frontends.connect(),
-        frontends.connect(),
-        frontends.connect(),
-    );
+    let (mut writer, mut crowd, mut reader) =
+        (frontends.connect(), frontends.connect(), frontends.connect());
     let keys: Vec<String> = (0..40).map(|key| format!("k{key}")).collect();
     thread::scope(|scope| {
         // Unrelated writes vary the position of the transactions within log entries.
@@ -77,37 +74,22 @@ async fn a_transaction_runs_only_if_what_was_watched_is_as_it_was() {
     assert_eq!(say("SET a 1"), "+OK");
     assert_eq!(say("WATCH a b"), "+OK");
     assert_eq!(other.line("SET a 2"), "+OK");
-    assert_eq!(
-        [say("MULTI"), say("INCR a"), say("EXEC")],
-        ["+OK", "+QUEUED", "_"]
-    );
+    assert_eq!([say("MULTI"), say("INCR a"), say("EXEC")], ["+OK", "+QUEUED", "_"]);
     // `EXEC` has cleared the watch.
-    assert_eq!(
-        [say("MULTI"), say("INCR a"), say("EXEC")],
-        ["+OK", "+QUEUED", "*1 :3"]
-    );
+    assert_eq!([say("MULTI"), say("INCR a"), say("EXEC")], ["+OK", "+QUEUED", "*1 :3"]);
 
     assert_eq!(say("WATCH a"), "+OK");
     assert_eq!(other.line("DEL a"), ":1");
     assert_eq!(other.line("SET a 3"), "+OK");
-    assert_eq!(
-        [say("MULTI"), say("GET a"), say("EXEC")],
-        ["+OK", "+QUEUED", "_"]
-    );
+    assert_eq!([say("MULTI"), say("GET a"), say("EXEC")], ["+OK", "+QUEUED", "_"]);
 
     assert_eq!(say("WATCH a none"), "+OK");
     assert_eq!(say("UNWATCH"), "+OK");
     assert_eq!(other.line("SET none 1"), "+OK");
-    assert_eq!(
-        [say("MULTI"), say("INCR a"), say("EXEC")],
-        ["+OK", "+QUEUED", "*1 :4"]
-    );
+    assert_eq!([say("MULTI"), say("INCR a"), say("EXEC")], ["+OK", "+QUEUED", "*1 :4"]);
 
     assert_eq!(say("WATCH a none"), "+OK");
-    assert_eq!(
-        [say("MULTI"), say("INCR a"), say("EXEC")],
-        ["+OK", "+QUEUED", "*1 :5"]
-    );
+    assert_eq!([say("MULTI"), say("INCR a"), say("EXEC")], ["+OK", "+QUEUED", "*1 :5"]);
     frontends.close().await;
 }
 
@@ -180,10 +162,9 @@ async fn reads_of_large_values_are_spread_over_entries() {
     let frontends = Frontends::open().await;
     let client = client::Client::new(&Options::new([frontends.grpc.to_string()])).unwrap();
     let last = async || client.list(&Listing::default()).await.unwrap().revision;
-    for (key, write) in [
-        ("a", "SETRANGE a 1999999 x"),
-        ("b", "KONTIKI.ONCE token SETRANGE b 1999999 x"),
-    ] {
+    for (key, write) in
+        [("a", "SETRANGE a 1999999 x"), ("b", "KONTIKI.ONCE token SETRANGE b 1999999 x")]
+    {
         let before = last().await;
         let (get, count) = (format!("GET {key}"), format!("INCR count-{key}"));
         let mut requests = vec![write];

@@ -63,30 +63,15 @@ async fn malformed_input_gets_the_words_of_redis_and_a_closed_connection() {
     let frontends = Frontends::open().await;
     let too_long = "x".repeat(70_000);
     for (input, expected) in [
-        (
-            "*x\r\n".to_owned(),
-            r"-ERR Protocol error: invalid multibulk length\r\n",
-        ),
-        (
-            "*9999999\r\n".to_owned(),
-            r"-ERR Protocol error: invalid multibulk length\r\n",
-        ),
-        (
-            "*1\r\nPING\r\n".to_owned(),
-            r"-ERR Protocol error: expected '$', got 'P'\r\n",
-        ),
-        (
-            "*1\r\n$-5\r\n".to_owned(),
-            r"-ERR Protocol error: invalid bulk length\r\n",
-        ),
+        ("*x\r\n".to_owned(), r"-ERR Protocol error: invalid multibulk length\r\n"),
+        ("*9999999\r\n".to_owned(), r"-ERR Protocol error: invalid multibulk length\r\n"),
+        ("*1\r\nPING\r\n".to_owned(), r"-ERR Protocol error: expected '$', got 'P'\r\n"),
+        ("*1\r\n$-5\r\n".to_owned(), r"-ERR Protocol error: invalid bulk length\r\n"),
         (
             "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$999999999\r\n".to_owned(),
             r"-ERR Protocol error: invalid bulk length\r\n",
         ),
-        (
-            "GET \"x\r\n".to_owned(),
-            r"-ERR Protocol error: unbalanced quotes in request\r\n",
-        ),
+        ("GET \"x\r\n".to_owned(), r"-ERR Protocol error: unbalanced quotes in request\r\n"),
         (
             format!("*{}", "1".repeat(70_000)),
             r"-ERR Protocol error: too big mbulk count string\r\n",
@@ -102,10 +87,7 @@ async fn malformed_input_gets_the_words_of_redis_and_a_closed_connection() {
             r"+OK\r\n-ERR Protocol error: invalid multibulk length\r\n",
         ),
         // A cross-protocol request from a browser.
-        (
-            "POST / HTTP/1.1\r\nHost: x\r\n\r\nSET a 2\r\n".to_owned(),
-            "",
-        ),
+        ("POST / HTTP/1.1\r\nHost: x\r\n\r\nSET a 2\r\n".to_owned(), ""),
         ("QUIT\r\nSET a 3\r\n".to_owned(), r"+OK\r\n"),
     ] {
         let mut client = frontends.connect();
@@ -132,19 +114,12 @@ async fn half_a_command_does_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_too_many_is_told_so() {
-    let frontends = Frontends::open_with(Options {
-        clients_max: 3,
-        ..Options::default()
-    })
-    .await;
+    let frontends = Frontends::open_with(Options { clients_max: 3, ..Options::default() }).await;
     let mut taken: Vec<_> = (0..3).map(|_| frontends.connect()).collect();
     for client in &mut taken {
         assert_eq!(client.line("PING"), "+PONG");
     }
-    assert_eq!(
-        frontends.connect().receive_all(),
-        r"-ERR max number of clients reached\r\n"
-    );
+    assert_eq!(frontends.connect().receive_all(), r"-ERR max number of clients reached\r\n");
     assert_eq!(taken[0].line("CONFIG SET maxclients 4"), "+OK");
     assert_eq!(frontends.connect().line("PING"), "+PONG");
     frontends.close().await;
@@ -156,9 +131,7 @@ async fn who_does_not_read_replies_is_not_read_from() {
     let mut slow = frontends.connect();
     let value = "v".repeat(1 << 20);
     assert_eq!(show(&slow.call(&["SET", "big", &value])), "+OK");
-    slow.stream
-        .set_write_timeout(Some(Duration::from_millis(500)))
-        .unwrap();
+    slow.stream.set_write_timeout(Some(Duration::from_millis(500))).unwrap();
     // Requests terabytes and reads nothing: the server must apply backpressure long before all
     // requests are sent.
     let mut requests = BytesMut::new();
@@ -173,10 +146,7 @@ async fn who_does_not_read_replies_is_not_read_from() {
         }
         assert!(sent < 1 << 30, "the server takes requests without end");
     };
-    assert!(
-        matches!(refused.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut),
-        "{refused}"
-    );
+    assert!(matches!(refused.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut), "{refused}");
     // Other clients are served meanwhile, and the slow one can be killed.
     let mut other = frontends.connect();
     assert_eq!(show(&other.call(&["STRLEN", "big"])), ":1048576");
@@ -186,10 +156,7 @@ async fn who_does_not_read_replies_is_not_read_from() {
     let text = String::from_utf8(text.to_vec()).unwrap();
     let slow_address = slow.stream.local_addr().unwrap().to_string();
     assert!(text.contains(&slow_address), "{text}");
-    assert_eq!(
-        other.line(&format!("CLIENT KILL ADDR {slow_address}")),
-        ":1"
-    );
+    assert_eq!(other.line(&format!("CLIENT KILL ADDR {slow_address}")), ":1");
     frontends.close().await;
 }
 

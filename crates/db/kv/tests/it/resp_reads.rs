@@ -77,10 +77,7 @@ fn list_in_transactions(client: &mut Client) {
         let Value::Array(page) = &replies[1] else {
             panic!("{replies:?}");
         };
-        assert_eq!(
-            [show(&page[0]), sorted(&page[1])],
-            ["$1 0", "$1 a $1 b $1 c"]
-        );
+        assert_eq!([show(&page[0]), sorted(&page[1])], ["$1 0", "$1 a $1 b $1 c"]);
         assert!(["$1 a", "$1 b", "$1 c", "$2 dd"].contains(&&*show(&replies[2])));
         assert_eq!(shown(&replies[3..]), ["$1 2", ":4"]);
     }
@@ -144,10 +141,7 @@ async fn below_its_feature_level_a_read_fetches_the_value() {
         assert_eq!(client.line("STRLEN b"), ":4");
         assert_eq!(client.line("DBSIZE"), ":2");
         assert_eq!(sorted(&client.call(&["KEYS", "*"])), "$1 a $1 b");
-        assert_eq!(
-            [client.line("MULTI"), client.line("KEYS *")],
-            ["+OK", "+QUEUED"]
-        );
+        assert_eq!([client.line("MULTI"), client.line("KEYS *")], ["+OK", "+QUEUED"]);
         assert!(client.line("EXEC").starts_with("-CROSSSLOT"));
 
         assert_eq!(client.line("SETRANGE a 1999999 x"), ":2000000");
@@ -191,10 +185,7 @@ async fn a_read_only_transaction_has_a_bounded_reply() {
 /// Both clients share a thread. The second ends the slow reads early, by deleting their key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pipeline_of_slow_reads_lets_other_clients_run() {
-    for cluster in [
-        TestCluster::started(1).await,
-        three_groups(&[1, 2, 3]).await,
-    ] {
+    for cluster in [TestCluster::started(1).await, three_groups(&[1, 2, 3]).await] {
         let options = Options {
             listen: "127.0.0.1:0".to_owned(),
             threads: NonZeroUsize::MIN,
@@ -204,10 +195,7 @@ async fn a_pipeline_of_slow_reads_lets_other_clients_run() {
         let [mut slow, mut other] = [(); 2].map(|()| Client::connect(server.local_addr()));
         let run = move || {
             let members: Vec<_> = (0..10_000).map(|it| it.to_string()).collect();
-            assert_eq!(
-                slow.line(&format!("SADD s {}", members.join(" "))),
-                ":10000"
-            );
+            assert_eq!(slow.line(&format!("SADD s {}", members.join(" "))), ":10000");
             let reads = "SINTERCARD 2 s s\r\n".repeat(600);
             slow.send(format!("SET started 1\r\n{reads}").as_bytes());
             testkit::eventually("the first write", || other.line("EXISTS started") == ":1");

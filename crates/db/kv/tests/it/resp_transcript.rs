@@ -5,14 +5,8 @@ use crate::frontends::{Client, Frontends, show};
 
 /// Runs a script of requests, each followed by `=> ` and the expected reply.
 fn play(client: &mut Client, script: &str) {
-    for line in script
-        .lines()
-        .map(str::trim)
-        .filter(|line| !line.is_empty())
-    {
-        let (request, expected) = line
-            .split_once(" => ")
-            .expect("a line is `request => reply`");
+    for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
+        let (request, expected) = line.split_once(" => ").expect("a line is `request => reply`");
         assert_eq!(client.line(request), expected, "{request}");
     }
 }
@@ -234,10 +228,7 @@ async fn expiry_is_kept_and_keys_go_away() {
     );
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(10);
     while client.line("GET k") != "_" {
-        assert!(
-            std::time::Instant::now() < deadline,
-            "the key did not expire"
-        );
+        assert!(std::time::Instant::now() < deadline, "the key did not expire");
     }
     assert_eq!(client.line("DBSIZE"), ":0");
     frontends.close().await;
@@ -254,9 +245,7 @@ async fn scanning_finds_every_key_once() {
     let (mut cursor, mut found) = ("0".to_owned(), Vec::new());
     loop {
         let reply = client.call(&["SCAN", &cursor, "MATCH", "key:*", "COUNT", "50"]);
-        let resp::Value::Array(parts) = reply else {
-            panic!("SCAN answers with an array")
-        };
+        let resp::Value::Array(parts) = reply else { panic!("SCAN answers with an array") };
         let [resp::Value::Bulk(next), resp::Value::Array(keys)] = parts.as_slice() else {
             panic!("SCAN answers with a cursor and keys");
         };
@@ -419,14 +408,8 @@ async fn a_killed_client_is_gone_and_the_killer_may_be_itself() {
     assert_eq!(victim.receive_all(), "");
     let own = killer.line("CLIENT ID");
     let own = own.trim_start_matches(':').to_owned();
-    assert_eq!(
-        killer.line(&format!("CLIENT KILL ID {own} SKIPME yes")),
-        ":0"
-    );
-    assert_eq!(
-        killer.line(&format!("CLIENT KILL ID {own} SKIPME no")),
-        ":1"
-    );
+    assert_eq!(killer.line(&format!("CLIENT KILL ID {own} SKIPME yes")), ":0");
+    assert_eq!(killer.line(&format!("CLIENT KILL ID {own} SKIPME no")), ":1");
     assert_eq!(killer.receive_all(), "");
     frontends.close().await;
 }

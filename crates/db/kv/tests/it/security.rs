@@ -21,10 +21,7 @@ use crate::shards::{change, group};
 const HOUR: Duration = Duration::from_secs(3_600);
 
 fn open_resp(handle: Handle) -> RespServer {
-    let options = Options {
-        listen: "127.0.0.1:0".to_owned(),
-        ..Options::default()
-    };
+    let options = Options { listen: "127.0.0.1:0".to_owned(), ..Options::default() };
     RespServer::start(handle, &options).unwrap()
 }
 
@@ -166,16 +163,7 @@ async fn a_node_without_quorum_serves_no_administrator() {
 
 async fn wait_for_waiters(handle: &Handle, count: usize) {
     within("the length of the lock's queue", async {
-        while handle
-            .database()
-            .look_at_lock(b"job")
-            .await
-            .unwrap()
-            .unwrap()
-            .0
-            .waiting
-            != count
-        {
+        while handle.database().look_at_lock(b"job").await.unwrap().unwrap().0.waiting != count {
             sleep(Duration::from_millis(5)).await;
         }
     })
@@ -191,18 +179,13 @@ async fn a_revoked_user_leaves_the_queue_of_a_lock() {
         ("ACL SETUSER ann resetkeys", Code::PermissionDenied),
     ] {
         expect_ok(&mut admin, &["ACL SETUSER ann on >a ~job +@all"]);
-        let held = handle
-            .database()
-            .acquire_lock(b"job", b"first", HOUR, Duration::ZERO);
+        let held = handle.database().acquire_lock(b"job", b"first", HOUR, Duration::ZERO);
         let token = held.await.unwrap().unwrap();
         let mut over_resp = frontends.connect();
         expect_ok(&mut over_resp, &["AUTH ann a"]);
         over_resp.send(b"KONTIKI.LOCK job ann 3600000 3600000\r\n");
         let client = grpc_client(&frontends, "ann", "a");
-        let options = LockOptions {
-            wait: HOUR,
-            ..LockOptions::default()
-        };
+        let options = LockOptions { wait: HOUR, ..LockOptions::default() };
         let over_grpc = tokio::spawn(async move { client.lock("job", &options).await.map(drop) });
         wait_for_waiters(&handle, 2).await;
         assert!(!admin.line(revocation).starts_with('-'));
@@ -210,18 +193,9 @@ async fn a_revoked_user_leaves_the_queue_of_a_lock() {
         assert_eq!(refused.code, expected, "{refused}");
         let refused = spawn_blocking(move || show(&over_resp.receive())).await;
         assert!(refused.unwrap().starts_with("-NO"));
-        let released = handle
-            .database()
-            .release_lock(b"job", Claimant::Token(token));
+        let released = handle.database().release_lock(b"job", Claimant::Token(token));
         assert!(released.await.unwrap());
-        assert!(
-            handle
-                .database()
-                .look_at_lock(b"job")
-                .await
-                .unwrap()
-                .is_none()
-        );
+        assert!(handle.database().look_at_lock(b"job").await.unwrap().is_none());
     }
     frontends.close().await;
 }
@@ -236,10 +210,7 @@ async fn a_running_backup_ends_when_its_user_is_removed() {
     }
     let mut admin = frontends.connect();
     expect_ok(&mut admin, &["ACL SETUSER ann on >a allkeys +@all"]);
-    let mut backup = grpc_client(&frontends, "ann", "a")
-        .backup(false)
-        .await
-        .unwrap();
+    let mut backup = grpc_client(&frontends, "ann", "a").backup(false).await.unwrap();
     assert_eq!(admin.line("ACL DELUSER ann"), ":1");
     let refused = loop {
         match backup.next().await {
@@ -285,10 +256,7 @@ async fn large_requests_need_authentication_first() {
 #[tokio::test(flavor = "multi_thread")]
 async fn idle_connections_do_not_hold_up_the_port_of_peers() {
     let frontends = Frontends::open().await;
-    expect_ok(
-        &mut frontends.connect(),
-        &["ACL SETUSER ann on >a ~* +@all"],
-    );
+    expect_ok(&mut frontends.connect(), &["ACL SETUSER ann on >a ~* +@all"]);
     let connect = |_| TcpStream::connect(frontends.grpc).unwrap();
     let idle: Vec<_> = (0..260).map(connect).collect();
     let users = grpc_client(&frontends, "ann", "a").users().await;

@@ -39,11 +39,7 @@ impl Served {
             ..Options::new([cluster.address(n(at)).to_owned()])
         };
         let client = Client::new(&options).unwrap();
-        Self {
-            cluster,
-            _frontends: frontends,
-            client,
-        }
+        Self { cluster, _frontends: frontends, client }
     }
 
     pub(crate) fn handle(&self) -> Handle {
@@ -78,30 +74,17 @@ pub(crate) async fn back_up(client: &Client) -> Backup {
             let (meta, value) = split_value(stored).unwrap();
             if meta.kind == Kind::String {
                 let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-                assert_eq!(
-                    values.insert(text(key), text(value)),
-                    None,
-                    "a key comes twice"
-                );
+                assert_eq!(values.insert(text(key), text(value)), None, "a key comes twice");
             }
         }
     }
-    Backup {
-        state: state.freeze(),
-        records,
-        count: snapshot.count(),
-        values,
-    }
+    Backup { state: state.freeze(), records, count: snapshot.count(), values }
 }
 
 impl Backup {
     fn sum(&self) -> i64 {
-        let accounts = self
-            .values
-            .range("account-".to_owned().."account.".to_owned());
-        accounts
-            .map(|(_, amount)| amount.parse::<i64>().unwrap())
-            .sum()
+        let accounts = self.values.range("account-".to_owned().."account.".to_owned());
+        accounts.map(|(_, amount)| amount.parse::<i64>().unwrap()).sum()
     }
 
     pub(crate) async fn begin(&self, client: &Client, id: u64) {
@@ -133,10 +116,8 @@ fn be_busy(handle: &Handle, stop: &Arc<AtomicBool>, written: &Arc<AtomicU64>) ->
             while !stop.load(Ordering::Relaxed) {
                 let mut names: Vec<_> = (0..ACCOUNTS).map(|id| format!("account-{id}")).collect();
                 prng.shuffle(&mut names);
-                let paid = Transaction {
-                    compares: Vec::new(),
-                    ..transfer((&names[0], 0), &names[1])
-                };
+                let paid =
+                    Transaction { compares: Vec::new(), ..transfer((&names[0], 0), &names[1]) };
                 let reply = run(&handle, &Command::Transaction(Box::new(paid))).await;
                 assert!(matches!(reply, Reply::Transaction(_)), "{reply:?}");
             }
@@ -212,11 +193,7 @@ async fn a_backup_shows_one_moment_of_all_groups_while_money_and_slots_move() {
         change(&handle, |it| it.join(group(id), vec![n(1)])).await;
     }
     last.begin(&new.client, 7).await;
-    assert_eq!(
-        count(&handle).await,
-        Reply::Integer(0),
-        "no partial restore is visible"
-    );
+    assert_eq!(count(&handle).await, Reply::Integer(0), "no partial restore is visible");
     for _ in 0..2 {
         let end = RestoreStep::End(last.count);
         assert_eq!(step(&new.client, 7, end).await, (RestoreOutcome::Done, 0));
@@ -226,10 +203,7 @@ async fn a_backup_shows_one_moment_of_all_groups_while_money_and_slots_move() {
     }
     // An interrupted client learns from these two steps that it came too late.
     let abandon = RestoreStep::Abandon(RestoreAbandon {});
-    assert_eq!(
-        step(&new.client, 7, abandon).await.0,
-        RestoreOutcome::GivenUp
-    );
+    assert_eq!(step(&new.client, 7, abandon).await.0, RestoreOutcome::GivenUp);
     let end = RestoreStep::End(last.count);
     assert_eq!(step(&new.client, 7, end).await.0, RestoreOutcome::Done);
     let keys = i64::try_from(last.values.len()).unwrap();

@@ -40,10 +40,7 @@ fn multi_put(handle: &Handle, client: usize) -> JoinHandle<Reply> {
     let (handle, keys, value) = (handle.clone(), keys_of(client), client.to_string());
     spawn(async move {
         let pairs = keys.iter().map(|key| (key.as_bytes(), value.as_bytes()));
-        let command = Command::MultiPut {
-            pairs: pairs.collect(),
-            only_if_none_exists: false,
-        };
+        let command = Command::MultiPut { pairs: pairs.collect(), only_if_none_exists: false };
         run(&handle, &command).await
     })
 }
@@ -88,18 +85,11 @@ async fn a_locked_key_delays_only_its_own_client() {
         ..Transaction::default()
     });
     let command = |step| Command::Part(Box::new(Part { id: b"lock", step }));
-    let prepare = command(PartStep::Hold {
-        decider: slot,
-        part,
-    });
+    let prepare = command(PartStep::Hold { decider: slot, part });
     assert_eq!(run(&handle, &prepare).await, Reply::Integer(1));
     let [delayed, other] = [0, 1].map(|client| multi_put(&handle, client));
     assert_eq!(other.await.unwrap(), Reply::Ok);
-    let abort = command(PartStep::Finish {
-        slot,
-        decision: Decision::Forget,
-        keep_ms: 0,
-    });
+    let abort = command(PartStep::Finish { slot, decision: Decision::Forget, keep_ms: 0 });
     assert_eq!(run(&handle, &abort).await, Reply::Nil);
     assert_eq!(delayed.await.unwrap(), Reply::Ok);
     for client in [0, 1] {

@@ -32,9 +32,7 @@ async fn group_0_begins_with_the_first_change_and_is_led_where_the_cluster_is() 
     let leader = cluster.leader().await;
     let (handle, all) = (cluster.handle(leader), [1, 2, 3].map(n));
     assert_eq!(handle.admin().shards(None).await.unwrap().number, 1);
-    let refused = handle
-        .admin()
-        .change_shards(|it| it.join(CONTROLLER, all.to_vec()));
+    let refused = handle.admin().change_shards(|it| it.join(CONTROLLER, all.to_vec()));
     let refused = refused.await.unwrap_err().to_string();
     assert!(refused.contains("0 is the controller"), "{refused}");
     assert!(!cluster.data_dir(leader).join("groups").exists());
@@ -49,10 +47,7 @@ async fn group_0_begins_with_the_first_change_and_is_led_where_the_cluster_is() 
         controlled_by(&cluster, node, &all).await;
         let handle = cluster.handle(node);
         assert_eq!(handle.admin().shards(None).await.unwrap().number, 3);
-        assert_eq!(
-            handle.admin().shards(Some(1)).await.unwrap().groups.len(),
-            1
-        );
+        assert_eq!(handle.admin().shards(Some(1)).await.unwrap().groups.len(), 1);
         assert_eq!(at_home(&handle), ["shards/controller"]);
     }
     let leader = cluster.leader().await;

@@ -12,33 +12,20 @@ use crate::shards::{change, get, group, run, set};
 const KEYS: [&str; 2] = ["b", "a"];
 
 fn counting<'a>(keys: &[&'a str]) -> Box<Transaction<'a>> {
-    let then = keys.iter().map(|key| Command::Increment {
-        key: key.as_bytes(),
-        by: 1,
-    });
-    Box::new(Transaction {
-        then: then.collect(),
-        ..Transaction::default()
-    })
+    let then = keys.iter().map(|key| Command::Increment { key: key.as_bytes(), by: 1 });
+    Box::new(Transaction { then: then.collect(), ..Transaction::default() })
 }
 
 async fn once(handle: &Handle, token: &str, command: &Command<'_>) -> Reply {
-    let name = RequestName {
-        bytes: token.as_bytes(),
-        sequence: 0,
-        previous: None,
-        keep_ms: 600_000,
-    };
+    let name =
+        RequestName { bytes: token.as_bytes(), sequence: 0, previous: None, keep_ms: 600_000 };
     let command = command.clone();
     run(handle, &Command::Once(Box::new(Once { name, command }))).await
 }
 
 async fn divide(handle: &Handle) {
     let two = change(handle, |it| it.join(group(2), vec![n(1)])).await;
-    assert_eq!(
-        KEYS.map(|key| two.holder(hash_slot(key.as_bytes()))),
-        [1, 2].map(group)
-    );
+    assert_eq!(KEYS.map(|key| two.holder(hash_slot(key.as_bytes()))), [1, 2].map(group));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -66,24 +53,13 @@ async fn keys_that_a_dead_node_prepared_become_readable_without_writes() {
     let [key, _] = KEYS;
     set(&handle, key, "7").await;
     let slot = hash_slot(key.as_bytes());
-    let hold = PartStep::Hold {
-        decider: slot,
-        part: counting(&[key]),
-    };
-    for step in [
-        hold,
-        PartStep::Decide {
-            slot,
-            decision: Decision::Then,
-        },
-    ] {
+    let hold = PartStep::Hold { decider: slot, part: counting(&[key]) };
+    for step in [hold, PartStep::Decide { slot, decision: Decision::Then }] {
         let part = Command::Part(Box::new(Part { id: b"left", step }));
         assert_eq!(run(&handle, &part).await, Reply::Integer(1));
     }
     cluster
-        .until("the keys are free", |_| {
-            handle.database().view().parts_older_than(0).is_empty()
-        })
+        .until("the keys are free", |_| handle.database().view().parts_older_than(0).is_empty())
         .await;
     assert_eq!(get(&handle, key).await.as_deref(), Some("8"));
 }
@@ -97,10 +73,7 @@ async fn keys_that_wait_for_a_dead_group_hold_up_neither_other_keys_nor_slots() 
     cluster.kill(dead);
     let [near, far] = KEYS.map(|key| hash_slot(key.as_bytes()));
     for (key, decider) in [("{b}1", far), ("{b}2", near)] {
-        let step = PartStep::Hold {
-            decider,
-            part: counting(&[key]),
-        };
+        let step = PartStep::Hold { decider, part: counting(&[key]) };
         let id = key.as_bytes();
         let part = Command::Part(Box::new(Part { id, step }));
         assert_eq!(run(&handle, &part).await, Reply::Integer(1));

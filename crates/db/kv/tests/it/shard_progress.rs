@@ -28,10 +28,8 @@ async fn told(handle: &Handle, is_it: impl Fn(&kv::shards::Departure) -> bool) {
     within("what is told of the move", async {
         loop {
             if let Ok(configuration) = handle.admin().shards(None).await
-                && let Some(departure) = handle
-                    .monitor()
-                    .departures(&configuration)
-                    .get(&GroupId::new(1))
+                && let Some(departure) =
+                    handle.monitor().departures(&configuration).get(&GroupId::new(1))
                 && is_it(departure)
             {
                 return;
@@ -60,13 +58,8 @@ async fn every_node_tells_how_far_slots_are_and_what_went() {
     assert!(bytes > 0);
     cluster.kill(n(3));
     cluster.leader().await;
-    let begun = within(
-        "a change",
-        handle
-            .admin()
-            .change_shards(|it| it.assign(&slots, group(2))),
-    )
-    .await;
+    let begun =
+        within("a change", handle.admin().change_shards(|it| it.assign(&slots, group(2)))).await;
     let number = begun.unwrap().number;
     // The target group is down: all slots have yet to migrate, and every node knows their size.
     for id in [1, 2] {
@@ -77,10 +70,7 @@ async fn every_node_tells_how_far_slots_are_and_what_went() {
         })
         .await;
     }
-    let options = Options {
-        listen: "127.0.0.1:0".to_owned(),
-        ..Options::default()
-    };
+    let options = Options { listen: "127.0.0.1:0".to_owned(), ..Options::default() };
     let frontend = RespServer::start(handle.clone(), &options).unwrap();
     let client = redis::Client::open(format!("redis://{}/", frontend.local_addr())).unwrap();
     let mut connection = client.get_multiplexed_async_connection().await.unwrap();
@@ -88,10 +78,7 @@ async fn every_node_tells_how_far_slots_are_and_what_went() {
     for word in ["'\"0-2047\"'", "last_ack_time", "remaining_repl_size"] {
         assert!(valkey.contains(word), "{valkey}");
     }
-    assert!(
-        !valkey.contains("int(0), bulk-string('\"last_update_time"),
-        "{valkey}"
-    );
+    assert!(!valkey.contains("int(0), bulk-string('\"last_update_time"), "{valkey}");
     cluster.start(n(3)).await;
     settled(&handle).await;
     told(&handle, |it| {
@@ -105,11 +92,7 @@ async fn every_node_tells_how_far_slots_are_and_what_went() {
         let mut status = String::new();
         while !(status.contains("completed") && status.contains("write_pause_ms")) {
             sleep(Duration::from_millis(10)).await;
-            status = ask(
-                &mut connection,
-                &format!("CLUSTER MIGRATION STATUS ID {number:x}"),
-            )
-            .await;
+            status = ask(&mut connection, &format!("CLUSTER MIGRATION STATUS ID {number:x}")).await;
         }
     })
     .await;

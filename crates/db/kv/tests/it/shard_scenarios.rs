@@ -80,10 +80,7 @@ async fn test_static_shards_5a() {
     );
     assert_eq!(read, (0, alive.len()));
     cluster.start(n(3)).await;
-    assert_eq!(
-        readable(&handle, &dead, Duration::from_secs(30)).await,
-        dead.len()
-    );
+    assert_eq!(readable(&handle, &dead, Duration::from_secs(30)).await, dead.len());
 }
 
 /// And `TestStaticOneShardGroup5A`: a group of three survives the loss of its leader.
@@ -127,9 +124,7 @@ async fn a_node_that_just_started_finds_keys_that_moved() {
             let key = key.as_bytes();
             all.push(&Command::Get { key });
         }
-        let found = within("reads", handle.database().execute(all))
-            .await
-            .unwrap();
+        let found = within("reads", handle.database().execute(all)).await.unwrap();
         let value = |key: &String| Reply::Value(Some(key.clone().into_bytes().into()));
         assert_eq!(found, keys.iter().map(value).collect::<Vec<_>>());
         set(&handle, &keys[0], &keys[0]).await;
@@ -162,9 +157,7 @@ async fn test_many_join_leave_reliable_5a() {
     let handle = cluster.handle(n(1));
     let keys = fill(&handle, 60).await;
     for id in 2..=9 {
-        let joined = handle
-            .admin()
-            .change_shards(|it| it.join(group(id), vec![n(1)]));
+        let joined = handle.admin().change_shards(|it| it.join(group(id), vec![n(1)]));
         within("a group", joined).await.unwrap();
         sleep(Duration::from_millis(200)).await;
     }
@@ -246,9 +239,7 @@ async fn test_concurrent_reliable_5c() {
         administrators.spawn(async move {
             let (began, mut numbers) = (Instant::now(), Vec::new());
             while began.elapsed() < Duration::from_secs(2) {
-                let join = handle
-                    .admin()
-                    .change_shards(|it| it.join(group(id), vec![n(1)]));
+                let join = handle.admin().change_shards(|it| it.join(group(id), vec![n(1)]));
                 numbers.push(within("a join", join).await.unwrap().number);
                 let leave = handle.admin().change_shards(|it| it.leave(group(id)));
                 numbers.push(within("a leave", leave).await.unwrap().number);
@@ -355,14 +346,8 @@ async fn a_group_changes_its_nodes_while_it_serves() {
     cluster.shut_down(n(3)).await;
     assert_eq!(readable(&handle, &keys, DEADLINE).await, 60);
     assert_eq!(get(&handle, "counted").await, Some(written.to_string()));
-    let refused = handle
-        .admin()
-        .change_shards(|it| it.place(group(2), vec![n(4)]))
-        .await;
-    assert_eq!(
-        refused.unwrap_err().to_string(),
-        "node 4 is not a member of the cluster"
-    );
+    let refused = handle.admin().change_shards(|it| it.place(group(2), vec![n(4)])).await;
+    assert_eq!(refused.unwrap_err().to_string(), "node 4 is not a member of the cluster");
 }
 
 /// The partitioned node still reaches the third node, so it could keep leading a group that the
@@ -373,11 +358,7 @@ async fn a_node_partitioned_from_the_controllers_leader_disturbs_no_other() {
     for id in [1, 2, 3].map(n) {
         let (address, listen) = (cluster.address(id).to_owned(), free_address());
         switch.plug(&address, id, &listen).await;
-        let config = Config {
-            listen,
-            advertise: Some(address),
-            ..cluster.config(id)
-        };
+        let config = Config { listen, advertise: Some(address), ..cluster.config(id) };
         let node = cluster.try_start_with(config).await.unwrap();
         cluster.nodes.insert(id, node);
     }

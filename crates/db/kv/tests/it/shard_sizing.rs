@@ -75,9 +75,7 @@ async fn groups_come_with_the_load_and_go_with_it() {
         set(&handle, &key(number), &number.to_string()).await;
     }
     let sizing = Sizing::new(1, 3, Some(Sizing::REQUESTS_MIN), None).unwrap();
-    let sized = handle
-        .admin()
-        .change_shards(|it| Ok(it.size_by_load(sizing)));
+    let sized = handle.admin().change_shards(|it| Ok(it.size_by_load(sizing)));
     let first = within("the change", sized).await.unwrap();
     assert_eq!((first.groups.len(), first.sizing), (1, Some(sizing)));
     let stop = Arc::<AtomicBool>::default();
@@ -93,12 +91,7 @@ async fn groups_come_with_the_load_and_go_with_it() {
     for group in three.groups.values() {
         assert_eq!(group.nodes, [n(1), n(2), n(3)]);
     }
-    assert!(
-        three
-            .groups
-            .keys()
-            .all(|id| three.held_by(*id).len() > 1_000)
-    );
+    assert!(three.groups.keys().all(|id| three.held_by(*id).len() > 1_000));
     stop.store(true, Ordering::Relaxed);
     clients.join_all().await;
     let one = until_groups(&handle, 1).await;

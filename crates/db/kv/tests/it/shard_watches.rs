@@ -141,11 +141,7 @@ async fn a_key_that_expires_during_a_cut_over_is_reported_once() {
 async fn each_change_of_a_key_is_told_once_while_slots_move_and_nodes_die() {
     let mut cluster = TestCluster::started(3).await;
     cluster.leader().await;
-    let mut frontends: Vec<_> = cluster
-        .nodes
-        .values_mut()
-        .map(|node| Some(open(node)))
-        .collect();
+    let mut frontends: Vec<_> = cluster.nodes.values_mut().map(|node| Some(open(node))).collect();
     let addresses = [1, 2, 3].map(|id| cluster.address(n(id)).to_owned());
     let client = Client::new(&Options::new(addresses)).unwrap();
     let handle = cluster.handle(n(1));
@@ -197,14 +193,7 @@ async fn each_change_of_a_key_is_told_once_while_slots_move_and_nodes_die() {
     // Another client resumes from this position.
     let places = watch.places();
     assert_eq!(places.len(), 3, "{places:?}");
-    run(
-        &handle,
-        &Command::Increment {
-            key: b"count-1-0",
-            by: 1,
-        },
-    )
-    .await;
+    run(&handle, &Command::Increment { key: b"count-1-0", by: 1 }).await;
     *wanted.get_mut("count-1-0").unwrap() += 1;
     let mut again = client.watch_groups("count-", places);
     follow(&mut again, &mut known, &wanted).await;
@@ -218,11 +207,7 @@ async fn who_knows_of_one_group_only_is_refused_and_clearing_everything_ends_a_w
     let address = cluster.address(n(1)).to_owned();
     let endpoint = Channel::from_shared(format!("http://{address}")).unwrap();
     let mut raw = KvClient::new(endpoint.connect().await.unwrap());
-    let mut old = raw
-        .watch(pb::WatchRequest::default())
-        .await
-        .unwrap()
-        .into_inner();
+    let mut old = raw.watch(pb::WatchRequest::default()).await.unwrap().into_inner();
     within("the begin", old.message()).await.unwrap();
     change_groups(&handle, |it| it.join(group(2), vec![n(1)])).await;
     let ended = loop {

@@ -46,26 +46,17 @@ pub(crate) async fn change(
     handle: &Handle,
     change: impl Fn(&Configuration) -> Result<Configuration, kv::shards::ChangeError>,
 ) -> Configuration {
-    within("a change of groups", handle.admin().change_shards(change))
-        .await
-        .unwrap();
+    within("a change of groups", handle.admin().change_shards(change)).await.unwrap();
     settled(handle).await
 }
 
 /// Moves a group's replicas to `nodes`, and waits for completion.
 pub(crate) async fn place(handle: &Handle, group: GroupId, nodes: &[NodeId]) {
-    let placed = handle
-        .admin()
-        .change_shards(|it| it.place(group, nodes.to_vec()));
+    let placed = handle.admin().change_shards(|it| it.place(group, nodes.to_vec()));
     within("the change", placed).await.unwrap();
     within("the group's way", async {
         let is_there = |it: &Configuration| it.groups[&group].before.is_empty();
-        while !handle
-            .admin()
-            .shards(None)
-            .await
-            .is_ok_and(|it| is_there(&it))
-        {
+        while !handle.admin().shards(None).await.is_ok_and(|it| is_there(&it)) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     })
@@ -162,10 +153,7 @@ async fn slot_migration_is_invisible_to_clients() {
     cluster.leader().await;
     let nodes: Vec<NodeId> = cluster.nodes.keys().copied().collect();
     let handle = cluster.handle(n(1));
-    let (stop, done) = (
-        Arc::new(AtomicBool::new(false)),
-        Arc::new(AtomicU64::new(0)),
-    );
+    let (stop, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let mut clients = JoinSet::new();
     for client in 0..CLIENTS {
         let handle = cluster.handle(nodes[client % nodes.len()]);
@@ -206,14 +194,8 @@ pub(crate) fn transfer<'a>(from: (&'a str, u64), to: &'a str) -> Transaction<'a>
     Transaction {
         compares: vec![Compare::version(from.0.as_bytes(), from.1)],
         then: vec![
-            Command::Increment {
-                key: from.0.as_bytes(),
-                by: -1,
-            },
-            Command::Increment {
-                key: to.as_bytes(),
-                by: 1,
-            },
+            Command::Increment { key: from.0.as_bytes(), by: -1 },
+            Command::Increment { key: to.as_bytes(), by: 1 },
         ],
         otherwise: Vec::new(),
     }
@@ -254,12 +236,7 @@ async fn a_cross_shard_transaction_is_atomic_for_every_client() {
         });
     }
     let looks = || Transaction {
-        then: names
-            .iter()
-            .map(|name| Command::Get {
-                key: name.as_bytes(),
-            })
-            .collect(),
+        then: names.iter().map(|name| Command::Get { key: name.as_bytes() }).collect(),
         ..Transaction::default()
     };
     let mut seen = 0;
@@ -288,28 +265,18 @@ async fn commands_on_several_keys_mean_what_they_meant() {
     change(&handle, |it| it.join(group(2), vec![n(1)])).await;
     let names: Vec<String> = (0..8).map(|id| format!("k{id}")).collect();
     let pairs = |only_if_none_exists| Command::MultiPut {
-        pairs: names
-            .iter()
-            .map(|name| (name.as_bytes(), &b"v"[..]))
-            .collect(),
+        pairs: names.iter().map(|name| (name.as_bytes(), &b"v"[..])).collect(),
         only_if_none_exists,
     };
     assert_eq!(run(&handle, &pairs(true)).await, Reply::Integer(1));
     assert_eq!(run(&handle, &pairs(true)).await, Reply::Integer(0));
     assert_eq!(run(&handle, &pairs(false)).await, Reply::Ok);
     run(&handle, &Command::Put(Put::new(b"k0", b"moved"))).await;
-    let rename = Command::Rename {
-        source: b"k0",
-        target: b"k1",
-        only_if_absent: false,
-    };
+    let rename = Command::Rename { source: b"k0", target: b"k1", only_if_absent: false };
     assert_eq!(run(&handle, &rename).await, Reply::Ok);
     assert_eq!(get(&handle, "k1").await.as_deref(), Some("moved"));
     let keys = names.iter().map(String::as_bytes).collect();
-    assert_eq!(
-        run(&handle, &Command::Delete { keys }).await,
-        Reply::Integer(7)
-    );
+    assert_eq!(run(&handle, &Command::Delete { keys }).await, Reply::Integer(7));
     run(&handle, &pairs(false)).await;
     assert_eq!(run(&handle, &Command::Clear).await, Reply::Ok);
     assert_eq!(count(&handle).await, Reply::Integer(0));
@@ -322,26 +289,13 @@ async fn a_key_lives_no_longer_for_having_moved() {
     let cluster = TestCluster::started(1).await;
     let handle = cluster.handle(n(1));
     change(&handle, |it| it.join(group(2), vec![n(1)])).await;
-    let put = Put {
-        expiry: Expiry::Set(Deadline::After(60_000)),
-        ..Put::new(b"key", b"value")
-    };
+    let put = Put { expiry: Expiry::Set(Deadline::After(60_000)), ..Put::new(b"key", b"value") };
     run(&handle, &Command::Put(put)).await;
     let slot = hash_slot(b"key");
     assert_eq!(settled(&handle).await.holder(slot), group(2));
     tokio::time::sleep(IDLE).await;
-    change(&handle, |it| {
-        it.assign(&[slot].into_iter().collect(), group(1))
-    })
-    .await;
-    let expires_ms = handle
-        .database()
-        .view()
-        .get(b"key")
-        .unwrap()
-        .unwrap()
-        .meta
-        .expires_ms;
+    change(&handle, |it| it.assign(&[slot].into_iter().collect(), group(1))).await;
+    let expires_ms = handle.database().view().get(b"key").unwrap().unwrap().meta.expires_ms;
     let left = expires_ms - handle.database().now_ms();
     assert!((50_000..59_500).contains(&left), "{left} ms are left");
 }
@@ -350,18 +304,12 @@ async fn a_key_lives_no_longer_for_having_moved() {
 async fn a_key_with_the_latest_deadline_migrates() {
     let cluster = TestCluster::started(1).await;
     let handle = cluster.handle(n(1));
-    let put = Put {
-        expiry: Expiry::Set(Deadline::At(i64::MAX)),
-        ..Put::new(b"key", b"value")
-    };
+    let put = Put { expiry: Expiry::Set(Deadline::At(i64::MAX)), ..Put::new(b"key", b"value") };
     run(&handle, &Command::Put(put)).await;
     change(&handle, |it| it.join(group(2), vec![n(1)])).await;
     let slot = hash_slot(b"key");
     assert_eq!(settled(&handle).await.holder(slot), group(2));
-    change(&handle, |it| {
-        it.assign(&[slot].into_iter().collect(), group(1))
-    })
-    .await;
+    change(&handle, |it| it.assign(&[slot].into_iter().collect(), group(1))).await;
     let view = handle.database().view();
     let expires_ms = view.get(b"key").unwrap().unwrap().meta.expires_ms;
     assert!(expires_ms > 1 << 59, "{expires_ms}");
@@ -404,20 +352,12 @@ async fn a_client_that_lost_a_lock_writes_no_key_of_any_group() {
     let names = [name_in(1).unwrap(), name_in(2).unwrap()];
     let (near, far) = (names[0].as_bytes(), names[1].as_bytes());
     let acquire = |owner| {
-        Command::Lock(LockCommand::Acquire {
-            name: b"lock",
-            owner,
-            ttl_ms: 60_000,
-            wait_ms: 0,
-        })
+        Command::Lock(LockCommand::Acquire { name: b"lock", owner, ttl_ms: 60_000, wait_ms: 0 })
     };
     let Reply::Version(token) = run(&handle, &acquire(b"me")).await else {
         panic!("it is free");
     };
-    let fence = Fence {
-        name: b"lock",
-        token,
-    };
+    let fence = Fence { name: b"lock", token };
     let fenced = |command| Command::Fenced(Box::new(Fenced { fence, command }));
     let both = || {
         let add = |key| Command::Increment { key, by: 1 };
@@ -433,22 +373,13 @@ async fn a_client_that_lost_a_lock_writes_no_key_of_any_group() {
     ] {
         assert_eq!(run(&handle, &fenced(command)).await, expected);
     }
-    assert!(matches!(
-        run(&handle, &fenced(both())).await,
-        Reply::Transaction(_)
-    ));
-    let free = LockCommand::Release {
-        name: b"lock",
-        who: Claimant::Token(token),
-    };
+    assert!(matches!(run(&handle, &fenced(both())).await, Reply::Transaction(_)));
+    let free = LockCommand::Release { name: b"lock", who: Claimant::Token(token) };
     assert_eq!(run(&handle, &Command::Lock(free)).await, Reply::Integer(1));
     run(&handle, &acquire(b"other")).await;
     for command in [Command::Delete { keys: vec![far] }, both()] {
         let refused = run(&handle, &fenced(command)).await;
-        assert!(
-            matches!(refused, Reply::Error(ReplyError::Fenced { .. })),
-            "{refused:?}"
-        );
+        assert!(matches!(refused, Reply::Error(ReplyError::Fenced { .. })), "{refused:?}");
     }
     assert_eq!(get(&handle, &names[0]).await.as_deref(), Some("6"));
     assert_eq!(get(&handle, &names[1]).await.as_deref(), Some("8"));
@@ -488,10 +419,7 @@ async fn redis_clients_hear_who_leads_and_move_slots_by_their_own_words() {
     let (_, me) = me.split_once("'\"").unwrap();
     let (me, _) = me.split_once('"').unwrap();
     // A node id refers to the first group that the node leads.
-    let moved = ask(&format!(
-        "CLUSTER MIGRATESLOTS SLOTSRANGE 9000 9099 NODE {me}"
-    ))
-    .await;
+    let moved = ask(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 9000 9099 NODE {me}")).await;
     assert_eq!(moved, "ok");
     let configuration = settled(&handle).await;
     assert_eq!(configuration.holder(9_000), group(1));
@@ -506,11 +434,5 @@ async fn redis_clients_hear_who_leads_and_move_slots_by_their_own_words() {
         }
     })
     .await;
-    assert_eq!(
-        ask("MGET key-1 key-2 key-none")
-            .await
-            .matches("bulk-string")
-            .count(),
-        2
-    );
+    assert_eq!(ask("MGET key-1 key-2 key-none").await.matches("bulk-string").count(), 2);
 }

@@ -16,18 +16,10 @@ async fn a_single_node_serves_by_itself_and_keeps_everything_over_a_crash() {
     let handle = cluster.handle(n(1));
     within("readiness", handle.monitor().wait_ready()).await;
     for number in 0..100 {
-        write(
-            &handle,
-            &format!("key-{number}"),
-            &format!("value-{number}"),
-        )
-        .await;
+        write(&handle, &format!("key-{number}"), &format!("value-{number}")).await;
     }
     assert_eq!(read(&handle, "key-7").await.as_deref(), Some("value-7"));
-    let guard = handle
-        .database()
-        .try_read()
-        .expect("a leader alone has a lease");
+    let guard = handle.database().try_read().expect("a leader alone has a lease");
     assert!(guard.view().exists(b"key-99").unwrap());
     assert!(guard.confirm());
     let before = contents(&handle);
@@ -51,10 +43,7 @@ async fn an_orderly_shutdown_leaves_nothing_to_replay() {
     }
     let applied = handle.monitor().status().applied;
     within("the shutdown", handle.admin().shutdown()).await;
-    assert_eq!(
-        handle.database().execute(put("late", "x")).await,
-        Err(ExecuteError::ShuttingDown)
-    );
+    assert_eq!(handle.database().execute(put("late", "x")).await, Err(ExecuteError::ShuttingDown));
     drop(handle);
     cluster.kill(n(1));
     cluster.start(n(1)).await;
@@ -69,14 +58,9 @@ async fn commands_of_one_batch_run_in_order_and_answer_one_by_one() {
     batch.put(b"n", b"41");
     batch.push(&Command::Increment { key: b"n", by: 1 });
     batch.push(&Command::Get { key: b"n" });
-    let replies = within("a batch", handle.database().execute(batch))
-        .await
-        .unwrap();
+    let replies = within("a batch", handle.database().execute(batch)).await.unwrap();
     let value = Some(bytes::Bytes::from_static(b"42"));
-    assert_eq!(
-        replies,
-        [Reply::Ok, Reply::Integer(42), Reply::Value(value)]
-    );
+    assert_eq!(replies, [Reply::Ok, Reply::Integer(42), Reply::Value(value)]);
 }
 
 #[tokio::test]
@@ -87,20 +71,9 @@ async fn a_batch_over_the_limit_is_refused() {
     for key in [b"a", b"b", b"c"] {
         batch.put(key, &value);
     }
-    let refused = cluster
-        .handle(n(1))
-        .database()
-        .execute(batch)
-        .await
-        .unwrap_err();
+    let refused = cluster.handle(n(1)).database().execute(batch).await.unwrap_err();
     assert!(
-        matches!(
-            refused,
-            ExecuteError::TooLarge {
-                bytes_max: BATCH_BYTES_MAX,
-                ..
-            }
-        ),
+        matches!(refused, ExecuteError::TooLarge { bytes_max: BATCH_BYTES_MAX, .. }),
         "{refused:?}"
     );
 }
@@ -114,10 +87,7 @@ async fn a_command_that_replicas_could_not_decode_is_never_committed() {
         let mut batch = put("key", "lost");
         batch.push(&Command::Delete { keys });
         let refused = handle.database().execute(batch).await.unwrap_err();
-        assert!(
-            matches!(refused, ExecuteError::TooLarge { .. }),
-            "{refused}"
-        );
+        assert!(matches!(refused, ExecuteError::TooLarge { .. }), "{refused}");
     }
     write(&handle, "key", "value").await;
 }
@@ -128,17 +98,10 @@ async fn keys_expire_without_being_accessed() {
     let handle = cluster.handle(n(1));
     let mut batch = Batch::new();
     let expiry = Expiry::Set(Deadline::After(50));
-    batch.push(&Command::Put(Put {
-        expiry,
-        ..Put::new(b"short", b"lived")
-    }));
-    within("a write", handle.database().execute(batch))
-        .await
-        .unwrap();
+    batch.push(&Command::Put(Put { expiry, ..Put::new(b"short", b"lived") }));
+    within("a write", handle.database().execute(batch)).await.unwrap();
     assert_eq!(handle.monitor().status().data.keys, 1);
-    cluster
-        .until("the expiry", |statuses| statuses[0].data.keys == 0)
-        .await;
+    cluster.until("the expiry", |statuses| statuses[0].data.keys == 0).await;
 }
 
 #[tokio::test]
@@ -155,11 +118,7 @@ async fn the_log_is_cut_behind_a_persisted_state() {
     for number in 0..80 {
         write(&handle, &format!("key-{}", number % 4), &value).await;
     }
-    cluster
-        .until("a shorter log", |statuses| {
-            statuses[0].first_index.get() > 1
-        })
-        .await;
+    cluster.until("a shorter log", |statuses| statuses[0].first_index.get() > 1).await;
     let before = contents(&handle);
     drop(handle);
     cluster.kill(n(1));
@@ -180,10 +139,7 @@ async fn a_text_log_keeps_everything_too() {
     cluster.kill(n(1));
     assert_eq!(LogFormat::of(&dir).unwrap(), Some(LogFormat::Text));
     cluster.start(n(1)).await;
-    assert_eq!(
-        read(&cluster.handle(n(1)), "key").await.as_deref(),
-        Some("value")
-    );
+    assert_eq!(read(&cluster.handle(n(1)), "key").await.as_deref(), Some("value"));
 }
 
 async fn refusal(config: Config) -> String {
@@ -208,10 +164,7 @@ async fn a_port_in_use_is_refused() {
     let mut config = cluster.config(n(1));
     config.data_dir = cluster.data_dir(n(9));
     let error = Node::start(config.validate().unwrap()).await.unwrap_err();
-    assert!(
-        matches!(error, StartError::Listen(listen::Error::InUse { .. })),
-        "{error:?}"
-    );
+    assert!(matches!(error, StartError::Listen(listen::Error::InUse { .. })), "{error:?}");
 }
 
 #[tokio::test]
@@ -224,10 +177,7 @@ async fn the_directory_of_another_node_or_cluster_is_refused() {
     assert!(text.contains("belongs to node 1 of cluster"), "{text}");
     let mut config = cluster.config(n(1));
     let peers = [(n(1), config.listen.clone())].into();
-    config.cluster = Cluster::Static {
-        name: "other".to_owned(),
-        peers,
-    };
+    config.cluster = Cluster::Static { name: "other".to_owned(), peers };
     let text = refusal(config).await;
     assert!(text.contains("belongs to node 1 of cluster"), "{text}");
 }
@@ -253,10 +203,7 @@ async fn a_corrupt_log_is_refused_with_file_and_offset() {
     fs::write(&segment, bytes).unwrap();
     let text = cluster.try_start(n(1)).await.unwrap_err().to_string();
     let name = segment.file_name().unwrap().to_str().unwrap();
-    assert!(
-        text.contains(name) && text.contains("corrupt at byte"),
-        "{text}"
-    );
+    assert!(text.contains(name) && text.contains("corrupt at byte"), "{text}");
 }
 
 #[tokio::test]
@@ -307,10 +254,7 @@ async fn the_status_tells_role_and_members() {
     assert_eq!(status.role, Role::Leader);
     assert_eq!(status.members.len(), 1);
     assert!(status.members[0].voter);
-    assert_eq!(
-        status.members[0].address.as_deref(),
-        Some(cluster.address(n(1)))
-    );
+    assert_eq!(status.members[0].address.as_deref(), Some(cluster.address(n(1))));
 }
 
 #[tokio::test]

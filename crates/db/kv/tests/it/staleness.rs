@@ -36,9 +36,9 @@ fn isolate(cluster: &mut TestCluster, left: NodeId) {
 }
 
 fn holds_key(handle: &Handle, bound: Duration) -> Option<bool> {
-    let found = handle.database().read_within(bound, |view| {
-        Ok::<_, Infallible>(view.exists(b"key").unwrap())
-    });
+    let found = handle
+        .database()
+        .read_within(bound, |view| Ok::<_, Infallible>(view.exists(b"key").unwrap()));
     found.unwrap()
 }
 
@@ -47,19 +47,13 @@ async fn a_follower_answers_while_it_can_prove_how_old_its_data_is() {
     let (mut cluster, follower) = with_follower().await;
     let handle = cluster.handle(follower);
     let bound = Duration::from_secs(2);
-    within("a proof", handle.database().wait_for_proof(bound))
-        .await
-        .unwrap();
+    within("a proof", handle.database().wait_for_proof(bound)).await.unwrap();
     assert_eq!(holds_key(&handle, bound), Some(true));
     // The follower keeps refreshing its freshness proof in the background, for later reads.
     tokio::time::sleep(bound + Duration::from_millis(100)).await;
     assert_eq!(holds_key(&handle, bound), Some(true));
     isolate(&mut cluster, follower);
-    cluster
-        .until("the proof is too old", |_| {
-            holds_key(&handle, bound).is_none()
-        })
-        .await;
+    cluster.until("the proof is too old", |_| holds_key(&handle, bound).is_none()).await;
     let refused = within("a refusal", handle.database().wait_for_proof(bound)).await;
     assert_eq!(refused, Err(ReadError::TooOld { bound }));
     assert_eq!(holds_key(&handle, 10 * bound), Some(true), "others bear it");

@@ -12,9 +12,7 @@ use tokio::task::JoinSet;
 use crate::cluster::{TestCluster, n, read, within, write};
 
 async fn open(location: &Location) -> Store {
-    within("opening a store", Store::open(location))
-        .await
-        .unwrap()
+    within("opening a store", Store::open(location)).await.unwrap()
 }
 
 fn directory(dir: &TempDir) -> Location {
@@ -32,40 +30,20 @@ async fn exercise(store: &Store) {
     let put_if = |key: &'static [u8], expected| store.put_if(key, b"new", expected);
     let conflict = |current| Ok(Err(Conflict { current }));
     let told = |result: Result<Result<u64, Conflict>, StoreError>| result.map_err(drop);
-    assert_eq!(
-        told(put_if(b"t/a", Expected::Absent).await),
-        conflict(Some(2))
-    );
-    assert_eq!(
-        told(put_if(b"t/a", Expected::Version(1)).await),
-        conflict(Some(2))
-    );
-    assert_eq!(
-        told(put_if(b"t/b", Expected::Version(1)).await),
-        conflict(None)
-    );
-    assert_eq!(
-        store.get(b"t/b").await.unwrap(),
-        None,
-        "a conflict changes nothing"
-    );
+    assert_eq!(told(put_if(b"t/a", Expected::Absent).await), conflict(Some(2)));
+    assert_eq!(told(put_if(b"t/a", Expected::Version(1)).await), conflict(Some(2)));
+    assert_eq!(told(put_if(b"t/b", Expected::Version(1)).await), conflict(None));
+    assert_eq!(store.get(b"t/b").await.unwrap(), None, "a conflict changes nothing");
     assert_eq!(told(put_if(b"t/a", Expected::Version(2)).await), Ok(Ok(3)));
     assert_eq!(told(put_if(b"t/b", Expected::Absent).await), Ok(Ok(1)));
     // Like a retry after an unknown outcome that had succeeded: it has no effect, and a read shows
     // which value won.
-    assert_eq!(
-        told(put_if(b"t/b", Expected::Absent).await),
-        conflict(Some(1))
-    );
+    assert_eq!(told(put_if(b"t/b", Expected::Absent).await), conflict(Some(1)));
     assert_eq!(&*store.get(b"t/b").await.unwrap().unwrap().value, b"new");
 
     assert!(store.delete(b"t/b").await.unwrap());
     assert!(!store.delete(b"t/b").await.unwrap());
-    assert_eq!(
-        told(put_if(b"t/b", Expected::Absent).await),
-        Ok(Ok(2)),
-        "no version comes twice"
-    );
+    assert_eq!(told(put_if(b"t/b", Expected::Absent).await), Ok(Ok(2)), "no version comes twice");
     exercise_transactions(store).await;
     exercise_updates(store).await;
     exercise_lists(store).await;
@@ -93,15 +71,9 @@ async fn exercise_transactions(store: &Store) {
         .list(b"t/")
         .increment(b"t/a", 1);
     let done = store.transact(&order).await.unwrap();
-    let a = |version| Found {
-        value: Bytes::from("new"),
-        version,
-    };
+    let a = |version| Found { value: Bytes::from("new"), version };
     assert!(done.succeeded);
-    assert_eq!(
-        done.answers,
-        [Answer::Put(1), Answer::Sum(2), Answer::Got(Some(a(3)))]
-    );
+    assert_eq!(done.answers, [Answer::Put(1), Answer::Sum(2), Answer::Got(Some(a(3)))]);
     let done = store.transact(&order).await.unwrap();
     assert!(!done.succeeded);
     let [Answer::Listed(entries, false), Answer::Refused(reason)] = &done.answers[..] else {
@@ -154,9 +126,7 @@ async fn exercise_lists(store: &Store) {
     within("many puts", puts.join_all()).await;
     let keys = store.list(b"list/").await.unwrap().into_iter();
     let keys: Vec<Bytes> = keys.map(|(key, _)| key).collect();
-    let expected: Vec<Bytes> = (0..2_345)
-        .map(|it| format!("list/{it:04}").into())
-        .collect();
+    let expected: Vec<Bytes> = (0..2_345).map(|it| format!("list/{it:04}").into()).collect();
     assert_eq!(keys, expected);
     let empty = store.list(b"nothing/").await.unwrap();
     assert!(empty.is_empty());
@@ -184,10 +154,7 @@ async fn a_directory_keeps_everything_over_a_close_and_over_a_crash() {
             let found = store.get(key.as_bytes()).await.unwrap().unwrap();
             assert_eq!(found.version, 1);
         }
-        store
-            .put(format!("k/{round}").as_bytes(), b"v")
-            .await
-            .unwrap();
+        store.put(format!("k/{round}").as_bytes(), b"v").await.unwrap();
         assert_eq!(store.put(b"count", b"").await.unwrap(), round + 1);
         if round % 2 == 0 {
             within("closing", store.close()).await.unwrap();
@@ -360,9 +327,7 @@ async fn concurrent_puts_of_one_key_have_one_winner_each_time() {
 #[tokio::test]
 async fn unreachable_addresses_are_reported_at_once() {
     let location: Location = crate::cluster::free_address().parse().unwrap();
-    let error = within("the refusal", Store::open(&location))
-        .await
-        .unwrap_err();
+    let error = within("the refusal", Store::open(&location)).await.unwrap_err();
     let text = Arc::<str>::from(error.to_string());
     assert!(text.contains("no node serves at 127."), "{text}");
     assert!(error.is_retryable());

@@ -22,28 +22,17 @@ async fn three_nodes_elect_a_leader_and_agree() {
     }
     cluster.assert_agreement().await;
     for id in cluster.nodes.keys() {
-        assert_eq!(
-            read(&cluster.handle(*id), "key-49").await.as_deref(),
-            Some("value")
-        );
+        assert_eq!(read(&cluster.handle(*id), "key-49").await.as_deref(), Some("value"));
     }
     let status = cluster.handle(leader).monitor().status();
-    assert_eq!(
-        status.members.iter().filter(|member| member.voter).count(),
-        3
-    );
+    assert_eq!(status.members.iter().filter(|member| member.voter).count(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_forwards_writes_and_serves_linearizable_reads() {
     let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
-    let followers: Vec<_> = cluster
-        .nodes
-        .keys()
-        .copied()
-        .filter(|id| *id != leader)
-        .collect();
+    let followers: Vec<_> = cluster.nodes.keys().copied().filter(|id| *id != leader).collect();
     for (number, follower) in followers.iter().cycle().take(20).enumerate() {
         let value = number.to_string();
         write(&cluster.handle(*follower), "key", &value).await;
@@ -71,32 +60,18 @@ async fn without_a_quorum_nothing_is_acknowledged_and_nothing_is_read() {
     }
     let leader = cluster.leader().await;
     write(&cluster.handle(leader), "key", "value").await;
-    let others: Vec<_> = cluster
-        .nodes
-        .keys()
-        .copied()
-        .filter(|id| *id != leader)
-        .collect();
+    let others: Vec<_> = cluster.nodes.keys().copied().filter(|id| *id != leader).collect();
     for id in others {
         cluster.kill(id);
     }
     let handle = cluster.handle(leader);
     let outcome = within("an error", handle.database().execute(put("key", "lost?"))).await;
     assert_eq!(outcome, Err(ExecuteError::Unknown));
-    cluster
-        .until("the step down", |it| {
-            it[0].role != Role::Leader && !it[0].has_lease
-        })
-        .await;
+    cluster.until("the step down", |it| it[0].role != Role::Leader && !it[0].has_lease).await;
     assert!(handle.database().try_read().is_none());
-    within("an error", handle.database().read_barrier())
-        .await
-        .unwrap_err();
+    within("an error", handle.database().read_barrier()).await.unwrap_err();
     let outcome = within("an error", handle.database().execute(put("key", "no"))).await;
-    assert!(
-        matches!(outcome, Err(ExecuteError::NoLeader { .. })),
-        "{outcome:?}"
-    );
+    assert!(matches!(outcome, Err(ExecuteError::NoLeader { .. })), "{outcome:?}");
 }
 
 /// Writes new keys until `stop` is set, and returns the acknowledged ones.
@@ -135,18 +110,14 @@ async fn no_acknowledged_write_is_lost_when_leaders_are_killed_again_and_again()
             .collect();
         let reached = cluster.handle(leader).monitor().status().applied.get() + 20;
         cluster
-            .until("some writes", |it| {
-                it.iter().all(|status| status.applied.get() >= reached)
-            })
+            .until("some writes", |it| it.iter().all(|status| status.applied.get() >= reached))
             .await;
         cluster.kill(leader);
         let next = cluster.leader().await;
         assert_ne!(next, leader);
         let reached = cluster.handle(next).monitor().status().applied.get() + 20;
         cluster
-            .until("some writes", |it| {
-                it.iter().all(|status| status.applied.get() >= reached)
-            })
+            .until("some writes", |it| it.iter().all(|status| status.applied.get() >= reached))
             .await;
         stop.store(true, Ordering::Relaxed);
         for writer in writers {
@@ -194,17 +165,9 @@ async fn leadership_is_transferred_without_losing_a_write() {
     let stop = Arc::new(AtomicBool::new(false));
     let writer = tokio::spawn(write_until(cluster.handle(leader), Arc::clone(&stop), 0));
     for _ in 0..3 {
-        let to = cluster
-            .nodes
-            .keys()
-            .copied()
-            .find(|id| *id != leader)
-            .unwrap();
-        let answer = within(
-            "the transfer",
-            cluster.handle(leader).admin().transfer(Some(to)),
-        )
-        .await;
+        let to = cluster.nodes.keys().copied().find(|id| *id != leader).unwrap();
+        let answer =
+            within("the transfer", cluster.handle(leader).admin().transfer(Some(to))).await;
         assert_eq!(answer.unwrap(), to);
         leader = cluster.leader().await;
         assert_eq!(leader, to);
@@ -230,10 +193,7 @@ async fn a_leader_that_shuts_down_hands_over_first() {
     let status = cluster.handle(next).monitor().status();
     // A leadership transfer costs one term; an unplanned election may cost more.
     assert_eq!(status.term, term.next());
-    assert_eq!(
-        read(&cluster.handle(next), "key").await.as_deref(),
-        Some("value")
-    );
+    assert_eq!(read(&cluster.handle(next), "key").await.as_deref(), Some("value"));
 }
 
 fn keep_little(config: &mut kv::config::Config) {
@@ -254,12 +214,7 @@ async fn a_follower_far_behind_gets_a_snapshot() {
     let leader = cluster.leader().await;
     write(&cluster.handle(leader), "early", "value").await;
     cluster.assert_agreement().await;
-    let behind = cluster
-        .nodes
-        .keys()
-        .copied()
-        .find(|id| *id != leader)
-        .unwrap();
+    let behind = cluster.nodes.keys().copied().find(|id| *id != leader).unwrap();
     let stands = cluster.handle(behind).monitor().status().last_index;
     cluster.kill(behind);
     let value = "v".repeat(32 << 10);
@@ -279,43 +234,26 @@ async fn a_follower_far_behind_gets_a_snapshot() {
     cluster.kill(behind);
     cluster.start(behind).await;
     cluster.assert_agreement().await;
-    assert_eq!(
-        read(&cluster.handle(behind), "early").await.as_deref(),
-        Some("value")
-    );
+    assert_eq!(read(&cluster.handle(behind), "early").await.as_deref(), Some("value"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_of_another_cluster_is_refused() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
-    let outsider = cluster
-        .nodes
-        .keys()
-        .copied()
-        .find(|id| *id != leader)
-        .unwrap();
+    let outsider = cluster.nodes.keys().copied().find(|id| *id != leader).unwrap();
     cluster.kill(outsider);
     // The same addresses with another cluster name: a node of a foreign cluster tries to connect.
     let mut config = cluster.config(outsider);
     config.data_dir = cluster.data_dir(n(99));
-    let Cluster::Static { name, .. } = &mut config.cluster else {
-        panic!("three nodes")
-    };
+    let Cluster::Static { name, .. } = &mut config.cluster else { panic!("three nodes") };
     name.push_str("-other");
     let node = cluster.try_start_with(config).await.unwrap();
     let before = cluster.handle(leader).monitor().status().term;
     write(&cluster.handle(leader), "key", "value").await;
     let status = node.handle().monitor().status();
-    assert_ne!(
-        status.cluster_id,
-        cluster.handle(leader).monitor().status().cluster_id
-    );
-    assert_eq!(
-        status.last_index.get(),
-        0,
-        "it took entries of a cluster that is not its own"
-    );
+    assert_ne!(status.cluster_id, cluster.handle(leader).monitor().status().cluster_id);
+    assert_eq!(status.last_index.get(), 0, "it took entries of a cluster that is not its own");
     assert_eq!(cluster.handle(leader).monitor().status().term, before);
     drop(node);
     cluster.start(outsider).await;
@@ -330,12 +268,7 @@ async fn old_entries_are_read_back_from_disk_for_a_follower_that_was_away() {
         cluster.start(n(id)).await;
     }
     let leader = cluster.leader().await;
-    let away = cluster
-        .nodes
-        .keys()
-        .copied()
-        .find(|id| *id != leader)
-        .unwrap();
+    let away = cluster.nodes.keys().copied().find(|id| *id != leader).unwrap();
     cluster.kill(away);
     let mut expected = BTreeMap::new();
     for number in 0..40 {
@@ -391,10 +324,7 @@ async fn submit_in_vain(cluster: &mut TestCluster) -> (NodeId, Submitted) {
     for number in 0..100 {
         let handle = cluster.handle(leader);
         submitted.spawn(async move {
-            handle
-                .database()
-                .execute(put(&number.to_string(), "value"))
-                .await
+            handle.database().execute(put(&number.to_string(), "value")).await
         });
     }
     (leader, submitted)

@@ -110,11 +110,7 @@ fn other_step(generator: &mut Generator, model: &Model, sent: &mut Vec<Operation
 
 /// Sends every command in every way, between steps for the other frontends.
 async fn check_commands(checker: &mut Checker<'_>, seed: u64, steps_max: usize) {
-    assert_eq!(
-        checker.table.uncovered(),
-        [""; 0],
-        "commands without a template"
-    );
+    assert_eq!(checker.table.uncovered(), [""; 0], "commands without a template");
     checker.reset().await;
     let (mut generator, mut sent) = (Generator::new(seed, &checker.table), Vec::new());
     for count in 1.. {
@@ -124,10 +120,7 @@ async fn check_commands(checker: &mut Checker<'_>, seed: u64, steps_max: usize) 
         };
         let step = step.filter(|_| count <= steps_max);
         let is_audited = step.is_none() || count % AUDIT_PERIOD == 0;
-        while check_steps(checker, step.as_slice(), is_audited)
-            .await
-            .is_err()
-        {
+        while check_steps(checker, step.as_slice(), is_audited).await.is_err() {
             checker.recover().await;
         }
         if step.is_none() {
@@ -246,13 +239,7 @@ async fn commands_match_the_model_on_three_groups() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_match_the_model_on_three_groups_with_tls_in_strict_order() {
-    assert_commands(
-        Shape::ThreeGroups(Order::Strict),
-        Transport::Tls,
-        4,
-        SAMPLE_STEPS,
-    )
-    .await;
+    assert_commands(Shape::ThreeGroups(Order::Strict), Transport::Tls, 4, SAMPLE_STEPS).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -70,11 +70,7 @@ async fn commands_that_need_a_dead_group_change_nothing_and_leave_nothing_locked
     cluster.shut_down(n(3)).await;
     let server = listen(handle.clone(), Options::default());
     let address = server.local_addr();
-    let lines = [
-        format!("MGET {a} {c}"),
-        format!("MSET {c} new {b} new"),
-        "FLUSHALL".to_owned(),
-    ];
+    let lines = [format!("MGET {a} {c}"), format!("MSET {c} new {b} new"), "FLUSHALL".to_owned()];
     let clients = lines.map(|line| {
         thread::spawn(move || {
             let mut client = Client::connect(address);
@@ -122,9 +118,7 @@ async fn a_token_belongs_to_its_user_and_outlives_the_watch() {
     let connect = |script: &str| talk(&mut Client::connect(server.local_addr()), script);
     connect("ACL SETUSER ann on >a ~* +@all -> +OK\nACL SETUSER ben on >b ~* +@all -> +OK");
     let order = "MULTI -> +OK\nINCR orders -> +QUEUED\nDECR stock -> +QUEUED\nKONTIKI.ONCE t EXEC";
-    connect(&format!(
-        "AUTH ann a -> +OK\nWATCH stock -> +OK\n{order} -> *2 :1 :-1"
-    ));
+    connect(&format!("AUTH ann a -> +OK\nWATCH stock -> +OK\n{order} -> *2 :1 :-1"));
     connect(&format!("AUTH ann a -> +OK\n{order} -> *2 :1 :-1"));
     connect(&format!("AUTH ben b -> +OK\n{order} -> *2 :2 :-2"));
     connect(&format!("{order} -> *2 :3 :-3"));
@@ -147,10 +141,7 @@ async fn a_transaction_or_read_of_too_many_keys_is_refused() {
 fn sum(reply: &Reply) -> i64 {
     match reply {
         Reply::Listing(page) => {
-            let values = page
-                .items
-                .iter()
-                .map(|it| str::from_utf8(&it.value).unwrap());
+            let values = page.items.iter().map(|it| str::from_utf8(&it.value).unwrap());
             values.map(|it| it.parse::<i64>().unwrap()).sum()
         }
         Reply::Transaction(done) => done.replies.iter().map(sum).sum(),
@@ -209,20 +200,13 @@ async fn strict_order_holds_across_groups() {
         for round in 0..60 {
             let mut batch = Batch::new();
             let value = format!("{round:03}");
-            written
-                .iter()
-                .for_each(|key| batch.put(key.as_bytes(), value.as_bytes()));
-            let replies = within(
-                "a write",
-                writer.database().execute_ordered(batch, Order::Strict),
-            )
-            .await;
+            written.iter().for_each(|key| batch.put(key.as_bytes(), value.as_bytes()));
+            let replies =
+                within("a write", writer.database().execute_ordered(batch, Order::Strict)).await;
             assert_eq!(replies.unwrap(), [Reply::Ok, Reply::Ok, Reply::Ok]);
         }
     });
-    let reads = keys.iter().map(|key| Command::Get {
-        key: key.as_bytes(),
-    });
+    let reads = keys.iter().map(|key| Command::Get { key: key.as_bytes() });
     let snapshot = Command::Transaction(Box::new(Transaction {
         then: reads.collect(),
         ..Transaction::default()
@@ -261,17 +245,10 @@ async fn a_scan_of_every_node_misses_no_key_when_slots_move_behind_its_cursors()
     let handle = cluster.handle(n(1));
     let mut batch = Batch::new();
     (0..KEYS).for_each(|nth| batch.put(format!("k{nth}").as_bytes(), b"v"));
-    within("the writes", handle.database().execute(batch))
-        .await
-        .unwrap();
-    let options = Options {
-        shows_leaders: true,
-        ..Options::default()
-    };
+    within("the writes", handle.database().execute(batch)).await.unwrap();
+    let options = Options { shows_leaders: true, ..Options::default() };
     let servers = [1, 2, 3].map(|id| listen(cluster.handle(n(id)), options.clone()));
-    let mut clients = servers
-        .each_ref()
-        .map(|it| Client::connect(it.local_addr()));
+    let mut clients = servers.each_ref().map(|it| Client::connect(it.local_addr()));
     let mut found = BTreeSet::new();
     // As redis-py does: start on all nodes, then follow each cursor.
     let cursors = clients.each_mut().map(|it| scan(it, "0", &mut found));

@@ -38,9 +38,7 @@ async fn restart(cluster: &mut TestCluster, id: NodeId) {
 
 fn enabled(cluster: &TestCluster) -> Vec<bool> {
     let nodes = cluster.nodes.values();
-    nodes
-        .map(|node| node.handle().database().supports(NEW))
-        .collect()
+    nodes.map(|node| node.handle().database().supports(NEW)).collect()
 }
 
 async fn until_enabled(cluster: &TestCluster) {
@@ -101,9 +99,7 @@ async fn an_upgrade_is_reversible_while_an_old_member_is_down() {
     restart(&mut cluster, n(2)).await;
     assert_eq!(enabled(&cluster), [false; 2]);
     let leader = cluster.handle(cluster.leader().await);
-    within("the removal", leader.admin().remove_member(n(3)))
-        .await
-        .unwrap();
+    within("the removal", leader.admin().remove_member(n(3))).await.unwrap();
     until_enabled(&cluster).await;
 }
 
@@ -146,10 +142,7 @@ async fn a_node_alone_is_upgraded_when_it_starts() {
         let mut cluster = old_cluster(1).await;
         assert_eq!(enabled(&cluster), [false]);
         cluster.shut_down(n(1)).await;
-        let config = Config {
-            cluster: kind,
-            ..cluster.config(n(1))
-        };
+        let config = Config { cluster: kind, ..cluster.config(n(1)) };
         let node = cluster.try_start_with(config).await.unwrap();
         assert!(node.handle().database().supports(NEW));
     }

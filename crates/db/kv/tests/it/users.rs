@@ -15,11 +15,7 @@ use crate::frontends::{Client, Frontends, show};
 
 /// Sends lines, and compares each reply with the text after the arrow.
 fn talk(client: &mut Client, script: &str) {
-    for line in script
-        .lines()
-        .map(str::trim)
-        .filter(|line| !line.is_empty())
-    {
+    for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (command, expected) = line.split_once(" -> ").expect("an arrow");
         assert_eq!(client.line(command), expected, "{command}");
     }
@@ -27,10 +23,7 @@ fn talk(client: &mut Client, script: &str) {
 
 /// Opens a node's RESP frontend.
 fn open(cluster: &TestCluster, id: stdx::NodeId) -> RespServer {
-    let options = Options {
-        listen: "127.0.0.1:0".to_owned(),
-        ..Options::default()
-    };
+    let options = Options { listen: "127.0.0.1:0".to_owned(), ..Options::default() };
     RespServer::start(cluster.handle(id), &options).unwrap()
 }
 
@@ -83,18 +76,12 @@ async fn users_may_what_their_rules_say() {
     ann.send(b"GET a:1\r\nGET b\r\nSET a:1 w\r\nGET a:1\r\nGET b\r\nSET b 1\r\nGET a:1\r\n");
     let replies: Vec<_> = (0..7).map(|_| show(&ann.receive())).collect();
     let denied = "-NOPERM No permissions to access a key";
-    assert_eq!(
-        replies,
-        ["$1 x", denied, "+OK", "$1 w", denied, denied, "$1 w"]
-    );
+    assert_eq!(replies, ["$1 x", denied, "+OK", "$1 w", denied, denied, "$1 w"]);
     let log = admin.line("ACL LOG 1");
     assert!(log.contains("$3 key"), "{log}");
     assert!(!admin.line("ACL LOG").contains("secret"));
     let list = admin.line("ACL LIST");
-    assert!(
-        list.contains("$argon2id-sha256$") && !list.contains("secret"),
-        "{list}"
-    );
+    assert!(list.contains("$argon2id-sha256$") && !list.contains("secret"), "{list}");
     frontends.close().await;
 }
 
@@ -117,11 +104,9 @@ async fn the_log_has_each_denial_with_its_context() {
     let reply = ann.call(&["EVAL", "return redis.call('get', 'scripted')", "0"]);
     assert!(show(&reply).contains("ACL failure"), "{reply:?}");
     let log = admin.line("ACL LOG");
-    for entry in [
-        "toplevel $6 object $4 once",
-        "multi $6 object $3 a:1",
-        "lua $6 object $8 scripted",
-    ] {
+    for entry in
+        ["toplevel $6 object $4 once", "multi $6 object $3 a:1", "lua $6 object $8 scripted"]
+    {
         assert!(log.contains(entry), "{entry}: {log}");
     }
     frontends.close().await;
@@ -354,10 +339,7 @@ async fn the_same_users_call_over_grpc() {
     let ann = grpc_client(&frontends, Some(("ann", "secret")));
     let found = ann.get("a:1", Consistency::Linearizable).await.unwrap();
     assert_eq!(&found.unwrap().value[..], b"x");
-    assert_eq!(
-        ann.put("a:2", "y", Expiry::Never).await,
-        Outcome::Committed(())
-    );
+    assert_eq!(ann.put("a:2", "y", Expiry::Never).await, Outcome::Committed(()));
     for outcome in [
         ann.put("b", "y", Expiry::Never).await,
         ann.delete(vec!["a:1".into()]).await.map(drop),
@@ -366,10 +348,8 @@ async fn the_same_users_call_over_grpc() {
     ] {
         assert_eq!(code(outcome), Code::PermissionDenied);
     }
-    let listing = |prefix: &'static str| kv::client::Listing {
-        prefix: prefix.into(),
-        ..Default::default()
-    };
+    let listing =
+        |prefix: &'static str| kv::client::Listing { prefix: prefix.into(), ..Default::default() };
     assert_eq!(ann.list(&listing("a:")).await.unwrap().entries.len(), 2);
     let refused = ann.list(&listing("a")).await.unwrap_err();
     assert_eq!(refused.code, Code::PermissionDenied);
@@ -381,9 +361,7 @@ async fn the_same_users_call_over_grpc() {
     let scope = kv::client::UserScope::Present;
     let changed = ann.set_user("ann", rules(&["resetpass", ">next"]), scope);
     assert_eq!(changed.await.committed().unwrap().passwords, 1);
-    let refused = within("the end of a watch", watch.next())
-        .await
-        .unwrap_err();
+    let refused = within("the end of a watch", watch.next()).await.unwrap_err();
     assert_eq!(refused.code, Code::Unauthenticated);
     let ann = grpc_client(&frontends, Some(("ann", "next")));
     let more = ann.set_user("ann", rules(&["+@all"]), scope).await;
@@ -402,14 +380,8 @@ async fn a_denied_operation_fails_no_other_of_its_batch() {
     talk(&mut frontends.connect(), script);
     let operations = ["a:1", "b", "a:2"].map(|key| {
         let key = bytes::Bytes::from(key);
-        let put = pb::PutRequest {
-            key: key.clone(),
-            ..pb::PutRequest::default()
-        };
-        let get = pb::GetRequest {
-            key,
-            ..pb::GetRequest::default()
-        };
+        let put = pb::PutRequest { key: key.clone(), ..pb::PutRequest::default() };
+        let get = pb::GetRequest { key, ..pb::GetRequest::default() };
         (Operation::Put(put), Operation::Get(get))
     });
     let (puts, gets): (Vec<_>, Vec<_>) = operations.into_iter().unzip();
@@ -451,10 +423,8 @@ async fn the_same_users_ask_over_http_and_in_lines() {
     ",
     );
     // root:r:r and ann:a
-    let (root, ann) = (
-        "Authorization: Basic cm9vdDpyOnI=\r\n",
-        "authorization: basic YW5uOmE=\r\n",
-    );
+    let (root, ann) =
+        ("Authorization: Basic cm9vdDpyOnI=\r\n", "authorization: basic YW5uOmE=\r\n");
     for (path, header, status) in [
         ("/metrics", "", "HTTP/1.1 401 Unauthorized"),
         ("/", ann, "HTTP/1.1 403 Forbidden"),

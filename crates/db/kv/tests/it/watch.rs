@@ -23,12 +23,7 @@ async fn next(watch: &mut Watch, count: usize) -> Vec<Change> {
     let mut changes = Vec::new();
     while changes.len() < count {
         let answer = within("changes", watch.next()).await.unwrap();
-        assert!(
-            answer
-                .changes
-                .iter()
-                .all(|it| it.revision <= answer.revision)
-        );
+        assert!(answer.changes.iter().all(|it| it.revision <= answer.revision));
         changes.extend(answer.changes);
     }
     changes
@@ -37,8 +32,7 @@ async fn next(watch: &mut Watch, count: usize) -> Vec<Change> {
 fn told(changes: &[Change]) -> Vec<(change::Type, &str, &str)> {
     let text = |bytes| str::from_utf8(bytes).unwrap();
     let told = changes.iter();
-    told.map(|it| (it.r#type(), text(&it.key), text(&it.value)))
-        .collect()
+    told.map(|it| (it.r#type(), text(&it.key), text(&it.value))).collect()
 }
 
 async fn begun(client: &Client, prefix: &'static str, from: Option<u64>) -> Watch {
@@ -64,11 +58,7 @@ async fn every_change_is_told_in_order() {
     done(client.put("a/1", "x", Expiry::Never).await);
     done(client.put("b/1", "x", Expiry::Never).await);
     done(client.append("a/1", "y").await);
-    done(
-        client
-            .delete(vec!["a/1".into(), "a/none".into(), "a/0".into()])
-            .await,
-    );
+    done(client.delete(vec!["a/1".into(), "a/none".into(), "a/0".into()]).await);
     let soon = Expiry::After(Duration::from_millis(20));
     done(client.put("a/2", "z", soon).await);
     let changes = next(&mut watch, 6).await;
@@ -124,10 +114,8 @@ async fn what_is_gone_or_yet_to_come_is_said() {
 
     let endpoint = Channel::from_shared(format!("http://{address}")).unwrap();
     let mut raw = KvClient::new(endpoint.connect().await.unwrap());
-    let request = pb::WatchRequest {
-        prefix: vec![b'x'; 64 << 10].into(),
-        ..pb::WatchRequest::default()
-    };
+    let request =
+        pb::WatchRequest { prefix: vec![b'x'; 64 << 10].into(), ..pb::WatchRequest::default() };
     let refused = raw.watch(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument, "{refused}");
 }
@@ -137,12 +125,7 @@ pub(crate) fn open(node: &mut Node) -> JoinSet<()> {
     let (handle, incoming) = (node.handle(), node.grpc_incoming().unwrap());
     let mut frontend = JoinSet::new();
     frontend.spawn(async move {
-        let served = grpc::serve(
-            handle,
-            incoming,
-            GrpcMetrics::default(),
-            std::future::pending(),
-        );
+        let served = grpc::serve(handle, incoming, GrpcMetrics::default(), std::future::pending());
         served.await.unwrap();
     });
     frontend
@@ -152,9 +135,8 @@ pub(crate) fn open(node: &mut Node) -> JoinSet<()> {
 async fn another_node_goes_on_without_a_gap_or_a_repetition() {
     const COUNT: usize = 400;
     let mut cluster = TestCluster::started(3).await;
-    let mut frontends: Vec<_> = (1..=3)
-        .map(|id| Some(open(cluster.nodes.get_mut(&n(id)).unwrap())))
-        .collect();
+    let mut frontends: Vec<_> =
+        (1..=3).map(|id| Some(open(cluster.nodes.get_mut(&n(id)).unwrap()))).collect();
     let addresses = [n(1), n(2), n(3)].map(|id| cluster.address(id).to_owned());
     let client = Client::new(&Options::new(addresses)).unwrap();
     let leader = cluster.leader().await;
@@ -205,11 +187,7 @@ async fn outlast_an_outage(has_users: bool, reason: &str) {
     let mut options = Options::new([address.clone()]);
     let client = Client::new(&options).unwrap();
     if has_users {
-        done(
-            client
-                .set_user("ann", vec!["on".into()], UserScope::New)
-                .await,
-        );
+        done(client.set_user("ann", vec!["on".into()], UserScope::New).await);
     }
     options.timeout /= 2;
     let mut watch = begun(&Client::new(&options).unwrap(), "", None).await;

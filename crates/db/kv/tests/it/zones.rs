@@ -44,9 +44,7 @@ async fn leadership_moves_to_the_preferred_zone_and_writes_wait_for_a_lost_one()
     let change = leader.admin().change_zones(Some(vec![zone("b")]), Some(2));
     within("a change of zones", change).await.unwrap();
     cluster
-        .until("a leader in zone b", |statuses| {
-            statuses.iter().all(|it| it.leader == Some(n(3)))
-        })
+        .until("a leader in zone b", |statuses| statuses.iter().all(|it| it.leader == Some(n(3))))
         .await;
     write(&cluster.handle(n(1)), "key", "value").await;
     cluster.kill(n(3));
@@ -61,9 +59,7 @@ async fn leadership_moves_to_the_preferred_zone_and_writes_wait_for_a_lost_one()
     let leader = cluster.handle(leader.unwrap());
     assert!(leader.monitor().lacks_zones());
     // The leader cannot commit anything, but the zone requirement can still be lowered.
-    within("a lower demand", leader.admin().change_zones(None, Some(1)))
-        .await
-        .unwrap();
+    within("a lower demand", leader.admin().change_zones(None, Some(1))).await.unwrap();
     write(&leader, "key", "again").await;
     assert_eq!(leader.monitor().status().trouble, None);
     assert!(!leader.monitor().lacks_zones());
@@ -73,11 +69,7 @@ async fn leadership_moves_to_the_preferred_zone_and_writes_wait_for_a_lost_one()
 async fn a_learner_in_a_far_zone_stays_one_and_serves_reads() {
     let mut cluster = TestCluster::started(1).await;
     within("readiness", cluster.handle(n(1)).monitor().wait_ready()).await;
-    let config = Config {
-        learner: true,
-        zone: Some(zone("far")),
-        ..joining(&cluster, n(2), n(1))
-    };
+    let config = Config { learner: true, zone: Some(zone("far")), ..joining(&cluster, n(2), n(1)) };
     cluster.nodes.insert(n(2), started(config).await);
     for number in 0..10 {
         let value = number.to_string();
@@ -126,9 +118,7 @@ async fn a_node_with_a_full_disk_is_not_preferred() {
     let leader = cluster.leader().await;
     if leader != n(3) {
         let handle = cluster.handle(leader);
-        within("a transfer", handle.admin().transfer(Some(n(3))))
-            .await
-            .unwrap();
+        within("a transfer", handle.admin().transfer(Some(n(3)))).await.unwrap();
     }
     let order = Some(vec![zone("a"), zone("b")]);
     let handle = cluster.handle(n(3));
@@ -160,9 +150,7 @@ async fn groups_whose_leader_was_in_a_lost_zone_adopt_a_lower_demand() {
     cluster.until("leaders in zone a", all_in_a).await;
 
     let leader = cluster.handle(leaders()[1].unwrap());
-    within("a lower demand", leader.admin().change_zones(None, Some(1)))
-        .await
-        .unwrap();
+    within("a lower demand", leader.admin().change_zones(None, Some(1))).await.unwrap();
     let slots = settled(&handle).await.held_by(group(2));
     let mut keys = (0..).map(|number| format!("key-{number}"));
     let key = keys.find(|key| slots.contains(hash_slot(key.as_bytes())));

@@ -8,10 +8,7 @@ use push_core::BlockingCommand;
 
 fn words(line: &str) -> (&'static Op, Vec<&[u8]>) {
     let name = line.split(' ').next().unwrap();
-    (
-        Op::named(name),
-        line.split(' ').map(str::as_bytes).collect(),
-    )
+    (Op::named(name), line.split(' ').map(str::as_bytes).collect())
 }
 
 fn parse(line: &str) -> Option<BlockingCommand> {
@@ -42,12 +39,9 @@ impl Data {
 
 #[test]
 fn a_timeout_is_rounded_up_and_an_invalid_command_never_blocks() {
-    for (text, millis) in [
-        ("0", None),
-        ("1.5", Some(1_500)),
-        ("0.0001", Some(1)),
-        ("2e1", Some(20_000)),
-    ] {
+    for (text, millis) in
+        [("0", None), ("1.5", Some(1_500)), ("0.0001", Some(1)), ("2e1", Some(20_000))]
+    {
         let timeout = parse(&format!("blpop k {text}")).unwrap().timeout();
         assert_eq!(timeout, millis.map(Duration::from_millis), "{text}");
     }
@@ -69,11 +63,7 @@ fn a_timeout_is_rounded_up_and_an_invalid_command_never_blocks() {
 fn a_take_names_one_key_and_keeps_the_options() {
     for (line, nth, take) in [
         ("brpop a b c 5", 1, "brpop b 5"),
-        (
-            "blmpop 0 2 a b LEFT COUNT 3",
-            1,
-            "blmpop 0 1 b LEFT COUNT 3",
-        ),
+        ("blmpop 0 2 a b LEFT COUNT 3", 1, "blmpop 0 1 b LEFT COUNT 3"),
         ("blmove a b LEFT RIGHT 0", 0, "blmove a b LEFT RIGHT 0"),
     ] {
         assert_eq!(parse(line).unwrap().take(Some(nth)), call(take));

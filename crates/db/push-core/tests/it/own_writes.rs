@@ -19,14 +19,8 @@ fn any_write(random: &mut Prng) -> Command<'static> {
     let put = Put::new(KEY, b"1");
     match random.below(12) {
         0 => Command::Put(put),
-        1 => Command::Put(Put {
-            condition: Condition::IfAbsent,
-            ..put
-        }),
-        2 => Command::Put(Put {
-            expiry: Expiry::Set(Deadline::At(-1)),
-            ..put
-        }),
+        1 => Command::Put(Put { condition: Condition::IfAbsent, ..put }),
+        2 => Command::Put(Put { expiry: Expiry::Set(Deadline::At(-1)), ..put }),
         3 => Command::Increment { key: KEY, by: 0 },
         4 => call(Op::named("hset"), &[b"field", b"1"]),
         5 => call(Op::named("hincrby"), &[b"field", b"0"]),

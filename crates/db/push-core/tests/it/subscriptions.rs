@@ -22,10 +22,7 @@ fn a_message_is_delivered_once_per_subscription_in_its_namespace() {
         let found = found.map(|(id, pattern)| (*id, pattern.cloned()));
         found.collect::<Vec<_>>()
     };
-    assert_eq!(
-        receivers(Kind::Channel),
-        [(1, None), (1, Some("n*".into()))]
-    );
+    assert_eq!(receivers(Kind::Channel), [(1, None), (1, Some("n*".into()))]);
     assert_eq!(receivers(Kind::Shard), [(4, None)]);
     assert_eq!(subscriptions.count(Kind::Channel, b"news"), 1);
 

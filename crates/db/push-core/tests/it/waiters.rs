@@ -47,10 +47,7 @@ fn a_change_wakes_one_client_per_type_and_group_and_every_reader() {
     let mut queues = WaitQueues::new(NodeId::new(1));
     let groups = ["g", "h"].map(|name| Wanted::Group(name.into()));
     let mut expected = BTreeSet::new();
-    for wanted in [Wanted::List, Wanted::SortedSet, Wanted::Entries]
-        .iter()
-        .chain(&groups)
-    {
+    for wanted in [Wanted::List, Wanted::SortedSet, Wanted::Entries].iter().chain(&groups) {
         let [first, second] = [(); 2].map(|()| queues.arrive(0, wanted.clone(), keys(&["a"])));
         assert_eq!(queues.is_behind(second), wanted.is_counted());
         expected.insert(first);
@@ -157,8 +154,7 @@ impl World {
     fn crash(&mut self, node: usize) {
         let id = NodeId::new(node as u64);
         self.blocked.retain(|(ticket, _)| ticket.node != id);
-        self.links
-            .retain(|link, _| link.0 != node && link.1 != node);
+        self.links.retain(|link, _| link.0 != node && link.1 != node);
         self.mirrors[node] = WaitQueues::new(id);
         for other in (0..NODES).filter(|other| *other != node) {
             let woken = self.mirrors[other].forget(id);
@@ -187,10 +183,7 @@ fn waiters_of_all_nodes_are_served_in_arrival_order_and_none_sleeps_beside_an_el
     for seed in 0..200 {
         let mut world = World {
             prng: Prng::from_seed(seed),
-            mirrors: (0..NODES as u64)
-                .map(NodeId::new)
-                .map(WaitQueues::new)
-                .collect(),
+            mirrors: (0..NODES as u64).map(NodeId::new).map(WaitQueues::new).collect(),
             links: BTreeMap::new(),
             lengths: keys(&KEYS).into_iter().map(|key| (key, 0)).collect(),
             blocked: Vec::new(),

@@ -6,18 +6,10 @@ use push_core::{Kind, Message, Ticket, Waiter, Wanted};
 use stdx::{NodeId, Prng};
 
 fn requests() -> Vec<Request> {
-    let ticket = Ticket {
-        stamp: 7,
-        node: NodeId::new(2),
-    };
+    let ticket = Ticket { stamp: 7, node: NodeId::new(2) };
     let group = Wanted::Group("g".into());
-    let joins = [Wanted::List, Wanted::SortedSet, group, Wanted::Entries].map(|wanted| {
-        Request::Join(Waiter {
-            ticket,
-            wanted,
-            keys: vec!["a".into(), "".into()],
-        })
-    });
+    let joins = [Wanted::List, Wanted::SortedSet, group, Wanted::Entries]
+        .map(|wanted| Request::Join(Waiter { ticket, wanted, keys: vec!["a".into(), "".into()] }));
     let messages = [Kind::Channel, Kind::Shard].map(|kind| Message::new(kind, b"c", b"text"));
     let others = [
         Request::Publish(messages.into()),
@@ -54,10 +46,7 @@ fn requests_survive_the_wire_and_damaged_ones_are_refused_or_exact() {
 
 #[test]
 fn a_response_survives_the_wire_and_cannot_claim_more_than_it_has() {
-    let response = Response {
-        counts: vec![0, u64::MAX],
-        names: vec!["a".into()],
-    };
+    let response = Response { counts: vec![0, u64::MAX], names: vec!["a".into()] };
     let mut bytes = BytesMut::new();
     response.encode(&mut bytes);
     assert_eq!(Response::decode(&bytes), Some(response));

@@ -63,9 +63,8 @@ impl ElectionSafety {
     }
 
     fn has_quorum(&self, term: Term, candidate: NodeId, voters: &BTreeSet<NodeId>) -> bool {
-        let votes = voters
-            .iter()
-            .filter(|&&voter| self.votes.get(&(term, voter)) == Some(&candidate));
+        let votes =
+            voters.iter().filter(|&&voter| self.votes.get(&(term, voter)) == Some(&candidate));
         votes.count() > voters.len() / 2
     }
 }

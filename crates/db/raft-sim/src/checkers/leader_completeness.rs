@@ -33,14 +33,9 @@ impl LeaderCompleteness {
             return Ok(());
         }
         self.newest = term;
-        let missing = self
-            .committed
-            .iter()
-            .find(|&(&index, &(entry_term, in_term))| {
-                in_term < term
-                    && index > raft.base().index
-                    && raft.term_at(index) != Some(entry_term)
-            });
+        let missing = self.committed.iter().find(|&(&index, &(entry_term, in_term))| {
+            in_term < term && index > raft.base().index && raft.term_at(index) != Some(entry_term)
+        });
         if let Some((index, (entry_term, in_term))) = missing {
             let detail = format!(
                 "{} leads {term} without {index} {entry_term}, committed by {in_term}",

@@ -23,10 +23,8 @@ impl LogMatching {
     pub(super) fn observe(&mut self, seen: Seen<'_>) -> Result<(), Violation> {
         for entry in &seen.outputs.appended {
             let (index, term) = (entry.index, entry.term);
-            let (hash, previous) = self
-                .written
-                .entry((index, term))
-                .or_insert((entry.hash, entry.previous_term));
+            let (hash, previous) =
+                self.written.entry((index, term)).or_insert((entry.hash, entry.previous_term));
             if *hash != entry.hash {
                 let detail = format!("{} wrote another payload at {index} {term}", seen.id);
                 return Err(Violation::new(PROPERTY, detail));

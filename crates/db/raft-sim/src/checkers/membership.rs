@@ -61,9 +61,7 @@ impl MembershipSteps {
     pub(super) fn observe(&mut self, seen: Seen<'_>) -> Result<(), Violation> {
         let raft = seen.node.raft();
         for (place, _) in seen.outputs.changes.iter().filter(|(_, end)| end.is_ok()) {
-            let is_other = raft
-                .term_at(place.index)
-                .is_some_and(|term| term != place.term);
+            let is_other = raft.term_at(place.index).is_some_and(|term| term != place.term);
             if is_other || raft.committed() < place.index {
                 let detail = format!("{} says that the change at {place:?} is done", seen.id);
                 return Err(Violation::new(PROPERTY, detail));

@@ -83,10 +83,7 @@ fn check_commit(seen: Seen<'_>) -> Result<(), Violation> {
     let raft = seen.node.raft();
     let committed = raft.committed();
     if raft.term_at(committed) != Some(raft.term()) {
-        let detail = format!(
-            "{} counted replicas of {committed}, of an old term",
-            seen.id
-        );
+        let detail = format!("{} counted replicas of {committed}, of an old term", seen.id);
         return Err(Violation::new(PROPERTY, detail));
     }
     let mut holders: BTreeSet<NodeId> = raft

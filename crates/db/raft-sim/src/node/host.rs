@@ -78,11 +78,7 @@ impl Host for SimHost {
 
     fn answer(&mut self, number: u64, outcome: Outcome) {
         let index = self.machine.base.index;
-        self.outputs.writes.push(WriteEnd {
-            number,
-            outcome,
-            index,
-        });
+        self.outputs.writes.push(WriteEnd { number, outcome, index });
     }
 
     fn give_back(&mut self, number: u64, _: Batch, leader: Option<NodeId>) {
@@ -103,10 +99,7 @@ impl Host for SimHost {
 
     fn apply(&mut self, entry: &Entry, replies: Option<&mut Vec<Reply>>) -> Result<(), Infallible> {
         self.machine.apply(entry, replies);
-        self.outputs.applied.push(Applied {
-            entry: entry.clone(),
-            in_term: self.term,
-        });
+        self.outputs.applied.push(Applied { entry: entry.clone(), in_term: self.term });
         Ok(())
     }
 
@@ -149,8 +142,7 @@ impl Host for SimHost {
     }
 
     fn correction(&self, members: &Membership, applied: ClusterTime) -> Option<i64> {
-        self.time
-            .correction(self.now, self.date_ms, &members.voters, applied)
+        self.time.correction(self.now, self.date_ms, &members.voters, applied)
     }
 
     /// The simulated state machine is in memory; slowness is modelled by applying late.

@@ -19,10 +19,8 @@ pub(super) fn view(raft: &Raft) -> View {
         RoleKind::Follower if members.contains(raft.id()) => "learner",
         RoleKind::Follower => "not a member",
     };
-    let mut facts = vec![
-        format!("term {}", raft.term().get()),
-        format!("commit {}", raft.committed().get()),
-    ];
+    let mut facts =
+        vec![format!("term {}", raft.term().get()), format!("commit {}", raft.committed().get())];
     facts.extend(raft.vote().map(|vote| format!("voted for {vote}")));
     let last = raft.last_index().get();
     let first = (raft.base().index.get()).max(last.saturating_sub(ENTRIES_SHOWN)) + 1;
@@ -35,12 +33,7 @@ pub(super) fn view(raft: &Raft) -> View {
             is_final: index <= raft.committed().get(),
         })
     });
-    View {
-        role,
-        facts,
-        lease_until: raft.lease_until(),
-        cells: cells.collect(),
-    }
+    View { role, facts, lease_until: raft.lease_until(), cells: cells.collect() }
 }
 
 /// The predicate of a sentence about an event, unless it is too frequent to be narrated.
@@ -48,12 +41,7 @@ pub(super) fn describe(raft: &Raft, event: &Event) -> Option<(Topic, String)> {
     let notable = |text| Some((Topic::Protocol, text));
     let routine = |text| Some((Topic::Detail, text));
     match event {
-        Event::RoleChanged {
-            from,
-            to,
-            term,
-            reason,
-        } => match (from, to, term.get()) {
+        Event::RoleChanged { from, to, term, reason } => match (from, to, term.get()) {
             (_, RoleKind::Leader, term) => notable(format!("becomes the leader of term {term}")),
             (_, RoleKind::Candidate, term) => {
                 notable(format!("becomes a candidate in term {term}"))

@@ -38,15 +38,11 @@ impl RaftNode {
         context: &mut NodeContext<'_>,
         bytes: Bytes,
     ) -> Option<Proposed> {
-        assert!(
-            database::commands(&bytes).is_none(),
-            "bytes that mean nothing"
-        );
+        assert!(database::commands(&bytes).is_none(), "bytes that mean nothing");
         if !has_room(context) {
             return None;
         }
-        self.input(context, |raft, now| raft.propose(now, bytes))
-            .ok()
+        self.input(context, |raft, now| raft.propose(now, bytes)).ok()
     }
 
     /// Requests a read that the group must confirm. A lagging node batches several.
@@ -102,10 +98,7 @@ impl RaftNode {
     /// Requests a membership change. Returns false if it is refused at once.
     pub fn change(&mut self, context: &mut NodeContext<'_>, change: &MembershipChange) -> bool {
         self.watch_clock(context);
-        let place = Proposed {
-            index: self.raft().last_index().next(),
-            term: self.raft().term(),
-        };
+        let place = Proposed { index: self.raft().last_index().next(), term: self.raft().term() };
         let ended = self.group.host.outputs.changes.len();
         self.group.change(context.now, change, place);
         let is_taken = self.group.host.outputs.changes.len() == ended;

@@ -45,10 +45,7 @@ impl RaftNode {
             Event::DiskStalled { .. } => "stalled",
             Event::Misbehaved { .. } => "misbehave",
         };
-        let words = [
-            self.group.raft.term().get(),
-            self.group.raft.last_index().get(),
-        ];
+        let words = [self.group.raft.term().get(), self.group.raft.last_index().get()];
         context.trace(code, &words, || format!("{event:?}"));
         if context.is_recorded()
             && let Some((topic, text)) = super::narration::describe(self.raft(), event)

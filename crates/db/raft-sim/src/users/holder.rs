@@ -37,11 +37,7 @@ enum Phase {
 
 impl Holder {
     pub(super) const fn new(number: u64) -> Self {
-        Self {
-            number,
-            round: 0,
-            phase: Phase::Waits,
-        }
+        Self { number, round: 0, phase: Phase::Waits }
     }
 
     pub(super) fn ask(&self, batch: &mut Batch) {
@@ -60,10 +56,8 @@ impl Holder {
                 let fence = Fence { name, token };
                 batch.push(&Command::Fenced(Box::new(Fenced { fence, command })));
             }
-            Phase::Leaves { token } => batch.push(&Command::Lock(LockCommand::Release {
-                name,
-                who: Claimant::Token(token),
-            })),
+            Phase::Leaves { token } => batch
+                .push(&Command::Lock(LockCommand::Release { name, who: Claimant::Token(token) })),
         }
     }
 
@@ -91,9 +85,7 @@ impl Holder {
             (Phase::Waits, Reply::Nil) | (Phase::Leaves { .. }, Reply::Integer(_)) => self.leave(),
             (Phase::Reads { token }, Reply::Value(value)) => {
                 let text = value.as_deref().unwrap_or(b"0");
-                let count = core::str::from_utf8(text)
-                    .ok()
-                    .and_then(|it| it.parse().ok());
+                let count = core::str::from_utf8(text).ok().and_then(|it| it.parse().ok());
                 let count: u64 = count.expect("holders write numbers");
                 let count = count + 1;
                 self.phase = Phase::Writes { token, count };

@@ -27,11 +27,7 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) fn new(number: u64) -> Self {
-        Self {
-            name: format!("session {number}"),
-            own: format!("{{db}}own {number}"),
-            done: 0,
-        }
+        Self { name: format!("session {number}"), own: format!("{{db}}own {number}"), done: 0 }
     }
 
     /// The next transaction, always the same until it is answered.
@@ -43,30 +39,16 @@ impl Session {
             // Each transaction writes the key once.
             compares: vec![Compare::version(own, self.done)],
             then: vec![
-                Command::Increment {
-                    key: LEFT,
-                    by: amount,
-                },
+                Command::Increment { key: LEFT, by: amount },
                 Command::Increment { key: own, by: 1 },
                 // This command fails, which must not stop the others from taking effect.
-                Command::Rename {
-                    source: MISSING,
-                    target: MISSING,
-                    only_if_absent: false,
-                },
-                Command::Increment {
-                    key: RIGHT,
-                    by: -amount,
-                },
+                Command::Rename { source: MISSING, target: MISSING, only_if_absent: false },
+                Command::Increment { key: RIGHT, by: -amount },
             ],
             otherwise: Vec::new(),
         };
-        let name = RequestName {
-            bytes: self.name.as_bytes(),
-            sequence,
-            previous: None,
-            keep_ms: KEEP_MS,
-        };
+        let name =
+            RequestName { bytes: self.name.as_bytes(), sequence, previous: None, keep_ms: KEEP_MS };
         let command = Command::Transaction(Box::new(transaction));
         batch.push(&Command::Once(Box::new(Once { name, command })));
     }

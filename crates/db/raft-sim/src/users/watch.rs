@@ -49,22 +49,13 @@ impl Watch {
 
     fn learn(&mut self, index: LogIndex, change: Change<'_>) -> Result<(), Violation> {
         let violation = |detail| Err(Violation::new("watches", detail));
-        let Change::Put {
-            key,
-            value,
-            version,
-        } = change
-        else {
-            return violation(format!(
-                "{change:?} at {index}, but no client removes a key"
-            ));
+        let Change::Put { key, value, version } = change else {
+            return violation(format!("{change:?} at {index}, but no client removes a key"));
         };
         let before = self.known.get(key).map_or(0, |(version, _)| *version);
         if version != before + 1 {
             let key = String::from_utf8_lossy(key);
-            return violation(format!(
-                "{key} went from version {before} to {version} at {index}"
-            ));
+            return violation(format!("{key} went from version {before} to {version} at {index}"));
         }
         self.known.insert(key.to_vec(), (version, value.to_vec()));
         Ok(())
@@ -74,15 +65,10 @@ impl Watch {
     fn check_balance(&self, index: LogIndex) -> Result<(), Violation> {
         let amount = |key: &[u8]| {
             let text = self.known.get(key).map_or(&b"0"[..], |(_, value)| value);
-            core::str::from_utf8(text)
-                .ok()
-                .and_then(|it| it.parse::<i64>().ok())
+            core::str::from_utf8(text).ok().and_then(|it| it.parse::<i64>().ok())
         };
         let (left, right) = (amount(LEFT), amount(RIGHT));
-        if left
-            .zip(right)
-            .is_some_and(|(left, right)| left + right == 0)
-        {
+        if left.zip(right).is_some_and(|(left, right)| left + right == 0) {
             return Ok(());
         }
         let detail = format!("at {index} one has {left:?} and the other {right:?}");

@@ -21,10 +21,7 @@ fn every_user_is_told_the_truth() {
     assert!(told.repeated > 100, "{told}");
     assert!(told.counted > 100 && told.fenced > 10, "{told}");
     assert!(told.changes > 1_000 && told.gone > 100, "{told}");
-    assert!(
-        coverage.snapshots > 10 && coverage.deaths > 10,
-        "{coverage}"
-    );
+    assert!(coverage.snapshots > 10 && coverage.deaths > 10, "{coverage}");
 }
 
 /// Searches for a bug, starting at seed 0.
@@ -39,11 +36,7 @@ fn hunt(bug: PlantedBug, seeds: u64, checkers: &[&str]) {
     let Some((last, violation)) = found else {
         panic!("{bug:?} was not found in {seeds} seeds");
     };
-    println!(
-        "| `{bug:?}` | {} | {seeds} | `{}` |",
-        last + 1,
-        violation.property
-    );
+    println!("| `{bug:?}` | {} | {seeds} | `{}` |", last + 1, violation.property);
     assert!(checkers.contains(&violation.property), "{violation:?}");
     for seed in 0..=last {
         assert!(live(seed, None).is_ok(), "seed {seed} without the bug");

@@ -5,10 +5,7 @@ use core::time::Duration;
 use raft::{Lease, LeaseClock, LeasePolicy, PlantedBug};
 use raft_sim::{Exploration, ExploreOptions, explore};
 
-const LEASE: Lease = Lease {
-    duration: Duration::from_secs(1),
-    drift_ppm: 500,
-};
+const LEASE: Lease = Lease { duration: Duration::from_secs(1), drift_ppm: 500 };
 const LOG: LeasePolicy = LeasePolicy::Log(LEASE, LeaseClock::Drift);
 const WAIT_OUT: LeasePolicy = LeasePolicy::WaitOut(LEASE);
 
@@ -20,10 +17,7 @@ fn nothing_is_stale(policy: LeasePolicy) -> Exploration {
     let options = ExploreOptions::new(policy, DEPTH);
     let seen = explore(&options).expect("no read is stale");
     println!("{policy:?} to depth {}: {seen:?}", options.depth);
-    assert!(
-        seen.states > 1_000 && seen.reads > 1_000 && seen.waiting > 100,
-        "{seen:?}"
-    );
+    assert!(seen.states > 1_000 && seen.reads > 1_000 && seen.waiting > 100, "{seen:?}");
     seen
 }
 

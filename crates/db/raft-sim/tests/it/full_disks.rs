@@ -13,25 +13,16 @@ const SEEDS: u64 = 40;
 /// Makes a node's disk full, or gives it unlimited space.
 fn set_room(story: &mut Scenario, id: NodeId, has_room: bool) {
     let disk = story.cluster.world.disk(id).expect("every node has one");
-    let capacity_bytes = if has_room {
-        u64::MAX
-    } else {
-        disk.used_bytes() + raft_sim::DISK_RESERVE / 2
-    };
-    disk.set_options(DiskOptions {
-        capacity_bytes,
-        ..DiskOptions::QUICK
-    });
+    let capacity_bytes =
+        if has_room { u64::MAX } else { disk.used_bytes() + raft_sim::DISK_RESERVE / 2 };
+    disk.set_options(DiskOptions { capacity_bytes, ..DiskOptions::QUICK });
 }
 
 /// Runs until a write is accepted, and returns how long that took.
 fn until_written(story: &mut Scenario) -> Duration {
     const STEP: Duration = Duration::from_millis(10);
     let mut waited = Duration::ZERO;
-    while story
-        .propose_anywhere(&Bytes::from_static(b"written"))
-        .is_none()
-    {
+    while story.propose_anywhere(&Bytes::from_static(b"written")).is_none() {
         story.run(STEP);
         waited += STEP;
         assert!(waited < 20 * ELECTION_TIMEOUT, "no write is taken");
@@ -106,11 +97,7 @@ fn when_all_disks_are_full_a_node_still_leads_and_serves_reads() {
         let next = story.one_leader();
         assert_ne!(next, leader);
         let back = story.after(next, 1);
-        let back = if back == leader {
-            story.after(next, 2)
-        } else {
-            back
-        };
+        let back = if back == leader { story.after(next, 2) } else { back };
         set_room(&mut story, back, true);
         until_written(&mut story);
         assert_eq!(story.one_leader(), back, "{seed}");

@@ -200,11 +200,7 @@ fn test_one_partition_4b() {
     let leader = story.one_leader();
     let all = story.nodes();
     let minority = [leader, story.after(leader, 1)];
-    let majority: Vec<_> = all
-        .iter()
-        .copied()
-        .filter(|id| !minority.contains(id))
-        .collect();
+    let majority: Vec<_> = all.iter().copied().filter(|id| !minority.contains(id)).collect();
     let network = story.cluster.world.network_mut();
     network.partition(&[&minority, &majority], &all);
 
@@ -212,20 +208,14 @@ fn test_one_partition_4b() {
     let (index, _) = story.propose(leader, &lost).expect("it leads");
     story.run(ELECTION_TIMEOUT);
     let read = |story: &mut Scenario| {
-        let read = story
-            .cluster
-            .act(leader, |node, context| node.read_alone(context, 0));
+        let read = story.cluster.act(leader, |node, context| node.read_alone(context, 0));
         read.expect("it runs")
     };
     assert_eq!(read(&mut story), None, "its lease is over");
     let second = story.draw(8);
     story.one(&second, 3);
     story.run(Duration::from_secs(1));
-    assert_ne!(
-        story.committed(index).1,
-        Some(lost),
-        "committed by two of five"
-    );
+    assert_ne!(story.committed(index).1, Some(lost), "committed by two of five");
     assert_eq!(read(&mut story), None);
 
     story.cluster.world.network_mut().heal();
@@ -321,10 +311,7 @@ fn test_snapshot_size_4c() {
     check_log_bytes(&mut story);
     for (id, node) in story.cluster.world.processes() {
         let bytes = node.machine().encode().len();
-        assert!(
-            bytes <= SNAPSHOT_BYTES_MAX,
-            "{id}'s snapshot has {bytes} bytes"
-        );
+        assert!(bytes <= SNAPSHOT_BYTES_MAX, "{id}'s snapshot has {bytes} bytes");
         assert!(node.raft().base().index > LogIndex::ZERO, "{id} has none");
     }
 }

@@ -12,10 +12,7 @@ const STALE: [&str; 2] = ["lease_reads", "linearizable"];
 fn sixteen_seeds_pass() {
     let mut total = Served::default();
     let mut coverage = Coverage::default();
-    let options = RunOptions {
-        leases: true,
-        ..RunOptions::default()
-    };
+    let options = RunOptions { leases: true, ..RunOptions::default() };
     for seed in 0x1ea5_0000..0x1ea5_0010 {
         match run_seed(seed, options) {
             Ok(summary) => {
@@ -48,10 +45,7 @@ fn hunt(bug: PlantedBug, name: &str, seeds: u64, aim: impl Fn(&mut Options)) {
         panic!("{bug:?} {name} was not found in {seeds} seeds");
     };
     let property = violation.property;
-    println!(
-        "| `{bug:?}` {name} | {} | {seeds} | `{property}` |",
-        seed + 1
-    );
+    println!("| `{bug:?}` {name} | {} | {seeds} | `{property}` |", seed + 1);
     assert!(STALE.contains(&property), "{violation:?}");
     for seed in 0..=seed {
         assert_eq!(story(seed, None), Ok(()), "seed {seed} without the bug");
@@ -59,10 +53,7 @@ fn hunt(bug: PlantedBug, name: &str, seeds: u64, aim: impl Fn(&mut Options)) {
 }
 
 fn lease(millis: u64) -> Lease {
-    Lease {
-        duration: Duration::from_millis(millis),
-        drift_ppm: 500,
-    }
+    Lease { duration: Duration::from_millis(millis), drift_ppm: 500 }
 }
 
 /// Three voters whose leaders are repeatedly partitioned, and clients that mostly read.
@@ -99,10 +90,7 @@ fn none() -> Weights {
 }
 
 const LOG: LeasePolicy = LeasePolicy::Log(
-    Lease {
-        duration: Duration::from_millis(1_500),
-        drift_ppm: 500,
-    },
+    Lease { duration: Duration::from_millis(1_500), drift_ppm: 500 },
     LeaseClock::Drift,
 );
 
@@ -153,18 +141,14 @@ fn lease_from_receipt() {
 fn slow_answers(options: &mut Options) {
     options.readers = 0;
     options.network.outruns_cuts = true;
-    options.network.long_reorder = Some(sim::LongReorder {
-        per_mille: 600,
-        ..sim::LongReorder::LABRPC
-    });
+    options.network.long_reorder =
+        Some(sim::LongReorder { per_mille: 600, ..sim::LongReorder::LABRPC });
 }
 
 #[test]
 fn lease_kept_on_transfer() {
-    for (name, policy) in [
-        ("in the log", LOG),
-        ("waited out", LeasePolicy::WaitOut(lease(1_500))),
-    ] {
+    for (name, policy) in [("in the log", LOG), ("waited out", LeasePolicy::WaitOut(lease(1_500)))]
+    {
         hunt(PlantedBug::LeaseKeptOnTransfer, name, 12, |options| {
             aimed(options, policy);
             options.read_percent = 96;

@@ -70,10 +70,7 @@ fn busy(options: &mut Options) {
     options.keys = 1;
     options.read_percent = 60;
     options.think_max = Duration::from_millis(30);
-    options.raft = Config {
-        planted: None,
-        ..Config::default()
-    };
+    options.raft = Config { planted: None, ..Config::default() };
     set_timeouts(options, 300, 400, 90);
     options.raft.lease = None;
     options.disk.sync_mean = Duration::from_micros(300);
@@ -88,10 +85,7 @@ fn busy(options: &mut Options) {
 /// The longest lease that is allowed.
 fn leased(options: &mut Options) {
     busy(options);
-    let mut lease = Lease {
-        duration: Duration::ZERO,
-        drift_ppm: 500,
-    };
+    let mut lease = Lease { duration: Duration::ZERO, drift_ppm: 500 };
     lease.duration = lease.shortened(options.raft.election_timeout_min);
     options.raft.lease = Some(lease);
     options.drift_ppm_max = 500;
@@ -103,11 +97,8 @@ fn divided(options: &mut Options) {
     set_timeouts(options, 150, 300, 45);
     options.voters = 5;
     options.read_percent = 5;
-    options.weights = none()
-        .with("isolate", 4)
-        .with("split", 4)
-        .with("crash", 2)
-        .with("crash-all", 1);
+    options.weights =
+        none().with("isolate", 4).with("split", 4).with("crash", 2).with("crash-all", 1);
 }
 
 /// Constant membership changes, frequent leader changes, and slow disks.
@@ -126,20 +117,15 @@ fn changing(options: &mut Options) {
 
 #[test]
 fn vote_before_durable() {
-    hunt(
-        PlantedBug::VoteBeforeDurable,
-        40,
-        &["election_safety"],
-        |options| {
-            busy(options);
-            options.clients = 1;
-            set_timeouts(options, 150, 400, 40);
-            options.disk.power_loss_per_mille = 1_000;
-            options.disk.sync_min = Duration::from_millis(40);
-            options.weights = none().with("crash", 4).with("sync-failure", 4);
-            options.fault_gap = Duration::from_millis(200);
-        },
-    );
+    hunt(PlantedBug::VoteBeforeDurable, 40, &["election_safety"], |options| {
+        busy(options);
+        options.clients = 1;
+        set_timeouts(options, 150, 400, 40);
+        options.disk.power_loss_per_mille = 1_000;
+        options.disk.sync_min = Duration::from_millis(40);
+        options.weights = none().with("crash", 4).with("sync-failure", 4);
+        options.fault_gap = Duration::from_millis(200);
+    });
 }
 
 #[test]
@@ -154,12 +140,9 @@ fn commit_old_term() {
 
 #[test]
 fn stale_completion() {
-    hunt(
-        PlantedBug::StaleCompletion,
-        100,
-        &["assertion", "replication"],
-        |options| options.raft.commit_notice_delay = Duration::ZERO,
-    );
+    hunt(PlantedBug::StaleCompletion, 100, &["assertion", "replication"], |options| {
+        options.raft.commit_notice_delay = Duration::ZERO
+    });
 }
 
 #[test]
@@ -181,10 +164,7 @@ fn lease_from_receipt() {
     hunt(PlantedBug::LeaseFromReceipt, 12, &checkers, |options| {
         leased(options);
         options.network.outruns_cuts = true;
-        options.network.long_reorder = Some(LongReorder {
-            per_mille: 600,
-            ..LongReorder::LABRPC
-        });
+        options.network.long_reorder = Some(LongReorder { per_mille: 600, ..LongReorder::LABRPC });
         options.weights = none().with("isolate", 4);
         options.fault_gap = Duration::from_secs(1);
         // A short timeout, or all clients would block on writes at the partitioned leader.
@@ -203,10 +183,7 @@ fn vote_right_after_restart() {
 fn restarts(seed: u64, planted: Option<PlantedBug>) -> Result<(), Violation> {
     let mut options = Scenario::options(3, NetworkOptions::RELIABLE);
     set_timeouts(&mut options, 3_000, 3_300, 1_000);
-    options.raft.lease = Some(Lease {
-        duration: Duration::from_millis(2_900),
-        drift_ppm: 500,
-    });
+    options.raft.lease = Some(Lease { duration: Duration::from_millis(2_900), drift_ppm: 500 });
     options.raft.planted = planted;
     options.clients = 4;
     options.read_percent = 100;
@@ -231,50 +208,33 @@ fn restarts(seed: u64, planted: Option<PlantedBug>) -> Result<(), Violation> {
 
 #[test]
 fn read_before_noop() {
-    hunt(
-        PlantedBug::ReadBeforeNoop,
-        20,
-        &["lease_reads", "linearizable"],
-        |options| {
-            leased(options);
-            options.weights = none().with("crash", 4).with("isolate", 4);
-        },
-    );
+    hunt(PlantedBug::ReadBeforeNoop, 20, &["lease_reads", "linearizable"], |options| {
+        leased(options);
+        options.weights = none().with("crash", 4).with("isolate", 4);
+    });
 }
 
 #[test]
 fn read_without_round() {
-    hunt(
-        PlantedBug::ReadWithoutRound,
-        20,
-        &["lease_reads", "linearizable"],
-        |options| {
-            busy(options);
-            options.weights = none().with("isolate", 4).with("pause", 4).with("mute", 2);
-        },
-    );
+    hunt(PlantedBug::ReadWithoutRound, 20, &["lease_reads", "linearizable"], |options| {
+        busy(options);
+        options.weights = none().with("isolate", 4).with("pause", 4).with("mute", 2);
+    });
 }
 
 #[test]
 fn forgotten_vote() {
-    hunt(
-        PlantedBug::ForgottenVote,
-        60,
-        &["election_safety"],
-        |options| {
-            busy(options);
-            options.clients = 1;
-            options.voters = 5;
-            set_timeouts(options, 150, 450, 50);
-            options.network.delay = Delay::Tail {
-                min: Duration::from_millis(1),
-                mean: Duration::from_millis(120),
-            };
-            options.network.ordered = false;
-            options.weights = none().with("crash", 8).with("crash-all", 2);
-            options.fault_gap = Duration::from_millis(60);
-        },
-    );
+    hunt(PlantedBug::ForgottenVote, 60, &["election_safety"], |options| {
+        busy(options);
+        options.clients = 1;
+        options.voters = 5;
+        set_timeouts(options, 150, 450, 50);
+        options.network.delay =
+            Delay::Tail { min: Duration::from_millis(1), mean: Duration::from_millis(120) };
+        options.network.ordered = false;
+        options.weights = none().with("crash", 8).with("crash-all", 2);
+        options.fault_gap = Duration::from_millis(60);
+    });
 }
 
 #[test]
@@ -304,22 +264,12 @@ fn conflict_kept() {
 #[test]
 fn heartbeat_commits_unmatched() {
     let checkers = ["replication", "state_machine_safety"];
-    hunt(
-        PlantedBug::HeartbeatCommitsUnmatched,
-        20,
-        &checkers,
-        outside,
-    );
+    hunt(PlantedBug::HeartbeatCommitsUnmatched, 20, &checkers, outside);
 }
 
 #[test]
 fn change_before_own_term() {
-    hunt(
-        PlantedBug::ChangeBeforeOwnTerm,
-        12,
-        &["membership"],
-        changing,
-    );
+    hunt(PlantedBug::ChangeBeforeOwnTerm, 12, &["membership"], changing);
 }
 
 #[test]
@@ -338,15 +288,9 @@ fn stale_session() {
     hunt(PlantedBug::StaleSession, 12, &["replication"], |options| {
         busy(options);
         options.spares = 2;
-        options.network.long_reorder = Some(LongReorder {
-            per_mille: 300,
-            ..LongReorder::LABRPC
-        });
-        options.weights = none()
-            .with("remove", 2)
-            .with("wipe", 8)
-            .with("learner", 4)
-            .with("promote", 2);
+        options.network.long_reorder = Some(LongReorder { per_mille: 300, ..LongReorder::LABRPC });
+        options.weights =
+            none().with("remove", 2).with("wipe", 8).with("learner", 4).with("promote", 2);
         options.fault_gap = Duration::from_millis(100);
     });
 }

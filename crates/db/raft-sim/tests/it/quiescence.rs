@@ -20,11 +20,8 @@ fn all_quiesced(story: &Scenario) -> bool {
 
 /// Three nodes that have been idle for a while, and their leader.
 fn quiesced(seed: u64, lease_policy: LeasePolicy) -> (Scenario, NodeId) {
-    let options = Options {
-        dozes: true,
-        lease_policy,
-        ..Scenario::options(3, NetworkOptions::RELIABLE)
-    };
+    let options =
+        Options { dozes: true, lease_policy, ..Scenario::options(3, NetworkOptions::RELIABLE) };
     let mut story = Scenario::with_options(seed, &options);
     let leader = story.one_leader();
     story.run(5 * SECOND);
@@ -63,10 +60,7 @@ fn a_dead_leader_is_replaced_unasked_and_as_soon_as_ever() {
         story.run(Duration::from_millis(1_700));
         assert!(story.cluster.leader().is_some(), "{seed}");
         story.run(3 * SECOND);
-        assert!(
-            all_quiesced(&story),
-            "{seed}: a dead node keeps no other awake"
-        );
+        assert!(all_quiesced(&story), "{seed}: a dead node keeps no other awake");
     }
 }
 

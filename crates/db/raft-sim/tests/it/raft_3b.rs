@@ -26,11 +26,7 @@ fn test_basic_agree_3b() {
     for number in 1..=3_u64 {
         let next = last.map(LogIndex::next);
         if let Some(next) = next {
-            assert_eq!(
-                story.committed(next).0,
-                0,
-                "committed before it was proposed"
-            );
+            assert_eq!(story.committed(next).0, 0, "committed before it was proposed");
         }
         let index = story.one(&command(number * 100), 3);
         assert!(next.is_none_or(|next| next == index));
@@ -51,10 +47,7 @@ fn test_rpc_bytes_3b() {
     }
     let carried = story.traffic().bytes - before;
     let allowed = 3 * sent + 50_000;
-    assert!(
-        carried <= allowed,
-        "{carried} bytes carried, {allowed} allowed"
-    );
+    assert!(carried <= allowed, "{carried} bytes carried, {allowed} allowed");
 }
 
 #[test]
@@ -89,11 +82,7 @@ fn test_leader_failure_3b() {
         story.propose(id, &command(104));
     }
     story.run(2 * ELECTION_TIMEOUT);
-    assert_eq!(
-        story.committed(last.next()).0,
-        0,
-        "committed without a majority"
-    );
+    assert_eq!(story.committed(last.next()).0, 0, "committed without a majority");
 }
 
 #[test]
@@ -119,9 +108,7 @@ fn test_fail_no_agree_3b() {
     let mut story = reliable(0x3b06, 5);
     let first = story.one(&command(10), 5);
     let leader = story.one_leader();
-    let lost: Vec<NodeId> = (1..=3)
-        .map(|distance| story.after(leader, distance))
-        .collect();
+    let lost: Vec<NodeId> = (1..=3).map(|distance| story.after(leader, distance)).collect();
     lost.iter().for_each(|&id| story.disconnect(id));
     let (index, _) = story.propose(leader, &command(20)).expect("it leads");
     assert_eq!(index, first.next());
@@ -141,20 +128,12 @@ fn test_concurrent_starts_3b() {
     let mut story = reliable(0x3b07, 3);
     let leader = story.one_leader();
     let proposed: Vec<_> = (0..5)
-        .map(|number| {
-            story
-                .propose(leader, &command(100 + number))
-                .expect("it leads")
-        })
+        .map(|number| story.propose(leader, &command(100 + number)).expect("it leads"))
         .collect();
     let term = proposed[0].1;
     assert!(proposed.iter().all(|&(_, other)| other == term));
     story.run(Duration::from_millis(500));
-    assert_eq!(
-        story.agreed_term(),
-        term,
-        "nothing failed, so nothing changed"
-    );
+    assert_eq!(story.agreed_term(), term, "nothing failed, so nothing changed");
     for (number, &(index, _)) in (0..).zip(&proposed) {
         assert_eq!(story.committed(index), (3, Some(command(100 + number))));
     }
@@ -168,9 +147,7 @@ fn test_rejoin_3b() {
     story.disconnect(first);
     // Entries that will be discarded.
     for number in 102..105 {
-        story
-            .propose(first, &command(number))
-            .expect("it believes that it leads");
+        story.propose(first, &command(number)).expect("it believes that it leads");
     }
     let index = story.one(&command(103), 2);
     let second = story.one_leader();
@@ -200,22 +177,13 @@ fn test_backup_3b() {
     agree_many(&mut story, 3);
     // And fifty more in a minority of that.
     let second = story.one_leader();
-    let other = if others[0] == second {
-        others[1]
-    } else {
-        others[0]
-    };
+    let other = if others[0] == second { others[1] } else { others[0] };
     story.disconnect(other);
     propose_many(&mut story, second);
     story.run(ELECTION_TIMEOUT / 2);
     // The first minority and one of the majority, which must win.
-    story
-        .nodes()
-        .into_iter()
-        .for_each(|id| story.disconnect(id));
-    [leader, next, other]
-        .into_iter()
-        .for_each(|id| story.connect(id));
+    story.nodes().into_iter().for_each(|id| story.disconnect(id));
+    [leader, next, other].into_iter().for_each(|id| story.connect(id));
     agree_many(&mut story, 3);
     story.nodes().into_iter().for_each(|id| story.connect(id));
     let last = story.draw(8);
@@ -225,9 +193,7 @@ fn test_backup_3b() {
 fn propose_many(story: &mut Scenario, leader: NodeId) {
     for _ in 0..50 {
         let bytes = story.draw(8);
-        story
-            .propose(leader, &bytes)
-            .expect("it believes that it leads");
+        story.propose(leader, &bytes).expect("it believes that it leads");
     }
 }
 
@@ -243,16 +209,12 @@ fn test_count_3b() {
     let mut story = reliable(0x3b0a, 3);
     story.one_leader();
     let elected = story.traffic().requests;
-    assert!(
-        (1..=30).contains(&elected),
-        "{elected} requests to elect a leader"
-    );
+    assert!((1..=30).contains(&elected), "{elected} requests to elect a leader");
     let leader = story.one_leader();
     story.one(&command(1), 3);
     let before = story.traffic().requests;
-    let proposed: Vec<_> = (0..10)
-        .map(|number| story.propose(leader, &command(number)).expect("it leads"))
-        .collect();
+    let proposed: Vec<_> =
+        (0..10).map(|number| story.propose(leader, &command(number)).expect("it leads")).collect();
     while story.committed(proposed[9].0).0 < 3 {
         story.run(Duration::from_millis(5));
     }
@@ -260,10 +222,7 @@ fn test_count_3b() {
         assert_eq!(story.committed(index).1, Some(command(number)));
     }
     let agreed = story.traffic().requests - before;
-    assert!(
-        agreed <= (10 + 1 + 3) * 3,
-        "{agreed} requests for ten entries"
-    );
+    assert!(agreed <= (10 + 1 + 3) * 3, "{agreed} requests for ten entries");
     let before = story.traffic().requests;
     story.run(Duration::from_secs(1));
     let idle = story.traffic().requests - before;

@@ -64,9 +64,7 @@ fn test_persist2_3c() {
         story.crash(one);
         story.crash(two);
         story.one(&next(), 3);
-        [leader, three, four]
-            .into_iter()
-            .for_each(|id| story.crash(id));
+        [leader, three, four].into_iter().for_each(|id| story.crash(id));
         story.start(one);
         story.start(two);
         story.run(ELECTION_TIMEOUT);
@@ -124,11 +122,8 @@ fn test_figure8_3c() {
 
 /// Mostly a few milliseconds, sometimes half an election timeout.
 fn pause(story: &mut Scenario) {
-    let millis = if story.prng.chance(1, 10) {
-        story.prng.below(500)
-    } else {
-        story.prng.below(13)
-    };
+    let millis =
+        if story.prng.chance(1, 10) { story.prng.below(500) } else { story.prng.below(13) };
     story.run(Duration::from_millis(millis));
 }
 
@@ -152,36 +147,22 @@ fn test_unreliable_agree_3c() {
             }
         }
     }
-    story
-        .cluster
-        .world
-        .network_mut()
-        .set_options(NetworkOptions::RELIABLE);
+    story.cluster.world.network_mut().set_options(NetworkOptions::RELIABLE);
     story.one(&command(100_000), 5);
 }
 
 #[test]
 fn test_figure8_unreliable_3c() {
-    let mut story = Scenario::new(
-        0x3c06,
-        5,
-        NetworkOptions {
-            ordered: false,
-            ..NetworkOptions::UNRELIABLE
-        },
-    );
+    let mut story =
+        Scenario::new(0x3c06, 5, NetworkOptions { ordered: false, ..NetworkOptions::UNRELIABLE });
     let first = random_command(&mut story);
     story.one(&first, 1);
     for round in 0..1_000 {
         if round == 200 {
-            story
-                .cluster
-                .world
-                .network_mut()
-                .set_options(NetworkOptions {
-                    long_reorder: Some(LongReorder::LABRPC),
-                    ..NetworkOptions::UNRELIABLE
-                });
+            story.cluster.world.network_mut().set_options(NetworkOptions {
+                long_reorder: Some(LongReorder::LABRPC),
+                ..NetworkOptions::UNRELIABLE
+            });
         }
         let mut leader = None;
         for id in story.nodes() {
@@ -296,11 +277,7 @@ fn churn(mut story: Scenario) {
     for (index, bytes) in clients.iter().flat_map(|client| &client.acknowledged) {
         count += 1;
         assert!(*index < end);
-        assert_eq!(
-            story.committed(*index),
-            (5, Some(bytes.clone())),
-            "an acknowledged value"
-        );
+        assert_eq!(story.committed(*index), (5, Some(bytes.clone())), "an acknowledged value");
     }
     assert!(count > 20, "only {count} values were acknowledged");
 }

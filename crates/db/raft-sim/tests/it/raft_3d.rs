@@ -29,11 +29,7 @@ fn one(story: &mut Scenario, servers: usize) -> LogIndex {
 
 fn check_log_bytes(story: &mut Scenario) {
     for id in story.nodes() {
-        let disk = story
-            .cluster
-            .world
-            .disk(id)
-            .expect("every server has a disk");
+        let disk = story.cluster.world.disk(id).expect("every server has a disk");
         let bytes = LogStore::bytes(disk);
         assert!(bytes < LOG_BYTES_MAX, "{id}'s log has {bytes} bytes");
     }
@@ -77,10 +73,7 @@ fn rounds(seed: u64, network: NetworkOptions, fate: Victim) {
         installed += u64::from(victim.raft().base().index > LogIndex::ZERO);
     }
     check_log_bytes(&mut story);
-    assert!(
-        installed > 20,
-        "snapshots were taken or installed {installed} times"
-    );
+    assert!(installed > 20, "snapshots were taken or installed {installed} times");
 }
 
 #[test]

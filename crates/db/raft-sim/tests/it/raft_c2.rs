@@ -10,10 +10,7 @@ use stdx::{NodeId, Term};
 
 /// Fast and reliable, but a tenth of the replies take up to two seconds.
 const LONG_DELAYS: NetworkOptions = NetworkOptions {
-    long_reorder: Some(LongReorder {
-        per_mille: 100,
-        ..LongReorder::LABRPC
-    }),
+    long_reorder: Some(LongReorder { per_mille: 100, ..LongReorder::LABRPC }),
     ..NetworkOptions::RELIABLE
 };
 
@@ -30,9 +27,7 @@ fn cut(
     from: NodeId,
     distances: core::ops::RangeInclusive<usize>,
 ) -> Vec<NodeId> {
-    let lost: Vec<NodeId> = distances
-        .map(|distance| story.after(from, distance))
-        .collect();
+    let lost: Vec<NodeId> = distances.map(|distance| story.after(from, distance)).collect();
     lost.iter().for_each(|&id| story.disconnect(id));
     lost
 }
@@ -111,9 +106,8 @@ fn test_fail_no_agree_2b() {
 fn test_concurrent_put_commands_2b() {
     let mut story = story(0x2b04, 3);
     let leader = story.one_leader();
-    let proposed: Vec<_> = (0..5)
-        .map(|number| story.propose(leader, &command(number)).expect("it leads"))
-        .collect();
+    let proposed: Vec<_> =
+        (0..5).map(|number| story.propose(leader, &command(number)).expect("it leads")).collect();
     assert!(proposed.iter().all(|&(_, term)| term == proposed[0].1));
     story.one(&command(6), 3);
     for (number, &(index, _)) in (0..).zip(&proposed) {
@@ -178,9 +172,7 @@ fn test_rejoin_hidden_2b() {
     let first = story.one_leader();
     story.disconnect(first);
     for number in 102..105 {
-        story
-            .propose(first, &command(number))
-            .expect("it believes that it leads");
+        story.propose(first, &command(number)).expect("it believes that it leads");
     }
     story.one(&command(103), 2);
     let second = story.one_leader();
@@ -199,20 +191,10 @@ fn test_partition_rejoin_hidden_2b() {
     let leader = story.one_leader();
     let nodes = story.nodes();
     let minority = [leader, story.after(leader, 1)];
-    let majority: Vec<NodeId> = nodes
-        .iter()
-        .copied()
-        .filter(|id| !minority.contains(id))
-        .collect();
-    story
-        .cluster
-        .world
-        .network_mut()
-        .partition(&[&minority, &majority], &nodes);
+    let majority: Vec<NodeId> = nodes.iter().copied().filter(|id| !minority.contains(id)).collect();
+    story.cluster.world.network_mut().partition(&[&minority, &majority], &nodes);
     for number in 0..10 {
-        story
-            .propose(leader, &command(100 + number))
-            .expect("it believes that it leads");
+        story.propose(leader, &command(100 + number)).expect("it believes that it leads");
     }
     story.run(2 * ELECTION_TIMEOUT);
     for number in 0..10 {

@@ -18,10 +18,7 @@ const TICK: Duration = Duration::from_millis(10);
 
 const fn log(duration: Duration) -> LeasePolicy {
     let drift_ppm = 500;
-    let lease = Lease {
-        duration,
-        drift_ppm,
-    };
+    let lease = Lease { duration, drift_ppm };
     LeasePolicy::Log(lease, LeaseClock::Drift)
 }
 
@@ -45,9 +42,7 @@ fn three_holders(quiesces: bool) -> (Scenario, [NodeId; 3]) {
     let mut story = Scenario::with_options(1, &options.with_holders((0..3).map(node_id)));
     let leader = story.one_leader();
     let nodes = [0, 1, 2].map(|distance| story.after(leader, distance));
-    time_until(&mut story, |story| {
-        nodes.iter().all(|id| serves(story, *id))
-    });
+    time_until(&mut story, |story| nodes.iter().all(|id| serves(story, *id)));
     (story, nodes)
 }
 
@@ -88,10 +83,7 @@ fn a_partitioned_holder_delays_writes_once_and_returns_by_itself() {
     let (mut story, [leader, lost, other]) = three_holders(false);
     story.disconnect(lost);
     let delay = write_time(&mut story, leader);
-    assert!(
-        LENGTH / 4 < delay && delay <= LENGTH / 2 + TICK,
-        "{delay:?}"
-    );
+    assert!(LENGTH / 4 < delay && delay <= LENGTH / 2 + TICK, "{delay:?}");
     assert!(!serves(&mut story, lost));
     assert!(write_time(&mut story, leader) <= 2 * TICK);
     story.run(LENGTH);
@@ -137,9 +129,7 @@ fn a_transfer_revokes_leases_instead_of_waiting_for_them() {
 fn a_transfer_goes_ahead_when_a_holder_is_gone() {
     let (mut story, [leader, target, lost]) = three_holders(false);
     story.disconnect(lost);
-    story
-        .cluster
-        .act(leader, |node, at| node.transfer(at, Some(target)));
+    story.cluster.act(leader, |node, at| node.transfer(at, Some(target)));
     let leads = |story: &mut Scenario| story.cluster.leader() == Some(target);
     assert!(time_until(&mut story, leads) < Duration::from_millis(800));
     write_time(&mut story, target);
@@ -150,11 +140,7 @@ fn a_transfer_goes_ahead_when_a_holder_is_gone() {
 fn removing_a_holder_does_not_wait_for_its_lease() {
     let (mut story, [leader, removed, _]) = three_holders(false);
     let change = MembershipChange::Remove(removed);
-    assert!(operations::propose_change(
-        &mut story.cluster,
-        leader,
-        &change
-    ));
+    assert!(operations::propose_change(&mut story.cluster, leader, &change));
     story.run(5 * TICK);
     assert!(write_time(&mut story, leader) <= 2 * TICK);
     assert!(!serves(&mut story, removed));
@@ -220,10 +206,7 @@ fn drawn_runs_pass() {
             Err(failure) => panic!("{failure}"),
         }
     }
-    assert!(
-        total.writes > 500 && total.inherited_reads > 1_000,
-        "{total}"
-    );
+    assert!(total.writes > 500 && total.inherited_reads > 1_000, "{total}");
 }
 
 /// Five holders with short elections and long leases, under these faults.
@@ -331,11 +314,7 @@ fn expose(bug: PlantedBug, scenario: fn(&mut Scenario, NodeId, NodeId)) {
 }
 
 fn change(story: &mut Scenario, leader: NodeId, change: &MembershipChange) {
-    assert!(operations::propose_change(
-        &mut story.cluster,
-        leader,
-        change
-    ));
+    assert!(operations::propose_change(&mut story.cluster, leader, change));
 }
 
 #[test]
@@ -355,17 +334,14 @@ fn read_lease_from_receipt() {
 
 #[test]
 fn removed_holder_forgotten() {
-    expose(
-        PlantedBug::RemovedHolderForgotten,
-        |story, leader, holder| {
-            change(story, leader, &MembershipChange::Demote(holder));
-            story.run(20 * TICK);
-            assert!(serves(story, holder), "a learner holds a lease too");
-            story.disconnect(holder);
-            change(story, leader, &MembershipChange::Remove(holder));
-            write_time(story, leader);
-        },
-    );
+    expose(PlantedBug::RemovedHolderForgotten, |story, leader, holder| {
+        change(story, leader, &MembershipChange::Demote(holder));
+        story.run(20 * TICK);
+        assert!(serves(story, holder), "a learner holds a lease too");
+        story.disconnect(holder);
+        change(story, leader, &MembershipChange::Remove(holder));
+        write_time(story, leader);
+    });
 }
 
 #[test]
@@ -387,26 +363,23 @@ fn stale_revocation_counts() {
 
 #[test]
 fn read_lease_kept_on_change() {
-    expose(
-        PlantedBug::ReadLeaseKeptOnChange,
-        |story, leader, holder| {
-            change(story, leader, &MembershipChange::Lease(LeasePolicy::Off));
-            story.run(5 * TICK);
-            story.disconnect(holder);
-            // Under the new policy, a successor waits for nothing. This starts its campaign at once.
-            let to = story.after(leader, 2);
-            let request = raft::TimeoutNow {
-                term: raft(story, leader).term(),
-                number: 1,
-                void_at: LogIndex::ZERO,
-            };
-            story.cluster.act(to, |node, at| {
-                node.input(at, |raft, now| raft.on_message(now, leader, request.into()));
-            });
-            time_until(story, |story| story.cluster.leader() == Some(to));
-            write_time(story, to);
-        },
-    );
+    expose(PlantedBug::ReadLeaseKeptOnChange, |story, leader, holder| {
+        change(story, leader, &MembershipChange::Lease(LeasePolicy::Off));
+        story.run(5 * TICK);
+        story.disconnect(holder);
+        // Under the new policy, a successor waits for nothing. This starts its campaign at once.
+        let to = story.after(leader, 2);
+        let request = raft::TimeoutNow {
+            term: raft(story, leader).term(),
+            number: 1,
+            void_at: LogIndex::ZERO,
+        };
+        story.cluster.act(to, |node, at| {
+            node.input(at, |raft, now| raft.on_message(now, leader, request.into()));
+        });
+        time_until(story, |story| story.cluster.leader() == Some(to));
+        write_time(story, to);
+    });
 }
 
 #[test]
@@ -414,10 +387,7 @@ fn no_order_of_a_few_steps_lets_a_holder_read_stale() {
     let options = ExploreOptions::new(log(Duration::from_secs(1)), 4);
     let seen = explore_read_leases(&options).expect("no read is stale");
     println!("to depth {}: {seen:?}", options.depth);
-    assert!(
-        seen.states > 1_000 && seen.inherited > seen.steps,
-        "{seen:?}"
-    );
+    assert!(seen.states > 1_000 && seen.inherited > seen.steps, "{seen:?}");
 }
 
 #[test]

@@ -40,9 +40,10 @@ impl Counter {
             key: COUNTER,
             operation: Operation::Append(Bytes::from_static(b"+")),
         };
-        let taken = self.story.cluster.act(id, |node, context| {
-            node.submit(context, command.number, command.batch())
-        });
+        let taken = self
+            .story
+            .cluster
+            .act(id, |node, context| node.submit(context, command.number, command.batch()));
         taken.unwrap_or(false)
     }
 
@@ -62,9 +63,7 @@ impl Counter {
     fn counts(&self) -> Vec<usize> {
         let nodes = self.story.cluster.world.processes();
         let counts = nodes.map(|(_, node)| node.machine().read(COUNTER));
-        counts
-            .map(|value| value.map_or(0, |value| value.len()))
-            .collect()
+        counts.map(|value| value.map_or(0, |value| value.len())).collect()
     }
 
     /// Submits commands one after another, each after the last one was executed.
@@ -129,11 +128,7 @@ fn test_leader_partition_4a() {
     let new = counter.story.one_leader();
     assert!(counter.submit(new));
     counter.story.run(Duration::from_secs(1));
-    assert_eq!(
-        counter.counts().into_iter().max(),
-        Some(2),
-        "only the new leader's"
-    );
+    assert_eq!(counter.counts().into_iter().max(), Some(2), "only the new leader's");
 
     counter.story.connect(old);
     counter.story.run(Duration::from_secs(1));

@@ -28,18 +28,12 @@ fn groups_in_trouble_do_what_they_did() {
 
 #[test]
 fn groups_with_leases_of_their_own_do_what_they_did() {
-    let options = RunOptions {
-        leases: true,
-        ..RunOptions::default()
-    };
+    let options = RunOptions { leases: true, ..RunOptions::default() };
     check(options, expect_file!["../testdata/unchanged_leases.txt"]);
 }
 
 #[test]
 fn groups_that_know_zones_do_what_they_did() {
-    let options = RunOptions {
-        zones: true,
-        ..RunOptions::default()
-    };
+    let options = RunOptions { zones: true, ..RunOptions::default() };
     check(options, expect_file!["../testdata/unchanged_zones.txt"]);
 }

@@ -13,10 +13,7 @@ use stdx::NodeId;
 fn sixteen_seeds_pass() {
     let mut total = Served::default();
     let mut coverage = Coverage::default();
-    let options = RunOptions {
-        zones: true,
-        ..RunOptions::default()
-    };
+    let options = RunOptions { zones: true, ..RunOptions::default() };
     for seed in 0x20e5_0000..0x20e5_0010 {
         match run_seed(seed, options) {
             Ok(summary) => {
@@ -35,11 +32,7 @@ fn sixteen_seeds_pass() {
 fn options(homes: &[&str], commit: u8) -> Options {
     let servers = homes.len() as u64;
     let zone = |name: &str| name.parse().expect("a plain name");
-    let preferred = if commit == 0 {
-        vec![zone(homes[0])]
-    } else {
-        Vec::new()
-    };
+    let preferred = if commit == 0 { vec![zone(homes[0])] } else { Vec::new() };
     let homes = (0..).zip(homes);
     Options {
         zones: Zones {
@@ -58,9 +51,8 @@ fn lead(scenario: &mut Scenario, wanted: NodeId) {
         if leader == wanted {
             return;
         }
-        let asked = scenario
-            .cluster
-            .act(leader, |node, context| node.transfer(context, Some(wanted)));
+        let asked =
+            scenario.cluster.act(leader, |node, context| node.transfer(context, Some(wanted)));
         assert_eq!(asked, Some(true));
     }
     panic!("{wanted} never led");
@@ -140,11 +132,7 @@ fn a_snapshot_comes_from_the_same_zone_or_else_from_the_leader() {
             // `near` still answers the leader, but can't reach `lost`.
             scenario.cluster.world.network_mut().cut(near, lost);
         }
-        for other in [0, 1, 2]
-            .map(node_id)
-            .into_iter()
-            .chain(near_is_there.then_some(near))
-        {
+        for other in [0, 1, 2].map(node_id).into_iter().chain(near_is_there.then_some(near)) {
             scenario.cluster.world.network_mut().mend(other, lost);
         }
         scenario.run(Duration::from_secs(8));

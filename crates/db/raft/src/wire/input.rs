@@ -12,10 +12,7 @@ use crate::message::TransferTicket;
 /// Validates an index: it must be small enough that later increments cannot overflow.
 pub(super) fn as_index(found: u64) -> Result<LogIndex, DecodeError> {
     if found > u64::MAX / 2 {
-        return Err(DecodeError::TooLarge {
-            what: "log index",
-            found,
-        });
+        return Err(DecodeError::TooLarge { what: "log index", found });
     }
     Ok(LogIndex::new(found))
 }
@@ -25,11 +22,7 @@ pub(super) struct Input<'a>(pub(super) &'a mut Bytes);
 
 impl Input<'_> {
     fn need(&self, len: usize) -> Result<(), DecodeError> {
-        if self.0.len() < len {
-            Err(DecodeError::Truncated)
-        } else {
-            Ok(())
-        }
+        if self.0.len() < len { Err(DecodeError::Truncated) } else { Ok(()) }
     }
 
     pub(super) fn u8(&mut self) -> Result<u8, DecodeError> {
@@ -58,10 +51,7 @@ impl Input<'_> {
         match self.u8()? {
             0 => Ok(false),
             1 => Ok(true),
-            found => Err(DecodeError::Unknown {
-                what: "flag",
-                found,
-            }),
+            found => Err(DecodeError::Unknown { what: "flag", found }),
         }
     }
 
@@ -69,10 +59,7 @@ impl Input<'_> {
     pub(super) fn term(&mut self) -> Result<Term, DecodeError> {
         let found = self.u64()?;
         if found > u64::MAX / 2 {
-            return Err(DecodeError::TooLarge {
-                what: "term",
-                found,
-            });
+            return Err(DecodeError::TooLarge { what: "term", found });
         }
         Ok(Term::new(found))
     }
@@ -91,17 +78,10 @@ impl Input<'_> {
             1 => false,
             2 => true,
             found => {
-                return Err(DecodeError::Unknown {
-                    what: "flag",
-                    found,
-                });
+                return Err(DecodeError::Unknown { what: "flag", found });
             }
         };
-        Ok(Some(TransferTicket {
-            term: self.term()?,
-            number: self.u32()?,
-            void,
-        }))
+        Ok(Some(TransferTicket { term: self.term()?, number: self.u32()?, void }))
     }
 
     /// Reads the count of the elements that follow, each of which takes at least `each` bytes.
@@ -114,10 +94,7 @@ impl Input<'_> {
         let found = self.u32()?;
         let count = found as usize;
         if count > max {
-            return Err(DecodeError::TooLarge {
-                what,
-                found: found.into(),
-            });
+            return Err(DecodeError::TooLarge { what, found: found.into() });
         }
         self.need(count.saturating_mul(each))?;
         Ok(count)
@@ -140,10 +117,7 @@ impl Input<'_> {
             let id = NodeId::new(self.u64()?);
             // Each set has one canonical encoding: sorted, without duplicates or zero.
             if id == NodeId::ZERO || ids.last().is_some_and(|&last| last >= id) {
-                return Err(DecodeError::Unknown {
-                    what: "order of ids",
-                    found: 0,
-                });
+                return Err(DecodeError::Unknown { what: "order of ids", found: 0 });
             }
             ids.insert(id);
         }

@@ -40,11 +40,7 @@ fn membership_version(membership: &Membership) -> u8 {
 pub fn encode_membership(membership: &Membership, buffer: &mut BytesMut) {
     let version = membership_version(membership);
     buffer.put_u8(version);
-    for ids in [
-        &membership.voters,
-        &membership.outgoing,
-        &membership.learners,
-    ] {
+    for ids in [&membership.voters, &membership.outgoing, &membership.learners] {
         buffer.put_u32_le(length(ids.len()));
         for id in ids {
             buffer.put_u64_le(id.get());
@@ -78,14 +74,8 @@ fn decode_policy(input: &mut Input<'_>) -> Result<LeasePolicy, DecodeError> {
     let duration = Duration::from_nanos(input.u64()?);
     let drift_ppm = input.u32()?;
     let clock = input.u8()?;
-    let lease = Lease {
-        duration,
-        drift_ppm,
-    };
-    let unknown = DecodeError::Unknown {
-        what: "lease policy",
-        found: kind,
-    };
+    let lease = Lease { duration, drift_ppm };
+    let unknown = DecodeError::Unknown { what: "lease policy", found: kind };
     let policy = match (kind, clock) {
         (0, 0) if duration.is_zero() && drift_ppm == 0 => LeasePolicy::Promised,
         (1, 0) if duration.is_zero() && drift_ppm == 0 => LeasePolicy::Off,

@@ -35,17 +35,8 @@ pub(super) fn encode_pull(question: &PullSnapshot, buffer: &mut BytesMut) {
 }
 
 pub(super) fn decode_pull(term: Term, input: &mut Input<'_>) -> Result<PullSnapshot, DecodeError> {
-    let snapshot = if input.flag()? {
-        Some(SnapshotId(input.u64()?))
-    } else {
-        None
-    };
-    Ok(PullSnapshot {
-        term,
-        snapshot,
-        offset: input.u64()?,
-        floor: input.index()?,
-    })
+    let snapshot = if input.flag()? { Some(SnapshotId(input.u64()?)) } else { None };
+    Ok(PullSnapshot { term, snapshot, offset: input.u64()?, floor: input.index()? })
 }
 
 pub(super) fn encode_chunk(chunk: &SnapshotPiece, buffer: &mut BytesMut) {

@@ -25,21 +25,11 @@ pub fn encode_read_lease(message: ReadLeaseMessage, buffer: &mut BytesMut) {
         buffer.put_u64_le(number);
     };
     match message {
-        ReadLeaseMessage::Request {
-            term,
-            serial,
-            has_reads,
-        } => {
+        ReadLeaseMessage::Request { term, serial, has_reads } => {
             head(1, term, serial);
             buffer.put_u8(has_reads.into());
         }
-        ReadLeaseMessage::Grant {
-            term,
-            serial,
-            grant,
-            duration,
-            floor,
-        } => {
+        ReadLeaseMessage::Grant { term, serial, grant, duration, floor } => {
             head(2, term, serial);
             buffer.put_u64_le(grant);
             put_duration(buffer, duration);
@@ -63,11 +53,7 @@ pub fn decode_read_lease(bytes: &mut Bytes) -> Result<ReadLeaseMessage, DecodeEr
     }
     let (kind, term, number) = (input.u8()?, input.term()?, input.u64()?);
     let message = match kind {
-        1 => ReadLeaseMessage::Request {
-            term,
-            serial: number,
-            has_reads: input.flag()?,
-        },
+        1 => ReadLeaseMessage::Request { term, serial: number, has_reads: input.flag()? },
         2 => ReadLeaseMessage::Grant {
             term,
             serial: number,
@@ -75,14 +61,8 @@ pub fn decode_read_lease(bytes: &mut Bytes) -> Result<ReadLeaseMessage, DecodeEr
             duration: lease_length(input.u64()?)?,
             floor: input.index()?,
         },
-        3 => ReadLeaseMessage::Revoke {
-            term,
-            grant: number,
-        },
-        4 => ReadLeaseMessage::Revoked {
-            term,
-            grant: number,
-        },
+        3 => ReadLeaseMessage::Revoke { term, grant: number },
+        4 => ReadLeaseMessage::Revoked { term, grant: number },
         found => {
             let what = "read lease message";
             return Err(DecodeError::Unknown { what, found });

@@ -57,11 +57,7 @@ pub(super) fn decode(input: &mut Input<'_>) -> Result<Zones, DecodeError> {
         // Not canonical: one zone is encoded as zero.
         return Err(unknown("number of zones"));
     }
-    Ok(Zones {
-        homes,
-        preferred,
-        commit,
-    })
+    Ok(Zones { homes, preferred, commit })
 }
 
 fn decode_name(input: &mut Input<'_>) -> Result<Zone, DecodeError> {

@@ -112,10 +112,7 @@ impl Cluster {
 
     /// Adds a node whose disk holds only this log base.
     pub(crate) fn add(&mut self, node: NodeId, base: LogBase) {
-        let disk = Disk {
-            base,
-            ..Disk::default()
-        };
+        let disk = Disk { base, ..Disk::default() };
         let config = self.config.clone();
         self.nodes.insert(
             node,
@@ -161,18 +158,11 @@ impl Cluster {
     }
 
     pub(crate) fn clock(&self, id: NodeId) -> Instant {
-        self.now.after(
-            self.nodes
-                .get(&id)
-                .map_or(Duration::ZERO, |node| node.offset),
-        )
+        self.now.after(self.nodes.get(&id).map_or(Duration::ZERO, |node| node.offset))
     }
 
     pub(crate) fn raft(&self, id: NodeId) -> &Raft {
-        self.nodes[&id]
-            .raft
-            .as_ref()
-            .unwrap_or_else(|| panic!("{id} runs"))
+        self.nodes[&id].raft.as_ref().unwrap_or_else(|| panic!("{id} runs"))
     }
 
     /// Gives a node an input and takes its outputs.
@@ -276,11 +266,7 @@ impl Cluster {
             let message = raft::wire::decode(&mut buffer.freeze()).unwrap();
             self.note(id, &(to, &message));
             if !self.cut.contains(&(id, to)) {
-                self.wire.push_back(Flight {
-                    from: id,
-                    to,
-                    message,
-                });
+                self.wire.push_back(Flight { from: id, to, message });
             }
         }
         busy
@@ -297,10 +283,7 @@ impl Cluster {
                 assert!(entry.index <= durable, "only durable entries are applied");
                 let index = entry.index;
                 let known = self.committed.entry(index).or_insert_with(|| entry.clone());
-                assert_eq!(
-                    *known, *entry,
-                    "state machine safety: {id} applies the same"
-                );
+                assert_eq!(*known, *entry, "state machine safety: {id} applies the same");
                 let node = self.nodes.get_mut(&id).unwrap();
                 if let Payload::Data(data) = &entry.payload {
                     node.state.push(String::from_utf8_lossy(data).into_owned());
@@ -318,10 +301,7 @@ impl Cluster {
         {
             busy = true;
             let wanted = fetch.from..=fetch.to;
-            let entries = disk
-                .entries
-                .iter()
-                .filter(|entry| wanted.contains(&entry.index));
+            let entries = disk.entries.iter().filter(|entry| wanted.contains(&entry.index));
             let mut bytes = 0;
             let entries: Vec<_> = entries
                 .take_while(|entry| {
@@ -331,17 +311,9 @@ impl Cluster {
                 })
                 .cloned()
                 .collect();
-            let complete = entries
-                .first()
-                .is_some_and(|entry| entry.index == fetch.from);
+            let complete = entries.first().is_some_and(|entry| entry.index == fetch.from);
             let entries = complete.then_some(entries);
-            raft.on_entries_fetched(
-                now,
-                Fetched {
-                    id: fetch.id,
-                    entries,
-                },
-            );
+            raft.on_entries_fetched(now, Fetched { id: fetch.id, entries });
         }
         busy
     }
@@ -356,15 +328,8 @@ impl Cluster {
         while let Some(action) = raft.poll_snapshot() {
             busy = true;
             let state = &node.state;
-            let install = snapshot(
-                id,
-                now,
-                raft,
-                &mut node.disk,
-                state,
-                &mut node.snapshots,
-                action,
-            );
+            let install =
+                snapshot(id, now, raft, &mut node.disk, state, &mut node.snapshots, action);
             node.installs.extend(install);
         }
         if !node.install_held
@@ -383,12 +348,7 @@ impl Cluster {
         {
             busy = true;
             self.note(id, &event);
-            if let Event::RoleChanged {
-                to: RoleKind::Leader,
-                term,
-                ..
-            } = event
-            {
+            if let Event::RoleChanged { to: RoleKind::Leader, term, .. } = event {
                 let leader = *self.leaders.entry(term).or_insert(id);
                 assert_eq!(leader, id, "election safety: one leader in {term}");
             }
@@ -431,8 +391,7 @@ impl Cluster {
             }
         }
         let cut = &self.cut;
-        self.wire
-            .retain(|flight| !cut.contains(&(flight.from, flight.to)));
+        self.wire.retain(|flight| !cut.contains(&(flight.from, flight.to)));
     }
 
     pub(crate) fn heal(&mut self) {
@@ -441,20 +400,15 @@ impl Cluster {
 
     /// Delivers the oldest message that is not held back.
     pub(crate) fn deliver_one(&mut self) -> Option<Flight> {
-        let at = self
-            .wire
-            .iter()
-            .position(|flight| !self.held.contains(&(flight.from, flight.to)))?;
+        let at =
+            self.wire.iter().position(|flight| !self.held.contains(&(flight.from, flight.to)))?;
         let flight = self.wire.remove(at).expect("it was just found");
         self.deliver(flight.clone());
         Some(flight)
     }
 
     pub(crate) fn deliver(&mut self, flight: Flight) {
-        let runs = self
-            .nodes
-            .get(&flight.to)
-            .is_some_and(|node| node.raft.is_some());
+        let runs = self.nodes.get(&flight.to).is_some_and(|node| node.raft.is_some());
         if runs {
             self.input(flight.to, |raft, now| {
                 raft.on_message(now, flight.from, flight.message);
@@ -531,14 +485,9 @@ impl Cluster {
 
     /// The leader of the newest term.
     pub(crate) fn leader(&self) -> Option<NodeId> {
-        let running = self
-            .nodes
-            .iter()
-            .filter_map(|(&id, node)| Some((id, node.raft.as_ref()?)));
+        let running = self.nodes.iter().filter_map(|(&id, node)| Some((id, node.raft.as_ref()?)));
         let leaders = running.filter(|(_, raft)| raft.role() == RoleKind::Leader);
-        leaders
-            .max_by_key(|(_, raft)| raft.term())
-            .map(|(id, _)| id)
+        leaders.max_by_key(|(_, raft)| raft.term()).map(|(id, _)| id)
     }
 
     pub(crate) fn propose(

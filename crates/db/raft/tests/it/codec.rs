@@ -42,69 +42,23 @@ fn membership() -> Arc<Membership> {
 
 fn samples() -> Vec<Message> {
     let (term, (last_index, last_term)) = (TERM, LAST);
-    let transfer = Some(TransferTicket {
-        term: last_term,
-        number: 2,
-        void: false,
-    });
+    let transfer = Some(TransferTicket { term: last_term, number: 2, void: false });
     let mut samples = vec![
-        RequestPreVote {
-            term,
-            last_index,
-            last_term,
-        }
-        .into(),
-        RequestPreVoteReply {
-            term,
-            granted: true,
-        }
-        .into(),
-        RequestVote {
-            term,
-            last_index,
-            last_term,
-            transfer: None,
-            lease: LeaseClaim::default(),
-        }
-        .into(),
-        RequestVote {
-            term,
-            last_index,
-            last_term,
-            transfer,
-            lease: LeaseClaim::default(),
-        }
-        .into(),
-        RequestVoteReply {
-            term,
-            granted: false,
-            old_lease: Duration::ZERO,
-        }
-        .into(),
+        RequestPreVote { term, last_index, last_term }.into(),
+        RequestPreVoteReply { term, granted: true }.into(),
+        RequestVote { term, last_index, last_term, transfer: None, lease: LeaseClaim::default() }
+            .into(),
+        RequestVote { term, last_index, last_term, transfer, lease: LeaseClaim::default() }.into(),
+        RequestVoteReply { term, granted: false, old_lease: Duration::ZERO }.into(),
     ];
     samples.extend(append_samples());
     samples.extend(snapshot_samples());
     samples.extend(pull_samples());
     samples.extend([
-        TimeoutNow {
-            term,
-            number: 2,
-            void_at: LogIndex::ZERO,
-        }
-        .into(),
+        TimeoutNow { term, number: 2, void_at: LogIndex::ZERO }.into(),
         ReadIndex { term, batch: 99 }.into(),
-        ReadIndexReply {
-            term,
-            batch: 99,
-            index: Some(last_index),
-        }
-        .into(),
-        ReadIndexReply {
-            term,
-            batch: 99,
-            index: None,
-        }
-        .into(),
+        ReadIndexReply { term, batch: 99, index: Some(last_index) }.into(),
+        ReadIndexReply { term, batch: 99, index: None }.into(),
     ]);
     samples.extend(lease_samples());
     samples
@@ -113,51 +67,22 @@ fn samples() -> Vec<Message> {
 /// Messages with lease fields.
 fn lease_samples() -> Vec<Message> {
     let (term, (last_index, last_term)) = (TERM, LAST);
-    let [Message::AppendEntries(append), ..] = append_samples() else {
-        panic!("an append")
-    };
-    let [Message::InstallSnapshot(chunk), ..] = snapshot_samples() else {
-        panic!("a chunk")
-    };
-    let lease = LeaseGrant {
-        duration: PROMISE,
-        appended_by: 1_234,
-    };
+    let [Message::AppendEntries(append), ..] = append_samples() else { panic!("an append") };
+    let [Message::InstallSnapshot(chunk), ..] = snapshot_samples() else { panic!("a chunk") };
+    let lease = LeaseGrant { duration: PROMISE, appended_by: 1_234 };
     vec![
         RequestVote {
             term,
             last_index,
             last_term,
-            transfer: Some(TransferTicket {
-                term: last_term,
-                number: 2,
-                void: true,
-            }),
-            lease: LeaseClaim {
-                longest: PROMISE,
-                inherit: PROMISE / 2,
-            },
+            transfer: Some(TransferTicket { term: last_term, number: 2, void: true }),
+            lease: LeaseClaim { longest: PROMISE, inherit: PROMISE / 2 },
         }
         .into(),
-        RequestVoteReply {
-            term,
-            granted: true,
-            old_lease: PROMISE,
-        }
-        .into(),
-        AppendEntries {
-            lease,
-            entries: Vec::new().into(),
-            ..append
-        }
-        .into(),
+        RequestVoteReply { term, granted: true, old_lease: PROMISE }.into(),
+        AppendEntries { lease, entries: Vec::new().into(), ..append }.into(),
         InstallSnapshot { lease, ..chunk }.into(),
-        TimeoutNow {
-            term,
-            number: 2,
-            void_at: last_index,
-        }
-        .into(),
+        TimeoutNow { term, number: 2, void_at: last_index }.into(),
     ]
 }
 
@@ -184,38 +109,19 @@ fn append_samples() -> [Message; 4] {
         lease: LeaseGrant::default(),
         entries: entries.collect(),
     };
-    let heartbeat = AppendEntries {
-        entries: Vec::new().into(),
-        ..append.clone()
-    };
+    let heartbeat = AppendEntries { entries: Vec::new().into(), ..append.clone() };
     let accepted = AppendEntriesReply {
         term: TERM,
         session: Session(5),
         round: Round(6),
         promise: PROMISE,
         unfit: false,
-        outcome: AppendOutcome::Accepted {
-            matched: LAST.0,
-            received: LogIndex::new(9),
-        },
+        outcome: AppendOutcome::Accepted { matched: LAST.0, received: LogIndex::new(9) },
     };
     let (hint_index, hint_term) = (LogIndex::new(4), Term::new(1));
-    let outcome = AppendOutcome::Rejected {
-        prev_index: LAST.0,
-        hint_index,
-        hint_term,
-    };
-    let rejected = AppendEntriesReply {
-        unfit: true,
-        outcome,
-        ..accepted
-    };
-    [
-        append.into(),
-        heartbeat.into(),
-        accepted.into(),
-        rejected.into(),
-    ]
+    let outcome = AppendOutcome::Rejected { prev_index: LAST.0, hint_index, hint_term };
+    let rejected = AppendEntriesReply { unfit: true, outcome, ..accepted };
+    [append.into(), heartbeat.into(), accepted.into(), rejected.into()]
 }
 
 fn snapshot_samples() -> [Message; 3] {
@@ -225,11 +131,7 @@ fn snapshot_samples() -> [Message; 3] {
         round: Round(6),
         revoked: 0,
         lease: LeaseGrant::default(),
-        base: LogBase {
-            index: LAST.0,
-            term: LAST.1,
-            membership: membership(),
-        },
+        base: LogBase { index: LAST.0, term: LAST.1, membership: membership() },
         snapshot: SnapshotId(77),
         offset: 1_024,
         crc: 0x1234_5678,
@@ -245,15 +147,7 @@ fn snapshot_samples() -> [Message; 3] {
         outcome: SnapshotOutcome::Received { offset: 1_029 },
     };
     let outcome = SnapshotOutcome::Installed { index: LAST.0 };
-    [
-        chunk.into(),
-        received.into(),
-        InstallSnapshotReply {
-            outcome,
-            ..received
-        }
-        .into(),
-    ]
+    [chunk.into(), received.into(), InstallSnapshotReply { outcome, ..received }.into()]
 }
 
 /// The same members, two of them with a zone.
@@ -273,18 +167,9 @@ fn membership_with_zones() -> Membership {
 }
 
 fn pull_samples() -> [Message; 4] {
-    let pull = PullSnapshot {
-        term: TERM,
-        snapshot: None,
-        offset: 0,
-        floor: LAST.0,
-    };
-    let offer = SnapshotOffer {
-        term: TERM,
-        session: Session(5),
-        source: NodeId::new(4),
-        floor: LAST.0,
-    };
+    let pull = PullSnapshot { term: TERM, snapshot: None, offset: 0, floor: LAST.0 };
+    let offer =
+        SnapshotOffer { term: TERM, session: Session(5), source: NodeId::new(4), floor: LAST.0 };
     let chunk = SnapshotPiece {
         term: TERM,
         base: LogBase {
@@ -298,11 +183,7 @@ fn pull_samples() -> [Message; 4] {
         done: false,
         data: Bytes::from_static(b"state"),
     };
-    let next = PullSnapshot {
-        snapshot: Some(SnapshotId(77)),
-        offset: 1_029,
-        ..pull
-    };
+    let next = PullSnapshot { snapshot: Some(SnapshotId(77)), offset: 1_029, ..pull };
     [offer.into(), pull.into(), next.into(), chunk.into()]
 }
 
@@ -316,16 +197,12 @@ fn every_message_survives_the_round_trip() {
 #[test]
 fn payloads_are_slices_of_the_input() {
     let samples = samples();
-    let append = samples
-        .iter()
-        .find(|message| matches!(message, Message::AppendEntries(_)));
+    let append = samples.iter().find(|message| matches!(message, Message::AppendEntries(_)));
     let bytes = bytes_of(append.unwrap());
     let Ok(Message::AppendEntries(decoded)) = decode(&mut bytes.clone()) else {
         panic!("an append")
     };
-    let Payload::Data(data) = &decoded.entries[1].payload else {
-        panic!("data")
-    };
+    let Payload::Data(data) = &decoded.entries[1].payload else { panic!("data") };
     assert!(bytes.as_ptr_range().contains(&data.as_ptr()));
 }
 
@@ -340,11 +217,7 @@ fn every_truncation_is_refused() {
         let mut longer = bytes.to_vec();
         longer.push(0);
         let error = decode(&mut Bytes::from(longer));
-        assert_eq!(
-            error,
-            Err(DecodeError::Trailing { count: 1 }),
-            "{message:?}"
-        );
+        assert_eq!(error, Err(DecodeError::Trailing { count: 1 }), "{message:?}");
     }
 }
 
@@ -381,10 +254,7 @@ fn random_bytes_never_panic() {
 
 #[test]
 fn memberships_are_written_in_one_way() {
-    let membership = Membership {
-        voters: ids(&[3, 1]),
-        ..Membership::default()
-    };
+    let membership = Membership { voters: ids(&[3, 1]), ..Membership::default() };
     let mut buffer = BytesMut::new();
     encode_membership(&membership, &mut buffer);
     let bytes = buffer.freeze();
@@ -428,10 +298,7 @@ fn no_bit_flip_of_a_membership_is_another_way_to_write_it() {
         let bytes = buffer.freeze();
         let payload = Payload::Membership(Arc::new(membership.clone()));
         assert_eq!(payload.encoded_len(), bytes.len());
-        assert_eq!(
-            decode_membership(&mut bytes.clone()).as_ref(),
-            Ok(&membership)
-        );
+        assert_eq!(decode_membership(&mut bytes.clone()).as_ref(), Ok(&membership));
         for len in 0..bytes.len() {
             assert!(decode_membership(&mut bytes.slice(..len)).is_err());
         }
@@ -452,12 +319,8 @@ fn no_bit_flip_of_a_membership_is_another_way_to_write_it() {
 fn numbers_and_sets_hold_to_the_last_value() {
     let most = u64::MAX / 2;
     let ask = |index, term| -> Message {
-        RequestPreVote {
-            term: TERM,
-            last_index: LogIndex::new(index),
-            last_term: Term::new(term),
-        }
-        .into()
+        RequestPreVote { term: TERM, last_index: LogIndex::new(index), last_term: Term::new(term) }
+            .into()
     };
     let last = ask(most, most);
     assert_eq!(decode(&mut bytes_of(&last)), Ok(last));
@@ -483,12 +346,10 @@ fn the_bytes_never_change() {
     for message in samples() {
         let kind = format!("{message:?}");
         let kind = kind.split(['(', ' ']).next().unwrap();
-        let hex = bytes_of(&message)
-            .iter()
-            .fold(String::new(), |mut hex, byte| {
-                write!(hex, "{byte:02x}").unwrap();
-                hex
-            });
+        let hex = bytes_of(&message).iter().fold(String::new(), |mut hex, byte| {
+            write!(hex, "{byte:02x}").unwrap();
+            hex
+        });
         writeln!(golden, "{kind} {hex}").unwrap();
     }
     expect![[r#"

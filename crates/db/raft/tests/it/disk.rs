@@ -27,11 +27,7 @@ fn an_unfit_node_leaves_the_election_to_a_fit_one_that_has_as_much() {
         cluster.crash(id(1));
         cluster.advance(10 * SECOND);
         assert_eq!(cluster.leader(), Some(id(3)), "{seed}");
-        assert_eq!(
-            cluster.leaders.len(),
-            2,
-            "{seed}: no other node led between"
-        );
+        assert_eq!(cluster.leaders.len(), 2, "{seed}: no other node led between");
     }
 }
 

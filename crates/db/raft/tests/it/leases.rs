@@ -14,10 +14,7 @@ use stdx::{Instant, LogIndex, NodeId, Term};
 use crate::cluster::{Cluster, config, id};
 
 const MS: Duration = Duration::from_millis(1);
-const LEASE: Lease = Lease {
-    duration: Duration::from_secs(5),
-    drift_ppm: 500,
-};
+const LEASE: Lease = Lease { duration: Duration::from_secs(5), drift_ppm: 500 };
 const LOG: LeasePolicy = LeasePolicy::Log(LEASE, LeaseClock::Drift);
 
 /// A group whose first node leads under this policy, holding a lease if the policy grants one.
@@ -25,9 +22,7 @@ fn under(policy: LeasePolicy) -> Cluster {
     let mut cluster = Cluster::new(3, config(), 1);
     cluster.elect(id(1));
     let change = MembershipChange::Lease(policy);
-    cluster
-        .input(id(1), |raft, now| raft.propose_membership(now, &change))
-        .unwrap();
+    cluster.input(id(1), |raft, now| raft.propose_membership(now, &change)).unwrap();
     cluster.advance(300 * MS);
     assert_eq!(cluster.raft(id(3)).lease_policy(), policy);
     assert!(readable(&cluster, 1), "the leader has a lease");
@@ -71,10 +66,7 @@ pub(crate) fn a_new_leader_takes_writes_and_commits_when_the_old_lease_is_over()
     }
     assert!(waited > 50, "it waited for what was left of five seconds");
     assert!(!readable(&cluster, 1), "the old one stopped before");
-    assert!(
-        readable(&cluster, leader.get()),
-        "the new one has a lease at once"
-    );
+    assert!(readable(&cluster, leader.get()), "the new one has a lease at once");
     // The old leader steps down at its next heartbeat.
     cluster.advance(100 * MS);
     assert_eq!(cluster.raft(id(1)).role(), RoleKind::Follower);
@@ -93,24 +85,16 @@ pub(crate) fn a_new_leader_serves_what_is_not_in_limbo_at_once() {
     cluster.settle();
     let leader = succeed(&mut cluster);
     let found = inherited(&cluster, leader).expect("it serves before it has committed anything");
-    let limbo = cluster
-        .raft(leader)
-        .limbo_index(found, |data, limbo: &mut LimboIndex| {
-            limbo.add_key(data.clone());
-        });
+    let limbo = cluster.raft(leader).limbo_index(found, |data, limbo: &mut LimboIndex| {
+        limbo.add_key(data.clone());
+    });
     assert!(limbo.holds_key(b"limbo"));
     assert!(!limbo.holds_key(b"sure"));
     assert!(!limbo.holds_key(b"another"));
-    let blind = cluster
-        .raft(leader)
-        .limbo_index(found, |_, limbo| limbo.add_everything());
+    let blind = cluster.raft(leader).limbo_index(found, |_, limbo| limbo.add_everything());
     assert!(blind.holds_key(b"another"));
     cluster.advance(6_000 * MS);
-    assert_eq!(
-        inherited(&cluster, leader),
-        None,
-        "it has a lease of its own"
-    );
+    assert_eq!(inherited(&cluster, leader), None, "it has a lease of its own");
     assert!(readable(&cluster, leader.get()));
 }
 
@@ -118,10 +102,7 @@ pub(crate) fn a_new_leader_serves_what_is_not_in_limbo_at_once() {
 pub(crate) fn inherited_reads_count_from_when_votes_were_asked_for() {
     let mut cluster = under(LOG);
     cluster.cut_all(&[id(1)], &[id(2), id(3)]);
-    while [2, 3]
-        .iter()
-        .all(|&node| cluster.raft(id(node)).role() != RoleKind::PreCandidate)
-    {
+    while [2, 3].iter().all(|&node| cluster.raft(id(node)).role() != RoleKind::PreCandidate) {
         cluster.advance(10 * MS);
         // Replies are delayed in both voting rounds.
         cluster.held.insert((id(2), id(3)));
@@ -137,10 +118,7 @@ pub(crate) fn inherited_reads_count_from_when_votes_were_asked_for() {
     let leader = cluster.leader().unwrap();
     let found = inherited(&cluster, leader).expect("it serves");
     let commits_from = cluster.raft(leader).commits_from().unwrap();
-    assert!(
-        found.until <= commits_from,
-        "no other node waits for longer"
-    );
+    assert!(found.until <= commits_from, "no other node waits for longer");
 }
 
 #[test]
@@ -148,11 +126,7 @@ pub(crate) fn a_planned_transfer_needs_no_lease_wait() {
     for policy in [LOG, LeasePolicy::WaitOut(LEASE)] {
         let mut cluster = under(policy);
         cluster.advance(6_000 * MS);
-        cluster
-            .input(id(1), |raft, now| {
-                raft.transfer_leadership(now, Some(id(2)))
-            })
-            .unwrap();
+        cluster.input(id(1), |raft, now| raft.transfer_leadership(now, Some(id(2)))).unwrap();
         assert!(!readable(&cluster, 1), "before any node is told");
         cluster.settle();
         assert_eq!(cluster.leader(), Some(id(2)));
@@ -168,11 +142,7 @@ pub(crate) fn a_group_without_leases_of_its_own_is_understood_by_older_nodes() {
     let mut cluster = Cluster::new(3, config(), 1);
     cluster.elect(id(1));
     cluster.propose(id(1), "a").unwrap();
-    cluster
-        .input(id(1), |raft, now| {
-            raft.transfer_leadership(now, Some(id(2)))
-        })
-        .unwrap();
+    cluster.input(id(1), |raft, now| raft.transfer_leadership(now, Some(id(2)))).unwrap();
     let mut handed_over = false;
     while let Some(flight) = cluster.deliver_one() {
         let mut bytes = BytesMut::new();
@@ -200,11 +170,7 @@ pub(crate) fn a_lease_is_waited_out_before_anything_is_taken() {
     }
     assert!(waited > 50, "it waited for what was left of five seconds");
     assert!(!readable(&cluster, 1), "the old one stopped before");
-    assert_eq!(
-        cluster.raft(id(1)).role(),
-        RoleKind::Follower,
-        "and stepped down"
-    );
+    assert_eq!(cluster.raft(id(1)).role(), RoleKind::Follower, "and stepped down");
     cluster.advance(200 * MS);
     assert!(readable(&cluster, leader.get()));
 }
@@ -213,24 +179,15 @@ pub(crate) fn a_lease_is_waited_out_before_anything_is_taken() {
 pub(crate) fn without_leases_every_read_asks() {
     let mut cluster = under(LOG);
     let change = MembershipChange::Lease(LeasePolicy::Off);
-    cluster
-        .input(id(1), |raft, now| raft.propose_membership(now, &change))
-        .unwrap();
+    cluster.input(id(1), |raft, now| raft.propose_membership(now, &change)).unwrap();
     assert!(!readable(&cluster, 1), "from when it is appended");
     cluster.advance(300 * MS);
     assert_eq!(cluster.raft(id(1)).lease_until(), None);
     let change = MembershipChange::Lease(LeasePolicy::Log(
-        Lease {
-            duration: Duration::from_secs(3_600),
-            ..LEASE
-        },
+        Lease { duration: Duration::from_secs(3_600), ..LEASE },
         LeaseClock::Drift,
     ));
-    assert!(
-        cluster
-            .input(id(1), |raft, now| raft.propose_membership(now, &change))
-            .is_err()
-    );
+    assert!(cluster.input(id(1), |raft, now| raft.propose_membership(now, &change)).is_err());
 }
 
 #[test]
@@ -241,19 +198,14 @@ pub(crate) fn true_time_makes_no_lease_when_it_is_unsure() {
     let change = MembershipChange::Lease(policy);
     let tell = |cluster: &mut Cluster, sure: bool| {
         let true_now = cluster.now.as_nanos();
-        let reading = TrueTime {
-            earliest: true_now - 1_000_000,
-            latest: true_now + 1_000_000,
-        };
+        let reading = TrueTime { earliest: true_now - 1_000_000, latest: true_now + 1_000_000 };
         for node in 1..=3 {
             cluster.input(id(node), |raft, now| {
                 raft.on_true_time(now, sure.then_some(reading));
             });
         }
     };
-    cluster
-        .input(id(1), |raft, now| raft.propose_membership(now, &change))
-        .unwrap();
+    cluster.input(id(1), |raft, now| raft.propose_membership(now, &change)).unwrap();
     cluster.advance(2_000 * MS);
     assert!(!readable(&cluster, 1), "the time is unknown");
     tell(&mut cluster, true);
@@ -281,10 +233,7 @@ pub(crate) fn a_clock_that_leapt_is_not_believed() {
 /// The first of three nodes, with one entry of term 1.
 fn node(term: u64) -> Raft {
     let restored = Restored {
-        hard_state: HardState {
-            term: Term::new(term),
-            vote: None,
-        },
+        hard_state: HardState { term: Term::new(term), vote: None },
         base: LogBase::bootstrap([id(1), id(2), id(3)]),
         last_index: LogIndex::new(1),
         terms: vec![(LogIndex::new(1), Term::new(1))],
@@ -303,10 +252,7 @@ fn heartbeat(term: u64, lease: Duration) -> AppendEntries {
         commit: LogIndex::ZERO,
         round: Round(1),
         revoked: 0,
-        lease: LeaseGrant {
-            duration: lease,
-            appended_by: 0,
-        },
+        lease: LeaseGrant { duration: lease, appended_by: 0 },
         entries: Vec::<Entry>::new().into(),
     }
 }
@@ -327,10 +273,7 @@ fn ask_with(
         last_index: LogIndex::new(1),
         last_term: Term::new(1),
         transfer,
-        lease: LeaseClaim {
-            longest,
-            inherit: Duration::ZERO,
-        },
+        lease: LeaseClaim { longest, inherit: Duration::ZERO },
     };
     raft.on_message(now, id(3), request.into());
     while let Some(persist) = raft.poll_persist() {
@@ -362,9 +305,7 @@ fn a_second_leader_of_a_term_is_told_on() {
         raft.on_message(now, id(from), heartbeat(2, Duration::ZERO).into());
     }
     let events = core::iter::from_fn(|| raft.poll_event());
-    let told: Vec<_> = events
-        .filter(|event| matches!(event, Event::Misbehaved { .. }))
-        .collect();
+    let told: Vec<_> = events.filter(|event| matches!(event, Event::Misbehaved { .. })).collect();
     let (peer, what) = (id(3), Misbehaviour::SecondLeader);
     assert_eq!(told, [Event::Misbehaved { peer, what }]);
     assert_eq!(raft.leader(), Some(id(2)));
@@ -383,18 +324,11 @@ pub(crate) fn a_restarted_voter_reckons_with_what_it_forgot() {
 /// A node that has just restarted may have forgotten that the ticket was revoked.
 #[test]
 fn a_lease_that_was_given_up_is_waited_for_by_who_may_have_forgotten_something() {
-    let ticket = TransferTicket {
-        term: Term::new(2),
-        number: 1,
-        void: true,
-    };
+    let ticket = TransferTicket { term: Term::new(2), number: 1, void: true };
     let lease = 5_000 * MS;
     let end = Instant::EPOCH.after(lease);
     for (now, left) in [
-        (
-            Instant::from_nanos(end.as_nanos() - 1),
-            4_000 * MS + Duration::from_nanos(1),
-        ),
+        (Instant::from_nanos(end.as_nanos() - 1), 4_000 * MS + Duration::from_nanos(1)),
         (end, Duration::ZERO),
     ] {
         let mut raft = node(1);
@@ -410,11 +344,7 @@ pub(crate) fn a_lease_is_void_only_where_the_log_still_ends_there() {
         let mut raft = node(1);
         let now = Instant::EPOCH.after(20_000 * MS);
         raft.on_message(now, id(2), heartbeat(2, Duration::ZERO).into());
-        let request = TimeoutNow {
-            term: Term::new(2),
-            number: 1,
-            void_at: LogIndex::new(void_at),
-        };
+        let request = TimeoutNow { term: Term::new(2), number: 1, void_at: LogIndex::new(void_at) };
         raft.on_message(now, id(2), request.into());
         while let Some(persist) = raft.poll_persist() {
             raft.on_persisted(now, persist.into_durable());
@@ -437,13 +367,8 @@ pub(crate) fn an_idle_leader_renews_its_lease_with_entries() {
     cluster.advance(20_000 * MS);
     assert!(readable(&cluster, 1));
     let renewals = cluster.raft(id(1)).last_index().distance_from(before);
-    assert!(
-        (10..=13).contains(&renewals),
-        "{renewals} in twenty seconds"
-    );
-    let newest = cluster
-        .raft(id(1))
-        .cached_entry(cluster.raft(id(1)).last_index());
+    assert!((10..=13).contains(&renewals), "{renewals} in twenty seconds");
+    let newest = cluster.raft(id(1)).cached_entry(cluster.raft(id(1)).last_index());
     assert!(newest.is_none_or(|entry| entry.payload == Payload::Noop));
 }
 
@@ -477,9 +402,7 @@ fn a_read_at_the_very_end_of_a_lease_asks_the_others() {
     let mut cluster = under(LOG);
     let until = cluster.raft(id(1)).lease_until().unwrap();
     cluster.take_events();
-    cluster
-        .input(id(1), |raft, _| raft.read_index(until, raft::ReadToken(1)))
-        .unwrap();
+    cluster.input(id(1), |raft, _| raft.read_index(until, raft::ReadToken(1))).unwrap();
     assert_eq!((cluster.take_events(), cluster.wire.len()), (vec![], 2));
 }
 
@@ -491,17 +414,12 @@ fn with_the_true_time_alone_an_old_lease_counts_from_when_its_entry_was_made_how
         cluster.elect(id(1));
         let change = |cluster: &mut Cluster, policy| {
             let change = MembershipChange::Lease(policy);
-            cluster
-                .input(id(1), |raft, now| raft.propose_membership(now, &change))
-                .unwrap();
+            cluster.input(id(1), |raft, now| raft.propose_membership(now, &change)).unwrap();
         };
         change(&mut cluster, before);
         cluster.advance(300 * MS);
         let true_now = cluster.now.as_nanos();
-        let reading = TrueTime {
-            earliest: true_now,
-            latest: true_now,
-        };
+        let reading = TrueTime { earliest: true_now, latest: true_now };
         for node in [1, 2, 3].map(id) {
             cluster.input(node, |raft, now| raft.on_true_time(now, Some(reading)));
         }
@@ -527,28 +445,10 @@ fn with_the_true_time_alone_an_old_lease_counts_from_when_its_entry_was_made_how
 fn a_ticket_that_was_taken_back_makes_no_lease_void() {
     for (revoked, left) in [(0, Duration::ZERO), (1, 3_000 * MS)] {
         let (mut raft, now) = (node(1), Instant::EPOCH.after(20_000 * MS));
-        raft.on_message(
-            now,
-            id(2),
-            AppendEntries {
-                revoked,
-                ..heartbeat(2, 5_000 * MS)
-            }
-            .into(),
-        );
-        let ticket = TransferTicket {
-            term: Term::new(2),
-            number: 1,
-            void: true,
-        };
+        raft.on_message(now, id(2), AppendEntries { revoked, ..heartbeat(2, 5_000 * MS) }.into());
+        let ticket = TransferTicket { term: Term::new(2), number: 1, void: true };
         assert_eq!(
-            ask_with(
-                &mut raft,
-                now.after(2_000 * MS),
-                3,
-                Duration::ZERO,
-                Some(ticket)
-            ),
+            ask_with(&mut raft, now.after(2_000 * MS), 3, Duration::ZERO, Some(ticket)),
             left
         );
     }
@@ -558,15 +458,9 @@ fn a_ticket_that_was_taken_back_makes_no_lease_void() {
 fn a_learner_that_is_told_to_campaign_does_not() {
     let mut cluster = under(LOG);
     let change = MembershipChange::Demote(id(3));
-    cluster
-        .input(id(1), |raft, now| raft.propose_membership(now, &change))
-        .unwrap();
+    cluster.input(id(1), |raft, now| raft.propose_membership(now, &change)).unwrap();
     cluster.settle();
-    let order = TimeoutNow {
-        term: Term::new(1),
-        number: 1,
-        void_at: LogIndex::ZERO,
-    };
+    let order = TimeoutNow { term: Term::new(1), number: 1, void_at: LogIndex::ZERO };
     cluster.input(id(3), |raft, now| raft.on_message(now, id(1), order.into()));
     assert_eq!(cluster.raft(id(3)).role(), RoleKind::Follower);
 }
@@ -574,19 +468,12 @@ fn a_learner_that_is_told_to_campaign_does_not() {
 #[test]
 fn a_new_leader_commits_between_two_heartbeats_if_the_old_lease_ends_there() {
     let duration = 2_345 * MS;
-    let mut cluster = under(LeasePolicy::Log(
-        Lease { duration, ..LEASE },
-        LeaseClock::Drift,
-    ));
+    let mut cluster = under(LeasePolicy::Log(Lease { duration, ..LEASE }, LeaseClock::Drift));
     cluster.propose(id(1), "a").unwrap();
     cluster.settle();
     let leader = succeed(&mut cluster);
     // Only the new leader's first entry reaches the follower.
-    cluster
-        .nodes
-        .get_mut(&id(5 - leader.get()))
-        .unwrap()
-        .disk_held = true;
+    cluster.nodes.get_mut(&id(5 - leader.get())).unwrap().disk_held = true;
     let from = cluster.raft(leader).commits_from().unwrap();
     cluster.advance(from.since(cluster.clock(leader)));
     assert!(cluster.raft(leader).read_floor().is_some());

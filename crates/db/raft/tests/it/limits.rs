@@ -20,10 +20,7 @@ fn alone(config: Config) -> Cluster {
 
 #[test]
 fn an_entry_may_be_as_large_as_the_configuration_says() {
-    let mut cluster = alone(Config {
-        entry_bytes_max: 10,
-        ..config()
-    });
+    let mut cluster = alone(Config { entry_bytes_max: 10, ..config() });
     assert!(cluster.propose(id(1), &"x".repeat(10)).is_ok());
     let (bytes, bytes_max) = (11, 10);
     let error = Err(ProposeError::TooLarge { bytes, bytes_max });
@@ -32,10 +29,7 @@ fn an_entry_may_be_as_large_as_the_configuration_says() {
 
 #[test]
 fn proposals_wait_up_to_a_limit_and_one_always_may() {
-    let config = || Config {
-        uncommitted_bytes_max: 100,
-        ..config()
-    };
+    let config = || Config { uncommitted_bytes_max: 100, ..config() };
     let bytes_max = 100;
     let mut cluster = alone(config());
     assert!(cluster.propose(id(1), &"x".repeat(200)).is_ok());
@@ -54,10 +48,7 @@ fn proposals_wait_up_to_a_limit_and_one_always_may() {
 #[test]
 fn so_many_reads_may_wait_at_a_leader_and_at_a_follower() {
     for node in [1, 2] {
-        let mut cluster = alone(Config {
-            lease: None,
-            ..config()
-        });
+        let mut cluster = alone(Config { lease: None, ..config() });
         cluster.input(id(node), |raft, now| {
             for token in 0..READS_PENDING_MAX as u64 {
                 raft.read_index(now, ReadToken(token)).unwrap();
@@ -71,14 +62,7 @@ fn so_many_reads_may_wait_at_a_leader_and_at_a_follower() {
 
 #[test]
 fn reads_that_were_answered_make_room_for_as_many() {
-    let mut cluster = Cluster::new(
-        3,
-        Config {
-            lease: None,
-            ..config()
-        },
-        1,
-    );
+    let mut cluster = Cluster::new(3, Config { lease: None, ..config() }, 1);
     cluster.elect(id(1));
     for round in 0..3 {
         cluster.take_events();
@@ -89,9 +73,7 @@ fn reads_that_were_answered_make_room_for_as_many() {
         });
         cluster.settle();
         let events = cluster.take_events();
-        let ready = events
-            .iter()
-            .filter(|(_, event)| matches!(event, Event::ReadReady { .. }));
+        let ready = events.iter().filter(|(_, event)| matches!(event, Event::ReadReady { .. }));
         assert_eq!(ready.count(), READS_PENDING_MAX);
     }
 }
@@ -107,14 +89,7 @@ fn who_may_be_the_leader_is_said() {
 fn a_learner_that_lacks_too_much_does_not_vote_yet() {
     for (lag, is_taken) in [(3, true), (4, false)] {
         let lag_max = 3;
-        let mut cluster = Cluster::new(
-            3,
-            Config {
-                promote_lag_max: lag_max,
-                ..config()
-            },
-            1,
-        );
+        let mut cluster = Cluster::new(3, Config { promote_lag_max: lag_max, ..config() }, 1);
         cluster.elect(id(1));
         let learner = id(4);
         cluster.add(learner, LogBase::default());
@@ -147,10 +122,7 @@ fn what_depends_on_the_election_timeout_follows_it() {
         assert_eq!(config.disk_stall_timeout, ms(stall));
         let before = Config::default().lease.unwrap();
         let after = config.lease.unwrap();
-        assert_eq!(
-            (after.duration, after.drift_ppm),
-            (ms(lease), before.drift_ppm)
-        );
+        assert_eq!((after.duration, after.drift_ppm), (ms(lease), before.drift_ppm));
         assert!(config.validate().is_ok());
     }
 }
@@ -163,10 +135,8 @@ fn the_newest_entries_are_there_to_be_looked_at() {
     let indexes = texts.map(|text| cluster.propose(id(1), text).unwrap().index);
     cluster.settle();
     let raft = cluster.raft(id(1));
-    let entries: Entries = indexes
-        .iter()
-        .map(|index| raft.cached_entry(*index).unwrap().clone())
-        .collect();
+    let entries: Entries =
+        indexes.iter().map(|index| raft.cached_entry(*index).unwrap().clone()).collect();
     assert!(entries.iter().map(|entry| entry.index).eq(indexes));
     let payloads = entries.into_iter().map(|entry| entry.payload);
     assert!(payloads.eq(texts.map(|text| Payload::Data(text.into()))));
@@ -183,11 +153,9 @@ fn a_shrunk_cache_keeps_what_a_follower_lacks_for_as_long_as_there_is_room() {
     let lacked = cluster.propose(id(1), "b").unwrap().index;
     cluster.settle();
     let open = cluster.propose(id(1), "c").unwrap().index;
-    for (bytes_max, spare, kept) in [
-        (999, 999, [true; 3]),
-        (999, 0, [false, true, true]),
-        (0, 0, [false, false, true]),
-    ] {
+    for (bytes_max, spare, kept) in
+        [(999, 999, [true; 3]), (999, 0, [false, true, true]), (0, 0, [false, false, true])]
+    {
         cluster.input(id(1), |raft, _| raft.shrink_cache(bytes_max, spare));
         let is_kept = |index| cluster.raft(id(1)).cached_entry(index).is_some();
         assert_eq!([everywhere, lacked, open].map(is_kept), kept);
@@ -196,26 +164,13 @@ fn a_shrunk_cache_keeps_what_a_follower_lacks_for_as_long_as_there_is_room() {
 
 #[test]
 fn a_node_tells_what_it_was_configured_with() {
-    let config = Config {
-        promote_lag_max: 7,
-        ..config()
-    };
-    assert_eq!(
-        *Cluster::new(1, config.clone(), 1).raft(id(1)).config(),
-        config
-    );
+    let config = Config { promote_lag_max: 7, ..config() };
+    assert_eq!(*Cluster::new(1, config.clone(), 1).raft(id(1)).config(), config);
 }
 
 #[test]
 fn a_leader_with_too_many_reads_refuses_those_of_followers() {
-    let mut cluster = Cluster::new(
-        3,
-        Config {
-            lease: None,
-            ..config()
-        },
-        1,
-    );
+    let mut cluster = Cluster::new(3, Config { lease: None, ..config() }, 1);
     cluster.elect(id(1));
     cluster.input(id(1), |raft, now| {
         for token in 0..READS_PENDING_MAX as u64 {
@@ -225,12 +180,7 @@ fn a_leader_with_too_many_reads_refuses_those_of_followers() {
         raft.on_message(now, id(2), raft::ReadIndex { term, batch }.into());
         assert_eq!(
             raft.poll_transmit().unwrap().message,
-            raft::ReadIndexReply {
-                term,
-                batch,
-                index: None
-            }
-            .into()
+            raft::ReadIndexReply { term, batch, index: None }.into()
         );
     });
 }

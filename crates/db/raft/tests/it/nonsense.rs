@@ -9,11 +9,7 @@ use crate::traps::{after_promises, append, entry, i, node, sent, t};
 fn entries_with_a_gap_or_impossible_terms_are_not_taken() {
     for wrong in [entry(3, 2), entry(2, 1), entry(2, 4)] {
         let mut raft = node(&[2], HardState::default());
-        raft.on_message(
-            after_promises(),
-            id(2),
-            append(3, (1, 2), vec![wrong], 0).into(),
-        );
+        raft.on_message(after_promises(), id(2), append(3, (1, 2), vec![wrong], 0).into());
         assert_eq!((raft.last_index(), sent(&mut raft)), (i(1), vec![]));
     }
 }
@@ -22,11 +18,7 @@ fn entries_with_a_gap_or_impossible_terms_are_not_taken() {
 fn a_second_leader_of_a_term_gets_no_answer() {
     let mut raft = node(&[], HardState::default());
     for (from, answers) in [(2, 1), (3, 0)] {
-        raft.on_message(
-            after_promises(),
-            id(from),
-            append(1, (0, 0), Vec::new(), 0).into(),
-        );
+        raft.on_message(after_promises(), id(from), append(1, (0, 0), Vec::new(), 0).into());
         assert_eq!(sent(&mut raft).len(), answers);
     }
 }
@@ -43,14 +35,8 @@ fn after(change: impl Fn(&mut AppendEntriesReply)) -> (bool, bool) {
     };
     change(reply);
     cluster.deliver_one();
-    let told = Event::Misbehaved {
-        peer: id(2),
-        what: Misbehaviour::AcknowledgedTooMuch,
-    };
-    (
-        cluster.raft(id(1)).committed() == i(2),
-        cluster.take_events().contains(&(id(1), told)),
-    )
+    let told = Event::Misbehaved { peer: id(2), what: Misbehaviour::AcknowledgedTooMuch };
+    (cluster.raft(id(1)).committed() == i(2), cluster.take_events().contains(&(id(1), told)))
 }
 
 #[test]

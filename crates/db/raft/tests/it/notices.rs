@@ -11,10 +11,7 @@ const DELAY: Duration = Duration::from_millis(2);
 
 /// Three nodes with the same log, and one entry that the followers don't know to be committed.
 fn with_an_entry() -> (Cluster, LogIndex) {
-    let config = Config {
-        commit_notice_delay: DELAY,
-        ..config()
-    };
+    let config = Config { commit_notice_delay: DELAY, ..config() };
     let mut cluster = Cluster::new(3, config, 1);
     cluster.elect(id(1));
     cluster.advance(DELAY);
@@ -56,9 +53,7 @@ fn a_read_at_a_follower_does_not_wait_for_the_commit_notice() {
     asked.unwrap();
     cluster.settle();
     let events = cluster.take_events();
-    let mut reads = events
-        .iter()
-        .filter(|(_, event)| matches!(event, Event::ReadReady { .. }));
+    let mut reads = events.iter().filter(|(_, event)| matches!(event, Event::ReadReady { .. }));
     assert!(matches!(
         reads.next(),
         Some((node, Event::ReadReady { token: ReadToken(7), index })) if *node == id(2) && *index == entry

@@ -40,10 +40,7 @@ const TRAPS: &[(&str, fn())] = &[
         "trap_07_a_completion_of_a_truncated_write_counts_for_nothing",
         traps::trap_07_a_completion_of_a_truncated_write_counts_for_nothing,
     ),
-    (
-        "trap_07_promises_wait_for_their_own_write",
-        traps::trap_07_promises_wait_for_their_own_write,
-    ),
+    ("trap_07_promises_wait_for_their_own_write", traps::trap_07_promises_wait_for_their_own_write),
     (
         "trap_09_pre_votes_teach_terms_and_elect_no_leader",
         traps::trap_09_pre_votes_teach_terms_and_elect_no_leader,
@@ -108,18 +105,12 @@ const TRAPS: &[(&str, fn())] = &[
         "trap_19_an_installed_snapshot_replaces_log_and_members_at_once",
         traps::snapshots::trap_19_an_installed_snapshot_replaces_log_and_members_at_once,
     ),
-    (
-        "trap_19_a_damaged_chunk_is_dropped",
-        traps::snapshots::trap_19_a_damaged_chunk_is_dropped,
-    ),
+    ("trap_19_a_damaged_chunk_is_dropped", traps::snapshots::trap_19_a_damaged_chunk_is_dropped),
     (
         "trap_22_a_removed_node_does_not_disrupt_the_group",
         traps::trap_22_a_removed_node_does_not_disrupt_the_group,
     ),
-    (
-        "trap_24_a_restarted_leader_is_a_follower",
-        traps::trap_24_a_restarted_leader_is_a_follower,
-    ),
+    ("trap_24_a_restarted_leader_is_a_follower", traps::trap_24_a_restarted_leader_is_a_follower),
     (
         "trap_25_a_leader_that_was_paused_trusts_neither_its_lease_nor_itself",
         traps::trap_25_a_leader_that_was_paused_trusts_neither_its_lease_nor_itself,
@@ -136,26 +127,17 @@ const TRAPS: &[(&str, fn())] = &[
         "inherited_reads_count_from_when_votes_were_asked_for",
         leases::inherited_reads_count_from_when_votes_were_asked_for,
     ),
-    (
-        "a_planned_transfer_needs_no_lease_wait",
-        leases::a_planned_transfer_needs_no_lease_wait,
-    ),
+    ("a_planned_transfer_needs_no_lease_wait", leases::a_planned_transfer_needs_no_lease_wait),
     (
         "a_lease_is_waited_out_before_anything_is_taken",
         leases::a_lease_is_waited_out_before_anything_is_taken,
     ),
-    (
-        "without_leases_every_read_asks",
-        leases::without_leases_every_read_asks,
-    ),
+    ("without_leases_every_read_asks", leases::without_leases_every_read_asks),
     (
         "true_time_makes_no_lease_when_it_is_unsure",
         leases::true_time_makes_no_lease_when_it_is_unsure,
     ),
-    (
-        "a_clock_that_leapt_is_not_believed",
-        leases::a_clock_that_leapt_is_not_believed,
-    ),
+    ("a_clock_that_leapt_is_not_believed", leases::a_clock_that_leapt_is_not_believed),
     (
         "a_voter_remembers_the_longest_of_several_old_leases",
         leases::a_voter_remembers_the_longest_of_several_old_leases,
@@ -200,9 +182,6 @@ fn every_planted_bug_breaks_a_named_test() {
     for (bug, noticed) in &bugs {
         println!("{bug:?}: {}", noticed.join(" "));
     }
-    let missed: Vec<_> = bugs
-        .iter()
-        .filter(|(_, noticed)| noticed.is_empty())
-        .collect();
+    let missed: Vec<_> = bugs.iter().filter(|(_, noticed)| noticed.is_empty()).collect();
     assert!(missed.is_empty(), "not noticed: {missed:?}");
 }

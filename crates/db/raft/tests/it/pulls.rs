@@ -28,31 +28,17 @@ fn hear(raft: &mut Raft, from: u64, message: impl Into<Message>) -> Vec<Message>
 }
 
 fn offer(term: u64, floor: u64) -> SnapshotOffer {
-    SnapshotOffer {
-        term: t(term),
-        session: Session(1),
-        source: id(3),
-        floor: i(floor),
-    }
+    SnapshotOffer { term: t(term), session: Session(1), source: id(3), floor: i(floor) }
 }
 
 /// A pull request; a nonzero offset resumes a snapshot.
 fn pull(offset: u64, floor: u64) -> Message {
-    PullSnapshot {
-        term: t(2),
-        snapshot: (offset > 0).then_some(SNAPSHOT),
-        offset,
-        floor: i(floor),
-    }
-    .into()
+    PullSnapshot { term: t(2), snapshot: (offset > 0).then_some(SNAPSHOT), offset, floor: i(floor) }
+        .into()
 }
 
 fn first_chunk(index: u64) -> SnapshotPiece {
-    let base = LogBase {
-        index: i(index),
-        term: t(2),
-        ..LogBase::bootstrap([1, 2, 3].map(id))
-    };
+    let base = LogBase { index: i(index), term: t(2), ..LogBase::bootstrap([1, 2, 3].map(id)) };
     SnapshotPiece {
         term: t(2),
         base,
@@ -84,11 +70,7 @@ fn a_pull_goes_on_behind_what_is_stored_unless_that_has_become_too_old() {
     let mut raft = follower();
     hear(&mut raft, 2, offer(2, 9));
     hear(&mut raft, 3, first_chunk(8));
-    assert_eq!(
-        raft.poll_snapshot(),
-        None,
-        "the leader's log doesn't follow on it"
-    );
+    assert_eq!(raft.poll_snapshot(), None, "the leader's log doesn't follow on it");
     hear(&mut raft, 3, first_chunk(9));
     assert!(raft.poll_snapshot().is_some());
     assert_eq!(hear(&mut raft, 2, offer(2, 9)), [], "it is being stored");
@@ -130,10 +112,7 @@ fn a_source_sends_only_the_requested_chunk() {
             done: false,
         };
         raft.on_snapshot_chunk_read(after_promises(), chunk);
-        assert_eq!(
-            sent(&mut raft).pop(),
-            is_sent.then(|| first_chunk(3).into())
-        );
+        assert_eq!(sent(&mut raft).pop(), is_sent.then(|| first_chunk(3).into()));
     }
 }
 
@@ -173,17 +152,9 @@ fn a_delayed_request_gets_the_snapshot_that_is_being_pulled_unless_that_is_too_o
         raft.poll_committed().unwrap();
         raft.on_applied(i(4));
 
-        let request = PullSnapshot {
-            term: t(2),
-            snapshot: asked,
-            offset,
-            floor: i(floor),
-        };
+        let request = PullSnapshot { term: t(2), snapshot: asked, offset, floor: i(floor) };
         hear(&mut raft, 3, request);
-        let Some(SnapshotAction::ReadChunk {
-            snapshot, offset, ..
-        }) = raft.poll_snapshot()
-        else {
+        let Some(SnapshotAction::ReadChunk { snapshot, offset, .. }) = raft.poll_snapshot() else {
             panic!("nothing is read for {asked:?}");
         };
         assert_eq!((snapshot, offset), expected, "{asked:?} {floor}");

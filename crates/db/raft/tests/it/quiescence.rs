@@ -50,10 +50,7 @@ fn tell(cluster: &mut Cluster, node: u64, event: LivenessEvent) {
 }
 
 fn vouched(leader: u64, term: u64) -> LivenessEvent {
-    LivenessEvent::Vouched {
-        leader: id(leader),
-        term: Term::new(term),
-    }
+    LivenessEvent::Vouched { leader: id(leader), term: Term::new(term) }
 }
 
 /// Three members that have been quiesced for a minute.
@@ -76,10 +73,7 @@ fn a_group_that_quiesces_has_no_timer_and_no_lease() {
         cluster.input(node, Raft::on_timeout);
     }
     assert!(cluster.wire.is_empty());
-    assert_eq!(
-        cluster.take_events(),
-        [(id(1), Event::LeaseChanged { until: None })]
-    );
+    assert_eq!(cluster.take_events(), [(id(1), Event::LeaseChanged { until: None })]);
 }
 
 #[test]
@@ -139,21 +133,15 @@ fn a_leader_stays_awake_while_anything_is_left_to_do() {
         |it| {
             it.add(id(4), LogBase::default());
             let change = MembershipChange::AddLearner(id(4));
-            it.input(id(1), |raft, now| raft.propose_membership(now, &change))
-                .unwrap();
+            it.input(id(1), |raft, now| raft.propose_membership(now, &change)).unwrap();
         },
         |it| {
             let zone = || "a".parse().unwrap();
-            for change in [
-                ZoneChange::Home {
-                    id: id(2),
-                    zone: zone(),
-                },
-                ZoneChange::Prefer(vec![zone()]),
-            ] {
+            for change in
+                [ZoneChange::Home { id: id(2), zone: zone() }, ZoneChange::Prefer(vec![zone()])]
+            {
                 let change = MembershipChange::Zones(change);
-                it.input(id(1), |raft, now| raft.propose_membership(now, &change))
-                    .unwrap();
+                it.input(id(1), |raft, now| raft.propose_membership(now, &change)).unwrap();
             }
         },
     ];
@@ -193,9 +181,7 @@ fn late_answers_bring_no_lease_back() {
 #[test]
 fn a_read_at_a_follower_wakes_the_leader_which_leads_on() {
     let mut cluster = quiesced();
-    cluster
-        .input(id(2), |raft, now| raft.read_index(now, ReadToken(1)))
-        .unwrap();
+    cluster.input(id(2), |raft, now| raft.read_index(now, ReadToken(1))).unwrap();
     cluster.advance(BEAT);
     let mut events = cluster.take_events().into_iter();
     assert!(events.any(|(_, event)| matches!(event, Event::ReadReady { .. })));
@@ -215,10 +201,7 @@ fn a_leader_wakes_for_news_of_members_and_takes_only_the_others_to_be_there() {
 fn a_follower_quiesces_only_for_its_own_leader_and_votes_for_no_rival() {
     let mut cluster = quiesced();
     let heard = cluster.clock(id(2));
-    let lapsed = |leader| LivenessEvent::Lapsed {
-        leader: id(leader),
-        heard,
-    };
+    let lapsed = |leader| LivenessEvent::Lapsed { leader: id(leader), heard };
     tell(&mut cluster, 2, lapsed(3));
     assert!(cluster.raft(id(2)).is_quiesced());
     tell(&mut cluster, 2, lapsed(1));
@@ -243,29 +226,17 @@ fn a_node_heartbeat_names_the_groups_that_quiesce_and_these_hear_who_comes_and_g
     assert_eq!(events(&mut heartbeats), []);
     heartbeats.on_heartbeat(now, id(2), &heartbeat(&[22]));
     heartbeats.on_heartbeat(now, id(3), &heartbeat(&[3]));
-    assert_eq!(
-        events(&mut heartbeats),
-        [2, 3].map(|it| (GROUP, LivenessEvent::Changed(id(it))))
-    );
+    assert_eq!(events(&mut heartbeats), [2, 3].map(|it| (GROUP, LivenessEvent::Changed(id(it)))));
     cluster.input(id(2), |follower, _| heartbeats.look_at(GROUP, follower));
-    assert_eq!(
-        heartbeats.on_timeout(now.after(BEAT)),
-        Some(heartbeat(&[1]))
-    );
+    assert_eq!(heartbeats.on_timeout(now.after(BEAT)), Some(heartbeat(&[1])));
     cluster.input(id(1), |leader, _| heartbeats.look_at(GROUP, leader));
-    assert_eq!(
-        heartbeats.on_timeout(now.after(2 * BEAT)),
-        Some(heartbeat(&[1, 7, 1]))
-    );
+    assert_eq!(heartbeats.on_timeout(now.after(2 * BEAT)), Some(heartbeat(&[1, 7, 1])));
 }
 
 #[test]
 fn what_pulses_say_no_more_has_lapsed_and_so_has_all_of_a_silent_node() {
     let at = |beats: u32| Instant::EPOCH.after(beats * BEAT);
-    let lapsed = LivenessEvent::Lapsed {
-        leader: id(2),
-        heard: at(1),
-    };
+    let lapsed = LivenessEvent::Lapsed { leader: id(2), heard: at(1) };
     let mut heartbeats = NodeHeartbeats::new(&config(), at(0), 1);
     heartbeats.on_heartbeat(at(0), id(2), &heartbeat(&[2, 7, 1]));
     heartbeats.on_heartbeat(at(1), id(2), &heartbeat(&[2, 7, 3]));
@@ -282,9 +253,6 @@ fn what_pulses_say_no_more_has_lapsed_and_so_has_all_of_a_silent_node() {
 fn a_node_heartbeat_that_is_cut_is_refused() {
     let whole = heartbeat(&[1, 7, 1]);
     for length in 0..24 {
-        assert_eq!(
-            NodeHeartbeat::decode(whole.bytes().slice(..length)).is_ok(),
-            length == 8
-        );
+        assert_eq!(NodeHeartbeat::decode(whole.bytes().slice(..length)).is_ok(), length == 8);
     }
 }

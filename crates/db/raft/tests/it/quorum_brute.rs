@@ -36,21 +36,13 @@ fn the_majority_value_is_what_its_definition_says() {
 }
 
 fn set(mask: u64) -> BTreeSet<NodeId> {
-    (0..4)
-        .filter(|bit| mask & (1 << bit) != 0)
-        .map(|bit| NodeId::new(bit + 1))
-        .collect()
+    (0..4).filter(|bit| mask & (1 << bit) != 0).map(|bit| NodeId::new(bit + 1)).collect()
 }
 
 /// 0: no answer, 1: yes, 2: no.
 fn votes(answers: &[u64]) -> Vec<(NodeId, bool)> {
-    let answered = answers
-        .iter()
-        .enumerate()
-        .filter(|(_, answer)| **answer > 0);
-    answered
-        .map(|(at, answer)| (NodeId::new(at as u64 + 1), *answer == 1))
-        .collect()
+    let answered = answers.iter().enumerate().filter(|(_, answer)| **answer > 0);
+    answered.map(|(at, answer)| (NodeId::new(at as u64 + 1), *answer == 1)).collect()
 }
 
 /// An election is won when each half of the configuration has a majority of grants, and lost when
@@ -59,10 +51,7 @@ fn votes(answers: &[u64]) -> Vec<(NodeId, bool)> {
 fn an_election_ends_when_nothing_can_change_it() {
     let won = |members: &Membership, answers: &[u64]| {
         [&members.voters, &members.outgoing].iter().all(|half| {
-            let yes = votes(answers)
-                .iter()
-                .filter(|(id, yes)| *yes && half.contains(id))
-                .count();
+            let yes = votes(answers).iter().filter(|(id, yes)| *yes && half.contains(id)).count();
             half.is_empty() || yes * 2 > half.len()
         })
     };
@@ -74,10 +63,8 @@ fn an_election_ends_when_nothing_can_change_it() {
                 ..Membership::default()
             };
             for answers in lists(4, 3) {
-                let optimist: Vec<u64> = answers
-                    .iter()
-                    .map(|&answer| if answer == 0 { 1 } else { answer })
-                    .collect();
+                let optimist: Vec<u64> =
+                    answers.iter().map(|&answer| if answer == 0 { 1 } else { answer }).collect();
                 let expected = match (won(&members, &answers), won(&members, &optimist)) {
                     (true, _) => Tally::Won,
                     (false, true) => Tally::Open,

@@ -35,11 +35,7 @@ struct Run {
 impl Run {
     fn new(seed: u64) -> Self {
         let mut prng = Prng::from_seed(seed);
-        let config = if prng.chance(1, 2) {
-            Config::swarm(&mut prng)
-        } else {
-            Config::default()
-        };
+        let config = if prng.chance(1, 2) { Config::swarm(&mut prng) } else { Config::default() };
         let drift = config.lease.map_or(0, |lease| u64::from(lease.drift_ppm));
         let count = 1 + prng.below(5);
         let mut cluster = Cluster::new(count, config, seed);
@@ -69,11 +65,7 @@ impl Run {
     }
 
     fn running(&mut self) -> Option<NodeId> {
-        let running = self
-            .cluster
-            .nodes
-            .iter()
-            .filter(|(_, node)| node.raft.is_some());
+        let running = self.cluster.nodes.iter().filter(|(_, node)| node.raft.is_some());
         let ids: Vec<_> = running.map(|(&id, _)| id).collect();
         self.prng.choose(&ids).copied()
     }
@@ -82,9 +74,7 @@ impl Run {
         match self.prng.below(100) {
             0..40 => self.network(),
             40..60 => {
-                let span = self
-                    .prng
-                    .duration(Duration::ZERO..Duration::from_millis(150));
+                let span = self.prng.duration(Duration::ZERO..Duration::from_millis(150));
                 self.cluster.skip(span);
                 self.fire();
             }
@@ -146,11 +136,7 @@ impl Run {
         if self.cluster.wire.is_empty() {
             return;
         }
-        let at = if self.prng.chance(3, 4) {
-            0
-        } else {
-            self.prng.index(self.cluster.wire.len())
-        };
+        let at = if self.prng.chance(3, 4) { 0 } else { self.prng.index(self.cluster.wire.len()) };
         let flight = self.cluster.wire.remove(at).unwrap();
         match self.prng.below(20) {
             0 => {}
@@ -170,8 +156,7 @@ impl Run {
         let ids: Vec<_> = self.cluster.nodes.keys().copied().collect();
         for node in ids {
             let due = self.cluster.nodes[&node].raft.as_ref().is_some_and(|raft| {
-                raft.poll_timeout()
-                    .is_some_and(|at| at <= self.cluster.clock(node))
+                raft.poll_timeout().is_some_and(|at| at <= self.cluster.clock(node))
             });
             if due {
                 self.cluster.input(node, Raft::on_timeout);
@@ -208,9 +193,8 @@ impl Run {
             3 => MembershipChange::Demote(a),
             _ => MembershipChange::Remove(a),
         };
-        let _refused_or_not = self
-            .cluster
-            .input(node, |raft, now| raft.propose_membership(now, &change));
+        let _refused_or_not =
+            self.cluster.input(node, |raft, now| raft.propose_membership(now, &change));
     }
 
     /// Exercises the optional features: lease policies, zones, unhealthy disks and clock jumps.
@@ -245,12 +229,11 @@ impl Run {
             }
             6..14 => {
                 let (now, width) = (self.cluster.now.as_nanos(), self.prng.below(5_000_000));
-                let reading = self.prng.chance(9, 10).then_some(TrueTime {
-                    earliest: now - width,
-                    latest: now + width,
-                });
-                self.cluster
-                    .input(node, |raft, now| raft.on_true_time(now, reading));
+                let reading = self
+                    .prng
+                    .chance(9, 10)
+                    .then_some(TrueTime { earliest: now - width, latest: now + width });
+                self.cluster.input(node, |raft, now| raft.on_true_time(now, reading));
             }
             _ => {}
         }
@@ -273,9 +256,8 @@ impl Run {
 
     fn tell_leader(&mut self, change: &MembershipChange) {
         if let Some(node) = self.cluster.leader() {
-            let _refused_or_not = self
-                .cluster
-                .input(node, |raft, now| raft.propose_membership(now, change));
+            let _refused_or_not =
+                self.cluster.input(node, |raft, now| raft.propose_membership(now, change));
         }
     }
 
@@ -304,10 +286,7 @@ impl Run {
                         panic!("{token:?} is answered twice or was never asked");
                     };
                     let applied = self.cluster.raft(node).applied();
-                    assert!(
-                        applied >= floor,
-                        "{node} reads {applied}, {floor} was seen before"
-                    );
+                    assert!(applied >= floor, "{node} reads {applied}, {floor} was seen before");
                     self.seen = self.seen.max(applied);
                     self.reads_served += 1;
                 }
@@ -327,11 +306,7 @@ impl Run {
         };
         self.reads_started += 1;
         let token = ReadToken(self.reads_started);
-        if self
-            .cluster
-            .input(node, |raft, now| raft.read_index(now, token))
-            .is_ok()
-        {
+        if self.cluster.input(node, |raft, now| raft.read_index(now, token)).is_ok() {
             self.reads.insert(token, self.seen);
         }
         let ids: Vec<_> = self.cluster.nodes.keys().copied().collect();
@@ -342,10 +317,7 @@ impl Run {
             };
             if raft.readable_now(clock) {
                 let (applied, seen) = (raft.applied(), self.seen);
-                assert!(
-                    applied >= seen,
-                    "{node} leads by lease at {applied}, {seen} was seen"
-                );
+                assert!(applied >= seen, "{node} leads by lease at {applied}, {seen} was seen");
                 self.seen = self.seen.max(applied);
                 self.leases_used += 1;
             }
@@ -369,26 +341,15 @@ impl Run {
         self.cluster.propose(leader, "peace").unwrap();
         self.cluster.take_events();
         let token = ReadToken(u64::MAX);
-        self.cluster
-            .input(leader, |raft, now| raft.read_index(now, token))
-            .unwrap();
+        self.cluster.input(leader, |raft, now| raft.read_index(now, token)).unwrap();
         self.cluster.advance(Duration::from_secs(5));
         let read = self.cluster.take_events();
-        let ready = read
-            .iter()
-            .any(|(_, event)| matches!(event, Event::ReadReady { .. }));
+        let ready = read.iter().any(|(_, event)| matches!(event, Event::ReadReady { .. }));
         assert!(ready, "seed {seed}: a read is served");
         let state = &self.cluster.nodes[&leader].state;
-        assert_eq!(
-            state.last().map(String::as_str),
-            Some("peace"),
-            "seed {seed}"
-        );
+        assert_eq!(state.last().map(String::as_str), Some("peace"), "seed {seed}");
         for text in &self.acknowledged {
-            assert!(
-                state.contains(text),
-                "seed {seed}: {text} was acknowledged and is lost"
-            );
+            assert!(state.contains(text), "seed {seed}: {text} was acknowledged and is lost");
         }
         for member in self.cluster.members(leader).members() {
             let other = &self.cluster.nodes[&member];
@@ -425,11 +386,7 @@ fn drawn_runs_go_as_they_went() {
         }
         let (print, served) = (run.cluster.print.unwrap(), run.reads_served);
         let acknowledged = run.acknowledged.len();
-        writeln!(
-            page,
-            "seed {seed}: {print}, {acknowledged} written, {served} read"
-        )
-        .unwrap();
+        writeln!(page, "seed {seed}: {print}, {acknowledged} written, {served} read").unwrap();
     }
     expect_file!["../unchanged.txt"].assert_eq(&page);
 }
@@ -453,16 +410,9 @@ fn drawn_runs_with_leases_and_zones_go_as_they_went() {
                 run.collect();
             }
         }
-        let (print, served, leases) = (
-            run.cluster.print.unwrap(),
-            run.reads_served,
-            run.leases_used,
-        );
-        writeln!(
-            page,
-            "seed {seed}: {print}, {served} read, {leases} by lease"
-        )
-        .unwrap();
+        let (print, served, leases) =
+            (run.cluster.print.unwrap(), run.reads_served, run.leases_used);
+        writeln!(page, "seed {seed}: {print}, {served} read, {leases} by lease").unwrap();
     }
     expect_file!["../unchanged_besides.txt"].assert_eq(&page);
 }
@@ -479,10 +429,7 @@ fn random_runs_are_safe_and_end_well() {
     }
     println!("{proposals} proposed, {acknowledged} acknowledged, {reads} read, {leases} by lease");
     assert!(proposals > 10_000, "{proposals} proposals are a test");
-    assert!(
-        acknowledged > 2_000,
-        "{acknowledged} acknowledgements are a test"
-    );
+    assert!(acknowledged > 2_000, "{acknowledged} acknowledgements are a test");
     assert!(reads > 1_000, "{reads} reads are a test");
     assert!(leases > 1_000, "{leases} reads by lease are a test");
 }

@@ -26,27 +26,16 @@ const fn grant(duration: Duration) -> ReadLeaseMessage {
 #[test]
 fn messages_keep_their_bytes_and_nothing_shorter_or_longer_is_one() {
     let (term, serial, has_reads) = (Term::new(2), 3, true);
-    let request = ReadLeaseMessage::Request {
-        term,
-        serial,
-        has_reads,
-    };
+    let request = ReadLeaseMessage::Request { term, serial, has_reads };
     let word = u64::to_le_bytes;
     for (message, kind, fields) in [
         (request, 1, vec![1]),
-        (
-            grant(Duration::from_nanos(4)),
-            2,
-            [word(6), word(4), word(5)].concat(),
-        ),
+        (grant(Duration::from_nanos(4)), 2, [word(6), word(4), word(5)].concat()),
         (ReadLeaseMessage::Revoke { term, grant: 3 }, 3, Vec::new()),
         (ReadLeaseMessage::Revoked { term, grant: 3 }, 4, Vec::new()),
     ] {
         let bytes = encode(message);
-        assert_eq!(
-            bytes,
-            [&[1, kind][..], &word(2), &word(3), &fields].concat()
-        );
+        assert_eq!(bytes, [&[1, kind][..], &word(2), &word(3), &fields].concat());
         assert_eq!(decode_read_lease(&mut bytes.clone()), Ok(message));
         for length in 0..bytes.len() {
             let decoded = decode_read_lease(&mut bytes.slice(..length));

@@ -13,20 +13,12 @@ const MS: Duration = Duration::from_millis(1);
 /// A node with an empty log, whose previous log ended at entry 10 of term 3.
 fn returned(node: u64) -> Raft {
     let restored = Restored {
-        hard_state: HardState {
-            term: Term::new(3),
-            vote: None,
-        },
+        hard_state: HardState { term: Term::new(3), vote: None },
         base: LogBase::bootstrap([]),
         ..Restored::default()
     };
-    let mut raft = Raft::new(
-        config().validate().unwrap(),
-        id(node),
-        restored,
-        Instant::EPOCH,
-        node,
-    );
+    let mut raft =
+        Raft::new(config().validate().unwrap(), id(node), restored, Instant::EPOCH, node);
     raft.remember_end(Term::new(3), LogIndex::new(10));
     // It remembers that end even if it leaves again before catching up.
     let end = (Term::new(3), LogIndex::new(10));
@@ -38,11 +30,7 @@ fn returned(node: u64) -> Raft {
 fn votes(raft: &mut Raft, last_term: u64, last_index: u64) -> (bool, bool) {
     let now = Instant::EPOCH.after(1_000 * MS);
     let (last_term, last_index) = (Term::new(last_term), LogIndex::new(last_index));
-    let question = RequestPreVote {
-        term: Term::new(4),
-        last_index,
-        last_term,
-    };
+    let question = RequestPreVote { term: Term::new(4), last_index, last_term };
     let request = RequestVote {
         term: Term::new(4),
         last_index,
@@ -85,22 +73,13 @@ fn it_votes_for_no_candidate_that_lacks_what_it_once_had() {
 fn those_who_came_back_do_not_elect_who_missed_that_they_left() {
     let members: BTreeSet<NodeId> = (1..=5).map(id).collect();
     let restored = Restored {
-        hard_state: HardState {
-            term: Term::new(3),
-            vote: None,
-        },
+        hard_state: HardState { term: Term::new(3), vote: None },
         base: LogBase::bootstrap(members),
         last_index: LogIndex::new(8),
         terms: vec![(LogIndex::new(1), Term::new(3))],
         ..Restored::default()
     };
-    let mut stale = Raft::new(
-        config().validate().unwrap(),
-        id(5),
-        restored,
-        Instant::EPOCH,
-        5,
-    );
+    let mut stale = Raft::new(config().validate().unwrap(), id(5), restored, Instant::EPOCH, 5);
     let mut returned = [returned(1), returned(2)];
     let mut now = Instant::EPOCH;
     for _ in 0..200 {

@@ -11,10 +11,7 @@ use crate::traps::{after_promises, append, entry, i, node, piece, sent, t};
 
 #[test]
 fn a_snapshot_that_could_not_be_stored_restarts() {
-    let hard_state = HardState {
-        term: t(2),
-        vote: None,
-    };
+    let hard_state = HardState { term: t(2), vote: None };
     let mut raft = node(&[1, 1, 1], hard_state);
     let now = after_promises();
     let is_stored = |raft: &mut Raft| {
@@ -56,19 +53,13 @@ fn receiver() -> Raft {
     raft
 }
 
-const DISCARD: SnapshotAction = SnapshotAction::Discard {
-    snapshot: SnapshotId(7),
-};
+const DISCARD: SnapshotAction = SnapshotAction::Discard { snapshot: SnapshotId(7) };
 
 #[test]
 fn a_snapshot_with_another_name_or_end_replaces_the_one_that_was_begun() {
     for (end, snapshot) in [(4, 8), (5, 7)] {
         let mut raft = receiver();
-        raft.on_message(
-            after_promises(),
-            id(2),
-            piece(2, (end, 2), snapshot, 0, b"other"),
-        );
+        raft.on_message(after_promises(), id(2), piece(2, (end, 2), snapshot, 0, b"other"));
         assert_eq!(raft.poll_snapshot(), Some(DISCARD));
     }
 }
@@ -99,27 +90,14 @@ fn an_old_leader_that_sends_a_piece_learns_the_term_and_a_second_one_nothing() {
     for (term, answers) in [(1, vec![t(2)]), (2, vec![])] {
         let mut raft = receiver();
         raft.on_message(after_promises(), id(3), piece(term, (4, 1), 8, 0, b"old"));
-        assert_eq!(
-            sent(&mut raft)
-                .iter()
-                .map(Message::term)
-                .collect::<Vec<_>>(),
-            answers
-        );
+        assert_eq!(sent(&mut raft).iter().map(Message::term).collect::<Vec<_>>(), answers);
     }
 }
 
 /// A leader that has sent node 3 a snapshot's first byte and is reading the second. Also returns
 /// the acknowledgement that it got, and that read.
 fn sender() -> (Raft, Instant, Message, ChunkRead) {
-    let mut cluster = Cluster::new(
-        3,
-        Config {
-            snapshot_chunk_bytes: 1,
-            ..config()
-        },
-        1,
-    );
+    let mut cluster = Cluster::new(3, Config { snapshot_chunk_bytes: 1, ..config() }, 1);
     cluster.crash(id(3));
     cluster.elect(id(1));
     cluster.propose(id(1), "abc").unwrap();
@@ -135,28 +113,12 @@ fn sender() -> (Raft, Instant, Message, ChunkRead) {
     let (mut raft, now) = (cluster.raft(id(1)).clone(), cluster.clock(id(1)));
     let answer = cluster.wire[0].message.clone();
     raft.on_message(now, id(3), answer.clone());
-    let Some(SnapshotAction::ReadChunk {
-        to,
-        snapshot: Some(snapshot),
-        offset,
-        ..
-    }) = raft.poll_snapshot()
+    let Some(SnapshotAction::ReadChunk { to, snapshot: Some(snapshot), offset, .. }) =
+        raft.poll_snapshot()
     else {
         panic!("nothing is read")
     };
-    (
-        raft,
-        now,
-        answer,
-        ChunkRead {
-            to,
-            snapshot,
-            index,
-            offset,
-            data: "b".into(),
-            done: false,
-        },
-    )
+    (raft, now, answer, ChunkRead { to, snapshot, index, offset, data: "b".into(), done: false })
 }
 
 #[test]
@@ -164,20 +126,11 @@ fn a_leader_reads_a_piece_once_and_sends_no_other() {
     let (mut raft, now, answer, chunk) = sender();
     raft.on_message(now, id(3), answer);
     assert_eq!(actions(&mut raft), []);
-    for (offset, snapshot, count) in [
-        (1, chunk.snapshot, 1),
-        (2, chunk.snapshot, 0),
-        (1, SnapshotId(0), 0),
-    ] {
+    for (offset, snapshot, count) in
+        [(1, chunk.snapshot, 1), (2, chunk.snapshot, 0), (1, SnapshotId(0), 0)]
+    {
         let mut raft = raft.clone();
-        raft.on_snapshot_chunk_read(
-            now,
-            ChunkRead {
-                offset,
-                snapshot,
-                ..chunk.clone()
-            },
-        );
+        raft.on_snapshot_chunk_read(now, ChunkRead { offset, snapshot, ..chunk.clone() });
         assert_eq!(sent(&mut raft).len(), count);
     }
 }
@@ -190,15 +143,9 @@ fn a_snapshot_that_no_transfer_uses_is_released() {
     let (to, snapshot) = (chunk.to, SnapshotId(0));
     // A leader that has chosen another snapshot, and a node that no longer leads.
     for mut raft in [leader, node(&[1], HardState::default())] {
-        let late = ChunkRead {
-            snapshot,
-            ..chunk.clone()
-        };
+        let late = ChunkRead { snapshot, ..chunk.clone() };
         raft.on_snapshot_chunk_read(now, late);
-        assert_eq!(
-            actions(&mut raft),
-            [SnapshotAction::Release { to, snapshot }]
-        );
+        assert_eq!(actions(&mut raft), [SnapshotAction::Release { to, snapshot }]);
     }
 }
 
@@ -208,9 +155,7 @@ fn an_acknowledgement_without_progress_leaves_retransmission_to_the_timer() {
     for held in [1, 0] {
         let (mut raft, now, mut answer, chunk) = sender();
         raft.on_snapshot_chunk_read(now, chunk);
-        let Message::InstallSnapshotReply(reply) = &mut answer else {
-            panic!("{answer:?}")
-        };
+        let Message::InstallSnapshotReply(reply) = &mut answer else { panic!("{answer:?}") };
         reply.outcome = SnapshotOutcome::Received { offset: held };
         raft.on_message(now, id(3), answer);
         assert_eq!(actions(&mut raft), []);
@@ -231,10 +176,6 @@ fn a_leader_that_cannot_read_begins_another_snapshot_after_a_pause() {
     raft.on_timeout(now.after(config().election_timeout_min));
     assert!(matches!(
         actions(&mut raft)[..],
-        [SnapshotAction::ReadChunk {
-            snapshot: None,
-            offset: 0,
-            ..
-        }]
+        [SnapshotAction::ReadChunk { snapshot: None, offset: 0, .. }]
     ));
 }

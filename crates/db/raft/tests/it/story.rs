@@ -49,11 +49,7 @@ fn stories_end_as_told() {
     let update = std::env::var_os("UPDATE_STORIES").is_some();
     let mut failed = Vec::new();
     for (path, text) in stories {
-        assert!(
-            text.starts_with('#'),
-            "{} begins by saying what it tells",
-            path.display()
-        );
+        assert!(text.starts_with('#'), "{} begins by saying what it tells", path.display());
         let told = retell(&text);
         if told == text {
             continue;
@@ -70,9 +66,7 @@ fn stories_end_as_told() {
 /// The stories, in order of their names.
 pub(crate) fn stories() -> Vec<(PathBuf, String)> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata");
-    let paths = std::fs::read_dir(dir)
-        .unwrap()
-        .map(|entry| entry.unwrap().path());
+    let paths = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let is_story = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "txt");
     let mut paths: Vec<_> = paths.filter(is_story).collect();
     paths.sort();
@@ -84,11 +78,7 @@ pub(crate) fn stories() -> Vec<(PathBuf, String)> {
 }
 
 fn difference(old: &str, new: &str) -> String {
-    let pair = old
-        .lines()
-        .zip(new.lines())
-        .enumerate()
-        .find(|(_, (old, new))| old != new);
+    let pair = old.lines().zip(new.lines()).enumerate().find(|(_, (old, new))| old != new);
     pair.map_or_else(
         || "one is longer".to_owned(),
         |(line, (old, new))| format!("line {}:\n- {old}\n+ {new}", line + 1),
@@ -97,10 +87,7 @@ fn difference(old: &str, new: &str) -> String {
 
 /// Runs a story, and returns its text with the actual outcomes.
 pub(crate) fn retell(text: &str) -> String {
-    let mut story = Story {
-        cluster: Cluster::new(1, config(), 0),
-        config: config(),
-    };
+    let mut story = Story { cluster: Cluster::new(1, config(), 0), config: config() };
     let mut out = String::new();
     let mut lines = text.lines();
     let mut outcome = String::new();
@@ -142,11 +129,7 @@ fn nodes(words: &[&str]) -> Vec<NodeId> {
 }
 
 fn span(word: &str) -> Duration {
-    let parse = |digits: &str| {
-        digits
-            .parse()
-            .unwrap_or_else(|_| panic!("{word:?} is no span"))
-    };
+    let parse = |digits: &str| digits.parse().unwrap_or_else(|_| panic!("{word:?} is no span"));
     word.strip_suffix("ms").map_or_else(
         || Duration::from_secs(parse(word.strip_suffix('s').expect("ms or s"))),
         |digits| Duration::from_millis(parse(digits)),
@@ -183,9 +166,8 @@ impl Story {
             }
             ["transfer", who, to] => {
                 let to = Some(node(to));
-                if let Err(error) = self
-                    .cluster
-                    .input(node(who), |raft, now| raft.transfer_leadership(now, to))
+                if let Err(error) =
+                    self.cluster.input(node(who), |raft, now| raft.transfer_leadership(now, to))
                 {
                     writeln!(out, "{who} refuses: {error}").unwrap();
                 }
@@ -201,11 +183,7 @@ impl Story {
             told.push_str(&tell(node, &event));
         }
         // These commands print their own output before the events; the others print it after them.
-        if matches!(words[0], "show" | "propose" | "deliver") {
-            out + &told
-        } else {
-            told + &out
-        }
+        if matches!(words[0], "show" | "propose" | "deliver") { out + &told } else { told + &out }
     }
 
     fn world(&mut self, words: &[&str]) {
@@ -228,9 +206,7 @@ impl Story {
             ["release"] => cluster.held.clear(),
             ["drop", from, ">", to] => {
                 let link = (node(from), node(to));
-                cluster
-                    .wire
-                    .retain(|flight| (flight.from, flight.to) != link);
+                cluster.wire.retain(|flight| (flight.from, flight.to) != link);
             }
             ["crash", who] => cluster.crash(node(who)),
             ["restart", who] => cluster.start(node(who)),
@@ -245,19 +221,14 @@ impl Story {
                 cluster.poll(node(who));
             }
             ["compact", who] => {
-                cluster
-                    .compact(node(who))
-                    .unwrap_or_else(|| panic!("{who} has nothing to drop"));
+                cluster.compact(node(who)).unwrap_or_else(|| panic!("{who} has nothing to drop"));
             }
             _ => panic!("not a command: {words:?}"),
         }
     }
 
     fn new_cluster(&mut self, count: &str, options: &[&str]) {
-        let mut config = Config {
-            log_cache_bytes: 0,
-            ..config()
-        };
+        let mut config = Config { log_cache_bytes: 0, ..config() };
         for option in options {
             let (key, value) = option.split_once('=').expect("key=value");
             match key {
@@ -285,12 +256,9 @@ impl Story {
             },
             _ => panic!("not a change: {what}"),
         };
-        let change = self
-            .cluster
-            .input(node(who), |raft, now| raft.propose_membership(now, &change));
-        change
-            .err()
-            .map_or_else(String::new, |error| format!("{who} refuses: {error}\n"))
+        let change =
+            self.cluster.input(node(who), |raft, now| raft.propose_membership(now, &change));
+        change.err().map_or_else(String::new, |error| format!("{who} refuses: {error}\n"))
     }
 
     fn deliver(&mut self, what: &[&str]) -> String {
@@ -318,14 +286,7 @@ impl Story {
             };
             left -= 1;
             let flight = self.cluster.wire.remove(at).unwrap();
-            writeln!(
-                out,
-                "{} > {} {}",
-                flight.from,
-                flight.to,
-                say(&flight.message)
-            )
-            .unwrap();
+            writeln!(out, "{} > {} {}", flight.from, flight.to, say(&flight.message)).unwrap();
             self.cluster.deliver(flight);
         }
         out
@@ -397,12 +358,8 @@ fn list(raft: &Raft) -> String {
 }
 
 fn members(members: &raft::Membership) -> String {
-    let set = |ids: &BTreeSet<NodeId>| {
-        ids.iter()
-            .map(ToString::to_string)
-            .collect::<Vec<_>>()
-            .join(" ")
-    };
+    let set =
+        |ids: &BTreeSet<NodeId>| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
     let mut out = format!("({})", set(&members.voters));
     if members.is_joint() {
         write!(out, " and ({})", set(&members.outgoing)).unwrap();
@@ -424,22 +381,11 @@ const fn part(role: RoleKind) -> &'static str {
 
 fn tell(id: NodeId, event: &Event) -> String {
     let line = match event {
-        Event::RoleChanged {
-            from,
-            to,
-            term,
-            reason,
-        } => {
+        Event::RoleChanged { from, to, term, reason } => {
             format!("{} -> {} {term}: {reason:?}", part(*from), part(*to))
         }
-        Event::LeaderChanged {
-            leader: Some(leader),
-            ..
-        } if *leader == id => return String::new(),
-        Event::LeaderChanged {
-            leader: Some(leader),
-            term,
-        } => format!("follows {leader} {term}"),
+        Event::LeaderChanged { leader: Some(leader), .. } if *leader == id => return String::new(),
+        Event::LeaderChanged { leader: Some(leader), term } => format!("follows {leader} {term}"),
         Event::LeaderChanged { leader: None, .. } => "knows no leader".to_owned(),
         Event::TermChanged { .. } | Event::MembershipCommitted { .. } => return String::new(),
         Event::ReadReady { token, index } => format!("serves read {} at {index}", token.0),
@@ -472,22 +418,14 @@ fn say(message: &Message) -> String {
             request.term, request.last_index, request.last_term
         ),
         Message::RequestPreVoteReply(reply) => {
-            format!(
-                "RequestPreVoteReply {} {}",
-                reply.term,
-                answer(reply.granted)
-            )
+            format!("RequestPreVoteReply {} {}", reply.term, answer(reply.granted))
         }
         Message::RequestVote(request) => format!(
             "RequestVote {}, last {}:{}{}",
             request.term,
             request.last_index,
             request.last_term,
-            if request.transfer.is_some() {
-                ", with a ticket"
-            } else {
-                ""
-            }
+            if request.transfer.is_some() { ", with a ticket" } else { "" }
         ),
         Message::RequestVoteReply(reply) => {
             format!("RequestVoteReply {} {}", reply.term, answer(reply.granted))
@@ -517,10 +455,9 @@ fn say(message: &Message) -> String {
             || format!("ReadIndexReply {} don't know", reply.term),
             |index| format!("ReadIndexReply {} from {index}", reply.term),
         ),
-        Message::SnapshotOffer(offer) => format!(
-            "SnapshotOffer {} from {}, {} or later",
-            offer.term, offer.source, offer.floor
-        ),
+        Message::SnapshotOffer(offer) => {
+            format!("SnapshotOffer {} from {}, {} or later", offer.term, offer.source, offer.floor)
+        }
         Message::PullSnapshot(question) => format!(
             "PullSnapshot {} from {}, {} or later",
             question.term, question.offset, question.floor
@@ -558,11 +495,7 @@ fn say_append_reply(reply: &AppendEntriesReply) -> String {
              session {} round {}",
             reply.term, reply.session.0, reply.round.0
         ),
-        AppendOutcome::Rejected {
-            prev_index,
-            hint_index,
-            hint_term,
-        } => format!(
+        AppendOutcome::Rejected { prev_index, hint_index, hint_term } => format!(
             "AppendEntriesReply {} rejected after {prev_index}: try {hint_index}:{hint_term}",
             reply.term
         ),

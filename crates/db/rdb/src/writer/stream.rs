@@ -98,11 +98,7 @@ impl StreamWriter {
             consumers.drain(..consumers.len().saturating_sub(1));
             consumers.iter_mut().for_each(|it| it.pending.clear());
         }
-        if has_active_times {
-            REDIS_7_2
-        } else {
-            REDIS_7_0
-        }
+        if has_active_times { REDIS_7_2 } else { REDIS_7_0 }
     }
 }
 

@@ -66,15 +66,9 @@ fn other_files_are_named() {
         (b"key,value\n", "does not begin with REDIS"),
         (b"REDIS00", "truncated"),
         (b"REDIS0099", "version 99"),
-        (
-            &file("REDIS0011", b"\x08\x01k"),
-            "type or opcode 8 (at byte 12)",
-        ),
+        (&file("REDIS0011", b"\x08\x01k"), "type or opcode 8 (at byte 12)"),
         (&file("VALKEY080", b"\x18\x01k"), "type or opcode 24"),
-        (
-            &file("REDIS0009", b"\x03\x01k\x01\x01m\xfd"),
-            "invalid score",
-        ),
+        (&file("REDIS0009", b"\x03\x01k\x01\x01m\xfd"), "invalid score"),
         (&[dump, b"*1\r\n"].concat(), "follows the end"),
     ] {
         assert!(error(bytes).contains(expected), "{}", error(bytes));
@@ -100,10 +94,7 @@ fn module_data_is_named_and_skipped() {
         "skipped data of the module type ReJSON-RL",
         "skipped key metadata of a module",
     ];
-    assert_eq!(
-        lines(&file("REDIS0013", &records.concat()), 99).unwrap(),
-        expected
-    );
+    assert_eq!(lines(&file("REDIS0013", &records.concat()), 99).unwrap(), expected);
 }
 
 #[test]
@@ -123,8 +114,5 @@ fn encodings_of_other_releases_are_read() {
         "0/d {f=v} {g=9}",
         "0/e {f=v}",
     ];
-    assert_eq!(
-        lines(&file("REDIS0015", &records.concat()), 99).unwrap(),
-        expected
-    );
+    assert_eq!(lines(&file("REDIS0015", &records.concat()), 99).unwrap(), expected);
 }

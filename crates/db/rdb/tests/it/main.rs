@@ -37,16 +37,13 @@ fn describe(element: Element<'_>) -> String {
             format!("{}({})", id(at), fields.join(","))
         }
         Element::Stream(state) => format!("last:{}", id(state.last_id)),
-        Element::Group {
-            name, delivered_id, ..
-        } => format!("group:{}:{}", text(name), id(delivered_id)),
+        Element::Group { name, delivered_id, .. } => {
+            format!("group:{}:{}", text(name), id(delivered_id))
+        }
         Element::Consumer { name, .. } => format!("consumer:{}", text(name)),
-        Element::Pending(it) => format!(
-            "pending:{}@{}x{}",
-            id(it.id),
-            it.delivered_ms,
-            it.deliveries
-        ),
+        Element::Pending(it) => {
+            format!("pending:{}@{}x{}", id(it.id), it.delivered_ms, it.deliveries)
+        }
     }
 }
 
@@ -57,11 +54,7 @@ fn lines(mut bytes: &[u8], string_bytes_max: usize) -> Result<Vec<String>, FileE
         match event {
             Event::Auxiliary(..) => {}
             Event::Library(source) => lines.push(format!("library {}", text(&source[..14]))),
-            Event::Key {
-                database,
-                name,
-                expires_ms,
-            } => {
+            Event::Key { database, name, expires_ms } => {
                 let expiry = expires_ms.map(|it| format!("@{it}")).unwrap_or_default();
                 words = vec![format!("{database}/{}{expiry}", text(name))];
             }

@@ -33,11 +33,7 @@ const STREAM: &str = "0/stream 1-5(f,1,g,2) 2-0(f,3,g,xx*70) 4-0(h,6,i,7) last:5
     pending:2-0@2000x7";
 
 fn expected(server: &str) -> Vec<String> {
-    let mut lines: Vec<_> = COMMON
-        .lines()
-        .map(str::trim)
-        .chain([LIST, STREAM])
-        .collect();
+    let mut lines: Vec<_> = COMMON.lines().map(str::trim).chain([LIST, STREAM]).collect();
     if server >= "redis-7" {
         lines.push("library #!lua name=lib");
     }
@@ -93,16 +89,9 @@ fn a_stream_has_the_counters_that_its_server_keeps() {
 #[test]
 fn a_value_above_the_limit_is_named_and_the_rest_is_read() {
     for (server, bytes) in FIXTURES {
-        let (all, limited) = (
-            lines(bytes, 1 << 20).unwrap(),
-            lines(bytes, 10_000).unwrap(),
-        );
+        let (all, limited) = (lines(bytes, 1 << 20).unwrap(), lines(bytes, 10_000).unwrap());
         let changed: Vec<_> = limited.iter().filter(|it| !all.contains(it)).collect();
-        assert_eq!(
-            (limited.len(), changed.len()),
-            (all.len(), 2),
-            "{server}: {changed:?}"
-        );
+        assert_eq!((limited.len(), changed.len()), (all.len(), 2), "{server}: {changed:?}");
         assert!(changed[0].starts_with("0/compressed lost: a string of 20000 bytes"));
         assert!(changed[1].starts_with("0/list:small lost: a string of 200"));
     }

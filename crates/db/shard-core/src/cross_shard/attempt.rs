@@ -114,11 +114,7 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
             return self.repeat(answer).await;
         }
         let asked = self.shares.iter().map(|(group, share)| async move {
-            let step = PartStep::Commit {
-                slot: share.slot(),
-                decision: wanted,
-                keep_ms: KEPT_MS,
-            };
+            let step = PartStep::Commit { slot: share.slot(), decision: wanted, keep_ms: KEPT_MS };
             let batch = batch_of(&self.id, step);
             ask_until(self.coordinator, |_| *group, &batch, |_| true).await
         });
@@ -204,9 +200,7 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
 
     /// Whether a compare can fail without aborting the attempt.
     fn may_run_otherwise(&self) -> bool {
-        let Request {
-            transaction, shape, ..
-        } = self.request;
+        let Request { transaction, shape, .. } = self.request;
         matches!(shape, Shape::Same | Shape::Succeeded) && !transaction.compares.is_empty()
     }
 
@@ -234,12 +228,8 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
     /// The outcome of an aborted attempt. A stale fencing token must not hide that the same
     /// request ran earlier.
     async fn refuse(&self, abort: Abort<C>) -> Result<Reply, C::Error> {
-        let is_fenced = matches!(
-            abort,
-            Ok(Reply::Error(
-                ReplyError::Fenced { .. } | ReplyError::UnknownToken
-            ))
-        );
+        let is_fenced =
+            matches!(abort, Ok(Reply::Error(ReplyError::Fenced { .. } | ReplyError::UnknownToken)));
         if !is_fenced || self.request.name.is_none() {
             return abort;
         }
@@ -255,12 +245,7 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
     async fn decide(&self, decision: Decision) -> Option<(Reply, usize)> {
         let (slot, answer) = (self.decider, &self.first_answer(decision));
         let step = match self.request.name {
-            Some(name) => PartStep::Claim {
-                slot,
-                decision,
-                name,
-                answer,
-            },
+            Some(name) => PartStep::Claim { slot, decision, name, answer },
             None => PartStep::Decide { slot, decision },
         };
         let batch = batch_of(&self.id, step);
@@ -312,26 +297,13 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
         if !layout.keys().eq(self.layout.keys()) {
             return None;
         }
-        let placement = Placement {
-            layout,
-            ..Placement::default()
-        };
-        let earlier = Self::new(
-            self.coordinator,
-            self.request,
-            *unique,
-            placement,
-            is_parallel,
-        )?;
+        let placement = Placement { layout, ..Placement::default() };
+        let earlier = Self::new(self.coordinator, self.request, *unique, placement, is_parallel)?;
         Some((earlier, decision))
     }
 
     fn finishing(&self, share: &Share<'_>, decision: Decision) -> Batch {
-        let step = PartStep::Finish {
-            slot: share.slot(),
-            decision,
-            keep_ms: KEPT_MS,
-        };
+        let step = PartStep::Finish { slot: share.slot(), decision, keep_ms: KEPT_MS };
         batch_of(&self.id, step)
     }
 
@@ -371,10 +343,7 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
         let (id, slot) = (&self.id, self.decider);
         let mut deciders = self.deciders();
         let kept = reply.filter(|it| it.payload_bytes() <= ANSWER_KEPT_BYTES_MAX);
-        let is_final = matches!(
-            self.request.shape,
-            Shape::Foreseen(_) | Shape::Optimistic(_)
-        );
+        let is_final = matches!(self.request.shape, Shape::Foreseen(_) | Shape::Optimistic(_));
         if let Some((name, reply)) = self.request.name.zip(kept).filter(|_| !is_final) {
             deciders.retain(|other| *other != slot);
             let (mut batch, answer) = (batch_of(id, PartStep::Forget { slot }), &reply.encoded());

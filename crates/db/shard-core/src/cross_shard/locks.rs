@@ -99,13 +99,7 @@ impl<'a, C: Coordinator> Locks<'a, C> {
         for step in [Some(step), intent].into_iter().flatten() {
             batch.push(&Command::Part(Box::new(Part { id: self.id, step })));
         }
-        Prepare {
-            group,
-            slot,
-            batch,
-            may_queue,
-            has_intent,
-        }
+        Prepare { group, slot, batch, may_queue, has_intent }
     }
 
     /// Prepares parts, given in the order of their groups. Returns whether all compares hold.
@@ -136,9 +130,7 @@ impl<'a, C: Coordinator> Locks<'a, C> {
         let asked = asked.map(|it| coordinator.ask(it.group, it.batch.clone()));
         let outcomes = prepares.iter().zip(join_all(asked.collect()).await);
         // Record all votes before a refusal ends the attempt, so that all locks are released.
-        let votes: Vec<_> = outcomes
-            .map(|(it, replies)| self.note(it, replies))
-            .collect();
+        let votes: Vec<_> = outcomes.map(|(it, replies)| self.note(it, replies)).collect();
         let votes = votes.into_iter().map(|vote| match vote {
             Vote::Refused(abort) => Err(abort),
             vote => Ok(vote),
@@ -228,11 +220,7 @@ impl<'a, C: Coordinator> Locks<'a, C> {
     }
 
     fn abort(&self, slot: u16) -> Batch {
-        let step = PartStep::Finish {
-            slot,
-            decision: Decision::Forget,
-            keep_ms: 0,
-        };
+        let step = PartStep::Finish { slot, decision: Decision::Forget, keep_ms: 0 };
         batch_of(self.id, step)
     }
 }

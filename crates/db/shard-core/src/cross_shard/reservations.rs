@@ -109,10 +109,7 @@ pub async fn postpone_keys<C: Coordinator>(coordinator: &C, keys: &[&[u8]], dura
     let asked = groups.map(|(group, keys)| {
         let mut batch = Batch::new();
         batch.push(&OptimisticCommand::priority());
-        batch.push(&Command::Optimistic(OptimisticCommand::Postpone {
-            keys,
-            for_ms,
-        }));
+        batch.push(&Command::Optimistic(OptimisticCommand::Postpone { keys, for_ms }));
         async move { drop(coordinator.ask(group, batch).await) }
     });
     join_all(asked.collect::<Vec<_>>()).await;

@@ -36,23 +36,11 @@ enum Step<'a> {
     /// Its reply is known, and it reduces to these writes.
     Known(Reply, Vec<Command<'a>>),
     /// The same for a rename, whose value exists only in the copy.
-    Moves {
-        reply: Reply,
-        keys: [&'a [u8]; 2],
-        value: Vec<u8>,
-        expiry: Expiry,
-    },
+    Moves { reply: Reply, keys: [&'a [u8]; 2], value: Vec<u8>, expiry: Expiry },
 }
 
 pub(super) const fn needs_rewrite(command: &Command<'_>) -> bool {
-    matches!(
-        command,
-        Command::Rename { .. }
-            | Command::MultiPut {
-                only_if_none_exists: true,
-                ..
-            }
-    )
+    matches!(command, Command::Rename { .. } | Command::MultiPut { only_if_none_exists: true, .. })
 }
 
 pub(super) fn holds_collection(seen: &Seen) -> bool {
@@ -75,12 +63,8 @@ pub(super) fn expiry_of(seen: &Seen) -> Expiry {
 }
 
 impl<'a> Rewrite<'a> {
-    const FOR_EXECUTOR: Self = Self {
-        guards: Vec::new(),
-        needs_executor: true,
-        succeeded: false,
-        steps: Vec::new(),
-    };
+    const FOR_EXECUTOR: Self =
+        Self { guards: Vec::new(), needs_executor: true, succeeded: false, steps: Vec::new() };
 
     /// `None` if a key cannot be read now.
     pub(super) async fn of<C: Coordinator>(
@@ -132,12 +116,7 @@ impl<'a> Rewrite<'a> {
             }
             steps.push(step);
         }
-        Some(Self {
-            guards,
-            needs_executor: involves_collections,
-            succeeded,
-            steps,
-        })
+        Some(Self { guards, needs_executor: involves_collections, succeeded, steps })
     }
 
     /// The transaction that runs instead.
@@ -168,16 +147,8 @@ impl Step<'_> {
         match self {
             Self::Same(command) => vec![command.clone()],
             Self::Known(_, writes) => writes.clone(),
-            Self::Moves {
-                keys: [source, target],
-                value,
-                expiry,
-                ..
-            } => {
-                let put = Put {
-                    expiry: *expiry,
-                    ..Put::new(target, value)
-                };
+            Self::Moves { keys: [source, target], value, expiry, .. } => {
+                let put = Put { expiry: *expiry, ..Put::new(target, value) };
                 vec![Command::Delete { keys: vec![source] }, Command::Put(put)]
             }
         }
@@ -203,25 +174,14 @@ impl Model {
             if let Some((meta, value)) = &found.record {
                 let expires_ms = date_of(found).map_or(0, |it| it.saturating_sub(date_ms).max(1));
                 deadlines.insert(expires_ms, expiry_of(found));
-                let record = (
-                    Meta {
-                        expires_ms,
-                        ..*meta
-                    },
-                    value.to_vec(),
-                );
+                let record = (Meta { expires_ms, ..*meta }, value.to_vec());
                 table.0.insert(key.to_vec(), record);
             }
         }
         let (mut machine, mut header) = (StateMachine::default(), BytesMut::new());
         begin_payload_with_calendar(&mut header, 0, i64::try_from(date_ms).ok()?);
         machine.begin(&table, &header).ok()?;
-        Some(Self {
-            machine,
-            table,
-            date_ms,
-            dates: deadlines,
-        })
+        Some(Self { machine, table, date_ms, dates: deadlines })
     }
 
     /// A deadline that was read or given as a date keeps it. A duration that the transaction has
@@ -259,14 +219,8 @@ impl Model {
             return Step::Same(command.clone());
         }
         let Ok(reply) = self.machine.execute(&mut self.table, command, true);
-        if let Command::Put(Put {
-            expiry: Expiry::Set(deadline),
-            ..
-        })
-        | Command::GetExpire {
-            expiry: Expiry::Set(deadline),
-            ..
-        }
+        if let Command::Put(Put { expiry: Expiry::Set(deadline), .. })
+        | Command::GetExpire { expiry: Expiry::Set(deadline), .. }
         | Command::Expire { deadline, .. } = command
         {
             self.note(*deadline);
@@ -287,10 +241,7 @@ impl Model {
                 }
             }
             Command::MultiPut { pairs, .. } if has_acted => {
-                let write = Command::MultiPut {
-                    pairs: pairs.clone(),
-                    only_if_none_exists: false,
-                };
+                let write = Command::MultiPut { pairs: pairs.clone(), only_if_none_exists: false };
                 Step::Known(reply, vec![write])
             }
             _ => Step::Known(reply, Vec::new()),

@@ -60,12 +60,7 @@ impl<'a> Share<'a> {
         if self.slots.is_none() && self.is_keyed() {
             return PartStep::Hold { decider, part };
         }
-        PartStep::Prepare {
-            decider,
-            slots: self.slots.clone().unwrap_or_default(),
-            request,
-            part,
-        }
+        PartStep::Prepare { decider, slots: self.slots.clone().unwrap_or_default(), request, part }
     }
 }
 
@@ -171,22 +166,12 @@ fn split_command<'a>(
     match command {
         Command::Delete { .. } => {
             let deletes = groups.into_iter();
-            Some(
-                deletes
-                    .map(|(group, keys)| (group, Command::Delete { keys }))
-                    .collect(),
-            )
+            Some(deletes.map(|(group, keys)| (group, Command::Delete { keys })).collect())
         }
-        Command::MultiPut {
-            pairs,
-            only_if_none_exists: false,
-        } => {
+        Command::MultiPut { pairs, only_if_none_exists: false } => {
             let of = |group: GroupId| {
                 let pairs = pairs.iter().filter(|(key, _)| group_of(key) == group);
-                Command::MultiPut {
-                    pairs: pairs.copied().collect(),
-                    only_if_none_exists: false,
-                }
+                Command::MultiPut { pairs: pairs.copied().collect(), only_if_none_exists: false }
             };
             Some(groups.into_keys().map(|group| (group, of(group))).collect())
         }
@@ -208,11 +193,7 @@ pub(super) fn merge_replies(
             return None;
         };
         succeeded = done.succeeded;
-        let places = if succeeded {
-            &share.then
-        } else {
-            &share.otherwise
-        };
+        let places = if succeeded { &share.then } else { &share.otherwise };
         if places.len() != done.replies.len() {
             return None;
         }
@@ -222,10 +203,7 @@ pub(super) fn merge_replies(
     }
     let commands = transaction.branch(succeeded).iter().enumerate();
     let replies = commands.map(|(nth, it)| merge(it, partials.remove(&nth).unwrap_or_default()));
-    Some(TransactionReply {
-        succeeded,
-        replies: replies.collect(),
-    })
+    Some(TransactionReply { succeeded, replies: replies.collect() })
 }
 
 /// Applies the limit on a transaction's replies to their total, as a single group does. Otherwise

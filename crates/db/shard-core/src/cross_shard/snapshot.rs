@@ -52,20 +52,10 @@ pub(super) async fn read<C: Coordinator>(
     if shares.values().any(|it| it.part.then.len() > READS_MAX) {
         return Err(Ok(Reply::Error(ReplyError::AnswerTooLarge)));
     }
-    let snapshot = Snapshot {
-        coordinator,
-        shares,
-    };
-    let rounds = if scope.is_some() {
-        1
-    } else {
-        OPTIMISTIC_ROUNDS
-    };
+    let snapshot = Snapshot { coordinator, shares };
+    let rounds = if scope.is_some() { 1 } else { OPTIMISTIC_ROUNDS };
     let replies = snapshot.take(rounds).await?.into_iter().map(|it| {
-        Reply::Transaction(Box::new(TransactionReply {
-            succeeded: true,
-            replies: it.replies,
-        }))
+        Reply::Transaction(Box::new(TransactionReply { succeeded: true, replies: it.replies }))
     });
     let merged = merge_replies(&reads, snapshot.shares, replies.collect());
     evaluate(transaction, merged.ok_or(Ok(RETRY))?.replies).map_err(Ok)
@@ -127,10 +117,7 @@ impl<C: Coordinator> Snapshot<'_, '_, C> {
         }
         let asked = self.shares.iter().zip(&collected);
         let asked = asked.map(|((group, share), first)| {
-            let read = ShardRead {
-                validates: Some(first.applied),
-                ..shard_read(share, &[], true)
-            };
+            let read = ShardRead { validates: Some(first.applied), ..shard_read(share, &[], true) };
             self.ask(*group, read)
         });
         for (first, reply) in collected.iter().zip(join_all(asked.collect()).await) {
@@ -208,9 +195,5 @@ fn parse(reply: Reply) -> Option<Collected> {
     else {
         return None;
     };
-    Some(Collected {
-        applied,
-        stamp,
-        replies: replies.collect(),
-    })
+    Some(Collected { applied, stamp, replies: replies.collect() })
 }

@@ -131,11 +131,7 @@ pub(super) fn plan<'c, 'a: 'c>(
 
 /// The bytes that an unconditional `MultiPut` adds to a bundle; `None` for other commands.
 pub(super) fn multi_put_bytes(command: &Command<'_>) -> Option<usize> {
-    let Command::MultiPut {
-        pairs,
-        only_if_none_exists: false,
-    } = command
-    else {
+    let Command::MultiPut { pairs, only_if_none_exists: false } = command else {
         return None;
     };
     let bytes = pairs.iter().map(|(key, value)| key.len() + value.len());
@@ -145,9 +141,7 @@ pub(super) fn multi_put_bytes(command: &Command<'_>) -> Option<usize> {
 /// A cross-shard `MultiPut` shares its two-phase commit with those that follow it.
 fn multi_puts<'c, 'a: 'c>(commands: impl Iterator<Item = &'c Command<'a>>) -> Step {
     let mut total = 0;
-    let sizes = commands
-        .take(BUNDLE_COMMANDS_MAX)
-        .map_while(multi_put_bytes);
+    let sizes = commands.take(BUNDLE_COMMANDS_MAX).map_while(multi_put_bytes);
     let fitting = sizes.take_while(|bytes| {
         total += bytes;
         total <= BUNDLE_BYTES_MAX
@@ -193,11 +187,7 @@ fn wave<'c, 'a: 'c>(
         }
         groups.push(group);
     }
-    if groups.is_empty() {
-        Step::Alone
-    } else {
-        Step::Wave(groups)
-    }
+    if groups.is_empty() { Step::Alone } else { Step::Wave(groups) }
 }
 
 /// The writes at the front that can be one transaction without changing their replies.
@@ -213,9 +203,9 @@ fn bundle<'c, 'a: 'c>(
                 &[][..]
             }
             Command::Put(put) if put.returning != Returning::Old => put.value,
-            Command::Append {
-                value, returning, ..
-            } if *returning != AppendReturning::OldValue => value,
+            Command::Append { value, returning, .. } if *returning != AppendReturning::OldValue => {
+                value
+            }
             Command::Delete { keys } if keys.len() == 1 => &[][..],
             Command::Increment { .. } | Command::Expire { .. } | Command::Persist { .. } => &[],
             _ => break,

@@ -57,9 +57,7 @@ pub async fn route_shared<R: Router>(
         failure => vec![failure; batches.iter().map(Batch::len).sum()],
     }
     .into_iter();
-    let replies = batches
-        .iter()
-        .map(|it| replies.by_ref().take(it.len()).collect());
+    let replies = batches.iter().map(|it| replies.by_ref().take(it.len()).collect());
     Ok(Some(replies.collect()))
 }
 

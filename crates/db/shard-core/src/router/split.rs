@@ -31,10 +31,7 @@ impl<'a> Split<'a> {
     /// `None` if the batch needs a plan. The router observes every command in either case.
     pub(super) fn new(router: &impl Router, batch: &'a Batch, order: Order) -> Option<Self> {
         let known = router.known().filter(|_| order == Order::PerKey);
-        let mut split = Self {
-            commands: Vec::with_capacity(batch.len()),
-            shares: Vec::new(),
-        };
+        let mut split = Self { commands: Vec::with_capacity(batch.len()), shares: Vec::new() };
         let mut configuration = known.as_ref().map(|known| known.at(0));
         for Item { command, encoded } in batch.each().map(Item::new) {
             router.observe(&command);
@@ -73,11 +70,7 @@ impl<'a> Split<'a> {
         let at = self.position(group);
         if self.shares.get(at).is_none_or(|it| it.group != group) {
             let (count, bytes) = (0, 0);
-            let share = Share {
-                group,
-                count,
-                bytes,
-            };
+            let share = Share { group, count, bytes };
             self.shares.insert(at, share);
         }
         self.shares[at].count += 1;

@@ -34,11 +34,7 @@ impl Group {
 
     /// What users see: keys, values and deadlines.
     fn records(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>, u64)> {
-        let records = self
-            .1
-            .0
-            .iter()
-            .filter(|(_, (meta, _))| meta.kind != Kind::Answer);
+        let records = self.1.0.iter().filter(|(_, (meta, _))| meta.kind != Kind::Answer);
         records.map(|(key, (meta, value))| (key.clone(), value.clone(), meta.expires_ms))
     }
 }
@@ -132,13 +128,7 @@ fn both() -> (Group, Two) {
     let (mut one, two) = (Group::default(), Two::default());
     let expiry = Expiry::Set(Deadline::After(5_000));
     for (group, command) in [
-        (
-            1,
-            Command::Put(Put {
-                expiry,
-                ..Put::new(b"a", b"1")
-            }),
-        ),
+        (1, Command::Put(Put { expiry, ..Put::new(b"a", b"1") })),
         (0, Command::Put(Put::new(b"b", b"2"))),
         (
             0,
@@ -165,20 +155,11 @@ fn commands() -> Vec<Command<'static>> {
             otherwise: vec![count(b"d"), count(b"c")],
         }))
     };
-    let mut commands = vec![
-        if_exists(b"b"),
-        if_exists(b"c"),
-        Command::Delete {
-            keys: vec![b"a", b"b", b"c"],
-        },
-    ];
+    let mut commands =
+        vec![if_exists(b"b"), if_exists(b"c"), Command::Delete { keys: vec![b"a", b"b", b"c"] }];
     for flag in [false, true] {
         for (source, target) in [(b"a", b"b"), (b"a", b"c"), (b"b", b"d"), (b"c", b"d")] {
-            commands.push(Command::Rename {
-                source,
-                target,
-                only_if_absent: flag,
-            });
+            commands.push(Command::Rename { source, target, only_if_absent: flag });
             commands.push(Command::MultiPut {
                 pairs: vec![(source, b"8"), (target, b"9")],
                 only_if_none_exists: flag,
@@ -186,25 +167,14 @@ fn commands() -> Vec<Command<'static>> {
         }
     }
     for token in [1, 7] {
-        let fence = Fence {
-            name: b"lock",
-            token,
-        };
-        commands.push(Command::Fenced(Box::new(Fenced {
-            fence,
-            command: count(b"a"),
-        })));
+        let fence = Fence { name: b"lock", token };
+        commands.push(Command::Fenced(Box::new(Fenced { fence, command: count(b"a") })));
     }
     commands
 }
 
 fn named(command: Command<'_>) -> Command<'_> {
-    let name = RequestName {
-        bytes: b"token",
-        sequence: 0,
-        previous: None,
-        keep_ms: 9_000,
-    };
+    let name = RequestName { bytes: b"token", sequence: 0, previous: None, keep_ms: 9_000 };
     Command::Once(Box::new(Once { name, command }))
 }
 
@@ -216,11 +186,7 @@ fn failures(questions: std::ops::Range<usize>) -> impl Iterator<Item = (usize, b
 #[track_caller]
 fn assert_same(mut one: Group, two: &Two, command: &Command<'_>) {
     let expected = one.run(&batch(command)).pop();
-    assert_eq!(
-        now(run_across(two, command, 0)).ok(),
-        expected,
-        "{command:?}"
-    );
+    assert_eq!(now(run_across(two, command, 0)).ok(), expected, "{command:?}");
     let mut records: Vec<_> = two.state().groups.iter().flat_map(Group::records).collect();
     records.sort();
     assert_eq!(records, one.records().collect::<Vec<_>>(), "{command:?}");
@@ -228,9 +194,8 @@ fn assert_same(mut one: Group, two: &Two, command: &Command<'_>) {
 
 #[test]
 fn a_lost_answer_changes_nothing_and_no_decision_is_left_behind() {
-    for (command, (lost, is_parallel)) in commands()
-        .iter()
-        .flat_map(|it| failures(0..9).map(move |failure| (it, failure)))
+    for (command, (lost, is_parallel)) in
+        commands().iter().flat_map(|it| failures(0..9).map(move |failure| (it, failure)))
     {
         let (one, two) = both();
         two.state().is_parallel = is_parallel;
@@ -238,10 +203,7 @@ fn a_lost_answer_changes_nothing_and_no_decision_is_left_behind() {
         assert_same(one, &two, command);
         let state = two.state();
         let mut keys = state.groups.iter().flat_map(|group| group.1.0.keys());
-        assert!(
-            !keys.any(|key| String::from_utf8_lossy(key).contains("decided")),
-            "{command:?}"
-        );
+        assert!(!keys.any(|key| String::from_utf8_lossy(key).contains("decided")), "{command:?}");
     }
 }
 
@@ -268,9 +230,7 @@ fn a_request_retried_after_its_node_died_is_answered_and_ran_once() {
 #[test]
 fn keys_that_others_hold_are_worth_another_attempt_and_a_look_at_all_keys_is_not() {
     let (_, two) = both();
-    let command = Command::Delete {
-        keys: vec![b"a", b"b"],
-    };
+    let command = Command::Delete { keys: vec![b"a", b"b"] };
     two.state().lost = 1..usize::MAX;
     // No commit was proposed, so the outcome is known although the groups do not answer.
     let not_run = Ok(Reply::Error(ReplyError::NotReached));
@@ -285,9 +245,7 @@ fn keys_that_others_hold_are_worth_another_attempt_and_a_look_at_all_keys_is_not
 
 #[test]
 fn keys_that_are_held_and_slots_that_have_left_are_asked_for_again() {
-    let command = Command::Delete {
-        keys: vec![b"a", b"b"],
-    };
+    let command = Command::Delete { keys: vec![b"a", b"b"] };
     // Two prepares, one decision, two commits.
     for put_off in [
         (2, Reply::Error(ReplyError::Held)),
@@ -301,28 +259,18 @@ fn keys_that_are_held_and_slots_that_have_left_are_asked_for_again() {
 }
 
 fn rename(source: &'static [u8], target: &'static [u8]) -> Command<'static> {
-    Command::Rename {
-        source,
-        target,
-        only_if_absent: false,
-    }
+    Command::Rename { source, target, only_if_absent: false }
 }
 
 fn transaction(then: Vec<Command<'_>>) -> Command<'_> {
-    Command::Transaction(Box::new(Transaction {
-        then,
-        ..Transaction::default()
-    }))
+    Command::Transaction(Box::new(Transaction { then, ..Transaction::default() }))
 }
 
 #[test]
 fn a_collection_that_stays_in_its_slot_needs_no_executor() {
     let push = Command::Call(Call::new(Op::named("rpush"), [&b"d"[..], b"x"], 0));
     let fenced = Command::Fenced(Box::new(Fenced {
-        fence: Fence {
-            name: b"lock",
-            token: 1,
-        },
+        fence: Fence { name: b"lock", token: 1 },
         command: rename(b"d", b"{d}new"),
     }));
     for command in [fenced, transaction(vec![push.clone(), rename(b"a", b"b")])] {
@@ -338,21 +286,13 @@ fn renames_that_move_too_many_bytes_are_left_to_the_executor() {
     let (_, two) = both();
     two.state().groups[1].run(&batch(&Command::Put(Put::new(b"a", &vec![0; 1 << 20]))));
     let renames = [rename(b"a", b"b"), rename(b"b", b"a")].into_iter().cycle();
-    let reply = now(run_across(
-        &two,
-        &transaction(renames.take(60_000).collect()),
-        0,
-    ));
+    let reply = now(run_across(&two, &transaction(renames.take(60_000).collect()), 0));
     assert_eq!(reply, Ok(Reply::Error(ReplyError::AcrossGroups)));
 }
 
 #[test]
 fn a_key_that_changed_after_it_was_read_is_renamed_by_another_attempt() {
-    let command = Command::Rename {
-        source: b"b",
-        target: b"d",
-        only_if_absent: false,
-    };
+    let command = Command::Rename { source: b"b", target: b"d", only_if_absent: false };
     let (one, two) = both();
     // After the two reads, a prepare's compare fails.
     two.state().put_off = Some((3, Reply::Integer(0)));
@@ -363,14 +303,9 @@ fn a_key_that_changed_after_it_was_read_is_renamed_by_another_attempt() {
 #[test]
 fn deadlines_before_a_rename_are_exact_after_the_groups_were_idle() {
     let (source, target) = (b"a", b"b");
-    let deadlines = [
-        Deadline::At(2_000),
-        Deadline::At(9_000),
-        Deadline::After(700),
-    ];
-    for (key, deadline) in [source, target]
-        .into_iter()
-        .flat_map(|key| deadlines.map(|it| (key, it)))
+    let deadlines = [Deadline::At(2_000), Deadline::At(9_000), Deadline::After(700)];
+    for (key, deadline) in
+        [source, target].into_iter().flat_map(|key| deadlines.map(|it| (key, it)))
     {
         for only_if_absent in [false, true] {
             let (mut one, two) = both();
@@ -378,23 +313,10 @@ fn deadlines_before_a_rename_are_exact_after_the_groups_were_idle() {
             for group in &mut two.state().groups {
                 group.2 = 3_000;
             }
-            let expire = Command::Expire {
-                key,
-                deadline,
-                condition: kv_core::ExpireCondition::Always,
-            };
-            let then = vec![
-                expire,
-                Command::Rename {
-                    source,
-                    target,
-                    only_if_absent,
-                },
-            ];
-            let transaction = Transaction {
-                then,
-                ..Transaction::default()
-            };
+            let expire =
+                Command::Expire { key, deadline, condition: kv_core::ExpireCondition::Always };
+            let then = vec![expire, Command::Rename { source, target, only_if_absent }];
+            let transaction = Transaction { then, ..Transaction::default() };
             assert_same(one, &two, &Command::Transaction(Box::new(transaction)));
         }
     }
@@ -403,25 +325,16 @@ fn deadlines_before_a_rename_are_exact_after_the_groups_were_idle() {
 #[test]
 fn a_reserved_key_fails_the_whole_command() {
     let reserved = b"\x00\xff\xc1\x9e\x5d\xf8\x13\xa7\xe4\x00{b}x";
-    let mut commands = vec![Command::Delete {
-        keys: vec![b"a", reserved],
-    }];
+    let mut commands = vec![Command::Delete { keys: vec![b"a", reserved] }];
     for flag in [false, true] {
-        commands.push(Command::Rename {
-            source: b"a",
-            target: reserved,
-            only_if_absent: flag,
-        });
+        commands.push(Command::Rename { source: b"a", target: reserved, only_if_absent: flag });
         commands.push(Command::MultiPut {
             pairs: vec![(b"d", b"1"), (reserved, b"2")],
             only_if_none_exists: flag,
         });
     }
     for command in commands {
-        let transaction = Transaction {
-            then: vec![command.clone()],
-            ..Transaction::default()
-        };
+        let transaction = Transaction { then: vec![command.clone()], ..Transaction::default() };
         for command in [command, Command::Transaction(Box::new(transaction))] {
             let (one, two) = both();
             assert_same(one, &two, &command);

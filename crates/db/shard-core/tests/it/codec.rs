@@ -49,9 +49,7 @@ fn every_addition_has_its_bit_and_damage_is_no_disaster() {
         if bits & 32 != 0 {
             // A group that lacks a replica, without setting any other format bit.
             configuration = configuration.join(group(3), nodes(&[1, 2, 3])).unwrap();
-            configuration = configuration
-                .evacuate(NodeId::new(3), &Homes::new())
-                .unwrap();
+            configuration = configuration.evacuate(NodeId::new(3), &Homes::new()).unwrap();
             configuration.drained.clear();
             let reduced = configuration.groups.get_mut(&group(3)).unwrap();
             (reduced.founders, reduced.before) = (reduced.nodes.clone(), Vec::new());
@@ -86,10 +84,7 @@ fn every_addition_has_its_bit_and_damage_is_no_disaster() {
             for flipped in [1, 0x80] {
                 bytes[at] ^= flipped;
                 let read = Configuration::decode(&bytes);
-                assert!(
-                    read.is_err() || at > 0,
-                    "{flipped:#x} makes another version"
-                );
+                assert!(read.is_err() || at > 0, "{flipped:#x} makes another version");
                 bytes[at] ^= flipped;
             }
         }

@@ -25,9 +25,7 @@ fn shares(configuration: &Configuration) -> BTreeMap<GroupId, usize> {
 }
 
 fn moved(from: &Configuration, to: &Configuration) -> usize {
-    (0..SLOT_COUNT)
-        .filter(|&slot| from.wanted(slot) != to.wanted(slot))
-        .count()
+    (0..SLOT_COUNT).filter(|&slot| from.wanted(slot) != to.wanted(slot)).count()
 }
 
 /// Asserts that shares differ by at most one slot, and that only active groups have any.
@@ -55,14 +53,8 @@ fn groups_come_and_go() {
         check(&next);
         configuration = next;
     }
-    assert_eq!(
-        shares(&configuration),
-        BTreeMap::from([(group(4), usize::from(SLOT_COUNT))])
-    );
-    assert_eq!(
-        configuration.leave(group(4)),
-        Err(ChangeError::Last { group: group(4) })
-    );
+    assert_eq!(shares(&configuration), BTreeMap::from([(group(4), usize::from(SLOT_COUNT))]));
+    assert_eq!(configuration.leave(group(4)), Err(ChangeError::Last { group: group(4) }));
     // A group may rejoin, but only on its former nodes.
     let other = configuration.join(group(1), nodes(&[4])).unwrap_err();
     let text = "group 1 has the nodes 1, 2, 3: it can rejoin only on them";
@@ -76,10 +68,7 @@ fn groups_come_and_go() {
 #[test]
 fn a_node_goes_only_when_its_groups_need_it_no_more() {
     let two = first().join(group(2), nodes(&[2, 3])).unwrap();
-    let needed = ChangeError::Needed {
-        node: NodeId::new(3),
-        group: group(2),
-    };
+    let needed = ChangeError::Needed { node: NodeId::new(3), group: group(2) };
     assert_eq!(two.without(NodeId::new(3)), Err(needed));
     assert_eq!(two.without(NodeId::new(1)), Ok(None));
     let mut left = two.leave(group(2)).unwrap();
@@ -113,10 +102,7 @@ fn no_slot_moves_that_needs_not() {
     let mut configuration = first();
     for _ in 0..300 {
         let id = group(1 + prng.below(12));
-        let takes_part = configuration
-            .groups
-            .get(&id)
-            .is_some_and(|it| it.takes_part);
+        let takes_part = configuration.groups.get(&id).is_some_and(|it| it.takes_part);
         let next = if takes_part {
             configuration.leave(id)
         } else {
@@ -175,16 +161,8 @@ fn a_group_goes_to_other_nodes_and_serves_meanwhile() {
     for (id, ids, text) in [
         (2, &[3][..], "group 2 is on the nodes 3 already"),
         (2, &[], "a group needs at least one node"),
-        (
-            3,
-            &[1],
-            "group 3 does not exist, or has left: see `kontiki shard query`",
-        ),
-        (
-            1,
-            &[1],
-            "group 1 is on all nodes: `kontiki member` adds and removes them",
-        ),
+        (3, &[1], "group 3 does not exist, or has left: see `kontiki shard query`"),
+        (1, &[1], "group 1 is on all nodes: `kontiki member` adds and removes them"),
     ] {
         let refused = there.place(group(id), nodes(ids)).unwrap_err();
         assert_eq!(refused.to_string(), text);
@@ -200,10 +178,7 @@ fn many_groups_join_in_one_configuration_up_to_a_limit() {
     };
     let full = join(&first, 2, 1_023).unwrap();
     assert_eq!(full.number, 2);
-    let shares = full
-        .wanted_of_each()
-        .into_values()
-        .map(|it| (it.len(), it.ranges().len()));
+    let shares = full.wanted_of_each().into_values().map(|it| (it.len(), it.ranges().len()));
     assert_eq!(shares.collect::<Vec<_>>(), [(16, 1); 1_024]);
     assert_eq!(join(&full, 2_000, 1), Err(ChangeError::TooMany));
     assert_eq!(join(&first, u32::MAX.into(), 2), Err(ChangeError::NoNumber));
@@ -213,18 +188,13 @@ fn many_groups_join_in_one_configuration_up_to_a_limit() {
 fn old_configurations_make_room_for_new_ones() {
     for (nodes, changes, kept) in [(1, 1_010, 999), (25_000, 60, 21)] {
         let mut present = Configuration::first((1..=nodes).map(NodeId::new).collect());
-        let (mut machine, mut table) = (
-            kv_core::StateMachine::default(),
-            kv_core::MapTable::default(),
-        );
+        let (mut machine, mut table) =
+            (kv_core::StateMachine::default(), kv_core::MapTable::default());
         for _ in 0..changes {
             let next = present.balance_by_load();
             let records = next.records_over(&present, machine.system());
             let writes = records.iter().map(|(name, it)| (&name[..], it.as_deref()));
-            let change = kv_core::SystemChange {
-                expected: Vec::new(),
-                writes: writes.collect(),
-            };
+            let change = kv_core::SystemChange { expected: Vec::new(), writes: writes.collect() };
             let reply = machine.execute_located(
                 &mut table,
                 &kv_core::Command::System(Box::new(change)),

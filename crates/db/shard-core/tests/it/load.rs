@@ -41,9 +41,7 @@ fn carried(configuration: &Configuration, requests: &[u64]) -> BTreeMap<GroupId,
 }
 
 pub(crate) fn moved(from: &Configuration, to: &Configuration) -> usize {
-    (0..SLOT_COUNT)
-        .filter(|&slot| from.wanted(slot) != to.wanted(slot))
-        .count()
+    (0..SLOT_COUNT).filter(|&slot| from.wanted(slot) != to.wanted(slot)).count()
 }
 
 #[test]
@@ -54,9 +52,7 @@ fn hot_slots_part_company_and_the_hottest_stays() {
     // Three adjacent hot slots in the first group.
     requests[10..13].copy_from_slice(&[50_000, 40_000, 30_000]);
     let next = two.relieve(&by_requests(&requests)).unwrap();
-    let away: Vec<u16> = (10..13)
-        .filter(|&slot| next.wanted(slot) != group(1))
-        .collect();
+    let away: Vec<u16> = (10..13).filter(|&slot| next.wanted(slot) != group(1)).collect();
     assert_eq!(away, [10]);
     assert_eq!(moved(&two, &next), 1);
     assert_eq!(settled(next).relieve(&by_requests(&requests)), None);
@@ -103,10 +99,7 @@ fn one_huge_slot_does_not_move_back_and_forth() {
         let (mut sizes, requests) = (vec![0; slots], vec![rate; slots]);
         sizes[slot] = 300 << 20;
         let rounds = moves(&mut relief, &mut present, (&sizes, &requests));
-        assert!(
-            rounds.iter().all(|it| *it < 3),
-            "{slot}, {rate}: {rounds:?}"
-        );
+        assert!(rounds.iter().all(|it| *it < 3), "{slot}, {rate}: {rounds:?}");
         // Other data is balanced again once it outweighs that slot.
         for slot in present.wanted_of(group(1)).iter() {
             sizes[usize::from(slot)] = 1 << 20;
@@ -142,10 +135,7 @@ fn nothing_swings_back_and_forth() {
                 (steps, last) = (steps + 1, round);
             }
         }
-        assert!(
-            steps <= 3 && last <= 5,
-            "seed {seed}: {steps} steps, the last in {last}"
-        );
+        assert!(steps <= 3 && last <= 5, "seed {seed}: {steps} steps, the last in {last}");
         let (total, hottest) = (rates.iter().sum::<u64>(), *rates.iter().max().unwrap());
         let most = *carried(&present, &rates).values().max().unwrap();
         let fair = total / count;

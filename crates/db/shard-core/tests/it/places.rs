@@ -13,9 +13,7 @@ fn nodes(ids: impl IntoIterator<Item = u64>) -> Vec<NodeId> {
 
 fn homes(zones: &[&str]) -> Homes {
     let zones = (1..).zip(zones).filter(|(_, zone)| !zone.is_empty());
-    zones
-        .map(|(id, zone)| (NodeId::new(id), (*zone).to_owned()))
-        .collect()
+    zones.map(|(id, zone)| (NodeId::new(id), (*zone).to_owned())).collect()
 }
 
 /// A cluster of `count` nodes, with these placements for the groups from 2 on.
@@ -69,8 +67,7 @@ fn all_ways(count: u64, groups: &[Vec<NodeId>]) -> Vec<Vec<Vec<NodeId>>> {
         if set.count_ones() as usize == first.len() {
             let chosen = nodes((1..=count).filter(|id| (set >> (id - 1)) & 1 == 1));
             ways.extend(
-                rest.iter()
-                    .map(|rest| [core::slice::from_ref(&chosen), &rest[..]].concat()),
+                rest.iter().map(|rest| [core::slice::from_ref(&chosen), &rest[..]].concat()),
             );
         }
     }
@@ -95,9 +92,7 @@ fn no_way_is_better_than_what_is_chosen() {
     let mut prng = Prng::from_seed(11);
     for round in 0..150 {
         let count = 2 + prng.below(3);
-        let homes: Vec<&str> = (0..count)
-            .map(|_| ["", "a", "b", "c"][prng.index(4)])
-            .collect();
+        let homes: Vec<&str> = (0..count).map(|_| ["", "a", "b", "c"][prng.index(4)]).collect();
         let homes = self::homes(&homes);
         let groups = 1 + prng.below(3);
         let before = random_groups(&mut prng, count, groups);
@@ -105,11 +100,7 @@ fn no_way_is_better_than_what_is_chosen() {
         let after = placed(&configuration.spread_nodes(&homes, None).unwrap());
         let ways = all_ways(count, &before);
         let best = ways.iter().map(|way| costs(&before, way, &homes)).min();
-        assert_eq!(
-            Some(costs(&before, &after, &homes)),
-            best,
-            "round {round}: {before:?}"
-        );
+        assert_eq!(Some(costs(&before, &after, &homes)), best, "round {round}: {before:?}");
         // Draining a node moves only its own replicas, and places them optimally.
         let gone = NodeId::new(1 + prng.below(count));
         let Ok(drained) = configuration.drain(gone, &homes, None) else {
@@ -159,9 +150,7 @@ fn a_group_comes_to_different_zones_and_to_the_nodes_that_have_least() {
     let homes = homes(&["a", "a", "b", "b", "c", "c"]);
     let mut configuration = cluster(6, &[]);
     for id in 2..=7 {
-        configuration = configuration
-            .join_anywhere(group(id), &homes, None)
-            .unwrap();
+        configuration = configuration.join_anywhere(group(id), &homes, None).unwrap();
     }
     let groups = placed(&configuration);
     assert_eq!(costs(&groups, &groups, &homes), [0, 6 * 3, 0]);
@@ -178,10 +167,7 @@ fn a_group_comes_to_different_zones_and_to_the_nodes_that_have_least() {
             back.join_anywhere(group(9), &homes, Some(7)),
             "group 9 can't have 7 replicas: there are 6 nodes for them; add a node, or lower --replicas",
         ),
-        (
-            five.drain(NodeId::new(7), &homes, None),
-            "node 7 is not a member of the cluster",
-        ),
+        (five.drain(NodeId::new(7), &homes, None), "node 7 is not a member of the cluster"),
         (
             cluster(3, &[nodes(1..=3)]).drain(NodeId::new(3), &homes, None),
             "group 2 can't have 3 replicas: there are 2 nodes for them; add a node, or lower --replicas",
@@ -258,9 +244,7 @@ fn a_drained_node_stays_empty_until_an_administrator_says_otherwise() {
     let more = drained.join_anywhere(group(4), &homes, None).unwrap();
     assert_eq!(placed(&more), vec![nodes(1..=3); 3]);
     assert_eq!(
-        more.drain(NodeId::new(3), &homes, None)
-            .unwrap_err()
-            .to_string(),
+        more.drain(NodeId::new(3), &homes, None).unwrap_err().to_string(),
         "group 2 can't have 3 replicas: there are 2 nodes for them \
          (drained: 4, 5, until `kontiki shard balance --nodes`); add a node, or lower --replicas"
     );
@@ -270,10 +254,7 @@ fn a_drained_node_stays_empty_until_an_administrator_says_otherwise() {
     assert_eq!(named.unwrap().drained, set([4]));
     let even = more.spread_nodes(&homes, None).unwrap();
     assert!(even.drained.is_empty());
-    assert_eq!(
-        placed(&even).concat().iter().collect::<BTreeSet<_>>().len(),
-        5
-    );
+    assert_eq!(placed(&even).concat().iter().collect::<BTreeSet<_>>().len(), 5);
 }
 
 #[test]
@@ -304,11 +285,7 @@ fn a_new_group_avoids_unfit_nodes_while_enough_others_are_left() {
         let join = |it: &Configuration| it.join_anywhere(group, &homes, None);
         let next = first.avoiding(&unfit, join).unwrap();
         assert!(next.drained.is_empty());
-        let mut nodes: Vec<_> = next.groups[&group]
-            .nodes
-            .iter()
-            .map(|it| it.get())
-            .collect();
+        let mut nodes: Vec<_> = next.groups[&group].nodes.iter().map(|it| it.get()).collect();
         nodes.sort_unstable();
         nodes
     };
@@ -325,14 +302,8 @@ fn no_change_moves_a_replica_to_an_unfit_node_unless_it_is_needed() {
     let after =
         |change: &dyn Fn(&Configuration) -> _| placed(&before.avoiding(&unfit, change).unwrap());
     assert_eq!(after(&|it| it.spread_nodes(&homes, None)), placed(&before));
-    assert_eq!(
-        after(&|it| it.evacuate(NodeId::new(4), &homes))[0],
-        nodes(1..=3)
-    );
-    assert_eq!(
-        after(&|it| it.join_anywhere(group(9), &homes, None))[3],
-        nodes(1..=3)
-    );
+    assert_eq!(after(&|it| it.evacuate(NodeId::new(4), &homes))[0], nodes(1..=3));
+    assert_eq!(after(&|it| it.join_anywhere(group(9), &homes, None))[3], nodes(1..=3));
     let drained = after(&|it| it.drain(NodeId::new(1), &homes, None));
     assert_eq!(drained[..2], [nodes([2, 3, 4]), nodes([2, 3, 5])]);
     assert_eq!(drained[2].len(), 3);

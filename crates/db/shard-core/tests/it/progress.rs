@@ -54,10 +54,7 @@ fn a_journey_tells_what_went_what_will_and_how_fast() {
     let (begun, handover) = left.begin_handover(group(1), 16_384).unwrap();
     journey.begin(at(3_100), arrived, &begun, &handover, DATA_BYTES);
     let left = journey.progress(at(3_100), number, 3_700).left;
-    assert_eq!(
-        left, arrived.left,
-        "records that await deletion don't count"
-    );
+    assert_eq!(left, arrived.left, "records that await deletion don't count");
     journey.copied(at(3_200), 1_000_000);
     journey.waited(Duration::from_millis(2));
     let all = journey.arrived(at(3_200), number, 3_800);
@@ -93,11 +90,7 @@ fn a_new_leader_continues_the_progress_and_another_change_resets_it() {
     let (begun, handover) = two().begin_handover(group(1), 4_096).unwrap();
     let passing = begun.pass_handover(handover.id).unwrap();
     let handover = passing.passing(group(1)).unwrap().clone();
-    let before = Progress {
-        slots: 10,
-        bytes: 1_000,
-        ..Progress::new(begun.number, 5)
-    };
+    let before = Progress { slots: 10, bytes: 1_000, ..Progress::new(begun.number, 5) };
     let mut journey = Journey::default();
     journey.begin(at(0), before, &passing, &handover, DATA_BYTES);
     let ended = journey.arrived(at(0), begun.number, 9);
@@ -110,13 +103,8 @@ fn a_new_leader_continues_the_progress_and_another_change_resets_it() {
 
 #[test]
 fn nearly_empty_slots_are_estimated_by_their_number() {
-    let mut progress = Progress {
-        told_ms: 11_000,
-        bytes: 450,
-        left: 20,
-        rate: 12,
-        ..Progress::new(1, 1_000)
-    };
+    let mut progress =
+        Progress { told_ms: 11_000, bytes: 450, left: 20, rate: 12, ..Progress::new(1, 1_000) };
     assert_eq!(progress.time_left_for(9_000), None, "no slot has moved");
     progress.slots = 1_000;
     assert_eq!(progress.time_left_for(9_000), Some(Duration::from_secs(90)));

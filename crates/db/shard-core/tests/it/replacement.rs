@@ -31,10 +31,7 @@ fn restored(configuration: &Configuration, ready: &[u64]) -> Option<Configuratio
 #[test]
 fn the_replica_count_is_restored_on_the_same_or_another_node() {
     let (three, lost, homes) = (cluster(&[1, 2, 3]), NodeId::new(3), Homes::new());
-    for reduced in [
-        three.evacuate(lost, &homes),
-        three.drain(lost, &homes, Some(2)),
-    ] {
+    for reduced in [three.evacuate(lost, &homes), three.drain(lost, &homes, Some(2))] {
         let reduced = placed(&reduced.unwrap());
         assert_eq!(reduced.groups[&group(2)].nodes, nodes(&[1, 2]));
         assert_eq!(reduced.replicas_wanted(group(2)), 3);
@@ -83,9 +80,7 @@ fn a_group_keeps_its_replica_count_while_a_node_repairs_itself() {
         assert_eq!(whole.groups[&group(2)].nodes, nodes(&all));
     }
     // It restarted before it had seen its removal, and withdraws again.
-    let again = restored(&short, &[1, 2, 3])
-        .unwrap()
-        .withdraw(group(2), lost);
+    let again = restored(&short, &[1, 2, 3]).unwrap().withdraw(group(2), lost);
     assert_eq!(again.unwrap().replicas_wanted(group(2)), 3);
     let by_hand = short.place(group(2), nodes(&[1, 2, 4])).unwrap();
     assert_eq!(restored(&by_hand, &[1, 2, 3, 4]), None);

@@ -100,10 +100,9 @@ impl Router for Cluster {
 #[test]
 fn clients_run_by_themselves_if_a_group_that_not_all_need_cannot_prepare() {
     let not_reached = vec![vec![Reply::Error(ReplyError::NotReached)]; 2];
-    for (failure, for_all) in [
-        (Failure::NoLeader, Err(Failure::NoLeader)),
-        (Failure::Unknown, Ok(Some(not_reached))),
-    ] {
+    for (failure, for_all) in
+        [(Failure::NoLeader, Err(Failure::NoLeader)), (Failure::Unknown, Ok(Some(not_reached)))]
+    {
         let cluster = Cluster::new(failure);
         assert_eq!(cluster.run([&KEYS, &KEYS[..2]]), Ok(None));
         assert_eq!(cluster.run([&KEYS, &KEYS]), for_all);

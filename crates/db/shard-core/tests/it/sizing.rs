@@ -19,10 +19,7 @@ impl World {
     /// Empty slots with equal request rates.
     fn even(requests: u64) -> Self {
         let count = usize::from(SLOT_COUNT);
-        Self {
-            requests: vec![requests / count as u64; count],
-            bytes: vec![0; count],
-        }
+        Self { requests: vec![requests / count as u64; count], bytes: vec![0; count] }
     }
 
     fn loads(&self, present: &Configuration, noise: &mut impl FnMut(u64) -> u64) -> Loads {
@@ -71,10 +68,9 @@ fn sizing(least: u32, most: u32) -> Sizing {
 fn random_world(prng: &mut Prng, sizing: &Sizing) -> World {
     let mut world = World::even(0);
     // Up to ten groups' worth of requests and of bytes, spread evenly except for a few slots.
-    for (slots, whole) in [
-        (&mut world.requests, sizing.requests()),
-        (&mut world.bytes, sizing.bytes()),
-    ] {
+    for (slots, whole) in
+        [(&mut world.requests, sizing.requests()), (&mut world.bytes, sizing.bytes())]
+    {
         let each = prng.below(10 * whole) / u64::from(SLOT_COUNT);
         slots.fill(each);
         for _ in 0..prng.below(300) {
@@ -117,10 +113,7 @@ fn as_many_groups_as_the_load_fills_and_none_come_and_go() {
         let count = *counts.last().unwrap();
         let what = format!("seed {seed}: {counts:?}, {:.2} full", world.full(&sizing));
         assert!(last < LOOKS - 10, "{what}: the last in look {last}");
-        assert!(
-            counts.is_sorted() || counts.iter().rev().is_sorted(),
-            "{what}"
-        );
+        assert!(counts.is_sorted() || counts.iter().rev().is_sorted(), "{what}");
         let (least, most) = (u64::from(least), u64::from(most));
         assert!((least..=most).contains(&count), "{what}");
         let full = world.full(&sizing);
@@ -130,10 +123,7 @@ fn as_many_groups_as_the_load_fills_and_none_come_and_go() {
         came += u64::from(count > first);
         went += u64::from(count < first);
     }
-    assert!(
-        came >= 1 && went >= 1,
-        "{came} times more, {went} times fewer"
-    );
+    assert!(came >= 1 && went >= 1, "{came} times more, {went} times fewer");
 }
 
 #[test]
@@ -157,10 +147,7 @@ fn a_new_group_gets_its_part_of_the_load_after_three_looks() {
     assert_eq!(two.groups[&group(2)].nodes.len(), 3);
     let carries = |it: &Configuration, id| {
         let slots = it.wanted_of(group(id));
-        slots
-            .iter()
-            .map(|slot| world.requests[usize::from(slot)])
-            .sum::<u64>()
+        slots.iter().map(|slot| world.requests[usize::from(slot)]).sum::<u64>()
     };
     let [a, b] = [carries(&two, 1), carries(&two, 2)];
     assert!(a.abs_diff(b) < a / 10, "{a} and {b}");
@@ -168,10 +155,7 @@ fn a_new_group_gets_its_part_of_the_load_after_three_looks() {
     assert_eq!(two.resize(&world.exact(&two), &homes, &ready(1..=3)), None);
     let two = settled(two);
     assert_eq!(two.relieve(&world.exact(&two)), None);
-    assert!(
-        two.resize(&world.exact(&two), &homes, &ready(1..=3))
-            .is_some()
-    );
+    assert!(two.resize(&world.exact(&two), &homes, &ready(1..=3)).is_some());
 }
 
 #[test]
@@ -208,9 +192,7 @@ fn the_one_with_the_least_data_leaves_and_only_its_slots_move() {
 fn a_group_begins_only_where_all_of_its_nodes_are_there() {
     let sizing = sizing(1, 8);
     let zones = [(1, "a"), (2, "a"), (3, "b"), (4, "c"), (5, "c")];
-    let homes: Homes = zones
-        .map(|(id, zone)| (NodeId::new(id), zone.to_owned()))
-        .into();
+    let homes: Homes = zones.map(|(id, zone)| (NodeId::new(id), zone.to_owned())).into();
     let world = World::even(90_000);
     let grow = |it: &Configuration, ready: BTreeSet<NodeId>| {
         let next = it.resize(&world.exact(it), &homes, &ready)?;
@@ -218,9 +200,7 @@ fn a_group_begins_only_where_all_of_its_nodes_are_there() {
         let new = next.groups.iter().find(|(id, group)| {
             group.takes_part && !known.get(id).is_some_and(|before| before.takes_part)
         });
-        let (id, nodes) = new
-            .map(|(id, group)| (id.get(), group.nodes.clone()))
-            .unwrap();
+        let (id, nodes) = new.map(|(id, group)| (id.get(), group.nodes.clone())).unwrap();
         let nodes: Vec<_> = nodes.iter().map(|node| node.get()).collect();
         Some((settled(next), id, nodes))
     };
@@ -272,20 +252,8 @@ fn hot_slots_dont_keep_the_others_together() {
 #[test]
 fn bounds_are_sensible_and_a_plain_balance_ends_it() {
     for (least, most, requests, bytes, text) in [
-        (
-            0,
-            5,
-            None,
-            None,
-            "from 0 to 5 groups: choose from 1 to 100, the smaller number first",
-        ),
-        (
-            5,
-            2,
-            None,
-            None,
-            "from 5 to 2 groups: choose from 1 to 100, the smaller number first",
-        ),
+        (0, 5, None, None, "from 0 to 5 groups: choose from 1 to 100, the smaller number first"),
+        (5, 2, None, None, "from 5 to 2 groups: choose from 1 to 100, the smaller number first"),
         (
             1,
             101,

@@ -142,10 +142,9 @@ fn only_refused_commands_are_retried() {
 
 #[test]
 fn a_failed_group_is_not_asked_again_and_the_others_keep_their_replies() {
-    for (failure, error) in [
-        (Failure::Unknown, ReplyError::Undecided),
-        (Failure::NoLeader, ReplyError::NotReached),
-    ] {
+    for (failure, error) in
+        [(Failure::Unknown, ReplyError::Undecided), (Failure::NoLeader, ReplyError::NotReached)]
+    {
         let (cluster, mut expected) = (Cluster::new(Some(Err(failure))), in_order());
         for nth in [0, 3, 5] {
             expected[nth] = Reply::Error(error);

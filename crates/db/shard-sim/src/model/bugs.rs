@@ -84,10 +84,7 @@ async fn faulty(router: &Router, command: &Command<'_>, bug: RoutingBug) -> Resu
 
 /// Whether the group of its key can run a command without the others.
 fn is_plain(command: &Command<'_>) -> bool {
-    !matches!(
-        command,
-        Command::Once(_) | Command::Fenced(_) | Command::Transaction(_)
-    )
+    !matches!(command, Command::Once(_) | Command::Fenced(_) | Command::Transaction(_))
 }
 
 async fn correct(router: &Router, command: &Command<'_>) -> Result<Reply, Lost> {
@@ -98,11 +95,7 @@ async fn correct(router: &Router, command: &Command<'_>) -> Result<Reply, Lost> 
 /// One attempt in the group of the command's first key.
 async fn in_first_group(router: &Router, command: &Command<'_>) -> Result<Reply, Lost> {
     let group = router.holder(command.first_key().map_or(0, hash_slot), 0);
-    router
-        .ask(group, batch_of(command))
-        .await?
-        .pop()
-        .ok_or(Lost)
+    router.ask(group, batch_of(command)).await?.pop().ok_or(Lost)
 }
 
 fn batch_of(command: &Command<'_>) -> Batch {

@@ -48,11 +48,7 @@ pub(super) struct Request<'a> {
 
 impl<'a> Request<'a> {
     pub(super) const fn plain(command: Command<'a>) -> Self {
-        Self {
-            command,
-            token: None,
-            fencing: Fencing::None,
-        }
+        Self { command, token: None, fencing: Fencing::None }
     }
 
     /// The request as a client resends it after losing its connection, and with it its `WATCH`.
@@ -97,12 +93,7 @@ pub(super) struct Generator<'a> {
 
 impl<'a> Generator<'a> {
     pub(super) const fn new(prng: Prng, wide_keys: &'a [String]) -> Self {
-        Self {
-            prng,
-            wide_keys,
-            sent: Vec::new(),
-            tokens: 0,
-        }
+        Self { prng, wide_keys, sent: Vec::new(), tokens: 0 }
     }
 
     pub(super) fn pipeline(&mut self) -> (Vec<Request<'a>>, Order) {
@@ -150,10 +141,8 @@ impl<'a> Generator<'a> {
         let mut request = Request::plain(command);
         if !request.command.is_read_only() {
             self.tokens += 1;
-            request.token = self.prng.chance(1, 2).then_some(Token {
-                user: 0,
-                number: self.tokens,
-            });
+            request.token =
+                self.prng.chance(1, 2).then_some(Token { user: 0, number: self.tokens });
             request.fencing = match self.prng.below(12) {
                 0 => Fencing::Stale,
                 1 | 2 => Fencing::Current,
@@ -176,11 +165,7 @@ impl<'a> Generator<'a> {
         let compares = compares.collect();
         let [then, otherwise] = [self.prng.range(1..4), self.prng.below(2)]
             .map(|count| (0..count).map(|_| self.command()).collect());
-        Command::Transaction(Box::new(Transaction {
-            compares,
-            then,
-            otherwise,
-        }))
+        Command::Transaction(Box::new(Transaction { compares, then, otherwise }))
     }
 
     /// `MGET`, `MSET` or `DEL` of 63, 64 or 65 keys.
@@ -188,9 +173,7 @@ impl<'a> Generator<'a> {
         let keys = self.wide_keys[self.prng.index(3)..].iter();
         let keys = keys.map(String::as_bytes);
         match self.prng.below(4) {
-            0 => Command::Delete {
-                keys: keys.collect(),
-            },
+            0 => Command::Delete { keys: keys.collect() },
             1 => Command::MultiPut {
                 pairs: keys.map(|key| (key, key)).collect(),
                 only_if_none_exists: false,
@@ -205,66 +188,37 @@ impl<'a> Generator<'a> {
     fn command(&mut self) -> Command<'a> {
         let (key, other) = (self.key(), self.key());
         let value = &b"123456789"[self.prng.index(9)..][..1];
-        let conditions = [
-            Condition::Always,
-            Condition::IfAbsent,
-            Condition::IfValue(value),
-        ];
+        let conditions = [Condition::Always, Condition::IfAbsent, Condition::IfValue(value)];
         let condition = conditions[self.prng.index(3)];
         let expiry = [Expiry::Clear, Expiry::Keep, Expiry::Set(DEADLINE)][self.prng.index(3)];
         let flag = self.prng.chance(1, 2);
         match self.prng.below(24) {
             0 | 1 => Command::Get { key },
-            2 => Command::Look {
-                key,
-                with_value: flag,
-            },
+            2 => Command::Look { key, with_value: flag },
             3 => Command::Count,
             4 => Command::List(ListQuery::new(b"", flag.then_some(key), 4)),
             5 => Command::Clear,
             6 | 7 => Command::Put(Put {
                 expiry,
                 condition,
-                returning: if flag {
-                    Returning::Old
-                } else {
-                    Returning::Status
-                },
+                returning: if flag { Returning::Old } else { Returning::Status },
                 ..Put::new(key, value)
             }),
-            8 => Command::SetRange {
-                key,
-                offset: 0,
-                value,
-            },
-            9 => Command::Delete {
-                keys: vec![key, other],
-            },
+            8 => Command::SetRange { key, offset: 0, value },
+            9 => Command::Delete { keys: vec![key, other] },
             10 => Command::DeleteIf { key, condition },
             11 => Command::IncrementFloat { key, by: value },
             12 => Command::GetDelete { key },
             13 => Command::GetExpire { key, expiry },
-            14 => Command::Expire {
-                key,
-                deadline: DEADLINE,
-                condition: ExpireCondition::IfNone,
-            },
+            14 => Command::Expire { key, deadline: DEADLINE, condition: ExpireCondition::IfNone },
             15 => Command::Persist { key },
             16 | 17 => Command::MultiPut {
                 pairs: vec![(key, value), (other, value)],
                 only_if_none_exists: flag,
             },
-            18 => Command::Rename {
-                source: key,
-                target: other,
-                only_if_absent: flag,
-            },
+            18 => Command::Rename { source: key, target: other, only_if_absent: flag },
             19 | 20 => Command::Increment { key, by: 1 },
-            _ => Command::Append {
-                key,
-                value,
-                returning: AppendReturning::NewLength,
-            },
+            _ => Command::Append { key, value, returning: AppendReturning::NewLength },
         }
     }
 }

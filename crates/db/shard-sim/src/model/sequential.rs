@@ -69,10 +69,8 @@ impl Model {
         if request.fencing == Fencing::Stale {
             return Reply::Error(ReplyError::UnknownToken);
         }
-        let all_keys = Command::List(ListQuery {
-            keys_only: true,
-            ..ListQuery::new(b"", None, 1_000)
-        });
+        let all_keys =
+            Command::List(ListQuery { keys_only: true, ..ListQuery::new(b"", None, 1_000) });
         let command = match &request.command {
             Command::Keys { .. } => &all_keys,
             other => other,
@@ -88,8 +86,7 @@ impl Model {
             self.saved.clear();
         }
         let reply = normalized(reply);
-        self.saved
-            .extend(request.token.map(|token| (token, reply.clone())));
+        self.saved.extend(request.token.map(|token| (token, reply.clone())));
         reply
     }
 }
@@ -112,9 +109,7 @@ fn normalized(mut reply: Reply) -> Reply {
         Reply::Error(error @ ReplyError::Fenced { .. }) => *error = ReplyError::UnknownToken,
         Reply::Seen(seen) => {
             seen.time = ClusterTime::default();
-            seen.record
-                .iter_mut()
-                .for_each(|(meta, _)| blur(meta, true));
+            seen.record.iter_mut().for_each(|(meta, _)| blur(meta, true));
         }
         Reply::Listing(page) => {
             page.time = ClusterTime::default();

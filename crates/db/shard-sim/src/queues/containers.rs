@@ -19,11 +19,7 @@ pub(super) fn command(line: &str, seed: u64) -> Command<'_> {
     let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
     match words[..] {
         [b"del", key] => Command::Delete { keys: vec![key] },
-        [b"rename", source, target] => Command::Rename {
-            source,
-            target,
-            only_if_absent: false,
-        },
+        [b"rename", source, target] => Command::Rename { source, target, only_if_absent: false },
         _ => Command::Call(Call::new(op(line), words[1..].iter().copied(), seed)),
     }
 }

@@ -204,11 +204,7 @@ impl Queues {
 
     fn draw_key(&self) -> &'static str {
         self.draw(|prng| {
-            let keys: &[_] = if prng.chance(2, 3) {
-                &QUEUES
-            } else {
-                &BACKLOGS
-            };
+            let keys: &[_] = if prng.chance(2, 3) { &QUEUES } else { &BACKLOGS };
             keys[prng.index(keys.len())]
         })
     }

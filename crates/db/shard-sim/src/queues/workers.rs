@@ -49,9 +49,7 @@ impl Queues {
         if line.starts_with("blmove") {
             let moved = elements(&self.call(session, &take(processing, 9)).await);
             if moved != jobs {
-                self.check(Err(format!(
-                    "{line} returned {jobs:?}, but moved {moved:?}"
-                )));
+                self.check(Err(format!("{line} returned {jobs:?}, but moved {moved:?}")));
             }
         }
         let delivered = self.ledger().deliver(&jobs);
@@ -85,9 +83,7 @@ impl Queues {
                 }
             }
             let waiter = (ticket, now >= deadline);
-            outcome = self
-                .attempt(session, &mut blocking, &mut policy, waiter)
-                .await;
+            outcome = self.attempt(session, &mut blocking, &mut policy, waiter).await;
             self.ledger().summary.woken += u64::from(matches!(outcome, Outcome::Served(_)));
             if now >= deadline {
                 let Some(pause) = policy.pause(now.since(deadline)) else {
@@ -124,10 +120,7 @@ impl Queues {
                 Ok(available) => available,
                 Err(reply) => return Outcome::Served(reply),
             };
-            let earliest = self
-                .ledger()
-                .waiters
-                .choose(ticket, &available, takes_surplus);
+            let earliest = self.ledger().waiters.choose(ticket, &available, takes_surplus);
             if chosen.is_none() {
                 policy.probed(self.ledger().waiters.prospect(ticket, &available));
             }

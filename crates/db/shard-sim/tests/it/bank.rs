@@ -30,10 +30,7 @@ fn each_planted_mistake_of_transactions_is_found() {
 #[test]
 fn ten_groups_write_seven_times_as_much_as_one_at_least() {
     let [one, ten] = [1, 10].map(|groups| Scale::of(groups).expect("nothing fails"));
-    assert!(
-        one.writes > 200 && ten.writes >= 7 * one.writes,
-        "{one:?} {ten:?}"
-    );
+    assert!(one.writes > 200 && ten.writes >= 7 * one.writes, "{one:?} {ten:?}");
 }
 
 #[test]

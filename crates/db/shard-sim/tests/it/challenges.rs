@@ -80,9 +80,7 @@ fn test_challenge2_partial() {
         })?;
         let written = story.write(&there, "2", SOON)?;
         let found = story.read(&there, "2", SOON)?;
-        check([written, found] == [rest.len(); 2], || {
-            format!("{written} writes, {found} reads")
-        })
+        check([written, found] == [rest.len(); 2], || format!("{written} writes, {found} reads"))
     });
 }
 

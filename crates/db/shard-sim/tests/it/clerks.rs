@@ -8,11 +8,7 @@ use shard_sim::{Network, Reach, Settings, Story};
 use crate::{FOUR, Told, check, found, join, keys, leave, ms, read, tell, write};
 
 fn with_clerks(clerks: usize, network: Network) -> Settings {
-    Settings {
-        sharers: clerks,
-        network,
-        ..FOUR
-    }
+    Settings { sharers: clerks, network, ..FOUR }
 }
 
 /// For 20 s, two groups join and leave.
@@ -163,10 +159,7 @@ fn unreliable(story: &mut Story, pause: Duration) -> Told {
 /// `TestUnreliable2_5B`.
 #[test]
 fn test_unreliable2_5b() {
-    let settings = Settings {
-        counters: 10,
-        ..with_clerks(0, Network::Unreliable)
-    };
+    let settings = Settings { counters: 10, ..with_clerks(0, Network::Unreliable) };
     let sum = tell(2, settings, |story| unreliable(story, ms(900)));
     assert!(sum.writes >= 1_000, "{sum:?}");
 }

@@ -44,10 +44,7 @@ fn a_cross_shard_command_waits_for_two_commits_whatever_the_number_of_groups() {
         ..Transaction::default()
     }));
     for groups in [2, 3, 8] {
-        let settings = Settings {
-            groups,
-            ..Settings::QUIET
-        };
+        let settings = Settings { groups, ..Settings::QUIET };
         tell(1, settings, |story| {
             story.join(2..=groups)?;
             // Every server learns of the last migration.
@@ -87,9 +84,7 @@ fn a_migration_of_contended_keys_leaves_no_reservation_behind() {
             "the slots have not migrated".to_owned()
         })?;
         // A reservation that is left behind stalls all clients for a second.
-        check(migrating_ms < usual_ms + 500, || {
-            format!("{migrating_ms} ms instead of {usual_ms}")
-        })
+        check(migrating_ms < usual_ms + 500, || format!("{migrating_ms} ms instead of {usual_ms}"))
     });
 }
 
@@ -97,10 +92,7 @@ fn a_migration_of_contended_keys_leaves_no_reservation_behind() {
 /// virtual milliseconds that this took.
 fn contend(story: &mut Story, before: i64) -> Result<u64, String> {
     let keys = keys(10);
-    let increments = keys.iter().map(|key| Command::Increment {
-        key: key.as_bytes(),
-        by: 1,
-    });
+    let increments = keys.iter().map(|key| Command::Increment { key: key.as_bytes(), by: 1 });
     let mut batch = Batch::new();
     batch.push(&Command::Transaction(Box::new(Transaction {
         then: increments.collect(),

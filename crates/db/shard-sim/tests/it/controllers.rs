@@ -30,16 +30,10 @@ fn test_recover_ctrler_5b() {
             story.change(toggle(3 + round % 2))?;
             story.run(ms(20 * round))?;
             let killed = leaders(story);
-            killed
-                .iter()
-                .for_each(|it| story.set_reach(*it, Reach::Down));
+            killed.iter().for_each(|it| story.set_reach(*it, Reach::Down));
             let settled = story.settle(SOON * 2)?;
-            check(settled.is_some(), || {
-                "the migration did not resume".to_owned()
-            })?;
-            killed
-                .iter()
-                .for_each(|it| story.set_reach(*it, Reach::All));
+            check(settled.is_some(), || "the migration did not resume".to_owned())?;
+            killed.iter().for_each(|it| story.set_reach(*it, Reach::All));
             read(story, &keys, "here")?;
         }
         Ok(())
@@ -48,11 +42,7 @@ fn test_recover_ctrler_5b() {
 
 /// For 2 s, 4 controllers make arbitrary concurrent changes.
 fn fight(network: Network) {
-    let settings = Settings {
-        administrators: 4,
-        network,
-        ..FOUR
-    };
+    let settings = Settings { administrators: 4, network, ..FOUR };
     let sum = tell(2, settings, |story| {
         let keys = keys(30);
         write(story, &keys, "here")?;
@@ -96,9 +86,7 @@ fn test_partition_controller_join_5c() {
         story.set_reach(old, Reach::Nobody);
         story.set_groups([3], Reach::All);
         let settled = story.settle(SOON * 2)?;
-        check(settled.is_some(), || {
-            "the migration did not resume".to_owned()
-        })?;
+        check(settled.is_some(), || "the migration did not resume".to_owned())?;
         write(story, &keys, "2")?;
         let before = story.configuration();
         story.set_reach(old, Reach::All);
@@ -115,11 +103,7 @@ fn test_partition_controller_join_5c() {
 /// Their successors continue, and make another change. Then the old ones return, and resume their
 /// stale work.
 fn partition_recovery(rounds: u64, clerks: usize, network: Network) -> Summary {
-    let settings = Settings {
-        sharers: clerks,
-        network,
-        ..FOUR
-    };
+    let settings = Settings { sharers: clerks, network, ..FOUR };
     let sum = tell(2, settings, |story| {
         let keys = keys(30);
         found(story, [2])?;
@@ -129,8 +113,7 @@ fn partition_recovery(rounds: u64, clerks: usize, network: Network) -> Summary {
             story.begin_change(first, toggle(3));
             story.run(ms(5 + 17 * round))?;
             let cut = leaders(story);
-            cut.iter()
-                .for_each(|it| story.set_reach(*it, Reach::Nobody));
+            cut.iter().for_each(|it| story.set_reach(*it, Reach::Nobody));
             story.run(ms(400))?;
             come_back(story, &cut, round)?;
             read(story, &keys, "here")?;
@@ -145,9 +128,7 @@ fn come_back(story: &mut Story, cut: &[Server], round: u64) -> Told {
     if round.is_multiple_of(2) {
         story.change(toggle(4))?;
         let settled = story.settle(SOON * 4)?;
-        check(settled.is_some(), || {
-            "the migration did not resume".to_owned()
-        })?;
+        check(settled.is_some(), || "the migration did not resume".to_owned())?;
     }
     cut.iter().for_each(|it| story.set_reach(*it, Reach::All));
     story.run(ms(300))
@@ -191,10 +172,7 @@ fn test_basic_historical_queries() {
         // Migrations keep the configuration's number. The last one is still current, not history.
         configurations.pop();
         for replica in 0..REPLICAS {
-            let server = Server {
-                group: CONTROLLER,
-                replica,
-            };
+            let server = Server { group: CONTROLLER, replica };
             story.set_reach(server, Reach::Down);
             story.run(ms(1_000))?;
             for (number, known) in (1..).zip(&configurations) {
@@ -224,9 +202,7 @@ fn test_basic_move() {
             story.change(move |it| it.assign(&sent, group(id)).ok())?;
             let settled = story.settle(SOON)?;
             let is_there = slots.is_subset(&story.served_by(group(id)));
-            check(settled.is_some() && is_there, || {
-                format!("{slots} are elsewhere")
-            })?;
+            check(settled.is_some() && is_there, || format!("{slots} are elsewhere"))?;
         }
         read(story, &keys, "here")
     });
@@ -236,17 +212,11 @@ fn test_basic_move() {
 /// half of them leave.
 #[test]
 fn test_basic_concurrent_leave_join() {
-    let settings = Settings {
-        groups: 11,
-        ..Settings::QUIET
-    };
+    let settings = Settings { groups: 11, ..Settings::QUIET };
     tell(1, settings, |story| {
         let at_once = |story: &mut Story, groups: &[u64]| {
             for id in groups {
-                let server = Server {
-                    group: group(*id),
-                    replica: 0,
-                };
+                let server = Server { group: group(*id), replica: 0 };
                 story.begin_change(server, toggle(*id));
             }
             story.run(ms(1_000))
@@ -258,13 +228,10 @@ fn test_basic_concurrent_leave_join() {
         let shares = (1..=11).map(|id| configuration.wanted_of(group(id)).len());
         let shares: Vec<_> = shares.filter(|share| *share > 0).collect();
         let (least, most) = (shares.iter().min(), shares.iter().max());
-        let is_even = least
-            .zip(most)
-            .is_some_and(|(least, most)| most - least <= 1);
-        check(
-            configuration.number == 16 && shares.len() == 6 && is_even,
-            || format!("number {}, shares {shares:?}", configuration.number),
-        )
+        let is_even = least.zip(most).is_some_and(|(least, most)| most - least <= 1);
+        check(configuration.number == 16 && shares.len() == 6 && is_even, || {
+            format!("number {}, shares {shares:?}", configuration.number)
+        })
     });
 }
 

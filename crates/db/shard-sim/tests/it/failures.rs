@@ -17,9 +17,7 @@ fn test_join_leave_5b() {
         story.set_groups([3], Reach::Down);
         story.change(leave(3))?;
         let settled = story.settle(SOON)?;
-        check(settled.is_none(), || {
-            "its slots were unavailable".to_owned()
-        })?;
+        check(settled.is_none(), || "its slots were unavailable".to_owned())?;
         story.set_groups([3], Reach::All);
         let settled = story.settle(SOON)?;
         check(settled.is_some(), || "2 s were not enough".to_owned())?;
@@ -60,21 +58,14 @@ fn test_miss_change_5b() {
         write(story, &keys, "0")?;
         story.join([3])?;
         for (replica, value) in [(0, "1"), (1, "2"), (2, "3")] {
-            let servers = [2, 3, 4].map(|id| Server {
-                group: group(id),
-                replica,
-            });
-            servers
-                .iter()
-                .for_each(|it| story.set_reach(*it, Reach::Down));
+            let servers = [2, 3, 4].map(|id| Server { group: group(id), replica });
+            servers.iter().for_each(|it| story.set_reach(*it, Reach::Down));
             story.join([4])?;
             story.leave([3, 2])?;
             write(story, &keys, value)?;
             story.join([3])?;
             read(story, &keys, value)?;
-            servers
-                .iter()
-                .for_each(|it| story.set_reach(*it, Reach::All));
+            servers.iter().for_each(|it| story.set_reach(*it, Reach::All));
             story.join([2])?;
             story.leave([4])?;
             read(story, &keys, value)?;

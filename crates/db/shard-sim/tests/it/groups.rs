@@ -13,9 +13,7 @@ fn test_init_query_5a() {
     tell(1, Settings::default(), |story| {
         let first = story.configuration();
         let slots = first.held_by(group(1)).len();
-        check((first.number, slots) == (1, 16_384), || {
-            format!("{first:?}")
-        })
+        check((first.number, slots) == (1, 16_384), || format!("{first:?}"))
     });
 }
 
@@ -106,9 +104,7 @@ fn test_delete_basic_5a() {
         story.join([2])?;
         story.run(SOON)?;
         let after = story.kept_bytes([1, 2]);
-        check(after <= before + 10_000, || {
-            format!("{before} B, {after} B")
-        })
+        check(after <= before + 10_000, || format!("{before} B, {after} B"))
     });
 }
 
@@ -129,11 +125,7 @@ fn test_join_leave_basic_5a() {
 
 /// 8 groups join and leave, 200 ms apart.
 fn many_join_leave(network: Network) {
-    let settings = Settings {
-        groups: 8,
-        network,
-        ..Settings::default()
-    };
+    let settings = Settings { groups: 8, network, ..Settings::default() };
     tell(2, settings, |story| {
         let keys = keys(60);
         write(story, &keys, "here")?;
@@ -185,10 +177,7 @@ fn test_shutdown_5a() {
 /// `TestProgressShutdown5A`.
 #[test]
 fn test_progress_shutdown_5a() {
-    let settings = Settings {
-        groups: 4,
-        ..Settings::default()
-    };
+    let settings = Settings { groups: 4, ..Settings::default() };
     tell(SEEDS, settings, |story| {
         let keys = keys(60);
         story.join([2, 3, 4])?;

@@ -24,10 +24,7 @@ use stdx::{GroupId, NodeId};
 type Told<T = ()> = Result<T, String>;
 
 /// Four groups in addition to the controller.
-const FOUR: Settings = Settings {
-    groups: 4,
-    ..Settings::QUIET
-};
+const FOUR: Settings = Settings { groups: 4, ..Settings::QUIET };
 
 /// The labs' request timeout.
 const SOON: Duration = Duration::from_secs(2);
@@ -90,9 +87,7 @@ fn write(story: &mut Story, keys: &[String], value: &str) -> Told {
 /// Checks that all keys have this value, and are read in time.
 fn read(story: &mut Story, keys: &[String], value: &str) -> Told {
     let found = story.read(keys, value, SOON * 5)?;
-    check(found == keys.len(), || {
-        format!("{found} of {} reads", keys.len())
-    })
+    check(found == keys.len(), || format!("{found} of {} reads", keys.len()))
 }
 
 /// These groups share all slots; group 1, which had them at first, has none.

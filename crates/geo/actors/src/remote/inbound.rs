@@ -39,10 +39,7 @@ struct Inbox {
 
 impl Inbound {
     pub(super) fn new(names: Arc<Names>) -> Self {
-        Self {
-            names,
-            senders: Arc::default(),
-        }
+        Self { names, senders: Arc::default() }
     }
 
     /// A sender's state, and the number of its new stream.
@@ -54,10 +51,7 @@ impl Inbound {
         inbox.0 = stream;
         let inbox = Arc::clone(&inbox.1);
         if senders.inboxes.len() > SENDERS_MAX {
-            let oldest = senders
-                .inboxes
-                .iter()
-                .min_by_key(|(_, (stream, _))| *stream);
+            let oldest = senders.inboxes.iter().min_by_key(|(_, (stream, _))| *stream);
             if let Some(oldest) = oldest.map(|(&sender, _)| sender) {
                 senders.inboxes.remove(&oldest);
             }
@@ -91,9 +85,7 @@ impl Inbound {
             let through = {
                 let mut inbox = inbox.lock().await;
                 if inbox.stream != stream {
-                    return Err(Status::aborted(
-                        "a newer connection of this sender took over",
-                    ));
+                    return Err(Status::aborted("a newer connection of this sender took over"));
                 }
                 self.dispatch(frame, &mut inbox).await?;
                 inbox.through
@@ -117,11 +109,7 @@ impl Inbound {
 
     async fn dispatch(&self, frame: Frame, inbox: &mut Inbox) -> Result<(), Status> {
         if frame.first > inbox.through + 1 {
-            let text = format!(
-                "messages {} to {} are missing",
-                inbox.through + 1,
-                frame.first
-            );
+            let text = format!("messages {} to {} are missing", inbox.through + 1, frame.first);
             return Err(Status::out_of_range(text));
         }
         let mut target: Option<(String, Option<Arc<dyn Target>>)> = None;

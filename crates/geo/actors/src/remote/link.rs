@@ -138,21 +138,13 @@ impl Link {
             bytes += letter.bytes();
             let same = last.is_some_and(|last| Arc::ptr_eq(last, &letter.to) || *last == letter.to);
             letters.push(WireLetter {
-                to: if same {
-                    String::new()
-                } else {
-                    letter.to.as_ref().to_owned()
-                },
+                to: if same { String::new() } else { letter.to.as_ref().to_owned() },
                 body: letter.body.clone(),
             });
             last = Some(&letter.to);
         }
         queue.sent += letters.len();
-        Frame {
-            first,
-            letters,
-            ..Frame::default()
-        }
+        Frame { first, letters, ..Frame::default() }
     }
 
     fn on_receipt(&self, through: u64) {
@@ -199,9 +191,7 @@ async fn run_connection(link: &Link, connect: &Connect) -> Result<(), String> {
         .keep_alive_timeout(KEEPALIVE)
         .keep_alive_while_idle(true)
         .tcp_nodelay(true);
-    let channel = connect(endpoint, &link.address)
-        .await
-        .map_err(|error| describe(&error))?;
+    let channel = connect(endpoint, &link.address).await.map_err(|error| describe(&error))?;
     link.queue.lock().sent = 0;
     let (frames, stream) = mpsc::channel(FRAMES_AHEAD);
     tokio::select! {

@@ -76,13 +76,7 @@ impl Relay {
                 });
             }
         });
-        Self {
-            address,
-            cuts,
-            carried,
-            target,
-            task,
-        }
+        Self { address, cuts, carried, target, task }
     }
 
     /// Sets the target address.
@@ -101,8 +95,7 @@ impl Relay {
 
     /// Breaks all connections and refuses new ones, or accepts them again.
     pub(crate) fn block(&self, blocked: bool) {
-        self.cuts
-            .send_modify(|state| *state = (state.0 + 1, blocked));
+        self.cuts.send_modify(|state| *state = (state.0 + 1, blocked));
     }
 
     /// Total bytes relayed in both directions.

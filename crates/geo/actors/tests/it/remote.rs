@@ -59,16 +59,9 @@ impl Receiver {
         let address = socket.local_addr().to_string();
         let task = tokio::spawn(async move {
             let server = Server::builder().add_service(node.service());
-            server
-                .serve_with_incoming(socket.listener().unwrap())
-                .await
-                .unwrap();
+            server.serve_with_incoming(socket.listener().unwrap()).await.unwrap();
         });
-        Self {
-            numbers,
-            address,
-            task,
-        }
+        Self { numbers, address, task }
     }
 
     async fn expect(&mut self, numbers: impl Iterator<Item = u64>) {
@@ -119,11 +112,7 @@ async fn remote_tell_no_block() {
             // Gives the link time to send each message on its own.
             sleep(LATENCY / 10).await;
         }
-        assert_eq!(
-            remote.waiting(),
-            5,
-            "all were sent before any was acknowledged"
-        );
+        assert_eq!(remote.waiting(), 5, "all were sent before any was acknowledged");
     };
     // Waiting for each acknowledgement would take five round trips, 2 s.
     let both = async { tokio::join!(telling, receiver.expect(0..5)) };
@@ -149,16 +138,10 @@ async fn lost_connections_lose_and_repeat_nothing() {
         }
         relay
     });
-    timeout(Duration::from_secs(60), receiver.expect(0..COUNT))
-        .await
-        .unwrap();
+    timeout(Duration::from_secs(60), receiver.expect(0..COUNT)).await.unwrap();
     let _relay = sending.await.unwrap();
     sleep(Duration::from_millis(50)).await;
-    assert!(
-        timeout(Duration::from_millis(50), receiver.numbers.pop())
-            .await
-            .is_err()
-    );
+    assert!(timeout(Duration::from_millis(50), receiver.numbers.pop()).await.is_err());
 }
 
 #[tokio::test]
@@ -172,9 +155,7 @@ async fn a_node_that_comes_late_gets_everything() {
     sleep(Duration::from_millis(100)).await;
     assert_eq!(remote.waiting(), 10);
     let mut receiver = Receiver::start(&address, 4);
-    timeout(testkit::DEADLINE, receiver.expect(0..10))
-        .await
-        .unwrap();
+    timeout(testkit::DEADLINE, receiver.expect(0..10)).await.unwrap();
 }
 
 #[tokio::test]
@@ -182,10 +163,7 @@ async fn the_queue_for_a_node_is_bounded() {
     let node = Node::new(1);
     // No process listens on port 1 of this machine.
     let remote = node.remote("127.0.0.1:1", "numbers").unwrap();
-    assert_eq!(
-        remote.tell(&Large((32 << 20) + 1)),
-        Err(RemoteError::TooLong)
-    );
+    assert_eq!(remote.tell(&Large((32 << 20) + 1)), Err(RemoteError::TooLong));
     remote.tell(&Large(32 << 20)).unwrap();
     assert_eq!(remote.tell(&Large(32 << 20)), Err(RemoteError::Full));
 }
@@ -199,8 +177,6 @@ async fn two_addresses_of_one_node_both_deliver() {
     for (number, address) in (0..).zip([receiver.address.clone(), alias.address()]) {
         let remote = node.remote(&address, "numbers").unwrap();
         remote.tell(&Number(number)).unwrap();
-        timeout(LIMIT, receiver.expect(number..=number))
-            .await
-            .unwrap();
+        timeout(LIMIT, receiver.expect(number..=number)).await.unwrap();
     }
 }

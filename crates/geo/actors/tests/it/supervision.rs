@@ -58,24 +58,14 @@ impl Actor for Careless {
 
     fn after_batch(&mut self, _: &mut Context<'_, Message>) -> Result<Work, Failure> {
         self.steps += 1;
-        Ok(if self.steps.is_multiple_of(3) {
-            Work::Done
-        } else {
-            Work::More
-        })
+        Ok(if self.steps.is_multiple_of(3) { Work::Done } else { Work::More })
     }
 }
 
 fn careless(budget: u32) -> (System, ActorRef<Message>) {
     let mut system = System::new();
-    let budget = Budget {
-        restarts: budget,
-        within: Duration::from_secs(60),
-    };
-    let actor = system.spawn(
-        Setup::named("careless").room(64).budget(budget),
-        Careless::default,
-    );
+    let budget = Budget { restarts: budget, within: Duration::from_secs(60) };
+    let actor = system.spawn(Setup::named("careless").room(64).budget(budget), Careless::default);
     (system, actor)
 }
 
@@ -94,12 +84,7 @@ async fn an_error_is_reported_and_the_actor_goes_on() {
 #[tokio::test]
 async fn a_panic_costs_the_state_and_no_message() {
     let (system, actor) = careless(2);
-    for message in [
-        Message::Add(1),
-        Message::Panic,
-        Message::Add(10),
-        Message::Add(20),
-    ] {
+    for message in [Message::Add(1), Message::Panic, Message::Add(10), Message::Add(20)] {
         actor.tell(message).unwrap();
     }
     assert_eq!(actor.ask(Message::Read).await.unwrap().0, 30);
@@ -111,9 +96,7 @@ async fn watchers_learn_of_an_exhausted_restart_budget() {
     let (_system, actor) = careless(1);
     let (_other_system, watcher) = careless(0);
     let (told, mut news) = mailbox("news", 4);
-    watcher
-        .tell(Message::Watch(actor.clone(), told.clone()))
-        .unwrap();
+    watcher.tell(Message::Watch(actor.clone(), told.clone())).unwrap();
     watcher.ask(Message::Read).await.unwrap();
     actor.tell(Message::Panic).unwrap();
     actor.tell(Message::Panic).unwrap();
@@ -136,18 +119,13 @@ async fn dropping_a_system_ends_its_actors() {
     drop(system);
     let ended = timeout(testkit::DEADLINE, news.pop()).await.unwrap();
     assert_eq!(ended, Some("ended"));
-    assert!(matches!(
-        actor.tell(Message::Fail),
-        Err(TellError::Ended(_))
-    ));
+    assert!(matches!(actor.tell(Message::Fail), Err(TellError::Ended(_))));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_full_mailbox_hands_messages_back_and_late_ones_wait_for_room() {
     let (system, actor) = careless(0);
-    let refused = (0..100)
-        .filter(|_| actor.tell(Message::Add(1)).is_err())
-        .count();
+    let refused = (0..100).filter(|_| actor.tell(Message::Add(1)).is_err()).count();
     // The actor, on the same thread, has read nothing yet.
     assert_eq!(refused, 36);
     assert_eq!(actor.ask(Message::Read).await.unwrap().0, 64);

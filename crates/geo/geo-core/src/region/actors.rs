@@ -56,18 +56,12 @@ impl Region {
         if since.is_none() {
             self.told_bytes.0 += self.table.all().map(|row| row.bytes() as u64).sum::<u64>();
         }
-        Box::new(SharedTable {
-            table: self.table.share(),
-            since,
-            latest: self.clocks.latest(),
-        })
+        Box::new(SharedTable { table: self.table.share(), since, latest: self.clocks.latest() })
     }
 
     fn share_for(&mut self, at: usize, down: &Down) -> Share {
-        let mut share = Share {
-            clock_base_ms: self.clocks.correction().base_ms,
-            ..Share::default()
-        };
+        let mut share =
+            Share { clock_base_ms: self.clocks.correction().base_ms, ..Share::default() };
         // An actor that lags would have to keep its older rows beside the new segments.
         if down.known.is_none() {
             return share;
@@ -89,11 +83,8 @@ impl Region {
     ) -> Option<Down> {
         let (local, confirmed) = (&mut self.actors[at], self.confirmed);
         let since = local.behind_since.unwrap_or(local.sent_through);
-        let (mut changes, through) = if is_whole {
-            (Vec::new(), self.table.position())
-        } else {
-            news(&self.table, local)
-        };
+        let (mut changes, through) =
+            if is_whole { (Vec::new(), self.table.position()) } else { news(&self.table, local) };
         let is_all = through == self.table.position();
         local.behind_since = (!is_all).then_some(since);
         let has_news = !changes.is_empty()

@@ -61,12 +61,8 @@ impl Peer {
             && self.is_heard(now)
             && !self.is_contested(now)
         {
-            self.rival = Some(Rival {
-                life,
-                address: former.clone(),
-                heard_at,
-                replaced_at: Some(now),
-            });
+            self.rival =
+                Some(Rival { life, address: former.clone(), heard_at, replaced_at: Some(now) });
         }
     }
 }
@@ -225,11 +221,7 @@ impl Region {
         match rejection {
             Rejection::OtherStore => {
                 self.note_other_store(moment, &packet.from, hello);
-                if self
-                    .table
-                    .get(Space::Region, packet.from.as_bytes())
-                    .is_none()
-                {
+                if self.table.get(Space::Region, packet.from.as_bytes()).is_none() {
                     self.peers.remove(&packet.from);
                 }
             }
@@ -270,12 +262,8 @@ impl Region {
             }),
             ..Packet::default()
         };
-        let marks = Marks {
-            rejection: Some(why),
-            ..Marks::default()
-        };
-        self.packets
-            .push_back((address, packet.encode_marked(Some(marks))));
+        let marks = Marks { rejection: Some(why), ..Marks::default() };
+        self.packets.push_back((address, packet.encode_marked(Some(marks))));
     }
 }
 

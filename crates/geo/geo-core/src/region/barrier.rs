@@ -25,8 +25,7 @@ impl Barrier {
     pub(super) fn is_passed(&mut self, peers: &BTreeMap<Box<str>, Peer>, known: &Vector) -> bool {
         let mut is_passed = known.covers(self.write);
         for (name, peer) in peers {
-            self.acks
-                .retain(|acker, (life, _)| acker != name || peer.life == Some(*life));
+            self.acks.retain(|acker, (life, _)| acker != name || peer.life == Some(*life));
             if let Some(life) = peer.life
                 && peer.known.covers(self.write)
                 && !self.acks.contains_key(name)

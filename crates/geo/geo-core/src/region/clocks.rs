@@ -157,10 +157,7 @@ impl Clocks {
     }
 
     pub(super) const fn correction(&self) -> Correction {
-        Correction {
-            ms: self.correction_ms,
-            base_ms: Some(self.base_ms),
-        }
+        Correction { ms: self.correction_ms, base_ms: Some(self.base_ms) }
     }
 
     /// The corrected wall clock.
@@ -283,10 +280,7 @@ impl OffsetSamples {
         let Some((left, lay)) = echo else {
             return;
         };
-        let trip = moment
-            .wall_ms
-            .checked_sub(left)
-            .and_then(|all| all.checked_sub(lay));
+        let trip = moment.wall_ms.checked_sub(left).and_then(|all| all.checked_sub(lay));
         // The clock was set in between.
         let Some(trip) = trip.filter(|trip| *trip < 60_000) else {
             self.samples.clear();

@@ -62,12 +62,7 @@ impl Region {
         let Some(by_ms) = self.clocks.ahead_ms(moment) else {
             return;
         };
-        let Some(Plan {
-            from,
-            by_ms,
-            mut writers,
-        }) = self.plan(moment, by_ms)
-        else {
+        let Some(Plan { from, by_ms, mut writers }) = self.plan(moment, by_ms) else {
             let pause = Duration::from_secs(1 + self.table.len() as u64 / KEYS_PER_PAUSE);
             self.correction_at = moment.now.after(pause);
             return;
@@ -84,20 +79,14 @@ impl Region {
             from,
             by_ms,
             resume: Time::of_millis(reference),
-            writers: writers
-                .into_iter()
-                .map(|old| (old, self.new_writer()))
-                .collect(),
+            writers: writers.into_iter().map(|old| (old, self.new_writer())).collect(),
         };
         // Sessions will name the new writers. Even if this process crashes before it writes, the
         // vector must show that they belong to this store.
         let known = Vector::from_iter([(shift.writers[&self.origin], Time::ZERO.next())]);
         self.tickets += 1;
-        let record = Record {
-            known: known.clone(),
-            shifts: vec![shift.clone()],
-            ..Record::default()
-        };
+        let record =
+            Record { known: known.clone(), shifts: vec![shift.clone()], ..Record::default() };
         self.records.push_back((self.tickets, record));
         self.pending_records.push_back(PendingRecord {
             ticket: self.tickets,
@@ -146,11 +135,7 @@ impl Region {
         };
         let moved = stamps.iter().filter(|stamp| stamp.time >= from);
         let writers = moved.map(|stamp| stamp.origin).collect();
-        Some(Plan {
-            from,
-            by_ms,
-            writers,
-        })
+        Some(Plan { from, by_ms, writers })
     }
 
     /// Limits a move of all timestamps from `wrong` on, if some are from before a restart. Their
@@ -199,10 +184,7 @@ impl Region {
         self.clocks.settle(latest);
         self.stamped.shift(&shift);
         self.followed = self.followed.min(latest);
-        let exposed = self
-            .exposed
-            .iter()
-            .map(|(origin, time)| shift.stamp(Stamp { time, origin }));
+        let exposed = self.exposed.iter().map(|(origin, time)| shift.stamp(Stamp { time, origin }));
         self.exposed = exposed.map(|it| (it.origin, it.time.min(latest))).collect();
         for peer in self.peers.values_mut() {
             peer.offered = peer.offered.min(latest);
@@ -253,11 +235,7 @@ impl Region {
 fn find_gap(floor: Time, spans: &[Span], wrong: Time, by_ms: u64) -> Option<(Time, u64)> {
     let gaps = spans.iter().scan(floor, |covered, &(first, last)| {
         let before = core::mem::replace(covered, last.max(*covered));
-        Some((
-            first.millis().saturating_sub(before.millis() + 1),
-            before,
-            first,
-        ))
+        Some((first.millis().saturating_sub(before.millis() + 1), before, first))
     });
     let gaps = gaps.filter(|(width, ..)| *width > 0);
     let fits =

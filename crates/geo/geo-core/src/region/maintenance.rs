@@ -31,11 +31,7 @@ const MARKS_MAX: usize = 4_096;
 impl Region {
     pub(super) fn upkeep(&mut self, moment: Moment) {
         let last = self.table.position();
-        if self
-            .marks
-            .back()
-            .is_none_or(|(_, position)| *position != last)
-        {
+        if self.marks.back().is_none_or(|(_, position)| *position != last) {
             if self.marks.len() == MARKS_MAX {
                 // The sample that dates a peer's lag stays, however long the partition lasts.
                 let is_needed = |at| self.peers.values().any(|peer| self.mark_of(peer) == at);
@@ -65,8 +61,7 @@ impl Region {
         self.inherit(moment);
         self.suspect(moment);
         let peers = &self.peers;
-        self.hidden
-            .retain(|_, hidden| !peers.values().all(|peer| peer.known.dominates(hidden)));
+        self.hidden.retain(|_, hidden| !peers.values().all(|peer| peer.known.dominates(hidden)));
         if self.pending_records.is_empty() && self.membership.rejected_at.is_none() {
             // A peer may have forgotten this region during its absence.
             self.register(moment);
@@ -150,10 +145,7 @@ impl Region {
         }
         self.collected.join(&collected);
         self.tickets += 1;
-        let record = Record {
-            collected,
-            ..Record::default()
-        };
+        let record = Record { collected, ..Record::default() };
         self.records.push_back((self.tickets, record));
     }
 
@@ -183,10 +175,7 @@ impl Region {
             return (0, 0);
         };
         let count = self.table.count_after(peer.out.confirmed) as u64;
-        let since = self
-            .marks
-            .get(self.mark_of(peer))
-            .map_or(now, |(at, _)| *at);
+        let since = self.marks.get(self.mark_of(peer)).map_or(now, |(at, _)| *at);
         let age = u64::try_from(now.since(since).as_millis()).unwrap_or(u64::MAX);
         (count, if count == 0 { 0 } else { age })
     }

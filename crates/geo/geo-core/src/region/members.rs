@@ -109,9 +109,7 @@ impl Region {
     /// Whether the region at an address was forgotten. A copy's record may be stale, because a new
     /// region may have joined there since. Any other member would know that region.
     fn is_vacated(&self, address: &str) -> bool {
-        let row = self
-            .table
-            .row(Space::Region, &Meta::Vacated.key(address).name);
+        let row = self.table.row(Space::Region, &Meta::Vacated.key(address).name);
         row.filter(|row| row.value.is_some()).is_some_and(|row| {
             self.membership.standing == Standing::Member
                 || !self.peers.is_empty()
@@ -190,8 +188,5 @@ impl Region {
 }
 
 fn member_key(region: &str) -> Key {
-    Key {
-        space: Space::Region,
-        name: Bytes::copy_from_slice(region.as_bytes()),
-    }
+    Key { space: Space::Region, name: Bytes::copy_from_slice(region.as_bytes()) }
 }

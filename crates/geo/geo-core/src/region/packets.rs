@@ -79,10 +79,7 @@ impl Region {
             return;
         }
         // While the disk is full, the sender repeats its backlog in one session after another.
-        let pending = self
-            .pending_records
-            .iter()
-            .filter_map(|it| it.packet.as_ref());
+        let pending = self.pending_records.iter().filter_map(|it| it.packet.as_ref());
         let superseded = pending.filter(|it| it.from == from && it.session != data.session);
         if superseded.count() >= SUPERSEDED_PACKETS_MAX {
             return;
@@ -116,13 +113,8 @@ impl Region {
         if !is_resync {
             self.compare(&from, &data.leaves, &data.listings);
         }
-        let arrival = Arrival {
-            from,
-            life,
-            session: data.session,
-            number: data.number,
-            knows: data.knows,
-        };
+        let arrival =
+            Arrival { from, life, session: data.session, number: data.number, knows: data.knows };
         if planted!(self.config, EarlyReceipt)
             && let Some(peer) = self.peers.get_mut(&arrival.from)
         {
@@ -262,12 +254,7 @@ impl Region {
     }
 
     fn hello(&self, dialed: Box<str>, reached: Box<str>) -> Hello {
-        Hello {
-            address: self.config.address.clone(),
-            dialed,
-            reached,
-            known: self.known.clone(),
-        }
+        Hello { address: self.config.address.clone(), dialed, reached, known: self.known.clone() }
     }
 
     /// The next packet for a region, if one is due.
@@ -338,27 +325,15 @@ impl Region {
             let full = !peer.known.dominates(&self.collected);
             peer.out.open(moment.now, full);
         }
-        let (changes, at_head) = read_feed(
-            peer,
-            life,
-            (&self.table, &self.hidden),
-            self.config.packet_bytes,
-        );
+        let (changes, at_head) =
+            read_feed(peer, life, (&self.table, &self.hidden), self.config.packet_bytes);
         let out = &mut peer.out;
         // A full resync omits nothing.
         let except = || {
-            if out.full {
-                Vec::new()
-            } else {
-                peer.hears.clone()
-            }
+            if out.full { Vec::new() } else { peer.hears.clone() }
         };
         let gives = (at_head || planted!(self.config, HalfIsAll)).then(except);
-        let leaves = if core::mem::take(&mut out.leaves) {
-            self.tree.leaves()
-        } else {
-            &[]
-        };
+        let leaves = if core::mem::take(&mut out.leaves) { self.tree.leaves() } else { &[] };
         let data = Data {
             session: out.session,
             number: out.number + 1,

@@ -39,12 +39,7 @@ pub(super) struct Seed {
 
 impl Seed {
     pub(super) fn new(address: &str) -> Self {
-        Self {
-            address: address.into(),
-            dialed_at: None,
-            is_found: false,
-            is_other_store: false,
-        }
+        Self { address: address.into(), dialed_at: None, is_found: false, is_other_store: false }
     }
 
     pub(super) fn is_answered_by(&self, hello: &Hello) -> bool {
@@ -54,10 +49,7 @@ impl Seed {
 
 /// Another region.
 #[derive(Debug, Default)]
-#[expect(
-    clippy::struct_excessive_bools,
-    reason = "independent facts about one peer"
-)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about one peer")]
 pub(super) struct Peer {
     /// Its address, once it is known.
     pub(super) address: Option<Box<str>>,
@@ -311,11 +303,7 @@ impl Peer {
     /// Whether a packet is the next one of its session.
     pub(super) fn expects(&mut self, data: &Data) -> bool {
         if data.session > self.coming.session && data.number == 1 {
-            self.coming = Incoming {
-                session: data.session,
-                next: 1,
-                ..Incoming::default()
-            };
+            self.coming = Incoming { session: data.session, next: 1, ..Incoming::default() };
         }
         data.session == self.coming.session && data.number == self.coming.next
     }

@@ -31,11 +31,7 @@ impl Region {
         let is_at_rest =
             (self.marks.back()).is_none_or(|(at, _)| moment.now.since(*at) >= PAUSE_AT_REST);
         let pause = if is_at_rest { PAUSE_AT_REST } else { PAUSE };
-        for peer in self
-            .peers
-            .values_mut()
-            .filter(|peer| peer.is_heard(moment.now))
-        {
+        for peer in self.peers.values_mut().filter(|peer| peer.is_heard(moment.now)) {
             let compared = *peer.compared_at.get_or_insert(moment.now);
             let is_sent = peer.out.is_open && peer.out.flights.is_empty();
             if peer.root != root && is_sent && moment.now.since(compared) >= pause {
@@ -51,24 +47,16 @@ impl Region {
             return;
         }
         let own = self.tree.leaves();
-        let differ = leaves
-            .iter()
-            .zip(own)
-            .enumerate()
-            .filter(|(_, (theirs, ours))| theirs != ours);
+        let differ =
+            leaves.iter().zip(own).enumerate().filter(|(_, (theirs, ours))| theirs != ours);
         let differ: Vec<usize> = differ.map(|(leaf, _)| leaf).take(LISTINGS_MAX).collect();
-        let asked: Vec<usize> = listings
-            .iter()
-            .map(|listing| listing.leaf as usize)
-            .collect();
+        let asked: Vec<usize> = listings.iter().map(|listing| listing.leaf as usize).collect();
         let rows = self.under(&[&differ[..], &asked].concat());
         let mut answers = list(&rows, &differ, false);
         let mut lacking = Vec::new();
         for listing in listings {
             let theirs: BTreeMap<u64, Stamp> = listing.items.iter().copied().collect();
-            let own = rows
-                .iter()
-                .filter(|row| leaf_of(row.1) == listing.leaf as usize);
+            let own = rows.iter().filter(|row| leaf_of(row.1) == listing.leaf as usize);
             for (key, hash, stamp, is_live) in own {
                 let lacks = match theirs.get(hash) {
                     Some(theirs) => theirs < stamp,
@@ -112,10 +100,7 @@ fn list(rows: &[Hashed], leaves: &[usize], answers: bool) -> Vec<Listing> {
             items.push((hash, stamp));
         }
     }
-    let listing = |(leaf, items)| Listing {
-        leaf: u32::try_from(leaf).unwrap_or(u32::MAX),
-        answers,
-        items,
-    };
+    let listing =
+        |(leaf, items)| Listing { leaf: u32::try_from(leaf).unwrap_or(u32::MAX), answers, items };
     items.into_iter().map(listing).collect()
 }

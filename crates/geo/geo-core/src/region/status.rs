@@ -97,10 +97,7 @@ impl fmt::Display for Warning {
                  or choose another --region and an empty --data-dir",
             ),
             Self::Namesake(name) => {
-                write!(
-                    f,
-                    "a second region named {name} is running and was rejected"
-                )
+                write!(f, "a second region named {name} is running and was rejected")
             }
             Self::OtherStore(name) => write!(
                 f,

@@ -122,11 +122,7 @@ impl Part {
         let (earned, spent) = (reader.number(place)?, reader.number(place)?);
         let count = reader.count(place)?;
         let gift = |_| Ok((reader.text(NAME_BYTES_MAX, place)?, reader.number(place)?));
-        Ok(Self {
-            earned,
-            spent,
-            given: (0..count).map(gift).collect::<Result<_, _>>()?,
-        })
+        Ok(Self { earned, spent, given: (0..count).map(gift).collect::<Result<_, _>>()? })
     }
 
     /// Its deposits less its spending and grants. Negative if it has spent grants of others.
@@ -141,10 +137,7 @@ impl Replica {
     #[must_use]
     pub fn balance(&self, account: &[u8]) -> Balance {
         let parts = self.parts(account);
-        Balance {
-            total: parts.total(),
-            here: parts.available(&self.identity.region),
-        }
+        Balance { total: parts.total(), here: parts.available(&self.identity.region) }
     }
 
     /// Checks that a deposit is possible.
@@ -156,11 +149,7 @@ impl Replica {
         let part = self.own_part(account);
         let total = self.balance(account).total;
         let fits = |sum: u64| sum.checked_add(amount).is_some();
-        if fits(total) && fits(part.earned) {
-            Ok(())
-        } else {
-            Err(AccountError::Overflow)
-        }
+        if fits(total) && fits(part.earned) { Ok(()) } else { Err(AccountError::Overflow) }
     }
 
     /// Stamps a deposit.
@@ -177,10 +166,7 @@ impl Replica {
         let mut part = self.own_part(account);
         let total = self.balance(account).total;
         total.checked_add(amount).ok_or(AccountError::Overflow)?;
-        part.earned = part
-            .earned
-            .checked_add(amount)
-            .ok_or(AccountError::Overflow)?;
+        part.earned = part.earned.checked_add(amount).ok_or(AccountError::Overflow)?;
         Ok(self.write_part(wall_ms, account, part))
     }
 
@@ -206,19 +192,14 @@ impl Replica {
         if balance.here < amount && !planted!(self.identity, ForeignCoins) {
             return Err(AccountError::Elsewhere(balance.here));
         }
-        part.spent = part
-            .spent
-            .checked_add(amount)
-            .ok_or(AccountError::Overflow)?;
+        part.spent = part.spent.checked_add(amount).ok_or(AccountError::Overflow)?;
         Ok(self.write_part(wall_ms, account, part))
     }
 
     /// Stamps a request for coins from other regions.
     pub fn wish(&mut self, wall_ms: u64, account: &[u8], missing: u64) -> Change {
-        let key = Key {
-            space: Space::Wish,
-            name: joined(account, self.identity.region.as_bytes()),
-        };
+        let key =
+            Key { space: Space::Wish, name: joined(account, self.identity.region.as_bytes()) };
         let accounts = &mut self.accounts;
         if wall_ms.abs_diff(accounts.asked_since_ms) >= COMBINED_MS {
             accounts.asked.clear();
@@ -304,10 +285,7 @@ impl Parts {
             let holder = str::from_utf8(&row.name[prefix.len()..]).ok()?;
             Some((holder.into(), Part::decode(row.value?).ok()?))
         });
-        Self {
-            account: Bytes::copy_from_slice(account),
-            parts: parts.collect(),
-        }
+        Self { account: Bytes::copy_from_slice(account), parts: parts.collect() }
     }
 
     /// A region's escrow share.
@@ -360,16 +338,11 @@ pub(crate) fn account_of(part: &[u8]) -> Option<Bytes> {
 }
 
 fn region_of(holder: &str) -> &str {
-    holder
-        .split_once(SEPARATOR)
-        .map_or(holder, |(region, _)| region)
+    holder.split_once(SEPARATOR).map_or(holder, |(region, _)| region)
 }
 
 fn part_key(account: &[u8], holder: &str) -> Key {
-    Key {
-        space: Space::Account,
-        name: joined(account, holder.as_bytes()),
-    }
+    Key { space: Space::Account, name: joined(account, holder.as_bytes()) }
 }
 
 fn clamp(coins: i128) -> u64 {

@@ -58,12 +58,7 @@ impl Replica {
             record.fixed(word);
         }
         let (space, name) = (Space::Wish, name(key));
-        self.write(
-            wall_ms,
-            Key { space, name },
-            Some(record.into_bytes()),
-            Time::ZERO,
-        )
+        self.write(wall_ms, Key { space, name }, Some(record.into_bytes()), Time::ZERO)
     }
 }
 

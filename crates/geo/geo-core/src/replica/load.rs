@@ -18,11 +18,7 @@ impl Replica {
     /// Takes the table of the next update. Spaces whose changes need not be shown are replaced in
     /// a time that does not depend on their size; the changes of the others join the update.
     pub(super) fn take_table(&mut self, shared: SharedTable, seen: &mut impl FnMut(&Key, &Entry)) {
-        let SharedTable {
-            mut table,
-            since,
-            latest,
-        } = shared;
+        let SharedTable { mut table, since, latest } = shared;
         let replaced: &[Space] = if self.is_watched { &[] } else { &PLAIN_SPACES };
         let is_small = |since: &u64| {
             let merged = Space::ALL.into_iter().filter(|it| !replaced.contains(it));

@@ -32,10 +32,7 @@ impl Overruled {
         if before.entry.value == change.entry.value {
             self.0.remove(&change.key);
         } else {
-            let truth = || OwnValue {
-                value: before.entry.value.clone(),
-                is_written: false,
-            };
+            let truth = || OwnValue { value: before.entry.value.clone(), is_written: false };
             self.0.entry(change.key.clone()).or_insert_with(truth);
         }
     }
@@ -140,14 +137,8 @@ mod tests {
 
     /// Another region's copy of a write, with a separately corrected timestamp.
     fn copied(change: &Change, ms: u64) -> Change {
-        let stamp = Stamp {
-            time: Time::of_millis(ms),
-            origin: Origin::new(Life::new(2), 1),
-        };
-        let entry = Entry {
-            stamp,
-            ..change.entry.clone()
-        };
+        let stamp = Stamp { time: Time::of_millis(ms), origin: Origin::new(Life::new(2), 1) };
+        let entry = Entry { stamp, ..change.entry.clone() };
         Change::new(change.key.clone(), entry)
     }
 
@@ -166,11 +157,7 @@ mod tests {
         replica.commit(rich);
         assert_eq!(replica.take_back(50), []);
 
-        take(
-            &mut replica,
-            2,
-            vec![copied(&old, 1_000), copied(&poor, 1_000)],
-        );
+        take(&mut replica, 2, vec![copied(&old, 1_000), copied(&poor, 1_000)]);
         assert_eq!(replica.count(b"visits"), 5);
         // The true value survives a failed write.
         replica.recount();
@@ -206,10 +193,7 @@ mod tests {
             };
             let mut copies = Vec::new();
             for change in [counted, earned] {
-                let entry = Entry {
-                    value: None,
-                    ..copied(&change, 1_000).entry.clone()
-                };
+                let entry = Entry { value: None, ..copied(&change, 1_000).entry.clone() };
                 copies.push(Change::new(change.key.clone(), entry));
                 replica.commit(change);
             }

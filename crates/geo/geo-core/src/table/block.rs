@@ -45,10 +45,7 @@ impl WriteBuffer {
     /// An empty buffer.
     #[must_use]
     pub const fn new() -> Self {
-        Self {
-            changes: Vec::new(),
-            open: None,
-        }
+        Self { changes: Vec::new(), open: None }
     }
 
     /// Appends a change as it is.
@@ -123,10 +120,7 @@ impl Block {
     #[cold]
     pub(crate) fn unpack(&self, position: Position) -> &Write {
         let rows = self.positions().map(|it| self.row(it, Source::Borrowed));
-        let writes = rows.map(|row| Write {
-            key: row.to_key(),
-            entry: row.to_entry(),
-        });
+        let writes = rows.map(|row| Write { key: row.to_key(), entry: row.to_entry() });
         &self.unpacked.get_or_init(|| writes.collect())[usize::from(position.number)]
     }
 

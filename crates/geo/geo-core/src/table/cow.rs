@@ -16,10 +16,7 @@ pub(super) struct CowPartition {
 }
 
 #[derive(Clone, Debug)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "a box would add a dependent load to every lookup"
-)]
+#[expect(clippy::large_enum_variant, reason = "a box would add a dependent load to every lookup")]
 enum Storage {
     Own(Partition),
     Shared(Arc<Partition>),
@@ -63,10 +60,7 @@ impl CowPartition {
 
 impl From<Partition> for CowPartition {
     fn from(partition: Partition) -> Self {
-        Self {
-            storage: Storage::Own(partition),
-            idle_ticks: 0,
-        }
+        Self { storage: Storage::Own(partition), idle_ticks: 0 }
     }
 }
 

@@ -192,13 +192,8 @@ impl Delta {
     fn vacate(&mut self, number: usize) -> Slot {
         self.vacant += 1;
         let slot = &mut self.slots[number];
-        let vacant = Slot {
-            state: State::Vacant,
-            offset: 0,
-            length: 0,
-            change: OnceLock::new(),
-            ..*slot
-        };
+        let vacant =
+            Slot { state: State::Vacant, offset: 0, length: 0, change: OnceLock::new(), ..*slot };
         core::mem::replace(slot, vacant)
     }
 

@@ -53,11 +53,7 @@ pub(crate) struct Adoption {
 
 impl From<Segments> for Adoption {
     fn from(segments: Segments) -> Self {
-        Self {
-            segments,
-            space: 0,
-            at: 0,
-        }
+        Self { segments, space: 0, at: 0 }
     }
 }
 
@@ -72,10 +68,7 @@ impl Table {
             let partitions = keys.partitions.iter();
             partitions.map(|it| Arc::clone(&it.segment)).collect()
         });
-        Segments {
-            seed: self.seed,
-            spaces: Arc::new(spaces),
-        }
+        Segments { seed: self.seed, spaces: Arc::new(spaces) }
     }
 
     /// A clone that shares the deltas, too. Each table copies one when it next changes it.

@@ -234,10 +234,7 @@ impl Partition {
     /// An upper bound for the number of rows whose marks are after a position.
     pub(super) fn count_after(&self, position: u64) -> usize {
         let marks = Some(&self.marks[..]).filter(|_| self.mark_max > position);
-        let packed = marks
-            .unwrap_or_default()
-            .iter()
-            .filter(|it| **it > position);
+        let packed = marks.unwrap_or_default().iter().filter(|it| **it > position);
         self.delta.count_after(position) + packed.count()
     }
 

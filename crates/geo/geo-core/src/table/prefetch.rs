@@ -11,10 +11,7 @@ const CACHE_LINE_BYTES: usize = 64;
 #[inline]
 pub(crate) fn prefetch<T>(address: *const T) {
     #[cfg(target_arch = "x86_64")]
-    #[expect(
-        unsafe_code,
-        reason = "the instruction is only reachable through an intrinsic"
-    )]
+    #[expect(unsafe_code, reason = "the instruction is only reachable through an intrinsic")]
     // SAFETY: every x86-64 CPU has SSE, and a prefetch never faults, whatever its address.
     unsafe {
         use core::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};

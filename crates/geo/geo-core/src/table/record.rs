@@ -68,10 +68,7 @@ pub(super) fn read<'a>(
     Ok(Row {
         space,
         name,
-        stamp: Stamp {
-            time: Time::from_raw(word(4)),
-            origin: Origin::from_raw(word(12)),
-        },
+        stamp: Stamp { time: Time::from_raw(word(4)), origin: Origin::from_raw(word(12)) },
         seen: Time::from_raw(word(20)),
         value,
         source,

@@ -94,20 +94,13 @@ impl<'a> Row<'a> {
     /// An owned key.
     #[must_use]
     pub fn to_key(&self) -> Key {
-        Key {
-            space: self.space,
-            name: self.to_name(),
-        }
+        Key { space: self.space, name: self.to_name() }
     }
 
     /// An owned entry.
     #[must_use]
     pub fn to_entry(&self) -> Entry {
-        Entry {
-            stamp: self.stamp,
-            seen: self.seen,
-            value: self.to_value(),
-        }
+        Entry { stamp: self.stamp, seen: self.seen, value: self.to_value() }
     }
 
     /// An owned change.

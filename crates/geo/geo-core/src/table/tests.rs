@@ -61,12 +61,7 @@ fn drop_deleted(table: &mut Table, model: &mut Model, key: &Key) {
 
 fn check(table: &Table, model: &Model, prng: &mut Prng) {
     let changes = || model.values().map(|(change, _)| change);
-    assert!(
-        table
-            .all()
-            .map(|row| row.to_change())
-            .eq(changes().cloned())
-    );
+    assert!(table.all().map(|row| row.to_change()).eq(changes().cloned()));
     let deleted = changes().filter(|it| it.entry.value.is_none()).count();
     assert_eq!((table.len(), table.deleted()), (model.len(), deleted));
     let (key, after) = (draw_key(prng), draw_key(prng).name);
@@ -171,9 +166,7 @@ fn a_delta_is_compacted_while_its_rows_change_size() {
         apply(&mut table, &mut model, &draw_change(&mut prng, step, 1), 0);
     }
     check(&table, &model, &mut prng);
-    let small = table
-        .rows(Space::Value, b"", None)
-        .filter(record::is_inline);
+    let small = table.rows(Space::Value, b"", None).filter(record::is_inline);
     let addresses: Vec<_> = small.map(|row| row.name.as_ptr().addr()).collect();
     let extent = addresses.iter().max().unwrap() - addresses.iter().min().unwrap();
     assert!(extent < 64 << 10, "{extent}");

@@ -11,10 +11,7 @@ use stdx::Instant;
 const START_MS: u64 = 1_800_000_000_000;
 
 fn moment(ms: u64) -> Moment {
-    Moment {
-        now: Instant::EPOCH.after(Duration::from_millis(ms)),
-        wall_ms: START_MS + ms,
-    }
+    Moment { now: Instant::EPOCH.after(Duration::from_millis(ms)), wall_ms: START_MS + ms }
 }
 
 /// The report of an actor whose low-water mark is ten seconds after the start.
@@ -101,9 +98,7 @@ fn a_tombstone_is_collected_when_every_actor_has_it() {
     downs.extend(tick(&mut region, 4_110));
     let change = deletion();
     let drop = (change.key.clone(), change.entry.stamp);
-    let told = downs
-        .iter()
-        .filter(|(_, down)| down.drops == [drop.clone()]);
+    let told = downs.iter().filter(|(_, down)| down.drops == [drop.clone()]);
     assert_eq!(told.map(|(at, _)| *at).collect::<Vec<_>>(), [0, 1]);
 }
 
@@ -200,9 +195,6 @@ fn an_actor_that_is_far_behind_gets_the_table_and_keeps_its_own_writes() {
     region.on_up(0, report(1, 2, changes.collect()));
     assert_eq!(update(&mut region, &mut replica, 440), 139_999);
     let is_live = |name: &str| replica.row(name.as_bytes()).unwrap().value.is_some();
-    assert_eq!(
-        ["own", "1", "2", "k"].map(is_live),
-        [true, true, false, false]
-    );
+    assert_eq!(["own", "1", "2", "k"].map(is_live), [true, true, false, false]);
     assert_eq!(replica.table().len(), region.table().len() + 1);
 }

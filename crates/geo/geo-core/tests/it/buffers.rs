@@ -45,10 +45,7 @@ fn buffered_changes_are_read_encoded_and_merged_like_their_originals() {
         }
         let changes = buffer.into_changes();
         let encode = |changes: &[Change]| {
-            let record = Record {
-                changes: changes.to_vec(),
-                ..Record::default()
-            };
+            let record = Record { changes: changes.to_vec(), ..Record::default() };
             record.encode()
         };
         assert_eq!(encode(&changes), encode(&originals));
@@ -70,10 +67,7 @@ fn a_run_of_small_rows_is_contiguous_and_a_copy_does_not_keep_it() {
     let (mut buffer, mut expected) = (WriteBuffer::new(), Vec::new());
     for name in ["a", "b", "c", "a", "d"] {
         let (space, value) = (Space::Value, Some("value".into()));
-        let key = Key {
-            space,
-            name: name.into(),
-        };
+        let key = Key { space, name: name.into() };
         let change = twin.write(7, key, value, Time::ZERO);
         let bytes = replica.put(7, name.as_bytes(), b"value", &mut buffer);
         assert_eq!(bytes, change.bytes());

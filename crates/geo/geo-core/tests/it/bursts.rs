@@ -35,11 +35,7 @@ impl Process {
             let mut replica = Replica::new(identity);
             replica.set_watched(at == 1);
             let (unsent, shown) = (Vec::new(), 0);
-            Actor {
-                replica,
-                unsent,
-                shown,
-            }
+            Actor { replica, unsent, shown }
         };
         let moment = Moment { now, wall_ms };
         let mut process = Self {
@@ -62,9 +58,7 @@ impl Process {
     fn put(&mut self, at: usize, name: u64, value: Option<u64>) -> Change {
         let (space, name) = (Space::Value, name.to_string().into());
         let value = value.map(|it| it.to_string().into());
-        self.write(at, |it, now| {
-            it.write(now, Key { space, name }, value, Time::ZERO)
-        })
+        self.write(at, |it, now| it.write(now, Key { space, name }, value, Time::ZERO))
     }
 
     /// The selected actors report, and all merge what the hub sends.

@@ -24,10 +24,7 @@ fn value_and_skew(world: &World, region: &str, name: &str, written_ms: u64) -> (
 #[track_caller]
 fn assert_stamped(world: &World, region: &str, name: &str, value: &str, written_ms: u64) {
     let (found, off) = value_and_skew(world, region, name, written_ms);
-    assert!(
-        found == value && off.abs() <= 1_500,
-        "{region}: {name} is {found}, {off} ms off"
-    );
+    assert!(found == value && off.abs() <= 1_500, "{region}: {name} is {found}, {off} ms off");
 }
 
 #[test]
@@ -172,9 +169,7 @@ fn claim(crash_after: u32) -> World {
     world.run(5 * SECOND);
     for by in [5, 3] {
         world.act("a", |a, now| a.add(now, b"likes", by).unwrap().0);
-        world.act("a", |a, now| {
-            a.earn(now, b"ann", by.unsigned_abs()).unwrap()
-        });
+        world.act("a", |a, now| a.earn(now, b"ann", by.unsigned_abs()).unwrap());
         world.run(SECOND);
         world.is_cut = true;
     }

@@ -66,10 +66,9 @@ fn an_old_copy_spends_only_after_it_has_synchronized() {
 
     world.is_cut = true;
     world.restore("b", copy);
-    for (is_cut, expected) in [
-        (true, AccountError::Unconfirmed),
-        (false, AccountError::TooLittle(3)),
-    ] {
+    for (is_cut, expected) in
+        [(true, AccountError::Unconfirmed), (false, AccountError::TooLittle(3))]
+    {
         world.is_cut = is_cut;
         world.run(5 * SECOND);
         let moment = world.moment();

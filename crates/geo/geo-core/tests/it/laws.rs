@@ -12,10 +12,7 @@ fn entries() -> Vec<Entry> {
         for origin in 1..=2 {
             for value in [None, Some("x"), Some("y")] {
                 entries.push(Entry {
-                    stamp: Stamp {
-                        time: Time::of_millis(time),
-                        origin: Origin::from_raw(origin),
-                    },
+                    stamp: Stamp { time: Time::of_millis(time), origin: Origin::from_raw(origin) },
                     seen: Time::ZERO,
                     value: value.map(Into::into),
                 });
@@ -50,10 +47,7 @@ fn merging_is_commutative_associative_and_idempotent() {
                 for order in [[a, c, b], [b, a, c], [b, c, a], [c, a, b], [c, b, a]] {
                     assert_eq!(table(&order), all);
                 }
-                assert!(
-                    !(a.beats(b) && b.beats(c)) || a.beats(c),
-                    "an order is transitive"
-                );
+                assert!(!(a.beats(b) && b.beats(c)) || a.beats(c), "an order is transitive");
                 cases += 1;
             }
         }
@@ -68,11 +62,8 @@ fn a_table_counts_live_keys_and_tombstones() {
     let write = |table: &mut Table, name: &'static str, ms, value: Option<&'static str>| {
         let origin = Origin::from_raw(1);
         let time = Time::of_millis(ms);
-        let entry = Entry {
-            stamp: Stamp { time, origin },
-            seen: Time::ZERO,
-            value: value.map(Into::into),
-        };
+        let entry =
+            Entry { stamp: Stamp { time, origin }, seen: Time::ZERO, value: value.map(Into::into) };
         let (space, name) = (Space::Value, name.into());
         let key = Key { space, name };
         table.apply(Change::new(key.clone(), entry.clone()), 0);
@@ -132,11 +123,7 @@ fn a_vector_yields_differences_and_incarnations() {
     for (time, is_news) in [(two, true), (two, false), (one, false), (two.next(), true)] {
         assert_eq!(vector.raise(origin(1, 1), time), is_news);
     }
-    let others = [
-        (origin(2, 0), one),
-        (origin(2, 9), two),
-        (origin(3, 0), one),
-    ];
+    let others = [(origin(2, 0), one), (origin(2, 9), two), (origin(3, 0), one)];
     let others: Vector = others.into_iter().collect();
     assert!(vector.join(&others) && !vector.join(&others));
     assert!(!vector.is_empty());
@@ -153,11 +140,8 @@ fn an_obsolete_write_to_a_collected_key_is_ignored() {
         let mut state = State::new(0);
         state.known.raise(origin, Time::of_millis(5));
         let time = Time::of_millis(ms);
-        let entry = Entry {
-            stamp: Stamp { time, origin },
-            seen: Time::ZERO,
-            value: Some("v".into()),
-        };
+        let entry =
+            Entry { stamp: Stamp { time, origin }, seen: Time::ZERO, value: Some("v".into()) };
         let (space, name) = (Space::Value, "k".into());
         state.apply(geo_core::Record {
             changes: vec![Change::new(Key { space, name }, entry)],
@@ -171,19 +155,9 @@ fn an_obsolete_write_to_a_collected_key_is_ignored() {
 fn records_in_any_order_give_the_same_state_as_long_as_each_writers_own_are_in_theirs() {
     use geo_core::Record;
     let record = |time, origin, name: &'static str| {
-        let stamp = Stamp {
-            time: Time::of_millis(time),
-            origin: Origin::from_raw(origin),
-        };
-        let entry = Entry {
-            stamp,
-            seen: Time::ZERO,
-            value: (time % 3 > 0).then(|| "v".into()),
-        };
-        let key = Key {
-            space: Space::Value,
-            name: name.into(),
-        };
+        let stamp = Stamp { time: Time::of_millis(time), origin: Origin::from_raw(origin) };
+        let entry = Entry { stamp, seen: Time::ZERO, value: (time % 3 > 0).then(|| "v".into()) };
+        let key = Key { space: Space::Value, name: name.into() };
         Record {
             changes: vec![Change::new(key, entry)],
             known: [(stamp.origin, stamp.time)].into_iter().collect(),
@@ -201,18 +175,11 @@ fn records_in_any_order_give_the_same_state_as_long_as_each_writers_own_are_in_t
         let (mut one, mut two) = (one.iter(), two.iter());
         let mut state = State::new(0);
         for place in 0..6 {
-            let next = if places >> place & 1 == 1 {
-                one.next()
-            } else {
-                two.next()
-            };
+            let next = if places >> place & 1 == 1 { one.next() } else { two.next() };
             state.apply(next.unwrap().clone());
         }
-        let seen: Vec<_> = state
-            .table
-            .iter()
-            .map(|(_, name, entry)| (name.clone(), entry.clone()))
-            .collect();
+        let seen: Vec<_> =
+            state.table.iter().map(|(_, name, entry)| (name.clone(), entry.clone())).collect();
         assert_eq!(*first.get_or_insert_with(|| seen.clone()), seen);
     }
 }

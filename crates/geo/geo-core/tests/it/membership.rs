@@ -15,9 +15,7 @@ fn store(names: &[&str]) -> World {
 }
 
 fn deposit(world: &mut World, region: &str, coins: u64) {
-    world.act(region, |replica, now| {
-        replica.earn(now, b"ann", coins).unwrap()
-    });
+    world.act(region, |replica, now| replica.earn(now, b"ann", coins).unwrap());
 }
 
 fn spend(world: &mut World, region: &str, coins: u64) -> Result<(), AccountError> {
@@ -49,14 +47,7 @@ fn warnings(world: &World, region: &str) -> Vec<Warning> {
 
 fn forget(world: &mut World, at: &str, region: &str) {
     let moment = world.moment();
-    assert!(
-        world
-            .pairs
-            .get_mut(at)
-            .unwrap()
-            .region
-            .forget(moment, region)
-    );
+    assert!(world.pairs.get_mut(at).unwrap().region.forget(moment, region));
 }
 
 #[test]
@@ -77,10 +68,7 @@ fn the_first_region_catches_up_after_losing_its_data() {
         world.run(8 * SECOND);
         for region in ["eu", "us"] {
             assert!(has(&world, region, "kept") && !has(&world, region, "deleted"));
-            assert_eq!(
-                (total(&world, region), warnings(&world, region)),
-                (1_005, vec![])
-            );
+            assert_eq!((total(&world, region), warnings(&world, region)), (1_005, vec![]));
         }
         assert_eq!(spend(&mut world, "eu", 1_005), Ok(()));
     }
@@ -118,10 +106,7 @@ fn a_copy_from_before_the_second_region_joined_does_not_spend_twice() {
         world.run(GAP);
         spend(&mut world, "eu", 100).unwrap_err();
     }
-    assert_eq!(
-        spend(&mut world, "eu", 100),
-        Err(AccountError::TooLittle(0))
-    );
+    assert_eq!(spend(&mut world, "eu", 100), Err(AccountError::TooLittle(0)));
 }
 
 #[test]
@@ -139,10 +124,7 @@ fn such_a_copy_with_join_does_not_spend_however_long_it_is_partitioned() {
     assert_eq!(spend(&mut world, "eu", 100), Err(AccountError::Unconfirmed));
     world.is_cut = false;
     world.run(10 * SECOND);
-    assert_eq!(
-        spend(&mut world, "eu", 100),
-        Err(AccountError::TooLittle(0))
-    );
+    assert_eq!(spend(&mut world, "eu", 100), Err(AccountError::TooLittle(0)));
 }
 
 #[test]
@@ -216,10 +198,7 @@ fn a_second_region_with_a_name_in_use_is_rejected_and_never_spends() {
         world.add_at("twin", "eu", &[joins]);
         for _ in 0..200 {
             world.run(GAP);
-            assert_eq!(
-                spend(&mut world, "twin", 100),
-                Err(AccountError::Unconfirmed)
-            );
+            assert_eq!(spend(&mut world, "twin", 100), Err(AccountError::Unconfirmed));
         }
         assert_eq!(world.pairs["twin"].region.access(), Access::NameTaken);
         assert_eq!(spend(&mut world, "eu", 60), Ok(()));
@@ -229,10 +208,7 @@ fn a_second_region_with_a_name_in_use_is_rejected_and_never_spends() {
             // Once the first is gone, the second is its replacement.
             world.pairs.remove("eu");
             world.run(15 * SECOND);
-            assert_eq!(
-                spend(&mut world, "twin", 41),
-                Err(AccountError::TooLittle(40))
-            );
+            assert_eq!(spend(&mut world, "twin", 41), Err(AccountError::TooLittle(40)));
             assert_eq!(spend(&mut world, "twin", 40), Ok(()));
         }
     }

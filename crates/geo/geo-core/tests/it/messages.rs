@@ -6,10 +6,7 @@ use geo_core::{
 };
 
 fn stamp(ms: u64, origin: u64) -> Stamp {
-    Stamp {
-        time: Time::of_millis(ms),
-        origin: Origin::from_raw(origin),
-    }
+    Stamp { time: Time::of_millis(ms), origin: Origin::from_raw(origin) }
 }
 
 fn entry(ms: u64, value: Option<&'static str>) -> Entry {
@@ -46,11 +43,7 @@ fn data(gives: Option<Vec<Life>>) -> Data {
         }],
         leaves: vec![1, u64::MAX],
         listings: [false, true]
-            .map(|answers| Listing {
-                leaf: 1_023,
-                answers,
-                items: vec![(5, stamp(6, 7))],
-            })
+            .map(|answers| Listing { leaf: 1_023, answers, items: vec![(5, stamp(6, 7))] })
             .into(),
     }
 }

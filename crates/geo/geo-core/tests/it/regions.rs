@@ -78,10 +78,7 @@ impl Pair {
     }
 
     pub(crate) fn put(&mut self, wall_ms: u64, name: &str, value: Option<&str>) {
-        let key = Key {
-            space: Space::Value,
-            name: name.to_owned().into(),
-        };
+        let key = Key { space: Space::Value, name: name.to_owned().into() };
         let value = value.map(|value| value.to_owned().into());
         let change = self.replica.write(wall_ms, key, value, Time::ZERO);
         self.submit(change);
@@ -126,8 +123,7 @@ impl Pair {
     pub(crate) fn contents(&self) -> Vec<(Bytes, Entry)> {
         let all = self.replica.table().range(Space::Value, b"", None);
         let live = all.filter(|(_, entry)| entry.value.is_some());
-        live.map(|(name, entry)| (name.clone(), entry.clone()))
-            .collect()
+        live.map(|(name, entry)| (name.clone(), entry.clone())).collect()
     }
 }
 
@@ -236,10 +232,7 @@ impl World {
     }
 
     pub(crate) fn moment(&self) -> Moment {
-        Moment {
-            now: self.now,
-            wall_ms: 1_800_000_000_000 + self.now.as_nanos() / 1_000_000,
-        }
+        Moment { now: self.now, wall_ms: 1_800_000_000_000 + self.now.as_nanos() / 1_000_000 }
     }
 
     /// Advances time; packets arrive with the next tick, or after their latency.
@@ -286,10 +279,7 @@ impl World {
 
     pub(crate) fn put(&mut self, region: &str, name: &str, value: Option<&str>) {
         let wall_ms = self.moment_of(region).wall_ms;
-        self.pairs
-            .get_mut(region)
-            .unwrap()
-            .put(wall_ms, name, value);
+        self.pairs.get_mut(region).unwrap().put(wall_ms, name, value);
     }
 }
 
@@ -298,11 +288,7 @@ fn three_regions_converge_within_a_second_and_collect_tombstones() {
     let mut world = World::new(&["a", "b", "c"]);
     world.run(Duration::from_secs(2));
     for number in 0..100 {
-        world.put(
-            ["a", "b", "c"][number % 3],
-            &format!("k{number}"),
-            Some("v"),
-        );
+        world.put(["a", "b", "c"][number % 3], &format!("k{number}"), Some("v"));
     }
     world.put("a", "k1", None);
     world.run(Duration::from_secs(1));
@@ -316,13 +302,7 @@ fn three_regions_converge_within_a_second_and_collect_tombstones() {
     for pair in world.pairs.values() {
         let status = pair.region.status(moment);
         assert_eq!((status.keys, status.deleted), (99, 0), "{status:?}");
-        assert!(
-            status
-                .peers
-                .iter()
-                .all(|peer| peer.is_heard && peer.lacks.0 == 0),
-            "{status:?}"
-        );
+        assert!(status.peers.iter().all(|peer| peer.is_heard && peer.lacks.0 == 0), "{status:?}");
         assert_eq!(pair.replica.table().deleted(), 0);
     }
 }
@@ -334,9 +314,7 @@ fn idle_regions_send_few_packets() {
     let packets = |world: &World| {
         let moment = world.moment();
         let statuses = world.pairs.values().map(|pair| pair.region.status(moment));
-        statuses
-            .map(|status| (status.packets, status.told_bytes.1))
-            .collect::<Vec<_>>()
+        statuses.map(|status| (status.packets, status.told_bytes.1)).collect::<Vec<_>>()
     };
     let before = packets(&world);
     world.run(Duration::from_secs(60));
@@ -344,11 +322,7 @@ fn idle_regions_send_few_packets() {
         // One packet per second.
         let packets = after.0 - before.0;
         assert!((50..=62).contains(&packets), "{packets} in a minute");
-        assert!(
-            after.1 - before.1 <= 62 * 100,
-            "{} bytes in a minute",
-            after.1 - before.1
-        );
+        assert!(after.1 - before.1 <= 62 * 100, "{} bytes in a minute", after.1 - before.1);
     }
 }
 
@@ -422,12 +396,7 @@ fn a_session_sees_the_winner_of_a_write_that_lost_on_arrival() {
     world.run(Duration::from_secs(1));
     let (space, name, wall_ms) = (Space::Value, "k".into(), world.moment().wall_ms);
     let a = &mut world.pairs.get_mut("a").unwrap().replica;
-    let loser = a.write(
-        wall_ms,
-        Key { space, name },
-        Some("lost".into()),
-        Time::ZERO,
-    );
+    let loser = a.write(wall_ms, Key { space, name }, Some("lost".into()), Time::ZERO);
     let stamp = loser.entry.stamp;
     let seen = [(stamp.origin, stamp.time)].into_iter().collect();
     let session = Session { seen };

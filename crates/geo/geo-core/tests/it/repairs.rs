@@ -17,20 +17,13 @@ impl Disk {
         let origin = Origin::new(Life::new(500), 1);
         let change = |(name, time, value): (String, u64, Option<Bytes>)| {
             let time = Time::of_millis(time);
-            let entry = Entry {
-                stamp: Stamp { time, origin },
-                seen: Time::ZERO,
-                value,
-            };
+            let entry = Entry { stamp: Stamp { time, origin }, seen: Time::ZERO, value };
             let (space, name) = (Space::Value, name.into());
             Change::new(Key { space, name }, entry)
         };
         let mut changes: Vec<Change> = self.0.into_iter().map(change).collect();
         // A member that never answers, so that no tombstone is collected.
-        let away = Entry {
-            value: Some("nowhere".into()),
-            ..changes[0].entry.clone()
-        };
+        let away = Entry { value: Some("nowhere".into()), ..changes[0].entry.clone() };
         let (space, name) = (Space::Region, "z".into());
         changes.push(Change::new(Key { space, name }, away));
         Record {
@@ -58,11 +51,7 @@ fn regions_send_each_other_what_they_lack_and_hardly_more() {
     let common = (0..1_000).map(|at| (format!("common{at}"), 1 + at, Some(large.clone())));
     let mut disks = [common.clone().collect(), common.collect()].map(Disk);
     for at in 0..40 {
-        let missing = (
-            format!("missing{at}"),
-            2_000 + at,
-            Some(vec![b'v'; 5_000].into()),
-        );
+        let missing = (format!("missing{at}"), 2_000 + at, Some(vec![b'v'; 5_000].into()));
         disks[usize::from(at % 2 == 0)].0.push(missing);
     }
     let [a, b] = &mut disks;

@@ -268,31 +268,20 @@ fn a_write_comes_after_all_that_its_client_has_seen() {
     let far = eu.write(NOW, value("x"), None, limit.next());
     assert!(far.entry.stamp.time < limit);
     let near = eu.write(NOW, value("x"), None, limit);
-    assert_eq!(
-        (near.entry.seen, near.entry.stamp.time),
-        (limit, limit.next())
-    );
+    assert_eq!((near.entry.seen, near.entry.stamp.time), (limit, limit.next()));
 }
 
 #[test]
 fn a_session_continues_at_a_replica_that_covers_it() {
     let mut eu = replica("eu", 1, true);
     let write = eu.write(NOW, value("k"), Some("a".into()), Time::ZERO);
-    let seen = |origin, time| Session {
-        seen: [(origin, time)].into_iter().collect(),
-    };
+    let seen = |origin, time| Session { seen: [(origin, time)].into_iter().collect() };
     let Stamp { time, origin } = write.entry.stamp;
     assert!(eu.covers(&seen(origin, time)) && !eu.covers(&seen(origin, time.next())));
     let other = Origin::new(Life::new(9), 1);
     assert!(!eu.covers(&seen(other, time)));
     let known: Vector = [(other, time)].into_iter().collect();
-    let entry = Entry {
-        stamp: Stamp {
-            time,
-            origin: other,
-        },
-        ..write.entry.clone()
-    };
+    let entry = Entry { stamp: Stamp { time, origin: other }, ..write.entry.clone() };
     eu.take(Down {
         start: 1,
         number: 2,
@@ -304,10 +293,7 @@ fn a_session_continues_at_a_replica_that_covers_it() {
         confirmed: true,
     });
     let mut taken = Vec::new();
-    assert!(
-        eu.merge(1, |key, _| taken.push(key.clone())),
-        "one at a time"
-    );
+    assert!(eu.merge(1, |key, _| taken.push(key.clone())), "one at a time");
     assert!(!eu.covers(&seen(other, time)) && eu.taken() == 1);
     assert!(!eu.merge(1, |_, _| {}));
     assert!(eu.covers(&seen(other, time)) && eu.taken() == 2);
@@ -332,10 +318,7 @@ fn a_replica_reports_its_low_water_mark() {
 
 #[test]
 fn marks_of_writes_can_be_read() {
-    let stamp = Stamp {
-        time: Time::of_millis(5).next(),
-        origin: Origin::new(Life::new(0xab), 3),
-    };
+    let stamp = Stamp { time: Time::of_millis(5).next(), origin: Origin::new(Life::new(0xab), 3) };
     assert_eq!(format!("{stamp:?}"), "5.1@ab/3");
     assert_eq!((stamp.time.millis(), stamp.origin.life().raw()), (5, 0xab));
     assert_eq!(Life::new(u64::MAX).raw(), (1 << 48) - 1);

@@ -25,10 +25,7 @@ fn traffic_exceeds_the_changes_by_at_most_half() {
     world.run(Duration::from_secs(1));
     let sent = sent(&world) - before;
     assert_eq!(world.pairs["b"].contents().len(), 10_000);
-    assert!(
-        sent as f64 <= changed as f64 * 1.5,
-        "{sent} bytes for {changed}"
-    );
+    assert!(sent as f64 <= changed as f64 * 1.5, "{sent} bytes for {changed}");
 }
 
 #[test]
@@ -72,11 +69,7 @@ fn put_many(world: &mut World, count: usize) -> usize {
 fn sent_until(world: &mut World, count: usize) -> usize {
     for _ in 0..100 {
         world.run(Duration::from_secs(1));
-        if world
-            .pairs
-            .values()
-            .all(|pair| pair.contents().len() == count)
-        {
+        if world.pairs.values().all(|pair| pair.contents().len() == count) {
             let moment = world.moment();
             let statuses = world.pairs.values().map(|pair| pair.region.status(moment));
             let sent: u64 = statuses.map(|status| status.told_bytes.1).sum();

@@ -37,11 +37,7 @@ fn clock_offsets_are_measured_by_the_shortest_round_trips() {
     world.run(5 * SECOND);
     for step in 0..40 {
         // Some round trips are asymmetric: a second one way, and no delay the other way.
-        world.trip = if step % 8 < 4 {
-            990 * MS
-        } else {
-            Duration::ZERO
-        };
+        world.trip = if step % 8 < 4 { 990 * MS } else { Duration::ZERO };
         world.run(110 * MS);
         assert_eq!(peer(&world, "b").ahead_ms, Some(5_000), "{step}");
     }
@@ -75,14 +71,10 @@ fn a_peer_is_down_after_three_silent_seconds() {
     world.run(5 * SECOND);
     let heard = Duration::from_millis(peer(&world, "a").heard_ms.unwrap());
     let silent_at = world.now.after(3 * SECOND - heard);
-    for (now, is_heard) in [
-        (Instant::from_nanos(silent_at.as_nanos() - 1), true),
-        (silent_at, false),
-    ] {
-        let moment = Moment {
-            now,
-            ..world.moment()
-        };
+    for (now, is_heard) in
+        [(Instant::from_nanos(silent_at.as_nanos() - 1), true), (silent_at, false)]
+    {
+        let moment = Moment { now, ..world.moment() };
         let status = world.pairs["a"].region.status(moment);
         assert_eq!(status.peers[0].is_heard, is_heard);
     }
@@ -165,9 +157,7 @@ fn every_write_that_lost_to_one_that_did_not_know_it_is_a_conflict() {
     world.run(5 * SECOND);
     for region in ["a", "b", "c"] {
         let notes = world.pairs[region].region.notes();
-        let mut lost: Vec<_> = notes
-            .map(|note| note.loser.value.clone().unwrap())
-            .collect();
+        let mut lost: Vec<_> = notes.map(|note| note.loser.value.clone().unwrap()).collect();
         lost.sort();
         assert_eq!(lost, ["a", "b"], "{region}");
     }
@@ -191,10 +181,7 @@ fn the_last_thousand_conflicts_are_remembered() {
 }
 
 fn moment(ms: u64) -> Moment {
-    Moment {
-        now: Instant::EPOCH.after(Duration::from_millis(ms)),
-        wall_ms: 1_800_000_000_000 + ms,
-    }
+    Moment { now: Instant::EPOCH.after(Duration::from_millis(ms)), wall_ms: 1_800_000_000_000 + ms }
 }
 
 /// A region without actors, with these seed addresses.
@@ -219,10 +206,9 @@ fn a_join_address_is_dialed_once_a_second() {
 #[test]
 fn a_region_tells_itself_from_another_of_its_name() {
     let mut region = alone("a", 1, &["a"]);
-    for (mut speaker, is_namesake) in [
-        (alone("a", 1, &["a"]), false),
-        (alone("a", 2, &["a"]), true),
-    ] {
+    for (mut speaker, is_namesake) in
+        [(alone("a", 1, &["a"]), false), (alone("a", 2, &["a"]), true)]
+    {
         speaker.on_tick(moment(0));
         let (_, packet) = speaker.poll_packet().unwrap();
         region.on_packet(moment(0), &packet).unwrap();
@@ -261,8 +247,5 @@ fn the_lag_of_a_peer_keeps_growing_in_a_long_partition() {
     }
     let status = world.pairs["eu"].region.status(world.moment());
     let elapsed_ms = world.moment().wall_ms - start_ms;
-    assert!(
-        status.peers[0].lacks.1.abs_diff(elapsed_ms) < 1_000,
-        "{status:?}"
-    );
+    assert!(status.peers[0].lacks.1.abs_diff(elapsed_ms) < 1_000, "{status:?}");
 }

@@ -36,11 +36,7 @@ fn check(slow: &str, step_s: u64, idle_s: u32, restarts: bool) {
     world.restart("eu");
     world.run(40 * SECOND);
     for (region, pair) in &world.pairs {
-        let values: Vec<_> = pair
-            .contents()
-            .into_iter()
-            .map(|(_, it)| it.value)
-            .collect();
+        let values: Vec<_> = pair.contents().into_iter().map(|(_, it)| it.value).collect();
         let newest = Some("newest".into());
         let case = format!("{region}: {slow} {step_s} s back, idle {idle_s} s, {restarts}");
         assert_eq!(values, [newest.clone(), newest], "{case}");

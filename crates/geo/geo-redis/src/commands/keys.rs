@@ -93,11 +93,7 @@ pub(super) fn persist(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outc
 /// `TTL`, `PTTL`, `EXPIRETIME` and `PEXPIRETIME`.
 pub(super) fn ttl(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
     let (key, name, view) = (&arguments[0], call.command.spec().name, call.keys.view());
-    let base_ms = if name.ends_with("ttl") {
-        view.now_ms
-    } else {
-        0
-    };
+    let base_ms = if name.ends_with("ttl") { view.now_ms } else { 0 };
     call.out.integer(match view.deadline(key) {
         _ if !view.exists(key) => -2,
         None => -1,

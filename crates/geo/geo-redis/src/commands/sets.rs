@@ -69,10 +69,8 @@ pub(super) fn sscan(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcom
     let mut page: Vec<Vec<u8>> = page.map(<[u8]>::to_vec).collect();
     let has_more = page.len() > scan.count;
     page.truncate(scan.count);
-    let next = has_more.then(|| Position {
-        phase: 0,
-        after: page.last().cloned().map(Bytes::from),
-    });
+    let next =
+        has_more.then(|| Position { phase: 0, after: page.last().cloned().map(Bytes::from) });
     page.retain(|name| scan.matches(name));
     scan_reply(call, &page, next);
     Ok(())
@@ -98,8 +96,7 @@ fn change(call: &mut Call<'_, '_>, arguments: Arguments<'_>, is_in: bool) -> Out
         changed += usize::from(call.keys.view().is_member(key, name) != is_in);
         call.keys.set_member(key, name, is_in);
     }
-    call.out
-        .count(if is_missing && !is_in { 0 } else { changed });
+    call.out.count(if is_missing && !is_in { 0 } else { changed });
     Ok(())
 }
 

@@ -54,11 +54,7 @@ pub(super) fn getrange(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Out
     let text = text(call.keys.view().content(&arguments[0]))?.unwrap_or_default();
     let index = |at: i64| {
         let distance = usize::try_from(at.unsigned_abs()).unwrap_or(usize::MAX);
-        if at < 0 {
-            text.len().saturating_sub(distance)
-        } else {
-            distance
-        }
+        if at < 0 { text.len().saturating_sub(distance) } else { distance }
     };
     let range = index(start)..index(end).saturating_add(1).min(text.len());
     let is_reversed = end < start && start < 0;

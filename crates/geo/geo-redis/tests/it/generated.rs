@@ -62,11 +62,7 @@ fn a_pipeline_has_the_replies_of_its_commands_run_one_by_one() {
         for ms in (0..200).step_by(20) {
             let commands = format!("{}; {}; {STATE}", write(&mut random), write(&mut random));
             let replies: Vec<_> = commands.split(';').map(|it| single.run(ms, it)).collect();
-            assert_eq!(
-                batched.run(ms, &commands),
-                replies.join("; "),
-                "seed {seed}"
-            );
+            assert_eq!(batched.run(ms, &commands), replies.join("; "), "seed {seed}");
         }
     }
 }

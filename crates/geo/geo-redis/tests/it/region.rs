@@ -24,10 +24,7 @@ pub(crate) struct Region {
 impl Region {
     pub(crate) fn new(number: u64) -> Self {
         let life = Life::new(number + 1);
-        let login = Login {
-            name: DEFAULT_USER.into(),
-            proof: Proof::Trusted,
-        };
+        let login = Login { name: DEFAULT_USER.into(), proof: Proof::Trusted };
         Self {
             replica: Replica::new(Identity::new("r", Origin::new(life, 1), number + 1, 0)),
             log: Vec::new(),
@@ -93,17 +90,12 @@ impl Region {
 
     pub(crate) fn reclaim(&mut self, ms: u64, horizon_ms: u64) {
         let mut reclaimer = self.reclaimer.clone();
-        while self.batch(ms, |keys| {
-            reclaimer.step(keys, START_MS + horizon_ms).is_behind
-        }) {}
+        while self.batch(ms, |keys| reclaimer.step(keys, START_MS + horizon_ms).is_behind) {}
         self.reclaimer = reclaimer;
     }
 
     pub(crate) fn live_registers(&self) -> usize {
-        Space::ALL
-            .iter()
-            .map(|it| self.replica.table().live(*it))
-            .sum()
+        Space::ALL.iter().map(|it| self.replica.table().live(*it)).sum()
     }
 }
 
@@ -111,8 +103,7 @@ impl Region {
 pub(crate) fn heal(regions: &mut [&mut Region]) {
     let all: Vec<Change> = regions.iter().flat_map(|it| it.log.clone()).collect();
     for region in regions {
-        all.iter()
-            .for_each(|it| drop(region.replica.commit(it.clone())));
+        all.iter().for_each(|it| drop(region.replica.commit(it.clone())));
     }
 }
 

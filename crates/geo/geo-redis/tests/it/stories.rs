@@ -26,22 +26,10 @@ fn concurrent_writes_converge_as_documented() {
         ["PING", "INCR k", "SADD k a", "GET k; KEYS *", "1; [k]"],
         ["PING", "SET k v", "SADD k a", "DEL k; TYPE k", "1; none"],
         ["SET k a", "EXPIRE k 100", "SET k b", "TTL k", "-1"],
-        [
-            "SET k a",
-            "SET k b",
-            "EXPIRE k 100",
-            "TTL k; GET k",
-            "100; b",
-        ],
+        ["SET k a", "SET k b", "EXPIRE k 100", "TTL k; GET k", "100; b"],
         ["SET k a EX 50", "PERSIST k", "EXPIRE k 100", "TTL k", "100"],
         ["INCR k", "EXPIRE k 100", "INCR k", "TTL k; GET k", "100; 2"],
-        [
-            "INCR k; PEXPIRE k 5",
-            "INCR k",
-            "INCR k",
-            "GET k; TTL k",
-            "2; -1",
-        ],
+        ["INCR k; PEXPIRE k 5", "INCR k", "INCR k", "GET k; TTL k", "2; -1"],
     ] {
         let (mut eu, mut us) = (Region::new(0), Region::new(1));
         eu.run(0, before);
@@ -57,16 +45,10 @@ fn concurrent_writes_converge_as_documented() {
 #[test]
 fn keys_of_every_type_expire_and_are_reclaimed_entirely() {
     let mut eu = Region::new(0);
-    eu.run(
-        0,
-        "SET v 1 PX 100; INCR c; PEXPIRE c 100; SADD s a b; PEXPIRE s 100",
-    );
+    eu.run(0, "SET v 1 PX 100; INCR c; PEXPIRE c 100; SADD s a b; PEXPIRE s 100");
     eu.run(0, "INCR d; DEL d; SET kept 1 EX 100");
     assert_eq!(eu.run(100, "DBSIZE; PTTL s"), "4; 0");
-    let gone = eu.run(
-        101,
-        "DBSIZE; KEYS *; GET v; GET c; SCARD s; TTL s; PERSIST v",
-    );
+    let gone = eu.run(101, "DBSIZE; KEYS *; GET v; GET c; SCARD s; TTL s; PERSIST v");
     assert_eq!(gone, "1; [kept]; nil; nil; 0; -2; 0");
     eu.reclaim(1_000, 500);
     eu.reclaim(2_000, 1_500);
@@ -77,10 +59,7 @@ fn keys_of_every_type_expire_and_are_reclaimed_entirely() {
 #[test]
 fn reclaiming_loses_no_concurrent_write() {
     let (mut eu, mut us) = (Region::new(0), Region::new(1));
-    us.run(
-        0,
-        "SET v old PX 100; SADD s a b; PEXPIRE s 100; INCRBY c 7; DEL c",
-    );
+    us.run(0, "SET v old PX 100; SADD s a b; PEXPIRE s 100; INCRBY c 7; DEL c");
     heal(&mut [&mut eu, &mut us]);
     us.run(900, "SET v new; SADD s a; INCR c");
     eu.reclaim(1_000, 500);
@@ -101,10 +80,7 @@ fn a_late_reset_of_a_reclaimed_counter_does_not_touch_its_successor() {
     eu.run(3_000, "INCR c");
     restored.run(4_000, "INCR c");
     heal(&mut [&mut eu, &mut restored]);
-    assert_eq!(
-        [eu.run(5_000, "GET c"), restored.run(5_000, "GET c")],
-        ["2"; 2]
-    );
+    assert_eq!([eu.run(5_000, "GET c"), restored.run(5_000, "GET c")], ["2"; 2]);
 }
 
 #[test]
@@ -112,35 +88,23 @@ fn large_deletions_span_batches_and_reply_once() {
     let mut eu = Region::new(0);
     let members: Vec<String> = (0..200).map(|it| format!("{it:060000}")).collect();
     let fill = format!("SADD s {}", members.join(" "));
-    for (command, reply) in [
-        ("DEL a s b", "3"),
-        ("MSET a 1 s 2", "OK"),
-        ("FLUSHALL", "OK"),
-    ] {
+    for (command, reply) in [("DEL a s b", "3"), ("MSET a 1 s 2", "OK"), ("FLUSHALL", "OK")] {
         eu.run(0, &format!("DEL s; MSET a 1 b 2; {fill}"));
         assert_eq!(eu.run(0, command), reply);
         assert_eq!(eu.replica.table().live(geo_core::Space::Member), 0);
     }
     let pairs: Vec<String> = (0..25_000).map(|it| format!("k{it} v")).collect();
-    let replies = eu.run(
-        0,
-        &format!("MSET {}; DBSIZE; FLUSHDB; DBSIZE", pairs.join(" ")),
-    );
+    let replies = eu.run(0, &format!("MSET {}; DBSIZE; FLUSHDB; DBSIZE", pairs.join(" ")));
     assert_eq!(replies, "OK; 25000; OK; 0");
 }
 
 #[test]
 fn a_scan_finds_every_key_once_even_if_it_changes_its_type() {
     let mut eu = Region::new(0);
-    eu.run(
-        0,
-        "SADD a 1 2; SADD b 1; INCR c; INCR d; SET e 1; INCR e; SET f v; SET x v; DEL x",
-    );
+    eu.run(0, "SADD a 1 2; SADD b 1; INCR c; INCR d; SET e 1; INCR e; SET f v; SET x v; DEL x");
     let (mut cursor, mut found) = ("0".to_owned(), Vec::new());
     loop {
-        let reply = eu
-            .run(0, &format!("SCAN {cursor} COUNT 1"))
-            .replace(['[', ']'], "");
+        let reply = eu.run(0, &format!("SCAN {cursor} COUNT 1")).replace(['[', ']'], "");
         let mut words = reply.split_whitespace().map(str::to_owned);
         cursor = words.next().unwrap();
         found.extend(words);
@@ -159,16 +123,11 @@ fn a_scan_finds_every_key_once_even_if_it_changes_its_type() {
 fn put(region: &mut Region, ms: u64, name: &str, rules: &str) -> Result<(), UserError> {
     let user = User::parse(catalogue(), rules.as_bytes());
     let random = (ms + 1).to_le_bytes();
-    region.batch(ms, |keys| {
-        Users::read(keys.view()).put(keys, name.as_bytes(), &user, random)
-    })
+    region.batch(ms, |keys| Users::read(keys.view()).put(keys, name.as_bytes(), &user, random))
 }
 
 fn admitted(region: &mut Region, name: &str) -> Option<String> {
-    let login = Login {
-        name: name.as_bytes().into(),
-        proof: Proof::Certificate,
-    };
+    let login = Login { name: name.as_bytes().into(), proof: Proof::Certificate };
     let account = region.batch(0, |keys| Users::read(keys.view()).admit(&login));
     account.map(|it| String::from_utf8_lossy(&it.name).into_owned())
 }
@@ -179,25 +138,17 @@ fn a_removed_user_stays_removed_until_it_is_created_again() {
     assert_eq!(admitted(&mut eu, "bob").as_deref(), Some("default"));
     put(&mut eu, 0, "bob", "on +get").unwrap();
     heal(&mut [&mut eu, &mut us]);
-    let removed = eu.batch(10, |keys| {
-        Users::read(keys.view()).remove(keys, &[b"bob", b"x"])
-    });
+    let removed = eu.batch(10, |keys| Users::read(keys.view()).remove(keys, &[b"bob", b"x"]));
     assert_eq!(removed, Ok(1));
     put(&mut us, 20, "bob", "on +@all").unwrap();
     assert_eq!(admitted(&mut us, "bob").as_deref(), Some("bob"));
     heal(&mut [&mut eu, &mut us]);
-    assert_eq!(
-        [admitted(&mut eu, "bob"), admitted(&mut us, "bob")],
-        [None, None]
-    );
+    assert_eq!([admitted(&mut eu, "bob"), admitted(&mut us, "bob")], [None, None]);
     put(&mut us, 30, "bob", "on +get").unwrap();
     heal(&mut [&mut eu, &mut us]);
     assert_eq!(admitted(&mut eu, "bob").as_deref(), Some("bob"));
 
-    assert_eq!(
-        put(&mut eu, 40, "default", "off"),
-        Err(UserError::NoAdministrator)
-    );
+    assert_eq!(put(&mut eu, 40, "default", "off"), Err(UserError::NoAdministrator));
     put(&mut eu, 50, "ann", "on nopass +@all").unwrap();
     put(&mut eu, 60, "default", "off").unwrap();
     assert_eq!(admitted(&mut eu, "unknown"), None);

@@ -54,60 +54,30 @@ fn sim_finds_stamps_from_the_wall_clock_alone() {
 
 #[test]
 fn sim_finds_an_early_collection() {
-    finds(
-        PlantedBug::EarlyCollection,
-        plant!(EarlyCollection),
-        &[AGREE, LAST, SESSION],
-        3_000,
-    );
+    finds(PlantedBug::EarlyCollection, plant!(EarlyCollection), &[AGREE, LAST, SESSION], 3_000);
 }
 
 #[test]
 fn sim_finds_an_early_acknowledgement() {
-    finds(
-        PlantedBug::EarlyReceipt,
-        plant!(EarlyReceipt),
-        &[AGREE, LAST, SESSION],
-        3_000,
-    );
+    finds(PlantedBug::EarlyReceipt, plant!(EarlyReceipt), &[AGREE, LAST, SESSION], 3_000);
 }
 
 #[test]
 fn sim_finds_a_packet_that_is_skipped() {
-    finds(
-        PlantedBug::LostSkipped,
-        plant!(LostSkipped),
-        &[AGREE, LAST, SESSION],
-        3_000,
-    );
+    finds(PlantedBug::LostSkipped, plant!(LostSkipped), &[AGREE, LAST, SESSION], 3_000);
 }
 
 #[test]
 fn sim_finds_an_obsolete_write_that_is_applied() {
-    finds(
-        PlantedBug::OldNewsTaken,
-        plant!(OldNewsTaken),
-        &[AGREE, LAST, SESSION],
-        3_000,
-    );
+    finds(PlantedBug::OldNewsTaken, plant!(OldNewsTaken), &[AGREE, LAST, SESSION], 3_000);
 }
 
 #[test]
 fn sim_finds_coins_of_others_that_are_spent() {
-    finds(
-        PlantedBug::ForeignCoins,
-        plant!(ForeignCoins),
-        &[COINS],
-        3_000,
-    );
+    finds(PlantedBug::ForeignCoins, plant!(ForeignCoins), &[COINS], 3_000);
 }
 
 #[test]
 fn sim_finds_a_partial_feed_that_counts_as_complete() {
-    finds(
-        PlantedBug::HalfIsAll,
-        plant!(HalfIsAll),
-        &[AGREE, LAST, SESSION],
-        3_000,
-    );
+    finds(PlantedBug::HalfIsAll, plant!(HalfIsAll), &[AGREE, LAST, SESSION], 3_000);
 }

@@ -170,10 +170,7 @@ impl Hub {
     }
 
     fn moment(&self, context: &Context<'_, HubMessage>) -> Moment {
-        Moment {
-            now: context.now(),
-            wall_ms: (self.wall)(),
-        }
+        Moment { now: context.now(), wall_ms: (self.wall)() }
     }
 
     fn is_stalled(&self) -> bool {
@@ -292,10 +289,7 @@ impl Hub {
                 }
                 let changes = buffer.into_changes();
                 if let Some(last) = changes.last().map(|change| change.row().to_name()) {
-                    let record = Record {
-                        changes,
-                        ..Record::default()
-                    };
+                    let record = Record { changes, ..Record::default() };
                     if !journal.add_to_checkpoint(&record.encode()) {
                         return Work::Done;
                     }
@@ -333,9 +327,7 @@ fn append(
         return false;
     };
     let receipt = move |outcome| place.tell(HubMessage::Written(ticket, outcome));
-    journal
-        .append_in(sequence, record.clone(), Box::new(receipt))
-        .is_ok()
+    journal.append_in(sequence, record.clone(), Box::new(receipt)).is_ok()
 }
 
 impl Actor for Hub {

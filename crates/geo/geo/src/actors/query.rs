@@ -202,12 +202,8 @@ impl Query {
             self.keys_in_flight.insert(key.clone());
             idempotency_key = Some(key);
         }
-        let pending = Pending {
-            steps,
-            session: batch.session,
-            reply: Some(batch.reply),
-            idempotency_key,
-        };
+        let pending =
+            Pending { steps, session: batch.session, reply: Some(batch.reply), idempotency_key };
         self.enqueue(context, pending);
     }
 
@@ -323,15 +319,8 @@ impl Query {
 
     /// Commits a batch's writes and answers its operations, in order.
     fn finish(&mut self, pending: Pending) {
-        let Pending {
-            steps,
-            mut session,
-            reply,
-            idempotency_key,
-        } = pending;
-        self.unsent
-            .lock()
-            .extend(steps.iter().flat_map(Step::changes).cloned());
+        let Pending { steps, mut session, reply, idempotency_key } = pending;
+        self.unsent.lock().extend(steps.iter().flat_map(Step::changes).cloned());
         let mut answers = Vec::with_capacity(steps.len());
         let (mut steps, is_cold) = (steps.into_iter(), self.journal.is_some());
         while let Some(step) = steps.next() {
@@ -420,10 +409,7 @@ impl Query {
         };
         let ticket = self.tickets + 1;
         let told = move |outcome| place.tell(QueryMessage::Written(ticket, outcome));
-        if journal
-            .append_in(&self.sequence, record.encode(), Box::new(told))
-            .is_ok()
-        {
+        if journal.append_in(&self.sequence, record.encode(), Box::new(told)).is_ok() {
             self.tickets = ticket;
             self.queued_bytes = 0;
             let batches = core::mem::take(&mut self.queued);
@@ -675,12 +661,7 @@ fn notify_watchers(
     watchers.retain(|(prefix, to)| {
         !key.name.starts_with(prefix)
             || to
-                .try_send(Event {
-                    key: key.name.clone(),
-                    value: value.cloned(),
-                    is_own,
-                    is_news,
-                })
+                .try_send(Event { key: key.name.clone(), value: value.cloned(), is_own, is_news })
                 .is_ok()
     });
 }

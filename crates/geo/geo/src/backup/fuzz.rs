@@ -40,10 +40,7 @@ fn file_of(body: &[u8]) -> Vec<u8> {
 }
 
 fn encode(state: &State) -> Vec<u8> {
-    let vectors = Record {
-        known: state.known.clone(),
-        ..Record::default()
-    };
+    let vectors = Record { known: state.known.clone(), ..Record::default() };
     let table = state.table.clone();
     let pieces = Encoder::new("eu", Snapshot { table, vectors });
     pieces.collect::<Vec<_>>().concat()

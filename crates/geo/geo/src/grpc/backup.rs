@@ -40,11 +40,7 @@ pub(super) async fn start(
     tokio::spawn(async move {
         let send = async {
             for data in encoder {
-                if responses
-                    .send(Ok(pb::BackupResponse { data }))
-                    .await
-                    .is_err()
-                {
+                if responses.send(Ok(pb::BackupResponse { data })).await.is_err() {
                     return;
                 }
             }

@@ -29,10 +29,7 @@ impl<S> Layer<S> for Authenticate {
 
     fn layer(&self, inner: S) -> Authenticated<S> {
         let authenticator = self.0.clone();
-        Authenticated {
-            authenticator,
-            inner,
-        }
+        Authenticated { authenticator, inner }
     }
 }
 

@@ -102,11 +102,7 @@ fn batch_of(caller: &Caller, request: pb::PipelineRequest) -> Result<(Batch, Ask
     let operations = request.operations.into_iter().map(operation);
     let operations = operations.collect::<Result<_, Status>>()?;
     let (reply, answer) = Reply::channel();
-    let batch = Batch {
-        session,
-        operations,
-        reply,
-    };
+    let batch = Batch { session, operations, reply };
     Ok((batch, (answer, request.session)))
 }
 
@@ -125,11 +121,7 @@ async fn response((answer, session): Asked) -> Response {
                 results.clear();
                 error += "the values exceed 256 MiB: read fewer at once; any writes were executed";
             }
-            pb::PipelineResponse {
-                results,
-                error,
-                session: session.encode(),
-            }
+            pb::PipelineResponse { results, error, session: session.encode() }
         }
         Err(refusal) => pb::PipelineResponse {
             error: status_of(&refusal).message().to_owned(),

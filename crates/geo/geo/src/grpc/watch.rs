@@ -19,12 +19,7 @@ const EVENTS_MAX: usize = 1 << 16;
 const EVENT_BYTES_MAX: usize = 256 << 20;
 
 /// Marks the end of the listing among the changes. An actor's events are news, or its own writes.
-const CAUGHT_UP: Event = Event {
-    key: Bytes::new(),
-    value: None,
-    is_own: false,
-    is_news: false,
-};
+const CAUGHT_UP: Event = Event { key: Bytes::new(), value: None, is_own: false, is_news: false };
 
 type Response = Result<pb::WatchResponse, Status>;
 
@@ -87,10 +82,7 @@ async fn tell(
                 caught_up: false,
             },
             (false, true) => continue,
-            (false, false) => pb::WatchResponse {
-                caught_up: true,
-                ..pb::WatchResponse::default()
-            },
+            (false, false) => pb::WatchResponse { caught_up: true, ..pb::WatchResponse::default() },
         };
         if to.send(Ok(response)).await.is_err() {
             return Ok(());
@@ -133,10 +125,7 @@ async fn list(
         reply,
     };
     let stopping = || Status::unavailable("the region is stopping");
-    actor
-        .send(QueryMessage::Serve(batch, None))
-        .await
-        .map_err(|_| stopping())?;
+    actor.send(QueryMessage::Serve(batch, None)).await.map_err(|_| stopping())?;
     let answers = answer.await.map_err(|_| stopping())?;
     let (answers, _) = answers.map_err(|refusal| super::status_of(&refusal))?;
     let Some(Answer::Entries(entries, more)) = answers.into_iter().next() else {
@@ -144,11 +133,7 @@ async fn list(
     };
     let last = entries.last().map(|(key, _)| key.clone()).filter(|_| more);
     for (key, value) in entries {
-        let response = pb::WatchResponse {
-            key,
-            value,
-            ..pb::WatchResponse::default()
-        };
+        let response = pb::WatchResponse { key, value, ..pb::WatchResponse::default() };
         if to.send(Ok(response)).await.is_err() {
             return Ok(None);
         }

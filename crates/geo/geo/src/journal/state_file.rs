@@ -50,10 +50,7 @@ pub(super) fn load(dir: &Path, state: &mut State) -> Result<u64, JournalError> {
         outcome.map_err(JournalError::io("read", &path))?;
         Ok::<_, JournalError>(Some(bytes).filter(|bytes| bytes.len() as u64 == count))
     };
-    let damaged = |offset| JournalError::Damaged {
-        path: path.clone(),
-        offset,
-    };
+    let damaged = |offset| JournalError::Damaged { path: path.clone(), offset };
     let mut offset = MAGIC.len() as u64;
     let magic = read(offset)?.filter(|magic| magic[..7] == MAGIC[..7]);
     if magic.ok_or_else(|| damaged(0))?[7] != MAGIC[7] {
@@ -103,9 +100,8 @@ impl StateFile {
             log,
             shared,
         };
-        let spawned = thread::Builder::new()
-            .name("geo-state".to_owned())
-            .spawn(move || writer.run(&coming));
+        let spawned =
+            thread::Builder::new().name("geo-state".to_owned()).spawn(move || writer.run(&coming));
         spawned.map_err(JournalError::io("start a thread for", dir))?;
         Ok(Self { pieces, waiting })
     }
@@ -177,12 +173,8 @@ impl Writer {
             Piece::Begin(position) => {
                 let mut file = File::create(self.dir.join(NAME_STAGED))?;
                 file.write_all(MAGIC)?;
-                self.staged = Some(Staged {
-                    file,
-                    position,
-                    bytes: MAGIC.len() as u64,
-                    unsynced: 0,
-                });
+                self.staged =
+                    Some(Staged { file, position, bytes: MAGIC.len() as u64, unsynced: 0 });
             }
             Piece::Record(record) => {
                 // The remaining records of a failed checkpoint are discarded.

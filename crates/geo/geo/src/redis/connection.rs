@@ -118,11 +118,8 @@ impl Connection {
                 }
                 count = self.reader.read_buf(&mut room), if is_flushed || is_authenticated => count?,
             };
-            read_bytes = if count < read_bytes {
-                (2 * count).max(read_bytes / 2)
-            } else {
-                2 * read_bytes
-            };
+            read_bytes =
+                if count < read_bytes { (2 * count).max(read_bytes / 2) } else { 2 * read_bytes };
             read_bytes = read_bytes.clamp(READ_BYTES_MIN, READ_BYTES_MAX);
             let is_open = count > 0 && self.process(&mut input, &mut decoder).await?;
             self.execute().await?;
@@ -186,16 +183,11 @@ impl Connection {
             if self.pipeline.waiting() == 0 {
                 return Ok(());
             }
-            let mode = if self.pipeline.has_writes() {
-                Mode::Write
-            } else {
-                Mode::Read
-            };
+            let mode = if self.pipeline.has_writes() { Mode::Write } else { Mode::Read };
             let pipeline = core::mem::take(&mut self.pipeline);
             let ran = (self.frontend.local).transact_with(mode, pipeline, Pipeline::run);
-            let (pipeline, outcome) = ran
-                .await
-                .ok_or_else(|| io::Error::other(Refusal::Unknown))?;
+            let (pipeline, outcome) =
+                ran.await.ok_or_else(|| io::Error::other(Refusal::Unknown))?;
             self.pipeline = pipeline;
             match outcome {
                 Ok(()) => self.pipeline.commit(),

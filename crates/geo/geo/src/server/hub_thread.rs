@@ -22,11 +22,7 @@ pub(super) struct HubThread {
 impl HubThread {
     /// Starts the thread, unless the caller has chosen a single-threaded runtime.
     pub(super) fn start() -> Self {
-        let shared = Self {
-            runtime: Handle::current(),
-            changes: Arc::default(),
-            _stop: None,
-        };
+        let shared = Self { runtime: Handle::current(), changes: Arc::default(), _stop: None };
         if shared.runtime.runtime_flavor() == RuntimeFlavor::CurrentThread {
             return shared;
         }

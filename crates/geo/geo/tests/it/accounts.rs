@@ -9,34 +9,13 @@ use crate::durable::reopen;
 use crate::regions::{REMOTE, Region, eventually, regions};
 
 async fn add(region: &Region, amount: i64) -> i64 {
-    let request = pb::AddRequest {
-        counter: "visits".into(),
-        amount,
-    };
-    region
-        .client(0)
-        .stub()
-        .unwrap()
-        .add(request)
-        .await
-        .unwrap()
-        .into_inner()
-        .total
+    let request = pb::AddRequest { counter: "visits".into(), amount };
+    region.client(0).stub().unwrap().add(request).await.unwrap().into_inner().total
 }
 
 async fn count(region: &Region, actor: usize) -> i64 {
-    let request = pb::CountRequest {
-        counter: "visits".into(),
-    };
-    region
-        .client(actor)
-        .stub()
-        .unwrap()
-        .count(request)
-        .await
-        .unwrap()
-        .into_inner()
-        .total
+    let request = pb::CountRequest { counter: "visits".into() };
+    region.client(actor).stub().unwrap().count(request).await.unwrap().into_inner().total
 }
 
 fn cut(regions: &[Region], is_cut: bool) {
@@ -73,43 +52,20 @@ async fn change(region: &Region, add: &[&str], remove: &[&str]) {
         remove: names(remove),
         ..pb::ChangeSetRequest::default()
     };
-    region
-        .client(0)
-        .stub()
-        .unwrap()
-        .change_set(request)
-        .await
-        .unwrap();
+    region.client(0).stub().unwrap().change_set(request).await.unwrap();
 }
 
 async fn members(region: &Region) -> Vec<Vec<u8>> {
-    let request = pb::MembersRequest {
-        set: "online".into(),
-        ..pb::MembersRequest::default()
-    };
-    let response = region
-        .client(0)
-        .stub()
-        .unwrap()
-        .members(request)
-        .await
-        .unwrap();
-    response
-        .into_inner()
-        .members
-        .iter()
-        .map(|member| member.to_vec())
-        .collect()
+    let request = pb::MembersRequest { set: "online".into(), ..pb::MembersRequest::default() };
+    let response = region.client(0).stub().unwrap().members(request).await.unwrap();
+    response.into_inner().members.iter().map(|member| member.to_vec()).collect()
 }
 
 #[tokio::test]
 async fn sets_have_the_members_of_both_sides() {
     let regions = regions(2, 1).await;
     change(&regions[0], &["ann", "bob"], &[]).await;
-    eventually(REMOTE, "two members", async || {
-        members(&regions[1]).await.len() == 2
-    })
-    .await;
+    eventually(REMOTE, "two members", async || members(&regions[1]).await.len() == 2).await;
     cut(&regions, true);
     change(&regions[0], &["cid"], &["ann"]).await;
     change(&regions[1], &["dan"], &[]).await;
@@ -127,44 +83,27 @@ async fn pay(
     actor: usize,
     amount: u64,
 ) -> Result<pb::AccountResponse, tonic::Status> {
-    let request = pb::SpendRequest {
-        account: "ann".into(),
-        amount,
-    };
+    let request = pb::SpendRequest { account: "ann".into(), amount };
     let response = region.client(actor).stub().unwrap().spend(request).await;
     response.map(tonic::Response::into_inner)
 }
 
 async fn balance(region: &Region) -> pb::AccountResponse {
-    let request = pb::BalanceRequest {
-        account: "ann".into(),
-    };
-    region
-        .client(0)
-        .stub()
-        .unwrap()
-        .balance(request)
-        .await
-        .unwrap()
-        .into_inner()
+    let request = pb::BalanceRequest { account: "ann".into() };
+    region.client(0).stub().unwrap().balance(request).await.unwrap().into_inner()
 }
 
 #[tokio::test]
 async fn coins_are_spent_in_two_regions_at_once_and_none_twice() {
     let regions = regions(2, 2).await;
-    let deposit = pb::DepositRequest {
-        account: "ann".into(),
-        amount: 100,
-    };
+    let deposit = pb::DepositRequest { account: "ann".into(), amount: 100 };
     eventually(REMOTE * 2, "the regions confirm each other", async || {
         let mut stub = regions[0].client(1).stub().unwrap();
         stub.deposit(deposit.clone()).await.is_ok()
     })
     .await;
-    eventually(REMOTE, "the coins are known", async || {
-        balance(&regions[1]).await.total == 100
-    })
-    .await;
+    eventually(REMOTE, "the coins are known", async || balance(&regions[1]).await.total == 100)
+        .await;
     // The first region holds all coins: the second obtains some on demand.
     assert_eq!(pay(&regions[1], 1, 30).await.unwrap().total, 70);
     // In a partition, each spends only its own share.
@@ -192,10 +131,7 @@ async fn coins_are_spent_in_two_regions_at_once_and_none_twice() {
 async fn a_restart_does_not_answer_an_old_request_for_coins_again() {
     let dir = tempfile::tempdir().unwrap();
     let eu = Region::start_in("eu", 1, &[], Some(dir.path())).await;
-    let deposit = pb::DepositRequest {
-        account: "ann".into(),
-        amount: 1_000,
-    };
+    let deposit = pb::DepositRequest { account: "ann".into(), amount: 1_000 };
     eu.client(0).stub().unwrap().deposit(deposit).await.unwrap();
     let us = Region::start("us", 1, &[&eu]).await;
     let pays = async || pay(&us, 0, 100).await.is_ok();
@@ -212,25 +148,14 @@ async fn a_restart_does_not_answer_an_old_request_for_coins_again() {
 async fn a_transfer_moves_what_is_there_in_one_step() {
     let region = Region::start("a", 2, &[]).await;
     let mut stub = region.client(1).stub().unwrap();
-    let deposit = pb::DepositRequest {
-        account: "ann".into(),
-        amount: 10,
-    };
+    let deposit = pb::DepositRequest { account: "ann".into(), amount: 10 };
     stub.deposit(deposit).await.unwrap();
-    let transfer = |amount| pb::TransferRequest {
-        source: "ann".into(),
-        target: "bob".into(),
-        amount,
-    };
+    let transfer =
+        |amount| pb::TransferRequest { source: "ann".into(), target: "bob".into(), amount };
     let left = stub.transfer(transfer(4)).await.unwrap().into_inner();
     assert_eq!((left.total, left.here), (6, 6));
-    assert_eq!(
-        stub.transfer(transfer(7)).await.unwrap_err().code(),
-        Code::FailedPrecondition
-    );
-    let request = pb::BalanceRequest {
-        account: "bob".into(),
-    };
+    assert_eq!(stub.transfer(transfer(7)).await.unwrap_err().code(), Code::FailedPrecondition);
+    let request = pb::BalanceRequest { account: "bob".into() };
     assert_eq!(stub.balance(request).await.unwrap().into_inner().total, 4);
     tokio::time::sleep(Duration::from_millis(1)).await;
 }

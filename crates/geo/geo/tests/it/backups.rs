@@ -14,38 +14,24 @@ use crate::regions::{REMOTE, Region, eventually};
 
 async fn back_up(region: &Region, file: &Path) {
     let mut stub = region.client(0).stub().unwrap();
-    let stream = stub
-        .backup(pb::BackupRequest {})
-        .await
-        .unwrap()
-        .into_inner();
+    let stream = stub.backup(pb::BackupRequest {}).await.unwrap().into_inner();
     save(stream, file).await.unwrap();
 }
 
 async fn deposit(region: &Region, amount: u64) {
-    let request = pb::DepositRequest {
-        account: "ann".into(),
-        amount,
-    };
+    let request = pb::DepositRequest { account: "ann".into(), amount };
     let mut stub = region.client(0).stub().unwrap();
     stub.deposit(request).await.unwrap();
 }
 
 async fn spend(region: &Region, amount: u64) -> Result<u64, Code> {
-    let request = pb::SpendRequest {
-        account: "ann".into(),
-        amount,
-    };
+    let request = pb::SpendRequest { account: "ann".into(), amount };
     let spent = region.client(0).stub().unwrap().spend(request).await;
-    spent
-        .map(|it| it.into_inner().total)
-        .map_err(|it| it.code())
+    spent.map(|it| it.into_inner().total).map_err(|it| it.code())
 }
 
 async fn balance(region: &Region, account: &'static str) -> u64 {
-    let request = pb::BalanceRequest {
-        account: account.into(),
-    };
+    let request = pb::BalanceRequest { account: account.into() };
     let balance = region.client(0).stub().unwrap().balance(request).await;
     balance.unwrap().into_inner().total
 }
@@ -66,40 +52,25 @@ async fn a_backup_under_load_has_every_acknowledged_write_and_whole_transfers() 
     let transfers = tokio::spawn(async move {
         for _ in 0..2_000 {
             let (source, target, amount) = ("ann".into(), "bob".into(), 1);
-            stub.transfer(pb::TransferRequest {
-                source,
-                target,
-                amount,
-            })
-            .await
-            .unwrap();
+            stub.transfer(pb::TransferRequest { source, target, amount }).await.unwrap();
         }
     });
     eu.client(1).put("last", "v").await.unwrap();
     back_up(&eu, &file).await;
     transfers.abort();
     drop(eu);
-    assert_eq!(
-        fs::metadata(&file).unwrap().permissions().mode() & 0o777,
-        0o600
-    );
+    assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
 
     let (whole, cut) = (fs::read(&file).unwrap(), root.path().join("cut"));
     fs::write(&cut, &whole[..whole.len() - 5]).unwrap();
     assert!(matches!(restore(&cut, &dir), Err(BackupError::Damaged(_))));
     assert_eq!(restore(&file, &dir).unwrap().keys, 5_002);
-    assert!(matches!(
-        restore(&file, &dir),
-        Err(BackupError::NotEmpty(_))
-    ));
+    assert!(matches!(restore(&file, &dir), Err(BackupError::NotEmpty(_))));
     let eu = start("eu", &[], Some(&dir)).await;
     let state = "DBSIZE; GET last; PEXPIRETIME t; INCR n; SMEMBERS s; ACL USERS";
     let state = Redis::of(&eu).await.ask(state).await;
     assert_eq!(state, "5004; v; 4000000000000; 5; [a]; [bob default]");
-    assert_eq!(
-        balance(&eu, "ann").await + balance(&eu, "bob").await,
-        1_000_000
-    );
+    assert_eq!(balance(&eu, "ann").await + balance(&eu, "bob").await, 1_000_000);
 }
 
 #[tokio::test]
@@ -130,9 +101,7 @@ async fn a_restored_region_does_not_spend_twice_or_bring_deleted_keys_back() {
     eu.server.local().run(early).await.unwrap_err();
     us.relay.block(false);
     for redis in [&mut at_eu, &mut at_us] {
-        redis
-            .await_replies("GET doomed; GET n; ACL USERS", "nil; 7; [default]")
-            .await;
+        redis.await_replies("GET doomed; GET n; ACL USERS", "nil; 7; [default]").await;
     }
     let spends = async || spend(&eu, 30).await == Ok(0);
     eventually(10 * REMOTE, "it spends the rest", spends).await;

@@ -64,13 +64,8 @@ async fn client_balance() {
     for name in ["a", "b", "c"] {
         regions.push(Region::start(name, 1, &[]).await);
     }
-    let addresses = regions
-        .iter()
-        .map(|region| region.server.actors()[0].to_string());
-    let client = Client::new(Round {
-        addresses: addresses.collect(),
-        next: AtomicUsize::new(0),
-    });
+    let addresses = regions.iter().map(|region| region.server.actors()[0].to_string());
+    let client = Client::new(Round { addresses: addresses.collect(), next: AtomicUsize::new(0) });
     for number in 0..9 {
         client.put(format!("k{number}"), "v").await.unwrap();
     }
@@ -98,17 +93,10 @@ async fn client_concurrent() {
     let relay = Relay::start(&region.server.actors()[0], Duration::from_secs(1));
     let client = Client::new(Always::new(&relay.address()));
     let start = Instant::now();
-    let (one, two, three) = tokio::join!(
-        client.put("1", "v"),
-        client.put("2", "v"),
-        client.put("3", "v")
-    );
+    let (one, two, three) =
+        tokio::join!(client.put("1", "v"), client.put("2", "v"), client.put("3", "v"));
     one.and(two).and(three).unwrap();
-    assert!(
-        start.elapsed() < Duration::from_secs(4),
-        "{:?}",
-        start.elapsed()
-    );
+    assert!(start.elapsed() < Duration::from_secs(4), "{:?}", start.elapsed());
 }
 
 #[tokio::test]
@@ -116,10 +104,5 @@ async fn errors_of_the_network_are_the_callers() {
     // No process listens on port 1 of this machine.
     let client = Client::new(Always::new("127.0.0.1:1"));
     assert_eq!(client.get("k").await.unwrap_err().code(), Code::Unavailable);
-    assert!(
-        Client::new(Always::new("no address"))
-            .get("k")
-            .await
-            .is_err()
-    );
+    assert!(Client::new(Always::new("no address")).get("k").await.is_err());
 }

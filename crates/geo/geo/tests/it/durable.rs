@@ -53,15 +53,10 @@ async fn the_log_stays_short() {
     let client = region.client(0);
     let size = || {
         let files = std::fs::read_dir(dir.path().join("log")).unwrap();
-        files
-            .map(|file| file.unwrap().metadata().unwrap().len())
-            .sum::<u64>()
+        files.map(|file| file.unwrap().metadata().unwrap().len()).sum::<u64>()
     };
     for round in 0..200 {
-        client
-            .put(format!("k{}", round % 4), vec![b'v'; 1 << 20])
-            .await
-            .unwrap();
+        client.put(format!("k{}", round % 4), vec![b'v'; 1 << 20]).await.unwrap();
     }
     eventually(Duration::from_secs(10), "the log is cut", async || {
         dir.path().join("state").exists() && size() <= 320 << 20

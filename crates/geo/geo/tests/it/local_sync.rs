@@ -11,11 +11,7 @@ async fn basic(actors: usize, keys: usize) {
     let region = Region::start("a", actors, &[]).await;
     for key in 0..keys {
         let value = key.to_string();
-        region
-            .client(key % actors)
-            .put(format!("k{key}"), value.clone())
-            .await
-            .unwrap();
+        region.client(key % actors).put(format!("k{key}"), value.clone()).await.unwrap();
         all_see(&region.clients(), &format!("k{key}"), &value, LOCAL).await;
     }
 }
@@ -48,10 +44,7 @@ async fn frequency(actors: usize, writers: usize) {
     let clients = region.clients();
     let mut number = 0;
     while start.elapsed() < Duration::from_secs(3) {
-        clients[number % writers]
-            .put(format!("k{number}"), "v")
-            .await
-            .unwrap();
+        clients[number % writers].put(format!("k{number}"), "v").await.unwrap();
         number += 1;
         sleep(Duration::from_millis(10)).await;
     }
@@ -88,10 +81,7 @@ async fn size(actors: usize, writers: usize) {
     let trace = async || {
         let before = region.server.told_bytes().await.0;
         for number in 0..50 {
-            clients[number % writers]
-                .put(format!("k{number}"), "v")
-                .await
-                .unwrap();
+            clients[number % writers].put(format!("k{number}"), "v").await.unwrap();
             sleep(Duration::from_millis(5)).await;
         }
         sleep(LOCAL).await;
@@ -132,11 +122,7 @@ async fn last_writer_wins(actors: usize, writes: &[(usize, &str)]) {
     testkit::clock::go_virtual();
     let region = Region::start("a", actors, &[]).await;
     for (actor, value) in writes {
-        region
-            .client(*actor)
-            .put("k", (*value).to_owned())
-            .await
-            .unwrap();
+        region.client(*actor).put("k", (*value).to_owned()).await.unwrap();
         sleep(Duration::from_millis(10)).await;
     }
     let last = writes.last().unwrap().1;

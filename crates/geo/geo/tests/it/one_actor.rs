@@ -18,10 +18,7 @@ async fn one_actor_get() {
 async fn one_actor_put1() {
     let region = Region::start("a", 1, &[]).await;
     region.client(0).put("k", "v").await.unwrap();
-    assert_eq!(
-        region.client(0).get("k").await.unwrap().as_deref(),
-        Some(&b"v"[..])
-    );
+    assert_eq!(region.client(0).get("k").await.unwrap().as_deref(), Some(&b"v"[..]));
 }
 
 #[tokio::test]
@@ -46,10 +43,7 @@ async fn one_actor_list2() {
     let region = Region::start("a", 1, &[]).await;
     let client = region.client(0);
     for number in 0..100 {
-        client
-            .put(format!("{}/{number}", number % 3), "v")
-            .await
-            .unwrap();
+        client.put(format!("{}/{number}", number % 3), "v").await.unwrap();
     }
     let (entries, _) = client.list("1/", Bytes::new()).await.unwrap();
     assert_eq!(entries.len(), 33);
@@ -117,18 +111,12 @@ async fn one_actor_multi_client2() {
 async fn a_pipeline_answers_in_order_and_reads_see_writes_before_them() {
     use pb::operation::Operation;
     let region = Region::start("a", 1, &[]).await;
-    let put = |value: &str| {
-        Operation::Put(pb::Entry {
-            key: "k".into(),
-            value: value.to_owned().into(),
-        })
-    };
+    let put =
+        |value: &str| Operation::Put(pb::Entry { key: "k".into(), value: value.to_owned().into() });
     let request = |operations: Vec<Operation>| pb::PipelineRequest {
         operations: operations
             .into_iter()
-            .map(|operation| pb::Operation {
-                operation: Some(operation),
-            })
+            .map(|operation| pb::Operation { operation: Some(operation) })
             .collect(),
         ..pb::PipelineRequest::default()
     };
@@ -138,17 +126,11 @@ async fn a_pipeline_answers_in_order_and_reads_see_writes_before_them() {
         request(vec![get(), Operation::Delete("k".into()), get()]),
     ];
     let mut stub = region.client(0).stub().unwrap();
-    let answers = stub
-        .pipeline(tokio_stream::iter(requests))
-        .await
-        .unwrap()
-        .into_inner();
+    let answers = stub.pipeline(tokio_stream::iter(requests)).await.unwrap().into_inner();
     let answers: Vec<_> = answers.map(Result::unwrap).collect().await;
     let values = answers.iter().map(|answer| {
         let values = answer.results.iter().filter(|result| result.found);
-        values
-            .map(|result| result.value.to_vec())
-            .collect::<Vec<_>>()
+        values.map(|result| result.value.to_vec()).collect::<Vec<_>>()
     });
     assert_eq!(
         values.collect::<Vec<_>>(),
@@ -163,19 +145,12 @@ async fn a_watch_has_the_current_keys_and_then_their_changes() {
     here.put("x/1", "1").await.unwrap();
     here.put("y", "1").await.unwrap();
     let mut stub = here.stub().unwrap();
-    let request = pb::WatchRequest {
-        prefix: "x/".into(),
-        only_changes: false,
-    };
+    let request = pb::WatchRequest { prefix: "x/".into(), only_changes: false };
     let mut events = stub.watch(request).await.unwrap().into_inner();
     let mut next = async || {
         let event = events.message().await.unwrap().unwrap();
         let text = |bytes: Bytes| String::from_utf8(bytes.to_vec()).unwrap();
-        let value = if event.deleted {
-            "deleted".to_owned()
-        } else {
-            text(event.value)
-        };
+        let value = if event.deleted { "deleted".to_owned() } else { text(event.value) };
         (text(event.key), value, event.caught_up)
     };
     let event = |key: &str, value: &str, end| (key.to_owned(), value.to_owned(), end);
@@ -190,18 +165,12 @@ async fn a_watch_has_the_current_keys_and_then_their_changes() {
 
 fn batch(operation: pb::operation::Operation, session: Bytes) -> pb::PipelineRequest {
     let operation = Some(operation);
-    pb::PipelineRequest {
-        operations: vec![pb::Operation { operation }],
-        session,
-    }
+    pb::PipelineRequest { operations: vec![pb::Operation { operation }], session }
 }
 
 fn put_batch(value: Bytes) -> pb::PipelineRequest {
     let key = "k".into();
-    batch(
-        pb::operation::Operation::Put(pb::Entry { key, value }),
-        Bytes::new(),
-    )
+    batch(pb::operation::Operation::Put(pb::Entry { key, value }), Bytes::new())
 }
 
 fn get_batch(session: Bytes) -> pb::PipelineRequest {
@@ -234,13 +203,8 @@ async fn a_refused_batch_returns_its_session() {
     us.meet(1).await;
     eu.relay.block(true);
     us.relay.block(true);
-    let session = pipeline(&eu, vec![put_batch("v".into())])
-        .await
-        .remove(0)
-        .session;
-    let refused = pipeline(&us, vec![get_batch(session.clone())])
-        .await
-        .remove(0);
+    let session = pipeline(&eu, vec![put_batch("v".into())]).await.remove(0).session;
+    let refused = pipeline(&us, vec![get_batch(session.clone())]).await.remove(0);
     assert_ne!(refused.error, "");
     assert_eq!(refused.session, session);
 }
@@ -251,10 +215,7 @@ async fn a_watch_does_not_go_back_once_it_has_caught_up() {
     let client = region.client(0);
     // More than a page, and more than the connection buffers.
     for number in 0..400 {
-        client
-            .put(format!("a{number}"), "v".repeat(50_000))
-            .await
-            .unwrap();
+        client.put(format!("a{number}"), "v".repeat(50_000)).await.unwrap();
     }
     let mut stub = client.stub().unwrap();
     let request = pb::WatchRequest::default();

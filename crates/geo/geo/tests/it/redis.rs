@@ -26,11 +26,7 @@ impl Redis {
     pub(crate) async fn at(address: SocketAddr) -> Self {
         let stream = TcpStream::connect(address).await.unwrap();
         stream.set_nodelay(true).unwrap();
-        Self {
-            stream,
-            input: BytesMut::new(),
-            decoder: ValueDecoder::new(),
-        }
+        Self { stream, input: BytesMut::new(), decoder: ValueDecoder::new() }
     }
 
     pub(crate) async fn of(region: &Region) -> Self {
@@ -71,10 +67,7 @@ impl Redis {
     /// Repeats commands until they get these replies.
     pub(crate) async fn await_replies(&mut self, commands: &str, expected: &str) {
         let limit = 10 * REMOTE;
-        eventually(limit, commands, async || {
-            self.ask(commands).await == expected
-        })
-        .await;
+        eventually(limit, commands, async || self.ask(commands).await == expected).await;
     }
 }
 
@@ -184,10 +177,7 @@ async fn native_reads_do_not_show_what_a_renewed_key_held_before() {
     assert_eq!(redis.ask("INCR n; SADD s b c").await, "1; 2");
     assert_eq!(client.get("n").await.unwrap(), None);
     assert_eq!(everything(&client).await, []);
-    let request = pb::MembersRequest {
-        set: "s".into(),
-        ..Default::default()
-    };
+    let request = pb::MembersRequest { set: "s".into(), ..Default::default() };
     let page = client.stub().unwrap().members(request).await.unwrap();
     assert_eq!(page.into_inner().members, ["b", "c"]);
 }
@@ -197,9 +187,7 @@ async fn native_writes_start_a_new_key_after_expiry_or_deletion() {
     go_virtual();
     let region = start("eu", &[], None).await;
     let (mut redis, client) = (Redis::of(&region).await, region.client(0));
-    redis
-        .ask("INCRBY n 5; EXPIRE n 1; SADD s old; EXPIRE s 1")
-        .await;
+    redis.ask("INCRBY n 5; EXPIRE n 1; SADD s old; EXPIRE s 1").await;
     redis.ask("SET d 7 EX 100").await;
     sleep(Duration::from_secs(2)).await;
     client.put("n", "10").await.unwrap();
@@ -227,9 +215,7 @@ async fn names_leave_out_what_is_deleted_or_expired() {
     };
     redis.ask("INCR a; INCR b; DEL b; INCR c; DECR c").await;
     assert_eq!(names(pb::Kind::Counter).await, ["a", "c"]);
-    redis
-        .ask("EXPIRE a 1; SADD s m; SADD t m; EXPIRE s 1")
-        .await;
+    redis.ask("EXPIRE a 1; SADD s m; SADD t m; EXPIRE s 1").await;
     sleep(Duration::from_secs(2)).await;
     assert_eq!(names(pb::Kind::Counter).await, ["c"]);
     assert_eq!(names(pb::Kind::Set).await, ["t"]);
@@ -265,10 +251,7 @@ async fn expired_keys_are_reclaimed_but_not_during_a_partition() {
     partition(&regions, true);
     assert_eq!(at_us.ask("SET b kept").await, "OK");
     sleep(Duration::from_secs(40)).await;
-    assert_eq!(
-        (&*at_eu.ask("DBSIZE").await, eu.status().await.keys),
-        ("0", 2)
-    );
+    assert_eq!((&*at_eu.ask("DBSIZE").await, eu.status().await.keys), ("0", 2));
     partition(&regions, false);
     for region in &regions {
         eventually(Duration::from_secs(90), "it is reclaimed", async || {
@@ -288,23 +271,14 @@ async fn commands_that_need_coordination_are_refused_with_the_reason() {
     let others = ["SET k v NX EX 5", "SETNX k v", "WATCH k", "SPOP s"];
     for command in others.into_iter().chain(["MULTI; SET k v", "EXEC"]) {
         let reply = format!("{:?}", redis.replies(command).await);
-        assert!(
-            reply.contains("needs coordination between regions"),
-            "{reply}"
-        );
+        assert!(reply.contains("needs coordination between regions"), "{reply}");
     }
-    let replies = redis
-        .ask("SET a 1; MULTI; SET k v; EXEC; GET k; GET a")
-        .await;
+    let replies = redis.ask("SET a 1; MULTI; SET k v; EXEC; GET k; GET a").await;
     assert_eq!(replies, "OK; OK; ERR; EXECABORT; nil; 1");
     // A client that sends each command in a packet of its own.
-    for (command, reply) in [
-        ("MULTI", "OK"),
-        ("INCR a", "ERR"),
-        ("MULTI", "ERR"),
-        ("DISCARD", "OK"),
-        ("GET a", "1"),
-    ] {
+    for (command, reply) in
+        [("MULTI", "OK"), ("INCR a", "ERR"), ("MULTI", "ERR"), ("DISCARD", "OK"), ("GET a", "1")]
+    {
         assert_eq!(redis.ask(command).await, reply, "{command}");
     }
 }
@@ -316,15 +290,9 @@ async fn limits_are_refused_and_the_connection_goes_on() {
     let (key, value) = ("k".repeat(64 << 10), "v".repeat(1 << 20));
     let commands = format!("SET {key} {value}; SET {key}k v; SET k {value}v; SADD s {key}k");
     assert_eq!(redis.ask(&commands).await, "OK; ERR; ERR; ERR");
-    let replies = redis
-        .ask(&format!("SET k {value}; GET k; GET k; GET k; INCR n"))
-        .await;
+    let replies = redis.ask(&format!("SET k {value}; GET k; GET k; GET k; INCR n")).await;
     assert!(replies == format!("OK; {value}; {value}; {value}; 1"));
-    redis
-        .stream
-        .write_all(b"POST / HTTP/1.1\r\nDEL k\r\n")
-        .await
-        .unwrap();
+    redis.stream.write_all(b"POST / HTTP/1.1\r\nDEL k\r\n").await.unwrap();
     assert_eq!(redis.next().await, None);
 }
 
@@ -334,9 +302,7 @@ async fn a_loading_region_says_so() {
     eu.relay.block(true);
     let us = start("us", &[&eu], None).await;
     let mut redis = Redis::of(&us).await;
-    let replies = redis
-        .ask("GET k; INCR n; PING; ACL SETUSER eve on nopass +@all")
-        .await;
+    let replies = redis.ask("GET k; INCR n; PING; ACL SETUSER eve on nopass +@all").await;
     assert_eq!(replies, "LOADING; LOADING; PONG; ERR");
     assert!(redis.ask("INFO persistence").await.contains("loading:1"));
 }
@@ -367,9 +333,6 @@ async fn client_quotas_apply() {
     first.stream.write_all(request.as_bytes()).await.unwrap();
     // The close may overtake the error.
     while let Some(reply) = first.next().await {
-        assert!(
-            format!("{reply:?}").contains("--client-memory"),
-            "{reply:?}"
-        );
+        assert!(format!("{reply:?}").contains("--client-memory"), "{reply:?}");
     }
 }

@@ -13,18 +13,11 @@ use crate::redis::{Redis, pair, partition};
 async fn through_a_partition(interpreter: &OsStr, script: &str) {
     let regions = pair().await;
     let mut redis = [Redis::of(&regions[0]).await, Redis::of(&regions[1]).await];
-    let script = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/clients")
-        .join(script);
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients").join(script);
     let phase = async |name: &'static str| {
         let mut command = Command::new(interpreter);
-        let ports = regions
-            .iter()
-            .map(|it| it.server.resp_address().unwrap().port());
-        command
-            .arg(&script)
-            .arg(name)
-            .args(ports.map(|it| it.to_string()));
+        let ports = regions.iter().map(|it| it.server.resp_address().unwrap().port());
+        command.arg(&script).arg(name).args(ports.map(|it| it.to_string()));
         let output = tokio::task::spawn_blocking(move || command.output());
         let output = output.await.unwrap().unwrap();
         let errors = String::from_utf8_lossy(&output.stderr);
@@ -32,9 +25,7 @@ async fn through_a_partition(interpreter: &OsStr, script: &str) {
     };
     let setup = "ACL SETUSER app on >secret ~* +@all; SET doomed v; SADD online ann";
     assert_eq!(redis[0].ask(setup).await, "OK; OK; 1");
-    redis[1]
-        .await_replies("DBSIZE; ACL USERS", "2; [app default]")
-        .await;
+    redis[1].await_replies("DBSIZE; ACL USERS", "2; [app default]").await;
     partition(&regions, true);
     // Makes the writes in `us` the later ones, even if the measured clock offset is off.
     regions[1].clock_ms.store(5_000, Ordering::Relaxed);
@@ -59,9 +50,7 @@ async fn ioredis_works_through_a_partition() {
     let Some(node) = peers::program("node") else {
         return;
     };
-    let resolve = Command::new(&node)
-        .args(["-e", "require.resolve('ioredis')"])
-        .output();
+    let resolve = Command::new(&node).args(["-e", "require.resolve('ioredis')"]).output();
     if !resolve.unwrap().status.success() {
         return peers::missing("ioredis is not in NODE_PATH");
     }
@@ -75,8 +64,7 @@ fn the_python_client_type_checks() {
     };
     let (cache, mut mypy) = (tempfile::tempdir().unwrap(), Command::new(python));
     mypy.args(["-m", "mypy", "--disallow-untyped-defs", "--cache-dir"]);
-    mypy.arg(cache.path())
-        .current_dir(env!("CARGO_MANIFEST_DIR"));
+    mypy.arg(cache.path()).current_dir(env!("CARGO_MANIFEST_DIR"));
     let output = mypy.arg("tests/clients/partition.py").output().unwrap();
     let report = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{report}");

@@ -63,18 +63,14 @@ async fn generated_pipelines_get_the_replies_of_redis() {
     let dir = tempfile::tempdir().unwrap();
     for (seed, dir) in [(2, None), (3, Some(dir.path()))] {
         let region = start("eu", &[], dir).await;
-        let (mut ours, mut theirs) = (
-            Redis::of(&region).await,
-            Redis::at(reference.address()).await,
-        );
+        let (mut ours, mut theirs) =
+            (Redis::of(&region).await, Redis::at(reference.address()).await);
         for redis in [&mut ours, &mut theirs] {
             redis.replies(&format!("HELLO {seed}; FLUSHALL")).await;
         }
         let mut random = Prng::from_seed(seed);
         for _ in 0..250 {
-            let commands: Vec<_> = (0..=random.below(40))
-                .map(|_| generate(&mut random))
-                .collect();
+            let commands: Vec<_> = (0..=random.below(40)).map(|_| generate(&mut random)).collect();
             let pipeline = commands.join(";");
             let replies = ours.replies(&pipeline).await.into_iter();
             let replies = replies.zip(theirs.replies(&pipeline).await);

@@ -42,10 +42,8 @@ fn draw_pipeline(prng: &mut Prng, model: &mut Model) -> (String, String) {
 async fn await_contents(region: &Region, actor: usize, model: &Model) {
     let expected = Vec::from_iter(model.clone());
     let client = region.client(actor);
-    eventually(10 * REMOTE, "it has every write", async || {
-        everything(&client).await == expected
-    })
-    .await;
+    eventually(10 * REMOTE, "it has every write", async || everything(&client).await == expected)
+        .await;
 }
 
 #[tokio::test]

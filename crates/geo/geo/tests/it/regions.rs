@@ -69,11 +69,7 @@ impl Region {
         change(&mut options);
         let server = Server::start(options).await?;
         relay.lead(&server.address());
-        Ok(Self {
-            server,
-            relay,
-            clock_ms,
-        })
+        Ok(Self { server, relay, clock_ms })
     }
 
     pub(crate) fn client(&self, actor: usize) -> Client {
@@ -81,17 +77,12 @@ impl Region {
     }
 
     pub(crate) fn clients(&self) -> Vec<Client> {
-        (0..self.server.actors().len())
-            .map(|actor| self.client(actor))
-            .collect()
+        (0..self.server.actors().len()).map(|actor| self.client(actor)).collect()
     }
 
     pub(crate) async fn status(&self) -> pb::StatusResponse {
         let mut stub = self.client(0).stub().unwrap();
-        stub.status(pb::StatusRequest {})
-            .await
-            .unwrap()
-            .into_inner()
+        stub.status(pb::StatusRequest {}).await.unwrap().into_inner()
     }
 
     /// Waits until it is in contact with this many peers.
@@ -106,12 +97,7 @@ impl Region {
     /// The peak message rate between two of its actors, or from one to itself, counted as in the
     /// original.
     pub(crate) fn rate(&self, alive: Duration) -> f64 {
-        let messages = self
-            .server
-            .traffic()
-            .into_iter()
-            .map(|traffic| traffic.messages)
-            .max();
+        let messages = self.server.traffic().into_iter().map(|traffic| traffic.messages).max();
         messages.unwrap_or(0) as f64 / (alive.as_secs_f64() + 1.1).floor()
     }
 }
@@ -158,16 +144,9 @@ pub(crate) async fn everything(client: &Client) -> Vec<(String, String)> {
     let mut after = bytes::Bytes::new();
     loop {
         let (entries, more) = client.list("", after).await.unwrap();
-        after = entries
-            .last()
-            .map(|(key, _)| key.clone())
-            .unwrap_or_default();
+        after = entries.last().map(|(key, _)| key.clone()).unwrap_or_default();
         let text = |bytes: bytes::Bytes| String::from_utf8(bytes.to_vec()).unwrap();
-        all.extend(
-            entries
-                .into_iter()
-                .map(|(key, value)| (text(key), text(value))),
-        );
+        all.extend(entries.into_iter().map(|(key, value)| (text(key), text(value))));
         if !more {
             return all;
         }

@@ -17,10 +17,7 @@ async fn basic(count: usize, actors: usize, keys: usize) {
     let clients = clients(&regions);
     for key in 0..keys {
         let name = format!("k{key}");
-        clients[key * actors % clients.len()]
-            .put(name.clone(), "v")
-            .await
-            .unwrap();
+        clients[key * actors % clients.len()].put(name.clone(), "v").await.unwrap();
         all_see(&clients, &name, "v", REMOTE).await;
     }
 }
@@ -74,10 +71,7 @@ async fn frequency(count: usize, actors: usize, writers: usize) {
     let start = Instant::now();
     let mut number = 0;
     while start.elapsed() < Duration::from_secs(3) {
-        clients[number % writers * actors]
-            .put(format!("k{number}"), "v")
-            .await
-            .unwrap();
+        clients[number % writers * actors].put(format!("k{number}"), "v").await.unwrap();
         number += 1;
         sleep(Duration::from_millis(10)).await;
     }
@@ -85,10 +79,7 @@ async fn frequency(count: usize, actors: usize, writers: usize) {
     for (before, after) in before.into_iter().zip(packets(&regions).await) {
         // The counter covers all other regions together.
         let rate = (after - before) as f64 / seconds / (count - 1) as f64;
-        assert!(
-            rate <= 10.0,
-            "{rate} messages a second from region to region"
-        );
+        assert!(rate <= 10.0, "{rate} messages a second from region to region");
     }
     for region in &regions {
         let rate = region.rate(start.elapsed());
@@ -126,18 +117,10 @@ async fn remote_sync_frequency4() {
 
 /// The bytes that the network carries for some writes.
 async fn trace(regions: &[Region], clients: &[Client], mark: &str) -> u64 {
-    let carried = || {
-        regions
-            .iter()
-            .map(|region| region.relay.carried())
-            .sum::<u64>()
-    };
+    let carried = || regions.iter().map(|region| region.relay.carried()).sum::<u64>();
     let before = carried();
     for number in 0..100 {
-        clients[number % clients.len()]
-            .put(format!("k{number}"), mark.to_owned())
-            .await
-            .unwrap();
+        clients[number % clients.len()].put(format!("k{number}"), mark.to_owned()).await.unwrap();
         sleep(Duration::from_millis(5)).await;
     }
     all_see(clients, "k99", mark, REMOTE).await;
@@ -192,18 +175,12 @@ async fn no_broadcast(writers: usize) {
     let clients = writer.clients();
     for number in 0..200 {
         let value = "v".repeat(100);
-        clients[number % writers]
-            .put(format!("k{number}"), value)
-            .await
-            .unwrap();
+        clients[number % writers].put(format!("k{number}"), value).await.unwrap();
         sleep(Duration::from_millis(5)).await;
     }
     all_see(&large.clients(), "k199", &"v".repeat(100), REMOTE).await;
     sleep(Duration::from_millis(500)).await;
-    let (small, large) = (
-        small.relay.carried() - before.0,
-        large.relay.carried() - before.1,
-    );
+    let (small, large) = (small.relay.carried() - before.0, large.relay.carried() - before.1);
     assert!(large <= small * 2, "{large} bytes instead of {small}");
 }
 
@@ -223,10 +200,7 @@ async fn last_writer_wins(count: usize, writes: &[(usize, &str)]) {
     let regions = regions(count, 1).await;
     let clients = clients(&regions);
     for (region, value) in writes {
-        clients[*region]
-            .put("k", (*value).to_owned())
-            .await
-            .unwrap();
+        clients[*region].put("k", (*value).to_owned()).await.unwrap();
         sleep(Duration::from_millis(10)).await;
     }
     let last = writes.last().unwrap().1;

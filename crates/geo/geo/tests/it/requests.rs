@@ -28,10 +28,7 @@ async fn a_new_region_does_not_report_existing_keys_as_missing() {
 async fn concurrent_attempts_at_different_actors_are_executed_once() {
     let dir = tempfile::tempdir().unwrap();
     let region = Region::start_in("a", 2, &[], Some(dir.path())).await;
-    let request = pb::AddRequest {
-        counter: "visits".into(),
-        amount: 1,
-    };
+    let request = pb::AddRequest { counter: "visits".into(), amount: 1 };
     let mut attempts = JoinSet::new();
     for attempt in 0..40 {
         let mut stub = region.client(attempt % 2).stub().unwrap();
@@ -40,8 +37,5 @@ async fn concurrent_attempts_at_different_actors_are_executed_once() {
     }
     let mut totals = attempts.join_all().await;
     totals.sort_unstable();
-    assert_eq!(
-        totals,
-        Vec::from_iter((1..=10).flat_map(|total| [total; 4]))
-    );
+    assert_eq!(totals, Vec::from_iter((1..=10).flat_map(|total| [total; 4])));
 }

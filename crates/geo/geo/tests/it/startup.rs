@@ -21,11 +21,7 @@ async fn server_startup2() {
     let mut regions: Vec<Region> = Vec::new();
     for (number, name) in ["a", "b", "c", "d"].into_iter().enumerate() {
         let region = Region::start(name, 4, &regions.iter().collect::<Vec<_>>()).await;
-        region
-            .client(number)
-            .put(format!("k{number}"), "v")
-            .await
-            .unwrap();
+        region.client(number).put(format!("k{number}"), "v").await.unwrap();
         regions.push(region);
     }
     for number in 0..4 {
@@ -75,11 +71,7 @@ async fn server_startup5() {
         let region = Region::start(name, 1, &regions.iter().collect::<Vec<_>>()).await;
         regions.push(region);
         for (number, region) in regions.iter().enumerate() {
-            region
-                .client(0)
-                .put(format!("{name}{number}"), "v")
-                .await
-                .unwrap();
+            region.client(0).put(format!("{name}{number}"), "v").await.unwrap();
         }
     }
     for (count, name) in (1..).zip(["a", "b", "c", "d"]) {

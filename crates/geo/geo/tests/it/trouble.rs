@@ -22,33 +22,23 @@ async fn a_deleted_key_stays_deleted_when_a_region_returns_with_an_old_write() {
     for region in &regions {
         region.relay.block(true);
     }
-    clients[0]
-        .put("k", "older than the deletion")
-        .await
-        .unwrap();
+    clients[0].put("k", "older than the deletion").await.unwrap();
     sleep(Duration::from_millis(50)).await;
     clients[1].delete("k").await.unwrap();
     regions[1].relay.block(false);
     regions[2].relay.block(false);
     sleep(Duration::from_secs(3)).await;
     let deleted = regions[1].status().await.deleted;
-    assert_eq!(
-        deleted, 1,
-        "the deletion is kept for the region that lacks it"
-    );
+    assert_eq!(deleted, 1, "the deletion is kept for the region that lacks it");
     regions[0].relay.block(false);
-    eventually(
-        REMOTE * 4,
-        "the deletion is forgotten, and the key gone",
-        async || {
-            let mut gone = true;
-            for region in &regions {
-                gone &= region.status().await.deleted == 0;
-                gone &= region.client(0).get("k").await.unwrap().is_none();
-            }
-            gone
-        },
-    )
+    eventually(REMOTE * 4, "the deletion is forgotten, and the key gone", async || {
+        let mut gone = true;
+        for region in &regions {
+            gone &= region.status().await.deleted == 0;
+            gone &= region.client(0).get("k").await.unwrap().is_none();
+        }
+        gone
+    })
     .await;
 }
 
@@ -66,10 +56,7 @@ async fn a_write_after_a_read_wins_though_the_clock_is_five_seconds_slow() {
     testkit::clock::go_virtual();
     let regions = regions(2, 1).await;
     regions[1].clock_ms.store(-5_000, Ordering::Relaxed);
-    let addresses = regions
-        .iter()
-        .map(|region| region.server.actors()[0].to_string())
-        .collect();
+    let addresses = regions.iter().map(|region| region.server.actors()[0].to_string()).collect();
     let client = Client::new(Traveller(addresses, 0.into())).with_session(Bytes::new());
     for round in 0..100 {
         client.put(format!("k{round}"), "1").await.unwrap();
@@ -180,25 +167,12 @@ async fn a_region_restored_from_an_old_copy_is_a_new_incarnation() {
     let goes = Region::start_in("b", 1, &[&stays], Some(&dir)).await;
     stays.meet(1).await;
     let add = async |region: &Region| {
-        let request = pb::AddRequest {
-            counter: "c".into(),
-            amount: 1,
-        };
-        region
-            .client(0)
-            .stub()
-            .unwrap()
-            .add(request)
-            .await
-            .unwrap()
-            .into_inner()
-            .total
+        let request = pb::AddRequest { counter: "c".into(), amount: 1 };
+        region.client(0).stub().unwrap().add(request).await.unwrap().into_inner().total
     };
     let counts_two = async |region: &Region| {
         eventually(REMOTE * 2, "the counter is 2", async || {
-            let request = pb::CountRequest {
-                counter: "c".into(),
-            };
+            let request = pb::CountRequest { counter: "c".into() };
             let counted = region.client(0).stub().unwrap().count(request).await;
             counted.unwrap().into_inner().total == 2
         })
@@ -220,28 +194,20 @@ async fn a_region_restored_from_an_old_copy_is_a_new_incarnation() {
     assert_eq!(add(&goes).await, 2);
     all_see(&stays.clients(), "changed later", "2", REMOTE).await;
     counts_two(&stays).await;
-    eventually(REMOTE * 4, "the deletion is forgotten", async || {
-        stays.status().await.deleted == 0
-    })
-    .await;
+    eventually(REMOTE * 4, "the deletion is forgotten", async || stays.status().await.deleted == 0)
+        .await;
     drop(goes);
 
     let back = Region::start_in("b", 1, &[&stays], Some(&copy)).await;
     all_see(&back.clients(), "changed later", "2", REMOTE * 2).await;
     eventually(REMOTE * 2, "both agree", async || {
-        let (ours, theirs) = (
-            everything(&back.client(0)).await,
-            everything(&stays.client(0)).await,
-        );
+        let (ours, theirs) =
+            (everything(&back.client(0)).await, everything(&stays.client(0)).await);
         ours == theirs && ours.len() == 1
     })
     .await;
     counts_two(&back).await;
-    assert_eq!(
-        add(&back).await,
-        3,
-        "nothing counts twice, and nothing is lost"
-    );
+    assert_eq!(add(&back).await, 3, "nothing counts twice, and nothing is lost");
 }
 
 fn copy_dir(from: &std::path::Path, to: &std::path::Path) {
@@ -277,16 +243,11 @@ async fn a_malformed_packet_is_set_aside_and_stops_no_region() {
     let two = Region::start("b", 1, &[&one]).await;
     one.meet(1).await;
     let node = Node::new(7);
-    let route = node
-        .remote::<Raw>(&one.server.address().to_string(), "region")
-        .unwrap();
+    let route = node.remote::<Raw>(&one.server.address().to_string(), "region").unwrap();
     for length in [0, 1, 5, 100, 10_000] {
         route.tell(&Raw(vec![1; length].into())).unwrap();
     }
-    eventually(REMOTE, "five are set aside", async || {
-        one.status().await.set_aside == 5
-    })
-    .await;
+    eventually(REMOTE, "five are set aside", async || one.status().await.set_aside == 5).await;
     two.client(0).put("k", "v").await.unwrap();
     all_see(&one.clients(), "k", "v", REMOTE).await;
     assert!(dir.path().join("aside/01.packet").exists());

@@ -28,24 +28,12 @@ async fn permissions_apply_to_redis_clients() {
     ann.ask("MSET secret 1 news:1 1; SADD hidden a").await;
     let mut bob = Redis::of(&region).await;
     for (commands, expected) in [
-        (
-            "GET bob:1; PING; INFO; HELLO 3",
-            "NOAUTH; NOAUTH; NOAUTH; NOAUTH",
-        ),
-        (
-            "AUTH bob a; AUTH default b; AUTH bob b",
-            "WRONGPASS; WRONGPASS; OK",
-        ),
+        ("GET bob:1; PING; INFO; HELLO 3", "NOAUTH; NOAUTH; NOAUTH; NOAUTH"),
+        ("AUTH bob a; AUTH default b; AUTH bob b", "WRONGPASS; WRONGPASS; OK"),
         ("SET bob:1 v; GET news:1; SET news:1 v", "OK; 1; NOPERM"),
         ("MGET bob:1 secret; MSET bob:1 v secret v", "NOPERM; NOPERM"),
-        (
-            "KEYS *; SCAN 0 COUNT 99",
-            "[bob:1 news:1]; [0 [bob:1 news:1]]",
-        ),
-        (
-            "ACL SETUSER bob +@all; RESET; GET bob:1",
-            "NOPERM; RESET; NOAUTH",
-        ),
+        ("KEYS *; SCAN 0 COUNT 99", "[bob:1 news:1]; [0 [bob:1 news:1]]"),
+        ("ACL SETUSER bob +@all; RESET; GET bob:1", "NOPERM; RESET; NOAUTH"),
     ] {
         assert_eq!(bob.ask(commands).await, expected, "{commands}");
     }
@@ -63,32 +51,10 @@ async fn account_calls(client: &Client, name: &'static str) -> [Code; 4] {
     let (source, target) = ("bob:1".into(), account());
     let mut stub = client.signed_stub().unwrap();
     [
-        code(
-            stub.deposit(pb::DepositRequest {
-                account: account(),
-                amount: 9,
-            })
-            .await,
-        ),
-        code(
-            stub.spend(pb::SpendRequest {
-                account: account(),
-                amount,
-            })
-            .await,
-        ),
-        code(
-            stub.transfer(pb::TransferRequest {
-                source,
-                target,
-                amount,
-            })
-            .await,
-        ),
-        code(
-            stub.balance(pb::BalanceRequest { account: account() })
-                .await,
-        ),
+        code(stub.deposit(pb::DepositRequest { account: account(), amount: 9 }).await),
+        code(stub.spend(pb::SpendRequest { account: account(), amount }).await),
+        code(stub.transfer(pb::TransferRequest { source, target, amount }).await),
+        code(stub.balance(pb::BalanceRequest { account: account() }).await),
     ]
 }
 
@@ -99,10 +65,7 @@ async fn permissions_apply_to_every_native_call() {
     let mut ann = Redis::of(&region).await;
     ann.ask(SETUP).await;
     assert_eq!(code(region.client(0).get("k").await), Code::Unauthenticated);
-    assert_eq!(
-        code(signed(&region, "eve", "b").get("k").await),
-        Code::Unauthenticated
-    );
+    assert_eq!(code(signed(&region, "eve", "b").get("k").await), Code::Unauthenticated);
     let bob = signed(&region, "bob", "b");
     let mut stub = bob.signed_stub().unwrap();
     for (name, expected) in [("bob:1", Code::Ok), ("other", Code::PermissionDenied)] {
@@ -110,22 +73,13 @@ async fn permissions_apply_to_every_native_call() {
         let (counter, set) = (key, key);
         let operation = Some(pb::operation::Operation::Delete(key()));
         let operations = vec![pb::Operation { operation }];
-        let batch = tokio_stream::iter([pb::PipelineRequest {
-            operations,
-            ..Default::default()
-        }]);
+        let batch = tokio_stream::iter([pb::PipelineRequest { operations, ..Default::default() }]);
         let codes = [
             code(bob.put(name, "v").await),
             code(bob.get(name).await),
             code(bob.delete(name).await),
             code(bob.list(name, bytes::Bytes::new()).await),
-            code(
-                stub.add(pb::AddRequest {
-                    counter: counter(),
-                    amount: 1,
-                })
-                .await,
-            ),
+            code(stub.add(pb::AddRequest { counter: counter(), amount: 1 }).await),
             code(stub.count(pb::CountRequest { counter: counter() }).await),
             code(
                 stub.change_set(pb::ChangeSetRequest {
@@ -135,21 +89,8 @@ async fn permissions_apply_to_every_native_call() {
                 })
                 .await,
             ),
-            code(
-                stub.members(pb::MembersRequest {
-                    set: set(),
-                    ..Default::default()
-                })
-                .await,
-            ),
-            code(
-                stub.pipeline(batch)
-                    .await
-                    .unwrap()
-                    .into_inner()
-                    .message()
-                    .await,
-            ),
+            code(stub.members(pb::MembersRequest { set: set(), ..Default::default() }).await),
+            code(stub.pipeline(batch).await.unwrap().into_inner().message().await),
         ];
         assert_eq!(codes, [expected; 9], "{name}");
         assert_eq!(account_calls(&bob, name).await, [expected; 4], "{name}");
@@ -171,10 +112,7 @@ async fn administration_needs_permission_and_a_watch_ends_with_its_user() {
         code(stub.forget(pb::ForgetRequest::default()).await),
     ];
     assert_eq!(codes, [Code::PermissionDenied; 6]);
-    let request = pb::WatchRequest {
-        prefix: "bob:".into(),
-        only_changes: true,
-    };
+    let request = pb::WatchRequest { prefix: "bob:".into(), only_changes: true };
     let mut watch = stub.watch(request).await.unwrap().into_inner();
     ann.ask("ACL DELUSER bob").await;
     let end = within("the watch ends", watch.message()).await;
@@ -188,9 +126,7 @@ async fn a_partitioned_region_authenticates_and_a_removal_wins() {
     let (mut at_eu, mut at_us) = (Redis::of(eu).await, Redis::of(us).await);
     at_eu.ask(SETUP).await;
     at_us.await_replies("PING", "NOAUTH").await;
-    at_us
-        .await_replies("AUTH ann a; ACL USERS", "OK; [ann bob default]")
-        .await;
+    at_us.await_replies("AUTH ann a; ACL USERS", "OK; [ann bob default]").await;
     partition(&regions, true);
     assert_eq!(at_eu.ask("ACL DELUSER bob").await, "1");
     assert_eq!(at_us.ask("ACL SETUSER bob +@all").await, "OK");
@@ -214,10 +150,7 @@ async fn users_survive_a_restart_and_unauthenticated_requests_are_small() {
     let region = start("eu", &[], Some(dir.path())).await;
     let mut redis = Redis::of(&region).await;
     assert_eq!(redis.ask("PING").await, "NOAUTH");
-    let request = format!(
-        "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1000000\r\n{}",
-        "v".repeat(20_000)
-    );
+    let request = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1000000\r\n{}", "v".repeat(20_000));
     redis.stream.write_all(request.as_bytes()).await.unwrap();
     // The close may overtake the error.
     while let Some(reply) = redis.next().await {
@@ -225,9 +158,6 @@ async fn users_survive_a_restart_and_unauthenticated_requests_are_small() {
     }
     let commands = format!("AUTH ann a; SET k {}", "v".repeat(100_000));
     assert_eq!(Redis::of(&region).await.ask(&commands).await, "OK; OK");
-    let operations = vec![geo::actors::Operation::Put(
-        "@game".into(),
-        Some("v".into()),
-    )];
+    let operations = vec![geo::actors::Operation::Put("@game".into(), Some("v".into()))];
     region.server.local().run(operations).await.unwrap();
 }

@@ -61,10 +61,7 @@ impl Seen {
         datagram: &[u8],
     ) -> Described {
         if datagram.first().is_some_and(|first| first & 0x80 != 0) {
-            return Described {
-                text: describe_v2(datagram),
-                is_heartbeat: false,
-            };
+            return Described { text: describe_v2(datagram), is_heartbeat: false };
         }
         match wire::decode(datagram) {
             Ok(message) => {
@@ -81,10 +78,7 @@ impl Seen {
                 };
                 Described { text, is_heartbeat }
             }
-            Err(error) => Described {
-                text: format!("malformed: {error}"),
-                is_heartbeat: false,
-            },
+            Err(error) => Described { text: format!("malformed: {error}"), is_heartbeat: false },
         }
     }
 
@@ -112,25 +106,13 @@ impl Seen {
             let after = milliseconds(now, sent.latest);
             sent.times += 1;
             sent.latest = now;
-            let useless = if sent.acked {
-                ", already acknowledged"
-            } else {
-                ""
-            };
-            return format!(
-                "  attempt {}, {after} ms after the last{useless}",
-                sent.times
-            );
+            let useless = if sent.acked { ", already acknowledged" } else { "" };
+            return format!("  attempt {}, {after} ms after the last{useless}", sent.times);
         }
         if sent.len() == REMEMBERED_MAX {
             sent.pop_first();
         }
-        let one = Sent {
-            first: now,
-            latest: now,
-            times: 1,
-            acked: false,
-        };
+        let one = Sent { first: now, latest: now, times: 1, acked: false };
         sent.insert(seq, one);
         String::new()
     }
@@ -141,10 +123,7 @@ impl Seen {
         };
         let again = if sent.acked { "again, " } else { "" };
         sent.acked = true;
-        format!(
-            "  {again}{} ms after the message",
-            milliseconds(now, sent.first)
-        )
+        format!("  {again}{} ms after the message", milliseconds(now, sent.first))
     }
 }
 
@@ -174,11 +153,7 @@ fn milliseconds(now: Instant, then: Instant) -> String {
 
 fn preview(payload: &[u8]) -> String {
     let shown = &payload[..payload.len().min(SHOWN_BYTES)];
-    let more = if shown.len() < payload.len() {
-        ".."
-    } else {
-        ""
-    };
+    let more = if shown.len() < payload.len() { ".." } else { "" };
     format!("\"{}\"{more}", shown.escape_ascii())
 }
 
@@ -215,14 +190,8 @@ mod tests {
             say(200, there, &data),
             r#"Data c1 s8 6 B "hello\n"  attempt 2, 200.0 ms after the last"#
         );
-        assert_eq!(
-            say(250, back, &ack),
-            "Ack c1 s8  250.0 ms after the message"
-        );
-        assert_eq!(
-            say(300, back, &ack),
-            "Ack c1 s8  again, 300.0 ms after the message"
-        );
+        assert_eq!(say(250, back, &ack), "Ack c1 s8  250.0 ms after the message");
+        assert_eq!(say(300, back, &ack), "Ack c1 s8  again, 300.0 ms after the message");
         assert_eq!(
             say(301, there, &data),
             r#"Data c1 s8 6 B "hello\n"  attempt 3, 101.0 ms after the last, already acknowledged"#
@@ -230,10 +199,7 @@ mod tests {
         let all = encoded(&Message::CAck { id, seq });
         assert_eq!(say(302, back, &all), "CAck c1 s8  acknowledges 0");
         assert_eq!(say(303, there, b"{"), "malformed: not a JSON message");
-        assert_eq!(
-            say(304, there, &[0x40; 30]),
-            "malformed: not a JSON message"
-        );
+        assert_eq!(say(304, there, &[0x40; 30]), "malformed: not a JSON message");
     }
 
     #[test]

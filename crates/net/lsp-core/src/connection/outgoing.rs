@@ -32,16 +32,10 @@ impl Connection {
     /// The next control message, which takes priority over data.
     fn urgent(&self) -> Option<Message> {
         if self.due.connect {
-            return Some(Message::Connect {
-                isn: self.isn,
-                offer: bytes::Bytes::new(),
-            });
+            return Some(Message::Connect { isn: self.isn, offer: bytes::Bytes::new() });
         }
         if self.due.connect_ack {
-            return Some(Message::Ack {
-                id: self.id,
-                seq: self.isn,
-            });
+            return Some(Message::Ack { id: self.id, seq: self.isn });
         }
         self.acks.peek(self.id, self.receive.cumulative())
     }
@@ -68,11 +62,8 @@ impl Connection {
             }
             return None;
         };
-        let message = Message::Data {
-            id: self.id,
-            seq: candidate.seq,
-            payload: candidate.payload.clone(),
-        };
+        let message =
+            Message::Data { id: self.id, seq: candidate.seq, payload: candidate.payload.clone() };
         let length = wire::encoded_len(&message);
         let bytes = length as u64;
         if !self.allowance.permits(length) {
@@ -85,8 +76,7 @@ impl Connection {
         }
         self.allowance.on_sent(length);
         self.transmissions += 1;
-        self.send
-            .on_sent(&candidate, now, self.transmissions, bytes);
+        self.send.on_sent(&candidate, now, self.transmissions, bytes);
         if let Some(recovery) = &mut self.recovery {
             recovery.on_sent(now, candidate.seq, &mut self.send);
         }

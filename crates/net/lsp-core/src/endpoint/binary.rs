@@ -216,14 +216,10 @@ impl Endpoint {
         };
         let room = self.held_bytes < self.config.endpoint_bytes_max;
         let Some((handle, connection)) =
-            handle.and_then(
-                |handle| match &mut self.connections.get_mut(&handle)?.link {
-                    Link::V2(connection) if !connection.state().is_over() => {
-                        Some((handle, connection))
-                    }
-                    Link::V1(_) | Link::V2(_) => None,
-                },
-            )
+            handle.and_then(|handle| match &mut self.connections.get_mut(&handle)?.link {
+                Link::V2(connection) if !connection.state().is_over() => Some((handle, connection)),
+                Link::V1(_) | Link::V2(_) => None,
+            })
         else {
             self.stats.unrouted += 1;
             if let Packet::Data { to, .. } = packet {
@@ -232,21 +228,8 @@ impl Endpoint {
             return;
         };
         match packet {
-            Packet::Data {
-                number,
-                odd,
-                header,
-                sealed,
-                ..
-            } => {
-                let arrived = Arrived {
-                    from,
-                    number,
-                    odd,
-                    header,
-                    sealed,
-                    room,
-                };
+            Packet::Data { number, odd, header, sealed, .. } => {
+                let arrived = Arrived { from, number, odd, header, sealed, room };
                 let Binary { random, plain, .. } = &mut self.binary;
                 connection.on_data(now, &arrived, random, plain);
                 self.stats.overloaded += u64::from(!room);

@@ -119,14 +119,8 @@ impl Endpoint {
         }
         assert_eq!(held, self.held_bytes, "the sum of held bytes");
         assert_eq!(unproven, self.unproven, "the count of unproven connections");
-        assert!(
-            self.timers.len() <= self.connections.len(),
-            "one timer each"
-        );
-        assert!(
-            self.routes.len() <= self.connections.len(),
-            "one route each"
-        );
+        assert!(self.timers.len() <= self.connections.len(), "one timer each");
+        assert!(self.routes.len() <= self.connections.len(), "one route each");
         self.binary.check_invariants(self.connections.len());
         let addresses: usize = self.addresses.values().sum();
         assert_eq!(addresses, self.connections.len(), "the count per address");

@@ -18,16 +18,10 @@ pub(super) struct Dialect {
 }
 
 impl Dialect {
-    pub(super) const STANDARD: Self = Self {
-        variant: Variant::Standard,
-        is_guess: false,
-        highest_sent: SeqNum::ZERO,
-    };
+    pub(super) const STANDARD: Self =
+        Self { variant: Variant::Standard, is_guess: false, highest_sent: SeqNum::ZERO };
     /// For a client of an old server: it sends Data before it has seen any.
-    pub(super) const UNKNOWN: Self = Self {
-        is_guess: true,
-        ..Self::STANDARD
-    };
+    pub(super) const UNKNOWN: Self = Self { is_guess: true, ..Self::STANDARD };
 
     /// Decodes a datagram with any checksum variant, and adopts that variant.
     // spec: LSP-2.6

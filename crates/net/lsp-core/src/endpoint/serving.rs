@@ -78,10 +78,7 @@ impl Endpoint {
     ///
     /// [`WriteError`], and nothing is queued.
     pub fn write(&mut self, handle: Handle, payload: Bytes) -> Result<(), WriteError> {
-        let entry = self
-            .connections
-            .get_mut(&handle)
-            .ok_or(WriteError::Unknown)?;
+        let entry = self.connections.get_mut(&handle).ok_or(WriteError::Unknown)?;
         entry.link.write(payload)?;
         self.enqueue(handle);
         Ok(())
@@ -93,10 +90,7 @@ impl Endpoint {
     ///
     /// [`ReadError`] if no more can arrive. With [`ReadError::Lost`] the connection is gone.
     pub fn read(&mut self, handle: Handle) -> Result<Option<Bytes>, ReadError> {
-        let entry = self
-            .connections
-            .get_mut(&handle)
-            .ok_or(ReadError::Unknown)?;
+        let entry = self.connections.get_mut(&handle).ok_or(ReadError::Unknown)?;
         let outcome = entry.link.read();
         self.recount(handle);
         if outcome == Err(ReadError::Lost) {
@@ -114,10 +108,7 @@ impl Endpoint {
     ///
     /// [`CloseError`] when there is nothing to close.
     pub fn close(&mut self, now: Instant, handle: Handle) -> Result<(), CloseError> {
-        let entry = self
-            .connections
-            .get_mut(&handle)
-            .ok_or(CloseError::Unknown)?;
+        let entry = self.connections.get_mut(&handle).ok_or(CloseError::Unknown)?;
         if entry.link.phase() == Phase::Lost {
             self.remove(handle);
             return Ok(());

@@ -21,11 +21,7 @@ use crate::{Config, Endpoint, Message, Protocol, Seed, SeqNum, wire};
 /// If the check fails, which the fuzzer reports.
 pub fn codec_v2(bytes: &[u8]) {
     if let Some(Packet::Data { header, sealed, .. }) = packet::decode(bytes) {
-        assert_eq!(
-            header.len() + sealed.len(),
-            bytes.len(),
-            "all of it is used"
-        );
+        assert_eq!(header.len() + sealed.len(), bytes.len(), "all of it is used");
     }
     if let Some(offer) = Offer::decode(bytes) {
         assert_eq!(offer.encode(), bytes, "an offer has one form");
@@ -75,11 +71,7 @@ impl Rogue {
         let payload = params.encode();
         let mut initiator =
             Initiator::start([draw; 32], None, &prologue, &payload, &mut message).ok()?;
-        let offer = Offer {
-            client,
-            cookie: &[],
-            message: &message,
-        };
+        let offer = Offer { client, cookie: &[], message: &message };
         let offer = Bytes::from(offer.encode());
         let mut datagram = Vec::new();
         wire::encode(&Message::Connect { isn, offer }, &mut datagram);
@@ -89,11 +81,7 @@ impl Rogue {
             if let Some(Packet::Accept { message, .. }) = packet::decode(&buffer) {
                 let (payload, split) = initiator.finish(None, message).ok()?;
                 let path = Params::decode(&payload)?.server?.path;
-                return Some(Self {
-                    sealer: Sealer::new(split.to_server),
-                    path,
-                    number: 0,
-                });
+                return Some(Self { sealer: Sealer::new(split.to_server), path, number: 0 });
             }
             buffer.clear();
         }
@@ -172,11 +160,7 @@ pub fn endpoint_v2(mut bytes: &[u8]) {
 /// Seed inputs for [`codec_v2`].
 #[must_use]
 pub fn codec_v2_samples() -> Vec<Vec<u8>> {
-    let offer = Offer {
-        client: 7,
-        cookie: &[1; 36],
-        message: &[2; 40],
-    };
+    let offer = Offer { client: 7, cookie: &[1; 36], message: &[2; 40] };
     let mut data = Vec::new();
     packet::put_data_header(&mut data, 7, 1, true);
     data.extend([0; 20]);

@@ -109,11 +109,7 @@ impl Received {
     pub(crate) fn check_invariants(&self) {
         self.ranges.check_invariants();
         assert!(self.ranges.len() <= RANGES_MAX, "ranges are bounded");
-        assert_eq!(
-            self.due.is_some(),
-            self.waiting > 0,
-            "who waits is answered"
-        );
+        assert_eq!(self.due.is_some(), self.waiting > 0, "who waits is answered");
     }
 }
 

@@ -111,10 +111,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    #[expect(
-        clippy::too_many_arguments,
-        reason = "the two sides have no more in common"
-    )]
+    #[expect(clippy::too_many_arguments, reason = "the two sides have no more in common")]
     fn new(
         config: ValidConfig,
         side: Side,
@@ -195,9 +192,8 @@ impl Connection {
         }
         let mut retransmits = Retransmits::default();
         let (send, mtu) = (&mut self.send, &mut self.mtu);
-        self.stats.losses += self
-            .recovery
-            .on_timeout(now, |flight| retransmits.lose(now, flight, send, mtu));
+        self.stats.losses +=
+            self.recovery.on_timeout(now, |flight| retransmits.lose(now, flight, send, mtu));
         self.reschedule(retransmits);
         self.tend_candidate(now);
     }
@@ -278,10 +274,7 @@ impl Connection {
         self.hello = None;
         self.candidate = None;
         self.response = None;
-        self.due = Due {
-            final_packet: self.due.final_packet,
-            ..Due::default()
-        };
+        self.due = Due { final_packet: self.due.final_packet, ..Due::default() };
         self.events.extend(event);
     }
 
@@ -360,9 +353,7 @@ impl Connection {
 
     /// The number of updates of the sending key.
     pub(crate) fn key_generation(&self) -> u64 {
-        self.keys
-            .as_ref()
-            .map_or(0, |(sealer, _)| sealer.generation())
+        self.keys.as_ref().map_or(0, |(sealer, _)| sealer.generation())
     }
 
     /// Bytes received and not read.

@@ -115,11 +115,7 @@ mod tests {
         assert!(!cookies.accepts(now, &cookie, "10.0.0.1:4001".parse().unwrap(), 5));
         assert!(!cookies.accepts(now, &cookie, "10.0.0.2:4000".parse().unwrap(), 5));
         assert!(!CookieIssuer::new([2; 32]).accepts(now, &cookie, address, 5));
-        assert_eq!(
-            format!("{cookies:?}"),
-            "CookieIssuer",
-            "its key isn't printed"
-        );
+        assert_eq!(format!("{cookies:?}"), "CookieIssuer", "its key isn't printed");
         for length in 0..cookie.len() {
             assert!(!cookies.accepts(now, &cookie[..length], address, 5));
         }

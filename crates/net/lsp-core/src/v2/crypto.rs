@@ -38,10 +38,7 @@ impl Generation {
             .cipher()
             .encrypt_in_place_detached(&nonce(u64::MAX).into(), &[], &mut key)
             .expect("32 bytes are not too many");
-        Self {
-            key,
-            number: self.number + 1,
-        }
+        Self { key, number: self.number + 1 }
     }
 
     const fn is_odd(&self) -> bool {
@@ -55,8 +52,7 @@ impl Generation {
         let (body, tag) = sealed.split_at_mut(length);
         let tag = chacha20poly1305::Tag::clone_from_slice(tag);
         let opened =
-            self.cipher()
-                .decrypt_in_place_detached(&nonce(packet).into(), header, body, &tag);
+            self.cipher().decrypt_in_place_detached(&nonce(packet).into(), header, body, &tag);
         sealed.truncate(length);
         opened.is_ok()
     }
@@ -81,12 +77,7 @@ pub(crate) struct Sealer {
 
 impl Sealer {
     pub(crate) const fn new(key: [u8; KEY_BYTES]) -> Self {
-        Self {
-            current: Generation { key, number: 0 },
-            since: 0,
-            confirmed: false,
-            asked: false,
-        }
+        Self { current: Generation { key, number: 0 }, since: 0, confirmed: false, asked: false }
     }
 
     pub(crate) const fn is_odd(&self) -> bool {
@@ -154,11 +145,7 @@ pub(crate) struct Opener {
 
 impl Opener {
     pub(crate) const fn new(key: [u8; KEY_BYTES]) -> Self {
-        Self {
-            current: Generation { key, number: 0 },
-            previous: None,
-            since: 0,
-        }
+        Self { current: Generation { key, number: 0 }, previous: None, since: 0 }
     }
 
     /// Decrypts a packet's frames into `plain`. Returns whether the packet is authentic.
@@ -203,9 +190,8 @@ impl core::fmt::Debug for Opener {
 
 /// Derives a key for one purpose from a shared secret.
 pub(crate) fn derive(secret: &[u8; KEY_BYTES], purpose: &[u8]) -> [u8; KEY_BYTES] {
-    let mut hash = DefaultResolver
-        .resolve_hash(&HashChoice::SHA256)
-        .expect("the feature for SHA-256 is on");
+    let mut hash =
+        DefaultResolver.resolve_hash(&HashChoice::SHA256).expect("the feature for SHA-256 is on");
     let mut key = [0; KEY_BYTES];
     hash.hmac(secret, purpose, &mut key);
     key
@@ -223,10 +209,7 @@ pub(crate) fn reset_proof(key: &[u8; KEY_BYTES], path: PathId) -> [u8; PROOF_BYT
 
 /// Compares two reset tokens in constant time.
 pub(crate) fn same(one: &[u8; PROOF_BYTES], other: &[u8; PROOF_BYTES]) -> bool {
-    let differences = one
-        .iter()
-        .zip(other)
-        .fold(0, |sum, (one, other)| sum | (one ^ other));
+    let differences = one.iter().zip(other).fold(0, |sum, (one, other)| sum | (one ^ other));
     core::hint::black_box(differences) == 0
 }
 

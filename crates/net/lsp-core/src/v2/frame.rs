@@ -184,11 +184,7 @@ pub(crate) const fn stream_head(offset: u64, length: Option<usize>) -> usize {
 
 /// Appends a stream frame's header. Without a length, the frame extends to the end of the packet.
 pub(crate) fn put_stream_head(buffer: &mut Vec<u8>, offset: u64, length: Option<usize>) {
-    buffer.push(if length.is_some() {
-        STREAM
-    } else {
-        STREAM_TO_END
-    });
+    buffer.push(if length.is_some() { STREAM } else { STREAM_TO_END });
     varint::put(buffer, offset);
     if let Some(length) = length {
         varint::put(buffer, length as u64);
@@ -254,14 +250,8 @@ mod tests {
                 Frame::Response(8),
                 Frame::Close { reason: 300 },
                 Frame::Padding,
-                Frame::Stream {
-                    offset: 5,
-                    bytes: b"abc"
-                },
-                Frame::Stream {
-                    offset: 1 << 20,
-                    bytes: b"rest"
-                },
+                Frame::Stream { offset: 5, bytes: b"abc" },
+                Frame::Stream { offset: 1 << 20, bytes: b"rest" },
             ]
         );
         assert_eq!(all(&[9]), Err(Malformed));

@@ -171,11 +171,7 @@ mod tests {
             assert!(size <= ceiling && size > mtu.current(), "{size} {mtu:?}");
             assert_eq!(mtu.next_at(), Some(now));
             mtu.on_probe_sent(size);
-            assert_eq!(
-                (mtu.probe(now), mtu.next_at()),
-                (None, None),
-                "one at a time"
-            );
+            assert_eq!((mtu.probe(now), mtu.next_at()), (None, None), "one at a time");
             probes += 1;
             if size <= path {
                 mtu.on_probe_acked(now, now, size);
@@ -196,10 +192,7 @@ mod tests {
         assert_eq!(search(1_200, 9_000), (1_200, 0));
         for path in (1_200..9_000).step_by(77) {
             let (found, probes) = search(8_972, path);
-            assert!(
-                found <= path && found + STEP_BYTES > path.min(8_972),
-                "{found} of {path}"
-            );
+            assert!(found <= path && found + STEP_BYTES > path.min(8_972), "{found} of {path}");
             assert!(probes <= 33, "{probes} for {path}");
         }
     }
@@ -215,10 +208,7 @@ mod tests {
         for _ in 0..3 {
             assert!(!mtu.on_lost(now, sent_at, 1_472));
         }
-        assert!(
-            !mtu.on_acked(now, sent_at, 1_400),
-            "large ones still arrive"
-        );
+        assert!(!mtu.on_acked(now, sent_at, 1_400), "large ones still arrive");
         for _ in 0..100 {
             assert!(!mtu.on_lost(now, sent_at, 1_472), "a later one arrived");
         }

@@ -46,9 +46,8 @@ impl From<snow::Error> for Refused {
 
 /// The public half of a private key.
 pub(crate) fn public_key(secret: &[u8; KEY_BYTES]) -> [u8; KEY_BYTES] {
-    let mut dh = DefaultResolver
-        .resolve_dh(&DHChoice::Curve25519)
-        .expect("the feature for X25519 is on");
+    let mut dh =
+        DefaultResolver.resolve_dh(&DHChoice::Curve25519).expect("the feature for X25519 is on");
     dh.set(secret);
     dh.pubkey().try_into().expect("a public key has 32 bytes")
 }
@@ -65,9 +64,7 @@ impl Initiator {
         payload: &[u8],
         message: &mut Vec<u8>,
     ) -> Result<Self, Refused> {
-        let mut state = builder(ephemeral, shared)?
-            .prologue(prologue)?
-            .build_initiator()?;
+        let mut state = builder(ephemeral, shared)?.prologue(prologue)?.build_initiator()?;
         write(&mut state, payload, FIRST_BYTES_MAX, message)?;
         Ok(Self(Box::new(state)))
     }
@@ -147,10 +144,7 @@ fn write(
 
 fn split(state: &mut HandshakeState) -> Split {
     let (to_server, to_client) = state.dangerously_get_raw_split();
-    Split {
-        to_server,
-        to_client,
-    }
+    Split { to_server, to_client }
 }
 
 /// Provides the pure Rust primitives, and randomness for one ephemeral key.
@@ -242,14 +236,8 @@ mod tests {
         let other = SecretKey::new([4; 32]).public();
         let shared = |byte| Some(SharedKey::new([byte; 32]));
         let refused = Err(Refused);
-        assert_eq!(
-            shake(Some(other), &[None, None], [b"", b""], |_| ()),
-            refused
-        );
-        assert_eq!(
-            shake(None, &[shared(1), shared(2)], [b"", b""], |_| ()),
-            refused
-        );
+        assert_eq!(shake(Some(other), &[None, None], [b"", b""], |_| ()), refused);
+        assert_eq!(shake(None, &[shared(1), shared(2)], [b"", b""], |_| ()), refused);
         assert_eq!(shake(None, &[shared(1), None], [b"", b""], |_| ()), refused);
         assert_eq!(shake(None, &[None, shared(1)], [b"", b""], |_| ()), refused);
         assert_eq!(shake(None, &[None, None], [b"a", b"b"], |_| ()), refused);
@@ -262,16 +250,8 @@ mod tests {
         let mut first = Vec::new();
         let mut client = Initiator::start([1; 32], None, b"", b"", &mut first).unwrap();
         let mut second = Vec::new();
-        respond(
-            [2; 32],
-            &SERVER,
-            None,
-            b"",
-            &first,
-            |_| Some(((), b"yes".to_vec())),
-            &mut second,
-        )
-        .unwrap();
+        respond([2; 32], &SERVER, None, b"", &first, |_| Some(((), b"yes".to_vec())), &mut second)
+            .unwrap();
         let mut forged = second.clone();
         *forged.last_mut().unwrap() ^= 1;
         assert!(client.finish(None, &forged).is_err());

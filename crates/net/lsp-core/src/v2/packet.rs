@@ -80,18 +80,9 @@ pub(crate) fn decode(datagram: &[u8]) -> Option<Packet<'_>> {
                 sealed,
             })
         }
-        ACCEPT => Some(Packet::Accept {
-            to: id,
-            message: rest,
-        }),
-        RETRY if rest.len() <= COOKIE_BYTES_MAX => Some(Packet::Retry {
-            to: id,
-            cookie: rest,
-        }),
-        RESET => Some(Packet::Reset {
-            about: id,
-            proof: rest.try_into().ok()?,
-        }),
+        ACCEPT => Some(Packet::Accept { to: id, message: rest }),
+        RETRY if rest.len() <= COOKIE_BYTES_MAX => Some(Packet::Retry { to: id, cookie: rest }),
+        RESET => Some(Packet::Reset { about: id, proof: rest.try_into().ok()? }),
         _ => None,
     }
 }
@@ -224,12 +215,9 @@ impl Params {
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(64);
-        for value in [
-            self.window,
-            self.message_bytes_max,
-            self.ack_delay_micros,
-            self.datagram_bytes_max,
-        ] {
+        for value in
+            [self.window, self.message_bytes_max, self.ack_delay_micros, self.datagram_bytes_max]
+        {
             varint::put(&mut bytes, value.min(varint::MAX));
         }
         varint::put(&mut bytes, u64::from(self.server.is_some()));

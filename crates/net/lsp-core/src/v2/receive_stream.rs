@@ -154,9 +154,7 @@ impl ReceiveStream {
     /// Drops received and future data, which will not be read.
     pub(crate) fn discard(&mut self) {
         self.discards = true;
-        self.base = self
-            .whole
-            .max(self.early.last().map_or(0, |range| range.end));
+        self.base = self.whole.max(self.early.last().map_or(0, |range| range.end));
         self.whole = self.base;
         self.drop_early();
         self.buffer = BytesMut::new();
@@ -202,15 +200,10 @@ impl ReceiveStream {
         self.early.check_invariants();
         assert!(self.base <= self.whole, "only what came is read");
         assert!(self.whole <= self.limit, "the peer keeps to its limit");
-        assert!(
-            self.buffer.len() as u64 <= self.window,
-            "the window bounds the buffer"
-        );
+        assert!(self.buffer.len() as u64 <= self.window, "the window bounds the buffer");
         assert!(self.early.len() <= PIECES_MAX, "pieces are bounded");
         assert!(
-            self.early
-                .first()
-                .is_none_or(|range| range.start > self.whole),
+            self.early.first().is_none_or(|range| range.start > self.whole),
             "early pieces are beyond a gap"
         );
     }

@@ -253,8 +253,7 @@ impl Recovery {
             let delay = Duration::from_micros(ack.delay_micros).min(self.ack_delay);
             let least = self.rtt.min().unwrap_or(elapsed);
             let honest = elapsed >= least + delay;
-            self.rtt
-                .update(if honest { elapsed - delay } else { elapsed });
+            self.rtt.update(if honest { elapsed - delay } else { elapsed });
         }
         let sent = Sent {
             first_at: flight.at,
@@ -392,11 +391,8 @@ impl Recovery {
         }
         // A probe may leave nothing in flight: a packet sent long after it gets its own full
         // timeout.
-        let from = if self.probes == 0 {
-            oldest_sent_at
-        } else {
-            self.probed_at.max(oldest_sent_at)
-        };
+        let from =
+            if self.probes == 0 { oldest_sent_at } else { self.probed_at.max(oldest_sent_at) };
         Some(from.after(self.probe_timeout()))
     }
 
@@ -404,9 +400,7 @@ impl Recovery {
     pub(crate) fn probe_timeout(&self) -> Duration {
         let extra_delay = self.reordering.extra_delay(self.rtt.smoothed()) + self.ack_delay;
         let timeout = self.rtt.probe_timeout() + extra_delay;
-        timeout
-            .saturating_mul(1 << self.probes)
-            .min(self.probe_timeout_max)
+        timeout.saturating_mul(1 << self.probes).min(self.probe_timeout_max)
     }
 
     /// When to call [`on_timeout`](Self::on_timeout).

@@ -183,14 +183,9 @@ impl SendStream {
     pub(crate) fn check_invariants(&self) {
         self.acked.check_invariants();
         self.lost.check_invariants();
+        assert!(self.base <= self.fresh && self.fresh <= self.end(), "what was sent is kept");
         assert!(
-            self.base <= self.fresh && self.fresh <= self.end(),
-            "what was sent is kept"
-        );
-        assert!(
-            self.acked
-                .first()
-                .is_none_or(|range| range.start > self.base),
+            self.acked.first().is_none_or(|range| range.start > self.base),
             "the front isn't acknowledged"
         );
         for range in self.lost.ascending() {

@@ -22,10 +22,7 @@ fn reference(loss: u64, client: Config, seed: u64) -> Net {
     assert!(connected, "the handshake is before the loss");
     net.faults.server_drop = loss;
     net.faults.client_drop = loss;
-    net.faults.link = Some(Link {
-        bytes_per_second: 20_000_000 / 8,
-        queue_bytes: 125_000,
-    });
+    net.faults.link = Some(Link { bytes_per_second: 20_000_000 / 8, queue_bytes: 125_000 });
     net
 }
 
@@ -35,10 +32,7 @@ fn goodput(loss: u64, client: Config, seed: u64) -> f64 {
     let start = net.now;
     let mut received = 0;
     net.run(start.after(ms(10_000)), |net| {
-        let connection = net.nodes[1]
-            .endpoint
-            .connection(Net::HANDLE)
-            .expect("it lives");
+        let connection = net.nodes[1].endpoint.connection(Net::HANDLE).expect("it lives");
         for _ in connection.unsent_or_unacked()..400 {
             net.client_write(1, Bytes::from_static(&[b'x'; 500]));
         }
@@ -59,10 +53,7 @@ fn goodput(loss: u64, client: Config, seed: u64) -> f64 {
 fn goodput_under_loss_is_twenty_times_the_courseworks() {
     for (loss, least) in [(0, 11.0), (1, 3.4), (5, 1.8), (10, 1.2), (20, 1.0)] {
         let ours = goodput(loss, Config::adaptive(), 20 + loss);
-        let epochs = Config {
-            recovery: Recovery::Epochs,
-            ..Config::adaptive()
-        };
+        let epochs = Config { recovery: Recovery::Epochs, ..Config::adaptive() };
         let specification = goodput(loss, epochs, 20 + loss);
         println!("{loss:2} % loss: {ours:5.2} Mbit/s adaptive, {specification:5.2} in epochs");
         assert!(ours >= least, "{ours} Mbit/s at {loss} %");
@@ -137,10 +128,7 @@ fn a_path_that_grows_longer_is_noticed() {
     let (before, rtt) = write_for(&mut net, 1);
     assert!(rtt > ms(110), "{rtt:?}");
     let (after, _) = write_for(&mut net, 500);
-    assert_eq!(
-        after.data_resent, before.data_resent,
-        "nothing is sent twice"
-    );
+    assert_eq!(after.data_resent, before.data_resent, "nothing is sent twice");
     assert_eq!(after.losses, before.losses, "nothing was lost");
 }
 
@@ -193,10 +181,7 @@ fn a_loss_in_the_middle_is_repaired_by_the_acks_after_it() {
 fn a_loss_at_the_end_is_repaired_by_a_probe() {
     let took = ten_messages(10);
     assert!(took >= ms(75), "{took:?}");
-    assert!(
-        took <= ms(200),
-        "a probe timeout, not an epoch of 2 s: {took:?}"
-    );
+    assert!(took <= ms(200), "a probe timeout, not an epoch of 2 s: {took:?}");
 }
 
 /// Reordering by half an RTT is mistaken for loss only at first.
@@ -223,10 +208,7 @@ fn needless_retransmissions_teach_the_packet_threshold() {
     }
     let (first, last) = (resent[0], resent[5] - resent[4]);
     println!("sent again of 500 in each round, summed: {resent:?}");
-    assert!(
-        last * 5 < first.max(1) * 4,
-        "{first} needless at first, {last} at last"
-    );
+    assert!(last * 5 < first.max(1) * 4, "{first} needless at first, {last} at last");
 }
 
 // spec: LSP-9.4
@@ -242,14 +224,9 @@ fn epochs_repeat_no_data_but_keep_heartbeats_and_loss() {
     net.cut(true);
     let cut_at = net.now;
     net.client_write(1, "into the void");
-    net.run(net.now.after(ms(60_000)), |net| {
-        net.has_event(1, Event::Lost)
-    });
+    net.run(net.now.after(ms(60_000)), |net| net.has_event(1, Event::Lost));
     let silence = net.now.since(cut_at);
-    assert!(
-        silence >= ms(5 * 2_000) - ms(2_000) && silence < ms(6 * 2_000),
-        "{silence:?}"
-    );
+    assert!(silence >= ms(5 * 2_000) - ms(2_000) && silence < ms(6 * 2_000), "{silence:?}");
 }
 
 /// Pacing and the window keep the link full without overflowing the bottleneck queue.
@@ -259,17 +236,10 @@ fn epochs_repeat_no_data_but_keep_heartbeats_and_loss() {
 // spec: LSP-9.5
 #[test]
 fn the_bottlenecks_queue_stays_short_once_the_path_is_known() {
-    let client = Config {
-        window_size: 2_000,
-        max_unacked_messages: 2_000,
-        ..Config::adaptive()
-    };
+    let client = Config { window_size: 2_000, max_unacked_messages: 2_000, ..Config::adaptive() };
     let mut net = reference(0, client, 35);
     let fill = |net: &mut Net| {
-        let connection = net.nodes[1]
-            .endpoint
-            .connection(Net::HANDLE)
-            .expect("it lives");
+        let connection = net.nodes[1].endpoint.connection(Net::HANDLE).expect("it lives");
         for _ in connection.unsent_or_unacked()..3_000 {
             net.client_write(1, Bytes::from_static(&[b'x'; 500]));
         }
@@ -279,31 +249,16 @@ fn the_bottlenecks_queue_stays_short_once_the_path_is_known() {
         false
     };
     net.run(net.now.after(ms(3_000)), fill);
-    let stats = |net: &Net| {
-        net.nodes[1]
-            .endpoint
-            .connection(Net::HANDLE)
-            .unwrap()
-            .stats()
-    };
+    let stats = |net: &Net| net.nodes[1].endpoint.connection(Net::HANDLE).unwrap().stats();
     let before = stats(&net);
     net.run(net.now.after(ms(5_000)), fill);
     let after = stats(&net);
     let sent = after.data_sent - before.data_sent;
     let lost = after.losses - before.losses;
-    let path = net.nodes[1]
-        .endpoint
-        .connection(Net::HANDLE)
-        .unwrap()
-        .path()
-        .unwrap();
+    let path = net.nodes[1].endpoint.connection(Net::HANDLE).unwrap().path().unwrap();
     println!("{sent} sent, {lost} lost in the queue, {path:?}");
     // 20 Mbit/s of 768-byte datagrams are 3,255 a second.
     assert!(sent > 5 * 2_900, "the link is full: {sent}");
     assert!(lost * 100 < sent, "{lost} of {sent} overflowed");
-    assert!(
-        path.rtt < ms(110),
-        "the queue isn't always full: {:?}",
-        path.rtt
-    );
+    assert!(path.rtt < ms(110), "the queue isn't always full: {:?}", path.rtt);
 }

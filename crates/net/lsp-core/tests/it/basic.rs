@@ -23,14 +23,7 @@ struct Echo {
 
 impl Echo {
     const fn new(clients: usize, messages: usize, limit_ms: u64, config: Config) -> Self {
-        Self {
-            config,
-            clients,
-            messages,
-            sleep_max_ms: 0,
-            drop: 0,
-            limit_ms,
-        }
+        Self { config, clients, messages, sleep_max_ms: 0, drop: 0, limit_ms }
     }
 
     /// Runs the test; returns the network, with its datagram counts.
@@ -51,11 +44,7 @@ impl Echo {
             }
             echoed.iter().all(|&count| count == self.messages)
         });
-        assert!(
-            done,
-            "echoed {echoed:?} of {} in {} ms",
-            self.messages, self.limit_ms
-        );
+        assert!(done, "echoed {echoed:?} of {} in {} ms", self.messages, self.limit_ms);
         net
     }
 
@@ -87,10 +76,7 @@ struct EchoServer {
 
 impl EchoServer {
     const fn new(sleep_max_ms: u64) -> Self {
-        Self {
-            sleep_max_ms,
-            asleep: None,
-        }
+        Self { sleep_max_ms, asleep: None }
     }
 
     fn step(&mut self, net: &mut Net) {
@@ -106,11 +92,7 @@ impl EchoServer {
                 return;
             };
             let payload = outcome.expect("no client is lost");
-            let nap = if self.sleep_max_ms == 0 {
-                0
-            } else {
-                net.prng.below(self.sleep_max_ms)
-            };
+            let nap = if self.sleep_max_ms == 0 { 0 } else { net.prng.below(self.sleep_max_ms) };
             let until = net.now.after(ms(nap));
             net.wish(until);
             self.asleep = Some((until, id, payload));
@@ -150,11 +132,7 @@ fn basic6() {
 }
 
 fn sleepy(clients: usize, messages: usize, config: Config) {
-    Echo {
-        sleep_max_ms: 100,
-        ..Echo::new(clients, messages, 15_000, config)
-    }
-    .run();
+    Echo { sleep_max_ms: 100, ..Echo::new(clients, messages, 15_000, config) }.run();
 }
 
 #[test]
@@ -174,21 +152,12 @@ fn basic9() {
 
 /// Must finish within one epoch, without any retransmission.
 fn send_receive(clients: usize, epoch_ms: u64, sleep_max_ms: u64) {
-    let net = Echo {
-        sleep_max_ms,
-        ..Echo::new(clients, 6, epoch_ms, params(3, epoch_ms, 1, 0, 1))
-    }
-    .run();
+    let net =
+        Echo { sleep_max_ms, ..Echo::new(clients, 6, epoch_ms, params(3, epoch_ms, 1, 0, 1)) }
+            .run();
     for node in &net.nodes {
         for handle in node.endpoint.handles() {
-            assert_eq!(
-                node.endpoint
-                    .connection(handle)
-                    .unwrap()
-                    .stats()
-                    .data_resent,
-                0
-            );
+            assert_eq!(node.endpoint.connection(handle).unwrap().stats().data_resent, 0);
         }
     }
 }
@@ -209,11 +178,8 @@ fn send_receive3() {
 }
 
 fn robust(clients: usize, messages: usize, window: usize) {
-    Echo {
-        drop: 20,
-        ..Echo::new(clients, messages, 15_000, params(20, 50, window, 0, window))
-    }
-    .run();
+    Echo { drop: 20, ..Echo::new(clients, messages, 15_000, params(20, 50, window, 0, window)) }
+        .run();
 }
 
 // spec: LSP-6.2

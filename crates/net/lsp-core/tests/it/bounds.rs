@@ -25,10 +25,7 @@ fn datagram(message: &Message) -> Vec<u8> {
 }
 
 fn connect(isn: u64) -> Vec<u8> {
-    datagram(&Message::Connect {
-        isn: SeqNum::new(isn),
-        offer: Bytes::new(),
-    })
+    datagram(&Message::Connect { isn: SeqNum::new(isn), offer: Bytes::new() })
 }
 
 fn data(id: u64, seq: u64, payload: &[u8]) -> Vec<u8> {
@@ -51,10 +48,7 @@ struct Server {
 
 impl Server {
     fn new(config: Config) -> Self {
-        Self {
-            endpoint: Endpoint::server(config.validate().unwrap()),
-            now: Instant::EPOCH,
-        }
+        Self { endpoint: Endpoint::server(config.validate().unwrap()), now: Instant::EPOCH }
     }
 
     fn give(&mut self, from: u16, datagram: &[u8]) {
@@ -167,27 +161,9 @@ fn messages_for_another_connection_or_from_another_address_do_nothing() {
 #[test]
 fn connections_are_bounded_in_all_per_address_and_while_unproven() {
     let limits = [
-        (
-            "all",
-            Config {
-                connections_max: 5,
-                ..Config::default()
-            },
-        ),
-        (
-            "address",
-            Config {
-                connections_per_address_max: 5,
-                ..Config::default()
-            },
-        ),
-        (
-            "unproven",
-            Config {
-                unproven_connections_max: 5,
-                ..Config::default()
-            },
-        ),
+        ("all", Config { connections_max: 5, ..Config::default() }),
+        ("address", Config { connections_per_address_max: 5, ..Config::default() }),
+        ("unproven", Config { unproven_connections_max: 5, ..Config::default() }),
     ];
     for (name, config) in limits {
         let mut server = Server::new(config);
@@ -201,11 +177,7 @@ fn connections_are_bounded_in_all_per_address_and_while_unproven() {
         server.give(1, &heartbeat(1));
         server.give(30, &connect(7));
         let proven_makes_room = usize::from(name == "unproven");
-        assert_eq!(
-            server.endpoint.handles().count(),
-            5 + proven_makes_room,
-            "{name}"
-        );
+        assert_eq!(server.endpoint.handles().count(), 5 + proven_makes_room, "{name}");
         for _ in 0..8 {
             server.pass(2_000);
         }
@@ -223,19 +195,13 @@ fn connections_are_bounded_in_all_per_address_and_while_unproven() {
 // spec: LSP-8.3
 #[test]
 fn a_forged_address_gets_three_times_what_it_sent_and_no_more() {
-    let mut server = Server::new(Config {
-        window_size: 100,
-        max_unacked_messages: 100,
-        ..Config::default()
-    });
+    let mut server =
+        Server::new(Config { window_size: 100, max_unacked_messages: 100, ..Config::default() });
     let bytes = connect(7).len();
     server.give(1, &connect(7));
     let (handle, _) = server.endpoint.poll_event().unwrap();
     for _ in 0..50 {
-        server
-            .endpoint
-            .write(handle, Bytes::from(vec![b'x'; 40]))
-            .unwrap();
+        server.endpoint.write(handle, Bytes::from(vec![b'x'; 40])).unwrap();
     }
     let mut total = server.sends_bytes();
     for _ in 0..5 {
@@ -244,10 +210,7 @@ fn a_forged_address_gets_three_times_what_it_sent_and_no_more() {
     }
     assert!(total > 0, "it is answered");
     assert!(total <= 3 * bytes, "{total} bytes for {bytes}");
-    assert_eq!(
-        server.endpoint.connection(handle).unwrap().phase(),
-        Phase::Lost
-    );
+    assert_eq!(server.endpoint.connection(handle).unwrap().phase(), Phase::Lost);
 }
 
 // spec: LSP-8.3
@@ -257,10 +220,7 @@ fn proof_lifts_the_limit() {
         let mut server = Server::new(Config::default());
         server.give(1, &connect(7));
         let (handle, _) = server.endpoint.poll_event().unwrap();
-        server
-            .endpoint
-            .write(handle, Bytes::from(vec![b'x'; 1_000]))
-            .unwrap();
+        server.endpoint.write(handle, Bytes::from(vec![b'x'; 1_000])).unwrap();
         assert_eq!(
             server.sends(),
             [sent(1, "Ack c1 s7")],
@@ -269,21 +229,14 @@ fn proof_lifts_the_limit() {
         server.give(1, &heartbeat(2));
         assert_eq!(server.sends(), [], "{name}: a wrong id proves nothing");
         server.give(1, &proof);
-        assert!(
-            server.sends().contains(&sent(1, "Data c1 s8 1000 B")),
-            "{name}"
-        );
+        assert!(server.sends().contains(&sent(1, "Data c1 s8 1000 B")), "{name}");
     }
 }
 
 // spec: LSP-8.1 LSP-8.2
 #[test]
 fn an_unread_flood_is_bounded_and_read_in_order_later() {
-    let config = Config {
-        receive_messages_max: 10,
-        reorder_messages_max: 5,
-        ..Config::default()
-    };
+    let config = Config { receive_messages_max: 10, reorder_messages_max: 5, ..Config::default() };
     let mut server = Server::new(config);
     server.give(1, &connect(7));
     let (handle, _) = server.endpoint.poll_event().unwrap();
@@ -291,14 +244,8 @@ fn an_unread_flood_is_bounded_and_read_in_order_later() {
         server.give(1, &data(1, seq, seq.to_string().as_bytes()));
     }
     let acks = server.sends();
-    assert!(
-        !acks.contains(&sent(1, "Ack c1 s18")),
-        "the Ack of the 11th is withheld"
-    );
-    assert!(
-        acks.contains(&sent(1, "Ack c1 s19")),
-        "those of later ones aren't"
-    );
+    assert!(!acks.contains(&sent(1, "Ack c1 s18")), "the Ack of the 11th is withheld");
+    assert!(acks.contains(&sent(1, "Ack c1 s19")), "those of later ones aren't");
     let mut expected = 8;
     while let Some(payload) = server.endpoint.read(handle).unwrap() {
         assert_eq!(payload, expected.to_string());
@@ -312,11 +259,7 @@ fn an_unread_flood_is_bounded_and_read_in_order_later() {
 // spec: LSP-8.2 LSP-5.3
 #[test]
 fn no_cack_includes_a_withheld_message() {
-    let config = Config {
-        receive_messages_max: 2,
-        acks: Acks::Coalesced,
-        ..Config::default()
-    };
+    let config = Config { receive_messages_max: 2, acks: Acks::Coalesced, ..Config::default() };
     let mut server = Server::new(config);
     server.give(1, &connect(7));
     let (handle, _) = server.endpoint.poll_event().unwrap();
@@ -326,11 +269,7 @@ fn no_cack_includes_a_withheld_message() {
     }
     assert_eq!(
         server.sends(),
-        [
-            sent(1, "CAck c1 s9"),
-            sent(1, "Ack c1 s11"),
-            sent(1, "Ack c1 s12")
-        ]
+        [sent(1, "CAck c1 s9"), sent(1, "Ack c1 s11"), sent(1, "Ack c1 s12")]
     );
     while let Ok(Some(_)) = server.endpoint.read(handle) {}
     assert_eq!(server.sends(), [sent(1, "Ack c1 s10")]);
@@ -339,10 +278,7 @@ fn no_cack_includes_a_withheld_message() {
 // spec: LSP-8.1
 #[test]
 fn all_connections_together_hold_no_more_than_the_endpoint_may() {
-    let config = Config {
-        endpoint_bytes_max: 10_000,
-        ..Config::default()
-    };
+    let config = Config { endpoint_bytes_max: 10_000, ..Config::default() };
     let mut server = Server::new(config);
     for port in 1..=30 {
         server.give(port, &connect(7));
@@ -358,25 +294,14 @@ fn all_connections_together_hold_no_more_than_the_endpoint_may() {
 // spec: LSP-8.1
 #[test]
 fn a_writer_is_told_when_the_queue_is_full_and_when_there_is_room() {
-    let mut net = Net::new(
-        Config {
-            send_messages_max: 10,
-            ..params(5, 500, 4, 0, 4)
-        },
-        14,
-    );
+    let mut net = Net::new(Config { send_messages_max: 10, ..params(5, 500, 4, 0, 4) }, 14);
     net.dial_all(1, |_| 1);
     net.mute_clients(true);
     let endpoint = &mut net.nodes[1].endpoint;
     for _ in 0..10 {
-        endpoint
-            .write(Net::HANDLE, Bytes::from_static(b"x"))
-            .unwrap();
+        endpoint.write(Net::HANDLE, Bytes::from_static(b"x")).unwrap();
     }
-    assert_eq!(
-        endpoint.write(Net::HANDLE, Bytes::from_static(b"x")),
-        Err(WriteError::Full)
-    );
+    assert_eq!(endpoint.write(Net::HANDLE, Bytes::from_static(b"x")), Err(WriteError::Full));
     net.flush(1);
     assert!(!net.has_event(1, Event::Writable));
     net.mute_clients(false);
@@ -389,13 +314,8 @@ fn a_writer_is_told_when_the_queue_is_full_and_when_there_is_room() {
 fn a_message_that_is_too_long_is_refused() {
     let mut net = Net::new(Config::default(), 15);
     net.dial_all(1, |_| 1);
-    let outcome = net.nodes[1]
-        .endpoint
-        .write(Net::HANDLE, Bytes::from(vec![0; 1_001]));
-    let refused = WriteError::TooLong {
-        bytes: 1_001,
-        bytes_max: 1_000,
-    };
+    let outcome = net.nodes[1].endpoint.write(Net::HANDLE, Bytes::from(vec![0; 1_001]));
+    let refused = WriteError::TooLong { bytes: 1_001, bytes_max: 1_000 };
     assert_eq!(outcome, Err(refused));
 }
 
@@ -404,10 +324,7 @@ fn a_message_that_is_too_long_is_refused() {
 #[test]
 fn flow_control_holds_the_writer_until_the_reader_reads() {
     for base in [params(5, 500, 20, 2, 20), Config::adaptive()] {
-        let config = Config {
-            receive_messages_max: 16,
-            ..base
-        };
+        let config = Config { receive_messages_max: 16, ..base };
         let window = config.window_size;
         let mut net = Net::new(config, 16);
         net.dial_all(1, |_| 1);
@@ -415,22 +332,13 @@ fn flow_control_holds_the_writer_until_the_reader_reads() {
             net.client_write(1, number.to_string());
         }
         net.pass(ms(30_000));
-        let connection = net.nodes[SERVER]
-            .endpoint
-            .connection(Handle::new(1))
-            .unwrap();
+        let connection = net.nodes[SERVER].endpoint.connection(Handle::new(1)).unwrap();
         assert!(connection.is_withholding());
         let received = connection.stats().data_received;
         // Out-of-order messages that were acknowledged before the queue filled may add to the
         // limit.
-        assert!(
-            received <= 16 + 2 * window as u64,
-            "{received} messages were taken"
-        );
-        assert!(
-            net.nodes[1].endpoint.connection(Net::HANDLE).is_some(),
-            "and it lives"
-        );
+        assert!(received <= 16 + 2 * window as u64, "{received} messages were taken");
+        assert!(net.nodes[1].endpoint.connection(Net::HANDLE).is_some(), "and it lives");
         let mut read = 0;
         let done = net.run(net.now.after(ms(60_000)), |net| {
             while let Some((_, outcome)) = net.read(SERVER) {
@@ -454,17 +362,9 @@ fn an_unanswered_client_gives_up_after_exactly_the_limit() {
     net.run(Instant::EPOCH.after(ms(60_000)), |_| false);
     let reason = net.nodes[1].endpoint.end_reason(handle);
     assert_eq!(reason, Some(EndReason::Silent));
-    let lost: Vec<_> = net.nodes[1]
-        .events
-        .iter()
-        .map(|&(at, _, event)| (at, event))
-        .collect();
+    let lost: Vec<_> = net.nodes[1].events.iter().map(|&(at, _, event)| (at, event)).collect();
     assert_eq!(lost, [(Instant::EPOCH.after(ms(10_000)), Event::Lost)]);
-    assert_eq!(
-        net.sniffed.unwrap().sent.len(),
-        5,
-        "a Connect at 0 and at each epoch"
-    );
+    assert_eq!(net.sniffed.unwrap().sent.len(), 5, "a Connect at 0 and at each epoch");
 }
 
 // spec: LSP-6.3 LSP-6.4
@@ -475,9 +375,7 @@ fn silence_is_noticed_within_one_epoch_after_the_limit_and_never_before() {
         net.dial_all(1, |_| 1);
         net.pass(ms(quiet_after));
         net.mute_clients(true);
-        net.run(net.now.after(ms(30_000)), |net| {
-            net.has_event(SERVER, Event::Lost)
-        });
+        net.run(net.now.after(ms(30_000)), |net| net.has_event(SERVER, Event::Lost));
         let heard = net.nodes[SERVER].heard_at;
         let (lost, _, _) = *net.nodes[SERVER].events.last().unwrap();
         let silence = lost.since(heard);
@@ -486,9 +384,7 @@ fn silence_is_noticed_within_one_epoch_after_the_limit_and_never_before() {
         // The client receives the server's heartbeats until then, and times out one full limit
         // later.
         assert!(!net.has_event(1, Event::Lost));
-        net.run(net.now.after(ms(9_000)), |net| {
-            net.has_event(1, Event::Lost)
-        });
+        net.run(net.now.after(ms(9_000)), |net| net.has_event(1, Event::Lost));
         assert!(net.has_event(1, Event::Lost));
     }
 }
@@ -519,16 +415,8 @@ fn the_defaults_are_the_originals() {
     assert_eq!(config.max_backoff_interval, 0);
     assert_eq!(config.recovery, lsp_core::Recovery::Epochs);
     assert_eq!(config.acks, Acks::Each);
-    let error = Config {
-        window_size: 0,
-        ..config
-    }
-    .validate()
-    .unwrap_err();
-    assert_eq!(
-        error.to_string(),
-        "window_size is 0, must be between 1 and 65536"
-    );
+    let error = Config { window_size: 0, ..config }.validate().unwrap_err();
+    assert_eq!(error.to_string(), "window_size is 0, must be between 1 and 65536");
 }
 
 #[test]

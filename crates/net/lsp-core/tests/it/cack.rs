@@ -20,11 +20,7 @@ fn cack_server(config: Config, draw: Draw) {
     let unacked = config.max_unacked_messages;
     let mut net = Net::new(config, 8);
     net.dial_all(5, |prng| 1 + prng.below(256));
-    let count = if draw.random_count {
-        1 + net.prng.index(unacked)
-    } else {
-        unacked
-    };
+    let count = if draw.random_count { 1 + net.prng.index(unacked) } else { unacked };
     let mut last: BTreeMap<ConnId, SeqNum> = BTreeMap::new();
     for client in net.clients() {
         let connection = net.nodes[client].endpoint.connection(Net::HANDLE).unwrap();
@@ -65,10 +61,7 @@ fn cack_server(config: Config, draw: Draw) {
     assert!(sniffed.sent.len() >= 5 * 12, "heartbeats went on");
 }
 
-const ALL: Draw = Draw {
-    random_count: false,
-    random_drops: false,
-};
+const ALL: Draw = Draw { random_count: false, random_drops: false };
 
 // spec: LSP-5.2
 #[test]
@@ -83,18 +76,12 @@ fn c_ack_server2() {
 
 #[test]
 fn c_ack_server3() {
-    let draw = Draw {
-        random_count: true,
-        ..ALL
-    };
+    let draw = Draw { random_count: true, ..ALL };
     cack_server(params(5, 1_000, 100, 0, 100), draw);
 }
 
 #[test]
 fn c_ack_server4() {
-    let draw = Draw {
-        random_count: true,
-        random_drops: true,
-    };
+    let draw = Draw { random_count: true, random_drops: true };
     cack_server(params(5, 1_000, 100, 0, 100), draw);
 }

@@ -15,11 +15,8 @@ use crate::net::ms;
 const LONG: &[u8] = br#"{"Type":0,"Data":"","Lower":0,"Upper":0,"Hash":0,"Nonce":0}"#;
 
 /// The last step of each peer's checksum: standard, uncomplemented, and without carries.
-const FINISHES: [fn(u64) -> u64; 3] = [
-    |sum| 0xffff - ((sum - 1) % 0xffff + 1),
-    |sum| (sum - 1) % 0xffff + 1,
-    |sum| sum % 0x1_0000,
-];
+const FINISHES: [fn(u64) -> u64; 3] =
+    [|sum| 0xffff - ((sum - 1) % 0xffff + 1), |sum| (sum - 1) % 0xffff + 1, |sum| sum % 0x1_0000];
 
 struct Peer {
     ours: Endpoint,
@@ -43,15 +40,12 @@ impl Peer {
 
     fn checksum(&self, seq: u64, payload: &[u8]) -> u64 {
         let bytes = payload.iter().enumerate();
-        let words: u64 = bytes
-            .map(|(at, &byte)| u64::from(byte) << (at % 2 * 8))
-            .sum();
+        let words: u64 = bytes.map(|(at, &byte)| u64::from(byte) << (at % 2 * 8)).sum();
         (self.finish)(1 + seq + payload.len() as u64 + words)
     }
 
     fn send(&mut self, message: &Value) {
-        self.ours
-            .on_datagram(self.now, address(), message.to_string().as_bytes());
+        self.ours.on_datagram(self.now, address(), message.to_string().as_bytes());
     }
 
     fn send_data(&mut self, seq: u64, payload: &[u8], checksum: u64) {

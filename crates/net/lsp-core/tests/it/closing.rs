@@ -40,12 +40,7 @@ impl Closing {
         for _ in 0..clients {
             net.dial(0);
         }
-        Self {
-            net,
-            clients: vec![Client::default(); clients],
-            echoed: 0,
-            lost_by_server: 0,
-        }
+        Self { net, clients: vec![Client::default(); clients], echoed: 0, lost_by_server: 0 }
     }
 
     /// One iteration of every endpoint's loop.
@@ -73,10 +68,7 @@ impl Closing {
                 assert_eq!(payload, Bytes::from(state.echoed.to_string()));
                 state.echoed += 1;
             } else {
-                assert_eq!(
-                    state.echoed, MESSAGES,
-                    "everything is read before the error"
-                );
+                assert_eq!(state.echoed, MESSAGES, "everything is read before the error");
                 state.ended = true;
             }
         }
@@ -104,10 +96,7 @@ impl Closing {
 fn assert_over(net: &mut Net, client: usize) {
     let handle = Net::HANDLE;
     let endpoint = &mut net.nodes[client].endpoint;
-    assert_eq!(
-        endpoint.write(handle, Bytes::new()),
-        Err(WriteError::Unknown)
-    );
+    assert_eq!(endpoint.write(handle, Bytes::new()), Err(WriteError::Unknown));
     assert_eq!(endpoint.read(handle), Err(ReadError::Unknown));
     assert_eq!(endpoint.close(net.now, handle), Err(CloseError::Unknown));
     assert!(endpoint.is_empty(), "nothing is left");
@@ -123,10 +112,7 @@ fn slow_start(clients: usize) {
     let deadline = closing.net.now.after(ms(2 * epoch));
     run(&mut closing, deadline, Some(Closer::Clients), |closing| {
         closing.all_ended()
-            && closing
-                .net
-                .clients()
-                .all(|node| closing.net.nodes[node].endpoint.is_empty())
+            && closing.net.clients().all(|node| closing.net.nodes[node].endpoint.is_empty())
     });
     for client in closing.net.clients() {
         assert_over(&mut closing.net, client);
@@ -166,9 +152,7 @@ fn server_slow_start2() {
 fn server_closes(clients: usize, epochs: u64, config: Config, closer: Closer) {
     let deadline = stdx::Instant::EPOCH.after(config.epoch * u32::try_from(epochs).unwrap());
     let mut closing = Closing::new(clients, config);
-    run(&mut closing, deadline, Some(closer), |closing| {
-        closing.echoed == clients * MESSAGES
-    });
+    run(&mut closing, deadline, Some(closer), |closing| closing.echoed == clients * MESSAGES);
     match closer {
         Closer::Server => {
             let now = closing.net.now;
@@ -186,10 +170,7 @@ fn server_closes(clients: usize, epochs: u64, config: Config, closer: Closer) {
     let id = closing.net.id(1);
     let handle = closing.net.server_handle(id).unwrap();
     let server = &mut closing.net.nodes[SERVER].endpoint;
-    assert!(
-        server.write(handle, Bytes::new()).is_err(),
-        "no writes after close"
-    );
+    assert!(server.write(handle, Bytes::new()).is_err(), "no writes after close");
     assert!(server.read(handle).is_err(), "no reads after close");
     // The clients notice, each after it has read its last echo.
     run(&mut closing, deadline, Some(closer), Closing::all_ended);
@@ -198,10 +179,7 @@ fn server_closes(clients: usize, epochs: u64, config: Config, closer: Closer) {
         assert_over(&mut closing.net, client);
     }
     let server = &closing.net.nodes[SERVER].endpoint;
-    assert!(
-        server.is_empty(),
-        "everything was acknowledged, so nothing is left"
-    );
+    assert!(server.is_empty(), "everything was acknowledged, so nothing is left");
     assert_eq!(closing.lost_by_server, 0, "the server lost no client");
 }
 
@@ -230,9 +208,7 @@ fn clients_close(clients: usize, epochs: u64) {
     let epoch = 500;
     let mut closing = Closing::new(clients, params(5, epoch, 1, 0, 1));
     let deadline = stdx::Instant::EPOCH.after(ms(epochs * epoch));
-    run(&mut closing, deadline, Some(Closer::Clients), |closing| {
-        closing.lost_by_server == clients
-    });
+    run(&mut closing, deadline, Some(Closer::Clients), |closing| closing.lost_by_server == clients);
     assert_eq!(closing.echoed, clients * MESSAGES);
     for client in closing.net.clients() {
         assert!(closing.net.has_event(client, Event::Closed));

@@ -23,28 +23,18 @@ fn data(id: u64, seq: u64, payload: &[u8]) -> Message {
 }
 
 fn ack(id: u64, seq: u64) -> Message {
-    Message::Ack {
-        id: ConnId::new(id),
-        seq: SeqNum::new(seq),
-    }
+    Message::Ack { id: ConnId::new(id), seq: SeqNum::new(seq) }
 }
 
 fn random(prng: &mut Prng) -> Message {
     let id = ConnId::new(prng.next_u64() >> prng.range(1..64));
     let seq = SeqNum::new(prng.next_u64() >> prng.range(1..64));
     match prng.below(4) {
-        0 => Message::Connect {
-            isn: seq,
-            offer: Bytes::new(),
-        },
+        0 => Message::Connect { isn: seq, offer: Bytes::new() },
         1 => {
             let mut payload = vec![0; prng.index(PAYLOAD_BYTES_MAX + 1)];
             prng.fill(&mut payload);
-            Message::Data {
-                id,
-                seq,
-                payload: payload.into(),
-            }
+            Message::Data { id, seq, payload: payload.into() }
         }
         2 => Message::Ack { id, seq },
         _ => Message::CAck { id, seq },
@@ -55,14 +45,8 @@ fn random(prng: &mut Prng) -> Message {
 #[test]
 fn messages_are_written_as_go_writes_them() {
     let isn = SeqNum::new(7);
-    let connect = Message::Connect {
-        isn,
-        offer: Bytes::new(),
-    };
-    let cack = Message::CAck {
-        id: ConnId::new(2),
-        seq: SeqNum::new(9),
-    };
+    let connect = Message::Connect { isn, offer: Bytes::new() };
+    let cack = Message::CAck { id: ConnId::new(2), seq: SeqNum::new(9) };
     let page: Vec<String> = [
         connect,
         data(1, 1, b"hello"),
@@ -124,31 +108,13 @@ fn what_is_no_message_is_refused() {
     ] {
         assert_eq!(decode(text.as_bytes()), Err(DecodeError::NotJson), "{text}");
     }
-    assert_eq!(
-        decode(br#"{"Type":4}"#),
-        Err(DecodeError::UnknownType { kind: 4 })
-    );
-    assert_eq!(
-        decode(br#"{"Type":-1}"#),
-        Err(DecodeError::UnknownType { kind: -1 })
-    );
-    assert_eq!(
-        decode(br#"{"Type":0,"SeqNum":-1}"#),
-        Err(DecodeError::Negative)
-    );
-    assert_eq!(
-        decode(br#"{"Type":2,"ConnID":-1}"#),
-        Err(DecodeError::Negative)
-    );
-    assert_eq!(
-        decode(br#"{"Type":1,"Size":-1}"#),
-        Err(DecodeError::Negative)
-    );
+    assert_eq!(decode(br#"{"Type":4}"#), Err(DecodeError::UnknownType { kind: 4 }));
+    assert_eq!(decode(br#"{"Type":-1}"#), Err(DecodeError::UnknownType { kind: -1 }));
+    assert_eq!(decode(br#"{"Type":0,"SeqNum":-1}"#), Err(DecodeError::Negative));
+    assert_eq!(decode(br#"{"Type":2,"ConnID":-1}"#), Err(DecodeError::Negative));
+    assert_eq!(decode(br#"{"Type":1,"Size":-1}"#), Err(DecodeError::Negative));
     let bytes = DATAGRAM_BYTES_MAX + 1;
-    assert_eq!(
-        decode(&vec![b' '; bytes]),
-        Err(DecodeError::TooLong { bytes })
-    );
+    assert_eq!(decode(&vec![b' '; bytes]), Err(DecodeError::TooLong { bytes }));
 }
 
 // spec: LSP-2.3 LSP-2.5
@@ -158,20 +124,11 @@ fn size_cuts_and_the_checksum_guards() {
         r#"{"Type":1,"ConnID":1,"SeqNum":1,"Size":5,"Checksum":11701,"Payload":"aGVsbG8hIQ=="}"#;
     assert_eq!(decode(longer.as_bytes()), Ok(data(1, 1, b"hello")));
     let shorter = longer.replace("aGVsbG8hIQ==", "aGVs");
-    assert_eq!(
-        decode(shorter.as_bytes()),
-        Err(DecodeError::ShortPayload { bytes: 3, size: 5 })
-    );
+    assert_eq!(decode(shorter.as_bytes()), Err(DecodeError::ShortPayload { bytes: 3, size: 5 }));
     let changed = longer.replace("aGVsbG8hIQ==", "aGVsbG4=");
-    assert!(matches!(
-        decode(changed.as_bytes()),
-        Err(DecodeError::Checksum { .. })
-    ));
+    assert!(matches!(decode(changed.as_bytes()), Err(DecodeError::Checksum { .. })));
     let renumbered = longer.replace(r#""SeqNum":1"#, r#""SeqNum":2"#);
-    assert!(matches!(
-        decode(renumbered.as_bytes()),
-        Err(DecodeError::Checksum { .. })
-    ));
+    assert!(matches!(decode(renumbered.as_bytes()), Err(DecodeError::Checksum { .. })));
 }
 
 #[test]
@@ -189,11 +146,7 @@ fn what_is_written_reads_the_same() {
 
 #[test]
 fn the_longest_message_fits_the_longest_datagram() {
-    let text = written(&data(
-        i64::MAX as u64,
-        i64::MAX as u64,
-        &[0xff; PAYLOAD_BYTES_MAX],
-    ));
+    let text = written(&data(i64::MAX as u64, i64::MAX as u64, &[0xff; PAYLOAD_BYTES_MAX]));
     assert!(text.len() <= DATAGRAM_BYTES_MAX);
     assert!(text.len() - PAYLOAD_BYTES_MAX.div_ceil(3) * 4 <= ENVELOPE_BYTES_MAX);
     // The original's 1,000-byte payload fits one Ethernet frame.
@@ -214,12 +167,8 @@ fn no_truncation_and_no_bit_flip_panics_or_passes_as_other_data() {
             let mut damaged = text.clone();
             let at = prng.index(damaged.len());
             damaged[at] ^= 1 << prng.below(8);
-            if let (
-                Ok(Message::Data { payload, .. }),
-                Message::Data {
-                    payload: original, ..
-                },
-            ) = (decode(&damaged), &message)
+            if let (Ok(Message::Data { payload, .. }), Message::Data { payload: original, .. }) =
+                (decode(&damaged), &message)
             {
                 assert_eq!(payload, original, "a single flip passed the checksum");
             }
@@ -238,9 +187,7 @@ fn random_bytes_and_random_json_never_panic() {
             let mut text = written(&message).into_bytes();
             for _ in 0..prng.below(4) {
                 let at = prng.index(text.len());
-                text[at] = *prng
-                    .choose(b"{}[]\",:0123456789-+eE.\\null/=A\x00\xff")
-                    .unwrap();
+                text[at] = *prng.choose(b"{}[]\",:0123456789-+eE.\\null/=A\x00\xff").unwrap();
             }
             bytes = text;
         }
@@ -262,12 +209,7 @@ fn an_endpoint_survives_random_datagrams() {
 #[test]
 fn a_checksum_may_lack_its_last_step_and_nothing_else() {
     let sum = checksum::checksum(ConnId::new(1), SeqNum::new(8), b"hello");
-    for (found, is_right) in [
-        (sum, true),
-        (!sum, true),
-        (sum ^ 1, false),
-        (!sum ^ 1, false),
-    ] {
+    for (found, is_right) in [(sum, true), (!sum, true), (sum ^ 1, false), (!sum ^ 1, false)] {
         let head = r#"{"Type":1,"ConnID":1,"SeqNum":8,"Size":5,"#;
         let text = format!(r#"{head}"Checksum":{found},"Payload":"aGVsbG8="}}"#);
         let read = decode(text.as_bytes());
@@ -281,21 +223,9 @@ fn messages_are_named_shortly() {
         isn: SeqNum::new(7),
         offer: Bytes::from_static(offer),
     };
-    let all = [
-        connect(b""),
-        connect(b"abc"),
-        data(1, 8, b"hello"),
-        ack(1, 8),
-        ack(1, 0),
-    ];
+    let all = [connect(b""), connect(b"abc"), data(1, 8, b"hello"), ack(1, 8), ack(1, 0)];
     let names = all.map(|message| format!("{message:?}"));
-    let expected = [
-        "Connect s7",
-        "Connect s7 +3 B",
-        "Data c1 s8 5 B",
-        "Ack c1 s8",
-        "Heartbeat c1",
-    ];
+    let expected = ["Connect s7", "Connect s7 +3 B", "Data c1 s8 5 B", "Ack c1 s8", "Heartbeat c1"];
     assert_eq!(names, expected);
 }
 

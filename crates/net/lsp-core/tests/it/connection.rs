@@ -25,11 +25,7 @@ fn ack(seq: u64) -> Message {
 }
 
 fn data(seq: u64) -> Message {
-    Message::Data {
-        id: ID,
-        seq: SeqNum::new(seq),
-        payload: Bytes::from_static(b"x"),
-    }
+    Message::Data { id: ID, seq: SeqNum::new(seq), payload: Bytes::from_static(b"x") }
 }
 
 fn write(connection: &mut Connection, messages: usize) {
@@ -45,11 +41,7 @@ fn sends(connection: &mut Connection, now: Instant) -> Vec<String> {
 
 #[test]
 fn what_arrives_is_counted_by_what_becomes_of_it() {
-    let config = Config {
-        receive_messages_max: 2,
-        reorder_messages_max: 3,
-        ..Config::default()
-    };
+    let config = Config { receive_messages_max: 2, reorder_messages_max: 3, ..Config::default() };
     let (id, now) = (ConnId::new(1), Instant::EPOCH);
     let config = config.validate().unwrap();
     let mut connection = Connection::accept(config, id, SeqNum::new(7), now);
@@ -58,22 +50,14 @@ fn what_arrives_is_counted_by_what_becomes_of_it() {
     for seq in [8, 9, 10, 10, 8, 9, 7, 13] {
         let payload = Bytes::from_static(b"x");
         let seq = SeqNum::new(seq);
-        assert_eq!(
-            connection.is_withholding(),
-            connection.stats().data_received > 2
-        );
+        assert_eq!(connection.is_withholding(), connection.stats().data_received > 2);
         connection.on_message(now, Message::Data { id, seq, payload });
     }
     let (isn, offer) = (SeqNum::new(9), Bytes::new());
     connection.on_message(now, Message::Connect { isn, offer });
     connection.on_message(now, Message::heartbeat(ConnId::new(2)));
-    let expected = Stats {
-        data_received: 3,
-        duplicates: 3,
-        data_dropped: 2,
-        strays: 2,
-        ..Stats::default()
-    };
+    let expected =
+        Stats { data_received: 3, duplicates: 3, data_dropped: 2, strays: 2, ..Stats::default() };
     assert_eq!(connection.stats(), expected);
 }
 
@@ -119,10 +103,7 @@ fn who_was_sent_nothing_need_not_acknowledge_anything() {
 // spec: LSP-8.2
 #[test]
 fn a_reader_may_owe_all_of_its_bytes_before_an_ack_is_withheld() {
-    let config = Config {
-        receive_bytes_max: 3,
-        ..Config::default()
-    };
+    let config = Config { receive_bytes_max: 3, ..Config::default() };
     let now = Instant::EPOCH;
     let mut server = Connection::accept(config.validate().unwrap(), ID, ISN, now);
     let withholds = [8, 9, 10, 11].map(|seq| {
@@ -156,12 +137,8 @@ fn what_came_early_is_forgotten_with_the_connection() {
 // spec: LSP-8.1
 #[test]
 fn a_writer_is_called_back_when_half_of_its_bytes_are_acknowledged() {
-    let config = Config {
-        window_size: 5,
-        max_unacked_messages: 5,
-        send_bytes_max: 10,
-        ..Config::default()
-    };
+    let config =
+        Config { window_size: 5, max_unacked_messages: 5, send_bytes_max: 10, ..Config::default() };
     let (id, now) = (ConnId::new(1), Instant::EPOCH);
     let mut client = Connection::connect(config.validate().unwrap(), SeqNum::new(7), now);
     let acknowledge = |client: &mut Connection, seq| {
@@ -222,18 +199,12 @@ fn what_is_taken_for_lost_is_counted_whether_overtaken_or_probed_for() {
     let mut client = connected(Config::adaptive());
     write(&mut client, 5);
     sends(&mut client, Instant::EPOCH);
-    assert_eq!(
-        (client.unacked(), client.window()),
-        (5, (SeqNum::new(8), 5))
-    );
+    assert_eq!((client.unacked(), client.window()), (5, (SeqNum::new(8), 5)));
     let mut now = Instant::EPOCH.after(ms(50));
     for seq in [9, 10, 11] {
         client.on_message(now, ack(seq));
     }
-    assert_eq!(
-        (client.unacked(), client.window()),
-        (2, (SeqNum::new(8), 5))
-    );
+    assert_eq!((client.unacked(), client.window()), (2, (SeqNum::new(8), 5)));
     assert_eq!(client.stats().losses, 1);
     assert_eq!(sends(&mut client, now), ["Data c1 s8 1 B"]);
     now = client.poll_timeout(now).unwrap();
@@ -256,10 +227,7 @@ fn an_ack_of_what_was_never_sent_teaches_nothing() {
 // spec: LSP-5.1
 #[test]
 fn an_ack_that_found_no_room_comes_when_the_message_does_again() {
-    let config = Config {
-        receive_messages_max: 2 * ACKS_PENDING_MAX,
-        ..Config::default()
-    };
+    let config = Config { receive_messages_max: 2 * ACKS_PENDING_MAX, ..Config::default() };
     let now = Instant::EPOCH;
     let mut server = Connection::accept(config.validate().unwrap(), ID, ISN, now);
     let last = 8 + ACKS_PENDING_MAX as u64;

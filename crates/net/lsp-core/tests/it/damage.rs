@@ -56,11 +56,7 @@ fn variable_length(receiver: Receiver) {
     assert_eq!(damage.read(), Some(payload.clone()), "a normal message");
     damage.net.faults.lengthen = true;
     damage.write(&payload);
-    assert_eq!(
-        damage.read(),
-        Some(payload.clone()),
-        "a longer one, cut to its size"
-    );
+    assert_eq!(damage.read(), Some(payload.clone()), "a longer one, cut to its size");
     damage.net.faults.lengthen = false;
     damage.net.faults.shorten = true;
     damage.write(&payload);
@@ -90,11 +86,7 @@ fn corrupted(receiver: Receiver) {
     damage.write(&payload);
     assert_eq!(damage.read(), None, "a changed one is dropped");
     damage.net.faults.corrupt = 0;
-    assert_eq!(
-        damage.read(),
-        Some(payload),
-        "and sent again until it is whole"
-    );
+    assert_eq!(damage.read(), Some(payload), "and sent again until it is whole");
 }
 
 // spec: LSP-2.5

@@ -42,13 +42,7 @@ enum Dialect {
 
 impl Other {
     const fn new(takes: Duration, dialect: Dialect) -> Self {
-        Self {
-            takes,
-            busy_until: Instant::EPOCH,
-            dialect,
-            heard: Vec::new(),
-            taken: Vec::new(),
-        }
+        Self { takes, busy_until: Instant::EPOCH, dialect, heard: Vec::new(), taken: Vec::new() }
     }
 
     /// Its reply to a datagram, and when the reply is sent.
@@ -104,14 +98,7 @@ enum Carried {
 
 impl Pair {
     fn new(ours: Endpoint, other: Other) -> Self {
-        Self {
-            now: Instant::EPOCH,
-            ours,
-            other,
-            wire: BTreeMap::new(),
-            sent: 0,
-            seen: Vec::new(),
-        }
+        Self { now: Instant::EPOCH, ours, other, wire: BTreeMap::new(), sent: 0, seen: Vec::new() }
     }
 
     fn client(config: Config, other: Other) -> (Self, Handle) {
@@ -227,11 +214,7 @@ fn an_end_that_grows_slow_is_repeated_to_a_few_times_only() {
     pair.other.takes = ms(40);
     let learning = write(&mut pair, 50..70);
     assert!(learning <= 70 + 15, "{learning} of 70");
-    assert_eq!(
-        write(&mut pair, 70..90) - learning,
-        20,
-        "it is known by now"
-    );
+    assert_eq!(write(&mut pair, 70..90) - learning, 20, "it is known by now");
 }
 
 // spec: LSP-5.3

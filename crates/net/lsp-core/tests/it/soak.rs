@@ -8,10 +8,7 @@ use core::fmt::Write as _;
 use expect_test::expect_file;
 use lsp_sim::Soak;
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "how long to soak is the caller's choice"
-)]
+#[expect(clippy::disallowed_methods, reason = "how long to soak is the caller's choice")]
 fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }

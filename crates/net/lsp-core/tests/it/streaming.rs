@@ -51,13 +51,7 @@ impl Stream {
             let numbers: Vec<Bytes> = numbers.collect();
             texts.insert(net.id(client), numbers);
         }
-        let stream = Self {
-            net,
-            mode,
-            config,
-            texts,
-            deadline,
-        };
+        let stream = Self { net, mode, config, texts, deadline };
         stream.script();
     }
 
@@ -171,11 +165,9 @@ impl Stream {
 
     fn wait_until_gone(&mut self, nodes: core::ops::Range<usize>) {
         let deadline = self.deadline;
-        let gone = self.net.run(deadline, |net| {
-            nodes
-                .clone()
-                .all(|node| net.nodes[node].endpoint.is_empty())
-        });
+        let gone = self
+            .net
+            .run(deadline, |net| nodes.clone().all(|node| net.nodes[node].endpoint.is_empty()));
         assert!(gone, "closed in time");
     }
 }

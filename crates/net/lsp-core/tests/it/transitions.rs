@@ -36,10 +36,7 @@ fn seq(offset: u64) -> SeqNum {
 /// A client connection in a phase, with no transmission due. Where possible, it has one message in
 /// flight, one queued, and one readable.
 fn connection_in(phase: Phase) -> (Connection, Instant) {
-    let config = Config {
-        epoch_limit: 2,
-        ..Config::default()
-    };
+    let config = Config { epoch_limit: 2, ..Config::default() };
     let mut now = Instant::EPOCH;
     let mut client = Connection::connect(config.validate().unwrap(), ISN, now);
     drain(&mut client, now);
@@ -55,21 +52,9 @@ fn connection_in(phase: Phase) -> (Connection, Instant) {
         Phase::Closed => {
             client.close().unwrap();
             drain(&mut client, now);
-            client.on_message(
-                now,
-                Message::CAck {
-                    id: ID,
-                    seq: seq(1),
-                },
-            );
+            client.on_message(now, Message::CAck { id: ID, seq: seq(1) });
             drain(&mut client, now);
-            client.on_message(
-                now,
-                Message::CAck {
-                    id: ID,
-                    seq: seq(2),
-                },
-            );
+            client.on_message(now, Message::CAck { id: ID, seq: seq(2) });
         }
         Phase::Lost => {
             while client.phase() != Phase::Lost {
@@ -96,11 +81,7 @@ fn drain(connection: &mut Connection, now: Instant) -> Vec<String> {
 }
 
 fn data(offset: u64) -> Message {
-    Message::Data {
-        id: ID,
-        seq: seq(offset),
-        payload: Bytes::from_static(b"data"),
-    }
+    Message::Data { id: ID, seq: seq(offset), payload: Bytes::from_static(b"data") }
 }
 
 type Input = fn(&mut Connection, Instant) -> Option<String>;
@@ -119,115 +100,31 @@ fn outcome<T: core::fmt::Debug, E: core::fmt::Display>(outcome: Result<T, E>) ->
 
 /// Every input to a connection.
 const INPUTS: [(&str, Input); 19] = [
-    ("Connect, same isn", |c, t| {
-        message(
-            c,
-            t,
-            Message::Connect {
-                isn: ISN,
-                offer: Bytes::new(),
-            },
-        )
-    }),
-    ("Ack of the Connect", |c, t| {
-        message(c, t, Message::Ack { id: ID, seq: ISN })
-    }),
-    ("Ack of the Connect, id 0", |c, t| {
-        message(
-            c,
-            t,
-            Message::Ack {
-                id: ConnId::ZERO,
-                seq: ISN,
-            },
-        )
-    }),
-    ("Ack of another Connect", |c, t| {
-        message(
-            c,
-            t,
-            Message::Ack {
-                id: ID,
-                seq: seq(9),
-            },
-        )
-    }),
-    ("Ack of data", |c, t| {
-        message(
-            c,
-            t,
-            Message::Ack {
-                id: ID,
-                seq: seq(1),
-            },
-        )
-    }),
-    ("Ack of what wasn't sent", |c, t| {
-        message(
-            c,
-            t,
-            Message::Ack {
-                id: ID,
-                seq: seq(2),
-            },
-        )
-    }),
+    ("Connect, same isn", |c, t| message(c, t, Message::Connect { isn: ISN, offer: Bytes::new() })),
+    ("Ack of the Connect", |c, t| message(c, t, Message::Ack { id: ID, seq: ISN })),
+    ("Ack of the Connect, id 0", |c, t| message(c, t, Message::Ack { id: ConnId::ZERO, seq: ISN })),
+    ("Ack of another Connect", |c, t| message(c, t, Message::Ack { id: ID, seq: seq(9) })),
+    ("Ack of data", |c, t| message(c, t, Message::Ack { id: ID, seq: seq(1) })),
+    ("Ack of what wasn't sent", |c, t| message(c, t, Message::Ack { id: ID, seq: seq(2) })),
     ("Ack of another connection", |c, t| {
-        message(
-            c,
-            t,
-            Message::Ack {
-                id: ConnId::new(2),
-                seq: seq(1),
-            },
-        )
+        message(c, t, Message::Ack { id: ConnId::new(2), seq: seq(1) })
     }),
-    ("CAck of data", |c, t| {
-        message(
-            c,
-            t,
-            Message::CAck {
-                id: ID,
-                seq: seq(1),
-            },
-        )
-    }),
-    ("CAck beyond all data", |c, t| {
-        message(
-            c,
-            t,
-            Message::CAck {
-                id: ID,
-                seq: seq(99),
-            },
-        )
-    }),
+    ("CAck of data", |c, t| message(c, t, Message::CAck { id: ID, seq: seq(1) })),
+    ("CAck beyond all data", |c, t| message(c, t, Message::CAck { id: ID, seq: seq(99) })),
     ("heartbeat", |c, t| message(c, t, Message::heartbeat(ID))),
     ("Data, next in order", |c, t| message(c, t, data(2))),
     ("Data, early", |c, t| message(c, t, data(3))),
     ("Data, again", |c, t| message(c, t, data(1))),
-    ("Data, numbered as the Connect", |c, t| {
-        message(c, t, data(0))
-    }),
+    ("Data, numbered as the Connect", |c, t| message(c, t, data(0))),
     ("Data of another connection", |c, t| {
         let payload = Bytes::from_static(b"data");
-        message(
-            c,
-            t,
-            Message::Data {
-                id: ConnId::new(2),
-                seq: seq(2),
-                payload,
-            },
-        )
+        message(c, t, Message::Data { id: ConnId::new(2), seq: seq(2), payload })
     }),
     ("an epoch ends", |c, t| {
         c.on_timeout(t.after(ms(2_000)));
         None
     }),
-    ("write", |c, _| {
-        outcome(c.write(Bytes::from_static(b"three")))
-    }),
+    ("write", |c, _| outcome(c.write(Bytes::from_static(b"three")))),
     ("read", |c, _| outcome(c.read())),
     ("close", |c, _| outcome(c.close())),
 ];
@@ -265,11 +162,7 @@ fn print(phase: Phase) -> String {
             seen.push(format!("becomes {:?}", connection.phase()));
         }
         seen.extend(counted(before, connection.stats()));
-        let seen = if seen.is_empty() {
-            "-".to_owned()
-        } else {
-            seen.join(", ")
-        };
+        let seen = if seen.is_empty() { "-".to_owned() } else { seen.join(", ") };
         page += &format!("  {name:30} {seen}\n");
     }
     page

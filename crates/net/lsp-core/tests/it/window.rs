@@ -26,17 +26,10 @@ impl Streams {
     fn new(clients: usize, messages: usize, config: Config) -> Self {
         let mut net = Net::new(config, 3);
         net.dial_all(clients, |_| 0);
-        let texts = (0..messages)
-            .map(|_| net.prng.next_u64().to_string())
-            .collect();
+        let texts = (0..messages).map(|_| net.prng.next_u64().to_string()).collect();
         let ids: Vec<ConnId> = net.clients().map(|client| net.id(client)).collect();
         let empty: BTreeMap<_, _> = ids.iter().map(|&id| (id, Vec::new())).collect();
-        Self {
-            net,
-            texts,
-            by_server: empty.clone(),
-            by_clients: empty,
-        }
+        Self { net, texts, by_server: empty.clone(), by_clients: empty }
     }
 
     fn write_to_server(&mut self, from: usize, to: usize) {
@@ -73,19 +66,10 @@ impl Streams {
     }
 
     fn read_until(&mut self, deadline: Instant, done: impl Fn(&ReadBy, &ReadBy) -> bool) -> bool {
-        let Self {
-            net,
-            by_server,
-            by_clients,
-            ..
-        } = self;
+        let Self { net, by_server, by_clients, .. } = self;
         net.run(deadline, |net| {
             for node in 0..net.nodes.len() {
-                let read = if node == SERVER {
-                    &mut *by_server
-                } else {
-                    &mut *by_clients
-                };
+                let read = if node == SERVER { &mut *by_server } else { &mut *by_clients };
                 while let Some((id, outcome)) = net.read(node) {
                     let text = String::from_utf8(outcome.unwrap().to_vec()).unwrap();
                     read.get_mut(&id).unwrap().push(text);
@@ -129,10 +113,7 @@ fn max_capacity(clients: usize, messages: usize, config: Config) {
     streams.net.mute_clients(false);
     streams.pass(epoch + 50);
     streams.clients_have_read(messages);
-    assert!(
-        streams.net.now.since(start) <= ms(5 * epoch),
-        "within 5 epochs"
-    );
+    assert!(streams.net.now.since(start) <= ms(5 * epoch), "within 5 epochs");
 }
 
 // spec: LSP-4.1
@@ -190,10 +171,7 @@ fn scattered(clients: usize, messages: usize, config: Config) {
     streams.clients_have_read(0);
     streams.pass(epoch);
     streams.clients_have_read(messages);
-    assert!(
-        streams.net.now.since(start) <= ms(5 * epoch),
-        "within 5 epochs"
-    );
+    assert!(streams.net.now.since(start) <= ms(5 * epoch), "within 5 epochs");
 }
 
 // spec: LSP-3.1
@@ -267,9 +245,7 @@ fn out_of_order(clients: usize, messages: usize) {
     let mut net = Net::new(params(3, 5_000, 30, 0, 30), 4);
     net.faults.delay = 50;
     net.dial_all(clients, |_| 0);
-    let texts: Vec<String> = (0..messages)
-        .map(|_| net.prng.next_u64().to_string())
-        .collect();
+    let texts: Vec<String> = (0..messages).map(|_| net.prng.next_u64().to_string()).collect();
     for client in net.clients() {
         for text in &texts {
             net.client_write(client, text.clone());
@@ -314,10 +290,7 @@ fn exp_back_off(clients: usize, messages: usize) {
     streams.pass(14 * 2_000);
     let sent = streams.net.sniffed.take().unwrap().data;
     let each = window * clients;
-    assert!(
-        (4 * each..=6 * each).contains(&sent),
-        "{sent} of {each} messages"
-    );
+    assert!((4 * each..=6 * each).contains(&sent), "{sent} of {each} messages");
     // The exact count: a message is sent in epochs 0, 1, 3, 6 and 11.
     assert_eq!(sent, 5 * each);
 }

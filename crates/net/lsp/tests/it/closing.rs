@@ -54,10 +54,7 @@ async fn after_close_nothing_is_read_or_written() {
         server.write(id, number(1)).await.unwrap();
         client.close().await.unwrap();
         assert!(matches!(client.read().await, Err(ReadError::Closed)));
-        assert!(matches!(
-            client.write(number(2)).await,
-            Err(WriteError::Closed)
-        ));
+        assert!(matches!(client.write(number(2)).await, Err(WriteError::Closed)));
         client.close().await.unwrap();
     })
     .await;
@@ -81,10 +78,7 @@ async fn a_closed_connection_is_reported_once_and_then_silent() {
         assert_eq!(server.read().await.unwrap(), (two.conn_id(), Ok(number(2))));
         let unknown = server.write(id, number(8)).await;
         assert!(matches!(unknown, Err(WriteError::Unknown { id: i }) if i == id));
-        assert!(matches!(
-            server.close_conn(id),
-            Err(CloseError::Unknown { .. })
-        ));
+        assert!(matches!(server.close_conn(id), Err(CloseError::Unknown { .. })));
     })
     .await;
 }
@@ -93,14 +87,8 @@ async fn a_closed_connection_is_reported_once_and_then_silent() {
 async fn ids_that_never_were_are_unknown() {
     let server = Server::bind(any_port(), quick()).await.unwrap();
     let id = ConnId::new(9);
-    assert!(matches!(
-        server.close_conn(id),
-        Err(CloseError::Unknown { .. })
-    ));
-    assert!(matches!(
-        server.write(id, number(0)).await,
-        Err(WriteError::Unknown { .. })
-    ));
+    assert!(matches!(server.close_conn(id), Err(CloseError::Unknown { .. })));
+    assert!(matches!(server.write(id, number(0)).await, Err(WriteError::Unknown { .. })));
 }
 
 #[tokio::test]

@@ -122,17 +122,11 @@ async fn bytes_are_bounded_as_well_as_messages() {
         let (server, client) = pair(config).await;
         let message = Bytes::from(vec![1; 1_000]);
         let mut taken = 0;
-        while tokio::time::timeout(WRITE_TIMEOUT, client.write(message.clone()))
-            .await
-            .is_ok()
-        {
+        while tokio::time::timeout(WRITE_TIMEOUT, client.write(message.clone())).await.is_ok() {
             taken += 1;
         }
         // Unread at the receiver, in flight, and queued at the sender.
-        assert!(
-            taken <= 10 + 4 + 10 + 1,
-            "{taken} messages of 1,000 bytes were taken"
-        );
+        assert!(taken <= 10 + 4 + 10 + 1, "{taken} messages of 1,000 bytes were taken");
         for _ in 0..taken {
             assert_eq!(server.read().await.unwrap().1.unwrap(), message);
         }

@@ -62,9 +62,8 @@ async fn connects_beyond_the_limits_are_refused_and_counted() {
         let mut config = quick();
         config.core.unproven_connections_max = 10;
         let (server, client) = pair(config).await;
-        let senders: Vec<Tiny> = (0..50)
-            .map(|_| Tiny::new(UdpSocket::bind(any_port()).unwrap()))
-            .collect();
+        let senders: Vec<Tiny> =
+            (0..50).map(|_| Tiny::new(UdpSocket::bind(any_port()).unwrap())).collect();
         for sender in &senders {
             sender.send(server.local_addr(), CONNECT, 0, 3);
         }

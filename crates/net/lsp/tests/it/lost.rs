@@ -17,9 +17,7 @@ async fn child_client() {
     let Ok(server) = std::env::var(SERVER) else {
         return;
     };
-    let client = Client::connect(server.parse().unwrap(), quick())
-        .await
-        .unwrap();
+    let client = Client::connect(server.parse().unwrap(), quick()).await.unwrap();
     for i in 0..MESSAGES {
         client.write(number(i)).await.unwrap();
     }
@@ -86,10 +84,7 @@ async fn a_killed_client_is_reported_once_after_its_messages() {
         };
         assert_eq!(lost, (ids[0], ConnError::Lost));
         assert!(left <= MESSAGES);
-        assert!(matches!(
-            server.write(ids[0], number(0)).await,
-            Err(WriteError::Unknown { .. })
-        ));
+        assert!(matches!(server.write(ids[0], number(0)).await, Err(WriteError::Unknown { .. })));
         server.close().await.unwrap();
     })
     .await;
@@ -104,9 +99,7 @@ async fn a_killed_server_is_noticed_and_stays_lost() {
             .map(Result::unwrap)
             .find_map(|line| Some(line.strip_prefix("listening ")?.to_owned()))
             .unwrap();
-        let client = Client::connect(address.parse().unwrap(), quick())
-            .await
-            .unwrap();
+        let client = Client::connect(address.parse().unwrap(), quick()).await.unwrap();
         for i in 0..5 {
             client.write(number(i)).await.unwrap();
         }
@@ -120,10 +113,7 @@ async fn a_killed_server_is_noticed_and_stays_lost() {
         assert!(matches!(error, ReadError::Lost));
         assert!(matches!(client.read().await, Err(ReadError::Lost)));
         assert!(client.write(number(9)).await.is_err());
-        assert!(matches!(
-            client.close().await,
-            Err(CloseError::Lost { connections: 1 })
-        ));
+        assert!(matches!(client.close().await, Err(CloseError::Lost { connections: 1 })));
     })
     .await;
 }
@@ -141,10 +131,7 @@ async fn closing_towards_a_lost_client_fails_and_ends() {
         // This is never acknowledged.
         server.write(id, number(1)).await.unwrap();
         let closed = server.close().await;
-        assert!(
-            matches!(closed, Err(CloseError::Lost { connections: 1 })),
-            "{closed:?}"
-        );
+        assert!(matches!(closed, Err(CloseError::Lost { connections: 1 })), "{closed:?}");
     })
     .await;
 }

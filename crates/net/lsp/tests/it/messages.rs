@@ -41,13 +41,7 @@ async fn the_empty_message_and_the_longest_one_arrive() {
         assert_eq!(server.read().await.unwrap().1.unwrap(), Bytes::new());
         assert_eq!(server.read().await.unwrap().1.unwrap(), longest);
         let too_long = client.write(Bytes::from(vec![0; 1_001])).await;
-        assert!(matches!(
-            too_long,
-            Err(WriteError::TooLong {
-                bytes: 1_001,
-                bytes_max: 1_000
-            })
-        ));
+        assert!(matches!(too_long, Err(WriteError::TooLong { bytes: 1_001, bytes_max: 1_000 })));
     })
     .await;
 }
@@ -67,9 +61,8 @@ async fn a_server_talks_to_many_clients_at_once() {
                 }
             }
         });
-        let clients: Vec<_> = (0..CLIENTS)
-            .map(|_| tokio::spawn(chat(server.local_addr(), MESSAGES)))
-            .collect();
+        let clients: Vec<_> =
+            (0..CLIENTS).map(|_| tokio::spawn(chat(server.local_addr(), MESSAGES))).collect();
         let mut ids = Vec::new();
         for client in clients {
             ids.push(client.await.unwrap());
@@ -116,10 +109,7 @@ async fn connections_with_messages_take_turns() {
             order.push(id);
         }
         let turn = order.iter().position(|&id| id == calm.conn_id());
-        assert!(
-            turn < Some(2),
-            "the calm one's only message came {turn:?}th"
-        );
+        assert!(turn < Some(2), "the calm one's only message came {turn:?}th");
     })
     .await;
 }
@@ -150,9 +140,7 @@ async fn a_configuration_that_makes_no_sense_is_refused() {
 #[tokio::test]
 async fn an_address_in_use_is_an_error_that_names_it() {
     let server = Server::bind(any_port(), quick()).await.unwrap();
-    let error = Server::bind(server.local_addr(), quick())
-        .await
-        .unwrap_err();
+    let error = Server::bind(server.local_addr(), quick()).await.unwrap_err();
     let text = error.to_string();
     assert!(text.contains(&server.local_addr().to_string()), "{text}");
 }

@@ -95,11 +95,7 @@ impl Router {
         let address = inside.local_addr().unwrap();
         let forget = Arc::new(Notify::new());
         let task = tokio::spawn(Self::route(inside, server, Arc::clone(&forget)));
-        Self {
-            inside: address,
-            forget,
-            task,
-        }
+        Self { inside: address, forget, task }
     }
 
     async fn route(inside: UdpSocket, server: SocketAddr, forget: Arc<Notify>) {

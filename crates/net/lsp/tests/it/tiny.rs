@@ -30,9 +30,7 @@ pub(crate) struct Tiny {
 
 impl Tiny {
     pub(crate) fn new(socket: UdpSocket) -> Self {
-        socket
-            .set_read_timeout(Some(Duration::from_secs(30)))
-            .unwrap();
+        socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
         Self { socket }
     }
 
@@ -92,9 +90,7 @@ impl Tiny {
         let message = json!({
             "Type": kind, "ConnID": id, "SeqNum": seq, "Size": 0, "Checksum": 0, "Payload": null
         });
-        self.socket
-            .send_to(message.to_string().as_bytes(), to)
-            .unwrap();
+        self.socket.send_to(message.to_string().as_bytes(), to).unwrap();
     }
 
     pub(crate) fn send_data(&self, to: SocketAddr, id: u64, seq: u64, payload: &[u8]) {
@@ -102,18 +98,14 @@ impl Tiny {
             "Type": DATA, "ConnID": id, "SeqNum": seq, "Size": payload.len(),
             "Checksum": checksum(id, seq, payload), "Payload": STANDARD.encode(payload)
         });
-        self.socket
-            .send_to(message.to_string().as_bytes(), to)
-            .unwrap();
+        self.socket.send_to(message.to_string().as_bytes(), to).unwrap();
     }
 
     /// Sends Data as a pre-2021 peer may.
     pub(crate) fn send_bare(&self, to: SocketAddr, id: u64, seq: u64, payload: &[u8]) {
         let payload = STANDARD.encode(payload);
         let message = json!({"Type": DATA, "ConnID": id, "SeqNum": seq, "Payload": payload});
-        self.socket
-            .send_to(message.to_string().as_bytes(), to)
-            .unwrap();
+        self.socket.send_to(message.to_string().as_bytes(), to).unwrap();
     }
 
     /// Connects as a client; returns the ID that the server assigned.
@@ -133,11 +125,7 @@ fn checksum(id: u64, seq: u64, payload: &[u8]) -> u16 {
     let halves = |number: u64| {
         let low = u32::try_from(number & 0xffff_ffff).unwrap();
         let (high, low) = (low >> 16, low & 0xffff);
-        u32::from(
-            u16::try_from(high)
-                .unwrap()
-                .wrapping_add(u16::try_from(low).unwrap()),
-        )
+        u32::from(u16::try_from(high).unwrap().wrapping_add(u16::try_from(low).unwrap()))
     };
     let mut sum = halves(id) + halves(seq) + halves(payload.len() as u64);
     for pair in payload.chunks(2) {

@@ -37,9 +37,7 @@ async fn ends_that_speak_both_agree_on_what_both_know() {
             (Protocol::Auto, Protocol::V1, Version::V1),
         ] {
             let server = Server::bind(any_port(), speaking(there)).await.unwrap();
-            let client = Client::connect(server.local_addr(), speaking(here))
-                .await
-                .unwrap();
+            let client = Client::connect(server.local_addr(), speaking(here)).await.unwrap();
             assert_eq!(client.stats().unwrap().version, Some(spoken));
             for i in 0..100 {
                 client.write(number(i)).await.unwrap();
@@ -60,14 +58,9 @@ async fn a_close_is_told_and_no_loss() {
         client.close().await.unwrap();
         let (id, message) = server.read().await.unwrap();
         assert_eq!(message.unwrap(), number(1));
-        assert_eq!(
-            server.read().await.unwrap(),
-            (id, Err(ConnError::ClosedByPeer))
-        );
+        assert_eq!(server.read().await.unwrap(), (id, Err(ConnError::ClosedByPeer)));
 
-        let client = Client::connect(server.local_addr(), speaking(Protocol::V2))
-            .await
-            .unwrap();
+        let client = Client::connect(server.local_addr(), speaking(Protocol::V2)).await.unwrap();
         // A server that closes before it knows of a client has no connection to close.
         client.write(number(2)).await.unwrap();
         assert_eq!(server.read().await.unwrap().1.unwrap(), number(2));
@@ -104,14 +97,10 @@ async fn a_slow_reader_bounds_the_writer_and_gets_everything() {
 #[tokio::test]
 async fn a_client_that_pins_a_key_refuses_other_servers() {
     within(async {
-        let server = Server::bind(any_port(), speaking(Protocol::V2))
-            .await
-            .unwrap();
+        let server = Server::bind(any_port(), speaking(Protocol::V2)).await.unwrap();
         let mut config = speaking(Protocol::V2);
         config.core.keys.server = Some(server.public_key());
-        Client::connect(server.local_addr(), config.clone())
-            .await
-            .unwrap();
+        Client::connect(server.local_addr(), config.clone()).await.unwrap();
         config.core.keys.server = Some(PublicKey::new([9; 32]));
         assert!(Client::connect(server.local_addr(), config).await.is_err());
     })

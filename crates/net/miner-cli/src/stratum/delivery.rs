@@ -36,20 +36,13 @@ struct Tip {
 
 impl Tip {
     fn of(template: &Template) -> Self {
-        Self {
-            hash: parent(template.header(0)),
-            is_extended: false,
-        }
+        Self { hash: parent(template.header(0)), is_extended: false }
     }
 }
 
 impl<'a> Delivery<'a> {
     pub(super) fn new(args: &'a StratumArgs, template: &Template) -> Self {
-        Self {
-            args,
-            tip: Mutex::new(Tip::of(template)),
-            outdated: Notify::new(),
-        }
+        Self { args, tip: Mutex::new(Tip::of(template)), outdated: Notify::new() }
     }
 
     /// Forgets a parent that the chain has left: after a reorganization it may be the tip again.
@@ -90,10 +83,8 @@ impl<'a> Delivery<'a> {
         mut found: mpsc::Receiver<Solved>,
         queue: mpsc::Sender<(Header, String)>,
     ) {
-        let (mut unsaved, mut retry) = (
-            VecDeque::<(u32, Header, String)>::new(),
-            interval(SAVE_RETRY),
-        );
+        let (mut unsaved, mut retry) =
+            (VecDeque::<(u32, Header, String)>::new(), interval(SAVE_RETRY));
         retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let solved = tokio::select! {

@@ -175,8 +175,7 @@ impl Job {
     }
 
     pub(crate) fn save_at(&self, config: &Config) -> Instant {
-        self.saved
-            .map_or(self.arrived, |saved| saved.after(config.save_interval))
+        self.saved.map_or(self.arrived, |saved| saved.after(config.save_interval))
     }
 
     /// Its persistent record, if it has a key. Ranges in flight count as not done.
@@ -208,11 +207,7 @@ impl Job {
         all.absorb(&self.settled.done);
         for credit in self.credits.values() {
             all.absorb(&credit.done);
-            assert_eq!(
-                credit.best.is_none(),
-                credit.done.is_empty(),
-                "{id}: a best"
-            );
+            assert_eq!(credit.best.is_none(), credit.done.is_empty(), "{id}: a best");
         }
         let all: Vec<Nonces> = all.ranges().collect();
         assert_eq!(all, [self.nonces], "{id}: its parts make up the job");

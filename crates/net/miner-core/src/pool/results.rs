@@ -54,11 +54,7 @@ impl Pool {
             }
             Some(at.unwrap_or(0))
         };
-        let at = if planted!(self.config, LateResultCredited) {
-            at.or(Some(0))
-        } else {
-            at
-        };
+        let at = if planted!(self.config, LateResultCredited) { at.or(Some(0)) } else { at };
         let Some(id) = at.and_then(|at| found.queue.remove(at)) else {
             // The range was cancelled while its result was in flight, but the worker is responsive.
             self.counters.late += 1;
@@ -137,10 +133,7 @@ impl Pool {
     /// Removes a finished chunk from all its holders.
     fn finish_chunk(&mut self, now: Instant, winner: RangeId, job: JobId, chunk: u64) {
         let job = self.jobs.get_mut(&job).expect("a live range is of a job");
-        let chunk = job
-            .chunks
-            .remove(&chunk)
-            .expect("a live range is of a chunk");
+        let chunk = job.chunks.remove(&chunk).expect("a live range is of a chunk");
         for holder in chunk.holders {
             if holder != winner {
                 self.cancel(now, holder);
@@ -150,10 +143,7 @@ impl Pool {
 
     /// Credits a claim that passed the rehash, or holds it for a spot check.
     fn accept(&mut self, now: Instant, worker: WorkerId, id: JobId, nonces: Nonces, claim: &Claim) {
-        let unproven = self
-            .workers
-            .get(&worker)
-            .is_some_and(|worker| !worker.is_proven);
+        let unproven = self.workers.get(&worker).is_some_and(|worker| !worker.is_proven);
         let one_in = u64::from(self.config.check_one_in);
         let is_drawn = one_in > 0 && self.prng.chance(1, one_in);
         let is_checked = unproven || (is_drawn && self.checks.len() < CHECKS_MAX);
@@ -165,10 +155,7 @@ impl Pool {
         if is_checked {
             job.held.insert(nonces);
         } else {
-            job.credits
-                .entry(worker)
-                .or_default()
-                .add(nonces, claim.best);
+            job.credits.entry(worker).or_default().add(nonces, claim.best);
         }
         self.complete(now, id);
     }
@@ -177,10 +164,7 @@ impl Pool {
     fn check(&mut self, worker: WorkerId, job: JobId, nonces: Nonces, claim: &Claim) {
         let at = self.prng.index(PIECES);
         let is_small = nonces.count() <= u128::from(self.config.check_whole_nonces);
-        let piece = nonces
-            .piece(at, PIECES)
-            .filter(|_| !is_small)
-            .unwrap_or(nonces);
+        let piece = nonces.piece(at, PIECES).filter(|_| !is_small).unwrap_or(nonces);
         let max = u128::from(self.config.check_nonces_max);
         let is_whole = piece.count() <= max;
         let (piece, _) = piece.split(max);
@@ -189,20 +173,10 @@ impl Pool {
             _ => Expected::NothingBelow(claim.best),
         };
         let check = CheckId::new(self.fresh_id());
-        let held = PendingClaim {
-            job,
-            worker,
-            nonces,
-            best: claim.best,
-            expected,
-        };
+        let held = PendingClaim { job, worker, nonces, best: claim.best, expected };
         self.checks.insert(check, held);
         let puzzle = Arc::clone(&self.jobs[&job].puzzle);
-        self.actions.push_back(Action::Check {
-            check,
-            puzzle,
-            nonces: piece,
-        });
+        self.actions.push_back(Action::Check { check, puzzle, nonces: piece });
     }
 
     /// Handles the result of a spot check.
@@ -215,13 +189,7 @@ impl Pool {
         let Some(held) = self.checks.remove(&check) else {
             return;
         };
-        let PendingClaim {
-            job: id,
-            worker,
-            nonces,
-            best,
-            expected,
-        } = held;
+        let PendingClaim { job: id, worker, nonces, best, expected } = held;
         let passed = match expected {
             Expected::Exactly(hash) => found.hash == hash,
             Expected::NothingBelow(best) => found >= best,
@@ -240,10 +208,7 @@ impl Pool {
             worker.is_proven |= is_proof;
         }
         job.credits.entry(worker).or_default().add(nonces, best);
-        let is_held = self
-            .checks
-            .values()
-            .any(|held| held.job == id && held.worker == worker);
+        let is_held = self.checks.values().any(|held| held.job == id && held.worker == worker);
         if !self.workers.contains_key(&worker) && !is_held {
             job.settle(worker);
         }
@@ -314,16 +279,8 @@ fn without(ranges: &[Nonces], gone: Nonces) -> crate::nonces::NonceSet {
             parts.push(*range);
             continue;
         }
-        parts.extend(
-            gone.first()
-                .checked_sub(1)
-                .and_then(|last| Nonces::new(range.first(), last)),
-        );
-        parts.extend(
-            gone.last()
-                .checked_add(1)
-                .and_then(|first| Nonces::new(first, range.last())),
-        );
+        parts.extend(gone.first().checked_sub(1).and_then(|last| Nonces::new(range.first(), last)));
+        parts.extend(gone.last().checked_add(1).and_then(|first| Nonces::new(first, range.last())));
     }
     parts.into_iter().collect()
 }

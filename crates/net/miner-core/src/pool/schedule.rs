@@ -92,10 +92,7 @@ impl Pool {
 
     /// Hashes per second of all workers.
     fn speed(&self) -> f64 {
-        let speeds = self
-            .workers
-            .values()
-            .map(|worker| worker.speed_or(&self.config));
+        let speeds = self.workers.values().map(|worker| worker.speed_or(&self.config));
         speeds.sum::<f64>().max(1.0)
     }
 
@@ -110,11 +107,7 @@ impl Pool {
         };
         let end = as_number(todo * weight) / self.speed() / 2.0;
         let min = self.config.range_span_min;
-        let max = if self.workers[&worker].is_suspect {
-            min
-        } else {
-            self.config.range_span
-        };
+        let max = if self.workers[&worker].is_suspect { min } else { self.config.range_span };
         let hashes = hashes_in(speed, end.clamp(min.as_secs_f64(), max.as_secs_f64()));
         hashes.div_ceil(weight)
     }
@@ -152,10 +145,8 @@ impl Pool {
             return false;
         }
         let held = worker.queue.iter().map(|range| &self.ranges[range]);
-        let same: Vec<Nonces> = held
-            .filter(|range| *range.message == *message)
-            .map(|range| range.nonces)
-            .collect();
+        let same: Vec<Nonces> =
+            held.filter(|range| *range.message == *message).map(|range| range.nonces).collect();
         let mut nonces = nonces;
         nonces.any(|new| same.iter().any(|held| held.meets(new)))
     }
@@ -229,10 +220,7 @@ impl Pool {
             return;
         };
         let worker = range.worker;
-        let holder = self
-            .workers
-            .get_mut(&worker)
-            .expect("a range is of a worker");
+        let holder = self.workers.get_mut(&worker).expect("a range is of a worker");
         if holder.extended {
             if holder.queue.front() == Some(&id) {
                 if holder.is_suspect {
@@ -261,10 +249,7 @@ impl Pool {
         };
         let ranges = &self.ranges;
         let job = self.jobs.get_mut(&job).expect("a live range is of a job");
-        let part = job
-            .chunks
-            .get_mut(&chunk)
-            .expect("a live range is of a chunk");
+        let part = job.chunks.get_mut(&chunk).expect("a live range is of a chunk");
         part.holders.retain(|holder| ranges.contains_key(holder));
         if part.holders.is_empty() {
             let nonces = part.nonces;
@@ -303,10 +288,8 @@ impl Pool {
             return;
         };
         let problem = self.jobs[&job].puzzle.problem();
-        let ours = self
-            .workers
-            .values()
-            .filter(|worker| worker.extended && self.takes(worker, problem));
+        let ours =
+            self.workers.values().filter(|worker| worker.extended && self.takes(worker, problem));
         let waiting = ours.flat_map(|worker| worker.queue.iter().skip(1));
         let waiting: Vec<RangeId> = waiting.copied().collect();
         for id in waiting {
@@ -395,10 +378,8 @@ impl Pool {
     /// Gives idle suspects a copy of the range that another worker will reach last. They are not
     /// waited for, and one that answers is trusted again.
     fn try_suspects(&mut self, now: Instant, order: &[JobId]) {
-        let idle = self
-            .workers
-            .iter()
-            .filter(|(_, worker)| worker.is_suspect && worker.queue.is_empty());
+        let idle =
+            self.workers.iter().filter(|(_, worker)| worker.is_suspect && worker.queue.is_empty());
         let idle: Vec<WorkerId> = idle.map(|(id, _)| *id).collect();
         for worker in idle {
             let copied = order.iter().find_map(|id| {

@@ -117,10 +117,7 @@ impl Worker {
             return;
         }
         let sample = (as_number(done) / elapsed.as_secs_f64()).clamp(1.0, SPEED_MAX);
-        self.speed = Some(
-            self.speed
-                .map_or(sample, |speed| f64::midpoint(speed, sample)),
-        );
+        self.speed = Some(self.speed.map_or(sample, |speed| f64::midpoint(speed, sample)));
         self.window = (now, 0);
     }
 }

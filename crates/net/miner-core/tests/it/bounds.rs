@@ -38,10 +38,7 @@ fn a_configuration_that_makes_no_sense_is_refused() {
         (|it| it.client_jobs_max = 0, false),
         (|it| it.workers_max = 0, false),
         (|it| it.check_one_in = 0, true),
-        (
-            |it| (it.jobs_max, it.client_jobs_max, it.workers_max) = (1, 1, 1),
-            true,
-        ),
+        (|it| (it.jobs_max, it.client_jobs_max, it.workers_max) = (1, 1, 1), true),
     ];
     for (change, is_fine) in changes {
         let mut config = Config::default();
@@ -74,15 +71,9 @@ fn a_job_is_refused_for_what_is_wrong_with_it() {
         (submission("m", 5, 5, None), Ok(())),
         (submission("m", 5, 4, None), Err(SubmitError::Empty)),
         (submission(&text(1_000), 0, 9, None), Ok(())),
-        (
-            submission(&text(1_001), 0, 9, None),
-            Err(SubmitError::TooLong),
-        ),
+        (submission(&text(1_001), 0, 9, None), Err(SubmitError::TooLong)),
         (submission("m", 0, 9, Some(&text(64))), Ok(())),
-        (
-            submission("m", 0, 9, Some(&text(65))),
-            Err(SubmitError::TooLong),
-        ),
+        (submission("m", 0, 9, Some(&text(65))), Err(SubmitError::TooLong)),
         (submission("m", 0, 9, Some("")), Err(SubmitError::TooLong)),
         (with_header(&header, last), Ok(())),
         (with_header(&header, last + 1), Err(SubmitError::Header)),
@@ -107,10 +98,7 @@ fn a_key_is_for_one_job() {
         submission("m", 0, 9, Some("k")),
         submission(&header, 1, 9, Some("k")),
         submission(&header, 0, 8, Some("k")),
-        Submission {
-            problem: Problem::Bitcoin,
-            ..known
-        },
+        Submission { problem: Problem::Bitcoin, ..known },
     ] {
         assert_eq!(ask(other.clone()), Err(SubmitError::KeyTaken), "{other:?}");
     }
@@ -119,12 +107,7 @@ fn a_key_is_for_one_job() {
 
 #[test]
 fn there_is_room_for_so_many() {
-    let config = Config {
-        jobs_max: 3,
-        client_jobs_max: 2,
-        workers_max: 2,
-        ..Config::default()
-    };
+    let config = Config { jobs_max: 3, client_jobs_max: 2, workers_max: 2, ..Config::default() };
     let mut pool = Pool::new(config, 1);
     let [one, two, three] = [1, 2, 3].map(ClientId::new);
     let mut ask = |client| pool.submit(NOW, client, submission("m", 0, 9, None));
@@ -133,15 +116,13 @@ fn there_is_room_for_so_many() {
     assert_eq!([two, three].map(&mut ask), [Ok(()), full]);
     pool.on_client_lost(NOW, one);
     assert_eq!(pool.unanswered(), 1);
-    pool.submit(NOW, three, submission("m", 0, 9, None))
-        .unwrap();
+    pool.submit(NOW, three, submission("m", 0, 9, None)).unwrap();
 
     let mut join = |id| pool.on_worker_joined(NOW, WorkerId::new(id), None, Takes::Messages);
     assert_eq!([1, 1].map(&mut join), [Ok(()), Err(PoolFull)]);
     assert_eq!([2, 3].map(&mut join), [Ok(()), Err(PoolFull)]);
     pool.on_worker_lost(NOW, WorkerId::new(1));
-    pool.on_worker_joined(NOW, WorkerId::new(3), None, Takes::Messages)
-        .unwrap();
+    pool.on_worker_joined(NOW, WorkerId::new(3), None, Takes::Messages).unwrap();
     let known: Vec<u64> = pool.workers().map(|worker| worker.id.get()).collect();
     assert_eq!(known, [2, 3]);
 }
@@ -149,8 +130,7 @@ fn there_is_room_for_so_many() {
 /// Lets a worker finish every job of the message `m`. Returns the answered clients.
 fn finish_all(pool: &mut Pool, now: Instant) -> Vec<u64> {
     let (worker, mut answered) = (WorkerId::new(1), Vec::new());
-    pool.on_worker_joined(now, worker, None, Takes::Messages)
-        .unwrap();
+    pool.on_worker_joined(now, worker, None, Takes::Messages).unwrap();
     let minimum = |nonces: Nonces| {
         let all = nonces.first()..=nonces.last();
         Message::new(b"m").minimum(Kernel::PORTABLE, all).unwrap()
@@ -158,11 +138,7 @@ fn finish_all(pool: &mut Pool, now: Instant) -> Vec<u64> {
     while let Some(action) = pool.poll_action() {
         match action {
             Action::Assign { nonces, .. } => {
-                let claim = Claim {
-                    range: None,
-                    best: minimum(nonces),
-                    minima: Vec::new(),
-                };
+                let claim = Claim { range: None, best: minimum(nonces), minima: Vec::new() };
                 pool.on_result(now, worker, &claim);
             }
             Action::Check { check, nonces, .. } => pool.on_checked(now, check, minimum(nonces)),
@@ -176,10 +152,7 @@ fn finish_all(pool: &mut Pool, now: Instant) -> Vec<u64> {
 
 #[test]
 fn the_oldest_answer_makes_room_for_a_new_job() {
-    let config = Config {
-        jobs_max: 2,
-        ..Config::default()
-    };
+    let config = Config { jobs_max: 2, ..Config::default() };
     let mut pool = Pool::new(config, 1);
     let ask = |pool: &mut Pool, client, key| {
         let now = NOW.after(Duration::from_secs(client));
@@ -192,10 +165,7 @@ fn the_oldest_answer_makes_room_for_a_new_job() {
     }
     ask(&mut pool, 3, "c").unwrap();
     let first = pool.poll_action();
-    assert!(
-        matches!(&first, Some(Action::Forget { key }) if key == "a"),
-        "{first:?}"
-    );
+    assert!(matches!(&first, Some(Action::Forget { key }) if key == "a"), "{first:?}");
     ask(&mut pool, 4, "d").unwrap();
     assert_eq!(ask(&mut pool, 5, "e"), Err(SubmitError::Full));
 }
@@ -205,8 +175,7 @@ fn every_connected_client_of_a_key_is_answered() {
     for (lost, answered) in [(4, &[1, 2, 3][..]), (1, &[2, 3]), (3, &[1, 2])] {
         let mut pool = Pool::new(Config::default(), 1);
         for client in [1, 2, 1, 3].map(ClientId::new) {
-            pool.submit(NOW, client, submission("m", 0, 9, Some("key")))
-                .unwrap();
+            pool.submit(NOW, client, submission("m", 0, 9, Some("key"))).unwrap();
         }
         pool.on_client_lost(NOW, ClientId::new(lost));
         assert_eq!(finish_all(&mut pool, NOW), answered);
@@ -217,10 +186,8 @@ fn every_connected_client_of_a_key_is_answered() {
 fn working(speed: Option<f64>, upper: u64) -> (Pool, RangeId, Nonces) {
     let mut pool = Pool::new(Config::default(), 1);
     let client = ClientId::new(1);
-    pool.submit(NOW, client, submission("m", 10, upper, None))
-        .unwrap();
-    pool.on_worker_joined(NOW, WorkerId::new(1), speed, Takes::Messages)
-        .unwrap();
+    pool.submit(NOW, client, submission("m", 10, upper, None)).unwrap();
+    pool.on_worker_joined(NOW, WorkerId::new(1), speed, Takes::Messages).unwrap();
     let Some(Action::Assign { range, nonces, .. }) = pool.poll_action() else {
         panic!("there is work");
     };
@@ -251,14 +218,8 @@ fn a_header_s_nonce_counts_as_two() {
         for (client, asked) in [(1, header.clone()), (2, submission("m", 0, upper, None))] {
             pool.submit(NOW, ClientId::new(client), asked).unwrap();
         }
-        pool.on_worker_joined(NOW, WorkerId::new(1), Some(1_000.0), Takes::Headers)
-            .unwrap();
-        let Some(Action::Assign {
-            problem: first,
-            nonces,
-            ..
-        }) = pool.poll_action()
-        else {
+        pool.on_worker_joined(NOW, WorkerId::new(1), Some(1_000.0), Takes::Headers).unwrap();
+        let Some(Action::Assign { problem: first, nonces, .. }) = pool.poll_action() else {
             panic!("there is work");
         };
         assert_eq!((first, nonces.count()), (problem, count));
@@ -281,10 +242,7 @@ type Claims = fn(Best) -> (Best, usize);
 #[test]
 fn a_worker_is_dropped_for_what_its_claim_shows() {
     let message = Message::new(b"m");
-    let at = |nonce| Best {
-        hash: message.hash(nonce),
-        nonce,
-    };
+    let at = |nonce| Best { hash: message.hash(nonce), nonce };
     let least = |nonces: Nonces| {
         let all = nonces.first()..=nonces.last();
         message.minimum(Kernel::PORTABLE, all).unwrap()
@@ -309,11 +267,7 @@ fn a_worker_is_dropped_for_what_its_claim_shows() {
     for (upper, claimed, reason) in claims {
         let (mut pool, range, nonces) = working(Some(1e6), upper);
         let (best, pieces) = claimed(least(nonces));
-        let claim = Claim {
-            range: Some(range),
-            best,
-            minima: vec![best.hash; pieces],
-        };
+        let claim = Claim { range: Some(range), best, minima: vec![best.hash; pieces] };
         assert_eq!(judged(&mut pool, &claim), reason, "{claim:?}");
     }
     // A nonce outside the range is rejected, also from original workers, which don't name the
@@ -326,27 +280,16 @@ fn a_worker_is_dropped_for_what_its_claim_shows() {
     ] {
         for speed in [None, Some(1e6)] {
             let (mut pool, range, _) = working(speed, 25);
-            let claim = Claim {
-                range: speed.map(|_| range),
-                best: at(nonce),
-                minima: Vec::new(),
-            };
+            let claim = Claim { range: speed.map(|_| range), best: at(nonce), minima: Vec::new() };
             assert_eq!(judged(&mut pool, &claim), reason, "{speed:?} {claim:?}");
         }
     }
     let (mut pool, _, _) = working(None, 25);
-    let mut claim = Claim {
-        range: None,
-        best: Best {
-            hash: at(12).hash ^ 1,
-            nonce: 12,
-        },
-        minima: Vec::new(),
-    };
+    let mut claim =
+        Claim { range: None, best: Best { hash: at(12).hash ^ 1, nonce: 12 }, minima: Vec::new() };
     assert_eq!(judged(&mut pool, &claim), Some(DropReason::FalseHash));
     let mut idle = Pool::new(Config::default(), 1);
-    idle.on_worker_joined(NOW, WorkerId::new(1), None, Takes::Messages)
-        .unwrap();
+    idle.on_worker_joined(NOW, WorkerId::new(1), None, Takes::Messages).unwrap();
     claim.best = at(12);
     assert_eq!(judged(&mut idle, &claim), Some(DropReason::Unasked));
 }
@@ -369,16 +312,12 @@ fn a_job_with_a_key_waits_for_its_client_and_no_longer() {
     pool.on_timeout(before);
     assert_eq!(pool.unanswered(), 1);
     // No worker searches for a disconnected client.
-    pool.on_worker_joined(before, WorkerId::new(1), Some(1e6), Takes::Messages)
-        .unwrap();
+    pool.on_worker_joined(before, WorkerId::new(1), Some(1e6), Takes::Messages).unwrap();
     assert!(take_actions(&mut pool).is_empty());
     pool.on_timeout(end);
     assert_eq!(pool.unanswered(), 0);
     let done = take_actions(&mut pool);
-    assert!(
-        matches!(&done[..], [Action::Forget { key }] if key == "k"),
-        "{done:?}"
-    );
+    assert!(matches!(&done[..], [Action::Forget { key }] if key == "k"), "{done:?}");
     assert_eq!(pool.poll_timeout(), None);
 }
 
@@ -386,22 +325,14 @@ fn a_job_with_a_key_waits_for_its_client_and_no_longer() {
 fn a_client_that_asked_is_told_how_far_its_job_is() {
     let interval = Config::default().progress_interval;
     let mut pool = Pool::new(Config::default(), 1);
-    let asked = Submission {
-        progress: Progress::Wanted,
-        ..submission("m", 10, 109, None)
-    };
+    let asked = Submission { progress: Progress::Wanted, ..submission("m", 10, 109, None) };
     pool.submit(NOW, ClientId::new(1), asked).unwrap();
-    pool.submit(NOW, ClientId::new(2), submission("m", 0, 9, None))
-        .unwrap();
+    pool.submit(NOW, ClientId::new(2), submission("m", 0, 9, None)).unwrap();
     let told = |pool: &mut Pool, at| {
         pool.on_timeout(at);
         let actions = take_actions(pool).into_iter();
         let told = actions.filter_map(|action| match action {
-            Action::Progress {
-                client,
-                done,
-                total,
-            } => Some((client.get(), done, total)),
+            Action::Progress { client, done, total } => Some((client.get(), done, total)),
             _ => None,
         });
         told.collect::<Vec<_>>()
@@ -409,9 +340,6 @@ fn a_client_that_asked_is_told_how_far_its_job_is() {
     assert_eq!(told(&mut pool, NOW), [(1, 0, 100)]);
     let next = NOW.after(interval);
     assert_eq!(pool.poll_timeout(), Some(next));
-    assert_eq!(
-        told(&mut pool, NOW.after(interval - Duration::from_millis(1))),
-        []
-    );
+    assert_eq!(told(&mut pool, NOW.after(interval - Duration::from_millis(1))), []);
     assert_eq!(told(&mut pool, next), [(1, 0, 100)]);
 }

@@ -53,9 +53,7 @@ impl ByHand {
 
     fn join(&mut self, worker: u64, speed: Option<f64>) {
         let id = WorkerId::new(worker);
-        let joined = self
-            .pool
-            .on_worker_joined(self.now, id, speed, Takes::Messages);
+        let joined = self.pool.on_worker_joined(self.now, id, speed, Takes::Messages);
         assert_eq!(joined, Ok(()));
         self.take_actions();
     }
@@ -64,19 +62,9 @@ impl ByHand {
         self.pool.check_invariants();
         while let Some(action) = self.pool.poll_action() {
             match action {
-                Action::Assign {
-                    worker,
-                    range,
-                    message,
-                    nonces,
-                    ..
-                } => {
+                Action::Assign { worker, range, message, nonces, .. } => {
                     let message = message.to_string();
-                    let asked = Asked {
-                        range,
-                        message,
-                        nonces,
-                    };
+                    let asked = Asked { range, message, nonces };
                     self.asked.entry(worker.get()).or_default().push_back(asked);
                 }
                 Action::Cancel { worker, range } => {
@@ -105,10 +93,7 @@ impl ByHand {
         let nonce = asked.nonces.first();
         let claim = Claim {
             range: Some(asked.range),
-            best: Best {
-                hash: Message::new(asked.message.as_bytes()).hash(nonce),
-                nonce,
-            },
+            best: Best { hash: Message::new(asked.message.as_bytes()).hash(nonce), nonce },
             minima: Vec::new(),
         };
         self.pool.on_result(self.now, WorkerId::new(worker), &claim);
@@ -120,19 +105,14 @@ impl ByHand {
     fn check(&mut self, passes: bool) {
         let check = self.checks.pop_front().unwrap();
         let hash = if passes { u64::MAX } else { 0 };
-        self.pool
-            .on_checked(self.now, check, Best { hash, nonce: 0 });
+        self.pool.on_checked(self.now, check, Best { hash, nonce: 0 });
         self.take_actions();
     }
 }
 
 /// All results are checked, and a result of any length proves its worker.
 fn checks_all() -> Config {
-    Config {
-        check_one_in: 1,
-        proof_nonces: 1,
-        ..Config::default()
-    }
+    Config { check_one_in: 1, proof_nonces: 1, ..Config::default() }
 }
 
 /// A lost worker's earlier results count, except in the job whose check shows that it lied.
@@ -246,10 +226,7 @@ fn a_worker_holds_32_ranges_at_most() {
 #[test]
 fn of_a_proven_worker_so_many_results_are_checked_and_no_more_at_once() {
     for (check_one_in, checks) in [(0, 0), (1, 16)] {
-        let mut it = ByHand::new(Config {
-            check_one_in,
-            ..checks_all()
-        });
+        let mut it = ByHand::new(Config { check_one_in, ..checks_all() });
         it.submit(1, "m", 1_000_000);
         it.join(1, Some(1_000.0));
         it.answer(1);
@@ -264,11 +241,8 @@ fn of_a_proven_worker_so_many_results_are_checked_and_no_more_at_once() {
 #[test]
 fn a_worker_is_proven_by_a_result_that_is_long_enough() {
     for (count, is_proven) in [(99, false), (100, true)] {
-        let mut it = ByHand::new(Config {
-            check_one_in: 0,
-            proof_nonces: 100,
-            ..Config::default()
-        });
+        let mut it =
+            ByHand::new(Config { check_one_in: 0, proof_nonces: 100, ..Config::default() });
         it.submit(1, "first", count);
         it.join(1, None);
         assert_eq!(it.answer(1).nonces.count(), u128::from(count));

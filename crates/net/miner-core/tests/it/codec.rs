@@ -7,10 +7,7 @@ use miner_kernels::{Best, Problem};
 fn originals_are_read_and_written_as_they_are() {
     let join = br#"{"Type":0,"Data":"","Lower":0,"Upper":0,"Hash":0,"Nonce":0}"#;
     let message = Message::decode(join).unwrap();
-    let original = Message::Join {
-        speed: None,
-        takes: Takes::Messages,
-    };
+    let original = Message::Join { speed: None, takes: Takes::Messages };
     assert_eq!(message, original);
     assert_eq!(message.encode(), join);
 
@@ -28,20 +25,14 @@ fn originals_are_read_and_written_as_they_are() {
     let result =
         br#"{"Type":2,"Data":"","Lower":0,"Upper":0,"Hash":18446744073709551615,"Nonce":7}"#;
     let message = Message::decode(result).unwrap();
-    let best = Best {
-        hash: u64::MAX,
-        nonce: 7,
-    };
+    let best = Best { hash: u64::MAX, nonce: 7 };
     assert_eq!(message, Message::Result { best, range: None });
     assert_eq!(message.encode(), result);
 }
 
 #[test]
 fn ours_survive_the_way() {
-    let best = Best {
-        hash: 5,
-        nonce: u64::MAX,
-    };
+    let best = Best { hash: 5, nonce: u64::MAX };
     let request = |extension| Message::Request {
         data: "a \"message\" with \u{fc}".to_owned(),
         lower: 3,
@@ -49,22 +40,10 @@ fn ours_survive_the_way() {
         extension,
     };
     let messages = [
-        Message::Join {
-            speed: Some(6.25e7),
-            takes: Takes::Messages,
-        },
-        Message::Join {
-            speed: Some(6.25e7),
-            takes: Takes::Headers,
-        },
-        request(RequestExtension::Worker {
-            range: 1 << 63,
-            problem: Problem::Cmu,
-        }),
-        request(RequestExtension::Worker {
-            range: 5,
-            problem: Problem::Bitcoin,
-        }),
+        Message::Join { speed: Some(6.25e7), takes: Takes::Messages },
+        Message::Join { speed: Some(6.25e7), takes: Takes::Headers },
+        request(RequestExtension::Worker { range: 1 << 63, problem: Problem::Cmu }),
+        request(RequestExtension::Worker { range: 5, problem: Problem::Bitcoin }),
         request(RequestExtension::Client {
             key: None,
             progress: Progress::Wanted,
@@ -75,15 +54,10 @@ fn ours_survive_the_way() {
             progress: Progress::Unwanted,
             problem: Problem::Cmu,
         }),
-        Message::Result {
-            best,
-            range: Some((9, vec![5; 16])),
-        },
+        Message::Result { best, range: Some((9, vec![5; 16])) },
         Message::Progress { done: 1, total: 2 },
         Message::Cancel { range: 77 },
-        Message::Refused {
-            why: "too many".to_owned(),
-        },
+        Message::Refused { why: "too many".to_owned() },
     ];
     for message in messages {
         assert_eq!(Message::decode(&message.encode()).unwrap(), message);
@@ -139,14 +113,8 @@ fn a_record_that_contradicts_itself_is_an_error() {
 
 #[test]
 fn what_is_no_message_is_an_error() {
-    let long = format!(
-        r#"{{"Type":1,"Data":"{}","Lower":0,"Upper":9}}"#,
-        "x".repeat(1_001)
-    );
-    let key = format!(
-        r#"{{"Type":1,"Ext":{{"Version":1,"Key":"{}"}}}}"#,
-        "x".repeat(65)
-    );
+    let long = format!(r#"{{"Type":1,"Data":"{}","Lower":0,"Upper":9}}"#, "x".repeat(1_001));
+    let key = format!(r#"{{"Type":1,"Ext":{{"Version":1,"Key":"{}"}}}}"#, "x".repeat(65));
     let bad = [
         "",
         "{",
@@ -177,10 +145,7 @@ fn what_is_no_message_is_an_error() {
     }
     // An unknown extension version is treated as no extension.
     let join = Message::decode(br#"{"Type":0,"Ext":{"Version":2,"Speed":1.0}}"#).unwrap();
-    let original = Message::Join {
-        speed: None,
-        takes: Takes::Messages,
-    };
+    let original = Message::Join { speed: None, takes: Takes::Messages };
     assert_eq!(join, original);
     // A worker that doesn't support range IDs gets no headers.
     let join = Message::decode(br#"{"Type":0,"Ext":{"Version":1,"Headers":true}}"#).unwrap();

@@ -10,10 +10,7 @@ use crate::world::{draw, run};
 /// The number of seeds in a normal test run.
 const SEEDS: u64 = 60;
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "a test's own switch, not the core's"
-)]
+#[expect(clippy::disallowed_methods, reason = "a test's own switch, not the core's")]
 fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }

@@ -10,10 +10,8 @@ use crate::world::{JobPlan, at, job, run, scenario, worker};
 /// This is shortest-remaining-work-first with free preemption, on one machine as fast as all
 /// workers together.
 fn bound(jobs: &[JobPlan], speed: f64) -> f64 {
-    let mut left: Vec<(f64, f64)> = jobs
-        .iter()
-        .map(|job| (seconds(job.arrives), job.nonces.count() as f64 / speed))
-        .collect();
+    let mut left: Vec<(f64, f64)> =
+        jobs.iter().map(|job| (seconds(job.arrives), job.nonces.count() as f64 / speed)).collect();
     let mut total = 0.0;
     let mut now = 0.0;
     loop {
@@ -28,10 +26,7 @@ fn bound(jobs: &[JobPlan], speed: f64) -> f64 {
             continue;
         };
         let (arrives, done_at) = (*arrives, now + *work);
-        let coming = jobs
-            .iter()
-            .map(|job| seconds(job.arrives))
-            .filter(|at| *at > now);
+        let coming = jobs.iter().map(|job| seconds(job.arrives)).filter(|at| *at > now);
         let next = coming.min_by(f64::total_cmp).unwrap_or(f64::INFINITY);
         if done_at <= next {
             *work = 0.0;
@@ -57,11 +52,7 @@ fn trace(seed: u64, count: usize, speed: f64) -> Vec<JobPlan> {
         let uniform = |prng: &mut Prng| (prng.below(1 << 30) + 1) as f64 / (1_u64 << 30) as f64;
         // Bounded Pareto: many jobs of seconds, few of minutes; the mean is 9 s.
         let work = (3.0 / uniform(&mut prng).powf(0.7)).min(200.0);
-        #[expect(
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "a size"
-        )]
+        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a size")]
         let mut plan = job(now, (work * speed) as u64);
         plan.message = format!("job {number} of trace {seed}");
         plan.arrives = at(now);
@@ -83,14 +74,9 @@ fn the_mean_response_is_near_the_optimum() {
         scenario.checks_internals = false;
         let outcome = run(&scenario).unwrap();
         let times = scenario.jobs.iter().zip(&outcome.answered);
-        let sum: f64 = times
-            .map(|(job, at)| seconds(at.unwrap()) - seconds(job.arrives))
-            .sum();
+        let sum: f64 = times.map(|(job, at)| seconds(at.unwrap()) - seconds(job.arrives)).sum();
         let mean = sum / 60.0;
-        println!(
-            "trace {seed}: {mean:.2} s, optimum {optimum:.2} s, {:.3}",
-            mean / optimum
-        );
+        println!("trace {seed}: {mean:.2} s, optimum {optimum:.2} s, {:.3}", mean / optimum);
         ours += mean;
         best += optimum;
     }
@@ -112,15 +98,9 @@ fn a_large_job_does_not_starve() {
     large.message = "large".to_owned();
     jobs.push(large);
     let finished = |ageing| {
-        let mut scenario = scenario(
-            1,
-            vec![worker(speed / 2.0), worker(speed / 2.0)],
-            jobs.clone(),
-        );
-        scenario.config = Config {
-            ageing,
-            ..Config::default()
-        };
+        let mut scenario =
+            scenario(1, vec![worker(speed / 2.0), worker(speed / 2.0)], jobs.clone());
+        scenario.config = Config { ageing, ..Config::default() };
         scenario.checks_internals = false;
         let outcome = run(&scenario).unwrap();
         seconds(outcome.answered[400].unwrap())

@@ -30,10 +30,7 @@ fn a_small_job_overtakes_a_huge_one() {
     let (outcome, times) = finish(&scenario(1, vec![worker(1_000.0), worker(1_000.0)], jobs));
     // A quarter of a second of work, and half a range on average before it.
     assert!(times[1] < 21.3, "{times:?}");
-    assert!(
-        times[0] < 101.5,
-        "the huge one loses next to nothing: {times:?}"
-    );
+    assert!(times[0] < 101.5, "the huge one loses next to nothing: {times:?}");
     assert!(outcome.counters.preempted > 0);
 }
 
@@ -43,10 +40,7 @@ fn equal_jobs_finish_in_the_order_of_their_arrival() {
     let workers = vec![worker(1_000.0), worker(900.0), worker(1_100.0)];
     let (_, times) = finish(&scenario(2, workers, jobs.collect()));
     let inversions = times.windows(2).filter(|pair| pair[0] > pair[1]).count();
-    assert!(
-        inversions <= 3,
-        "{inversions} of 99 pairs are the wrong way round"
-    );
+    assert!(inversions <= 3, "{inversions} of 99 pairs are the wrong way round");
 }
 
 #[test]
@@ -113,9 +107,8 @@ fn original_workers_are_fed_without_knowing_their_speed() {
 
 #[test]
 fn a_client_with_many_jobs_does_not_delay_another() {
-    let mut jobs: Vec<JobPlan> = (0..50)
-        .map(|number| named(job(0.0, 2_000), &format!("m{number}")))
-        .collect();
+    let mut jobs: Vec<JobPlan> =
+        (0..50).map(|number| named(job(0.0, 2_000), &format!("m{number}"))).collect();
     for job in &mut jobs {
         job.client = 7;
     }
@@ -160,17 +153,14 @@ fn a_worker_that_becomes_slow_delays_no_job() {
 
 /// Jobs of a tenth of a second for two workers of 1,000 nonces per second, two each second.
 fn small_jobs(count: u32) -> Vec<JobPlan> {
-    (0..count)
-        .map(|number| job(f64::from(number) / 2.0, 200))
-        .collect()
+    (0..count).map(|number| job(f64::from(number) / 2.0, 200)).collect()
 }
 
 /// How long each job took.
 fn responses(scenario: &Scenario, times: &[f64]) -> Vec<f64> {
     let arrived = scenario.jobs.iter().map(|job| job.arrives.since(at_zero()));
     let both = arrived.zip(times);
-    both.map(|(arrived, at)| at - arrived.as_secs_f64())
-        .collect()
+    both.map(|(arrived, at)| at - arrived.as_secs_f64()).collect()
 }
 
 #[test]
@@ -185,10 +175,7 @@ fn a_silent_worker_delays_one_small_job_and_no_more() {
             let scenario = scenario(18, workers, small_jobs(60));
             let (_, times) = finish(&scenario);
             let responses = responses(&scenario, &times);
-            assert!(
-                responses.iter().all(|seconds| *seconds < 1.0),
-                "{responses:?}"
-            );
+            assert!(responses.iter().all(|seconds| *seconds < 1.0), "{responses:?}");
             let late = responses.iter().filter(|seconds| **seconds > 0.4);
             assert!(late.count() <= 2, "{responses:?}");
         }
@@ -206,10 +193,7 @@ fn several_silent_workers_delay_no_job() {
     let responses = responses(&scenario, &times);
     let late = responses.iter().filter(|seconds| **seconds > 1.0);
     assert!(late.count() <= 3, "{responses:?}");
-    assert!(
-        responses[20..].iter().all(|seconds| *seconds < 0.4),
-        "{responses:?}"
-    );
+    assert!(responses[20..].iter().all(|seconds| *seconds < 0.4), "{responses:?}");
 }
 
 #[test]

@@ -41,13 +41,7 @@ impl Miner {
     fn new(bits: u32) -> Self {
         let now = Instant::EPOCH;
         let session = Session::new(now, [9; 4], DIFFICULTY, work(0, 0, bits));
-        Self {
-            session,
-            now,
-            job: Value::Null,
-            difficulty: 1.0,
-            others: Vec::new(),
-        }
+        Self { session, now, job: Value::Null, difficulty: 1.0, others: Vec::new() }
     }
 
     fn ready(bits: u32) -> Self {
@@ -85,12 +79,7 @@ impl Miner {
     /// The first header with this extranonce whose hash starts with a zero byte, or does not.
     fn find(&self, own: u32, is_share: bool, rolled: u8) -> (Value, Header) {
         let job = &self.job;
-        let coinbase = [
-            bytes(&job[2]),
-            vec![9; 4],
-            own.to_be_bytes().to_vec(),
-            bytes(&job[3]),
-        ];
+        let coinbase = [bytes(&job[2]), vec![9; 4], own.to_be_bytes().to_vec(), bytes(&job[3])];
         let mut root = double_sha256(&coinbase.concat());
         for node in job[4].as_array().unwrap() {
             root = double_sha256(&[root.to_vec(), bytes(node)].concat());
@@ -100,21 +89,12 @@ impl Miner {
             bytes.chunks_mut(4).for_each(<[u8]>::reverse);
             bytes
         };
-        let mut fields = [
-            swapped(5),
-            swapped(1),
-            root.to_vec(),
-            swapped(7),
-            swapped(6),
-            vec![0; 4],
-        ]
-        .concat();
+        let mut fields =
+            [swapped(5), swapped(1), root.to_vec(), swapped(7), swapped(6), vec![0; 4]].concat();
         fields[2] |= rolled;
         let header = Header::new(fields.try_into().unwrap());
         let mut headers = (0..).map(|nonce| header.with_nonce(nonce));
-        let header = headers
-            .find(|it| (it.hash().0[31] == 0) == is_share)
-            .unwrap();
+        let header = headers.find(|it| (it.hash().0[31] == 0) == is_share).unwrap();
         let [own, nonce] = [own, header.nonce()].map(|word| format!("{word:08x}"));
         (json!(["w", job[0], own, job[7], nonce]), header)
     }
@@ -131,13 +111,9 @@ fn each_kind_of_bad_share_gets_its_code() {
     assert_eq!(Miner::new(HARD).submit(&json!([])), 25);
     let mut miner = Miner::ready(HARD);
     let (share, _) = miner.find(0, true, 0);
-    for (at, value, code) in [
-        (0, "other", 24),
-        (1, "ff", 21),
-        (2, "00", 20),
-        (3, "00000001", 20),
-        (4, "+1234567", 20),
-    ] {
+    for (at, value, code) in
+        [(0, "other", 24), (1, "ff", 21), (2, "00", 20), (3, "00000001", 20), (4, "+1234567", 20)]
+    {
         let mut bad = share.clone();
         bad[at] = json!(value);
         assert_eq!(miner.submit(&bad), code, "{bad}");
@@ -146,13 +122,7 @@ fn each_kind_of_bad_share_gets_its_code() {
     assert_eq!(miner.submit(&share), true);
     assert_eq!(miner.submit(&share), 22);
     let worker = "w".to_owned();
-    assert_eq!(
-        miner.others,
-        [Action::Share {
-            worker,
-            difficulty: DIFFICULTY
-        }]
-    );
+    assert_eq!(miner.others, [Action::Share { worker, difficulty: DIFFICULTY }]);
 }
 
 #[test]
@@ -175,20 +145,10 @@ fn a_block_is_reported_with_its_rolled_version() {
     share.as_array_mut().unwrap().push(json!("00010000"));
     assert_eq!(miner.submit(&share), 20, "not negotiated");
     let wanted = json!([["version-rolling"], {"version-rolling.mask": "ffffffff"}]);
-    assert_eq!(
-        miner.call("mining.configure", &wanted)["version-rolling.mask"],
-        "1fffe000"
-    );
+    assert_eq!(miner.call("mining.configure", &wanted)["version-rolling.mask"], "1fffe000");
     assert_eq!(miner.submit(&share), true);
     let extranonce = [9, 9, 9, 9, 0, 0, 0, 5];
-    assert_eq!(
-        miner.others[1],
-        Action::Block {
-            work: 0,
-            header,
-            extranonce
-        }
-    );
+    assert_eq!(miner.others[1], Action::Block { work: 0, header, extranonce });
 }
 
 #[test]
@@ -213,20 +173,14 @@ fn silent_and_foreign_clients_are_disconnected() {
     miner.session.on_line(miner.now, b"GET / HTTP/1.1\r\n");
     miner.session.on_line(miner.now, &[b' '; 5_000]);
     miner.receive();
-    assert!(matches!(
-        miner.others[..],
-        [Action::Close(_), Action::Close(_), Action::Close(_)]
-    ));
+    assert!(matches!(miner.others[..], [Action::Close(_), Action::Close(_), Action::Close(_)]));
 }
 
 #[test]
 fn rolled_bits_may_replace_or_join_those_of_the_job() {
     let mut miner = Miner::ready(HARD);
     miner.call("mining.configure", &json!([["version-rolling"], {}]));
-    let work = Work {
-        version: 0x2002_0000,
-        ..(*work(1, 1, HARD)).clone()
-    };
+    let work = Work { version: 0x2002_0000, ..(*work(1, 1, HARD)).clone() };
     miner.session.on_work(miner.now, Arc::new(work));
     miner.receive();
     for (own, base) in [(1, "20020000"), (2, "20000000")] {

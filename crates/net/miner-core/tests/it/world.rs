@@ -223,10 +223,7 @@ pub(crate) fn run(scenario: &Scenario) -> Result<Outcome, String> {
     world.outcome.counters = world.pool.counters();
     for (number, plan) in scenario.jobs.iter().enumerate() {
         if world.outcome.answered[number].is_none() && plan.vanishes.is_none() {
-            return Err(format!(
-                "seed {}: job {number} was not answered",
-                scenario.seed
-            ));
+            return Err(format!("seed {}: job {number} was not answered", scenario.seed));
         }
     }
     Ok(world.outcome)
@@ -400,10 +397,7 @@ impl World {
             let is_dead = worker.plan.dies.is_some_and(|dies| dies <= self.now);
             let is_known = worker.plan.joins <= self.now;
             if is_known && !is_dead && !self.outcome.dropped.contains(&number) {
-                self.events.push(
-                    self.now.after(Duration::from_millis(200)),
-                    Event::Join(number),
-                );
+                self.events.push(self.now.after(Duration::from_millis(200)), Event::Join(number));
             }
         }
         for (number, job) in self.scenario.jobs.iter().enumerate() {
@@ -419,14 +413,7 @@ impl World {
     fn obey(&mut self) {
         while let Some(action) = self.pool.poll_action() {
             match action {
-                Action::Assign {
-                    worker,
-                    range,
-                    problem,
-                    message,
-                    nonces,
-                    ..
-                } => {
+                Action::Assign { worker, range, problem, message, nonces, .. } => {
                     let (number, session) = parts(worker);
                     let plan = &self.workers[number].plan;
                     let arrives = self.now.after(plan.delay);
@@ -434,14 +421,12 @@ impl World {
                     let knows = plan.extended && plan.takes.includes(problem);
                     let problem = if knows { problem } else { Problem::Cmu };
                     let held = (range, puzzle(problem, &message), nonces);
-                    self.events
-                        .push(arrives, Event::Assigned(number, session, held));
+                    self.events.push(arrives, Event::Assigned(number, session, held));
                 }
                 Action::Cancel { worker, range } => {
                     let (number, session) = parts(worker);
                     let arrives = self.now.after(self.workers[number].plan.delay);
-                    self.events
-                        .push(arrives, Event::Cancelled(number, session, range));
+                    self.events.push(arrives, Event::Cancelled(number, session, range));
                 }
                 Action::Drop { worker, reason } => self.dropped(worker, &reason.to_string()),
                 Action::Answer { client, best } => self.answer(client, best),
@@ -450,15 +435,10 @@ impl World {
                         self.trouble = Some(format!("{done} of {total} are done"));
                     }
                 }
-                Action::Check {
-                    check,
-                    puzzle,
-                    nonces,
-                } => {
+                Action::Check { check, puzzle, nonces } => {
                     let best = puzzle.minimum(self.kernel, nonces.first()..=nonces.last());
                     let took = self.now.after(Duration::from_millis(5));
-                    self.events
-                        .push(took, Event::Checked(check, best.expect("not empty")));
+                    self.events.push(took, Event::Checked(check, best.expect("not empty")));
                 }
                 Action::Save(record) => {
                     self.store.insert(record.key.clone(), record.encode());
@@ -483,13 +463,8 @@ impl World {
         worker.turn += 1;
         self.outcome.dropped.push(number);
         let nature = worker.plan.nature;
-        if !matches!(
-            nature,
-            Nature::FalseHash | Nature::Lazy | Nature::OtherRange
-        ) {
-            self.trouble = Some(format!(
-                "worker {number} ({nature:?}) was dropped: {reason}"
-            ));
+        if !matches!(nature, Nature::FalseHash | Nature::Lazy | Nature::OtherRange) {
+            self.trouble = Some(format!("worker {number} ({nature:?}) was dropped: {reason}"));
         }
     }
 
@@ -535,8 +510,7 @@ impl World {
             Nature::Paused(from, until) if (from..until).contains(&self.now) => until,
             _ => self.now,
         };
-        self.events
-            .push(begins.after(took), Event::Finished(number, worker.turn));
+        self.events.push(begins.after(took), Event::Finished(number, worker.turn));
     }
 
     fn finish(&mut self, number: usize, turn: u64) {
@@ -553,11 +527,7 @@ impl World {
     /// The duration of a range that runs concurrently with others. Every second range is slow, so
     /// that the next overtakes it.
     fn alone(&self, number: usize, (range, _, nonces): &Held) -> Duration {
-        let slow = if range.get().is_multiple_of(2) {
-            3.0
-        } else {
-            1.0
-        };
+        let slow = if range.get().is_multiple_of(2) { 3.0 } else { 1.0 };
         let speed = self.workers[number].plan.speed / slow;
         #[expect(clippy::cast_precision_loss, reason = "a simulated duration")]
         Duration::from_secs_f64(nonces.count() as f64 / speed)
@@ -571,8 +541,7 @@ impl World {
         }
         self.outcome.hashed[number] += nonces.count();
         let arrives = self.now.after(worker.plan.delay);
-        self.events
-            .push(arrives, Event::Result(number, worker.session, claim));
+        self.events.push(arrives, Event::Result(number, worker.session, claim));
     }
 
     fn claim(&self, number: usize, range: RangeId, puzzle: &Puzzle, nonces: Nonces) -> Claim {
@@ -583,45 +552,20 @@ impl World {
         let range = Some(range);
         let pieces = (0..16).filter_map(|at| nonces.piece(at, 16));
         let is_large = nonces.count() >= 16;
-        let first = Best {
-            hash: puzzle.hash(nonces.first()),
-            nonce: nonces.first(),
-        };
+        let first = Best { hash: puzzle.hash(nonces.first()), nonce: nonces.first() };
         match self.workers[number].plan.nature {
             Nature::FalseHash => {
-                let best = Best {
-                    hash: find(nonces).hash / 2,
-                    nonce: nonces.last(),
-                };
-                Claim {
-                    range,
-                    best,
-                    minima: Vec::new(),
-                }
+                let best = Best { hash: find(nonces).hash / 2, nonce: nonces.last() };
+                Claim { range, best, minima: Vec::new() }
             }
             Nature::Lazy => {
-                let minima = if is_large {
-                    vec![first.hash; 16]
-                } else {
-                    Vec::new()
-                };
-                Claim {
-                    range,
-                    best: first,
-                    minima,
-                }
+                let minima = if is_large { vec![first.hash; 16] } else { Vec::new() };
+                Claim { range, best: first, minima }
             }
             Nature::OtherRange => {
                 let nonce = nonces.last() + 5;
-                let best = Best {
-                    hash: puzzle.hash(nonce),
-                    nonce,
-                };
-                Claim {
-                    range,
-                    best,
-                    minima: Vec::new(),
-                }
+                let best = Best { hash: puzzle.hash(nonce), nonce };
+                Claim { range, best, minima: Vec::new() }
             }
             Nature::Honest
             | Nature::Parallel
@@ -631,16 +575,8 @@ impl World {
                 let bests: Vec<Best> = pieces.map(find).collect();
                 let best = bests.iter().min().copied().expect("no range is empty");
                 let minima = bests.iter().map(|best| best.hash);
-                let minima = if is_large {
-                    minima.collect()
-                } else {
-                    Vec::new()
-                };
-                Claim {
-                    range,
-                    best,
-                    minima,
-                }
+                let minima = if is_large { minima.collect() } else { Vec::new() };
+                Claim { range, best, minima }
             }
         }
     }

@@ -31,10 +31,7 @@ fn choice(e: V, f: V, g: V) -> V {
 #[target_feature(enable = "avx2")]
 #[inline]
 fn majority(a: V, b: V, c: V) -> V {
-    _mm256_or_si256(
-        _mm256_and_si256(a, b),
-        _mm256_and_si256(c, _mm256_or_si256(a, b)),
-    )
+    _mm256_or_si256(_mm256_and_si256(a, b), _mm256_and_si256(c, _mm256_or_si256(a, b)))
 }
 
 /// A rotation by `RIGHT`; `LEFT` is the rest of the 32 bits. The halves don't overlap, so
@@ -66,21 +63,13 @@ fn sigma1(e: V) -> V {
 #[target_feature(enable = "avx2")]
 #[inline]
 fn small_sigma0(w: V) -> V {
-    xor(
-        rotate::<7, 25>(w),
-        rotate::<18, 14>(w),
-        _mm256_srli_epi32::<3>(w),
-    )
+    xor(rotate::<7, 25>(w), rotate::<18, 14>(w), _mm256_srli_epi32::<3>(w))
 }
 
 #[target_feature(enable = "avx2")]
 #[inline]
 fn small_sigma1(w: V) -> V {
-    xor(
-        rotate::<17, 15>(w),
-        rotate::<19, 13>(w),
-        _mm256_srli_epi32::<10>(w),
-    )
+    xor(rotate::<17, 15>(w), rotate::<19, 13>(w), _mm256_srli_epi32::<10>(w))
 }
 
 #[target_feature(enable = "avx2")]

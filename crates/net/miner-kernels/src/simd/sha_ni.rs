@@ -29,12 +29,7 @@ type Words = [[__m128i; 4]; STREAMS];
 #[inline]
 fn vector(lowest_first: [u32; 4]) -> __m128i {
     let [a, b, c, d] = lowest_first;
-    _mm_setr_epi32(
-        a.cast_signed(),
-        b.cast_signed(),
-        c.cast_signed(),
-        d.cast_signed(),
-    )
+    _mm_setr_epi32(a.cast_signed(), b.cast_signed(), c.cast_signed(), d.cast_signed())
 }
 
 #[target_feature(enable = "sha,avx")]
@@ -49,10 +44,7 @@ fn words_of(x: __m128i) -> [u32; 4] {
 #[target_feature(enable = "sha,avx")]
 #[inline]
 fn halves([a, b, c, d, e, f, g, h]: State) -> Halves {
-    Halves {
-        abef: vector([f, e, b, a]),
-        cdgh: vector([h, g, d, c]),
-    }
+    Halves { abef: vector([f, e, b, a]), cdgh: vector([h, g, d, c]) }
 }
 
 #[target_feature(enable = "sha,avx")]
@@ -168,9 +160,7 @@ fn minimum_from<const FIRST: usize, const QUADS: usize>(
     let here = placement(run.word, 4 * FIRST);
     let spill = placement(run.word, 4 * FIRST + 4);
     let spill_block = run.spill().map(|block| quads(&block));
-    let tail = run
-        .settled_tail()
-        .map(|block| quads(&keyed_schedule(&block)));
+    let tail = run.settled_tail().map(|block| quads(&keyed_schedule(&block)));
     let mut limit = Best::limit(best);
     let mut at = run.first;
     while at <= run.last {

@@ -12,9 +12,7 @@ fn plain_search(header: Header, target: Target, first: u32, last: u32) -> Option
     let number = |nonce| {
         let mut hash = plain_hash(&header.with_nonce(nonce));
         hash.reverse();
-        hash.iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect::<String>()
+        hash.iter().map(|byte| format!("{byte:02x}")).collect::<String>()
     };
     (first..=last).find(|nonce| number(*nonce) <= target.to_string())
 }
@@ -57,9 +55,7 @@ fn both_ends_are_included() {
     let target = Target::from_bits(0x207f_ffff).unwrap();
     for _ in 0..50 {
         let header = random_header(&mut prng);
-        let met = header
-            .search(Kernel::PORTABLE, target, 0..=u32::MAX)
-            .unwrap();
+        let met = header.search(Kernel::PORTABLE, target, 0..=u32::MAX).unwrap();
         for kernel in Kernel::all() {
             assert_eq!(header.search(kernel, target, met..=met), Some(met));
             assert_eq!(header.search(kernel, target, 0..=met), Some(met));
@@ -88,10 +84,8 @@ fn the_smallest_hash_of_a_range() {
             1 => u32::MAX - count,
             _ => u32::try_from(prng.below(1 << 31)).unwrap(),
         };
-        let bests = (first..=first + count).map(|nonce| Best {
-            hash: plain_top(header, nonce),
-            nonce: nonce.into(),
-        });
+        let bests = (first..=first + count)
+            .map(|nonce| Best { hash: plain_top(header, nonce), nonce: nonce.into() });
         let expected = bests.min();
         for kernel in Kernel::all() {
             let found = header.minimum(kernel, first..=first + count);

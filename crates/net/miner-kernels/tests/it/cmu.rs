@@ -15,12 +15,7 @@ fn plain_hash(message: &[u8], nonce: u64) -> u64 {
 }
 
 fn plain_minimum(message: &[u8], nonces: RangeInclusive<u64>) -> Option<Best> {
-    nonces
-        .map(|nonce| Best {
-            hash: plain_hash(message, nonce),
-            nonce,
-        })
-        .min()
+    nonces.map(|nonce| Best { hash: plain_hash(message, nonce), nonce }).min()
 }
 
 fn check(message: &[u8], nonces: RangeInclusive<u64>) {
@@ -100,16 +95,11 @@ fn both_ends_are_included() {
         let message = text(&mut prng, length);
         let nonces = (0..50).map(|_| prng.below(3_000_000)).collect::<Vec<_>>();
         // The minimum must be found when it is the first or last nonce of a range.
-        let best = nonces
-            .iter()
-            .map(|nonce| (plain_hash(&message, *nonce), *nonce));
+        let best = nonces.iter().map(|nonce| (plain_hash(&message, *nonce), *nonce));
         let (hash, nonce) = best.min().unwrap();
         let prepared = Message::new(&message);
         for kernel in Kernel::all() {
-            assert_eq!(
-                prepared.minimum(kernel, nonce..=nonce),
-                Some(Best { hash, nonce })
-            );
+            assert_eq!(prepared.minimum(kernel, nonce..=nonce), Some(Best { hash, nonce }));
         }
         check(&message, nonce.saturating_sub(1)..=nonce);
         check(&message, nonce..=nonce + 1);

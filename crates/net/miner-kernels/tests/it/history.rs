@@ -76,9 +76,7 @@ fn a_regtest_chain_is_mined() {
         bytes[68..72].copy_from_slice(&(1_296_688_602 + height).to_le_bytes());
         let header = Header::new(bytes);
         let target = header.target().unwrap();
-        let found = Kernel::all()
-            .into_iter()
-            .map(|kernel| header.search(kernel, target, 0..=999));
+        let found = Kernel::all().into_iter().map(|kernel| header.search(kernel, target, 0..=999));
         let found: Vec<_> = found.collect();
         assert!(found.windows(2).all(|pair| pair[0] == pair[1]), "{found:?}");
         previous = header.with_nonce(found[0].expect("one in two nonces is right"));

@@ -190,10 +190,7 @@ async fn start() -> Result<(Pool, Vec<JoinHandle<()>>), Failure> {
         let run = async move { worker::run(&config).await.expect("a server") };
         tasks.push(tokio::spawn(run));
     }
-    let pool = Pool {
-        server: address,
-        lsp: lsp::Config::default(),
-    };
+    let pool = Pool { server: address, lsp: lsp::Config::default() };
     // A short warm-up job completes once the workers have joined.
     pool.job(raw_speed(Kernel::PORTABLE), None).await?;
     Ok((pool, tasks))

@@ -40,12 +40,8 @@ pub(crate) async fn serve(listen: SocketAddr, dir: String) -> Result<(), Failure
 
 /// The subcommand `pool worker ADDR`.
 pub(crate) async fn work(server: SocketAddr) -> Result<(), Failure> {
-    let config = WorkerConfig {
-        server,
-        lsp: lsp_config(),
-        threads: NonZeroUsize::MIN,
-        kernel: None,
-    };
+    let config =
+        WorkerConfig { server, lsp: lsp_config(), threads: NonZeroUsize::MIN, kernel: None };
     Ok(worker::run(&config).await?)
 }
 
@@ -76,12 +72,8 @@ async fn kills_in(dir: &str, seconds: u64) -> Result<(), Failure> {
     let (mut running, address) = server("127.0.0.1:0", dir).await?;
     let text = address.to_string();
     let mut workers = [program(&["worker", &text])?, program(&["worker", &text])?];
-    let pool = Pool {
-        server: address,
-        lsp: lsp_config(),
-    };
-    pool.job(raw_speed(pool.kernel()), Some("warm-up".to_owned()))
-        .await?;
+    let pool = Pool { server: address, lsp: lsp_config() };
+    pool.job(raw_speed(pool.kernel()), Some("warm-up".to_owned())).await?;
     let kernel = pool.kernel();
     let nonces = raw_speed(kernel) * 2 * seconds;
     let alone = tokio::task::spawn_blocking(move || raw(kernel, nonces)).await?;
@@ -96,8 +88,7 @@ async fn kills_in(dir: &str, seconds: u64) -> Result<(), Failure> {
     print("worker", start.elapsed(), alone + half);
 
     workers[0] = program(&["worker", &text])?;
-    pool.job(raw_speed(kernel), Some("warm-up again".to_owned()))
-        .await?;
+    pool.job(raw_speed(kernel), Some("warm-up again".to_owned())).await?;
     let start = Instant::now();
     let job = tokio::spawn(pool.clone().owned_job(nonces, "server"));
     tokio::time::sleep(half).await;

@@ -63,11 +63,7 @@ impl Work {
 
     /// The result, once every slice is done or the puzzle is solved.
     fn found(&self) -> Option<Found> {
-        let solved = self.solution.map(|best| Found {
-            id: self.id,
-            best,
-            minima: Vec::new(),
-        });
+        let solved = self.solution.map(|best| Found { id: self.id, best, minima: Vec::new() });
         if solved.is_some() {
             return solved;
         }
@@ -75,16 +71,9 @@ impl Work {
             return None;
         }
         let bests = || self.bests.iter().flatten();
-        let minima = if self.is_small {
-            Vec::new()
-        } else {
-            bests().map(|best| best.hash).collect()
-        };
-        bests().min().map(|best| Found {
-            id: self.id,
-            best: *best,
-            minima,
-        })
+        let minima =
+            if self.is_small { Vec::new() } else { bests().map(|best| best.hash).collect() };
+        bests().min().map(|best| Found { id: self.id, best: *best, minima })
     }
 }
 
@@ -117,9 +106,7 @@ impl Hashers {
         threads: NonZeroUsize,
     ) -> std::io::Result<(Self, mpsc::Receiver<Found>)> {
         let (sender, receiver) = mpsc::channel(RESULTS_MAX);
-        let hashers = Self {
-            shared: Arc::default(),
-        };
+        let hashers = Self { shared: Arc::default() };
         for number in 0..threads.get() {
             let (shared, sender) = (Arc::clone(&hashers.shared), sender.clone());
             thread::Builder::new()
@@ -141,10 +128,7 @@ impl Hashers {
 
     /// Cancels a range, unless it is finished.
     pub(super) fn cancel(&self, id: u64) {
-        self.shared
-            .lock()
-            .works
-            .retain(|(_, work)| work.id != Some(id));
+        self.shared.lock().works.retain(|(_, work)| work.id != Some(id));
     }
 }
 
@@ -184,10 +168,7 @@ impl Shared {
             if queue.is_closed {
                 return None;
             }
-            let open = queue
-                .works
-                .iter_mut()
-                .find(|(_, work)| !work.left.is_empty());
+            let open = queue.works.iter_mut().find(|(_, work)| !work.left.is_empty());
             if let Some((number, work)) = open {
                 let (at, piece) = work.left.pop_front().expect("it is not empty");
                 let (slice, rest) = piece.split(SLICE_NONCES);

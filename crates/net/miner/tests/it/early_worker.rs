@@ -42,21 +42,13 @@ async fn it_joins_when_the_pool_starts() {
         pool.stop().await;
     };
     let worker = stay_until(&config, DEADLINE, on_news, start_pool);
-    tokio::time::timeout(DEADLINE, worker)
-        .await
-        .unwrap()
-        .unwrap();
+    tokio::time::timeout(DEADLINE, worker).await.unwrap().unwrap();
 }
 
 #[tokio::test]
 async fn it_reports_a_pool_that_never_answers() {
     let (_socket, config) = silent();
-    let worker = stay_until(
-        &config,
-        Duration::from_millis(1),
-        |_| {},
-        core::future::pending(),
-    );
+    let worker = stay_until(&config, Duration::from_millis(1), |_| {}, core::future::pending());
     let ended = tokio::time::timeout(DEADLINE, worker).await.unwrap();
     assert!(matches!(ended, Err(WorkerError::Connect(_))), "{ended:?}");
 }

@@ -68,13 +68,8 @@ async fn the_genesis_block_is_found_by_a_pool() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_original_miner_is_not_asked_for_a_header() {
     let server = Running::start(None).await;
-    let miner = lsp::Client::connect(server.address, original_config())
-        .await
-        .unwrap();
-    let join = Message::Join {
-        speed: None,
-        takes: Takes::Messages,
-    };
+    let miner = lsp::Client::connect(server.address, original_config()).await.unwrap();
+    let join = Message::Join { speed: None, takes: Takes::Messages };
     miner.write(Bytes::from(join.encode())).await.unwrap();
     let header = header_job(&server, REGTEST.parse().unwrap(), 0, u32::MAX);
     let asking = tokio::spawn(async move { answer(&header).await });
@@ -101,21 +96,14 @@ async fn a_server_that_does_not_know_headers_is_found_out() {
     job.server = server.local_addr();
     let asking = tokio::spawn(async move { ask(&job, |_| {}).await });
     let (conn, request) = server.read().await.unwrap();
-    let Message::Request {
-        data, lower, upper, ..
-    } = Message::decode(&request.unwrap()).unwrap()
+    let Message::Request { data, lower, upper, .. } = Message::decode(&request.unwrap()).unwrap()
     else {
         panic!("not a request");
     };
     let text = miner_kernels::Message::new(data.as_bytes());
-    let best = text
-        .minimum(miner_kernels::Kernel::PORTABLE, lower..=upper)
-        .unwrap();
+    let best = text.minimum(miner_kernels::Kernel::PORTABLE, lower..=upper).unwrap();
     let result = Message::Result { best, range: None };
-    server
-        .write(conn, Bytes::from(result.encode()))
-        .await
-        .unwrap();
+    server.write(conn, Bytes::from(result.encode())).await.unwrap();
     assert!(matches!(asking.await.unwrap(), Err(AskError::NotAHash)));
 }
 

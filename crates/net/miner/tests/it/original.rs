@@ -6,9 +6,7 @@ use miner_kernels::{Kernel, Message};
 use crate::world::{Running, expected, original_config, worker_of};
 
 async fn connect(server: &Running) -> lsp::Client {
-    lsp::Client::connect(server.address, original_config())
-        .await
-        .unwrap()
+    lsp::Client::connect(server.address, original_config()).await.unwrap()
 }
 
 async fn text(client: &lsp::Client) -> String {
@@ -101,10 +99,7 @@ async fn our_worker_serves_an_original_server() {
     let server = lsp::Server::bind(local, original_config()).await.unwrap();
     let worker = worker_of(server.local_addr());
     let (conn, join) = server.read().await.unwrap();
-    assert_eq!(
-        number(core::str::from_utf8(&join.unwrap()).unwrap(), "Type"),
-        0
-    );
+    assert_eq!(number(core::str::from_utf8(&join.unwrap()).unwrap(), "Type"), 0);
     for (lower, upper) in [(0, 9_999), (10_000, 10_000), (20_000, 900_000), (5, 9)] {
         let request = format!(
             r#"{{"Type":1,"Data":"old","Lower":{lower},"Upper":{upper},"Hash":0,"Nonce":0}}"#
@@ -115,9 +110,7 @@ async fn our_worker_serves_an_original_server() {
     for (lower, upper) in [(0, 9_999), (10_000, 10_000), (20_000, 900_000), (5, 9)] {
         let (_, result) = server.read().await.unwrap();
         let result = String::from_utf8(result.unwrap().to_vec()).unwrap();
-        let best = Message::new(b"old")
-            .minimum(Kernel::PORTABLE, lower..=upper)
-            .unwrap();
+        let best = Message::new(b"old").minimum(Kernel::PORTABLE, lower..=upper).unwrap();
         let (hash, nonce) = (best.hash, best.nonce);
         let plain =
             format!(r#"{{"Type":2,"Data":"","Lower":0,"Upper":0,"Hash":{hash},"Nonce":{nonce}}}"#);

@@ -32,11 +32,7 @@ fn base64(bytes: &[u8]) -> String {
         let word = (byte(0) << 16) | (byte(1) << 8) | byte(2);
         for place in 0..4_usize {
             let digit = DIGITS[(word >> (18 - 6 * place)) as usize & 63];
-            text.push(if place <= three.len() {
-                digit.into()
-            } else {
-                '='
-            });
+            text.push(if place <= three.len() { digit.into() } else { '=' });
         }
     }
     text
@@ -52,9 +48,7 @@ fn from_base64(text: &str) -> Vec<u8> {
     };
     let digits: Vec<u8> = text.trim_end_matches('=').bytes().map(value).collect();
     let bits = |four: &[u8]| {
-        let word = four
-            .iter()
-            .fold(0_u32, |word, six| (word << 6) | u32::from(*six));
+        let word = four.iter().fold(0_u32, |word, six| (word << 6) | u32::from(*six));
         let word = word << (6 * (4 - four.len()));
         word.to_be_bytes()[1..four.len()].to_vec()
     };
@@ -77,20 +71,11 @@ impl Client {
     fn connect(server: SocketAddr, first: u32) -> Self {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         socket.connect(server).unwrap();
-        socket
-            .set_read_timeout(Some(Duration::from_secs(30)))
-            .unwrap();
-        let mut client = Self {
-            socket,
-            conn: 0,
-            next: first,
-        };
+        socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        let mut client = Self { socket, conn: 0, next: first };
         client.send(0, first, "null");
         let answer = client.receive();
-        assert_eq!(
-            (field(&answer, "Type"), field(&answer, "SeqNum")),
-            ("2", &*first.to_string())
-        );
+        assert_eq!((field(&answer, "Type"), field(&answer, "SeqNum")), ("2", &*first.to_string()));
         client.conn = field(&answer, "ConnID").parse().unwrap();
         client
     }
@@ -106,12 +91,7 @@ impl Client {
     fn send_data(&mut self, payload: &str) {
         self.next += 1;
         let (conn, number, size) = (self.conn, self.next, payload.len());
-        let sum = checksum(
-            conn,
-            number,
-            u32::try_from(size).unwrap(),
-            payload.as_bytes(),
-        );
+        let sum = checksum(conn, number, u32::try_from(size).unwrap(), payload.as_bytes());
         let text = base64(payload.as_bytes());
         let datagram = format!(
             r#"{{"Type":1,"ConnID":{conn},"SeqNum":{number},"Size":{size},"Checksum":{sum},"Payload":"{text}"}}"#
@@ -187,9 +167,7 @@ async fn an_original_miner_down_to_the_datagrams() {
         let lower: u64 = field(&request, "Lower").parse().unwrap();
         let upper: u64 = field(&request, "Upper").parse().unwrap();
         let message = miner_kernels::Message::new(b"mined");
-        let best = message
-            .minimum(miner_kernels::Kernel::PORTABLE, lower..=upper)
-            .unwrap();
+        let best = message.minimum(miner_kernels::Kernel::PORTABLE, lower..=upper).unwrap();
         let (hash, nonce) = (best.hash, best.nonce);
         miner.send_data(&format!(
             r#"{{"Type":2,"Data":"","Lower":0,"Upper":0,"Hash":{hash},"Nonce":{nonce}}}"#

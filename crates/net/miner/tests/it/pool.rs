@@ -81,14 +81,8 @@ async fn a_worker_that_lies_is_dropped() {
     let job = server.job("truth", 1_000_000);
     let client = tokio::spawn(async move { check(&job).await });
     let (nonces, range) = next_range(&liar).await;
-    let best = Best {
-        hash: 1,
-        nonce: nonces.0,
-    };
-    let lie = Message::Result {
-        best,
-        range: range.map(|range| (range, Vec::new())),
-    };
+    let best = Best { hash: 1, nonce: nonces.0 };
+    let lie = Message::Result { best, range: range.map(|range| (range, Vec::new())) };
     liar.write(Bytes::from(lie.encode())).await.unwrap();
     while liar.read().await.is_ok() {}
     let _honest = server.worker();
@@ -105,10 +99,7 @@ async fn progress_is_reported_to_who_wants_it() {
     let (sender, mut reports) = tokio::sync::mpsc::channel(100);
     let client = tokio::spawn(async move {
         let outcome = ask(&job, |done| sender.try_send(done).unwrap_or(())).await;
-        assert_eq!(
-            outcome.unwrap(),
-            Outcome::Result(expected("progress", 5_000))
-        );
+        assert_eq!(outcome.unwrap(), Outcome::Result(expected("progress", 5_000)));
     });
     let first = reports.recv().await.unwrap();
     assert_eq!((first.done, first.total), (0, 5_001));
@@ -133,10 +124,7 @@ async fn a_job_with_a_key_survives_the_server() {
     let kernel = miner_kernels::Kernel::PORTABLE;
     let message = miner_kernels::Message::new(b"again");
     let best = message.minimum(kernel, first..=last).unwrap();
-    let result = Message::Result {
-        best,
-        range: range.map(|range| (range, Vec::new())),
-    };
+    let result = Message::Result { best, range: range.map(|range| (range, Vec::new())) };
     worker.write(Bytes::from(result.encode())).await.unwrap();
     // A further range shows that the result was accepted; it is saved at shutdown.
     next_range(&worker).await;
@@ -237,13 +225,8 @@ async fn a_worker_gives_up_a_server_that_does_not_come_back() {
 async fn invalid_messages_are_refused_and_harm_no_other_peer() {
     let server = Running::start(None).await;
     for nonsense in [&b"hello"[..], b"{\"Type\":7}", b"{\"Type\":2}", b"\xff\xff"] {
-        let invalid_peer = lsp::Client::connect(server.address, lsp_config())
-            .await
-            .unwrap();
-        invalid_peer
-            .write(Bytes::from_static(nonsense))
-            .await
-            .unwrap();
+        let invalid_peer = lsp::Client::connect(server.address, lsp_config()).await.unwrap();
+        invalid_peer.write(Bytes::from_static(nonsense)).await.unwrap();
         while invalid_peer.read().await.is_ok() {}
     }
     let _worker = server.worker();
@@ -253,13 +236,8 @@ async fn invalid_messages_are_refused_and_harm_no_other_peer() {
 
 /// A scripted worker that the server takes for one of ours.
 async fn raw_worker(server: &Running) -> lsp::Client {
-    let worker = lsp::Client::connect(server.address, lsp_config())
-        .await
-        .unwrap();
-    let join = Message::Join {
-        speed: Some(10_000.0),
-        takes: Takes::Messages,
-    };
+    let worker = lsp::Client::connect(server.address, lsp_config()).await.unwrap();
+    let join = Message::Join { speed: Some(10_000.0), takes: Takes::Messages };
     let join = join.encode();
     worker.write(Bytes::from(join)).await.unwrap();
     worker

@@ -55,11 +55,7 @@ impl Running {
             let shutdown = async { stopped.await.unwrap_or(()) };
             server.run(shutdown).await.unwrap();
         });
-        Self {
-            address,
-            stop,
-            task,
-        }
+        Self { address, stop, task }
     }
 
     /// Shuts down gracefully.
@@ -88,12 +84,8 @@ impl Running {
 }
 
 pub(crate) fn worker_of(server: SocketAddr) -> JoinHandle<()> {
-    let config = WorkerConfig {
-        server,
-        lsp: lsp_config(),
-        threads: NonZeroUsize::MIN,
-        kernel: None,
-    };
+    let config =
+        WorkerConfig { server, lsp: lsp_config(), threads: NonZeroUsize::MIN, kernel: None };
     tokio::spawn(async move { worker::run(&config).await.unwrap() })
 }
 

@@ -40,11 +40,7 @@ pub(crate) fn weights(machines: Option<&Machines>) -> Weights {
         .with("split", 2)
         .with("bridge", 2)
         .with("disk-full", 2);
-    if Machines::have_clocks() {
-        weights.with("clock-jump", 3)
-    } else {
-        weights
-    }
+    if Machines::have_clocks() { weights.with("clock-jump", 3) } else { weights }
 }
 
 /// The action that ends a fault.
@@ -277,10 +273,7 @@ impl Breaker {
     /// Removes a node from the cluster. Returns false if that is not confirmed in time.
     async fn remove(&self, at: usize, within: Duration) -> bool {
         let until = Instant::now() + within;
-        let drain = Drain {
-            node: at as u64 + 1,
-            replicas: self.replicas().min(self.nodes() - 1),
-        };
+        let drain = Drain { node: at as u64 + 1, replicas: self.replicas().min(self.nodes() - 1) };
         let mut is_draining = false;
         while Instant::now() < until {
             is_draining = is_draining || self.place(Change::Drain(drain)).await;
@@ -306,10 +299,7 @@ impl Breaker {
     /// Changes the replica placement, if there are several groups. Returns false unless accepted.
     async fn place(&self, change: Change) -> bool {
         self.groups == 1
-            || matches!(
-                self.admin.change_shards(change, false).await,
-                Outcome::Committed(_)
-            )
+            || matches!(self.admin.change_shards(change, false).await, Outcome::Committed(_))
     }
 
     /// Starts a removed node with an empty disk.
@@ -390,11 +380,7 @@ fn took_effect(outcome: Outcome<()>, done: &str) -> Result<(), String> {
 /// The clock jump in seconds, backwards or forwards with equal probability.
 fn leap(step: &PlanStep) -> i64 {
     let leap = i64::try_from((step.lasts * LEAP).as_secs()).expect("some days");
-    if step.at.subsec_nanos().is_multiple_of(2) {
-        leap
-    } else {
-        -leap
-    }
+    if step.at.subsec_nanos().is_multiple_of(2) { leap } else { -leap }
 }
 
 /// Partitions the nodes into two sides, except for a bridge node that both can reach.

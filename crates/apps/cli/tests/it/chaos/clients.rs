@@ -120,10 +120,7 @@ fn draw(prng: &mut Prng, frontend: &Frontend, value: String, seen: Option<&Strin
         0..8 => Ask::Get,
         8..10 if !frontend.only_appends() => Ask::Put(value),
         10 if !frontend.only_appends() => Ask::Delete,
-        11..15 if frontend.compares() => Ask::CompareAndSet {
-            expected: seen.cloned(),
-            value,
-        },
+        11..15 if frontend.compares() => Ask::CompareAndSet { expected: seen.cloned(), value },
         _ => Ask::Append(value),
     }
 }
@@ -281,9 +278,7 @@ impl Pairs {
 fn transaction(operations: impl Iterator<Item = pb::operation::Operation>) -> TxnRequest {
     let operations = operations.map(Some);
     TxnRequest {
-        success: operations
-            .map(|operation| Operation { operation })
-            .collect(),
+        success: operations.map(|operation| Operation { operation }).collect(),
         ..TxnRequest::default()
     }
 }
@@ -299,12 +294,8 @@ pub(crate) async fn read_all(load: &Load, client: &Client) {
         } else {
             frontend.ask(&key, &Ask::Get).await
         };
-        assert!(
-            matches!(answer, Answer::Done(_)),
-            "{key} can't be read at the end"
-        );
+        assert!(matches!(answer, Answer::Done(_)), "{key} can't be read at the end");
         let end_ns = load.history.now_ns();
-        load.history
-            .push(record(&name, &key, &Ask::Get, &answer, start_ns, end_ns));
+        load.history.push(record(&name, &key, &Ask::Get, &answer, start_ns, end_ns));
     }
 }

@@ -31,10 +31,7 @@ pub(crate) enum Ask {
     Put(String),
     Append(String),
     Delete,
-    CompareAndSet {
-        expected: Option<String>,
-        value: String,
-    },
+    CompareAndSet { expected: Option<String>, value: String },
 }
 
 /// The reply to a request.
@@ -81,11 +78,7 @@ impl Frontend {
                         Answer::Failed => {}
                     }
                     if Instant::now() > until || matches!(ask, Ask::Get) {
-                        return if perhaps {
-                            Answer::Unknown
-                        } else {
-                            Answer::Failed
-                        };
+                        return if perhaps { Answer::Unknown } else { Answer::Failed };
                     }
                     sleep(Duration::from_millis(50)).await;
                 }
@@ -132,10 +125,7 @@ async fn ask_grpc(client: &Client, key: &str, ask: &Ask) -> Answer<Told> {
                 Unknown(_) => Answer::Unknown,
             };
         }
-        Ask::Put(value) => client
-            .put(key, value.clone(), Expiry::Never)
-            .await
-            .map(drop),
+        Ask::Put(value) => client.put(key, value.clone(), Expiry::Never).await.map(drop),
         Ask::Append(value) => client.append(key, value.clone()).await.map(drop),
         Ask::Delete => client.delete(vec![key.into()]).await.map(drop),
     };
@@ -160,12 +150,7 @@ pub(crate) struct Redis {
 
 impl Redis {
     pub(crate) fn new(name: &str, urls: Vec<String>, at: usize) -> Self {
-        Self {
-            name: name.to_owned(),
-            urls,
-            at,
-            connection: None,
-        }
+        Self { name: name.to_owned(), urls, at, connection: None }
     }
 
     async fn ask(&mut self, key: &str, ask: &Ask, token: Option<&str>) -> Answer<Told> {
@@ -218,9 +203,7 @@ impl Redis {
                 .set_connection_timeout(Some(ANSWER_MAX))
                 .set_response_timeout(Some(ANSWER_MAX));
             let client = redis::Client::open(&*self.urls[self.at])?;
-            let connected = client
-                .get_multiplexed_async_connection_with_config(&config)
-                .await;
+            let connected = client.get_multiplexed_async_connection_with_config(&config).await;
             match connected {
                 Ok(connection) => self.connection = Some(connection),
                 Err(error) => {
@@ -276,11 +259,7 @@ pub(crate) struct Lines {
 
 impl Lines {
     pub(crate) const fn new(addresses: Vec<String>, at: usize) -> Self {
-        Self {
-            addresses,
-            at,
-            stream: None,
-        }
+        Self { addresses, at, stream: None }
     }
 
     async fn ask(&mut self, key: &str, ask: &Ask) -> Answer<Told> {
@@ -311,19 +290,13 @@ impl Lines {
     fn judge(&mut self, key: &str, ask: &Ask, lines: &[String]) -> Answer<Told> {
         if let Some(error) = lines.iter().find(|line| !line.contains(':')) {
             self.leave();
-            return if error.contains("unknown") {
-                Answer::Unknown
-            } else {
-                Answer::Failed
-            };
+            return if error.contains("unknown") { Answer::Unknown } else { Answer::Failed };
         }
         if !matches!(ask, Ask::Get) {
             return Answer::Done(Told::Done);
         }
         let values = lines.iter().map(|line| {
-            let value = line
-                .strip_prefix(key)
-                .and_then(|rest| rest.strip_prefix(':'));
+            let value = line.strip_prefix(key).and_then(|rest| rest.strip_prefix(':'));
             value.unwrap_or_else(|| panic!("{line:?} is no value of {key:?}"))
         });
         let text: String = values.flat_map(|value| [value, "\n"]).collect();

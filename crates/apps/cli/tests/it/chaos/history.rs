@@ -63,10 +63,7 @@ pub(crate) struct History {
 
 impl History {
     pub(crate) fn new() -> Self {
-        Self {
-            began: Instant::now(),
-            records: Mutex::default(),
-        }
+        Self { began: Instant::now(), records: Mutex::default() }
     }
 
     pub(crate) fn now_ns(&self) -> u64 {
@@ -97,9 +94,8 @@ impl History {
     /// The longest time in which no write was acknowledged, in seconds.
     pub(crate) fn longest_pause(&self) -> f64 {
         let records = self.records.lock().unwrap();
-        let writes = records
-            .iter()
-            .filter(|record| record.op != Op::Get && record.outcome == Outcome::Ok);
+        let writes =
+            records.iter().filter(|record| record.op != Op::Get && record.outcome == Outcome::Ok);
         let mut ends: Vec<u64> = writes.map(|record| record.end_ns).collect();
         ends.sort_unstable();
         let longest = ends.windows(2).map(|pair| pair[1] - pair[0]).max();

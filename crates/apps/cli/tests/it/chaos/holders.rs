@@ -38,11 +38,7 @@ pub(crate) struct Held {
 impl Held {
     /// Records an acknowledged count.
     fn count(&self, key: &str, count: u64, token: u64) {
-        let before = self
-            .counts
-            .lock()
-            .unwrap()
-            .insert((key.to_owned(), count), token);
+        let before = self.counts.lock().unwrap().insert((key.to_owned(), count), token);
         assert_eq!(
             before, None,
             "{key}: {count} was written twice, the second time under token {token}"
@@ -72,10 +68,7 @@ impl Held {
             while let Some((_, _, earlier)) = told.next_if(|(_, told_ns, _)| *told_ns < asked_ns) {
                 highest = highest.max(*earlier);
             }
-            assert!(
-                token > highest,
-                "token {token} was given after {highest} was"
-            );
+            assert!(token > highest, "token {token} was given after {highest} was");
         }
         grants.len()
     }
@@ -117,10 +110,7 @@ impl Locks {
 
     /// Releases a lock if a node answers; otherwise it expires.
     async fn release(&mut self, name: &str, token: u64) {
-        let request = ReleaseRequest {
-            name: name.to_owned().into(),
-            who: Some(Who::Token(token)),
-        };
+        let request = ReleaseRequest { name: name.to_owned().into(), who: Some(Who::Token(token)) };
         let _unheard = timeout(ANSWER_MAX, self.stubs[self.at].release(request)).await;
     }
 }
@@ -137,10 +127,7 @@ pub(crate) async fn count_under_locks(
         let endpoint = Endpoint::from_shared(format!("http://{address}"));
         LockClient::new(endpoint.expect("an address").connect_lazy())
     });
-    let mut locks = Locks {
-        stubs: stubs.collect(),
-        at: 0,
-    };
+    let mut locks = Locks { stubs: stubs.collect(), at: 0 };
     let mut name = Name::new(name);
     for round in 0.. {
         if load.is_over() {
@@ -173,8 +160,7 @@ async fn count(
     let start_ns = load.history.now_ns();
     let found = Frontend::Grpc(client.clone()).ask(key, &Ask::Get).await;
     let end_ns = load.history.now_ns();
-    load.history
-        .push(record(name, key, &Ask::Get, &found, start_ns, end_ns));
+    load.history.push(record(name, key, &Ask::Get, &found, start_ns, end_ns));
     let Answer::Done(Told::Found(found)) = found else {
         return;
     };
@@ -200,8 +186,7 @@ async fn count(
     };
     let end_ns = load.history.now_ns();
     let ask = Ask::Put(value);
-    load.history
-        .push(record(name, key, &ask, &answer, start_ns, end_ns));
+    load.history.push(record(name, key, &ask, &answer, start_ns, end_ns));
     if answer == Answer::Unknown {
         name.renew();
     }

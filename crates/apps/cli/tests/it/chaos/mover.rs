@@ -30,16 +30,11 @@ pub(crate) async fn move_slots(
         let [first, end] = [part, part + 1]
             .map(|it| u32::try_from(it * u64::from(SLOT_COUNT) / PARTS).expect("a slot"));
         let change = Change::Move(Move {
-            slots: vec![SlotRange {
-                first,
-                last: end - 1,
-            }],
+            slots: vec![SlotRange { first, last: end - 1 }],
             group: 1 + prng.below(groups),
         });
-        moves += u64::from(matches!(
-            client.change_shards(change, false).await,
-            Outcome::Committed(_)
-        ));
+        moves +=
+            u64::from(matches!(client.change_shards(change, false).await, Outcome::Committed(_)));
         sleep(PAUSE).await;
     }
     moves

@@ -131,11 +131,7 @@ impl Watcher {
                 self.records.insert(change.key.clone(), value);
             }
             Type::Delete => {
-                assert_eq!(
-                    Some(change.version),
-                    latest,
-                    "of what wasn't there: {change:?}"
-                );
+                assert_eq!(Some(change.version), latest, "of what wasn't there: {change:?}");
                 self.removed.insert(change.key.clone(), change.version);
             }
             other => panic!("no client makes this change: {other:?}"),
@@ -174,11 +170,7 @@ impl Watcher {
         for (key, record) in &list.records {
             assert_eq!(self.records.get(key), Some(record), "{key:?} at the end");
         }
-        assert_eq!(
-            self.records.len(),
-            list.records.len(),
-            "some are there no more"
-        );
+        assert_eq!(self.records.len(), list.records.len(), "some are there no more");
         true
     }
 }
@@ -209,11 +201,7 @@ impl List {
             listing.after = page.next;
             if listing.after.is_none() {
                 let last = page.revision;
-                return Self {
-                    records,
-                    first,
-                    last,
-                };
+                return Self { records, first, last };
             }
         }
     }

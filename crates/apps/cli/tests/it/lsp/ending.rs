@@ -22,11 +22,7 @@ impl Running {
             .spawn()
             .unwrap();
         let errors = std::io::BufReader::new(child.stderr.take().unwrap());
-        Self {
-            child,
-            errors,
-            address: String::new(),
-        }
+        Self { child, errors, address: String::new() }
     }
 
     fn type_in(&mut self, text: &str) {
@@ -116,10 +112,7 @@ fn a_sender_of_lines_says_that_they_arrived() {
             assert_eq!(server.read().await.unwrap().1.unwrap(), expected);
         }
         sender.interrupt();
-        assert_eq!(
-            server.read().await.unwrap().1.unwrap_err(),
-            ConnError::ClosedByPeer
-        );
+        assert_eq!(server.read().await.unwrap().1.unwrap_err(), ConnError::ClosedByPeer);
         let (code, last) = sender.ended();
         let expected = "sent 2 messages; all messages were delivered";
         assert_eq!((code, last.as_str()), (Some(0), expected));
@@ -166,10 +159,7 @@ fn who_does_not_wait_is_told_what_may_be_lost() {
     let (code, last) = sender.ended();
     assert_eq!(code, Some(2), "{last}");
     // Whether the first was acknowledged by then depends on scheduling.
-    assert!(
-        last.starts_with("sent 3 messages; interrupted: the last "),
-        "{last}"
-    );
+    assert!(last.starts_with("sent 3 messages; interrupted: the last "), "{last}");
     receiver.signal(Signal::CONT);
 }
 
@@ -187,10 +177,7 @@ fn a_receiver_that_died_is_said_to_be_gone() {
     drop(sender.child.stdin.take());
     let (code, last) = sender.ended();
     assert_eq!(code, Some(2), "{last}");
-    assert!(
-        last.starts_with("sent 2 messages; the connection was lost: the last "),
-        "{last}"
-    );
+    assert!(last.starts_with("sent 2 messages; the connection was lost: the last "), "{last}");
     receiver.signal(Signal::CONT);
 }
 
@@ -210,10 +197,7 @@ fn an_unfinished_file_leaves_nothing_behind_and_both_ends_say_so() {
         let other = connect(&receiver).await;
         other.write(Bytes::from_static(b"x")).await.unwrap();
         let refused = other.read().await.unwrap();
-        assert_eq!(
-            refused,
-            r#"{"failed":{"why":"another file is being received"}}"#
-        );
+        assert_eq!(refused, r#"{"failed":{"why":"another file is being received"}}"#);
         receiver.interrupt();
         let told = client.read().await.unwrap();
         assert_eq!(told, r#"{"failed":{"why":"it was interrupted"}}"#);
@@ -318,11 +302,7 @@ fn an_interrupted_receiver_prints_the_backlog_of_every_sender() {
     // Each fits its receive window while nothing is printed.
     let lines = format!("{}\n", "y".repeat(999)).repeat(3_000);
     for _ in 0..3 {
-        assert!(
-            super::run(&["send", &receiver.address], &lines)
-                .status
-                .success()
-        );
+        assert!(super::run(&["send", &receiver.address], &lines).status.success());
     }
     receiver.interrupt();
     let mut out = receiver.child.stdout.take().unwrap();
@@ -335,11 +315,7 @@ fn an_interrupted_receiver_prints_the_backlog_of_every_sender() {
 fn repeated_interrupts_end_a_receiver_whose_output_is_blocked() {
     let mut receiver = Running::listen("recv", &[]);
     let line = format!("{}\n", "y".repeat(999)).repeat(1_000);
-    assert!(
-        super::run(&["send", &receiver.address], &line)
-            .status
-            .success()
-    );
+    assert!(super::run(&["send", &receiver.address], &line).status.success());
     crate::cluster::wait_until("it exits", || {
         receiver.interrupt();
         receiver.child.try_wait().unwrap().is_some()

@@ -15,8 +15,7 @@ use crate::web::{Page, Site, see};
 const PATH: &str = "/admin/categories";
 
 pub(super) async fn list(State(site): State<Arc<Site>>, Admin(member): Admin) -> Page {
-    site.categories_page(&member, &Fields::default(), None)
-        .await
+    site.categories_page(&member, &Fields::default(), None).await
 }
 
 pub(super) async fn act(
@@ -85,7 +84,6 @@ impl Site {
                 button.strong { "Add" }
             }
         };
-        self.admin_page(member, (PATH, "Categories"), trouble, &main)
-            .await
+        self.admin_page(member, (PATH, "Categories"), trouble, &main).await
     }
 }

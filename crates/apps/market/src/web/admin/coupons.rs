@@ -87,7 +87,6 @@ impl Site {
             (more(&format!("{PATH}?after="), next, "More coupons"))
             (form(PATH, asked, &seller))
         };
-        self.admin_page(member, (PATH, "Coupons"), trouble, &main)
-            .await
+        self.admin_page(member, (PATH, "Coupons"), trouble, &main).await
     }
 }

@@ -31,10 +31,7 @@ pub(super) async fn save(
 ) -> Page {
     match site.save_settings(&fields).await {
         Ok(()) => Ok(see(&format!("{PATH}?saved=yes"))),
-        Err(refusal) => {
-            site.settings_page(&member, &fields, Some(&refusal), false)
-                .await
-        }
+        Err(refusal) => site.settings_page(&member, &fields, Some(&refusal), false).await,
     }
 }
 
@@ -65,8 +62,7 @@ impl Site {
             self.make_seller(outgoing.name()).await.map_err(refusal)?;
         }
         let typed = read(fields, "", owner);
-        self.change_settings(move |settings| settings.merge(&shown, &typed))
-            .await
+        self.change_settings(move |settings| settings.merge(&shown, &typed)).await
     }
 
     async fn settings_page(
@@ -116,8 +112,7 @@ impl Site {
                 }
             }
         };
-        self.admin_page(member, (PATH, "Settings"), trouble, &main)
-            .await
+        self.admin_page(member, (PATH, "Settings"), trouble, &main).await
     }
 
     async fn legal_form(
@@ -143,8 +138,7 @@ impl Site {
                 button.strong { "Save" }
             }
         };
-        self.admin_page(member, (PATH, kind.title()), trouble, &main)
-            .await
+        self.admin_page(member, (PATH, kind.title()), trouble, &main).await
     }
 }
 
@@ -153,8 +147,7 @@ pub(super) async fn page(
     Admin(member): Admin,
     Path(slug): Path<String>,
 ) -> Page {
-    site.legal_form(&member, legal::kind(&slug)?, None, None)
-        .await
+    site.legal_form(&member, legal::kind(&slug)?, None, None).await
 }
 
 pub(super) async fn save_page(
@@ -167,9 +160,7 @@ pub(super) async fn save_page(
     let text = fields.text("text").to_owned();
     let rule = move |draft: &mut Draft<'_>| settings::save_page(draft, kind, shown, &text);
     if let Err(refusal) = site.shop.counter.run(rule).await {
-        return site
-            .legal_form(&member, kind, fields.get("text"), Some(&refusal))
-            .await;
+        return site.legal_form(&member, kind, fields.get("text"), Some(&refusal)).await;
     }
     site.shop.catalogue.follow().await?;
     Ok(see(&format!("{PATH}?saved=yes")))

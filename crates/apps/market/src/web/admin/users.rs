@@ -34,10 +34,7 @@ pub(super) async fn act(
     fields: Fields,
 ) -> Page {
     match site.change_user(&member, &fields).await {
-        Ok(()) => Ok(see(&format!(
-            "{PATH}?q={}&saved=yes",
-            in_address(fields.text("q"))
-        ))),
+        Ok(()) => Ok(see(&format!("{PATH}?q={}&saved=yes", in_address(fields.text("q"))))),
         Err(refusal) => site.users_page(&member, &fields, Some(&refusal)).await,
     }
 }
@@ -80,19 +77,14 @@ impl Site {
             "password" => {
                 let password = fields.raw("password");
                 check_password(password)?;
-                people
-                    .reset_password(name, password)
-                    .await
-                    .map_err(refusal)?;
+                people.reset_password(name, password).await.map_err(refusal)?;
                 self.password_changed(party).await
             }
             "delete" => {
                 self.clear(&party).await?;
                 people.remove(name).await.map(drop).map_err(refusal)
             }
-            _ => Err(Refusal::invalid(
-                "the form names no action: reload the page",
-            )),
+            _ => Err(Refusal::invalid("the form names no action: reload the page")),
         }
     }
 
@@ -156,8 +148,7 @@ impl Site {
             }
             (more(&format!("{PATH}?q={}&after=", in_address(part)), next, "More users"))
         };
-        self.admin_page(admin, (PATH, "Users"), trouble, &main)
-            .await
+        self.admin_page(admin, (PATH, "Users"), trouble, &main).await
     }
 }
 
@@ -166,10 +157,8 @@ fn actions(person: &Person, part: &str) -> Markup {
         input type="hidden" name="user" value=(party_of(person).id());
         input type="hidden" name="q" value=(part);
     };
-    let question = format!(
-        "Delete {} and withdraw their items? This cannot be undone.",
-        person.name
-    );
+    let question =
+        format!("Delete {} and withdraw their items? This cannot be undone.", person.name);
     html! {
         details.manage {
             summary { "Manage" }

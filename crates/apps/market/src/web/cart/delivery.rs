@@ -40,10 +40,7 @@ pub(super) fn destination(fields: &Fields) -> Result<Destination, Refusal> {
 pub(super) fn chosen_rates(fields: &Fields) -> BTreeMap<Party, (u64, i64)> {
     let chosen = fields.with_prefix(RATE).filter_map(|(seller, value)| {
         let (id, price) = value.split_once(':')?;
-        Some((
-            Party::of_id(seller)?,
-            (id.parse().ok()?, price.parse().ok()?),
-        ))
+        Some((Party::of_id(seller)?, (id.parse().ok()?, price.parse().ok()?)))
     });
     chosen.collect()
 }
@@ -111,15 +108,7 @@ impl Site {
             Some(code) => Country::parse(code).ok(),
             None => last.as_ref().map(|last| last.country.clone()),
         };
-        Ok(Quote {
-            typed,
-            last,
-            home,
-            country,
-            currency,
-            parcels,
-            discount,
-        })
+        Ok(Quote { typed, last, home, country, currency, parcels, discount })
     }
 }
 
@@ -127,10 +116,7 @@ impl Quote<'_> {
     /// The address fields, with what was typed or else the last address.
     pub(super) fn address(&self) -> Markup {
         let field = |name: &str, label: &str, token: &str, last: fn(&Address) -> &str| {
-            let value = self
-                .typed
-                .get(name)
-                .or_else(|| self.last.as_ref().map(last));
+            let value = self.typed.get(name).or_else(|| self.last.as_ref().map(last));
             let is_required = matches!(name, "recipient" | "address" | "city");
             html! {
                 label {

@@ -109,10 +109,7 @@ pub(in crate::web) fn read(
         let count = u64::try_from(fields.number(name, label)?).ok();
         count.ok_or_else(|| Refusal::invalid(format!("{label}: write a number above 0")))
     };
-    let days = fields
-        .number("days", "Days")?
-        .clamp(1, DAYS_MAX)
-        .unsigned_abs();
+    let days = fields.number("days", "Days")?.clamp(1, DAYS_MAX).unsigned_abs();
     Ok(Coupon {
         seller,
         off,

@@ -67,16 +67,12 @@ fn read(
         }
     };
     let (typed, name) = (listing(""), fields.text("name"));
-    let chosen = typed
-        .category
-        .ok_or_else(|| Refusal::invalid("choose a category"))?;
+    let chosen = typed.category.ok_or_else(|| Refusal::invalid("choose a category"))?;
     let baseline = fields.has("shown").then(|| fields.text("shown").parse());
     Ok(Form {
         shown: baseline.transpose()?.map(|it| (it, listing("shown-"))),
         goods: Goods {
-            name: fields
-                .get("option")
-                .map_or_else(|| name.to_owned(), |_| typed.name(name)),
+            name: fields.get("option").map_or_else(|| name.to_owned(), |_| typed.name(name)),
             category: chosen.classic(),
             description: fields.text("description").to_owned(),
             quantity: fields.number("quantity", "Quantity")?,
@@ -185,9 +181,7 @@ impl Site {
         let offer = self.shop.catalogue.offer(id).await?;
         let offer = offer.ok_or_else(|| Refusal::no_item(id))?;
         if !member.may_change(&offer.item.seller) {
-            return Err(Refusal::Forbidden(
-                "this item belongs to another seller".into(),
-            ));
+            return Err(Refusal::Forbidden("this item belongs to another seller".into()));
         }
         if offer.item.gone {
             let name = offer.item.name.clone();
@@ -209,10 +203,7 @@ impl Site {
         let all = catalogue.product(&offer).await?;
         let shelf = self.shop.records.get::<goods::Shelf>(&id).await?;
         let stock = shelf.map_or(0, |shelf| shelf.stock);
-        let (goods, listing) = (
-            fields_of(item, stock),
-            offer.listing().explicit(item.category),
-        );
+        let (goods, listing) = (fields_of(item, stock), offer.listing().explicit(item.category));
         let stored = fields_from(&Form {
             shown: Some((Baseline::of(&goods), listing.clone())),
             goods,
@@ -261,12 +252,7 @@ pub(in crate::web) async fn sell(
     site.check_seller(&member).await?;
     let sold = async {
         let (settings, seller) = (site.shop.catalogue.settings(), member.party.clone());
-        let form = read(
-            &fields,
-            &Listing::default(),
-            &settings.categories,
-            site.shop.currency,
-        )?;
+        let form = read(&fields, &Listing::default(), &settings.categories, site.shop.currency)?;
         let (goods, listing) = (form.goods.checked()?, form.listing);
         // The digest covers the values too: a seller may go back and list another item.
         let digest = || hex::encode(Sha256::digest(format!("{fields:?}")));
@@ -292,8 +278,7 @@ pub(in crate::web) async fn edit(
     member: Member,
     Path(id): Path<String>,
 ) -> Page {
-    site.edit_page(&member, number(&id)?, &Fields::default(), None)
-        .await
+    site.edit_page(&member, number(&id)?, &Fields::default(), None).await
 }
 
 pub(in crate::web) async fn change(
@@ -307,12 +292,7 @@ pub(in crate::web) async fn change(
     let changed = async {
         let (settings, seller) = (site.shop.catalogue.settings(), offer.item.seller.clone());
         let current = offer.listing().explicit(offer.item.category);
-        let form = read(
-            &fields,
-            &current,
-            &settings.categories,
-            offer.price.currency,
-        )?;
+        let form = read(&fields, &current, &settings.categories, offer.price.currency)?;
         let rule = move |draft: &mut Draft<'_>| listing::save(draft, &seller, id, &form);
         site.shop.counter.run(rule).await
     };
@@ -324,8 +304,7 @@ pub(in crate::web) async fn change(
             Ok(see(&format!("/items/{id}")))
         }
         Ok(Outcome::Conflict(reason, form)) => {
-            site.edit_page(&member, id, &fields_from(&form), Some(&reason))
-                .await
+            site.edit_page(&member, id, &fields_from(&form), Some(&reason)).await
         }
         Err(refusal) => site.edit_page(&member, id, &fields, Some(&refusal)).await,
     }

@@ -56,34 +56,22 @@ pub(in crate::web) async fn act(
     let id = order_id(&fields)?;
     // Only the order's own page names the seller.
     let named = Party::of_id(fields.text("seller")).filter(|it| member.may_change(it));
-    let back = named
-        .as_ref()
-        .map_or_else(|| "/desk".to_owned(), |_| link(&id.0, &id.1));
+    let back = named.as_ref().map_or_else(|| "/desk".to_owned(), |_| link(&id.0, &id.1));
     let seller = named.unwrap_or_else(|| member.party.clone());
-    match site
-        .act_on(member.party.clone(), seller, id.clone(), &fields)
-        .await
-    {
+    match site.act_on(member.party.clone(), seller, id.clone(), &fields).await {
         Ok(fans) => {
             for fan in fans {
                 site.shop.tell(Some(fan));
             }
             Ok(see(&back))
         }
-        Err(refusal) => {
-            site.managed_page(&member, &id, &fields, Some(&refusal))
-                .await
-        }
+        Err(refusal) => site.managed_page(&member, &id, &fields, Some(&refusal)).await,
     }
 }
 
 fn tracking(fields: &Fields, prefix: &str) -> Tracking {
     let text = |name: &str| fields.text(&format!("{prefix}{name}")).into();
-    Tracking {
-        carrier: text("carrier"),
-        number: text("number"),
-        url: text("url"),
-    }
+    Tracking { carrier: text("carrier"), number: text("number"), url: text("url") }
 }
 
 impl Site {
@@ -119,17 +107,13 @@ impl Site {
                 };
                 for (item, _) in fields.with_prefix(RESTOCK).filter(|it| !it.1.is_empty()) {
                     let units = fields.number(&format!("{RESTOCK}{item}"), "Units to restock")?;
-                    let item = item
-                        .parse()
-                        .map_err(|_| Refusal::Unknown("such item".into()))?;
+                    let item = item.parse().map_err(|_| Refusal::Unknown("such item".into()))?;
                     request.returned.insert(item, units);
                 }
                 let rule = move |draft: &mut Draft<'_>| grant(draft, &seller, &id, &request);
                 counter.run(rule).await
             }
-            _ => Err(Refusal::invalid(
-                "the form names no action: reload the page",
-            )),
+            _ => Err(Refusal::invalid("the form names no action: reload the page")),
         }
     }
 
@@ -211,9 +195,7 @@ fn part(buyer: &Party, order: &Order, seller: &Party, typed: &Fields) -> Markup 
     };
     let is_shipped = order.part(seller) == PartState::Shipped;
     let is_exhausted = order.refundable(seller).minor == 0
-        && order
-            .lines_of(seller)
-            .all(|it| order.returned(it.item) == it.quantity);
+        && order.lines_of(seller).all(|it| order.returned(it.item) == it.quantity);
     html! {
         section.part {
             h2 { bdi { (seller.name()) } " " (badge(order, seller)) }

@@ -90,9 +90,7 @@ fn form(stored: Option<(u64, &Rate)>, typed: &Fields, currency: Currency) -> Mar
         typed.or_else(|| stored.map(|(_, rate)| text(rate)))
     };
     let amount = |minor: Option<i64>, rate: &Rate| {
-        minor.map_or_else(String::new, |it| {
-            Money::new(it, rate.price.currency).decimal()
-        })
+        minor.map_or_else(String::new, |it| Money::new(it, rate.price.currency).decimal())
     };
     let codes = |rate: &Rate| Vec::from_iter(rate.countries.iter().map(Country::code)).join(", ");
     html! {

@@ -80,9 +80,7 @@ fn amount(asked: &Fields) -> Result<Money, Refusal> {
 /// Performs the selected behaviour.
 pub(in crate::web) async fn act(State(site): State<Arc<Site>>, fields: Fields) -> Page {
     let provider = site.payments.named(NAME).ok_or_else(PageError::not_found)?;
-    let asked = provider
-        .read_link(fields.raw("link"))
-        .ok_or_else(unsigned)?;
+    let asked = provider.read_link(fields.raw("link")).ok_or_else(unsigned)?;
     let way = fields.text("way");
     let event = match way {
         "decline" => Event::Declined,

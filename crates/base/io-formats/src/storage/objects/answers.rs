@@ -12,11 +12,7 @@ use crate::storage::StorageError;
 /// The text that precedes the HTTP status in the library's errors.
 const STATUS: &str = "non-2xx status code: ";
 /// Cloud metadata endpoints, which the library queries if it was given no credentials.
-const METADATA_HOSTS: [&str; 3] = [
-    "169.254.169.254",
-    "169.254.170.2",
-    "metadata.google.internal",
-];
+const METADATA_HOSTS: [&str; 3] = ["169.254.169.254", "169.254.170.2", "metadata.google.internal"];
 
 /// Classifies an error of the object store at `location`.
 #[must_use]
@@ -62,12 +58,10 @@ struct Explained {
 
 impl Read for Explained {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        self.reader
-            .read(into)
-            .map_err(|error| match error.downcast() {
-                Ok(error) => io::Error::other(explain(&self.location, &error)),
-                Err(error) => error,
-            })
+        self.reader.read(into).map_err(|error| match error.downcast() {
+            Ok(error) => io::Error::other(explain(&self.location, &error)),
+            Err(error) => error,
+        })
     }
 }
 
@@ -94,10 +88,7 @@ mod tests {
     use super::*;
 
     fn generic(text: &str) -> Error {
-        Error::Generic {
-            store: "S3",
-            source: text.into(),
-        }
+        Error::Generic { store: "S3", source: text.into() }
     }
 
     #[test]

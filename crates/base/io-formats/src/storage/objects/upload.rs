@@ -110,10 +110,7 @@ impl Upload {
         let upload = match &mut self.upload {
             Some(upload) => upload,
             none => {
-                let (store, key) = (
-                    Arc::clone(&self.storage.store),
-                    self.storage.key(&self.name),
-                );
+                let (store, key) = (Arc::clone(&self.storage.store), self.storage.key(&self.name));
                 let begun = async move { store.put_multipart(&key).await };
                 none.insert(self.storage.ask(begun)?)
             }

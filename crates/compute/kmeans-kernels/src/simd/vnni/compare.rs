@@ -25,11 +25,7 @@ struct Nearest {
 impl Nearest {
     #[inline(always)]
     const fn new(index: u32, square: f32) -> Self {
-        Self {
-            index,
-            best: square,
-            second: f32::INFINITY,
-        }
+        Self { index, best: square, second: f32::INFINITY }
     }
 
     #[inline(always)]
@@ -71,10 +67,7 @@ pub(super) fn few(
     // Compute all distances first, as they are independent; then select all winners at once.
     let mut squares = [[f32::INFINITY; BATCH]; 3];
     for lane in ones(lanes) {
-        let centers = [
-            row(centroids, indexes[0][lane]),
-            row(centroids, indexes[1][lane]),
-        ];
+        let centers = [row(centroids, indexes[0][lane]), row(centroids, indexes[1][lane])];
         [squares[0][lane], squares[1][lane]] = distances_squared(row(points, rows[lane]), centers);
     }
     for lane in ones(lanes & three) {
@@ -86,10 +79,8 @@ pub(super) fn few(
         let mut nearest = Nearest::new(indexes[0][lane], squares[0][lane]);
         nearest.offer(indexes[1][lane], squares[1][lane]);
         nearest.offer(indexes[2][lane], squares[2][lane]);
-        let (upper, lower) = (
-            above(nearest.best, block.relative),
-            below(nearest.second, block.relative),
-        );
+        let (upper, lower) =
+            (above(nearest.best, block.relative), below(nearest.second, block.relative));
         // With infinite squares, the other lanes stay as they are.
         outcome.index[lane] = nearest.index;
         outcome.upper[lane] =

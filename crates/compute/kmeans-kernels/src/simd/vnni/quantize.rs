@@ -40,10 +40,7 @@ impl<'a> Rows<'a> {
         for lane in 0..BATCH {
             largest = largest.max(numbers[lane]);
         }
-        assert!(
-            (largest as usize) < points.rows(),
-            "rows are of these points"
-        );
+        assert!((largest as usize) < points.rows(), "rows are of these points");
         Self { numbers, points }
     }
 
@@ -129,11 +126,7 @@ impl<'a> Rows<'a> {
                 }
             }
         }
-        Rounded {
-            scale,
-            norms,
-            residuals,
-        }
+        Rounded { scale, norms, residuals }
     }
 
     /// The largest magnitude of a coordinate.
@@ -151,10 +144,7 @@ impl<'a> Rows<'a> {
             });
         }
         let [a, b, c, d] = largest;
-        let (low, high) = (
-            _mm512_range_ps::<LARGER>(a, b),
-            _mm512_range_ps::<LARGER>(c, d),
-        );
+        let (low, high) = (_mm512_range_ps::<LARGER>(a, b), _mm512_range_ps::<LARGER>(c, d));
         _mm512_reduce_max_ps(_mm512_range_ps::<LARGER>(low, high))
     }
 
@@ -200,12 +190,8 @@ fn pack([a, b, c, d]: [__m512i; QUAD]) -> __m512i {
 #[target_feature(enable = "avx512f")]
 #[inline]
 fn add_lanes([a, b, c, d]: [__m512; QUAD]) -> __m512 {
-    let pairs = |a, b| {
-        _mm512_add_ps(
-            _mm512_shuffle_ps::<0x88>(a, b),
-            _mm512_shuffle_ps::<0xdd>(a, b),
-        )
-    };
+    let pairs =
+        |a, b| _mm512_add_ps(_mm512_shuffle_ps::<0x88>(a, b), _mm512_shuffle_ps::<0xdd>(a, b));
     pairs(pairs(a, b), pairs(c, d))
 }
 
@@ -214,10 +200,7 @@ fn add_lanes([a, b, c, d]: [__m512; QUAD]) -> __m512 {
 #[inline]
 fn add_quarters([a, b, c, d]: [__m512; QUAD]) -> __m512 {
     let pairs = |a, b| {
-        _mm512_add_ps(
-            _mm512_shuffle_f32x4::<0x88>(a, b),
-            _mm512_shuffle_f32x4::<0xdd>(a, b),
-        )
+        _mm512_add_ps(_mm512_shuffle_f32x4::<0x88>(a, b), _mm512_shuffle_f32x4::<0xdd>(a, b))
     };
     pairs(pairs(a, b), pairs(c, d))
 }
@@ -229,10 +212,5 @@ fn transpose_quarters([a, b, c, d]: [__m512; QUAD]) -> [__m512; QUAD] {
     let even = |a, b| _mm512_shuffle_f32x4::<0x88>(a, b);
     let odd = |a, b| _mm512_shuffle_f32x4::<0xdd>(a, b);
     let (low, high) = ([even(a, b), even(c, d)], [odd(a, b), odd(c, d)]);
-    [
-        even(low[0], low[1]),
-        even(high[0], high[1]),
-        odd(low[0], low[1]),
-        odd(high[0], high[1]),
-    ]
+    [even(low[0], low[1]), even(high[0], high[1]), odd(low[0], low[1]), odd(high[0], high[1])]
 }

@@ -144,9 +144,6 @@ impl Ranking {
 #[inline]
 fn insert<const N: usize>(list: &mut [__m512i; N], mut key: __m512i) {
     for rank in 0..N {
-        (list[rank], key) = (
-            _mm512_min_epi32(list[rank], key),
-            _mm512_max_epi32(list[rank], key),
-        );
+        (list[rank], key) = (_mm512_min_epi32(list[rank], key), _mm512_max_epi32(list[rank], key));
     }
 }

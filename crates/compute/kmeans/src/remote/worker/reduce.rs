@@ -28,10 +28,7 @@ pub(super) async fn reduce(
     }
     let keys = (request.partition as usize..count).step_by(request.reducers as usize);
     let mut total = Sums::zero(keys.len(), dimension);
-    let fetches = request
-        .sources
-        .iter()
-        .map(|source| fetch(state, &request, source));
+    let fetches = request.sources.iter().map(|source| fetch(state, &request, source));
     let mut missing = Vec::new();
     for (source, fetched) in request.sources.iter().zip(join_all(fetches).await) {
         match fetched {
@@ -47,10 +44,7 @@ pub(super) async fn reduce(
         }
     }
     if !missing.is_empty() {
-        return Ok(proto::ReduceReply {
-            missing,
-            ..proto::ReduceReply::default()
-        });
+        return Ok(proto::ReduceReply { missing, ..proto::ReduceReply::default() });
     }
     if let Some(directory) = &request.directory {
         write_centers(Path::new(directory), &request, &total).map_err(|error| {
@@ -90,9 +84,7 @@ async fn fetch(
         reducers: request.reducers,
     });
     let reply = tokio::time::timeout(FETCH_TIMEOUT, fetch).await;
-    let reply = reply
-        .map_err(|_| Status::deadline_exceeded("no answer"))??
-        .into_inner();
+    let reply = reply.map_err(|_| Status::deadline_exceeded("no answer"))??.into_inner();
     Ok((codec::to_u64(&reply.counts)?, codec::to_i64(&reply.sums)?))
 }
 
@@ -107,21 +99,13 @@ fn write_centers(
     let scale = Scale::from_exponent(request.scale);
     let dimension = request.dimension as usize;
     let mut text = String::new();
-    let rows = total
-        .sums
-        .chunks_exact(dimension)
-        .zip(&total.counts)
-        .enumerate();
+    let rows = total.sums.chunks_exact(dimension).zip(&total.counts).enumerate();
     for (at, (sums, &count)) in rows.filter(|(_, (_, count))| **count > 0) {
         let key = request.partition as usize + at * request.reducers as usize;
         let shifted = sums.iter().zip(&request.shift);
-        let center: Vec<f64> = shifted
-            .map(|(&sum, shift)| scale.mean(sum, count) + shift)
-            .collect();
+        let center: Vec<f64> =
+            shifted.map(|(&sum, shift)| scale.mean(sum, count) + shift).collect();
         text.push_str(&format!("{key},{}\n", coordinates(&center)));
     }
-    std::fs::write(
-        directory.join(format!("R{}.txt", request.partition + 1)),
-        text,
-    )
+    std::fs::write(directory.join(format!("R{}.txt", request.partition + 1)), text)
 }

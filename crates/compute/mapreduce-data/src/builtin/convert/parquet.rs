@@ -114,21 +114,13 @@ struct Observed {
 }
 
 impl Observed {
-    const NOTHING: Self = Self {
-        kind: ColumnType::Null,
-        whole: 0,
-        scale: 0,
-        is_too_precise: false,
-        is_float: false,
-    };
+    const NOTHING: Self =
+        Self { kind: ColumnType::Null, whole: 0, scale: 0, is_too_precise: false, is_float: false };
 
     fn of(cell: &Cell<'_>, column: Kind) -> Self {
         let (kind, text) = (ColumnType::of(cell, column), cell.text().trim_ascii());
         if !(ColumnType::Int64..=ColumnType::Double).contains(&kind) {
-            return Self {
-                kind,
-                ..Self::NOTHING
-            };
+            return Self { kind, ..Self::NOTHING };
         }
         let [whole, fraction] = split_point(text.strip_prefix(b"-").unwrap_or(text));
         let is_float = !whole.iter().chain(fraction).all(u8::is_ascii_digit);
@@ -236,9 +228,8 @@ pub(super) fn infer_types(
         let shares = splits.chunks(splits.len().div_ceil(threads).max(1));
         let scans = shares.map(|share| scope.spawn(|| scan(&schema, share, cancel)));
         for scan in scans.collect::<Vec<_>>() {
-            let (found, keys) = scan
-                .join()
-                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+            let (found, keys) =
+                scan.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
             for (known, found) in types.iter_mut().zip(found) {
                 known.merge(found);
             }
@@ -297,9 +288,8 @@ fn scan(
         while let Some(block) = reader.next_block()? {
             cancel.check()?;
             // The map task reports or skips a bad row, with its line number.
-            let rows = block
-                .records()
-                .filter_map(|(at, record)| decoder.decode(at, record).ok()?);
+            let rows =
+                block.records().filter_map(|(at, record)| decoder.decode(at, record).ok()?);
             for row in rows {
                 for ((known, cell), column) in
                     types.iter_mut().zip(&row.cells).zip(schema.columns())
@@ -346,36 +336,22 @@ pub(super) struct Writer {
 impl Writer {
     pub(super) fn new(schema: &Schema, types: &str) -> Result<Self, UserError> {
         let types: Vec<ColumnType> = serde_json::from_str(types).map_err(failed)?;
-        let fields = types
-            .iter()
-            .zip(schema.names())
-            .map(|(kind, name)| kind.field(name));
+        let fields = types.iter().zip(schema.names()).map(|(kind, name)| kind.field(name));
         let fields = fields.collect::<Result<_, _>>().map_err(failed)?;
-        let root = Type::group_type_builder("schema")
-            .with_fields(fields)
-            .build();
-        let properties = WriterProperties::builder()
-            .set_compression(Compression::SNAPPY)
-            .build();
+        let root = Type::group_type_builder("schema").with_fields(fields).build();
+        let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).build();
         let file = SerializedFileWriter::new(
             Vec::new(),
             Arc::new(root.map_err(failed)?),
             Arc::new(properties),
         );
-        Ok(Self {
-            file: file.map_err(failed)?,
-            types,
-            rows: Vec::new(),
-            starts: Vec::new(),
-        })
+        Ok(Self { file: file.map_err(failed)?, types, rows: Vec::new(), starts: Vec::new() })
     }
 
     fn write_row_group(&mut self) -> Result<(), ParquetError> {
         let mut group = self.file.next_row_group()?;
         for kind in &self.types {
-            let mut column = group
-                .next_column()?
-                .expect("there is a column for every type");
+            let mut column = group.next_column()?.expect("there is a column for every type");
             let cells = self.starts.iter_mut().map(|at| next_cell(&self.rows, at));
             match kind {
                 ColumnType::Boolean => write::<BoolType>(&mut column, cells, parse),
@@ -386,10 +362,7 @@ impl Writer {
                 }
                 ColumnType::Decimal(_, scale) => {
                     write::<FixedLenByteArrayType>(&mut column, cells, |text| {
-                        Ok(unscaled::<i128>(text, *scale)?
-                            .to_be_bytes()
-                            .to_vec()
-                            .into())
+                        Ok(unscaled::<i128>(text, *scale)?.to_be_bytes().to_vec().into())
                     })
                 }
                 ColumnType::Null | ColumnType::BigInteger | ColumnType::String => {
@@ -459,10 +432,7 @@ fn write<'a, T: DataType>(
         levels.push(i16::from(cell.is_some()));
         values.extend(cell.map(&convert).transpose()?);
     }
-    column
-        .typed::<T>()
-        .write_batch(&values, Some(&levels), None)
-        .map(drop)
+    column.typed::<T>().write_batch(&values, Some(&levels), None).map(drop)
 }
 
 fn parse<T: core::str::FromStr>(text: &[u8]) -> Result<T, ParquetError> {

@@ -236,10 +236,7 @@ fn pack(text: &[u8]) -> [u64; 2] {
     if let (Some(first), Some(last)) = (text.first_chunk(), text.last_chunk()) {
         return [*first, *last].map(|half| u32::from_le_bytes(half).into());
     }
-    [
-        text.iter().fold(0, |all, byte| all << 8 | u64::from(*byte)),
-        0,
-    ]
+    [text.iter().fold(0, |all, byte| all << 8 | u64::from(*byte)), 0]
 }
 
 #[cfg(test)]
@@ -253,12 +250,9 @@ mod tests {
             texts.push(vec![0; len]);
             texts.extend((0..len).map(|one| (0..len).map(|at| u8::from(at == one)).collect()));
         }
-        let texts = texts
-            .iter()
-            .flat_map(|text| [Value::Text(text), Value::Field(text, b',')]);
-        let values: Vec<Value<'_>> = texts
-            .chain([Value::Null, Value::Integer(0), Value::Float(0.0)])
-            .collect();
+        let texts = texts.iter().flat_map(|text| [Value::Text(text), Value::Field(text, b',')]);
+        let values: Vec<Value<'_>> =
+            texts.chain([Value::Null, Value::Integer(0), Value::Float(0.0)]).collect();
         let mut ids = Ids::default();
         for _ in 0..2 {
             let codes: Vec<Code> = values.iter().map(|value| ids.code(*value)).collect();

@@ -144,8 +144,7 @@ impl GroupMapper {
                 continue;
             }
             for key in &self.keys {
-                self.dialect
-                    .write_separator(&key.separator, &mut self.fragments);
+                self.dialect.write_separator(&key.separator, &mut self.fragments);
                 let kind = key.column.kind;
                 let value = batch.get(row, key.index);
                 check_encoding(self.dialect, row, value)?;
@@ -238,8 +237,7 @@ impl GroupMapper {
 
     fn bytes(&self) -> usize {
         let keys = self.keys.iter();
-        keys.map(|key| key.values.bytes() + key.pairs.bytes())
-            .sum::<usize>()
+        keys.map(|key| key.values.bytes() + key.pairs.bytes()).sum::<usize>()
             + self.fragments.len()
             + size_of_val(&self.ends[..])
             + size_of_val(&self.states[..])
@@ -408,7 +406,5 @@ fn check_encoding(
     if dialect != Dialect::Json {
         return Ok(());
     }
-    value
-        .check_utf8()
-        .map_err(|reason| (row, UserError::Input(reason)))
+    value.check_utf8().map_err(|reason| (row, UserError::Input(reason)))
 }

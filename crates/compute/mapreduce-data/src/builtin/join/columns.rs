@@ -39,10 +39,7 @@ impl Rendered {
         let bytes = &mut self.bytes;
         bytes.truncate(self.ranges.last().map_or(0, |last| last.1));
         if kept == 0 {
-            write(
-                vector.map_or_else(|| batch.get(0, column), |_| Value::Null),
-                bytes,
-            );
+            write(vector.map_or_else(|| batch.get(0, column), |_| Value::Null), bytes);
             self.null = (0, bytes.len());
         }
         if let Some(vector) = vector {
@@ -57,10 +54,7 @@ impl Rendered {
             );
         }
         bytes.extend_from_slice(&[0; COPY_BYTES]);
-        Fragments {
-            rendered: self,
-            indexes: vector.map_or(&[], |vector| &vector.indexes),
-        }
+        Fragments { rendered: self, indexes: vector.map_or(&[], |vector| &vector.indexes) }
     }
 }
 
@@ -68,12 +62,7 @@ impl Fragments<'_> {
     /// Appends a row's fragment, and returns its length.
     #[inline(always)]
     pub(super) fn append(&self, row: usize, out: &mut Vec<u8>) -> usize {
-        let Rendered {
-            bytes,
-            ranges,
-            null,
-            ..
-        } = self.rendered;
+        let Rendered { bytes, ranges, null, .. } = self.rendered;
         let index = *self.indexes.get(row).unwrap_or(&Vector::NULL);
         let (start, end) = *ranges.get(index as usize).unwrap_or(null);
         let (before, len) = (out.len(), end - start);

@@ -51,11 +51,7 @@ pub(super) struct Side {
 
 impl JoinArgs {
     pub(super) fn parse(arguments: &Arguments<'_>) -> Result<Self, SpecError> {
-        let key_argument = if arguments.value("on").is_some() {
-            "on"
-        } else {
-            "key"
-        };
+        let key_argument = if arguments.value("on").is_some() { "on" } else { "key" };
         let wrong = |reason| arguments.error(key_argument, reason);
         let keys = match (arguments.value("key"), arguments.value("on")) {
             (None, None) => None,
@@ -70,17 +66,10 @@ impl JoinArgs {
                     let (left, right) = item.split_once('=').unwrap_or((&item, &item));
                     (left.trim().to_owned(), right.trim().to_owned())
                 });
-                Some(<[Vec<String>; 2]>::from(
-                    pairs.collect::<(Vec<_>, Vec<_>)>(),
-                ))
+                Some(<[Vec<String>; 2]>::from(pairs.collect::<(Vec<_>, Vec<_>)>()))
             }
         };
-        if keys
-            .iter()
-            .flatten()
-            .flatten()
-            .any(|name| name.is_empty() || name == "0")
-        {
+        if keys.iter().flatten().flatten().any(|name| name.is_empty() || name == "0") {
             return Err(wrong("must be a column name, or a position counted from 1"));
         }
         let kept = match arguments.value("how").unwrap_or("inner") {
@@ -91,12 +80,7 @@ impl JoinArgs {
             _ => return Err(arguments.error("how", "must be inner, left, right or full")),
         };
         let table = TableArgs::parse(arguments)?;
-        Ok(Self {
-            table,
-            keys,
-            key_argument,
-            kept,
-        })
+        Ok(Self { table, keys, key_argument, kept })
     }
 
     /// The plan of an inner join of delimited lines by position, which needs no schema. Jobs that
@@ -106,18 +90,10 @@ impl JoinArgs {
             return None;
         }
         let delimiters = self.table.delimiters.unwrap_or([b'\t'; 2]);
-        let side = |at| {
-            Some(Side {
-                keys: vec![self.position(at)?],
-                ..Side::default()
-            })
-        };
+        let side = |at| Some(Side { keys: vec![self.position(at)?], ..Side::default() });
         Some(JoinPlan {
             dialect: Dialect::Csv(delimiters[0]),
-            keys: vec![Column {
-                name: String::new(),
-                kind: Kind::Text,
-            }],
+            keys: vec![Column { name: String::new(), kind: Kind::Text }],
             sides: [side(0)?, side(1)?],
             has_header: false,
             mixed_keys: Vec::new(),
@@ -133,11 +109,7 @@ impl JoinArgs {
             _ => "tab".to_owned(),
         };
         let (left, right) = (name(left.or(right)), name(right.or(left)));
-        Ok(if left == right {
-            left
-        } else {
-            format!("{left} {right}")
-        })
+        Ok(if left == right { left } else { format!("{left} {right}") })
     }
 
     pub(super) fn plan(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, JoinPlan), TaskError> {
@@ -149,11 +121,7 @@ impl JoinArgs {
         names.extend(shared);
         left.suggest_names(&names);
         right.suggest_names(&names);
-        let dialect = self
-            .table
-            .output
-            .or_else(|| left.dialect())
-            .or_else(|| right.dialect());
+        let dialect = self.table.output.or_else(|| left.dialect()).or_else(|| right.dialect());
         let ((left, mut splits), (right, more)) = (left.finish()?, right.finish()?);
         splits.extend(more);
         let plan = self.bind([left, right], dialect.unwrap_or(Dialect::Csv(b'\t')))?;
@@ -191,15 +159,11 @@ impl JoinArgs {
         // By default, the second input's column with the name of the first input's first column.
         let first = schemas[0].names().next().filter(|_| schemas[0].is_named());
         let same = first.filter(|first| schemas[1].names().any(|name| name == *first));
-        let default = [
-            vec![first.unwrap_or("1").to_owned()],
-            vec![same.unwrap_or("1").to_owned()],
-        ];
+        let default = [vec![first.unwrap_or("1").to_owned()], vec![same.unwrap_or("1").to_owned()]];
         let find = |side: usize, input: &str| {
             let names = self.keys.as_ref().unwrap_or(&default)[side].iter();
-            let found: Result<Vec<usize>, String> = names
-                .map(|name| tables::column(&schemas[side], name, true))
-                .collect();
+            let found: Result<Vec<usize>, String> =
+                names.map(|name| tables::column(&schemas[side], name, true)).collect();
             found.map_err(|reason| {
                 let reason = format!("in the {input} input, {reason}");
                 SpecError::argument("join", self.key_argument, &reason)
@@ -212,10 +176,7 @@ impl JoinArgs {
         let [left_keys, right_keys] = self.find_keys(&schemas)?;
         let is_named = schemas.each_ref().map(Schema::is_named);
         let key = |(left, right): (&usize, &usize)| {
-            let both = [
-                schemas[0].columns().get(*left),
-                schemas[1].columns().get(*right),
-            ];
+            let both = [schemas[0].columns().get(*left), schemas[1].columns().get(*right)];
             let kinds = both.iter().flatten().map(|column| column.kind);
             let named = both[usize::from(!is_named[0] && is_named[1])].or(both[1]);
             Column {
@@ -233,14 +194,9 @@ impl JoinArgs {
         let needs_columns =
             dialect == Dialect::Json || self.kept != [false; 2] || self.table.null.is_some();
         let has_header = is_named.contains(&true)
-            && schemas
-                .iter()
-                .all(|schema| schema.is_named() || schema.columns().is_empty());
+            && schemas.iter().all(|schema| schema.is_named() || schema.columns().is_empty());
         let mut side = |schema: Schema, keys: Vec<usize>, is_kept| {
-            let others = schema
-                .names()
-                .enumerate()
-                .filter(|(at, _)| !keys.contains(at));
+            let others = schema.names().enumerate().filter(|(at, _)| !keys.contains(at));
             let names = others.map(|(_, name)| {
                 let mut name = name.to_owned();
                 while !taken.insert(name.clone()) {
@@ -251,20 +207,12 @@ impl JoinArgs {
             let names = names.collect();
             let schema =
                 (schema.is_named() || schema.has_partitions() || needs_columns).then_some(schema);
-            Side {
-                schema,
-                keys,
-                names,
-                is_kept,
-            }
+            Side { schema, keys, names, is_kept }
         };
         let [left, right] = schemas;
         Ok(JoinPlan {
             dialect,
-            sides: [
-                side(left, left_keys, self.kept[0]),
-                side(right, right_keys, self.kept[1]),
-            ],
+            sides: [side(left, left_keys, self.kept[0]), side(right, right_keys, self.kept[1])],
             keys,
             has_header,
             mixed_keys,
@@ -275,9 +223,7 @@ impl JoinArgs {
 
 impl JoinPlan {
     pub(super) fn header(&self) -> Option<Vec<u8>> {
-        self.dialect
-            .header(self.names())
-            .filter(|_| self.has_header)
+        self.dialect.header(self.names()).filter(|_| self.has_header)
     }
 
     /// The start of every key's fragment that is left out of the shuffle, where only the first
@@ -307,11 +253,7 @@ impl JoinPlan {
         let cells = row.cells.iter().enumerate();
         let cells = cells.filter(|(index, _)| !side.keys.contains(index));
         // Lines without a schema may be longer than the first; they are written as CSV.
-        let names = side
-            .names
-            .iter()
-            .map(String::as_str)
-            .chain(core::iter::repeat(""));
+        let names = side.names.iter().map(String::as_str).chain(core::iter::repeat(""));
         for (name, (_, cell)) in names.zip(cells) {
             self.dialect.push(name, cell, fragment);
         }
@@ -327,21 +269,14 @@ impl JoinPlan {
 
     fn names(&self) -> impl Iterator<Item = &str> {
         let others = self.sides.iter().flat_map(|side| &side.names);
-        self.keys
-            .iter()
-            .map(|key| &key.name)
-            .chain(others)
-            .map(String::as_str)
+        self.keys.iter().map(|key| &key.name).chain(others).map(String::as_str)
     }
 }
 
 /// The first input's names for the keys that are numbers in one input and text in the other.
 fn mixed_keys(schemas: &[Schema; 2], [left, right]: [&[usize]; 2]) -> Vec<String> {
     let name = |(left, right): (&usize, &usize)| {
-        let (left, right) = (
-            schemas[0].columns().get(*left)?,
-            schemas[1].columns().get(*right)?,
-        );
+        let (left, right) = (schemas[0].columns().get(*left)?, schemas[1].columns().get(*right)?);
         let kinds = [left.kind, right.kind];
         (kinds.contains(&Kind::Number) && kinds.contains(&Kind::Text)).then(|| left.name.clone())
     };

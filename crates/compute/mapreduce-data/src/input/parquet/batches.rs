@@ -91,10 +91,7 @@ impl Batches {
             next_group: 0,
             left: 0,
             readers: Vec::new(),
-            batch: Batch {
-                position: ROW_POSITIONS,
-                ..Batch::default()
-            },
+            batch: Batch { position: ROW_POSITIONS, ..Batch::default() },
             digest: StreamDigest::new(),
             contents: Contents::default(),
         }))
@@ -114,10 +111,7 @@ impl Batches {
 
     /// The rows so far, the size of their row groups, and the digest of the chosen columns in them.
     pub(crate) fn contents(&self) -> Contents {
-        Contents {
-            digest: self.digest.finish(),
-            ..self.contents
-        }
+        Contents { digest: self.digest.finish(), ..self.contents }
     }
 
     fn advance(&mut self) -> Result<bool> {

@@ -59,10 +59,9 @@ impl ChunkReader for Chunks {
         Ok(match self {
             Self::File(file) => Chunk::File(file.get_read(start)?),
             #[cfg(feature = "objects")]
-            Self::Object(object) => Chunk::Object {
-                object: std::sync::Arc::clone(object),
-                at: start,
-            },
+            Self::Object(object) => {
+                Chunk::Object { object: std::sync::Arc::clone(object), at: start }
+            }
             Self::Memory(bytes) => Chunk::Memory(bytes.get_read(start)?),
         })
     }
@@ -91,10 +90,7 @@ impl ChunkReader for Chunks {
                     return Ok(first.slice(..length));
                 }
                 let mut all = Vec::new();
-                let piece = Chunk::Object {
-                    object: std::sync::Arc::clone(object),
-                    at: start,
-                };
+                let piece = Chunk::Object { object: std::sync::Arc::clone(object), at: start };
                 piece.take(length as u64).read_to_end(&mut all)?;
                 if all.len() < length {
                     return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());

@@ -62,9 +62,7 @@ fn read_mended(chunks: &Chunks) -> Option<ParquetMetaData> {
     let tail = chunks.get_bytes(end, 8).ok()?;
     let length = u32::from_le_bytes(*tail.first_chunk()?);
     let start = end.checked_sub(u64::from(length))?;
-    let footer = chunks
-        .get_bytes(start, usize::try_from(length).ok()?)
-        .ok()?;
+    let footer = chunks.get_bytes(start, usize::try_from(length).ok()?).ok()?;
     ParquetMetaDataReader::decode_metadata(&without_extras(&footer)?).ok()
 }
 

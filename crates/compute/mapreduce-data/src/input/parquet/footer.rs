@@ -16,11 +16,7 @@ const STRUCT: u8 = 12;
 /// Returns the footer without those fields; `None` if it cannot be parsed.
 pub(super) fn without_extras(footer: &[u8]) -> Option<Vec<u8>> {
     let mut kept = Vec::with_capacity(footer.len());
-    Cursor {
-        bytes: footer,
-        at: 0,
-    }
-    .copy(&PATH, &mut kept)?;
+    Cursor { bytes: footer, at: 0 }.copy(&PATH, &mut kept)?;
     Some(kept)
 }
 

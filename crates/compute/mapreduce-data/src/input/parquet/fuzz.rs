@@ -52,11 +52,7 @@ pub(crate) fn run(bytes: &[u8]) {
 pub(crate) fn samples() -> Vec<Vec<u8>> {
     let numbers = "message m { required double x; optional int64 n; }";
     let names = "message m { required double x; required binary name (UTF8); }";
-    let packed = [
-        Compression::UNCOMPRESSED,
-        Compression::SNAPPY,
-        Compression::LZ4_RAW,
-    ];
+    let packed = [Compression::UNCOMPRESSED, Compression::SNAPPY, Compression::LZ4_RAW];
     let each = packed.into_iter().flat_map(|packed| {
         [numbers, names].map(|schema| write(schema, packed).expect("memory takes everything"))
     });

@@ -28,11 +28,7 @@ impl Hybrid {
         if width > 32 {
             return Err(damaged("an index has more than 32 bits"));
         }
-        Ok(Self {
-            bytes,
-            width: width.into(),
-            ..Self::default()
-        })
+        Ok(Self { bytes, width: width.into(), ..Self::default() })
     }
 
     /// Skips the next `count` values if one run repeats `value` that often.

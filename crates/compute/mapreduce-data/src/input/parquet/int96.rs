@@ -29,11 +29,7 @@ pub(super) fn text(bytes: &[u8]) -> Option<String> {
                   stored as a date long before year 1"
     )]
     let micros = nanos.div_euclid(1_000) as i64;
-    Some(format!(
-        "{}{:03} +00:00",
-        timestamp(micros, 6),
-        nanos.rem_euclid(1_000)
-    ))
+    Some(format!("{}{:03} +00:00", timestamp(micros, 6), nanos.rem_euclid(1_000)))
 }
 
 /// The metadata for reading a file's INT96 columns as bytes; `None` if it has no such column.
@@ -43,9 +39,7 @@ pub(super) fn as_bytes(metadata: &ParquetMetaData) -> Result<Option<ParquetMetaD
     if !file.schema_descr().columns().iter().any(is_int96) {
         return Ok(None);
     }
-    let schema = Arc::new(SchemaDescriptor::new(retype(
-        &file.schema_descr().root_schema_ptr(),
-    )));
+    let schema = Arc::new(SchemaDescriptor::new(retype(&file.schema_descr().root_schema_ptr())));
     let chunk = |(chunk, column): (&ColumnChunkMetaData, &ColumnDescPtr)| {
         ColumnChunkMetaData::builder(Arc::clone(column))
             .set_compression(chunk.compression())
@@ -63,11 +57,7 @@ pub(super) fn as_bytes(metadata: &ParquetMetaData) -> Result<Option<ParquetMetaD
             .set_column_metadata(chunks.collect::<Result<_>>()?)
             .build()
     };
-    let groups = metadata
-        .row_groups()
-        .iter()
-        .map(group)
-        .collect::<Result<_>>()?;
+    let groups = metadata.row_groups().iter().map(group).collect::<Result<_>>()?;
     let file = FileMetaData::new(file.version(), file.num_rows(), None, None, schema, None);
     Ok(Some(ParquetMetaData::new(file, groups)))
 }
@@ -100,9 +90,6 @@ mod tests {
         let day = i32::try_from(nanos.div_euclid(DAY_NANOS) + EPOCH_DAY).unwrap();
         let nanos = i64::try_from(nanos.rem_euclid(DAY_NANOS)).unwrap();
         let bytes = [&nanos.to_le_bytes()[..], &day.to_le_bytes()].concat();
-        assert_eq!(
-            text(&bytes).unwrap(),
-            "+290000-12-30 23:00:00.000000000 +00:00"
-        );
+        assert_eq!(text(&bytes).unwrap(), "+290000-12-30 23:00:00.000000000 +00:00");
     }
 }

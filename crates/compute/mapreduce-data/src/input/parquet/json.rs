@@ -49,17 +49,16 @@ pub(super) fn kind(node: &Type) -> Kind {
     if node.is_group() || info.repetition() == Repetition::REPEATED {
         return Kind::Nested;
     }
-    let is_time = matches!(
-        info.logical_type_ref(),
-        Some(LogicalType::Timestamp(_) | LogicalType::Time(_))
-    ) || matches!(
-        info.converted_type(),
-        ConvertedType::DATE
-            | ConvertedType::TIME_MILLIS
-            | ConvertedType::TIME_MICROS
-            | ConvertedType::TIMESTAMP_MILLIS
-            | ConvertedType::TIMESTAMP_MICROS
-    );
+    let is_time =
+        matches!(info.logical_type_ref(), Some(LogicalType::Timestamp(_) | LogicalType::Time(_)))
+            || matches!(
+                info.converted_type(),
+                ConvertedType::DATE
+                    | ConvertedType::TIME_MILLIS
+                    | ConvertedType::TIME_MICROS
+                    | ConvertedType::TIMESTAMP_MILLIS
+                    | ConvertedType::TIMESTAMP_MICROS
+            );
     let is_number = info.converted_type() == ConvertedType::DECIMAL
         || info.logical_type_ref() == Some(&LogicalType::Float16);
     match node.get_physical_type() {
@@ -102,11 +101,7 @@ fn descend(node: Option<&Type>, is_wanted: impl Fn(&Type) -> bool) -> Option<&Ty
 }
 
 fn children(node: &Type) -> &[TypePtr] {
-    if node.is_group() {
-        node.get_fields()
-    } else {
-        &[]
-    }
+    if node.is_group() { node.get_fields() } else { &[] }
 }
 
 fn child(node: Option<&Type>, at: usize) -> Option<&Type> {
@@ -221,9 +216,7 @@ const fn digits(unit: TimeUnit) -> u32 {
 }
 
 fn uuid(bytes: &[u8]) -> String {
-    let number = bytes
-        .iter()
-        .fold(0, |all, byte| all << 8 | u128::from(*byte));
+    let number = bytes.iter().fold(0, |all, byte| all << 8 | u128::from(*byte));
     let mut text = format!("{number:032x}");
     for at in [20, 16, 12, 8] {
         text.insert(at, '-');

@@ -32,11 +32,7 @@ pub(crate) fn list_columns(chunks: Chunks) -> io::Result<Vec<(usize, String, usi
                     break;
                 }
             }
-            found.push((
-                leaf,
-                schema.get_column_root(leaf).name().to_owned(),
-                values.len(),
-            ));
+            found.push((leaf, schema.get_column_root(leaf).name().to_owned(), values.len()));
         }
         Ok(found)
     })
@@ -64,22 +60,16 @@ struct Levels {
 
 impl Lists {
     pub(crate) fn open(chunks: Chunks, group: u64, leaf: usize) -> io::Result<Self> {
-        guarded(|| {
-            Self::new(
-                &TableFile::open(chunks, |_| true)?,
-                usize::try_from(group)?,
-                leaf,
-            )
-        })
+        guarded(|| Self::new(&TableFile::open(chunks, |_| true)?, usize::try_from(group)?, leaf))
     }
 
     /// Appends the next row's list. A null element is NaN; a null list is empty.
     pub(crate) fn next_into(&mut self, values: &mut Vec<f64>) -> io::Result<()> {
         guarded(|| match self.read(values)? {
             true => Ok(()),
-            false => Err(ParquetError::EOF(
-                "a column has fewer rows than its row group".to_owned(),
-            )),
+            false => {
+                Err(ParquetError::EOF("a column has fewer rows than its row group".to_owned()))
+            }
         })
     }
 
@@ -90,11 +80,7 @@ impl Lists {
         Ok(Self {
             reader,
             stored: Stored::of(&column).ok_or_else(no_numbers)?,
-            levels: Levels {
-                column,
-                definitions: Vec::new(),
-                repetitions: Vec::new(),
-            },
+            levels: Levels { column, definitions: Vec::new(), repetitions: Vec::new() },
         })
     }
 

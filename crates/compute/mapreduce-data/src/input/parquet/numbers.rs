@@ -27,20 +27,13 @@ pub(crate) fn inspect(location: &str, chunks: Chunks) -> Result<Table, InputErro
         let indexes = index_columns(file);
         let columns = file.schema_descr().columns().iter().map(|column| {
             let name = column.path().string();
-            TableColumn {
-                objection: objection(column),
-                is_index: indexes.contains(&name),
-                name,
-            }
+            TableColumn { objection: objection(column), is_index: indexes.contains(&name), name }
         });
         let groups = metadata.row_groups().iter().map(|group| NumberGroup {
             rows: u64::try_from(group.num_rows()).unwrap_or(0),
             bytes: u64::try_from(group.compressed_size()).unwrap_or(0),
         });
-        Ok(Table {
-            columns: columns.collect(),
-            groups: groups.collect(),
-        })
+        Ok(Table { columns: columns.collect(), groups: groups.collect() })
     });
     table.map_err(|error| InputError::io(location, error))
 }
@@ -51,9 +44,7 @@ fn objection(column: &ColumnDescriptor) -> Option<String> {
     if column.path().parts().len() > 1 || column.max_rep_level() > 0 {
         return Some("is nested: a coordinate needs a column of its own".to_owned());
     }
-    Stored::of(column)
-        .is_none()
-        .then(|| format!("({kind}) is not numeric"))
+    Stored::of(column).is_none().then(|| format!("({kind}) is not numeric"))
 }
 
 /// The columns that pandas wrote for its index.
@@ -62,9 +53,7 @@ fn index_columns(file: &FileMetaData) -> Vec<String> {
     let said = pairs
         .filter(|pair| pair.key == "pandas")
         .find_map(|pair| serde_json::from_str::<Value>(pair.value.as_deref()?).ok());
-    let columns = said
-        .as_ref()
-        .and_then(|said| said["index_columns"].as_array());
+    let columns = said.as_ref().and_then(|said| said["index_columns"].as_array());
     let names = columns.into_iter().flatten().filter_map(Value::as_str);
     names.map(str::to_owned).collect()
 }
@@ -189,7 +178,5 @@ fn read<T: DataType>(
     if records == count && values.len() == count {
         return Ok(());
     }
-    Err(ParquetError::EOF(
-        "a column has fewer values than its row group has rows".to_owned(),
-    ))
+    Err(ParquetError::EOF("a column has fewer values than its row group has rows".to_owned()))
 }

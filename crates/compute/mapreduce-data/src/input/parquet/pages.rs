@@ -117,19 +117,12 @@ impl Pages {
             }
             Page::DictionaryPage { .. } => return Err(damaged("a dictionary follows other pages")),
             Page::DataPage { .. } if self.column.max_def_level() == 0 => Bytes::new(),
-            Page::DataPage {
-                def_level_encoding: Encoding::RLE,
-                ..
-            } => {
+            Page::DataPage { def_level_encoding: Encoding::RLE, .. } => {
                 let len = length(&body)?;
                 take(&mut body, 4 + len)?.slice(4..)
             }
             Page::DataPage { .. } => return Err(damaged("its levels have an undeclared encoding")),
-            Page::DataPageV2 {
-                rep_levels_byte_len,
-                def_levels_byte_len,
-                ..
-            } => {
+            Page::DataPageV2 { rep_levels_byte_len, def_levels_byte_len, .. } => {
                 take(&mut body, *rep_levels_byte_len as usize)?;
                 take(&mut body, *def_levels_byte_len as usize)?
             }
@@ -150,10 +143,7 @@ impl Pages {
 }
 
 const fn is_dictionary(encoding: Encoding) -> bool {
-    matches!(
-        encoding,
-        Encoding::PLAIN_DICTIONARY | Encoding::RLE_DICTIONARY
-    )
+    matches!(encoding, Encoding::PLAIN_DICTIONARY | Encoding::RLE_DICTIONARY)
 }
 
 pub(super) fn damaged(reason: &str) -> ParquetError {

@@ -48,15 +48,9 @@ impl Stored {
             return half::f16::from_le_bytes([low, high]).to_f64();
         }
         let is_negative = bytes.first().is_some_and(|first| first & 0x80 != 0);
-        let digits = bytes
-            .iter()
-            .map(|byte| if is_negative { !byte } else { *byte });
+        let digits = bytes.iter().map(|byte| if is_negative { !byte } else { *byte });
         let magnitude = digits.fold(0.0, |sum: f64, digit| sum.mul_add(256.0, digit.into()));
-        let signed = if is_negative {
-            -1.0 - magnitude
-        } else {
-            magnitude
-        };
+        let signed = if is_negative { -1.0 - magnitude } else { magnitude };
         self.number(signed, signed)
     }
 

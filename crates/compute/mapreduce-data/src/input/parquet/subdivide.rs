@@ -26,11 +26,7 @@ fn subdivide_above(splits: Vec<Split>, text_bytes_min: u64) -> Result<Vec<Split>
     let mut parts = Vec::new();
     for file in splits.chunk_by(|a, b| a.location == b.location) {
         let is_divisible = |split: &Split| split.format == Format::Parquet && split.len > 1;
-        let sizes = if file.iter().any(is_divisible) {
-            group_sizes(&file[0])?
-        } else {
-            Vec::new()
-        };
+        let sizes = if file.iter().any(is_divisible) { group_sizes(&file[0])? } else { Vec::new() };
         for split in file {
             let groups = split.start..split.start.saturating_add(split.len);
             let own = (0..).zip(&sizes).filter(|(at, _)| groups.contains(at));
@@ -61,10 +57,7 @@ fn group_sizes(split: &Split) -> Result<Vec<(u64, u64)>, InputError> {
         let least = size(group.num_rows()).saturating_mul(VALUE_BYTES);
         let columns = group.columns().iter();
         let text = columns.map(|chunk| size(chunk.uncompressed_size()).max(least));
-        (
-            size(group.compressed_size()),
-            text.fold(0, u64::saturating_add),
-        )
+        (size(group.compressed_size()), text.fold(0, u64::saturating_add))
     };
     let groups = guarded(|| {
         let file = TableFile::open(chunks, |_| true)?;
@@ -95,9 +88,7 @@ mod tests {
         for _ in 0..7 {
             let mut group = writer.next_row_group().unwrap();
             let mut column = group.next_column().unwrap().unwrap();
-            let written = column
-                .typed::<Int64Type>()
-                .write_batch(&[1; 1_000], None, None);
+            let written = column.typed::<Int64Type>().write_batch(&[1; 1_000], None, None);
             written.unwrap();
             column.close().unwrap();
             group.close().unwrap();

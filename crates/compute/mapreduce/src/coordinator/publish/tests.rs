@@ -13,31 +13,16 @@ use super::*;
 /// The receipt of a job with one reduce, whose committed attempt wrote this file.
 fn receipt(file: &str) -> Receipt {
     let done = ReduceDone {
-        output: Tally {
-            records: 1,
-            bytes: 2,
-            ..Tally::default()
-        },
+        output: Tally { records: 1, bytes: 2, ..Tally::default() },
         file: file.to_owned(),
         ..ReduceDone::default()
     };
-    let attempt = AttemptId {
-        epoch: Epoch(1),
-        number: 1,
-    };
+    let attempt = AttemptId { epoch: Epoch(1), number: 1 };
     Receipt {
         version: 1,
-        plan: Plan {
-            maps: 0,
-            reduces: 1,
-            seed: 0,
-        },
+        plan: Plan { maps: 0, reduces: 1, seed: 0 },
         maps: Vec::new(),
-        reduces: vec![TaskReceipt {
-            attempt,
-            worker: WorkerId(1),
-            done,
-        }],
+        reduces: vec![TaskReceipt { attempt, worker: WorkerId(1), done }],
         counters: BTreeMap::new(),
         audits: Vec::new(),
         skipped: 0,
@@ -49,14 +34,8 @@ fn receipt(file: &str) -> Receipt {
 fn on_both(test: impl Fn(&Lab)) {
     let dir = tempfile::tempdir().unwrap();
     let output = dir.path().join("out").display().to_string();
-    for storage in [
-        storage::open(&output).unwrap(),
-        storage::in_memory().unwrap(),
-    ] {
-        test(&Lab {
-            storage,
-            scratch: tempfile::tempdir().unwrap(),
-        });
+    for storage in [storage::open(&output).unwrap(), storage::in_memory().unwrap()] {
+        test(&Lab { storage, scratch: tempfile::tempdir().unwrap() });
     }
 }
 
@@ -159,10 +138,7 @@ fn a_place_is_one_jobs_until_it_is_taken_over() {
         lab.write("a");
         lab.prepare("j2", true).unwrap();
         let error = lab.publish("j1", "a").unwrap_err();
-        assert!(
-            error.to_string().contains("taken by another job"),
-            "{error}"
-        );
+        assert!(error.to_string().contains("taken by another job"), "{error}");
         assert_eq!(claimant(&*lab.storage).unwrap().as_deref(), Some("j2"));
         release(&*lab.storage).unwrap();
         lab.prepare("j3", false).unwrap();
@@ -177,10 +153,7 @@ fn only_what_a_job_made_is_replaced() {
         lab.publish("j1", "a").unwrap();
         lab.storage.replace("mine", b"precious").unwrap();
         let error = lab.prepare("j2", true).unwrap_err();
-        assert!(
-            error.to_string().contains("mine was not written by a job"),
-            "{error}"
-        );
+        assert!(error.to_string().contains("mine was not written by a job"), "{error}");
         assert_eq!(lab.text("mr-out-0").unwrap(), "a\n", "nothing was touched");
         lab.storage.remove(&["mine"]).unwrap();
         lab.prepare("j2", true).unwrap();
@@ -199,9 +172,7 @@ fn an_earlier_output_stays_until_the_next_is_published() {
         lab.publish("j1", "a").unwrap();
         lab.storage.replace("mr-out-1", b"more").unwrap();
         lab.storage.replace(HISTORY, b"of j1").unwrap();
-        let names = [
-            "mr-out-0", "mr-out-1", SUCCESS, MANIFEST, RECEIPT, INPUTS, HISTORY,
-        ];
+        let names = ["mr-out-0", "mr-out-1", SUCCESS, MANIFEST, RECEIPT, INPUTS, HISTORY];
         let state = || names.map(|name| lab.text(name).unwrap());
         let before = state();
         lab.prepare("j2", true).unwrap();
@@ -218,9 +189,7 @@ fn an_earlier_output_stays_until_the_next_is_published() {
         lab.write("d");
         // A coordinator died just after it had chosen the manifest.
         let manifest = serde_json::to_vec_pretty(&manifest_of("j4", &receipt("c"))).unwrap();
-        lab.storage
-            .create(&attempt_path("j4-manifest"), &manifest)
-            .unwrap();
+        lab.storage.create(&attempt_path("j4-manifest"), &manifest).unwrap();
         assert!(lab.publish("j4", "d").is_err());
         assert_eq!(state(), before, "after a deposed coordinator's try");
         for _ in 0..2 {

@@ -62,11 +62,8 @@ impl Frame {
         let mut nodes: Vec<_> = up.chain(down).collect();
         nodes.sort_by_key(|row| (row[0].len(), row[0].clone()));
         let total = counted(nodes.len() as u64, "node");
-        let mut summary = format!(
-            "cluster {}: {} of {total} up",
-            cluster.cluster_id,
-            samples.len()
-        );
+        let mut summary =
+            format!("cluster {}: {} of {total} up", cluster.cluster_id, samples.len());
         let rates = samples.iter().filter_map(|it| it.operations());
         if let Some(operations) = rates.reduce(u64::saturating_add) {
             summary += &format!(", {} ops/s", HumanCount(operations));
@@ -184,15 +181,7 @@ fn node_table(mut rows: Vec<[String; 10]>) -> String {
 }
 
 fn group_table(groups: &Groups<'_>) -> String {
-    let head = [
-        "group",
-        "leader",
-        "lease",
-        "term",
-        "keys",
-        "entries/s",
-        "lag",
-    ];
+    let head = ["group", "leader", "lease", "term", "keys", "entries/s", "lag"];
     let mut rows = vec![head.map(str::to_owned)];
     for (id, (sample, group)) in groups {
         let applied = |status: &StatusResponse| {
@@ -236,23 +225,14 @@ mod tests {
                 applied: requests / 10,
                 keys: 7,
                 has_lease: true,
-                lags: vec![FollowerLag {
-                    node_id: 2,
-                    entries: 5,
-                }],
+                lags: vec![FollowerLag { node_id: 2, entries: 5 }],
             }];
         }
         let mut write_latency = vec![0; 24];
         (write_latency[3], write_latency[11], write_latency[20]) = (requests, requests / 50, 1);
-        statuses.get_mut(&1).unwrap().1.traffic = Some(Traffic {
-            operations: requests,
-            read_latency: vec![9; 24],
-            write_latency,
-        });
-        Answers {
-            statuses,
-            failures: BTreeMap::new(),
-        }
+        statuses.get_mut(&1).unwrap().1.traffic =
+            Some(Traffic { operations: requests, read_latency: vec![9; 24], write_latency });
+        Answers { statuses, failures: BTreeMap::new() }
     }
 
     #[test]
@@ -294,10 +274,7 @@ group  leader  lease  term  keys  entries/s  lag
         }];
         let frame = Frame::new(&now, &answers(5_000, 1_000));
         assert!(frame.summary.ends_with("ops/s"), "{frame}");
-        assert_eq!(
-            frame.problems.last().unwrap(),
-            "no leader answers for group 3"
-        );
+        assert_eq!(frame.problems.last().unwrap(), "no leader answers for group 3");
     }
 
     #[test]

@@ -17,11 +17,7 @@ pub(super) struct Range {
 }
 
 impl Range {
-    pub(super) const ALL: Self = Self {
-        start: 0,
-        end: -1,
-        unit: Unit::Byte,
-    };
+    pub(super) const ALL: Self = Self { start: 0, end: -1, unit: Unit::Byte };
 
     /// The first and the last bit within a string of `length` bytes; `None` if there is none.
     fn bits(self, length: usize) -> Option<(usize, usize)> {
@@ -31,11 +27,7 @@ impl Range {
         };
         let absolute = |index: i64| {
             let magnitude = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
-            if index < 0 {
-                units.saturating_sub(magnitude)
-            } else {
-                magnitude
-            }
+            if index < 0 { units.saturating_sub(magnitude) } else { magnitude }
         };
         let start = absolute(self.start);
         let end = absolute(self.end).min(units.checked_sub(1)?);
@@ -118,11 +110,7 @@ pub(super) struct Field {
 impl Field {
     /// The unsigned field of one bit.
     pub(super) const fn bit(offset: usize) -> Self {
-        Self {
-            offset,
-            width: 1,
-            is_signed: false,
-        }
+        Self { offset, width: 1, is_signed: false }
     }
 
     /// The length of the shortest string that contains the field.
@@ -160,11 +148,7 @@ impl Field {
     }
 
     const fn min(self) -> i128 {
-        if self.is_signed {
-            -(1 << (self.width - 1))
-        } else {
-            0
-        }
+        if self.is_signed { -(1 << (self.width - 1)) } else { 0 }
     }
 
     fn wrap(self, number: i128) -> i64 {
@@ -183,11 +167,8 @@ mod tests {
         let is_set = |at: usize| Field::bit(at).get(&bytes) == 1;
         for first in 0..88_u8 {
             for last in 0..88_u8 {
-                let range = Range {
-                    start: first.into(),
-                    end: i64::from(last) - 88,
-                    unit: Unit::Bit,
-                };
+                let range =
+                    Range { start: first.into(), end: i64::from(last) - 88, unit: Unit::Bit };
                 let all = || usize::from(first)..=usize::from(last);
                 assert_eq!(count(&bytes, range), all().filter(|&at| is_set(at)).count());
                 for bit in [false, true] {
@@ -201,11 +182,7 @@ mod tests {
     #[test]
     fn a_field_keeps_its_extremes_and_its_neighbors_at_every_offset() {
         for (width, offset) in (1..=64).flat_map(|width| (0..9).map(move |at| (width, at))) {
-            let field = Field {
-                offset,
-                width,
-                is_signed: true,
-            };
+            let field = Field { offset, width, is_signed: true };
             for number in [i128::from(i64::MIN) * 2, i128::from(i64::MAX) * 2] {
                 let value = field.fit(number, Overflow::Saturate).unwrap();
                 let mut bytes = [0xff; 10];

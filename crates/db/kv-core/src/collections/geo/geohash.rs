@@ -100,10 +100,7 @@ impl Shape {
         match self {
             Self::Circle { radius } => Some(center.distance(point)).filter(|&it| it <= radius),
             Self::Box { width, height } => {
-                let abreast = Point {
-                    longitude: center.longitude,
-                    latitude: point.latitude,
-                };
+                let abreast = Point { longitude: center.longitude, latitude: point.latitude };
                 let is_within = point.meridian_distance(center) <= height / 2.0
                     && point.distance(abreast) <= width / 2.0;
                 is_within.then(|| center.distance(point))
@@ -114,17 +111,8 @@ impl Shape {
     /// At most nine disjoint ranges of scores that cover the shape: the center's cell, and those of
     /// its neighbors that the shape reaches. Their order is that of an unsorted reply.
     pub(super) fn cover(self, center: Point) -> Vec<Range<f64>> {
-        const STEPS: [(i32, i32); 9] = [
-            (0, 0),
-            (0, 1),
-            (0, -1),
-            (1, 0),
-            (-1, 0),
-            (1, 1),
-            (-1, 1),
-            (1, -1),
-            (-1, -1),
-        ];
+        const STEPS: [(i32, i32); 9] =
+            [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
         let (low, high) = self.bounds(center);
         let mut cell = Cell::containing(center, self.depth(center), LATITUDE_MAX);
         let (outer_low, outer_high) =
@@ -208,11 +196,7 @@ impl Cell {
     }
 
     fn of_hash(hash: u64) -> Self {
-        Self {
-            column: even_bits(hash >> 1),
-            row: even_bits(hash),
-            depth: DEPTH_MAX,
-        }
+        Self { column: even_bits(hash >> 1), row: even_bits(hash), depth: DEPTH_MAX }
     }
 
     /// The Morton code: the bits of column and row, interleaved.
@@ -231,11 +215,7 @@ impl Cell {
             0 => index,
             _ => index.wrapping_add_signed(by) % (1 << self.depth),
         };
-        Self {
-            column: moved(self.column, east),
-            row: moved(self.row, north),
-            depth: self.depth,
-        }
+        Self { column: moved(self.column, east), row: moved(self.row, north), depth: self.depth }
     }
 
     fn south_west(self) -> Point {

@@ -50,9 +50,7 @@ impl Form {
         match name {
             b"geosearch" => Self::Search,
             b"geosearchstore" => Self::SearchStore,
-            _ => Self::Radius {
-                can_store: !name.ends_with(b"_ro"),
-            },
+            _ => Self::Radius { can_store: !name.ends_with(b"_ro") },
         }
     }
 }
@@ -199,10 +197,7 @@ impl<'a> Query<'a> {
 pub(super) fn parse_point(longitude: &[u8], latitude: &[u8]) -> Result<Point, Failure> {
     let longitude = parse_f64(longitude).ok_or(Failure::NOT_A_FLOAT)?;
     let latitude = parse_f64(latitude).ok_or(Failure::NOT_A_FLOAT)?;
-    let point = Point {
-        longitude,
-        latitude,
-    };
+    let point = Point { longitude, latitude };
     if !point.is_valid() {
         return Err(Failure::new(format!(
             "ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}"
@@ -213,16 +208,11 @@ pub(super) fn parse_point(longitude: &[u8], latitude: &[u8]) -> Result<Point, Fa
 
 /// The meters in one unit.
 pub(super) fn parse_unit(name: &[u8]) -> Result<f64, Failure> {
-    let units = [
-        ("M", 1.0),
-        ("KM", 1_000.0),
-        ("FT", 0.3048),
-        ("MI", 1_609.34),
-    ];
+    let units = [("M", 1.0), ("KM", 1_000.0), ("FT", 0.3048), ("MI", 1_609.34)];
     let found = units.into_iter().find(|(unit, _)| is(name, unit));
-    found.map(|(_, meters)| meters).ok_or(Failure::fixed(
-        "ERR unsupported unit provided. please use M, KM, FT, MI",
-    ))
+    found
+        .map(|(_, meters)| meters)
+        .ok_or(Failure::fixed("ERR unsupported unit provided. please use M, KM, FT, MI"))
 }
 
 fn parse_circle(radius: &[u8], unit: &[u8]) -> Result<(Shape, f64), Failure> {

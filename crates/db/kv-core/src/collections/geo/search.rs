@@ -69,11 +69,7 @@ fn find(
                 return false;
             }
             if let Some(distance) = shape.distance_within(center, Point::of_score(score)) {
-                matches.push(Match {
-                    member: member.to_vec(),
-                    score,
-                    distance,
-                });
+                matches.push(Match { member: member.to_vec(), score, distance });
             }
             if matches.len() / 2 > count {
                 keep_best(&mut matches);

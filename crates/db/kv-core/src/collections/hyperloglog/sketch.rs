@@ -368,12 +368,7 @@ fn register_of(element: &[u8]) -> (usize, u8) {
 
 /// The registers of a dense sketch, four for every three bytes.
 fn dense_groups(bytes: &[u8]) -> impl Iterator<Item = [u8; 4]> {
-    bytes[HEADER_BYTES..]
-        .as_chunks()
-        .0
-        .iter()
-        .copied()
-        .map(unpack)
+    bytes[HEADER_BYTES..].as_chunks().0.iter().copied().map(unpack)
 }
 
 const fn unpack([low, middle, high]: [u8; 3]) -> [u8; 4] {

@@ -203,11 +203,7 @@ impl<'k, T: Table> Descents<'k, T> {
 impl<'k> Descent<'k> {
     #[inline]
     fn new(entry: &'k [u8]) -> Self {
-        Self {
-            entry,
-            key: &entry[2..][..entry[0].into()],
-            ..Self::default()
-        }
+        Self { entry, key: &entry[2..][..entry[0].into()], ..Self::default() }
     }
 
     /// Moves to the child that was found in a node, and returns the offset of its counter.
@@ -245,11 +241,7 @@ impl<'k> Descent<'k> {
 
     #[inline]
     fn splice(&self) -> Splice<'k> {
-        Splice {
-            front: self.new_size().front(0),
-            range: self.in_leaf.range(),
-            bytes: self.entry,
-        }
+        Splice { front: self.new_size().front(0), range: self.in_leaf.range(), bytes: self.entry }
     }
 
     /// Edits copies of the parent and the leaf. Returns `None` if other nodes might change too.
@@ -270,12 +262,7 @@ impl<'k> Descent<'k> {
             return None;
         }
         *next_page = right_page.checked_add(1)?;
-        Some(Box::new(Split {
-            parent,
-            left,
-            right,
-            right_page,
-        }))
+        Some(Box::new(Split { parent, left, right, right_page }))
     }
 }
 

@@ -25,11 +25,7 @@ fn buffered(name: &str, key: &[u8], rules: Rules) -> usize {
     let names = (0..4_000).map(|_| format!("{:024}", prng.below(1 << 40)));
     let names: Vec<_> = names.collect();
     let commands = names.iter().enumerate().map(|(nth, it)| {
-        let args = [
-            if nth < 2_000 { b"a" } else { key },
-            it.as_bytes(),
-            it.as_bytes(),
-        ];
+        let args = [if nth < 2_000 { b"a" } else { key }, it.as_bytes(), it.as_bytes()];
         Command::Call(Call::new(Op::named(name), args.into_iter().take(words), 0))
     });
     let commands: Vec<_> = commands.collect();

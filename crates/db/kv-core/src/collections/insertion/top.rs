@@ -114,10 +114,7 @@ impl Top {
         let (bytes, entries) = (self.bytes.len(), self.entries.len());
         self.bytes.extend_from_slice(node.0);
         node.for_each_key(|key, offset| self.entries.push((prefix_of(key), offset)));
-        Copied {
-            bytes: bytes..self.bytes.len(),
-            entries: entries..self.entries.len(),
-        }
+        Copied { bytes: bytes..self.bytes.len(), entries: entries..self.entries.len() }
     }
 }
 

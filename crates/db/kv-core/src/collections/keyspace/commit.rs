@@ -160,25 +160,14 @@ impl Writes {
         }
         // Watches see every write of a run, although only the last one is stored.
         let mut emitted = 0;
-        if let [
-            KeyWrite {
-                key,
-                stored: Some(stored),
-                ..
-            },
-        ] = &mut self.keys[..]
-        {
+        if let [KeyWrite { key, stored: Some(stored), .. }] = &mut self.keys[..] {
             for (nth, &events) in self.run_writes.iter().enumerate() {
                 emit(table, &self.events[emitted..events]);
                 emitted = events;
                 if nth + 1 < self.run_writes.len() {
                     stored.version += 1;
                     let (value, version) = (&[][..], stored.version);
-                    table.emit(Effect::Changed(Change::Put {
-                        key,
-                        value,
-                        version,
-                    }));
+                    table.emit(Effect::Changed(Change::Put { key, value, version }));
                 }
             }
         }
@@ -204,10 +193,7 @@ impl StringPatch {
     fn apply<T: Table>(&self, execution: &mut Execution<'_, T>) -> Result<(), T::Error> {
         let parts = self.bytes.iter();
         let parts = parts.map(|(at, byte)| (*at, core::slice::from_ref(byte)));
-        let patch = Patch {
-            length: self.length,
-            parts: &parts.collect::<SmallVec<[_; 9]>>(),
-        };
+        let patch = Patch { length: self.length, parts: &parts.collect::<SmallVec<[_; 9]>>() };
         execution.patch(execution.table.key(&self.key), self.stored, patch)
     }
 }

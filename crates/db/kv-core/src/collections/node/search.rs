@@ -55,11 +55,9 @@ impl NodeRef<'_> {
             return EntryPosition::gap_at(count, end);
         }
         match self.last_up_to(EntryPosition::gap_at(count, end.min(self.0.len())), key) {
-            (spot, false) if !spot.is_empty() => EntryPosition {
-                position: spot.position + 1,
-                start: spot.end,
-                end: spot.end,
-            },
+            (spot, false) if !spot.is_empty() => {
+                EntryPosition { position: spot.position + 1, start: spot.end, end: spot.end }
+            }
             (spot, _) => spot,
         }
     }

@@ -40,11 +40,7 @@ impl<'h> Window<'h> {
         let decode = || {
             let ([cursor @ .., len], bounds) = header.split_first_chunk::<FIXED_BYTES>()?;
             let (floor, ceiling) = bounds.split_at_checked(usize::from(*len))?;
-            Some(Self {
-                cursor: *cursor,
-                floor,
-                ceiling,
-            })
+            Some(Self { cursor: *cursor, floor, ceiling })
         };
         decode().unwrap_or_default()
     }

@@ -58,16 +58,8 @@ struct Options {
 
 impl Options {
     fn parse(mut rest: &Args<'_>, now_ms: u64) -> Result<Self, Failure> {
-        let claim = Claim {
-            delivered_ms: now_ms,
-            deliveries: None,
-            is_id_only: false,
-        };
-        let mut options = Self {
-            claim,
-            is_forced: false,
-            last_id: Id::MIN,
-        };
+        let claim = Claim { delivered_ms: now_ms, deliveries: None, is_id_only: false };
+        let mut options = Self { claim, is_forced: false, last_id: Id::MIN };
         while let Some(name) = rest.split_off_first() {
             let mut value_of = |option: &str| is(name, option).then(|| rest.split_off_first())?;
             // A time in the future or before 1970 means now.
@@ -183,11 +175,7 @@ pub(super) fn xautoclaim(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut
             claimed.push((id, Some(old)));
         }
     }
-    let claim = Claim {
-        delivered_ms: stream.now_ms,
-        deliveries: None,
-        is_id_only,
-    };
+    let claim = Claim { delivered_ms: stream.now_ms, deliveries: None, is_id_only };
     let mut consumer = stream.visit_consumer(group, args[3])?;
     out.array();
     cursor.write(out);

@@ -104,11 +104,7 @@ impl<'s, 'a> Deletion<'s, 'a> {
                 return Ok(REFERENCED);
             }
         }
-        Ok(if remove(stream, id)? {
-            DELETED
-        } else {
-            NOT_FOUND
-        })
+        Ok(if remove(stream, id)? { DELETED } else { NOT_FOUND })
     }
 
     /// Writes the replies; `None` if the stream or the group is missing.

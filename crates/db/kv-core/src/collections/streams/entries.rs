@@ -103,19 +103,10 @@ impl Options {
         };
         if self.is_approximate {
             let limit = self.limit.unwrap_or(TRIM_LIMIT);
-            excess = whole_blocks(
-                stream,
-                if limit == 0 {
-                    excess
-                } else {
-                    excess.min(limit)
-                },
-            )?;
+            excess = whole_blocks(stream, if limit == 0 { excess } else { excess.min(limit) })?;
         }
         if excess > 0 {
-            stream
-                .keyspace
-                .remove_range(stream.map(ENTRIES), 0..excess)?;
+            stream.keyspace.remove_range(stream.map(ENTRIES), 0..excess)?;
             stream.notify("xtrim");
         }
         Ok(excess)
@@ -174,9 +165,7 @@ pub(super) fn xadd(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Outpu
     let id = id.filter(|_| !fields.is_empty() && fields.len().is_multiple_of(2));
     let id = id.ok_or_else(|| Failure::wrong_arity("xadd"))?;
     if matches!(id, NewId::Explicit(Id::MIN)) {
-        return Err(Failure::fixed(
-            "ERR The ID specified in XADD must be greater than 0-0",
-        ));
+        return Err(Failure::fixed("ERR The ID specified in XADD must be greater than 0-0"));
     }
     if options.needs_stream && keyspace.kind(args[1])?.is_none() {
         out.nil();
@@ -250,9 +239,7 @@ fn range(
 
 pub(super) fn xsetid(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
     let too_small = |subject: &str, bound: &str| {
-        Err(Failure::new(format!(
-            "ERR The {subject} specified in XSETID is smaller than {bound}"
-        )))
+        Err(Failure::new(format!("ERR The {subject} specified in XSETID is smaller than {bound}")))
     };
     let id = Id::parse(args[2])?;
     let (mut entries_added, mut deleted_id_max) = (None, Id::MIN);

@@ -68,9 +68,7 @@ pub(super) fn create(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Out
         text => Id::parse(text)?,
     };
     if stream.group(args[3])?.is_some() {
-        return Err(Failure::fixed(
-            "BUSYGROUP Consumer Group name already exists",
-        ));
+        return Err(Failure::fixed("BUSYGROUP Consumer Group name already exists"));
     }
     stream.create_group(args[3], id, options.entries_read)?;
     stream.notify("xgroup-create");

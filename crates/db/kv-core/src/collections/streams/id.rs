@@ -96,10 +96,7 @@ impl Id {
     pub(super) fn ending(key: &[u8]) -> Result<Self, Failure> {
         let (rest, sequence) = key.split_last_chunk().ok_or(Failure::CORRUPT)?;
         let ms = rest.last_chunk().ok_or(Failure::CORRUPT)?;
-        Ok(Self::new(
-            u64::from_be_bytes(*ms),
-            u64::from_be_bytes(*sequence),
-        ))
+        Ok(Self::new(u64::from_be_bytes(*ms), u64::from_be_bytes(*sequence)))
     }
 
     pub(super) fn write(self, out: &mut Output) {

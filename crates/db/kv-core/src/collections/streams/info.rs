@@ -72,9 +72,8 @@ fn list_pending(
         if is_recent(pending) {
             // Usually most entries are recent, and a scan passes them without a descent for each.
             if owner.is_none() {
-                stream.scan_pending(ranks.clone(), |_, it| {
-                    is_recent(it) && ranks.next().is_some()
-                })?;
+                stream
+                    .scan_pending(ranks.clone(), |_, it| is_recent(it) && ranks.next().is_some())?;
             }
             continue;
         }
@@ -156,10 +155,9 @@ pub(super) fn stream(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Out
         })?;
     } else {
         field(out, "groups").count(stream.keyspace.len(stream.map(GROUPS)));
-        for (name, direction) in [
-            ("first-entry", Direction::Forward),
-            ("last-entry", Direction::Backward),
-        ] {
+        for (name, direction) in
+            [("first-entry", Direction::Forward), ("last-entry", Direction::Backward)]
+        {
             match length {
                 0 => field(out, name).nil(),
                 _ => stream.write_entries(0..length, direction, 1, field(out, name))?,

@@ -87,14 +87,7 @@ pub(in crate::collections) fn add(
             stream.header.entries_added = state.entries_added.max(stream.len());
             stream.save_header()
         }
-        (
-            Element::Group {
-                name,
-                delivered_id,
-                entries_read,
-            },
-            _,
-        ) => {
+        (Element::Group { name, delivered_id, entries_read }, _) => {
             let delivered_id = imported(delivered_id);
             if stream.group(name)?.is_none() {
                 stream.create_group(name, delivered_id, entries_read)?;
@@ -104,28 +97,13 @@ pub(in crate::collections) fn add(
             owner.group = Some(group);
             stream.save_group(name, group)
         }
-        (
-            Element::Consumer {
-                name,
-                seen_ms,
-                active_ms,
-            },
-            Some(group),
-        ) => {
+        (Element::Consumer { name, seen_ms, active_ms }, Some(group)) => {
             let number = match stream.consumer(group, name)? {
                 Some(consumer) => consumer.number,
                 None => stream.number_consumer(group, name)?,
             };
             owner.consumer = number;
-            stream.save_consumer(
-                group,
-                name,
-                Consumer {
-                    number,
-                    seen_ms,
-                    active_ms,
-                },
-            )
+            stream.save_consumer(group, name, Consumer { number, seen_ms, active_ms })
         }
         (Element::Pending(pending), Some(group)) => {
             let new = Pending {
@@ -137,9 +115,9 @@ pub(in crate::collections) fn add(
             let old = stream.pending(group, id)?;
             stream.change_pending(group, id, old, Some(new))
         }
-        _ => Err(Failure::fixed(
-            "ERR the payload's IDs are smaller than the target stream top item",
-        )),
+        _ => {
+            Err(Failure::fixed("ERR the payload's IDs are smaller than the target stream top item"))
+        }
     }
 }
 

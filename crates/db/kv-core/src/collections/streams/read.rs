@@ -83,9 +83,7 @@ fn check_timeout(text: &[u8]) -> Done {
     match parse_i64(text) {
         Some(0..) => Ok(()),
         Some(_) => Err(Failure::fixed("ERR timeout is negative")),
-        None => Err(Failure::fixed(
-            "ERR timeout is not an integer or out of range",
-        )),
+        None => Err(Failure::fixed("ERR timeout is not an integer or out of range")),
     }
 }
 
@@ -206,9 +204,7 @@ fn write_new(
     out: &mut Output,
 ) -> Result<Vec<Id>, Failure> {
     let streams = request.keys.len();
-    let count = request
-        .count
-        .min((STREAM_DELIVERY_ENTRIES_MAX / streams) as u64);
+    let count = request.count.min((STREAM_DELIVERY_ENTRIES_MAX / streams) as u64);
     let (mut ids, mut bytes) = (Vec::new(), 0);
     stream.scan(ENTRIES, ranks, Direction::Forward, |key, fields| {
         bytes += fields.len();
@@ -237,11 +233,7 @@ fn advance(stream: &mut Stream<'_, '_>, group: &mut Group, ids: &[Id]) -> Done {
 }
 
 fn make_pending(stream: &mut Stream<'_, '_>, group: Group, owner: Consumer, ids: &[Id]) -> Done {
-    let new = Pending {
-        consumer: owner.number,
-        delivered_ms: stream.now_ms,
-        deliveries: 1,
-    };
+    let new = Pending { consumer: owner.number, delivered_ms: stream.now_ms, deliveries: 1 };
     for &id in ids {
         // It may be pending already, after `XGROUP SETID` or `XCLAIM FORCE`.
         let old = stream.pending(group, id)?;

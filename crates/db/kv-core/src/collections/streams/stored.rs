@@ -122,18 +122,11 @@ impl<'s, 'k> Stream<'s, 'k> {
             bytes => Header::decode(bytes)?,
         };
         let time = keyspace.time();
-        Ok(Self {
-            keyspace,
-            key,
-            collection,
-            header,
-            now_ms: time.date_of(time.now_ms()),
-        })
+        Ok(Self { keyspace, key, collection, header, now_ms: time.date_of(time.now_ms()) })
     }
 
     pub(super) fn save_header(&mut self) -> Done {
-        self.keyspace
-            .set_header(self.collection, &self.header.encode())
+        self.keyspace.set_header(self.collection, &self.header.encode())
     }
 
     pub(super) fn notify(&mut self, event: &'static str) {
@@ -157,11 +150,10 @@ impl<'s, 'k> Stream<'s, 'k> {
         mut visit: impl FnMut(&[u8], &[u8]) -> Result<bool, Failure>,
     ) -> Done {
         let mut outcome = Ok(true);
-        self.keyspace
-            .scan(self.map(map), ranks, direction, |key, value| {
-                outcome = visit(key, value);
-                outcome == Ok(true)
-            })?;
+        self.keyspace.scan(self.map(map), ranks, direction, |key, value| {
+            outcome = visit(key, value);
+            outcome == Ok(true)
+        })?;
         outcome.map(drop)
     }
 
@@ -208,8 +200,7 @@ impl Stream<'_, '_> {
     pub(super) fn append(&mut self, id: Id, fields: &[&[u8]]) -> Done {
         let mut value = BytesMut::with_capacity(fields.iter().map(|it| it.len() + 2).sum());
         fields.iter().for_each(|it| put_string(&mut value, it));
-        self.keyspace
-            .insert_at(self.map(ENTRIES), self.len(), &id.bytes(), &value)?;
+        self.keyspace.insert_at(self.map(ENTRIES), self.len(), &id.bytes(), &value)?;
         self.header.last_id = id;
         self.header.entries_added = self.header.entries_added.saturating_add(1);
         self.save_header()
@@ -255,12 +246,7 @@ impl Stream<'_, '_> {
 
     /// The position of an id among all entries ever added. `None` if deletions hide it.
     pub(super) fn position(&self, id: Id, first_id: Id) -> Option<u64> {
-        let Header {
-            last_id,
-            deleted_id_max,
-            entries_added,
-            ..
-        } = self.header;
+        let Header { last_id, deleted_id_max, entries_added, .. } = self.header;
         if entries_added == 0 || id == last_id || (id < last_id && self.len() == 0) {
             return Some(entries_added);
         }
@@ -283,11 +269,7 @@ impl Stream<'_, '_> {
     }
 
     pub(super) fn create_group(&mut self, name: &[u8], id: Id, entries_read: Option<u64>) -> Done {
-        let group = Group {
-            number: self.new_number()?,
-            delivered_id: id,
-            entries_read,
-        };
+        let group = Group { number: self.new_number()?, delivered_id: id, entries_read };
         self.save_group(name, group)
     }
 
@@ -338,18 +320,11 @@ impl Stream<'_, '_> {
     ) -> Result<Consumer, Failure> {
         let seen_ms = self.now_ms;
         if let Some(consumer) = self.consumer(group, name)? {
-            return Ok(Consumer {
-                seen_ms,
-                ..consumer
-            });
+            return Ok(Consumer { seen_ms, ..consumer });
         }
         let number = self.number_consumer(group, name)?;
         self.notify("xgroup-createconsumer");
-        Ok(Consumer {
-            number,
-            seen_ms,
-            active_ms: None,
-        })
+        Ok(Consumer { number, seen_ms, active_ms: None })
     }
 
     /// Gives a new consumer its number. The caller must save it.
@@ -364,9 +339,7 @@ impl Stream<'_, '_> {
         let active_ms = consumer.active_ms.unwrap_or(UNKNOWN);
         let value = pack(&[consumer.number, consumer.seen_ms, active_ms]);
         let key = consumer_key(group, name);
-        self.keyspace
-            .put(self.map(CONSUMERS), &key, &value)
-            .map(drop)
+        self.keyspace.put(self.map(CONSUMERS), &key, &value).map(drop)
     }
 
     /// Removes a consumer and its pending entries, and returns their number.
@@ -528,11 +501,7 @@ impl Group {
 impl Consumer {
     fn decode(bytes: &[u8]) -> Result<Self, Failure> {
         let [number, seen_ms, active_ms] = unpack(bytes)?;
-        Ok(Self {
-            number,
-            seen_ms,
-            active_ms: (active_ms != UNKNOWN).then_some(active_ms),
-        })
+        Ok(Self { number, seen_ms, active_ms: (active_ms != UNKNOWN).then_some(active_ms) })
     }
 }
 
@@ -543,11 +512,7 @@ impl Pending {
 
     fn decode(bytes: &[u8]) -> Result<Self, Failure> {
         let [consumer, delivered_ms, deliveries] = unpack(bytes)?;
-        Ok(Self {
-            consumer,
-            delivered_ms,
-            deliveries,
-        })
+        Ok(Self { consumer, delivered_ms, deliveries })
     }
 }
 

@@ -85,12 +85,7 @@ impl Path {
                 Some(Some(node)) if node.is_marked() => node.view().len_in(hint.spot),
                 _ => return Some((spot, child, level)),
             };
-            self.steps.push(Step {
-                spot,
-                child,
-                size: hint.size,
-                frame: hint.frame,
-            });
+            self.steps.push(Step { spot, child, size: hint.size, frame: hint.frame });
             (spot, child) = (hint.spot, Child { len, ..hint.child });
         }
         self.leaf = spot;
@@ -241,18 +236,13 @@ impl Tree<'_, '_> {
             is_last &= spot.position + 1 == node.view().count();
             let id = self.head.id.as_ref().ok_or(Failure::CORRUPT)?;
             // At an end, the next command is likely to take the same path.
-            (node, rank) = (
-                self.pages.visit((id, child.page), level, is_at_an_end)?,
-                within,
-            );
+            (node, rank) = (self.pages.visit((id, child.page), level, is_at_an_end)?, within);
             path.steps.push(Step::new(spot, child, &node));
         }
         let spot = node.view().spot(super::position(rank));
         path.leaf = if is_gap { spot.gap() } else { spot };
         path.is_at_end = is_last && spot.position == node.view().count();
-        (path.exists() != is_gap)
-            .then_some(())
-            .ok_or(Failure::CORRUPT)
+        (path.exists() != is_gap).then_some(()).ok_or(Failure::CORRUPT)
     }
 
     /// Passes the key and value at the end of a path to `read`. The path must lead to an element.
@@ -301,13 +291,7 @@ impl Tree<'_, '_> {
         steps: &[Step],
         edit: &Edit<'_>,
     ) -> Result<Outcome, Failure> {
-        let [
-            Step {
-                spot, child, frame, ..
-            },
-            lower @ ..,
-        ] = steps
-        else {
+        let [Step { spot, child, frame, .. }, lower @ ..] = steps else {
             let was_keyless = node.view().begins_keyless();
             node.replace(edit.leaf, edit.element);
             let is_list = was_keyless && node.view().begins_keyless();
@@ -319,11 +303,7 @@ impl Tree<'_, '_> {
         let (at, page, len) = (spot.position, child.page, edit.len_after(child.len));
         let frame = match *frame {
             Some(frame) => frame,
-            None => {
-                self.pages
-                    .load(&self.id()?, page, node.view().level() - 1)?
-                    .0
-            }
+            None => self.pages.load(&self.id()?, page, node.view().level() - 1)?.0,
         };
         let taken = self.pages.buffer.frame(frame).node.take();
         let mut below = taken.ok_or(Failure::CORRUPT)?;
@@ -362,12 +342,8 @@ impl Tree<'_, '_> {
             return false;
         };
         // A new first key changes separators, unless the keys are empty, as in a list.
-        let is_keyless = |at| {
-            self.pages
-                .buffer
-                .node(at)
-                .is_some_and(|it| edit.keeps_keyless(it.view()))
-        };
+        let is_keyless =
+            |at| self.pages.buffer.node(at).is_some_and(|it| edit.keeps_keyless(it.view()));
         if edit.leaf.position == 0 && !leaf.frame.is_some_and(is_keyless) {
             return false;
         }

@@ -126,8 +126,7 @@ fn a_simple_edit_of_an_expected_key_reads_no_page_on_its_own() {
         let Ok(writes) = transact(&mut counted, &mut |keyspace| {
             let map = keyspace.open_or_create(b"key", Kind::Stream)?.map(0);
             expect(keyspace, map, keys[..expected].iter());
-            keys.iter()
-                .try_for_each(|key| keyspace.put(map, key, b"b").map(drop))
+            keys.iter().try_for_each(|key| keyspace.put(map, key, b"b").map(drop))
         });
         assert!(writes.is_ok());
         counted.1

@@ -35,9 +35,7 @@ pub(super) fn waits(command: &Command<'_>) -> bool {
 impl Shards {
     /// The barrier, unless it has expired.
     pub(super) fn barrier_at(&self, now_ms: u64) -> Option<&Barrier> {
-        self.barrier
-            .as_ref()
-            .filter(|barrier| barrier.until_ms > now_ms)
+        self.barrier.as_ref().filter(|barrier| barrier.until_ms > now_ms)
     }
 
     /// Ends a write barrier, whichever node set it.
@@ -89,10 +87,7 @@ impl StateMachine {
     pub(super) fn settle(&mut self, id: &[u8], for_ms: u64) -> Reply {
         let now_ms = self.time.now_ms();
         let shards = self.shards_mut();
-        if shards
-            .barrier_at(now_ms)
-            .is_some_and(|other| *other.id != *id)
-        {
+        if shards.barrier_at(now_ms).is_some_and(|other| *other.id != *id) {
             return Reply::Error(ReplyError::Held);
         }
         shards.barrier = Some(Barrier {
@@ -107,9 +102,7 @@ impl StateMachine {
         let now_ms = self.time.now_ms();
         let shards = self.shards_mut();
         let is_settled = shards.parts.is_empty()
-            && shards
-                .barrier_at(now_ms)
-                .is_some_and(|barrier| *barrier.id == *id);
+            && shards.barrier_at(now_ms).is_some_and(|barrier| *barrier.id == *id);
         match &mut shards.barrier {
             Some(barrier) if is_settled => {
                 barrier.until_ms = now_ms.saturating_add(for_ms);

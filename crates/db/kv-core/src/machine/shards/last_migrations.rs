@@ -20,9 +20,7 @@ pub(crate) struct LastMigrations {
 
 impl LastMigrations {
     pub(crate) fn of(&self, slot: u16) -> u64 {
-        let run = self
-            .runs
-            .partition_point(|(end, _)| *end <= usize::from(slot));
+        let run = self.runs.partition_point(|(end, _)| *end <= usize::from(slot));
         self.runs[run].1
     }
 
@@ -88,9 +86,7 @@ impl LastMigrations {
 
 impl Default for LastMigrations {
     fn default() -> Self {
-        Self {
-            runs: vec![(SLOTS, 0)],
-        }
+        Self { runs: vec![(SLOTS, 0)] }
     }
 }
 

@@ -31,16 +31,9 @@ impl StateMachine {
         let id = part.id;
         match &part.step {
             PartStep::Hold { decider, part } => self.hold(table, id, *decider, part, None),
-            PartStep::Prepare {
-                decider,
-                slots,
-                request,
-                part,
-            } => {
-                let lock = (!slots.is_empty()).then(|| SlotLock {
-                    slots: slots.clone(),
-                    request: (*request).into(),
-                });
+            PartStep::Prepare { decider, slots, request, part } => {
+                let lock = (!slots.is_empty())
+                    .then(|| SlotLock { slots: slots.clone(), request: (*request).into() });
                 self.hold(table, id, *decider, part, lock)
             }
             PartStep::Decide { slot, .. }
@@ -51,30 +44,21 @@ impl StateMachine {
             {
                 Ok(Reply::Error(ReplyError::Elsewhere))
             }
-            PartStep::Decide { slot, decision } => self
-                .execution(table)
-                .decide(&decision_key(*slot, id), *decision),
-            PartStep::Claim {
-                slot,
-                decision,
-                name,
-                answer,
-            } => self
-                .execution(table)
-                .claim(id, (*slot, *decision), *name, answer),
+            PartStep::Decide { slot, decision } => {
+                self.execution(table).decide(&decision_key(*slot, id), *decision)
+            }
+            PartStep::Claim { slot, decision, name, answer } => {
+                self.execution(table).claim(id, (*slot, *decision), *name, answer)
+            }
             PartStep::Answer { slot, name, answer } => {
                 self.execution(table).replace_answer(*slot, *name, answer)
             }
-            PartStep::Finish {
-                slot,
-                decision,
-                keep_ms,
-            } => self.finish(table, id, *slot, (*decision, *keep_ms)),
-            PartStep::Commit {
-                slot,
-                decision,
-                keep_ms,
-            } => self.commit(table, id, *slot, (*decision, *keep_ms)),
+            PartStep::Finish { slot, decision, keep_ms } => {
+                self.finish(table, id, *slot, (*decision, *keep_ms))
+            }
+            PartStep::Commit { slot, decision, keep_ms } => {
+                self.commit(table, id, *slot, (*decision, *keep_ms))
+            }
             PartStep::Intend { name, answers } => match self.slot_of_part(id) {
                 Some(slot) => self.execution(table).intend(id, slot, *name, *answers),
                 None => Ok(Reply::Nil),
@@ -110,11 +94,7 @@ impl StateMachine {
             if let Some(refusal) = shards.refusal_of_part(part, lock.as_ref()) {
                 return Ok(Reply::Error(refusal));
             }
-            if self
-                .execution(table)
-                .known(&finished_key(slot, id), 0)?
-                .is_some()
-            {
+            if self.execution(table).known(&finished_key(slot, id), 0)?.is_some() {
                 return Ok(Reply::Nil);
             }
             let mut encoded = BytesMut::new();
@@ -186,10 +166,7 @@ impl StateMachine {
             Decision::Then => part.then,
             _ => part.otherwise,
         };
-        let run = Transaction {
-            then: commands,
-            ..Transaction::default()
-        };
+        let run = Transaction { then: commands, ..Transaction::default() };
         let mut keys = Vec::new();
         for_each_key(&run, |key| {
             keys.extend((keys.len() < PREFETCHED_MAX).then(|| table.key(key)));
@@ -209,8 +186,7 @@ impl StateMachine {
             self.execution(table).fulfil(held.slot, &intent, decision)?;
         }
         let key = finished_key(held.slot, id);
-        self.execution(table)
-            .keep_answer(&key, 0, &reply, keep_ms)?;
+        self.execution(table).keep_answer(&key, 0, &reply, keep_ms)?;
         Ok(reply)
     }
 
@@ -223,21 +199,12 @@ impl StateMachine {
     ) -> Result<Reply, T::Error> {
         let foreign = self.foreign_slots(&lock.slots);
         let counts = !foreign.is_empty() && transaction.then.contains(&Command::Count);
-        let foreign_keys = if counts {
-            table.count_slots(&foreign)?
-        } else {
-            0
-        };
+        let foreign_keys = if counts { table.count_slots(&foreign)? } else { 0 };
         if let Some(versions) = &mut self.versions {
             // `Clear` raises all floors to the peak, and migrated slots bring higher ones.
             versions.reached(versions.highest());
         }
-        let mut scoped = Scoped {
-            table,
-            lock,
-            foreign,
-            foreign_keys,
-        };
+        let mut scoped = Scoped { table, lock, foreign, foreign_keys };
         self.execution(&mut scoped).transaction(transaction)
     }
 

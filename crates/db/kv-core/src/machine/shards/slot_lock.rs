@@ -82,8 +82,7 @@ impl Shards {
                 return Err(DecodeError::Unknown { what, value: 0 });
             }
             let request = request.into();
-            self.slot_locks
-                .insert(id.into(), SlotLock { slots, request });
+            self.slot_locks.insert(id.into(), SlotLock { slots, request });
         }
         // The parts were decoded first, and locked all of their keys one by one.
         self.keys.clear();

@@ -24,10 +24,7 @@ pub struct InheritedGuard<'a> {
 
 #[derive(Debug)]
 enum Basis<'a> {
-    Inheritance {
-        inheritance: Arc<Inheritance>,
-        next_deadline: Option<u64>,
-    },
+    Inheritance { inheritance: Arc<Inheritance>, next_deadline: Option<u64> },
     ReadLease(ReadLeaseGuard<'a>),
 }
 
@@ -57,10 +54,9 @@ impl<'a> InheritedGuard<'a> {
     /// When the storage can't be read.
     pub fn settles(&self, scope: Scope<'_>, view: &ReadView<'_>) -> Result<bool, EngineError> {
         match &self.basis {
-            Basis::Inheritance {
-                inheritance,
-                next_deadline,
-            } => inheritance.settles(scope, view, *next_deadline),
+            Basis::Inheritance { inheritance, next_deadline } => {
+                inheritance.settles(scope, view, *next_deadline)
+            }
             Basis::ReadLease(guard) => guard.settles(scope, view),
         }
     }

@@ -39,12 +39,7 @@ impl Worker {
             | Event::LeaseChanged { .. }
             | Event::LeaseWait { .. }
             | Event::Truncated { .. } => return,
-            Event::RoleChanged {
-                from,
-                to,
-                term,
-                reason,
-            } => {
+            Event::RoleChanged { from, to, term, reason } => {
                 tracing::info!("{own} {term}{}: {from:?} -> {to:?} ({reason:?})", of());
                 if to == RoleKind::PreCandidate
                     || (to == RoleKind::Candidate && from == RoleKind::Follower)

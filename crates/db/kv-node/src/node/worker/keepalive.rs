@@ -55,10 +55,7 @@ impl Keepalive {
     pub(super) fn note(&self, group: GroupId, envelope: &Envelope) {
         if let Some(message) = envelope.message.keepalive() {
             let mut messages = self.messages.lock();
-            messages
-                .entry(group)
-                .or_default()
-                .insert(envelope.to, message);
+            messages.entry(group).or_default().insert(envelope.to, message);
         }
     }
 

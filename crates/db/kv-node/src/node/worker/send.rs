@@ -10,9 +10,7 @@ impl Worker {
         let mut read_leases = ReadLeaseItems::default();
         for group in groups.awake() {
             while let Some(envelope) = group.raft.poll_transmit() {
-                group
-                    .host
-                    .note(|| Record::of_message(envelope.to, &envelope.message));
+                group.host.note(|| Record::of_message(envelope.to, &envelope.message));
                 self.keepalive.note(group.id, &envelope);
                 let frame = self.frames.entry(envelope.to).or_default();
                 if let Some(item) = frame.push(group.id, &envelope.message) {

@@ -44,10 +44,7 @@ const CHECK_PERIOD: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub(crate) enum Question {
     /// Its changes from a revision on, or from now on.
-    Follow {
-        from: Option<LogIndex>,
-        subject: Subject,
-    },
+    Follow { from: Option<LogIndex>, subject: Subject },
     /// Whether slots leave it in a migration, at or after a revision.
     Leaves { from: LogIndex, shift: u64 },
 }
@@ -158,10 +155,8 @@ impl Answers {
 
     async fn next(&mut self) -> Result<Piece, FollowError> {
         let group = self.group;
-        let away = |error: FrameError| FollowError::Away {
-            group,
-            reason: error.to_string().into(),
-        };
+        let away =
+            |error: FrameError| FollowError::Away { group, reason: error.to_string().into() };
         // The peer reports progress even without changes. An idle socket would never show its loss.
         let is_outlived = || {
             let live = self.transport.live_nodes();
@@ -210,14 +205,8 @@ fn refused(group: GroupId, mut body: Bytes) -> Result<FollowError, FrameError> {
     Ok(match code {
         GONE => WatchError::Gone(HistoryGone { first: number }).into(),
         TOO_MANY => WatchError::TooMany.into(),
-        FUTURE => FollowError::Future {
-            from: number.next(),
-            latest: number,
-        },
-        _ => FollowError::Away {
-            group,
-            reason: text.into(),
-        },
+        FUTURE => FollowError::Future { from: number.next(), latest: number },
+        _ => FollowError::Away { group, reason: text.into() },
     })
 }
 
@@ -234,19 +223,10 @@ pub(crate) async fn answer_follow(
     let mut about = take_chunk(&mut body)?;
     let known = home.transport.check_hello(Kind::Hello, body, None);
     let handle = home.of_group(group);
-    let behind = || FollowError::Away {
-        group,
-        reason: "it cannot write its log".into(),
-    };
+    let behind = || FollowError::Away { group, reason: "it cannot write its log".into() };
     let end = match (known, handle, what) {
-        (Err(error), ..) => Some(FollowError::Away {
-            group,
-            reason: error.to_string().into(),
-        }),
-        (_, None, _) => Some(FollowError::Away {
-            group,
-            reason: "it has no replica".into(),
-        }),
+        (Err(error), ..) => Some(FollowError::Away { group, reason: error.to_string().into() }),
+        (_, None, _) => Some(FollowError::Away { group, reason: "it has no replica".into() }),
         (_, Some(handle), _) if handle.is_left_behind() => Some(behind()),
         (_, Some(handle), LEAVES) => {
             match leaves_here(&handle, from, take_u64(&mut about)?).await {

@@ -55,16 +55,11 @@ async fn ask(
     group: GroupId,
     source: Source,
 ) -> Result<(), FrameError> {
-    let Source {
-        barrier,
-        turn,
-        chunks,
-    } = source;
+    let Source { barrier, turn, chunks } = source;
     let mut item = ItemBuilder::new(Kind::Fetch);
     item.body().put_u64_le(group.get());
     put_chunk(item.body(), &barrier);
-    item.body()
-        .put_slice(&transport.hello(node)[HEADER_BYTES..]);
+    item.body().put_slice(&transport.hello(node)[HEADER_BYTES..]);
     let (mut reader, mut writer) = open(transport, node, item.finish()).await?;
     if !pass_on(&mut reader, &chunks).await? || turn.await.is_err() {
         return Ok(());
@@ -86,9 +81,7 @@ async fn pass_on(
             let text = String::from_utf8_lossy(&text);
             Err(FrameError::Refused(text.into()))
         }
-        Ok(_) => Err(FrameError::Malformed {
-            what: "an item in a snapshot stream",
-        }),
+        Ok(_) => Err(FrameError::Malformed { what: "an item in a snapshot stream" }),
         Err(FrameError::Closed) => Ok(false),
         Err(error) => Err(error),
     }
@@ -122,11 +115,7 @@ pub(crate) async fn answer_fetch(
     }
     let (turn, its_turn) = oneshot::channel();
     let (sender, mut chunks) = mpsc::channel(CHUNKS_MAX);
-    let source = Source {
-        barrier,
-        turn: its_turn,
-        chunks: sender,
-    };
+    let source = Source { barrier, turn: its_turn, chunks: sender };
     match home.of_group(group) {
         Some(handle) => source.spawn(&handle),
         None => drop(source.chunks.try_send(Err("it has no replica".into()))),

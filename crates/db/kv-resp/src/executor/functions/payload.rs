@@ -71,12 +71,9 @@ impl Libraries {
             }
             // The records include hidden libraries.
             let system = node.system();
-            let flushed = system
-                .list(LIBRARY)
-                .map(|(name, _)| &name[..])
-                .filter(|name| {
-                    matches!(policy, Policy::Flush) && !records.iter().any(|it| it == name)
-                });
+            let flushed = system.list(LIBRARY).map(|(name, _)| &name[..]).filter(|name| {
+                matches!(policy, Policy::Flush) && !records.iter().any(|it| it == name)
+            });
             let mut writes: Vec<_> = flushed.map(|name| (name, None)).collect();
             let stored = records.iter().zip(&new.all);
             writes.extend(stored.map(|(name, it)| (&name[..], Some(it.0.source()))));

@@ -36,37 +36,26 @@ fn run(fault: &str) -> Output {
 fn last_line(output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stderr);
     let fatal = text.lines().rfind(|line| line.starts_with("fatal: "));
-    fatal
-        .unwrap_or_else(|| panic!("no line says why: {text}"))
-        .to_owned()
+    fatal.unwrap_or_else(|| panic!("no line says why: {text}")).to_owned()
 }
 
 #[test]
 fn a_panic_in_a_thread_of_the_node_aborts_the_process_and_says_so() {
     let line = last_line(&run("panic"));
-    assert_eq!(
-        line,
-        "fatal: n1 cannot continue: the thread n1-log panicked"
-    );
+    assert_eq!(line, "fatal: n1 cannot continue: the thread n1-log panicked");
 }
 
 #[test]
 fn a_failed_fsync_aborts_the_process_and_says_what_to_do() {
     let line = last_line(&run("fsync"));
-    assert!(
-        line.contains("check the disk, then restart the node"),
-        "{line}"
-    );
+    assert!(line.contains("check the disk, then restart the node"), "{line}");
     assert!(line.contains("could not fsync"), "{line}");
 }
 
 #[test]
 fn a_disk_that_never_answers_aborts_the_process_and_says_so() {
     let line = last_line(&run("hang"));
-    assert!(
-        line.contains("has not answered for 1s: check it, then restart the node"),
-        "{line}"
-    );
+    assert!(line.contains("has not answered for 1s: check it, then restart the node"), "{line}");
 }
 
 /// The child process. Does nothing in an ordinary run.
@@ -75,10 +64,7 @@ async fn child() {
     let Ok(fault) = env::var(FAULT) else { return };
     let dir = tempfile::tempdir().unwrap();
     let (memory, panics) = (MemoryDisk::new(), Arc::new(AtomicBool::new(false)));
-    let disk = PanickingDisk {
-        memory: memory.clone(),
-        panics: Arc::clone(&panics),
-    };
+    let disk = PanickingDisk { memory: memory.clone(), panics: Arc::clone(&panics) };
     let config = Config {
         data_dir: dir.path().to_path_buf(),
         cluster: Cluster::Embedded,
@@ -89,9 +75,7 @@ async fn child() {
     };
     let node = Node::start(config.validate().unwrap()).await.unwrap();
     let handle = node.handle();
-    within("a write", handle.database().execute(put("key", "value")))
-        .await
-        .unwrap();
+    within("a write", handle.database().execute(put("key", "value"))).await.unwrap();
     match fault.as_str() {
         "panic" => panics.store(true, Ordering::Relaxed),
         "hang" => memory.stall(true),
@@ -122,10 +106,7 @@ impl fmt::Debug for PanickingFile {
 
 impl PanickingDisk {
     fn wrap(&self, inner: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        Arc::new(PanickingFile {
-            inner,
-            panics: Arc::clone(&self.panics),
-        })
+        Arc::new(PanickingFile { inner, panics: Arc::clone(&self.panics) })
     }
 }
 

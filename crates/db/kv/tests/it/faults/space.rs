@@ -34,9 +34,7 @@ async fn no_write_is_refused_while_another_node_has_space() {
         assert_ne!(leader, n(1), "its disk is full");
         // After a forced transfer to it, it gives up leadership again at once.
         let handle = cluster.handle(leader);
-        within("a transfer", handle.admin().transfer(Some(n(1))))
-            .await
-            .unwrap();
+        within("a transfer", handle.admin().transfer(Some(n(1)))).await.unwrap();
         for handle in &asked {
             write(handle, &format!("key-{round}"), "value").await;
         }
@@ -93,9 +91,7 @@ async fn what_only_removes_is_taken_on_a_full_disk() {
     let mut cluster = TestCluster::new(1);
     cluster.tune = first_is_full;
     cluster.start(n(1)).await;
-    cluster
-        .until("a look at the disk", |nodes| nodes[0].trouble.is_some())
-        .await;
+    cluster.until("a look at the disk", |nodes| nodes[0].trouble.is_some()).await;
     let handle = cluster.handle(n(1));
     let execute = async |commands: &[Command<'_>]| {
         let mut batch = Batch::new();
@@ -107,10 +103,7 @@ async fn what_only_removes_is_taken_on_a_full_disk() {
     assert_eq!(execute(&[put()]).await, Err(ExecuteError::DiskFull));
     assert_eq!(execute(&[delete()]).await, Ok(vec![Reply::Integer(0)]));
     assert_eq!(execute(&[Command::Clear]).await, Ok(vec![Reply::Ok]));
-    assert_eq!(
-        execute(&[delete(), put()]).await,
-        Err(ExecuteError::DiskFull)
-    );
+    assert_eq!(execute(&[delete(), put()]).await, Err(ExecuteError::DiskFull));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -149,9 +142,7 @@ async fn a_follower_whose_log_is_full_answers_reads_and_passes_writes_on() {
     assert_eq!(replies[1], refused);
 
     cluster.disks[&full].set_capacity(None);
-    cluster
-        .until("no trouble", |all| all.iter().all(|it| !it.disk.full))
-        .await;
+    cluster.until("no trouble", |all| all.iter().all(|it| !it.disk.full)).await;
     assert_eq!(client.line("KEYS k"), "*1 $1 k");
     within("the frontend's end", frontend.shutdown()).await;
     cluster.assert_agreement().await;
@@ -184,9 +175,7 @@ async fn a_node_of_several_groups_whose_log_is_full_forwards_reads() {
     let mut client = Client::connect(frontend.local_addr());
     // The keys are in different groups.
     for key in ["a", "b"] {
-        testkit::eventually("a write", || {
-            client.line(&format!("SET {key} new")) == "+OK"
-        });
+        testkit::eventually("a write", || client.line(&format!("SET {key} new")) == "+OK");
         assert_eq!(client.line(&format!("GET {key}")), "$3 new");
     }
     assert_eq!(client.line("MGET a b"), "*2 $3 new $3 new");
@@ -236,9 +225,7 @@ async fn the_log_of_little_data_is_short_and_clearing_frees_the_disk() {
         .await;
     let mut batch = Batch::new();
     batch.push(&Command::Clear);
-    within("a clearing", handle.database().execute(batch))
-        .await
-        .unwrap();
+    within("a clearing", handle.database().execute(batch)).await.unwrap();
     cluster
         .until("an empty disk", |all| {
             all[0].disk.wal_bytes < 5 << 20 && all[0].disk.engine_bytes < 64 << 10
@@ -283,10 +270,7 @@ async fn several_groups_name_a_full_disk_in_pipelines_and_to_blocked_clients() {
         ..Options::default()
     };
     let frontend = RespServer::start(cluster.handle(n(1)), &options).unwrap();
-    assert_eq!(
-        Client::connect(frontend.local_addr()).line("RPUSH {a}from job"),
-        ":1"
-    );
+    assert_eq!(Client::connect(frontend.local_addr()).line("RPUSH {a}from job"), ":1");
     within("the frontend's end", frontend.shutdown()).await;
     cluster.shut_down(n(1)).await;
     cluster.tune = first_is_full;

@@ -100,9 +100,7 @@ impl Script {
             stream.read_exact(&mut answers).unwrap();
         });
         let pairs = self.answers.as_bytes().iter().zip(&answers);
-        let differs = pairs
-            .into_iter()
-            .position(|(expected, found)| expected != found);
+        let differs = pairs.into_iter().position(|(expected, found)| expected != found);
         if let Some(at) = differs {
             let line = self.answers[..at].lines().count();
             panic!("answer {line} is another one");
@@ -121,9 +119,8 @@ impl Script {
 async fn basic(clients: usize, messages: usize, deletes: usize, limit: Duration) {
     let (cluster, server) = open().await;
     let address = server.local_addr();
-    let scripts: Vec<_> = (0..clients)
-        .map(|client| Script::new(client, messages, deletes))
-        .collect();
+    let scripts: Vec<_> =
+        (0..clients).map(|client| Script::new(client, messages, deletes)).collect();
     let stopwatch = Stopwatch::start();
     thread::scope(|scope| {
         for script in &scripts {
@@ -226,10 +223,7 @@ fn ask(address: SocketAddr, client: usize) -> Client {
 /// Counts the answers up to the first gap.
 fn read(mut connection: Client, client: usize) -> usize {
     let (answers, line) = (core::iter::from_fn(|| connection.answer()), pair(client));
-    answers
-        .take(MESSAGES)
-        .take_while(|answer| *answer == line)
-        .count()
+    answers.take(MESSAGES).take_while(|answer| *answer == line).count()
 }
 
 /// Normal clients get every reply. Slow ones get at least 500, and some replies are dropped.

@@ -273,9 +273,7 @@ async fn a_client_that_leaves_while_there_is_no_leader_takes_nothing() {
     worker.send("BLPOP q 0").await;
     drop(worker);
     producer.until("INFO commandstats", "cmdstat_blpop").await;
-    producer
-        .until("INFO clients", "connected_clients:1\r")
-        .await;
+    producer.until("INFO clients", "connected_clients:1\r").await;
     site.cluster.start(other).await;
     assert_eq!(producer.retry("LRANGE q 0 -1").await, "[job]");
 }
@@ -292,10 +290,7 @@ async fn waiters_outlive_the_leader_and_dead_ones_take_nothing() {
     site.kill(leader);
     let mut producer = site.connect(last).await;
     producer.write("RPUSH q 1 2 3").await;
-    assert_eq!(
-        [first.next().await, second.next().await],
-        ["[q 1]", "[q 2]"]
-    );
+    assert_eq!([first.next().await, second.next().await], ["[q 1]", "[q 2]"]);
     assert_eq!(producer.retry("LRANGE q 0 -1").await, "[3]");
     producer.until("INFO clients", "blocked_clients:0").await;
 }
@@ -310,11 +305,7 @@ async fn each_job_is_taken_once_while_slots_move_and_the_leader_dies() {
     for id in [other, last, other, last] {
         let (mut worker, sender) = (site.connect(id).await, sender.clone());
         workers.spawn(async move {
-            while sender
-                .send(worker.call("BRPOP a b c 0").await)
-                .await
-                .is_ok()
-            {}
+            while sender.send(worker.call("BRPOP a b c 0").await).await.is_ok() {}
         });
     }
     let (mut producer, mut expected) = (site.connect(other).await, BTreeSet::new());
@@ -384,16 +375,9 @@ async fn a_waiter_can_be_unblocked_lose_its_permission_or_be_shut_down() {
     admin.until("INFO clients", "blocked_clients:1").await;
     admin.call("ACL SETUSER app resetkeys").await;
     admin.call("RPUSH q job").await;
-    assert_eq!(
-        waiter.next().await,
-        "-NOPERM No permissions to access a key"
-    );
+    assert_eq!(waiter.next().await, "-NOPERM No permissions to access a key");
     assert_eq!(admin.call("LLEN q").await, "1");
     let mut last = blocked(&site, n(1), "BLPOP other 0").await;
-    within(
-        "the shutdown",
-        site.servers.remove(&n(1)).unwrap().shutdown(),
-    )
-    .await;
+    within("the shutdown", site.servers.remove(&n(1)).unwrap().shutdown()).await;
     assert_eq!(last.try_next().await, None);
 }

@@ -69,10 +69,7 @@ async fn reads_in_pipelined_scripts_in_transactions_and_after_blocking_are_inval
     writer.write("XADD stream 2-0 f v").await;
     assert_eq!(reader.next().await, ">[invalidate [stream]]");
 
-    for (mode, line) in [
-        ("off", "CLIENT TRACKING on"),
-        ("on OPTIN", "CLIENT CACHING yes"),
-    ] {
+    for (mode, line) in [("off", "CLIENT TRACKING on"), ("on OPTIN", "CLIENT CACHING yes")] {
         let mut reader = site.connect(n(1)).await;
         reader.call("HELLO 3").await;
         reader.retry(&format!("CLIENT TRACKING {mode}")).await;
@@ -89,10 +86,7 @@ async fn the_mode_selects_the_keys_and_a_redirect_the_connection() {
     let site = Site::of(1).await;
     let (mut subscriber, mut idle) = (site.connect(n(1)).await, site.connect(n(1)).await);
     idle.call("HELLO 3").await;
-    let ids = [
-        subscriber.call("CLIENT ID").await,
-        idle.call("CLIENT ID").await,
-    ];
+    let ids = [subscriber.call("CLIENT ID").await, idle.call("CLIENT ID").await];
     subscriber.call("SUBSCRIBE __redis__:invalidate").await;
     let mut opt_in = tracking(&site, &format!("OPTIN REDIRECT {}", ids[0])).await;
     let mut opt_out = tracking(&site, &format!("OPTOUT REDIRECT {}", ids[1])).await;
@@ -140,10 +134,7 @@ async fn noloop_withholds_only_a_clients_own_writes() {
 async fn a_redirect_to_a_client_of_another_node_is_refused() {
     let site = Site::of(3).await;
     let (mut target, mut reader) = (site.connect(n(1)).await, site.connect(n(2)).await);
-    let request = format!(
-        "CLIENT TRACKING on REDIRECT {}",
-        target.call("CLIENT ID").await
-    );
+    let request = format!("CLIENT TRACKING on REDIRECT {}", target.call("CLIENT ID").await);
     assert!(reader.retry(&request).await.contains("does not exist"));
 }
 
@@ -159,21 +150,14 @@ async fn invalidations_do_not_wait_for_a_remote_replica_that_cannot_write_its_lo
     change(&handle, |it| it.join(group(2), nodes.clone())).await;
     let slots = settled(&handle).await.held_by(group(2));
     let mut keys = (0..).map(|number| format!("key{number}"));
-    let key = keys
-        .find(|it| slots.contains(hash_slot(it.as_bytes())))
-        .unwrap();
+    let key = keys.find(|it| slots.contains(hash_slot(it.as_bytes()))).unwrap();
     let site = Site::around(cluster);
     // Node 1 follows the group at node 2, whose id is the lowest.
     let (mut reader, mut writer) = (tracking(&site, "").await, site.connect(n(3)).await);
     assert_eq!(reader.retry(&format!("GET {key}")).await, "nil");
-    let used = disk
-        .names()
-        .into_iter()
-        .map(|it| disk.content(&it).len() as u64);
+    let used = disk.names().into_iter().map(|it| disk.content(&it).len() as u64);
     disk.set_capacity(Some(used.sum()));
     // It exceeds the space that the log has preallocated.
-    writer
-        .write(&format!("SET {key} {}", "v".repeat(3 << 20)))
-        .await;
+    writer.write(&format!("SET {key} {}", "v".repeat(3 << 20))).await;
     assert!(reader.next().await.starts_with(">[invalidate "));
 }

@@ -53,10 +53,7 @@ async fn beside_many_keys_flushdb_takes_steps_and_atomic_forms_are_refused() {
     let mut client = site.connect(n(1)).await;
     for part in 0..10 {
         let pairs: Vec<_> = (0..5_000).map(|key| format!("{part}:{key} v")).collect();
-        assert_eq!(
-            client.retry(&format!("MSET {}", pairs.join(" "))).await,
-            "OK"
-        );
+        assert_eq!(client.retry(&format!("MSET {}", pairs.join(" "))).await, "OK");
     }
     client.send("SELECT 1 \n SET a 1 \n RPUSH list 1").await;
     client.expect(&["OK", "OK", "1"]).await;
@@ -73,13 +70,10 @@ async fn beside_many_keys_flushdb_takes_steps_and_atomic_forms_are_refused() {
     client.send("SELECT 1 \n DEL b \n SELECT 0").await;
     client.expect(&["OK", "1", "OK"]).await;
     // Each would be allowed without its first command.
-    for (commands, key) in [
-        ("SWAPDB 0 1 \n SWAPDB 0 1", "0:0"),
-        ("MOVE 0:0 1 \n FLUSHDB", "another"),
-    ] {
-        client
-            .send(&format!("SET {key} v \n MULTI \n {commands}"))
-            .await;
+    for (commands, key) in
+        [("SWAPDB 0 1 \n SWAPDB 0 1", "0:0"), ("MOVE 0:0 1 \n FLUSHDB", "another")]
+    {
+        client.send(&format!("SET {key} v \n MULTI \n {commands}")).await;
         client.expect(&["OK", "OK", "QUEUED", "QUEUED"]).await;
         let reply = client.call("EXEC").await;
         assert!(reply.contains("limited to 50,000 keys"), "{reply}");

@@ -29,20 +29,12 @@ async fn a_monitor_sees_each_command_once_and_no_password() {
     }
     client.send("SELECT 2\nGET k\nFLUSHDB").await;
     for expected in [r#""SELECT" "2""#, r#""GET" "k""#, r#""FLUSHDB""#] {
-        assert!(
-            monitor
-                .next()
-                .await
-                .ends_with(&format!("[2 {peer}] {expected}"))
-        );
+        assert!(monitor.next().await.ends_with(&format!("[2 {peer}] {expected}")));
     }
     let lines = "KONTIKI.ONCE t ACL SETUSER bob >secret \n MULTI \n SELECT 3 \n GET k \n EXEC";
     client.send(lines).await;
     for (database, name) in [(2, "MULTI"), (3, "SELECT"), (3, "GET")] {
-        let (line, expected) = (
-            monitor.next().await,
-            format!("[{database} {peer}] \"{name}"),
-        );
+        let (line, expected) = (monitor.next().await, format!("[{database} {peer}] \"{name}"));
         assert!(line.contains(&expected), "{line}");
     }
     assert!(monitor.next().await.ends_with(r#""EXEC""#));
@@ -77,10 +69,7 @@ async fn the_slow_log_keeps_the_latest_commands_abridged() {
     client.call(&format!("EXISTS {many}")).await;
     let log = client.call("SLOWLOG GET -1").await;
     let peer = client.stream.local_addr().unwrap();
-    let newer = format!(
-        "[EXISTS {}... (10 more arguments)] {peer} worker]",
-        &many[..60]
-    );
+    let newer = format!("[EXISTS {}... (10 more arguments)] {peer} worker]", &many[..60]);
     let older = format!("[SET k {}... (2 more bytes)] {peer} worker]]", &long[..128]);
     assert!(log.contains(&newer) && log.ends_with(&older), "{log}");
     client.call("CONFIG SET slowlog-log-slower-than -1").await;
@@ -97,12 +86,7 @@ async fn a_latency_spike_is_recorded_once_monitoring_is_on() {
     client.call("CONFIG SET latency-monitor-threshold 20").await;
     // The reply follows the pause, so another connection sees the spike at once.
     site.connect(n(1)).await.call("DEBUG SLEEP 0.03").await;
-    assert!(
-        client
-            .call("LATENCY LATEST")
-            .await
-            .starts_with("[[command ")
-    );
+    assert!(client.call("LATENCY LATEST").await.starts_with("[[command "));
     assert!(client.call("LATENCY DOCTOR").await.contains("command: "));
     let history = client.call("LATENCY HISTORY command").await;
     let millis = history.split([' ', ']']).nth(1).unwrap();

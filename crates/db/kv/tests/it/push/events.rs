@@ -147,9 +147,5 @@ async fn a_script_without_a_net_change_fires_its_events() {
     let mut subscriber = subscribe(&site, n(1)).await;
     let script = "EVAL redis.call('rpush','q',1);return(redis.call('lpop','q')) 0";
     assert_eq!(writer.call(script).await, "1");
-    hear(
-        &mut subscriber,
-        &[("rpush", "q"), ("lpop", "q"), ("del", "q")],
-    )
-    .await;
+    hear(&mut subscriber, &[("rpush", "q"), ("lpop", "q"), ("del", "q")]).await;
 }

@@ -55,17 +55,13 @@ async fn a_long_transaction_causes_no_election() {
     let (site, leader) = bare_majority().await;
     let mut client = site.connect(leader).await;
     let members: Vec<_> = (0..10_000).map(|it| it.to_string()).collect();
-    client
-        .write(&format!("SADD set {}", members.join(" ")))
-        .await;
+    client.write(&format!("SADD set {}", members.join(" "))).await;
     let term = || site.cluster.handle(leader).monitor().status().term;
     let (first_term, mut count, mut took) = (term(), 4, Duration::ZERO);
     while took < LONG {
         let (began, copies) = (Instant::now(), "SUNIONSTORE copy set\n".repeat(count));
         client.send(&format!("MULTI\n{copies}EXEC")).await;
-        client
-            .expect(&[vec!["OK"], vec!["QUEUED"; count]].concat())
-            .await;
+        client.expect(&[vec!["OK"], vec!["QUEUED"; count]].concat()).await;
         assert!(client.next().await.starts_with("[10000"));
         took = began.elapsed();
         // The follower applies it after the leader, and must answer in spite of that.

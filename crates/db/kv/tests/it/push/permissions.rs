@@ -30,10 +30,7 @@ async fn invalidations_and_events_name_only_the_users_keys() {
     admin.retry("MSET secret:mine:a 1 mine:a 1").await;
     for client in [&mut cache, &mut by_key, &mut by_event] {
         let first = client.next().await;
-        assert!(
-            first.contains("mine:a") && !first.contains("secret"),
-            "{first}"
-        );
+        assert!(first.contains("mine:a") && !first.contains("secret"), "{first}");
     }
     admin.retry("ACL SETUSER app resetkeys ~other:*").await;
     admin.retry("MSET mine:a 2 other:a 2").await;
@@ -46,10 +43,7 @@ async fn invalidations_and_events_name_only_the_users_keys() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_monitor_or_cache_that_loses_its_command_is_disconnected() {
     let (site, mut admin) = site().await;
-    let cases = [
-        ("MONITOR", "monitor"),
-        ("CLIENT TRACKING on", "client|tracking"),
-    ];
+    let cases = [("MONITOR", "monitor"), ("CLIENT TRACKING on", "client|tracking")];
     for (line, command) in cases {
         let mut client = app(&site, line).await;
         admin.retry(&format!("ACL SETUSER app -{command}")).await;
@@ -62,10 +56,7 @@ async fn invalidations_are_redirected_only_to_the_same_user() {
     let (site, mut admin) = site().await;
     let (mut client, mut same) = (app(&site, "PING").await, app(&site, "PING").await);
     for (target, expected) in [(&mut admin, "does not exist"), (&mut same, "OK")] {
-        let line = format!(
-            "CLIENT TRACKING on REDIRECT {}",
-            target.call("CLIENT ID").await
-        );
+        let line = format!("CLIENT TRACKING on REDIRECT {}", target.call("CLIENT ID").await);
         let reply = client.retry(&line).await;
         assert!(reply.contains(expected), "{reply}");
     }

@@ -101,12 +101,7 @@ async fn a_slow_subscriber_is_disconnected_without_a_gap_and_the_others_go_on() 
     let filler = "x".repeat(1 << 20);
     let mut sent = 0;
     while publisher.call(&format!("PUBLISH c {sent}:{filler}")).await == "2" {
-        assert!(
-            quick
-                .next()
-                .await
-                .starts_with(&format!("[message c {sent}:"))
-        );
+        assert!(quick.next().await.starts_with(&format!("[message c {sent}:")));
         sent += 1;
         assert!(sent < 200, "the limit is 32 MiB");
     }
@@ -131,26 +126,15 @@ async fn channel_rules_are_enforced_and_losing_a_channel_closes_the_connection()
         client
     };
     let (mut news, mut alerts) = (sign_in().await, sign_in().await);
-    let denied = [
-        "PUBLISH other x",
-        "SUBSCRIBE alerts x",
-        "PSUBSCRIBE news.a*",
-        "SSUBSCRIBE x",
-    ];
+    let denied = ["PUBLISH other x", "SUBSCRIBE alerts x", "PSUBSCRIBE news.a*", "SSUBSCRIBE x"];
     for line in denied {
         let reply = news.retry(line).await;
         assert_eq!(reply, "-NOPERM No permissions to access a channel");
     }
     assert!(news.retry("ACL LOG 1").await.contains("reason channel"));
     assert_eq!(news.retry("PUBLISH news.a x").await, "0");
-    assert_eq!(
-        news.retry("PSUBSCRIBE news.*").await,
-        "[psubscribe news.* 1]"
-    );
-    assert_eq!(
-        alerts.retry("SUBSCRIBE alerts").await,
-        "[subscribe alerts 1]"
-    );
+    assert_eq!(news.retry("PSUBSCRIBE news.*").await, "[psubscribe news.* 1]");
+    assert_eq!(alerts.retry("SUBSCRIBE alerts").await, "[subscribe alerts 1]");
     admin.retry("ACL SETUSER app resetchannels &alerts").await;
     assert_eq!(news.try_next().await, None);
     assert_eq!(admin.retry("PUBLISH alerts x").await, "1");
@@ -164,11 +148,7 @@ async fn a_cluster_that_is_not_upgraded_refuses_pub_sub() {
     cluster.start(n(1)).await;
     let site = Site::around(cluster);
     let mut client = site.connect(n(1)).await;
-    for line in [
-        "PUBLISH c x",
-        "SUBSCRIBE c",
-        "CONFIG SET notify-keyspace-events KA",
-    ] {
+    for line in ["PUBLISH c x", "SUBSCRIBE c", "CONFIG SET notify-keyspace-events KA"] {
         assert!(client.call(line).await.contains("upgraded"), "{line}");
     }
 }

@@ -51,13 +51,7 @@ async fn replicas_hold_the_same_bytes_also_after_a_snapshot() {
     };
     within("a script", run_script()).await;
     site.cluster.assert_agreement().await;
-    let missed = site
-        .cluster
-        .handle(n(3))
-        .monitor()
-        .status()
-        .last_index
-        .next();
+    let missed = site.cluster.handle(n(3)).monitor().status().last_index.next();
     site.kill(n(3));
     let is_compacted = |id| site.cluster.handle(n(id)).monitor().status().first_index > missed;
     within("the compaction of the log", async {
@@ -71,11 +65,7 @@ async fn replicas_hold_the_same_bytes_also_after_a_snapshot() {
     let cluster = &site.cluster;
     cluster.assert_agreement().await;
     // The freeing of discarded pages may still be in progress.
-    let agree = |_: &[_]| {
-        [2, 3]
-            .iter()
-            .all(|id| records(cluster, *id) == records(cluster, 1))
-    };
+    let agree = |_: &[_]| [2, 3].iter().all(|id| records(cluster, *id) == records(cluster, 1));
     cluster.until("equal replicas", agree).await;
     assert!(records(cluster, 3).len() > 10);
 }

@@ -87,11 +87,7 @@ impl<'a> Checker<'a> {
             let resp2 = Connection::open(server.address(), None).await;
             let mut resp3 = Connection::open(server.address(), None).await;
             succeed(&mut resp3, "HELLO 3").await;
-            mirror = Some(Mirror {
-                connections: [resp2, resp3],
-                is_stale: false,
-                _server: server,
-            });
+            mirror = Some(Mirror { connections: [resp2, resp3], is_stale: false, _server: server });
         }
         Self {
             deployment,
@@ -148,11 +144,7 @@ impl<'a> Checker<'a> {
         let stored = self.model.records.keys().cloned();
         requests.push(words("MGET absent").into_iter().chain(stored).collect());
         let is_portable = self.model.records.len() < 1_000;
-        self.check(&Step::Resp(Pipeline {
-            requests,
-            is_portable,
-        }))
-        .await?;
+        self.check(&Step::Resp(Pipeline { requests, is_portable })).await?;
         self.audit_scan().await;
         let mut list = pb::ListRequest {
             limit: 2 + u32::try_from(self.model.records.len() / 3).unwrap(),
@@ -160,10 +152,7 @@ impl<'a> Checker<'a> {
         };
         loop {
             let node = self.prng.index(self.deployment.frontends.len());
-            match self
-                .check_unary(node, &Operation::List(list.clone()))
-                .await?
-            {
+            match self.check_unary(node, &Operation::List(list.clone())).await? {
                 pb::operation_result::Result::List(page) if !page.next.is_empty() => {
                     list.after = page.next;
                 }
@@ -326,19 +315,11 @@ impl Mirror {
         let mut requests = vec![words("FLUSHALL")];
         for (key, record) in &model.records {
             let mut set: Request = vec!["SET".into(), key.clone(), record.value.clone()];
-            set.extend(
-                record
-                    .deadline_ms
-                    .iter()
-                    .flat_map(|it| words(&format!("PXAT {it}"))),
-            );
+            set.extend(record.deadline_ms.iter().flat_map(|it| words(&format!("PXAT {it}"))));
             requests.push(set);
         }
         let replies = self.connections[0].pipeline(&requests).await;
-        assert!(
-            replies.iter().all(|it| Expect::OK.allows(it)),
-            "{replies:?}"
-        );
+        assert!(replies.iter().all(|it| Expect::OK.allows(it)), "{replies:?}");
     }
 }
 

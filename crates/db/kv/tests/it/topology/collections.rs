@@ -38,9 +38,8 @@ const FILES: &[&str] = &[
 const KEYSPACE_WIDE: [&str; 3] = ["FLUSHALL", "FLUSHDB", "SWAPDB"];
 
 /// The placeholders for keys. Each has a key in each of [`TAGS`], whose slots `migrate` moves.
-const TYPES: [&str; 9] = [
-    "$hash", "$list", "$set", "$zset", "$stream", "$geo", "$hll", "$bitmap", "$string",
-];
+const TYPES: [&str; 9] =
+    ["$hash", "$list", "$set", "$zset", "$stream", "$geo", "$hll", "$bitmap", "$string"];
 const TAGS: [&str; 2] = ["a", "b"];
 
 /// Elections that one run tolerates. After each it starts again with an empty keyspace.
@@ -191,9 +190,7 @@ async fn run_wrapped(
 fn suits_redis(redis: &CommandTable, template: Template, request: &Request) -> bool {
     match template.space() {
         "" => request[0] != "DBSIZE" && request[0] != "KEYS",
-        "+" => ["MSETEX", "XDELEX"]
-            .iter()
-            .all(|it| redis.find(&words(it)).is_some()),
+        "+" => ["MSETEX", "XDELEX"].iter().all(|it| redis.find(&words(it)).is_some()),
         _ => false,
     }
 }

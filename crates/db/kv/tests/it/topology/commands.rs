@@ -333,9 +333,7 @@ pub(super) fn is_listing(name: &str) -> bool {
 }
 
 pub(super) fn wrong_arity(name: &str) -> Expect {
-    Expect::redis_error(format!(
-        "ERR wrong number of arguments for '{name}' command"
-    ))
+    Expect::redis_error(format!("ERR wrong number of arguments for '{name}' command"))
 }
 
 pub(super) fn lock_name(name: &Bytes) -> Result<&Bytes, Expect> {
@@ -389,9 +387,7 @@ fn deadline(unit: &str, number: i64) -> i64 {
 fn positive_deadline(name: &str, unit: &str, text: &[u8]) -> Result<i64, Expect> {
     match integer(text)? {
         number @ 1.. => Ok(deadline(unit, number)),
-        _ => Err(Expect::redis_error(format!(
-            "ERR invalid expire time in '{name}' command"
-        ))),
+        _ => Err(Expect::redis_error(format!("ERR invalid expire time in '{name}' command"))),
     }
 }
 

@@ -74,17 +74,11 @@ impl Deployment {
             cluster.nodes.insert(id, node);
         }
         cluster.leader().await;
-        let mut options = Options {
-            threads: NonZeroUsize::MIN,
-            ..Options::default()
-        };
+        let mut options = Options { threads: NonZeroUsize::MIN, ..Options::default() };
         if let Shape::ThreeGroups(order) = shape {
             options.pipeline_order = order;
             for (id, nodes) in [(2, vec![n(1), n(2), n(3)]), (3, vec![n(2), n(3)])] {
-                change(&cluster.handle(n(1)), |it| {
-                    it.join(group(id), nodes.clone())
-                })
-                .await;
+                change(&cluster.handle(n(1)), |it| it.join(group(id), nodes.clone())).await;
             }
         }
         let (tls, mut frontends, mut servers) = (open("client"), Vec::new(), JoinSet::new());
@@ -102,14 +96,7 @@ impl Deployment {
                 grpc: channel(node.listen_address().unwrap(), tls.as_ref()).await,
             });
         }
-        Self {
-            shape,
-            frontends,
-            tls,
-            _grpc_servers: servers,
-            cluster,
-            _certificates: certificates,
-        }
+        Self { shape, frontends, tls, _grpc_servers: servers, cluster, _certificates: certificates }
     }
 }
 
@@ -117,9 +104,7 @@ impl Deployment {
 fn issue_certificates() -> TempDir {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params
-        .distinguished_name
-        .push(DnType::CommonName, "test CA");
+    params.distinguished_name.push(DnType::CommonName, "test CA");
     let (authority_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
     let authority = params.self_signed(&authority_key).unwrap().pem();
     let node = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
@@ -174,9 +159,7 @@ impl Connection {
 
     pub(super) async fn pipeline(&mut self, requests: &[Request]) -> Vec<Value> {
         let mut bytes = BytesMut::new();
-        requests
-            .iter()
-            .for_each(|it| encode_request(&mut bytes, it));
+        requests.iter().for_each(|it| encode_request(&mut bytes, it));
         let (mut decoder, mut replies) = (ValueDecoder::new(), Vec::new());
         let is_complete = |input: &mut BytesMut| {
             while let Some(reply) = decoder.decode(input).unwrap() {
@@ -203,9 +186,7 @@ impl Connection {
         let is_complete = |input: &mut BytesMut| input.ends_with(last.as_bytes());
         let output = self.exchange(&bytes, is_complete).await.freeze();
         let replies = output[..output.len() - last.len()].split_inclusive(|byte| *byte == b'\n');
-        replies
-            .map(|it| output.slice_ref(&it[..it.len() - 1]))
-            .collect()
+        replies.map(|it| output.slice_ref(&it[..it.len() - 1])).collect()
     }
 
     async fn exchange(

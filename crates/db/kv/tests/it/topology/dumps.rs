@@ -31,15 +31,9 @@ pub(super) fn payload(prng: &mut Prng) -> Bytes {
 /// Runs requests, which `|` separates, and returns the last reply. `$` stands for the argument.
 async fn run(connection: &mut Connection, requests: &'static str, argument: &Bytes) -> Value {
     let word = |it| {
-        if it == "$" {
-            argument.clone()
-        } else {
-            Bytes::from(it)
-        }
+        if it == "$" { argument.clone() } else { Bytes::from(it) }
     };
-    let requests = requests
-        .split('|')
-        .map(|it| it.split(' ').map(word).collect());
+    let requests = requests.split('|').map(|it| it.split(' ').map(word).collect());
     let requests: Vec<_> = requests.collect();
     connection.pipeline(&requests).await.pop().unwrap()
 }
@@ -62,9 +56,7 @@ async fn check_values([ours, theirs]: &mut [Connection; 2]) {
     let none = &Bytes::new();
     run(theirs, "RPUSH list x 1 y", none).await;
     let expected = run(theirs, "LRANGE list 0 -1", none).await;
-    let payload = bulk_of(&run(theirs, "DUMP list", none).await)
-        .unwrap()
-        .clone();
+    let payload = bulk_of(&run(theirs, "DUMP list", none).await).unwrap().clone();
     // The keys `a`, `b` and `c` are in different groups.
     for requests in [
         "SELECT 0|RESTORE c 0 $|DUMP c",
@@ -116,12 +108,8 @@ async fn check_functions([ours, theirs]: &mut [Connection; 2]) {
     run(ours, "FUNCTION LOAD $", &library("new", "n").into()).await;
     for _ in 0..2 {
         let payload = run(ours, "FUNCTION DUMP", &Bytes::new()).await;
-        let called = run(
-            theirs,
-            "FUNCTION RESTORE $ FLUSH|FCALL n 0",
-            bulk_of(&payload).unwrap(),
-        )
-        .await;
+        let called =
+            run(theirs, "FUNCTION RESTORE $ FLUSH|FCALL n 0", bulk_of(&payload).unwrap()).await;
         assert_eq!(called, Value::Bulk("new".into()));
         std::mem::swap(ours, theirs);
     }
@@ -139,11 +127,7 @@ async fn check_permissions(ours: &mut Connection) {
         ("FUNCTION RESTORE $", false),
     ] {
         let reply = run(ours, request, none).await;
-        assert_eq!(
-            is_error(&reply, "NOPERM"),
-            !is_allowed,
-            "{request}: {reply:?}"
-        );
+        assert_eq!(is_error(&reply, "NOPERM"), !is_allowed, "{request}: {reply:?}");
     }
 }
 

@@ -12,40 +12,16 @@ use super::model::{Model, now_ms};
 use super::table::{CommandTable, EXTENDED, FAILING, PORTABLE, Request, SERVER, UNQUEUED, words};
 
 /// Few keys, so that commands collide; some share a slot, and one is not text.
-pub(super) const KEYS: [&[u8]; 9] = [
-    b"a",
-    b"b",
-    b"c",
-    b"d",
-    b"e",
-    b"{a}1",
-    b"{a}2",
-    b"{b}1",
-    b"\xff\0 z",
-];
-const VALUES: [&str; 7] = [
-    "",
-    "1",
-    "-7",
-    "10.5",
-    "word",
-    "9223372036854775807",
-    "p\r\nq",
-];
+pub(super) const KEYS: [&[u8]; 9] =
+    [b"a", b"b", b"c", b"d", b"e", b"{a}1", b"{a}2", b"{b}1", b"\xff\0 z"];
+const VALUES: [&str; 7] = ["", "1", "-7", "10.5", "word", "9223372036854775807", "p\r\nq"];
 const NUMBERS: [&str; 6] = ["0", "1", "-1", "3", "-4", "x"];
 
 /// Key counts on both sides of the limit for reads that share a batch with writes.
 const MANY: [usize; 4] = [63, 64, 65, 130];
 
 /// What may happen between `WATCH` and `MULTI`.
-const INTERFERING: [&str; 6] = [
-    "SET K V",
-    "DEL K",
-    "INCR K",
-    "GET K",
-    "RENAME K K",
-    "PERSIST K",
-];
+const INTERFERING: [&str; 6] = ["SET K V", "DEL K", "INCR K", "GET K", "RENAME K K", "PERSIST K"];
 
 /// How a deck's commands are sent.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -90,11 +66,7 @@ impl Generator {
             (Mode::Alone, true, &[PORTABLE][..]),
             (Mode::Alone, false, &all),
             (Mode::Pipeline, true, &[PORTABLE, PORTABLE]),
-            (
-                Mode::Pipeline,
-                false,
-                &[PORTABLE, EXTENDED, SERVER, FAILING, UNQUEUED],
-            ),
+            (Mode::Pipeline, false, &[PORTABLE, EXTENDED, SERVER, FAILING, UNQUEUED]),
             (Mode::Multi, true, &[PORTABLE]),
             (Mode::Multi, false, &[PORTABLE, EXTENDED, SERVER, FAILING]),
             (Mode::Fenced, false, &[PORTABLE, EXTENDED]),
@@ -108,18 +80,9 @@ impl Generator {
                 templates.extend(["INCRBY K 3", "DECRBY K 3", "INCRBYFLOAT K 0.5"]);
             }
             prng.shuffle(&mut templates);
-            decks.push(Deck {
-                mode,
-                is_portable,
-                templates,
-            });
+            decks.push(Deck { mode, is_portable, templates });
         }
-        Self {
-            prng,
-            decks,
-            serial: 0,
-            retries: Vec::new(),
-        }
+        Self { prng, decks, serial: 0, retries: Vec::new() }
     }
 
     /// The next pipeline, until all decks are dealt.
@@ -131,9 +94,7 @@ impl Generator {
             });
         }
         let cards = self.decks.iter().enumerate();
-        let cards: Vec<_> = cards
-            .flat_map(|(at, it)| vec![at; it.templates.len()])
-            .collect();
+        let cards: Vec<_> = cards.flat_map(|(at, it)| vec![at; it.templates.len()]).collect();
         let deck = &mut self.decks[*self.prng.choose(&cards)?];
         let (mode, mut is_portable) = (deck.mode, deck.is_portable);
         let count = match mode {
@@ -162,10 +123,7 @@ impl Generator {
             Mode::Fenced | Mode::Once => requests = self.guard_each(requests, mode, model),
             Mode::GuardedMulti => requests = self.guarded_transaction(requests, model),
         }
-        Some(Pipeline {
-            requests,
-            is_portable,
-        })
+        Some(Pipeline { requests, is_portable })
     }
 
     /// Sometimes repeats a data command with one argument too few or too many.
@@ -204,40 +162,24 @@ impl Generator {
         }
         if self.prng.chance(1, 2) {
             requests.extend(self.watch(model));
-            requests.extend([
-                words("MULTI"),
-                self.fill("APPEND K V", model),
-                words("EXEC"),
-            ]);
+            requests.extend([words("MULTI"), self.fill("APPEND K V", model), words("EXEC")]);
         }
         if self.prng.chance(1, 8) {
             commands.insert(0, words("MULTI"));
         }
-        [
-            requests,
-            vec![words("MULTI")],
-            commands,
-            vec![words("EXEC")],
-        ]
-        .concat()
+        [requests, vec![words("MULTI")], commands, vec![words("EXEC")]].concat()
     }
 
     fn watch(&mut self, model: &Model) -> Vec<Request> {
         let interfering = *self.prng.choose(&INTERFERING).unwrap();
-        vec![
-            self.fill("WATCH K K K", model),
-            self.fill(interfering, model),
-        ]
+        vec![self.fill("WATCH K K K", model), self.fill(interfering, model)]
     }
 
     fn guard_each(&mut self, commands: Vec<Request>, mode: Mode, model: &Model) -> Vec<Request> {
         let mut requests = Vec::new();
         for command in commands {
             let is_both = self.prng.chance(1, 4);
-            let (once, fence) = (
-                mode == Mode::Once || is_both,
-                mode == Mode::Fenced || is_both,
-            );
+            let (once, fence) = (mode == Mode::Once || is_both, mode == Mode::Fenced || is_both);
             let request = [self.prefixes(once, fence, model), command].concat();
             if once && self.remember(vec![request.clone()]) && self.prng.chance(1, 2) {
                 requests.push(request.clone());

@@ -67,14 +67,12 @@ impl Checker<'_> {
                 }
             })
         };
-        let found = within("a call", call)
-            .await
-            .unwrap_or_else(|status: Status| {
-                GrpcResult::Failure(pb::Failure {
-                    code: status.code().into(),
-                    message: status.message().to_owned(),
-                })
-            });
+        let found = within("a call", call).await.unwrap_or_else(|status: Status| {
+            GrpcResult::Failure(pb::Failure {
+                code: status.code().into(),
+                message: status.message().to_owned(),
+            })
+        });
         self.compare_results(std::slice::from_ref(operation), vec![found.clone()])?;
         Ok(found)
     }
@@ -169,10 +167,9 @@ impl Checker<'_> {
         key: &'static str,
         value: &'static str,
     ) -> Checked {
-        for (request, expected) in [
-            (format!("SET {key} {value}"), "SUCCESS"),
-            (format!("GET {key}"), value),
-        ] {
+        for (request, expected) in
+            [(format!("SET {key} {value}"), "SUCCESS"), (format!("GET {key}"), value)]
+        {
             let mut found = None;
             for node in 0..self.deployment.frontends.len() {
                 let (mut client, request) =
@@ -191,9 +188,7 @@ impl Checker<'_> {
         self.model.put(&key.into(), value.into(), None);
         // A `SET` that failed at one node may still have been executed.
         self.model.blur_version(key.as_bytes());
-        self.check_unary(0, &Operation::Get(get(key.into())))
-            .await
-            .map(drop)
+        self.check_unary(0, &Operation::Get(get(key.into()))).await.map(drop)
     }
 }
 
@@ -210,11 +205,7 @@ async fn call_lock(channel: Channel, call: &LockCall) -> Result<u64, Status> {
     match call.clone() {
         LockCall::Acquire(request) => Ok(client.acquire(request).await?.into_inner().token),
         LockCall::Renew(token) => {
-            let request = lock::RenewRequest {
-                name,
-                token,
-                ttl_ms: LOCK_HOUR_MS,
-            };
+            let request = lock::RenewRequest { name, token, ttl_ms: LOCK_HOUR_MS };
             client.renew(request).await.map(|_| 0)
         }
         LockCall::Release(token) => {
@@ -230,12 +221,7 @@ async fn call_lock(channel: Channel, call: &LockCall) -> Result<u64, Status> {
 }
 
 pub(super) const fn acquire(name: Bytes, owner: Bytes, ttl_ms: u64) -> LockCall {
-    LockCall::Acquire(lock::AcquireRequest {
-        name,
-        owner,
-        ttl_ms,
-        wait_ms: 0,
-    })
+    LockCall::Acquire(lock::AcquireRequest { name, owner, ttl_ms, wait_ms: 0 })
 }
 
 fn batch(operations: &[Operation]) -> pb::BatchRequest {

@@ -34,10 +34,10 @@ impl Generator {
         let kind = self.prng.below(KINDS + 2);
         let mut operation = self.operation(kind, model);
         if let Some((once, fence)) = guards_of(&mut operation) {
-            *fence = self.prng.chance(1, 4).then(|| pb::Fence {
-                lock: "lock".into(),
-                token: self.fencing_token(model),
-            });
+            *fence = self
+                .prng
+                .chance(1, 4)
+                .then(|| pb::Fence { lock: "lock".into(), token: self.fencing_token(model) });
             *once = self.prng.chance(1, 3).then(|| pb::Once {
                 session: self.unique_name(),
                 sequence: self.prng.below(2),
@@ -90,9 +90,7 @@ impl Generator {
             }),
             6 => Operation::List(pb::ListRequest {
                 prefix: (*self.prng.choose(&["", "{a}", "{", "k1"]).unwrap()).into(),
-                after: Some(key)
-                    .filter(|_| self.prng.chance(1, 3))
-                    .unwrap_or_default(),
+                after: Some(key).filter(|_| self.prng.chance(1, 3)).unwrap_or_default(),
                 limit: *self.prng.choose(&[0, 1, 3]).unwrap(),
                 keys_only: self.prng.chance(1, 3),
                 ..Default::default()
@@ -120,23 +118,11 @@ impl Generator {
                 0 => (0, None),
                 1 => (0, Some(With::Exists(self.prng.chance(1, 2)))),
                 2 | 3 => (stated, Some(With::Value(self.probable_value(&key, model)))),
-                _ => (
-                    stated,
-                    Some(With::Version(self.probable_version(&key, model))),
-                ),
+                _ => (stated, Some(With::Version(self.probable_version(&key, model)))),
             };
-            pb::Compare {
-                key,
-                relation,
-                with,
-            }
+            pb::Compare { key, relation, with }
         });
-        pb::TxnRequest {
-            compare: compares.collect(),
-            success,
-            failure,
-            ..Default::default()
-        }
+        pb::TxnRequest { compare: compares.collect(), success, failure, ..Default::default() }
     }
 
     fn probable_value(&mut self, key: &[u8], model: &Model) -> Bytes {
@@ -154,33 +140,20 @@ impl Generator {
 }
 
 pub(super) fn put(key: Bytes, value: Bytes) -> pb::PutRequest {
-    pb::PutRequest {
-        key,
-        value,
-        ..Default::default()
-    }
+    pb::PutRequest { key, value, ..Default::default() }
 }
 
 pub(super) fn get(key: Bytes) -> pb::GetRequest {
-    pb::GetRequest {
-        key,
-        ..Default::default()
-    }
+    pb::GetRequest { key, ..Default::default() }
 }
 
 pub(super) fn append(key: Bytes, value: Bytes) -> pb::AppendRequest {
-    pb::AppendRequest {
-        key,
-        value,
-        ..Default::default()
-    }
+    pb::AppendRequest { key, value, ..Default::default() }
 }
 
 pub(super) fn wrapped(operations: impl IntoIterator<Item = Operation>) -> Vec<pb::Operation> {
     let operations = operations.into_iter().map(Some);
-    operations
-        .map(|operation| pb::Operation { operation })
-        .collect()
+    operations.map(|operation| pb::Operation { operation }).collect()
 }
 
 const fn guards_of(

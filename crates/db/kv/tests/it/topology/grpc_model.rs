@@ -84,9 +84,7 @@ impl Model {
                 GrpcResult::Get(pb::GetResponse { value })
             }
             Operation::Append(append) => match self.append(&append.key, &append.value) {
-                Some(length) => GrpcResult::Append(pb::AppendResponse {
-                    length: length as u64,
-                }),
+                Some(length) => GrpcResult::Append(pb::AppendResponse { length: length as u64 }),
                 None => failure(Code::InvalidArgument),
             },
             Operation::Delete(delete) => {
@@ -196,10 +194,7 @@ impl Model {
 }
 
 pub(super) fn failure(code: Code) -> GrpcResult {
-    GrpcResult::Failure(pb::Failure {
-        code: code.into(),
-        message: String::new(),
-    })
+    GrpcResult::Failure(pb::Failure { code: code.into(), message: String::new() })
 }
 
 /// A result without what the model does not predict: error messages and revisions.

@@ -30,11 +30,7 @@ pub(super) const SMALL: [Limit; 15] = [
     ("bytes of a key", KEY_BYTES_MAX, key_bytes),
     ("bytes of a key, at least 1 except in RESP", 0, key_bytes),
     ("bytes of an idempotency key", TOKEN_BYTES_MAX, token_bytes),
-    (
-        "bytes of a lock's name",
-        LOCK_NAME_BYTES_MAX,
-        lock_name_bytes,
-    ),
+    ("bytes of a lock's name", LOCK_NAME_BYTES_MAX, lock_name_bytes),
     ("bytes of a lock's owner", OWNER_BYTES_MAX, owner_bytes),
     ("the shortest TTL of a lock", 99, lock_ttl),
     ("the longest TTL of a lock", 86_400_000, lock_ttl),
@@ -51,11 +47,7 @@ pub(super) const SMALL: [Limit; 15] = [
 /// Limits of a MiB, or of thousands of commands.
 pub(super) const MEDIUM: [Limit; 6] = [
     ("commands in a batch", 4_096, batch_commands),
-    (
-        "bytes of a batch, and of buffered replies",
-        MIB / 2,
-        value_bytes,
-    ),
+    ("bytes of a batch, and of buffered replies", MIB / 2, value_bytes),
     ("bytes of a saved reply", MIB, saved_bytes),
     ("bytes of a page", MIB, page_bytes),
     ("bytes of a line", LINE_BYTES_MAX, line_bytes),
@@ -77,11 +69,7 @@ pub(super) const HUGE: [Limit; 7] = [
     ("keys of a read", QUEUED_MAX, read_keys),
     ("arguments of a request", ARGUMENTS_MAX, arguments),
     ("bytes of a request", REQUEST_BYTES_MAX, request_bytes),
-    (
-        "cells of LCS's table, in rows of 2",
-        (1 << 23) - 1,
-        lcs_bytes,
-    ),
+    ("cells of LCS's table, in rows of 2", (1 << 23) - 1, lcs_bytes),
 ];
 
 fn filler(bytes: usize) -> Bytes {
@@ -103,10 +91,7 @@ fn requests(script: &str, arguments: &[Bytes]) -> Vec<Request> {
 }
 
 const fn pipeline(requests: Vec<Request>) -> Step {
-    Step::Resp(Pipeline {
-        requests,
-        is_portable: false,
-    })
+    Step::Resp(Pipeline { requests, is_portable: false })
 }
 
 fn script(script: &str, argument: Bytes) -> Step {
@@ -115,20 +100,12 @@ fn script(script: &str, argument: Bytes) -> Step {
 
 /// Lines separated by `|`, in which `$` stands for `argument`.
 fn lines(script: &str, argument: &[u8]) -> Step {
-    let line = |text: &str| {
-        text.split('$')
-            .map(str::as_bytes)
-            .collect::<Vec<_>>()
-            .join(argument)
-    };
+    let line = |text: &str| text.split('$').map(str::as_bytes).collect::<Vec<_>>().join(argument);
     Step::Lines(script.split('|').map(|it| line(it).into()).collect())
 }
 
 fn txn(success: Vec<Operation>) -> Operation {
-    Operation::Txn(pb::TxnRequest {
-        success: wrapped(success),
-        ..Default::default()
-    })
+    Operation::Txn(pb::TxnRequest { success: wrapped(success), ..Default::default() })
 }
 
 fn list(prefix: Bytes, limit: usize) -> Operation {
@@ -142,10 +119,7 @@ fn list(prefix: Bytes, limit: usize) -> Operation {
 /// Each operation in a call of its own, then all in a batch, then in a transaction.
 fn every_way(operations: Vec<Operation>) -> Vec<Step> {
     let mut steps: Vec<_> = operations.iter().cloned().map(Step::Unary).collect();
-    steps.extend([
-        Step::Batch(operations.clone()),
-        Step::Unary(txn(operations)),
-    ]);
+    steps.extend([Step::Batch(operations.clone()), Step::Unary(txn(operations))]);
     steps
 }
 
@@ -164,10 +138,7 @@ fn key_bytes(size: usize) -> Vec<Step> {
         Operation::Get(get(key.clone())),
         Operation::Get(get("c".into())),
         list(key.clone(), 0),
-        Operation::Delete(pb::DeleteRequest {
-            keys: vec![key, "c".into()],
-            ..Default::default()
-        }),
+        Operation::Delete(pb::DeleteRequest { keys: vec![key, "c".into()], ..Default::default() }),
     ]));
     steps
 }
@@ -175,10 +146,7 @@ fn key_bytes(size: usize) -> Vec<Step> {
 fn token_bytes(size: usize) -> Vec<Step> {
     let twice = "KONTIKI.ONCE $ MSETNX a 1 b 1|KONTIKI.ONCE $ MSETNX a 1 b 1";
     let append = Operation::Append(pb::AppendRequest {
-        once: Some(pb::Once {
-            session: vec![b's'; size].into(),
-            ..Default::default()
-        }),
+        once: Some(pb::Once { session: vec![b's'; size].into(), ..Default::default() }),
         ..append("a".into(), "1".into())
     });
     vec![script(twice, filler(size)), Step::Batch(vec![append; 2])]
@@ -188,10 +156,7 @@ fn lock_name_bytes(size: usize) -> Vec<Step> {
     let commands = "KONTIKI.LOCK $ me 3600000|KONTIKI.FENCE $ 99 SET a 1|KONTIKI.UNLOCK $ 99\
         |KONTIKI.EXTEND $ 99 3600000";
     let fenced = Operation::Put(pb::PutRequest {
-        fence: Some(pb::Fence {
-            lock: filler(size),
-            token: 99,
-        }),
+        fence: Some(pb::Fence { lock: filler(size), token: 99 }),
         ..put("a".into(), "1".into())
     });
     vec![
@@ -220,33 +185,19 @@ fn lock_ttl(ttl_ms: usize) -> Vec<Step> {
 /// The last known level is invalid too, because the reads give no staleness bound.
 fn consistency_level(level: usize) -> Vec<Step> {
     let consistency = level.try_into().unwrap();
-    let invalid_get = Operation::Get(pb::GetRequest {
-        consistency,
-        ..get("a".into())
-    });
-    let invalid_list = Operation::List(pb::ListRequest {
-        consistency,
-        ..Default::default()
-    });
+    let invalid_get = Operation::Get(pb::GetRequest { consistency, ..get("a".into()) });
+    let invalid_list = Operation::List(pb::ListRequest { consistency, ..Default::default() });
     let valid_get = Operation::Get(get("a".into()));
     vec![
         Step::Unary(invalid_get.clone()),
         Step::Unary(invalid_list.clone()),
-        Step::Batch(vec![
-            valid_get.clone(),
-            invalid_get,
-            valid_get,
-            invalid_list,
-        ]),
+        Step::Batch(vec![valid_get.clone(), invalid_get, valid_get, invalid_list]),
     ]
 }
 
 fn float_bytes(size: usize) -> Vec<Step> {
     let float = format!("1.{}", "0".repeat(size - 2));
-    vec![script(
-        "INCRBYFLOAT a $|SET b $|INCRBYFLOAT b 1",
-        float.into(),
-    )]
+    vec![script("INCRBYFLOAT a $|SET b $|INCRBYFLOAT b 1", float.into())]
 }
 
 const WATCHING: &str = "WATCH $|MULTI|INCR a|EXEC|WATCH $|INCR k0|MULTI|INCR a|EXEC";
@@ -266,19 +217,13 @@ fn watched_bytes(size: usize) -> Vec<Step> {
 fn page_entries(count: usize) -> Vec<Step> {
     let pairs: Vec<_> = numbered(count).flat_map(|key| [key, "1".into()]).collect();
     let mut steps = vec![pipeline(requests("MSET $", &pairs))];
-    steps.extend(every_way(vec![
-        list("k".into(), 0),
-        list("k".into(), count),
-    ]));
+    steps.extend(every_way(vec![list("k".into(), 0), list("k".into(), count)]));
     steps
 }
 
 fn reads_after_a_write(count: usize) -> Vec<Step> {
     let reads = "GET a|".repeat(count);
-    vec![script(
-        &format!("{reads}INCR a|{reads}INCR a|GET a"),
-        Bytes::new(),
-    )]
+    vec![script(&format!("{reads}INCR a|{reads}INCR a|GET a"), Bytes::new())]
 }
 
 fn line_replies(count: usize) -> Vec<Step> {
@@ -327,15 +272,8 @@ fn saved_bytes(size: usize) -> Vec<Step> {
         Operation::Put(put("b".into(), "1".into())),
         Operation::Get(get("c".into())),
     ]);
-    let once = Some(pb::Once {
-        session: "third".into(),
-        ..Default::default()
-    });
-    let call = Step::Unary(Operation::Txn(pb::TxnRequest {
-        success,
-        once,
-        ..Default::default()
-    }));
+    let once = Some(pb::Once { session: "third".into(), ..Default::default() });
+    let call = Step::Unary(Operation::Txn(pb::TxnRequest { success, once, ..Default::default() }));
     vec![script(&commands, filler(size)), call.clone(), call]
 }
 
@@ -351,22 +289,11 @@ fn line_bytes(size: usize) -> Vec<Step> {
 
 fn operations(count: usize) -> Vec<Step> {
     let keys = || ["a", "b", "c", "d"].into_iter().cycle().take(count);
-    let puts: Vec<_> = keys()
-        .map(|key| Operation::Put(put(key.into(), "1".into())))
-        .collect();
-    let compares = keys().map(|key| pb::Compare {
-        key: key.into(),
-        ..Default::default()
-    });
-    let comparing = Operation::Txn(pb::TxnRequest {
-        compare: compares.collect(),
-        ..Default::default()
-    });
-    vec![
-        Step::Batch(puts.clone()),
-        Step::Unary(txn(puts)),
-        Step::Unary(comparing),
-    ]
+    let puts: Vec<_> = keys().map(|key| Operation::Put(put(key.into(), "1".into()))).collect();
+    let compares = keys().map(|key| pb::Compare { key: key.into(), ..Default::default() });
+    let comparing =
+        Operation::Txn(pb::TxnRequest { compare: compares.collect(), ..Default::default() });
+    vec![Step::Batch(puts.clone()), Step::Unary(txn(puts)), Step::Unary(comparing)]
 }
 
 /// Pads the last argument of a request until it has `size` bytes on the wire.
@@ -390,9 +317,7 @@ fn write_bytes(size: usize) -> Vec<Step> {
 
 fn transaction_bytes(size: usize) -> Vec<Step> {
     let after = requests("EXEC|STRLEN a|STRLEN b|DEL a b", &[]);
-    vec![pipeline(
-        [vec![words("MULTI"), long_write(size)], after].concat(),
-    )]
+    vec![pipeline([vec![words("MULTI"), long_write(size)], after].concat())]
 }
 
 fn read_bytes(size: usize) -> Vec<Step> {

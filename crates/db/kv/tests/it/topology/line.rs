@@ -37,11 +37,7 @@ impl Model {
         match (fields[0], &fields[2..]) {
             (b"Get", []) => {
                 let values = self.values(&key).into_iter();
-                return Some(
-                    values
-                        .map(|it| [&key, &b":"[..], &it].concat().into())
-                        .collect(),
-                );
+                return Some(values.map(|it| [&key, &b":"[..], &it].concat().into()).collect());
             }
             (b"Put", [value]) => {
                 self.append(&key, &[value, &b"\n"[..]].concat())?;

@@ -55,10 +55,7 @@ pub(super) enum IncrementError {
 
 impl Model {
     pub(super) fn new(is_sharded: bool) -> Self {
-        Self {
-            is_sharded,
-            ..Self::default()
-        }
+        Self { is_sharded, ..Self::default() }
     }
 
     pub(super) fn value(&self, key: &[u8]) -> Option<Bytes> {
@@ -139,8 +136,7 @@ impl Model {
 
     pub(super) fn clear(&mut self) {
         let records = std::mem::take(&mut self.records).into_iter();
-        self.deleted
-            .extend(records.map(|(key, record)| (key, record.version)));
+        self.deleted.extend(records.map(|(key, record)| (key, record.version)));
         self.saved_replies.clear();
         self.saved_results.clear();
     }

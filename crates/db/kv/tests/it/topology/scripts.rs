@@ -232,11 +232,7 @@ async fn loaded_code_is_known_everywhere_and_survives_the_leader() {
     let leader = deployment.cluster.leader().await;
     let at = usize::try_from(leader.get()).unwrap() - 1;
     let mut first = connect(&deployment, at).await;
-    assert!(
-        ask(&mut first, &["SCRIPT|LOAD|return 1"])
-            .await
-            .contains(SHA)
-    );
+    assert!(ask(&mut first, &["SCRIPT|LOAD|return 1"]).await.contains(SHA));
     assert!(ask(&mut first, &[LIBRARY, "FLUSHALL"]).await == "+OK");
     deployment.cluster.kill(leader);
     deployment.cluster.leader().await;
@@ -244,18 +240,10 @@ async fn loaded_code_is_known_everywhere_and_survives_the_leader() {
     let mut third = connect(&deployment, at + 2).await;
     let evalsha = format!("EVALSHA {SHA} 0");
     assert_eq!(ask(&mut second, &[&evalsha]).await, ":1");
-    assert!(
-        ask(&mut second, &["FCALL first 1 key"])
-            .await
-            .contains("key")
-    );
+    assert!(ask(&mut second, &["FCALL first 1 key"]).await.contains("key"));
     ask(&mut third, &["SCRIPT FLUSH", "FUNCTION FLUSH"]).await;
     assert!(ask(&mut second, &[&evalsha]).await.contains("NOSCRIPT"));
-    assert!(
-        ask(&mut second, &["FCALL first 0"])
-            .await
-            .contains("not found")
-    );
+    assert!(ask(&mut second, &["FCALL first 0"]).await.contains("not found"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -269,10 +257,7 @@ async fn an_endless_script_delays_no_command_and_writes_nothing() {
         ask(&mut other, &["SCRIPT KILL"]).await;
     }
     let reply = endless.await.unwrap();
-    assert!(
-        reply.contains("killed") || reply.contains("time limit"),
-        "{reply}"
-    );
+    assert!(reply.contains("killed") || reply.contains("time limit"), "{reply}");
     assert_eq!(ask(&mut other, &["EXISTS k"]).await, ":0");
 }
 
@@ -288,52 +273,25 @@ async fn errors_limits_watches_and_permissions() {
         (&["SELECT 1", &mine, elsewhere, "EXISTS mine db"], ":1"),
         (&["SELECT 2", "EXISTS db db mine"], ":2"),
         (&["SELECT 0", "DBSIZE"], ":0"),
-        (
-            &["EVAL|redis.call('set', 'k', 1) error('x')|0", "EXISTS k"],
-            ":1",
-        ),
+        (&["EVAL|redis.call('set', 'k', 1) error('x')|0", "EXISTS k"], ":1"),
         (&["FUNCTION FLUSH SYNC x"], "wrong number of arguments"),
         (&[huge], "nothing was written"),
         (&[huge, "EXISTS big1"], ":0"),
         (&[&mine, huge, &theirs, "DEL mine big1 theirs"], ":2"),
-        (
-            &["EVAL_RO|return redis.call('del', 'k')|0"],
-            "read-only scripts",
-        ),
-        (
-            &["EVAL|return redis.call('multi')|0"],
-            "not allowed from script",
-        ),
-        (
-            &["EVAL|return redis.call('flushall')|0"],
-            "nothing was written",
-        ),
-        (
-            &["EVAL|redis.call('set', 'n', 1) return #redis.call('keys', '?')|0"],
-            ":2",
-        ),
+        (&["EVAL_RO|return redis.call('del', 'k')|0"], "read-only scripts"),
+        (&["EVAL|return redis.call('multi')|0"], "not allowed from script"),
+        (&["EVAL|return redis.call('flushall')|0"], "nothing was written"),
+        (&["EVAL|redis.call('set', 'n', 1) return #redis.call('keys', '?')|0"], ":2"),
         (
             &["EVAL|return redis.call('xread', 'block', 0, 'streams', 's', '$')|0"],
             "not allowed with BLOCK option",
         ),
         (&["EVAL|return 1|2|k"], "greater than number of args"),
-        (
-            &["WATCH k", "INCR k", "MULTI", &mine, "EXEC", "EXISTS mine"],
-            ":0",
-        ),
+        (&["WATCH k", "INCR k", "MULTI", &mine, "EXEC", "EXISTS mine"], ":0"),
         (&["WATCH k", "MULTI", &mine, "PING", "EXEC"], "*2 +OK +PONG"),
-        (
-            &["KONTIKI.ONCE|token|EVAL|return 1|0"],
-            "cannot have a token",
-        ),
-        (
-            &["ACL SETUSER u on nopass +@all ~mine", "AUTH u x", &mine],
-            "+OK",
-        ),
-        (
-            &[&theirs],
-            "ACL failure in script: No permissions to access a key",
-        ),
+        (&["KONTIKI.ONCE|token|EVAL|return 1|0"], "cannot have a token"),
+        (&["ACL SETUSER u on nopass +@all ~mine", "AUTH u x", &mine], "+OK"),
+        (&[&theirs], "ACL failure in script: No permissions to access a key"),
         (&["EVAL|return 1|1|theirs"], "NOPERM"),
     ];
     for (requests, expected) in cases {
@@ -357,9 +315,6 @@ async fn messages_and_keyspace_events_follow_the_commit() {
         let script = "redis.call('incr', 'k') return redis.call('publish', 'news', 'kept')";
         assert_eq!(writer.call(&["EVAL", script, "0"]), Value::Integer(1));
         let heard = [(); 2].map(|()| show(&listener.receive())).join(" ");
-        assert!(
-            heard.contains("kept") && heard.contains("incrby"),
-            "{heard}"
-        );
+        assert!(heard.contains("kept") && heard.contains("incrby"), "{heard}");
     });
 }

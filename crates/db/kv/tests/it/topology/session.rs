@@ -48,13 +48,7 @@ impl<'a> Session<'a> {
         table: &'a CommandTable,
         user: &'static str,
     ) -> Self {
-        Self {
-            model,
-            table,
-            user,
-            transaction: None,
-            watched: BTreeMap::new(),
-        }
+        Self { model, table, user, transaction: None, watched: BTreeMap::new() }
     }
 
     /// Runs a request. `found` settles what the documentation leaves open.

@@ -49,10 +49,7 @@ impl Disk {
         let Some(base) = self.installed.take() else {
             return;
         };
-        let last = self
-            .entries
-            .last()
-            .map_or(self.base.index, |entry| entry.index);
+        let last = self.entries.last().map_or(self.base.index, |entry| entry.index);
         if base.index > last {
             self.entries.clear();
             self.base = base;
@@ -81,10 +78,7 @@ impl Disk {
                 memberships.push((entry.index, Arc::clone(membership)));
             }
         }
-        let last_index = self
-            .entries
-            .last()
-            .map_or(self.base.index, |entry| entry.index);
+        let last_index = self.entries.last().map_or(self.base.index, |entry| entry.index);
         Restored {
             hard_state: self.hard_state,
             base: self.base.clone(),
@@ -107,13 +101,7 @@ pub(super) fn snapshot(
     action: SnapshotAction,
 ) -> Option<(SnapshotId, LogBase)> {
     match action {
-        SnapshotAction::ReadChunk {
-            to,
-            snapshot,
-            offset,
-            bytes_max,
-            ..
-        } => {
+        SnapshotAction::ReadChunk { to, snapshot, offset, bytes_max, .. } => {
             let snapshot = snapshot.filter(|known| disk.taken.contains_key(known));
             let snapshot = snapshot.unwrap_or_else(|| {
                 *count += 1;
@@ -127,24 +115,12 @@ pub(super) fn snapshot(
             let end = (start + bytes_max).min(bytes.len());
             let data = bytes.slice(start..end);
             let done = end == bytes.len();
-            let chunk = ChunkRead {
-                to,
-                snapshot,
-                index: *index,
-                offset,
-                data,
-                done,
-            };
+            let chunk = ChunkRead { to, snapshot, index: *index, offset, data, done };
             raft.on_snapshot_chunk_read(now, chunk);
             None
         }
         SnapshotAction::Release { .. } => None,
-        SnapshotAction::StoreChunk {
-            snapshot,
-            offset,
-            data,
-            ..
-        } => {
+        SnapshotAction::StoreChunk { snapshot, offset, data, .. } => {
             let held = disk.received.entry(snapshot).or_default();
             held.truncate(usize::try_from(offset).unwrap());
             held.extend_from_slice(&data);
@@ -168,10 +144,7 @@ pub(super) fn install(
     snapshot: SnapshotId,
     base: &LogBase,
 ) {
-    let bytes = disk
-        .received
-        .remove(&snapshot)
-        .expect("all chunks were stored");
+    let bytes = disk.received.remove(&snapshot).expect("all chunks were stored");
     let text = String::from_utf8(bytes).unwrap();
     *state = text.lines().map(str::to_owned).collect();
     disk.state.clone_from(state);

@@ -58,15 +58,9 @@ impl Query {
             run(None);
             return reply.send(Err(refusal));
         }
-        let Transactions {
-            staged, cursors, ..
-        } = &mut self.transactions;
+        let Transactions { staged, cursors, .. } = &mut self.transactions;
         let mut nothing = Staged::new();
-        let staged = if mode == Mode::Write {
-            staged
-        } else {
-            &mut nothing
-        };
+        let staged = if mode == Mode::Write { staged } else { &mut nothing };
         let mut keys = Keyspace::new(&mut self.replica, staged, cursors, (self.wall)());
         keys.set_catching_up(self.access == Access::CatchingUp);
         run(Some(&mut keys));
@@ -151,9 +145,7 @@ impl Query {
                 && View::new(&self.replica, wall).has_stale_deadline(key)
                 && self.refusal(Mode::Write).is_none()
             {
-                let Transactions {
-                    staged, cursors, ..
-                } = &mut self.transactions;
+                let Transactions { staged, cursors, .. } = &mut self.transactions;
                 let mut keys = Keyspace::new(&mut self.replica, staged, cursors, wall);
                 if keys.view().has_stale_deadline(key) {
                     keys.vacate(key);

@@ -66,22 +66,14 @@ impl Query {
         let missing = overdue.flat_map(|call| self.replica.missing(&call.batch.session));
         let missing: Vector = missing.collect();
         // If the hub's mailbox is full, the next tick tries again.
-        if !missing.is_empty()
-            && context
-                .tell(hub, HubMessage::Missing(self.at, missing))
-                .is_ok()
-        {
+        if !missing.is_empty() && context.tell(hub, HubMessage::Missing(self.at, missing)).is_ok() {
             self.inquired_at = context.now();
         }
     }
 
     /// The reason why a call cannot run yet, and how long it may wait.
     fn obstacle(&self, call: &Call) -> Option<(Refusal, Duration)> {
-        let Batch {
-            session,
-            operations,
-            ..
-        } = &call.batch;
+        let Batch { session, operations, .. } = &call.batch;
         let key = call.idempotency_key.as_ref();
         if self.access == Access::NameTaken && operations.iter().any(Operation::writes) {
             return Some((Refusal::NameTaken, Duration::ZERO));

@@ -148,12 +148,9 @@ impl Connection {
     // spec: LSP2-3.7
     pub(crate) fn on_retry(&mut self, now: Instant, from: SocketAddr, bytes: &[u8]) {
         match self.hello.as_deref_mut() {
-            Some(Hello::Client {
-                cookie,
-                retries,
-                next_at,
-                ..
-            }) if from == self.remote && *retries < RETRIES_MAX && cookie != bytes => {
+            Some(Hello::Client { cookie, retries, next_at, .. })
+                if from == self.remote && *retries < RETRIES_MAX && cookie != bytes =>
+            {
                 *retries += 1;
                 *next_at = now;
                 cookie.clear();
@@ -168,9 +165,8 @@ impl Connection {
     // spec: LSP2-3.2
     pub(crate) fn on_accept(&mut self, now: Instant, from: SocketAddr, message: &[u8]) {
         let pinned = self.config.keys.server;
-        let Some(Hello::Client {
-            initiator, sent_at, ..
-        }) = self.hello.as_deref_mut().filter(|_| from == self.remote)
+        let Some(Hello::Client { initiator, sent_at, .. }) =
+            self.hello.as_deref_mut().filter(|_| from == self.remote)
         else {
             self.stats.strays += 1;
             return;
@@ -331,10 +327,7 @@ impl Connection {
             return Ok(true);
         }
         let readable = self.receive.is_readable() == Ok(true);
-        let piece = self
-            .receive
-            .on_piece(offset, bytes)
-            .map_err(|_| Violation)?;
+        let piece = self.receive.on_piece(offset, bytes).map_err(|_| Violation)?;
         let readable_now = self.receive.is_readable().map_err(|_| Violation)?;
         if !readable && readable_now {
             self.events.push_back(Event::Readable);
@@ -365,9 +358,8 @@ impl Connection {
             })
             .ok_or(Violation)?;
         let mut retransmits = Retransmits::default();
-        self.stats.losses += self
-            .recovery
-            .detect_losses(now, |flight| retransmits.lose(now, flight, send, mtu));
+        self.stats.losses +=
+            self.recovery.detect_losses(now, |flight| retransmits.lose(now, flight, send, mtu));
         self.reschedule(retransmits);
         if told {
             self.shift(Trigger::Told);

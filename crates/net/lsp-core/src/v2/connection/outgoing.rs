@@ -232,11 +232,7 @@ impl Connection {
         let room = room.saturating_sub(head);
         let (longer, news) = self.send.next(room, repeat)?;
         // With more room the range may start elsewhere; then keep the first one.
-        if longer.start == range.start {
-            Some((longer, news))
-        } else {
-            Some((range, news))
-        }
+        if longer.start == range.start { Some((longer, news)) } else { Some((range, news)) }
     }
 
     /// Sends a path MTU probe.
@@ -281,15 +277,7 @@ fn greet(
             }
             false
         }
-        Hello::Client {
-            message,
-            cookie,
-            next_at,
-            wait,
-            sent_at,
-            sent,
-            ..
-        } => {
+        Hello::Client { message, cookie, next_at, wait, sent_at, sent, .. } => {
             if *next_at > now {
                 return false;
             }
@@ -297,11 +285,7 @@ fn greet(
             *sent_at = (*sent == 1).then_some(now);
             *next_at = now.after(*wait);
             *wait = (*wait * 2).min(epoch);
-            let offer = Offer {
-                client: local,
-                cookie,
-                message,
-            };
+            let offer = Offer { client: local, cookie, message };
             let connect = Message::Connect {
                 isn: crate::message::SeqNum::new(isn),
                 offer: Bytes::from(offer.encode()),

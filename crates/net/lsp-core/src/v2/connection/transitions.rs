@@ -54,11 +54,7 @@ impl Subject {
     /// A connection in a state, with nothing left to send. Where possible, one message is in flight
     /// and one is readable.
     fn in_state(state: State) -> Self {
-        let side = if state == State::Accepting {
-            Side::Server
-        } else {
-            Side::Client
-        };
+        let side = if state == State::Accepting { Side::Server } else { Side::Client };
         let mut subject = Self::new(side);
         if matches!(state, State::Connecting | State::Accepting) {
             return subject;
@@ -108,17 +104,8 @@ impl Subject {
         };
         let offer = Offer::decode(&offer).unwrap();
         let (secret, address) = ([7; KEY_BYTES], client_address());
-        let accepted = accept(
-            &config,
-            &secret,
-            &RESET_KEY,
-            &mut random,
-            ID,
-            ISN,
-            address,
-            &offer,
-            now,
-        );
+        let accepted =
+            accept(&config, &secret, &RESET_KEY, &mut random, ID, ISN, address, &offer, now);
         let mut server = accepted.unwrap();
         let mut accept = Vec::new();
         assert_eq!(server.poll_transmit(now, &mut accept), Some(address));
@@ -145,8 +132,7 @@ impl Subject {
 
     fn take_accept(&mut self) {
         let message = handshake(&self.accept).to_vec();
-        self.connection
-            .on_accept(self.now, server_address(), &message);
+        self.connection.on_accept(self.now, server_address(), &message);
     }
 
     /// Closes, and acknowledges what was in flight.
@@ -186,27 +172,13 @@ impl Subject {
     }
 
     fn arrive(&mut self, from: SocketAddr, datagram: &[u8]) {
-        let Some(Packet::Data {
-            number,
-            odd,
-            header,
-            sealed,
-            ..
-        }) = packet::decode(datagram)
+        let Some(Packet::Data { number, odd, header, sealed, .. }) = packet::decode(datagram)
         else {
             panic!("not a data packet");
         };
-        let arrived = Arrived {
-            from,
-            number,
-            odd,
-            header,
-            sealed,
-            room: true,
-        };
+        let arrived = Arrived { from, number, odd, header, sealed, room: true };
         let mut plain = Vec::new();
-        self.connection
-            .on_data(self.now, &arrived, &mut self.random, &mut plain);
+        self.connection.on_data(self.now, &arrived, &mut self.random, &mut plain);
     }
 
     /// Describes all packets sent within the maximum acknowledgement delay, and all events.
@@ -240,13 +212,7 @@ impl Subject {
         }
         match packet::decode(datagram).expect("it writes what it reads") {
             Packet::Accept { .. } => "Accept".to_owned(),
-            Packet::Data {
-                number,
-                odd,
-                header,
-                sealed,
-                ..
-            } => {
+            Packet::Data { number, odd, header, sealed, .. } => {
                 let mut plain = Vec::new();
                 let opened = self.opener.open(number, odd, header, sealed, &mut plain);
                 assert!(opened, "under the keys of the connection");
@@ -346,40 +312,22 @@ const INPUTS: [(&str, Input); 29] = [
         s.acknowledge_all();
         None
     }),
-    ("ack of what wasn't sent", |s| {
-        packet(s, |buffer| put_ack(buffer, 99))
-    }),
-    ("stream, next in order", |s| {
-        packet(s, |buffer| put_message(buffer, 5))
-    }),
-    ("stream, early", |s| {
-        packet(s, |buffer| put_message(buffer, 15))
-    }),
-    ("stream, again", |s| {
-        packet(s, |buffer| put_message(buffer, 0))
-    }),
-    ("stream past the limit", |s| {
-        packet(s, |buffer| put_message(buffer, 1 << 30))
-    }),
+    ("ack of what wasn't sent", |s| packet(s, |buffer| put_ack(buffer, 99))),
+    ("stream, next in order", |s| packet(s, |buffer| put_message(buffer, 5))),
+    ("stream, early", |s| packet(s, |buffer| put_message(buffer, 15))),
+    ("stream, again", |s| packet(s, |buffer| put_message(buffer, 0))),
+    ("stream past the limit", |s| packet(s, |buffer| put_message(buffer, 1 << 30))),
     ("stream, too long a message", |s| {
         packet(s, |buffer| {
             frame::put_stream_head(buffer, 5, Some(8));
             buffer.extend_from_slice(&[0xff; 8]);
         })
     }),
-    ("limit", |s| {
-        packet(s, |buffer| frame::put_limit(buffer, 1 << 30))
-    }),
-    ("challenge", |s| {
-        packet(s, |buffer| frame::put_challenge(buffer, 5))
-    }),
-    ("response, not asked for", |s| {
-        packet(s, |buffer| frame::put_response(buffer, 5))
-    }),
+    ("limit", |s| packet(s, |buffer| frame::put_limit(buffer, 1 << 30))),
+    ("challenge", |s| packet(s, |buffer| frame::put_challenge(buffer, 5))),
+    ("response, not asked for", |s| packet(s, |buffer| frame::put_response(buffer, 5))),
     ("close", |s| packet(s, |buffer| frame::put_close(buffer, 0))),
-    ("close for a violation", |s| {
-        packet(s, |buffer| frame::put_close(buffer, 1))
-    }),
+    ("close for a violation", |s| packet(s, |buffer| frame::put_close(buffer, 1))),
     ("no frame", |s| packet(s, |buffer| buffer.push(99))),
     ("another key", |s| {
         let key = Sealer::new([9; KEY_BYTES]);
@@ -409,9 +357,7 @@ const INPUTS: [(&str, Input); 29] = [
     }),
     ("write", |s| outcome(s.connection.write(b"more"))),
     ("read", |s| outcome(s.connection.read())),
-    ("close by the application", |s| {
-        outcome(s.connection.close())
-    }),
+    ("close by the application", |s| outcome(s.connection.close())),
 ];
 
 /// Describes the difference between two sets of counters.
@@ -455,11 +401,7 @@ fn print(title: &str, make: impl Fn() -> Subject) -> String {
             seen.push(format!("because {reason:?}"));
         }
         seen.extend(counted(before, subject.connection.stats()));
-        let seen = if seen.is_empty() {
-            "-".to_owned()
-        } else {
-            seen.join("; ")
-        };
+        let seen = if seen.is_empty() { "-".to_owned() } else { seen.join("; ") };
         page += &format!("  {name:26} {seen}\n");
     }
     page
@@ -559,11 +501,9 @@ fn a_client_is_where_the_answer_to_the_challenge_comes_from() {
     subject.drain();
     let home = subject.connection.remote();
     let word = subject.connection.candidate.as_ref().unwrap().word;
-    for (from, answer, moves) in [
-        (home, word, false),
-        (elsewhere(), word ^ 1, false),
-        (elsewhere(), word, true),
-    ] {
+    for (from, answer, moves) in
+        [(home, word, false), (elsewhere(), word ^ 1, false), (elsewhere(), word, true)]
+    {
         subject.receive_from(from, |buffer| frame::put_response(buffer, answer));
         assert_eq!(subject.connection.remote() == elsewhere(), moves);
     }
@@ -576,10 +516,7 @@ fn an_address_is_asked_four_times_and_given_up_a_wait_later() {
     let mut challenges = 0;
     while subject.connection.candidate.is_some() {
         let sent = subject.drain();
-        challenges += sent
-            .iter()
-            .filter(|sent| *sent == "sends elsewhere [challenge]")
-            .count();
+        challenges += sent.iter().filter(|sent| *sent == "sends elsewhere [challenge]").count();
         let next_at = subject.connection.candidate.as_ref().unwrap().next_at();
         let before = Instant::from_nanos(next_at.as_nanos() - 1);
         subject.connection.on_timeout(before);

@@ -100,18 +100,12 @@ fn a_sender_blocked_only_by_pacing_gets_a_deadline() {
         assert_eq!(recovery.paced_until(now, 1_500), None);
         send_packet(&mut recovery, now);
     }
-    let until = recovery
-        .paced_until(now, 1_500)
-        .expect("the window is open");
+    let until = recovery.paced_until(now, 1_500).expect("the window is open");
     assert!(!recovery.permits(Instant::from_nanos(until.as_nanos() - 1), 1_500));
     assert!(recovery.permits(until, 1_500));
     assert_eq!(recovery.paced_until(until, 1_500), None);
     let window = usize::try_from(recovery.model.window_bytes()).unwrap();
-    assert_eq!(
-        recovery.paced_until(now, window),
-        None,
-        "it has no room either"
-    );
+    assert_eq!(recovery.paced_until(now, window), None, "it has no room either");
 }
 
 // spec: LSP2-10.2
@@ -130,10 +124,7 @@ fn a_probe_goes_even_where_nothing_more_fits() {
     assert!(!recovery.permits(later, 1_500));
     let due = recovery.poll_timeout().unwrap();
     assert!(recovery.on_timeout(due, |_| {}) > 0);
-    assert!(
-        recovery.permits(due, 1_000_000),
-        "one packet, whatever its length"
-    );
+    assert!(recovery.permits(due, 1_000_000), "one packet, whatever its length");
     send_packet(&mut recovery, due);
     assert!(!recovery.permits(due, 1_000_000));
 }

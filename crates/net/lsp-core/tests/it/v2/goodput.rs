@@ -23,10 +23,7 @@ fn goodput(loss: u64, before_queue: bool, message: usize, seed: u64) -> f64 {
     net.run(start.after(ms(10_000)), |net| {
         let pending = net.nodes[client].endpoint.pending(Net::HANDLE).unwrap();
         for _ in pending..2_000_000 / message {
-            net.nodes[client]
-                .endpoint
-                .write(Net::HANDLE, payload.clone())
-                .unwrap();
+            net.nodes[client].endpoint.write(Net::HANDLE, payload.clone()).unwrap();
         }
         net.flush(client);
         while let Some(payload) = net.read(SERVER, server).unwrap() {

@@ -13,10 +13,7 @@ use lsp_core::{
 use crate::v2::net::{Net, Packet, SERVER, ms, v2};
 
 fn auto() -> Config {
-    Config {
-        protocol: Protocol::Auto,
-        ..Config::default()
-    }
+    Config { protocol: Protocol::Auto, ..Config::default() }
 }
 
 fn with_keys(keys: Keys) -> Config {
@@ -50,10 +47,7 @@ fn fails(net: &mut Net, node: usize) {
     net.pass(ms(60_000));
     assert!(!net.has(node, Event::Connected));
     assert!(net.has(node, Event::Lost));
-    assert!(
-        net.nodes[SERVER].events.is_empty(),
-        "the server knows nothing"
-    );
+    assert!(net.nodes[SERVER].events.is_empty(), "the server knows nothing");
     assert!(net.nodes[SERVER].endpoint.is_empty(), "and keeps nothing");
 }
 
@@ -94,8 +88,7 @@ fn an_old_server_sees_version_1_only() {
     let seen = Rc::new(RefCell::new(Vec::new()));
     let log = Rc::clone(&seen);
     net.tap = Some(Box::new(move |_, packet| {
-        log.borrow_mut()
-            .push(wire::decode(&packet.bytes).expect("version 1"));
+        log.borrow_mut().push(wire::decode(&packet.bytes).expect("version 1"));
         true
     }));
     let (node, handle) = net.join(auto());
@@ -153,20 +146,9 @@ fn a_forger_can_force_version_1_under_auto_and_not_otherwise() {
 fn a_client_talks_only_to_the_server_that_it_pinned() {
     let secret = SecretKey::new([7; 32]);
     let public = secret.public();
-    let server = with_keys(Keys {
-        secret: Some(secret),
-        ..Keys::default()
-    });
-    let pinning = |key: PublicKey| {
-        with_keys(Keys {
-            server: Some(key),
-            ..Keys::default()
-        })
-    };
-    assert_eq!(
-        talk(server.clone(), pinning(public)),
-        [Some(Version::V2); 2]
-    );
+    let server = with_keys(Keys { secret: Some(secret), ..Keys::default() });
+    let pinning = |key: PublicKey| with_keys(Keys { server: Some(key), ..Keys::default() });
+    assert_eq!(talk(server.clone(), pinning(public)), [Some(Version::V2); 2]);
     let mut net = Net::new(server, 6);
     let node = net.dial(pinning(SecretKey::new([8; 32]).public()));
     fails(&mut net, node);
@@ -175,18 +157,10 @@ fn a_client_talks_only_to_the_server_that_it_pinned() {
 // spec: LSP2-3.1
 #[test]
 fn a_client_without_the_shared_key_is_refused() {
-    let sharing = |byte| {
-        with_keys(Keys {
-            shared: Some(SharedKey::new([byte; 32])),
-            ..Keys::default()
-        })
-    };
+    let sharing =
+        |byte| with_keys(Keys { shared: Some(SharedKey::new([byte; 32])), ..Keys::default() });
     assert_eq!(talk(sharing(1), sharing(1)), [Some(Version::V2); 2]);
-    for (server, client) in [
-        (sharing(1), sharing(2)),
-        (sharing(1), v2()),
-        (v2(), sharing(1)),
-    ] {
+    for (server, client) in [(sharing(1), sharing(2)), (sharing(1), v2()), (v2(), sharing(1))] {
         let mut net = Net::new(server, 7);
         let node = net.dial(client);
         fails(&mut net, node);
@@ -201,9 +175,7 @@ fn proof_of_address_costs_one_round_trip() {
         net.faults.latency = (ms(10), ms(10) + ms(1) / 10);
         let start = net.now;
         let node = net.dial(v2());
-        assert!(net.run(start.after(ms(1_000)), |net| {
-            net.has(node, Event::Connected)
-        }));
+        assert!(net.run(start.after(ms(1_000)), |net| { net.has(node, Event::Connected) }));
         net.now.since(start)
     };
     assert!(timed(Validation::UnderLoad) < ms(21));
@@ -216,13 +188,7 @@ fn proof_of_address_costs_one_round_trip() {
 // spec: LSP2-3.3 LSP2-3.7 LSP2-8.3
 #[test]
 fn a_flood_of_offers_is_bounded_and_locks_no_client_out() {
-    let mut net = Net::new(
-        Config {
-            unproven_connections_max: 40,
-            ..v2()
-        },
-        9,
-    );
+    let mut net = Net::new(Config { unproven_connections_max: 40, ..v2() }, 9);
     let offers = Rc::new(RefCell::new(Vec::new()));
     let log = Rc::clone(&offers);
     net.tap = Some(Box::new(move |_, packet| {
@@ -238,18 +204,10 @@ fn a_flood_of_offers_is_bounded_and_locks_no_client_out() {
     for (port, bytes) in (10_000..).zip(offers.borrow().iter()) {
         let from = SocketAddr::from(([192, 168, 0, 1], port));
         let before = net.nodes[SERVER].written.1;
-        net.send(Packet {
-            from,
-            to: server,
-            bytes: bytes.clone(),
-        });
+        net.send(Packet { from, to: server, bytes: bytes.clone() });
         net.pass(ms(1));
         let answered = net.nodes[SERVER].written.1 - before;
-        assert!(
-            answered <= 3 * bytes.len() as u64,
-            "{answered} for {}",
-            bytes.len()
-        );
+        assert!(answered <= 3 * bytes.len() as u64, "{answered} for {}", bytes.len());
     }
     assert!(net.nodes[SERVER].events.is_empty());
     let refused = net.nodes[SERVER].endpoint.stats().refused;
@@ -305,13 +263,7 @@ fn signs_of_life_of_an_old_server_keep_an_offer_going() {
 
 #[test]
 fn offers_that_come_too_late_or_are_too_many_are_counted() {
-    let mut net = Net::new(
-        Config {
-            connections_max: 1,
-            ..v2()
-        },
-        14,
-    );
+    let mut net = Net::new(Config { connections_max: 1, ..v2() }, 14);
     net.join(v2());
     assert!(!net.nodes[SERVER].endpoint.is_empty());
     let counts = |net: &Net| {
@@ -346,11 +298,7 @@ fn only_the_same_connect_is_answered_again() {
     net.pass(ms(1));
     let server = &net.nodes[SERVER].endpoint;
     assert!(!server.is_empty());
-    assert_eq!(
-        server.handles().count(),
-        0,
-        "the application isn't told yet"
-    );
+    assert_eq!(server.handles().count(), 0, "the application isn't told yet");
     let Message::Connect { isn, offer } = offers.borrow()[0].clone() else {
         panic!("a client speaks first");
     };
@@ -391,10 +339,7 @@ fn an_offer_without_promises_is_counted_and_not_answered() {
 #[test]
 fn a_handshake_survives_a_lossy_path() {
     for seed in 0..40 {
-        let long_timeout = Config {
-            epoch_limit: 30,
-            ..auto()
-        };
+        let long_timeout = Config { epoch_limit: 30, ..auto() };
         let mut net = Net::new(long_timeout.clone(), 100 + seed);
         net.faults.latency = (ms(20), ms(40));
         net.faults.loss = [30, 30];
@@ -462,13 +407,6 @@ fn noise_on_the_wire_changes_nothing() {
     assert_eq!(net.read(SERVER, handle).unwrap().unwrap(), "one");
     assert_eq!(net.read(SERVER, handle).unwrap().unwrap(), "two");
     assert_eq!(net.read(SERVER, handle), Ok(None));
-    assert_eq!(
-        net.nodes[SERVER]
-            .events
-            .iter()
-            .filter(|event| event.2 == Event::Lost)
-            .count(),
-        0
-    );
+    assert_eq!(net.nodes[SERVER].events.iter().filter(|event| event.2 == Event::Lost).count(), 0);
     assert_eq!(net.nodes[SERVER].endpoint.remote(handle), Some(client));
 }

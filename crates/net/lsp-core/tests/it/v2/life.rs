@@ -26,10 +26,7 @@ fn a_close_delivers_what_was_written_and_tells_the_peer_at_once() {
     }
     let start = net.now;
     net.close(node, Net::HANDLE);
-    assert_eq!(
-        net.nodes[node].endpoint.write(Net::HANDLE, Bytes::new()),
-        Err(WriteError::Closed)
-    );
+    assert_eq!(net.nodes[node].endpoint.write(Net::HANDLE, Bytes::new()), Err(WriteError::Closed));
     let over = net.run(start.after(ms(1_000)), |net| {
         net.has(SERVER, Event::Lost) && net.has(node, Event::Closed)
     });
@@ -73,13 +70,8 @@ fn both_ends_may_close_at_once() {
 // spec: LSP2-7.4
 #[test]
 fn a_restarted_server_resets_its_old_connections() {
-    let server = Config {
-        keys: Keys {
-            secret: Some(SecretKey::new([7; 32])),
-            ..Keys::default()
-        },
-        ..v2()
-    };
+    let server =
+        Config { keys: Keys { secret: Some(SecretKey::new([7; 32])), ..Keys::default() }, ..v2() };
     let mut net = Net::new(server.clone(), 2);
     let (node, _) = net.join(v2());
     net.pass(ms(100));
@@ -109,19 +101,13 @@ fn a_silent_peer_is_lost_in_time_and_heartbeats_keep_an_idle_one() {
     net.pass(ms(60_000));
     assert!(!net.has(node, Event::Lost) && !net.has(SERVER, Event::Lost));
     let heartbeats = net.nodes[node].written.0 - before;
-    assert!(
-        (28..=36).contains(&heartbeats),
-        "one an epoch: {heartbeats}"
-    );
+    assert!((28..=36).contains(&heartbeats), "one an epoch: {heartbeats}");
     net.faults.loss = [100, 100];
     let heard = net.nodes[node].heard_at;
     net.write(node, Net::HANDLE, "into the void");
     net.pass(ms(60_000));
     for (place, handle) in [(node, Net::HANDLE), (SERVER, handle)] {
-        let lost = net.nodes[place]
-            .events
-            .iter()
-            .find(|event| event.2 == Event::Lost);
+        let lost = net.nodes[place].events.iter().find(|event| event.2 == Event::Lost);
         let silence = lost.expect("lost").0.since(heard);
         // Slightly less than the limit is possible, since each side last received at a different
         // time.
@@ -140,9 +126,7 @@ fn a_client_that_was_given_up_is_told_when_it_is_heard_again() {
     let mut net = Net::new(v2(), 7);
     let (node, handle) = net.join(v2());
     net.faults.loss = [100, 0];
-    let given_up = net.run(net.now.after(ms(60_000)), |net| {
-        net.has(SERVER, Event::Lost)
-    });
+    let given_up = net.run(net.now.after(ms(60_000)), |net| net.has(SERVER, Event::Lost));
     assert!(given_up && !net.has(node, Event::Lost));
     // The application has not yet read that it was lost.
     assert_eq!(reason(&net, SERVER, handle), Some(EndReason::Silent));
@@ -255,10 +239,7 @@ fn a_listener_that_its_router_forgot_is_found_with_its_next_sign_of_life() {
     let (mut written, mut read) = (0_u64, 0_u64);
     for step in 0..8_u8 {
         // Another port, then another host, and so on.
-        net.rebind(
-            node,
-            SocketAddr::from(([10, 2, step / 2, 1], 7_000 + u16::from(step))),
-        );
+        net.rebind(node, SocketAddr::from(([10, 2, step / 2, 1], 7_000 + u16::from(step))));
         let start = net.now;
         for _ in 0..20 {
             net.write(SERVER, handle, format!("{written}"));

@@ -11,10 +11,7 @@ use crate::v2::net::{Net, SERVER, ms, v2};
 fn a_client_may_move_right_after_the_handshake() {
     let mut net = Net::new(v2(), 1);
     let node = net.dial(v2());
-    let (first, second) = (
-        net.nodes[node].address,
-        SocketAddr::from(([10, 9, 9, 9], 5_000)),
-    );
+    let (first, second) = (net.nodes[node].address, SocketAddr::from(([10, 9, 9, 9], 5_000)));
     // A NAT that gives everything after the Connect another source address.
     net.tap = Some(Box::new(move |_, packet| {
         if packet.from == first {

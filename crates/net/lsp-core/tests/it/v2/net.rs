@@ -47,10 +47,7 @@ impl Faults {
     pub(crate) fn reference() -> Self {
         Self {
             latency: (ms(25), ms(25) + Duration::from_micros(100)),
-            link: Some(Link {
-                bytes_per_second: 20_000_000 / 8,
-                queue_bytes: 125_000,
-            }),
+            link: Some(Link { bytes_per_second: 20_000_000 / 8, queue_bytes: 125_000 }),
             mtu: 1_472,
             ..Self::none()
         }
@@ -97,10 +94,7 @@ pub(crate) struct Net {
 
 /// A configuration of version 2.
 pub(crate) fn v2() -> Config {
-    Config {
-        protocol: Protocol::V2,
-        ..Config::default()
-    }
+    Config { protocol: Protocol::V2, ..Config::default() }
 }
 
 impl Net {
@@ -169,10 +163,7 @@ impl Net {
     }
 
     pub(crate) fn has(&self, node: usize, event: Event) -> bool {
-        self.nodes[node]
-            .events
-            .iter()
-            .any(|&(_, _, seen)| seen == event)
+        self.nodes[node].events.iter().any(|&(_, _, seen)| seen == event)
     }
 
     pub(crate) fn write(&mut self, node: usize, handle: Handle, text: impl Into<Bytes>) {
@@ -224,10 +215,7 @@ impl Net {
 
     fn arrive(&mut self, packet: &Packet) {
         let now = self.now;
-        let place = self
-            .nodes
-            .iter()
-            .position(|node| node.up && node.address == packet.to);
+        let place = self.nodes.iter().position(|node| node.up && node.address == packet.to);
         let Some(place) = place else {
             return;
         };
@@ -252,11 +240,7 @@ impl Net {
             let from = self.nodes[node].address;
             self.nodes[node].written.0 += 1;
             self.nodes[node].written.1 += transmit.bytes as u64;
-            self.send(Packet {
-                from,
-                to: transmit.to,
-                bytes: buffer[start..].to_vec(),
-            });
+            self.send(Packet { from, to: transmit.to, bytes: buffer[start..].to_vec() });
         }
         let now = self.now;
         let here = &mut self.nodes[node];
@@ -283,11 +267,7 @@ impl Net {
             return;
         }
         let from_server = packet.from == self.nodes[SERVER].address;
-        let direction = if from_server {
-            Direction::FromServer
-        } else {
-            Direction::ToServer
-        };
+        let direction = if from_server { Direction::FromServer } else { Direction::ToServer };
         let lost = self.chance(self.faults.loss[usize::from(from_server)]);
         if packet.bytes.len() > self.faults.mtu || lost && self.faults.loss_before_queue {
             return;
@@ -328,10 +308,7 @@ impl World for Net {
     }
 
     fn advance(&mut self, at: Instant) {
-        assert!(
-            at >= self.now || self.steps < 100_000_000,
-            "time stands still"
-        );
+        assert!(at >= self.now || self.steps < 100_000_000, "time stands still");
         self.now = self.now.max(at);
         let now = self.now;
         self.wires.fulfil(now);

@@ -47,9 +47,7 @@ fn messages_of_every_length_arrive() {
     lengths.extend([1_000_000, 1 << 20, 0, 0, 65_536, 1, 1 << 20]);
     let (node, _) = carry(&mut net, &lengths, v2());
     let bytes = (1 << 20) + 1;
-    let refused = net.nodes[node]
-        .endpoint
-        .write(Net::HANDLE, Bytes::from(vec![0; bytes]));
+    let refused = net.nodes[node].endpoint.write(Net::HANDLE, Bytes::from(vec![0; bytes]));
     let bytes_max = 1 << 20;
     assert_eq!(refused, Err(WriteError::TooLong { bytes, bytes_max }));
 }
@@ -67,9 +65,7 @@ fn a_small_window_carries_messages_as_long_as_itself() {
     let mut net = Net::new(narrow.clone(), 2);
     net.faults.latency = (ms(5), ms(9));
     net.faults.loss = [5, 5];
-    let lengths: Vec<usize> = (0..60)
-        .map(|step| [7, 10_000, 9_990, 0][step % 4])
-        .collect();
+    let lengths: Vec<usize> = (0..60).map(|step| [7, 10_000, 9_990, 0][step % 4]).collect();
     carry(&mut net, &lengths, narrow);
 }
 
@@ -117,29 +113,15 @@ fn a_reader_that_sleeps_stops_the_writer_and_costs_a_window() {
 // spec: LSP2-9.1 LSP2-9.2
 #[test]
 fn the_longest_datagram_of_the_path_is_found() {
-    for (path, ceiling) in [
-        (1_472, 1_472),
-        (1_472, 9_000),
-        (1_350, 1_472),
-        (1_200, 1_472),
-    ] {
-        let config = Config {
-            datagram_bytes_max: ceiling,
-            ..v2()
-        };
+    for (path, ceiling) in [(1_472, 1_472), (1_472, 9_000), (1_350, 1_472), (1_200, 1_472)] {
+        let config = Config { datagram_bytes_max: ceiling, ..v2() };
         let mut net = Net::new(config.clone(), 4);
         net.faults.latency = (ms(10), ms(12));
         net.faults.mtu = path;
         let (node, _) = net.join(config);
         net.pass(ms(30_000));
-        let found = net.nodes[node]
-            .endpoint
-            .datagram_bytes(Net::HANDLE)
-            .unwrap();
-        assert!(
-            found <= path && found + 16 > path.min(ceiling),
-            "{found} of {path}"
-        );
+        let found = net.nodes[node].endpoint.datagram_bytes(Net::HANDLE).unwrap();
+        assert!(found <= path && found + 16 > path.min(ceiling), "{found} of {path}");
     }
 }
 
@@ -150,19 +132,12 @@ fn a_path_that_becomes_narrow_is_noticed() {
     net.faults = Faults::reference();
     let (node, handle) = net.join(v2());
     net.pass(ms(1_000));
-    let longest = |net: &Net| {
-        net.nodes[node]
-            .endpoint
-            .datagram_bytes(Net::HANDLE)
-            .unwrap()
-    };
+    let longest = |net: &Net| net.nodes[node].endpoint.datagram_bytes(Net::HANDLE).unwrap();
     assert_eq!(longest(&net), 1_472);
     net.faults.mtu = 1_300;
     let start = net.now;
     net.write(node, Net::HANDLE, vec![b'x'; 500_000]);
-    let done = net.run(start.after(ms(8_000)), |net| {
-        net.read(SERVER, handle).unwrap().is_some()
-    });
+    let done = net.run(start.after(ms(8_000)), |net| net.read(SERVER, handle).unwrap().is_some());
     assert!(done, "stuck at {} bytes", longest(&net));
     assert_eq!(longest(&net), 1_200);
     net.pass(ms(61_000));
@@ -174,20 +149,14 @@ fn a_path_that_becomes_narrow_is_noticed() {
 // spec: LSP2-3.6
 #[test]
 fn keys_rotate_during_a_transfer() {
-    let config = Config {
-        key_update_packets: 50,
-        ..v2()
-    };
+    let config = Config { key_update_packets: 50, ..v2() };
     let mut net = Net::new(config.clone(), 6);
     net.faults = Faults::reference();
     net.faults.loss = [5, 5];
     net.faults.latency = (ms(20), ms(60));
     let lengths = vec![20_000; 100];
     let (node, handle) = carry(&mut net, &lengths, config);
-    let ours = net.nodes[node]
-        .endpoint
-        .key_generation(Net::HANDLE)
-        .unwrap();
+    let ours = net.nodes[node].endpoint.key_generation(Net::HANDLE).unwrap();
     let theirs = net.nodes[SERVER].endpoint.key_generation(handle).unwrap();
     assert!(ours >= 10 && theirs >= 5, "{ours} and {theirs} times");
 }
@@ -195,18 +164,9 @@ fn keys_rotate_during_a_transfer() {
 // spec: LSP2-6.3
 #[test]
 fn a_configuration_that_could_stall_is_refused() {
-    let config = Config {
-        receive_bytes_max: 1 << 20,
-        ..v2()
-    };
+    let config = Config { receive_bytes_max: 1 << 20, ..v2() };
     let error = config.validate().unwrap_err();
-    assert!(matches!(
-        error,
-        ConfigError::OutOfBounds {
-            field: "message_bytes_max",
-            ..
-        }
-    ));
+    assert!(matches!(error, ConfigError::OutOfBounds { field: "message_bytes_max", .. }));
 }
 
 /// The next timer is found without scanning all connections, so that idle connections cost only
@@ -223,10 +183,7 @@ fn two_hundred_idle_connections_cost_their_heartbeats() {
     net.pass(Duration::from_secs(20));
     let after: u64 = net.nodes.iter().map(|node| node.written.0).sum();
     let each = (after - before) / 200;
-    assert!(
-        (18..=22).contains(&each),
-        "{each} datagrams in ten epochs, both ends"
-    );
+    assert!((18..=22).contains(&each), "{each} datagrams in ten epochs, both ends");
 }
 
 /// A shell may hand many datagrams to the kernel at once.
@@ -288,28 +245,18 @@ fn packets_that_come_twice_or_damaged_are_counted() {
 #[test]
 fn a_message_may_fill_the_queue() {
     let mut net = Net::new(v2(), 8);
-    let config = Config {
-        send_bytes_max: 1_008,
-        message_bytes_max: 1_000,
-        ..v2()
-    };
+    let config = Config { send_bytes_max: 1_008, message_bytes_max: 1_000, ..v2() };
     let (node, _) = net.join(config);
     let endpoint = &mut net.nodes[node].endpoint;
     let longest = Bytes::from(vec![0; 1_000]);
     assert_eq!(endpoint.write(Net::HANDLE, longest), Ok(()));
-    assert_eq!(
-        endpoint.write(Net::HANDLE, Bytes::new()),
-        Err(WriteError::Full)
-    );
+    assert_eq!(endpoint.write(Net::HANDLE, Bytes::new()), Err(WriteError::Full));
 }
 
 // spec: LSP2-8.2
 #[test]
 fn what_all_connections_have_no_room_for_comes_again() {
-    let full = Config {
-        endpoint_bytes_max: 5,
-        ..v2()
-    };
+    let full = Config { endpoint_bytes_max: 5, ..v2() };
     let mut net = Net::new(full, 9);
     let (node, handle) = net.join(v2());
     net.pass(ms(100));
@@ -329,19 +276,12 @@ fn what_all_connections_have_no_room_for_comes_again() {
 #[test]
 fn a_writer_is_called_back_when_half_of_its_queue_is_acknowledged() {
     // The receiver does not read, so that six of ten messages go through.
-    let narrow = Config {
-        receive_bytes_max: 60,
-        message_bytes_max: 9,
-        ..v2()
-    };
+    let narrow = Config { receive_bytes_max: 60, message_bytes_max: 9, ..v2() };
     let mut net = Net::new(narrow, 10);
     let config = Config {
         send_messages_max: 10,
         send_bytes_max: 200,
-        ..Config {
-            message_bytes_max: 9,
-            ..v2()
-        }
+        ..Config { message_bytes_max: 9, ..v2() }
     };
     let (node, _) = net.join(config);
     let endpoint = &mut net.nodes[node].endpoint;

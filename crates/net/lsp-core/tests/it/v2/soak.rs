@@ -29,12 +29,8 @@ const REGRESSIONS: [u64; 1] = [1_710];
 fn config(prng: &mut Prng) -> Config {
     let window = *prng.choose(&[3_000, 20_000, 4 << 20]).expect("not empty");
     Config {
-        protocol: *prng
-            .choose(&[Protocol::V2, Protocol::Auto])
-            .expect("not empty"),
-        validation: *prng
-            .choose(&[Validation::Always, Validation::UnderLoad])
-            .expect("not empty"),
+        protocol: *prng.choose(&[Protocol::V2, Protocol::Auto]).expect("not empty"),
+        validation: *prng.choose(&[Validation::Always, Validation::UnderLoad]).expect("not empty"),
         epoch_limit: u32::try_from(prng.range(8..13)).expect("small"),
         // Both peers must use the same epoch, or one times out on the other.
         epoch: ms(1_000),
@@ -52,11 +48,7 @@ fn config(prng: &mut Prng) -> Config {
 
 fn faults(prng: &mut Prng) -> Faults {
     let mut percent = |most: u64| {
-        if prng.chance(1, 2) {
-            prng.below(most)
-        } else {
-            0
-        }
+        if prng.chance(1, 2) { prng.below(most) } else { 0 }
     };
     let loss = [percent(30), percent(30)];
     let (duplicate, corrupt) = (percent(20), percent(10));
@@ -102,11 +94,7 @@ struct Soak {
 
 fn payload(number: u64, prng: &mut Prng) -> Bytes {
     let mut text = format!("{number}:").into_bytes();
-    let padding = if prng.chance(1, 8) {
-        prng.index(2_400)
-    } else {
-        prng.index(40)
-    };
+    let padding = if prng.chance(1, 8) { prng.index(2_400) } else { prng.index(40) };
     text.resize(text.len() + padding, b'.');
     text.into()
 }
@@ -136,12 +124,7 @@ impl Soak {
                 lost: false,
             });
         }
-        Self {
-            net,
-            prng,
-            configs,
-            clients,
-        }
+        Self { net, prng, configs, clients }
     }
 
     /// Writes a few messages on some connections, in either direction.
@@ -216,8 +199,7 @@ impl Soak {
         let node = self.clients[client].node;
         let host = u8::try_from(self.prng.below(250)).expect("a byte");
         let port = u16::try_from(self.prng.range(10_000..60_000)).expect("a port");
-        self.net
-            .rebind(node, SocketAddr::from(([10, 9, host, 1], port)));
+        self.net.rebind(node, SocketAddr::from(([10, 9, host, 1], port)));
         if self.prng.chance(1, 2) {
             let now = self.net.now;
             self.net.nodes[node].endpoint.on_rebound(now);
@@ -265,10 +247,7 @@ impl Soak {
             }
             assert!(self.is_complete(), "all of it arrives");
         }
-        let flows = self
-            .clients
-            .iter()
-            .map(|client| client.up.read + client.down.read);
+        let flows = self.clients.iter().map(|client| client.up.read + client.down.read);
         let carried = flows.sum();
         let lost = self.clients.iter().filter(|client| client.lost).count();
         self.finish();
@@ -277,9 +256,7 @@ impl Soak {
 
     fn is_complete(&self) -> bool {
         let done = |flow: &Flow| flow.read == flow.written;
-        self.clients
-            .iter()
-            .all(|client| client.lost || done(&client.up) && done(&client.down))
+        self.clients.iter().all(|client| client.lost || done(&client.up) && done(&client.down))
     }
 
     /// All endpoints close; nothing may be left.
@@ -307,10 +284,7 @@ impl Soak {
     }
 }
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "how long to soak is the caller's choice"
-)]
+#[expect(clippy::disallowed_methods, reason = "how long to soak is the caller's choice")]
 fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }

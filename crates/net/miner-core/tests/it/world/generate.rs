@@ -68,10 +68,7 @@ pub(crate) fn draw(seed: u64) -> Scenario {
         plan.nonces = Nonces::new(first, first + plan.nonces.last()).unwrap();
         plan.keyed = prng.chance(1, 2);
         if prng.chance(1, 5) {
-            plan.vanishes = Some(
-                plan.arrives
-                    .after(Duration::from_millis(prng.below(20_000))),
-            );
+            plan.vanishes = Some(plan.arrives.after(Duration::from_millis(prng.below(20_000))));
         }
         jobs.push(plan);
     }
