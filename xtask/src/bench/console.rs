@@ -154,7 +154,7 @@ fn with_consoles(
         });
         let sample = load();
         drop(open);
-        let refreshes = (consoles.join()).map_err(|_| anyhow!("the consoles panicked"))??;
+        let refreshes = consoles.join().map_err(|_| anyhow!("the consoles panicked"))??;
         Ok((sample?, refreshes))
     })
 }

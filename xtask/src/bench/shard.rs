@@ -215,7 +215,7 @@ impl<'p> Cluster<'p> {
 
     /// Runs `kontiki shard` and returns its output.
     fn shard(&self, words: &[&str]) -> Result<String> {
-        (self.programs).client(&self.running, &[&["shard"], words].concat())
+        self.programs.client(&self.running, &[&["shard"], words].concat())
     }
 
     /// Writes at [`RATES`] divided by `divisor`; what the loaders say.

@@ -70,13 +70,13 @@ impl Standing {
     /// The end of the last mute in Unix milliseconds, and its reason.
     pub(crate) fn mute(&self) -> (u64, &str) {
         let combined = (self.combined.muted_until_ms, &*self.combined.why);
-        (self.mute.as_ref()).map_or(combined, |it| (it.until_ms, &it.why))
+        self.mute.as_ref().map_or(combined, |it| (it.until_ms, &it.why))
     }
 
     /// The same for the last ban.
     pub(crate) fn ban(&self) -> (u64, &str) {
         let combined = (self.combined.banned_until_ms, &*self.combined.why);
-        (self.ban.as_ref()).map_or(combined, |it| (it.until_ms, &it.why))
+        self.ban.as_ref().map_or(combined, |it| (it.until_ms, &it.why))
     }
 }
 

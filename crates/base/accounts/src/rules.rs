@@ -268,7 +268,7 @@ impl User {
                 && it.all_channels
                 && it.from_all
                 && it.allowed.iter().all(|&allowed| allowed)
-                && (it.first_arguments.values().flatten()).all(|(_, &allowed)| allowed)
+                && it.first_arguments.values().flatten().all(|(_, &allowed)| allowed)
         })
     }
 
@@ -292,7 +292,7 @@ impl User {
     /// read keys not named in their arguments.
     #[must_use]
     pub fn may_read_any_key(&self, asked: &Asked<'_>) -> bool {
-        (self.selectors.iter()).any(|it| it.check(asked).is_ok() && it.covers(b"", Access::READ))
+        self.selectors.iter().any(|it| it.check(asked).is_ok() && it.covers(b"", Access::READ))
     }
 
     /// Whether a command that lists keys (`SCAN`, `KEYS`) may reveal this name: one selector must
@@ -307,7 +307,7 @@ impl User {
     #[must_use]
     pub fn may_see(&self, key: &[u8]) -> bool {
         let matches = |it: &KeyPattern| it.allows(key, Access::NONE);
-        (self.selectors.iter()).any(|it| it.all_keys || it.keys.iter().any(matches))
+        self.selectors.iter().any(|it| it.all_keys || it.keys.iter().any(matches))
     }
 
     /// Whether it may run a command on all keys that begin with a prefix.

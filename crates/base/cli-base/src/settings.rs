@@ -249,5 +249,5 @@ fn is_overridden(arg: &Arg, command: &Command, typed: &ArgMatches) -> bool {
     let are_rivals = |other: &Arg| {
         excludes(arg, other) || excludes(other, arg) || is_bootstrap(arg) && is_bootstrap(other)
     };
-    is_set(arg) || (command.get_arguments()).any(|other| is_set(other) && are_rivals(other))
+    is_set(arg) || command.get_arguments().any(|other| is_set(other) && are_rivals(other))
 }

@@ -68,7 +68,7 @@ impl Region {
         let space = Space::ALL[usize::from(space) % Space::ALL.len()];
         let [name, value] = [name, value].map(Bytes::copy_from_slice);
         let key = Key { space, name };
-        let change = (self.replica).write(self.wall_ms, key, Some(value), Time::ZERO);
+        let change = self.replica.write(self.wall_ms, key, Some(value), Time::ZERO);
         self.replica.commit(change);
         let users = Users::read(View::new(&self.replica, self.wall_ms));
         assert!(self.session.refresh(Arc::new(users)));

@@ -282,7 +282,7 @@ impl Certificates {
         let is_node = as_server.is_ok_and(|root| {
             is_member(&certificate)
                 || self.allowed_nodes.cover(&certificate)
-                || (self.chain.first()).is_some_and(|own| nodes::have_same_names(own, leaf))
+                || self.chain.first().is_some_and(|own| nodes::have_same_names(own, leaf))
                 || nodes::is_from_cert_node(&certificate, &root)
         });
         if is_node {

@@ -125,7 +125,7 @@ impl Guests {
             accounts.retain(|_, account| !account.is_settled());
         }
         let account = accounts.entry(address).or_insert_with(Account::new);
-        if (self.allowance.connections).is_some_and(|most| account.connections >= most) {
+        if self.allowance.connections.is_some_and(|most| account.connections >= most) {
             return None;
         }
         account.connections += 1;

@@ -64,11 +64,11 @@ impl Request {
     #[must_use]
     pub fn is_local(&self) -> bool {
         let is_address = |host: &str| host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-        self.is_here() && (self.host()).is_some_and(|host| host == "localhost" || is_address(host))
+        self.is_here() && self.host().is_some_and(|host| host == "localhost" || is_address(host))
     }
 
     fn is_here(&self) -> bool {
-        (self.peer.address).is_some_and(|address| is_here(address, self.peer.local))
+        self.peer.address.is_some_and(|address| is_here(address, self.peer.local))
     }
 
     pub(crate) fn accepts_html(&self) -> bool {

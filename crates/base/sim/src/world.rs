@@ -181,7 +181,7 @@ impl<P: Process, T> World<P, T> {
         self.trace.event(self.now, id, "start", &[host.boot], || format!("boot {}", host.boot));
         if host.boot > 1 {
             self.replay.cuts(self.now, self.network.cuts());
-            (self.replay).note(self.now, Topic::Fault, Some(id), || "restarts".to_owned());
+            self.replay.note(self.now, Topic::Fault, Some(id), || "restarts".to_owned());
         }
         let mut abort = None;
         let mut context = Context {

@@ -104,7 +104,7 @@ pub fn open_copy(
 
 /// Copies a log. It starts over a few times if a running node renames or removes a file meanwhile.
 fn copy_steadily(real: &RealDisk) -> Result<(MemoryDisk, u64), OpenError> {
-    let list = || (real.list("")).map_err(|source| failed("list", real.root(), source));
+    let list = || real.list("").map_err(|source| failed("list", real.root(), source));
     let mut retries = 0..COPY_RETRIES_MAX;
     loop {
         let (copy, before) = (MemoryDisk::at(real.root()), list()?);

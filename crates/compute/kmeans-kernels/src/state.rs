@@ -130,7 +130,7 @@ impl State {
         }
         assert_eq!(self.assigned.len(), points.rows(), "the points are those of the last step");
         // A job asks for its last assignment several times.
-        if (self.reference.as_ref()).is_some_and(|old| old.values() == centroids.values()) {
+        if self.reference.as_ref().is_some_and(|old| old.values() == centroids.values()) {
             return Work::default();
         }
         let mut step = Step {
@@ -203,7 +203,7 @@ impl State {
     fn visit_all(&mut self, step: &mut Step<'_>, rows: &[u32]) {
         let all = step.centroids.all();
         step.block.begin(rows);
-        (step.block).scan((step.points, rows), step.centroids, all, step.rounding);
+        step.block.scan((step.points, rows), step.centroids, all, step.rounding);
         step.work.evaluated += rows.len() as u64 * all.len() as u64;
         self.settle(step, rows, None);
     }

@@ -73,7 +73,9 @@ impl Job {
     /// up the task's attempts while the others are merely busy.
     fn room(&self, task: TaskId, extra: u32, not: &[WorkerId]) -> Option<WorkerId> {
         let failed_on = &self.task(task).failed_on;
-        let usable = (self.workers.iter())
+        let usable = self
+            .workers
+            .iter()
             .filter(|(id, w)| w.is_connected() && !w.draining && !not.contains(id));
         let is_suspect = |(id, w): &(&WorkerId, &Worker)| {
             w.is_benched(self.now) || w.benched_until.is_some() && failed_on.contains(id)

@@ -149,7 +149,7 @@ impl Job for Streaming {
         let mut pipe = self.pipe(&self.map, context);
         pipe.feed = self.input.feed(split)?;
         if pipe.reused.is_none() {
-            (pipe.env).insert(INPUT_FILE.to_owned(), split.location.clone());
+            pipe.env.insert(INPUT_FILE.to_owned(), split.location.clone());
         }
         let fits = |line: &&Vec<u8>| line.len() <= COLUMNS_BYTES_MAX && !line.contains(&0);
         if let Some(line) = pipe.feed.columns.as_ref().filter(fits) {
@@ -260,7 +260,7 @@ impl Pipe {
 impl Mapper for Pipe {
     fn map(&mut self, record: &Record<'_>, out: &mut dyn Emit) -> Result<(), UserError> {
         if self.program.is_none() && self.reused.is_none() {
-            (self.env).insert(INPUT_FILE.to_owned(), record.location.to_owned());
+            self.env.insert(INPUT_FILE.to_owned(), record.location.to_owned());
         }
         let pairs = &mut Pairs(out, self.keying);
         let Some((decoder, dialect, schema)) = &self.feed.rows else {

@@ -68,7 +68,7 @@ pub(crate) fn store_view(store: &Store) -> View {
         format!("journal batches {}", store.journal.len()),
         format!("files {}", store.files.len()),
     ];
-    facts.extend((store.published.as_ref()).map(|_| "output published".to_owned()));
+    facts.extend(store.published.as_ref().map(|_| "output published".to_owned()));
     View { role: "storage", facts, ..View::default() }
 }
 
@@ -89,7 +89,7 @@ pub(crate) fn message(message: &Message) -> String {
 
 /// The predicate of a sentence about the coordinator.
 pub(crate) fn event(event: &Event, nodes: &BTreeMap<WorkerId, NodeId>) -> Option<(Topic, String)> {
-    let worker = |id| (nodes.get(id)).map_or_else(|| "a worker".to_owned(), |node| name(*node));
+    let worker = |id| nodes.get(id).map_or_else(|| "a worker".to_owned(), |node| name(*node));
     let text = match event {
         Event::Reported { .. } => return None,
         Event::Joined(id) => return Some((Topic::Detail, format!("registers {}", worker(id)))),

@@ -86,7 +86,7 @@ impl Worker {
 
     /// Its finished map outputs, then its running attempts.
     pub(crate) fn view(&self) -> View {
-        let outputs = (self.outputs.values()).map(|(task, _)| task_cell(*task, true));
+        let outputs = self.outputs.values().map(|(task, _)| task_cell(*task, true));
         let running = self.running.values().map(|it| task_cell(it.task, false));
         let role = if self.running.is_empty() { "idle" } else { "busy" };
         View {

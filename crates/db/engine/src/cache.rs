@@ -158,7 +158,7 @@ impl FjallEngine {
             if let records @ 1.. = table.len() {
                 let marks = &self.cache.referenced;
                 let evicted = store.evict(hand, |it| marks.of(it).swap(0, Ordering::Relaxed) != 0);
-                (self.cache.evictions).fetch_add(evicted as u64, Ordering::Relaxed);
+                self.cache.evictions.fetch_add(evicted as u64, Ordering::Relaxed);
                 (tables, kept, freed) = (tables + 1, kept + records - evicted, freed + evicted);
             }
             slots += u16::from(end.is_none());

@@ -164,7 +164,7 @@ mod tests {
         for (index, len) in (1..).zip([10, 70_000, 3 * EXTENT_BYTES, 500, 66_000, 10]) {
             let changes = (0..len).map(|_| prng.below(256).to_le_bytes()[0]);
             let (index, changes) = (LogIndex::new(index), changes.collect::<Bytes>());
-            (history.revisions.lock()).note(index, changes, (false, false));
+            history.revisions.lock().note(index, changes, (false, false));
         }
         let all = |from| history.since(LogIndex::new(from), usize::MAX).unwrap();
         let expected: Vec<_> = (1..8).map(all).collect();

@@ -451,9 +451,7 @@ impl Table for Store {
         self.load(key)?;
         let found = match is_reserved(key.bytes) {
             true => self.slots.find_page(key).and_then(Entry::value),
-            false => {
-                (self.recent_replies.find(key.bytes)).or_else(|| self.slots.find(key)?.value())
-            }
+            false => self.recent_replies.find(key.bytes).or_else(|| self.slots.find(key)?.value()),
         };
         Ok(found.map(|(meta, value)| Record { meta, value }))
     }
@@ -644,7 +642,7 @@ impl Table for Store {
 
     fn first_due(&mut self, now_ms: u64) -> Result<Option<Box<[u8]>>, EngineError> {
         // Replicas differ in which replies are recent, and must expire records in the same order.
-        if (self.recent_replies.earliest_ms()).is_some_and(|it| it <= now_ms) {
+        if self.recent_replies.earliest_ms().is_some_and(|it| it <= now_ms) {
             self.settle_answers();
         }
         let first = self.deadlines.first_due(now_ms, &self.disk)?;

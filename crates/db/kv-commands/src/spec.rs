@@ -249,7 +249,7 @@ impl Spec {
     pub fn needs_collections(&self) -> bool {
         self.is_level_4
             || self.flags.has(Flags::PUBSUB)
-            || (self.op).is_some_and(|op| !matches!(op.name, "object|encoding" | "memory|usage"))
+            || self.op.is_some_and(|op| !matches!(op.name, "object|encoding" | "memory|usage"))
     }
 
     /// The positions of a request's keys, also where they depend on the arguments.

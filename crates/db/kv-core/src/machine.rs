@@ -308,7 +308,7 @@ impl StateMachine {
         while !commands.is_empty() {
             let command = Command::decode(&mut commands).map_err(ApplyError::Decode)?;
             while sweep.has_backlog()
-                && (self.expire_for(table, &command)).map_err(ApplyError::Table)? >= EXPIRE_CHUNK
+                && self.expire_for(table, &command).map_err(ApplyError::Table)? >= EXPIRE_CHUNK
             {
             }
             let reply =

@@ -223,7 +223,7 @@ impl Overlay {
         if unit > 0 && !self.links.contains(&(unit, unit)) {
             let written = self.entries.iter().filter(|it| it.is_dirty);
             let writers: BTreeSet<_> = written.filter_map(|it| it.unit).chain([unit]).collect();
-            (self.links).extend(writers.into_iter().map(|it| (it, unit)));
+            self.links.extend(writers.into_iter().map(|it| (it, unit)));
         }
     }
 

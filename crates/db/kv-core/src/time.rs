@@ -87,11 +87,11 @@ impl ClusterTime {
     /// so a wrong guess errs by at most twice the time between the two clocks.
     pub(crate) fn adopt(self, deadline_ms: u64, other: Self) -> u64 {
         let count_step_ms = self.now_ms.abs_diff(other.now_ms);
-        let date_step_ms = (self.date_of(self.now_ms)).abs_diff(other.date_of(other.now_ms));
+        let date_step_ms = self.date_of(self.now_ms).abs_diff(other.date_of(other.now_ms));
         if deadline_ms == 0 || count_step_ms <= date_step_ms {
             return deadline_ms;
         }
-        let shift_ms = (other.calendar_ahead_ms).saturating_sub(self.calendar_ahead_ms);
+        let shift_ms = other.calendar_ahead_ms.saturating_sub(self.calendar_ahead_ms);
         deadline_ms.saturating_add_signed(shift_ms).max(1)
     }
 

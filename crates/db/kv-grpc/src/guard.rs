@@ -92,7 +92,7 @@ where
             return Box::pin(self.inner.call(request));
         }
         let may_be_unconfirmed = IN_AN_OUTAGE.contains(&path)
-            && (peer.address).is_some_and(|address| is_here(address, peer.local));
+            && peer.address.is_some_and(|address| is_here(address, peer.local));
         // Call the service that was polled ready, and leave a clone in its place.
         let next = self.inner.clone();
         let mut inner = core::mem::replace(&mut self.inner, next);
@@ -104,7 +104,7 @@ where
                 Applicant { place, address: peer.address, identity: peer.identity.as_deref() };
             let (admission, credentials) = (handle.admission(), credentials.as_deref());
             let caller = match may_be_unconfirmed {
-                true => (admission.authenticate_for_status(applicant, credentials)).await,
+                true => admission.authenticate_for_status(applicant, credentials).await,
                 false => admission.authenticate(applicant, credentials).await,
             };
             match caller {
@@ -153,7 +153,7 @@ pub(super) async fn admit(
         return Err(Status::invalid_argument("there is no such command"));
     };
     let caller = handle.admission().authenticate(applicant, credentials);
-    let caller = (caller.await).map_err(|denied| rejected(of_denied(&denied)))?;
+    let caller = caller.await.map_err(|denied| rejected(of_denied(&denied)))?;
     CALLER.sync_scope(caller, || allow(handle, command))
 }
 

@@ -73,7 +73,7 @@ impl ShardsService {
     fn unfit_nodes(&self) -> BTreeSet<NodeId> {
         let monitor = self.handle.monitor();
         let (live, members) = (monitor.live_nodes(), monitor.status().members);
-        let unfit = (members.iter()).filter(|it| !it.voter || !live.contains(&it.node_id));
+        let unfit = members.iter().filter(|it| !it.voter || !live.contains(&it.node_id));
         unfit.map(|it| it.node_id).collect()
     }
 }

@@ -61,7 +61,7 @@ impl<'a> Access<'a> {
         };
         let credentials = request.credentials();
         let caller = match may_be_unconfirmed {
-            true => (admission.authenticate_for_status(applicant, credentials)).await,
+            true => admission.authenticate_for_status(applicant, credentials).await,
             false => admission.authenticate(applicant, credentials).await,
         };
         access.user = Some(user_of(caller)?);
@@ -91,7 +91,7 @@ impl<'a> Access<'a> {
         let request = self.request;
         let has_credentials = request.credentials().is_some() || request.peer().identity.is_some();
         let is_signed_in =
-            has_credentials && (self.user.as_ref()).is_some_and(|it| !it.user.needs_no_password);
+            has_credentials && self.user.as_ref().is_some_and(|it| !it.user.needs_no_password);
         match &self.user {
             _ if is_signed_in || request.is_local() => Ok(()),
             Some(_) => Err(sign_in_required()),

@@ -37,9 +37,9 @@ pub(crate) async fn query(
     }
     match name {
         "state" => access.allow("info").map(|()| state::get(handle)),
-        "log" => (access.allow(ADMINISTRATION)).map(|()| monitor::log::recent()),
-        "clients" => (access.allow("client|list")).map(|()| activity::clients(handle)),
-        "slow" => (access.allow("slowlog|get")).map(|()| activity::slow_commands(handle)),
+        "log" => access.allow(ADMINISTRATION).map(|()| monitor::log::recent()),
+        "clients" => access.allow("client|list").map(|()| activity::clients(handle)),
+        "slow" => access.allow("slowlog|get").map(|()| activity::slow_commands(handle)),
         "keys" => keys::list(handle, &access, request).await,
         "key" => values::show(handle, &access, request).await,
         _ => Err(Refusal::not_found("there is no such page")),

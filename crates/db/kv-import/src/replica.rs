@@ -47,7 +47,7 @@ impl Replica {
         else {
             return Err(connection.peer.error(format!("unexpected reply to PSYNC: {line:?}")));
         };
-        (endpoint.shared.lock().run_id).clone_from(&connection.run_id);
+        endpoint.shared.lock().run_id.clone_from(&connection.run_id);
         report.begin(Stage::Receiving);
         receive_dump(&mut connection, file, report).await?;
         report.progress().received = offset;
@@ -118,7 +118,7 @@ impl Replica {
         if let Some(id) = id.strip_prefix(' ') {
             id.clone_into(&mut self.id);
         }
-        (self.endpoint.shared.lock().run_id).clone_from(&connection.run_id);
+        self.endpoint.shared.lock().run_id.clone_from(&connection.run_id);
         self.connection = connection;
         self.report.say(&format!("resumed at offset {}", self.offset));
         Ok(())

@@ -48,7 +48,7 @@ impl Request {
     /// Returns true if the argument at this position is one of these words, in any case.
     pub(crate) fn has(&self, at: usize, words: &[&str]) -> bool {
         let is = |it: &Bytes, word: &str| it.eq_ignore_ascii_case(word.as_bytes());
-        (self.0.get(at)).is_some_and(|it| words.iter().any(|word| is(it, word)))
+        self.0.get(at).is_some_and(|it| words.iter().any(|word| is(it, word)))
     }
 
     /// An upper bound of its encoded size.

@@ -187,7 +187,7 @@ impl Survivor {
 
     /// The same for any of its groups.
     fn rank_in(&self, group: GroupId) -> (Option<(Term, LogIndex)>, bool) {
-        let usable = (self.last_of(group)).or_else(|| self.before_damage.get(&group).copied());
+        let usable = self.last_of(group).or_else(|| self.before_damage.get(&group).copied());
         (usable, self.damage.is_none())
     }
 

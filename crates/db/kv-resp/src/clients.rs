@@ -135,7 +135,7 @@ impl Client {
         pushes.is_monitor && !may_run("monitor", None)
             || pushes.tracking.is_some() && !may_run("client|tracking", Some(&b"on"[..]))
             || kinds.any(|(kind, names)| {
-                (names.keys()).any(|name| !known.user.may_hear(name, kind == Kind::Pattern))
+                names.keys().any(|name| !known.user.may_hear(name, kind == Kind::Pattern))
             })
     }
 

@@ -44,8 +44,7 @@ pub(crate) fn needs_executor(database: &Database, reply: &Reply) -> bool {
 fn is_starved(database: &Database, batch: &Batch, reply: &Reply) -> bool {
     *reply == Reply::Error(ReplyError::Held)
         && database.supports(Feature::Collections)
-        && (batch.each())
-            .all(|(mut it, _)| matches!(it.unwrapped(), kv_core::Command::Rename { .. }))
+        && batch.each().all(|(mut it, _)| matches!(it.unwrapped(), kv_core::Command::Rename { .. }))
 }
 
 impl Executor {

@@ -83,7 +83,9 @@ impl<T> Subscriptions<T> {
         let exact = self.names[message.kind as usize].get(&message.channel);
         let exact = exact.into_iter().flat_map(BTreeMap::values);
         let patterns = (message.kind == Kind::Channel).then(|| &self.names[Kind::Pattern as usize]);
-        let matching = (patterns.into_iter().flatten())
+        let matching = patterns
+            .into_iter()
+            .flatten()
             .filter(|(pattern, _)| glob_match(pattern, &message.channel))
             .flat_map(|(pattern, all)| all.values().map(move |it| (it, Some(pattern))));
         exact.map(|it| (it, None)).chain(matching)

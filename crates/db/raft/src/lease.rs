@@ -123,7 +123,7 @@ impl Raft {
     #[must_use]
     pub fn readable_now(&self, now: Instant) -> bool {
         self.lease_until().is_some_and(|until| now < until)
-            && (self.serving_floor()).is_some_and(|floor| self.applied >= floor)
+            && self.serving_floor().is_some_and(|floor| self.applied >= floor)
     }
 }
 

@@ -193,7 +193,7 @@ impl Raft {
             let known = self.pulled.remove(at);
             // A repeated or delayed request must not take another snapshot: the follower would start
             // over with it, and two requests in flight would restart each other forever.
-            let is_usable = (known.base.as_ref()).is_some_and(|it| it.index >= question.floor);
+            let is_usable = known.base.as_ref().is_some_and(|it| it.index >= question.floor);
             if is_usable && known.snapshot != question.snapshot {
                 (pulled.snapshot, pulled.offset) = (known.snapshot, 0);
             }
@@ -217,7 +217,7 @@ impl Raft {
         pulled.base = known.or(base);
         // Compacted before its first chunk, or too old: the leader will notice the lack of
         // progress.
-        let useful = (pulled.base.clone()).filter(|base| awaited && base.index >= pulled.floor);
+        let useful = pulled.base.clone().filter(|base| awaited && base.index >= pulled.floor);
         if let Some(base) = useful {
             let reply = SnapshotPiece {
                 term,

@@ -122,7 +122,7 @@ impl Parser<'_> {
 
 /// The version in `REDIS0011` or `VALKEY080`.
 fn parse_header(header: &[u8]) -> Result<u16> {
-    let digits = (header.strip_prefix(b"REDIS")).or_else(|| header.strip_prefix(b"VALKEY"));
+    let digits = header.strip_prefix(b"REDIS").or_else(|| header.strip_prefix(b"VALKEY"));
     if digits.is_some() && (header.len() as u64) < HEADER_BYTES {
         return Err(Error::Truncated);
     }

@@ -42,7 +42,7 @@ impl Relief {
         let groups = present.taking_part().count();
         let total = present.taking_part().map(size).sum::<u64>();
         // A group without a leader reports no size.
-        let is_complete = (present.taking_part()).all(|id| loads.bytes.contains_key(&id));
+        let is_complete = present.taking_part().all(|id| loads.bytes.contains_key(&id));
         let ((known, bytes), is_exact) = (self.basis, is_complete && self.calm_looks > 1);
         if groups != known || is_exact && (total / 2 > bytes || total < bytes / 2) {
             *self = Self { basis: (groups, total), calm_looks: self.calm_looks, ..Self::default() };

@@ -52,7 +52,9 @@ impl World {
                 shifts.map(move |it| format!("{id}: {} {:?}", it.id, it.phase))
             })
             .collect();
-        let parts: Vec<_> = (self.groups.iter())
+        let parts: Vec<_> = self
+            .groups
+            .iter()
             .flat_map(|(id, group)| {
                 let parts = group.led().machine.parts_since(u64::MAX).into_iter();
                 parts.map(move |it| format!("{id} holds keys until slot {} decides", it.decider))

@@ -80,7 +80,7 @@ impl Replica {
             0 => Sweep::of(entry),
             rest => Sweep::at_most(rest - 1),
         };
-        let applied = (self.machine).apply_entry_with(&mut table, entry, sweep, replies);
+        let applied = self.machine.apply_entry_with(&mut table, entry, sweep, replies);
         applied.expect("it was encoded here");
         // There are no watches.
         drop(self.changes.take());

@@ -96,7 +96,7 @@ async fn exist(world: &Shared, keys: &[String]) -> Vec<bool> {
     })));
     match retry_until_reply(world, &batch).await {
         Reply::Transaction(done) => {
-            (done.replies.iter()).map(|reply| *reply != Reply::Value(None)).collect()
+            done.replies.iter().map(|reply| *reply != Reply::Value(None)).collect()
         }
         reply => {
             lock(world).violation = Some(format!("a read returned {reply:?}"));

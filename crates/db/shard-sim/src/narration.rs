@@ -45,14 +45,14 @@ impl World {
         self.replay.add_node(ROUTER, "router".to_owned());
         let view = View { role: "coordinator", ..View::default() };
         self.replay.view(self.now, ROUTER, view);
-        (self.replay).push(self.now, Event::Liveness(ROUTER, Liveness::Up));
+        self.replay.push(self.now, Event::Liveness(ROUTER, Liveness::Up));
         for id in self.groups.keys().copied().collect::<Vec<_>>() {
             let name = match id {
                 CONTROLLER => "controller".to_owned(),
                 _ => format!("shard {}", id.get()),
             };
             self.replay.add_node(node(id), name);
-            (self.replay).push(self.now, Event::Liveness(node(id), Liveness::Up));
+            self.replay.push(self.now, Event::Liveness(node(id), Liveness::Up));
             self.record_view(id);
         }
     }

@@ -127,7 +127,7 @@ impl Story {
     pub fn say(&mut self, text: &str) {
         let mut world = self.world();
         let now = world.now;
-        (world.replay).note(now, Topic::Story, None, || text.to_owned());
+        world.replay.note(now, Topic::Story, None, || text.to_owned());
     }
 
     /// Has leaders abort prepared transactions early. See [`World::speedup`].

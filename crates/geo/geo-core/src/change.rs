@@ -71,7 +71,9 @@ impl Entry {
     /// tombstone wins then, and otherwise the larger value.
     #[must_use]
     pub fn beats(&self, other: &Self) -> bool {
-        let order = (self.stamp.cmp(&other.stamp))
+        let order = self
+            .stamp
+            .cmp(&other.stamp)
             .then_with(|| self.value.is_none().cmp(&other.value.is_none()))
             .then_with(|| self.value.cmp(&other.value));
         order.is_gt()

@@ -46,7 +46,7 @@ pub fn segments(bytes: &[u8]) {
         for change in changes {
             hub.apply(change.clone(), 0);
             actor.apply(change.clone(), 0);
-            if (model.get(&change.key)).is_none_or(|old| change.entry.beats(&old.entry)) {
+            if model.get(&change.key).is_none_or(|old| change.entry.beats(&old.entry)) {
                 model.insert(change.key.clone(), change);
             }
         }

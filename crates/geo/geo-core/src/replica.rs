@@ -489,7 +489,7 @@ impl Replica {
         let name = joined(counter, &self.identity.writer.to_be_bytes());
         let stored = self.table.row(Space::Count, &name);
         let stored = stored.map_or(0, part_of);
-        let truth = (self.overruled.value(Space::Count, &name)).map_or(stored, |it| part_in(it));
+        let truth = self.overruled.value(Space::Count, &name).map_or(stored, |it| part_in(it));
         let mine = self.counts.get(&name).copied().unwrap_or(truth);
         let part = mine.checked_add(by).ok_or(Overflow)?;
         let total = self.sum(counter) - i128::from(stored) + i128::from(part);
@@ -555,7 +555,7 @@ impl Replica {
     ) -> impl Iterator<Item = (&'a [u8], Row<'a>)> + use<'a> {
         let prefix = joined(set, b"");
         let after = after.map(|after| joined(set, after));
-        let start = (after.as_deref()).map_or(Bound::Included(&prefix[..]), Bound::Excluded);
+        let start = after.as_deref().map_or(Bound::Included(&prefix[..]), Bound::Excluded);
         let rows = self.table.starting_at(Space::Member, start);
         rows.map_while(move |row| Some((row.name.strip_prefix(&prefix[..])?, row)))
     }

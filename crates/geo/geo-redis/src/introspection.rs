@@ -143,7 +143,7 @@ fn describe(command: Command, out: &mut Encoder<'_>) {
     };
     positions.into_iter().for_each(|it| out.integer(it));
     out.set(command.categories().names().count());
-    (command.categories().names()).for_each(|name| out.simple(&format!("@{name}")));
+    command.categories().names().for_each(|name| out.simple(&format!("@{name}")));
     // Tips, key specifications and subcommands.
     (0..3).for_each(|_| out.array(0));
 }

@@ -112,7 +112,7 @@ impl<'a> Keyspace<'a> {
         self.clear_collections(key)?;
         // Before the value: a concurrent `SET .. EX` that beats the value then keeps its expiry.
         self.persist(key);
-        self.bytes += (self.replica).put(self.wall_ms, key, value, &mut self.changes);
+        self.bytes += self.replica.put(self.wall_ms, key, value, &mut self.changes);
         Ok(())
     }
 
@@ -222,7 +222,7 @@ impl<'a> Keyspace<'a> {
     }
 
     pub(crate) fn write(&mut self, space: Space, name: Bytes, value: Option<Bytes>) {
-        let change = (self.replica).write(self.wall_ms, Key { space, name }, value, Time::ZERO);
+        let change = self.replica.write(self.wall_ms, Key { space, name }, value, Time::ZERO);
         self.stage(change);
     }
 

@@ -150,7 +150,7 @@ fn page(
 ) -> Vec<Bytes> {
     let cells = view.range(space, prefix.into(), after.take());
     let cells: Vec<_> = cells.take(STEP_KEYS).collect();
-    *after = (cells.get(STEP_KEYS - 1)).map(|last| Bytes::copy_from_slice(last.name));
+    *after = cells.get(STEP_KEYS - 1).map(|last| Bytes::copy_from_slice(last.name));
     let live = cells.iter().filter(|cell| cell.value.is_some());
     live.map(|cell| Bytes::copy_from_slice(cell.name)).collect()
 }
@@ -211,7 +211,7 @@ fn renewed(view: View<'_>, marker: Bytes, horizon: Time, positions: &mut Positio
             victims.extend(names.map(|name| (Space::Member, name)));
         }
         for (space, name) in [(Space::Value, key), (Space::Wish, &expiry_name(key)[..])] {
-            if (view.get(space, name)).is_some_and(|cell| can_go(cell.time, renewal.head)) {
+            if view.get(space, name).is_some_and(|cell| can_go(cell.time, renewal.head)) {
                 victims.push((space, Bytes::copy_from_slice(name)));
             }
         }

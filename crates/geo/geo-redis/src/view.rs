@@ -232,7 +232,7 @@ impl<'a> View<'a> {
             let cells = self.range(space, prefix, after.map(|after| member(key, after).name));
             cells.map(move |cell| Cell { name: &cell.name[length..], ..cell })
         });
-        (cells.into_iter().flatten()).filter(|cell| cell.value.is_some())
+        cells.into_iter().flatten().filter(|cell| cell.value.is_some())
     }
 
     /// False only if a space has no live register. For [`Space::Value`], use [`get`](Self::get).
@@ -260,7 +260,7 @@ impl<'a> View<'a> {
         after: Option<Bytes>,
     ) -> impl Iterator<Item = Cell<'a>> + use<'a> {
         let after = after.filter(|after| *after >= prefix);
-        let start = (after.as_deref()).map_or(Bound::Included(&*prefix), Bound::Excluded);
+        let start = after.as_deref().map_or(Bound::Included(&*prefix), Bound::Excluded);
         let staged = &self.staged.by_name[space.number()];
         let staged = staged.range::<[u8], _>((start, Bound::Unbounded));
         let mut staged = staged.map(|(_, change)| Cell::of(change)).peekable();

@@ -157,7 +157,7 @@ impl Clients {
         asks: bool,
     ) -> Result<(), Violation> {
         if let Some(mut request) = self.all[number].waiting.take() {
-            let polled = (request.attempt.as_mut()).map(|(since, it)| (*since, it.try_recv()));
+            let polled = request.attempt.as_mut().map(|(since, it)| (*since, it.try_recv()));
             if let Some((called, result)) = &polled
                 && (result.is_ok() || world.now().since(*called) >= TIMEOUT)
             {

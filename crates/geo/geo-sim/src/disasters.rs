@@ -149,7 +149,7 @@ impl Disasters {
                 let tables = world.act(node, Node::tables).unwrap_or_default();
                 let mut names = all.iter().map(|it| it.get().to_string());
                 is_formed = names.all(|name| {
-                    (tables.iter()).all(|it| it.row(Space::Region, name.as_bytes()).is_some())
+                    tables.iter().all(|it| it.row(Space::Region, name.as_bytes()).is_some())
                 });
             }
             if health.status.is_confirmed && !health.status.peers.is_empty() {

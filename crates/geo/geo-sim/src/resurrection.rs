@@ -123,7 +123,7 @@ impl Run<'_> {
         let changes = changes.filter(|change| change.key.space == Space::Value);
         let writers: Vec<_> = changes.map(|change| change.entry.stamp.origin).collect();
         for record in &mut logged {
-            (record.changes).retain(|change| change.key.space != Space::Value);
+            record.changes.retain(|change| change.key.space != Space::Value);
             let known = record.known.iter();
             record.known = known.filter(|(it, _)| !writers.contains(it)).collect();
         }

@@ -57,7 +57,7 @@ impl Run<'_> {
         let delete = Operation::Put(key.to_owned().into(), None);
         self.retry_until_ok(PROPERTY, region, &Session::default(), &delete)?;
         for &other in all {
-            (self.world).act(region, |node, context| node.forget(context, other));
+            self.world.act(region, |node, context| node.forget(context, other));
         }
         self.wait_until("the tombstone is collected", |run| {
             Ok(run.holds(region, key) == Some(false))

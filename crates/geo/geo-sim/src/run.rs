@@ -182,7 +182,7 @@ impl<'a> Run<'a> {
                 Step::Task(Task::Fault(_) | Task::End(_)) if !troubled => {}
                 Step::Task(Task::Fault(step)) => {
                     if let Fault::System(kind, number) = step.fault {
-                        (self.disasters).begin(world, clients, scenario, (step, kind, number));
+                        self.disasters.begin(world, clients, scenario, (step, kind, number));
                     } else if let Some(end) = fault::begin(world, &step, None) {
                         world.schedule(step.lasts, Task::End(end));
                     }

@@ -108,7 +108,7 @@ impl Iterator for Encoder {
         }
         while let Some(&space) = Space::ALL.get(self.space) {
             let (mut changes, mut bytes) = (Vec::new(), 0);
-            for row in (self.snapshot.table).rows(space, b"", self.after.as_deref()) {
+            for row in self.snapshot.table.rows(space, b"", self.after.as_deref()) {
                 bytes += row.bytes();
                 changes.push(row.to_change());
                 if bytes >= RECORD_BYTES {

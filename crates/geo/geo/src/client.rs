@@ -92,7 +92,7 @@ impl Signature {
 impl Interceptor for Signature {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(header) = &self.0 {
-            (request.metadata_mut()).insert("authorization", header.clone());
+            request.metadata_mut().insert("authorization", header.clone());
         }
         Ok(request)
     }
@@ -256,7 +256,7 @@ impl Client {
 pub fn idempotent<T>(message: T, key: &str) -> Result<Request<T>, Status> {
     let invalid = |_| Status::invalid_argument("invalid character in the idempotency key");
     let mut request = Request::new(message);
-    (request.metadata_mut()).insert(IDEMPOTENCY_KEY, key.parse().map_err(invalid)?);
+    request.metadata_mut().insert(IDEMPOTENCY_KEY, key.parse().map_err(invalid)?);
     Ok(request)
 }
 

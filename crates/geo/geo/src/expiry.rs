@@ -66,7 +66,7 @@ impl Expiry {
                 if outcome.is_err() {
                     break;
                 }
-                (self.expired).fetch_add(progress.expired as u64, Ordering::Relaxed);
+                self.expired.fetch_add(progress.expired as u64, Ordering::Relaxed);
                 idle_steps += usize::from(!progress.is_behind);
             }
             sleep(INTERVAL).await;

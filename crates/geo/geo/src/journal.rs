@@ -259,7 +259,7 @@ impl Journal for Disk {
     }
 
     fn is_stalled(&self) -> bool {
-        (self.shared.busy_since.lock()).is_some_and(|at| at.elapsed() >= STALL)
+        self.shared.busy_since.lock().is_some_and(|at| at.elapsed() >= STALL)
     }
 
     fn wants_checkpoint(&self) -> bool {
@@ -267,7 +267,7 @@ impl Journal for Disk {
         let state = self.shared.state_bytes.load(Ordering::Relaxed);
         log > LOG_BYTES.max(state)
             && !self.shared.is_writing_state.load(Ordering::Relaxed)
-            && (self.shared.abandoned.lock()).is_none_or(|at| at.elapsed() >= FAILURE_LASTS)
+            && self.shared.abandoned.lock().is_none_or(|at| at.elapsed() >= FAILURE_LASTS)
     }
 
     fn position(&self) -> u64 {

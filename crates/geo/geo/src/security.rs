@@ -46,7 +46,7 @@ impl Security {
 
     /// Regions need a node certificate, except during a migration to TLS.
     fn admits_region(&self, peer: &Peer) -> bool {
-        let is_required = (self.tls.as_ref()).is_some_and(|tls| tls.demand() == Demand::Always);
+        let is_required = self.tls.as_ref().is_some_and(|tls| tls.demand() == Demand::Always);
         match peer.identity.as_deref() {
             Some(identity) => *identity == Identity::Node,
             None => !is_required && self.is_trusted(peer),

@@ -153,7 +153,7 @@ impl Authenticator {
             },
         };
         let users = Arc::new(users);
-        let before = (self.0.directory).send_replace(Directory {
+        let before = self.0.directory.send_replace(Directory {
             users: Arc::clone(&users),
             doubt,
             security: self.0.security.clone(),

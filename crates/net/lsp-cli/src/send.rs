@@ -165,7 +165,7 @@ async fn send_file(
         while left > 0 {
             let wanted = usize::try_from(left).unwrap_or(chunk).min(chunk);
             let mut piece = vec![0; wanted];
-            (source.contents.read_exact(&mut piece)).with_context(|| {
+            source.contents.read_exact(&mut piece).with_context(|| {
                 format!("cannot read {bytes} bytes of {}", source.path.display())
             })?;
             if let Err(error) = client.write(piece.into()).await {

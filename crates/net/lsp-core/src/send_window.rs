@@ -220,7 +220,7 @@ impl SendWindow {
                 slot.wait -= 1;
                 continue;
             }
-            slot.backoff = (slot.backoff.saturating_mul(2)).clamp(1, max_backoff.max(1));
+            slot.backoff = slot.backoff.saturating_mul(2).clamp(1, max_backoff.max(1));
             slot.wait = slot.backoff.min(max_backoff);
             self.resend.insert(self.first.plus(index as u64));
         }

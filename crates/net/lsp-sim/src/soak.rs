@@ -213,7 +213,7 @@ impl Soak {
     }
 
     fn narrate(&mut self, topic: Topic, text: &str) {
-        (self.net.replay).note(self.net.now, topic, None, || text.to_owned());
+        self.net.replay.note(self.net.now, topic, None, || text.to_owned());
     }
 
     fn record_delivery(&mut self, from: usize, to: usize, number: u64) {

@@ -21,7 +21,7 @@ impl WorkerPages {
 
     pub(super) fn on_news(&self, news: News) {
         let has_joined = matches!(news, News::Joined(_));
-        (self.connections).fetch_add(has_joined.into(), Ordering::Relaxed);
+        self.connections.fetch_add(has_joined.into(), Ordering::Relaxed);
         self.is_connected.store(has_joined, Ordering::Relaxed);
     }
 }

@@ -31,7 +31,7 @@ impl Service for Pages {
 
 pub(crate) fn metrics(pool: &Pool) -> Exposition {
     let (mut text, counters) = (Exposition::default(), pool.counters());
-    let speed = (pool.workers().filter_map(|it| it.speed)).fold(0.0, |sum, it| sum + it);
+    let speed = pool.workers().filter_map(|it| it.speed).fold(0.0, |sum, it| sum + it);
     let help = "The measured speed of all workers together.";
     text.value("kontiki_miner_hashes_per_second", help, speed);
     #[rustfmt::skip]

@@ -209,7 +209,7 @@ impl Bench {
                 keys: self.keys,
                 value_bytes: VALUE_BYTES,
             };
-            let sample = (self.tools).redis_benchmark(&server.pids(), self.port, &load)?;
+            let sample = self.tools.redis_benchmark(&server.pids(), self.port, &load)?;
             self.note(system, Figure::Rate(command, is_durable), sample.per_second);
             self.note(system, Figure::Cpu(command, is_durable), sample.cpu_us);
             self.note(system, Figure::P99(command, is_durable), sample.p99_us / 1e3);

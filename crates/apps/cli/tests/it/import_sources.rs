@@ -172,7 +172,7 @@ fn no_key_is_lost_to_eviction_while_large_collections_are_compared() {
         for j = 1, 5 do redis.call('sadd', 's' .. i, j .. string.rep('x', 40000)) end";
     for nth in 0..120 {
         let mut script = redis::cmd("EVAL");
-        (script.arg(fill).arg(0).arg(nth).exec(&mut it.source)).unwrap();
+        script.arg(fill).arg(0).arg(nth).exec(&mut it.source).unwrap();
     }
     limit_memory(&mut it, 12 << 20);
     let log = it.cut_over(0);

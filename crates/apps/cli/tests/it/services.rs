@@ -232,7 +232,7 @@ fn every_service_starts_from_a_file_reports_its_state_and_stops_on_sigterm() {
 fn check_metrics(metrics: &str, promtool: &Path, file: &Path) {
     fs::write(file, metrics).unwrap();
     let mut check = Command::new(promtool);
-    assert_passes((check.args(["check", "metrics"])).stdin(File::open(file).unwrap()));
+    assert_passes(check.args(["check", "metrics"]).stdin(File::open(file).unwrap()));
     let types = metrics.lines().filter_map(|it| it.strip_prefix("# TYPE "));
     let names = types.map(|rest| rest.split(' ').next().unwrap());
     // The geo store's page lists its metrics without their prefix.

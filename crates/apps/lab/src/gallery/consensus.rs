@@ -92,9 +92,9 @@ pub(super) fn double_vote() -> [Run; 2] {
         stage.world.network_mut().cut(node(1), node(3));
         stage.campaign(3, RoleKind::Candidate)?;
         stage.say("n3 asks n2 for its vote in term 1. The request is delayed in the network.");
-        (stage.world.network_mut()).set_distance(node(2), node(3), ms(800));
+        stage.world.network_mut().set_distance(node(2), node(3), ms(800));
         stage.wait(15)?;
-        (stage.world.network_mut()).set_distance(node(2), node(3), ms(0));
+        stage.world.network_mut().set_distance(node(2), node(3), ms(0));
         stage.say("Meanwhile n1 also campaigns in term 1, and n2 votes for it.");
         stage.elect(1)?;
         stage.partition(&[&[2, 3]]);

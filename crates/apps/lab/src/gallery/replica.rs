@@ -94,7 +94,7 @@ impl Replica {
                 self.on_event(context, &event);
             }
             while let Some(committed) = self.raft.poll_committed() {
-                (committed.entries.iter()).for_each(|entry| self.apply(context, entry));
+                committed.entries.iter().for_each(|entry| self.apply(context, entry));
                 is_busy = true;
             }
             while let Some(envelope) = self.raft.poll_transmit() {
@@ -104,7 +104,7 @@ impl Replica {
                 let log = self.disk.borrow();
                 let entry = log.entries().find(|entry| entry.index == fetch.from);
                 let (id, entries) = (fetch.id, entry.map(|entry| vec![entry.clone()]));
-                (self.raft).on_entries_fetched(context.now, Fetched { id, entries });
+                self.raft.on_entries_fetched(context.now, Fetched { id, entries });
                 is_busy = true;
             }
         }
@@ -225,7 +225,7 @@ impl Process for Replica {
         });
         let mut facts = vec![format!("term {}", raft.term().get())];
         facts.extend(raft.vote().map(|vote| format!("voted for {vote}")));
-        facts.extend((self.value.iter()).map(|value| format!("x={}", value.escape_ascii())));
+        facts.extend(self.value.iter().map(|value| format!("x={}", value.escape_ascii())));
         facts.extend((!self.syncing.is_empty()).then(|| "fsync pending".to_owned()));
         View {
             role: match raft.role() {

@@ -38,7 +38,7 @@ impl Search {
         let mut seed = self.first_seed;
         loop {
             let without = record(seed, Some(self.bug));
-            let is_found = (without.verdict.as_ref()).is_err_and(|it| it.detail.contains(symptom));
+            let is_found = without.verdict.as_ref().is_err_and(|it| it.detail.contains(symptom));
             if is_found || seed == self.first_seed + SEEDS_MAX {
                 return [without, record(seed, None)];
             }

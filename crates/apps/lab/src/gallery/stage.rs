@@ -206,7 +206,7 @@ impl Stage {
         let is_elected = self.campaign(number, RoleKind::Leader)?;
         if !is_elected {
             let text = || "cannot get the votes of a quorum".to_owned();
-            (self.world).narrate(Topic::Protocol, Some(node(number)), text);
+            self.world.narrate(Topic::Protocol, Some(node(number)), text);
         }
         Ok(is_elected)
     }
@@ -229,7 +229,7 @@ impl Stage {
     pub(super) fn change(&mut self, number: u64, change: &MembershipChange) {
         if let Err(error) = self.input(number, |raft, now| raft.propose_membership(now, change)) {
             let text = || format!("refuses the change: {error}");
-            (self.world).narrate(Topic::Protocol, Some(node(number)), text);
+            self.world.narrate(Topic::Protocol, Some(node(number)), text);
         }
     }
 

@@ -182,7 +182,7 @@ fn explain(key: &str, records: &[Record], found: &Counterexample) -> String {
         let [seen, held] = [seen, held].map(|it| quote(Some(&it.slice(at..it.len().min(at + 24)))));
         text += &format!(" From byte {at}, it saw {seen} instead of {held}.");
     }
-    let has_appends = (records.iter()).any(|it| matches!(it.call.operation, Operation::Append(_)));
+    let has_appends = records.iter().any(|it| matches!(it.call.operation, Operation::Append(_)));
     if let Some(seen) = observed(call).filter(|_| !has_appends) {
         let seen_text = quote(Some(seen));
         match writer(records, seen, call).map(|at| &records[at]) {

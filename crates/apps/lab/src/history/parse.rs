@@ -51,7 +51,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<History, Malformed> {
 
 /// Lines that end with LF, CRLF or CR.
 fn lines(text: &str) -> impl Iterator<Item = &str> {
-    (text.split('\n')).flat_map(|line| line.trim_end_matches('\r').split('\r'))
+    text.split('\n').flat_map(|line| line.trim_end_matches('\r').split('\r'))
 }
 
 fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Malformed> {
@@ -117,7 +117,7 @@ struct Fields(Map<String, Value>);
 impl Fields {
     fn find(&self, name: &str) -> Option<&Value> {
         let is_it = |(found, _): &(&String, _)| found.trim().eq_ignore_ascii_case(name);
-        (self.0.get(name)).or_else(|| self.0.iter().find(is_it).map(|(_, value)| value))
+        self.0.get(name).or_else(|| self.0.iter().find(is_it).map(|(_, value)| value))
     }
 
     fn get(&self, name: &str) -> Result<&Value, String> {

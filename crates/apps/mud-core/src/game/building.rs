@@ -259,7 +259,7 @@ impl Game {
         let has_own = self.edits.values().any(|it| !it.undone && it.by == own);
         let is_meant = |edit: &Edit| !edit.undone && (edit.by == own || !has_own);
         let is_blocked = |id: &String, edit: &Edit| {
-            (edit.keys.iter()).any(|it| self.edits_of(&it.0).any(|other| other > id))
+            edit.keys.iter().any(|it| self.edits_of(&it.0).any(|other| other > id))
         };
         let found = match rest.trim_end_matches('.').parse::<usize>() {
             Ok(number) => number.checked_sub(1).and_then(|at| recent.nth(at)),

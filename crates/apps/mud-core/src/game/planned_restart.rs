@@ -232,7 +232,7 @@ impl Game {
         }
         let (typed, missed) =
             (core::mem::take(&mut person.typed), core::mem::take(&mut person.missed));
-        let is_solving = (person.work).is_some_and(|work| !matches!(work.kind, Kind::Mine(_)));
+        let is_solving = person.work.is_some_and(|work| !matches!(work.kind, Kind::Mine(_)));
         if let Some(session) = self.sessions.get_mut(&id) {
             session.stage = Stage::Playing(who.to_owned());
             session.queue = typed;

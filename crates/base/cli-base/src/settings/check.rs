@@ -73,7 +73,7 @@ pub async fn run(
     let ConfigCommand::Check(CheckArgs { file, service, flags }) = args.command;
     let words = ["kontiki"].iter().chain(service.path);
     let mut words: Vec<_> = words.map(OsString::from).collect();
-    words.extend((file.into_iter()).flat_map(|file| [format!("--{CONFIG}").into(), file.into()]));
+    words.extend(file.into_iter().flat_map(|file| [format!("--{CONFIG}").into(), file.into()]));
     words.extend(flags);
     let expanded = expand(command, words)?;
     let all = expanded.matches(command).map_err(|error| of_clap(&error))?;
@@ -123,7 +123,7 @@ fn value_of(arg: &Arg, matches: &ArgMatches) -> Value {
     let mut values = matches.get_raw(id).into_iter().flatten().map(|text| {
         let text = text.to_string_lossy();
         let number = text.parse::<i64>().ok().filter(|it| it.to_string() == text);
-        let plain = (number.map(Value::from)).or_else(|| text.parse().ok().map(Value::Boolean));
+        let plain = number.map(Value::from).or_else(|| text.parse().ok().map(Value::Boolean));
         plain.unwrap_or_else(|| Value::String(text.into_owned()))
     });
     match is_list(arg) {

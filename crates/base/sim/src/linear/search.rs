@@ -241,7 +241,7 @@ fn unseen_writes(calls: &[Call]) -> BTreeSet<usize> {
     let unknown = calls.iter().enumerate();
     let unknown = unknown.filter(|(_, call)| call.outcome == Outcome::Unknown);
     // Only appends make one value a substring of another.
-    let has_appends = (calls.iter()).any(|call| matches!(call.operation, Operation::Append(_)));
+    let has_appends = calls.iter().any(|call| matches!(call.operation, Operation::Append(_)));
     // A value that is a prefix of the next has no substring that the next lacks.
     let next = seen.iter().skip(1).map(Some).chain([None]);
     let longest = seen.iter().zip(next);
@@ -404,7 +404,7 @@ impl Furthest {
         if self.blocked_at < Some(blocked_at) {
             let added = order.stack[self.shared..].iter();
             self.order.truncate(self.shared);
-            (self.order).extend(added.map(|placed| order.events.events[placed.at].call));
+            self.order.extend(added.map(|placed| order.events.events[placed.at].call));
             self.blocked_at = Some(blocked_at);
             (self.state, self.shared) = (order.state, order.stack.len());
         }
@@ -413,7 +413,7 @@ impl Furthest {
     fn into_counterexample(self, order: &Order<'_>) -> Counterexample {
         let events = &order.events.events;
         let placed: BTreeSet<_> = self.order.iter().collect();
-        let unplaced = (events.iter()).filter(|it| !it.is_return && !placed.contains(&it.call));
+        let unplaced = events.iter().filter(|it| !it.is_return && !placed.contains(&it.call));
         Counterexample {
             unplaced: unplaced.map(|event| event.call).collect(),
             value: order.values.values[self.state as usize].clone(),

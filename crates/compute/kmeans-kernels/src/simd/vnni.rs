@@ -175,7 +175,7 @@ impl Batch {
     #[inline]
     fn start(&mut self, table: &Table, unit: f32) {
         if self.scores.len() < GROUP + table.rows.len() {
-            (self.scores).resize(GROUP + table.rows.len(), [_mm512_setzero_si512(); TILES]);
+            self.scores.resize(GROUP + table.rows.len(), [_mm512_setzero_si512(); TILES]);
         }
         self.starts.resize(table.rows.len(), 0);
         let (starts, _) = self.starts.as_chunks_mut::<WIDTH>();

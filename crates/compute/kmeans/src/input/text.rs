@@ -134,7 +134,7 @@ fn survey(
         has_quoted_ends |= records.iter().any(|record| record.contains(&b'\n'));
         let is_total =
             |record: &&[u8]| fields::starts_with_total(record, delimiter.unwrap_or(b' '));
-        ends_with_total = (records.iter().rev().find_map(is_total)).unwrap_or(ends_with_total);
+        ends_with_total = records.iter().rev().find_map(is_total).unwrap_or(ends_with_total);
     }
     if ends_with_total {
         notes.push("ends with a row of totals, which is read as a point: remove it".to_owned());

@@ -33,7 +33,7 @@ impl Weights {
 
     #[inline]
     pub(super) fn share(&self, row: usize) -> f64 {
-        (self.masses.get(row)).map_or(1.0, |&mass| mass as f64 * self.unit)
+        self.masses.get(row).map_or(1.0, |&mass| mass as f64 * self.unit)
     }
 
     /// Adds a row to the sums of a cluster, or subtracts it if `sign` is -1.

@@ -96,7 +96,7 @@ fn an_attempt_that_reads_records_is_not_stalled() {
         let progress = Progress { records, ..Progress::from(1.0) };
         bench.progress(1, attempt, progress);
         bench.wait(SECOND);
-        (bench.job.view().attempts.iter()).any(|it| it.attempt == attempt)
+        bench.job.view().attempts.iter().any(|it| it.attempt == attempt)
     };
     assert!((0..10).all(&mut is_running_after));
     assert!(![9; 4].into_iter().all(is_running_after));

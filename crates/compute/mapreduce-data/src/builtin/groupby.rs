@@ -146,7 +146,10 @@ impl Job for GroupBy {
         Ok(Box::new(GroupReducer {
             header: HeaderLine::new(header, context),
             dialect: plan.dialect,
-            aggregates: (self.aggregates.iter().zip(&labels))
+            aggregates: self
+                .aggregates
+                .iter()
+                .zip(&labels)
                 .map(|(aggregate, label)| (aggregate.function, plan.dialect.separator(label)))
                 .collect(),
             states: Vec::new(),
@@ -198,7 +201,7 @@ impl Reducer for GroupReducer {
         out: &mut dyn Output,
     ) -> Result<(), UserError> {
         self.header.write(out)?;
-        (self.states).resize_with(self.aggregates.len(), State::default);
+        self.states.resize_with(self.aggregates.len(), State::default);
         while let Some(mut value) = values.next()? {
             for (state, (function, _)) in self.states.iter_mut().zip(&self.aggregates) {
                 let merged = state.merge(*function, &mut value);

@@ -165,7 +165,9 @@ enum Comparison {
 
 impl Comparison {
     fn of(plan: &JoinPlan, key: usize) -> Self {
-        let columns = (plan.sides.iter())
+        let columns = plan
+            .sides
+            .iter()
             .filter_map(|side| Some((side.schema.as_ref()?, *side.keys.get(key)?)));
         Schema::key_time_digits(columns).map_or(Self::As(plan.keys[key].kind), Self::Time)
     }
@@ -227,7 +229,7 @@ impl JoinMapper {
         let dialect = self.plan.dialect;
         cache.resize_with(self.keys.len() + self.others.len(), Rendered::default);
         let (keys, others) = cache.split_at_mut(self.keys.len());
-        let keys = (keys.iter_mut().zip(&self.keys)).map(|(rendered, (column, comparison))| {
+        let keys = keys.iter_mut().zip(&self.keys).map(|(rendered, (column, comparison))| {
             rendered.update(
                 batch,
                 column.index,
@@ -240,7 +242,7 @@ impl JoinMapper {
                 },
             )
         });
-        let others = (others.iter_mut().zip(&self.others)).map(|(rendered, column)| {
+        let others = others.iter_mut().zip(&self.others).map(|(rendered, column)| {
             rendered.update(
                 batch,
                 column.index,
@@ -347,7 +349,7 @@ impl RowMapper for JoinMapper {
         } else {
             for column in &self.others {
                 dialect.write_separator(&column.separator, &mut self.value);
-                (row.get(column.index)).write(column.kind, dialect, &mut self.value);
+                row.get(column.index).write(column.kind, dialect, &mut self.value);
             }
         }
         self.rows += 1;
@@ -480,5 +482,5 @@ impl Reducer for JoinReducer {
 
 fn fragments<'a>(bytes: &'a [u8], ends: &'a [usize]) -> impl Iterator<Item = &'a [u8]> {
     let mut start = 0;
-    (ends.iter()).map(move |end| &bytes[core::mem::replace(&mut start, *end)..*end])
+    ends.iter().map(move |end| &bytes[core::mem::replace(&mut start, *end)..*end])
 }

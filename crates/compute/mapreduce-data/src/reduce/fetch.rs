@@ -262,8 +262,7 @@ impl<'a> Fetcher<'a> {
             count = count.wrapping_add(1);
             if count.is_multiple_of(65_536) {
                 // A new status counts as progress.
-                (self.progress)
-                    .set_status(&format!("merged {count} pairs into run {}", self.files));
+                self.progress.set_status(&format!("merged {count} pairs into run {}", self.files));
                 self.cancel.check()?;
             }
         }

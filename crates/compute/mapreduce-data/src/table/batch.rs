@@ -66,7 +66,7 @@ impl Vector {
             Entries::Integers(values) => values.get(at).copied().map(Value::Integer),
             Entries::Floats(values) => values.get(at).copied().map(Value::Float),
             Entries::Texts(Texts { bytes, ranges }) => {
-                (ranges.get(at)).map(|(start, end)| Value::Text(&bytes[*start..*end]))
+                ranges.get(at).map(|(start, end)| Value::Text(&bytes[*start..*end]))
             }
             Entries::Cells(cells) => cells.get(at).map(Value::Stored),
         };
@@ -124,7 +124,7 @@ impl Entries {
 impl Texts {
     pub(crate) fn truncate(&mut self, len: usize) {
         self.ranges.truncate(len);
-        (self.bytes).truncate(self.ranges.last().map_or(0, |last| last.1));
+        self.bytes.truncate(self.ranges.last().map_or(0, |last| last.1));
     }
 
     /// Adds the string that `write` appends to the buffer.

@@ -58,7 +58,7 @@ fn command(program: &Program, words: &[String]) -> Result<Command, Error> {
     // These variables configure a standalone coordinator or worker on the same machine.
     for (name, _) in std::env::vars_os() {
         let prefixes = ["KONTIKI_MR_COORDINATOR_", "KONTIKI_MR_WORKER_"];
-        if (prefixes.iter()).any(|it| name.as_encoded_bytes().starts_with(it.as_bytes())) {
+        if prefixes.iter().any(|it| name.as_encoded_bytes().starts_with(it.as_bytes())) {
             command.env_remove(name);
         }
     }

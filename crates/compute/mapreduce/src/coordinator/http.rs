@@ -46,7 +46,7 @@ impl Pages {
         let (reply, answer) = oneshot::channel();
         inputs.send(Input::Overview(reply)).await.ok()?;
         let mut overview = answer.await.ok()?;
-        (overview.jobs).sort_by_key(|job| core::cmp::Reverse(job.summary.submitted_ms));
+        overview.jobs.sort_by_key(|job| core::cmp::Reverse(job.summary.submitted_ms));
         Some(overview)
     }
 

@@ -40,8 +40,7 @@ fn partitioning() -> PartitioningPolicy {
 impl Disk {
     /// Whether an earlier release created this generation, without [`partitioning`].
     pub(crate) fn has_old_layout(&self) -> bool {
-        (self.keyspace())
-            .is_ok_and(|it| it.config.filter_block_partitioning_policy != partitioning())
+        self.keyspace().is_ok_and(|it| it.config.filter_block_partitioning_policy != partitioning())
     }
 
     /// Checks every table against its checksum. A scan of all records would miss the filters.

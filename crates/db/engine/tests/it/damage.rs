@@ -191,7 +191,7 @@ fn a_small_generation_with_the_old_layout_is_rewritten_once() {
     let dir = temporary();
     let current = dir.path().join("CURRENT");
     let old = fjall::Database::builder(dir.path().join("generation-1")).open().unwrap();
-    (old.keyspace("records", fjall::KeyspaceCreateOptions::default)).unwrap();
+    old.keyspace("records", fjall::KeyspaceCreateOptions::default).unwrap();
     drop(old);
     fs::write(&current, "kontiki-engine 1 generation 1\n").unwrap();
     let expected = crate::snapshots::bytes_of(&filled(dir.path()));

@@ -80,7 +80,7 @@ impl<H: Host> Group<H> {
         if count >= self.config.submissions_max || bytes >= self.config.submissions_bytes_max {
             self.reservations.clear(&mut self.held.receiver());
         }
-        let submitted = (self.reservations).submit(now, (writer, batch), &mut self.held.receiver());
+        let submitted = self.reservations.submit(now, (writer, batch), &mut self.held.receiver());
         if let Err((writer, batch)) = submitted {
             let replies = vec![kv_core::overlay::CONFLICT; batch.len()];
             self.host.answer(writer, Ok(replies));

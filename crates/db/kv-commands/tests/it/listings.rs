@@ -78,7 +78,9 @@ impl Keyspace {
                 let records = keys.iter().map(|key| (&key[..], meta_of(key), &b""[..]));
                 return Reply::Listing(Box::new(ListPage::new(query, records)));
             }
-            Command::Transaction(looks) => (looks.then.iter())
+            Command::Transaction(looks) => looks
+                .then
+                .iter()
                 .map(|look| {
                     let record = look.first_key().map(|key| (meta_of(key), Bytes::new()));
                     let time = ClusterTime::default();

@@ -115,7 +115,7 @@ impl Server {
         let (mut entry, mut replies) = (BytesMut::new(), Vec::new());
         begin_payload(&mut entry, self.now_ms);
         entry.extend_from_slice(batch.bytes());
-        let applied = (self.machine).apply_entry(&mut self.storage, &entry, Some(&mut replies));
+        let applied = self.machine.apply_entry(&mut self.storage, &entry, Some(&mut replies));
         applied.expect("it was encoded here");
         let decode = |reply: &Reply| Reply::decode(&mut reply.encoded()).expect("so were they");
         replies.iter().map(decode).collect()

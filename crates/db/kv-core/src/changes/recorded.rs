@@ -116,7 +116,7 @@ impl<T: Table> Table for Recorded<'_, T> {
         if self.changes.tells(T::slot(key)) {
             let record = self.table.get(key)?;
             let value = record.map_or(&[][..], |record| record.value);
-            (self.changes).push_patched(T::bytes(key), meta.version, patch, value);
+            self.changes.push_patched(T::bytes(key), meta.version, patch, value);
         }
         Ok(())
     }

@@ -59,7 +59,7 @@ impl Entries {
             return None;
         }
         let (start, lengths) = (self.bytes.len(), [N + name.len(), value.len()]);
-        (self.bytes).extend_from_slice(&lengths.map(|len| len.to_le_bytes()[0]));
+        self.bytes.extend_from_slice(&lengths.map(|len| len.to_le_bytes()[0]));
         self.bytes.extend_from_slice(&prefix);
         self.bytes.extend_from_slice(name);
         if !value.is_empty() {
@@ -72,7 +72,7 @@ impl Entries {
     pub(super) fn clear(&mut self) {
         self.bytes.clear();
         self.ranges.clear();
-        (self.bytes).reserve(PEEKED_PAGES_MAX * SHORT_BYTES_MAX / 2);
+        self.bytes.reserve(PEEKED_PAGES_MAX * SHORT_BYTES_MAX / 2);
         self.ranges.reserve(PEEKED_PAGES_MAX);
     }
 

@@ -237,7 +237,7 @@ fn take_entry<'n>(rest: &mut &'n [u8]) -> Option<(&'n [u8], &'n [u8])> {
 pub(super) fn prefix_of(key: &[u8]) -> u64 {
     match key.first_chunk() {
         Some(prefix) => u64::from_be_bytes(*prefix),
-        None => (key.iter().rev()).fold(0, |low, byte| low >> 8 | u64::from(*byte) << 56),
+        None => key.iter().rev().fold(0, |low, byte| low >> 8 | u64::from(*byte) << 56),
     }
 }
 
@@ -383,7 +383,7 @@ impl<'n> NodeRef<'n> {
     pub(super) fn len(self) -> u64 {
         match self.level() {
             0 => self.count() as u64,
-            _ => (self.children()).fold(0, |sum, (_, child)| sum.saturating_add(child.len)),
+            _ => self.children().fold(0, |sum, (_, child)| sum.saturating_add(child.len)),
         }
     }
 

@@ -276,7 +276,7 @@ impl SortedSet {
         end: Direction,
         lookahead: &mut Lookahead,
     ) -> Done {
-        let header = (self.lazy_end(keyspace, &ranks)).map(|_| keyspace.header(self.0).to_vec());
+        let header = self.lazy_end(keyspace, &ranks).map(|_| keyspace.header(self.0).to_vec());
         let window = header.as_deref().map(Window::decode);
         keyspace.scan(self.order(), ranks, end, |key, _| {
             !window.is_some_and(|it| it.admits(key)) && self.expect(lookahead, split(key).1, None)

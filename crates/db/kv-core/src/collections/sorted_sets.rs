@@ -143,7 +143,7 @@ fn expect_added(_: &mut Keyspace<'_>, set: Collection, calls: &[&Args<'_>], ahea
         let (_, pairs) = args.get(2..).unwrap_or_default().as_rchunks();
         let is_increment = args[0] == b"zincrby";
         let mut pairs =
-            (pairs.iter()).filter_map(|[score, member]| Some((parse_f64(score)?, member)));
+            pairs.iter().filter_map(|[score, member]| Some((parse_f64(score)?, member)));
         pairs.all(|(score, it)| SortedSet(set).expect(ahead, it, (!is_increment).then_some(score)));
     }
 }

@@ -72,7 +72,7 @@ impl Replica {
         let (mut entry, mut replies) = (BytesMut::new(), Vec::new());
         begin_payload(&mut entry, self.machine.now_ms() + after_ms);
         command.encode(&mut entry);
-        let applied = (self.machine).apply_entry(&mut self.table, &entry, Some(&mut replies));
+        let applied = self.machine.apply_entry(&mut self.table, &entry, Some(&mut replies));
         applied.unwrap();
         replies.remove(0)
     }
@@ -84,7 +84,7 @@ impl Replica {
     /// Advances time until no page has a deadline. Returns the most pages that one entry freed.
     fn reclaim(&mut self) -> usize {
         let mut most = 0;
-        while (self.table.0.values()).any(|(it, _)| it.kind == Kind::Page && it.expires_ms != 0) {
+        while self.table.0.values().any(|(it, _)| it.kind == Kind::Page && it.expires_ms != 0) {
             let before = self.pages();
             self.apply(1, &Command::Tick);
             most = most.max(before - self.pages());

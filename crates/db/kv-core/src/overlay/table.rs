@@ -93,7 +93,7 @@ impl<'o> OverlayTable<'o> {
 
     fn open_page(&mut self, page: &[u8], wants_record: bool) -> Result<usize, Interrupt> {
         let slot = hash_slot(page);
-        let first = (self.first).filter(|at| self.overlay.entries[*at].slot == slot);
+        let first = self.first.filter(|at| self.overlay.entries[*at].slot == slot);
         let others = self.others.range((slot, 0)..=(slot, usize::MAX));
         let owners = first.into_iter().chain(others.map(|(_, at)| *at));
         // The lowest position. The others ascend.

@@ -92,7 +92,7 @@ fn a_run_is_refused_where_its_commands_would_be() {
     let (mut together, mut replies) = (Replica(alone.0.clone(), alone.1.clone()), Vec::new());
     let expected: Vec<_> = run.iter().map(|it| execute(&mut alone, it)).collect();
     assert!(expected.iter().map(is_refused).eq([false, false, true, true]));
-    let Ok(_) = (together.0).execute_run(&mut together.1, &run, Some(&mut replies));
+    let Ok(_) = together.0.execute_run(&mut together.1, &run, Some(&mut replies));
     assert!(replies == expected && together == alone);
 }
 

@@ -236,7 +236,7 @@ fn replicas_agree_after_every_entry_of_mixed_commands_scripts_and_expiry() {
             begin_payload(&mut entry, leader.0.now_ms() + prng.below(20));
             entry.extend_from_slice(random_entry(prng, &leader).bytes());
             (leader.0.apply_entry(&mut leader.1, &entry, Some(&mut Vec::new()))).unwrap();
-            (follower.0.apply_entry(&mut follower.1, &entry, None)).unwrap();
+            follower.0.apply_entry(&mut follower.1, &entry, None).unwrap();
             assert!(leader == follower, "seed {seed}, step {step}");
         }
     }

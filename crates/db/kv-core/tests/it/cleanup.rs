@@ -139,7 +139,7 @@ fn an_entry_expires_a_bounded_number_of_fields() {
             run(&mut replica, rules, &format!("hpexpire {key} 5 FIELDS 256 {fields}"));
         }
         let mut entries = 0;
-        while (replica.1.0.values()).any(|(meta, _)| meta.expires_ms != 0) {
+        while replica.1.0.values().any(|(meta, _)| meta.expires_ms != 0) {
             tick(&mut replica, rules, 10);
             entries += 1;
         }

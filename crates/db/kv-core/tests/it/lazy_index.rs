@@ -72,7 +72,7 @@ impl Pair {
 }
 
 fn is_lazy(replica: &Replica) -> bool {
-    (replica.1.0.values()).any(|(meta, _)| meta.kind == Kind::LazySortedSet)
+    replica.1.0.values().any(|(meta, _)| meta.kind == Kind::LazySortedSet)
 }
 
 /// `#` is a score and `@` a member.

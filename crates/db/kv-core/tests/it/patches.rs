@@ -77,7 +77,7 @@ fn only_the_values_under_a_prefix_are_built() {
     watched.apply(&keys.map(|key| (key, append(key, &long))), false);
     watched.apply(&keys.map(|key| (key, append(key, b"!"))), false);
     for (prefix, lengths) in [(None, [0, 0]), (Some(&b"b"[..]), [0, 5_001])] {
-        let piece = (watched.history).unresolved_since(LogIndex::new(2), usize::MAX);
+        let piece = watched.history.unresolved_since(LogIndex::new(2), usize::MAX);
         let piece = piece.unwrap();
         assert!(piece.lacks_values());
         let revisions = piece.resolve_under(prefix).unwrap().revisions;

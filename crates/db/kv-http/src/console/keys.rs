@@ -127,7 +127,7 @@ async fn scan(
 pub(super) fn number(cursor: &str) -> Result<u64, Refusal> {
     match cursor {
         "" => Ok(0),
-        _ => (cursor.parse()).map_err(|_| Refusal::bad_request("the cursor is invalid")),
+        _ => cursor.parse().map_err(|_| Refusal::bad_request("the cursor is invalid")),
     }
 }
 

@@ -78,7 +78,7 @@ pub(super) fn problems(
 
 /// Only a leader reports this as its own trouble.
 fn missing_zones(status: &NodeStatus, live: &BTreeSet<NodeId>) -> Option<String> {
-    let voters = (status.members.iter()).filter(|it| it.voter && live.contains(&it.node_id));
+    let voters = status.members.iter().filter(|it| it.voter && live.contains(&it.node_id));
     let zones: BTreeSet<_> = voters.filter_map(|it| it.zone.as_ref()).collect();
     let (commit, found) = (status.commit_zones, zones.len());
     (commit > 1 && found < usize::from(commit))

@@ -29,7 +29,7 @@ impl Database<'_> {
         };
         let (kinds, theirs, ours) = tokio::try_join!(
             self.source.call_on_each("TYPE", &keys),
-            (self.source).call_on_each(deadline_command(self.has_dates), &keys),
+            self.source.call_on_each(deadline_command(self.has_dates), &keys),
             self.target.call_on_each(deadline_command(true), &keys),
         )?;
         let (mut small, mut rest, mut bytes_max) = (Vec::new(), Vec::new(), 1);

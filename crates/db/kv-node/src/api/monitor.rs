@@ -303,7 +303,7 @@ impl Monitor {
         let mut led = replicas.iter().filter(|it| it.published.is_leading());
         led.find_map(|replica| {
             let members = replica.published.snapshot().membership;
-            let found = (members.zones).span(members.voters.intersection(&live).copied());
+            let found = members.zones.span(members.voters.intersection(&live).copied());
             let (commit, group) = (members.zones.commit, replica.group.get());
             let text = format!(
                 "writes wait: a commit must span {commit} zones; reachable: {found} (group {group})"

@@ -177,7 +177,7 @@ impl CheckpointThread {
             let stats: Vec<_> = replicas.iter().map(|it| it.engine.stats()).collect();
             let logged = replicas.iter().map(|it| {
                 let persisted = pasts.get(&it.group).map_or(0, |it: &Past| it.persisted_bytes);
-                (it.applied_bytes.load(Ordering::Relaxed)).saturating_sub(persisted)
+                it.applied_bytes.load(Ordering::Relaxed).saturating_sub(persisted)
             });
             let shares = Shares::of(&self.shared.config, &stats, logged.collect());
             let history_file = self.has_room_for_history().then_some(&history_file);
@@ -344,7 +344,7 @@ impl CheckpointThread {
     /// the disk's reserve.
     fn has_room_for_history(&self) -> bool {
         let config = &self.shared.config;
-        let wanted = (config.disk_reserve.get()).saturating_add(config.watch_history.get());
+        let wanted = config.disk_reserve.get().saturating_add(config.watch_history.get());
         free_bytes(&config.data_dir).is_ok_and(|free| free / 2 >= wanted)
     }
 

@@ -261,7 +261,7 @@ pub(crate) fn apply(
     let total = group.applied_bytes();
     let bytes = total - replica.applied_bytes.swap(total, Ordering::Relaxed);
     if group.id != CONTROLLER {
-        (replica.node.applied_bytes).fetch_add(bytes, Ordering::Relaxed);
+        replica.node.applied_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
     group.host.tell_system();
     let metrics = &replica.node.metrics;

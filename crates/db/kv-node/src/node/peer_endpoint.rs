@@ -138,7 +138,7 @@ impl Owner for PeerEndpoint {
     }
 
     fn heard_report(&self, from: NodeId, section: Bytes) -> Result<(), FrameError> {
-        (self.replica.node.reports).receive(clock::now(), from, section)
+        self.replica.node.reports.receive(clock::now(), from, section)
     }
 
     fn unreachable(&self, peer: NodeId) {

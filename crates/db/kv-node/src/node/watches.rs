@@ -122,7 +122,7 @@ impl Watch {
         let replica = &self.handle.replica;
         let history = replica.engine.history();
         let (prefix, subject) = (self.subject.prefix(), self.subject.clone());
-        let mut piece = (self.handle.read_history(self.next, CHUNK_BYTES, subject)).await?;
+        let mut piece = self.handle.read_history(self.next, CHUNK_BYTES, subject).await?;
         if piece.revisions.is_empty() {
             self.next = self.next.max(piece.through.next());
             let (from, queue) = ((&prefix, self.next), PushQueue::new(PushLimits::CALL));

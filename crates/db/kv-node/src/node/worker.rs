@@ -224,7 +224,7 @@ impl Worker {
     fn is_over(&self) -> bool {
         let is_busy =
             || self.groups.iter().any(Group::has_proposals) || self.transport.has_forwards();
-        (self.stopping).is_some_and(|until| clock::now() >= until || !is_busy())
+        self.stopping.is_some_and(|until| clock::now() >= until || !is_busy())
     }
 
     /// The time until the next timer.

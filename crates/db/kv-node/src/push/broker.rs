@@ -136,7 +136,7 @@ impl Broker {
 
     /// Tells one client not to cache a key, whose read could not be tracked.
     pub fn invalidate_for(&self, client: u64, key: &[u8]) {
-        (self.caches.lock()).invalidate(split(key).1, &BTreeSet::from([client]));
+        self.caches.lock().invalidate(split(key).1, &BTreeSet::from([client]));
     }
 
     /// Withholds a client's invalidations of the keys of its batch, until [`Self::end_writes`].

@@ -122,7 +122,7 @@ async fn follow_forever(home: &ReplicaHandle) {
             loop {
                 match following.next().await {
                     Ok((group, piece)) => {
-                        (piece.revisions.iter()).for_each(|it| deliver(hub, group, it));
+                        piece.revisions.iter().for_each(|it| deliver(hub, group, it));
                     }
                     Err(error) => {
                         tracing::warn!(

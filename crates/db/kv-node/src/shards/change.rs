@@ -129,7 +129,8 @@ impl ReplicaHandle {
                 if next.number != present.configuration.number {
                     // The groups may have rewritten the record since, to carry out the change.
                     let latest = read(&system).map(|it| it.configuration);
-                    let stored = (latest.filter(|it| it.number == next.number))
+                    let stored = latest
+                        .filter(|it| it.number == next.number)
                         .or_else(|| Configuration::replaced(&system, next.number));
                     return Ok(stored.is_some_and(|it| it.is_same_change(next)));
                 }

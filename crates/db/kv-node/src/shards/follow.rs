@@ -303,7 +303,7 @@ impl Following {
             return false;
         };
         // The gap may have taken a departure of slots that another group waits for.
-        (self.groups.values_mut()).for_each(|followed| followed.is_to_come = None);
+        self.groups.values_mut().for_each(|followed| followed.is_to_come = None);
         // Each further flush moves the gap.
         for _ in 0..GAPS_MAX {
             match self.add(group, Some(first)).await {

@@ -119,7 +119,9 @@ impl Receiver {
         };
         // A snapshot that cannot be installed must not keep a full disk full.
         let (chunks, data) = (self.dir.join("receiving"), self.dir.join("install.data"));
-        (receiving.file.sync_all())
+        receiving
+            .file
+            .sync_all()
             .and_then(|()| fs::rename(&chunks, &data))
             .inspect_err(|_| remove(&chunks))?;
         let meta = Installation { group, base: base.clone() };

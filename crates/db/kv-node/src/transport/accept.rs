@@ -139,7 +139,7 @@ async fn converse(
     }
     if matches!(kind, Kind::Fetch | Kind::Follow | Kind::Push) {
         let (mut reader, writer) = reader.into_split();
-        let served = (transport.owner()).serve_stream((kind, body), &mut reader, writer);
+        let served = transport.owner().serve_stream((kind, body), &mut reader, writer);
         return served.await.map(|()| None);
     }
     let from = match transport.check_hello(kind, body, None) {

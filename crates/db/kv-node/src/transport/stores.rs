@@ -105,7 +105,7 @@ impl Stores {
     /// Records that these members are committed. Returns true if the file must be saved.
     pub(crate) fn commit_members(&mut self, members: &BTreeSet<NodeId>) -> bool {
         let before = self.leaving.len();
-        let gone = (self.leaving).extract_if(.., |node, _| !members.contains(node));
+        let gone = self.leaving.extract_if(.., |node, _| !members.contains(node));
         self.removed.extend(gone);
         let excess = self.removed.len().saturating_sub(REMOVED_MAX);
         self.removed.drain(..excess);

@@ -162,7 +162,7 @@ struct Filter {
 impl Filter {
     fn takes(&self, client: &Client) -> bool {
         !self.matches_none
-            && (self.is_subscribed).is_none_or(|it| it == client.pushes.lock().is_subscribed())
+            && self.is_subscribed.is_none_or(|it| it == client.pushes.lock().is_subscribed())
             && self.ids.as_ref().is_none_or(|ids| ids.contains(&client.id))
             && self.peer.as_ref().is_none_or(|peer| *peer == client.peer.to_string())
             && self.local.as_ref().is_none_or(|local| *local == client.local.to_string())

@@ -196,7 +196,7 @@ fn set(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
         }
     }
     match events {
-        Some(filter) => (session.client.pushes.lock()).defer(out, Job::SetEventFilter(filter)),
+        Some(filter) => session.client.pushes.lock().defer(out, Job::SetEventFilter(filter)),
         None => out.ok(),
     }
     Ok(Flow::Continue)

@@ -154,7 +154,7 @@ pub(crate) fn allows(
     }
     // These commands have no keys, so a denied position is that of a channel.
     let channels: Vec<_> = positions.clone().map(|at| &request[at]).collect();
-    let checked = (known.user).check_channels(index, &channels, spec.name == "psubscribe");
+    let checked = known.user.check_channels(index, &channels, spec.name == "psubscribe");
     checked.map_err(|nth| Denied::Key(positions.start + nth))
 }
 

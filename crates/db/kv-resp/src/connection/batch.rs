@@ -300,7 +300,9 @@ impl Connection {
         let now_ms = || database.now_ms();
         let mut context = Context::new(&now_ms);
         // A write with an unknown outcome may be in the view, and an earlier read must not see it.
-        let last_write = (self.pending.iter())
+        let last_write = self
+            .pending
+            .iter()
             .rposition(|it| matches!(it, Pending::Reply(..)))
             .filter(|_| *failure == CommandError::UNKNOWN);
         // Only a lone read is certain to be the cause of the failure, such as an exceeded limit.

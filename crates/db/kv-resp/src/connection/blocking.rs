@@ -103,7 +103,7 @@ impl Connection {
         }
         // A client that does not read its replies must not hold a place in a queue.
         self.flush().await?;
-        let deadline = (blocking.timeout()).and_then(|it| Instant::now().checked_add(it));
+        let deadline = blocking.timeout().and_then(|it| Instant::now().checked_add(it));
         let database = self.frontend.handle.database();
         let mut wait = Wait {
             frontend: Arc::clone(&self.frontend),
@@ -425,13 +425,7 @@ impl Wait {
         let request = request.ok_or(CommandError::SYNTAX)?;
         allows(&self.frontend, known, self.command, &request).map_err(|denied| {
             let (why, reason, object) = explain(known, self.command, &request, denied);
-            (self.frontend).note_denial(
-                &self.client,
-                reason,
-                object,
-                &known.name,
-                Origin::TopLevel,
-            );
+            self.frontend.note_denial(&self.client, reason, object, &known.name, Origin::TopLevel);
             CommandError::new(format!("NOPERM {why}"))
         })
     }

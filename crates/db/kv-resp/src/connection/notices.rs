@@ -79,7 +79,7 @@ pub(super) fn track(frontend: &Frontend, client: &Client, spec: &Spec, request: 
 pub(super) fn revoke(frontend: &Frontend, client: &Client, spec: &Spec, request: &Request<'_>) {
     if spec.flags.has(Flags::READONLY) && client.pushes.lock().tracking.is_some() {
         let broker = frontend.handle.database().broker();
-        (spec.keys_of(request)).for_each(|key| broker.invalidate_for(client.id, key));
+        spec.keys_of(request).for_each(|key| broker.invalidate_for(client.id, key));
     }
 }
 
@@ -119,7 +119,7 @@ impl Connection {
         let (id, broker) = (self.client.id, self.frontend.handle.database().broker());
         let ended = core::mem::take(&mut *self.client.pushes.lock());
         for (kind, names) in Kind::ALL.into_iter().zip(&ended.subscriptions) {
-            (names.keys()).for_each(|name| broker.unsubscribe(kind, name, id));
+            names.keys().for_each(|name| broker.unsubscribe(kind, name, id));
         }
         if ended.tracking.is_some() {
             broker.stop_tracking(id);
@@ -242,7 +242,7 @@ async fn run(
             let first = database.next_revisions().await.ok().map(Arc::new);
             let subscriptions = &mut client.pushes.lock().subscriptions[kind as usize];
             for name in names {
-                (subscriptions.entry(name)).and_modify(|since| since.clone_from(&first));
+                subscriptions.entry(name).and_modify(|since| since.clone_from(&first));
             }
         }
         Job::SetEventFilter(filter) => {

@@ -118,7 +118,7 @@ fn is_secret(spec: &Spec, request: &Request<'_>) -> bool {
     match spec.handler {
         Handler::Control(Control::Auth | Control::Hello | Control::SetUser) => true,
         _ if spec.name == "config|set" => {
-            (request.iter()).any(|word| word.eq_ignore_ascii_case(b"requirepass"))
+            request.iter().any(|word| word.eq_ignore_ascii_case(b"requirepass"))
         }
         // These are refused under a token, but only after they have been admitted.
         _ if spec.name.starts_with("kontiki.") => inner_name(request)

@@ -175,7 +175,8 @@ impl Connection {
                 track(&self.frontend, &self.client, command.spec, request);
             }
             commands.extend(admitted.as_ref().map(|it| it.index));
-            changes_tracking |= (admitted.as_ref())
+            changes_tracking |= admitted
+                .as_ref()
                 .is_ok_and(|it| matches!(it.spec.name, "client|tracking" | "client|caching"));
             if let Err(Rejected::Denied(denial)) = admitted {
                 is_denied = true;
@@ -198,7 +199,7 @@ impl Connection {
         // After a change of a watched key, the reply is a null and nothing has run.
         if !matches!(self.output.get(before..), Some(b"*-1\r\n" | b"_\r\n")) {
             let calls = &self.frontend.stats.thread(self.thread).calls;
-            (commands.iter()).for_each(|index| calls[usize::from(*index)].add(1));
+            commands.iter().for_each(|index| calls[usize::from(*index)].add(1));
         }
         if changes_tracking {
             // Those commands ran after the reads.

@@ -98,7 +98,7 @@ impl Connection {
         // A stale view can only cause a spurious abort: the transaction compares versions when it
         // is applied, and versions are never reused.
         let database = self.frontend.handle.database();
-        (database.read_barrier().await).map_err(CommandError::of_read)?;
+        database.read_barrier().await.map_err(CommandError::of_read)?;
         let view = database.view();
         for key in keys {
             self.watched.add(key, || version_of(&view, key))?;

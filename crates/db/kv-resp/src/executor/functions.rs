@@ -188,7 +188,7 @@ impl Libraries {
         }
         let listed = self.all.iter().filter(|(_, library)| {
             let name = library.name.to_ascii_lowercase();
-            (pattern.as_ref()).is_none_or(|pattern| glob_match(pattern, name.as_bytes()))
+            pattern.as_ref().is_none_or(|pattern| glob_match(pattern, name.as_bytes()))
         });
         out.array(listed.clone().count());
         for (script, library) in listed {

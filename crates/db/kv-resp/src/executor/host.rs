@@ -151,7 +151,7 @@ impl Node {
 impl Source for Node {
     fn read(&mut self, command: &kv_core::Command<'_>) -> Option<Reply> {
         let (frontend, key) = (&self.frontend, command.first_key().unwrap_or_default());
-        if (frontend.executor.outages).covers(frontend.handle.database(), key) {
+        if frontend.executor.outages.covers(frontend.handle.database(), key) {
             self.failure = Some(Stop::Postponed(Some(Bytes::copy_from_slice(key))));
             return None;
         }
@@ -159,7 +159,7 @@ impl Source for Node {
             Ok(reply) => return Some(reply),
             Err(error) => error,
         };
-        (self.frontend.executor.outages).add(self.frontend.handle.database(), Some(key), &error);
+        self.frontend.executor.outages.add(self.frontend.handle.database(), Some(key), &error);
         self.failure = Some(error.into());
         None
     }
@@ -384,7 +384,7 @@ impl Host {
 impl kv_script::Host for Host {
     fn call(&mut self, request: &[u8], reply: &mut Encoder<'_>) -> Result<(), Abort> {
         let qualified = self.qualified(request);
-        let mut decoder = (self.decoder.take()).unwrap_or_else(|| Decoder::new(limits::REQUEST));
+        let mut decoder = self.decoder.take().unwrap_or_else(|| Decoder::new(limits::REQUEST));
         let ran = match decoder.decode(qualified.as_deref().unwrap_or(request)) {
             Ok(Some(request)) if !request.is_empty() => {
                 let ran = match self.admit(&request) {

@@ -9,7 +9,7 @@ use kv_core::{Command, Reply, glob_match};
 
 /// Corrects the reply to one read of a [`kv_commands::Walk`] in a database.
 pub(super) fn add_writes(overlay: &Overlay, database: u8, read: &Command<'_>, reply: &mut Reply) {
-    let written = || (overlay.written_keys()).filter(|it| split(it.0).0 == database);
+    let written = || overlay.written_keys().filter(|it| split(it.0).0 == database);
     let parts = match reply {
         Reply::Transaction(done) => &mut done.replies[..],
         reply => core::slice::from_mut(reply),
@@ -25,7 +25,7 @@ pub(super) fn add_writes(overlay: &Overlay, database: u8, read: &Command<'_>, re
         (_, [Reply::Listing(page)]) => (true, page),
         _ => return,
     };
-    let stays = |key: &[u8]| (overlay.written_key(key)).is_none_or(|(is, was)| is.is_some() && was);
+    let stays = |key: &[u8]| overlay.written_key(key).is_none_or(|(is, was)| is.is_some() && was);
     page.items.retain(|item| stays(&item.key));
     if is_last {
         // The walk itself matches the keys of a scan.
@@ -34,7 +34,7 @@ pub(super) fn add_writes(overlay: &Overlay, database: u8, read: &Command<'_>, re
             _ => true,
         };
         let created = written().filter(|(key, is, was)| is.is_some() && !was && matches(key));
-        (page.items).extend(created.map(|(key, ..)| key_only(key.clone())));
+        page.items.extend(created.map(|(key, ..)| key_only(key.clone())));
     }
 }
 

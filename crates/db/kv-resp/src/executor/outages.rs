@@ -46,7 +46,7 @@ impl Outages {
     /// Records that a read of a key, or else a listing, has failed with this error.
     pub(super) fn add(&self, database: &Database, key: Option<&[u8]>, error: &CommandError) {
         if *error == CommandError::NO_LEADER {
-            (self.0.lock().groups).insert(key.and_then(|key| database.group_of(key)));
+            self.0.lock().groups.insert(key.and_then(|key| database.group_of(key)));
         } else if let Some(key) = key
             && *error == CommandError::of_reply(ReplyError::Held, "eval")
         {

@@ -260,7 +260,7 @@ impl Rounds {
             let duration = (margin + 2 * job.took).min(POSTPONEMENT_MAX);
             let keys = bounded(job.contended.iter().cloned(), RESERVED_MAX);
             let keys: Vec<_> = keys.iter().map(|key| &key[..]).collect();
-            (self.runtime).block_on(database.postpone_expiry(&keys, duration));
+            self.runtime.block_on(database.postpone_expiry(&keys, duration));
         }
     }
 

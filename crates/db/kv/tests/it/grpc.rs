@@ -90,7 +90,7 @@ async fn listing_goes_page_by_page_in_order() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listing_continues_after_the_empty_key() {
     let frontends = Frontends::open().await;
-    (frontends.connect()).call(&["MSET", "", "v", "\0", "v", "a", "v"]);
+    frontends.connect().call(&["MSET", "", "v", "\0", "v", "a", "v"]);
     let (client, mut keys) = (client(&frontends), Vec::new());
     let mut listing = Listing { limit: Some(1), ..Listing::default() };
     for _ in 0..3 {
@@ -98,7 +98,7 @@ async fn a_listing_continues_after_the_empty_key() {
         keys.extend(page.entries.into_iter().map(|(key, _)| key));
         listing.after = page.next;
         let is_key = |cursor: &Bytes| keys.contains(cursor);
-        assert!((listing.after.iter()).all(|it| is_key(it) || is_reserved(it)));
+        assert!(listing.after.iter().all(|it| is_key(it) || is_reserved(it)));
     }
     assert_eq!(keys, ["", "\0", "a"]);
     assert_eq!(listing.after, None);

@@ -116,7 +116,7 @@ async fn check_commands(checker: &mut Checker<'_>, seed: u64, steps_max: usize) 
     for count in 1.. {
         let step = match generator.prng.chance(1, 3) {
             true => Some(other_step(&mut generator, &checker.model, &mut sent)),
-            false => (generator.pipeline(&checker.model, &checker.table)).map(Step::Resp),
+            false => generator.pipeline(&checker.model, &checker.table).map(Step::Resp),
         };
         let step = step.filter(|_| count <= steps_max);
         let is_audited = step.is_none() || count % AUDIT_PERIOD == 0;

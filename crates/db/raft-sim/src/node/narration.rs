@@ -23,7 +23,7 @@ pub(super) fn view(raft: &Raft) -> View {
         vec![format!("term {}", raft.term().get()), format!("commit {}", raft.committed().get())];
     facts.extend(raft.vote().map(|vote| format!("voted for {vote}")));
     let last = raft.last_index().get();
-    let first = (raft.base().index.get()).max(last.saturating_sub(ENTRIES_SHOWN)) + 1;
+    let first = raft.base().index.get().max(last.saturating_sub(ENTRIES_SHOWN)) + 1;
     let cells = (first..=last).filter_map(|index| {
         let term = raft.term_at(LogIndex::new(index))?.get();
         Some(Cell {

@@ -230,7 +230,7 @@ fn aimed(seed: u64, faults: &[(&'static str, u64)]) -> Options {
         safety: Duration::from_secs(4),
         heal_quorum_only: false,
         core_checks: false,
-        weights: (faults.iter()).fold(none, |all, (kind, weight)| all.with(kind, *weight)),
+        weights: faults.iter().fold(none, |all, (kind, weight)| all.with(kind, *weight)),
         ..Scenario::options(5, NetworkOptions::RELIABLE)
     };
     let mut options = options.with_holders((0..5).map(node_id));

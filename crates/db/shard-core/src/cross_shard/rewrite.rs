@@ -44,7 +44,7 @@ pub(super) const fn needs_rewrite(command: &Command<'_>) -> bool {
 }
 
 pub(super) fn holds_collection(seen: &Seen) -> bool {
-    (seen.record.as_ref()).is_some_and(|(meta, _)| meta.kind.is_collection())
+    seen.record.as_ref().is_some_and(|(meta, _)| meta.kind.is_collection())
 }
 
 /// The date at which a record expires, if it does.

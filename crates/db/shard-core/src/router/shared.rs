@@ -64,5 +64,5 @@ pub async fn route_shared<R: Router>(
 fn need_the_same_groups<R: Router>(router: &R, batches: &[Batch]) -> bool {
     let known = router.known();
     let groups = |batch| shareable_groups(batch, &known.as_ref()?.configuration);
-    (batches.windows(2)).all(|pair| groups(&pair[0]) == groups(&pair[1]))
+    batches.windows(2).all(|pair| groups(&pair[0]) == groups(&pair[1]))
 }

@@ -57,7 +57,7 @@ impl<'a> Split<'a> {
         let asked = asked.map(|(share, batch)| router.ask(share.group, batch));
         let outcomes = join_all(asked.collect()).await;
         let is_done = self.shares.iter().zip(&outcomes).all(|(share, outcome)| {
-            (outcome.as_ref()).is_ok_and(|it| it.len() == share.count && !it.iter().any(is_moving))
+            outcome.as_ref().is_ok_and(|it| it.len() == share.count && !it.iter().any(is_moving))
         });
         if is_done {
             Ok(self.interleave(outcomes.into_iter().flatten()))

@@ -67,7 +67,7 @@ impl Queues {
                 reads: &mut reads,
                 prng: Prng::from_seed(seed),
             };
-            (host.overlay).send_clocks(self.bug != Some(QueueBug::ClockOmitted));
+            host.overlay.send_clocks(self.bug != Some(QueueBug::ClockOmitted));
             if let Ok(result) = work(&mut host) {
                 return Some((host.overlay, result));
             }
@@ -82,7 +82,7 @@ impl Queues {
         let (original, _) = batch.each().next()?;
         let work = |host: &mut Host<'_>| {
             host.overlay.begin_unit();
-            (host.overlay).execute(host.reads, original.clone().unwrapped())
+            host.overlay.execute(host.reads, original.clone().unwrapped())
         };
         let (overlay, reply) = self.run_on_overlay(router, work).await?;
         let mut commit = overlay.commits(&mut BTreeSet::new()).pop()?;

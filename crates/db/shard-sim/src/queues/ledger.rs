@@ -53,7 +53,7 @@ impl Ledger {
     pub(super) fn offer(&mut self, count: usize) -> Vec<String> {
         let numbers = self.jobs.len()..self.jobs.len() + count;
         let jobs: Vec<_> = numbers.map(|it| element("job", it)).collect();
-        (self.jobs).extend(jobs.iter().map(|job| (job.clone(), State::Offered)));
+        self.jobs.extend(jobs.iter().map(|job| (job.clone(), State::Offered)));
         jobs
     }
 

@@ -40,7 +40,7 @@ fn a_cross_shard_command_waits_for_two_commits_whatever_the_number_of_groups() {
         only_if_none_exists,
     };
     let increments = Command::Transaction(Box::new(Transaction {
-        then: (keys.iter().map(|key| Command::Increment { key, by: 1 })).collect(),
+        then: keys.iter().map(|key| Command::Increment { key, by: 1 }).collect(),
         ..Transaction::default()
     }));
     for groups in [2, 3, 8] {

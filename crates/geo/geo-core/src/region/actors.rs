@@ -28,7 +28,7 @@ impl Region {
         let mut backlogs = BTreeMap::new();
         for at in 0..self.actors.len() {
             let local = &self.actors[at];
-            let is_early = (local.sent_at).is_some_and(|sent| moment.now.since(sent) < GAP);
+            let is_early = local.sent_at.is_some_and(|sent| moment.now.since(sent) < GAP);
             if !local.has_joined || is_early || local.taken != local.number {
                 continue;
             }

@@ -150,7 +150,9 @@ impl Region {
         // it.
         let is_chosen =
             hello.dialed.is_empty() || self.seeds.iter().any(|it| it.is_answered_by(hello));
-        let mut stores = (self.peers.values())
+        let mut stores = self
+            .peers
+            .values()
             .filter(|peer| peer.life.is_some() && peer.stage == Stage::Established)
             .peekable();
         self.membership.standing == Standing::Joining
@@ -215,7 +217,7 @@ impl Region {
     }
 
     fn on_rejected(&mut self, moment: Moment, packet: &Packet, rejection: Rejection) {
-        let Some(hello) = (packet.hello.as_ref()).filter(|_| packet.to == self.config.life) else {
+        let Some(hello) = packet.hello.as_ref().filter(|_| packet.to == self.config.life) else {
             return;
         };
         match rejection {

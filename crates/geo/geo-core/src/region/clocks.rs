@@ -162,7 +162,7 @@ impl Clocks {
 
     /// The corrected wall clock.
     pub(super) fn reference_ms(&self, moment: Moment) -> u64 {
-        (moment.wall_ms).saturating_add_signed(self.correction().at(moment))
+        moment.wall_ms.saturating_add_signed(self.correction().at(moment))
     }
 
     /// Whether a timestamp is too far in the future.
@@ -269,7 +269,7 @@ impl Clocks {
 impl Peer {
     /// How far the peer's clock is ahead of the wall clock, if the peer is reachable.
     pub(super) fn offset_ms(&self, moment: Moment) -> Option<i64> {
-        (self.offsets.ahead_ms()).filter(|_| self.is_heard(moment.now))
+        self.offsets.ahead_ms().filter(|_| self.is_heard(moment.now))
     }
 }
 

@@ -161,7 +161,7 @@ impl Region {
             let clock = moment.wall_ms.saturating_add_signed(offset);
             clock.saturating_add(WAIT_MAX_MS) < time.millis()
         };
-        let mut offsets = (self.peers.values()).map(|peer| peer.offset_ms(moment));
+        let mut offsets = self.peers.values().map(|peer| peer.offset_ms(moment));
         is_behind(0) && offsets.all(|offset| offset.is_some_and(is_behind))
     }
 

@@ -152,7 +152,7 @@ impl Region {
     /// Whether collection already waits for the region at a `--join` address.
     fn is_tracked(&self, seed: &Seed) -> bool {
         let address = Some(&seed.address);
-        !self.awaits(seed) || (self.peers.values()).any(|peer| peer.address.as_ref() == address)
+        !self.awaits(seed) || self.peers.values().any(|peer| peer.address.as_ref() == address)
     }
 
     fn is_everywhere(&self, stamp: Stamp, position: u64) -> bool {
@@ -165,7 +165,7 @@ impl Region {
 
     /// The index of the first sample of the feed that a peer has not acknowledged.
     fn mark_of(&self, peer: &Peer) -> usize {
-        (self.marks).partition_point(|(_, position)| *position <= peer.out.confirmed)
+        self.marks.partition_point(|(_, position)| *position <= peer.out.confirmed)
     }
 
     /// The number of changes that a peer has not acknowledged, and the age of the oldest in

@@ -56,7 +56,7 @@ impl Region {
         }
         peer.observe(moment.now, &packet);
         peer.knows_us = packet.to == self.config.life;
-        let echo = (packet.echo).filter(|(left, _)| self.clocks.is_continuous(moment, *left));
+        let echo = packet.echo.filter(|(left, _)| self.clocks.is_continuous(moment, *left));
         peer.offsets.measure(moment, packet.wall_ms, echo);
         if !peer.knows_us {
             peer.greet = true;

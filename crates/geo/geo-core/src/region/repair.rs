@@ -29,7 +29,7 @@ impl Region {
     pub(super) fn suspect(&mut self, moment: Moment) {
         let root = self.tree.root();
         let is_at_rest =
-            (self.marks.back()).is_none_or(|(at, _)| moment.now.since(*at) >= PAUSE_AT_REST);
+            self.marks.back().is_none_or(|(at, _)| moment.now.since(*at) >= PAUSE_AT_REST);
         let pause = if is_at_rest { PAUSE_AT_REST } else { PAUSE };
         for peer in self.peers.values_mut().filter(|peer| peer.is_heard(moment.now)) {
             let compared = *peer.compared_at.get_or_insert(moment.now);

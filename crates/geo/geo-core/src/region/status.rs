@@ -180,7 +180,9 @@ impl Region {
             exchanged: self.corrected,
             conflicts: self.notes.len() as u64,
             namesake: self.membership.rejected_at.is_some()
-                || (self.membership.ignored)
+                || self
+                    .membership
+                    .ignored
                     .contains_key(&(self.config.region.clone(), Ignored::Namesake)),
             told_bytes: self.told_bytes,
             packets: self.packets_sent,

@@ -106,7 +106,9 @@ impl Replica {
         }
         let stamped = lost.into_iter().map(|(key, value)| {
             let latest = match key.space {
-                Space::Count => (self.counts.get(&key.name))
+                Space::Count => self
+                    .counts
+                    .get(&key.name)
                     .map(|part| Bytes::copy_from_slice(&part.to_le_bytes())),
                 _ => self.accounts.latest(&key.name),
             };

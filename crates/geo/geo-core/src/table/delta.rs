@@ -92,7 +92,7 @@ impl Delta {
     /// The number of a name's slot.
     #[inline(always)]
     pub(super) fn find(&self, hash: u32, name: &[u8]) -> Option<usize> {
-        (self.index).find(hash, |number| self.slots[number].has(&self.records, name))
+        self.index.find(hash, |number| self.slots[number].has(&self.records, name))
     }
 
     /// The slots whose marks are in a range, in order.
@@ -218,7 +218,7 @@ impl Delta {
         self.slots.retain(|slot| slot.state != State::Vacant);
         self.vacant = 0;
         self.index = Index::with_capacity(SLOTS_MIN.max(2 * self.slots.len()));
-        (self.slots).reserve_exact(self.index.capacity() - self.slots.len());
+        self.slots.reserve_exact(self.index.capacity() - self.slots.len());
         for (number, slot) in self.slots.iter().enumerate() {
             self.index.insert(slot.hash, number);
         }

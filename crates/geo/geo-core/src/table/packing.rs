@@ -180,7 +180,7 @@ impl Table {
             }
         }
         let count = rows.len();
-        let pieces = (count.div_ceil(SEGMENT_ROWS_MAX)).max(bytes.div_ceil(SEGMENT_BYTES_MAX));
+        let pieces = count.div_ceil(SEGMENT_ROWS_MAX).max(bytes.div_ceil(SEGMENT_BYTES_MAX));
         let (mut packed, mut first) = (Vec::new(), 0);
         let mut start = &keys.partitions[at].segment.start[..];
         loop {

@@ -175,7 +175,7 @@ impl Partition {
     pub(super) fn rebased(&self, hasher: &FixedState, new: &Arc<Segment>) -> Option<(Self, usize)> {
         let patched = new.patched_since(&self.segment)?;
         let mut next = Self::new(Arc::clone(new), &[]);
-        (self.removed.iter()).for_each(|ordinal| next.remove_record(*ordinal));
+        self.removed.iter().for_each(|ordinal| next.remove_record(*ordinal));
         next.added = self.added.clone();
         let mut ahead = self.delta.slots().skip(LOOKAHEAD_ROWS).map(Slot::ordinal);
         let mut count = self.delta.len();
@@ -221,7 +221,7 @@ impl Partition {
                 None => added.next()?,
             };
             let number = self.delta.find(index::hash(hasher, name), name);
-            let slot = (self.delta).slot(number.expect("the delta has superseding and added rows"));
+            let slot = self.delta.slot(number.expect("the delta has superseding and added rows"));
             Some((self.delta.row(slot), slot.mark()))
         })
     }

@@ -131,7 +131,7 @@ impl<'a> Row<'a> {
 
     pub(crate) fn has_entry_of(&self, other: &Self) -> bool {
         // Large values are shared, and need no comparison.
-        let is_shared = (self.value.zip(other.value)).is_some_and(|(a, b)| core::ptr::eq(a, b));
+        let is_shared = self.value.zip(other.value).is_some_and(|(a, b)| core::ptr::eq(a, b));
         (self.stamp, self.seen) == (other.stamp, other.seen)
             && (is_shared || self.value == other.value)
     }

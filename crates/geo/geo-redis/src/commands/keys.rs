@@ -36,12 +36,12 @@ pub(super) fn del(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome 
 
 pub(super) fn exists(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
     let view = call.keys.view();
-    (call.out).count(arguments.rest(0).filter(|key| view.exists(key)).count());
+    call.out.count(arguments.rest(0).filter(|key| view.exists(key)).count());
     Ok(())
 }
 
 pub(super) fn type_of(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
-    (call.out).simple(type_name(call.keys.view().content(&arguments[0])));
+    call.out.simple(type_name(call.keys.view().content(&arguments[0])));
     Ok(())
 }
 
@@ -141,12 +141,12 @@ pub(super) fn time(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Outcome {
 
 /// `FLUSHALL` and `FLUSHDB`: deletes the keys that this region has, batch by batch.
 pub(super) fn flush(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
-    if arguments.len() > 1 || (arguments.rest(0)).any(|it| !is(it, "SYNC") && !is(it, "ASYNC")) {
+    if arguments.len() > 1 || arguments.rest(0).any(|it| !is(it, "SYNC") && !is(it, "ASYNC")) {
         return Err(SYNTAX.into());
     }
     let mut names = Vec::new();
     let position = call.carry.position.clone();
-    let next = (call.keys.view()).scan(position, FLUSH_COUNT, |key, _| names.push(key.to_vec()));
+    let next = call.keys.view().scan(position, FLUSH_COUNT, |key, _| names.push(key.to_vec()));
     for key in names.iter().filter(|key| !is_reserved(key)) {
         if call.keys.is_full() {
             return Err(Stop::Again);
@@ -170,7 +170,7 @@ impl<'a> Scan<'a> {
     ) -> Result<Self, Stop> {
         let cursor = str::from_utf8(&arguments[at]).ok();
         let cursor = cursor.and_then(|it| it.parse().ok());
-        let position = (call.keys.cursors).position(cursor.ok_or("ERR invalid cursor")?);
+        let position = call.keys.cursors.position(cursor.ok_or("ERR invalid cursor")?);
         let mut scan = Self {
             position: position.ok_or(
                 "ERR invalid cursor: it is from another region, from before a restart, or too old",
@@ -197,7 +197,7 @@ impl<'a> Scan<'a> {
     }
 
     pub(super) fn matches(&self, name: &[u8]) -> bool {
-        (self.pattern).is_none_or(|pattern| pattern == b"*" || glob_match(pattern, name))
+        self.pattern.is_none_or(|pattern| pattern == b"*" || glob_match(pattern, name))
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) fn smismember(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> O
     let exists = may_exist(view, key)?;
     call.out.array(arguments.len() - 1);
     for name in arguments.rest(1) {
-        (call.out).integer((exists && view.is_member(key, name)).into());
+        call.out.integer((exists && view.is_member(key, name)).into());
     }
     Ok(())
 }

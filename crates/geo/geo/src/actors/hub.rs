@@ -278,7 +278,7 @@ impl Hub {
                 Work::More
             }
             Checkpoint::Writes(space, after) => {
-                let rows = (self.region.table()).rows(*space, b"", after.as_deref());
+                let rows = self.region.table().rows(*space, b"", after.as_deref());
                 let (mut buffer, mut bytes) = (WriteBuffer::new(), 0);
                 for row in rows.take(STEP_KEYS) {
                     if bytes > 0 && bytes + row.bytes() > STEP_BYTES {

@@ -197,7 +197,7 @@ impl Query {
         };
         let mut idempotency_key = None;
         if let (Some((key, request)), [Step::Write(_, _, answer)]) = (once, &steps[..]) {
-            let record = (self.replica).record((self.wall)(), &key, &request, outcome_of(answer));
+            let record = self.replica.record((self.wall)(), &key, &request, outcome_of(answer));
             steps.push(Step::Write(record, None, Answer::Done));
             self.keys_in_flight.insert(key.clone());
             idempotency_key = Some(key);
@@ -453,7 +453,7 @@ impl Query {
         let writing = self.writing.iter().flat_map(|(_, batches)| batches);
         let waiting = writing.chain(&self.queued);
         let waiting = waiting.flat_map(|pending| &pending.steps);
-        let clear = (self.replica).clear_before(waiting.flat_map(Step::changes));
+        let clear = self.replica.clear_before(waiting.flat_map(Step::changes));
         // Failed writes are reported too, so that the hub stops waiting for them.
         let is_at_rest = self.writing.is_empty() && self.queued.is_empty();
         let is_clear = is_at_rest && clear != self.told_clear;

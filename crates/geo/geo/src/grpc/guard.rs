@@ -54,7 +54,7 @@ where
         let header = request.headers_mut().remove(http::header::AUTHORIZATION);
         Box::pin(async move {
             let header = header.as_ref().map(http::HeaderValue::as_bytes);
-            let caller = (this.authenticator).identify(peer.unwrap_or_default(), header);
+            let caller = this.authenticator.identify(peer.unwrap_or_default(), header);
             match caller.await {
                 Ok(caller) => {
                     request.extensions_mut().insert(caller);

@@ -170,7 +170,7 @@ impl Connection {
             }
         }
         input.advance(done);
-        (self.frontend.statistics.commands).fetch_add(requests, Ordering::Relaxed);
+        self.frontend.statistics.commands.fetch_add(requests, Ordering::Relaxed);
         Ok(true)
     }
 
@@ -185,7 +185,7 @@ impl Connection {
             }
             let mode = if self.pipeline.has_writes() { Mode::Write } else { Mode::Read };
             let pipeline = core::mem::take(&mut self.pipeline);
-            let ran = (self.frontend.local).transact_with(mode, pipeline, Pipeline::run);
+            let ran = self.frontend.local.transact_with(mode, pipeline, Pipeline::run);
             let (pipeline, outcome) =
                 ran.await.ok_or_else(|| io::Error::other(Refusal::Unknown))?;
             self.pipeline = pipeline;
@@ -240,7 +240,7 @@ impl Connection {
         let frontend = &self.frontend;
         let health = frontend.hub.ask(HubMessage::Health).await;
         let health = health.map_err(io::Error::other)?;
-        let keys = (frontend.local).transact(Mode::Read, |keys| keys.view().key_counts());
+        let keys = frontend.local.transact(Mode::Read, |keys| keys.view().key_counts());
         let peers = &health.status.peers;
         Ok(Info {
             region: health.status.region.to_string(),
@@ -258,7 +258,7 @@ impl Connection {
 
     /// Reloads the users. Fails if the client's credentials have been revoked.
     fn refresh(&mut self) -> io::Result<()> {
-        let users = (self.directory.borrow_and_update().users_for(&self.peer)).cloned();
+        let users = self.directory.borrow_and_update().users_for(&self.peer).cloned();
         self.unavailable = users.as_ref().err().cloned();
         if users.is_ok_and(|users| !self.session.refresh(users)) {
             return Err(io::Error::other("its credentials were revoked"));

@@ -13,7 +13,7 @@ const SETUP: &str = "ACL SETUSER ann on >a ~* &* +@all; \
     ACL SETUSER bob on >b ~bob:* %R~news:* +@read +@write; ACL SETUSER default off; AUTH ann a";
 
 fn signed(region: &Region, user: &str, password: &str) -> Client {
-    (region.client(1)).with_credentials(Signature::new(user, password))
+    region.client(1).with_credentials(Signature::new(user, password))
 }
 
 fn code<T>(outcome: Result<T, Status>) -> Code {

@@ -98,7 +98,7 @@ impl Ids {
         if !ids.contains(&UNSEEN) {
             return;
         }
-        let unseen = (indexes.enumerate()).filter(|(at, _)| ids[*at] == UNSEEN);
+        let unseen = indexes.enumerate().filter(|(at, _)| ids[*at] == UNSEEN);
         let unseen: Vec<(usize, u32)> = unseen.collect();
         let codes: Vec<Code> = unseen.iter().map(|(at, _)| code(self, *at)).collect();
         let mut found = Vec::new();

@@ -156,7 +156,7 @@ impl GroupMapper {
             self.ends.push(self.fragments.len());
         }
         let count = self.ends.len() * self.aggregates.len();
-        (self.states).resize_with(count, State::default);
+        self.states.resize_with(count, State::default);
         Ok(())
     }
 
@@ -246,7 +246,7 @@ impl GroupMapper {
 
     fn flush(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
         let (mut start, mut value) = (0, Vec::new());
-        for (end, states) in (self.ends.iter()).zip(self.states.chunks(self.aggregates.len())) {
+        for (end, states) in self.ends.iter().zip(self.states.chunks(self.aggregates.len())) {
             value.clear();
             for (state, (aggregate, _)) in states.iter().zip(&self.aggregates) {
                 state.encode(aggregate.function, &mut value);
@@ -284,7 +284,7 @@ impl Key {
                 }
                 let code = |ids: &mut Ids, at| ids.code(vector.get(rows.start + at));
                 let indexes = vector.indexes[rows.clone()].iter();
-                return (self.values).of_indexes(indexes.map(|at| at.wrapping_add(1)), code, ids);
+                return self.values.of_indexes(indexes.map(|at| at.wrapping_add(1)), code, ids);
             }
             Some((vector, Entries::Integers(values))) => {
                 let values = (vector.indexes[rows].iter()).map(|at| values.get(*at as usize));
@@ -307,14 +307,14 @@ impl Key {
         let bits = [count, self.values.len()].map(|count| count.next_power_of_two().ilog2());
         if bits[0] + bits[1] > DIRECT_BITS_MAX {
             codes.clear();
-            codes.extend((groups.iter().zip(ids)).map(|(group, id)| [*group, *id].map(u64::from)));
+            codes.extend(groups.iter().zip(ids).map(|(group, id)| [*group, *id].map(u64::from)));
             return self.pairs.of_codes(codes, groups);
         }
         if self.pair_bits.replace(bits) != Some(bits) {
             self.pairs.reset_indexes(1 << (bits[0] + bits[1]));
         }
         let earlier = groups.clone();
-        let indexes = (earlier.iter().zip(ids)).map(|(group, id)| group << bits[1] | id);
+        let indexes = earlier.iter().zip(ids).map(|(group, id)| group << bits[1] | id);
         let code = |_: &mut Ids, at: usize| [earlier[at], ids[at]].map(u64::from);
         self.pairs.of_indexes(indexes, code, groups);
     }
@@ -390,7 +390,7 @@ impl RowMapper for GroupMapper {
         if !self.is_grouped && self.ends.is_empty() {
             // Without keys there is one group, even in an empty table.
             self.ends.push(0);
-            (self.states).resize_with(self.aggregates.len(), State::default);
+            self.states.resize_with(self.aggregates.len(), State::default);
         }
         self.flush(out)
     }

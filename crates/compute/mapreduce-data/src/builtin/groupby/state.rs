@@ -243,7 +243,7 @@ impl State {
                 text
             }
             Function::Min | Function::Max => {
-                return (self.rest).map_or(Cell::NULL, |rest| Cell::new(rest.kind, rest.text));
+                return self.rest.map_or(Cell::NULL, |rest| Cell::new(rest.kind, rest.text));
             }
         };
         Cell::new(Kind::Number, text)

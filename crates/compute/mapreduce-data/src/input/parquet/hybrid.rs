@@ -118,7 +118,7 @@ fn bits(bytes: &[u8], start: usize, width: usize) -> u32 {
     let rest = &bytes[start / 8..];
     let word = match rest.first_chunk() {
         Some(word) => u64::from_le_bytes(*word),
-        None => (rest.iter().rev()).fold(0, |word, byte| word << 8 | u64::from(*byte)),
+        None => rest.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte)),
     };
     ((word >> (start % 8)) & ((1 << width) - 1) & 0xffff_ffff) as u32
 }
@@ -135,7 +135,7 @@ mod tests {
             let values: Vec<u32> = (0..8 * 63).map(value).collect();
             let mut bytes = vec![0; 1 + 63 * usize::from(width)];
             bytes[0] = 63 << 1 | 1;
-            let all = (values.iter()).flat_map(|value| (0..width).map(move |at| value >> at & 1));
+            let all = values.iter().flat_map(|value| (0..width).map(move |at| value >> at & 1));
             for (at, bit) in all.enumerate() {
                 bytes[1 + at / 8] |= u8::from(bit == 1) << (at % 8);
             }

@@ -43,22 +43,21 @@ impl Frame {
             Sample { now, before }
         });
         let samples: Vec<_> = samples.collect();
-        let mut claims: Vec<_> = (samples.iter())
+        let mut claims: Vec<_> = samples
+            .iter()
             .flat_map(|it| it.now.led_groups.iter().map(move |group| (*it, group)))
             .collect();
         // Two nodes may both claim leadership, but not in the same term. The higher term wins.
         claims.sort_by_key(|(_, group)| group.term);
         let groups: Groups<'_> = claims.into_iter().map(|it| (it.1.group, it)).collect();
-        let mut problems: Vec<_> = (cluster.problems().lines())
-            .filter(|line| !line.is_empty())
-            .map(str::to_owned)
-            .collect();
+        let mut problems: Vec<_> =
+            cluster.problems().lines().filter(|line| !line.is_empty()).map(str::to_owned).collect();
         if cluster.leader == 0 {
             problems.insert(0, "the cluster has no leader".to_owned());
         }
         let down = cluster.unreachable.keys();
         let down = down.map(|id| node_without_answer(*id, samples[0].now));
-        let up = (now.statuses.values().zip(&samples)).map(|((at, _), it)| it.row(at, &groups));
+        let up = now.statuses.values().zip(&samples).map(|((at, _), it)| it.row(at, &groups));
         let mut nodes: Vec<_> = up.chain(down).collect();
         nodes.sort_by_key(|row| (row[0].len(), row[0].clone()));
         let total = counted(nodes.len() as u64, "node");
@@ -129,7 +128,7 @@ impl Sample<'_> {
     fn p99(self, histogram: fn(&Traffic) -> &[u64]) -> Option<String> {
         let now = histogram(self.now.traffic.as_ref()?);
         let before = histogram(self.before?.traffic.as_ref()?);
-        let growth = (now.iter().zip(before)).map(|(now, before)| now.saturating_sub(*before));
+        let growth = now.iter().zip(before).map(|(now, before)| now.saturating_sub(*before));
         let (total, mut below) = (growth.clone().sum::<u64>(), 0);
         let bucket = growth.take(u32::BITS as usize).position(|count| {
             below += count;

@@ -114,7 +114,7 @@ impl<'k, T: Table> Descents<'k, T> {
             for (key, descent) in keys.iter_mut().zip(&*descents) {
                 key.set_page(descent.child.page);
             }
-            (self.keys).extend(keys.iter().map(|key| table.key(key)));
+            self.keys.extend(keys.iter().map(|key| table.key(key)));
             let mut descents = descents.iter_mut();
             let mut counters = self.counters[start..].iter_mut();
             table.peek_pages(&self.keys[start..], |page| {

@@ -83,7 +83,7 @@ impl<'h> Window<'h> {
     /// Returns true for the index entry of a popped member.
     #[inline]
     pub(super) fn is_stale(self, member: &[u8], value: &[u8]) -> bool {
-        (value.try_into()).is_ok_and(|score| !self.contains(score, member))
+        value.try_into().is_ok_and(|score| !self.contains(score, member))
     }
 
     #[inline]

@@ -133,7 +133,7 @@ impl Tree<'_, '_> {
             let Some((_, child)) = node.find_child(key) else {
                 return Ok(self.search(key, found)?.1);
             };
-            bytes = (self.pages).read(id.as_ref().map_err(Clone::clone)?, child.page, level)?;
+            bytes = self.pages.read(id.as_ref().map_err(Clone::clone)?, child.page, level)?;
         }
     }
 
@@ -148,7 +148,7 @@ impl Tree<'_, '_> {
             return Ok(false);
         };
         let (id, top) = (self.head.id.as_ref(), root.view().level());
-        let route = (self.lookahead.as_mut()).map(|it| it.take(id, self.map, key));
+        let route = self.lookahead.as_mut().map(|it| it.take(id, self.map, key));
         let Some(below) = top.checked_sub(1) else {
             path.leaf = root.view().find(key);
             path.is_at_end = path.leaf.position == root.view().count();
@@ -181,7 +181,9 @@ impl Tree<'_, '_> {
             return Ok(true);
         }
         let mut count = root.view().count();
-        path.is_at_end = (path.steps.iter())
+        path.is_at_end = path
+            .steps
+            .iter()
             .all(|step| step.spot.position + 1 == core::mem::replace(&mut count, step.size.count));
         // In the next leaf, an insertion would change separators. A leaf of few, large elements
         // still passes it on, or descending insertions would each be split off into a page.
@@ -225,10 +227,12 @@ impl Tree<'_, '_> {
         while let Some(level) = node.view().level().checked_sub(1) {
             let found = match (&node, from_end) {
                 // Queues and logs work at the end, which takes a scan of the whole node to reach.
-                (Page::Buffered(_, node), ..=1) => (node.last_child()).and_then(|(spot, child)| {
+                (Page::Buffered(_, node), ..=1) => node.last_child().and_then(|(spot, child)| {
                     Some((spot, child, child.len.checked_sub(from_end)?))
                 }),
-                _ if rank == 0 => (node.view().child_after(EntryPosition::FIRST))
+                _ if rank == 0 => node
+                    .view()
+                    .child_after(EntryPosition::FIRST)
                     .map(|(spot, child)| (spot, child, 0)),
                 _ => node.view().child_at(rank),
             };
@@ -349,7 +353,7 @@ impl Tree<'_, '_> {
         }
         let (key, value) = edit.element.unwrap_or_default();
         let lengths = Varints::of([key.len() as u64, value.len() as u64]);
-        let added = (edit.element).map_or(0, |_| lengths.bytes().len() + key.len() + value.len());
+        let added = edit.element.map_or(0, |_| lengths.bytes().len() + key.len() + value.len());
         let size = Size {
             bytes: leaf.size.bytes + added - edit.leaf.range().len(),
             count: super::position(edit.len_after(leaf.size.count as u64)),

@@ -106,7 +106,7 @@ impl Records for Counted<'_> {
 
     fn get(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, Infallible> {
         self.1 += usize::from(is_reserved(key));
-        Ok((self.0.0.get(key)).map(|(meta, value)| (*meta, value.clone().into())))
+        Ok(self.0.0.get(key).map(|(meta, value)| (*meta, value.clone().into())))
     }
 
     fn peek_pages(&self, keys: &[&[u8]], visit: &mut dyn FnMut(Option<&[u8]>)) {

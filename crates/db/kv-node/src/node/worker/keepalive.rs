@@ -45,7 +45,7 @@ pub(in crate::node) struct Keepalive {
 
 impl Keepalive {
     pub(super) fn set_turn(&self, began: Option<Instant>) {
-        (self.turn).store(began.map_or(0, Instant::as_nanos), Ordering::Relaxed);
+        self.turn.store(began.map_or(0, Instant::as_nanos), Ordering::Relaxed);
     }
 
     fn turn(&self) -> Instant {

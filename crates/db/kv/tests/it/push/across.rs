@@ -49,7 +49,7 @@ async fn a_transaction_with_a_token_and_a_large_reply_is_committed() {
 async fn a_script_sees_the_latest_pages_of_every_group() {
     let site = Site::sharded().await;
     let keys = site.key_per_group().await;
-    let counts = (keys.each_ref()).map(|key| format!("#redis.call('smembers','{key}')"));
+    let counts = keys.each_ref().map(|key| format!("#redis.call('smembers','{key}')"));
     let script = format!("EVAL return{{{}}} 0", counts.join(","));
     let mut writer = site.connect(n(1)).await;
     for round in 1..=6 {

@@ -128,7 +128,7 @@ async fn a_consumer_that_times_out_behind_another_takes_an_entry_that_remains() 
     let mut client = site.connect(n(1)).await;
     client.write("XGROUP CREATE s g $ MKSTREAM").await;
     let handle = site.cluster.handle(n(1));
-    let mut first = (handle.database()).wait_for(Wanted::Group("g".into()), vec!["s".into()]);
+    let mut first = handle.database().wait_for(Wanted::Group("g".into()), vec!["s".into()]);
     first.block().await;
     let read = "XREADGROUP GROUP g c COUNT 1 BLOCK 5000 STREAMS s >";
     let mut consumer = blocked(&site, n(1), read).await;
@@ -235,7 +235,7 @@ async fn pipelined_pops_are_all_answered_and_other_types_do_not_wake_them() {
     let mut producer = site.connect(n(1)).await;
     let script = "SET k x \n DEL k \n MULTI \n RPUSH k gone \n DEL k \n EXEC \n RPUSH other a";
     producer.send(script).await;
-    (producer.expect(&["OK", "1", "OK", "QUEUED", "QUEUED", "[1 1]", "1"])).await;
+    producer.expect(&["OK", "1", "OK", "QUEUED", "QUEUED", "[1 1]", "1"]).await;
     producer.call("RENAME other k").await;
     assert_eq!(waiter.next().await, "[k a]");
     producer.call("ZADD k 7 m").await;

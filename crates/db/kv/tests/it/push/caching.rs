@@ -56,7 +56,7 @@ async fn reads_in_pipelined_scripts_in_transactions_and_after_blocking_are_inval
     let site = Site::sharded().await;
     let mut writer = site.connect(n(3)).await;
     let mut reader = tracking(&site, "").await;
-    (reader.send("EVAL_RO return 1 first\r\nEVAL_RO return 1 second")).await;
+    reader.send("EVAL_RO return 1 first\r\nEVAL_RO return 1 second").await;
     assert_eq!([reader.next().await, reader.next().await], ["nil", "nil"]);
     writer.write("SET second v").await;
     assert_eq!(reader.next().await, ">[invalidate [second]]");

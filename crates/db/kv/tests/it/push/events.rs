@@ -130,7 +130,7 @@ async fn events_fire_once_across_a_failover_a_restart_and_a_new_group() {
     site.listen(leader);
     let mut returned = site.connect(leader).await;
     returned.retry("GET k").await;
-    (returned.until("CONFIG GET notify-keyspace-events", "$E")).await;
+    returned.until("CONFIG GET notify-keyspace-events", "$E").await;
     let mut returned = subscribe(&site, leader).await;
     write_and_hear(&mut [&mut subscriber, &mut returned], 2).await;
     let join = |it: &kv::shards::Configuration| it.join(group(2), vec![leader, other]);

@@ -28,14 +28,14 @@ async fn messages_reach_and_count_the_subscribers_of_all_nodes_in_order() {
     assert_eq!(first.call("SUBSCRIBE news").await, "[subscribe news 1]");
     second.call("HELLO 3").await;
     second.send("SUBSCRIBE news\nPSUBSCRIBE n*").await;
-    (second.expect(&[">[subscribe news 1]", ">[psubscribe n* 2]"])).await;
+    second.expect(&[">[subscribe news 1]", ">[psubscribe n* 2]"]).await;
     assert_eq!(third.call("SSUBSCRIBE news").await, "[ssubscribe news 1]");
     for id in [1, 2, 3].map(n) {
         let mut publisher = site.connect(id).await;
         let queries =
             "PUBSUB NUMSUB news x\nPUBSUB CHANNELS\nPUBSUB NUMPAT\nPUBSUB SHARDNUMSUB news";
         publisher.send(queries).await;
-        (publisher.expect(&["[news 2 x 0]", "[news]", "1", "[news 1]"])).await;
+        publisher.expect(&["[news 2 x 0]", "[news]", "1", "[news 1]"]).await;
         let pipeline = (0..200).map(|number| format!("PUBLISH news {number}\n"));
         publisher.send(&pipeline.collect::<String>()).await;
         for number in 0..200 {
@@ -85,10 +85,10 @@ async fn a_transaction_publishes_only_if_it_commits() {
     let script = "WATCH k \n SET k 1 \n MULTI \n PUBLISH c aborted \n EXEC
         MULTI \n PUBLISH c discarded \n DISCARD \n MULTI \n PUBLISH c committed \n INCR k \n EXEC";
     client.send(script).await;
-    (client.expect(&["OK", "OK", "OK", "QUEUED", "nil", "OK", "QUEUED", "OK"])).await;
+    client.expect(&["OK", "OK", "OK", "QUEUED", "nil", "OK", "QUEUED", "OK"]).await;
     client.expect(&["OK", "QUEUED", "QUEUED", "[1 2]"]).await;
     subscriber.send("UNSUBSCRIBE").await;
-    (subscriber.expect(&["[message c committed]", "[unsubscribe c 0]"])).await;
+    subscriber.expect(&["[message c committed]", "[unsubscribe c 0]"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -197,7 +197,7 @@ impl Model {
         let key = writable(&arguments[0])?;
         let by = match name {
             "append" => {
-                return (self.append(key, &arguments[1]).map(Expect::integer)).ok_or(TOO_LARGE);
+                return self.append(key, &arguments[1]).map(Expect::integer).ok_or(TOO_LARGE);
             }
             "setrange" => return self.set_range(key, integer(&arguments[1])?, &arguments[2]),
             "incr" => 1,
@@ -338,7 +338,7 @@ pub(super) fn wrong_arity(name: &str) -> Expect {
 
 pub(super) fn lock_name(name: &Bytes) -> Result<&Bytes, Expect> {
     let is_valid = (1..=LOCK_NAME_BYTES_MAX).contains(&name.len());
-    (is_valid.then_some(name)).ok_or(Expect::Error("ERR"))
+    is_valid.then_some(name).ok_or(Expect::Error("ERR"))
 }
 
 pub(super) fn lock_ttl(text: &[u8]) -> Result<(), Expect> {

@@ -101,7 +101,7 @@ impl Generator {
             Mode::Alone => 1,
             _ => 2 + self.prng.index(8),
         };
-        let mut templates = (deck.templates).split_off(deck.templates.len().saturating_sub(count));
+        let mut templates = deck.templates.split_off(deck.templates.len().saturating_sub(count));
         // Most commands do little on a missing key.
         if mode != Mode::Alone && model.records.len() < KEYS.len() / 2 {
             templates.insert(0, "MSET K V K V K V K V K V");

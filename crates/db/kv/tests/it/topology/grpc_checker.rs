@@ -105,7 +105,7 @@ impl Checker<'_> {
             Ok::<_, Status>(responses)
         };
         let responses = within("a pipeline", call).await;
-        (responses.as_ref()).map_or_else(|it| uninterrupted(it.code()), |_| Ok(()))?;
+        responses.as_ref().map_or_else(|it| uninterrupted(it.code()), |_| Ok(()))?;
         let responses = responses.unwrap();
         let expected: Vec<_> = batches.iter().map(Vec::len).collect();
         let found = responses.iter().map(Vec::len).collect();
@@ -176,7 +176,7 @@ impl Checker<'_> {
                     (ClassicClient::new(self.channel(node)), request.clone());
                 let reply =
                     within("a call", client.serve_client(ServeClientArgs { request })).await;
-                (reply.as_ref()).map_or_else(|it| uninterrupted(it.code()), |_| Ok(()))?;
+                reply.as_ref().map_or_else(|it| uninterrupted(it.code()), |_| Ok(()))?;
                 let reply = reply.unwrap().into_inner();
                 if reply.success {
                     found = Some(reply.data);

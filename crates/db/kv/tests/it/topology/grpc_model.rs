@@ -52,7 +52,7 @@ impl Model {
                 ..=MIB => result.clone(),
                 _ => failure(Code::AlreadyExists),
             };
-            (self.saved_results).insert(once.session.clone(), (once.sequence, saved));
+            self.saved_results.insert(once.session.clone(), (once.sequence, saved));
         }
         result
     }
@@ -71,7 +71,7 @@ impl Model {
                     Some(Expiry::KeepExpiry(false)) | None => None,
                 };
                 self.put(&put.key, put.value.clone(), deadline_ms);
-                let version = (put.return_version).then(|| self.observe_version(&put.key, shown));
+                let version = put.return_version.then(|| self.observe_version(&put.key, shown));
                 let version = version.unwrap_or(0);
                 GrpcResult::Put(pb::PutResponse { version })
             }

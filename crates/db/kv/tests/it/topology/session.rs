@@ -136,7 +136,7 @@ impl<'a> Session<'a> {
         if let Some(saved) = key.as_ref().and_then(|it| self.model.saved_replies.get(it)) {
             return saved.clone();
         }
-        if (prefixes.fence).is_some_and(|(lock, token)| !self.model.is_held(lock, token)) {
+        if prefixes.fence.is_some_and(|(lock, token)| !self.model.is_held(lock, token)) {
             return Expect::Error("FENCED");
         }
         let reply = write(self);
@@ -212,7 +212,7 @@ impl<'a> Session<'a> {
             return Expect::Error("ERR");
         }
         self.guarded(prefixes, found, |session| {
-            if (watched.iter()).any(|(key, version)| session.model.version(key) != *version) {
+            if watched.iter().any(|(key, version)| session.model.version(key) != *version) {
                 return Expect::NULL;
             }
             Expect::Array(session.run_queued(requests, found, may_refuse))

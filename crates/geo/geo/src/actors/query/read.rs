@@ -27,7 +27,7 @@ impl Query {
                 Answer::Value(row.and_then(|row| row.to_value()))
             }
             Operation::List(prefix, after, limit) => {
-                let rows = (replica.table()).rows(Space::Value, &prefix, after.as_deref());
+                let rows = replica.table().rows(Space::Value, &prefix, after.as_deref());
                 let (mut page, mut bytes) = (Vec::new(), 0);
                 // The session has also seen the deletions that a page leaves out.
                 let rows = rows.inspect(&mut see);

@@ -126,7 +126,7 @@ impl Query {
         staged.clear();
         let writing = self.writing.iter().flat_map(|(_, batches)| batches);
         let steps = writing.chain(&self.queued).flat_map(|it| &it.steps);
-        (steps.flat_map(Step::changes)).for_each(|change| staged.push(change.clone()));
+        steps.flat_map(Step::changes).for_each(|change| staged.push(change.clone()));
     }
 
     /// Drops the stale deadlines of the keys that native operations are about to write. A counter or

@@ -92,7 +92,7 @@ impl Query {
             });
         }
         if self.access == Access::CatchingUp
-            && (operations.iter().filter_map(Operation::creates)).any(|key| self.is_expired(key))
+            && operations.iter().filter_map(Operation::creates).any(|key| self.is_expired(key))
         {
             return Some((Refusal::Loading, WAIT_TIMEOUT));
         }
@@ -101,7 +101,8 @@ impl Query {
         }
         // A blind write only has to be later than the session, which its timestamp ensures,
         // unless that timestamp is in the future and will be moved back.
-        let is_blind = (operations.iter())
+        let is_blind = operations
+            .iter()
             .all(|operation| matches!(operation, Operation::Put(..) | Operation::Member(..)));
         let latest = session.latest().max(self.replica.clear());
         let is_served = is_blind && self.replica.can_follow((self.wall)(), latest)
