@@ -59,7 +59,8 @@ pub(super) fn tests(packages: &[String]) -> Result<Vec<Test>> {
     let mut build = sh::command(sh::cargo());
     build.args(["test", "--no-run", "--message-format=json-render-diagnostics"]);
     build.args(packages.iter().flat_map(|name| ["--package", name]));
-    build.args(packages.is_empty().then_some("--workspace"));
+    // With the package `features`, a selection reuses what a workspace build has compiled.
+    build.arg(if packages.is_empty() { "--workspace" } else { "--package=features" });
     let mut tests = Vec::new();
     for line in output(build.current_dir(sh::root()))?.lines() {
         // Cargo's messages are the lines that start with a brace; a macro may print others.
