@@ -28,6 +28,9 @@ pub enum Feature {
     BoundedCleanup,
     /// Sorted sets whose index may keep the entries of popped members.
     LazyIndex,
+    /// Every format of the release after level 10. Internal.
+    #[doc(hidden)]
+    Level11,
 }
 
 impl Feature {
@@ -35,7 +38,7 @@ impl Feature {
     pub const LEVEL_MIN: u32 = 1;
 
     /// The newest level that this release supports.
-    pub const LEVEL_MAX: u32 = Self::LazyIndex.level();
+    pub const LEVEL_MAX: u32 = Self::Level11.level();
 
     /// The feature level that introduces it.
     #[must_use]
@@ -50,6 +53,7 @@ impl Feature {
             Self::BoundedGrowth => 8,
             Self::BoundedCleanup => 9,
             Self::LazyIndex => 10,
+            Self::Level11 => 11,
         }
     }
 }
