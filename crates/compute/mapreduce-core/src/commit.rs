@@ -325,7 +325,7 @@ impl Job {
         match present {
             // The reducer used a stale location: it missed the update.
             Some(present) if present.attempt != source => {
-                self.send(reader, ToWorker::Moved { attempt: id, source: present })
+                self.send(reader, ToWorker::Moved { attempt: id, source: present });
             }
             // The source worker may reconnect until its lease expires.
             Some(present) if self.is_awaited(present.worker) => {}

@@ -109,7 +109,7 @@ impl Job {
                 }
             }
             Record::Audited { task, attempt, worker, same } => {
-                self.apply_audited(AuditNote { task, attempt, worker, same })
+                self.apply_audited(AuditNote { task, attempt, worker, same });
             }
             Record::AuditGivenUp { task } => {
                 if self.has_task(task) {

@@ -297,7 +297,7 @@ impl Job {
             FromWorker::Finished { attempt, report } => self.on_finished(id, attempt, report),
             FromWorker::Failed { attempt, failure } => self.on_failed(id, attempt, failure),
             FromWorker::FetchFailed { attempt, map, source } => {
-                self.on_fetch_failed(id, attempt, map, source)
+                self.on_fetch_failed(id, attempt, map, source);
             }
             FromWorker::Draining => {
                 if let Some(worker) = self.workers.get_mut(&id) {

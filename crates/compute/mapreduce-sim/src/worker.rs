@@ -124,7 +124,7 @@ impl Worker {
                 context.send(from, reply);
             }
             Message::Fetched { reduce, map, source, words } => {
-                self.on_fetched(context, reduce, map, source, words)
+                self.on_fetched(context, reduce, map, source, words);
             }
             Message::FileWritten { name } => self.on_written(context.now, &name),
             _ => {}

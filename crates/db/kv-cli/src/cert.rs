@@ -111,7 +111,7 @@ pub(crate) fn run(args: CertArgs) -> Result<ExitCode> {
             issue(&common, &hosts[0], out, &holder, validity)?;
         }
         Action::Client { name, common, out, validity } => {
-            issue(&common, &name, out, &Holder::Client(&name), validity)?
+            issue(&common, &name, out, &Holder::Client(&name), validity)?;
         }
     }
     Ok(ExitCode::SUCCESS)

@@ -157,7 +157,7 @@ impl Raft {
         let own_term = self.hard_state.term;
         match message {
             ReadLeaseMessage::Request { term, serial, has_reads } if term == own_term => {
-                self.on_read_lease_request(from, serial, has_reads)
+                self.on_read_lease_request(from, serial, has_reads);
             }
             ReadLeaseMessage::Grant { term, serial, grant, duration, floor }
                 if term == own_term =>

@@ -118,7 +118,7 @@ impl<'a> Watch<'a> {
                 }
             }
             News::Lost => {
-                self.say(&format!("no connection to {server}: trying again for {seconds} s"))
+                self.say(&format!("no connection to {server}: trying again for {seconds} s"));
             }
             News::Back => self.say(&format!("connected to {server} again")),
         }

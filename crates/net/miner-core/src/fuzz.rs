@@ -247,7 +247,7 @@ pub fn pool(bytes: &[u8]) {
                         puzzle: crate::submission::puzzle(problem, &message, nonces)
                             .expect("the pool took it"),
                         nonces,
-                    })
+                    });
                 }
                 Action::Check { check, puzzle, nonces } => checks.push((check, puzzle, nonces)),
                 Action::Save(record) => {

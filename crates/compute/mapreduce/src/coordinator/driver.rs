@@ -272,10 +272,10 @@ impl Driver {
         let now = self.now();
         match input {
             Input::Connected { connection, hello, held, sender } => {
-                self.on_connected(connection, hello, held, sender)
+                self.on_connected(connection, hello, held, sender);
             }
             Input::Said { connection, worker, job, epoch, message } => {
-                self.on_said(connection, worker, &job, epoch, message)
+                self.on_said(connection, worker, &job, epoch, message);
             }
             Input::Disconnected { connection, worker } => {
                 let known = self.peers.get(&worker);

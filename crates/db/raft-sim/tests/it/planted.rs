@@ -141,7 +141,7 @@ fn commit_old_term() {
 #[test]
 fn stale_completion() {
     hunt(PlantedBug::StaleCompletion, 100, &["assertion", "replication"], |options| {
-        options.raft.commit_notice_delay = Duration::ZERO
+        options.raft.commit_notice_delay = Duration::ZERO;
     });
 }
 
