@@ -70,8 +70,8 @@ enum Command {
     },
     /// Check a history of key/value operations for linearizability.
     ///
-    /// The file has one JSON object per line: one per operation, or Jepsen's invocations and
-    /// completions. Every key starts absent. Exit codes: 0 linearizable, 1 not linearizable, 2
+    /// The file has one JSON object per operation and line, or Jepsen's invocations and completions
+    /// as EDN, as log lines or as JSON lines. Exit codes: 0 linearizable, 1 not linearizable, 2
     /// undecided or malformed.
     #[command(after_help = r#"One line per operation:
   {"process":"a","op":"put","key":"x","value":"1","start_ns":0,"end_ns":9,"outcome":"ok"}
@@ -79,12 +79,16 @@ enum Command {
   outcome: ok, refused (a compare-and-set saw another value), failed, unknown
 
 Or Jepsen's events, in real-time order:
-  {"process":0,"type":"invoke","f":"write","value":1}
-  {"process":0,"type":"ok","f":"write","value":1}"#)]
+  {:process 0, :type :invoke, :f :write, :value 1}
+  {:process 0, :type :ok, :f :write, :value 1}"#)]
     Check {
         /// The history, or - for standard input.
-        #[arg(value_name = "HISTORY.jsonl")]
+        #[arg(value_name = "HISTORY")]
         history: PathBuf,
+        /// The value of a missing key: before its first write, and after a delete. Without this
+        /// flag, such a key reads as null.
+        #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
+        initial: Option<String>,
         /// Also write the result as an HTML page.
         #[arg(long, value_name = "FILE")]
         html: Option<PathBuf>,
@@ -158,8 +162,8 @@ pub enum Error {
 pub fn run(args: SimArgs, out: &mut dyn Write) -> Result<Answer, Error> {
     let (report, html) = match args.command {
         Some(Command::Gallery { name, output }) => (gallery(name.as_deref(), &output), output.html),
-        Some(Command::Check { history, html, max_states }) => {
-            (check(&history, html.as_deref(), max_states)?, html)
+        Some(Command::Check { history, initial, html, max_states }) => {
+            (check(&history, initial.as_deref(), html.as_deref(), max_states)?, html)
         }
         None => {
             let system = args.system.as_deref().and_then(System::find);
@@ -278,7 +282,12 @@ fn gallery(name: Option<&str>, output: &OutputArgs) -> Report {
     }
 }
 
-fn check(path: &Path, html: Option<&Path>, states_max: u64) -> Result<Report, Error> {
+fn check(
+    path: &Path,
+    initial: Option<&str>,
+    html: Option<&Path>,
+    states_max: u64,
+) -> Result<Report, Error> {
     let source = if path == "-" { Path::new("/dev/stdin") } else { path };
     if let Some(html) = html
         && let (Ok(page), Ok(history)) = (html.canonicalize(), source.canonicalize())
@@ -288,7 +297,11 @@ fn check(path: &Path, html: Option<&Path>, states_max: u64) -> Result<Report, Er
     }
     let bytes = read(path).map_err(|error| Error::Read(path.to_owned(), error))?;
     let history = history::parse(&bytes);
-    let history = history.map_err(|error| Error::Malformed(path.to_owned(), error.to_string()))?;
+    let mut history =
+        history.map_err(|error| Error::Malformed(path.to_owned(), error.to_string()))?;
+    if let Some(value) = initial {
+        history.set_initial(value);
+    }
     let verdict = history.check(states_max);
     Ok(Report {
         answer: match verdict {

@@ -27,7 +27,7 @@ pub fn history(bytes: &[u8]) {
     assert!(!text.contains(|it: char| it.is_control() && it != '\n'));
 }
 
-/// A history of operations with a stale read, and one of Jepsen's events.
+/// A history of operations with a stale read, and Jepsen's events in each format.
 #[must_use]
 pub fn history_samples() -> Vec<Vec<u8>> {
     let operations = r#"{"process":"a","op":"put","key":"x","value":"1","start_ns":0,"end_ns":5,"outcome":"ok"}
@@ -43,5 +43,9 @@ pub fn history_samples() -> Vec<Vec<u8>> {
 {"process":0,"type":"invoke","f":"read","value":null}
 {"process":0,"type":"ok","f":"read","value":2}
 "#;
-    vec![operations.into(), events.into()]
+    let edn = r#"; A comment
+[#jepsen.history.Op{:process 0, :type :invoke, :f :cas, :value [:x [1N "a\"b"]]} #_ {}
+ {:process 0, :type :info, :f :cas, :value :timed-out, :error #{(\] ##Inf 1.5M)}}]"#;
+    let log = "INFO jepsen.util - 0\t:invoke\t:read\tnil\nINFO jepsen.util - 0\t:ok\t:read\t3\n";
+    [operations, events, edn, log].map(Vec::from).into()
 }

@@ -1,11 +1,14 @@
 //! A user's history of key/value operations, and its check for linearizability.
 
 mod drawing;
+mod edn;
 mod parse;
 
 use std::collections::BTreeMap;
 
-use sim::linear::{Call, Found, search};
+use bytes::Bytes;
+use sim::linear::{Call, Found, Operation, Outcome, search};
+use stdx::Instant;
 
 pub(crate) use drawing::{Drawing, Row};
 pub(crate) use parse::parse;
@@ -27,6 +30,9 @@ const UNDECIDED_KEYS_MAX: usize = 3;
 
 /// The longest key or process name in a report.
 const NAME_CHARS_MAX: usize = 32;
+
+/// The line of the write that stands for a key's initial value.
+const INITIAL_LINE: usize = 0;
 
 /// An operation that may have taken effect.
 #[derive(Debug)]
@@ -54,6 +60,25 @@ pub(crate) enum Verdict {
 }
 
 impl History {
+    /// Gives a missing key this value: before its first write, and after a delete.
+    pub(crate) fn set_initial(&mut self, value: &str) {
+        let put = Operation::Put(Bytes::copy_from_slice(value.as_bytes()));
+        let (start, later) = (Instant::from_nanos(0), |it: Instant| {
+            Instant::from_nanos(it.as_nanos().saturating_add(1))
+        });
+        for records in self.keys.values_mut() {
+            for Record { call, .. } in records.iter_mut() {
+                (call.called, call.returned) = (later(call.called), later(call.returned));
+                if call.operation == Operation::Delete {
+                    call.operation = put.clone();
+                }
+            }
+            let (operation, outcome) = (put.clone(), Outcome::Done);
+            let call = Call { client: 0, operation, outcome, called: start, returned: start };
+            records.push(Record { line: INITIAL_LINE, process: "--initial".to_owned(), call });
+        }
+    }
+
     /// Checks each key separately. A violation on any key takes precedence over undecided ones.
     pub(crate) fn check(mut self, states_max: u64) -> Verdict {
         let mut undecided = Vec::new();

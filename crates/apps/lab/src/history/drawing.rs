@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use sim::linear::{Call, Counterexample, Operation, Outcome, quote};
 
-use super::{Record, printable};
+use super::{INITIAL_LINE, Record, printable};
 
 /// The most operations shown from the end of the legal order, and the most concurrent ones.
 const ORDERED_MAX: usize = 4;
@@ -182,11 +182,17 @@ fn explain(key: &str, records: &[Record], found: &Counterexample) -> String {
         let [seen, held] = [seen, held].map(|it| quote(Some(&it.slice(at..it.len().min(at + 24)))));
         text += &format!(" From byte {at}, it saw {seen} instead of {held}.");
     }
+    if found.value.is_none() && observed(call).is_some_and(Bytes::is_empty) {
+        text += " If a missing key reads as empty, use --initial \"\".";
+    }
     let has_appends = records.iter().any(|it| matches!(it.call.operation, Operation::Append(_)));
     if let Some(seen) = observed(call).filter(|_| !has_appends) {
         let seen_text = quote(Some(seen));
         match writer(records, seen, call).map(|at| &records[at]) {
             None => text += &format!(" No operation that may have succeeded writes {seen_text}."),
+            Some(write) if write.line == INITIAL_LINE => {
+                text += &format!(" The initial value is {seen_text}.");
+            }
             Some(write) if write.call.called > call.returned => {
                 text += &format!(" Only later, at line {}, is {seen_text} written.", write.line);
             }

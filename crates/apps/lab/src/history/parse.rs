@@ -1,4 +1,4 @@
-//! Reads a history from JSON Lines: one line per operation, or Jepsen's events.
+//! Reads a history of operations or of Jepsen's events, from JSON Lines, EDN or Jepsen's log.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -8,10 +8,8 @@ use serde_json::{Map, Value};
 use sim::linear::{Call, Operation, Outcome};
 use stdx::Instant;
 
+use super::edn::{self, EVENT_BYTES_MAX};
 use super::{History, Record, printable};
-
-/// The longest line.
-const LINE_BYTES_MAX: usize = 1 << 20;
 
 /// The key of Jepsen events that name none.
 const REGISTER: &str = "register";
@@ -31,13 +29,10 @@ pub(crate) struct Malformed {
 pub(crate) fn parse(bytes: &[u8]) -> Result<History, Malformed> {
     let text = decode(bytes)?;
     let mut parser = Parser::default();
-    for (line, text) in (1..).zip(lines(&text)) {
-        // Concatenated files have a byte order mark each, and DOS ends a file with Ctrl-Z.
-        let text = text.trim_matches(|it: char| it.is_whitespace() || "\u{feff}\x1a".contains(it));
-        if !text.is_empty() {
-            let added = object(text).and_then(|fields| parser.add(line, &fields));
-            added.map_err(|reason| Malformed { line, reason })?;
-        }
+    if edn::is_edn(&text) {
+        parser.add_edn(&text)?;
+    } else {
+        parser.add_lines(&text)?;
     }
     for invocation in core::mem::take(&mut parser.open).into_values() {
         parser.push(invocation.key, invocation.record, true);
@@ -93,10 +88,10 @@ fn object(text: &str) -> Result<Fields, String> {
         return Err(format!("{EXPECTED}, found an array: convert it with jq -c '.[]'"));
     }
     if text.starts_with("{:") {
-        return Err(format!("{EXPECTED}, found EDN: convert it to JSON"));
+        return Err(format!("{EXPECTED}, found EDN: a file has one format"));
     }
-    if text.len() > LINE_BYTES_MAX {
-        return Err(format!("the line exceeds {LINE_BYTES_MAX} bytes"));
+    if text.len() > EVENT_BYTES_MAX {
+        return Err(format!("the line exceeds {EVENT_BYTES_MAX} bytes"));
     }
     match serde_json::from_str(text) {
         Ok(Value::Object(fields)) => Ok(Fields(fields)),
@@ -118,6 +113,20 @@ impl Fields {
     fn find(&self, name: &str) -> Option<&Value> {
         let is_it = |(found, _): &(&String, _)| found.trim().eq_ignore_ascii_case(name);
         self.0.get(name).or_else(|| self.0.iter().find(is_it).map(|(_, value)| value))
+    }
+
+    /// Splits the `[key value]` that Jepsen's independent registers have as their value.
+    fn split_tuple(&mut self) {
+        let is_event = self.find("op").is_none() && self.find("key").is_none();
+        let is_cas = self.word("f").is_ok_and(|it| it == "cas" || it == "compare-and-set");
+        if is_event
+            && let Some([key, value]) =
+                self.find("value").and_then(Value::as_array).map(Vec::as_slice)
+            && value.is_array() == is_cas
+        {
+            let fields = [("key".to_owned(), key.clone()), ("value".to_owned(), value.clone())];
+            self.0.extend(fields);
+        }
     }
 
     fn get(&self, name: &str) -> Result<&Value, String> {
@@ -229,10 +238,41 @@ struct Parser {
     history: History,
     format: Option<Format>,
     open: BTreeMap<String, Invocation>,
+    /// The number of events so far, which serves as their time.
+    events: u64,
 }
 
 impl Parser {
-    fn add(&mut self, line: usize, fields: &Fields) -> Result<(), String> {
+    fn add_edn(&mut self, text: &str) -> Result<(), Malformed> {
+        let mut reader = edn::Reader::new(text);
+        while let Some((line, event)) =
+            reader.event().map_err(|reason| Malformed { line: reader.line, reason })?
+        {
+            self.add(line, Fields(event)).map_err(|reason| Malformed { line, reason })?;
+        }
+        Ok(())
+    }
+
+    /// Adds JSON Lines, or the events of a log.
+    fn add_lines(&mut self, text: &str) -> Result<(), Malformed> {
+        // Concatenated files have a byte order mark each, and DOS ends a file with Ctrl-Z.
+        let is_space = |it: char| it.is_whitespace() || "\u{feff}\x1a".contains(it);
+        let is_log = !text.trim_start_matches(is_space).starts_with('{')
+            && lines(text).any(|it| edn::logged_event(it).is_some());
+        for (line, text) in (1..).zip(lines(text).map(|it| it.trim_matches(is_space))) {
+            let fields = match is_log {
+                true => edn::logged_event(text).map(|event| event.map(Fields)),
+                false => (!text.is_empty()).then(|| object(text)),
+            };
+            let added = fields.map_or(Ok(()), |fields| self.add(line, fields?));
+            added.map_err(|reason| Malformed { line, reason })?;
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, line: usize, mut fields: Fields) -> Result<(), String> {
+        fields.split_tuple();
+        let fields = &fields;
         let process = fields.text("process")?;
         let format = match (fields.find("op"), fields.find("type"), fields.find("key")) {
             (None, Some(_), _) if process.trim_start_matches(':') == "nemesis" => return Ok(()),
@@ -247,7 +287,15 @@ impl Parser {
                 Err("this event has a \"key\", but earlier ones have none".to_owned())
             }
             (Format::RegisterEvents, _) => self.add_event(line, process, REGISTER.into(), fields),
-            (Format::KeyedEvents, _) => self.add_event(line, process, fields.text("key")?, fields),
+            (Format::KeyedEvents, _) => {
+                // A completion may have an error, such as `:timed-out`, in place of the tuple.
+                let is_error = fields.word("type").is_ok_and(|it| it == "fail" || it == "info");
+                let key = match self.open.get(&process) {
+                    Some(open) if is_error && fields.find("key").is_none() => open.key.clone(),
+                    _ => fields.text("key")?,
+                };
+                self.add_event(line, process, key, fields)
+            }
         }
     }
 
@@ -292,7 +340,7 @@ impl Parser {
         Ok(())
     }
 
-    /// Adds a Jepsen event. The order of the lines is the order in real time.
+    /// Adds a Jepsen event. The order in the file is the order in real time.
     fn add_event(
         &mut self,
         line: usize,
@@ -301,7 +349,8 @@ impl Parser {
         fields: &Fields,
     ) -> Result<(), String> {
         let (kind, function) = (fields.word("type")?, fields.word("f")?);
-        let (now, name) = (Instant::from_nanos(line as u64), printable(&process));
+        self.events += 1;
+        let (now, name) = (Instant::from_nanos(self.events), printable(&process));
         match (&*kind, self.open.remove(&process)) {
             ("invoke", None) => {
                 let call = Call {

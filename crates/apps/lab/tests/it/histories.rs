@@ -14,7 +14,10 @@ pub(crate) const STALE: &str = r#"{"process":"a","op":"put","key":"x","value":"1
 {"process":"c","op":"get","key":"x","value":"1","start_ns":40,"end_ns":60,"outcome":"ok"}
 "#;
 
-fn check_with(history: impl AsRef<[u8]>, flags: &[&str]) -> Result<(Answer, String), String> {
+pub(crate) fn check_with(
+    history: impl AsRef<[u8]>,
+    flags: &[&str],
+) -> Result<(Answer, String), String> {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, history).unwrap();
     try_sim(&[&["check", file.path().to_str().unwrap()], flags].concat())

@@ -5,6 +5,7 @@
 mod gallery;
 mod histories;
 mod isolation;
+mod jepsen;
 mod pages;
 mod systems;
 
