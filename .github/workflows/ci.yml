@@ -25,6 +25,7 @@ jobs:
     steps:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
         with: { persist-credentials: false, fetch-depth: 0 }
+      - run: .ci/install-tools
       - run: cargo xtask ci smoke
 
   # Every test, from a fresh clone. GitHub sets CI=true, so a missing peer fails its test.

@@ -10,14 +10,14 @@ use std::collections::BTreeMap;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use xtask::sh;
 
 use crate::modules::Workspace;
-use crate::sh;
 use crate::tidy::Tree;
 use surface::Surface;
 
 /// The commits whose interface every later release keeps: see `docs/compatibility.md`.
-const RELEASES: [&str; 2] = ["fc7205b", "09b40e6"];
+const RELEASES: [&str; 3] = ["fc7205b", "09b40e6", "cbb5205"];
 
 /// Signatures that changed without breaking their uses: a parameter that became `impl Into`, and
 /// an array that grows with each fuzz target.
@@ -47,7 +47,7 @@ pub(crate) fn run() -> Result<()> {
     if count > 0 {
         bail!("{count} released items are gone or changed: keep each one in a `compat` module");
     }
-    println!("api: the public items of {} are intact", RELEASES.join(" and "));
+    println!("api: the public items of {} are intact", RELEASES.join(", "));
     Ok(())
 }
 

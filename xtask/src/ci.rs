@@ -4,8 +4,9 @@ use std::path::Path;
 
 use anyhow::Result;
 use clap::ValueEnum;
+use xtask::sh;
 
-use crate::{api, runner, sh, suite, tidy};
+use crate::{api, book, runner, suite, tidy};
 
 const CLIPPY: sh::Cargo<'_> = sh::Cargo {
     args: &["clippy", "--quiet", "--workspace", "--all-targets", "--", "-D", "warnings"],
@@ -32,7 +33,7 @@ pub(crate) fn lint(run: impl Fn(sh::Cargo<'_>) -> Result<()>) -> Result<()> {
 /// One job.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Job {
-    /// The checks that compile nothing: format, tidy and the released API.
+    /// The checks that compile nothing: format, tidy, the released API and the book.
     Sources,
     /// `sources`, then clippy and the API documentation, with warnings denied.
     Smoke,
@@ -74,6 +75,10 @@ fn sources() -> Result<()> {
         api::run()?;
     } else {
         eprintln!("api: NOT CHECKED, because this clone lacks the released commits");
+    }
+    match sh::have(&sh::tool("mdbook"), &["--version"]) {
+        true => book::run()?,
+        false => eprintln!("book: NOT CHECKED, because mdbook is not installed"),
     }
     Ok(())
 }

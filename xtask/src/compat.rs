@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
 
-use crate::{bench, sh};
+use crate::sh;
 
 const REQUIREMENTS: &str = "xtask/src/compat/requirements.txt";
 const VENV: &str = "target/compat/python";
@@ -15,8 +15,10 @@ const NODE_PREFIX: &str = "target/compat/node";
 const NODE_PACKAGES: [&str; 5] =
     ["bullmq@6", "ioredis@6", "socket.io@4", "socket.io-client@4", "@socket.io/redis-adapter@8"];
 
+/// An application that the harness can run.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
-pub(crate) enum Application {
+#[expect(missing_docs, reason = "clap would print them, and the names say everything")]
+pub enum Application {
     Celery,
     Rq,
     Dramatiq,
@@ -27,8 +29,9 @@ pub(crate) enum Application {
     Laravel,
 }
 
+/// Arguments of `cargo xtask compat`.
 #[derive(Args, Debug)]
-pub(crate) struct CompatArgs {
+pub struct CompatArgs {
     /// The applications to run [default: all]. Sidekiq and Laravel are Debian packages, which need
     /// root or sudo to install.
     #[arg(value_enum)]
@@ -41,7 +44,8 @@ pub(crate) struct CompatArgs {
     jobs: u32,
 }
 
-pub(crate) fn run(args: &CompatArgs) -> Result<()> {
+/// Installs and runs the selected applications.
+pub fn run(args: &CompatArgs) -> Result<()> {
     let applications = match &args.applications[..] {
         [] => Application::value_variants(),
         named => named,
@@ -49,7 +53,7 @@ pub(crate) fn run(args: &CompatArgs) -> Result<()> {
     applications.iter().try_for_each(|it| install(*it))?;
     let mut words = vec![
         "xtask/src/compat/harness.py".to_owned(),
-        format!("--binary={}", std::path::absolute(bench::build_kontiki()?)?.display()),
+        format!("--binary={}", std::path::absolute(sh::build_kontiki()?)?.display()),
         format!("--python={VENV}/bin/python"),
         format!("--groups={}", args.groups),
         format!("--jobs={}", args.jobs),
@@ -61,11 +65,12 @@ pub(crate) fn run(args: &CompatArgs) -> Result<()> {
 }
 
 /// The value of `NODE_PATH` for the Node.js applications.
-pub(crate) fn node_modules() -> PathBuf {
+pub fn node_modules() -> PathBuf {
     sh::root().join(NODE_PREFIX).join("node_modules")
 }
 
-pub(crate) fn install(application: Application) -> Result<()> {
+/// Installs an application, unless it is installed.
+pub fn install(application: Application) -> Result<()> {
     use Application::{Bullmq, Celery, DjangoRedis, Dramatiq, Laravel, Rq, Sidekiq, SocketIo};
     match application {
         Celery | Rq | Dramatiq | DjangoRedis => {

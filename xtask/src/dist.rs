@@ -11,9 +11,9 @@ use std::{env, fs};
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
+use xtask::sh;
 
 use self::stage::{Stage, output};
-use crate::sh;
 
 #[derive(Args, Debug)]
 pub(crate) struct DistArgs {

@@ -9,22 +9,22 @@
     reason = "a command line tool owns the terminal"
 )]
 
+use std::os::unix::process::CommandExt as _;
 use std::process::ExitCode;
 
+use anyhow::Result;
 use clap::{Parser, Subcommand};
+use xtask::{compat, sh};
 
 mod api;
-mod bench;
-mod chaos;
+mod book;
 mod ci;
-mod compat;
 mod dist;
 mod modules;
 mod mutants;
 mod reference;
 mod runner;
 mod schedulers;
-mod sh;
 mod suite;
 mod tidy;
 
@@ -53,11 +53,11 @@ enum Command {
     /// Run mutation testing on a core crate, and list the surviving mutants.
     Mutants(mutants::MutantsArgs),
     /// Inject faults into a cluster of real processes, and check linearizability.
-    Chaos(chaos::ChaosArgs),
+    Chaos(Forwarded),
     /// Run a system in the deterministic simulator.
     Sim(suite::SimArgs),
     /// Benchmark against Valkey, etcd and other systems; writes docs/benchmarks.
-    Bench(bench::BenchArgs),
+    Bench(Forwarded),
     /// Run Celery, Sidekiq, `BullMQ` and other Redis applications while the leader is killed.
     Compat(compat::CompatArgs),
     /// Run the database, or the compute jobs, on real input, at full size.
@@ -75,6 +75,8 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
+    /// Render the manual with mdBook into target/book, and check its links.
+    Book,
     /// Regenerate what is generated under docs/, and build the API documentation.
     Docs {
         /// Fail when a generated page is stale instead of rewriting it.
@@ -83,29 +85,38 @@ enum Command {
     },
 }
 
+/// Arguments that `xtask-bench` parses, `--help` included.
+#[derive(clap::Args, Debug)]
+#[command(disable_help_flag = true)]
+struct Forwarded {
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    words: Vec<String>,
+}
+
 fn main() -> ExitCode {
-    let result = match Args::parse().command {
+    sh::exit_code(match Args::parse().command {
         Command::Test(args) => runner::run(&args),
         Command::Ci { jobs } => ci::run(&jobs),
         Command::Tidy => tidy::run(),
         Command::Api => api::run(),
         Command::Mutants(args) => mutants::run(&args),
-        Command::Chaos(args) => chaos::run(&args),
+        Command::Chaos(args) => forward("chaos", &args.words),
         Command::Sim(args) => suite::sim(&args),
-        Command::Bench(args) => bench::run(&args),
+        Command::Bench(args) => forward("bench", &args.words),
         Command::Compat(args) => compat::run(&args),
         Command::Demo(args) => suite::demo(&args),
         Command::Dist(args) => dist::run(&args),
-        Command::Pgo => bench::pgo::run(),
+        Command::Pgo => forward("pgo", &[]),
         Command::Schedulers(args) => schedulers::run(&args),
         Command::Bless { args } => suite::bless(&args),
+        Command::Book => book::run(),
         Command::Docs { check } => suite::docs(check),
-    };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("error: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+    })
+}
+
+/// Runs a command of the package `xtask-bench`.
+fn forward(command: &str, words: &[String]) -> Result<()> {
+    let mut cargo = sh::command(sh::cargo());
+    cargo.args(["run", "--quiet", "--package=xtask-bench", "--", command]).args(words);
+    Err(cargo.current_dir(sh::root()).exec().into())
 }

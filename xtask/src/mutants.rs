@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use serde::Deserialize;
+use xtask::sh;
 
-use crate::sh;
 use crate::tidy::Tree;
 
 /// The minimum percentage of mutants that must be caught.

@@ -1,7 +1,9 @@
-//! The generated pages of `docs/reference/`: every `--help`, a node's settings, and the gRPC API.
+//! The generated pages of `docs/reference/`: every `--help`, a node's settings, the limits, and the
+//! gRPC API.
 
 mod configuration;
 mod grpc;
+mod limits;
 
 use std::fs;
 use std::os::unix::process::CommandExt as _;
@@ -9,8 +11,9 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail};
+use xtask::sh;
 
-use crate::sh;
+use crate::tidy::Tree;
 
 /// The options of every command, which the page lists only under `kontiki` itself.
 const GLOBAL_OPTIONS: [&str; 4] = ["--log-level", "--log-json", "-h, --help", "-V, --version"];
@@ -44,6 +47,7 @@ pub(crate) fn generate(check: bool) -> Result<()> {
         page.push_str(&format!("\n## {title}\n\n```text\n{}\n```\n", lines.join("\n").trim()));
     }
     write("cli", &page, check)?;
+    write("limits", &limits::page(&Tree::read(&sh::root())?)?, check)?;
     write("grpc", &grpc::page(&sh::root())?, check)
 }
 
@@ -74,15 +78,19 @@ pub(crate) fn help_texts(binary: &Path) -> Result<Vec<(String, String)>> {
 }
 
 fn write(name: &str, page: &str, check: bool) -> Result<()> {
-    let file = format!("docs/reference/{name}.md");
-    let path = sh::root().join(&file);
-    if fs::read_to_string(&path).is_ok_and(|old| old == page) {
+    write_generated(&format!("docs/reference/{name}.md"), page, check, "docs")
+}
+
+/// Writes a file that `cargo xtask COMMAND` generates, or with `check` fails if it is stale.
+pub(crate) fn write_generated(file: &str, text: &str, check: bool, command: &str) -> Result<()> {
+    let path = sh::root().join(file);
+    if fs::read_to_string(&path).is_ok_and(|old| old == text) {
         return Ok(());
     }
     if check {
-        bail!("{file} is stale: run `cargo xtask docs`");
+        bail!("{file} is stale: run `cargo xtask {command}`");
     }
-    fs::write(&path, page).context(file.clone())?;
+    fs::write(&path, text).with_context(|| file.to_owned())?;
     println!("written: {file}");
     Ok(())
 }

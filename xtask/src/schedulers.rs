@@ -4,8 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
-
-use crate::sh;
+use xtask::sh;
 
 #[derive(Args, Debug)]
 pub(crate) struct SchedulersArgs {

@@ -2,28 +2,36 @@
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Command, ExitCode, ExitStatus, Stdio};
 use std::time::Instant;
 use std::{env, fmt};
 
 use anyhow::{Context as _, Result, bail};
 
 /// The repository's root directory.
-pub(crate) fn root() -> PathBuf {
+pub fn root() -> PathBuf {
     let here = env::var_os("CARGO_MANIFEST_DIR")
         .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
-    here.parent().map_or_else(|| here.clone(), Path::to_path_buf)
+    let tools = here.ancestors().find(|it| it.ends_with("xtask"));
+    tools.and_then(Path::parent).unwrap_or(&here).to_path_buf()
 }
 
 /// The cargo that started this tool, so that a toolchain override stays in force.
-pub(crate) fn cargo() -> String {
+pub fn cargo() -> String {
     env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned())
 }
 
-/// A command without the variables that `cargo run` sets for this tool. The build script of `ring`
-/// reruns when they change, so inheriting them would rebuild half the workspace after every plain
-/// `cargo` command.
-pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
+/// The program of this name that `.ci/install-tools` has installed, or else the one on `PATH`.
+pub fn tool(name: &str) -> String {
+    let installed = root().join("target/tools/bin").join(name);
+    if installed.exists() { installed.display().to_string() } else { name.to_owned() }
+}
+
+/// A command without the variables that `cargo run` sets for this tool.
+///
+/// The build script of `ring` reruns when they change, so inheriting them would rebuild half the
+/// workspace after every plain `cargo` command.
+pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in env::vars_os() {
         let name = name.to_string_lossy();
@@ -35,7 +43,7 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
 }
 
 /// Returns true if the program can be run with `args`, such as `--version`.
-pub(crate) fn have(program: &str, args: &[&str]) -> bool {
+pub fn have(program: &str, args: &[&str]) -> bool {
     Command::new(program)
         .args(args)
         .stdin(Stdio::null())
@@ -47,13 +55,16 @@ pub(crate) fn have(program: &str, args: &[&str]) -> bool {
 
 /// A cargo command.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Cargo<'a> {
-    pub(crate) args: &'a [&'a str],
-    pub(crate) env: &'a [(&'a str, &'a str)],
+pub struct Cargo<'a> {
+    /// The arguments after `cargo`.
+    pub args: &'a [&'a str],
+    /// Additional environment variables.
+    pub env: &'a [(&'a str, &'a str)],
 }
 
 impl Cargo<'_> {
-    pub(crate) fn run(self) -> Result<()> {
+    /// Prints the command and runs it.
+    pub fn run(self) -> Result<()> {
         run_cargo(self.args, self.env)
     }
 }
@@ -65,12 +76,12 @@ impl fmt::Display for Cargo<'_> {
 }
 
 /// Runs cargo with these arguments and environment, after printing the command.
-pub(crate) fn run_cargo<S: AsRef<OsStr>>(args: &[S], env: &[(&str, &str)]) -> Result<()> {
+pub fn run_cargo<S: AsRef<OsStr>>(args: &[S], env: &[(&str, &str)]) -> Result<()> {
     run(&cargo(), args, env)
 }
 
 /// Runs a program to completion. A nonzero exit code is an error.
-pub(crate) fn run<S: AsRef<OsStr>>(program: &str, args: &[S], env: &[(&str, &str)]) -> Result<()> {
+pub fn run<S: AsRef<OsStr>>(program: &str, args: &[S], env: &[(&str, &str)]) -> Result<()> {
     let status = status(program, args, env)?;
     if !status.success() {
         bail!("{}: {status}", shown(program, args, env));
@@ -79,7 +90,7 @@ pub(crate) fn run<S: AsRef<OsStr>>(program: &str, args: &[S], env: &[(&str, &str
 }
 
 /// Prints a command, runs it to completion, and returns its exit status.
-pub(crate) fn status<S: AsRef<OsStr>>(
+pub fn status<S: AsRef<OsStr>>(
     program: &str,
     args: &[S],
     env: &[(&str, &str)],
@@ -107,7 +118,7 @@ fn shown<S: AsRef<OsStr>>(program: &str, args: &[S], env: &[(&str, &str)]) -> St
 }
 
 /// A seed derived from the hash of the checked-out commit.
-pub(crate) fn commit_seed() -> Option<u64> {
+pub fn commit_seed() -> Option<u64> {
     let output = Command::new("git")
         .args(["rev-parse", "--short=12", "HEAD"])
         .current_dir(root())
@@ -115,4 +126,28 @@ pub(crate) fn commit_seed() -> Option<u64> {
         .ok()
         .filter(|output| output.status.success())?;
     u64::from_str_radix(String::from_utf8(output.stdout).ok()?.trim(), 16).ok()
+}
+
+/// Builds the release `kontiki` binary and returns its path, unless `KONTIKI_BINARY` names one.
+pub fn build_kontiki() -> Result<PathBuf> {
+    if let Some(binary) = env::var_os("KONTIKI_BINARY") {
+        return Ok(binary.into());
+    }
+    let target = root().join("target").display().to_string();
+    run_cargo(
+        &["build", "--quiet", "--release", "--package", "kontiki", "--target-dir", &target],
+        &[],
+    )?;
+    Ok(root().join("target/release/kontiki"))
+}
+
+/// Prints a task's error, and returns the exit code for its result.
+pub fn exit_code(result: Result<()>) -> ExitCode {
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
 }

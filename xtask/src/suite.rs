@@ -2,8 +2,9 @@
 
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
+use xtask::sh;
 
-use crate::{reference, sh};
+use crate::reference;
 
 /// Rewrites the tests' expected output.
 pub(crate) fn bless(args: &[String]) -> Result<()> {

@@ -10,8 +10,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
-
-use crate::sh;
+use xtask::sh;
 
 mod cycles;
 mod files;
@@ -23,6 +22,7 @@ mod targets;
 mod wording;
 
 pub(crate) use manifests::CORES;
+pub(crate) use markdown::{links_of, resolve};
 
 /// Directories that hold no project sources.
 const SKIPPED: &[&str] = &[".git", "target", "kontiki-data", "corpus", "artifacts", ".venv"];
@@ -80,13 +80,16 @@ impl Tree {
                 fs::read_dir(&directory).with_context(|| directory.display().to_string())?
             {
                 let entry = entry?;
-                let metadata = entry.metadata()?;
                 if SKIPPED.iter().any(|skipped| entry.file_name() == *skipped) {
                     continue;
-                } else if metadata.is_dir() {
-                    directories.push(entry.path());
+                }
+                // A link to a file counts as that file.
+                let path = entry.path();
+                let metadata = fs::metadata(&path).with_context(|| path.display().to_string())?;
+                if entry.file_type()?.is_dir() {
+                    directories.push(path);
                 } else if metadata.is_file() {
-                    files.push(read_file(root, &entry.path(), &metadata)?);
+                    files.push(read_file(root, &path, &metadata)?);
                 }
             }
         }
@@ -100,21 +103,28 @@ impl Tree {
         files.map(|file| (&*file.path, file.text())).collect()
     }
 
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &str> {
+        self.files.iter().map(|file| &*file.path)
+    }
+
+    pub(crate) fn text_of(&self, path: &str) -> Option<&str> {
+        self.get(path).map(Source::text)
+    }
+
     fn get(&self, path: &str) -> Option<&Source> {
         self.files.iter().find(|file| file.path == path)
     }
 
     /// The directory of each crate under `crates/`, by the directory's name.
     pub(crate) fn crates(&self) -> BTreeMap<&str, &str> {
-        let paths = self.files.iter().map(|file| &*file.path);
-        let manifests = paths.filter(|path| path.starts_with("crates/"));
+        let manifests = self.paths().filter(|path| path.starts_with("crates/"));
         let directories = manifests.filter_map(|path| path.strip_suffix("/Cargo.toml"));
         let named = directories.filter_map(|path| Some((path.rsplit_once('/')?.1, path)));
         named.collect()
     }
 
     #[cfg(test)]
-    fn of(files: &[(&str, &str)]) -> Self {
+    pub(crate) fn of(files: &[(&str, &str)]) -> Self {
         let file = |(path, text): &(&str, &str)| Source {
             path: (*path).to_owned(),
             text: Some((*text).to_owned()),
@@ -159,7 +169,6 @@ const CHECKS: &[fn(&Tree, &mut Report)] = &[
     files::check_places,
     cycles::check,
     layers::check,
-    layers::check_database,
     manifests::check,
     manifests::check_core_lints,
     markdown::check,

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use xtask::sh;
 
 use super::Program;
 use super::stage::{EPOCH, Stage, output};
-use crate::sh;
 
 const CONFIGURATION: &str = "etc/kontiki/kontiki.toml";
 

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use serde::Deserialize;
+use xtask::sh;
 
 use super::stage::output;
-use crate::sh;
 
 pub(super) const FILE_NAME: &str = "LICENSE-THIRD-PARTY";
 

@@ -6,8 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-
-use crate::sh;
+use xtask::sh;
 
 /// The modification time of every packaged file, so that the same inputs give the same bytes.
 pub(super) const EPOCH: &str = "1767225600";

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use rustix::fs::{StatVfsMountFlags, statvfs};
+use xtask::sh;
 
 use crate::runner::discover::Test;
 use crate::runner::policy;
-use crate::sh;
 
 /// A tmpfs, on which `fsync` costs nothing and no test waits for another's writes.
 const MEMORY: &str = "/dev/shm";

@@ -8,8 +8,9 @@ use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use xtask::sh;
 
-use crate::{ci, sh};
+use crate::ci;
 
 const DOCTESTS: sh::Cargo<'_> =
     sh::Cargo { args: &["test", "--quiet", "--workspace", "--doc"], env: &[] };

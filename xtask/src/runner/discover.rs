@@ -6,8 +6,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
 use serde::Deserialize;
-
-use crate::sh;
+use xtask::sh;
 
 /// One `#[test]` function.
 #[derive(Debug, Default)]
@@ -101,4 +100,29 @@ fn output(command: &mut Command) -> Result<String> {
     let output = output.with_context(|| format!("cannot run {command:?}"))?;
     ensure!(output.status.success(), "{command:?}: {}", output.status);
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// The libraries that the tests of this selection need, each with its enabled features.
+    fn libraries(selection: &str) -> BTreeSet<String> {
+        let mut tree = sh::command(sh::cargo());
+        tree.args(["tree", "--offline", "--prefix=none", "--format={lib} {p} {f}", selection]);
+        let tree = output(tree.current_dir(sh::root())).unwrap();
+        let libraries = tree.lines().filter(|it| it.starts_with(|it| it != ' '));
+        let libraries = libraries.filter(|it| !it.starts_with("xtask "));
+        libraries.map(|it| it.trim_end_matches(" (*)").to_owned()).collect()
+    }
+
+    #[test]
+    fn the_package_features_enables_what_the_workspace_does() {
+        let (all, enabled) = (libraries("--workspace"), libraries("--package=features"));
+        assert!(all.iter().any(|it| it.starts_with("tokio ")));
+        let different: Vec<_> = all.symmetric_difference(&enabled).collect();
+        assert!(different.is_empty(), "edit xtask/features/Cargo.toml: {different:#?}");
+    }
 }

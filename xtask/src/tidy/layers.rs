@@ -1,161 +1,129 @@
-//! The architecture as a table: which crate may use which, directly.
-//!
-//! A crate may depend only on lower layers. Every external dependency is listed too, so that a new
-//! one shows up in review. ARCHITECTURE.md gives the reasons.
+//! The architecture as rules about which crate may depend on which. ARCHITECTURE.md has the reasons.
 
-mod table;
+use std::collections::BTreeMap;
 
-use std::collections::BTreeSet;
+use crate::tidy::{CORES, Report, Tree};
 
-use self::table::LAYERS;
-use crate::tidy::{Report, Tree};
+/// The folders of `crates/`, from the lowest layer to the highest. A crate may use its own folder
+/// and the lower layers.
+const LAYERS: [&[&str]; 4] = [&["base"], &["db"], &["compute", "geo", "net"], &["apps"]];
 
-/// What one crate may depend on directly, from the lowest layer to the highest.
-#[derive(Debug)]
-struct Layer {
-    name: &'static str,
-    /// In `[dependencies]` and `[build-dependencies]`, separated by spaces.
-    uses: &'static str,
-    /// Besides those, in `[dev-dependencies]`.
-    tests_use: &'static str,
-}
+/// Dependencies on a higher layer.
+const UPWARD: [(&str, &str); 3] = [
+    // Redis's key patterns.
+    ("accounts", "kv-core"),
+    // Every service's command line can connect to a cluster.
+    ("cli-base", "kv-client"),
+    // `geo serve` can host the game.
+    ("geo-cli", "mud"),
+];
 
-/// The test fixtures, which the tests of any crate may use.
-const TESTKIT: &str = "testkit";
+/// What a core may use besides other cores. None of these does I/O or reads a clock.
+const PURE: &str = "argon2 base64 bytes chacha20 chacha20poly1305 crc crc32c foldhash futures-util \
+    hex html-escape libm lz4_flex miner-kernels serde serde_json sha2 smallvec snow thiserror toml \
+    unicode-normalization unicode-security xxhash-rust";
 
-/// The binary with only the database. It exists for its short build.
-const DATABASE_BINARY: &str = "kontiki-db";
+/// This simulator runs the actors that a server runs, not only the cores.
+const ACTOR_SIMULATOR: (&str, &str) = ("geo-sim", "actors geo parking_lot tokio");
 
-/// The folders of `crates/` whose crates that binary may use.
-const DATABASE_FOLDERS: [&str; 2] = ["crates/base/", "crates/db/"];
+const FRONTENDS: [&str; 4] = ["kv-grpc", "kv-http", "kv-line", "kv-resp"];
 
 pub(crate) fn check(tree: &Tree, report: &mut Report) {
-    let members = tree
-        .crates()
-        .into_iter()
-        .map(|(name, directory)| (name, format!("{directory}/Cargo.toml")));
-    for (name, path) in members.chain([("xtask", "xtask/Cargo.toml".to_owned())]) {
-        let Some(file) = tree.get(&path) else {
+    let crates = tree.crates();
+    let folders = crates.iter().filter_map(|(name, path)| Some((*name, path.split('/').nth(1)?)));
+    let folders: BTreeMap<_, _> = folders.collect();
+    for (name, directory) in crates {
+        let path = format!("{directory}/Cargo.toml");
+        if layer_of(folders[name]).is_none() {
+            report.add(&path, 0, format!("is in no layer: move it to one of {LAYERS:?}"));
             continue;
-        };
-        let Some(layer) = LAYERS.iter().find(|layer| layer.name == name) else {
-            report.add(&path, 0, "is in no layer: add it to xtask/src/tidy/layers/table.rs");
-            continue;
-        };
-        check_manifest(layer, &path, file.text(), report);
-    }
-}
-
-/// The database's binary uses no other service, not even indirectly.
-pub(crate) fn check_database(tree: &Tree, report: &mut Report) {
-    let used = used_by(DATABASE_BINARY);
-    for (name, directory) in tree.crates() {
-        let is_allowed = DATABASE_FOLDERS.iter().any(|it| directory.starts_with(it));
-        if used.contains(name) && !is_allowed {
-            let text = format!("{DATABASE_BINARY} depends on it, and may use only base/ and db/");
-            report.add(&format!("{directory}/Cargo.toml"), 0, text);
         }
-    }
-}
-
-/// A crate and all that the table lets it use, directly or not.
-fn used_by(name: &'static str) -> BTreeSet<&'static str> {
-    let mut used = BTreeSet::from([name]);
-    // Arrows point down, so one pass from the top is enough.
-    for layer in LAYERS.iter().rev() {
-        if used.contains(layer.name) {
-            used.extend(layer.uses.split_whitespace());
-        }
-    }
-    used
-}
-
-fn check_manifest(layer: &Layer, path: &str, text: &str, report: &mut Report) {
-    // A manifest that does not parse is reported by the check of manifests.
-    let Ok(manifest) = text.parse::<toml::Table>() else {
-        return;
-    };
-    for (section, may_test) in
-        [("dependencies", false), ("build-dependencies", false), ("dev-dependencies", true)]
-    {
-        let Some(found) = manifest.get(section).and_then(toml::Value::as_table) else {
-            continue;
-        };
-        for name in found.keys() {
-            let name = name.as_str();
-            let has = |names: &str| names.split(' ').any(|it| it == name);
-            let in_tests = may_test && (name == TESTKIT || has(layer.tests_use));
-            if !has(layer.uses) && !in_tests {
-                let line = text.lines().position(|line| line.starts_with(name));
-                let text = format!(
-                    "`{name}` is not allowed in [{section}] of {}: say why in xtask/src/tidy/layers/table.rs",
-                    layer.name
-                );
-                report.add(path, line.map_or(0, |line| line + 1), text);
+        let text = tree.text_of(&path).unwrap_or("");
+        // `manifests::check` reports one that is invalid.
+        let manifest = text.parse::<toml::Table>().unwrap_or_default();
+        let sections = ["dependencies", "build-dependencies"].into_iter();
+        let sections = sections.filter_map(|it| manifest.get(it)?.as_table());
+        for used in sections.flat_map(toml::Table::keys) {
+            if let Some(rule) = broken_rule(name, used, &folders) {
+                let line = text.lines().position(|line| line.starts_with(used));
+                let text = format!("{name} must not use `{used}`: {rule}");
+                report.add(&path, line.map_or(0, |line| line + 1), text);
             }
         }
     }
+}
+
+fn layer_of(folder: &str) -> Option<usize> {
+    LAYERS.iter().position(|it| it.contains(&folder))
+}
+
+/// The rule that forbids this dependency outside tests, if there is one.
+fn broken_rule(name: &str, used: &str, folders: &BTreeMap<&str, &str>) -> Option<&'static str> {
+    let is_in = |names: &str| names.split(' ').any(|it| it == used);
+    let is_pure = CORES.contains(&used)
+        || is_in(PURE)
+        || name == ACTOR_SIMULATOR.0 && is_in(ACTOR_SIMULATOR.1);
+    let is_upward = folders.get(used).is_some_and(|folder| {
+        *folder != folders[name] && layer_of(folder) >= layer_of(folders[name])
+    });
+    let is_server = used == "kv-node" || used == "kv" || FRONTENDS.contains(&used);
+    let rules = [
+        (CORES.contains(&name) && !is_pure, "a core uses only cores and pure libraries"),
+        (
+            is_upward && !UPWARD.contains(&(name, used)),
+            "a crate uses only its own folder and the lower layers",
+        ),
+        (FRONTENDS.contains(&name) && FRONTENDS.contains(&used), "no frontend uses another"),
+        (name == "kv-client" && is_server, "the client links none of the server"),
+        (used == "raft-planted" && name != "lab", "no server may link planted bugs"),
+        (used == "testkit" || used == "fuzz-bodies", "it is for tests only"),
+    ];
+    rules.into_iter().find(|(is_broken, _)| *is_broken).map(|(_, rule)| rule)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn run(tree: &Tree) -> Vec<String> {
+    fn findings(directory: &str, section: &str, used: &str) -> Vec<String> {
+        let path = format!("crates/{directory}/Cargo.toml");
+        let manifest = format!("[{section}]\nbytes.workspace = true\n{used}.workspace = true\n");
+        let others = ["base/stdx", "db/kv-line", "geo/geo", "net/lsp"];
+        let others = others.map(|it| format!("crates/{it}/Cargo.toml"));
+        let mut files: Vec<_> = others.iter().map(|it| (it.as_str(), "")).collect();
+        files.push((&path, &manifest));
         let mut report = Report::default();
-        check(tree, &mut report);
+        check(&Tree::of(&files), &mut report);
         report.lines()
     }
 
     #[test]
-    fn a_core_that_reaches_for_a_runtime_is_found() {
-        let manifest = "[dependencies]\nbytes.workspace = true\ntokio.workspace = true\n";
-        let lines = run(&Tree::of(&[("crates/raft/Cargo.toml", manifest)]));
-        assert_eq!(
-            lines,
-            [
-                "crates/raft/Cargo.toml:3: `tokio` is not allowed in [dependencies] of raft: say why in \
-              xtask/src/tidy/layers/table.rs"
-            ]
-        );
+    fn each_rule_is_enforced_outside_tests() {
+        for (directory, used, rule) in [
+            ("db/raft", "tokio", "a core uses only"),
+            ("db/kontiki-db", "geo", "its own folder and the lower layers"),
+            ("compute/kmeans", "lsp", "its own folder and the lower layers"),
+            ("db/kv-resp", "kv-line", "no frontend uses another"),
+            ("db/kv-client", "kv-node", "none of the server"),
+            ("db/kv-node", "raft-planted", "planted bugs"),
+            ("db/kv-node", "testkit", "for tests only"),
+        ] {
+            let lines = findings(directory, "dependencies", used);
+            assert_eq!(lines.len(), 1, "{directory} {used}: {lines:?}");
+            assert!(lines[0].contains("Cargo.toml:3: ") && lines[0].contains(rule), "{lines:?}");
+            assert_eq!(findings(directory, "dev-dependencies", used), [""; 0]);
+        }
     }
 
     #[test]
-    fn test_dependencies_are_for_tests_only() {
-        let allowed = "[dev-dependencies]\nsim.workspace = true\n";
-        assert_eq!(run(&Tree::of(&[("crates/raft/Cargo.toml", allowed)])), [""; 0]);
-        let refused = "[dependencies]\nsim.workspace = true\n";
-        assert_eq!(run(&Tree::of(&[("crates/raft/Cargo.toml", refused)])).len(), 1);
+    fn a_crate_may_use_its_own_folder_and_lower_layers() {
+        for (directory, used) in [("db/raft", "stdx"), ("net/miner", "lsp"), ("apps/mud", "geo")] {
+            assert_eq!(findings(directory, "dependencies", used), [""; 0]);
+        }
     }
 
     #[test]
     fn a_crate_in_no_layer_is_found() {
-        let lines = run(&Tree::of(&[("crates/new/Cargo.toml", "")]));
-        assert_eq!(lines.len(), 1, "{lines:?}");
-    }
-
-    #[test]
-    fn a_service_that_the_database_binary_uses_indirectly_is_found() {
-        let tree = Tree::of(&[
-            ("crates/db/kv-node/Cargo.toml", ""),
-            ("crates/geo/raft/Cargo.toml", ""),
-            ("crates/geo/geo/Cargo.toml", ""),
-        ]);
-        let mut report = Report::default();
-        check_database(&tree, &mut report);
-        let lines = report.lines();
-        assert_eq!(lines.len(), 1, "{lines:?}");
-        assert!(lines[0].starts_with("crates/geo/raft/"), "{lines:?}");
-    }
-
-    #[test]
-    fn arrows_between_our_crates_point_down() {
-        for (at, layer) in LAYERS.iter().enumerate() {
-            for other in layer.uses.split(' ') {
-                let below = LAYERS[..at].iter().any(|lower| lower.name == other);
-                let ours = LAYERS.iter().any(|any| any.name == other);
-                assert!(below || !ours, "{} uses {other}, which is above it", layer.name);
-            }
-        }
+        assert_eq!(findings("new/new", "dependencies", "stdx").len(), 1);
     }
 }

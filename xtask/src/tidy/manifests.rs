@@ -4,6 +4,7 @@ use crate::tidy::{Report, Tree};
 
 /// Keys that every member takes from the workspace.
 const INHERITED: &[&str] = &["version", "edition", "rust-version", "license", "publish"];
+const CORE_LINTS: &str = "crates/clippy-core.toml";
 /// The pure crates, which run in simulations and so must not read a clock.
 pub(crate) const CORES: &[&str] = &[
     "geo-core",
@@ -37,8 +38,9 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
         let Some(directory) = file.path.strip_suffix("/Cargo.toml") else {
             continue;
         };
-        if directory == "xtask" || directory.starts_with("crates/") {
+        if directory.starts_with("xtask") || directory.starts_with("crates/") {
             let name = directory.rsplit('/').next().unwrap_or(directory);
+            let name = if directory == "xtask/bench" { "xtask-bench" } else { name };
             check_member(name, &file.path, file.text(), report);
         }
     }
@@ -84,21 +86,13 @@ fn check_member(name: &str, path: &str, text: &str, report: &mut Report) {
     }
 }
 
-/// Clippy takes the nearest `clippy.toml` and merges nothing, so the cores carry copies of
-/// one file; a copy that drifts would let a clock into a core.
+/// Clippy takes the nearest `clippy.toml` and merges nothing, so each core has a link to one file.
 pub(crate) fn check_core_lints(tree: &Tree, report: &mut Report) {
     let crates = tree.crates();
-    let directories = CORES.iter().filter_map(|name| crates.get(name));
-    let paths: Vec<_> = directories.map(|it| format!("{it}/clippy.toml")).collect();
-    let first = paths.first().and_then(|path| tree.get(path));
-    for path in &paths {
-        match (tree.get(path), first) {
-            (None, _) => report.add(path, 0, "a core without clippy.toml: copy another core's"),
-            (Some(file), Some(first)) if file.text() != first.text() => {
-                let text = format!("differs from {}: they are copies", first.path);
-                report.add(path, 0, text);
-            }
-            _ => {}
+    for directory in CORES.iter().filter_map(|name| crates.get(name)) {
+        let path = format!("{directory}/clippy.toml");
+        if tree.text_of(&path).is_none_or(|it| Some(it) != tree.text_of(CORE_LINTS)) {
+            report.add(&path, 0, format!("must be a symbolic link to {CORE_LINTS}"));
         }
     }
 }
@@ -154,6 +148,7 @@ mod tests {
     fn the_cores_share_one_clippy_toml() {
         let mut report = Report::default();
         let tree = Tree::of(&[
+            (CORE_LINTS, "x = 1"),
             ("crates/geo-core/Cargo.toml", ""),
             ("crates/raft/Cargo.toml", ""),
             ("crates/geo-core/clippy.toml", "x = 1"),
@@ -164,8 +159,8 @@ mod tests {
         assert_eq!(
             report.lines(),
             [
-                "crates/raft/clippy.toml:0: differs from crates/geo-core/clippy.toml: they are copies",
-                "crates/sim/clippy.toml:0: a core without clippy.toml: copy another core's",
+                "crates/raft/clippy.toml:0: must be a symbolic link to crates/clippy-core.toml",
+                "crates/sim/clippy.toml:0: must be a symbolic link to crates/clippy-core.toml",
             ]
         );
     }

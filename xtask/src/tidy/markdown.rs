@@ -16,10 +16,8 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
         for &line in titles.iter().skip(1) {
             report.add(&file.path, line, "a second title: use `##`");
         }
-        for (number, line) in prose {
-            for target in link_targets(line) {
-                check_link(tree, &file.path, number, target, report);
-            }
+        for (number, target) in links_of(file.text()) {
+            check_link(tree, &file.path, number, target, report);
         }
     }
 }
@@ -38,23 +36,32 @@ fn prose_lines(text: &str) -> Vec<(usize, &str)> {
     lines
 }
 
-/// The targets of `[text](target)` in a line.
-fn link_targets(line: &str) -> impl Iterator<Item = &str> {
-    line.split("](").skip(1).filter_map(|rest| rest.split_once(')')).map(|(target, _)| target)
+/// The target of each `[text](target)`, with the number of its line.
+pub(crate) fn links_of(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    prose_lines(text).into_iter().flat_map(|(number, line)| {
+        line.split("](").skip(1).filter_map(move |rest| Some((number, rest.split_once(')')?.0)))
+    })
+}
+
+/// The file and the anchor that a link on the page `path` leads to, unless it is a URL.
+pub(crate) fn resolve<'l>(path: &str, link: &'l str) -> Option<(String, &'l str)> {
+    if link.contains("://") || link.starts_with("mailto:") {
+        return None;
+    }
+    let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+    let file = match file {
+        "" => PathBuf::from(path),
+        file => normal(&Path::new(path).with_file_name(file)),
+    };
+    Some((file.to_string_lossy().into_owned(), anchor))
 }
 
 fn check_link(tree: &Tree, path: &str, line: usize, target: &str, report: &mut Report) {
     if target.contains("utm_") {
         report.add(path, line, "a link with tracking parameters: cut them");
     }
-    if target.contains("://") || target.starts_with("mailto:") {
+    let Some((resolved, anchor)) = resolve(path, target) else {
         return;
-    }
-    let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
-    let base = Path::new(path).parent().unwrap_or_else(|| Path::new(""));
-    let resolved = match file {
-        "" => PathBuf::from(path),
-        file => normal(&base.join(file)),
     };
     let mut files = tree.files.iter();
     let found = files.find(|f| Path::new(&f.path).starts_with(&resolved));

@@ -200,7 +200,7 @@ mod tests {
             ("crates/kv/src/http.rs", tests.as_str(), 0),
             ("crates/kv/tests/it/http.rs", code, 0),
             ("crates/listen/src/listener.rs", code, 0),
-            ("xtask/src/bench.rs", code, 0),
+            ("xtask/src/ci.rs", code, 0),
         ] {
             let lines = run(check_listeners, path, text);
             assert_eq!(lines.len(), found, "{path}: {lines:?}");

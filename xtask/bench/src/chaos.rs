@@ -1,0 +1,129 @@
+//! `cargo xtask chaos`: fault injection into a cluster of real processes, with clients at every
+//! frontend.
+//!
+//! The run itself is a test of the `kontiki` package, which the suite runs for some seconds. Here
+//! it runs for minutes, in namespaces that give each node its own network, disk and clock.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context as _, Result};
+use clap::Args;
+use xtask::sh;
+
+use crate::report;
+
+const TEST: &str = "chaos::every_answer_can_be_explained_whatever_breaks";
+/// The `unshare` flags that isolate the test, so that its mounts, links and processes are removed
+/// however it ends.
+const NAMESPACES: [&str; 6] =
+    ["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
+const TITLE: &str = "Fault injection";
+const TITLE_OF_GROUPS: &str = "Fault injection during slot migration";
+const TITLE_OF_READ_LEASES: &str = "Fault injection with read leases";
+
+/// Arguments of `cargo xtask chaos`.
+#[derive(Args, Debug)]
+pub(crate) struct ChaosArgs {
+    /// How long faults are injected.
+    #[arg(long, default_value_t = 2.0, value_parser = minutes)]
+    minutes: f64,
+    /// Seeds the fault schedule and the clients' requests.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// How many nodes.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
+    nodes: u16,
+    /// With more than one, slots move between the groups all the time, and a member is drained before it is replaced.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
+    groups: u16,
+    /// The lease policy; the cluster's default if omitted.
+    #[arg(long, value_parser = ["promised", "off", "wait-out", "log", "everywhere"])]
+    lease: Option<String>,
+    /// Write nothing under docs/.
+    #[arg(long)]
+    dry: bool,
+}
+
+fn minutes(text: &str) -> Result<f64, String> {
+    match text.parse() {
+        Ok(minutes) if (0.1..=1_440.0).contains(&minutes) => Ok(minutes),
+        _ => Err("a number from 0.1 to 1440".to_owned()),
+    }
+}
+
+/// Runs the test, and writes its results to docs/benchmarks.
+pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
+    let directory = sh::root().join("target/chaos").join(args.seed.to_string());
+    if directory.exists() {
+        fs::remove_dir_all(&directory).with_context(|| directory.display().to_string())?;
+    }
+    fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
+    let place = directory.to_str();
+    let place = place.with_context(|| format!("{} is not text", directory.display()))?;
+    let cargo = sh::cargo();
+    let test = ["test", "--quiet", "--package", "kontiki", "--test", "it"];
+    sh::run_cargo(&[&test[..], &["--no-run"]].concat(), &[])?;
+
+    let alone = sh::have("unshare", &[&NAMESPACES[..], &["true"]].concat());
+    if !alone {
+        println!(
+            "no namespaces, which need root and `unshare`: all nodes share a network, a disk and a clock, without faults"
+        );
+    }
+    let seconds = format!("{:.0}", args.minutes * 60.0);
+    let (seed, nodes) = (args.seed.to_string(), args.nodes.to_string());
+    let groups = args.groups.to_string();
+    let mut env = vec![
+        ("KONTIKI_CHAOS_SECONDS", seconds.as_str()),
+        ("KONTIKI_CHAOS_SEED", &seed),
+        ("KONTIKI_CHAOS_NODES", &nodes),
+        ("KONTIKI_CHAOS_GROUPS", &groups),
+        ("KONTIKI_CHAOS_DIRECTORY", place),
+    ];
+    env.extend(args.lease.as_deref().map(|it| ("KONTIKI_CHAOS_LEASE", it)));
+    let run = [&test[..], &["--", TEST, "--exact", "--nocapture"]].concat();
+    let result = if alone {
+        env.push(("KONTIKI_CHAOS_ALONE", "1"));
+        let words = [&NAMESPACES[..], &[cargo.as_str()], &run].concat();
+        sh::run("unshare", &words, &env)
+    } else {
+        sh::run(&cargo, &run, &env)
+    };
+    println!("the history and the logs of the nodes: {place}");
+    result?;
+    if args.dry {
+        return Ok(());
+    }
+    save(args, &directory, alone)
+}
+
+/// Saves the results. `alone` is true if the nodes ran in separate namespaces.
+fn save(args: &ChaosArgs, directory: &Path, alone: bool) -> Result<()> {
+    let ChaosArgs { seed, nodes, groups, .. } = args;
+    let seconds = (args.minutes * 60.0).round();
+    let summary = directory.join("summary.md");
+    let summary = fs::read_to_string(&summary).with_context(|| summary.display().to_string())?;
+    let lease = args.lease.as_ref().map(|it| format!(" --lease {it}"));
+    let command = format!(
+        "cargo xtask chaos --minutes {} --seed {seed} --nodes {nodes} --groups {groups}{}",
+        args.minutes,
+        lease.unwrap_or_default()
+    );
+    let machines = if alone { ", each with its own faulty network, disk and clock" } else { "" };
+    let title = if args.lease.as_deref() == Some("everywhere") {
+        TITLE_OF_READ_LEASES
+    } else if args.groups > 1 {
+        TITLE_OF_GROUPS
+    } else {
+        TITLE
+    };
+    let section = format!(
+        "## {title}\n\n\
+        {nodes} real nodes{machines}, and two clients of each kind for {seconds} s\n\
+        ([how](../internals/simulation.md#real-processes)). The history was linearizable.\n\n\
+        {summary}\nCommand: `{command}`. {}\n",
+        report::circumstances()
+    );
+    report::save_section(title, &section, TITLE)
+}

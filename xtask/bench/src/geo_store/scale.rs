@@ -1,0 +1,318 @@
+//! One region beside one Valkey, through the Redis protocol: memory, restart time and throughput.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, Read as _, Write as _};
+use std::net::{Ipv4Addr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use xtask::sh;
+
+use crate::measure::{RedisLoad, Tools};
+use crate::process::{Server, resident_bytes};
+use crate::report::{Row, Table, median, number};
+use crate::systems::{clean, free_ports};
+use crate::{BenchArgs, build_kontiki, version_of};
+
+const VALKEY: &str = "valkey-server";
+const VALUE_BYTES: u32 = 100;
+/// Keys in one pipeline while a server is filled or verified.
+const BATCH_KEYS: u64 = 1_000;
+/// A prime, so that its multiples visit every key once, in a scattered order.
+const STRIDE: u64 = 611_953;
+/// The pause before memory is measured, for checkpoints and AOF rewrites to end.
+const REST: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+enum System {
+    /// With this many actors.
+    Kontiki(u8),
+    Valkey,
+}
+
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+enum Figure {
+    Memory,
+    MemoryAfterLoad,
+    Restart,
+    RestartGrowth,
+    /// Of a command, with or without fsync.
+    Rate(&'static str, bool),
+    Cpu(&'static str, bool),
+    P99(&'static str, bool),
+}
+
+struct Bench {
+    kontiki: PathBuf,
+    systems: Vec<System>,
+    tools: Tools,
+    directory: PathBuf,
+    port: u16,
+    keys: u64,
+    samples: BTreeMap<(System, Figure), Vec<f64>>,
+}
+
+/// Without Valkey, its column is empty.
+pub(super) fn run(args: &BenchArgs, directory: &Path) -> Result<Table> {
+    let mut bench = Bench::new(args, directory)?;
+    for round in 1..=args.rounds {
+        eprintln!("round {round} beside Valkey");
+        // Measure memory once: it hardly varies, and the pauses for it would dominate the run.
+        let with_memory = round == 1;
+        for system in bench.systems.clone() {
+            bench.restart(system)?;
+            bench.load(system, true, with_memory)?;
+            bench.load(system, false, false)?;
+        }
+    }
+    for system in [4, 16, 64].map(System::Kontiki) {
+        let server = bench.start_with_keys(system, true, bench.keys)?;
+        bench.note_memory(system, Figure::Memory, &server);
+    }
+    clean(&bench.directory)?;
+    let rounds = args.rounds;
+    Ok(Table {
+        name: "geo-store-valkey",
+        title: "The geo store beside Valkey",
+        method: bench.method(),
+        rows: bench.rows(),
+        command: format!("cargo xtask bench geo-store --beside-valkey --rounds {rounds}"),
+    })
+}
+
+/// The rows of the summary. Only throughput with fsync is measured.
+pub(super) fn headlines(args: &BenchArgs, directory: &Path) -> Result<Vec<Row>> {
+    let mut bench = Bench::new(args, directory)?;
+    for _ in 0..args.rounds {
+        for system in bench.systems.clone() {
+            bench.load(system, true, false)?;
+        }
+    }
+    clean(&bench.directory)?;
+    Ok(bench.rows())
+}
+
+impl Bench {
+    fn new(args: &BenchArgs, directory: &Path) -> Result<Self> {
+        ensure!(
+            sh::have("redis-benchmark", &["--version"]),
+            "redis-benchmark is not installed: it is in Debian's redis-tools"
+        );
+        let mut systems = vec![System::Kontiki(1)];
+        if sh::have(VALKEY, &["--version"]) {
+            systems.push(System::Valkey);
+        } else {
+            eprintln!("skip: {VALKEY} is not in PATH");
+        }
+        let kontiki = build_kontiki()?;
+        Ok(Self {
+            tools: Tools::new(kontiki.clone()),
+            kontiki,
+            systems,
+            directory: directory.join("data"),
+            port: free_ports()?,
+            keys: if args.quick { 100_000 } else { 1_000_000 },
+            samples: BTreeMap::new(),
+        })
+    }
+
+    fn note(&mut self, system: System, figure: Figure, value: f64) {
+        eprintln!("  {system:?} {figure:?}: {value:.2}");
+        let samples = self.samples.entry((system, figure)).or_default();
+        samples.push(value);
+    }
+
+    fn note_memory(&mut self, system: System, figure: Figure, server: &Server) {
+        thread::sleep(REST);
+        self.note(system, figure, resident_bytes(&server.pids()) as f64 / 1e6);
+    }
+
+    /// Starts a server on the directory as it is, and waits until `is_ready` succeeds.
+    fn start(
+        &self,
+        system: System,
+        is_durable: bool,
+        is_ready: impl Fn() -> io::Result<()>,
+    ) -> Result<Server> {
+        let mut command;
+        if let System::Kontiki(actors) = system {
+            command = Command::new(&self.kontiki);
+            command
+                .args(["geo", "serve", "--actors", &actors.to_string()])
+                .args(["--port", &(self.port + 1).to_string()])
+                .args(["--resp-listen", &format!("127.0.0.1:{}", self.port)]);
+            if is_durable {
+                command.arg("--data-dir").arg(self.directory.join("geo"));
+            }
+        } else {
+            command = Command::new(VALKEY);
+            command
+                .args(["--port", &self.port.to_string(), "--bind", "127.0.0.1"])
+                .args(["--save", "", "--appendfsync", "always"])
+                .args(["--appendonly", if is_durable { "yes" } else { "no" }])
+                .arg("--dir")
+                .arg(&self.directory);
+        }
+        let log = self.directory.with_extension("log");
+        let mut server = Server::start(&mut command, &log)?;
+        let started = Instant::now();
+        while let Err(error) = is_ready() {
+            ensure!(
+                !server.has_ended()? && started.elapsed() < START_TIMEOUT,
+                "{system:?} is not ready ({error}): see {}",
+                log.display()
+            );
+            thread::sleep(Duration::from_millis(5));
+        }
+        Ok(server)
+    }
+
+    fn start_with_keys(&self, system: System, is_durable: bool, keys: u64) -> Result<Server> {
+        clean(&self.directory)?;
+        fs::create_dir_all(&self.directory)?;
+        let server = self.start(system, is_durable, || set(self.port, 1))?;
+        set(self.port, keys)?;
+        Ok(server)
+    }
+
+    fn restart(&mut self, system: System) -> Result<()> {
+        let seconds = |keys| {
+            drop(self.start_with_keys(system, true, keys)?);
+            let started = Instant::now();
+            let _server = self.start(system, true, || verify(self.port, 1))?;
+            let seconds = started.elapsed().as_secs_f64();
+            verify(self.port, keys)?;
+            anyhow::Ok(seconds)
+        };
+        let (tenth, all) = (seconds(self.keys / 10)?, seconds(self.keys)?);
+        self.note(system, Figure::Restart, all);
+        self.note(system, Figure::RestartGrowth, all / tenth);
+        Ok(())
+    }
+
+    fn load(&mut self, system: System, is_durable: bool, with_memory: bool) -> Result<()> {
+        let server = self.start_with_keys(system, is_durable, self.keys)?;
+        if with_memory {
+            self.note_memory(system, Figure::Memory, &server);
+        }
+        for command in ["set", "get"] {
+            let load = RedisLoad {
+                command,
+                clients: 50,
+                pipeline: 64,
+                requests: 3 * self.keys,
+                keys: self.keys,
+                value_bytes: VALUE_BYTES,
+            };
+            let sample = self.tools.redis_benchmark(&server.pids(), self.port, &load)?;
+            self.note(system, Figure::Rate(command, is_durable), sample.per_second);
+            self.note(system, Figure::Cpu(command, is_durable), sample.cpu_us);
+            self.note(system, Figure::P99(command, is_durable), sample.p99_us / 1e3);
+        }
+        if with_memory {
+            self.note_memory(system, Figure::MemoryAfterLoad, &server);
+        }
+        Ok(())
+    }
+
+    fn rows(&self) -> Vec<Row> {
+        let pair = |actors, figure| {
+            let of = |system| median(self.samples.get(&(system, figure))?.clone());
+            (of(System::Kontiki(actors)), of(System::Valkey))
+        };
+        let mut rows = Vec::new();
+        for (what, actors, figure) in [
+            ("memory, 1 actor", 1, Figure::Memory),
+            ("memory, 4 actors", 4, Figure::Memory),
+            ("memory, 16 actors", 16, Figure::Memory),
+            ("memory, 64 actors", 64, Figure::Memory),
+            ("memory after the load, 1 actor", 1, Figure::MemoryAfterLoad),
+        ] {
+            let mut row = Row::at_most(what, pair(actors, figure), "Valkey", "MB");
+            "<= 2.0 x".clone_into(&mut row.aim);
+            row.met = row.ratio.map(|ratio| ratio <= 2.0);
+            rows.push(row);
+        }
+        rows.push(Row::at_most("restart", pair(1, Figure::Restart), "Valkey", "s").reported());
+        let what = "restart, relative to a tenth of the keys";
+        let mut row = Row::at_most(what, pair(1, Figure::RestartGrowth), "Valkey", "x");
+        "<= 10".clone_into(&mut row.aim);
+        row.met = row.kontiki.map(|growth| growth <= 10.0);
+        rows.push(row);
+        for (mode, is_durable) in [("fsync on every write", true), ("no persistence", false)] {
+            for command in ["set", "get"] {
+                let what = format!("pipelined {}, {mode}", command.to_uppercase());
+                let rate = pair(1, Figure::Rate(command, is_durable));
+                rows.push(Row::at_least(&what, rate, "Valkey", 1.0));
+                let cpu = pair(1, Figure::Cpu(command, is_durable));
+                rows.push(Row::at_most("CPU time per request", cpu, "Valkey", "us").reported());
+                let p99 = pair(1, Figure::P99(command, is_durable));
+                rows.push(Row::at_most("p99 latency", p99, "Valkey", "ms").reported());
+            }
+        }
+        rows
+    }
+
+    fn method(&self) -> String {
+        let version = version_of(VALKEY, &["--version"]);
+        let version = version.split(' ').find_map(|word| word.strip_prefix("v="));
+        format!(
+            "One region's Redis frontend runs beside one Valkey {}, with {} keys\n\
+             of 16 B and {VALUE_BYTES} B values. Both systems sync every write before they\n\
+             acknowledge it (`--data-dir`; `--appendfsync always`), or have no persistence.\n\
+             The load is redis-benchmark with 50 connections and pipelines of 64. Memory\n\
+             is the resident set {} s after the last request, measured once. A restart\n\
+             follows `kill -9` and ends with the first successful read.",
+            version.unwrap_or("(not installed)"),
+            number(Some(self.keys as f64)),
+            REST.as_secs(),
+        )
+    }
+}
+
+/// A value as a bulk string.
+fn value() -> String {
+    format!("${VALUE_BYTES}\r\n{}\r\n", "v".repeat(VALUE_BYTES as usize))
+}
+
+/// Writes the first `keys` of redis-benchmark's keys.
+fn set(port: u16, keys: u64) -> io::Result<()> {
+    exchange(port, keys, ("*3\r\n$3\r\nSET", &value()), "+OK\r\n")
+}
+
+/// Checks that `set` has written these keys.
+fn verify(port: u16, keys: u64) -> io::Result<()> {
+    exchange(port, keys, ("*2\r\n$3\r\nGET", ""), &value())
+}
+
+/// Sends one command for each key, and checks that each gets `reply`.
+fn exchange(port: u16, keys: u64, (head, tail): (&str, &str), reply: &str) -> io::Result<()> {
+    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
+    stream.set_read_timeout(Some(START_TIMEOUT))?;
+    let (mut request, mut buffer) = (Vec::new(), vec![0; 1 << 16]);
+    for first in (0..keys).filter(|number| number % BATCH_KEYS == 0) {
+        let mut expected = Vec::new();
+        request.clear();
+        for number in first..keys.min(first + BATCH_KEYS) {
+            let key = number * STRIDE % keys;
+            write!(request, "{head}\r\n$16\r\nkey:{key:012}\r\n{tail}")?;
+            expected.extend_from_slice(reply.as_bytes());
+        }
+        stream.write_all(&request)?;
+        let mut rest = &expected[..];
+        while !rest.is_empty() {
+            let count = stream.read(&mut buffer)?;
+            let after = rest.strip_prefix(&buffer[..count]).filter(|_| count > 0);
+            rest = after.ok_or_else(|| {
+                let text = String::from_utf8_lossy(&buffer[..count.min(200)]);
+                io::Error::other(format!("unexpected reply: {text:?}"))
+            })?;
+        }
+    }
+    Ok(())
+}
