@@ -91,6 +91,7 @@ impl FjallEngine {
     ) -> Result<LogIndex, EngineError> {
         self.recover_from_full_disk(state)?;
         self.renew();
+        self.limit_runs(state)?;
         self.check_room(self.state.read().store.dirty_bytes)?;
         loop {
             let Some(cut) = self.cut(state) else {

@@ -1,5 +1,5 @@
 //! Full compaction, which returns the space of deleted records to the file system, and recovery
-//! from a compaction that ran out of space.
+//! from a compaction that ran out of space. Also the bound on checkpoints that are not compacted.
 //!
 //! The LSM compacts only when checkpoints pile up, and keeps the tables that a compaction replaced
 //! until the next one. Without further writes it would keep deleted records forever.
@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use fjall::AbstractTree as _;
 
-use crate::disk::Disk;
+use crate::disk::{Disk, Merge, RUNS_MAX};
 use crate::error::EngineError;
 use crate::fjall_engine::{CheckpointState, FjallEngine};
 use crate::paced_sync::PacedSync;
@@ -19,6 +19,13 @@ use crate::paced_sync::PacedSync;
 /// A background compaction that ran out of space is retried once free space has grown by a quarter
 /// and by this much.
 const RETRY_FREE_BYTES_MIN: u64 = 4 << 20;
+
+/// While background compaction is paused, runs are merged once there are this many. With three
+/// times as many as one merge takes, large runs are rarely among them.
+const RUNS_MERGED_MIN: usize = 48;
+
+/// The compactions that a checkpoint runs at [`RUNS_MAX`]. Lower levels may have their turn first.
+const COMPACTIONS_MAX: usize = 64;
 
 impl FjallEngine {
     /// See [`crate::Engine::compact`].
@@ -74,16 +81,7 @@ impl FjallEngine {
         }
         // Measured first, because the space of deleted tables returns only gradually.
         let free = self.free_bytes().unwrap_or(0) + disk.unused_table_bytes();
-        disk.reopen(&self.options).map_err(|error| match error {
-            // Fatal: there is nothing left to read from.
-            EngineError::DiskFull { path, .. } => EngineError::File {
-                action: "reopen the LSM in",
-                path,
-                source: std::io::ErrorKind::StorageFull.into(),
-            },
-            error => error,
-        })?;
-        state.has_leftovers = false;
+        self.reopen(disk, state)?;
         if has_failed {
             let needed = free + free / 4 + RETRY_FREE_BYTES_MIN;
             // On a disk with room for a copy of everything, the cause was something else.
@@ -96,6 +94,89 @@ impl FjallEngine {
             );
         }
         Ok(())
+    }
+
+    fn reopen(&self, disk: &mut Disk, state: &mut CheckpointState) -> Result<(), EngineError> {
+        disk.reopen(&self.options).map_err(|error| match error {
+            // Fatal: there is nothing left to read from.
+            EngineError::DiskFull { path, .. } => EngineError::File {
+                action: "reopen the LSM in",
+                path,
+                source: std::io::ErrorKind::StorageFull.into(),
+            },
+            error => error,
+        })?;
+        state.has_leftovers = false;
+        Ok(())
+    }
+
+    /// Makes room for the run that the next checkpoint adds: waits for a compaction that has fallen
+    /// behind, or merges small runs in place of one that is paused.
+    pub(crate) fn limit_runs(&self, state: &mut CheckpointState) -> Result<(), EngineError> {
+        if self.state.read().store.replaces_disk {
+            return Ok(());
+        }
+        let disk = self.disk();
+        for _ in 0..COMPACTIONS_MAX {
+            if disk.runs() < RUNS_MAX || !disk.compact_now() {
+                break;
+            }
+        }
+        let has_failed = disk.has_compaction_failed();
+        drop(disk);
+        if has_failed {
+            self.recover_from_full_disk(state)?;
+        }
+        while let Some(merge) = self.merge_runs(state)?
+            && self.commit_merge(merge, state)?
+        {}
+        let disk = self.disk();
+        if disk.runs() >= RUNS_MAX {
+            return Err(disk.too_many_runs());
+        }
+        Ok(())
+    }
+
+    /// Merges some runs, if that is due and possible. A failure matters only at [`RUNS_MAX`].
+    fn merge_runs(&self, state: &mut CheckpointState) -> Result<Option<Merge>, EngineError> {
+        let disk = self.disk();
+        // Any further user, such as a snapshot, would keep the LSM from being reopened.
+        let is_shared = Arc::strong_count(&disk) > 2;
+        if disk.resume_at_free_bytes.is_none() || disk.runs() < RUNS_MERGED_MIN || is_shared {
+            return Ok(None);
+        }
+        let merged = disk.merge_runs(|bytes| {
+            self.check_room(bytes)?;
+            state.has_leftovers = true;
+            Ok(())
+        });
+        match merged {
+            Ok(merge) => Ok(Some(merge)),
+            Err(error) if error.is_disk_full() || disk.runs() < RUNS_MAX => {
+                tracing::debug!(%error, "checkpoints cannot be merged yet");
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Switches the LSM to merged runs. Returns whether it has fewer runs now.
+    fn commit_merge(&self, merge: Merge, state: &mut CheckpointState) -> Result<bool, EngineError> {
+        let _between_entries = self.apply_lock.lock();
+        let mut live = self.state.write();
+        let Some(disk) = Arc::get_mut(&mut live.store.disk) else {
+            return Ok(false);
+        };
+        let runs = disk.runs();
+        match disk.commit_merge(merge) {
+            Err(error) if !error.is_disk_full() => return Err(error),
+            _ => self.reopen(disk, state)?,
+        }
+        Ok(disk.runs() < runs)
+    }
+
+    fn disk(&self) -> Arc<Disk> {
+        Arc::clone(&self.state.read().store.disk)
     }
 
     /// The free space of the engine's file system, if it can be determined.

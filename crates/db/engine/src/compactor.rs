@@ -52,6 +52,11 @@ impl Compactor {
         POOL.submit(move || shared.compact() && shared.requests.fetch_sub(1, Ordering::AcqRel) > 1);
     }
 
+    /// Runs the strategy on this thread, after the running compaction. Returns whether it succeeded.
+    pub(crate) fn compact_now(&self) -> bool {
+        self.0.compact()
+    }
+
     /// Whether a compaction has failed, after which no other runs.
     pub(crate) fn has_failed(&self) -> bool {
         self.0.has_failed.load(Ordering::Acquire)
@@ -73,7 +78,8 @@ impl Shared {
             return false;
         }
         let compact = self.compact.lock();
-        let Some(compact) = &*compact else {
+        let has_failed = self.has_failed.load(Ordering::Acquire);
+        let Some(compact) = compact.as_ref().filter(|_| !has_failed) else {
             return false;
         };
         let has_succeeded = compact();

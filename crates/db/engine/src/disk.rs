@@ -13,6 +13,8 @@
 //! that become visible together through one atomic, fsynced update of fjall's manifest. This takes
 //! two thirds of the CPU time of write batches, and correctness does not depend on the journal.
 
+mod manifest;
+mod runs;
 mod sink;
 mod tables;
 
@@ -24,7 +26,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
-use fjall::{Database, Keyspace, Slice};
+use fjall::{AbstractTree as _, Database, Keyspace, Slice};
 use kv_core::StateMachine;
 use kv_core::layout::{
     KIND_DEADLINE, KIND_RECORD, KIND_STATE, KIND_SUMMARY, STATE_SLOT, prefix, split_key,
@@ -32,7 +34,8 @@ use kv_core::layout::{
 };
 use stdx::{LogIndex, Term};
 
-pub(crate) use self::sink::Sink;
+pub(crate) use self::runs::{Merge, RUNS_MAX};
+pub(crate) use self::sink::{STORABLE_KEY_BYTES_MAX, Sink};
 use crate::compactor::Compactor;
 use crate::damage::Damage;
 use crate::deadlines::Deadline;
@@ -204,6 +207,7 @@ impl Disk {
         options: &Options,
     ) -> Result<Self, EngineError> {
         let path = generation_path(dir, generation);
+        runs::repair(&path)?;
         let (database, keyspace) = open_lsm(&path, options)?;
         Ok(Self {
             group: options.group,
@@ -245,6 +249,11 @@ impl Disk {
     /// Whether background compaction ended with an error.
     pub(crate) fn has_compaction_failed(&self) -> bool {
         self.compactor.as_ref().is_some_and(Compactor::has_failed)
+    }
+
+    /// Waits for the running compaction, and runs one more. False if compaction is paused or failed.
+    pub(crate) fn compact_now(&self) -> bool {
+        self.compactor.as_ref().is_some_and(Compactor::compact_now)
     }
 
     /// Bytes that checkpoints may still write; for tests.
@@ -487,6 +496,10 @@ fn open_lsm(path: &Path, options: &Options) -> Result<(Database, Keyspace), Engi
         .open()
         .map_err(failed)?;
     let keyspace = database.keyspace("records", tables::keyspace_options).map_err(failed)?;
+    // fjall does this only if it finds a journal. Otherwise new records would count as the oldest.
+    let next_seqno = keyspace.tree.get_highest_seqno().map_or(0, |it| it + 1);
+    database.supervisor.seqno.fetch_max(next_seqno);
+    database.supervisor.snapshot_tracker.set(next_seqno);
     // fjall syncs the contents of its keyspace directories, but not their directory entries.
     files::sync_names_around(keyspace.path()).map_err(file_error("sync", path))?;
     Ok((database, keyspace))

@@ -8,7 +8,7 @@ use kv_core::SLOT_COUNT;
 use kv_core::layout::{split_key, split_value};
 use stdx::{LogIndex, Term};
 
-use crate::disk::{Disk, Saved};
+use crate::disk::{Disk, STORABLE_KEY_BYTES_MAX, Saved};
 use crate::error::EngineError;
 use crate::snapshot::{self, Header, SnapshotSource, Writer};
 
@@ -97,6 +97,9 @@ pub(crate) fn receive(source: &mut dyn Read, target: &Disk) -> Result<Header, En
         let (mut saved, mut last) = (Saved::default(), None::<(u16, Vec<u8>)>);
         let mut stored = Vec::new();
         let read = snapshot::read(source, |key, meta, value| {
+            if key.len() > STORABLE_KEY_BYTES_MAX {
+                return Err(EngineError::Snapshot { what: "a key is too long" });
+            }
             let slot = kv_core::hash_slot(key);
             if last.as_ref().is_some_and(|(last_slot, last_key)| {
                 (slot, key) <= (*last_slot, last_key.as_slice())

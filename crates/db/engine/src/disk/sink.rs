@@ -2,11 +2,18 @@
 
 use std::sync::atomic::Ordering;
 
-use kv_core::layout::{KIND_DEADLINE, KIND_STATE, KIND_SUMMARY};
+use kv_core::layout::{KIND_DEADLINE, KIND_STATE, KIND_SUMMARY, PREFIX_BYTES};
+use kv_core::limits::KEY_BYTES_MAX;
 
 use super::{Disk, Saved};
 use crate::error::EngineError;
 use crate::paced_sync::PacedSync;
+
+/// lsm-tree panics on a stored key of 64 KiB. Those of the deadline index are the longest.
+pub(crate) const STORABLE_KEY_BYTES_MAX: usize =
+    u16::MAX as usize - PREFIX_BYTES - size_of::<u64>();
+
+const _: () = assert!(KEY_BYTES_MAX <= STORABLE_KEY_BYTES_MAX, "every key can be stored");
 
 /// Puts a stored value under a stored key, or a tombstone.
 type PutStored<'a> = dyn FnMut(&[u8], Option<&[u8]>) -> fjall::Result<()> + 'a;
@@ -84,6 +91,7 @@ impl Disk {
         &self,
         fill: impl FnOnce(&mut Sink<'_>) -> Result<Option<Saved>, EngineError>,
     ) -> Result<Option<Saved>, EngineError> {
+        self.check_runs()?;
         let ingestion = self.keyspace()?.start_ingestion();
         let mut ingestion = ingestion.map_err(self.failed("begin a checkpoint"))?;
         let mut write = |key: &[u8], stored: Option<&[u8]>| match stored {

@@ -19,6 +19,7 @@ mod model;
 mod moving;
 mod readers;
 mod redis;
+mod runs;
 mod scan;
 mod snapshots;
 mod warm_up;
