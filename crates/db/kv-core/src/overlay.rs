@@ -13,6 +13,7 @@
 //! which is compared again whenever a page is fetched, so a command never sees a torn tree.
 
 mod commit;
+mod space;
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,6 +83,10 @@ pub struct Overlay {
     events: Vec<(usize, u8, Box<str>)>,
     size: Size,
     held_bytes: usize,
+    /// The running request has not changed a record yet.
+    awaits_first_write: bool,
+    /// The units with a request whose first write added data, in order.
+    adding_units: Vec<usize>,
     savepoint: Savepoint,
 }
 
@@ -119,6 +124,7 @@ struct Savepoint {
     entries: Vec<(usize, Entry)>,
     links: usize,
     events: usize,
+    adding_units: usize,
     size: Size,
 }
 
@@ -139,6 +145,8 @@ impl Overlay {
             events: Vec::new(),
             size: Size::default(),
             held_bytes: 0,
+            awaits_first_write: true,
+            adding_units: Vec::new(),
             savepoint: Savepoint::default(),
         }
     }
@@ -157,6 +165,7 @@ impl Overlay {
     /// Begins a unit, with a savepoint. Units are numbered from 0.
     pub fn begin_unit(&mut self) -> usize {
         self.units += 1;
+        self.begin_request(false);
         self.save();
         self.units - 1
     }
@@ -169,6 +178,7 @@ impl Overlay {
             entries: core::mem::take(&mut self.savepoint.entries),
             links: self.links.len(),
             events: self.events.len(),
+            adding_units: self.adding_units.len(),
             size: self.size,
         };
     }
@@ -184,6 +194,7 @@ impl Overlay {
         }
         self.links.truncate(self.savepoint.links);
         self.events.truncate(self.savepoint.events);
+        self.adding_units.truncate(self.savepoint.adding_units);
         self.size = self.savepoint.size;
     }
 
@@ -291,6 +302,9 @@ impl Overlay {
         let mut table = OverlayTable::new(self, source);
         let time = table.begin(command.first_key(), has_duration(command))?;
         let reply = StateMachine::at(time).execute(&mut table, command, true)?;
+        if table.has_written {
+            self.wrote(command);
+        }
         let is_too_large =
             self.size.bytes > BATCH_BYTES_MAX || self.size.steps > BATCH_COMMANDS_MAX;
         if is_too_large {

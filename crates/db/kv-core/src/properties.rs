@@ -100,14 +100,12 @@ impl<'a> Command<'a> {
             Self::Fenced(fenced) => fenced.command.adds_nothing(),
             // Its saved reply expires.
             Self::Once(once) => once.command.adds_nothing(),
-            Self::Transaction(transaction) => transaction.commands().all(Self::adds_nothing),
+            Self::Transaction(transaction) => transaction.adds_nothing(),
             Self::Shift(shift) => {
                 !matches!(shift.step, ShiftStep::Open { .. } | ShiftStep::Records { .. })
             }
             Self::Part(part) => match &part.step {
-                PartStep::Hold { part, .. } | PartStep::Prepare { part, .. } => {
-                    part.commands().all(Self::adds_nothing)
-                }
+                PartStep::Hold { part, .. } | PartStep::Prepare { part, .. } => part.adds_nothing(),
                 _ => true,
             },
             Self::System(change) => change

@@ -10,6 +10,7 @@ pub(crate) mod database;
 mod leased_reads;
 mod local_reads;
 pub(crate) mod monitor;
+mod pipeline;
 mod reserve;
 
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! The `#!lua` line of scripts and libraries.
 
-/// The flags that a script or function declares. Only `no-writes` has an effect.
+/// The flags that a script or function declares. Only `no-writes` and `allow-oom` have an effect.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Flags(u8);
 
@@ -12,6 +12,13 @@ impl Flags {
     #[must_use]
     pub const fn no_writes(self) -> bool {
         self.0 & 1 != 0
+    }
+
+    /// Returns true if the script may add data on a full disk.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn allows_oom(self) -> bool {
+        self.0 & 2 != 0
     }
 
     /// The names of the flags.

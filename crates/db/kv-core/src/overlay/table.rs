@@ -31,6 +31,7 @@ pub(super) struct OverlayTable<'o> {
     time: ClusterTime,
     has_duration: bool,
     salt: u64,
+    pub(super) has_written: bool,
 }
 
 impl<'o> OverlayTable<'o> {
@@ -43,6 +44,7 @@ impl<'o> OverlayTable<'o> {
             first: None,
             others: BTreeSet::new(),
             has_duration: false,
+            has_written: false,
         }
     }
 
@@ -143,6 +145,7 @@ impl<'o> OverlayTable<'o> {
     }
 
     fn write(&mut self, at: usize, record: Option<(Meta, Bytes)>) {
+        self.has_written = true;
         let overlay = &mut *self.overlay;
         let (entry, bytes) = (&overlay.entries[at], value_bytes(record.as_ref()));
         if entry.is_dirty {

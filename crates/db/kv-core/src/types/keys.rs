@@ -53,11 +53,11 @@ opcodes! {
 
         11 => [Command::Expire { key, deadline, condition }]
             (key: KEY, deadline: DeadlineField, condition: EXPIRE_CONDITION),
-            Description::writes("EXPIRE", "expire").key(key).needs("expire", KeyAccess::Write),
+            Description::frees("EXPIRE", "expire").key(key).needs("expire", KeyAccess::Write),
             execution.expire(key, *deadline, *condition);
 
         12 => [Command::Persist { key }] (key: KEY),
-            Description::writes("PERSIST", "persist").key(key).needs("persist", KeyAccess::Write),
+            Description::frees("PERSIST", "persist").key(key).needs("persist", KeyAccess::Write),
             execution.persist(key);
 
         14 => [Command::Rename { source, target, only_if_absent }]

@@ -141,7 +141,7 @@ opcodes! {
             execution.get_delete(key);
 
         10 => [Command::GetExpire { key, expiry }] (key: KEY, expiry: ExpiryField),
-            Description::writes("GETEX", "get-expire")
+            Description::frees("GETEX", "get-expire")
                 .key(key)
                 .needs("getex", KeyAccess::ReadWrite),
             execution.get_expire(key, *expiry);

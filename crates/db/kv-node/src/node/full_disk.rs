@@ -35,12 +35,18 @@ pub(crate) enum Refusal {
 pub(crate) struct FullDisk {
     found: AtomicU8,
     is_alone: AtomicBool,
+    has_full_peer: AtomicBool,
 }
 
 impl FullDisk {
     /// Whether any thread finds the disk full.
     pub(crate) fn is_full(&self) -> bool {
         self.found.load(Ordering::Acquire) != 0
+    }
+
+    /// Whether this node's disk is full, or a peer has recently said so of its own.
+    pub(crate) fn is_any_full(&self) -> bool {
+        self.is_full() || self.has_full_peer.load(Ordering::Acquire)
     }
 
     /// Whether this source reports a full disk.
@@ -90,6 +96,7 @@ impl FullDisk {
 pub(crate) fn watch_peers(handle: &ReplicaHandle) {
     let node = handle.node();
     let (full, live) = (node.reports.full_disks(clock::now()), handle.transport.live_nodes());
+    node.full_disk.has_full_peer.store(!full.is_empty(), Ordering::Release);
     for replica in node.replicas.all() {
         let is_needed = !full.is_empty()
             && needs_full_peer(&replica.published.snapshot().membership.voters, &live, &full);

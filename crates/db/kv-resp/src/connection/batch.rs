@@ -224,7 +224,7 @@ impl Connection {
             Box::pin(self.frontend.execute_alone(batch)).await
         } else {
             let database = self.frontend.handle.database();
-            let outcome = database.execute_ordered(batch, self.frontend.order).await;
+            let outcome = database.execute_pipeline(batch, self.frontend.order).await;
             outcome.map_err(CommandError::of_execute)
         };
         self.end_own_writes(own, outcome.as_deref().unwrap_or_default());

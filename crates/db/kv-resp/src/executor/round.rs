@@ -14,7 +14,7 @@ use kv_core::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use kv_core::overlay::{Commit, Overlay};
 use kv_core::{Batch, Reply, ReplyError};
 use kv_node::api::Database;
-use kv_node::node::Feature;
+use kv_node::node::{ExecuteError, Feature};
 use kv_node::push::Message;
 use kv_script::KillSwitch;
 use resp::{Decoder, Encoder, Request};
@@ -59,6 +59,10 @@ const CONFLICTS_AT_FRONT_MAX: u32 = 4;
 /// A job is abandoned this long after its first conflict.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(10);
 
+/// After a full disk has refused a commit, a round runs a single script for this long. Otherwise a
+/// script that adds data would be refused together with those that drain the same queue.
+const ISOLATION_TIME: Duration = Duration::from_secs(1);
+
 const CONTENDED: CommandError = CommandError::fixed(
     "TRYAGAIN keys were changed or expired during every attempt; nothing was written",
 );
@@ -72,6 +76,8 @@ struct Rounds {
     jobs: VecDeque<Job>,
     /// The start of the current round's jobs.
     began: Instant,
+    /// See [`ISOLATION_TIME`].
+    isolated_until: Instant,
 }
 
 /// Runs jobs until the frontend is dropped.
@@ -87,6 +93,7 @@ pub(super) fn serve(mut receiver: mpsc::Receiver<Job>, switch: KillSwitch) {
         host,
         jobs: VecDeque::new(),
         began: Instant::now(),
+        isolated_until: Instant::now(),
     };
     loop {
         if rounds.jobs.is_empty() {
@@ -164,14 +171,14 @@ impl Rounds {
         {
             commits[0].wrap(original, &outcome.replies[0]);
         }
-        let committing = commits.into_iter().map(|it| commit(database, it));
+        let committing = commits.into_iter().map(|it| commit(database, &overlay, it));
         let unused: Vec<_> = reserved.iter().map(|key| &key[..]).collect();
         // It is polled last, so it runs while the transactions are being replicated.
         let collecting = async { self.scripts.collect_garbage() };
         let all = join3(join_all(committing), database.release(&unused), collecting);
         let (committed, (), ()) = self.runtime.block_on(all);
         for (commit, verdict) in committed {
-            let stop = match (verdict, &mut ran[0].1) {
+            let mut stop = match (verdict, &mut ran[0].1) {
                 (Ok(Some(reply)), Ok(outcome)) => {
                     outcome.replies = vec![reply];
                     continue;
@@ -179,8 +186,15 @@ impl Rounds {
                 (Ok(_), _) => continue,
                 (Err(stop), _) => stop,
             };
-            // They were all written by the same transaction, so one job can reserve for all.
-            ran[commit.units[0]].0.contended.extend(commit.keys);
+            if matches!(&stop, Stop::Failed(error) if error.is_out_of_space()) {
+                self.isolated_until = Instant::now() + ISOLATION_TIME;
+                if commit.units.len() > 1 || has_several_scripts(&ran[commit.units[0]]) {
+                    stop = Stop::Conflict;
+                }
+            } else {
+                // They were all written by the same transaction, so one job can reserve for all.
+                ran[commit.units[0]].0.contended.extend(commit.keys);
+            }
             for unit in commit.units {
                 ran[unit].1 = Err(stop.clone());
             }
@@ -195,6 +209,7 @@ impl Rounds {
     fn is_full(&self) -> bool {
         let host = self.host.borrow();
         self.began.elapsed() > ROUND_TIME_AIM
+            || self.began < self.isolated_until
             || host.overlay.commit_bytes() + host.published_bytes > ROUND_BYTES_AIM
     }
 
@@ -400,6 +415,7 @@ impl Rounds {
         let mut reply = BytesMut::new();
         let out = &mut Encoder::new(&mut reply, caller.protocol);
         self.host.borrow_mut().set_caller(caller);
+        self.host.borrow_mut().overlay.begin_request(false);
         let result = match command.spec.handler {
             Handler::Control(_) => self.scripts.run(command, request, out)?,
             _ => self.host.borrow_mut().run(command, request, out)?,
@@ -407,6 +423,10 @@ impl Rounds {
         result.unwrap_or_else(|error| out.error(error.text()));
         Ok(reply)
     }
+}
+
+fn has_several_scripts((job, result): &Attempt) -> bool {
+    matches!(job.work, Work::Pipeline(..)) && result.as_ref().is_ok_and(|it| it.encoded.len() > 1)
 }
 
 /// Visits encoded requests until `visit` returns false.
@@ -447,7 +467,11 @@ fn bounded(
 }
 
 /// Runs a transaction. One that only compares needs no log entry. One with tokens gives its reply.
-async fn commit(database: &Database, mut commit: Commit) -> (Commit, Result<Option<Reply>, Stop>) {
+async fn commit(
+    database: &Database,
+    overlay: &Overlay,
+    mut commit: Commit,
+) -> (Commit, Result<Option<Reply>, Stop>) {
     let batch = core::mem::take(&mut commit.batch);
     let Some((command, _)) = batch.each().next() else {
         let verdict = match batch.is_empty() {
@@ -461,7 +485,14 @@ async fn commit(database: &Database, mut commit: Commit) -> (Commit, Result<Opti
     let reply = if command.is_read_only() {
         read(database, &command, None).await
     } else {
-        let replies = database.execute(batch.clone()).await;
+        let mut replies = database.execute(batch.clone()).await;
+        // Only now, so that ordinary commits are no larger.
+        if let Ok([Reply::Error(ReplyError::DiskFull)]) | Err(ExecuteError::DiskFull) =
+            replies.as_deref()
+            && overlay.adds_nothing(&commit.units)
+        {
+            replies = database.execute(Overlay::waive_space(&batch)).await;
+        }
         let replies = replies.map_err(CommandError::of_execute);
         replies.and_then(|mut it| it.pop().ok_or(CommandError::UNKNOWN))
     };

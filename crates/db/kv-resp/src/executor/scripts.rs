@@ -72,6 +72,8 @@ impl Scripts {
             return Ok(Err(CommandError::fixed(text)));
         }
         self.host.borrow_mut().is_read_only = is_read_only || no_writes == Some(true);
+        let allows_oom = code.flags.is_some_and(kv_script::Flags::allows_oom);
+        self.host.borrow_mut().overlay.begin_request(allows_oom);
         let inputs: Vec<_> = from(request, 3).collect();
         let (keys, arguments) = inputs.split_at(code.key_count);
         let call = Call {

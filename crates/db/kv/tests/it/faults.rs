@@ -2,6 +2,7 @@
 //! give their reason, and the other nodes keep serving.
 
 mod child;
+mod drain;
 mod small_disk;
 mod space;
 

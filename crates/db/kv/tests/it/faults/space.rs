@@ -261,7 +261,7 @@ async fn slots_leave_a_group_whose_disks_are_full() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn several_groups_name_a_full_disk_in_pipelines_and_to_blocked_clients() {
+async fn several_groups_on_a_full_disk_serve_pipelined_reads_and_blocked_clients() {
     let mut cluster = TestCluster::started(1).await;
     change(&cluster.handle(n(1)), |it| it.join(group(2), vec![n(1)])).await;
     let options = Options {
@@ -282,14 +282,13 @@ async fn several_groups_name_a_full_disk_in_pipelines_and_to_blocked_clients() {
     let frontend = RespServer::start(handle, &options).unwrap();
     let mut client = Client::connect(frontend.local_addr());
     assert_eq!(client.line("EXISTS {a}from b"), ":1");
-    for (read, expected) in [("b", "_"), ("a", "-OOM")] {
+    for read in ["b", "a"] {
         client.send(format!("SET a 1\r\nGET {read}\r\n").as_bytes());
         let replies = [(); 2].map(|()| crate::frontends::show(&client.receive()));
-        let is_right = replies[0].starts_with("-OOM") && replies[1].starts_with(expected);
+        let is_right = replies[0].starts_with("-OOM") && replies[1] == "_";
         assert!(is_right, "{replies:?}");
     }
-    let refused = client.line("BLMOVE {a}from {b}to LEFT LEFT 0");
-    assert!(refused.starts_with("-OOM"), "{refused}");
-    assert_eq!(client.line("BLPOP {a}from {b}to 0"), "*2 $7 {a}from $3 job");
+    assert_eq!(client.line("BLMOVE {a}from {b}to LEFT LEFT 0"), "$3 job");
+    assert_eq!(client.line("BLPOP {a}from {b}to 0"), "*2 $5 {b}to $3 job");
     within("the frontend's end", frontend.shutdown()).await;
 }

@@ -1,0 +1,81 @@
+//! A client's pipeline on a full disk: its commands are admitted one by one, as in Redis.
+
+use kv_core::{Batch, Reply, ReplyError};
+use listen::Boxed;
+use shard_core::{Order, safe_to_retry};
+
+use super::Database;
+use crate::error::ExecuteError;
+
+type Outcome = Result<Vec<Reply>, ExecuteError>;
+
+const REFUSED: Reply = Reply::Error(ReplyError::DiskFull);
+
+impl Database {
+    /// As [`Self::execute_ordered`], but a full disk refuses only the commands that add data.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::execute`].
+    #[doc(hidden)]
+    pub async fn execute_pipeline(&self, batch: Batch, order: Order) -> Outcome {
+        let may_be_refused = batch.len() > 1 && self.home.node().full_disk.is_any_full();
+        let kept = may_be_refused.then(|| batch.clone());
+        let outcome = self.execute_ordered(batch, order).await;
+        match kept {
+            Some(batch) => self.retry_without_additions(batch, outcome, order).await,
+            None => outcome,
+        }
+    }
+
+    fn retry_without_additions(
+        &self,
+        batch: Batch,
+        outcome: Outcome,
+        order: Order,
+    ) -> Boxed<'_, Outcome> {
+        Box::pin(async move {
+            let mut replies = match &outcome {
+                Ok(replies) if replies.contains(&REFUSED) => replies.clone(),
+                Err(ExecuteError::DiskFull) => vec![REFUSED; batch.len()],
+                _ => return outcome,
+            };
+            let (again, positions) = admissible(&batch, &replies, order);
+            if again.is_empty() {
+                return outcome;
+            }
+            let answers = match self.execute_ordered(again, order).await {
+                Ok(answers) => answers,
+                Err(ExecuteError::Unknown) => {
+                    vec![Reply::Error(ReplyError::Undecided); positions.len()]
+                }
+                Err(_) => return outcome,
+            };
+            for (position, answer) in positions.into_iter().zip(answers) {
+                replies[position] = answer;
+            }
+            Ok(replies)
+        })
+    }
+}
+
+/// The refused commands that add nothing and that no later command has overtaken, with their
+/// positions.
+fn admissible(batch: &Batch, replies: &[Reply], order: Order) -> (Batch, Vec<usize>) {
+    // Without the refused additions, which never run.
+    let (mut rest, mut outcomes, mut commands) = (Batch::new(), Vec::new(), Vec::new());
+    for (position, ((command, bytes), reply)) in batch.each().zip(replies).enumerate() {
+        let is_refused = *reply == REFUSED;
+        if !is_refused || command.adds_nothing() {
+            rest.push_encoded(bytes);
+            outcomes.push(if is_refused { Reply::Error(ReplyError::Held) } else { Reply::Ok });
+            commands.push((position, bytes));
+        }
+    }
+    let (mut again, mut positions) = (Batch::new(), Vec::new());
+    for nth in safe_to_retry(&rest, &outcomes, order) {
+        again.push_encoded(commands[nth].1);
+        positions.push(commands[nth].0);
+    }
+    (again, positions)
+}
