@@ -6,13 +6,13 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use kv_core::database::{self, Counts};
+use kv_core::glob::Glob;
 use kv_core::limits::{BATCH_REPLY_BYTES_MAX, MATCHING_KEYS_MAX};
 use kv_core::shards::{HeldPart, Underway};
 use kv_core::types::databases::{DatabaseCommand, count_reply};
 use kv_core::{
     Batch, ClusterTime, Command, HeldLock, ListItem, ListPage, ListQuery, Meta, Reply, ReplyError,
-    SLOT_COUNT, SlotSet, StateMachine, SystemRecords, TransactionReply, Turn, View, glob_match,
-    view,
+    SLOT_COUNT, SlotSet, StateMachine, SystemRecords, TransactionReply, Turn, View, view,
 };
 use stdx::LogIndex;
 
@@ -323,8 +323,9 @@ impl ReadView<'_> {
                 Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX))
             }
             Command::Scan { cursor, count, pattern } => {
-                let count = usize::try_from(*count).unwrap_or(usize::MAX);
-                let matches = |key: &[u8]| pattern.is_empty() || glob_match(pattern, key);
+                let glob = Glob::for_keys(pattern);
+                let count = usize::try_from(glob.texts_max().min(*count)).unwrap_or(usize::MAX);
+                let matches = |key: &[u8]| pattern.is_empty() || glob.matches(key);
                 match self.scan_served(*cursor, count, &matches)? {
                     Some(ScanPage { cursor, keys }) => {
                         let page = ListPage {

@@ -5,11 +5,12 @@
 
 use bytes::Bytes;
 use kv_core::database::{qualify_pattern, split};
+use kv_core::glob::Glob;
 use kv_core::limits::{KEY_BYTES_MAX, LIST_ITEMS_MAX};
 use kv_core::slot::{cursor_of_slot, slot_of_cursor};
 use kv_core::{
     Command, DatabaseCommand, KeyPattern, Kind, ListPage, ListQuery, Reply, SLOT_COUNT, ShardRead,
-    SlotSet, Transaction, glob_match, hash_slot,
+    SlotSet, Transaction, hash_slot,
 };
 use resp::Encoder;
 
@@ -70,6 +71,7 @@ pub enum Method {
 #[derive(Debug)]
 pub struct Walk {
     listing: Listing,
+    glob: Glob,
     /// The slots whose keys are listed.
     slots: SlotSet,
     is_scanning: bool,
@@ -143,6 +145,7 @@ impl Listing {
         };
         let mut walk = Walk {
             may_wrap: self.goal == Goal::RandomKey,
+            glob: Glob::for_keys(&self.pattern),
             listing: self,
             slots,
             is_scanning,
@@ -183,7 +186,7 @@ impl Walk {
             let is_sent = **pattern != *b"*" && is_key(pattern);
             return Some(Command::Scan {
                 cursor: self.cursor,
-                count: self.step,
+                count: self.step.min(self.glob.texts_max()),
                 pattern: if is_sent { pattern } else { &[] },
             });
         }
@@ -332,9 +335,8 @@ impl Walk {
 
     fn add(&mut self, key: &Bytes, is_visible: &dyn Fn(&[u8]) -> bool) -> Result<(), CommandError> {
         let slot = hash_slot(key);
-        let pattern = &*self.listing.pattern;
         let is_matched = !self.is_scanning && self.kind().is_none();
-        let is_match = is_matched || pattern == b"*" || glob_match(pattern, key);
+        let is_match = is_matched || self.glob.matches(key);
         let (database, bare) = split(key);
         let is_selected = database == self.listing.database.unwrap_or(0);
         if !is_match || !is_selected || !self.slots.contains(slot) {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::glob::glob_match;
+use crate::glob::Glob;
 use crate::limits::{LIST_BYTES_AIM, LIST_ITEMS_MAX};
 use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
@@ -48,14 +48,19 @@ impl<'a> ListQuery<'a> {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct KeyPattern {
     pattern: Box<[u8]>,
+    glob: Glob,
     excluded: Option<SlotSet>,
 }
 
 impl KeyPattern {
-    /// See [`glob_match`] for the syntax.
+    /// See [`crate::glob_match`] for the syntax.
     #[must_use]
     pub fn new(pattern: &[u8], excluded: Option<&SlotSet>) -> Self {
-        Self { pattern: pattern.into(), excluded: excluded.filter(|it| !it.is_empty()).cloned() }
+        Self {
+            pattern: pattern.into(),
+            glob: Glob::for_keys(pattern),
+            excluded: excluded.filter(|it| !it.is_empty()).cloned(),
+        }
     }
 
     /// A prefix of every matching key.
@@ -69,7 +74,7 @@ impl KeyPattern {
     #[must_use]
     pub fn matches(&self, key: &[u8]) -> bool {
         let excluded = self.excluded.as_ref();
-        glob_match(&self.pattern, key) && excluded.is_none_or(|it| !it.contains(hash_slot(key)))
+        self.glob.matches(key) && excluded.is_none_or(|it| !it.contains(hash_slot(key)))
     }
 }
 

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::lookahead::Lookahead;
 use super::{Args, Direction, Done, Failure, Keyspace, Map, Output, integer, is};
-use crate::glob::glob_match;
+use crate::glob::Glob;
 
 const HASH_BYTES: usize = 4;
 
@@ -71,10 +71,11 @@ pub(super) fn parse_cursor(text: &[u8]) -> Result<u64, Failure> {
 }
 
 /// One step of a scan.
-pub(super) struct Scan<'a> {
+pub(super) struct Scan {
     cursor: u64,
     count: u64,
-    pattern: Option<&'a [u8]>,
+    /// The pattern and its length.
+    pattern: Option<(Glob, usize)>,
     pub(super) with_values: bool,
 }
 
@@ -89,8 +90,8 @@ pub(super) struct Page {
     elements: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-impl<'a> Scan<'a> {
-    pub(super) fn parse(cursor: u64, args: &Args<'a>) -> Result<Self, Failure> {
+impl Scan {
+    pub(super) fn parse(cursor: u64, args: &Args<'_>) -> Result<Self, Failure> {
         let mut scan =
             Self { cursor, count: COUNT_DEFAULT, pattern: None, with_values: args[0] != b"sscan" };
         let mut words = args[3..].iter().copied();
@@ -101,7 +102,9 @@ impl<'a> Scan<'a> {
             }
             let value = words.next().ok_or(Failure::SYNTAX)?;
             if is(word, "MATCH") {
-                scan.pattern = Some(value);
+                // A longer name fails the command before it is matched.
+                let name_bytes_max = MATCH_STEPS_MAX / value.len().max(1);
+                scan.pattern = Some((Glob::new(value, name_bytes_max), value.len()));
             } else if is(word, "COUNT") {
                 let count = u64::try_from(integer(value)?).ok();
                 scan.count = count.filter(|it| *it > 0).ok_or(Failure::SYNTAX)?;
@@ -114,10 +117,10 @@ impl<'a> Scan<'a> {
 
     /// Adds an element to a page if its name matches the pattern.
     pub(super) fn offer(&self, page: &mut Page, name: &[u8], value: &[u8]) {
-        let is_match = self.pattern.is_none_or(|pattern| {
-            let steps = pattern.len().saturating_mul(name.len() + 1);
+        let is_match = self.pattern.as_ref().is_none_or(|(pattern, length)| {
+            let steps = length.saturating_mul(name.len() + 1);
             page.match_steps = page.match_steps.saturating_add(steps);
-            page.match_steps <= MATCH_STEPS_MAX && glob_match(pattern, name)
+            page.match_steps <= MATCH_STEPS_MAX && pattern.matches(name)
         });
         if is_match {
             let value = if self.with_values { value } else { &[] };

@@ -150,11 +150,7 @@ impl Dictionary {
     }
 
     /// One step of `HSCAN` or `SSCAN`. A compact dictionary is a single page, whatever the cursor.
-    pub(super) fn page(
-        self,
-        keyspace: &mut Keyspace<'_>,
-        scan: &Scan<'_>,
-    ) -> Result<Page, Failure> {
+    pub(super) fn page(self, keyspace: &mut Keyspace<'_>, scan: &Scan) -> Result<Page, Failure> {
         if !self.is_compact(keyspace) {
             return scan.page(keyspace, self.map());
         }

@@ -421,11 +421,7 @@ impl SortedSet {
     }
 
     /// One step of `ZSCAN`, whose values are for [`Self::confirm`]. A compact set is a single page.
-    pub(super) fn page(
-        self,
-        keyspace: &mut Keyspace<'_>,
-        scan: &Scan<'_>,
-    ) -> Result<Page, Failure> {
+    pub(super) fn page(self, keyspace: &mut Keyspace<'_>, scan: &Scan) -> Result<Page, Failure> {
         if !self.is_compact(keyspace) {
             return scan.page(keyspace, self.index());
         }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_core::database::split;
-use kv_core::{Batch, Change, Reply, glob_match};
+use kv_core::glob::Glob;
+use kv_core::{Batch, Change, Reply};
 use parking_lot::{Mutex, RwLock};
 use push_core::{Kind, Message, OwnWrites, Subscriptions, Tracking};
 use stdx::{GroupId, LogIndex};
@@ -89,9 +90,10 @@ impl Broker {
     }
 
     pub(super) fn names(&self, kind: Kind, pattern: &[u8]) -> Vec<Bytes> {
+        let glob = Glob::for_keys(pattern);
         let (subscriptions, mut bytes) = (self.subscriptions.read(), 0);
         let names = subscriptions.names(kind);
-        let matching = names.filter(|name| glob_match(pattern, name));
+        let matching = names.filter(|name| glob.matches(name));
         let fitting = matching.take_while(|name| {
             bytes += name.len() + size_of::<u32>();
             bytes <= NAMES_BYTES_MAX

@@ -4,7 +4,7 @@ use core::ops::RangeInclusive;
 
 use kv_commands::arguments::{from, is};
 use kv_commands::{CommandTable, Flags, Handler, Keys, Spec, unknown};
-use kv_core::glob_match;
+use kv_core::glob::Glob;
 use resp::{Encoder, Request};
 
 use super::help::write_help;
@@ -149,9 +149,9 @@ fn list(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
     let names: Vec<&str> = match request.len() {
         2 => commands.all().iter().map(|spec| spec.name).collect(),
         5 if is(&request[2], "FILTERBY") => {
-            let value = &request[4];
+            let (value, glob) = (&request[4], Glob::for_keys(&request[4].to_ascii_lowercase()));
             let matches: &dyn Fn(&Spec) -> bool = if is(&request[3], "PATTERN") {
-                &|spec| glob_match(&value.to_ascii_lowercase(), spec.name.as_bytes())
+                &|spec| glob.matches(spec.name.as_bytes())
             } else if is(&request[3], "ACLCAT") {
                 &|spec| spec.categories().names().any(|category| is(value, category))
             } else if is(&request[3], "MODULE") {

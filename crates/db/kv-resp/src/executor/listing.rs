@@ -3,9 +3,10 @@
 
 use bytes::Bytes;
 use kv_core::database::split;
+use kv_core::glob::Glob;
 use kv_core::overlay::Overlay;
 use kv_core::view::key_only;
-use kv_core::{Command, Reply, glob_match};
+use kv_core::{Command, Reply};
 
 /// Corrects the reply to one read of a [`kv_commands::Walk`] in a database.
 pub(super) fn add_writes(overlay: &Overlay, database: u8, read: &Command<'_>, reply: &mut Reply) {
@@ -29,11 +30,9 @@ pub(super) fn add_writes(overlay: &Overlay, database: u8, read: &Command<'_>, re
     page.items.retain(|item| stays(&item.key));
     if is_last {
         // The walk itself matches the keys of a scan.
-        let matches = |key: &[u8]| match read {
-            Command::Keys { pattern } => **pattern == *b"*" || glob_match(pattern, key),
-            _ => true,
-        };
-        let created = written().filter(|(key, is, was)| is.is_some() && !was && matches(key));
+        let glob =
+            Glob::for_keys(if let Command::Keys { pattern } = read { pattern } else { b"*" });
+        let created = written().filter(|(key, is, was)| is.is_some() && !was && glob.matches(key));
         page.items.extend(created.map(|(key, ..)| key_only(key.clone())));
     }
 }
