@@ -226,6 +226,25 @@ impl Results<'_> {
         Ok(())
     }
 
+    /// Fails if the values of the remaining keys exceed a size. It takes no result.
+    pub(crate) fn check_values<'k>(
+        &mut self,
+        keys: impl Iterator<Item = &'k [u8]>,
+        bytes_max: usize,
+    ) -> Done {
+        // Replies are in memory already, and were limited where they were read.
+        let Source::Local(records) = &mut self.source else {
+            return Ok(());
+        };
+        let mut bytes_left = bytes_max;
+        for key in keys {
+            let string = records.get(key)?.filter(|(meta, _)| meta.kind == Kind::String);
+            let bytes = string.map_or(0, |(_, value)| value.len());
+            bytes_left = bytes_left.checked_sub(bytes).ok_or(CommandError::REPLY_TOO_LARGE)?;
+        }
+        Ok(())
+    }
+
     /// The result of the query [`meta`], with the time at which it was read.
     pub(crate) fn meta(&mut self, key: &[u8]) -> Result<Option<(Meta, ClusterTime)>, CommandError> {
         let found = match &mut self.source {

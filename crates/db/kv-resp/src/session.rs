@@ -79,6 +79,24 @@ impl Session<'_> {
         let before = out.len();
         handler(self, request, out).inspect_err(|_| out.truncate(before))
     }
+
+    /// Runs a local command of a transaction. Once the output has reached `end`, a long reply such
+    /// as that of `COMMAND` is replaced by an error.
+    pub(super) fn run_queued(
+        &mut self,
+        command: Command,
+        request: &Request<'_>,
+        out: &mut Encoder<'_>,
+        end: usize,
+    ) -> Result<(), CommandError> {
+        let before = out.len();
+        self.run(command, request, out)?;
+        if before > end && out.len() - before > CommandError::REPLY_TOO_LARGE.text().len() {
+            out.truncate(before);
+            return Err(CommandError::REPLY_TOO_LARGE);
+        }
+        Ok(())
+    }
 }
 
 /// What happens after a command.

@@ -11,6 +11,9 @@ use crate::read::{Done, Queried, Results, plain, value, zero_if_absent};
 use crate::reply::REPLY_BYTES_MAX;
 use crate::spec::Spec;
 
+/// An `MGET` that has written this much measures its other values before it copies them.
+const UNMEASURED_BYTES_MAX: usize = 16 << 20;
+
 fn length<'a>(_: &Request<'a>, key: &'a [u8]) -> Queried<'a> {
     Ok(Command::String(StringCommand::Length { key }))
 }
@@ -29,9 +32,13 @@ fn get(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
 }
 
 fn mget(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let before = out.len();
+    let (before, mut is_measured) = (out.len(), false);
     out.array(request.len() - 1);
-    for key in from(request, 1) {
+    for (at, key) in from(request, 1).enumerate() {
+        if !is_measured && out.len() - before > UNMEASURED_BYTES_MAX {
+            is_measured = true;
+            results.check_values(from(request, 1 + at), REPLY_BYTES_MAX)?;
+        }
         match results.write_value(key, out) {
             Err(error) if error == CommandError::WRONG_TYPE => out.null(),
             written => written?,

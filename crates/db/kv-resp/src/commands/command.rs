@@ -13,6 +13,16 @@ use crate::session::{Flow, Handlers, LocalHandler, Session};
 
 type Done = Result<Flow, CommandError>;
 
+/// The most names in one request. A name of a few bytes can have an entry of several KiB.
+const NAMES_MAX: usize = 4_096;
+
+fn check_count(request: &Request<'_>) -> Result<(), CommandError> {
+    if request.len() - 2 > NAMES_MAX {
+        return Err(CommandError::fixed("ERR at most 4096 commands can be described at a time"));
+    }
+    Ok(())
+}
+
 /// One entry, in the ten fields of Redis 7.
 fn write_entry(spec: &Spec, out: &mut Encoder<'_>) {
     out.array(10);
@@ -98,6 +108,7 @@ fn info(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
         all(session, out);
         return Ok(Flow::Continue);
     }
+    check_count(request)?;
     out.array(request.len() - 2);
     for name in from(request, 2) {
         match find(&session.frontend.commands, name) {
@@ -126,6 +137,7 @@ fn write_docs(spec: &Spec, out: &mut Encoder<'_>) {
 }
 
 fn docs(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    check_count(request)?;
     let commands = &session.frontend.commands;
     let specs: Vec<&Spec> = if request.len() == 2 {
         commands.top().to_vec()

@@ -259,7 +259,7 @@ impl Connection {
                     results.list(listing, &is_visible).map(|it| it.write(out))
                 }
                 // A local command cannot close or pause the connection from here.
-                Some(Part::Local(command)) => session.run(*command, request, out).map(drop),
+                Some(Part::Local(command)) => session.run_queued(*command, request, out, end),
                 Some(Part::Unwatch) => {
                     out.ok();
                     Ok(())

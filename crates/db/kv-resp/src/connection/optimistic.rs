@@ -89,13 +89,14 @@ impl Connection {
         let frontend = &*self.frontend;
         let mut session = Session { frontend, client: &self.client, protocol: &mut self.protocol };
         let mut replies = outcome.encoded.into_iter();
+        let end = out.len() + kv_commands::REPLY_BYTES_MAX;
         out.array(replies.len());
         queue.for_each(|request| {
             if let Some(reply) = replies.next().flatten() {
                 return out.raw(&reply);
             }
             let result = match check(frontend, request).map(|it| (it, it.spec.handler)) {
-                Ok((command, Handler::Local)) => session.run(command, request, out).map(drop),
+                Ok((command, Handler::Local)) => session.run_queued(command, request, out, end),
                 Ok((_, Handler::Control(Control::Unwatch))) => return out.ok(),
                 _ => Err(NOT_IN_TRANSACTION),
             };

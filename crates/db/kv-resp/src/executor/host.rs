@@ -1,5 +1,6 @@
 //! Runs Redis commands on an overlay, for `redis.call` and for transactions.
 
+use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use kv_commands::{
     Command, Context, Flags, Handler, Listing, Lookup, Method, Placement, write_reply,
 };
 use kv_core::collections::Op;
-use kv_core::overlay::{Interrupt, Overlay, Source};
+use kv_core::overlay::{Interrupt, OVERLAY_BYTES_MAX, Overlay, Source};
 use kv_core::{Batch, Reply, ReplyError, SlotSet};
 use kv_node::api::LocalReads;
 use kv_node::push::{Kind, Message};
@@ -227,6 +228,24 @@ impl Host {
         reply.map_err(|interrupt| node.stop(interrupt))
     }
 
+    /// Runs the reads of one request. It may name a key many times, so each reply counts.
+    fn read_each(&mut self, reads: &[kv_core::Command<'_>]) -> Result<Vec<Reply>, Stop> {
+        let (mut replies, mut bytes) = (Vec::<Reply>::with_capacity(reads.len()), 0);
+        let mut firsts = HashMap::new();
+        for (at, read) in reads.iter().enumerate() {
+            // All of them differ in their key only. A repeated reply shares its value.
+            let first =
+                if reads.len() > 1 { *firsts.entry(read.first_key()).or_insert(at) } else { at };
+            let reply = if first == at { self.execute(read)? } else { replies[first].clone() };
+            bytes += reply.payload_bytes();
+            if bytes > OVERLAY_BYTES_MAX {
+                return Err(self.node.as_mut().expect(IN_A_ROUND).stop(Interrupt::TooLarge));
+            }
+            replies.push(reply);
+        }
+        Ok(replies)
+    }
+
     pub(super) fn has_version(&mut self, key: &[u8], version: u64) -> Result<bool, Stop> {
         let node = self.node.as_mut().expect(IN_A_ROUND);
         let has = self.overlay.has_version(node, key, version);
@@ -257,8 +276,7 @@ impl Host {
             }
             Handler::Read(read) => match read.commands(spec, request, Placement::AtData) {
                 Ok(commands) => {
-                    let replies = commands.iter().map(|it| self.execute(it));
-                    let replies = replies.collect::<Result<Vec<_>, _>>()?;
+                    let replies = self.read_each(&commands)?;
                     let source = kv_commands::Source::Replies(&replies);
                     // The replies carry the script's own time, which is frozen.
                     read.answer(spec, request, source, &mut Context::new(&|| 0), out)

@@ -33,6 +33,7 @@ mod redirects;
 mod repairs;
 mod resp_atomic;
 mod resp_clients;
+mod resp_huge;
 mod resp_raw;
 mod resp_reads;
 mod resp_transcript;
