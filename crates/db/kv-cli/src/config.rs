@@ -118,7 +118,8 @@ pub(crate) struct Settings {
     /// [default: 10s]
     #[arg(long, env = "KONTIKI_LOAD_PERIOD", value_name = "DURATION")]
     load_period: Option<Span>,
-    /// Memory for cached records, such as 4GiB [default: 4 GiB]
+    /// Memory for cached records, such as 4GiB
+    /// [default: 4 GiB, but at most half of the machine's or container's memory]
     #[arg(long, env = "KONTIKI_ENGINE_MEMORY", value_name = "SIZE")]
     engine_memory: Option<ByteSize>,
     /// Size of the recent changes from which watches can resume [default: 64 MiB]
@@ -241,6 +242,7 @@ impl Settings {
         check_listeners(addresses.into_iter().chain(&self.line_listen), reach)?;
         let node_id = self.node_id.map_or(default.node_id, NodeId::new);
         let cluster = cluster(node_id, self.peers, self.join, self.cluster_name)?;
+        let engine_memory = self.engine_memory.unwrap_or_else(|| cluster.default_engine_memory());
         let zone = self.zone.as_deref().map(zone).transpose()?;
         let raft = match self.election_timeout {
             Some(timeout) => default.raft.with_election_timeout(timeout.0),
@@ -278,7 +280,7 @@ impl Settings {
                 .disk_hang_timeout
                 .map_or(default.disk_hang_timeout, |Span(span)| span),
             load_period: self.load_period.map_or(default.load_period, |Span(span)| span),
-            engine_memory: self.engine_memory.unwrap_or(default.engine_memory),
+            engine_memory,
             watch_history: self.watch_history.unwrap_or(default.watch_history),
             checkpoint_log: self.checkpoint_log.unwrap_or(default.checkpoint_log),
             checkpoint_dirty: self.checkpoint_dirty.unwrap_or(default.checkpoint_dirty),

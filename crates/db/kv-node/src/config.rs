@@ -64,7 +64,7 @@ pub struct Config {
     /// snapshot. While none lags, it is no larger than the data. Default 64 MiB.
     pub log_keep: ByteSize,
     /// The storage engine's budget for caching values that are on disk. Dirty values are additional
-    /// (`checkpoint_dirty`). Default 4 GiB.
+    /// (`checkpoint_dirty`). Default 4 GiB, but at most half of the machine's or cgroup's memory.
     pub engine_memory: ByteSize,
     /// Memory for the latest changes, from which watches resume. Default 64 MiB.
     pub watch_history: ByteSize,
@@ -216,7 +216,7 @@ impl Default for Config {
             trace_file: None,
             log_segment: ByteSize::mib(16),
             log_keep: ByteSize::mib(64),
-            engine_memory: ByteSize::mib(4 << 10),
+            engine_memory: Cluster::default().default_engine_memory(),
             watch_history: ByteSize::mib(64),
             checkpoint_dirty: ByteSize::mib(64),
             checkpoint_log: ByteSize::mib(256),

@@ -16,6 +16,8 @@ mod log_entry;
 pub mod log_lines;
 pub mod log_text;
 pub mod node;
+#[doc(hidden)]
+pub mod process;
 pub mod push;
 pub mod shards;
 mod snapshot;

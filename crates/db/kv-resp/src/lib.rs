@@ -18,7 +18,6 @@ mod executor;
 mod fuzz;
 mod limits;
 mod metrics;
-mod process;
 mod pushes;
 mod query;
 mod random;

@@ -6,11 +6,11 @@ use std::time::Instant;
 
 use kv_commands::arguments::from;
 use kv_node::node::NodeStatus;
+use kv_node::process::{CpuTime, Memory};
 use kv_node::push::Kind;
 use resp::{Encoder, Request};
 
 use crate::error::CommandError;
-use crate::process::{CpuTime, Memory};
 use crate::session::{Flow, Frontend, Handlers, Session};
 
 /// The versions reported to clients.

@@ -53,7 +53,7 @@ impl Embedded {
             // There are no followers to keep log entries for.
             log_segment: ByteSize::mib(16),
             log_keep: ByteSize::mib(1),
-            engine_memory: ByteSize::mib(1 << 10),
+            engine_memory: ByteSize::mib(1 << 10).min(Cluster::Embedded.default_engine_memory()),
             // The process belongs to the embedding service, which sees a failure on its next call.
             on_fatal: OnFatal::Stop,
             ..Config::default()

@@ -1,21 +1,29 @@
-//! The process's memory and CPU time, as the kernel counts them. Zero without `/proc`.
+//! The process's memory, CPU time and open files, as the kernel counts them; `None` without
+//! `/proc`. Internal to the frontends.
+
+mod memory_limit;
 
 use core::time::Duration;
 use std::fs;
+
+use rustix::process::{Resource, getrlimit};
+
+pub use self::memory_limit::memory_limit;
 
 /// Units of CPU time in `/proc`: always 100 a second, whatever the kernel uses internally.
 const TICK: Duration = Duration::from_millis(10);
 
 /// Memory that the process occupies, in bytes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct Memory {
-    pub(super) now: u64,
+pub struct Memory {
+    pub now: u64,
     /// The peak since the process started.
-    pub(super) peak: u64,
+    pub peak: u64,
 }
 
 impl Memory {
-    pub(super) fn read() -> Option<Self> {
+    #[must_use]
+    pub fn read() -> Option<Self> {
         Self::parse(&fs::read_to_string("/proc/self/status").ok()?)
     }
 
@@ -30,13 +38,14 @@ impl Memory {
 
 /// CPU time of all threads.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct CpuTime {
-    pub(super) user: Duration,
-    pub(super) system: Duration,
+pub struct CpuTime {
+    pub user: Duration,
+    pub system: Duration,
 }
 
 impl CpuTime {
-    pub(super) fn read() -> Option<Self> {
+    #[must_use]
+    pub fn read() -> Option<Self> {
         Self::parse(&fs::read_to_string("/proc/self/stat").ok()?)
     }
 
@@ -47,6 +56,23 @@ impl CpuTime {
         let mut next = || Some(TICK * times.next()?.parse::<u32>().ok()?);
         Some(Self { user: next()?, system: next()? })
     }
+}
+
+/// The number of open file descriptors.
+#[must_use]
+pub fn open_files() -> Option<u64> {
+    // Since Linux 6.2 it is the directory's size, which saves listing one entry per connection.
+    let size = fs::metadata("/proc/self/fd").ok()?.len();
+    if size > 0 {
+        return Some(size);
+    }
+    Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64)
+}
+
+/// The limit on open file descriptors, if there is one.
+#[must_use]
+pub fn open_files_max() -> Option<u64> {
+    getrlimit(Resource::Nofile).current
 }
 
 #[cfg(test)]
