@@ -59,6 +59,58 @@ tests:
         exp_samples: [{ labels: "{}", value: 1 }]
   - interval: 1m
     input_series:
+      - { series: 'kontiki_disk_free_bytes{job="kontiki"}', values: 1050x20 }
+      - { series: 'kontiki_disk_size_bytes{job="kontiki"}', values: 10000x20 }
+      - { series: 'kontiki_disk_reserve_bytes{job="kontiki"}', values: 100x20 }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 4m
+      - expr: count(ALERTS{alertstate="firing", alertname="KontikiDiskLow"})
+        eval_time: 5m
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - { series: 'kontiki_disk_free_bytes{job="kontiki"}', values: 4000-20x30 }
+      - { series: 'kontiki_disk_size_bytes{job="kontiki"}', values: 10000x30 }
+      - { series: 'kontiki_disk_reserve_bytes{job="kontiki"}', values: 100x30 }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 15m
+      - expr: count(ALERTS{alertstate="firing", alertname="KontikiDiskFillingUp"})
+        eval_time: 16m
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - { series: 'kontiki_disk_free_bytes{job="kontiki"}', values: 4000x70 }
+      - { series: 'kontiki_engine_disk_bytes{job="kontiki"}', values: 5000x70 }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 59m
+      - expr: count(ALERTS{alertstate="firing", alertname="KontikiNoRoomToCompact"})
+        eval_time: 60m
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - { series: 'process_resident_memory_bytes{job="kontiki"}', values: 950x20 }
+      - { series: 'kontiki_memory_limit_bytes{job="kontiki"}', values: 1000x20 }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 4m
+      - expr: count(ALERTS{alertstate="firing", alertname="KontikiMemoryHigh"})
+        eval_time: 5m
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - { series: 'process_open_fds{job="kontiki"}', values: 900x20 }
+      - { series: 'process_max_fds{job="kontiki"}', values: 1024x20 }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 4m
+      - expr: count(ALERTS{alertstate="firing", alertname="KontikiOpenFilesHigh"})
+        eval_time: 5m
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
       - { series: 'kontiki_wal_fsync_seconds{job="kontiki",quantile="0.99"}', values: 0.5x20 }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
@@ -68,7 +120,7 @@ tests:
         exp_samples: [{ labels: "{}", value: 1 }]
   - interval: 1m
     input_series:
-      - { series: 'kontiki_raft_peer_lag_entries{job="kontiki"}', values: 20000x20 }
+      - { series: 'kontiki_group_peer_lag_entries{job="kontiki",group="2"}', values: 20000x20 }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 9m
@@ -77,7 +129,7 @@ tests:
         exp_samples: [{ labels: "{}", value: 1 }]
   - interval: 1m
     input_series:
-      - { series: 'kontiki_raft_term{job="kontiki"}', values: 1+10x20 }
+      - { series: 'kontiki_group_term{job="kontiki",group="2"}', values: 1+10x20 }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 5m
@@ -119,9 +171,17 @@ tests:
       - { series: 'kontiki_groups_under_replicated{job="kontiki"}', values: 0x30 }
       - { series: 'kontiki_zones_missing{job="kontiki"}', values: 0x30 }
       - { series: 'kontiki_disk_full{job="kontiki"}', values: 0x30 }
+      - { series: 'kontiki_disk_free_bytes{job="kontiki"}', values: 4000-1x30 }
+      - { series: 'kontiki_disk_size_bytes{job="kontiki"}', values: 10000x30 }
+      - { series: 'kontiki_disk_reserve_bytes{job="kontiki"}', values: 100x30 }
+      - { series: 'kontiki_engine_disk_bytes{job="kontiki"}', values: 3000x30 }
+      - { series: 'process_resident_memory_bytes{job="kontiki"}', values: 600x30 }
+      - { series: 'kontiki_memory_limit_bytes{job="kontiki"}', values: 1000x30 }
+      - { series: 'process_open_fds{job="kontiki"}', values: 100x30 }
+      - { series: 'process_max_fds{job="kontiki"}', values: 1024x30 }
       - { series: 'kontiki_wal_fsync_seconds{job="kontiki",quantile="0.99"}', values: 0.005x30 }
-      - { series: 'kontiki_raft_peer_lag_entries{job="kontiki"}', values: 3x30 }
-      - { series: 'kontiki_raft_term{job="kontiki"}', values: 40x30 }
+      - { series: 'kontiki_group_peer_lag_entries{job="kontiki",group="2"}', values: 3x30 }
+      - { series: 'kontiki_group_term{job="kontiki",group="2"}', values: 40x30 }
       - { series: 'kontiki_clock_ahead_seconds{job="kontiki"}', values: 0.002x30 }
       - { series: 'kontiki_certificate_ends_seconds{job="kontiki"}', values: 31536000x30 }
       - { series: 'kontiki_feature_level{job="kontiki"}', values: 3x30 }

@@ -44,6 +44,43 @@ groups:
         annotations:
           summary: The node's disk is full.
           description: Enlarge the disk, or delete keys.
+      - alert: KontikiDiskLow
+        expr: kontiki_disk_free_bytes - kontiki_disk_reserve_bytes < 0.1 * kontiki_disk_size_bytes
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Less than a tenth of the node's disk is left for writes.
+          description: Enlarge the disk, or delete keys.
+      - alert: KontikiDiskFillingUp
+        expr: >-
+          predict_linear(kontiki_disk_free_bytes[1h], 4 * 3600) < kontiki_disk_reserve_bytes
+          and kontiki_disk_free_bytes < 0.5 * kontiki_disk_size_bytes
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: At the last hour's rate, the node's disk is full within four hours.
+          description: Enlarge the disk, or find what is writing.
+      - alert: KontikiNoRoomToCompact
+        expr: kontiki_disk_free_bytes < kontiki_engine_disk_bytes
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: The disk has no room for a copy of the data, so deleted keys may not free their space.
+          description: Enlarge the disk to three times the data.
+      - alert: KontikiMemoryHigh
+        expr: process_resident_memory_bytes > 0.9 * kontiki_memory_limit_bytes
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The node uses over 90 % of the memory that it may.
+          description: Lower engine-memory, or raise the limit.
+      - alert: KontikiOpenFilesHigh
+        expr: process_open_fds{job="kontiki"} > 0.8 * process_max_fds
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The node uses over 80 % of its file descriptors.
+          description: Raise LimitNOFILE, or find the client that leaks connections.
       - alert: KontikiSlowDisk
         expr: kontiki_wal_fsync_seconds{quantile="0.99"} > 0.25
         for: 10m
@@ -52,18 +89,18 @@ groups:
           summary: Syncing the log is slow, and so are writes.
           description: Give the node a faster disk, or one of its own.
       - alert: KontikiFollowerBehind
-        expr: kontiki_raft_peer_lag_entries > 10000
+        expr: kontiki_group_peer_lag_entries > 10000
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: A member does not catch up with the leader.
           description: Check that member's disk and network.
       - alert: KontikiFrequentElections
-        expr: delta(kontiki_raft_term[10m]) > 5
+        expr: delta(kontiki_group_term[10m]) > 5
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: The cluster keeps electing leaders.
+          summary: A group keeps electing leaders.
           description: Check the network and the disks, or raise election-timeout.
       - alert: KontikiClockSkew
         expr: abs(kontiki_clock_ahead_seconds) > 1

@@ -1,6 +1,7 @@
 //! The frontends' counters and the node's state in Prometheus's text format. The node's own
 //! counters come from the process's recorder.
 
+use kv_node::api::GroupStatus;
 use kv_node::exposition::Exposition;
 use kv_node::node::{LineStatus, NodeStatus, Role};
 use kv_node::shards::Health;
@@ -22,6 +23,8 @@ pub(super) fn render(sources: &Sources) -> Exposition {
     }
     let policy = sources.handle.monitor().lease_policy_name();
     node(&status, policy, &mut text);
+    groups(&sources.handle.monitor().groups(), &mut text);
+    sources.handle.monitor().collect_resources(&mut text);
     health(&sources.handle.monitor().health(), &mut text);
     let help = "1 while a group that this node leads cannot commit in enough zones.";
     let lacks_zones = u8::from(sources.handle.monitor().lacks_zones());
@@ -41,6 +44,23 @@ pub(super) fn render(sources: &Sources) -> Exposition {
         );
     }
     text
+}
+
+fn groups(groups: &[GroupStatus], text: &mut Exposition) {
+    let label = |group: &GroupStatus| format!("group=\"{}\"", group.group.get());
+    let name = "kontiki_group_term";
+    text.head(name, "gauge", "The current term of a group with a replica here.");
+    groups.iter().for_each(|group| text.sample(name, &label(group), group.term.get()));
+    let name = "kontiki_group_applied_index";
+    text.head(name, "gauge", "The last index of a group that is applied here.");
+    groups.iter().for_each(|group| text.sample(name, &label(group), group.applied.get()));
+    let name = "kontiki_group_peer_lag_entries";
+    text.head(name, "gauge", "Entries of a group that a member still lacks; known to the leader.");
+    for group in groups {
+        for (peer, lag) in &group.lags {
+            text.sample(name, &format!("{},peer=\"{}\"", label(group), peer.get()), lag);
+        }
+    }
 }
 
 fn health(health: &Health, text: &mut Exposition) {

@@ -12,6 +12,7 @@ mod local_reads;
 pub(crate) mod monitor;
 mod pipeline;
 mod reserve;
+mod resources;
 
 use std::sync::Arc;
 

@@ -35,6 +35,20 @@ async fn metrics_health_and_the_page() {
     ] {
         assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
     }
+    let value = |name: &str| {
+        let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        value.unwrap_or_else(|| panic!("{name} is not in\n{text}")).parse::<f64>().unwrap()
+    };
+    for (used, limit) in [
+        ("kontiki_disk_free_bytes", "kontiki_disk_size_bytes"),
+        ("process_resident_memory_bytes", "kontiki_memory_limit_bytes"),
+        ("kontiki_engine_memory_limit_bytes", "kontiki_memory_limit_bytes"),
+        ("process_open_fds", "process_max_fds"),
+        ("kontiki_group_term{group=\"1\"}", "kontiki_raft_term"),
+    ] {
+        assert!(0.0 < value(used) && value(used) <= value(limit), "{used} in\n{text}");
+    }
+    assert!(value("process_cpu_seconds_total") >= 0.0);
     let page = include_str!("../../../../../docs/operations/metrics.md");
     let shown = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     let counted = include_str!("../../../kv-node/src/node/telemetry.rs").split("!(\"").skip(1);
