@@ -20,7 +20,7 @@
 //!
 //! `docs/internals/sharding.md` has the protocols.
 
-mod backoff;
+pub(crate) mod backoff;
 mod barrier;
 mod batching;
 mod change;

@@ -17,6 +17,7 @@ use crate::node::handle::{ReadGuard, ReplicaHandle, execute_error};
 use crate::node::inheritance::Scope;
 use crate::node::inheritance::guard::InheritedGuard;
 use crate::node::watches::{Subject, Watch};
+use crate::shards::backoff::Backoff;
 use crate::shards::follow::{FollowError, Following, Places, begin_here};
 use crate::shards::{Order, is_moving};
 use crate::trace::Record;
@@ -202,11 +203,18 @@ impl Database {
     /// As [`Self::read_barrier`].
     pub async fn backup_barrier(&self) -> Result<(), ReadError> {
         self.read_barrier().await?;
-        let mut tick = Batch::new();
-        tick.push(&Command::Tick);
-        // A sharded backup begins with a log entry. A cluster that cannot write can be backed up.
-        if self.is_sharded() || self.execute(tick).await.is_err() {
+        if self.is_sharded() {
             return Ok(());
+        }
+        let (mut tick, mut backoff) = (Batch::new(), Backoff::new(self.execute_timeout()));
+        tick.push(&Command::Tick);
+        while let Err(error) = self.execute(tick.clone()).await {
+            let is_lasting = matches!(error, ExecuteError::DiskFull | ExecuteError::ShuttingDown);
+            // A cluster that cannot write can still be backed up.
+            if is_lasting || !backoff.wait().await {
+                tracing::warn!("the backup has the TTLs as of the last write: {error}");
+                return Ok(());
+            }
         }
         self.read_barrier().await
     }

@@ -16,12 +16,12 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    pub(super) fn new(timeout: Duration) -> Self {
+    pub(crate) fn new(timeout: Duration) -> Self {
         Self { delays: stdx::Backoff::new(PAUSE_MIN, PAUSE_MAX), until: Instant::now() + timeout }
     }
 
     /// Waits before a retry; false once the deadline has passed.
-    pub(super) async fn wait(&mut self) -> bool {
+    pub(crate) async fn wait(&mut self) -> bool {
         if Instant::now() >= self.until {
             return false;
         }

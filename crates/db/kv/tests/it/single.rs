@@ -289,3 +289,25 @@ async fn the_status_never_shows_more_applied_than_committed() {
         assert!(status.committed <= status.last_index, "{status:?}");
     }
 }
+
+#[tokio::test]
+async fn a_backup_advances_the_clock_even_if_its_first_attempt_is_refused() {
+    let mut cluster = TestCluster::new(1);
+    cluster.tune = |config| config.submissions_max = 1;
+    cluster.start(n(1)).await;
+    let handle = cluster.handle(n(1));
+    write(&handle, "key", "value").await;
+    let idle_since_ms = handle.database().view().now_ms();
+    testkit::eventually("idle time", || handle.database().now_ms() > idle_since_ms + 20);
+    let mut backups = tokio::task::JoinSet::new();
+    for handle in vec![handle; 20] {
+        backups.spawn(async move {
+            let confirmed = handle.database().backup_barrier().await;
+            confirmed.ok().map(|()| handle.database().view().now_ms())
+        });
+    }
+    // The limit applies to read barriers, too.
+    let times = within("the barriers", backups.join_all()).await;
+    let earliest_ms = times.into_iter().flatten().min().unwrap();
+    assert!(earliest_ms > idle_since_ms + 10, "{earliest_ms} after {idle_since_ms}");
+}
