@@ -108,10 +108,10 @@ fn matching(
     (count, bytes): &mut (usize, usize),
 ) -> Result<Option<Vec<ListItem>>, EngineError> {
     let (mut items, mut chunk) = (Vec::new(), BytesMut::new());
-    let mut fits = true;
+    let (mut fits, matches) = (true, pattern.compile());
     let range = ListQuery::new(pattern.prefix(), None, usize::MAX);
     keys.for_each(&range, &mut |key| {
-        if pattern.matches(key) {
+        if matches(key) {
             if chunk.capacity() < key.len() {
                 chunk = BytesMut::with_capacity(CHUNK_BYTES);
             }

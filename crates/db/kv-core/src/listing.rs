@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::glob::Glob;
+use crate::glob::{Glob, glob_match};
 use crate::limits::{LIST_BYTES_AIM, LIST_ITEMS_MAX};
 use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
@@ -48,19 +48,14 @@ impl<'a> ListQuery<'a> {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct KeyPattern {
     pattern: Box<[u8]>,
-    glob: Glob,
     excluded: Option<SlotSet>,
 }
 
 impl KeyPattern {
-    /// See [`crate::glob_match`] for the syntax.
+    /// See [`glob_match`] for the syntax.
     #[must_use]
     pub fn new(pattern: &[u8], excluded: Option<&SlotSet>) -> Self {
-        Self {
-            pattern: pattern.into(),
-            glob: Glob::for_keys(pattern),
-            excluded: excluded.filter(|it| !it.is_empty()).cloned(),
-        }
+        Self { pattern: pattern.into(), excluded: excluded.filter(|it| !it.is_empty()).cloned() }
     }
 
     /// A prefix of every matching key.
@@ -73,8 +68,18 @@ impl KeyPattern {
     /// Whether a key matches.
     #[must_use]
     pub fn matches(&self, key: &[u8]) -> bool {
-        let excluded = self.excluded.as_ref();
-        self.glob.matches(key) && excluded.is_none_or(|it| !it.contains(hash_slot(key)))
+        glob_match(&self.pattern, key) && self.covers(key)
+    }
+
+    /// [`Self::matches`] for many keys. It takes up to 32 times the pattern's memory.
+    #[doc(hidden)]
+    pub fn compile(&self) -> impl Fn(&[u8]) -> bool {
+        let glob = Glob::for_keys(&self.pattern);
+        move |key| glob.matches(key) && self.covers(key)
+    }
+
+    fn covers(&self, key: &[u8]) -> bool {
+        self.excluded.as_ref().is_none_or(|it| !it.contains(hash_slot(key)))
     }
 }
 

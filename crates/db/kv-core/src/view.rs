@@ -82,7 +82,7 @@ pub trait View {
 
     /// The keys that match a pattern, in any order.
     fn matching_pattern(&self, pattern: KeyPattern) -> Result<Vec<Bytes>, Self::Error> {
-        self.matching(&|key| pattern.matches(key))
+        self.matching(&pattern.compile())
     }
 
     /// A stamp that two views of a group share only if no key was created or deleted between them;
