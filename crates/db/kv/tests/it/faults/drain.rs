@@ -18,7 +18,7 @@ const JOBS: usize = 400;
 
 const PUSH: &str = "return redis.call('LPUSH', '{a}wait', 'late')";
 const POP: &str = "return redis.call('RPOP', '{a}wait')";
-/// As BullMQ's `moveToActive` and `moveToFinished`. With two groups, the keys are in both.
+/// As a job queue's `moveToActive` and `moveToFinished`. With two groups, the keys are in both.
 const TAKE: &str = "local job = redis.call('RPOPLPUSH', '{a}wait', '{b}active') \
     redis.call('SET', '{b}lock:' .. job, 'token', 'PX', 60000) \
     redis.call('XADD', '{a}events', '*', 'active', job) return job";
