@@ -226,6 +226,14 @@ impl Rounds {
         for (mut job, result) in ran.into_iter().rev() {
             let result = match result {
                 Ok(outcome) => Ok(outcome),
+                // Only the first script was refused. The connection submits the others again.
+                Err(Stop::Failed(error))
+                    if error.is_out_of_space() && matches!(job.work, Work::Pipeline(..)) =>
+                {
+                    let mut outcome = Outcome::default();
+                    outcome.push_error(&error);
+                    Ok(outcome)
+                }
                 Err(Stop::Failed(error)) => Err(error),
                 Err(Stop::Postponed(key)) => {
                     Ok(Outcome { postponed: Some((job.work, key)), ..Outcome::default() })

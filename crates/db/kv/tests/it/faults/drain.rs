@@ -124,7 +124,7 @@ fn producers_do_not_hold_up_workers(address: SocketAddr) {
         workers.into_iter().flat_map(|it| it.join().unwrap()).collect()
     });
     taken.sort_unstable();
-    assert_eq!(taken, (0..JOBS).map(job).collect::<Vec<_>>());
+    assert!(taken.iter().cloned().eq((0..JOBS).map(job)), "{:?}", taken.last());
     assert_eq!(Client::connect(address).line("DBSIZE"), ":0");
 }
 
