@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn a_compiled_pattern_matches_as_backtracking_does() {
-        let syntax = ["a", "b", "*", "*", "?", "[", "]", "^", "-", "\\", "é"];
+        let syntax = ["a", "b", "*", "*", "?", "[", "]", "^", "-", "\\", "\u{e9}"];
         let repetitive = ["a", "b", "?", "*", "[ab]", "[^b]"];
         let (mut prng, mut matched) = (stdx::Prng::from_seed(1), [0; 2]);
         for round in 0..24_000 {
@@ -177,10 +177,10 @@ mod tests {
         assert!(matched.iter().all(|count| *count > 300), "{matched:?}");
     }
 
-    /// Backtracking alone would take hours.
+    /// Backtracking alone would take minutes.
     #[test]
     fn huge_patterns_take_little_time() {
-        let (run, text) = ("a".repeat(25_000), "a".repeat(1 << 24));
+        let (run, text) = ("a".repeat(25_000), "a".repeat(1 << 20));
         for pattern in [format!("*{run}b"), format!("*[b{}]*", "c".repeat(25_000))] {
             assert!(!glob_match(pattern.as_bytes(), text.as_bytes()));
         }

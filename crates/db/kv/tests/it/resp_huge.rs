@@ -38,7 +38,7 @@ async fn a_reply_that_is_too_large_is_refused_before_it_is_built() {
     frontends.close().await;
 }
 
-/// With backtracking, the matches would take hours.
+/// With backtracking, the matches would take minutes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn huge_patterns_are_matched() {
     let frontends = Frontends::open().await;
