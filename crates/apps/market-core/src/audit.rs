@@ -11,10 +11,11 @@ use crate::coupon::{Coupon, CouponUse};
 use crate::draft::decode;
 use crate::goods::{Catalogue, Item, Rating, Shelf};
 use crate::journal::{Entry, What};
-use crate::key::{Key, kind, parts};
+use crate::key::{Key, parts};
 use crate::listing::Listing;
 use crate::notice::{Inbox, News, Notice};
 use crate::order::{Line, Order, OrderId, PartState, Pay};
+use crate::snapshot::{KINDS, View};
 use crate::wish::{Rated, Wish, WishPage, Wishers};
 use crate::{Moment, Party, Refusal};
 
@@ -76,28 +77,6 @@ pub struct Audit {
     coupons: BTreeMap<String, Coupon>,
     coupon_uses: BTreeMap<(String, String), u64>,
     findings: Vec<String>,
-}
-
-/// The audited kinds of records, besides the ledger and the [`Catalogue`].
-const KINDS: [&str; 12] = [
-    "coupon",
-    "coupon-use",
-    "inbox",
-    "item",
-    "listing",
-    "notice",
-    "order",
-    "rated",
-    "shelf",
-    "wish",
-    "wishers",
-    "wishing",
-];
-
-/// Returns whether the audit reads the record under a key.
-pub(crate) fn is_audited(key: &Key) -> bool {
-    let kind = kind(key.as_str());
-    KINDS.contains(&kind) || matches!(kind, "journal" | "catalogue")
 }
 
 impl Audit {
@@ -361,6 +340,18 @@ impl Audit {
                 findings.push(format!("coupon {code} was used {count} times by {buyer}"));
             }
         }
+    }
+}
+
+impl View {
+    /// Audits the records. `now` is no earlier than the snapshot's start.
+    #[must_use]
+    pub fn audit(self, now: Moment) -> Report {
+        let mut audit = Audit::default();
+        for (key, bytes) in self.0 {
+            audit.add(&key, &bytes);
+        }
+        audit.finish(now)
     }
 }
 

@@ -13,12 +13,11 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::audit::is_audited;
 use crate::journal::Entry;
 use crate::key::Key;
 use crate::limits::{HELD_MAX, ROUND_RECORDS_AIM};
 use crate::notice::{Inbox, News, Notice};
-use crate::snapshot::{Image, Snapshot};
+use crate::snapshot::{Image, Snapshot, is_audited};
 use crate::{Moment, Party, Refusal};
 
 /// A type of stored record.

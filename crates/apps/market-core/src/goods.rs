@@ -1,7 +1,6 @@
 //! Items, their stock, and the rules for sellers.
 
 use serde::{Deserialize, Serialize};
-use unicode_normalization::UnicodeNormalization as _;
 
 use crate::draft::{Draft, Entity, Halt};
 use crate::edit::{checked_or_sold_out, fields_of};
@@ -11,6 +10,7 @@ use crate::limits::{
     DESCRIPTION_BYTES_MAX, EDITS_KEPT, HOLDS_MAX, NAME_CHARS_MAX, PRICE_MAX, QUANTITY_MAX,
 };
 use crate::reserved::{Reserved, put_shelf};
+pub(crate) use crate::text::normal_name;
 use crate::wish::{Fan, FanId, Wishers};
 use crate::{Moment, Money, Party, Refusal};
 
@@ -299,12 +299,6 @@ impl Goods {
         check_quantity(self.quantity, 1)?;
         Ok(self)
     }
-}
-
-/// Normalizes a name as it is stored: NFC, with single spaces between words.
-pub(crate) fn normal_name(name: &str) -> String {
-    let name: String = name.nfc().collect();
-    name.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 fn check_price(price: Money) -> Result<(), Refusal> {

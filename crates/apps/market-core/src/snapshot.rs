@@ -17,13 +17,34 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::audit::{Audit, Report};
+use crate::Refusal;
 use crate::draft::{Entity, decode};
-use crate::key::{Key, parts};
-use crate::{Moment, Refusal};
+use crate::key::{Key, kind, parts};
 
 /// The key prefix of the before-images of all snapshots. The shell stores them with an expiry.
 pub const IMAGES: &str = "market/{image.";
+
+/// The audited kinds of records, besides the ledger and the catalogue.
+pub(crate) const KINDS: [&str; 12] = [
+    "coupon",
+    "coupon-use",
+    "inbox",
+    "item",
+    "listing",
+    "notice",
+    "order",
+    "rated",
+    "shelf",
+    "wish",
+    "wishers",
+    "wishing",
+];
+
+/// Returns whether the audit reads the record under a key.
+pub(crate) fn is_audited(key: &Key) -> bool {
+    let kind = kind(key.as_str());
+    KINDS.contains(&kind) || matches!(kind, "journal" | "catalogue")
+}
 
 /// Announces the snapshot that is being read. There is at most one at a time.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -64,7 +85,7 @@ impl Entity for Image {
 
 /// The records of a snapshot, as its reader collects them.
 #[derive(Debug, Default)]
-pub struct View(BTreeMap<String, Vec<u8>>);
+pub struct View(pub(crate) BTreeMap<String, Vec<u8>>);
 
 impl View {
     /// Adds a listed record. Add all of them before the first [`Self::restore`].
@@ -85,15 +106,5 @@ impl View {
             None => self.0.remove(&record),
         };
         Ok(())
-    }
-
-    /// Audits the records. `now` is no earlier than the snapshot's start.
-    #[must_use]
-    pub fn audit(self, now: Moment) -> Report {
-        let mut audit = Audit::default();
-        for (key, bytes) in self.0 {
-            audit.add(&key, &bytes);
-        }
-        audit.finish(now)
     }
 }

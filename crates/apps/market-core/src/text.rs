@@ -1,7 +1,14 @@
 //! Validation of typed text, and the three-way merge of one form field.
 
+use unicode_normalization::UnicodeNormalization as _;
+
 use crate::Refusal;
-use crate::goods::normal_name;
+
+/// Normalizes a name as it is stored: NFC, with single spaces between words.
+pub(crate) fn normal_name(name: &str) -> String {
+    let name: String = name.nfc().collect();
+    name.split_whitespace().collect::<Vec<_>>().join(" ")
+}
 
 /// Normalizes a single line of at most `chars_max` characters. `what` names it in errors.
 pub(crate) fn line(text: &str, what: &str, chars_max: usize) -> Result<Box<str>, Refusal> {

@@ -23,11 +23,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
+use crate::accounts::{ADMIN, SELLER, check_password, party_of};
 use crate::audit::audit;
 use crate::records::Records;
 use crate::shop::Shop;
 use crate::show::plain;
-use crate::web::{ADMIN, SELLER, Site, check_password, party_of};
+use crate::site::Site;
 
 /// Capacity of a response stream's buffer.
 const LINES_MAX: usize = 256;
@@ -140,7 +141,7 @@ impl AdminService {
         let (party, is_seller) = self.account(name).await?;
         self.site.shop.catalogue.settings().check_seller(&party)?;
         if !is_seller && !is_dry_run {
-            self.site.make_seller(name).await.map_err(failed)?;
+            self.site.visitors.make_seller(name).await.map_err(failed)?;
         }
         Ok(party)
     }

@@ -18,7 +18,7 @@ use tokio::task::spawn_blocking;
 use tonic::Status;
 
 use crate::pictures::{FILE_KIND, PictureStore, file_key};
-use crate::web::Site;
+use crate::site::Site;
 
 /// The key prefixes of a market's records and of its accounts.
 const PREFIXES: [&str; 2] = ["market/", "accounts/market/"];

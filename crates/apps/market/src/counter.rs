@@ -6,16 +6,17 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use kv::store::{Answer, Store, StoreError, Txn};
 use market_core::limits::ROUND_REQUESTS_MAX;
+use market_core::mail::{OUTBOX, queue_notices};
+use market_core::payment::REFUNDS;
 use market_core::snapshot::IMAGES;
 use market_core::{
     Action, Commit, Desk, Draft, Halt, Key, Loaded, Moment, Refusal, Request, request,
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::sleep;
 use tracing::warn;
 
 use crate::audit::IMAGE_LIFE;
-use crate::integrations::Tasks;
 use crate::notifier::Notifier;
 use crate::records::{Records, as_loaded, unreadable};
 
@@ -86,6 +87,42 @@ impl Counter {
             mpsc::error::TrySendError::Closed(_) => Refusal::Unavailable("it is closed".into()),
         })?;
         answer.await.unwrap_or(Err(Refusal::Lost))
+    }
+}
+
+/// Adds e-mail to each request's transaction, and wakes the background tasks after its commit.
+#[derive(Debug)]
+pub(crate) struct Tasks {
+    pub(crate) mail: Option<Notify>,
+    pub(crate) refunds: Option<Notify>,
+}
+
+/// The tasks that a request has work for.
+#[derive(Clone, Copy, Debug)]
+struct Work {
+    mail: bool,
+    refunds: bool,
+}
+
+impl Tasks {
+    /// Runs after a rule has succeeded, as part of the same request.
+    fn complete(&self, draft: &mut Draft<'_>) -> Result<Work, Halt> {
+        if self.mail.is_some() {
+            queue_notices(draft)?;
+        }
+        Ok(Work {
+            mail: self.mail.is_some() && draft.has_put(OUTBOX),
+            refunds: self.refunds.is_some() && draft.has_put(REFUNDS),
+        })
+    }
+
+    /// Runs after the request's commit.
+    fn wake(&self, work: Work) {
+        for (task, has_work) in [(&self.mail, work.mail), (&self.refunds, work.refunds)] {
+            if let Some(task) = task.as_ref().filter(|_| has_work) {
+                task.notify_one();
+            }
+        }
     }
 }
 

@@ -11,7 +11,8 @@ use market_core::wish::rate;
 use market_core::words::set_terms;
 use market_core::{Draft, Money, Party, Refusal};
 
-use crate::web::{Site, party_of};
+use crate::accounts::party_of;
+use crate::site::Site;
 
 /// The password of all demo accounts.
 pub const PASSWORD: &str = "play money";
@@ -204,7 +205,7 @@ pub(crate) async fn fill(site: &Arc<Site>) -> Result<(), DemoError> {
 }
 
 async fn join(site: &Site, name: &str, roles: &[&str]) -> Result<Party, PeopleError> {
-    let person = match site.join(name, PASSWORD, roles).await {
+    let person = match site.visitors.join(&site.shop.counter, name, PASSWORD, roles).await {
         // From an attempt that was interrupted.
         Err(PeopleError::Taken) => site.visitors.people.find(name).await?,
         joined => Some(joined?),

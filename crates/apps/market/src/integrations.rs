@@ -2,21 +2,16 @@
 
 use std::sync::Arc;
 
-use listen::Listener;
-use market_core::mail::{OUTBOX, queue_notices};
-use market_core::payment::REFUNDS;
-use market_core::{Draft, Halt};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use thiserror::Error;
 use tokio::sync::Notify;
-use tokio::task::JoinSet;
 use url::{Host, Url};
 
+use crate::counter::Tasks;
 use crate::mail::{MailConfig, Mailer};
 use crate::pictures::{PictureStore, Pictures};
+use crate::provider::{Payments, Provider};
 use crate::stripe::{Stripe, StripeConfig};
-use crate::web::{Payments, Provider, Site};
-use crate::{Config, Web, mail, pictures, stripe};
 
 /// The optional services of a market. Start from `default()`, which has none. All servers of one
 /// market need the same ones.
@@ -34,19 +29,6 @@ pub struct Integrations {
     pub pictures: Option<Arc<dyn PictureStore>>,
     /// Refuses web shop orders that the buyer would pay directly to the seller.
     pub requires_provider: bool,
-}
-
-impl Integrations {
-    /// Runs a server's start-up checks, without contacting any service.
-    ///
-    /// # Errors
-    ///
-    /// The first invalid setting.
-    pub fn check(self, web: Option<Web>) -> Result<(), IntegrationError> {
-        let (listen, providers) = web.map(|web| (web.listen, web.providers)).unzip();
-        let own_url = listen.map(|listen| format!("http://{listen}"));
-        Services::with_providers(self, providers.unwrap_or_default(), own_url.as_deref()).map(drop)
-    }
 }
 
 /// A mistake in the [`Integrations`].
@@ -67,21 +49,9 @@ pub(crate) struct Services {
 }
 
 impl Services {
-    /// Checks the configuration, and takes the payment providers out of `server`. Contacts no service.
+    /// Checks the configuration, and contacts no service. `own_url` is that of the web shop's
+    /// listener, if there is one.
     pub(crate) fn new(
-        config: Integrations,
-        server: &mut Config,
-        web: Option<&Listener>,
-    ) -> Result<(Self, Payments), IntegrationError> {
-        let providers = server.web.as_mut().map(|web| &mut web.providers);
-        let providers = providers.map(core::mem::take).unwrap_or_default();
-        let scheme = server.tls.as_ref().map_or("http", |_| "https");
-        let own_url = web.map(|web| format!("{scheme}://{}", web.local_addr()));
-        Self::with_providers(config, providers, own_url.as_deref())
-    }
-
-    /// `own_url` is that of the web shop's listener, if there is one.
-    fn with_providers(
         config: Integrations,
         mut providers: Vec<Provider>,
         own_url: Option<&str>,
@@ -115,49 +85,6 @@ impl Services {
             requires_provider: config.requires_provider,
         };
         Ok((services, Payments(providers)))
-    }
-}
-
-/// Starts the background tasks that send e-mail, refund through Stripe and delete unused pictures.
-pub(crate) fn spawn(site: &Arc<Site>, tasks: &mut JoinSet<()>) {
-    tasks.spawn(mail::deliver(Arc::clone(site)));
-    tasks.spawn(stripe::refunds::process(Arc::clone(site)));
-    tasks.spawn(pictures::sweep(Arc::clone(site)));
-}
-
-/// Adds e-mail to each request's transaction, and wakes the background tasks after its commit.
-#[derive(Debug)]
-pub(crate) struct Tasks {
-    pub(crate) mail: Option<Notify>,
-    pub(crate) refunds: Option<Notify>,
-}
-
-/// The tasks that a request has work for.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Work {
-    mail: bool,
-    refunds: bool,
-}
-
-impl Tasks {
-    /// Runs after a rule has succeeded, as part of the same request.
-    pub(crate) fn complete(&self, draft: &mut Draft<'_>) -> Result<Work, Halt> {
-        if self.mail.is_some() {
-            queue_notices(draft)?;
-        }
-        Ok(Work {
-            mail: self.mail.is_some() && draft.has_put(OUTBOX),
-            refunds: self.refunds.is_some() && draft.has_put(REFUNDS),
-        })
-    }
-
-    /// Runs after the request's commit.
-    pub(crate) fn wake(&self, work: Work) {
-        for (task, has_work) in [(&self.mail, work.mail), (&self.refunds, work.refunds)] {
-            if let Some(task) = task.as_ref().filter(|_| has_work) {
-                task.notify_one();
-            }
-        }
     }
 }
 

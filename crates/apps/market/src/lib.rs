@@ -18,6 +18,7 @@
 //! loopback therefore calls only loopback addresses; one that accepts remote clients calls any
 //! address that it is given.
 
+mod accounts;
 mod admin_service;
 mod audit;
 mod backup;
@@ -37,11 +38,13 @@ mod monitoring;
 mod notifier;
 mod orders;
 mod pictures;
+mod provider;
 mod records;
 mod server;
 mod settings;
 mod shop;
 pub mod show;
+mod site;
 mod stripe;
 mod web;
 
@@ -49,6 +52,7 @@ pub use console::Console;
 pub use integrations::{IntegrationError, Integrations};
 pub use mail::{MailConfig, MailSecurity};
 pub use pictures::PictureStore;
+pub use provider::Provider;
 pub use server::{Config, ServeError, Server, Web};
 pub use stripe::StripeConfig;
-pub use web::{Provider, demo_provider};
+pub use web::demo_provider;

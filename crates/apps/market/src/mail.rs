@@ -26,7 +26,7 @@ use tracing::warn;
 
 use crate::counter::now;
 use crate::integrations::IntegrationError;
-use crate::web::Site;
+use crate::site::Site;
 
 /// The timeout of connecting, and of each read and write.
 const IO_TIMEOUT: Duration = Duration::from_secs(30);

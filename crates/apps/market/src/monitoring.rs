@@ -1,6 +1,6 @@
 //! The market's metrics and readiness.
 
-use core::sync::atomic::{AtomicU64, Ordering};
+use core::sync::atomic::Ordering;
 use core::time::Duration;
 use std::sync::{Arc, Weak};
 
@@ -10,18 +10,10 @@ use axum::response::Response;
 use monitor::{Exposition, Refusal, Reply, Service, label, reply};
 use tonic::service::Interceptor;
 
-use crate::web::Site;
+use crate::site::{Site, Traffic};
 
 /// A store that takes longer to answer a readiness check counts as unavailable.
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Counters of requests.
-#[derive(Debug, Default)]
-pub(crate) struct Traffic {
-    /// The web shop's responses, by the first digit of their status: 1 to 5.
-    responses: [AtomicU64; 5],
-    calls: AtomicU64,
-}
 
 /// Counts the web shop's responses.
 pub(crate) async fn count_response(

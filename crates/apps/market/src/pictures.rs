@@ -24,7 +24,7 @@ use tracing::warn;
 use crate::counter::now;
 use crate::integrations::random_id;
 use crate::records::unreadable;
-use crate::web::Site;
+use crate::site::Site;
 
 /// Pictures that are decoded at the same time; each can take [`convert::DECODED_BYTES_MAX`].
 const CONVERSIONS_MAX: usize = 2;

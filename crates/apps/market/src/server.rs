@@ -23,6 +23,7 @@ use tonic::service::Routes;
 use tonic::transport::Server as Grpc;
 use tracing::{debug, warn};
 
+use crate::accounts::Visitors;
 use crate::admin_service::AdminService;
 use crate::callbacks::CallbackSender;
 use crate::catalogue::Catalogue;
@@ -30,15 +31,14 @@ use crate::classic::Classic;
 use crate::connections::arrivals;
 use crate::console::Console;
 use crate::counter::{self, Committer};
-use crate::demo;
-use crate::format;
 use crate::integrations::{IntegrationError, Integrations, Services};
 use crate::monitoring::{CountCalls, Pages};
 use crate::notifier::Notifier;
+use crate::provider::{Payments, Provider};
 use crate::records::Records;
-use crate::settings;
 use crate::shop::{FANS_MAX, Shop};
-use crate::web::{self, Provider, Site, Visitors};
+use crate::site::Site;
+use crate::{demo, format, mail, pictures, settings, stripe, web};
 
 /// The limit on parties queued for the callback sender.
 const NEWS_MAX: usize = 100_000;
@@ -102,6 +102,19 @@ impl Web {
             }
             Err(error) => Err(ServeError::ListenWeb(error)),
         }
+    }
+}
+
+impl Integrations {
+    /// Runs a server's start-up checks, without contacting any service.
+    ///
+    /// # Errors
+    ///
+    /// The first invalid setting.
+    pub fn check(self, web: Option<Web>) -> Result<(), IntegrationError> {
+        let (listen, providers) = web.map(|web| (web.listen, web.providers)).unzip();
+        let own_url = listen.map(|listen| format!("http://{listen}"));
+        Services::new(self, providers.unwrap_or_default(), own_url.as_deref()).map(drop)
     }
 }
 
@@ -203,7 +216,7 @@ impl Server {
                 Some(web) => web.listener(config.reach)?,
                 None => None,
             };
-            let (services, payments) = Services::new(integrations, &mut config, web.as_ref())?;
+            let (services, payments) = services(integrations, &mut config, web.as_ref())?;
             let store = Store::open(&config.store).await?;
             format::open(&store).await?;
             let name: Arc<str> = format!("{:012x}", config.seed & 0xffff_ffff_ffff).into();
@@ -307,7 +320,7 @@ impl Server {
             helpers.spawn(async move { shop.catalogue.keep_up().await });
             let shop = Arc::clone(&self.shop);
             helpers.spawn(async move { shop.watch_holds().await });
-            crate::integrations::spawn(&self.site, &mut helpers);
+            spawn_integrations(&self.site, &mut helpers);
             if let Some(cluster) = &self.shop.records.cluster {
                 helpers.spawn(follow(cluster.clone(), self.shop.notifier.clone()));
             }
@@ -359,6 +372,25 @@ impl Server {
             outcome
         })
     }
+}
+
+/// Sets up the integrations, and takes the payment providers out of `config`.
+fn services(
+    integrations: Integrations,
+    config: &mut Config,
+    web: Option<&Listener>,
+) -> Result<(Services, Payments), IntegrationError> {
+    let providers = config.web.as_mut().map(|web| core::mem::take(&mut web.providers));
+    let scheme = config.tls.as_ref().map_or("http", |_| "https");
+    let own_url = web.map(|web| format!("{scheme}://{}", web.local_addr()));
+    Services::new(integrations, providers.unwrap_or_default(), own_url.as_deref())
+}
+
+/// Starts the background tasks that send e-mail, talk to Stripe and delete unused pictures.
+fn spawn_integrations(site: &Arc<Site>, tasks: &mut JoinSet<()>) {
+    tasks.spawn(mail::deliver(Arc::clone(site)));
+    tasks.spawn(stripe::refunds::process(Arc::clone(site)));
+    tasks.spawn(pictures::sweep(Arc::clone(site)));
 }
 
 async fn load_catalogue(records: &Records) -> Result<Arc<Catalogue>, ServeError> {

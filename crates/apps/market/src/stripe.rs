@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use url::{Url, form_urlencoded};
 
 use crate::integrations::{IntegrationError, is_loopback, origin, random_id};
-use crate::web::Provider;
+use crate::provider::Provider;
 
 /// The API version that requests and replies follow, whatever the account's default is.
 const API_VERSION: &str = "2026-12-16.endive";

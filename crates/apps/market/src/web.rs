@@ -30,21 +30,17 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
 use listen::Arrivals;
 
-pub(crate) use self::account::check_password;
 use self::detached::{Detached, finish_posts};
-use self::page_error::PageError;
-pub(crate) use self::pay::Payments;
-pub use self::pay::{Provider, demo::provider as demo_provider};
+use self::page_error::{Page, PageError, see};
+pub use self::pay::demo::provider as demo_provider;
 use self::routing::{form, get, post};
-pub(crate) use self::visitor::{ADMIN, SELLER, Visitors, party_of};
-use crate::integrations::Services;
-use crate::monitoring::{Traffic, count_response};
-use crate::shop::Shop;
+use crate::monitoring::count_response;
+use crate::site::Site;
 
 /// Bytes of a form: a description of the greatest length, each byte escaped.
 const FORM_BYTES_MAX: usize = 64 << 10;
@@ -52,27 +48,6 @@ const FORM_BYTES_MAX: usize = 64 << 10;
 /// Pages load nothing from other origins.
 const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; \
                       connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
-
-/// The state shared by all handlers.
-#[derive(Debug)]
-pub(crate) struct Site {
-    pub(crate) shop: Arc<Shop>,
-    pub(crate) visitors: Visitors,
-    pub(crate) payments: Payments,
-    pub(crate) services: Services,
-    pub(crate) traffic: Arc<Traffic>,
-}
-
-/// A handler's result.
-type Page = Result<Response, PageError>;
-
-/// The redirect that answers a form submission.
-fn see(page: &str) -> Response {
-    match HeaderValue::from_str(page) {
-        Ok(page) => (StatusCode::SEE_OTHER, [(header::LOCATION, page)]).into_response(),
-        Err(_) => PageError::not_found().into_response(),
-    }
-}
 
 fn routes() -> Router<Arc<Site>> {
     Router::new()

@@ -9,9 +9,10 @@ use market_core::shipping::{Rate, put_rate};
 use market_core::{Draft, Money, Party, Refusal};
 
 use super::{ADMINISTRATOR, DemoError, SELLERS, join};
+use crate::accounts::ADMIN;
 use crate::catalogue::Offer;
 use crate::shop::Shop;
-use crate::web::{ADMIN, Site};
+use crate::site::Site;
 
 /// The sellers whose items get a category of their own.
 const CATEGORIES: [(&str, &str); 2] =

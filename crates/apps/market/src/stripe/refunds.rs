@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::warn;
 
 use super::{ApiError, Stripe};
-use crate::web::Site;
+use crate::site::Site;
 
 /// The interval of polling for tasks that another server left unfinished.
 const POLL: Duration = Duration::from_secs(20);

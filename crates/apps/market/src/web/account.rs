@@ -17,20 +17,9 @@ use maud::{Markup, html};
 use super::fields::{Fields, QueryFields, in_address};
 use super::frame::Frame;
 use super::page_error::{PageError, sentence};
-use super::visitor::{Member, keep, party_of, refresh_token, source};
+use super::visitor::{Member, keep, refresh_token, source};
 use super::{Page, Site, email, see};
-
-/// The minimum password length, which is the only strength requirement.
-pub(super) const PASSWORD_CHARS_MIN: usize = 8;
-
-/// Checks that a new password is long enough.
-pub(crate) fn check_password(password: &str) -> Result<(), Refusal> {
-    if password.chars().count() < PASSWORD_CHARS_MIN {
-        let why = format!("a password has at least {PASSWORD_CHARS_MIN} characters");
-        return Err(Refusal::invalid(why));
-    }
-    Ok(())
-}
+use crate::accounts::{PASSWORD_CHARS_MIN, check_password, party_of};
 
 /// Selects the sign-up or the sign-in form.
 #[derive(Clone, Copy, Eq, PartialEq)]
@@ -165,7 +154,7 @@ pub(super) async fn join(
     }
     let people = &site.visitors.people;
     let source = source(&headers, client.origin);
-    let session = match site.join(name, password, &[]).await {
+    let session = match site.visitors.join(&site.shop.counter, name, password, &[]).await {
         Ok(person) => {
             if fields.has("email") {
                 site.set_email(party_of(&person), fields.text("email")).await?;

@@ -19,8 +19,9 @@ use maud::{Markup, html};
 
 use super::page_error::PageError;
 use super::routing::{form, get};
-use super::visitor::{ADMIN, Member};
+use super::visitor::Member;
 use super::{Page, Site, frame, order_list, see};
+use crate::accounts::ADMIN;
 
 const TABS: [(&str, &str); 7] = [
     ("/admin/orders", "Orders"),

@@ -23,8 +23,9 @@ pub(super) use goods::{add_variant, blank, change, edit, remove, sell};
 use super::fields::{Fields, QueryFields};
 use super::frame::{self, date, more};
 use super::orders::destination;
-use super::visitor::{ADMIN, Member};
+use super::visitor::Member;
 use super::{Page, Site, see};
+use crate::accounts::ADMIN;
 use crate::catalogue::OfferPage;
 
 /// Orders of each kind, and items, on one page.
@@ -69,7 +70,7 @@ pub(super) async fn show(
 /// Makes a member a seller.
 pub(super) async fn open(State(site): State<Arc<Site>>, Seller(member): Seller) -> Page {
     site.shop.catalogue.settings().check_seller(&member.party)?;
-    site.make_seller(&member.person.name).await?;
+    site.visitors.make_seller(&member.person.name).await?;
     Ok(see("/desk/new"))
 }
 

@@ -15,12 +15,12 @@ use maud::{Markup, html};
 use tokio::sync::Semaphore;
 use tracing::warn;
 
-use super::account::{PASSWORD_CHARS_MIN, check_password};
 use super::fields::{Fields, QueryFields, in_address};
 use super::frame::Frame;
 use super::page_error::PageError;
-use super::visitor::{Member, keep, party_of, source};
+use super::visitor::{Member, keep, source};
 use super::{Page, Site, see};
+use crate::accounts::{PASSWORD_CHARS_MIN, check_password, party_of};
 use crate::counter::now;
 use crate::integrations::random_id;
 
@@ -152,10 +152,6 @@ pub(super) async fn reset(
 }
 
 impl Site {
-    pub(super) const fn has_mail(&self) -> bool {
-        self.services.mailer.is_some()
-    }
-
     fn check_mail(&self) -> Result<(), PageError> {
         self.has_mail().then_some(()).ok_or_else(PageError::not_found)
     }
@@ -164,20 +160,6 @@ impl Site {
         let address = address.to_owned();
         let rule = move |draft: &mut Draft<'_>| set_address(draft, &party, &address);
         self.shop.counter.run(rule).await
-    }
-
-    /// Revokes the account's reset links, and notifies its owner.
-    pub(crate) async fn password_changed(&self, party: Party) -> Result<(), Refusal> {
-        if !self.has_mail() {
-            return Ok(());
-        }
-        let rule = move |draft: &mut Draft<'_>| reset::password_changed(draft, &party);
-        self.shop.counter.run(rule).await.map_err(|refusal| {
-            warn!(%refusal, "cannot revoke the reset links of an account");
-            let text =
-                "the password was changed, but earlier reset links may still work; change it again";
-            Refusal::State(text.into())
-        })
     }
 
     /// The section of the account page for the address; empty if the shop sends no e-mail.

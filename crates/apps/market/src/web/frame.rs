@@ -20,7 +20,8 @@ use super::Site;
 use super::fields::in_address;
 use super::page_error::{sentence, status};
 pub(super) use super::pictures::small as picture;
-use super::visitor::{ADMIN, SELLER, Visitor, party_of};
+use super::visitor::Visitor;
+use crate::accounts::{ADMIN, SELLER, party_of};
 
 tokio::task_local! {
     /// The settings for the request that is being served. An error page is rendered where no

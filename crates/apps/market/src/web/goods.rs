@@ -17,8 +17,9 @@ use maud::{Markup, html};
 use super::fields::{Fields, QueryFields, in_address};
 use super::frame::{more, picture, stars};
 use super::page_error::PageError;
-use super::visitor::{ADMIN, Visitor};
+use super::visitor::Visitor;
 use super::{Page, Site};
+use crate::accounts::ADMIN;
 use crate::catalogue::{Offer, Product};
 
 /// Items on a page.

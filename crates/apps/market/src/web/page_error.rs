@@ -1,12 +1,23 @@
-//! Error pages.
+//! What a handler returns: redirects and error pages.
 
-use axum::http::StatusCode;
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use kv::accounts::PeopleError;
 use market_core::Refusal;
 use maud::html;
 
 use super::frame::Frame;
+
+/// A handler's result.
+pub(super) type Page = Result<Response, PageError>;
+
+/// The redirect that answers a form submission.
+pub(super) fn see(page: &str) -> Response {
+    match HeaderValue::from_str(page) {
+        Ok(page) => (StatusCode::SEE_OTHER, [(header::LOCATION, page)]).into_response(),
+        Err(_) => PageError::not_found().into_response(),
+    }
+}
 
 /// An error that is rendered as a page.
 #[derive(Clone, Debug)]

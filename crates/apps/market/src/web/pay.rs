@@ -14,8 +14,8 @@ use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use hmac::{Hmac, Mac as _};
 use market_core::order::{Order, OrderId};
-use market_core::payment::{Event, Message, REFUNDS, Refund, on_message, refunded, renew};
-use market_core::{Draft, Key, Money, Party, Refusal, decode};
+use market_core::payment::{Event, Message, Refund, on_message, refunded, renew};
+use market_core::{Draft, Key, Money, Party, Refusal};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 
@@ -25,36 +25,12 @@ use super::page_error::PageError;
 use super::visitor::Member;
 use super::{Page, Site, see};
 use crate::counter::now;
+use crate::provider::Provider;
 
 /// The header that has the signature of a message.
 const SIGNATURE: &str = "kontiki-signature";
 /// The maximum age of a signed request, in milliseconds.
 const AGE_MAX: u64 = 5 * 60 * 1_000;
-
-/// Refunds in one reply to a provider; the rest follow once these are done.
-const REFUNDS_MAX: usize = 1_000;
-
-/// A payment provider.
-#[derive(Clone)]
-pub struct Provider {
-    /// Its name in records and URLs: lowercase letters and digits.
-    pub name: Box<str>,
-    /// The name shown to buyers.
-    pub title: Box<str>,
-    /// The page where they pay.
-    pub page: Box<str>,
-    /// The secret that the provider shares with the market.
-    pub secret: Box<str>,
-}
-
-/// Omits the secret.
-impl core::fmt::Debug for Provider {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        let mut shown = f.debug_struct("Provider");
-        shown.field("name", &self.name).field("page", &self.page);
-        shown.finish_non_exhaustive()
-    }
-}
 
 impl Provider {
     fn mac(&self, text: &[u8]) -> Hmac<Sha256> {
@@ -107,20 +83,6 @@ fn known_as(buyer: &Party) -> String {
     let name = buyer.name();
     let is_clear = *buyer == Party::account(name) && Party::of_id(name).is_none();
     if is_clear { name } else { buyer.id() }.to_owned()
-}
-
-/// All providers of a shop.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Payments(pub(crate) Vec<Provider>);
-
-impl Payments {
-    pub(super) fn all(&self) -> &[Provider] {
-        &self.0
-    }
-
-    pub(super) fn named(&self, name: &str) -> Option<&Provider> {
-        self.0.iter().find(|provider| *provider.name == *name)
-    }
 }
 
 /// The body of a provider's webhook.
@@ -208,26 +170,6 @@ impl Site {
         };
         let rule = move |draft: &mut Draft<'_>| on_message(draft, &id, &message);
         self.shop.counter.run(rule).await
-    }
-
-    /// A provider's pending refunds, with the keys of their tasks.
-    pub(crate) async fn refunds(&self, provider: &str) -> Result<Vec<(Key, Refund)>, Refusal> {
-        let mut pages = self.shop.records.under([REFUNDS.to_owned()]);
-        let mut refunds = Vec::new();
-        // Another provider's backlog must not hide this one's refunds.
-        while refunds.len() < REFUNDS_MAX
-            && let Some(page) = pages.next().await?
-        {
-            for (key, found) in page {
-                let key = String::from_utf8_lossy(&key);
-                let refund: Refund = decode(&key, &found.value)?;
-                if *refund.provider == *provider {
-                    refunds.push((Key::from(&*key), refund));
-                }
-            }
-        }
-        refunds.truncate(REFUNDS_MAX);
-        Ok(refunds)
     }
 
     async fn has_refunded(&self, key: Key) -> Result<(), Refusal> {

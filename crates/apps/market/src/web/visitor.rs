@@ -1,53 +1,31 @@
-//! Authenticates requests; the shop's only link to accounts.
+//! Authenticates requests.
 //!
 //! A session is two cookies, an access token and a refresh token. An expired access token is
 //! renewed while the requested page is served. Requests that change anything must be same-origin.
 
-use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::extract::{ConnectInfo, FromRequestParts, Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use kv::accounts::{People, PeopleError, Person, SESSION_LIFE, Session};
-use kv::store::{Store, StoreError};
+use kv::accounts::{PeopleError, Person, SESSION_LIFE, Session};
 use listen::http::{Client, Origin};
-use market_core::member::join;
 use market_core::{Party, Refusal};
-use tokio::sync::Mutex;
 
 use super::fields::in_address;
 use super::page_error::PageError;
 use super::{Site, see};
-
-/// The namespace of the market's accounts.
-const KIND: &str = "market";
-/// The role that may list items.
-pub(crate) const SELLER: &str = "seller";
-/// The administrator role, which may read the ledger.
-pub(crate) const ADMIN: &str = "admin";
+use crate::accounts::{SELLER, Visitors, party_of};
 
 const ACCESS: &str = "market_access";
 const REFRESH: &str = "market_refresh";
 
 /// The header in which a proxy reports the client's protocol.
 const PROTOCOL: &str = "x-forwarded-proto";
-
-/// The reuse interval of a refresh token: tabs that open together send the same one, and get the
-/// same new tokens.
-const TOGETHER: Duration = Duration::from_secs(30);
-
-/// The market's accounts and browser sessions.
-#[derive(Debug)]
-pub(crate) struct Visitors {
-    pub(crate) people: People,
-    renewed: Mutex<HashMap<String, (Instant, Session)>>,
-    role_change: Mutex<()>,
-}
 
 /// The sender of a request, signed in or anonymous.
 #[derive(Clone, Debug, Default)]
@@ -62,16 +40,6 @@ pub(super) struct Member {
     pub(super) person: Person,
 }
 
-/// The prefix of the role that holds an account's generation, if its name was used before.
-const LIFE: &str = "life-";
-
-/// The party that an account has in the market's records.
-pub(crate) fn party_of(person: &Person) -> Party {
-    let mut roles = person.roles.iter();
-    let life = roles.find_map(|role| role.strip_prefix(LIFE)?.parse().ok());
-    Party::account_again(&person.name, life.unwrap_or(1))
-}
-
 impl Visitor {
     pub(super) fn member(self) -> Option<Member> {
         let person = self.person?;
@@ -84,41 +52,7 @@ impl Visitor {
     }
 }
 
-impl Site {
-    /// Creates an account.
-    pub(crate) async fn join(
-        &self,
-        name: &str,
-        password: &str,
-        roles: &[&str],
-    ) -> Result<Person, PeopleError> {
-        let people = &self.visitors.people;
-        if people.find(name).await?.is_some() {
-            return Err(PeopleError::Taken);
-        }
-        let known = name.to_owned();
-        let life = self.shop.counter.run(move |draft| join(draft, &known));
-        let life = life
-            .await
-            .map_err(|refusal| StoreError::Unavailable { what: refusal.to_string().into() })?;
-        let mark = format!("{LIFE}{life}");
-        let mut roles = roles.to_vec();
-        if life > 1 {
-            roles.push(&mark);
-        }
-        people.create(name, password, &roles).await
-    }
-}
-
 impl Visitors {
-    pub(crate) fn new(store: &Store) -> Result<Self, PeopleError> {
-        Ok(Self {
-            people: People::open(store, KIND)?,
-            renewed: Mutex::default(),
-            role_change: Mutex::default(),
-        })
-    }
-
     /// Authenticates the tokens. Also returns the new session if they had to be refreshed.
     async fn who(&self, tokens: &Tokens) -> Result<(Visitor, Option<Session>), PeopleError> {
         if let Some(access) = &tokens.access {
@@ -141,17 +75,6 @@ impl Visitors {
         };
         let person = Some(self.people.who(&session.access_token).await?);
         Ok((Visitor { person }, Some(session)))
-    }
-
-    async fn renew(&self, refresh: &str) -> Result<Session, PeopleError> {
-        let mut renewed = self.renewed.lock().await;
-        renewed.retain(|_, (at, _)| at.elapsed() < TOGETHER);
-        if let Some((_, session)) = renewed.get(refresh) {
-            return Ok(session.clone());
-        }
-        let session = self.people.refresh(refresh).await?;
-        renewed.insert(refresh.to_owned(), (Instant::now(), session.clone()));
-        Ok(session)
     }
 }
 
@@ -190,30 +113,6 @@ pub(super) fn sign_in_first(back: &str) -> Response {
 }
 
 impl Site {
-    /// Gives an account the seller role, unless it has it.
-    pub(crate) async fn make_seller(&self, name: &str) -> Result<(), PeopleError> {
-        self.set_role(name, SELLER, true).await
-    }
-
-    /// Grants or revokes a role.
-    pub(super) async fn set_role(
-        &self,
-        name: &str,
-        role: &str,
-        is_held: bool,
-    ) -> Result<(), PeopleError> {
-        // Concurrent changes of one account conflict, and an import makes hundreds at once.
-        let _turn = self.visitors.role_change.lock().await;
-        let people = &self.visitors.people;
-        let person = people.find(name).await?.ok_or(PeopleError::Unknown)?;
-        if person.has_role(role) != is_held {
-            let roles = person.roles.iter().map(String::as_str);
-            let roles = roles.filter(|it| *it != role).chain(is_held.then_some(role));
-            people.set_roles(name, &Vec::from_iter(roles)).await?;
-        }
-        Ok(())
-    }
-
     /// Checks that a member may sell.
     pub(super) async fn check_seller(&self, member: &Member) -> Result<(), Refusal> {
         let is_seller = |person: &Person| person.has_role(SELLER);

@@ -9,10 +9,11 @@ use market_core::{Draft, Key, Refusal, decode};
 use maud::html;
 
 use super::Admin;
+use crate::accounts::party_of;
 use crate::web::dashboard::coupons::{form, read, row};
 use crate::web::fields::{Fields, QueryFields};
 use crate::web::frame::more;
-use crate::web::visitor::{Member, party_of};
+use crate::web::visitor::Member;
 use crate::web::{Page, Site, see};
 
 const PATH: &str = "/admin/coupons";

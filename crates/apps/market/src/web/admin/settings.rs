@@ -9,8 +9,9 @@ use maud::html;
 
 use super::Admin;
 use super::users::refusal;
+use crate::accounts::party_of;
 use crate::web::fields::{Fields, QueryFields, shown};
-use crate::web::visitor::{Member, party_of};
+use crate::web::visitor::Member;
 use crate::web::{Page, Site, legal, see};
 
 const PATH: &str = "/admin/settings";
@@ -59,7 +60,7 @@ impl Site {
         if let Some(outgoing) = self.fresh_settings().await?.owner.as_ref()
             && owner.as_ref() != Some(outgoing)
         {
-            self.make_seller(outgoing.name()).await.map_err(refusal)?;
+            self.visitors.make_seller(outgoing.name()).await.map_err(refusal)?;
         }
         let typed = read(fields, "", owner);
         self.change_settings(move |settings| settings.merge(&shown, &typed)).await

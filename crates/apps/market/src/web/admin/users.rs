@@ -10,10 +10,11 @@ use market_core::{Key, Party, Refusal};
 use maud::{Markup, html};
 
 use super::Admin;
+use crate::accounts::{ADMIN, SELLER, check_password, party_of};
 use crate::web::fields::{Fields, QueryFields, in_address};
 use crate::web::frame::more;
-use crate::web::visitor::{ADMIN, Member, SELLER, party_of};
-use crate::web::{Page, Site, check_password, see};
+use crate::web::visitor::Member;
+use crate::web::{Page, Site, see};
 
 const PATH: &str = "/admin/users";
 
@@ -72,8 +73,8 @@ impl Site {
             return Err(Refusal::State(why.into()));
         }
         match fields.text("do") {
-            "promote" => self.set_role(name, ADMIN, true).await.map_err(refusal),
-            "demote" => self.set_role(name, ADMIN, false).await.map_err(refusal),
+            "promote" => self.visitors.set_role(name, ADMIN, true).await.map_err(refusal),
+            "demote" => self.visitors.set_role(name, ADMIN, false).await.map_err(refusal),
             "password" => {
                 let password = fields.raw("password");
                 check_password(password)?;

@@ -1,0 +1,114 @@
+//! Buyers' ratings of items.
+
+use serde::{Deserialize, Serialize};
+
+use crate::draft::{Draft, Entity, Halt};
+use crate::goods::{Item, save};
+use crate::key::{Key, digits};
+use crate::order::{Order, OrderId};
+use crate::{Party, Refusal};
+
+/// One buyer's rating of an item.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Rated {
+    /// From 1 to 5.
+    pub stars: u64,
+}
+
+impl Entity for Rated {
+    /// The item and the buyer.
+    type Id = (u64, Party);
+
+    fn key((item, party): &(u64, Party)) -> Key {
+        Key::of("rated", &[&digits(*item), party.id()])
+    }
+}
+
+/// The order that entitled a buyer to a rating.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+struct RatedOrder {
+    order: OrderId,
+}
+
+impl Entity for RatedOrder {
+    type Id = (u64, Party);
+
+    fn key((item, party): &(u64, Party)) -> Key {
+        Key::of("rated-order", &[&digits(*item), party.id()])
+    }
+}
+
+/// Removes a buyer's rating when the order that it is based on is cancelled.
+///
+/// Ratings from earlier versions name no order, so any cancellation of the item removes them. The
+/// buyer can then rate it again from another order.
+pub(crate) fn retract_rating(
+    draft: &mut Draft<'_>,
+    buyer: &Party,
+    item: u64,
+    cancelled: &OrderId,
+) -> Result<(), Halt> {
+    let id = (item, buyer.clone());
+    // Classic ratings need no purchase.
+    let Some(rated) = draft.get::<Rated>(&id)?.filter(|_| buyer.address().is_none()) else {
+        return Ok(());
+    };
+    let basis = draft.get::<RatedOrder>(&id)?;
+    if basis.is_some_and(|basis| basis.order != *cancelled) {
+        return Ok(());
+    }
+    let found = draft.get::<Item>(&item)?;
+    let mut item = Item::clone(&*found.ok_or_else(|| Refusal::no_item(item))?);
+    item.rating.stars = item.rating.stars.saturating_sub(rated.stars);
+    item.rating.count = item.rating.count.saturating_sub(1);
+    draft.remove::<Rated>(&id);
+    draft.remove::<RatedOrder>(&id);
+    save(draft, item)?;
+    Ok(())
+}
+
+/// Rates an item, once per buyer. `bought` is the order that proves the purchase; classic buyers
+/// need none.
+///
+/// # Errors
+///
+/// When there is no such item, the stars are not 1 to 5, it was rated before, or not bought.
+pub fn rate(
+    draft: &mut Draft<'_>,
+    buyer: &Party,
+    item: u64,
+    stars: i64,
+    bought: Option<&OrderId>,
+) -> Result<(), Halt> {
+    let stars = u64::try_from(stars).ok().filter(|stars| (1..=5).contains(stars));
+    let stars = stars.ok_or_else(|| Refusal::invalid("a rating is 1 to 5 stars"))?;
+    let id = (item, buyer.clone());
+    draft.need([Item::key(&item), Rated::key(&id)])?;
+    let found = draft.get::<Item>(&item)?;
+    let mut rated = Item::clone(&*found.ok_or_else(|| Refusal::no_item(item))?);
+    if rated.seller == *buyer && buyer.address().is_none() {
+        return Err(Refusal::Forbidden("you cannot rate your own items".into()).into());
+    }
+    if let Some(order) = bought {
+        let order = draft.get::<Order>(&(buyer.clone(), order.clone()))?;
+        if !order.is_some_and(|order| order.has_delivered(item)) {
+            let why = format!("{} can be rated only by its buyers", rated.name);
+            return Err(Refusal::Forbidden(why.into()).into());
+        }
+    } else if rated.gone {
+        let name = rated.name;
+        return Err(Refusal::Gone { item, name }.into());
+    }
+    if draft.get::<Rated>(&id)?.is_some() {
+        let why = format!("{buyer} has rated item {item} before");
+        return Err(Refusal::Exists(why.into()).into());
+    }
+    draft.put(&id, Rated { stars });
+    if let Some(order) = bought.cloned() {
+        draft.put_counted(&id, RatedOrder { order });
+    }
+    rated.rating.stars += stars;
+    rated.rating.count += 1;
+    save(draft, rated)?;
+    Ok(())
+}

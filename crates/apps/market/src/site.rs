@@ -1,0 +1,76 @@
+//! The state that the frontends and the background tasks share: the shop, its accounts and its
+//! connections to other services.
+
+use core::sync::atomic::AtomicU64;
+use std::sync::Arc;
+
+use market_core::mail::reset;
+use market_core::payment::{REFUNDS, Refund};
+use market_core::{Draft, Key, Party, Refusal, decode};
+use tracing::warn;
+
+use crate::accounts::Visitors;
+use crate::integrations::Services;
+use crate::provider::Payments;
+use crate::shop::Shop;
+
+/// Refunds in one reply to a provider; the rest follow once these are done.
+const REFUNDS_MAX: usize = 1_000;
+
+/// The state shared by all handlers.
+#[derive(Debug)]
+pub(crate) struct Site {
+    pub(crate) shop: Arc<Shop>,
+    pub(crate) visitors: Visitors,
+    pub(crate) payments: Payments,
+    pub(crate) services: Services,
+    pub(crate) traffic: Arc<Traffic>,
+}
+
+impl Site {
+    pub(crate) const fn has_mail(&self) -> bool {
+        self.services.mailer.is_some()
+    }
+
+    /// Revokes the account's reset links, and notifies its owner.
+    pub(crate) async fn password_changed(&self, party: Party) -> Result<(), Refusal> {
+        if !self.has_mail() {
+            return Ok(());
+        }
+        let rule = move |draft: &mut Draft<'_>| reset::password_changed(draft, &party);
+        self.shop.counter.run(rule).await.map_err(|refusal| {
+            warn!(%refusal, "cannot revoke the reset links of an account");
+            let text =
+                "the password was changed, but earlier reset links may still work; change it again";
+            Refusal::State(text.into())
+        })
+    }
+
+    /// A provider's pending refunds, with the keys of their tasks.
+    pub(crate) async fn refunds(&self, provider: &str) -> Result<Vec<(Key, Refund)>, Refusal> {
+        let mut pages = self.shop.records.under([REFUNDS.to_owned()]);
+        let mut refunds = Vec::new();
+        // Another provider's backlog must not hide this one's refunds.
+        while refunds.len() < REFUNDS_MAX
+            && let Some(page) = pages.next().await?
+        {
+            for (key, found) in page {
+                let key = String::from_utf8_lossy(&key);
+                let refund: Refund = decode(&key, &found.value)?;
+                if *refund.provider == *provider {
+                    refunds.push((Key::from(&*key), refund));
+                }
+            }
+        }
+        refunds.truncate(REFUNDS_MAX);
+        Ok(refunds)
+    }
+}
+
+/// Counters of requests.
+#[derive(Debug, Default)]
+pub(crate) struct Traffic {
+    /// The web shop's responses, by the first digit of their status: 1 to 5.
+    pub(crate) responses: [AtomicU64; 5],
+    pub(crate) calls: AtomicU64,
+}
