@@ -7,6 +7,7 @@ use crate::cart::{Shown, order_cart};
 use crate::draft::{Draft, Entity as _, Halt};
 use crate::limits::TOTAL_MAX;
 use crate::listing::Listing;
+use crate::mail::check_address;
 use crate::order::{Method, Order};
 use crate::settings::seller_name;
 use crate::shipping::{Charge, Rates};
@@ -48,9 +49,31 @@ pub struct Checkout {
 /// When the cart, a price or a shipping charge is not what the page showed, the address is invalid,
 /// or a seller does not ship there; and as [`cart::check_out`](crate::cart::check_out).
 pub fn place(draft: &mut Draft<'_>, checkout: &Checkout) -> Result<Order, Halt> {
+    place_with_email(draft, checkout, None, "")
+}
+
+/// As [`place`], with the buyer's e-mail address, which a guest must give. `token` is random, and
+/// becomes the secret in the link to a guest's order.
+///
+/// # Errors
+///
+/// As [`place`], and when the e-mail address is invalid or missing.
+#[doc(hidden)]
+pub fn place_with_email(
+    draft: &mut Draft<'_>,
+    checkout: &Checkout,
+    email: Option<&str>,
+    token: &str,
+) -> Result<Order, Halt> {
     let Checkout { buyer, request, .. } = checkout;
+    let email = email.or_else(|| buyer.is_guest().then_some(""));
+    let email = email.map(check_address).transpose()?.unwrap_or_default();
+    let token = if buyer.is_guest() { token } else { "" };
     let (coupon, method) = (checkout.coupon.as_deref(), &checkout.method);
-    let complete = |draft: &mut Draft<'_>, order: &mut Order| complete(draft, order, checkout);
+    let complete = |draft: &mut Draft<'_>, order: &mut Order| {
+        (order.details.email, order.details.token) = (email.into(), token.into());
+        complete(draft, order, checkout)
+    };
     let order = order_cart(draft, buyer, request, coupon, method, &complete)?;
     if let Some(shown) = &checkout.shown {
         shown.check(&order)?;

@@ -242,7 +242,7 @@ pub(crate) fn claim(
             return Err(Refusal::Limit(why.into()).into());
         }
         Some(until) => {
-            coupon.pending.push(Pending { buyer: user.1.clone(), order: order.clone(), until })
+            coupon.pending.push(Pending { buyer: user.1.clone(), order: order.clone(), until });
         }
         None => {
             coupon.used += 1;

@@ -71,7 +71,7 @@ pub fn cancel(
     who: &Party,
     id: &(Party, OrderId),
 ) -> Result<Vec<FanId>, Halt> {
-    cancel_parts(draft, who, (*who != id.0).then_some(who), id)
+    cancel_parts(draft, who, (*who != id.0).then_some(who), id, None)
 }
 
 /// Like [`cancel`], for one seller's part only, also if that seller is the buyer. `by` is the seller
@@ -86,7 +86,18 @@ pub fn cancel_part(
     seller: &Party,
     id: &(Party, OrderId),
 ) -> Result<Vec<FanId>, Halt> {
-    cancel_parts(draft, by, Some(seller), id)
+    cancel_parts(draft, by, Some(seller), id, None)
+}
+
+/// Cancels a seller's part, or the whole order, for a cause that the buyer is told. The servers find
+/// the tasks that notify wishers by polling.
+pub(crate) fn cancel_because(
+    draft: &mut Draft<'_>,
+    only: Option<&Party>,
+    id: &(Party, OrderId),
+    cause: &str,
+) -> Result<(), Halt> {
+    cancel_parts(draft, &id.0, only, id, Some(cause)).map(drop)
 }
 
 /// Cancels the part of the seller `only`, or else all parts.
@@ -95,6 +106,7 @@ fn cancel_parts(
     by: &Party,
     only: Option<&Party>,
     id: &(Party, OrderId),
+    cause: Option<&str>,
 ) -> Result<Vec<FanId>, Halt> {
     let mut order = existing(draft, id)?;
     let mine: Vec<(Party, PartState)> = order
@@ -142,8 +154,14 @@ fn cancel_parts(
             let news = News::Returned { buyer: id.0.clone(), order: id.1.clone() };
             draft.notify(seller, news)?;
         }
+        if order.details.received.contains_key(seller) {
+            let (name, amount) = (seller_name(draft, seller)?, order.part_total(seller));
+            tell_buyer(draft, id, &format!("{name} refunds {amount} directly"))?;
+        }
     }
-    if let Some(seller) = only {
+    if let Some(cause) = cause {
+        tell_buyer(draft, id, cause)?;
+    } else if let Some(seller) = only {
         let seller = seller_name(draft, seller)?;
         tell_buyer(draft, id, &format!("{seller} can't deliver it"))?;
     }

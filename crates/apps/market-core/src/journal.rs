@@ -121,7 +121,7 @@ impl fmt::Display for Entry {
         write!(f, "{at}  ")?;
         match self.what {
             What::Listed => {
-                write!(f, "listed     {units} x {name} (item {item}) by {who} at {money}")?
+                write!(f, "listed     {units} x {name} (item {item}) by {who} at {money}")?;
             }
             What::Updated => {
                 let by = self.by;

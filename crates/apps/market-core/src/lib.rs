@@ -39,6 +39,8 @@ mod draft;
 pub mod edit;
 pub mod format;
 pub mod goods;
+#[doc(hidden)]
+pub mod guest;
 pub mod import;
 pub mod journal;
 mod key;
@@ -57,6 +59,8 @@ pub mod refund;
 mod refusal;
 pub mod report;
 pub mod reserved;
+#[doc(hidden)]
+pub mod reversal;
 pub mod sale;
 pub mod search;
 pub mod seller;

@@ -11,8 +11,8 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::compose::queue_failed_refund;
 pub use self::compose::queue_notices;
+pub(crate) use self::compose::{queue_failed_refund, queue_reversal};
 use crate::draft::{Draft, Entity, Halt};
 use crate::key::{Key, digits};
 use crate::{Moment, Party, Refusal};

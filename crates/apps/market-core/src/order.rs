@@ -23,7 +23,9 @@ use crate::notice::{Inbox, News};
 use crate::payment::{self, Payment};
 use crate::refund::Credit;
 use crate::reserved::put_shelf;
+use crate::reversal::Reversals;
 use crate::shipping::{Charge, Tracking};
+use crate::stripe::smallest_charge;
 use crate::{Currency, Moment, Money, Party, Refusal, sale};
 
 /// An order line, with the name and price at checkout.
@@ -144,6 +146,25 @@ pub struct Details {
     /// The refunds after shipping, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub refunds: Vec<Credit>,
+    /// The e-mail address that the buyer gave at checkout; may be empty.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub email: Box<str>,
+    /// When each seller recorded a direct payment.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub received: BTreeMap<Party, Moment>,
+    /// Refunds and disputes that began at the provider. Internal.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Reversals::is_empty")]
+    pub reversals: Reversals,
+    /// Set if it was cancelled because its price no longer held.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub has_lapsed: bool,
+    /// Set while a delayed payment is undecided.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) is_processing: bool,
+    /// The secret in the link to a guest's order.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub(crate) token: Box<str>,
 }
 
 impl Details {
@@ -360,6 +381,9 @@ pub(crate) fn buy_with(
     if let Some(code) = &purchase.coupon {
         coupon::redeem(draft, buyer, &mut order, code, until)?;
     }
+    if let Method::Later { provider, .. } = &purchase.method {
+        round_down(smallest_charge(provider, currency), &mut order);
+    }
     settle(draft, buyer, &mut order, &purchase.method)?;
     if buyer.address().is_none() {
         let latest = draft.get::<Latest>(buyer)?;
@@ -369,6 +393,21 @@ pub(crate) fn buy_with(
     }
     draft.put(&id, order.clone());
     Ok(order)
+}
+
+/// Discounts each seller's part to a multiple of `step`, so that it can be charged and refunded.
+fn round_down(step: i64, order: &mut Order) {
+    let sellers: Vec<Party> = order.sellers().iter().map(|it| it.0.clone()).collect();
+    for seller in sellers {
+        let mut rest = order.part_total(&seller).minor % step;
+        for line in order.lines.iter_mut().filter(|line| line.seller == seller) {
+            let off = rest.min(line.total());
+            (line.off, rest) = (line.off + off, rest - off);
+        }
+        if let Some(charge) = order.details.shipping.get_mut(&seller) {
+            charge.price -= rest;
+        }
+    }
 }
 
 /// Takes the goods, or holds them until they are paid.

@@ -18,6 +18,9 @@ pub struct Party(Box<str>);
 const ADDRESS: &str = "c:";
 const ACCOUNT: char = 'u';
 
+/// Accounts count their generations from 1, so a guest is an account of generation 0.
+pub(crate) const GUEST: &str = "u0:";
+
 impl Party {
     /// The classic client that listens at `host:port`.
     ///
@@ -63,6 +66,12 @@ impl Party {
         Self(format!("{ACCOUNT}{life}:{name}").into())
     }
 
+    /// Returns whether it is a buyer without an account.
+    #[must_use]
+    pub fn is_guest(&self) -> bool {
+        self.0.starts_with(GUEST)
+    }
+
     /// A classic client's address.
     #[must_use]
     pub fn address(&self) -> Option<&str> {
@@ -72,6 +81,9 @@ impl Party {
     /// The name or the address.
     #[must_use]
     pub fn name(&self) -> &str {
+        if self.is_guest() {
+            return "Guest";
+        }
         self.0.split_once(':').map_or("", |(_, name)| name)
     }
 

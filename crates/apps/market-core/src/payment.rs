@@ -4,25 +4,36 @@
 //! | --- | --- |
 //! | before the order exists | stored until it does |
 //! | in time | the goods leave the stock |
-//! | late | as in time if the goods are still available, otherwise refunded |
+//! | late | as in time if the goods are still available at their price, otherwise refunded |
 //! | declined | the order stays open, and the buyer can pay again |
 //! | duplicate | ignored |
 //! | never | the reservation expires at the order's deadline |
+//!
+//! [`machine`] adds what happens before and after a payment.
+
+#[doc(hidden)]
+pub mod machine;
 
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::coupon;
-use crate::delivery::tell_buyer;
+use crate::coupon::{self, Coupon};
+use crate::delivery::{cancel_because, tell_buyer};
 use crate::draft::{Draft, Entity, Halt};
+use crate::goods::Item;
 use crate::journal::{Entry, What};
 use crate::key::Key;
 use crate::order::{Order, OrderId, Pay, can_be_had, fulfil, hold_all, holder, release};
+use crate::shipping::Rates;
+use crate::stripe::PROVIDER;
 use crate::{Moment, Money, Party, Refusal};
 
 /// The key prefix of all refunds.
 pub const REFUNDS: &str = "market/{refund}/";
+
+/// How long an unpaid order keeps its prices and its discount, whatever the seller changes.
+const PRICE_LIFE: Duration = Duration::from_hours(24);
 
 /// A payment that a provider captured for an order.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -43,6 +54,17 @@ pub struct Payment {
 impl Payment {
     pub(crate) fn new(provider: &str, reference: &str, amount: Money, at: Moment) -> Self {
         Self { provider: provider.into(), reference: reference.into(), amount, at, back: 0 }
+    }
+
+    /// Returns the task that refunds a part of it.
+    fn refund(&self, (buyer, order): &(Party, OrderId), minor: i64) -> Refund {
+        Refund {
+            provider: self.provider.clone(),
+            reference: self.reference.clone(),
+            amount: Money::new(minor, self.amount.currency),
+            buyer: buyer.clone(),
+            order: order.clone(),
+        }
     }
 }
 
@@ -145,6 +167,7 @@ pub(crate) fn note(draft: &mut Draft<'_>, what: What, who: &Party, order: &Order
 }
 
 /// Reserves an unpaid order's goods and coupon for another `hold`, because a payment begins.
+/// An order whose price no longer holds is cancelled instead.
 ///
 /// # Errors
 ///
@@ -153,30 +176,79 @@ pub fn renew(draft: &mut Draft<'_>, id: &(Party, OrderId), hold: Duration) -> Re
     let Some(found) = draft.get::<Order>(id)? else {
         return Ok(());
     };
-    let Pay::Due { provider, .. } = found.pay.clone() else {
+    let (Pay::Due { until, .. }, false) = (&found.pay, found.details.is_processing) else {
         return Ok(());
     };
-    let refusal = |cause: &str| {
-        let advice = "a payment would be refunded: cancel the order, or try again later";
-        Halt::from(Refusal::State(format!("{cause}, so {advice}").into()))
-    };
-    if !can_be_had(draft, &found)? {
-        return Err(refusal("an item of this order is no longer available"));
+    if !price_holds(draft, &found)? {
+        let cause = "it has lapsed, as its prices or its coupon have changed; please order again";
+        let mut order = Order::clone(&found);
+        order.details.has_lapsed = true;
+        draft.put(id, order);
+        return cancel_because(draft, None, id, cause);
     }
-    let until = draft.now().after(hold);
-    if let Some(code) = &found.coupon {
-        match coupon::claim(draft, &(code.clone(), id.0.clone()), &id.1, Some(until)) {
+    let (mut order, until) = (Order::clone(&found), draft.now().after(hold).max(*until));
+    if let Some(cause) = reserve(draft, &id.0, &mut order, until)? {
+        let advice = "a payment would be refunded: cancel the order, or try again later";
+        return Err(Refusal::State(format!("{cause}, so {advice}").into()).into());
+    }
+    draft.put(id, order);
+    Ok(())
+}
+
+/// Reserves an unpaid order's goods and coupon, or changes nothing and returns the obstacle.
+fn reserve(
+    draft: &mut Draft<'_>,
+    buyer: &Party,
+    order: &mut Order,
+    until: Moment,
+) -> Result<Option<&'static str>, Halt> {
+    if !can_be_had(draft, order)? {
+        return Ok(Some("an item of this order is no longer available"));
+    }
+    if let Some(code) = &order.coupon {
+        match coupon::claim(draft, &(code.clone(), buyer.clone()), &order.id, Some(until)) {
             Err(Halt::Refused(Refusal::State(_))) => {
-                return Err(refusal("the coupon of this order is no longer available"));
+                return Ok(Some("the coupon of this order is no longer available"));
             }
             claimed => claimed?,
         }
     }
-    hold_all(draft, &holder(&id.1), &found, until)?;
-    let mut order = Order::clone(&found);
-    order.pay = Pay::Due { provider, until };
-    draft.put(id, order);
-    Ok(())
+    hold_all(draft, &holder(&order.id), order, until)?;
+    if let Pay::Due { until: end, .. } = &mut order.pay {
+        *end = until;
+    }
+    Ok(None)
+}
+
+/// Returns whether an unpaid order is younger than [`PRICE_LIFE`], or would cost no more today.
+fn price_holds(draft: &mut Draft<'_>, order: &Order) -> Result<bool, Halt> {
+    let now = draft.now();
+    if now < order.at.after(PRICE_LIFE) {
+        return Ok(true);
+    }
+    let lines = order.lines.iter();
+    draft.need(lines.flat_map(|line| [Item::key(&line.item), Rates::key(&line.seller)]))?;
+    let mut holds = true;
+    for line in &order.lines {
+        holds &= draft.get::<Item>(&line.item)?.is_some_and(|it| it.price.minor <= line.price);
+    }
+    if let Some(code) = &order.coupon {
+        let coupon = draft.get::<Coupon>(code)?;
+        holds &= coupon.is_some_and(|it| it.until.is_none_or(|end| now < end));
+    }
+    for (seller, _) in order.sellers() {
+        let rates = draft.get::<Rates>(seller)?.unwrap_or_default();
+        let units = order.lines_of(seller).map(|line| line.quantity).sum();
+        let subtotal = order.lines_of(seller).map(|line| line.price * line.quantity).sum();
+        let charged = order.details.shipping.get(seller).zip(order.details.destination.as_ref());
+        holds &= rates.list.is_empty()
+            || charged.is_some_and(|(charge, address)| {
+                rates.to(&address.country, order.currency).iter().any(|(_, rate)| {
+                    rate.name == charge.method && rate.price_for(units, subtotal) <= charge.price
+                })
+            });
+    }
+    Ok(holds)
 }
 
 /// Handles a provider's message about an order.
@@ -254,8 +326,12 @@ fn apply(
     let payment = Payment::new(provider, reference, amount, draft.now());
     order.payments.push(payment);
     note(draft, What::Paid, buyer, &order.id, amount);
+    // Stripe takes a payment only in a session, which began while the price held.
+    let is_agreed = **provider == *PROVIDER
+        || matches!(order.pay, Pay::Due { until, .. } if draft.now() < until);
     if matches!(order.pay, Pay::Due { .. })
         && amount == order.total()
+        && (is_agreed || price_holds(draft, order)?)
         && can_be_had(draft, order)?
         && has_coupon(draft, buyer, order)?
     {
@@ -265,6 +341,7 @@ fn apply(
     }
     if matches!(order.pay, Pay::Due { .. }) && amount == order.total() {
         release(draft, order)?;
+        coupon::give_back(draft, buyer, order)?;
         order.pay = Pay::Off;
     }
     let what = match order.is_cancelled() {
@@ -300,16 +377,16 @@ pub(crate) fn give_back(
     order: &mut Order,
     amount: Money,
 ) -> Result<(), Halt> {
-    let mut left = amount.minor;
+    let (mut left, mut back) = (amount.minor, 0);
     for at in 0..order.payments.len() {
         let payment = &order.payments[at];
         let part = left.min(payment.amount.minor - payment.back);
         if part > 0 {
-            refund(draft, buyer, order, at, part);
+            back += refund(draft, buyer, order, at, part);
             left -= part;
         }
     }
-    let back = Money::new(amount.minor - left, amount.currency);
+    let back = Money::new(back, amount.currency);
     if back.minor > 0 {
         let id = (buyer.clone(), order.id.clone());
         tell_buyer(draft, &id, &format!("you get {back} back"))?;
@@ -317,21 +394,19 @@ pub(crate) fn give_back(
     Ok(())
 }
 
-fn refund(draft: &mut Draft<'_>, buyer: &Party, order: &mut Order, at: usize, minor: i64) {
-    let payment = &mut order.payments[at];
-    let amount = Money::new(minor, payment.amount.currency);
-    let refund = Refund {
-        provider: payment.provider.clone(),
-        reference: payment.reference.clone(),
-        amount,
-        buyer: buyer.clone(),
-        order: order.id.clone(),
-    };
+/// Writes a refund task. Returns how much the buyer gets that reversals have not returned already.
+fn refund(draft: &mut Draft<'_>, buyer: &Party, order: &mut Order, at: usize, minor: i64) -> i64 {
+    let payment = &order.payments[at];
+    let (before, currency) = (order.repaid(payment), payment.amount.currency);
     // The key includes the order's refunded total, so the record is new.
     let id = (order.id.clone(), payment.reference.clone(), payment.back);
-    draft.put_counted(&id, refund);
-    payment.back += minor;
-    note(draft, What::Refunded, buyer, &order.id, amount);
+    draft.put_counted(&id, payment.refund(&(buyer.clone(), order.id.clone()), minor));
+    order.payments[at].back += minor;
+    let more = order.repaid(&order.payments[at]) - before;
+    if more > 0 {
+        note(draft, What::Refunded, buyer, &order.id, Money::new(more, currency));
+    }
+    more
 }
 
 /// Records that the provider has completed a refund.

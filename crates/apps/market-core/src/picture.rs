@@ -9,8 +9,9 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::draft::{Draft, Entity, Halt};
-use crate::goods::own_item;
+use crate::goods::{log_edit, own_item};
 use crate::key::{Key, digits};
+use crate::settings::SETTINGS_EDIT;
 use crate::{Moment, Party, Refusal};
 
 /// Pictures of one item.
@@ -141,15 +142,46 @@ pub fn attach(
     let Some(mut gallery) = with_room(draft, seller, item, picture)? else {
         return Ok(());
     };
+    claim(draft, picture)?;
+    gallery.pictures.push(picture.clone());
+    draft.put(&item, gallery);
+    Ok(())
+}
+
+/// Keeps a prepared picture's files from being deleted.
+fn claim(draft: &mut Draft<'_>, picture: &Picture) -> Result<(), Halt> {
     let unused = draft.get::<Unused>(&picture.id)?;
     // Half the grace period is left as a margin for the clocks of other servers.
     if unused.is_none_or(|unused| unused.due < draft.now().after(GRACE / 2)) {
         return Err(Refusal::State("the upload took too long: try again".into()).into());
     }
     draft.remove::<Unused>(&picture.id);
-    gallery.pictures.push(picture.clone());
-    draft.put(&item, gallery);
     Ok(())
+}
+
+/// The item whose [`Gallery`] holds the shop's logo. No real item has this id.
+#[doc(hidden)]
+pub const LOGO: u64 = SETTINGS_EDIT;
+
+/// Announces a logo whose files are about to be stored.
+#[doc(hidden)]
+pub fn prepare_logo(draft: &mut Draft<'_>, picture: &Picture) {
+    discard(draft, picture.clone());
+}
+
+/// Replaces the shop's logo with a [prepared](prepare_logo) one, or removes it.
+///
+/// # Errors
+///
+/// When the files may have been deleted meanwhile.
+#[doc(hidden)]
+pub fn set_logo(draft: &mut Draft<'_>, picture: Option<&Picture>) -> Result<(), Halt> {
+    clear(draft, LOGO)?;
+    if let Some(picture) = picture {
+        claim(draft, picture)?;
+        draft.put(&LOGO, Gallery { pictures: vec![picture.clone()] });
+    }
+    log_edit(draft, SETTINGS_EDIT).map(drop)
 }
 
 /// Removes a picture, if the item still has it.

@@ -12,7 +12,10 @@ use crate::delivery::{existing_part, restock, tell_buyer};
 use crate::draft::{Draft, Halt};
 use crate::limits::{NOTE_CHARS_MAX, REFUNDS_PER_PART_MAX};
 use crate::order::{Order, OrderId, PartState, Pay};
+use crate::payment::Payment;
+use crate::reversal::State;
 use crate::settings::seller_name;
+use crate::stripe::smallest_charge;
 use crate::wish::FanId;
 use crate::{Moment, Money, Party, Refusal, payment, text};
 
@@ -60,11 +63,42 @@ impl Order {
         Money::new(sum, self.currency)
     }
 
-    /// The amount of a seller's part that has not been refunded.
+    /// The amount of a seller's part that has not been refunded or reversed.
     #[must_use]
     pub fn refundable(&self, seller: &Party) -> Money {
+        Money::new(self.after_refunds(seller) - self.reversed(seller), self.currency)
+    }
+
+    fn after_refunds(&self, seller: &Party) -> i64 {
         let refunded: i64 = self.refunds_of(seller).map(|it| it.amount).sum();
-        Money::new(self.part_total(seller).minor - refunded, self.currency)
+        self.part_total(seller).minor - refunded
+    }
+
+    /// What the buyer has got or will get back of a payment, from the shop or by reversals.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn repaid(&self, payment: &Payment) -> i64 {
+        let reversed = self.details.reversals.sum(&payment.reference, State::is_with_buyer);
+        payment.back + reversed.min(payment.amount.minor - payment.back).max(0)
+    }
+
+    /// A seller's share of what reversals have returned beyond the shop's own refunds. A provider
+    /// knows no parts, so they bear it in their order.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reversed(&self, seller: &Party) -> i64 {
+        let mut left: i64 = self.payments.iter().map(|it| self.repaid(it) - it.back).sum();
+        if left == 0 {
+            return 0;
+        }
+        for (other, _) in self.sellers().into_iter().filter(|it| it.1 != PartState::Cancelled) {
+            let share = left.min(self.after_refunds(other)).max(0);
+            if other == seller {
+                return share;
+            }
+            left -= share;
+        }
+        0
     }
 
     /// The units of an item that refunds returned to stock.
@@ -141,6 +175,11 @@ fn check(order: &Order, credit: &Credit, shown: usize) -> Result<(), Refusal> {
     let left = order.refundable(seller);
     if credit.amount > left.minor {
         return Err(Refusal::invalid(format!("at most {left} can be refunded")));
+    }
+    let provider = order.payments.first().map_or("", |it| &it.provider);
+    let step = Money::new(smallest_charge(provider, order.currency), order.currency);
+    if credit.amount % step.minor != 0 {
+        return Err(Refusal::invalid(format!("the provider refunds only multiples of {step}")));
     }
     // The rest can always be refunded in one go.
     let is_last = credit.amount == left.minor && left.minor > 0;

@@ -12,7 +12,7 @@ use crate::{Moment, Money, Party, Refusal};
 /// The export's first line. The byte order mark tells spreadsheets that the file is UTF-8.
 pub const HEADER: &str = "\u{feff}order,date,status,payment,buyer,seller,type,id,sku,name,quantity,\
     unit_price,discount,amount,currency,coupon,carrier,tracking_number,recipient,street,street2,\
-    city,region,postal_code,country,phone,address\r\n";
+    city,region,postal_code,country,phone,address,email\r\n";
 
 /// A spreadsheet evaluates a cell that starts with one of these; some also take full-width forms.
 const FORMULA_STARTS: [char; 8] =
@@ -48,6 +48,7 @@ impl Status {
             PartState::Open if order.is_settled() => Self::Open,
             PartState::Open => Self::Unpaid,
             PartState::Shipped if order.refunds_of(seller).next().is_some() => Self::Refunded,
+            PartState::Shipped if order.reversed(seller) > 0 => Self::Refunded,
             PartState::Shipped => Self::Shipped,
         }
     }
@@ -93,7 +94,7 @@ pub struct Filter {
 impl Filter {
     /// Parses a filter; empty arguments select everything. `from` and `to` are inclusive UTC dates
     /// or their prefixes, such as `2026-03`. `text` is searched in the order number, the buyer, the
-    /// address, the items' names and SKUs, and the tracking numbers.
+    /// addresses, the items' names and SKUs, and the tracking numbers.
     ///
     /// # Errors
     ///
@@ -130,7 +131,8 @@ impl Filter {
         let names = order.lines.iter().map(|line| &*line.name);
         let skus = order.details.skus.values().map(|sku| &**sku);
         let parcels = order.details.tracking.values().map(|it| &*it.number);
-        let texts = [order.id.as_str(), buyer.name(), &order.address].into_iter();
+        let texts =
+            [order.id.as_str(), buyer.name(), &order.details.email, &order.address].into_iter();
         let mut texts = texts.chain(names).chain(skus).chain(parcels);
         self.text.is_empty() || texts.any(|text| text.to_lowercase().contains(&self.text))
     }
@@ -189,6 +191,11 @@ pub fn rows(buyer: &Party, order: &Order, seller: &Party) -> String {
         let numbers = [units.to_string(), none(), none(), money(-refund.amount)];
         row(refund.at, ["refund", &refund.id, "", &refund.reason], numbers);
     }
+    let reversed = order.reversed(seller);
+    if let Some(last) = order.details.reversals.all().last().filter(|_| reversed > 0) {
+        let texts = ["refund", &last.id, "", "Refunded or charged back at the payment provider"];
+        row(last.at, texts, ["0".to_owned(), none(), none(), money(-reversed)]);
+    }
     rows
 }
 
@@ -213,6 +220,7 @@ fn tail(order: &Order, seller: &Party) -> String {
         field(|it| it.country.code()),
         field(|it| &it.phone),
         &order.address.replace('\n', ", "),
+        &order.details.email,
     ];
     cells.map(cell).join(",")
 }

@@ -4,24 +4,36 @@
 //! before the session is created and determines the idempotency key, so repeated clicks and several
 //! servers create one session. A payment's reference is the id of its `PaymentIntent`.
 
+mod amount;
+#[doc(hidden)]
+pub mod refunds;
+
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+pub(crate) use self::amount::smallest_charge;
+pub use self::amount::{PROVIDER, from_amount, to_amount};
 use crate::delivery::tell_buyer;
 use crate::draft::{Draft, Entity, Halt};
 use crate::key::Key;
 use crate::mail::queue_failed_refund;
 use crate::order::{Order, OrderId, Pay};
-use crate::payment::{Event, Message, Refund, on_message};
-use crate::{Currency, Moment, Money, Party, Refusal};
-
-/// The provider's name in records and URLs.
-pub const PROVIDER: &str = "stripe";
+use crate::payment::machine::{Fact, OrderRef, observe};
+use crate::payment::{Event, Message, Refund};
+use crate::{Moment, Party, Refusal};
 
 /// The key prefix of all [`FailedRefund`] records.
 pub const FAILED_REFUNDS: &str = "market/{failed-refund}/";
+
+/// The key prefix of the [`OrderRef`] records of orders whose session may still change.
+#[doc(hidden)]
+pub const SESSIONS: &str = "market/{session}/";
+
+/// How long goods stay reserved after a session's end, so that the shop learns of a payment in its
+/// last moment even without a webhook.
+const RESERVATION_MARGIN: Duration = Duration::from_mins(10);
 
 /// A session's lifetime. Stripe's minimum is 30 minutes from its creation; the rest covers
 /// [`CREATION_TIME_MAX`] and clock skew.
@@ -29,54 +41,6 @@ const SESSION_LIFE: Duration = Duration::from_mins(35);
 
 /// How long the creation of a session is repeated with the same idempotency key.
 const CREATION_TIME_MAX: Duration = Duration::from_mins(2);
-
-/// Stripe's zero-decimal currencies. It wants ISK and UGX with two decimal places that are zero.
-const ZERO_DECIMAL: [&str; 15] = [
-    "BIF", "CLP", "DJF", "GNF", "JPY", "KMF", "KRW", "MGA", "PYG", "RWF", "VND", "VUV", "XAF",
-    "XOF", "XPF",
-];
-const THREE_DECIMAL: [&str; 5] = ["BHD", "JOD", "KWD", "OMR", "TND"];
-
-/// Converts an amount to the integer that Stripe's API uses for its currency.
-///
-/// # Errors
-///
-/// When Stripe cannot represent it exactly.
-pub fn to_amount(money: Money) -> Result<i64, Refusal> {
-    let (ours, theirs) = (money.currency.digits(), digits(money.currency));
-    rescale(money.minor, ours, theirs).ok_or_else(|| {
-        Refusal::invalid(format!("Stripe cannot charge {money}: it has too many decimal places"))
-    })
-}
-
-/// Converts an amount and a currency code of Stripe's API.
-///
-/// # Errors
-///
-/// When the shop cannot represent it exactly.
-pub fn from_amount(amount: i64, currency: &str) -> Result<Money, Refusal> {
-    let currency: Currency = currency.parse()?;
-    let minor = rescale(amount, digits(currency), currency.digits());
-    let minor = minor.filter(|minor| *minor > 0);
-    let minor = minor.ok_or_else(|| Refusal::invalid(format!("bad amount {amount} {currency}")))?;
-    Ok(Money::new(minor, currency))
-}
-
-fn digits(currency: Currency) -> usize {
-    match currency.code() {
-        code if ZERO_DECIMAL.contains(&code) => 0,
-        code if THREE_DECIMAL.contains(&code) => 3,
-        _ => 2,
-    }
-}
-
-fn rescale(amount: i64, source_digits: usize, target_digits: usize) -> Option<i64> {
-    let factor = (0..source_digits.abs_diff(target_digits)).fold(1, |factor, _| factor * 10);
-    if target_digits >= source_digits {
-        return amount.checked_mul(factor);
-    }
-    (amount % factor == 0).then_some(amount / factor)
-}
 
 /// An order's latest attempt to pay.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -173,8 +137,27 @@ pub fn advance(
     if current.as_deref() != Some(seen) {
         return Ok(current.as_deref() == Some(&next));
     }
+    match state {
+        State::Created(_) => draft.put_counted(&session_key(id), OrderRef(id.clone())),
+        State::Creating | State::Closed => draft.remove_at(&session_key(id)),
+    }
     draft.put(id, next);
     Ok(true)
+}
+
+/// Returns an order's key under [`SESSIONS`].
+#[doc(hidden)]
+#[must_use]
+pub fn session_key((buyer, order): &(Party, OrderId)) -> Key {
+    Key::among("session", &[buyer.id(), order.as_str()])
+}
+
+/// Returns the key of the [`OrderRef`] of a `PaymentIntent`. Stripe's refunds and disputes name
+/// only that. Payments from before format 4 have none.
+#[doc(hidden)]
+#[must_use]
+pub fn payment_key(payment: &str) -> Key {
+    Key::of("payment", &[payment])
 }
 
 /// The fields of a Checkout Session that the shop reads.
@@ -226,20 +209,25 @@ pub fn on_session(
     let Some(checkout) = draft.get::<Checkout>(id)? else {
         return Ok(Progress::Foreign);
     };
-    let progress = match (session.status.as_deref(), &session.url) {
+    let payable = Fact::Payable { until: checkout.at.after(SESSION_LIFE + RESERVATION_MARGIN) };
+    let (progress, fact) = match (session.status.as_deref(), &session.url) {
         _ if &*session.payment_status == "paid" => {
-            on_message(draft, id, &message(session, Event::Paid)?)?;
-            Progress::Paid
+            let message = message(session, Event::Paid)?;
+            draft.put_counted(&payment_key(&message.reference), OrderRef(id.clone()));
+            (Progress::Paid, Fact::Message(message))
         }
-        _ if has_failed => {
-            on_message(draft, id, &message(session, Event::Declined)?)?;
-            Progress::Closed
-        }
-        (Some("expired"), _) => Progress::Closed,
-        (Some("open"), Some(url)) => return Ok(Progress::Open(url.clone())),
-        _ => return Ok(Progress::Processing),
+        _ if has_failed => (Progress::Closed, Fact::Message(message(session, Event::Declined)?)),
+        (Some("expired"), _) => (Progress::Closed, Fact::Abandoned),
+        (Some("open"), Some(url)) => (Progress::Open(url.clone()), payable),
+        (Some("complete"), _) => (Progress::Processing, Fact::Processing),
+        _ => (Progress::Processing, payable),
     };
-    if checkout.state == State::Created(session.id.clone()) {
+    // Of an earlier session, only money still matters.
+    let is_current = checkout.state == State::Created(session.id.clone());
+    if is_current || progress == Progress::Paid {
+        observe(draft, id, &fact)?;
+    }
+    if is_current && matches!(progress, Progress::Paid | Progress::Closed) {
         advance(draft, id, &checkout, &State::Closed)?;
     }
     Ok(progress)
@@ -325,31 +313,4 @@ pub fn settle(draft: &mut Draft<'_>, id: &str) -> Result<(), Halt> {
     let settled = FailedRefund { is_settled: true, ..FailedRefund::clone(&failed) };
     draft.put(id, settled);
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn amounts_use_stripes_decimal_places() {
-        for (text, code, amount) in [
-            ("12.50", "USD", 1_250),
-            ("500", "JPY", 500),
-            ("500", "KRW", 500),
-            ("5", "ISK", 500),
-            ("5", "UGX", 500),
-            ("10.45", "HUF", 1_045),
-            ("700", "RWF", 700),
-            ("5.120", "KWD", 5_120),
-        ] {
-            let money = Money::parse(text, code.parse().unwrap()).unwrap();
-            assert_eq!(to_amount(money), Ok(amount), "{code}");
-            assert_eq!(from_amount(amount, &code.to_lowercase()), Ok(money));
-        }
-        to_amount(Money::new(70_050, "RWF".parse().unwrap())).unwrap_err();
-        to_amount(Money::new(i64::MAX, "ISK".parse().unwrap())).unwrap_err();
-        from_amount(550, "isk").unwrap_err();
-        from_amount(-1, "usd").unwrap_err();
-    }
 }

@@ -7,8 +7,9 @@ use crate::draft::{Draft, Entity as _, Halt};
 use crate::notice::News;
 use crate::order::{Line, Order, OrderId, Pay};
 use crate::payment::Refund;
+use crate::reversal::State;
 use crate::words::Terms;
-use crate::{Money, Party, settings};
+use crate::{Money, Party, guest, settings};
 
 /// What happened to an order in one request, as far as a recipient is concerned.
 #[derive(Debug)]
@@ -38,14 +39,19 @@ pub fn queue_notices(draft: &mut Draft<'_>) -> Result<(), Halt> {
     topics.retain(|(recipient, _), _| recipient.address().is_none());
     draft.need(topics.keys().map(|(recipient, _)| Contact::key(recipient)))?;
     for ((recipient, id), topic) in topics {
-        let Some(contact) = reachable(draft, &recipient)? else {
-            continue;
-        };
         let Some(order) = draft.get::<Order>(&id)? else {
             continue;
         };
         let (buyer, number) = id;
-        let own_page = format!("/orders/{number}");
+        let addressee = if recipient == buyer {
+            buyer_contact(draft, &buyer, &order)?
+        } else {
+            recipient.clone()
+        };
+        let Some(contact) = reachable(draft, &addressee)? else {
+            continue;
+        };
+        let own_page = guest::link(&buyer, &order, "");
         let (subject, text, page) = match topic {
             Topic::Confirmed => {
                 let text = confirmation(draft, &order)?;
@@ -68,7 +74,55 @@ pub fn queue_notices(draft: &mut Draft<'_>) -> Result<(), Halt> {
             }
         };
         let content = Content { subject, text, page, life: DELIVERY_TIME_MAX };
-        queue(draft, &recipient, contact, content);
+        queue(draft, &addressee, contact, content);
+    }
+    Ok(())
+}
+
+/// Returns the party whose [`Contact`] gets the buyer's messages about an order.
+///
+/// An address from the checkout gets a contact of its own. It must not become the account's, which
+/// can reset the password.
+fn buyer_contact(draft: &mut Draft<'_>, buyer: &Party, order: &Order) -> Result<Party, Halt> {
+    let email = &order.details.email;
+    if email.is_empty() || draft.get::<Contact>(buyer)?.is_some_and(|it| it.address == *email) {
+        return Ok(buyer.clone());
+    }
+    let party = guest::party(&format!("contact of {}", order.id));
+    if draft.get::<Contact>(&party)?.is_none() {
+        draft.put(&party, Contact { address: email.clone(), ..Contact::default() });
+    }
+    Ok(party)
+}
+
+/// Tells an order's sellers of a dispute, or of a refund that failed at the provider.
+pub(crate) fn queue_reversal(
+    draft: &mut Draft<'_>,
+    order: &Order,
+    amount: Money,
+    state: State,
+) -> Result<(), Halt> {
+    let (number, what) = (&order.id, state.describe());
+    let (subject, advice) = match state {
+        State::Disputed => (
+            "is disputed",
+            "Do not ship it or pay anything back. Respond to the dispute at the payment provider.",
+        ),
+        State::Lost => ("was charged back", "The buyer has this money: do not pay it back again."),
+        State::Refunded | State::RefundFailed | State::Won => {
+            ("has changed", "If the shop owes the buyer a refund, it now makes it by itself.")
+        }
+    };
+    for (seller, _) in order.sellers() {
+        if let Some(contact) = reachable(draft, seller)? {
+            let content = Content {
+                subject: format!("The payment for order {number} {subject}"),
+                text: format!("Order {number}: {amount} {what}.\n\n{advice}\n\nThe order:"),
+                page: format!("/desk/orders?q={number}"),
+                life: DELIVERY_TIME_MAX,
+            };
+            queue(draft, seller, contact, content);
+        }
     }
     Ok(())
 }
@@ -155,6 +209,10 @@ fn sale(order: &Order, buyer: &Party, seller: &Party) -> String {
         Pay::Due { .. } | Pay::Paid | Pay::Off => "The order is paid.",
     };
     let (lines, destination) = (lines(order, Some(seller)), destination(order));
+    let buyer = match &*order.details.email {
+        "" => buyer.to_string(),
+        email => format!("{buyer} <{email}>"),
+    };
     format!("{buyer} ordered:\n\n{lines}\n{payment}\n{destination}\nYour orders:")
 }
 

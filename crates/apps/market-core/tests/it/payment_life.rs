@@ -1,0 +1,243 @@
+//! Single cases from the life of a payment, with the [model of Stripe](crate::payment_world).
+
+use core::time::Duration;
+
+use market_core::coupon::{Coupon, Off, issue};
+use market_core::delivery::{cancel, ship};
+use market_core::goods::{Change, sell, update};
+use market_core::mail::{OUTBOX, set_address};
+use market_core::order::{Method, Pay};
+use market_core::payment::machine::Phase;
+use market_core::payment::{Event, Message, on_message};
+use market_core::refund::{Request, grant};
+use market_core::shipping::{Rate, put_rate};
+use market_core::stripe::to_amount;
+use market_core::{Currency, Money, Party, Refusal};
+
+use crate::database::goods;
+use crate::orders::{anna, buy, put, shop};
+use crate::payment_world::{HOLD, Id, World};
+
+const DAY: Duration = Duration::from_hours(24);
+
+/// A shop with `stock` units of item 1, at 10.00.
+fn world(stock: i64) -> World {
+    let mut world = World::new(0);
+    world.market.sell(&shop(), "Lamp", stock);
+    world.market.run(|draft| set_address(draft, &shop(), "shop@example.com")).unwrap();
+    world
+}
+
+fn is_free(world: &mut World) -> bool {
+    let other = Party::account("other");
+    let is_free = put(&mut world.market, other.clone(), 1, 1).is_ok();
+    put(&mut world.market, other, 1, 0).unwrap();
+    is_free
+}
+
+fn paid_order(world: &mut World) -> Id {
+    let id = world.order(&[(1, 1)], None).unwrap();
+    let session = world.press_pay(&id).unwrap();
+    world.change_session(session, "card");
+    world.deliver_webhooks();
+    id
+}
+
+fn cancel_order(world: &mut World, id: &Id) {
+    let id = id.clone();
+    world.market.run(move |draft| cancel(draft, &shop(), &id)).unwrap();
+    world.work();
+}
+
+fn reprice(world: &mut World, price: i64) {
+    let change = Change { price: Some(price), ..Change::default() };
+    world.market.run(move |draft| update(draft, &shop(), 1, &change)).unwrap();
+}
+
+fn add_shipping(world: &mut World) {
+    let rate = Rate {
+        name: "Post".into(),
+        countries: [].into(),
+        price: Money::new(500, Currency::USD),
+        per_extra_unit: 0,
+        free_from: None,
+    };
+    world.market.run(move |draft| put_rate(draft, &shop(), None, &rate)).unwrap();
+}
+
+#[test]
+fn an_unpaid_order_lapses_after_a_day_if_it_would_cost_more() {
+    type Edit = fn(&mut World);
+    let cases: [(Option<&str>, Edit, Duration, bool); 6] = [
+        (Some("half"), |_| {}, 400 * DAY, true),
+        (None, |it| reprice(it, 3_000), DAY, true),
+        (None, add_shipping, DAY, true),
+        (Some("half"), |it| reprice(it, 3_000), DAY - HOLD, false),
+        (None, |it| reprice(it, 900), 400 * DAY, false),
+        (None, |_| {}, 400 * DAY, false),
+    ];
+    for (case, (coupon, edit, age, lapses)) in cases.into_iter().enumerate() {
+        let mut world = world(3);
+        let half = Coupon {
+            seller: shop(),
+            off: Off::Percent(50),
+            least: 0,
+            until: Some(world.market.now.after(DAY)),
+            uses_max: 1,
+            buyer_uses_max: 1,
+            used: 0,
+            pending: Vec::new(),
+        };
+        world.market.run(move |draft| issue(draft, "half", &half)).unwrap();
+        let id = world.order(&[(1, 3)], coupon).unwrap();
+        edit(&mut world);
+        world.wait(age);
+        assert_eq!(world.press_pay(&id).is_none(), lapses, "case {case}");
+        let order = world.get(&id);
+        assert_eq!((order.is_cancelled(), order.details.has_lapsed), (lapses, lapses));
+        world.market.assert_sound();
+    }
+}
+
+#[test]
+fn an_old_link_of_another_provider_does_not_buy_at_the_old_price() {
+    let mut world = world(1);
+    let method = Method::Later { provider: "bank".into(), patience: HOLD };
+    let order = buy(&mut world.market, 1, "key", None, method);
+    reprice(&mut world, 3_000);
+    world.wait(400 * DAY);
+    let (id, amount) = ((anna(), order.id.clone()), order.total());
+    let paid =
+        Message { provider: "bank".into(), reference: "p".into(), event: Event::Paid, amount };
+    world.market.run(move |draft| on_message(draft, &id, &paid)).unwrap();
+    let order = world.get(&(anna(), order.id));
+    assert_eq!((order.pay, order.payments[0].back), (Pay::Off, 1_000));
+    assert_eq!(world.market.assert_sound().sold, 0);
+}
+
+#[test]
+fn a_bank_debit_keeps_its_goods_and_its_price_until_it_is_decided() {
+    for (result, phase) in [("debit succeeds", Phase::Paid), ("debit fails", Phase::Unpaid)] {
+        let mut world = world(1);
+        let id = world.order(&[(1, 1)], None).unwrap();
+        let session = world.press_pay(&id).unwrap();
+        world.change_session(session, "debit");
+        reprice(&mut world, 3_000);
+        for _ in 0..4 {
+            world.reconcile_sessions();
+            world.wait(14 * DAY);
+            assert_eq!(
+                (is_free(&mut world), Phase::of(&world.get(&id))),
+                (false, Phase::Processing)
+            );
+        }
+        assert_eq!(world.press_pay(&id), None);
+        world.change_session(session, result);
+        world.reconcile_sessions();
+        world.deliver_webhooks();
+        world.wait(HOLD);
+        assert_eq!(
+            (is_free(&mut world), Phase::of(&world.get(&id))),
+            (phase == Phase::Unpaid, phase)
+        );
+    }
+}
+
+#[test]
+fn the_reservation_lasts_as_long_as_the_session() {
+    for pays in [true, false] {
+        let mut world = world(1);
+        let id = world.order(&[(1, 1)], None).unwrap();
+        let session = world.press_pay(&id).unwrap();
+        assert_eq!(world.press_pay(&id), Some(session));
+        world.wait(Duration::from_mins(34));
+        assert!(!is_free(&mut world));
+        if pays {
+            world.change_session(session, "card");
+        }
+        world.wait(Duration::from_mins(2));
+        assert!(!is_free(&mut world), "the shop does not know the result yet");
+        world.reconcile_sessions();
+        assert_eq!((world.get(&id).is_settled(), is_free(&mut world)), (pays, !pays));
+    }
+}
+
+#[test]
+fn a_cancellation_refunds_only_what_the_dashboard_has_not() {
+    for is_reported in [true, false] {
+        let mut world = world(1);
+        let id = paid_order(&mut world);
+        world.refund(0, 300, None).unwrap();
+        if is_reported {
+            world.deliver_webhooks();
+            assert_eq!(world.get(&id).refundable(&shop()).minor, 700);
+        }
+        cancel_order(&mut world, &id);
+        assert_eq!((world.own_refunds(0), world.failed_refunds()), (vec![700], vec![]));
+        world.market.assert_sound();
+    }
+}
+
+#[test]
+fn a_full_refund_in_the_dashboard_cancels_what_is_not_shipped() {
+    let mut world = world(1);
+    let id = paid_order(&mut world);
+    world.refund(0, 1_000, None).unwrap();
+    world.deliver_webhooks();
+    world.work();
+    assert!(world.get(&id).is_cancelled() && is_free(&mut world));
+    assert_eq!((world.own_refunds(0), world.failed_refunds()), (vec![], vec![]));
+}
+
+#[test]
+fn a_disputed_payment_is_refunded_only_if_the_shop_wins() {
+    for (is_reported, result) in [(true, "won"), (true, "lost"), (false, "won"), (false, "lost")] {
+        let mut world = world(1);
+        let id = paid_order(&mut world);
+        world.dispute(0, "needs_response");
+        if is_reported {
+            world.deliver_webhooks();
+        }
+        cancel_order(&mut world, &id);
+        assert_eq!(Phase::of(&world.get(&id)), Phase::Disputed);
+        world.deliver_webhooks();
+        let mails = world.market.database.begin_with(OUTBOX);
+        let mails: Vec<_> = mails.map(|(_, it)| String::from_utf8_lossy(it)).collect();
+        assert!(mails.len() == 1 && mails[0].contains("is disputed"), "{mails:?}");
+        world.dispute(0, result);
+        world.deliver_webhooks();
+        world.work();
+        let refunds = Vec::from_iter((result == "won").then_some(1_000));
+        assert_eq!((world.own_refunds(0), world.failed_refunds()), (refunds, vec![]));
+        world.market.assert_sound();
+    }
+}
+
+#[test]
+fn each_part_is_rounded_down_to_what_stripe_can_charge_and_refund() {
+    for (code, price, total) in [("KWD", 5_125, 10_240), ("RWF", 70_050, 140_000), ("USD", 5, 10)] {
+        let (mut world, price) = (World::new(0), Money::new(price, code.parse().unwrap()));
+        for seller in [shop(), anna()] {
+            let mut goods = goods("Lamp", 1, 1);
+            goods.price = price;
+            world.market.run(move |draft| sell(draft, &seller, &goods)).unwrap();
+        }
+        let id = world.order(&[(1, 1), (2, 1)], None).unwrap();
+        let amount = world.get(&id).total();
+        assert_eq!(amount.minor, total);
+        to_amount(world.get(&id).part_total(&shop())).unwrap();
+        let paid = Message {
+            provider: "stripe".into(),
+            reference: "p".into(),
+            event: Event::Paid,
+            amount,
+        };
+        let refunded = world.market.run(move |draft| {
+            on_message(draft, &id, &paid)?;
+            ship(draft, &shop(), &id)?;
+            grant(draft, &shop(), &id, &Request { amount: 5, ..Request::default() })
+        });
+        assert_eq!(matches!(refunded, Err(Refusal::Invalid(_))), code != "USD", "{refunded:?}");
+        world.market.assert_sound();
+    }
+}
