@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use market_core::category::CategoryId;
 use market_core::goods::{Catalogue as Count, Category, Edit, Item, Shelf};
 use market_core::listing::Listing;
+use market_core::picture::{Gallery, LOGO, Picture};
 use market_core::search::{Counts, Found, Query};
 use market_core::settings::{SETTINGS_EDIT, Settings, ShopCurrency};
 use market_core::{Entity as _, Money, Party, Refusal};
@@ -156,6 +157,24 @@ impl Catalogue {
     /// The settings as of the last refresh.
     pub(crate) fn settings(&self) -> Arc<Settings> {
         Arc::clone(&self.known.read().settings)
+    }
+
+    /// The shop's logo as of the last refresh.
+    pub(crate) fn logo(&self) -> Option<Arc<Picture>> {
+        self.known.read().logo.clone()
+    }
+
+    /// Returns the id of the first variant of each product that the web shop shows, in order.
+    pub(crate) async fn product_ids(&self) -> Result<Vec<u64>, Refusal> {
+        self.follow().await?;
+        let (known, mut ids) = (self.known.read(), Vec::new());
+        for (_, own) in known.sellers.iter().filter(|(seller, _)| known.settings.admits(seller)) {
+            let later = own.products.values().flat_map(|(_, variants)| variants.iter().skip(1));
+            ids.extend(own.items.difference(&later.copied().collect()));
+        }
+        drop(known);
+        ids.sort_unstable();
+        Ok(ids)
     }
 
     pub(crate) fn item_count(&self) -> usize {
@@ -309,7 +328,9 @@ impl Catalogue {
                 // The owner decides which items the index hides.
                 return self.read_all(&count).await;
             }
-            self.known.write().settings = Arc::new(settings);
+            let logo = self.read_logo().await?;
+            let mut known = self.known.write();
+            (known.settings, known.logo) = (Arc::new(settings), logo);
         }
         let mut items = self.load(&Vec::from_iter(changed)).await?.into_iter();
         while items.len() > 0 {
@@ -327,6 +348,7 @@ impl Catalogue {
         let mut known = Cache::default();
         let settings = self.records.get::<Settings>(&()).await?;
         known.settings = Arc::new(settings.unwrap_or_default());
+        known.logo = self.read_logo().await?;
         // By id: a prefix listing would scan all recently changed records again for each page.
         let ids: Vec<u64> = (1..=count.items).collect();
         for ids in ids.chunks(TOGETHER) {
@@ -337,6 +359,11 @@ impl Catalogue {
         known.edits = count.edits;
         *self.known.write() = known;
         Ok(())
+    }
+
+    async fn read_logo(&self) -> Result<Option<Arc<Picture>>, Refusal> {
+        let mut gallery = self.records.get::<Gallery>(&LOGO).await?.unwrap_or_default();
+        Ok(gallery.pictures.pop().map(Arc::new))
     }
 
     /// Reads items with their listings.

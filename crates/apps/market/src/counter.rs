@@ -10,7 +10,7 @@ use market_core::mail::{OUTBOX, queue_notices};
 use market_core::payment::REFUNDS;
 use market_core::snapshot::IMAGES;
 use market_core::{
-    Action, Commit, Desk, Draft, Halt, Key, Loaded, Moment, Refusal, Request, request,
+    Action, Commit, Desk, Draft, Halt, Key, Loaded, Moment, Refusal, Request, guest, request,
 };
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::sleep;
@@ -208,11 +208,14 @@ async fn execute(store: &Store, marker: &Key, commit: &Commit) -> Result<Written
     }
     for (key, value) in &commit.put {
         let (is_marker, is_image) = (key == marker, key.as_str().starts_with(IMAGES));
+        let is_temporary = guest::is_temporary(key);
         let key = key.as_str().as_bytes();
         txn = if is_marker {
             txn.put_for(key, value, MARKER_LIFE)
         } else if is_image {
             txn.put_for(key, value, IMAGE_LIFE)
+        } else if is_temporary {
+            txn.put_for(key, value, guest::LIFE)
         } else {
             txn.put(key, value)
         };

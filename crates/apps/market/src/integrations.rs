@@ -41,6 +41,8 @@ pub struct IntegrationError(pub(crate) String);
 pub(crate) struct Services {
     /// Without a trailing slash.
     pub(crate) public_url: String,
+    /// Cleared if `public_url` is only the listener's address.
+    pub(crate) has_public_url: bool,
     pub(crate) stripe: Option<Stripe>,
     pub(crate) mailer: Option<Mailer>,
     pub(crate) pictures: Pictures,
@@ -75,6 +77,7 @@ impl Services {
         let mailer = config.mail.map(Mailer::new).transpose()?;
         let services = Self {
             public_url,
+            has_public_url: config.public_url.is_some(),
             tasks: Arc::new(Tasks {
                 mail: mailer.is_some().then(Notify::new),
                 refunds: stripe.is_some().then(Notify::new),

@@ -3,12 +3,13 @@
 //! Orders are keyed by buyer, so both scan all of them. An index by date would cost every purchase
 //! a write, and would lack the orders that earlier versions stored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use market_core::mail::Contact;
 use market_core::notice::whose;
 use market_core::order::{Order, OrderId};
 use market_core::report::{Filter, rows};
-use market_core::{Key, Moment, Party, Refusal, decode};
+use market_core::{Entity as _, Key, Moment, Party, Refusal, decode};
 
 use crate::records::Records;
 
@@ -74,18 +75,36 @@ impl Records {
         Ok(all.into_values().collect())
     }
 
+    /// Gives the orders that have no e-mail address that of their buyer's account.
+    pub(crate) async fn add_emails(&self, orders: &mut [(Party, Order)]) -> Result<(), Refusal> {
+        let lacking = orders.iter().filter(|(_, order)| order.details.email.is_empty());
+        let keys: BTreeSet<Key> = lacking.map(|(buyer, _)| Contact::key(buyer)).collect();
+        let contacts = BTreeMap::from_iter(self.many::<Contact>(Vec::from_iter(keys)).await?);
+        for (buyer, order) in orders.iter_mut().filter(|it| it.1.details.email.is_empty()) {
+            if let Some(contact) = contacts.get(&Contact::key(buyer)) {
+                order.details.email.clone_from(&contact.address);
+            }
+        }
+        Ok(())
+    }
+
     async fn scan_orders(
         &self,
         filter: &Filter,
         mut visit: impl FnMut(Party, Order) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
-        // The ids of accounts start with `u`, which skips the classic buyers' orders.
+        // The ids of accounts and guests start with `u`, which skips the classic buyers' orders.
         let mut pages = self.under(Key::prefixes("order").map(|prefix| prefix + "u"));
         while let Some(page) = pages.next().await? {
+            let mut orders = Vec::with_capacity(page.len());
             for (key, found) in page {
                 let key = String::from_utf8_lossy(&key);
                 let order: Order = decode(&key, &found.value)?;
                 let buyer = whose(&key).ok_or_else(|| Refusal::Damaged((*key).into()))?;
+                orders.push((buyer, order));
+            }
+            self.add_emails(&mut orders).await?;
+            for (buyer, order) in orders {
                 if !filter.parts(&buyer, &order).is_empty() {
                     visit(buyer, order)?;
                 }

@@ -5,6 +5,7 @@
 //! A file never changes, because every picture has a new name.
 
 pub(crate) mod convert;
+mod logo;
 
 use core::fmt;
 use core::time::Duration;

@@ -390,6 +390,7 @@ fn services(
 fn spawn_integrations(site: &Arc<Site>, tasks: &mut JoinSet<()>) {
     tasks.spawn(mail::deliver(Arc::clone(site)));
     tasks.spawn(stripe::refunds::process(Arc::clone(site)));
+    tasks.spawn(stripe::reconcile::run(Arc::clone(site)));
     tasks.spawn(pictures::sweep(Arc::clone(site)));
 }
 

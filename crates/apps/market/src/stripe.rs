@@ -1,8 +1,9 @@
-//! A client for the parts of Stripe's API that the shop uses: Checkout Sessions and refunds.
+//! A client for the parts of Stripe's API that the shop uses: Checkout Sessions, refunds and events.
 //!
-//! Every creating request carries an idempotency key. [`webhook`] verifies events, and [`refunds`]
-//! carries out the market's refund tasks.
+//! Every creating request carries an idempotency key. [`webhook`] applies events, [`reconcile`]
+//! asks for those that were lost, and [`refunds`] carries out the market's refund tasks.
 
+pub(crate) mod reconcile;
 pub(crate) mod refunds;
 pub(crate) mod webhook;
 
@@ -11,11 +12,12 @@ use core::time::Duration;
 
 use market_core::order::Order;
 use market_core::stripe::{Checkout, PROVIDER, Session};
-use market_core::{Party, Refusal};
+use market_core::{Party, Refusal, guest};
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, RequestBuilder};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use thiserror::Error;
 use tokio::time::sleep;
 use url::{Url, form_urlencoded};
@@ -35,6 +37,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Bytes of a reply.
 const REPLY_BYTES_MAX: usize = 4 << 20;
+
+/// Pages of 100 objects that are read of one list.
+const PAGES_MAX: usize = 100;
 
 /// Characters of the list of items on the payment page.
 const DESCRIPTION_CHARS_MAX: usize = 500;
@@ -104,8 +109,22 @@ impl ApiError {
     }
 }
 
+/// For logs and for Stripe's own webhook log, not for buyers.
+impl From<ApiError> for Refusal {
+    fn from(error: ApiError) -> Self {
+        Self::State(error.to_string().into())
+    }
+}
+
 /// The fields of a form.
 type Form = Vec<(&'static str, String)>;
+
+/// A page of a list.
+#[derive(Deserialize)]
+struct List {
+    data: Vec<Value>,
+    has_more: bool,
+}
 
 /// The API client.
 #[derive(Debug)]
@@ -176,8 +195,8 @@ impl Stripe {
         let mut form: Form = vec![
             ("mode", "payment".to_owned()),
             ("client_reference_id", id.clone()),
-            ("success_url", format!("{public_url}/orders/{id}/paid")),
-            ("cancel_url", format!("{public_url}/orders/{id}")),
+            ("success_url", format!("{public_url}{}", guest::link(buyer, order, "/paid"))),
+            ("cancel_url", format!("{public_url}{}", guest::link(buyer, order, ""))),
             ("expires_at", checkout.expires_at().to_string()),
             ("adaptive_pricing[enabled]", "false".to_owned()),
             ("line_items[0][quantity]", "1".to_owned()),
@@ -204,6 +223,34 @@ impl Stripe {
     pub(crate) async fn expire_session(&self, id: &str) -> Result<Session, ApiError> {
         let path = ["checkout", "sessions", id, "expire"];
         self.post(&path, &format!("expire-{id}"), &Form::new()).await
+    }
+
+    /// Returns whether a delayed payment has failed. Its session does not say so.
+    async fn has_failed(&self, payment: &str) -> Result<bool, ApiError> {
+        let intent: Value = self.get(&["payment_intents", payment], &[]).await?;
+        Ok(matches!(intent["status"].as_str(), Some("requires_payment_method" | "canceled")))
+    }
+
+    /// Reads all pages of a list.
+    async fn list<T: DeserializeOwned>(
+        &self,
+        path: &[&str],
+        filter: &[(&str, &str)],
+    ) -> Result<Vec<T>, ApiError> {
+        let (mut all, mut after) = (Vec::new(), None::<String>);
+        for _ in 0..PAGES_MAX {
+            let mut query = [filter, &[("limit", "100")]].concat();
+            query.extend(after.as_deref().map(|last| ("starting_after", last)));
+            let page: List = self.get(path, &query).await?;
+            after = page.data.last().and_then(|last| last["id"].as_str()).map(str::to_owned);
+            for object in page.data {
+                all.push(T::deserialize(object).map_err(|error| ApiError::transport(&error))?);
+            }
+            if !page.has_more {
+                return Ok(all);
+            }
+        }
+        Err(ApiError::Transport(format!("a list has more than {PAGES_MAX} pages")))
     }
 
     async fn get<T: DeserializeOwned>(
@@ -270,7 +317,7 @@ impl Stripe {
             return Ok(body);
         }
         // A proxy's error page is not JSON.
-        let body: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+        let body: Value = serde_json::from_slice(&body).unwrap_or_default();
         let field = |name| body["error"][name].as_str().unwrap_or_default().to_owned();
         Err(ApiError::Status {
             status: reply.status().as_u16(),

@@ -17,11 +17,15 @@ mod legal;
 mod notifications;
 mod order_list;
 mod orders;
+mod own_order;
 mod page_error;
 mod pay;
 mod pictures;
+mod policy;
 mod routing;
+mod sitemap;
 mod stripe;
+mod variants;
 mod visitor;
 
 use core::future::Future;
@@ -29,10 +33,9 @@ use std::io;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, Request};
-use axum::http::{HeaderValue, header};
-use axum::middleware::{Next, from_fn, from_fn_with_state};
-use axum::response::Response;
+use axum::extract::DefaultBodyLimit;
+use axum::http::header;
+use axum::middleware::{from_fn, from_fn_with_state};
 use listen::Arrivals;
 
 use self::detached::{Detached, finish_posts};
@@ -45,14 +48,12 @@ use crate::site::Site;
 /// Bytes of a form: a description of the greatest length, each byte escaped.
 const FORM_BYTES_MAX: usize = 64 << 10;
 
-/// Pages load nothing from other origins.
-const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; \
-                      connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
-
 fn routes() -> Router<Arc<Site>> {
     Router::new()
         .route("/", get(goods::catalogue))
         .route("/items/{id}", get(goods::item))
+        .route("/sitemap.xml", get(sitemap::show))
+        .route("/robots.txt", get(sitemap::robots))
         .route("/sellers", get(goods::seller))
         .route("/cart", form(cart::show, cart::change))
         .route("/cart/agree", post(cart::accept))
@@ -125,19 +126,6 @@ fn files() -> Router {
         .route("/icon.svg", file("image/svg+xml", icon))
 }
 
-async fn guard(request: Request, next: Next) -> Response {
-    let mut response = next.run(request).await;
-    let headers = response.headers_mut();
-    for (name, value) in [
-        (header::CONTENT_SECURITY_POLICY, POLICY),
-        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        (header::REFERRER_POLICY, "same-origin"),
-    ] {
-        headers.insert(name, HeaderValue::from_static(value));
-    }
-    response
-}
-
 /// Serves the shop until `shutdown`, then finishes the requests in flight.
 pub(crate) async fn serve(
     arrivals: Arrivals,
@@ -147,13 +135,14 @@ pub(crate) async fn serve(
     let (traffic, detached) = (Arc::clone(&site.traffic), Detached::new());
     let router = routes()
         .layer(from_fn_with_state(Arc::clone(&site), visitor::admit))
-        .layer(from_fn_with_state(Arc::clone(&site), frame::with_settings))
+        .layer(from_fn_with_state(Arc::clone(&site), frame::with_identity))
+        .layer(from_fn(visitor::mark_encrypted))
         .layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
         .merge(pictures::files())
         .with_state(site)
         .merge(files())
         .layer(from_fn_with_state(detached.clone(), finish_posts))
-        .layer(from_fn(guard))
+        .layer(from_fn(policy::guard))
         .layer(from_fn_with_state(traffic, count_response));
     listen::http::serve(router, arrivals, Box::pin(shutdown)).await?;
     detached.drain().await;

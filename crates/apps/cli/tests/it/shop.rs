@@ -1,9 +1,13 @@
 //! The web shop in a real browser.
 
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+
 use crate::chromium::Chromium;
 use crate::market::{Process, free_address, kontiki};
 
-pub(crate) const ADDRESS: [(&str, &str); 5] = [
+pub(crate) const ADDRESS: [(&str, &str); 6] = [
+    ("email", "anna@example.com"),
     ("recipient", "Anna"),
     ("address", "1 Quay"),
     ("city", "Port"),
@@ -169,4 +173,70 @@ fn a_tab_opened_in_the_background_holds_no_connection_until_it_is_shown() {
     assert_eq!(browser.ask(&tab, "document.hidden && streams"), 0);
     browser.send(&tab, "Page.bringToFront", &serde_json::json!({}));
     browser.expect(&tab, "streams == 1");
+}
+
+/// Serves a provider's page on another origin, with a link back to the shop. Returns its URL.
+fn provider_page() -> String {
+    const PAGE: &str = "HTTP/1.0 200 OK\r\ncontent-type: text/html\r\n\r\n<main><button \
+        onclick=\"location = new URLSearchParams(location.search).get('back')\">Leave the bank";
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}/pay", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        // Chromium also opens connections that it never uses.
+        for mut stream in listener.incoming().flatten().take(100) {
+            std::thread::spawn(move || {
+                BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+                stream.write_all(PAGE.as_bytes())
+            });
+        }
+    });
+    url
+}
+
+#[test]
+fn a_guest_and_a_buyer_who_signs_in_by_email_reach_the_providers_page() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(mut browser) = Chromium::start(dir.path()) else {
+        return;
+    };
+    let (market, web, page) = (free_address(), free_address(), provider_page());
+    let bank =
+        format!("name = 'bank'\ntitle = 'Bank'\npage = '{page}'\nsecret = 'sixteen characters'");
+    std::fs::write(dir.path().join("bank.toml"), bank).unwrap();
+    let words = ["serve", "--listen", &market, "--web", &web, "--pay", "bank.toml"];
+    let mut server = Process(kontiki(dir.path(), &words).spawn().unwrap());
+    crate::market::Lines::of(&mut server).until("ready");
+    let shop = format!("http://{web}");
+    join(&mut browser, &shop, "Oak");
+    std::fs::write(dir.path().join("a.csv"), "name,price,quantity\nLamp,12,5").unwrap();
+    let import = ["import", "--market", &market, "--seller", "Oak", "a.csv"];
+    assert!(kontiki(dir.path(), &import).output().unwrap().status.success());
+    let anna = browser.person(&format!("{shop}/sign-up"));
+    let password = ("password", "long enough");
+    browser.fill(&anna, &[("name", "Anna"), password, ADDRESS[0]]);
+    browser.press(&anna, "Sign up", 1);
+    browser.see(&anna, "Orders");
+
+    let guest = browser.person(&shop);
+    let [by_guest, by_anna] = [&guest, &anna].map(|buyer| {
+        browser.go(buyer, &format!("{shop}/items/1"));
+        browser.press(buyer, "Add to cart", 1);
+        browser.see(buyer, "Order now");
+        browser.fill(buyer, &ADDRESS);
+        browser.press(buyer, "Order now", 1);
+        browser.see(buyer, "Pay $12");
+        browser.ask(buyer, "document.querySelector('main a.strong').href")
+    });
+    // Both pay on another device.
+    for (pay, signs_in) in [(by_guest, false), (by_anna, true)] {
+        let device = browser.person(pay.as_str().unwrap());
+        if signs_in {
+            browser.see(&device, "E-mail address or name");
+            browser.fill(&device, &[("name", ADDRESS[0].1), password]);
+            browser.press(&device, "Sign in", 1);
+        }
+        browser.see(&device, "Leave the bank");
+        browser.press(&device, "Leave the bank", 1);
+        browser.see(&device, "Your items are reserved");
+    }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use market_core::Party;
 use market_core::goods::Item;
 use market_core::listing::Listing;
+use market_core::picture::Picture;
 use market_core::search::{Index, Placement};
 use market_core::settings::Settings;
 
@@ -13,6 +14,7 @@ use market_core::settings::Settings;
 #[derive(Debug, Default)]
 pub(super) struct Cache {
     pub(super) settings: Arc<Settings>,
+    pub(super) logo: Option<Arc<Picture>>,
     pub(super) items: HashMap<u64, Arc<Item>>,
     /// Only the listings that are stored.
     pub(super) listings: HashMap<u64, Arc<Listing>>,

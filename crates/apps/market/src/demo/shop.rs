@@ -43,7 +43,7 @@ const PAGES: [(Legal, &str); 2] = [
     ),
     (
         Legal::Privacy,
-        "# Cookies\nTwo cookies keep you signed in. The shop loads nothing from other sites.\n\n\
+        "# Cookies\nCookies keep your session and your cart. The shop loads nothing from other sites.\n\n\
          # Your data\nDeleting your account removes everything but your orders.",
     ),
 ];

@@ -5,8 +5,9 @@ use core::time::Duration;
 use axum::http::HeaderMap;
 use hmac::{Hmac, Mac as _};
 use market_core::order::OrderId;
-use market_core::payment::Refund;
-use market_core::stripe::{PROVIDER, Progress, Session, from_amount, on_session, refund_failed};
+use market_core::payment::machine::OrderRef;
+use market_core::stripe::refunds::{RemoteDispute, RemoteRefund, on_dispute, on_refund};
+use market_core::stripe::{Progress, Session, on_session, payment_key};
 use market_core::{Draft, Moment, Party, Refusal};
 use serde::Deserialize;
 use serde_json::Value;
@@ -14,7 +15,6 @@ use sha2::Sha256;
 use tracing::warn;
 
 use super::Stripe;
-use super::refunds::RemoteRefund;
 use crate::counter::now;
 use crate::shop::Shop;
 
@@ -35,39 +35,85 @@ pub(crate) async fn receive(
     let (secret, signature) = (&stripe.config.webhook_secret, signature.unwrap_or_default());
     verify(secret, signature, body, now())?;
     let event: Value = serde_json::from_slice(body).map_err(|error| unreadable(&error))?;
-    let object = &event["data"]["object"];
-    let mark = |name| object["metadata"][name].as_str();
-    // The account may also serve other applications.
-    let buyer = mark("kontiki_buyer").and_then(Party::of_id);
-    let Some((buyer, order)) = buyer.zip(mark("kontiki_order").map(OrderId::typed)) else {
+    apply(shop, stripe, &event).await
+}
+
+/// Applies an event, unless it belongs to another application of the same account.
+pub(super) async fn apply(shop: &Shop, stripe: &Stripe, event: &Value) -> Result<(), Refusal> {
+    let (kind, object) = (event["type"].as_str().unwrap_or_default(), &event["data"]["object"]);
+    if let Some(what) = kind.strip_prefix("checkout.session.") {
+        return apply_session(shop, object, what == "async_payment_failed").await.map(drop);
+    }
+    let is_dispute = kind.starts_with("charge.dispute.");
+    let is_refund = kind.starts_with("refund.") || kind.starts_with("charge.refund");
+    let payment = object["payment_intent"].as_str().filter(|_| is_dispute || is_refund);
+    let Some(payment) = payment else {
         return Ok(());
     };
-    let kind = event["type"].as_str().unwrap_or_default();
-    if let Some(what) = kind.strip_prefix("checkout.session.") {
-        let session = Session::deserialize(object).map_err(|error| unreadable(&error))?;
-        let (id, has_failed) = ((buyer, order.clone()), what == "async_payment_failed");
-        let rule = move |draft: &mut Draft<'_>| on_session(draft, &id, &session, has_failed);
-        if shop.counter.run(rule).await? == Progress::Foreign {
-            warn!(%order, kind, "ignoring a Stripe event for an unknown order");
-        }
-    } else if kind.starts_with("refund.") {
-        let remote = RemoteRefund::deserialize(object).map_err(|error| unreadable(&error))?;
-        let (Some(reason), Some(id)) = (remote.failure(), mark("kontiki_refund")) else {
-            return Ok(());
-        };
-        warn!(%order, reason, "a Stripe refund failed");
-        let refund = Refund {
-            provider: PROVIDER.into(),
-            reference: remote.payment_intent.unwrap_or_default().into(),
-            amount: from_amount(remote.amount, &remote.currency)?,
-            buyer,
-            order,
-        };
-        let id = id.to_owned();
-        let rule = move |draft: &mut Draft<'_>| refund_failed(draft, &id, &refund, &reason);
-        shop.counter.run(rule).await?;
+    let Some(id) = order_of(shop, stripe, payment, object).await? else {
+        return Ok(());
+    };
+    if is_dispute {
+        let dispute = RemoteDispute::deserialize(object).map_err(|error| unreadable(&error))?;
+        let at = Moment::from_millis(event["created"].as_u64().unwrap_or(0).saturating_mul(1_000));
+        let status = object["status"].as_str();
+        warn!(order = %id.1, status, "Stripe reports a dispute");
+        return shop.counter.run(move |draft| on_dispute(draft, &id, &dispute, at)).await;
     }
-    Ok(())
+    let refunds = match kind {
+        // Its object is the charge, which does not include its refunds.
+        "charge.refunded" => stripe.refunds(payment).await?,
+        _ => vec![RemoteRefund::deserialize(object).map_err(|error| unreadable(&error))?],
+    };
+    for reason in refunds.iter().filter_map(RemoteRefund::failure) {
+        warn!(order = %id.1, reason, "a Stripe refund failed");
+    }
+    let rule =
+        move |draft: &mut Draft<'_>| refunds.iter().try_for_each(|it| on_refund(draft, &id, it));
+    shop.counter.run(rule).await
+}
+
+/// Returns the buyer and the order that the shop has put into an object's metadata.
+fn named_in(object: &Value) -> Option<(Party, OrderId)> {
+    let mark = |name| object["metadata"][name].as_str();
+    Some((Party::of_id(mark("kontiki_buyer")?)?, OrderId::typed(mark("kontiki_order")?)))
+}
+
+/// Applies a Checkout Session, and returns its order if this shop has it.
+async fn apply_session(
+    shop: &Shop,
+    object: &Value,
+    has_failed: bool,
+) -> Result<Option<(Party, OrderId)>, Refusal> {
+    let Some(id) = named_in(object) else {
+        return Ok(None);
+    };
+    let (session, key) = (Session::deserialize(object).map_err(|it| unreadable(&it))?, id.clone());
+    let rule = move |draft: &mut Draft<'_>| on_session(draft, &key, &session, has_failed);
+    if shop.counter.run(rule).await? == Progress::Foreign {
+        warn!(order = %id.1, "ignoring a Stripe event for an unknown order");
+        return Ok(None);
+    }
+    Ok(Some(id))
+}
+
+/// Finds the order of a refund or a dispute. Its event can overtake that of the payment.
+async fn order_of(
+    shop: &Shop,
+    stripe: &Stripe,
+    payment: &str,
+    object: &Value,
+) -> Result<Option<(Party, OrderId)>, Refusal> {
+    let known = shop.records.get::<OrderRef>(&payment_key(payment)).await?;
+    if let Some(id) = known.map(|it| it.0).or_else(|| named_in(object)) {
+        return Ok(Some(id));
+    }
+    let filter = [("payment_intent", payment)];
+    let sessions: Vec<Value> = stripe.list(&["checkout", "sessions"], &filter).await?;
+    match sessions.first() {
+        Some(session) => apply_session(shop, session, false).await,
+        None => Ok(None),
+    }
 }
 
 /// Checks a header `t=SECONDS,v1=HEX,..`. It has several `v1` entries while a secret is rotated;

@@ -4,20 +4,22 @@ use std::sync::Arc;
 
 use axum::extract::{ConnectInfo, State};
 use axum::http::HeaderMap;
-use axum::response::IntoResponse as _;
+use axum::response::{IntoResponse as _, Response};
 use kv::accounts::{PeopleError, Session};
 use listen::http::Client;
 use market_core::goods::withdraw;
-use market_core::mail::Contact;
+use market_core::mail::{Contact, Mailbox, check_address};
 use market_core::sale::Todo;
 use market_core::wish::unwish;
-use market_core::{Draft, Party, Refusal, member};
+use market_core::{Draft, Party, Refusal, guest, member};
 use maud::{Markup, html};
 
+use super::cart::HOLD;
 use super::fields::{Fields, QueryFields, in_address};
 use super::frame::Frame;
 use super::page_error::{PageError, sentence};
-use super::visitor::{Member, keep, refresh_token, source};
+use super::policy;
+use super::visitor::{Member, keep, known_guest, refresh_token, source};
 use super::{Page, Site, email, see};
 use crate::accounts::{PASSWORD_CHARS_MIN, check_password, party_of};
 
@@ -35,21 +37,22 @@ fn next(fields: &Fields) -> &str {
     if is_ours && !to.contains(char::is_control) { to } else { "/" }
 }
 
-fn form(site: &Site, way: AccountForm, fields: &Fields, trouble: Option<&str>) -> Markup {
+fn form(site: &Site, way: AccountForm, fields: &Fields, trouble: Option<&str>) -> Response {
     let to = next(fields);
     let (title, action, button, kind) = match way {
         AccountForm::Join => ("Sign up", "/sign-up", "Sign up", "new-password"),
         AccountForm::SignIn => ("Sign in", "/sign-in", "Sign in", "current-password"),
     };
-    html! {
+    let main = html! {
         div.narrow-page {
             h1 { (title) }
             @if let Some(trouble) = trouble { p.trouble role="alert" { (sentence(trouble)) } }
             form.goods method="post" action=(action) {
                 input type="hidden" name="to" value=(to);
                 label {
-                    "Name"
-                    input name="name" value=(fields.text("name")) required maxlength="64" autocomplete="username"
+                    @if way == AccountForm::Join { "Name" } @else { "E-mail address or name" }
+                    input name="name" value=(fields.text("name")) required autocomplete="username"
+                        maxlength=(if way == AccountForm::Join { 64 } else { 254 })
                         autofocus dir="auto";
                 }
                 label {
@@ -57,7 +60,7 @@ fn form(site: &Site, way: AccountForm, fields: &Fields, trouble: Option<&str>) -
                     input type="password" name="password" required autocomplete=(kind)
                         minlength=[(way == AccountForm::Join).then_some(PASSWORD_CHARS_MIN)];
                 }
-                @if way == AccountForm::Join && site.has_mail() { (email::field(fields.text("email"))) }
+                @if way == AccountForm::Join { (email::field(fields.text("email"))) }
                 button.strong { (button) }
             }
             @if way == AccountForm::SignIn && site.has_mail() { p { a href="/forgot" { "Forgot your password?" } } }
@@ -66,33 +69,44 @@ fn form(site: &Site, way: AccountForm, fields: &Fields, trouble: Option<&str>) -
                 AccountForm::SignIn => p { "New here? " a href=(format_args!("/sign-up?to={}", in_address(to))) { "Sign up" } },
             }
         }
+    };
+    let mut response = Frame::default().page(title, &main);
+    let path = to.split('?').next().unwrap_or_default();
+    if path.starts_with("/orders/") && path.ends_with("/pay") {
+        policy::allow_redirect_to_provider(&mut response);
     }
+    response
 }
 
 pub(super) async fn ask_in(State(site): State<Arc<Site>>, QueryFields(asked): QueryFields) -> Page {
-    Ok(Frame::default().page("Sign in", &form(&site, AccountForm::SignIn, &asked, None)))
+    Ok(form(&site, AccountForm::SignIn, &asked, None))
 }
 
 pub(super) async fn ask_join(
     State(site): State<Arc<Site>>,
     QueryFields(asked): QueryFields,
 ) -> Page {
-    Ok(Frame::default().page("Sign up", &form(&site, AccountForm::Join, &asked, None)))
+    Ok(form(&site, AccountForm::Join, &asked, None))
 }
 
-/// Completes what a guest chose before signing in: `/items/ID?add=N` or `/items/ID?wish=yes`.
-async fn resume(site: &Site, session: &Session, to: &str) -> Page {
+/// Takes over a guest's cart, and completes what the visitor chose before signing in:
+/// `/items/ID?add=N` or `/items/ID?wish=yes`.
+async fn resume(site: &Site, session: &Session, guest: Option<Party>, to: &str) -> Page {
+    let person = site.visitors.people.who(&session.access_token).await?;
+    let party = party_of(&person);
+    if let Some(guest) = guest {
+        let party = party.clone();
+        site.shop.counter.run(move |draft| guest::merge_cart(draft, &guest, &party, HOLD)).await?;
+    }
     let choice = to.strip_prefix("/items/").and_then(|it| it.split_once('?'));
     let Some((Ok(item), query)) = choice.map(|(item, query)| (item.parse(), query)) else {
         return Ok(see(to));
     };
     let choice = Fields::read(query.as_bytes());
-    let person = site.visitors.people.who(&session.access_token).await?;
-    let party = party_of(&person);
     let member = Member { party, person };
     if choice.has("add") {
         let quantity = choice.number("add", "Quantity");
-        return site.add_to_cart(&member, item, quantity).await;
+        return site.add_to_cart(&member.visitor(), member.party, item, quantity).await;
     }
     if choice.text("wish") == "yes" {
         site.set_wish(&member, item, true).await?;
@@ -111,7 +125,8 @@ async fn enter(
     match outcome {
         Ok(session) => {
             // The visitor is signed in even if resuming the pending action fails.
-            let mut response = resume(site, &session, next(fields)).await.into_response();
+            let mut response =
+                resume(site, &session, known_guest(headers), next(fields)).await.into_response();
             keep(&mut response, Some(&session), headers);
             Ok(response)
         }
@@ -119,8 +134,7 @@ async fn enter(
         Err(error) => {
             let why = error.to_string();
             let page_error = PageError::from(error);
-            let mut response =
-                Frame::default().page("Sign in", &form(site, way, fields, Some(&why)));
+            let mut response = form(site, way, fields, Some(&why));
             *response.status_mut() = page_error.status();
             Ok(response)
         }
@@ -133,10 +147,20 @@ pub(super) async fn sign_in(
     headers: HeaderMap,
     fields: Fields,
 ) -> Page {
-    let people = &site.visitors.people;
-    let source = source(&headers, client.origin);
-    let session = people.sign_in_from(&source, fields.text("name"), fields.raw("password"));
-    enter(&site, AccountForm::SignIn, &fields, &headers, session.await).await
+    let (people, source) = (&site.visitors.people, source(&headers, client.origin));
+    let mut session = Err(PeopleError::Refused);
+    for name in site.names_for(fields.text("name")).await? {
+        match people.sign_in_from(&source, &name, fields.raw("password")).await {
+            Err(PeopleError::Refused) => {}
+            // Another account with the same address may still accept the password.
+            Err(busy @ PeopleError::Busy(_)) => session = Err(busy),
+            outcome => {
+                session = outcome;
+                break;
+            }
+        }
+    }
+    enter(&site, AccountForm::SignIn, &fields, &headers, session).await
 }
 
 pub(super) async fn join(
@@ -147,8 +171,7 @@ pub(super) async fn join(
 ) -> Page {
     let (name, password) = (fields.text("name"), fields.raw("password"));
     if let Err(refusal) = check_password(password).and_then(|()| email::check(&fields)) {
-        let page = form(&site, AccountForm::Join, &fields, Some(&refusal.to_string()));
-        let mut response = Frame::default().page("Sign up", &page);
+        let mut response = form(&site, AccountForm::Join, &fields, Some(&refusal.to_string()));
         *response.status_mut() = axum::http::StatusCode::UNPROCESSABLE_ENTITY;
         return Ok(response);
     }
@@ -244,6 +267,24 @@ pub(super) async fn leave(
 }
 
 impl Site {
+    /// Returns the names of the accounts that a name or an e-mail address can stand for. Addresses
+    /// are not verified, so several accounts can have one, and the password decides.
+    async fn names_for(&self, typed: &str) -> Result<Vec<String>, Refusal> {
+        let mailbox = match check_address(typed) {
+            Ok(address) => self.shop.records.get::<Mailbox>(address).await?,
+            Err(_) => None,
+        };
+        let accounts = mailbox.unwrap_or_default().accounts;
+        let mut names: Vec<String> = accounts.iter().map(|it| it.name().to_owned()).collect();
+        // A name can look like an address. Trying it needlessly would show, by the time of a second
+        // password check, that the address is known.
+        if names.is_empty() || matches!(self.visitors.people.find(typed).await, Ok(Some(_))) {
+            names.retain(|name| !name.eq_ignore_ascii_case(typed));
+            names.insert(0, typed.to_owned());
+        }
+        Ok(names)
+    }
+
     /// Cancels a party's unpaid orders, withdraws its items, and erases its wish list and address.
     pub(super) async fn clear(&self, party: &Party) -> Result<(), Refusal> {
         self.shop.catalogue.follow().await?;

@@ -18,7 +18,7 @@ use market_core::{Draft, Refusal};
 use maud::{Markup, html};
 
 use super::page_error::PageError;
-use super::routing::{form, get};
+use super::routing::{form, get, post};
 use super::visitor::Member;
 use super::{Page, Site, frame, order_list, see};
 use crate::accounts::ADMIN;
@@ -45,6 +45,8 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .route("/admin/coupons", form(coupons::list, coupons::act))
         .route("/admin/queues", form(queues::show, queues::mark))
         .route("/admin/settings", form(settings::show, settings::save))
+        .route("/admin/logo", post(settings::upload_logo))
+        .route("/admin/logo/remove", post(settings::remove_logo))
         .route("/admin/legal/{slug}", legal.layer(legal_limit))
 }
 

@@ -6,23 +6,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
+use axum::http::{HeaderMap, header};
 use market_core::cart::{Cart, CartLine, Shown, add, agree, set};
-use market_core::checkout::{Checkout, place};
+use market_core::checkout::{Checkout, place_with_email};
 use market_core::goods::{Item, Shelf};
 use market_core::order::Method;
-use market_core::{Currency, Draft, Entity as _, Refusal};
+use market_core::{Currency, Draft, Entity as _, Party, Refusal, guest};
 use maud::{Markup, html};
 
 use self::delivery::Quote;
-use super::fields::{Fields, in_address};
+use super::fields::Fields;
 use super::frame::{minutes_until, picture};
 use super::goods::times;
-use super::visitor::{Member, Visitor, sign_in_first};
+use super::visitor::{Visitor, as_guest, sign_in_first};
 use super::{Page, Site, legal, see};
 use crate::counter::now;
+use crate::integrations::random_id;
 
 /// The reservation time of a cart, and that of an unpaid order.
-const HOLD: Duration = Duration::from_mins(15);
+pub(super) const HOLD: Duration = Duration::from_mins(15);
 pub(super) const PAYMENT_TIMEOUT: Duration = Duration::from_mins(30);
 
 /// A line of a cart, with the item as it is now.
@@ -51,57 +53,67 @@ impl Row {
     }
 }
 
-pub(super) async fn show(State(site): State<Arc<Site>>, member: Member) -> Page {
-    site.cart_page(&member, None, &Fields::default()).await
+pub(super) async fn show(State(site): State<Arc<Site>>, visitor: Visitor) -> Page {
+    site.cart_page(&visitor, None, &Fields::default()).await
 }
 
-/// Adds units from an item's page, or sets the quantity from the cart's page.
+/// Adds units from an item's page, or sets the quantity from the cart's page. A visitor who is not
+/// signed in becomes a guest.
 pub(super) async fn change(
     State(site): State<Arc<Site>>,
-    visitor: Visitor,
+    mut visitor: Visitor,
+    headers: HeaderMap,
     fields: Fields,
 ) -> Page {
     let id = fields.id("item")?;
     let quantity = fields.number("quantity", "Quantity");
-    let is_added = !fields.has("in-cart") && quantity != Ok(0);
-    let Some(member) = visitor.member() else {
-        let choice = format!("/items/{id}?add={}", in_address(fields.text("quantity")));
-        return Ok(sign_in_first(if is_added { &choice } else { "/cart" }));
+    let (party, cookie) = if let Some(party) = visitor.party() {
+        (party, None)
+    } else {
+        let (guest, cookie) = as_guest(&headers);
+        visitor.guest = Some(guest.clone());
+        (guest, Some(cookie))
     };
-    if is_added {
-        return site.add_to_cart(&member, id, quantity).await;
-    }
-    let party = member.party.clone();
-    let rule = move |draft: &mut Draft<'_>| set(draft, &party, id, quantity.clone()?, HOLD);
-    match site.shop.counter.run(rule).await {
-        Ok(()) => Ok(see("/cart")),
-        Err(refusal) => {
-            let none = Fields::default();
-            site.cart_page(&member, Some(&refusal), &none).await
+    let mut response = if !fields.has("in-cart") && quantity != Ok(0) {
+        site.add_to_cart(&visitor, party, id, quantity).await?
+    } else {
+        let rule = move |draft: &mut Draft<'_>| set(draft, &party, id, quantity.clone()?, HOLD);
+        match site.shop.counter.run(rule).await {
+            Ok(()) => see("/cart"),
+            Err(refusal) => site.cart_page(&visitor, Some(&refusal), &Fields::default()).await?,
         }
-    }
+    };
+    response.headers_mut().extend(cookie.map(|cookie| (header::SET_COOKIE, cookie)));
+    Ok(response)
 }
 
 /// Accepts the current prices.
-pub(super) async fn accept(State(site): State<Arc<Site>>, member: Member) -> Page {
-    let party = member.party.clone();
-    let rule = move |draft: &mut Draft<'_>| agree(draft, &party);
-    site.shop.counter.run(rule).await?;
+pub(super) async fn accept(State(site): State<Arc<Site>>, visitor: Visitor) -> Page {
+    if let Some(party) = visitor.buyer() {
+        site.shop.counter.run(move |draft| agree(draft, &party)).await?;
+    }
     Ok(see("/cart"))
 }
 
 /// Shows the checkout again, with the shipping rates and totals for what was typed.
-pub(super) async fn review(State(site): State<Arc<Site>>, member: Member, fields: Fields) -> Page {
-    site.cart_page(&member, None, &fields).await
+pub(super) async fn review(
+    State(site): State<Arc<Site>>,
+    visitor: Visitor,
+    fields: Fields,
+) -> Page {
+    site.cart_page(&visitor, None, &fields).await
 }
 
 /// Orders the cart.
-pub(super) async fn order(State(site): State<Arc<Site>>, member: Member, fields: Fields) -> Page {
+pub(super) async fn order(State(site): State<Arc<Site>>, visitor: Visitor, fields: Fields) -> Page {
+    let Some(buyer) = visitor.buyer() else {
+        return Ok(sign_in_first("/cart"));
+    };
     let provider = site.payments.named(fields.text("pay"));
     if provider.is_none() && (fields.has("pay") || site.services.requires_provider) {
         let why = "this payment method is no longer available: choose another one";
         let refusal = Refusal::State(why.into());
-        return site.cart_page(&member, Some(&refusal), &fields).await;
+        return site.cart_page(&visitor, Some(&refusal), &fields).await;
     }
     let shown: Option<Shown> = fields.get("shown").map(str::parse).transpose()?;
     let method = provider.map_or(Method::Direct, |provider| Method::Later {
@@ -110,7 +122,7 @@ pub(super) async fn order(State(site): State<Arc<Site>>, member: Member, fields:
     });
     let placed = async {
         let checkout = Checkout {
-            buyer: member.party.clone(),
+            buyer: buyer.clone(),
             request: fields.text("key").to_owned(),
             coupon: Some(fields.text("coupon").to_owned()).filter(|code| !code.is_empty()),
             method,
@@ -118,11 +130,17 @@ pub(super) async fn order(State(site): State<Arc<Site>>, member: Member, fields:
             destination: delivery::destination(&fields)?,
             rates: delivery::chosen_rates(&fields),
         };
-        site.shop.counter.run(move |draft| place(draft, &checkout)).await
+        // A script that is signed in need not send the field.
+        let email = fields.get("email").map(str::to_owned);
+        let token = if buyer.is_guest() { random_id() } else { String::new() };
+        let rule = move |draft: &mut Draft<'_>| {
+            place_with_email(draft, &checkout, email.as_deref(), &token)
+        };
+        site.shop.counter.run(rule).await
     };
     match placed.await {
-        Ok(order) => Ok(see(&format!("/orders/{}", order.id))),
-        Err(refusal) => site.cart_page(&member, Some(&refusal), &fields).await,
+        Ok(order) => Ok(see(&guest::link(&buyer, &order, ""))),
+        Err(refusal) => site.cart_page(&visitor, Some(&refusal), &fields).await,
     }
 }
 
@@ -130,19 +148,20 @@ impl Site {
     /// Adds units to the cart and redirects to it, or shows the item with the refusal.
     pub(super) async fn add_to_cart(
         &self,
-        member: &Member,
+        visitor: &Visitor,
+        party: Party,
         id: u64,
         quantity: Result<i64, Refusal>,
     ) -> Page {
-        let party = member.party.clone();
         let rule = move |draft: &mut Draft<'_>| add(draft, &party, id, quantity.clone()?, HOLD);
         match self.shop.counter.run(rule).await {
             Ok(()) => Ok(see("/cart")),
-            Err(refusal) => self.item_page(&member.visitor(), id, Some(&refusal)).await,
+            Err(refusal) => self.item_page(visitor, id, Some(&refusal)).await,
         }
     }
 
-    async fn rows(&self, cart: Cart, member: &Member) -> Result<Vec<Row>, Refusal> {
+    async fn rows(&self, buyer: &Party) -> Result<Vec<Row>, Refusal> {
+        let cart = self.shop.records.get::<Cart>(buyer).await?.unwrap_or_default();
         let keys = cart.lines.iter().map(|line| Shelf::key(&line.item));
         let shelves = self.shop.records.many::<Shelf>(keys.collect()).await?;
         // Otherwise a price that was just changed could be shown as it was.
@@ -156,7 +175,7 @@ impl Site {
             rows.push(Row {
                 is_sold: item.as_ref().is_some_and(|it| !it.gone && settings.admits(&it.seller)),
                 item,
-                left: shelf.map_or(0, |(_, it)| it.free_for(member.party.id(), now())),
+                left: shelf.map_or(0, |(_, it)| it.free_for(buyer.id(), now())),
                 line,
             });
         }
@@ -164,10 +183,17 @@ impl Site {
     }
 
     /// Renders the cart, with the refusal and the typed values of a failed checkout.
-    async fn cart_page(&self, member: &Member, trouble: Option<&Refusal>, typed: &Fields) -> Page {
-        let records = &self.shop.records;
-        let cart = records.get::<Cart>(&member.party).await?;
-        let rows = self.rows(cart.unwrap_or_default(), member).await?;
+    async fn cart_page(
+        &self,
+        visitor: &Visitor,
+        trouble: Option<&Refusal>,
+        typed: &Fields,
+    ) -> Page {
+        let buyer = visitor.buyer();
+        let rows = match &buyer {
+            Some(buyer) => self.rows(buyer).await?,
+            None => Vec::new(),
+        };
         let is_dearer = rows.iter().any(|row| row.price() > row.line.seen);
         let mut currencies = rows.iter().filter_map(Row::currency);
         let is_mixed = currencies.next().is_some_and(|first| currencies.any(|it| it != first));
@@ -184,12 +210,12 @@ impl Site {
                         p { "A price has increased since you added the item to your cart." }
                         button.strong { "Accept the new prices" }
                     }
-                } @else {
-                    (self.checkout(&rows, typed, &self.quote(&member.party, &rows, typed).await?))
+                } @else if let Some(buyer) = &buyer {
+                    (self.checkout(&rows, typed, &self.quote(buyer, &rows, typed).await?))
                 }
             }
         };
-        let frame = self.frame(&member.visitor()).await?;
+        let frame = self.frame(visitor).await?;
         Ok(frame.page_with("Your cart", trouble, &main))
     }
 
@@ -257,7 +283,7 @@ impl Site {
             form.checkout.columns method="post" action="/cart/order" {
                 input type="hidden" name="key" value=(key);
                 input type="hidden" name="shown" value=(shown.to_string());
-                div.goods { h2 { "Delivery address" } (quote.address()) }
+                div.goods { (quote.contact()) h2 { "Delivery address" } (quote.address()) }
                 div.goods.part {
                     h2 { "Your order" }
                     div.filters {

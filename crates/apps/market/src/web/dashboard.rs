@@ -12,9 +12,10 @@ use axum::http::request::Parts as RequestParts;
 use axum::response::Response;
 use market_core::coupon::{Coupon, Issued};
 use market_core::order::{Order, PartState, Pay};
+use market_core::payment::machine::{DISPUTES, OrderRef};
 use market_core::sale::{Sale, Todo};
 use market_core::words::{Terms, edit_terms, set_terms};
-use market_core::{Draft, Party, Refusal};
+use market_core::{Draft, Party, Refusal, decode};
 use maud::{Markup, html};
 
 pub(super) use coupons::{end as end_coupon, issue};
@@ -118,12 +119,42 @@ impl Site {
         for (_, sale) in page.records {
             let id = (sale.buyer, sale.order);
             if let Some(order) = self.shop.records.get::<Order>(&id).await? {
-                let buyer = id.0;
-                parts.push(Part { buyer, order });
+                parts.push((id.0, order));
             }
         }
-        let next = page.next;
-        Ok(Parts { parts, next })
+        records.add_emails(&mut parts).await?;
+        let parts = parts.into_iter().map(|(buyer, order)| Part { buyer, order }).collect();
+        Ok(Parts { parts, next: page.next })
+    }
+
+    /// Lists the undecided disputes of a seller's orders, or of all; empty if there are none.
+    pub(super) async fn disputes(&self, seller: Option<&Party>) -> Result<Markup, Refusal> {
+        let (records, mut orders) = (&self.shop.records, Vec::new());
+        let mut pages = records.under([DISPUTES.to_owned()]);
+        while orders.len() < SALES_MAX
+            && let Some(page) = pages.next().await?
+        {
+            for (key, found) in page {
+                let OrderRef(id) = decode(&String::from_utf8_lossy(&key), &found.value)?;
+                let is_shown =
+                    |order: &Order| seller.is_none_or(|it| order.lines_of(it).next().is_some());
+                orders
+                    .extend(records.get::<Order>(&id).await?.filter(is_shown).map(|it| (id.0, it)));
+            }
+        }
+        Ok(html! {
+            @if !orders.is_empty() {
+                section {
+                    h2 { "Disputed payments" }
+                    @for (buyer, disputed) in orders.iter().take(SALES_MAX) {
+                        article.part {
+                            p { a.name href=(order::link(buyer, &disputed.id)) { (disputed.id.as_str()) } }
+                            (order::reversals(disputed))
+                        }
+                    }
+                }
+            }
+        })
     }
 
     /// Renders the page. `fields` has the cursors `open`, `done` and `items`, or a refused form.
@@ -161,6 +192,7 @@ impl Site {
             @if admission.is_err() {
                 p.notice { "This shop now sells only its owner\u{2019}s items. You can still complete your orders." }
             }
+            (self.disputes(Some(seller)).await?)
             section {
                 h2 { "To ship" }
                 @if open.parts.is_empty() { p.quiet { "No orders to ship." } }
@@ -186,9 +218,11 @@ impl Site {
 fn payment_and_address(order: &Order, seller: &Party) -> Markup {
     html! {
         p { strong { (order.refundable(seller).to_string()) } " "
-            @if order.pay == Pay::Direct { span.few { "The buyer pays you directly." } }
-            @else { "Paid." }
+            @if order.details.received.contains_key(seller) { "Payment received." }
+            @else if order.pay == Pay::Direct { span.few { "The buyer pays you directly." } }
+            @else if !order.details.reversals.is_disputed() { "Paid." }
         }
+        (order::reversals(order))
         @if let Some(charge) = order.details.shipping.get(seller) { p { "Shipping: " bdi { (charge.method) } } }
         (destination(order))
     }
@@ -217,6 +251,7 @@ fn to_send(part: &Part, seller: &Party) -> Markup {
                 input name="carrier" placeholder="Carrier" aria-label="Carrier" maxlength="100" size="10" dir="auto";
                 input name="number" placeholder="Tracking number" aria-label="Tracking number" maxlength="100";
                 button.strong name="do" value="sent" { "Mark as shipped" }
+                @if order.pay == Pay::Direct { (order::receipt_button(order, seller)) }
                 button name="do" value="cancel" data-confirm="Cancel your part of this order?" { "Cancel your part" }
             }
         }

@@ -34,7 +34,7 @@ const WHO_BYTES_MAX: usize = 1_024;
 pub(super) fn field(address: &str) -> Markup {
     html! {
         label {
-            "E-mail address, for order confirmations and password reset (optional)"
+            "E-mail address, for signing in and for messages (optional)"
             input type="email" name="email" value=(address) maxlength="254" autocomplete="email";
         }
     }
@@ -56,7 +56,6 @@ pub(super) async fn change(
     headers: HeaderMap,
     fields: Fields,
 ) -> Page {
-    site.check_mail()?;
     check(&fields)?;
     let (people, source) = (&site.visitors.people, source(&headers, client.origin));
     let session = people.sign_in_from(&source, &member.person.name, fields.raw("password"));
@@ -162,11 +161,8 @@ impl Site {
         self.shop.counter.run(rule).await
     }
 
-    /// The section of the account page for the address; empty if the shop sends no e-mail.
+    /// The section of the account page for the address.
     pub(super) async fn email_section(&self, party: &Party) -> Result<Markup, Refusal> {
-        if !self.has_mail() {
-            return Ok(html! {});
-        }
         let contact = self.shop.records.get::<Contact>(party).await?;
         Ok(html! {
             h2 { "E-mail" }

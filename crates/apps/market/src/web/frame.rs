@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
-use axum::http::header;
+use axum::http::{HeaderMap, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use market_core::cart::Cart;
 use market_core::goods::Rating;
 use market_core::notice::{Heard, Inbox};
+use market_core::picture::{LOGO, Picture};
 use market_core::settings::Settings;
 use market_core::{Moment, Refusal};
 use maud::{DOCTYPE, Markup, html};
@@ -24,18 +25,73 @@ use super::visitor::Visitor;
 use crate::accounts::{ADMIN, SELLER, party_of};
 
 tokio::task_local! {
-    /// The settings for the request that is being served. An error page is rendered where no
-    /// state is at hand, and still shows the shop's name.
-    static SETTINGS: Arc<Settings>;
+    /// The identity for the request that is being served. An error page is rendered where no state
+    /// is at hand, and still shows the shop's name.
+    static IDENTITY: Arc<Identity>;
 }
 
-/// Middleware that makes the cached settings available to every [`Frame`].
-pub(super) async fn with_settings(
+/// Characters of the description in a link preview.
+const PREVIEW_CHARS_MAX: usize = 200;
+
+/// What every page shows of the shop.
+#[derive(Debug, Default)]
+struct Identity {
+    settings: Arc<Settings>,
+    logo: Option<Arc<Picture>>,
+    /// The shop's URL, without a trailing slash.
+    origin: String,
+}
+
+impl Identity {
+    fn logo_path(&self, file: fn(&Picture) -> String) -> Option<String> {
+        self.logo.as_deref().map(|logo| format!("/items/{LOGO}/pictures/{}", file(logo)))
+    }
+}
+
+/// Middleware that makes the cached settings and the logo available to every [`Frame`].
+pub(super) async fn with_identity(
     State(site): State<Arc<Site>>,
     request: Request,
     next: Next,
 ) -> Response {
-    SETTINGS.scope(site.shop.catalogue.settings(), next.run(request)).await
+    let (catalogue, origin) = (&site.shop.catalogue, site.origin(request.headers()));
+    let identity = Identity { settings: catalogue.settings(), logo: catalogue.logo(), origin };
+    IDENTITY.scope(Arc::new(identity), next.run(request)).await
+}
+
+/// What search engines and messengers show of a public page.
+#[derive(Debug)]
+pub(super) struct Preview {
+    pub(super) title: String,
+    pub(super) description: String,
+    /// The page's canonical path.
+    pub(super) path: String,
+    /// The path of a photo; without one, the logo is shown.
+    pub(super) picture: Option<String>,
+}
+
+impl Preview {
+    /// Renders the Open Graph tags.
+    fn tags(&self, shop: &Identity) -> Markup {
+        let words = self.description.split_whitespace().collect::<Vec<_>>().join(" ");
+        let description: String = words.chars().take(PREVIEW_CHARS_MAX).collect();
+        let url = format!("{}{}", shop.origin, self.path);
+        html! {
+            link rel="canonical" href=(url);
+            meta property="og:type" content="website";
+            meta property="og:site_name" content=(shop.settings.name);
+            meta property="og:title" content=(self.title);
+            meta property="og:url" content=(url);
+            @if !description.is_empty() {
+                meta name="description" content=(description);
+                meta property="og:description" content=(description);
+            }
+            @if let Some(path) = self.picture.clone().or_else(|| shop.logo_path(Picture::full)) {
+                meta property="og:image" content=(format_args!("{}{path}", shop.origin));
+                meta name="twitter:card" content="summary_large_image";
+            }
+        }
+    }
 }
 
 /// The visitor's details that the page layout shows.
@@ -44,18 +100,34 @@ pub(super) struct Frame {
     name: Option<String>,
     is_admin: bool,
     is_seller: bool,
+    is_guest: bool,
     cart: i64,
     news: u64,
     /// The number of the last notice.
     last: u64,
     /// The text in the search field.
     pub(super) searched: String,
+    pub(super) preview: Option<Preview>,
 }
 
 impl Site {
+    /// The shop's URL: the configured one, or else the one that the request was sent to.
+    pub(super) fn origin(&self, request: &HeaderMap) -> String {
+        let text = |name: &str| request.get(name).and_then(|it| it.to_str().ok());
+        match text("host").filter(|_| !self.services.has_public_url) {
+            Some(host) => format!("{}://{host}", text("x-forwarded-proto").unwrap_or("http")),
+            None => self.services.public_url.clone(),
+        }
+    }
+
     pub(super) async fn frame(&self, visitor: &Visitor) -> Result<Frame, Refusal> {
         let Some(person) = &visitor.person else {
-            return Ok(Frame::default());
+            let Some(guest) = &visitor.guest else {
+                return Ok(Frame::default());
+            };
+            let lines = self.shop.records.get::<Cart>(guest).await?.unwrap_or_default().lines;
+            let cart = lines.iter().map(|line| line.quantity).sum();
+            return Ok(Frame { is_guest: true, cart, ..Frame::default() });
         };
         let party = party_of(person);
         let records = &self.shop.records;
@@ -76,7 +148,7 @@ impl Site {
             cart: lines.iter().map(|line| line.quantity).sum(),
             news: last.saturating_sub(heard.unwrap_or_default().last),
             last,
-            searched: String::new(),
+            ..Frame::default()
         })
     }
 }
@@ -84,7 +156,8 @@ impl Site {
 impl Frame {
     /// Renders a complete page.
     pub(super) fn page(&self, title: &str, main: &Markup) -> Response {
-        let settings = SETTINGS.try_with(Arc::clone).unwrap_or_default();
+        let shop = IDENTITY.try_with(Arc::clone).unwrap_or_default();
+        let (settings, logo) = (&shop.settings, shop.logo_path(Picture::thumbnail));
         let page = html! {
             (DOCTYPE)
             html lang="en" {
@@ -94,12 +167,13 @@ impl Frame {
                     meta name="color-scheme" content="light dark";
                     title { (title) " \u{b7} " (settings.name) }
                     link rel="stylesheet" href="/style.css";
-                    link rel="icon" href="/icon.svg" type="image/svg+xml";
+                    link rel="icon" href=(logo.as_deref().unwrap_or("/icon.svg"));
+                    @if let Some(preview) = &self.preview { (preview.tags(&shop)) }
                     script src="/live.js" defer data-after=[self.name.as_ref().map(|_| self.last)] {}
                 }
                 body {
                     a.skip href="#main" { "Skip to content" }
-                    (self.top(&settings))
+                    (self.top(settings, logo.as_deref()))
                     main #main { (main) }
                     footer {
                         p { strong dir="auto" { (settings.name) } " " bdi { (settings.contact) } }
@@ -140,10 +214,13 @@ impl Frame {
         response
     }
 
-    fn top(&self, settings: &Settings) -> Markup {
+    fn top(&self, settings: &Settings, logo: Option<&str>) -> Markup {
         html! {
             header.top {
-                a.brand href="/" { (sail()) bdi { (settings.name) } }
+                a.brand href="/" {
+                    @if let Some(logo) = logo { img src=(logo) alt=""; } @else { (sail()) }
+                    bdi { (settings.name) }
+                }
                 form.search action="/" role="search" {
                     input type="search" name="q" value=(self.searched) placeholder="Search"
                         aria-label="Search" maxlength="200" dir="auto";
@@ -159,7 +236,8 @@ impl Frame {
                         @if self.is_admin { a href="/admin/orders" { "Admin" } }
                         a.me href="/me" dir="auto" { (name) }
                     } @else {
-                        a href="/cart" { "Cart" }
+                        a href="/cart" { "Cart" (count("in-cart", self.cart)) }
+                        @if self.is_guest { a href="/orders" { "Orders" } }
                         a href="/sign-in" { "Sign in" }
                         a.button href="/sign-up" { "Sign up" }
                     }
@@ -247,7 +325,7 @@ mod tests {
             searched: "\"><img src=x>".to_owned(),
             ..Frame::default()
         };
-        let page = frame.top(&Settings::default()).into_string();
+        let page = frame.top(&Settings::default(), None).into_string();
         assert!(!page.contains("<script>") && !page.contains("<img"), "{page}");
         assert!(page.contains("&lt;script&gt;") && page.contains("&quot;&gt;&lt;img"));
     }

@@ -15,8 +15,9 @@ use market_core::{Currency, Money, Party, Refusal};
 use maud::{Markup, html};
 
 use super::fields::{Fields, QueryFields, in_address};
-use super::frame::{more, picture, stars};
+use super::frame::{Preview, more, picture, stars};
 use super::page_error::PageError;
+use super::variants::selectors;
 use super::visitor::Visitor;
 use super::{Page, Site};
 use crate::accounts::ADMIN;
@@ -72,6 +73,12 @@ pub(super) async fn catalogue(
         (words, _) => words,
     };
     let is_front = ["q", "in", "from", "to", "after"].iter().all(|it| !asked.has(it));
+    frame.preview = is_front.then(|| Preview {
+        title: settings.name.to_string(),
+        description: settings.tagline.to_string(),
+        path: "/".to_owned(),
+        picture: None,
+    });
     let main = html! {
         @if is_front && !settings.tagline.is_empty() {
             div.hero { h1 dir="auto" { (settings.name) } p dir="auto" { (settings.tagline) } }
@@ -255,7 +262,7 @@ impl Site {
         let category = settings.categories.name(listing.category_of(item));
         let is_mine = party.as_ref() == Some(&item.seller);
         let is_admin = visitor.person.as_ref().is_some_and(|it| it.has_role(ADMIN));
-        let gallery = self.gallery(item).await?;
+        let (gallery, photo) = self.gallery(item).await?;
         let main = html! {
             article.item {
                 (gallery)
@@ -265,7 +272,7 @@ impl Site {
                     p { (stars(rating(&variants))) }
                     p.price { (offer.price.to_string()) }
                     @if !settings.price_note.is_empty() { p.quiet dir="auto" { (settings.price_note) } }
-                    @if offer.product() != &*item.name { (options(&variants, id)) }
+                    @if offer.product() != &*item.name { (selectors(&variants, id)) }
                     @if item.gone || !settings.admits(&item.seller) {
                         p.out { "This is no longer sold." }
                     } @else if is_mine {
@@ -301,22 +308,19 @@ impl Site {
                 }
             }
         };
-        let frame = self.frame(visitor).await?;
+        let mut frame = self.frame(visitor).await?;
+        frame.preview = Some(preview(&offer, photo));
         Ok(frame.page_with(&item.name, trouble, &main))
     }
 }
 
-/// Links to the variants of a product.
-fn options(variants: &[Offer], current: u64) -> Markup {
-    html! {
-        nav.options aria-label="Variants" {
-            @for variant in variants {
-                @let id = variant.item.id;
-                a.sold-out[variant.left == 0] href=(format_args!("/items/{id}")) dir="auto"
-                    aria-current=[(id == current).then_some("true")]
-                    title=[(variant.left == 0).then_some("Sold out")] { (variant.listing().option) }
-            }
-        }
+fn preview(offer: &Offer, picture: Option<String>) -> Preview {
+    let (item, price) = (&offer.item, offer.price);
+    Preview {
+        title: item.name.to_string(),
+        description: format!("{price}. {}", item.description),
+        path: format!("/items/{}", item.id),
+        picture,
     }
 }
 

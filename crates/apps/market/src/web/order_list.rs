@@ -90,7 +90,7 @@ fn position(text: &str) -> Result<(Moment, OrderId), Refusal> {
 fn filters(path: &str, asked: &Fields) -> Markup {
     html! {
         form.filters action=(path) {
-            label.wide { "Number, buyer, address or SKU" input type="search" name="q" value=(asked.text("q")) dir="auto"; }
+            label.wide { "Number, buyer, address, e-mail or SKU" input type="search" name="q" value=(asked.text("q")) dir="auto"; }
             label { "From (UTC)" input type="date" name="from" value=(asked.text("from")); }
             label { "To" input type="date" name="to" value=(asked.text("to")); }
             label {

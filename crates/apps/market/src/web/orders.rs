@@ -2,20 +2,21 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Path, State};
-use axum::response::Response;
+use axum::extract::State;
 use market_core::delivery::cancel;
 use market_core::order::{Latest, Line, Order, OrderId, PartState, Pay};
 use market_core::payment::Declined;
+use market_core::payment::machine::Phase;
 use market_core::wish::{Rated, rate};
 use market_core::words::Terms;
 use market_core::{Draft, Entity as _, Money, Party, Refusal};
 use maud::{Markup, html};
 
-use super::fields::{Fields, QueryFields};
+use super::fields::{Fields, QueryFields, in_address};
 use super::frame::{date, minutes_until};
-use super::page_error::PageError;
-use super::visitor::{Member, Visitor};
+use super::own_order::OwnOrder;
+use super::stripe::PROCESSING;
+use super::visitor::{Member, Visitor, sign_in_first};
 use super::{Page, Site, see};
 use crate::counter::now;
 
@@ -24,11 +25,14 @@ const SHOWN_MAX: usize = 30;
 
 pub(super) async fn list(
     State(site): State<Arc<Site>>,
-    member: Member,
+    visitor: Visitor,
     QueryFields(asked): QueryFields,
 ) -> Page {
+    let Some(buyer) = visitor.buyer() else {
+        return Ok(sign_in_first("/orders"));
+    };
     let from = asked.has("from").then(|| OrderId::typed(asked.text("from")));
-    let (orders, next) = site.orders(&member.party, from).await?;
+    let (orders, next) = site.orders(&buyer, from).await?;
     let main = html! {
         h1 { "Your orders" }
         @if orders.is_empty() { p.empty { "None yet. " a href="/" { "Browse items" } } }
@@ -48,7 +52,7 @@ pub(super) async fn list(
             p.more { a.button rel="next" href=(format_args!("/orders?from={next}")) { "Earlier orders" } }
         }
     };
-    let frame = site.frame(&member.visitor()).await?;
+    let frame = site.frame(&visitor).await?;
     Ok(frame.page("Your orders", &main))
 }
 
@@ -73,7 +77,8 @@ fn amount(order: &Order) -> Markup {
 
 /// The total after cancellations and refunds.
 fn net(order: &Order) -> Money {
-    Money::new(order.remaining().minor - order.refunded().minor, order.currency)
+    let kept = order.sellers().into_iter().filter(|(_, part)| *part != PartState::Cancelled);
+    Money::new(kept.map(|(seller, _)| order.refundable(seller).minor).sum(), order.currency)
 }
 
 /// The order's status, in a few words.
@@ -83,10 +88,13 @@ fn state(order: &Order) -> &'static str {
     if order.is_cancelled() {
         return "Cancelled";
     }
-    if !order.is_settled() {
-        return "Not paid yet";
+    match Phase::of(order) {
+        Phase::Unpaid => return "Not paid yet",
+        Phase::Processing => return "Payment being processed",
+        Phase::Disputed => return "Payment disputed",
+        Phase::Direct | Phase::Paid | Phase::Off => {}
     }
-    if order.refunded().minor > 0 && !has(PartState::Open) {
+    if net(order) != order.remaining() && !has(PartState::Open) {
         let is_full = net(order).minor == 0;
         return if is_full { "Refunded" } else { "Shipped, partly refunded" };
     }
@@ -98,48 +106,37 @@ fn state(order: &Order) -> &'static str {
     }
 }
 
-pub(super) async fn show(
-    State(site): State<Arc<Site>>,
-    member: Member,
-    Path(id): Path<String>,
-) -> Page {
-    site.order_page(&member, &OrderId::typed(&id), None).await
+pub(super) async fn show(State(site): State<Arc<Site>>, own: OwnOrder) -> Page {
+    site.order_page(&own, None).await
 }
 
 /// Cancels an order.
-pub(super) async fn take_back(
-    State(site): State<Arc<Site>>,
-    member: Member,
-    Path(id): Path<String>,
-) -> Page {
-    let order = OrderId::typed(&id);
-    match site.cancel_order(&member.party, &order).await {
-        Ok(()) => Ok(see(&format!("/orders/{order}"))),
-        Err(refusal) => site.order_page(&member, &order, Some(&refusal)).await,
+pub(super) async fn take_back(State(site): State<Arc<Site>>, own: OwnOrder) -> Page {
+    match site.cancel_order(&own.id.0, &own.id.1).await {
+        Ok(()) => Ok(see(&own.link(""))),
+        Err(refusal) => site.order_page(&own, Some(&refusal)).await,
     }
 }
 
 /// Rates a purchased item.
 pub(super) async fn give_stars(
     State(site): State<Arc<Site>>,
-    member: Member,
-    Path(id): Path<String>,
+    own: OwnOrder,
     fields: Fields,
 ) -> Page {
-    let order = OrderId::typed(&id);
     let (item, stars) = (fields.id("item")?, fields.number("stars", "Stars")?);
-    let (party, bought) = (member.party.clone(), order.clone());
+    let (party, bought) = own.id.clone();
     let rule = move |draft: &mut Draft<'_>| rate(draft, &party, item, stars, Some(&bought));
     match site.shop.counter.run(rule).await {
         // A repeated click is idempotent.
-        Ok(()) | Err(Refusal::Exists(_)) => Ok(see(&format!("/orders/{order}"))),
-        Err(refusal) => site.order_page(&member, &order, Some(&refusal)).await,
+        Ok(()) | Err(Refusal::Exists(_)) => Ok(see(&own.link(""))),
+        Err(refusal) => site.order_page(&own, Some(&refusal)).await,
     }
 }
 
 impl Member {
     pub(super) fn visitor(&self) -> Visitor {
-        Visitor { person: Some(self.person.clone()) }
+        Visitor { person: Some(self.person.clone()), guest: None }
     }
 }
 
@@ -192,49 +189,44 @@ impl Site {
         }
     }
 
-    async fn order_page(
-        &self,
-        member: &Member,
-        id: &OrderId,
-        trouble: Option<&Refusal>,
-    ) -> Result<Response, PageError> {
-        let records = &self.shop.records;
-        let key = (member.party.clone(), id.clone());
-        let found = records.get::<Order>(&key).await?;
-        let order = found.ok_or_else(|| Refusal::Unknown(format!("order {id} of yours").into()))?;
+    async fn order_page(&self, own: &OwnOrder, trouble: Option<&Refusal>) -> Page {
+        let (records, order, (buyer, id)) = (&self.shop.records, &own.order, &own.id);
         let rated = order.lines.iter();
-        let rated = rated.map(|line| Rated::key(&(line.item, member.party.clone())));
+        let rated = rated.map(|line| Rated::key(&(line.item, buyer.clone())));
         let rated = records.many::<Rated>(rated.collect()).await?;
         let stars_of = |line: &Line| {
-            let key = Rated::key(&(line.item, member.party.clone()));
+            let key = Rated::key(&(line.item, buyer.clone()));
             let found = rated.iter().find(|(rated, _)| *rated == key);
             found.map(|(_, rated)| rated.stars)
         };
-        let is_due = matches!(order.pay, Pay::Due { .. });
-        let was_declined = is_due && records.get::<Declined>(&key).await?.is_some();
+        let is_due = Phase::of(order) == Phase::Unpaid;
+        let was_declined = is_due && records.get::<Declined>(&own.id).await?.is_some();
         let (mut terms, settings) = (Vec::new(), self.shop.catalogue.settings());
         for (seller, _) in order.sellers() {
             terms.push(records.get::<Terms>(seller).await?.unwrap_or_default().text);
         }
-        let failed = self.failed_refunds(&order).await?;
+        let failed = self.failed_refunds(order).await?;
         let pays_each = order.pay == Pay::Direct && order.sellers().len() > 1;
         let main = html! {
             h1 { "Order " (id.as_str()) }
             p.quiet { (date(order.at)) }
             @if was_declined { p.trouble { "The payment was declined. You can try again." } }
-            (self.payment(&order))
+            (self.payment(own))
+            @if buyer.is_guest() {
+                p.quiet { "Keep " a href=(own.link("")) { "the link to this page" } " to follow your order. Anyone who has it can see and cancel the order." }
+            }
             (failed)
             @for ((seller, part), terms) in order.sellers().into_iter().zip(&terms) {
                 section.part {
                     @if settings.owner.as_ref() != Some(seller) { h2 dir="auto" { (seller.name()) } }
-                    p { (part_state(&order, part)) }
+                    p { (part_state(order, part)) }
                     ul.lines {
                         @for line in order.lines.iter().filter(|line| line.seller == *seller) {
-                            (row(&order, line, stars_of(line)))
+                            (row(own, line, stars_of(line)))
                         }
                     }
-                    (part_details(&order, seller))
-                    @if pays_each && part != PartState::Cancelled {
+                    (part_details(order, seller))
+                    @if pays_each && part != PartState::Cancelled && !order.details.received.contains_key(seller) {
                         p { "Pay this seller " strong { (order.refundable(seller).to_string()) } "." }
                     }
                     @if !terms.is_empty() && part != PartState::Cancelled {
@@ -245,41 +237,56 @@ impl Site {
                     }
                 }
             }
-            (sums(&order))
+            (sums(order))
             @if !order.address.is_empty() {
-                section { h2 { "Delivery address" } (destination(&order)) }
+                section { h2 { "Delivery address" } (destination(order)) }
             }
-            @if can_be_taken_back(&order) {
-                form method="post" action=(format_args!("/orders/{id}/cancel")) {
+            @if can_be_taken_back(order) {
+                form method="post" action=(own.link("/cancel")) {
                     button { "Cancel the whole order" }
                 }
             }
         };
-        let frame = self.frame(&member.visitor()).await?;
+        let frame = self.frame(&own.visitor).await?;
         Ok(frame.page_with(&format!("Order {id}"), trouble, &main))
     }
 
-    fn payment(&self, order: &Order) -> Markup {
-        if order.is_cancelled() {
-            return html! { p.notice { "This order is cancelled. There is nothing to pay." } };
-        }
-        let total = net(order);
-        if total.minor == 0 && order.refunded().minor > 0 {
-            return html! { p.notice { "This order has been refunded in full." } };
-        }
+    fn payment(&self, own: &OwnOrder) -> Markup {
+        let (order, total) = (&own.order, net(&own.order));
+        let kept = order.sellers().into_iter().filter(|(_, part)| *part != PartState::Cancelled);
+        let unpaid = kept.filter(|(seller, _)| !order.details.received.contains_key(*seller));
+        let unpaid = unpaid.map(|(seller, _)| order.refundable(seller).minor).sum();
+        let notice = match Phase::of(order) {
+            Phase::Off if order.details.has_lapsed => {
+                "This order has lapsed, as its prices or its coupon have changed. Please order again."
+            }
+            _ if order.is_cancelled() => "This order is cancelled. There is nothing to pay.",
+            Phase::Processing => {
+                return html! { p.notice { strong { "Your payment is being processed." } " " (PROCESSING) } };
+            }
+            Phase::Disputed => "The payment is disputed with your bank.",
+            _ if total.minor == 0 && total != order.remaining() => {
+                "This order has been refunded in full."
+            }
+            Phase::Direct if unpaid == 0 && !order.details.received.is_empty() => {
+                "Order confirmed and paid."
+            }
+            Phase::Direct | Phase::Unpaid | Phase::Paid | Phase::Off => "",
+        };
         html! {
             @match &order.pay {
-                Pay::Direct => p.notice { "Order confirmed. Pay " strong { (total.to_string()) } " directly to the seller." },
+                _ if !notice.is_empty() => p.notice { (notice) },
+                Pay::Direct => p.notice { "Order confirmed. Pay " strong { (Money::new(unpaid, order.currency).to_string()) } " directly to the seller." },
                 Pay::Paid => p.notice { "Order confirmed and paid." },
                 Pay::Off => {},
                 Pay::Due { provider, until } => div.notice {
                     @if let Some(minutes) = minutes_until(*until, now()) {
                         p { "Your items are reserved for " (minutes) "." }
                     } @else {
-                        p { "Your reservation has expired. You can still pay while all its items are available." }
+                        p { "Your reservation has expired. You can still pay while all its items are available at these prices." }
                     }
                     @if self.payments.named(provider).is_some() {
-                        a.button.strong href=(format_args!("/orders/{}/pay", order.id)) { "Pay " (total.to_string()) }
+                        a.button.strong href=(own.link("/pay")) { "Pay " (total.to_string()) }
                     } @else {
                         p.out { "This payment method is currently unavailable." }
                     }
@@ -306,7 +313,8 @@ fn part_state(order: &Order, part: PartState) -> &'static str {
     }
 }
 
-fn row(order: &Order, line: &Line, stars: Option<u64>) -> Markup {
+fn row(own: &OwnOrder, line: &Line, stars: Option<u64>) -> Markup {
+    let order = &own.order;
     let money = |minor| Money::new(minor, order.currency).to_string();
     html! {
         li {
@@ -318,7 +326,7 @@ fn row(order: &Order, line: &Line, stars: Option<u64>) -> Markup {
             @if let Some(stars) = stars {
                 p.stars { "You gave " (stars) " of 5" }
             } @else if order.has_delivered(line.item) {
-                form.rate method="post" action=(format_args!("/orders/{}/stars", order.id)) {
+                form.rate method="post" action=(own.link("/stars")) {
                     input type="hidden" name="item" value=(line.item);
                     select name="stars" aria-label="Stars" {
                         @for stars in (1..=5).rev() { option value=(stars) { (stars) " of 5" } }
@@ -331,13 +339,16 @@ fn row(order: &Order, line: &Line, stars: Option<u64>) -> Markup {
     }
 }
 
-/// The delivery address and phone number.
+/// The delivery address, the phone number and the e-mail address.
 pub(super) fn destination(order: &Order) -> Markup {
     let address = order.details.destination.as_ref();
     let phone = address.map(|it| &it.phone).filter(|it| !it.is_empty());
     html! {
         p.text dir="auto" { (order.address) }
         @if let Some(phone) = phone { p.quiet { "Phone " bdi { (phone) } } }
+        @if let Some((local, domain)) = order.details.email.split_once('@') {
+            p.email { a href=(format_args!("mailto:{}@{domain}", in_address(local))) { (order.details.email) } }
+        }
     }
 }
 
@@ -359,6 +370,10 @@ pub(super) fn part_details(order: &Order, seller: &Party) -> Markup {
                 }
                 dd { "\u{2212}" (money(refund.amount)) }
             }
+            @if order.reversed(seller) > 0 {
+                dt { "Returned through the payment provider" }
+                dd { "\u{2212}" (money(order.reversed(seller))) }
+            }
         }
         @if let Some(tracking) = order.details.tracking.get(seller) {
             p.notice {
@@ -377,8 +392,8 @@ fn sums(order: &Order) -> Markup {
         @for payment in taken {
             p.quiet {
                 (payment.amount.to_string()) " paid " (date(payment.at))
-                @if payment.back > 0 {
-                    ", " (Money::new(payment.back, payment.amount.currency).to_string()) " refunded"
+                @if order.repaid(payment) > 0 {
+                    ", " (Money::new(order.repaid(payment), payment.amount.currency).to_string()) " refunded"
                 }
             }
         }

@@ -13,16 +13,17 @@ use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use hmac::{Hmac, Mac as _};
-use market_core::order::{Order, OrderId};
+use market_core::order::{Order, OrderId, Pay};
 use market_core::payment::{Event, Message, Refund, on_message, refunded, renew};
 use market_core::{Draft, Key, Money, Party, Refusal};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
+use tracing::warn;
 
 use super::cart::PAYMENT_TIMEOUT;
 use super::fields::{Fields, in_address};
+use super::own_order::OwnOrder;
 use super::page_error::PageError;
-use super::visitor::Member;
 use super::{Page, Site, see};
 use crate::counter::now;
 use crate::provider::Provider;
@@ -97,26 +98,17 @@ struct WebhookBody {
 }
 
 /// Redirects a buyer to the provider's payment page.
-pub(super) async fn go(
-    State(site): State<Arc<Site>>,
-    member: Member,
-    Path(id): Path<String>,
-    headers: HeaderMap,
-) -> Page {
-    let id = (member.party.clone(), OrderId::typed(&id));
-    let order = site.shop.records.get::<Order>(&id).await?;
-    let order = order.ok_or_else(PageError::not_found)?;
-    let here = format!("/orders/{}", order.id);
-    let market_core::order::Pay::Due { provider, .. } = &order.pay else {
+pub(super) async fn go(State(site): State<Arc<Site>>, own: OwnOrder, headers: HeaderMap) -> Page {
+    let here = own.link("");
+    let Pay::Due { provider, .. } = &own.order.pay else {
         return Ok(see(&here));
     };
-    let key = id.clone();
-    let rule = move |draft: &mut Draft<'_>| renew(draft, &key, PAYMENT_TIMEOUT);
-    let may_start = site.shop.counter.run(rule).await;
     if let Some(stripe) = site.stripe(provider) {
-        return super::stripe::pay(&site, stripe, &member, &id, may_start).await;
+        return super::stripe::pay(&site, stripe, &own).await;
     }
-    may_start?;
+    if !site.begin_payment(&own.id).await? {
+        return Ok(see(&here));
+    }
     let provider = site.payments.named(provider);
     let provider = provider
         .ok_or_else(|| Refusal::State("this payment method is currently unavailable".into()))?;
@@ -124,7 +116,7 @@ pub(super) async fn go(
     let scheme = text("x-forwarded-proto").unwrap_or("http");
     let host = text("host").unwrap_or_default();
     let back = format!("{scheme}://{host}{here}");
-    Ok(see(&provider.link(&member.party, &order, &back)))
+    Ok(see(&provider.link(&own.id.0, &own.order, &back)))
 }
 
 /// Handles a provider's webhook.
@@ -134,13 +126,15 @@ pub(super) async fn hear(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<StatusCode, PageError> {
-    if let Some(stripe) = site.stripe(&name) {
-        crate::stripe::webhook::receive(&site.shop, stripe, &headers, &body).await?;
-        return Ok(StatusCode::NO_CONTENT);
-    }
     let provider = site.payments.named(&name).ok_or_else(PageError::not_found)?;
-    check(provider, &headers, &body)?;
-    site.told(provider, &body).await?;
+    let outcome = match site.stripe(&name) {
+        Some(stripe) => crate::stripe::webhook::receive(&site.shop, stripe, &headers, &body).await,
+        None => match check(provider, &headers, &body) {
+            Ok(()) => site.told(provider, &body).await,
+            refused => refused,
+        },
+    };
+    outcome.inspect_err(|refusal| warn!(provider = name, %refusal, "refused a webhook"))?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -154,6 +148,21 @@ fn check(provider: &Provider, headers: &HeaderMap, text: &[u8]) -> Result<(), Re
 }
 
 impl Site {
+    /// Renews an order's reservation. Returns false if there is nothing to pay: it was paid or
+    /// cancelled meanwhile, or has just lapsed.
+    pub(super) async fn begin_payment(&self, id: &(Party, OrderId)) -> Result<bool, Refusal> {
+        let key = id.clone();
+        let rule = move |draft: &mut Draft<'_>| {
+            renew(draft, &key, PAYMENT_TIMEOUT)?;
+            Ok(draft.get::<Order>(&key)?.is_some_and(|it| matches!(it.pay, Pay::Due { .. })))
+        };
+        let is_due = self.shop.counter.run(rule).await?;
+        if !is_due {
+            self.expire_checkout(id).await?;
+        }
+        Ok(is_due)
+    }
+
     async fn told(&self, provider: &Provider, body: &[u8]) -> Result<(), Refusal> {
         let told: WebhookBody = serde_json::from_slice(body)
             .map_err(|error| Refusal::invalid(format!("the message can't be read: {error}")))?;

@@ -15,7 +15,7 @@ use market_core::goods::{Category, Item};
 use market_core::picture::{Format, Gallery, PICTURES_MAX, Picture, detach, promote};
 use market_core::{Draft, Entity as _, Refusal};
 use maud::{Markup, html};
-use multer::{Constraints, Multipart, SizeLimit};
+use multer::{Constraints, Field, Multipart, SizeLimit};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -160,6 +160,31 @@ fn multipart(request: Request) -> Result<Multipart<'static>, Refusal> {
     Ok(Multipart::with_constraints(body, boundary, limit))
 }
 
+/// Reads a file of a form; `None` if it is too long.
+async fn read_file(field: &mut Field<'_>) -> Result<Option<Vec<u8>>, Refusal> {
+    // An overlong file is still read to its end: a browser that is cut off while it sends
+    // shows a network error instead of the reply.
+    let mut content = Some(Vec::new());
+    while let Some(chunk) = field.chunk().await.map_err(|error| broken(&error))? {
+        content = content.filter(|content| content.len() + chunk.len() <= FILE_BYTES_MAX);
+        if let Some(content) = &mut content {
+            content.extend_from_slice(&chunk);
+        }
+    }
+    Ok(content)
+}
+
+/// Reads the only file of a form.
+pub(super) async fn single_file(request: Request) -> Result<Vec<u8>, Refusal> {
+    let read = async {
+        let field = multipart(request)?.next_field().await.map_err(|error| broken(&error))?;
+        let mut field = field.ok_or_else(|| Refusal::invalid("choose a file first"))?;
+        read_file(&mut field).await?.ok_or_else(|| Refusal::invalid(too_long()))
+    };
+    let outcome = timeout(UPLOAD_TIMEOUT, read).await;
+    outcome.unwrap_or_else(|_| Err(Refusal::invalid("the upload took too long")))
+}
+
 fn too_long() -> String {
     format!("a file has at most {} MiB", FILE_BYTES_MAX >> 20)
 }
@@ -169,11 +194,15 @@ fn broken(error: &multer::Error) -> Refusal {
 }
 
 impl Site {
-    /// The pictures of an item's page.
-    pub(super) async fn gallery(&self, item: &Arc<Item>) -> Result<Markup, Refusal> {
+    /// The pictures of an item's page, and the path of the first photo. Link previews show no SVG.
+    pub(super) async fn gallery(
+        &self,
+        item: &Arc<Item>,
+    ) -> Result<(Markup, Option<String>), Refusal> {
         let (owner, pictures) = self.pictures_of(item).await?;
         let url = |name| format!("/items/{owner}/pictures/{name}");
-        Ok(html! {
+        let photo = pictures.iter().find(|it| it.format == Format::Jpeg).map(|it| url(it.full()));
+        let markup = html! {
             div.gallery {
                 @if pictures.is_empty() { (small(item)) }
                 div.slides {
@@ -194,7 +223,8 @@ impl Site {
                     }
                 }
             }
-        })
+        };
+        Ok((markup, photo))
     }
 
     /// Returns the pictures to show for an item, and the item that has them: a variant without
@@ -236,15 +266,7 @@ impl Site {
         while let Some(mut field) = form.next_field().await.map_err(|error| broken(&error))? {
             let name = field.file_name().unwrap_or_default().chars();
             let name: String = name.take(NAME_CHARS_MAX).collect();
-            // An overlong file is still read to its end: a browser that is cut off while it sends
-            // shows a network error instead of the reply.
-            let mut content = Some(Vec::new());
-            while let Some(chunk) = field.chunk().await.map_err(|error| broken(&error))? {
-                content = content.filter(|content| content.len() + chunk.len() <= FILE_BYTES_MAX);
-                if let Some(content) = &mut content {
-                    content.extend_from_slice(&chunk);
-                }
-            }
+            let content = read_file(&mut field).await?;
             if name.is_empty() {
                 continue;
             }

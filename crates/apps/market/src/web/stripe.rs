@@ -5,129 +5,79 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Path, State as Shared};
+use axum::extract::State as Shared;
 use market_core::mail::Contact;
 use market_core::order::{Order, OrderId};
-use market_core::stripe::{
-    Checkout, PROVIDER, Progress, Session, State, advance, begin, on_session, to_amount,
-};
+use market_core::stripe::{Checkout, PROVIDER, Progress, State, advance, begin, to_amount};
 use market_core::{Draft, Party, Refusal};
 use maud::html;
 use tracing::warn;
 
-use super::visitor::Member;
+use super::own_order::OwnOrder;
 use super::{Page, Site, see};
-use crate::stripe::{ApiError, Stripe};
+use crate::stripe::Stripe;
 
-/// Passes of one click: a closed session, a lost race with another click, and a new session.
+/// Passes of one click: another click can win the race to create the session.
 const PASSES_MAX: usize = 3;
 
 /// The buyer and the order.
 type Id = (Party, OrderId);
 
-/// Redirects to the order's open session, which is created if there is none. A payment that was
-/// already made is recorded even if `may_start` refuses a new one.
-pub(super) async fn pay(
-    site: &Site,
-    stripe: &Stripe,
-    member: &Member,
-    id: &Id,
-    may_start: Result<(), Refusal>,
-) -> Page {
+/// Redirects to the order's open session, which is created if there is none.
+pub(super) async fn pay(site: &Site, stripe: &Stripe, own: &OwnOrder) -> Page {
+    let id = &own.id;
     for _ in 0..PASSES_MAX {
+        // A payment that was already made is recorded even if no new one may begin.
+        let progress = site.sync_session(id).await?;
+        if progress == Some(Progress::Processing) {
+            return processing(site, own).await;
+        }
+        if !site.begin_payment(id).await? {
+            return Ok(see(&own.link("")));
+        }
+        if let Some(Progress::Open(url)) = progress {
+            return Ok(see(&url));
+        }
         let key = id.clone();
         let rule = move |draft: &mut Draft<'_>| begin(draft, &key);
-        let Some((order, checkout)) = site.shop.counter.run(rule).await? else {
-            return Ok(see(&format!("/orders/{}", id.1)));
-        };
-        let session = match &checkout.state {
-            State::Created(session) => site.retrieve(stripe, id, &checkout, session).await?,
-            State::Creating | State::Closed => {
-                may_start.clone()?;
-                site.create(stripe, id, &order, &checkout).await?
-            }
-        };
-        let Some(session) = session else {
-            continue;
-        };
-        match site.apply(id, session).await? {
-            Progress::Open(url) => return Ok(may_start.map(|()| see(&url))?),
-            Progress::Processing => return processing(site, member, &id.1).await,
-            Progress::Paid => return Ok(see(&format!("/orders/{}", id.1))),
-            Progress::Closed | Progress::Foreign => {}
+        if let Some((order, checkout)) = site.shop.counter.run(rule).await?
+            && checkout.state == State::Creating
+            && let Some(Progress::Open(url)) = site.create(stripe, id, &order, &checkout).await?
+        {
+            return Ok(see(&url));
         }
     }
     Err(Refusal::State("the payment could not be started: try again".into()).into())
 }
 
 /// The page that Stripe returns a buyer to after paying. The visit itself proves nothing.
-pub(super) async fn returned(
-    Shared(site): Shared<Arc<Site>>,
-    member: Member,
-    Path(order): Path<String>,
-) -> Page {
-    let id = (member.party.clone(), OrderId::typed(&order));
-    if let Some((stripe, session)) = site.open_session(&id).await? {
-        let progress = match stripe.session(&session).await {
-            Ok(session) => site.apply(&id, session).await?,
-            Err(error) => {
-                warn!(order = %id.1, %error, "cannot retrieve a Stripe session");
-                Progress::Processing
-            }
-        };
-        if progress == Progress::Processing {
-            return processing(&site, &member, &id.1).await;
-        }
+pub(super) async fn returned(Shared(site): Shared<Arc<Site>>, own: OwnOrder) -> Page {
+    match site.sync_session(&own.id).await {
+        // If Stripe does not answer, the buyer must not be invited to pay again either.
+        Ok(Some(Progress::Processing)) | Err(Refusal::State(_)) => processing(&site, &own).await,
+        Ok(_) => Ok(see(&own.link(""))),
+        Err(refusal) => Err(refusal.into()),
     }
-    Ok(see(&format!("/orders/{}", id.1)))
 }
 
-async fn processing(site: &Site, member: &Member, order: &OrderId) -> Page {
+/// What a buyer is told while a delayed payment is undecided.
+pub(super) const PROCESSING: &str =
+    "Some payment methods take a few days. You will be notified of the result; do not pay again.";
+
+async fn processing(site: &Site, own: &OwnOrder) -> Page {
     let title = "Your payment is being processed";
     let main = html! {
         h1 { (title) }
-        p { "Some payment methods take a few days. You will be notified of the result; do not pay again." }
-        p { a.button href=(format_args!("/orders/{order}")) { "View your order" } }
+        p { (PROCESSING) }
+        p { a.button href=(own.link("")) { "View your order" } }
     };
-    Ok(site.frame(&member.visitor()).await?.page(title, &main))
+    Ok(site.frame(&own.visitor).await?.page(title, &main))
 }
 
 impl Site {
     /// Returns the Stripe client if `provider` names it.
     pub(super) fn stripe(&self, provider: &str) -> Option<&Stripe> {
         self.services.stripe.as_ref().filter(|_| provider == PROVIDER)
-    }
-
-    /// Expires the session of a cancelled order. If that fails and the buyer still pays, the
-    /// payment is refunded.
-    pub(super) async fn expire_checkout(&self, id: &Id) -> Result<(), Refusal> {
-        if let Some((stripe, session)) = self.open_session(id).await? {
-            let ended = match stripe.expire_session(&session).await {
-                // Stripe refuses to expire a session that was paid, and its webhook may be lost.
-                Err(ApiError::Status { .. }) => stripe.session(&session).await,
-                ended => ended,
-            };
-            match ended {
-                Ok(session) => {
-                    if let Progress::Open(_) = self.apply(id, session).await? {
-                        warn!(order = %id.1, "Stripe has refused to expire an open session");
-                    }
-                }
-                Err(error) => warn!(order = %id.1, %error, "cannot expire a Stripe session"),
-            }
-        }
-        Ok(())
-    }
-
-    async fn open_session(&self, id: &Id) -> Result<Option<(&Stripe, Box<str>)>, Refusal> {
-        let Some(stripe) = &self.services.stripe else {
-            return Ok(None);
-        };
-        let checkout = self.shop.records.get::<Checkout>(id).await?;
-        Ok(match checkout.map(|checkout| checkout.state) {
-            Some(State::Created(session)) => Some((stripe, session)),
-            Some(State::Creating | State::Closed) | None => None,
-        })
     }
 
     /// Returns `None` if another request has replaced the attempt meanwhile.
@@ -137,14 +87,18 @@ impl Site {
         id: &Id,
         order: &Order,
         checkout: &Checkout,
-    ) -> Result<Option<Session>, Refusal> {
+    ) -> Result<Option<Progress>, Refusal> {
         let payment = (&id.0, order, to_amount(order.total())?);
-        let contact = self.shop.records.get::<Contact>(&id.0).await?;
-        let (email, url) = (contact.unwrap_or_default().address, &self.services.public_url);
-        match stripe.create_session(payment, checkout, &email, url).await {
+        let email = match &*order.details.email {
+            "" => self.shop.records.get::<Contact>(&id.0).await?.unwrap_or_default().address,
+            email => email.into(),
+        };
+        match stripe.create_session(payment, checkout, &email, &self.services.public_url).await {
             Ok(session) => {
-                let state = State::Created(session.id.clone());
-                Ok(self.advance(id, checkout, state).await?.then_some(session))
+                if !self.advance(id, checkout, State::Created(session.id.clone())).await? {
+                    return Ok(None);
+                }
+                self.apply_session(id, session, false).await.map(Some)
             }
             Err(error) => {
                 warn!(order = %id.1, %error, "cannot create a Stripe session");
@@ -156,36 +110,9 @@ impl Site {
         }
     }
 
-    /// Returns `None` if Stripe has no such session, as after a change from test to live keys.
-    async fn retrieve(
-        &self,
-        stripe: &Stripe,
-        id: &Id,
-        checkout: &Checkout,
-        session: &str,
-    ) -> Result<Option<Session>, Refusal> {
-        match stripe.session(session).await {
-            Ok(session) => Ok(Some(session)),
-            Err(ApiError::Status { code, .. }) if code == "resource_missing" => {
-                self.advance(id, checkout, State::Closed).await?;
-                Ok(None)
-            }
-            Err(error) => {
-                warn!(order = %id.1, %error, "cannot retrieve a Stripe session");
-                Err(error.for_buyer())
-            }
-        }
-    }
-
     async fn advance(&self, id: &Id, seen: &Checkout, state: State) -> Result<bool, Refusal> {
         let (id, seen) = (id.clone(), seen.clone());
         let rule = move |draft: &mut Draft<'_>| advance(draft, &id, &seen, &state);
-        self.shop.counter.run(rule).await
-    }
-
-    async fn apply(&self, id: &Id, session: Session) -> Result<Progress, Refusal> {
-        let id = id.clone();
-        let rule = move |draft: &mut Draft<'_>| on_session(draft, &id, &session, false);
         self.shop.counter.run(rule).await
     }
 }

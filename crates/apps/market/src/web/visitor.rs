@@ -1,7 +1,8 @@
 //! Authenticates requests.
 //!
 //! A session is two cookies, an access token and a refresh token. An expired access token is
-//! renewed while the requested page is served. Requests that change anything must be same-origin.
+//! renewed while the requested page is served. A guest who fills a cart gets a third cookie.
+//! Requests that change anything must be same-origin.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -14,15 +15,17 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use kv::accounts::{PeopleError, Person, SESSION_LIFE, Session};
 use listen::http::{Client, Origin};
-use market_core::{Party, Refusal};
+use market_core::{Party, Refusal, guest};
 
 use super::fields::in_address;
 use super::page_error::PageError;
 use super::{Site, see};
 use crate::accounts::{SELLER, Visitors, party_of};
+use crate::integrations::random_id;
 
 const ACCESS: &str = "market_access";
 const REFRESH: &str = "market_refresh";
+const GUEST: &str = "market_guest";
 
 /// The header in which a proxy reports the client's protocol.
 const PROTOCOL: &str = "x-forwarded-proto";
@@ -31,6 +34,8 @@ const PROTOCOL: &str = "x-forwarded-proto";
 #[derive(Clone, Debug, Default)]
 pub(super) struct Visitor {
     pub(super) person: Option<Person>,
+    /// The guest whose cookie the browser has.
+    pub(super) guest: Option<Party>,
 }
 
 /// A signed-in user.
@@ -50,6 +55,11 @@ impl Visitor {
     pub(super) fn party(&self) -> Option<Party> {
         self.person.as_ref().map(party_of)
     }
+
+    /// The party whose cart and orders the visitor sees: the account, or else the guest.
+    pub(super) fn buyer(&self) -> Option<Party> {
+        self.party().or_else(|| self.guest.clone())
+    }
 }
 
 impl Visitors {
@@ -59,7 +69,7 @@ impl Visitors {
             match self.people.who(access).await {
                 Ok(person) => {
                     let person = Some(person);
-                    return Ok((Visitor { person }, None));
+                    return Ok((Visitor { person, guest: None }, None));
                 }
                 Err(PeopleError::SignedOut) => {}
                 Err(error) => return Err(error),
@@ -74,7 +84,7 @@ impl Visitors {
             Err(error) => return Err(error),
         };
         let person = Some(self.people.who(&session.access_token).await?);
-        Ok((Visitor { person }, Some(session)))
+        Ok((Visitor { person, guest: None }, Some(session)))
     }
 }
 
@@ -135,6 +145,7 @@ impl Site {
 struct Tokens {
     access: Option<String>,
     refresh: Option<String>,
+    guest: Option<String>,
 }
 
 impl Tokens {
@@ -146,6 +157,11 @@ impl Tokens {
                 match name {
                     ACCESS => tokens.access = Some(value.to_owned()),
                     REFRESH => tokens.refresh = Some(value.to_owned()),
+                    GUEST
+                        if value.len() == 32 && value.bytes().all(|it| it.is_ascii_hexdigit()) =>
+                    {
+                        tokens.guest = Some(value.to_owned());
+                    }
                     _ => {}
                 }
             }
@@ -177,6 +193,17 @@ pub(super) fn keep(response: &mut Response, session: Option<&Session>, request: 
         let cookie = cookie(name, value, life, is_encrypted);
         response.headers_mut().append(header::SET_COOKIE, cookie);
     }
+}
+
+/// Returns the browser's guest, who is new if it has none, and the cookie that keeps the guest.
+pub(super) fn as_guest(request: &HeaderMap) -> (Party, HeaderValue) {
+    let secret = Tokens::of(request).guest.unwrap_or_else(random_id);
+    (guest::party(&secret), cookie(GUEST, &secret, guest::LIFE, is_encrypted(request)))
+}
+
+/// Returns the guest whose cookie a request has.
+pub(super) fn known_guest(request: &HeaderMap) -> Option<Party> {
+    Tokens::of(request).guest.as_deref().map(guest::party)
 }
 
 /// The request's refresh token, for revoking it.
@@ -220,10 +247,23 @@ fn is_own(headers: &HeaderMap) -> bool {
     host.is_some() && host == text("host").map(name)
 }
 
+/// Middleware that marks the requests of TLS connections.
+pub(super) async fn mark_encrypted(
+    ConnectInfo(client): ConnectInfo<Client>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    if client.origin.is_encrypted {
+        // Set the header as a TLS-terminating proxy would.
+        let https = HeaderValue::from_static("https");
+        request.headers_mut().insert(PROTOCOL, https);
+    }
+    next.run(request).await
+}
+
 /// Middleware that authenticates every page request.
 pub(super) async fn admit(
     State(site): State<Arc<Site>>,
-    ConnectInfo(client): ConnectInfo<Client>,
     mut request: Request,
     next: Next,
 ) -> Response {
@@ -231,16 +271,13 @@ pub(super) async fn admit(
         let why = "this form was sent by another site, or through a proxy that doesn't pass on the header Host";
         return PageError::new(StatusCode::FORBIDDEN, why).into_response();
     }
-    if client.origin.is_encrypted {
-        // Set the header as a TLS-terminating proxy would.
-        let https = HeaderValue::from_static("https");
-        request.headers_mut().insert(PROTOCOL, https);
-    }
     let headers = request.headers().clone();
-    let (visitor, renewed) = match site.visitors.who(&Tokens::of(&headers)).await {
+    let tokens = Tokens::of(&headers);
+    let (mut visitor, renewed) = match site.visitors.who(&tokens).await {
         Ok(found) => found,
         Err(error) => return PageError::from(error).into_response(),
     };
+    visitor.guest = tokens.guest.as_deref().map(guest::party);
     request.extensions_mut().insert(visitor.clone());
     let mut response = next.run(request).await;
     // If the database is unavailable, the error page keeps the signed-out header.

@@ -10,7 +10,7 @@ use crate::pages::{assert_shows, count_pages};
 use crate::web::{order, put, sell, seller, signed};
 use crate::world::{OK, Running, seller_with_item};
 
-async fn admin(market: &Running) -> Browser {
+pub(crate) async fn admin(market: &Running) -> Browser {
     Browser::join(&market.web, "root").await;
     let (mut office, name) = (market::client::office(&market.address).unwrap(), "root".to_owned());
     office.appoint(AppointRequest { name }).await.unwrap();

@@ -17,6 +17,7 @@ pub(crate) struct Answer {
     pub(crate) status: u16,
     /// The redirect target.
     pub(crate) to: String,
+    pub(crate) head: String,
     pub(crate) text: String,
 }
 
@@ -113,6 +114,11 @@ impl Browser {
                 _ => {}
             }
         }
-        Answer { status: head[9..12].parse().unwrap(), to, text: text.to_owned() }
+        Answer {
+            status: head[9..12].parse().unwrap(),
+            to,
+            head: head.to_owned(),
+            text: text.to_owned(),
+        }
     }
 }

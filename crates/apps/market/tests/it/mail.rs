@@ -255,3 +255,26 @@ fn the_smtp_script_passes_the_linter_and_the_type_checker() {
         assert!(output.status.success(), "{output:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_address_from_the_checkout_gets_the_orders_mail_but_cannot_reset_a_password() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), free_ports(1));
+    let Some(mut smtp) = Smtp::start(port, "none", dir.path()).await else {
+        return;
+    };
+    let market = start(dir.path(), plain(port)).await;
+    let mut shop = crate::web::seller(&market, "Oak").await;
+    sell(&mut shop, "Table", "12.50", "9").await;
+    let mut guest = Browser::new(&market.web);
+    put(&mut guest, "1", "1").await;
+    let page = crate::guests::order_as(&mut guest, "gil@example.com", "").await.to;
+    assert_eq!(smtp.expect("gil", "is confirmed").await.link(), page);
+
+    let mut anna = join(&market, "Anna", "anna").await;
+    put(&mut anna, "1", "1").await;
+    crate::guests::order_as(&mut anna, "office@example.com", "").await;
+    smtp.expect("office", "is confirmed").await;
+    ask_for_link(&market, "Anna").await;
+    smtp.expect("anna", "Reset your password").await;
+    market.stop().await;
+}

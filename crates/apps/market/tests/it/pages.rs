@@ -15,7 +15,7 @@ pub(crate) fn assert_shows(page: &Answer, text: &str) {
 }
 
 /// Returns the target of the link with this label.
-fn link(page: &Answer, label: &str) -> Option<String> {
+pub(crate) fn link(page: &Answer, label: &str) -> Option<String> {
     let (before, _) = page.text.split_once(&format!("\">{label}</a>"))?;
     Some(before.rsplit_once("href=\"")?.1.replace("&amp;", "&"))
 }
@@ -131,18 +131,18 @@ async fn a_guests_choice_survives_sign_in_and_wishers_hear_when_a_hold_ends() {
     let dir = tempfile::tempdir().unwrap();
     let market = Running::start(dir.path()).await;
     sell(&mut seller(&market, "Shop").await, "Vase", "10", "2").await;
-    let add = ("/cart", [("item", "1"), ("quantity", "2")]);
-    let wish = ("/wishes", [("item", "1"), ("wish", "yes")]);
+    let add = "/sign-in?to=%2Fitems%2F1%3Fadd%3D2";
+    let wish =
+        Browser::new(&market.web).post("/wishes", &[("item", "1"), ("wish", "yes")]).await.to;
     let mut guests = Vec::new();
-    for (name, (path, choice), action, status, page, text) in [
+    for (name, sign_in, action, status, page, text) in [
         ("Anna", add, "/sign-up", 303, "/cart", "$20"),
         // Anna holds both: Ben is signed in and sees the refusal.
         ("Ben", add, "/sign-up", 409, "/cart", "Your cart is empty."),
-        ("Ben", wish, "/sign-in", 303, "/wishes", "Vase"),
+        ("Ben", &*wish, "/sign-in", 303, "/wishes", "Vase"),
     ] {
         let mut guest = Browser::new(&market.web);
-        let sign_in = guest.post(path, &choice).await.to;
-        let to = guest.get(&sign_in).await.field("to");
+        let to = guest.get(sign_in).await.field("to");
         let fields = [("to", &*to), ("name", name), ("password", "long enough")];
         assert_eq!(guest.post(action, &fields).await.status, status);
         assert_shows(&guest.get(page).await, text);

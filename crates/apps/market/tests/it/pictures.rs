@@ -19,7 +19,7 @@ use crate::world::Running;
 const PAGE: &str = "/desk/items/1/pictures";
 
 /// A picture that is red on the left and blue on the right.
-fn drawing(format: ImageFormat, width: u32, height: u32) -> Vec<u8> {
+pub(crate) fn drawing(format: ImageFormat, width: u32, height: u32) -> Vec<u8> {
     let colour = |x, _| Rgb(if x < width / 2 { [255, 0, 0] } else { [0, 0, 255] });
     let mut file = Cursor::new(Vec::new());
     RgbImage::from_fn(width, height, colour).write_to(&mut file, format).unwrap();
@@ -35,7 +35,7 @@ fn photo() -> Vec<u8> {
 }
 
 /// Sends a request with any bytes. Returns the reply's head and body.
-async fn exchange(
+pub(crate) async fn exchange(
     browser: &Browser,
     line: [&str; 2],
     headers: &str,

@@ -19,6 +19,7 @@ use crate::world::Running;
 const WEBHOOK_SECRET: &str = "whsec_local";
 const COMPLETED: &str = "checkout.session.completed";
 const NO_PENDING_REFUND: &str = "yet to accept</h2><p class=\"quiet\">None.";
+const NO_FAILED_REFUND: &str = "Failed refunds</h2><p class=\"quiet\">None.";
 
 /// A shop in which Anna has ordered one item from each seller, and not paid yet.
 struct Shop {
@@ -28,17 +29,22 @@ struct Shop {
     sellers: Vec<Browser>,
     /// The order's page.
     page: String,
-    _dir: TempDir,
+    dir: TempDir,
+}
+
+pub(crate) async fn with_stripe(account: &Arc<Mutex<Account>>) -> Integrations {
+    let mut config = StripeConfig::new(SECRET_KEY, WEBHOOK_SECRET);
+    config.api_base = Some(stripe_api::serve(Arc::clone(account)).await);
+    let mut integrations = Integrations::default();
+    integrations.public_url = Some("https://shop.example/".to_owned());
+    (integrations.stripe, integrations.requires_provider) = (Some(config), true);
+    integrations
 }
 
 impl Shop {
     async fn with_order(currency: &str, prices: &[&str]) -> Self {
         let (dir, stripe) = (tempfile::tempdir().unwrap(), Arc::default());
-        let mut config = StripeConfig::new(SECRET_KEY, WEBHOOK_SECRET);
-        config.api_base = Some(stripe_api::serve(Arc::clone(&stripe)).await);
-        let mut integrations = Integrations::default();
-        integrations.public_url = Some("https://shop.example/".to_owned());
-        (integrations.stripe, integrations.requires_provider) = (Some(config), true);
+        let integrations = with_stripe(&stripe).await;
         let currency = Some(currency.parse().unwrap());
         let market = Running::start_integrated(dir.path(), currency, integrations).await;
         let mut anna = Browser::join(&market.web, "Anna").await;
@@ -53,7 +59,7 @@ impl Shop {
         assert!(cart.contains("(Stripe)") && !cart.contains("Directly to"), "{cart}");
         assert_eq!(order(&mut anna, "direct", "", "").await.status, 409);
         let page = order(&mut anna, "key", "stripe", "").await.to;
-        Self { market, stripe, anna, sellers, page, _dir: dir }
+        Self { market, stripe, anna, sellers, page, dir }
     }
 
     async fn pay(&mut self) -> Answer {
@@ -95,6 +101,15 @@ impl Shop {
         queues_show(&self.market, "Anna", NO_PENDING_REFUND).await;
         let account = self.stripe.lock();
         account.refunds.iter().map(|it| it["amount"].clone()).collect()
+    }
+
+    async fn restart(self) -> Self {
+        self.market.stop().await;
+        let integrations = with_stripe(&self.stripe).await;
+        let market = Running::start_integrated(self.dir.path(), None, integrations).await;
+        let anna = Browser::join(&market.web, "Anna").await;
+        let sellers = vec![Browser::join(&market.web, "Seller 1").await];
+        Self { market, anna, sellers, ..self }
     }
 
     async fn end(self) {
@@ -219,9 +234,9 @@ async fn cancelling_expires_the_session_or_refunds_a_payment_that_crossed_it() {
 async fn rejected_and_failed_refunds_reach_the_administrator_and_the_buyer() {
     let mut shop = Shop::with_order("USD", &["5", "7"]).await;
     shop.complete().await;
-    shop.stripe.lock().next_rejection = Some(error(400, "charge_disputed"));
+    shop.stripe.lock().next_rejection = Some(error(400, "charge_not_refundable"));
     shop.act_as_seller(0, "cancel").await;
-    let mut admin = queues_show(&shop.market, "Anna", "says charge_disputed").await;
+    let mut admin = queues_show(&shop.market, "Anna", "says charge_not_refundable").await;
     let id = admin.get("/admin/queues").await.field("settled");
     admin.post("/admin/queues", &[("settled", &id)]).await;
 
@@ -234,7 +249,10 @@ async fn rejected_and_failed_refunds_reach_the_administrator_and_the_buyer() {
     shop.event("refund.failed", &refund).await;
     shop.event("refund.failed", &refund).await;
     let page = admin.get("/admin/queues").await.text;
-    assert!(page.contains("expired_or_canceled_card") && !page.contains("disputed"), "{page}");
+    assert!(
+        page.contains("expired_or_canceled_card") && !page.contains("not_refundable"),
+        "{page}"
+    );
     let order = shop.anna.get("/orders").await.text;
     let (_, order) = order.split_once("href=\"/orders/").unwrap();
     let (order, _) = order.split_once('"').unwrap();
@@ -263,5 +281,77 @@ async fn deleting_an_account_expires_the_sessions_of_its_unpaid_orders() {
     assert_eq!(shop.stripe.lock().sessions[0]["status"], "expired");
     let mut ben = Browser::join(&shop.market.web, "Ben").await;
     assert_eq!(put(&mut ben, "1", "1").await.to, "/cart");
+    shop.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_webhooks_a_start_finds_debits_payments_and_refunds() {
+    let mut shop = Shop::with_order("USD", &["10"]).await;
+    shop.pay().await;
+    let debit = shop.stripe.lock().complete("unpaid");
+    shop = shop.restart().await;
+    shop.anna.wait_for(&shop.page, "being processed").await;
+    assert!(!shop.order_text().await.contains("Pay $10"));
+
+    shop.stripe.lock().failed.push(debit["payment_intent"].clone());
+    shop = shop.restart().await;
+    shop.anna.wait_for(&shop.page, "declined").await;
+
+    shop.pay().await;
+    shop.stripe.lock().complete("paid");
+    shop = shop.restart().await;
+    shop.anna.wait_for(&shop.page, "confirmed and paid").await;
+
+    let refund = shop.stripe.lock().refund_in_dashboard(1_000);
+    shop.stripe.lock().events.push(json!({"type": "refund.created", "data": {"object": refund}}));
+    shop = shop.restart().await;
+    shop.sellers[0].wait_for("/desk", "No orders to ship").await;
+    assert!(shop.order_text().await.contains("$10 refunded"));
+    assert_eq!(shop.refunded().await, [1_000]);
+    shop.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refund_in_the_dashboard_overtakes_its_payment_and_reduces_a_cancellation() {
+    let mut shop = Shop::with_order("EUR", &["100"]).await;
+    shop.pay().await;
+    shop.stripe.lock().complete("paid");
+    let refund = shop.stripe.lock().refund_in_dashboard(3_000);
+    shop.event("charge.refunded", &json!({"payment_intent": refund["payment_intent"]})).await;
+    shop.event("refund.created", &refund).await;
+    shop.event("charge.refunded", &json!({"payment_intent": "pi_of_another_shop"})).await;
+    let desk = shop.sellers[0].get("/desk").await.text;
+    assert!(desk.contains("30 was refunded at the payment provider"), "{desk}");
+    shop.act_as_seller(0, "cancel").await;
+    assert_eq!(shop.refunded().await, [3_000, 7_000]);
+    assert!(shop.anna.get("/news").await.text.contains("70 back"));
+    queues_show(&shop.market, "Anna", NO_FAILED_REFUND).await;
+    shop.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_owner_is_told_of_a_dispute_and_pays_only_after_winning_it() {
+    let mut shop = Shop::with_order("USD", &["100"]).await;
+    shop.complete().await;
+    let dispute = |status: &str| json!({"id": "dp_1", "amount": 10_000, "currency": "usd", "payment_intent": "pi_1", "status": status});
+    shop.event("charge.dispute.created", &dispute("needs_response")).await;
+    assert!(shop.sellers[0].get("/desk").await.text.contains("Do not ship or pay anything back"));
+    shop.act_as_seller(0, "cancel").await;
+    assert_eq!(shop.refunded().await, [0; 0]);
+    let mut admin = queues_show(&shop.market, "Anna", NO_FAILED_REFUND).await;
+    assert!(admin.get("/admin/queues").await.text.contains("Disputed payments"));
+    shop.event("charge.dispute.closed", &dispute("won")).await;
+    shop.event("charge.dispute.updated", &dispute("under_review")).await;
+    assert_eq!(shop.refunded().await, [10_000]);
+    assert!(!admin.get("/admin/queues").await.text.contains("Disputed payments"));
+    shop.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_total_in_dinars_is_rounded_down_for_stripe() {
+    let mut shop = Shop::with_order("KWD", &["5.125"]).await;
+    shop.complete().await;
+    assert_eq!(shop.stripe.lock().sessions[0]["amount_total"], 5_120);
+    assert!(shop.order_text().await.contains("confirmed and paid"));
     shop.end().await;
 }

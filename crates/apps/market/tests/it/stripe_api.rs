@@ -41,6 +41,9 @@ type Reply = (u16, Value);
 pub(crate) struct Account {
     pub(crate) sessions: Vec<Value>,
     pub(crate) refunds: Vec<Value>,
+    pub(crate) events: Vec<Value>,
+    /// The `PaymentIntents` whose delayed payment has failed.
+    pub(crate) failed: Vec<Value>,
     /// The next POST is executed, but this is its reply.
     pub(crate) next_error: Option<Reply>,
     /// The next POST is not executed, and this is its reply.
@@ -110,6 +113,22 @@ impl Account {
                 let found = self.sessions.iter().find(|session| session["id"] == *id);
                 found.map_or_else(|| error(404, "resource_missing"), |it| (200, it.clone()))
             }
+            ["v1", "checkout", "sessions"] => {
+                let all = self.sessions.iter();
+                let data: Vec<_> =
+                    all.filter(|it| it["payment_intent"] == query["payment_intent"]).collect();
+                (200, json!({"data": data, "has_more": false}))
+            }
+            ["v1", "payment_intents", id] => {
+                let has_failed = self.failed.contains(&json!(id));
+                (
+                    200,
+                    json!({"status": if has_failed { "requires_payment_method" } else { "processing" }}),
+                )
+            }
+            ["v1", "events"] => {
+                (200, json!({"data": Vec::from_iter(self.events.iter().rev()), "has_more": false}))
+            }
             // One refund per page, so that the client has to follow the cursor.
             ["v1", "refunds"] => {
                 let all = self.refunds.iter().rev();
@@ -178,6 +197,13 @@ impl Account {
         session["payment_status"] = json!(payment_status);
         session["payment_intent"] = json!(payment);
         session.clone()
+    }
+
+    /// Refunds a part of the newest session's payment, as the Dashboard would.
+    pub(crate) fn refund_in_dashboard(&mut self, amount: i64) -> Value {
+        let payment = self.sessions.last().unwrap()["payment_intent"].as_str().unwrap();
+        let form = [("payment_intent", payment.to_owned()), ("amount", amount.to_string())];
+        self.refund(&form.map(|(name, value)| (name.to_owned(), value)).into()).unwrap()
     }
 
     fn refund(&mut self, form: &Form) -> Result<Value, Reply> {

@@ -44,11 +44,10 @@ async fn a_buyer_joins_finds_buys_once_and_rates() {
     let market = Running::start(dir.path()).await;
     let mut shop = seller(&market, "Oak & Co").await;
     assert_eq!(sell(&mut shop, "Desk lamp", "1.299,50", "3").await.to, "/items/1");
-    // A visitor is redirected to the sign-in page, and back afterwards.
     let mut anna = Browser::new(&market.web);
     let found = anna.get("/?q=lmap").await;
     assert!(found.text.contains("Desk lamp") && found.text.contains("$1,299.50"));
-    assert_eq!(anna.get("/cart").await.to, "/sign-in?to=%2Fcart");
+    assert_eq!(anna.get("/wishes").await.to, "/sign-in?to=%2Fwishes");
     let mut anna = Browser::join(&market.web, "Anna").await;
     assert_eq!(put(&mut anna, "1", "2").await.to, "/cart");
     let cart = anna.get("/cart").await;

@@ -1,4 +1,4 @@
-//! The administrator's page of unsent e-mail and of pending and failed refunds.
+//! The administrator's page of disputes, unsent e-mail, and pending and failed refunds.
 
 use std::sync::Arc;
 
@@ -11,6 +11,7 @@ use market_core::{Draft, Refusal, decode};
 use maud::{Markup, html};
 
 use super::Admin;
+use crate::web::dashboard::order::reversals;
 use crate::web::fields::{Fields, QueryFields};
 use crate::web::frame::{date, more};
 use crate::web::{Page, Site, see};
@@ -27,13 +28,19 @@ pub(super) async fn show(
     let outbox = records.page::<Mail>(OUTBOX, asked.text("mail"), SHOWN_MAX);
     let pending = records.page::<Refund>(REFUNDS, asked.text("refunds"), SHOWN_MAX);
     let (outbox, pending, failed) = tokio::try_join!(outbox, pending, unsettled(&site))?;
+    let mut repaid = Vec::new();
+    for (_, FailedRefund { refund, .. }) in &failed {
+        let order = records.get::<Order>(&(refund.buyer.clone(), refund.order.clone())).await?;
+        repaid.push(order.as_ref().map(reversals).unwrap_or_default());
+    }
     let main = html! {
+        (site.disputes(None).await?)
         section {
             h2 { "Failed refunds" }
             @if failed.is_empty() { p.quiet { "None." } }
             @if failed.len() == SHOWN_MAX { p.quiet { "Settle these to see more." } }
-            ul.lines { @for (id, failed) in &failed { li {
-                div { (describe(&failed.refund)) p.out { (failed.reason) } }
+            ul.lines { @for ((id, failed), repaid) in failed.iter().zip(&repaid) { li {
+                div { (describe(&failed.refund)) p.out { (failed.reason) } (repaid) }
                 form method="post" action="/admin/queues" {
                     button name="settled" value=(id) { "I have paid it back another way" }
                 }

@@ -1,18 +1,18 @@
-//! The forms for the shop's settings and legal pages.
+//! The forms for the shop's settings, logo and legal pages.
 
 use std::sync::Arc;
 
-use axum::extract::{Path, State};
+use axum::extract::{Path, Request, State};
 use market_core::settings::{self, Legal, LegalPage, Settings};
 use market_core::{Draft, Party, Refusal};
-use maud::html;
+use maud::{Markup, html};
 
 use super::Admin;
 use super::users::refusal;
 use crate::accounts::party_of;
 use crate::web::fields::{Fields, QueryFields, shown};
 use crate::web::visitor::Member;
-use crate::web::{Page, Site, legal, see};
+use crate::web::{Page, Site, legal, pictures, see};
 
 const PATH: &str = "/admin/settings";
 
@@ -33,6 +33,40 @@ pub(super) async fn save(
     match site.save_settings(&fields).await {
         Ok(()) => Ok(see(&format!("{PATH}?saved=yes"))),
         Err(refusal) => site.settings_page(&member, &fields, Some(&refusal), false).await,
+    }
+}
+
+pub(super) async fn upload_logo(
+    State(site): State<Arc<Site>>,
+    Admin(member): Admin,
+    request: Request,
+) -> Page {
+    let saved = async { site.set_logo(Some(pictures::single_file(request).await?)).await };
+    match saved.await {
+        Ok(()) => Ok(see(&format!("{PATH}?saved=yes"))),
+        Err(refusal) => {
+            site.settings_page(&member, &Fields::default(), Some(&refusal), false).await
+        }
+    }
+}
+
+pub(super) async fn remove_logo(State(site): State<Arc<Site>>, _: Admin) -> Page {
+    site.set_logo(None).await?;
+    Ok(see(&format!("{PATH}?saved=yes")))
+}
+
+fn logo_forms(has_logo: bool) -> Markup {
+    html! {
+        h2 { "Logo" }
+        form.goods method="post" action="/admin/logo" enctype="multipart/form-data" {
+            label {
+                "A JPEG, PNG or WebP file"
+                input type="file" name="logo" accept="image/jpeg,image/png,image/webp" required;
+                small { "Shown on white beside the name, in the browser's tab and in link previews." }
+            }
+            button { "Upload the logo" }
+        }
+        @if has_logo { form.apart method="post" action="/admin/logo/remove" { button { "Remove the logo" } } }
     }
 }
 
@@ -101,6 +135,7 @@ impl Site {
                     button.strong { "Save" }
                 }
                 aside.part {
+                    (logo_forms(self.shop.catalogue.logo().is_some()))
                     h2 { "Legal pages" }
                     ul.lines {
                         @for kind in Legal::ALL {

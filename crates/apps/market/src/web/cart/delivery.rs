@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use market_core::address::{Address, Country};
 use market_core::checkout::Destination;
 use market_core::coupon::Coupon;
+use market_core::mail::Contact;
 use market_core::shipping::Rates;
 use market_core::words::Home;
 use market_core::{Currency, Money, Party, Refusal};
@@ -56,6 +57,9 @@ struct Parcel {
 /// The checkout as the buyer has filled it in so far.
 pub(super) struct Quote<'a> {
     typed: &'a Fields,
+    is_guest: bool,
+    /// The account's e-mail address; may be empty.
+    email: Box<str>,
     last: Option<Address>,
     /// The last address, if it was free text.
     home: Option<Home>,
@@ -74,7 +78,8 @@ impl Site {
     ) -> Result<Quote<'a>, Refusal> {
         let records = &self.shop.records;
         let (last, home) = (records.get::<Address>(buyer), records.get::<Home>(buyer));
-        let (last, home) = tokio::try_join!(last, home)?;
+        let (last, home, contact) = tokio::try_join!(last, home, records.get::<Contact>(buyer))?;
+        let (is_guest, email) = (buyer.is_guest(), contact.unwrap_or_default().address);
         let mut sums: BTreeMap<&Party, (i64, i64)> = BTreeMap::new();
         for row in rows {
             if let Some(item) = row.item.as_ref().filter(|_| !row.is_gone()) {
@@ -108,11 +113,26 @@ impl Site {
             Some(code) => Country::parse(code).ok(),
             None => last.as_ref().map(|last| last.country.clone()),
         };
-        Ok(Quote { typed, last, home, country, currency, parcels, discount })
+        Ok(Quote { typed, is_guest, email, last, home, country, currency, parcels, discount })
     }
 }
 
 impl Quote<'_> {
+    /// The field for the e-mail address.
+    pub(super) fn contact(&self) -> Markup {
+        html! {
+            h2 { "Contact" }
+            label {
+                "E-mail address"
+                input type="email" name="email" value=(self.typed.get("email").unwrap_or(&self.email))
+                    required maxlength="254" autocomplete="email";
+                @if self.is_guest {
+                    small { "You need no account. If you have one, " a href="/sign-in?to=%2Fcart" { "sign in" } "." }
+                }
+            }
+        }
+    }
+
     /// The address fields, with what was typed or else the last address.
     pub(super) fn address(&self) -> Markup {
         let field = |name: &str, label: &str, token: &str, last: fn(&Address) -> &str| {

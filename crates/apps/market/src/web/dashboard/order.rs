@@ -6,6 +6,7 @@ use axum::extract::State;
 use market_core::delivery::cancel_part;
 use market_core::order::{Order, OrderId, PartState, Pay};
 use market_core::payment::Refund;
+use market_core::payment::machine::{Phase, mark_received};
 use market_core::refund::{Request, grant};
 use market_core::report::Status;
 use market_core::shipping::{Tracking, ship_tracked};
@@ -47,7 +48,7 @@ pub(in crate::web) async fn show(
     site.managed_page(&member, &id, &none, None).await
 }
 
-/// Ships, cancels or refunds a seller's part of an order.
+/// Ships, cancels or refunds a seller's part of an order, or records its direct payment.
 pub(in crate::web) async fn act(
     State(site): State<Arc<Site>>,
     Seller(member): Seller,
@@ -90,6 +91,12 @@ impl Site {
                     move |draft: &mut Draft<'_>| ship_tracked(draft, &seller, &id, &shown, &typed);
                 counter.run(rule).await.map(|()| Vec::new())
             }
+            action @ ("received" | "not-received") => {
+                let is_received = action == "received";
+                let rule =
+                    move |draft: &mut Draft<'_>| mark_received(draft, &seller, &id, is_received);
+                counter.run(rule).await.map(|()| Vec::new())
+            }
             "cancel" => {
                 let key = id.clone();
                 let rule = move |draft: &mut Draft<'_>| cancel_part(draft, &by, &seller, &key);
@@ -128,6 +135,9 @@ impl Site {
         let order = records.get::<Order>(id).await?;
         let order = order.filter(|it| it.lines.iter().any(|line| member.may_change(&line.seller)));
         let order = order.ok_or_else(|| Refusal::Unknown(format!("order {number}").into()))?;
+        let mut found = [(buyer.clone(), order)];
+        records.add_emails(&mut found).await?;
+        let [(_, order)] = found;
         let mut sellers = order.sellers();
         sellers.retain(|(seller, _)| member.may_change(seller));
         // Payments concern the whole order, so they are shown only with all its parts.
@@ -151,12 +161,7 @@ impl Site {
                     section.part { h2 { "Ship to" } (destination(&order)) }
                     section.part {
                         h2 { "Payment" }
-                        @match &order.pay {
-                            Pay::Direct => p { "The buyer pays the seller directly." },
-                            Pay::Due { provider, .. } => p { "Not paid yet (" (provider) ")." },
-                            Pay::Paid => p { "Paid." },
-                            Pay::Off => p { "Cancelled before it was paid." },
-                        }
+                        (payment(&order, &sellers))
                         @for payment in order.payments.iter().filter(|_| is_whole) {
                             p.quiet { (payment.amount.to_string()) " through " (payment.provider) ", reference " bdi { (payment.reference) } }
                         }
@@ -173,11 +178,67 @@ impl Site {
     }
 }
 
+/// The state of the payment for these sellers' parts.
+fn payment(order: &Order, sellers: &[(&Party, PartState)]) -> Markup {
+    html! {
+        @match &order.pay {
+            Pay::Direct => p { "The buyer pays the seller directly." },
+            Pay::Due { provider, .. } => @if Phase::of(order) == Phase::Processing {
+                p { "Being processed (" (provider) "). The goods stay reserved." }
+            } @else {
+                p { "Not paid yet (" (provider) ")." }
+            },
+            Pay::Paid => p { "Paid." },
+            Pay::Off => p { "Cancelled before it was paid." },
+        }
+        @for (seller, state) in sellers {
+            @if let Some(at) = order.details.received.get(*seller) {
+                p { "Payment received by " bdi { (seller.name()) } ", " (date(*at)) "." }
+                @if *state == PartState::Cancelled {
+                    p.few { "This part is cancelled: return " (order.part_total(seller).to_string()) " yourself." }
+                }
+            }
+        }
+        (reversals(order))
+    }
+}
+
+/// The refunds and disputes that began at the provider.
+pub(in crate::web) fn reversals(order: &Order) -> Markup {
+    html! {
+        @for reversal in order.details.reversals.all() {
+            p.few { (Money::new(reversal.amount, order.currency).to_string()) " " (reversal.state.describe()) "." }
+        }
+        @if order.details.reversals.is_disputed() {
+            p.trouble { "Do not ship or pay anything back. Respond to the dispute at the payment provider." }
+        }
+    }
+}
+
+/// The button that records a seller's direct payment, or takes that back.
+pub(super) fn receipt_button(order: &Order, seller: &Party) -> Markup {
+    html! {
+        @if order.details.received.contains_key(seller) {
+            button name="do" value="not-received" { "Undo \u{201c}payment received\u{201d}" }
+        } @else {
+            button name="do" value="received" { "Payment received" }
+        }
+    }
+}
+
 /// The status of a seller's part, as a coloured label.
 pub(in crate::web) fn badge(order: &Order, seller: &Party) -> Markup {
     let status = Status::of(order, seller);
     let is_partial = status == Status::Refunded && order.refundable(seller).minor > 0;
-    html! { span.tag.(status.name()) { @if is_partial { "partly " } (status.name()) } }
+    html! {
+        span.tag.(status.name()) { @if is_partial { "partly " } (status.name()) }
+        @match Phase::of(order) {
+            Phase::Disputed => { " " span.tag.open { "disputed" } },
+            Phase::Processing => { " " span.tag { "processing" } },
+            Phase::Direct if order.details.received.contains_key(seller) => { " " span.tag.shipped { "payment received" } },
+            Phase::Direct | Phase::Unpaid | Phase::Paid | Phase::Off => {},
+        }
+    }
 }
 
 fn part(buyer: &Party, order: &Order, seller: &Party, typed: &Fields) -> Markup {
@@ -214,6 +275,7 @@ fn part(buyer: &Party, order: &Order, seller: &Party, typed: &Fields) -> Markup 
             }
             (part_details(order, seller))
             p.total { "Total " strong { (money(order.refundable(seller).minor)) } }
+            @if order.pay == Pay::Direct && status != Status::Cancelled { (form(receipt_button(order, seller))) }
             @if status == Status::Open { (form(parcel(order, seller, typed, "Mark as shipped"))) }
             @if matches!(status, Status::Open | Status::Unpaid) {
                 details.apart {
@@ -223,7 +285,10 @@ fn part(buyer: &Party, order: &Order, seller: &Party, typed: &Fields) -> Markup 
                             p { "The order is unpaid, so the other sellers' parts are cancelled too." }
                             button name="do" value="cancel" { "Cancel the whole order" }
                         } @else {
-                            p { "The goods return to stock, and a payment is refunded." }
+                            p {
+                                @if order.pay == Pay::Direct { "The goods return to stock. If you were paid, return the money yourself." }
+                                @else { "The goods return to stock, and what is left of a payment is refunded." }
+                            }
                             button name="do" value="cancel" { "Cancel this part" }
                         }
                     }))

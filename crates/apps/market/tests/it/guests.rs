@@ -1,0 +1,117 @@
+//! Buying without an account, order links, and signing in with an e-mail address.
+
+use std::sync::Arc;
+
+use crate::browser::{Answer, Browser};
+use crate::pages::{assert_shows, link};
+use crate::stripe::with_stripe;
+use crate::web::{order, put, sell, seller};
+use crate::world::Running;
+
+pub(crate) async fn order_as(buyer: &mut Browser, email: &str, pay: &str) -> Answer {
+    let key = buyer.get("/cart").await.field("key");
+    let fields = [("key", &*key), ("pay", pay), ("email", email), ("address", "1 Quay")];
+    buyer.post("/cart/order", &fields).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_guest_buys_and_the_link_opens_that_order_only() {
+    let (dir, stripe) = (tempfile::tempdir().unwrap(), Arc::default());
+    let market = Running::start_integrated(dir.path(), None, with_stripe(&stripe).await).await;
+    let mut shop = seller(&market, "Shop").await;
+    sell(&mut shop, "Lamp", "10", "5").await;
+    let (mut guest, mut phone) = (Browser::new(&market.web), Browser::new(&market.web));
+    assert_shows(&guest.get("/cart").await, "Your cart is empty");
+    assert_eq!(put(&mut guest, "1", "2").await.to, "/cart");
+    assert_eq!(order(&mut guest, "no address", "stripe", "").await.status, 422);
+    assert_eq!(order_as(&mut guest, "gil at home", "stripe").await.status, 422);
+    let page = order_as(&mut guest, " gil&co@example.com", "stripe").await.to;
+
+    let pay = link(&phone.get(&page).await, "Pay $20").unwrap();
+    assert_eq!(phone.get(&pay).await.to, "https://pay.example/cs_test_0");
+    let session = stripe.lock().complete("paid");
+    let back = session["success_url"].as_str().unwrap().strip_prefix("https://shop.example");
+    assert_eq!(phone.get(back.unwrap()).await.to, page);
+    assert_shows(&phone.get(&page).await, "Order confirmed and paid.");
+
+    put(&mut guest, "1", "1").await;
+    let second = order_as(&mut guest, "gil@example.com", "stripe").await.to;
+    let ((path, key), (other, _)) =
+        (page.split_once('?').unwrap(), second.split_once('?').unwrap());
+    for wrong in [format!("{other}?{key}"), page[..page.len() - 1].to_owned()] {
+        assert_eq!(phone.get(&wrong).await.status, 404, "{wrong}");
+    }
+    assert!(phone.get(path).await.to.starts_with("/sign-in"));
+    assert_eq!(guest.get(path).await.status, 200);
+    assert_shows(&guest.get("/orders").await, other);
+    assert_eq!(phone.post(&second.replace('?', "/cancel?"), &[]).await.to, second);
+    assert_shows(&phone.get(&second).await, "This order is cancelled.");
+
+    assert_shows(&shop.get("/desk").await, "\"mailto:gil%26co@example.com\"");
+    let export = shop.get("/desk/orders?csv=yes&q=gil%26co").await;
+    assert_shows(&export, ",1 Quay,gil&co@example.com\r\n");
+    assert_eq!(export.text.lines().count(), 2);
+    market.assert_sound().await;
+    market.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_address_signs_in_to_the_account_with_that_password_and_the_cart_follows() {
+    let dir = tempfile::tempdir().unwrap();
+    let market = Running::start(dir.path()).await;
+    let mut shop = seller(&market, "Shop").await;
+    sell(&mut shop, "Lamp", "10", "2").await;
+    for (name, password) in [("Ben", "ben's password"), ("Anna", "anna's password")] {
+        let fields = [("name", name), ("password", password), ("email", "home@example.com")];
+        assert_eq!(Browser::new(&market.web).post("/sign-up", &fields).await.to, "/");
+    }
+    let mut anna = Browser::new(&market.web);
+    put(&mut anna, "1", "2").await;
+    let with = |password| [("name", "Home@example.com"), ("password", password)];
+    assert_eq!(anna.post("/sign-in", &with("a guess")).await.status, 401);
+    assert_eq!(anna.post("/sign-in", &with("anna's password")).await.to, "/");
+    let cart = anna.get("/cart").await;
+    assert_eq!((&*cart.field("email"), &*cart.field("quantity")), ("home@example.com", "2"));
+    assert_shows(&cart, ">Anna</a>");
+
+    // An order without an address of its own shows the account's.
+    let page = order(&mut anna, "key", "demo", "").await.to;
+    assert_shows(&shop.get("/desk/orders?csv=yes").await, ",home@example.com\r\n");
+
+    // Only the sign-in before a payment may end on another site.
+    let mut other = Browser::new(&market.web);
+    for (path, is_strict) in [(format!("{page}/pay"), false), (page, true)] {
+        let form = other.get(&path).await.to;
+        assert_eq!(other.get(&form).await.head.contains("form-action 'self';"), is_strict);
+    }
+    market.assert_sound().await;
+    market.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_seller_records_a_bank_transfer_and_is_told_to_return_it_after_a_cancellation() {
+    let dir = tempfile::tempdir().unwrap();
+    let market = Running::start(dir.path()).await;
+    let (mut shop, mut other) = (seller(&market, "Shop").await, seller(&market, "Other").await);
+    sell(&mut shop, "Lamp", "10", "2").await;
+    let mut anna = Browser::join(&market.web, "Anna").await;
+    put(&mut anna, "1", "1").await;
+    let page = order(&mut anna, "key", "", "").await.to;
+    let act = |action| [("buyer", "u:Anna"), ("order", &page[8..]), ("do", action)];
+    assert_eq!(other.post("/desk/orders", &act("received")).await.status, 404);
+    let (paid, due) = ("Order confirmed and paid.", "Pay <strong>$10<");
+    for (action, text) in
+        [("received", paid), ("received", paid), ("not-received", due), ("received", paid)]
+    {
+        assert_eq!(shop.post("/desk/orders", &act(action)).await.to, "/desk");
+        assert_shows(&anna.get(&page).await, text);
+    }
+    anna.post(&format!("{page}/cancel"), &[]).await;
+    let news = anna.get("/news").await;
+    assert_eq!(news.text.matches("Shop has received your payment of $10").count(), 2);
+    assert_shows(&news, "Shop refunds $10 directly");
+    let managed = format!("/desk/order?buyer=u:Anna&order={}", &page[8..]);
+    assert_shows(&shop.get(&managed).await, "return $10 yourself");
+    market.assert_sound().await;
+    market.stop().await;
+}

@@ -1,0 +1,77 @@
+//! A shop that commit cbb5205 wrote, with Stripe payments in every state, opens and goes on.
+//!
+//! `shop.expected.json` describes the archive's made-up data, and what Stripe knows of it.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+
+use crate::browser::Browser;
+use crate::pages::assert_shows;
+use crate::stripe::with_stripe;
+use crate::stripe_api::Account;
+use crate::world::Running;
+
+const ARCHIVE: &[u8] = include_bytes!("../released/cbb5205/shop.tar.zst");
+const EXPECTED: &str = include_str!("../released/cbb5205/shop.expected.json");
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shop_of_cbb5205_keeps_its_orders_and_reconciles_its_sessions_and_refunds() {
+    let dir = tempfile::tempdir().unwrap();
+    tar::Archive::new(zstd::Decoder::new(ARCHIVE).unwrap()).unpack(dir.path()).unwrap();
+    let expected: Value = serde_json::from_str(EXPECTED).unwrap();
+    let list = |name: &str| expected["stripe"][name].as_array().unwrap().clone();
+    let stripe = Arc::new(Mutex::new(Account::default()));
+    stripe.lock().sessions = list("sessions");
+    stripe.lock().refunds = list("refunds");
+    for session in stripe.lock().sessions.iter_mut().filter(|it| it["status"] == "open") {
+        session["url"] = json!("https://pay.example/open");
+    }
+    // The event names only the payment, which format 3 did not index.
+    let dispute = json!({"id": "dp_1", "amount": 3_870, "currency": "eur", "payment_intent": "pi_1", "status": "won"});
+    stripe
+        .lock()
+        .events
+        .push(json!({"type": "charge.dispute.closed", "data": {"object": dispute}}));
+    let integrations = with_stripe(&stripe).await;
+    let market = Running::start_integrated(&dir.path().join("shop"), None, integrations).await;
+    let sign_in = async |name: &str| {
+        let mut browser = Browser::new(&market.web);
+        let fields = [("name", name), ("password", "a long password")];
+        assert_eq!(browser.post("/sign-in", &fields).await.to, "/", "{name}");
+        browser
+    };
+    let page = |state: &str| format!("/orders/{}", text(&expected["orders"][state]["id"]));
+    let mut zoe = sign_in("second@example.org").await;
+    zoe.wait_for(&page("bank debit under way"), "being processed").await;
+    let pay = sign_in("jonas").await.get(&format!("{}/pay", page("unpaid"))).await;
+    assert_eq!(pay.to, "https://pay.example/open");
+
+    let mut owner = sign_in("marta").await;
+    owner.wait_for("/desk", "the dispute is won").await;
+    owner.wait_for("/admin/queues", "yet to accept</h2><p class=\"quiet\">None.").await;
+    let made = stripe.lock().refunds[list("refunds").len()..].to_vec();
+    let made = made
+        .iter()
+        .map(|it| json!({"payment_intent": it["payment_intent"], "amount": it["amount"]}));
+    assert_eq!(Vec::from_iter(made), list("refunds_to_make"));
+    let (export, rows) =
+        (owner.get("/admin/orders?csv=yes").await, expected["order_rows"].as_array().unwrap());
+    let columns: Vec<&str> =
+        export.text.trim_start_matches('\u{feff}').split(',').take(26).collect();
+    assert_eq!(export.text.lines().count(), 1 + rows.len());
+    for row in rows {
+        let quoted =
+            |cell: &str| if cell.contains(',') { format!("\"{cell}\"") } else { cell.to_owned() };
+        let cells: Vec<String> = columns.iter().map(|column| quoted(text(&row[*column]))).collect();
+        assert_shows(&export, &cells.join(","));
+    }
+    assert_shows(&export, ",first@example.org\r\n");
+    market.assert_sound().await;
+    market.stop().await;
+}
