@@ -42,14 +42,14 @@ pub fn link(buyer: &Party, order: &Order, below: &str) -> String {
     }
 }
 
-/// Returns the guest whom the key of a [`link`] names. Check it with [`opens`].
+/// Returns the guest whom the key of a [`link()`] names. Check it with [`opens`].
 #[must_use]
 pub fn named_by(key: &str) -> Option<Party> {
     let (guest, _) = key.split_once('.').filter(|(guest, _)| guest.len() == 32)?;
     Party::of_id(&format!("{GUEST}{guest}"))
 }
 
-/// Returns whether a key is that of an order's [`link`].
+/// Returns whether a key is that of an order's [`link()`].
 #[must_use]
 pub fn opens(key: &str, order: &Order) -> bool {
     let token = key.split_once('.').map_or("", |(_, token)| token);
