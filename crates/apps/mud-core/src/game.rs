@@ -7,7 +7,6 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use serde::{Deserialize, Serialize};
 use stdx::{Instant, Prng};
 
 use crate::paint::{bad, clean, person};
@@ -30,6 +29,7 @@ mod looking;
 mod mail;
 mod map;
 mod merging;
+mod messages;
 mod moving;
 mod order;
 mod password;
@@ -39,25 +39,18 @@ mod ranking;
 mod reconcile;
 mod rewards;
 mod settings;
+mod state;
 mod talking;
 mod things;
 mod trading;
 mod triggers;
 mod working;
 
-use bank::Pending;
-pub use bank::{Account, Deal, Refused, Ticket};
-use contests::Round;
-pub use login::NotSigned;
-use login::Stage;
-use mail::Letter;
-pub use map::{Exit, Scene, Spot};
-use password::Dialog;
-pub use password::PasswordChange;
-use planned_restart::{Rest, SavedPlayer};
-use rewards::Rewards;
-use trading::Offer;
-use working::Work;
+pub use messages::{
+    Account, Deal, Exit, NotSigned, Output, PasswordChange, Refused, Scene, SessionId, Shown, Spot,
+    Ticket, Vitals, Write,
+};
+use state::{Dialog, Letter, Offer, Pending, Rest, Rewards, Round, SavedPlayer, Stage, Work};
 
 /// The limit on queued lines per connection.
 const QUEUE_MAX: usize = 100;
@@ -79,83 +72,6 @@ const BEAT: Duration = Duration::from_secs(2);
 /// The size of the ring of keys to which a region writes its messages. Events in rooms, which are
 /// frequent and expire quickly, have a ring of their own.
 const TALKS: u64 = 256;
-
-/// A connection.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
-pub struct SessionId(pub u64);
-
-/// A message to a client.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Shown {
-    /// A paragraph; see [`crate::paint`].
-    Text(String),
-    /// Sets the prompt.
-    Prompt(String),
-    /// Turns hidden input on or off.
-    Secret(bool),
-    /// Turns screen reader mode on or off: no colours, no repeated prompts.
-    Reader(bool),
-    /// An opaque identity with which [`Game::on_return`] resumes this player. A password change
-    /// replaces it.
-    Playing(String),
-    /// The player's room, as structured data.
-    Scene(Scene),
-    /// The player's status, as structured data.
-    Vitals(Vitals),
-    /// The end of the connection.
-    End,
-}
-
-/// A player's status, for clients to display.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Vitals {
-    /// The name.
-    pub name: String,
-    /// The level.
-    pub level: String,
-    /// The cached balance.
-    pub coins: u64,
-    /// The player's power.
-    pub power: u64,
-    /// Steps until the problem of the level is solved.
-    pub left: u64,
-    /// The problem's total steps.
-    pub steps: u64,
-}
-
-/// A key and its new value.
-pub type Write = (String, Option<String>);
-
-/// The effects of a batch of inputs.
-#[derive(Debug, Default)]
-pub struct Output {
-    /// Writes, to be stored atomically.
-    pub keep: Vec<Write>,
-    /// To be shown in this order, once everything above is durable.
-    pub show: Vec<(SessionId, Shown)>,
-    /// Coin transactions. The result goes to [`Game::on_banked`].
-    pub bank: Vec<(Ticket, Deal, Vec<Write>)>,
-    /// Sign-ins and sign-ups. The answer goes to [`Game::on_signed`].
-    pub sign: Vec<(SessionId, Account)>,
-    /// Password changes. The answer goes to [`Game::on_password_changed`].
-    pub passwords: Vec<(SessionId, PasswordChange)>,
-    /// The connection of an administrator who has requested a restart.
-    pub restart: Option<SessionId>,
-}
-
-impl Output {
-    /// Whether there is nothing to do.
-    #[must_use]
-    pub const fn is_empty(&self) -> bool {
-        self.keep.is_empty()
-            && self.show.is_empty()
-            && self.bank.is_empty()
-            && self.sign.is_empty()
-            && self.passwords.is_empty()
-            && self.restart.is_none()
-    }
-}
 
 /// The state of the game in one region.
 #[derive(Debug)]

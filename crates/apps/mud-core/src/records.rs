@@ -6,7 +6,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::classic::Hardware;
-use crate::world::Quest;
 
 /// The prefix of all of the game's keys.
 pub const PREFIX: &str = "mud/";
@@ -43,12 +42,6 @@ pub(crate) struct Character {
     /// Creation and last change, in Unix milliseconds.
     pub(crate) made_ms: u64,
     pub(crate) seen_ms: u64,
-}
-
-impl Character {
-    pub(crate) fn has_finished(&self, quest: &Quest) -> bool {
-        self.quests.get(&quest.id).is_some_and(|done| *done >= quest.steps.len())
-    }
 }
 
 /// Units owned of each good, by id. No count is zero.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::directions::{canonicalize, direction};
-use crate::records::is_zero;
+use crate::records::{Character, is_zero};
 use crate::words::normalized;
 pub(crate) use phrases::{Phrases, fill};
 pub(crate) use rules::{Attempt, Level, Rules};
@@ -204,6 +204,12 @@ pub(crate) struct Quest {
     pub(crate) needs: Condition,
     /// The reward.
     pub(crate) coins: u64,
+}
+
+impl Quest {
+    pub(crate) fn is_finished_by(&self, character: &Character) -> bool {
+        character.quests.get(&self.id).is_some_and(|done| *done >= self.steps.len())
+    }
 }
 
 /// One step of a quest.

@@ -1,35 +1,13 @@
 //! Scheduled contests. Each region runs its own.
 
 use core::time::Duration;
-use std::collections::BTreeMap;
-
-use serde::{Deserialize, Serialize};
-use stdx::Instant;
 
 use crate::game::login::span;
-use crate::game::working::Kind;
+use crate::game::state::{Kind, Round};
 use crate::game::{Game, Wake};
 use crate::paint::{bad, coins, good, person, title};
 use crate::records::Audience;
 use crate::world::ContestKind;
-
-/// The state of one contest.
-#[derive(Debug, Default, Deserialize, Serialize)]
-pub(super) struct Round {
-    is_running: bool,
-    /// The time of its next start or end.
-    #[serde(with = "crate::records::moment")]
-    turns_at: Option<Instant>,
-    scores: BTreeMap<String, u64>,
-    /// The steps left in a fight.
-    left: u64,
-}
-
-impl Round {
-    pub(super) const fn is_running(&self) -> bool {
-        self.is_running
-    }
-}
 
 impl Game {
     /// Resumes a contest from the state saved by the previous run.

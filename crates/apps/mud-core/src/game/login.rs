@@ -3,12 +3,11 @@
 use core::time::Duration;
 use std::collections::{BTreeSet, VecDeque};
 
-use serde::{Deserialize, Serialize};
 use stdx::Instant;
 
-use crate::game::bank::Account;
 use crate::game::identity::base;
-use crate::game::{Game, LINGER, Session, SessionId, Shown, Wake};
+use crate::game::state::Stage;
+use crate::game::{Account, Game, LINGER, NotSigned, Session, SessionId, Shown, Wake};
 use crate::names::{folded, shown};
 use crate::paint::{bad, good, person, title};
 use crate::records::{Audience, Character, Presence, Settings, key};
@@ -26,21 +25,6 @@ const ELSEWHERE: &str =
 const ACCOUNT_LOST: &str =
     "The server has lost the account of this character. Ask its operator to restore it.";
 
-/// The step of the sign-in dialog that a connection is at.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub(super) enum Stage {
-    Name,
-    /// Asks for this player's password, and counts the failed attempts.
-    Password(String, u8),
-    /// Asks whether to register this name.
-    IsNew(String),
-    Choose(String),
-    Repeat(String, String),
-    /// Asks a new player about a screen reader.
-    Reader(String),
-    Playing(String),
-}
-
 impl Stage {
     /// The prompt of this stage.
     const fn prompt(&self) -> &'static str {
@@ -53,19 +37,6 @@ impl Stage {
             Self::Playing(_) => "> ",
         }
     }
-}
-
-/// The reason a sign-in, sign-up or password change failed.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub enum NotSigned {
-    /// The password is wrong.
-    Wrong,
-    /// The name has an account already.
-    Taken,
-    /// The name is known, but its account is in another region.
-    Elsewhere,
-    /// Accounts are unavailable, for this reason.
-    Later(String),
 }
 
 fn is_yes(line: &str) -> Option<bool> {

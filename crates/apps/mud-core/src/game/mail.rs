@@ -2,10 +2,9 @@
 
 use core::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 use crate::game::Game;
 use crate::game::login::span;
+use crate::game::state::Letter;
 use crate::paint::{bad, exit, person, talk, title};
 use crate::records::{decode, encode, key};
 use crate::words::first;
@@ -15,16 +14,6 @@ const MAILBOX_MAX: usize = 50;
 const SENDER_MAX: usize = 10;
 
 const USAGE: &str = "mail ann hello";
-
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub(super) struct Letter {
-    at_ms: u64,
-    from: String,
-    text: String,
-    /// Listed to the recipient. Only such letters are cleared.
-    #[serde(skip)]
-    is_read: bool,
-}
 
 impl Game {
     /// `mail`

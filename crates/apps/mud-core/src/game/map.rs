@@ -2,10 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use serde::{Deserialize, Serialize};
-
 use crate::directions::step_of;
-use crate::game::{Game, SessionId};
+use crate::game::{Exit, Game, Scene, SessionId, Spot};
 use crate::paint::{bad, title};
 
 /// The radius of a map, in rooms.
@@ -13,43 +11,6 @@ const STEPS_MAX: i32 = 8;
 
 /// A map whose room names would make it wider than this names only the adjacent rooms.
 const COLUMNS_MAX: usize = 79;
-
-/// A player's room, as structured data for clients.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Scene {
-    /// The room's id.
-    pub id: String,
-    /// Its name.
-    pub name: String,
-    /// The exits and their destination rooms.
-    pub exits: BTreeMap<String, String>,
-    /// The surrounding rooms, starting with this one. Empty for clients that draw no map.
-    pub map: Vec<Spot>,
-}
-
-/// A room on a map.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Spot {
-    /// The room's id.
-    pub id: String,
-    /// Its name.
-    pub name: String,
-    /// The horizontal offset from the map's centre; positive is right.
-    pub x: i32,
-    /// The vertical offset from the map's centre; positive is down.
-    pub y: i32,
-    /// Exits that are drawn.
-    pub exits: Vec<Exit>,
-}
-
-/// A line on a map.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Exit {
-    /// The horizontal component; positive is right.
-    pub x: i32,
-    /// The vertical component; positive is down.
-    pub y: i32,
-}
 
 impl Game {
     /// `map`

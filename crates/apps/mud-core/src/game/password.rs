@@ -7,38 +7,10 @@ use stdx::Instant;
 
 use crate::game::identity::base;
 use crate::game::login::PASSWORD_MIN;
-use crate::game::{Game, NotSigned, SessionId, Shown};
+use crate::game::state::Dialog;
+use crate::game::{Game, NotSigned, PasswordChange, SessionId, Shown};
 use crate::paint::{bad, good};
 use crate::records::{encode, key};
-
-/// A request to replace the password of an account.
-#[derive(Clone, Eq, PartialEq)]
-pub struct PasswordChange {
-    /// The account's name.
-    pub name: String,
-    /// The current password, as typed. It has not been checked.
-    pub old: String,
-    /// The new password.
-    pub new: String,
-}
-
-/// Omits the passwords.
-impl core::fmt::Debug for PasswordChange {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        write!(f, "{} changes the password", self.name)
-    }
-}
-
-/// The answers typed so far. Never stored.
-#[derive(Default)]
-pub(super) struct Dialog(Vec<String>);
-
-/// Omits the passwords.
-impl core::fmt::Debug for Dialog {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.write_str("Dialog")
-    }
-}
 
 impl Game {
     /// `password`

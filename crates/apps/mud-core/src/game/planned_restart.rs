@@ -3,51 +3,15 @@
 //! Characters are stored continuously. At a planned stop, work in progress, queued input and unread
 //! output are stored too. Passwords never are: their dialogs start over.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
 use stdx::Instant;
 
-use crate::game::contests::Round;
-use crate::game::login::Stage;
-use crate::game::trading::Offer;
-use crate::game::working::Kind;
+use crate::game::state::{Kind, Rest, SavedPlayer, Stage};
 use crate::game::{Game, Session, SessionId, Shown};
 use crate::paint::bad;
 use crate::records::{decode, encode, key};
 use crate::world::ContestKind;
-
-/// The region's state for the next run.
-#[derive(Debug, Default, Deserialize, Serialize)]
-#[serde(default)]
-pub(super) struct Rest {
-    /// Keyed by [`Game::round_key`].
-    rounds: BTreeMap<String, Round>,
-    offers: Vec<Offer>,
-    /// The sign-in stage of each connection without a player.
-    stages: BTreeMap<u64, Stage>,
-    /// See [`Game::talks_heard`]. Earlier releases do not save it.
-    pub(super) talks_heard: Option<BTreeMap<String, u64>>,
-}
-
-/// One player's state for the next run.
-#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(default)]
-pub(super) struct SavedPlayer {
-    work: Option<Kind>,
-    /// The size of the problem whose solutions [`Kind::Solve`] counts.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    problem_steps: Option<u64>,
-    /// The level that names that problem.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    level: Option<String>,
-    missed: VecDeque<String>,
-    last_from: Option<String>,
-    /// Lines that were typed ahead.
-    typed: VecDeque<String>,
-    /// A password change was in progress, and starts over.
-    resumes_dialog: bool,
-}
 
 impl Game {
     /// Whether requests are in flight, which stopping now would interrupt.
@@ -199,7 +163,7 @@ impl Game {
     fn saved_fight_in(&self, room: &str) -> Option<usize> {
         let rounds = &self.rest.as_ref()?.rounds;
         self.world.contests.iter().enumerate().position(|(at, it)| {
-            let is_running = rounds.get(&self.round_key(at)).is_some_and(Round::is_running);
+            let is_running = rounds.get(&self.round_key(at)).is_some_and(|it| it.is_running);
             is_running && it.kind == ContestKind::Fight && it.room == room
         })
     }

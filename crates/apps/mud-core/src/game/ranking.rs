@@ -16,7 +16,7 @@ impl Game {
                 let character = &it.character;
                 let rank = self.world.rules.rank(&character.level);
                 let quests = self.world.quests.iter();
-                let quests = quests.filter(|quest| character.has_finished(quest)).count();
+                let quests = quests.filter(|quest| quest.is_finished_by(character)).count();
                 let since_ms = character.level_ms.max(character.made_ms);
                 (Reverse(rank), Reverse(quests), since_ms, id)
             })

@@ -6,40 +6,14 @@
 //! a refused deposit only delays the payment.
 
 use core::time::Duration;
-use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
-
-use crate::game::Game;
-use crate::game::bank::{Deal, Pending};
 use crate::game::merging::FRESH;
+use crate::game::state::{Claim, Pending, Rewards};
+use crate::game::{Deal, Game};
 use crate::records::{decode, encode, key};
 
 /// A payer that has been silent for this long is presumed lost, and the claiming region pays.
 pub(super) const PAYER_TIMEOUT: Duration = Duration::from_secs(7 * 86_400);
-
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub(super) struct Claim {
-    pub(super) who: String,
-    /// The key of its receipt: character and reward.
-    receipt: String,
-    /// Grows with each occasion on which a repeatable reward can be earned.
-    serial: u64,
-    coins: u64,
-    /// What the player is told it is for; empty for a silent payment.
-    what: String,
-    payer: String,
-    claimed_in: String,
-}
-
-#[derive(Debug, Default)]
-pub(super) struct Rewards {
-    claims: BTreeMap<String, Claim>,
-    /// The highest serial paid for each reward.
-    receipts: BTreeMap<String, u64>,
-    /// Receipts whose payment is in flight.
-    paying: BTreeSet<String>,
-}
 
 impl Rewards {
     fn is_paid(&self, claim: &Claim) -> bool {

@@ -1,8 +1,8 @@
 //! Taking, dropping and giving things.
 
-use crate::game::Game;
-use crate::game::bank::{Deal, Pending};
+use crate::game::state::Pending;
 use crate::game::triggers::Cause;
+use crate::game::{Deal, Game};
 use crate::paint::{bad, coins, exit, list, person, thing};
 use crate::records::{encode, key};
 use crate::words::around;

@@ -1,29 +1,11 @@
 //! Trades between players. The thing and the coins change hands atomically.
 
-use serde::{Deserialize, Serialize};
-
-use crate::game::Game;
-use crate::game::bank::{Deal, Pending};
+use crate::game::state::{Offer, Pending};
+use crate::game::{Deal, Game};
 use crate::paint::{bad, coins, exit, person, thing};
 use crate::records::{encode, key};
 use crate::words::around;
 use crate::world::Place;
-
-/// An offer to sell a thing for coins.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub(super) struct Offer {
-    pub(super) seller: String,
-    pub(super) buyer: String,
-    pub(super) thing: String,
-    pub(super) price: u64,
-    /// It replaced other terms that the buyer had not answered. `accept` may refer to those, so
-    /// the first one only repeats the new terms.
-    #[serde(default)]
-    is_changed: bool,
-    /// Kept until the buyer answers, so that withdrawing and offering again counts as a change.
-    #[serde(default)]
-    is_withdrawn: bool,
-}
 
 impl Game {
     /// `offer`

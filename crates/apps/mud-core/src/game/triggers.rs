@@ -40,7 +40,7 @@ impl Game {
         let is_set = |flag: &String| character.flags.contains(flag);
         let is_done = |id: &String| {
             let mut quests = self.world.quests.iter();
-            quests.any(|quest| quest.id == *id && character.has_finished(quest))
+            quests.any(|quest| quest.id == *id && quest.is_finished_by(character))
         };
         needs.has.iter().all(has)
             && !needs.lacks.iter().any(has)

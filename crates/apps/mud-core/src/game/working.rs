@@ -1,10 +1,7 @@
 //! The economy: mining, shops, and the shared problem of each level.
 
-use serde::{Deserialize, Serialize};
-use stdx::Instant;
-
-use crate::game::bank::{Deal, Pending, Purchase};
-use crate::game::{Game, Wake};
+use crate::game::state::{Kind, Pending, Purchase, Work};
+use crate::game::{Deal, Game, Wake};
 use crate::paint::{bad, coins, exit, good, list, number, person, thing, title};
 use crate::records::{Audience, encode, key};
 use crate::words::first;
@@ -12,25 +9,6 @@ use crate::world::{Attempt, Level, fill};
 
 /// The limit on mining attempts per command.
 const TIMES_MAX: u32 = 1_000;
-
-/// A player's work in progress.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Work {
-    pub(super) kind: Kind,
-    due: Instant,
-}
-
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub(super) enum Kind {
-    /// With the attempts left.
-    Mine(u32),
-    /// With the problem's number of solutions when the player joined.
-    Solve(u64),
-    /// Waiting for the first read of the problem's counter.
-    Read,
-    /// A contest, by number.
-    Fight(usize),
-}
 
 impl Game {
     fn rank_of(&self, who: &str) -> usize {
