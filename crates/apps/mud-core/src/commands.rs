@@ -151,9 +151,9 @@ pub(crate) const COMMANDS: &[Command] = &[
         Game::report,
     ),
     command(
-        &["get", "take"],
+        &["get", "take", "pick"],
         "get THING",
-        "Take something. get all takes everything.",
+        "Take something, or pick it up. get all takes everything.",
         Topic::Things,
         Game::get,
     ),
@@ -196,7 +196,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     command(
         &["mine"],
         "mine [TIMES]",
-        "Look for coins. Better equipment finds more.",
+        "Look for coins. Better equipment finds more. mine 1000 goes on while you do other things.",
         Topic::Coins,
         Game::mine,
     ),
@@ -224,7 +224,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     command(
         &["solve"],
         "solve",
-        "Work on the problem of your level, with everybody else who has it.",
+        "Work on the problem of your level, with everybody else who has it, wherever you go.",
         Topic::Tasks,
         Game::solve,
     ),
@@ -274,7 +274,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     ),
     command(
         &["use"],
-        "use THING",
+        "use THING [on TARGET]",
         "Use something that you carry, or that is here.",
         Topic::Things,
         Game::use_thing,
@@ -304,6 +304,13 @@ pub(crate) const COMMANDS: &[Command] = &[
     ),
     command(&["top", "leaderboard"], "top", "List the best players.", Topic::You, Game::top),
     command(&["password"], "password", "Change your password.", Topic::You, Game::password),
+    command(
+        &["put"],
+        "put THING in TARGET",
+        "Put something where it fits. put on wears it, and put down drops it.",
+        Topic::Things,
+        Game::put_thing,
+    ),
     command(
         &["dig"],
         "dig EXIT to NAME",
@@ -424,9 +431,10 @@ pub(crate) fn find(word: &str, may: impl Fn(&Command) -> bool) -> Option<&'stati
     all.clone().find(exact).or_else(|| all.find(begins))
 }
 
-/// Suggests a command for a misspelled word.
-pub(crate) fn meant(word: &str, may: impl Fn(&Command) -> bool) -> Option<&'static str> {
-    let all = COMMANDS.iter().filter(|command| may(command));
+/// Suggests a command for a misspelled word. Those that need a role are left out: they are one
+/// letter away from many verbs (`lick`, `wink`), and act on other players or on the world.
+pub(crate) fn meant(word: &str) -> Option<&'static str> {
+    let all = COMMANDS.iter().filter(|command| command.role().is_none());
     closest(word, all.flat_map(|command| command.names).copied())
 }
 
@@ -473,7 +481,7 @@ mod tests {
         assert_eq!(find("inve"), Some("inventory"));
         assert_eq!(find("sto"), Some("stop"));
         assert_eq!(find("dance"), None);
-        assert_eq!(meant("slove", |_| true), Some("solve"));
+        assert_eq!(meant("slove"), Some("solve"));
     }
 
     #[test]

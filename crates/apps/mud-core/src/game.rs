@@ -34,6 +34,7 @@ mod moving;
 mod order;
 mod password;
 mod planned_restart;
+mod progress;
 mod quests;
 mod ranking;
 mod reconcile;
@@ -50,7 +51,9 @@ pub use messages::{
     Account, Deal, Exit, NotSigned, Output, PasswordChange, Refused, Scene, SessionId, Shown, Spot,
     Ticket, Vitals, Write,
 };
-use state::{Dialog, Letter, Offer, Pending, Rest, Rewards, Round, SavedPlayer, Stage, Work};
+use state::{
+    Dialog, Letter, Offer, Pending, Progress, Rest, Rewards, Round, SavedPlayer, Stage, Work,
+};
 
 /// The limit on queued lines per connection.
 const QUEUE_MAX: usize = 100;
@@ -160,6 +163,8 @@ struct Person {
     typed: VecDeque<String>,
     leaves_at: Option<Instant>,
     work: Option<Work>,
+    /// Outlasts `work`, because the result of its last attempt arrives later.
+    progress: Progress,
     /// The reports that were last listed to this moderator.
     reports_read: Vec<String>,
     /// The target of `reply`.

@@ -11,6 +11,7 @@ mod game;
 mod names;
 pub mod paint;
 mod records;
+mod speech;
 mod standing;
 mod things;
 mod words;

@@ -55,6 +55,21 @@ pub(crate) fn around<'a>(text: &'a str, word: &str) -> Option<(&'a str, &'a str)
     Some((before.trim(), after[word.len() + 2..].trim()))
 }
 
+/// The object of a phrasal verb, whose particle comes first or last: `up lamp` or `lamp up`.
+pub(crate) fn without_particle<'a>(text: &'a str, particle: &str) -> Option<&'a str> {
+    let (word, rest) = first(text);
+    if word.eq_ignore_ascii_case(particle) {
+        return Some(rest);
+    }
+    let (rest, word) = text.rsplit_once(' ')?;
+    word.eq_ignore_ascii_case(particle).then_some(rest)
+}
+
+/// Whether a player means all things.
+pub(crate) fn is_all(text: &str) -> bool {
+    matches!(&keywords(text)[..], [word] if word == "all" || word == "everything")
+}
+
 /// The first word and the rest.
 pub(crate) fn first(text: &str) -> (&str, &str) {
     let text = text.trim();

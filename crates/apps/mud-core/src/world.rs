@@ -13,7 +13,8 @@ use thiserror::Error;
 
 use crate::directions::{canonicalize, direction};
 use crate::records::{Character, is_zero};
-use crate::words::normalized;
+use crate::speech::phrase;
+use crate::words::{means, normalized};
 pub(crate) use phrases::{Phrases, fill};
 pub(crate) use rules::{Attempt, Level, Rules};
 pub(crate) use script::{Condition, Event, Lock, Trigger};
@@ -224,7 +225,7 @@ pub(crate) struct Step {
     pub(crate) bring: Option<String>,
     /// The NPC that receives `bring`.
     pub(crate) to: Option<String>,
-    /// Completed by saying a text that contains this.
+    /// Completed by saying a text that contains these words.
     pub(crate) say: Option<String>,
     /// The room in which `say` counts; `None` for any room.
     pub(crate) at: Option<String>,
@@ -332,7 +333,7 @@ impl World {
         let steps = self.quests.iter_mut().flat_map(|quest| &mut quest.steps);
         let said = steps.map(|step| &mut step.say);
         for words in said.chain(self.triggers.iter_mut().map(|it| &mut it.words)).flatten() {
-            *words = normalized(words);
+            *words = phrase(words);
         }
         let aliases = core::mem::take(&mut self.aliases).into_iter();
         self.aliases = aliases.map(|(alias, to)| (normalized(&alias), to)).collect();
@@ -340,6 +341,17 @@ impl World {
 
     pub(crate) fn thing(&self, id: &str) -> Option<&ThingEntry> {
         self.things.iter().find(|thing| thing.id == id)
+    }
+
+    /// Whether the file puts a thing that a player's words mean into a room.
+    pub(crate) fn belongs_in(&self, room: &str, wanted: &str) -> bool {
+        self.things.iter().any(|it| it.room.as_deref() == Some(room) && means(&it.name, wanted))
+    }
+
+    /// Whether a quest asks for a thing.
+    pub(crate) fn is_asked_for(&self, id: &str) -> bool {
+        let mut steps = self.quests.iter().flat_map(|quest| &quest.steps);
+        steps.any(|step| step.bring.as_deref() == Some(id))
     }
 
     pub(crate) fn exits_of(&self, id: &str) -> Option<&BTreeMap<String, String>> {

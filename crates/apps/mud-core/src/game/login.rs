@@ -413,6 +413,7 @@ impl Game {
     /// Removes a player from the world.
     pub(super) fn leave(&mut self, who: &str, how: &str) {
         self.stop_work(who);
+        self.release_quest_things(who);
         self.act(who, how);
         self.set_presence(who, None);
         self.keep(key("here", who), None);
@@ -430,6 +431,7 @@ impl Game {
         if rest == "idle" && self.is_working(who) {
             return;
         }
+        self.release_quest_things(who);
         self.tell(who, "Goodbye. Everything you have stays yours.");
         self.leave(who, "goes home.");
     }

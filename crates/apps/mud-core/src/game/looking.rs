@@ -9,6 +9,7 @@ use crate::game::login::span;
 use crate::game::{Game, Shown, Vitals};
 use crate::paint::{bad, coins, exit, list, number, person, talk, thing, title};
 use crate::records::Role;
+use crate::speech::{mentions, sentences_about};
 use crate::things::kind_of;
 use crate::words::{collapsed, first, means, normalized};
 use crate::world::{Place, fill};
@@ -47,7 +48,7 @@ impl Game {
         if let Some(command) = command {
             return (command.run)(self, who, rest.trim());
         }
-        let text = match commands::meant(word, &may) {
+        let text = match commands::meant(word) {
             Some(meant) => format!("There is no {word}. Did you mean {}?", exit(meant)),
             None => format!("There is no {word} here. {} lists what there is.", exit("help")),
         };
@@ -110,9 +111,19 @@ impl Game {
                 format!("{}\n{way}", folk.text)
             }
             Some(Found::Person(other)) => self.describe_person(&other),
-            None => bad(&format!("There is no {wanted} here.")),
+            None => match self.scenery(who, wanted) {
+                Some(text) => format!("{text}\nThere is no more to see."),
+                None => bad(&format!("There is no {wanted} here.")),
+            },
         };
         self.tell(who, text);
+    }
+
+    /// What a player's room says about a noun of its text or its name.
+    pub(super) fn scenery(&self, who: &str, wanted: &str) -> Option<String> {
+        let room = self.rooms.get(&self.character(who)?.room)?;
+        let whole = || mentions(&room.name, wanted).then(|| room.text.replace('\n', " "));
+        sentences_about(&room.text, wanted).or_else(whole)
     }
 
     fn describe_person(&self, who: &str) -> String {
@@ -313,6 +324,7 @@ impl Game {
             }
             None => format!("\n{}", phrases.finished),
         };
+        text.extend(self.work_status(who).map(|status| format!("\n{status}")));
         self.tell(who, text);
     }
 

@@ -83,7 +83,7 @@ impl Game {
 
     /// Moves a player to a room, and stores that.
     pub(super) fn arrive(&mut self, who: &str, to: &str) {
-        self.interrupt_work(who);
+        self.take_work_along(who);
         if let Some(character) = self.character_mut(who) {
             to.clone_into(&mut character.room);
         }

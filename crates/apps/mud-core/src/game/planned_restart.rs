@@ -33,6 +33,7 @@ impl Game {
                 let level = matches!(work, Some(Kind::Solve(_))).then_some(level);
                 let errand = SavedPlayer {
                     work,
+                    progress: work.map(|_| person.progress),
                     problem_steps: level.and_then(|it| it.steps),
                     level: level.map(|it| it.name.clone()),
                     missed: core::mem::take(&mut person.missed),
@@ -107,6 +108,7 @@ impl Game {
             let Some(person) = self.people.get_mut(&who) else {
                 continue;
             };
+            person.progress = errand.progress.unwrap_or_default();
             person.missed = errand.missed;
             person.last_from = errand.last_from;
             person.typed = errand.typed;

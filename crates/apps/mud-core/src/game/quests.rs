@@ -6,8 +6,9 @@ use crate::game::Game;
 use crate::game::looking::capital;
 use crate::game::triggers::Cause;
 use crate::paint::{bad, exit, good, list, person, talk, thing, title};
+use crate::speech::Speech;
 use crate::things::kind_of;
-use crate::words::{around, first, means, normalized};
+use crate::words::{around, first, means};
 use crate::world::{Quest, Step};
 
 /// Quest givers that `quests` suggests at a time.
@@ -176,7 +177,7 @@ impl Game {
 
     /// Handles the effects of a player's speech.
     pub(super) fn said(&mut self, who: &str, text: &str) {
-        let (text, room) = (normalized(text), self.room_of(who));
+        let (text, room) = (Speech::new(text), self.room_of(who));
         self.progress(who, |step| {
             step.at.as_ref().is_none_or(|at| *at == room)
                 && step.say.as_ref().is_some_and(|words| text.contains(words))

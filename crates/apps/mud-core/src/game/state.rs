@@ -52,6 +52,16 @@ pub(super) enum Kind {
     Fight(usize),
 }
 
+/// The totals since a player last started to mine or solve.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub(super) struct Progress {
+    pub(super) attempts: u32,
+    /// The coins that were mined.
+    pub(super) found: u64,
+    /// The results of single attempts are no longer shown.
+    pub(super) is_quiet: bool,
+}
+
 /// The purpose of a request in flight.
 #[derive(Clone, Debug)]
 pub(super) enum Pending {
@@ -160,6 +170,8 @@ pub(super) struct Rest {
 #[serde(default)]
 pub(super) struct SavedPlayer {
     pub(super) work: Option<Kind>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) progress: Option<Progress>,
     /// The size of the problem whose solutions [`Kind::Solve`] counts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) problem_steps: Option<u64>,

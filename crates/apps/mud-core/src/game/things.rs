@@ -5,7 +5,7 @@ use crate::game::triggers::Cause;
 use crate::game::{Deal, Game};
 use crate::paint::{bad, coins, exit, list, person, thing};
 use crate::records::{encode, key};
-use crate::words::around;
+use crate::words::{around, is_all, without_particle};
 use crate::world::{Event, Place, Thing};
 
 /// The limit on things that a player carries.
@@ -24,7 +24,7 @@ impl Game {
         more == 0 || self.things.at(&Place::Person(who.to_owned())).count() + more <= CARRIED_MAX
     }
 
-    fn all_at(&self, place: &Place) -> Vec<String> {
+    pub(super) fn all_at(&self, place: &Place) -> Vec<String> {
         let things = self.things.at(place);
         things.map(|(id, _)| id.clone()).collect()
     }
@@ -38,10 +38,14 @@ impl Game {
 
     /// `get`
     pub(crate) fn get(&mut self, who: &str, rest: &str) {
+        if let Some(what) = without_particle(rest, "off") {
+            return self.take_off(who, what);
+        }
+        let rest = without_particle(rest, "up").unwrap_or(rest);
         let here = Place::Room(self.room_of(who));
-        if rest == "all" {
+        if is_all(rest) {
             let all = self.all_at(&here).into_iter();
-            let loose = all.filter(|id| !self.things[id].fixed && !self.things[id].many);
+            let loose = all.filter(|id| !self.things[id].fixed && !self.has_copy(who, id));
             let loose: Vec<String> = loose.collect();
             if loose.is_empty() {
                 return self.tell(who, "There is nothing to take.");
@@ -62,8 +66,30 @@ impl Game {
             None if self.find_thing(rest, &Place::Person(who.to_owned())).is_some() => {
                 self.tell(who, "You have it already.");
             }
+            None if self.is_scenery(who, rest) => self.tell(who, "You can't take that."),
             None => self.tell(who, bad(&format!("There is no {rest} here."))),
         }
+    }
+
+    /// Whether the room's text mentions something that is not a thing which has been taken away.
+    fn is_scenery(&self, who: &str, wanted: &str) -> bool {
+        self.scenery(who, wanted).is_some() && !self.world.belongs_in(&self.room_of(who), wanted)
+    }
+
+    /// Whether a player carries a copy of a thing of which everybody can take one.
+    fn has_copy(&self, who: &str, id: &str) -> bool {
+        self.things[id].many && self.carried_of_kind(who, id).is_some()
+    }
+
+    /// An id for a player's next copy of a thing. Copies that they gave away stay with their new
+    /// owners, and the ids of those that are gone are used again, so records do not pile up.
+    fn free_copy_id(&self, who: &str, kind: &str) -> String {
+        let mut ids = (1_u64..).map(|number| match number {
+            1 => format!("{kind}~{who}"),
+            _ => format!("{kind}~{who}~{number}"),
+        });
+        let is_free = |id: &String| self.things.get(id).is_none_or(|it| it.place == Place::Gone);
+        ids.find(is_free).expect("there are fewer things than numbers")
     }
 
     fn take_thing(&mut self, who: &str, id: &str) {
@@ -78,11 +104,10 @@ impl Game {
             return self.tell(who, bad("You can't carry more."));
         }
         if it.many {
-            // One personal copy per player.
-            let own = format!("{id}~{who}");
-            if self.things.get(&own).is_some_and(|own| own.place != Place::Gone) {
-                return self.tell(who, format!("You have had {name}. Leave some for the others."));
+            if self.has_copy(who, id) {
+                return self.tell(who, format!("You have {name}. Leave some for the others."));
             }
+            let own = self.free_copy_id(who, id);
             let copy = Thing { many: false, place: Place::Person(who.to_owned()), ..it };
             self.things.insert(&own, copy);
             self.put(&own, Place::Person(who.to_owned()));
@@ -99,9 +124,12 @@ impl Game {
         let mine = Place::Person(who.to_owned());
         let ids = match rest {
             "" => return self.tell(who, "What?"),
-            "all" => self.all_at(&mine),
+            _ if is_all(rest) => self.all_at(&mine),
             _ => self.find_thing(rest, &mine).into_iter().collect(),
         };
+        if ids.is_empty() && is_all(rest) {
+            return self.tell(who, "You carry nothing.");
+        }
         if ids.is_empty() {
             return self.tell(who, bad(&format!("You have no {rest}.")));
         }

@@ -2,6 +2,7 @@
 
 use crate::game::Game;
 use crate::paint::{bad, thing};
+use crate::speech::Speech;
 use crate::things::kind_of;
 use crate::world::{Condition, Event, Place, Trigger};
 
@@ -10,13 +11,47 @@ use crate::world::{Condition, Event, Place, Trigger};
 pub(super) enum Cause<'a> {
     /// Using, opening, taking or wearing the thing with this id.
     Handle(Event, &'a str),
+    /// Using the thing with this id on a target.
+    UseOn(&'a str, Target<'a>),
+    /// Putting the thing with this id in or on a target.
+    Put(&'a str, Target<'a>),
     /// Giving a thing to the NPC with this index.
     Give(&'a str, usize),
     Enter,
     /// Arriving by teleport. It cannot teleport again, so triggers cannot loop.
     Teleport,
-    /// Saying this normalized text.
-    Say(&'a str),
+    Say(&'a Speech),
+}
+
+/// What a thing is used on.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Target<'a> {
+    /// A thing of this kind.
+    Thing(&'a str),
+    /// The NPC with this id.
+    Folk(&'a str),
+    Player,
+    /// An exit, or something that only the room's text mentions.
+    Scenery,
+}
+
+impl Target<'_> {
+    /// Whether a `use` trigger answers to a thing of a kind being used on this.
+    fn suits(self, trigger: &Trigger, kind: &str) -> bool {
+        let is = |field: &Option<String>, id: &str| field.as_deref() == Some(id);
+        if !is(&trigger.thing, kind) {
+            // `use oil on lamp` means `use lamp`, if that needs the oil.
+            let mut needed = trigger.take.iter().chain(&trigger.needs.has);
+            return matches!(self, Self::Thing(it) if is(&trigger.thing, it))
+                && (is(&trigger.target, kind) || needed.any(|it| it == kind));
+        }
+        match (self, &trigger.target) {
+            (Self::Thing(id) | Self::Folk(id), Some(target)) => target == id,
+            (Self::Thing(_) | Self::Scenery, None) => true,
+            (Self::Folk(id), None) => is(&trigger.folk, id),
+            (Self::Player, _) | (Self::Scenery, Some(_)) => false,
+        }
+    }
 }
 
 impl Game {
@@ -63,8 +98,25 @@ impl Game {
             return false;
         };
         let is_about = |id: &str| trigger.thing.as_deref() == Some(kind_of(id));
+        let is_present = |id: &String| self.folk_in(&character.room).any(|(_, it)| it.id == *id);
+        let is_near = |id: &String| {
+            let mut lying = self.things.at(&Place::Room(character.room.clone()));
+            lying.any(|(it, _)| it == id)
+                || self.carried_of_kind(who, id).is_some()
+                || is_present(id)
+        };
+        let suits =
+            |id, target: Target<'_>| trigger.on == Event::Use && target.suits(trigger, kind_of(id));
         let is_event = match cause {
-            Cause::Handle(event, id) => trigger.on == event && is_about(id),
+            Cause::Handle(event, id) => {
+                trigger.on == event && is_about(id) && trigger.target.as_ref().is_none_or(is_near)
+            }
+            Cause::UseOn(id, target) => suits(id, target),
+            // A trigger that works anywhere, such as eating the thing, is no way to place it.
+            Cause::Put(id, target) => {
+                let is_local = trigger.room.is_some() || trigger.target.is_some();
+                suits(id, target) && (is_local || !is_about(id))
+            }
             Cause::Give(id, at) => {
                 let is_recipient = trigger.folk.as_ref() == Some(&self.world.folk[at].id);
                 trigger.on == Event::Give && is_about(id) && is_recipient
@@ -73,7 +125,6 @@ impl Game {
             Cause::Teleport => trigger.on == Event::Enter && trigger.teleport.is_none(),
             Cause::Say(text) => trigger.words.as_ref().is_some_and(|it| text.contains(it)),
         };
-        let is_present = |id: &String| self.folk_in(&character.room).any(|(_, it)| it.id == *id);
         is_event
             && trigger.room.as_ref().is_none_or(|room| *room == character.room)
             && trigger.folk.as_ref().is_none_or(is_present)

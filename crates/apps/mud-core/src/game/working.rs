@@ -105,13 +105,17 @@ impl Game {
 
     /// `stop`
     pub(crate) fn stop(&mut self, who: &str, _: &str) {
-        let text = match self.work_of(who) {
+        let work = self.work_of(who);
+        let text = match work {
             Some(Kind::Mine(_)) => self.world.phrases.mine_stop.clone(),
             Some(_) => self.world.phrases.solve_stop.clone(),
             None => "You are doing nothing that could be stopped.".to_owned(),
         };
         self.stop_work(who);
         self.tell(who, text);
+        if matches!(work, Some(Kind::Mine(_))) {
+            self.sum_up_mining(who);
+        }
     }
 
     /// `mine`
@@ -133,10 +137,11 @@ impl Game {
             format!("{start}, {times} times. {} ends it.", exit("stop"))
         };
         self.tell(who, text);
-        self.begin_work(who, Kind::Mine(times));
+        self.start_work(who, Kind::Mine(times));
     }
 
     fn mine_once(&mut self, who: &str, left: u32) {
+        self.count_attempt(who);
         let power = self.power_of(who);
         match self.world.rules.mine(&mut self.prng, power) {
             Some(found) => {
@@ -144,17 +149,16 @@ impl Game {
                 let deal = Deal::Earn(who.to_owned(), found);
                 self.ask(Pending::Mined(who.to_owned(), found), deal, Vec::new());
             }
-            None => self.tell(who, self.world.phrases.mine_nothing.clone()),
+            None => self.tell_attempt(who, self.world.phrases.mine_nothing.clone()),
         }
         if left > 1 {
-            self.begin_work(who, Kind::Mine(left - 1));
-        } else {
-            self.stop_work(who);
+            return self.begin_work(who, Kind::Mine(left - 1));
         }
-    }
-
-    pub(super) fn mined(&mut self, who: &str, found: u64, balance: u64) {
-        self.tell(who, format!("You find {}. You have {}.", coins(found), coins(balance)));
+        self.stop_work(who);
+        if self.is_quiet(who) {
+            self.tell(who, self.world.phrases.mine_stop.clone());
+            self.sum_up_mining(who);
+        }
     }
 
     /// `shop`
@@ -275,18 +279,20 @@ impl Game {
 
     /// `solve`
     pub(crate) fn solve(&mut self, who: &str, _: &str) {
-        if self.is_solving(who) {
-            return self.tell(who, format!("You are at it. {} gives it up.", exit("stop")));
-        }
-        if let Some(at) = self.fight_in(&self.room_of(who)) {
+        if let Some(at) = self.fight_in(&self.room_of(who))
+            && self.work_of(who) != Some(Kind::Fight(at))
+        {
             self.join_fight(who, at);
             self.set_prompt(who, "(solving) > ");
-            return self.begin_work(who, Kind::Fight(at));
+            return self.start_work(who, Kind::Fight(at));
+        }
+        if self.is_solving(who) {
+            return self.tell(who, format!("You are at it. {} gives it up.", exit("stop")));
         }
         if self.level_of(who).steps.is_none() {
             return self.tell(who, self.world.phrases.finished.clone());
         }
-        self.begin_work(who, Kind::Read);
+        self.start_work(who, Kind::Read);
         self.ask_problem(who, 0);
     }
 
@@ -304,13 +310,14 @@ impl Game {
     }
 
     fn solve_once(&mut self, who: &str, since: u64) {
+        self.count_attempt(who);
         match self.attempt(who) {
             Attempt::Works => {
                 let left = self.people.get(who).map_or(0, |it| it.problem_left);
                 // Continues in `worked`.
                 return self.ask_problem(who, self.power_of(who).min(left.max(1)));
             }
-            Attempt::Fails => self.tell(who, self.world.phrases.solve_fail.clone()),
+            Attempt::Fails => self.tell_attempt(who, self.world.phrases.solve_fail.clone()),
             Attempt::Burns(index) => {
                 let Some(player) = self.people.get_mut(who) else {
                     return;
@@ -359,7 +366,7 @@ impl Game {
             Some(Kind::Solve(since)) if solved > since => self.advance(who, rank),
             Some(Kind::Solve(since)) => {
                 let unit = if steps == 1 { "step" } else { "steps" };
-                self.tell(
+                self.tell_attempt(
                     who,
                     format!("You get {} {unit} further. {left} are left.", number(steps)),
                 );

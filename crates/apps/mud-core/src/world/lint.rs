@@ -55,6 +55,16 @@ impl World {
                 }
             }
         }
+        for lock in &self.locks {
+            let keys = lock.needs.has.iter().chain(&lock.needs.wears);
+            for id in keys.filter(|id| reach.things.contains(id) && !self.is_unlimited(id)) {
+                problems.push(format!(
+                    "lock of room `{}` can stay shut for good: thing `{id}` needs `many = true`, \
+                     or a trigger without `once` that gives it",
+                    lock.room
+                ));
+            }
+        }
         for (number, trigger) in (1..).zip(&self.triggers) {
             if !reach.fires(trigger) {
                 problems.push(format!("trigger {number} can never fire"));
@@ -76,6 +86,16 @@ impl World {
     fn is_renewable(&self, id: &String) -> bool {
         self.thing(id).is_some_and(|it| it.many || it.respawn_minutes > 0)
             || self.triggers.iter().any(|it| it.give.contains(id))
+    }
+
+    /// Whether a player who has lost a thing can get another, whatever other players do.
+    fn is_unlimited(&self, id: &String) -> bool {
+        let repeats = |it: &Trigger| {
+            let is_cleared = |flag| self.triggers.iter().any(|it| it.clear.contains(flag));
+            it.once.as_ref().is_none_or(is_cleared)
+        };
+        self.thing(id).is_some_and(|it| it.many)
+            || self.triggers.iter().any(|it| it.give.contains(id) && repeats(it))
     }
 }
 
@@ -151,18 +171,18 @@ impl<'a> Reach<'a> {
 
     fn fires(&self, trigger: &Trigger) -> bool {
         let room = trigger.room.as_ref();
-        let is_at_hand = |id: &String| {
+        let lies = |id: &String| {
             let lies = self.world.thing(id).and_then(|thing| thing.room.as_ref());
-            let lies = lies
-                .is_some_and(|it| self.rooms.contains(it) && room.is_none_or(|room| room == it));
-            match trigger.on {
-                Event::Use | Event::Open => lies || self.things.contains(id),
-                Event::Wear => self.wears(id),
-                _ => self.things.contains(id),
-            }
+            lies.is_some_and(|it| self.rooms.contains(it) && room.is_none_or(|room| room == it))
+        };
+        let is_at_hand = |id: &String| match trigger.on {
+            Event::Use | Event::Open => lies(id) || self.things.contains(id),
+            Event::Wear => self.wears(id),
+            _ => self.things.contains(id),
         };
         room.is_none_or(|room| self.rooms.contains(room))
             && trigger.thing.as_ref().is_none_or(is_at_hand)
+            && trigger.target.as_ref().is_none_or(|id| is_at_hand(id) || self.finds(id, room))
             && trigger.folk.as_ref().is_none_or(|id| self.finds(id, room))
             && trigger.take.iter().all(|id| self.things.contains(id))
             && self.meets(&trigger.needs)

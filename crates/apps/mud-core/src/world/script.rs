@@ -49,12 +49,14 @@ pub(crate) enum Event {
     Say,
 }
 
-/// A reaction to an event. `thing`, `room`, `folk` and `words` narrow down which events match.
+/// A reaction to an event. `thing`, `target`, `room`, `folk` and `words` select the events.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Trigger {
     pub(crate) on: Event,
     pub(crate) thing: Option<String>,
+    /// The thing or NPC that `thing` is used on.
+    pub(crate) target: Option<String>,
     pub(crate) room: Option<String>,
     /// The recipient of a gift; for other events, an NPC that must be in the room.
     pub(crate) folk: Option<String>,
@@ -97,6 +99,9 @@ impl Trigger {
         }
         if (self.on == Event::Say) != self.words.as_ref().is_some_and(|it| !it.is_empty()) {
             return Err("`say` needs `words`, and other events take none");
+        }
+        if self.on != Event::Use && self.target.is_some() {
+            return Err("only `use` takes a `target`");
         }
         if self.on == Event::Give && self.folk.is_none() {
             return Err("`give` needs `folk`");

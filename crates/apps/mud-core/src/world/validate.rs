@@ -158,6 +158,12 @@ impl Validator<'_> {
         let things = trigger.thing.iter().chain(&trigger.give);
         self.things.resolve(at, things.chain(&trigger.take))?;
         self.folk.resolve(at, &trigger.folk)?;
+        if let Some(id) = trigger.target.as_deref()
+            && !self.things.ids.contains(id)
+            && !self.folk.ids.contains(id)
+        {
+            return Err(format!("{at}: there is no thing or folk `{id}`"));
+        }
         self.condition(at, &trigger.needs)
     }
 

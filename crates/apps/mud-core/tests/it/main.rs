@@ -6,11 +6,14 @@ mod answers;
 mod balance;
 mod careers;
 mod crowd;
+mod dead_ends;
 mod limits;
 mod names;
+mod parser;
 mod partitions;
 mod players;
 mod programs;
+mod quiet_work;
 mod stage;
 mod worlds;
 
