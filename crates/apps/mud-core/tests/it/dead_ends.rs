@@ -247,6 +247,26 @@ fn every_quest_can_be_finished_after_random_gifts_sales_and_losses() {
 }
 
 #[test]
+fn using_a_gift_does_not_skip_the_flag_for_earning_it() {
+    let mut bots = Bots::new(World::GATES);
+    for (who, room, line, answer) in [
+        ("ann", "campus-boathouse", "get net", "You take"),
+        ("ann", "campus-pond", "use net", "You get a brass gear"),
+        ("ann", "town-pub", "say keyboard", "You get a thick lens"),
+        ("bob", "town-pub", "look", "Ann"),
+        ("ann", "town-pub", "give gear to bob", "You give"),
+        ("ann", "town-pub", "give lens to bob", "You give"),
+        ("bob", "campus-clock", "put gear in clockwork", "The gear slides"),
+        ("bob", "roof-dome", "use lens on telescope", "You fit the lens"),
+    ] {
+        assert!(bots.walk(who, room));
+        let seen = bots.types(who, line);
+        assert!(seen.contains(answer), "{line}: {seen}");
+    }
+    bots.finish("bob", "gear and lens");
+}
+
+#[test]
 fn a_copy_that_was_given_away_is_replaced_and_stays_with_its_new_owner() {
     let mut stage = ann_and_bob_in(INN);
     play(&mut stage, "ann", "get candle;give candle to bob");
