@@ -10,11 +10,15 @@ use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
 use cli_base::error::Hint;
 use cli_base::note;
+use market::client::OfficeClient;
+use market::import::pictures::{self, Folders};
 use market::import::{Report, is_outage};
 use market::show::plain;
 use market_core::Moment;
-use market_core::import::{Mapping, Options, export, plan};
+use market_core::import::{Mapping, Options, Plan, check_file_type, export, plan, plan_update};
+use market_core::stock;
 use market_proto::v1::{CategoriesRequest, OrdersRequest};
+use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::place::PlaceArgs;
@@ -32,12 +36,15 @@ pub(super) struct ImportArgs {
     /// Use the column with this heading, such as `price=Preis`; an empty heading ignores the column. Repeatable
     #[arg(long, value_name = "COLUMN=HEADING")]
     column: Vec<Mapping>,
-    /// The stock of new items whose row has none [default: 0, sold out]
+    /// The stock of new items whose row has none [default: not counted if the table says so, else sold out]
     #[arg(long, value_name = "N")]
     quantity: Option<u32>,
     /// Add the table's categories to the shop, instead of listing their items under Others
     #[arg(long)]
     create_categories: bool,
+    /// The folder with the pictures that the table names, or that are named after SKUs [default: `pictures`, `images` or `photos` beside the table]
+    #[arg(long, value_name = "DIR")]
+    pictures: Option<PathBuf>,
     /// A CSV or JSON table with a name or SKU column, and a price or quantity column; `-` for standard input
     file: PathBuf,
 }
@@ -70,7 +77,7 @@ pub(super) struct OrdersArgs {
     seller: Option<String>,
 }
 
-pub(super) async fn import(args: ImportArgs) -> Result<ExitCode> {
+async fn read_table(args: &ImportArgs, office: &OfficeClient<Channel>) -> Result<Plan> {
     let name = args.file.display().to_string();
     let mut bytes = Vec::new();
     if name == "-" {
@@ -78,22 +85,35 @@ pub(super) async fn import(args: ImportArgs) -> Result<ExitCode> {
     } else {
         bytes = std::fs::read(&args.file).with_context(|| name.clone())?;
     }
+    check_file_type(&bytes).with_context(|| name.clone())?;
     let (text, guessed) = io_formats::encoding::decode(&bytes);
     if let Some(page) = guessed {
         note!("note: {name} is read as {page}: if characters are wrong, save it as UTF-8");
     }
-    let mut office = args.office.office()?;
-    let categories = office.categories(CategoriesRequest {}).await;
+    let categories = office.clone().categories(CategoriesRequest {}).await;
     let categories = categories.map_err(|status| explained(status, &args.office))?;
     let options = Options {
         categories: categories.into_inner().names,
         creates_categories: args.create_categories,
-        seller: args.seller,
-        mappings: args.column,
+        seller: args.seller.clone(),
+        mappings: args.column.clone(),
         default_quantity: args.quantity.map(i64::from),
         now: Moment::default().after(UNIX_EPOCH.elapsed()?),
     };
     let plan = plan(&text, &options).with_context(|| name.clone())?;
+    if !plan.entries.iter().any(|(row, _)| row.has_identity()) {
+        return Ok(plan);
+    }
+    let known = market::import::known(office, &args.seller).await;
+    let known = known.map_err(|status| explained(status, &args.office))?;
+    plan_update(&text, &options, &known).context(name)
+}
+
+pub(super) async fn import(args: ImportArgs) -> Result<ExitCode> {
+    let (name, office) = (args.file.display().to_string(), args.office.office()?);
+    let plan = read_table(&args, &office).await?;
+    let beside = args.file.parent().filter(|_| name != "-");
+    let folders = Folders::open(beside, args.pictures.as_deref())?;
     for note in &plan.notes {
         note!("note: {}", plain(note));
     }
@@ -102,7 +122,7 @@ pub(super) async fn import(args: ImportArgs) -> Result<ExitCode> {
         0 => String::new(),
         count => format!(", {count} skipped"),
     };
-    let report = market::import::run(&office, &options.seller, plan, args.dry_run).await;
+    let report = market::import::run(&office, &args.seller, plan, args.dry_run).await;
     let report = report.map_err(|status| match is_outage(&status) && !args.dry_run {
         true => interrupted(status, &args.office),
         false => explained(status, &args.office),
@@ -119,7 +139,26 @@ pub(super) async fn import(args: ImportArgs) -> Result<ExitCode> {
     for (_, reason) in &report.refused {
         note!("{name}, {}", plain(reason));
     }
-    Ok(ExitCode::from(u8::from(refused > 0)))
+    let found = folders.find(&report);
+    for note in &found.notes {
+        note!("note: {}", plain(note));
+    }
+    let count = found.count();
+    let mut failures = Vec::new();
+    if !args.dry_run {
+        let uploaded = pictures::upload(&office, &args.seller, found).await;
+        failures = uploaded.map_err(|status| match is_outage(&status) {
+            true => interrupted(status, &args.office),
+            false => explained(status, &args.office),
+        })?;
+    }
+    if count > 0 {
+        writeln!(output, "pictures: {count} found, {} refused", failures.len())?;
+    }
+    for reason in &failures {
+        note!("{name}, {}", plain(reason));
+    }
+    Ok(ExitCode::from(u8::from(refused + failures.len() > 0)))
 }
 
 fn preview(output: &mut impl std::io::Write, report: &Report) -> Result<()> {
@@ -133,13 +172,13 @@ fn preview(output: &mut impl std::io::Write, report: &Report) -> Result<()> {
         let labels = label("variant", &goods.option) + &label("SKU", &goods.sku);
         writeln!(
             output,
-            "{}: {action} {:?}{labels}, {}, {} {}, {} in stock",
+            "{}: {action} {:?}{labels}, {}, {} {}, {}",
             row.name(),
             goods.name,
             goods.category,
             goods.price,
             goods.currency,
-            goods.quantity
+            stock::describe(goods.quantity, "in stock")
         )?;
     }
     Ok(())

@@ -16,6 +16,7 @@ use crate::listing::Listing;
 use crate::notice::{Inbox, News, Notice};
 use crate::order::{Line, Order, OrderId, PartState, Pay};
 use crate::snapshot::{KINDS, View};
+use crate::stock::{is_counted, units};
 use crate::wish::{Rated, Wish, WishPage, Wishers};
 use crate::{Moment, Party, Refusal};
 
@@ -176,7 +177,14 @@ impl Audit {
             What::Listed | What::Updated | What::Withdrawn => {
                 self.goods(entry.item).listed += entry.by;
             }
-            What::Sold | What::Returned => self.goods(entry.item).sold -= entry.by,
+            What::Sold | What::Returned => {
+                let goods = self.goods(entry.item);
+                goods.sold -= entry.by;
+                if !is_counted(entry.left) {
+                    // Uncounted units are listed as they are sold.
+                    goods.listed -= entry.by;
+                }
+            }
             What::Paid | What::Refunded => {}
         }
         let Some(order) = &entry.order else {
@@ -213,7 +221,7 @@ impl Audit {
         for (id, goods) in &self.goods {
             report.listed += goods.listed;
             report.sold += goods.sold;
-            report.stock += goods.shelf.as_ref().map_or(0, |shelf| shelf.stock);
+            report.stock += goods.shelf.as_ref().map_or(0, |shelf| units(shelf.stock));
             check_goods(*id, goods, now, &mut findings);
         }
         let last = self.goods.last_key_value().map_or(0, |(id, _)| *id);
@@ -385,7 +393,7 @@ fn check_goods(id: u64, goods: &Goods, now: Moment, findings: &mut Vec<String>) 
         return;
     };
     let sum = goods.listed - goods.sold;
-    if shelf.stock != sum {
+    if units(shelf.stock) != sum {
         let stock = shelf.stock;
         findings.push(format!("item {id} has a stock of {stock}, its movements sum up to {sum}"));
     }

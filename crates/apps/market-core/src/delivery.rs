@@ -179,7 +179,7 @@ pub(crate) fn restock(
 ) -> Result<Option<FanId>, Halt> {
     let mut shelf = shelf(draft, line.item)?;
     let was_empty = shelf.free(draft.now()) == 0;
-    shelf.stock += units;
+    shelf.stock = crate::stock::moved(shelf.stock, units);
     let left = shelf.free(draft.now());
     let moved = (units, shelf.stock);
     note(draft, What::Returned, line, moved, buyer, order);

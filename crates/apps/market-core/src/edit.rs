@@ -10,7 +10,7 @@ use core::str::FromStr;
 use sha2::{Digest as _, Sha256};
 
 use crate::draft::{Draft, Halt};
-use crate::goods::{Change, Goods, Item, check_quantity, own_item, shelf, update};
+use crate::goods::{Change, Goods, Item, check_stock, own_item, shelf, update};
 use crate::wish::FanId;
 use crate::{Party, Refusal};
 
@@ -129,7 +129,10 @@ pub(crate) fn merge(
         format!("the category is now {}", current.category.name()),
         "the description was edited".to_owned(),
         format!("the price is now {}", current.price),
-        format!("the stock is now {}", current.quantity),
+        match crate::stock::is_counted(current.quantity) {
+            true => format!("the stock is now {}", current.quantity),
+            false => "the stock is no longer counted".to_owned(),
+        },
     ];
     // Equal quantities still conflict: a seller who removes one unit of 5 while another one is
     // sold has 3 left, not 4.
@@ -152,6 +155,6 @@ pub(crate) fn merge(
 pub(crate) fn checked_or_sold_out(goods: &Goods) -> Result<Goods, Refusal> {
     let one = Goods { quantity: 1, ..goods.clone() };
     let checked = one.checked()?;
-    check_quantity(goods.quantity, 0)?;
+    check_stock(goods.quantity, 0)?;
     Ok(Goods { quantity: goods.quantity, ..checked })
 }

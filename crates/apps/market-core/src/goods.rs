@@ -11,6 +11,7 @@ use crate::limits::{
 };
 use crate::reserved::{Reserved, put_shelf};
 pub(crate) use crate::text::normal_name;
+use crate::stock::{UNCOUNTED, is_counted, moved, units};
 use crate::wish::{Fan, FanId, Wishers};
 use crate::{Moment, Money, Party, Refusal};
 
@@ -117,7 +118,8 @@ pub struct Hold {
 /// An item's stock and reservations.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Shelf {
-    /// The unsold units: the sum of the ledger's movements. Never negative.
+    /// The unsold units: the sum of the ledger's movements. Never negative. 10^15 means that
+    /// the stock is not counted.
     pub stock: i64,
     /// The reservations, including expired ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -136,6 +138,9 @@ impl Shelf {
     /// The units available to a holder: the stock minus others' reservations.
     #[must_use]
     pub fn free_for(&self, holder: &str, now: Moment) -> i64 {
+        if !is_counted(self.stock) {
+            return UNCOUNTED;
+        }
         let others = self.holds.iter();
         let others = others.filter(|hold| hold.until > now && *hold.by != *holder);
         (self.stock - others.map(|hold| hold.quantity).sum::<i64>()).max(0)
@@ -188,7 +193,7 @@ impl Shelf {
             hold.quantity = (hold.quantity - quantity).max(0);
         }
         self.holds.retain(|hold| hold.until > now && hold.quantity > 0);
-        self.stock -= quantity;
+        self.stock = moved(self.stock, -quantity);
         Ok(())
     }
 }
@@ -296,7 +301,7 @@ impl Goods {
             }
         }
         check_price(self.price)?;
-        check_quantity(self.quantity, 1)?;
+        check_stock(self.quantity, 1)?;
         Ok(self)
     }
 }
@@ -310,6 +315,11 @@ fn check_price(price: Money) -> Result<(), Refusal> {
         return Err(Refusal::invalid(format!("a price must be at most {most}")));
     }
     Ok(())
+}
+
+/// As [`check_quantity`], but allows goods without counted stock.
+pub(crate) fn check_stock(stock: i64, least: i64) -> Result<(), Refusal> {
+    if stock == UNCOUNTED { Ok(()) } else { check_quantity(stock, least) }
 }
 
 pub(crate) fn check_quantity(quantity: i64, least: i64) -> Result<(), Refusal> {
@@ -350,7 +360,7 @@ fn list(draft: &mut Draft<'_>, seller: &Party, goods: Goods) -> Result<u64, Halt
         added: draft.now(),
         gone: false,
     };
-    note(draft, What::Listed, &item, goods.quantity, goods.quantity);
+    note(draft, What::Listed, &item, units(goods.quantity), goods.quantity);
     save(draft, item)?;
     Ok(id)
 }
@@ -413,13 +423,13 @@ pub fn update(
     let (was, free_before) = (item.price, shelf.free(draft.now()));
     let goods = checked_or_sold_out(&change.applied_to(fields_of(&item, shelf.stock)))?;
     let quantity = goods.quantity;
-    let by = quantity - shelf.stock;
+    let (by, is_changed) = (units(quantity) - units(shelf.stock), quantity != shelf.stock);
     shelf.set(quantity, draft.now());
     item.name = goods.name.into();
     item.category = goods.category;
     item.description = goods.description.into();
     item.price = goods.price;
-    if by != 0 || item.price != was {
+    if is_changed || item.price != was {
         note(draft, What::Updated, &item, by, quantity);
     }
     let free = shelf.free(draft.now());
@@ -448,7 +458,7 @@ pub fn withdraw(draft: &mut Draft<'_>, seller: &Party, id: u64) -> Result<Option
     if seller.address().is_none() {
         crate::picture::clear(draft, id)?;
     }
-    note(draft, What::Withdrawn, &item, -stock, 0);
+    note(draft, What::Withdrawn, &item, -units(stock), 0);
     let fan = Fan { was: item.price, price: item.price, left: 0, back: false, gone: true, page: 0 };
     draft.put(&id, Shelf::default());
     let edit = save(draft, item)?;

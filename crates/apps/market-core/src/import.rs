@@ -2,14 +2,17 @@
 //!
 //! The client [`plan`]s a table: each row becomes an [`Entry`], is skipped with a note, or is
 //! refused with its line and column. The server then runs [`apply()`] for each entry, which finds the
-//! seller's item by SKU or name. Every guess is reported in a note, and a field that the table
+//! seller's item by handle, SKU or name. Every guess is reported in a note, and a field that the table
 //! lacks keeps its value.
 
 mod apply;
+mod availability;
 mod cells;
 mod columns;
 mod entries;
 pub mod export;
+mod identity;
+mod pictures;
 mod table;
 
 use thiserror::Error;
@@ -17,7 +20,13 @@ use thiserror::Error;
 pub use self::apply::{Applied, Target, apply, apply_checked};
 pub use self::columns::{Column, Mapping};
 pub use self::entries::plan;
+#[doc(hidden)]
+pub use self::entries::plan_update;
+#[doc(hidden)]
+pub use self::identity::{Handle, Known};
 pub use self::table::Row;
+#[doc(hidden)]
+pub use self::table::check_file_type;
 use crate::edit::checked_or_sold_out;
 use crate::goods::{Category, Change, Goods, normal_name};
 use crate::{Currency, Moment, Money, Refusal};
@@ -58,7 +67,7 @@ pub struct Entry {
     pub price: Option<String>,
     /// The currency code that the row gives for the price.
     pub currency: Option<String>,
-    /// The stock.
+    /// The stock; 10^15 if it is not counted.
     pub quantity: Option<i64>,
     /// The stock of a new item if `quantity` is `None`.
     pub default_quantity: i64,
@@ -116,6 +125,13 @@ impl Entry {
     pub fn stored_name(&self) -> String {
         normal_name(&self.name)
     }
+}
+
+/// The form in which the names of sellers and files are compared. Internal.
+#[doc(hidden)]
+#[must_use]
+pub fn comparable(name: &str) -> String {
+    normal_name(name).to_lowercase()
 }
 
 /// Returns the item that results from an entry, and the change that turns `existing` into it.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::draft::read_lines;
 use crate::key::Key;
 use crate::order::OrderId;
-use crate::{Moment, Money, Party, Refusal};
+use crate::{Moment, Money, Party, Refusal, stock};
 
 /// The key prefix of the markers for the hours that have ledger entries.
 pub const HOURS: &str = "market/{hour}/";
@@ -116,29 +116,27 @@ impl Entry {
 
 impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { at, item, name, left, money, who, .. } = self;
+        let Self { at, item, name, money, who, .. } = self;
+        let left = stock::describe(self.left, "left");
         let units = self.by.unsigned_abs();
         write!(f, "{at}  ")?;
         match self.what {
+            What::Listed if !stock::is_counted(self.left) => {
+                write!(f, "listed     {name} (item {item}) by {who} at {money}, {left}")?;
+            }
             What::Listed => {
                 write!(f, "listed     {units} x {name} (item {item}) by {who} at {money}")?;
             }
             What::Updated => {
                 let by = self.by;
-                write!(
-                    f,
-                    "updated    {name} (item {item}) by {who}: {by:+}, {left} left at {money}"
-                )?;
+                write!(f, "updated    {name} (item {item}) by {who}: {by:+}, {left} at {money}")?;
             }
             What::Withdrawn => write!(f, "withdrawn  {units} x {name} (item {item}) by {who}")?,
             What::Sold => {
-                write!(
-                    f,
-                    "sold       {units} x {name} (item {item}) to {who} at {money}, {left} left"
-                )?;
+                write!(f, "sold       {units} x {name} (item {item}) to {who} at {money}, {left}")?;
             }
             What::Returned => {
-                write!(f, "returned   {units} x {name} (item {item}) from {who}, {left} left")?;
+                write!(f, "returned   {units} x {name} (item {item}) from {who}, {left}")?;
             }
             What::Paid => write!(f, "paid       {money} by {who}")?,
             What::Refunded => write!(f, "refunded   {money} to {who}")?,

@@ -67,6 +67,8 @@ pub mod seller;
 pub mod settings;
 pub mod shipping;
 pub mod snapshot;
+#[doc(hidden)]
+pub mod stock;
 pub mod stripe;
 mod text;
 pub mod wish;

@@ -9,8 +9,9 @@ use kv::accounts::PeopleError;
 use listen::grpc::Peer;
 use market_core::edit::fields_of;
 use market_core::goods::{Catalogue as Count, Goods, Shelf};
-use market_core::import::{self, Fault};
+use market_core::import::{self, Column, Fault, Handle};
 use market_core::journal::Entry;
+use market_core::limits::NOTE_CHARS_MAX;
 use market_core::listing::Listing;
 use market_core::report::{Filter, HEADER};
 use market_core::settings::Settings;
@@ -21,10 +22,11 @@ use tokio::sync::{Mutex, mpsc};
 use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use crate::accounts::{ADMIN, SELLER, check_password, party_of};
 use crate::audit::audit;
+use crate::pictures::convert::FILE_BYTES_MAX;
 use crate::records::Records;
 use crate::shop::Shop;
 use crate::show::plain;
@@ -78,6 +80,7 @@ fn as_message(seller: &Party, goods: Goods, listing: &Listing, category: &str) -
         currency: goods.price.currency.into(),
         option: listing.option.to_string(),
         sku: listing.sku.to_string(),
+        ..pb::Goods::default()
     }
 }
 
@@ -155,6 +158,11 @@ impl AdminService {
         let (shop, is_dry_run) = (&self.site.shop, asked.dry_run);
         let seller = self.seller(&asked.seller, is_dry_run).await?;
         let creates_category = asked.create_category;
+        let (handle, item) = (Handle(asked.handle.as_str().into()), asked.item_id);
+        if handle.0.chars().count() > NOTE_CHARS_MAX {
+            let why = format!("a handle has at most {NOTE_CHARS_MAX} characters");
+            return Err(Fault::invalid(Column::Handle, why));
+        }
         let entry = as_entry(asked);
         let [lock, ..] = self.hasher.hash_one(entry.stored_name()).to_le_bytes();
         let naming = match entry.name.is_empty() {
@@ -162,6 +170,11 @@ impl AdminService {
             false => Some(self.naming[usize::from(lock)].lock().await),
         };
         let mut named = shop.catalogue.named(&seller, &entry.stored_name()).await?;
+        // Its handle identifies the item, so the row may change both its name and its SKU.
+        let is_identified = item != 0 && (named.is_empty() || named.contains(&item));
+        if is_identified {
+            named = vec![item];
+        }
         let has_sku = entry.sku.as_deref().is_some_and(|sku| !sku.is_empty());
         let has_variants =
             named.is_empty() && shop.catalogue.has_variants(&seller, &entry.stored_name());
@@ -179,9 +192,18 @@ impl AdminService {
             creates_category,
             is_dry_run,
         };
-        let rule = move |draft: &mut Draft<'_>| match ambiguity {
-            Ambiguity::Refuse => import::apply_checked(draft, &entry, &target, has_variants),
-            Ambiguity::UpdateNewest => import::apply(draft, &entry, &target),
+        let rule = move |draft: &mut Draft<'_>| {
+            let outcome = match ambiguity == Ambiguity::Refuse && !is_identified {
+                true => import::apply_checked(draft, &entry, &target, has_variants)?,
+                false => import::apply(draft, &entry, &target)?,
+            };
+            if let Ok(done) = &outcome
+                && !is_dry_run
+                && !handle.0.is_empty()
+            {
+                handle.clone().store(draft, done.id, done.is_new)?;
+            }
+            Ok(outcome)
         };
         let done = shop.counter.run(rule).await??;
         drop(naming);
@@ -213,14 +235,22 @@ async fn items(
     let ids: Vec<u64> = (1..=count.items).collect();
     for ids in ids.chunks(TOGETHER) {
         let shelves = records.many::<Shelf>(ids.iter().map(Shelf::key).collect());
-        let (items, shelves) = tokio::try_join!(shop.catalogue.load(ids), shelves)?;
+        let handles = records.many::<Handle>(ids.iter().map(Handle::key).collect());
+        let (items, shelves, handles) =
+            tokio::try_join!(shop.catalogue.load(ids), shelves, handles)?;
+        let handles: HashMap<_, _> = handles.into_iter().collect();
         let shelves: HashMap<_, _> = shelves.into_iter().collect();
         for (item, listing) in items.into_iter().filter(|(item, _)| !item.gone) {
             let shelf = shelves.get(&Shelf::key(&item.id));
             let goods = fields_of(&item, shelf.map_or(0, |shelf| shelf.stock));
             let listing = listing.unwrap_or_default();
             let category = settings.categories.name(listing.category_of(&item));
-            let goods = as_message(&item.seller, goods, &listing, category);
+            let handle = handles.get(&Handle::key(&item.id)).map(|it| it.0.to_string());
+            let goods = pb::Goods {
+                item_id: item.id,
+                handle: handle.unwrap_or_default(),
+                ..as_message(&item.seller, goods, &listing, category)
+            };
             if sender.send(Ok(goods)).await.is_err() {
                 return Ok(());
             }
@@ -279,6 +309,28 @@ impl Service for AdminService {
         is_from_here(&request)?;
         let done = self.import_row(request.into_inner(), Ambiguity::Refuse).await;
         done.map(Response::new).map_err(refused)
+    }
+
+    async fn add_picture(
+        &self,
+        request: Request<Streaming<pb::PicturePiece>>,
+    ) -> Result<Response<pb::AddPictureReply>, Status> {
+        is_from_here(&request)?;
+        let mut pieces = request.into_inner();
+        let mut whole = pieces.message().await?.unwrap_or_default();
+        while let Some(piece) = pieces.message().await? {
+            if whole.data.len() + piece.data.len() > FILE_BYTES_MAX {
+                let why = format!("a file has at most {} MiB", FILE_BYTES_MAX >> 20);
+                return Err(Status::failed_precondition(why));
+            }
+            whole.data.extend(piece.data);
+        }
+        let added = async {
+            let (seller, _) = self.account(&whole.seller).await?;
+            self.site.add_upload(&seller, whole.item_id, whole.data).await
+        };
+        added.await.map_err(|refusal| refused(refusal.into()))?;
+        Ok(Response::new(pb::AddPictureReply {}))
     }
 
     type ItemsStream = Pin<Box<dyn Stream<Item = Result<pb::Goods, Status>> + Send>>;

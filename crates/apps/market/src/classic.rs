@@ -74,7 +74,7 @@ fn item(item: &goods::Item, left: i64, price: Money) -> pb::Item {
         product_name: item.name.to_string(),
         category: category_number(item.category).into(),
         description: item.description.to_string(),
-        quantity: left,
+        quantity: left.min(market_core::limits::QUANTITY_MAX),
         price_cents: price.minor,
         seller_address: item.seller.name().to_owned(),
         rating: item.rating.average(),

@@ -1,12 +1,15 @@
 //! The client side of `market import` and `market export`; the rules are in
 //! [`market_core::import`].
 
+#[doc(hidden)]
+pub mod pictures;
+
 use std::collections::{HashMap, HashSet};
 use std::error::Error as _;
 
 use market_core::import::export::Exported;
-use market_core::import::{Entry, Plan, Row};
-use market_proto::v1::{ImportReply, ImportRequest, ItemsRequest};
+use market_core::import::{Entry, Known, Plan, Row, comparable};
+use market_proto::v1::{Goods, ImportReply, ImportRequest, ItemsRequest};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
@@ -121,7 +124,7 @@ async fn import_product(
 ) -> Replies {
     let mut replies = Vec::new();
     for (row, entry) in variants {
-        let reply = office.import(request(template.clone(), entry)).await;
+        let reply = office.import(request(template.clone(), &row, entry)).await;
         replies.push((row, reply.map(Response::into_inner)));
     }
     replies
@@ -149,7 +152,7 @@ fn is_fatal(status: &Status) -> bool {
     matches!(status.code(), Code::NotFound | Code::Unimplemented | Code::PermissionDenied)
 }
 
-fn request(template: ImportRequest, entry: Entry) -> ImportRequest {
+fn request(template: ImportRequest, row: &Row, entry: Entry) -> ImportRequest {
     let built_in = entry.category.map(|it| it.name().to_owned());
     ImportRequest {
         name: entry.name,
@@ -161,8 +164,28 @@ fn request(template: ImportRequest, entry: Entry) -> ImportRequest {
         currency: entry.currency,
         quantity: entry.quantity,
         default_quantity: entry.default_quantity,
+        handle: row.handle().unwrap_or_default().to_owned(),
+        item_id: row.item().unwrap_or(0),
         ..template
     }
+}
+
+/// Fetches a seller's items, for [`market_core::import::plan_update`]. Internal.
+///
+/// # Errors
+///
+/// As [`export`].
+#[doc(hidden)]
+pub async fn known(office: &OfficeClient<Channel>, seller: &str) -> Result<Vec<Known>, Status> {
+    let mut stream = office.clone().items(ItemsRequest {}).await?.into_inner();
+    let mut items = Vec::new();
+    while let Some(goods) = stream.message().await? {
+        let Goods { item_id: id, name, option, sku, handle, .. } = goods;
+        if comparable(&goods.seller) == comparable(seller) {
+            items.push(Known { id, name, option, sku, handle });
+        }
+    }
+    Ok(items)
 }
 
 /// Fetches every item that is on sale.

@@ -42,6 +42,34 @@ pub(super) fn quantity(text: &str) -> Result<i64, String> {
     number.ok_or_else(refuse)
 }
 
+/// Removes the zero fraction that a spreadsheet or a data frame adds to an id or a flag: `-1.0`.
+pub(super) fn whole(text: &str) -> &str {
+    match text.split_once(['.', ',']) {
+        Some((number, "0" | "00")) if number.parse::<i64>().is_ok() => number,
+        _ => text,
+    }
+}
+
+/// The digits of a negative number, in any of a spreadsheet's formats: `-1`, `1-` or `(1)`.
+pub(super) fn negated(text: &str) -> Option<&str> {
+    let signed =
+        text.strip_prefix(['-', '\u{2212}', '\u{2013}']).or_else(|| text.strip_suffix('-'));
+    signed.or_else(|| text.strip_prefix('(')?.strip_suffix(')'))
+}
+
+/// Removes control characters, which are invisible and which the shop refuses. Those that separate
+/// words become line breaks. Returns whether any were removed.
+pub(super) fn remove_controls(text: &mut String) -> bool {
+    let is_control = |c: char| c.is_control() && !matches!(c, '\n' | '\t');
+    if !text.contains(is_control) {
+        return false;
+    }
+    let breaks =
+        text.replace("\r\n", "\n").replace(|c: char| is_control(c) && c.is_whitespace(), "\n");
+    *text = breaks.replace(is_control, "");
+    text.len() < breaks.len()
+}
+
 /// Converts a full-width character, as Japanese keyboards type digits, to ASCII.
 fn narrow(c: char) -> char {
     match c {

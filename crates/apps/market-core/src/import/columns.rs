@@ -55,6 +55,18 @@ pub enum Column {
     Option2,
     /// A variant's third option.
     Option3,
+    /// Whether buyers see the product.
+    Visible,
+    /// Whether the product is hidden from buyers.
+    Hidden,
+    /// What counts the stock in Shopify; empty if nothing does.
+    Tracker,
+    /// Whether the item stays on sale without stock.
+    Backorders,
+    /// The file names or addresses of the product's pictures.
+    Pictures,
+    /// The file name or address of one variant's picture.
+    VariantPicture,
 }
 
 /// The headings of each column, best first. The first one is also the column's name.
@@ -97,13 +109,44 @@ const HEADINGS: &[(Column, &[&str])] = &[
     (Column::Status, &["status"]),
     (Column::InStock, &["in stock", "in stock?"]),
     (Column::Type, &["type"]),
-    (Column::Handle, &["handle", "url handle"]),
+    (Column::Handle, &["handle", "url handle", "handleid"]),
     (Column::Id, &["id"]),
     (Column::Sku, &["sku", "variant sku"]),
     (Column::Parent, &["parent"]),
     (Column::Option1, &["option1", "variant", "option1 value", "attribute 1 value(s)"]),
     (Column::Option2, &["option2", "option2 value", "attribute 2 value(s)"]),
     (Column::Option3, &["option3", "option3 value", "attribute 3 value(s)"]),
+    (Column::Visible, &["visible", "visibility", "visibility in catalog", "product visible"]),
+    (Column::Hidden, &["hidden"]),
+    (Column::Tracker, &["tracker", "variant inventory tracker", "inventory tracker"]),
+    (
+        Column::Backorders,
+        &[
+            "backorders",
+            "backorders allowed?",
+            "variant inventory policy",
+            "inventory policy",
+            "continue selling when out of stock",
+        ],
+    ),
+    (
+        Column::Pictures,
+        &[
+            "pictures",
+            "picture",
+            "images",
+            "image",
+            "photos",
+            "photo",
+            "image src",
+            "image url",
+            "product image url",
+            "productimageurl",
+            "image1",
+            "image 1",
+        ],
+    ),
+    (Column::VariantPicture, &["variant picture", "variant image", "variant image url"]),
 ];
 
 /// Headings that often mean something else; using one is worth a note.
@@ -194,6 +237,16 @@ pub(super) fn locate(headings: &[String], mappings: &[Mapping]) -> BTreeMap<Colu
         found.insert(Column::Price, at);
     }
     found
+}
+
+/// The positions of `Image2`, `Image3` and so on, if the heading at `first` is `Image1`.
+pub(super) fn continuations(headings: &[String], first: usize) -> Vec<usize> {
+    let Some(stem) = headings[first].trim().strip_suffix('1') else {
+        return Vec::new();
+    };
+    let position =
+        |number: u32| headings.iter().position(|it| it.trim() == format!("{stem}{number}"));
+    (2..).map_while(position).collect()
 }
 
 /// Checks that the headings include every mapped one, a name or a SKU, and a price or a quantity.

@@ -4,19 +4,18 @@ use core::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use super::columns::Column;
+use super::export::UNLIMITED;
+use super::identity::{Known, identify};
 use super::table::{Row, read};
-use super::{Entry, Options, Plan, TableError, cells};
+use super::{Entry, Options, Plan, TableError, cells, pictures};
 use crate::goods::Category;
 use crate::limits::LABEL_CHARS_MAX;
 use crate::listing::Listing;
+use crate::stock::UNCOUNTED;
 use crate::text::is_same;
 
 /// Names of the summary rows below a table.
 const SUMS: [&str; 5] = ["total", "totals", "grand total", "sum", "subtotal"];
-
-/// Values of the status column for products that are not on sale.
-const NOT_ON_SALE: [&str; 7] =
-    ["draft", "archived", "unlisted", "inactive", "disabled", "private", "pending"];
 
 /// Examples that one note lists.
 const EXAMPLES_MAX: usize = 10;
@@ -28,6 +27,10 @@ const NOTE_CATEGORY: &str =
 const NOTE_SKU: &str = "a repeated or overlong SKU is left out";
 const NOTE_NEGATIVE: &str = "negative stock is imported as 0";
 const NOTE_NO_STOCK: &str = "no stock count, so new items are sold out unless --quantity gives one";
+const NOTE_UNCOUNTED: &str = "the stock is not counted, so these never sell out (--quantity gives new items a count instead)";
+const NOTE_TITLE: &str =
+    "another product has the same title, so the handle or id is added to the name";
+const NOTE_CONTROL: &str = "invisible control characters are left out";
 const NOTE_SALE: &str = "the sale price is used (--column sale-price= ignores it)";
 const SKIP_DRAFT: &str = "skipped as draft, archived or unpublished";
 const SKIP_SELLER: &str = "skipped as another seller's (--column seller= imports them)";
@@ -39,52 +42,74 @@ const SKIP_KIND: &str = "skipped as grouped or external products";
 ///
 /// When the text is not a table of items. Errors in single rows are part of the plan.
 pub fn plan(text: &str, options: &Options) -> Result<Plan, TableError> {
+    plan_update(text, options, &[])
+}
+
+/// As [`plan`], for a seller who has the items `known`. Internal.
+///
+/// # Errors
+///
+/// As [`plan`].
+pub fn plan_update(text: &str, options: &Options, known: &[Known]) -> Result<Plan, TableError> {
     let rows = read(text, &options.mappings)?;
     let products = products(&rows);
     let mut notes = Notes::default();
     let outcomes = rows.iter().map(|row| {
         let product = product_key(row).and_then(|key| products.get(&key).copied());
-        let product = product.unwrap_or(row);
-        Reader { row, product, options }.read(&mut notes)
+        let reader = Reader { row, product: product.unwrap_or(row), options };
+        (reader.identity(), reader.read(&mut notes))
     });
     let outcomes: Vec<_> = outcomes.collect();
     let mut plan = Plan { creates_categories: options.creates_categories, ..Plan::default() };
     plan.columns.extend(rows.first().into_iter().flat_map(Row::mappings));
-    let (mut names, mut skus) = (BTreeMap::new(), BTreeMap::new());
-    for (row, outcome) in rows.into_iter().zip(outcomes) {
+    let (mut entries, mut parts) = (Vec::new(), Vec::new());
+    for (mut row, (product, outcome)) in rows.into_iter().zip(outcomes) {
+        row.product = product;
         match outcome {
-            Ok(Outcome::Part) => {}
+            Ok(Outcome::Part) => parts.push(row),
             Ok(Outcome::Skipped(why)) => {
                 plan.skipped += 1;
                 notes.add(why, row.name());
             }
-            Ok(Outcome::Entry(mut entry)) => {
-                let name = entry.stored_name();
-                let sku = entry.sku.as_deref().unwrap_or_default().to_lowercase();
-                let (column, text, first) = if name.is_empty() {
-                    (Column::Sku, entry.sku.as_ref(), skus.get(&sku))
-                } else {
-                    (Column::Name, Some(&name), names.get(&name))
-                };
-                if let Some((text, first)) = text.zip(first) {
-                    let why = format!("{text:?} is a duplicate of {first}");
-                    plan.refused.push((row.place(), row.error(Some(column), &why)));
-                    continue;
-                }
-                // Shopify allows several variants to share a SKU.
-                if skus.contains_key(&sku) && entry.sku.take().is_some() {
-                    notes.add(NOTE_SKU, row.name());
-                }
-                skus.entry(sku).or_insert_with(|| row.name());
-                names.insert(name, row.name());
-                plan.entries.push((row, *entry));
-            }
+            Ok(Outcome::Entry(entry)) => entries.push((row, *entry)),
             Err((column, why)) => plan.refused.push((row.place(), row.error(column, &why))),
         }
     }
+    for row in identify(&mut entries, known) {
+        notes.add(NOTE_TITLE, row);
+    }
+    add_distinct(&mut plan, entries, &mut notes);
+    pictures::assign(&mut plan.entries, &parts);
+    plan.refused.sort_unstable();
     plan.notes = column_notes(&plan, options);
     plan.notes.extend(notes.into_lines());
     Ok(plan)
+}
+
+/// Adds entries to a plan, and refuses those that name the item of an earlier one.
+fn add_distinct(plan: &mut Plan, entries: Vec<(Row, Entry)>, notes: &mut Notes) {
+    let (mut names, mut skus) = (BTreeMap::new(), BTreeMap::new());
+    for (row, mut entry) in entries {
+        let name = entry.stored_name();
+        let sku = entry.sku.as_deref().unwrap_or_default().to_lowercase();
+        let (column, text, first) = if name.is_empty() {
+            (Column::Sku, entry.sku.as_ref(), skus.get(&sku))
+        } else {
+            (Column::Name, Some(&name), names.get(&name))
+        };
+        if let Some((text, first)) = text.zip(first) {
+            let why = format!("{text:?} is a duplicate of {first}");
+            plan.refused.push((row.place(), row.error(Some(column), &why)));
+            continue;
+        }
+        // Shopify allows several variants to share a SKU.
+        if skus.contains_key(&sku) && entry.sku.take().is_some() {
+            notes.add(NOTE_SKU, row.name());
+        }
+        skus.entry(sku).or_insert_with(|| row.name());
+        names.insert(name, row.name());
+        plan.entries.push((row, entry));
+    }
 }
 
 fn column_notes(plan: &Plan, options: &Options) -> Vec<String> {
@@ -117,7 +142,7 @@ fn products(rows: &[Row]) -> BTreeMap<String, &Row> {
         let mut keys = vec![row.get(Column::Handle).map(str::to_owned)];
         if has_type(row, "variable") {
             keys.push(row.get(Column::Sku).map(str::to_owned));
-            keys.push(row.get(Column::Id).map(|id| format!("id:{id}")));
+            keys.push(row.get(Column::Id).map(|id| format!("id:{}", cells::whole(id))));
         }
         for key in keys.into_iter().flatten() {
             products.entry(key).or_insert(row);
@@ -132,19 +157,9 @@ fn product_key(row: &Row) -> Option<String> {
     handle.or_else(|| row.get(Column::Parent)).map(str::to_owned)
 }
 
-/// Recognizes `WooCommerce`'s export, in whose Type column the values stay English.
-fn is_woocommerce(row: &Row) -> bool {
-    // A list of books has a year there.
-    let is_flag = |text| is_one_of(text, &["1", "0", "-1", "2", "true", "false", "yes", "no"]);
-    row.has(Column::Id)
-        && row.has(Column::Published)
-        && row.get(Column::Published).is_none_or(is_flag)
-        && !row.has(Column::Handle)
-}
-
 fn has_type(row: &Row, name: &str) -> bool {
     let types = row.get(Column::Type).unwrap_or_default();
-    is_woocommerce(row) && types.split(',').any(|it| it.trim() == name)
+    row.is_woocommerce() && types.split(',').any(|it| it.trim() == name)
 }
 
 fn is_one_of(text: &str, words: &[&str]) -> bool {
@@ -215,7 +230,7 @@ impl Reader<'_> {
         }
         let (name, option) = self.name()?;
         let (own_category, category) = self.category(notes);
-        let entry = Entry {
+        let mut entry = Entry {
             name,
             option,
             sku: self.sku(notes),
@@ -227,6 +242,13 @@ impl Reader<'_> {
             currency: self.inherited(Column::Currency).map(str::to_owned),
             default_quantity: self.options.default_quantity.unwrap_or(0),
         };
+        let optional =
+            [&mut entry.option, &mut entry.sku, &mut entry.own_category, &mut entry.description];
+        for text in optional.into_iter().flatten().chain([&mut entry.name]) {
+            if cells::remove_controls(text) {
+                notes.add(NOTE_CONTROL, row.name());
+            }
+        }
         Ok(Outcome::Entry(Box::new(entry)))
     }
 
@@ -234,8 +256,12 @@ impl Reader<'_> {
         self.row.get(column).or_else(|| self.product.get(column))
     }
 
-    fn is_shop_export(&self) -> bool {
-        self.row.has(Column::Handle) || is_woocommerce(self.row)
+    /// What identifies the product in a shop's export, where titles need not be unique.
+    fn identity(&self) -> Option<String> {
+        let id = self.product.get(Column::Id).filter(|_| self.row.is_woocommerce());
+        // A variation whose product is not in the table has only its name.
+        let id = id.filter(|_| !has_type(self.product, "variation")).map(cells::whole);
+        self.row.handle().or(id).map(str::to_owned)
     }
 
     fn reason_to_skip(&self) -> Option<&'static str> {
@@ -243,16 +269,7 @@ impl Reader<'_> {
         if seller.is_some_and(|seller| !is_same(seller, &self.options.seller)) {
             return Some(SKIP_SELLER);
         }
-        let is_hidden = |row: &Row| {
-            // In other tables the column may hold a year of publication.
-            let is_unpublished = |text| match self.is_shop_export() {
-                true => !is_one_of(text, &["1", "true", "yes"]),
-                false => is_one_of(text, &["0", "-1", "false", "no"]),
-            };
-            row.get(Column::Published).is_some_and(is_unpublished)
-                || row.get(Column::Status).is_some_and(|it| is_one_of(it, &NOT_ON_SALE))
-        };
-        if is_hidden(self.row) || is_hidden(self.product) {
+        if self.row.is_hidden() || self.product.is_hidden() {
             Some(SKIP_DRAFT)
         } else if has_type(self.row, "grouped") || has_type(self.row, "external") {
             Some(SKIP_KIND)
@@ -276,7 +293,7 @@ impl Reader<'_> {
         let row = self.row;
         let refuse = |why: String| (Some(Column::Name), why);
         let Some(name) = self.text(Column::Name)? else {
-            if row.get(Column::Sku).is_some() && !self.is_shop_export() {
+            if row.get(Column::Sku).is_some() && !self.row.is_shop_export() {
                 return Ok((String::new(), None));
             }
             return Err(refuse("there is no name".to_owned()));
@@ -290,7 +307,7 @@ impl Reader<'_> {
             values.extend(self.text(column)?.filter(|it| *it != "Default Title"));
         }
         let values = values.join(", ");
-        let (product, option) = if !is_woocommerce(row) || !row.has(Column::Type) {
+        let (product, option) = if !row.is_woocommerce() || !row.has(Column::Type) {
             (name, &*values)
         } else if !has_type(row, "variation") {
             // A simple product's attributes only describe it.
@@ -299,7 +316,8 @@ impl Reader<'_> {
             // WooCommerce puts the option into a variation's name, unless there are many.
             let parent = self.product.get(Column::Name).unwrap_or(name);
             let rest = name.strip_prefix(parent);
-            match rest.and_then(|rest| rest.strip_prefix(" - ")) {
+            let dashes = [" - ", " \u{2013} ", " \u{2014} "];
+            match rest.and_then(|rest| dashes.iter().find_map(|dash| rest.strip_prefix(dash))) {
                 Some(option) => (parent, option),
                 None if name == parent && !core::ptr::eq(row, self.product) => (name, &*values),
                 None => name.rsplit_once(" - ").unwrap_or((name, &values)),
@@ -340,7 +358,7 @@ impl Reader<'_> {
         Ok(text.map(|text| {
             if self.row.is_verbatim {
                 text.to_owned()
-            } else if is_woocommerce(self.row) {
+            } else if self.row.is_woocommerce() {
                 cells::plain_text(&cells::with_line_breaks(text))
             } else {
                 cells::plain_text(text)
@@ -350,11 +368,11 @@ impl Reader<'_> {
 
     /// The name of one of the shop's categories or of a new one, or else a built-in category.
     fn category(&self, notes: &mut Notes) -> (Option<String>, Option<Category>) {
-        let kind = self.inherited(Column::Type).filter(|_| !is_woocommerce(self.row));
+        let kind = self.inherited(Column::Type).filter(|_| !self.row.is_woocommerce());
         let texts = [self.inherited(Column::Category), kind].into_iter().flatten();
         let texts: Vec<String> = texts.map(|text| self.decoded(text)).collect();
         // Only WooCommerce lists several categories. Elsewhere a comma is part of a name.
-        let is_separator = |c: char| c == ',' && is_woocommerce(self.row);
+        let is_separator = |c: char| c == ',' && self.row.is_woocommerce();
         let paths = texts.iter().flat_map(|text| text.split(is_separator));
         let is_known = |name: &&str| self.options.categories.iter().any(|it| is_same(it, name));
         let mut names = paths.flat_map(cells::category_names);
@@ -410,27 +428,41 @@ impl Reader<'_> {
     fn quantity(&self, notes: &mut Notes) -> Result<Option<i64>, RowError> {
         let row = self.row;
         let parse = |text| cells::quantity(text).map_err(|why| (Some(Column::Quantity), why));
-        // WooCommerce writes "parent" where all variations share one count.
-        let text = row.get(Column::Quantity);
-        if let Some(text) = text.filter(|text| !(is_woocommerce(row) && *text == "parent")) {
-            if text.strip_prefix('-').is_some_and(|it| cells::quantity(it).is_ok()) {
+        if row.is(Column::Quantity, &[UNLIMITED]) {
+            return Ok(Some(UNCOUNTED));
+        }
+        if row.is_sold_out() {
+            return Ok(Some(0));
+        }
+        // A variation without a count of its own shares its product's, if that has one.
+        let is_shared = row.is_woocommerce()
+            && row
+                .get(Column::Quantity)
+                .map_or_else(|| self.product.get(Column::Quantity).is_some(), |it| it == "parent");
+        if row.is_uncounted() && !is_shared {
+            if self.options.default_quantity.is_some() {
+                let count = row.get(Column::Quantity).and_then(|it| cells::quantity(it).ok());
+                return Ok(count.filter(|count| *count > 0));
+            }
+            notes.add(NOTE_UNCOUNTED, row.name());
+            return Ok(Some(UNCOUNTED));
+        }
+        if let Some(text) = row.get(Column::Quantity).filter(|_| !is_shared) {
+            if cells::negated(text).is_some_and(|it| cells::quantity(it).is_ok()) {
                 notes.add(NOTE_NEGATIVE, row.name());
                 return Ok(Some(0));
             }
             return parse(text).map(Some);
         }
         let in_stock = row.get(Column::InStock);
-        if in_stock.is_some_and(|it| is_one_of(it, &["0", "false", "no"])) {
-            return Ok(Some(0));
-        }
         // In a shop's export, or beside a quantity column, it is a flag.
-        let count = in_stock.filter(|_| !self.is_shop_export() && !row.has(Column::Quantity));
+        let count = in_stock.filter(|_| !self.row.is_shop_export() && !row.has(Column::Quantity));
         if let Some(count) = count.and_then(|text| cells::quantity(text).ok()) {
             return Ok(Some(count));
         }
         if self.options.default_quantity.is_none() {
             // Shops leave the cell empty if they do not count stock. Elsewhere it is a mistake.
-            if row.has(Column::Quantity) && !self.is_shop_export() {
+            if row.has(Column::Quantity) && !self.row.is_shop_export() {
                 return parse("").map(Some);
             }
             notes.add(NOTE_NO_STOCK, row.name());

@@ -4,10 +4,14 @@ use serde_json::{Map, Value};
 
 use crate::Currency;
 use crate::listing::Listing;
+use crate::stock::is_counted;
 
 /// The columns of every export.
 pub(super) const HEADINGS: [&str; 6] =
     ["name", "category", "price", "quantity", "description", "seller"];
+
+/// The quantity of goods whose stock is not counted.
+pub(super) const UNLIMITED: &str = "unlimited";
 
 /// A spreadsheet evaluates cells that start with one of these, unless an apostrophe precedes it.
 const FORMULAS: [char; 4] = ['=', '+', '-', '@'];
@@ -25,7 +29,7 @@ pub struct Exported {
     pub category: String,
     /// The unit price as a decimal number.
     pub price: String,
-    /// The stock.
+    /// The stock; 10^15 if it is not counted.
     pub quantity: i64,
     /// The description.
     pub description: String,
@@ -57,7 +61,7 @@ pub fn write(items: &[Exported], as_json: bool) -> String {
             product.unwrap_or(&item.name).into(),
             item.category.as_str().into(),
             item.price.as_str().into(),
-            item.quantity.into(),
+            if is_counted(item.quantity) { item.quantity.into() } else { UNLIMITED.into() },
             item.description.as_str().into(),
             item.seller.as_str().into(),
             item.currency.map(String::from).unwrap_or_default().into(),

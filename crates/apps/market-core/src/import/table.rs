@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::TableError;
-use super::columns::{Column, Mapping, check, locate};
+use super::columns::{Column, Mapping, check, continuations, locate};
 use super::export::{HEADINGS, unescape_formula};
 
 const DELIMITERS: [char; 4] = [',', ';', '\t', '|'];
@@ -24,6 +24,10 @@ pub struct Row {
     pub(super) is_verbatim: bool,
     /// The numbers of cells and of headings, if there are more cells.
     pub(super) overflow: Option<(usize, usize)>,
+    /// Identifies the product in a shop's export: its handle, or its id in `WooCommerce`.
+    pub(super) product: Option<String>,
+    pub(super) item: Option<u64>,
+    pub(super) pictures: Vec<String>,
 }
 
 impl Row {
@@ -51,6 +55,34 @@ impl Row {
         }
     }
 
+    /// Whether the table identifies its product, so that [`super::plan_update`] applies. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_identity(&self) -> bool {
+        self.product.is_some()
+    }
+
+    /// The handle of its product. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn handle(&self) -> Option<&str> {
+        self.get(Column::Handle)
+    }
+
+    /// The item that has its handle and its option. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn item(&self) -> Option<u64> {
+        self.item
+    }
+
+    /// The file names or addresses of its item's pictures. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn pictures(&self) -> &[String] {
+        &self.pictures
+    }
+
     pub(super) fn has(&self, column: Column) -> bool {
         self.cells.contains_key(&column)
     }
@@ -73,19 +105,28 @@ impl Row {
 struct Layout {
     headings: Vec<String>,
     columns: BTreeMap<Column, usize>,
+    /// Further columns of pictures.
+    pictures: Vec<usize>,
     is_json: bool,
 }
 
 impl Layout {
     fn new(headings: Vec<String>, mappings: &[Mapping], is_json: bool) -> Self {
-        Self { columns: locate(&headings, mappings), headings, is_json }
+        let columns = locate(&headings, mappings);
+        let pictures = columns.get(&Column::Pictures).map(|at| continuations(&headings, *at));
+        Self { columns, pictures: pictures.unwrap_or_default(), headings, is_json }
     }
 
     fn row(&self, place: usize, cells: &[String]) -> Row {
         let cells = self.columns.iter().map(|(column, at)| {
             let text = cells.get(*at).map_or("", |text| text.trim());
             let text = if self.is_json { text } else { unescape_formula(text) };
-            (*column, (self.headings[*at].trim().to_owned(), text.to_owned()))
+            let mut text = text.to_owned();
+            if *column == Column::Pictures {
+                let more = self.pictures.iter().filter_map(|at| cells.get(*at));
+                text.extend(more.flat_map(|it| ["\n", it]));
+            }
+            (*column, (self.headings[*at].trim().to_owned(), text))
         });
         let has = |name: &&str| self.headings.iter().any(|heading| heading == name);
         Row {
@@ -94,8 +135,33 @@ impl Layout {
             is_json: self.is_json,
             is_verbatim: HEADINGS.iter().all(has),
             overflow: None,
+            product: None,
+            item: None,
+            pictures: Vec::new(),
         }
     }
+}
+
+/// Refuses the files that are often mistaken for a table in text. Internal.
+///
+/// # Errors
+///
+/// When the file is a workbook, an archive or a PDF document.
+pub fn check_file_type(file: &[u8]) -> Result<(), TableError> {
+    const WORKBOOK: &str = "this is a workbook: save it as CSV";
+    let has = |within: &[u8], name: &[u8]| within.windows(name.len()).any(|it| it == name);
+    let head = &file[..file.len().min(4_096)];
+    // Parts of the files of Excel, LibreOffice and Numbers.
+    let parts: [&[u8]; 3] = [b"xl/workbook", b"opendocument.spreadsheet", b"Index/Document.iwa"];
+    let why = match file {
+        [b'P', b'K', 3, 4, ..] if parts.iter().any(|part| has(file, part)) => WORKBOOK,
+        [b'P', b'K', 3, 4, ..] | [0x1f, 0x8b, ..] => "this is an archive: unpack it first",
+        [0xd0, 0xcf, 0x11, 0xe0, ..] => WORKBOOK,
+        [b'<', ..] if has(head, b":office:spreadsheet") => WORKBOOK,
+        [b'%', b'P', b'D', b'F', ..] => "this is a PDF document: export the table as CSV",
+        _ => return Ok(()),
+    };
+    Err(TableError(why.to_owned()))
 }
 
 /// Parses a table in either format.
@@ -239,6 +305,8 @@ fn read_json(text: &str, mappings: &[Mapping]) -> Result<Vec<Row>, TableError> {
             }
         }
     }
+    let is_pictures =
+        |key: &String| locate(core::slice::from_ref(key), mappings).contains_key(&Column::Pictures);
     let (mut rows, mut all_keys) = (Vec::new(), BTreeSet::new());
     for (item, place) in items.into_iter().zip(1..) {
         let Value::Object(fields) = item else {
@@ -247,6 +315,9 @@ fn read_json(text: &str, mappings: &[Mapping]) -> Result<Vec<Row>, TableError> {
         let fields = fields.into_iter().map(|(key, value)| match value {
             Value::String(text) => (key, text),
             Value::Null => (key, String::new()),
+            Value::Array(names) if names.iter().all(Value::is_string) && is_pictures(&key) => {
+                (key, names.iter().filter_map(Value::as_str).collect::<Vec<_>>().join("\n"))
+            }
             value => (key, value.to_string()),
         });
         let (keys, cells): (Vec<String>, Vec<String>) = fields.unzip();

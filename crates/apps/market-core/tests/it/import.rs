@@ -203,14 +203,15 @@ fn woocommerce_sales_variations_and_uncounted_stock() {
     expect![[r#"
         Blue Mug | Others | $8 | 6 | "Holds 300 ml.\nSee C:\\notes."
         Brass Pin | Others | $0.75 | 50 | "Short."
-        Wool Cap | Fashion | $20 | 0 | "Knitted."
+        Wool Cap | Fashion | $20 | 1000000000000000 | "Knitted."
         Wool Socks | Fashion | $9 | 0 | "Knitted."
         Tee - Red | Fashion | $15 | 3 | "Cotton."
         Tee - Green | Fashion | $16 | 0 | "Organic."
-        no stock count, so new items are sold out unless --quantity gives one: line 5, line 9
+        no stock count, so new items are sold out unless --quantity gives one: line 9
         skipped as draft, archived or unpublished: line 3, line 12, line 13
         skipped as grouped or external products: line 10, line 11
         the sale price is used (--column sale-price= ignores it): line 2
+        the stock is not counted, so these never sell out (--quantity gives new items a count instead): line 5
         unknown category, so new items go under Others (--create-categories adds it): Kitchen
     "#]]
     .assert_eq(&import(&[WOOCOMMERCE]));

@@ -1,15 +1,19 @@
 //! Validates an uploaded picture and encodes it again, as a full-size JPEG and a thumbnail.
 //!
 //! Only pixels are carried over. That removes all metadata, such as the GPS position, and whatever
-//! else a file may hide. The EXIF orientation is applied first.
+//! else a file may hide. The EXIF orientation is applied first, and colours are converted to sRGB,
+//! which browsers assume of a file without a profile.
 
 use std::io::Cursor;
 
 use image::codecs::jpeg::JpegEncoder;
 use image::imageops::FilterType;
 use image::metadata::Orientation;
-use image::{DynamicImage, ImageDecoder as _, ImageError, ImageFormat, ImageReader, Limits};
+use image::{
+    DynamicImage, ImageDecoder as _, ImageError, ImageFormat, ImageReader, Limits, RgbImage,
+};
 use market_core::Refusal;
+use moxcms::{ColorProfile, DataColorSpace, Layout, TransformOptions};
 
 /// Bytes of an uploaded file.
 pub(crate) const FILE_BYTES_MAX: usize = 16 << 20;
@@ -33,14 +37,25 @@ pub(crate) struct Files {
     pub(crate) thumbnail: Vec<u8>,
 }
 
+/// An upload's pixels, and the metadata that says how to show them.
+struct Decoded {
+    image: DynamicImage,
+    orientation: Orientation,
+    /// The ICC profile.
+    profile: Option<Vec<u8>>,
+}
+
 /// Converts a JPEG, PNG or WebP file. Its content decides the format, not its name or media type.
 pub(crate) fn convert(file: &[u8]) -> Result<Files, Refusal> {
-    let (mut image, orientation) = decode(file)?;
+    let Decoded { mut image, orientation, profile } = decode(file)?;
     if image.color().has_alpha() {
         // Before resizing, or the colours of transparent pixels would bleed into the edges.
         image = on_white(image);
     }
-    let mut full = DynamicImage::from(shrink(image, FULL_SIDE).into_rgb8());
+    let full = shrink(image, FULL_SIDE).into_rgb8();
+    // Viewers also show a picture whose profile is damaged.
+    let converted = profile.and_then(|profile| in_srgb(&full, &profile));
+    let mut full = DynamicImage::from(converted.unwrap_or(full));
     full.apply_orientation(orientation);
     Ok(Files { full: encode(&full), thumbnail: encode(&shrink(full, THUMBNAIL_SIDE)) })
 }
@@ -49,7 +64,7 @@ pub(crate) fn damaged() -> Refusal {
     Refusal::invalid("the picture is damaged or incomplete")
 }
 
-fn decode(file: &[u8]) -> Result<(DynamicImage, Orientation), Refusal> {
+fn decode(file: &[u8]) -> Result<Decoded, Refusal> {
     let too_large = || Refusal::invalid("the picture needs too much memory: scale it down");
     let failed = |error| match error {
         ImageError::Limits(_) => too_large(),
@@ -79,8 +94,22 @@ fn decode(file: &[u8]) -> Result<(DynamicImage, Orientation), Refusal> {
     // Some programs write JPEG's prefix into WebP files too.
     let orientation = Orientation::from_exif_chunk(exif.strip_prefix(b"Exif\0\0").unwrap_or(&exif));
     let orientation = orientation.unwrap_or(Orientation::NoTransforms);
+    let profile = decoder.icc_profile().ok().flatten();
     let image = DynamicImage::from_decoder(decoder).map_err(failed)?;
-    Ok((image, orientation))
+    Ok(Decoded { image, orientation, profile })
+}
+
+/// Converts pixels from an RGB profile. Other profiles do not describe them: the decoder has
+/// already turned CMYK into RGB.
+fn in_srgb(image: &RgbImage, profile: &[u8]) -> Option<RgbImage> {
+    let source = ColorProfile::new_from_slice(profile).ok();
+    let source = source.filter(|it| it.color_space == DataColorSpace::Rgb)?;
+    let (target, options) = (ColorProfile::new_srgb(), TransformOptions::default());
+    let transform =
+        source.create_transform_8bit(Layout::Rgb, &target, Layout::Rgb, options).ok()?;
+    let mut converted = RgbImage::new(image.width(), image.height());
+    transform.transform(image.as_raw(), &mut converted).ok()?;
+    Some(converted)
 }
 
 fn format(file: &[u8]) -> Result<ImageFormat, Refusal> {
@@ -151,7 +180,9 @@ fn encode(image: &DynamicImage) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use image::{Rgba, RgbaImage};
+    use image::codecs::png::PngEncoder;
+    use image::codecs::webp::WebPEncoder;
+    use image::{ImageEncoder as _, Rgba, RgbaImage};
 
     use super::*;
 
@@ -177,6 +208,40 @@ mod tests {
                 assert!(image[(0, 0)].0.iter().all(|channel| *channel > 250));
                 assert!(image[(width - 1, 0)].0[1] < 10);
             }
+        }
+    }
+
+    #[track_caller]
+    fn assert_colour(file: &[u8], expected: [u8; 3]) {
+        let files = convert(file).unwrap();
+        for file in [files.full, files.thumbnail] {
+            let found = image::load_from_memory(&file).unwrap().into_rgb8()[(4, 4)].0;
+            assert!(found.iter().zip(expected).all(|(it, to)| it.abs_diff(to) <= 4), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn colours_are_converted_to_srgb_unless_the_profile_is_unusable() {
+        // As Little CMS converts it. One step of the stored red is five in sRGB.
+        let (stored, shown) = ([69, 149, 186], [16, 151, 190]);
+        assert_colour(include_bytes!("../../tests/testdata/display-p3.jpg"), shown);
+        let display_p3 = ColorProfile::new_display_p3().encode().unwrap();
+        for (profile, expected) in [
+            (display_p3[..100].to_vec(), stored),
+            (display_p3, shown),
+            (ColorProfile::new_srgb().encode().unwrap(), stored),
+            (ColorProfile::new_gray_with_gamma(1.0).encode().unwrap(), stored),
+        ] {
+            let image = DynamicImage::from(RgbImage::from_pixel(8, 8, stored.into()));
+            let (mut png, mut webp) = (Vec::new(), Vec::new());
+            let mut encoder = PngEncoder::new(&mut png);
+            encoder.set_icc_profile(profile.clone()).unwrap();
+            image.write_with_encoder(encoder).unwrap();
+            let mut encoder = WebPEncoder::new_lossless(&mut webp);
+            encoder.set_icc_profile(profile).unwrap();
+            image.write_with_encoder(encoder).unwrap();
+            assert_colour(&png, expected);
+            assert_colour(&webp, expected);
         }
     }
 

@@ -288,7 +288,7 @@ fn on_sale(page: &OfferPage) -> Markup {
                     li {
                         a.name dir="auto" href=(format_args!("/desk/items/{}", item.id)) { (item.name) }
                         p.quiet { bdi { (offer.listing().sku) } }
-                        p { @if offer.left == 0 { span.out { "Sold out" } } @else { (offer.left) " left" } }
+                        p { @if offer.left == 0 { span.out { "Sold out" } } @else { (market_core::stock::describe(offer.left, "left")) } }
                         p.price { (offer.price.to_string()) }
                     }
                 }

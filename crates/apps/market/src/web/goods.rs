@@ -276,7 +276,7 @@ impl Site {
                     @if item.gone || !settings.admits(&item.seller) {
                         p.out { "This is no longer sold." }
                     } @else if is_mine {
-                        p { (offer.left) " left" }
+                        p { (market_core::stock::describe(offer.left, "left")) }
                     } @else {
                         @if item.seller.address().is_some() {
                             p.quiet { "This seller takes orders only through the gRPC service." }
@@ -331,11 +331,12 @@ fn buy(id: u64, left: i64) -> Markup {
         } @else {
             form.buy method="post" action="/cart" {
                 input type="hidden" name="item" value=(id);
-                label { "Quantity " input type="number" name="quantity" value="1" min="1" max=(left) required; }
+                label { "Quantity " input type="number" name="quantity" value="1" min="1" max=(left.min(market_core::limits::QUANTITY_MAX)) required; }
                 button.strong { "Add to cart" }
             }
             p.quiet {
-                @if left <= FEW { "Only " (left) " left. " } @else { (left) " in stock. " }
+                @if left <= FEW { "Only " (left) " left. " }
+                @else if market_core::stock::is_counted(left) { (left) " in stock. " }
                 "Items in your cart are reserved for 15 minutes."
             }
         }

@@ -46,7 +46,8 @@ impl Shop {
         let (text, page) = match &notice.news {
             News::Sold { item, quantity, left, buyer, .. } => {
                 let name = self.name_of(*item).await?;
-                let text = format!("{buyer} bought {quantity} \u{d7} {name}, {left} left");
+                let left = market_core::stock::describe(*left, "left");
+                let text = format!("{buyer} bought {quantity} \u{d7} {name}, {left}");
                 (text, "/desk".to_owned())
             }
             News::Returned { buyer, order } => {

@@ -7,6 +7,7 @@ mod browser;
 mod classic;
 mod guests;
 mod import;
+mod import_shops;
 mod mail;
 mod notifications;
 mod pages;

@@ -7,6 +7,7 @@ use market_core::category::{Categories, CategoryId};
 use market_core::edit::{Baseline, fields_of};
 use market_core::goods::{self, Category, Goods};
 use market_core::listing::{self, Form, Listing, NewVariant, Outcome};
+use market_core::stock::{UNCOUNTED, describe, is_counted};
 use market_core::{Currency, Draft, Refusal, picture};
 use maud::{Markup, html};
 use sha2::{Digest as _, Sha256};
@@ -29,7 +30,10 @@ fn fields_from(form: &Form) -> Fields {
         ("sku", listing.sku.to_string()),
         ("category", category(listing).unwrap_or_default()),
         ("description", goods.description.clone()),
-        ("quantity", goods.quantity.to_string()),
+        match is_counted(goods.quantity) {
+            true => ("quantity", goods.quantity.to_string()),
+            false => ("quantity-uncounted", "yes".to_owned()),
+        },
         ("price", goods.price.decimal()),
     ];
     if let Some((baseline, listing)) = &form.shown {
@@ -41,6 +45,26 @@ fn fields_from(form: &Form) -> Fields {
         ]);
     }
     fields.into_iter().collect()
+}
+
+/// Parses the fields of [`stock_fields`].
+fn stock(fields: &Fields, name: &str, label: &str) -> Result<i64, Refusal> {
+    if fields.has(&format!("{name}-uncounted")) {
+        Ok(UNCOUNTED)
+    } else {
+        fields.number(name, label)
+    }
+}
+
+/// The stock, which may be left empty if it is not counted.
+fn stock_fields(typed: &Fields, name: &str, least: u8) -> Markup {
+    let uncounted = format!("{name}-uncounted");
+    html! {
+        div {
+            label { "Stock" input type="number" name=(name) value=(typed.raw(name)) min=(least); }
+            label.choice { input type="checkbox" name=(uncounted) value="yes" checked[typed.has(&uncounted)]; "Do not count stock" }
+        }
+    }
 }
 
 /// Parses a category: pages post `#ID`, and scripts may post its name.
@@ -75,7 +99,7 @@ fn read(
             name: fields.get("option").map_or_else(|| name.to_owned(), |_| typed.name(name)),
             category: chosen.classic(),
             description: fields.text("description").to_owned(),
-            quantity: fields.number("quantity", "Quantity")?,
+            quantity: stock(fields, "quantity", "Quantity")?,
             price: fields.money("price", currency)?,
         },
         listing: typed,
@@ -106,10 +130,7 @@ fn form(action: &str, typed: &Fields, categories: &Categories, currency: Currenc
                     "Price, in " (currency.code())
                     input name="price" value=(typed.raw("price")) required inputmode="decimal" autocomplete="off";
                 }
-                label {
-                    "Stock"
-                    input type="number" name="quantity" value=(typed.raw("quantity")) required min=(u8::from(is_new));
-                }
+                (stock_fields(typed, "quantity", u8::from(is_new)))
             }
             div.pair {
                 label { "Variant (optional)" input name="option" value=(typed.raw("option")) maxlength="100" placeholder="M, Blue" dir="auto"; }
@@ -135,7 +156,7 @@ fn variants(offer: &Offer, all: &[Offer], typed: &Fields) -> Markup {
                             div {
                                 @if variant.item.id == id { strong dir="auto" { (variant.listing().option) } }
                                 @else { a.name dir="auto" href=(format_args!("/desk/items/{}", variant.item.id)) { (variant.listing().option) } }
-                                p.quiet.small { bdi { (variant.listing().sku) } " " (variant.left) " left" }
+                                p.quiet.small { bdi { (variant.listing().sku) } " " (describe(variant.left, "left")) }
                             }
                             p.price { (variant.price.to_string()) }
                         }
@@ -153,7 +174,7 @@ fn variants(offer: &Offer, all: &[Offer], typed: &Fields) -> Markup {
                     label { "The new variant is" input name="new-option" value=(typed.raw("new-option")) required placeholder="M" dir="auto"; }
                     div.pair {
                         label { "Price" input name="new-price" value=(typed.get("new-price").unwrap_or(&price)) required inputmode="decimal"; }
-                        label { "Stock" input type="number" name="new-quantity" value=(typed.raw("new-quantity")) required min="0"; }
+                        (stock_fields(typed, "new-quantity", 0))
                     }
                     label { "SKU (optional)" input name="new-sku" value=(typed.raw("new-sku")) autocomplete="off" dir="auto"; }
                     button { "Add the variant" }
@@ -324,7 +345,7 @@ pub(in crate::web) async fn add_variant(
             option: fields.text("new-option").to_owned(),
             sku: fields.text("new-sku").to_owned(),
             price: fields.money("new-price", offer.price.currency)?.minor,
-            quantity: fields.number("new-quantity", "Stock")?,
+            quantity: stock(&fields, "new-quantity", "Stock")?,
         };
         let seller = offer.item.seller.clone();
         let rule = move |draft: &mut Draft<'_>| listing::add_variant(draft, &seller, id, &new);

@@ -1,0 +1,142 @@
+//! Keeps products apart that have one title, and recognizes them in later imports.
+//!
+//! Other shops identify a product by a handle or an id. This one groups variants by their product's
+//! name, so a product whose title is taken is named `Title (handle)`. The server remembers the
+//! handle of each item, so names depend neither on the order of the rows nor on which rows a later
+//! table has.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::Entry;
+use super::table::Row;
+use crate::draft::{Draft, Entity, Halt};
+use crate::goods::normal_name;
+use crate::key::{Key, digits};
+use crate::listing::Listing;
+
+/// The handle of the product that an item was imported from.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Handle(pub Box<str>);
+
+impl Entity for Handle {
+    /// The item.
+    type Id = u64;
+
+    fn key(item: &u64) -> Key {
+        Key::of("handle", &[&digits(*item)])
+    }
+}
+
+impl Handle {
+    /// Stores the handle of an item that the same draft has imported.
+    ///
+    /// # Errors
+    ///
+    /// Only [`Halt::Missing`], and when the record is damaged.
+    pub fn store(self, draft: &mut Draft<'_>, item: u64, is_new: bool) -> Result<(), Halt> {
+        // The catalogue's counter guarantees that a new id is new.
+        if is_new || draft.get::<Self>(&item)?.as_deref() != Some(&self) {
+            draft.put_counted(&item, self);
+        }
+        Ok(())
+    }
+}
+
+/// An item that the importing seller has on sale.
+#[derive(Clone, Debug, Default)]
+pub struct Known {
+    /// Its id.
+    pub id: u64,
+    /// Its name, including the option.
+    pub name: String,
+    /// Its option, or empty.
+    pub option: String,
+    /// Its SKU, or empty.
+    pub sku: String,
+    /// Its handle, or empty.
+    pub handle: String,
+}
+
+/// The name of an item's product.
+fn product_name(name: &str, option: &str) -> String {
+    let listing = Listing { option: option.into(), ..Listing::default() };
+    normal_name(listing.product(name).unwrap_or(name))
+}
+
+/// Which product has which name and which items. A product is identified by [`Row::product`].
+#[derive(Default)]
+struct Owners {
+    /// `None` if the product has no handle and none of the table's SKUs.
+    by_name: BTreeMap<String, Option<String>>,
+    /// The products that have items.
+    products: BTreeSet<String>,
+    /// By product and option.
+    items: BTreeMap<(String, String), u64>,
+}
+
+impl Owners {
+    fn new(entries: &[(Row, Entry)], known: &[Known]) -> Self {
+        let in_table: BTreeSet<_> = entries.iter().filter_map(|it| it.0.product.as_ref()).collect();
+        let by_sku = entries.iter().rev().filter_map(|(row, entry)| {
+            Some((entry.sku.as_ref()?.to_lowercase(), row.product.as_ref()?))
+        });
+        let by_sku: BTreeMap<_, _> = by_sku.collect();
+        let mut owners = Self::default();
+        for item in known {
+            let stored = Some(&item.handle).filter(|it| !it.is_empty());
+            // The SKU recognizes an item that has no handle yet, or whose handle has changed.
+            let current = stored.filter(|it| in_table.contains(it));
+            let product = current.or_else(|| by_sku.get(&item.sku.to_lowercase()).copied());
+            let product = product.or(stored);
+            let name = product_name(&item.name, &item.option);
+            let owner = owners.by_name.entry(name).or_default();
+            *owner = owner.take().or_else(|| product.cloned());
+            if let Some(product) = product {
+                owners.products.insert(product.clone());
+                owners.items.entry((product.clone(), item.option.clone())).or_insert(item.id);
+            }
+        }
+        owners
+    }
+
+    /// Gives a product its title, unless that is another product's name.
+    fn name(&mut self, product: &str, title: String) -> String {
+        let distinct = normal_name(&format!("{title} ({product})"));
+        let is_taken = match self.by_name.get(&title) {
+            Some(Some(owner)) => owner != product,
+            // A new product takes over items of its name that were listed without a handle.
+            Some(None) => self.products.contains(product),
+            None => false,
+        };
+        if is_taken || self.by_name.contains_key(&distinct) {
+            return distinct;
+        }
+        self.by_name.insert(title.clone(), Some(product.to_owned()));
+        title
+    }
+}
+
+/// Gives each product a name of its own, and each row the item that it updates, if that is known.
+/// Returns the rows that are not named by their title.
+pub(super) fn identify(entries: &mut [(Row, Entry)], known: &[Known]) -> Vec<String> {
+    let (mut owners, mut renamed) = (Owners::new(entries, known), Vec::new());
+    for (row, entry) in entries {
+        let Some(product) = row.product.clone() else {
+            continue;
+        };
+        let option = entry.option.as_deref().unwrap_or_default();
+        let title = product_name(&entry.name, option);
+        let name = owners.name(&product, title.clone());
+        if name != title {
+            entry.name = Listing { option: option.into(), ..Listing::default() }.name(&name);
+            renamed.push(row.name());
+        }
+        // Without a handle, the SKU finds the item.
+        if row.handle().is_some() {
+            row.item = owners.items.get(&(product, normal_name(option))).copied();
+        }
+    }
+    renamed
+}
