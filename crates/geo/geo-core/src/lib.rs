@@ -39,6 +39,8 @@ pub use fuzz::fuzz_decode;
 pub use message::{Data, Down, Hello, Listing, NAME_BYTES_MAX, Note, Packet, Session, Up};
 #[cfg(feature = "planted")]
 pub use planted::PlantedBug;
+#[doc(hidden)]
+pub use region::Horizon;
 pub use region::{
     AHEAD_MAX_MS, Access, CONTACT_WAIT, Config, GAP, LostWrites, Moment, PeerStatus, Region,
     Status, Warning,

@@ -9,6 +9,9 @@ const REJECTION_SHIFT: u32 = 6;
 const CONTESTED: u64 = 1 << 8;
 const CLOCK_SUSPECT: u64 = 1 << 9;
 const ADDRESSEE_SHIFT: u32 = 10;
+const READS_TIME: u64 = 1 << 42;
+const HAS_TIME: u64 = 1 << 43;
+const TIME_CONFIRMED: u64 = 1 << 44;
 
 /// The information in a packet beyond the fields of [`Packet`](crate::Packet).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -22,6 +25,19 @@ pub(crate) struct Marks {
     pub(crate) is_clock_suspect: bool,
     /// The [`addressee`] of a packet for a member; 0 for one sent to a `--join` address.
     pub(crate) addressee: u32,
+    /// The sender can decode `time`. Release `cbb5205` cannot.
+    pub(crate) reads_time: bool,
+    /// Its offset follows the packet's fields, so it is sent only to a region that reads it.
+    pub(crate) time: Option<StoreTime>,
+}
+
+/// The sender's store time.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) struct StoreTime {
+    /// Its offset from the packet's wall clock.
+    pub(crate) correction_ms: i64,
+    /// A majority of the regions has had it.
+    pub(crate) is_confirmed: bool,
 }
 
 /// The sender's progress in joining a store.
@@ -66,9 +82,11 @@ impl Marks {
             | if self.is_contested { CONTESTED } else { 0 }
             | if self.is_clock_suspect { CLOCK_SUSPECT } else { 0 }
             | u64::from(self.addressee) << ADDRESSEE_SHIFT
+            | if self.reads_time { READS_TIME } else { 0 }
+            | self.time.map_or(0, |it| HAS_TIME | if it.is_confirmed { TIME_CONFIRMED } else { 0 })
     }
 
-    /// `None` if the sender predates marks.
+    /// `None` if the sender predates marks. The caller reads the offset of `time`.
     pub(crate) fn of_flags(flags: u64) -> Option<Self> {
         let [a, b, c, d, ..] = (flags >> ADDRESSEE_SHIFT).to_le_bytes();
         (flags & PRESENT != 0).then_some(Self {
@@ -85,6 +103,11 @@ impl Marks {
             is_contested: flags & CONTESTED != 0,
             is_clock_suspect: flags & CLOCK_SUSPECT != 0,
             addressee: u32::from_le_bytes([a, b, c, d]),
+            reads_time: flags & READS_TIME != 0,
+            time: (flags & HAS_TIME != 0).then_some(StoreTime {
+                correction_ms: 0,
+                is_confirmed: flags & TIME_CONFIRMED != 0,
+            }),
         })
     }
 }
@@ -106,6 +129,11 @@ mod tests {
                     is_contested: stage == Stage::Ready,
                     is_clock_suspect: rejection.is_none(),
                     addressee: u32::MAX,
+                    reads_time: stage != Stage::Joining,
+                    time: rejection.map(|it| StoreTime {
+                        correction_ms: -3_600_000,
+                        is_confirmed: it == Rejection::NameTaken,
+                    }),
                 };
                 let decoded = Packet::decode_marked(&packet.encode_marked(Some(marks)));
                 assert_eq!(decoded, Ok((packet.clone(), Some(marks))));

@@ -49,7 +49,7 @@ pub struct Down {
     pub known: Option<Arc<Vector>>,
     /// The offset to add to the wall clock.
     pub correction_ms: i64,
-    /// A timestamp correction. The actor applies it first, and continues under a new origin.
+    /// A timestamp correction, which the actor applies first. A region no longer makes any.
     pub shift: Option<Arc<Shift>>,
     /// The region may spend: no other region knows of payments that it lacks.
     pub confirmed: bool,
@@ -208,6 +208,9 @@ impl Packet {
         if let Some(data) = &self.data {
             data.write(&mut writer);
         }
+        if let Some(time) = marks.and_then(|marks| marks.time) {
+            writer.signed(time.correction_ms);
+        }
         writer.finish()
     }
 
@@ -244,6 +247,10 @@ impl Packet {
             })
         };
         let data = if flags & 4 == 0 { None } else { Some(Data::read(&mut reader)?) };
+        let mut marks = Marks::of_flags(flags);
+        if let Some(time) = marks.as_mut().and_then(|marks| marks.time.as_mut()) {
+            time.correction_ms = reader.signed("store time")?;
+        }
         reader.end()?;
         let packet = Self {
             from,
@@ -259,7 +266,7 @@ impl Packet {
             root,
             data,
         };
-        Ok((packet, Marks::of_flags(flags)))
+        Ok((packet, marks))
     }
 }
 

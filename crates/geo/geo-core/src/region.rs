@@ -29,25 +29,25 @@ mod admission;
 mod barrier;
 mod claims;
 mod clocks;
-mod correction;
+mod horizon;
 mod maintenance;
 mod members;
 mod packets;
 mod peer;
 mod repair;
 mod sessions;
-mod spans;
 mod standing;
 mod status;
 
 use clocks::Clocks;
 pub(crate) use clocks::Correction;
+pub use horizon::Horizon;
+use horizon::Horizons;
 use members::Takeovers;
 use peer::{Peer, Seed};
 use sessions::Inquiry;
 pub(crate) use sessions::LOST_WRITERS_MAX;
 pub use sessions::LostWrites;
-use spans::Spans;
 use standing::Membership;
 pub use standing::{Access, CONTACT_WAIT};
 pub use status::{PeerStatus, Status, Warning};
@@ -56,14 +56,14 @@ pub use status::{PeerStatus, Status, Warning};
 /// below ten a second.
 pub const GAP: Duration = Duration::from_millis(110);
 
-/// A timestamp further ahead of the clock is refused. Its region then corrects it.
+/// A wall clock that is further from store time is wrong, and is not followed.
 pub const AHEAD_MAX_MS: u64 = 10_000;
 
 /// The most peers of one region.
 pub(crate) const REGIONS_MAX: usize = 64;
 
-/// A larger change of the clock correction is sent to the actors even if nothing else is new.
-const CORRECTION_STEP_MS: u64 = 250;
+/// A larger change of store time is sent to the actors even if nothing else is new.
+const CORRECTION_STEP_MS: u64 = 100;
 
 /// The limit on recorded conflicts.
 const NOTES_MAX: usize = 1_000;
@@ -142,11 +142,11 @@ pub struct Region {
     /// The origin of the hub's own writes.
     origin: Origin,
     clocks: Clocks,
-    /// Timestamp corrections. They also apply to actors' writes that are still in flight.
-    shifts: Vec<Arc<Shift>>,
-    /// Vector entries of corrected writes, which take effect once none is in flight.
-    moved: Vector,
-    writers: u16,
+    /// The clock correction when the actors were last sent a message for its sake.
+    told_correction: Correction,
+    horizons: Horizons,
+    /// An earlier release's timestamp corrections, until their writes are in the version vector.
+    shifts: Vec<Shift>,
     actors: Vec<Local>,
     peers: BTreeMap<Box<str>, Peer>,
     seeds: Vec<Seed>,
@@ -158,18 +158,8 @@ pub struct Region {
     inquiry: Inquiry,
     /// Idempotency records, oldest first, with the time at which this process got them.
     receipts: VecDeque<(Instant, Change)>,
-    /// Timestamps that this region's writes may depend on: see `correction`.
-    exposed: Vector,
-    /// The latest timestamp that a writer's session had seen and this region may not hold yet.
-    followed: Time,
-    /// The periods in which this process has stamped writes, including overwritten ones.
-    stamped: Spans,
-    /// The earliest time for the next attempt to correct timestamps.
-    correction_at: Instant,
     /// No other region knows of payments under this name that this one lacks, so it may spend.
     confirmed: bool,
-    /// The number of corrected timestamps.
-    corrected: u64,
     /// Bytes sent to its own actors, and to other regions.
     told_bytes: (u64, u64),
     packets_sent: u64,
@@ -210,8 +200,6 @@ struct Local {
     /// can tell stale copies from newer data.
     judges_from: Option<u64>,
     drops: Vec<(Key, Stamp)>,
-    /// A correction that it has yet to apply.
-    shift: Option<Arc<Shift>>,
     /// A message is due even if there is nothing new.
     asked: bool,
 }
@@ -225,8 +213,6 @@ struct PendingRecord {
     known: Vector,
     /// The packet that it came with.
     packet: Option<peer::Arrival>,
-    /// A timestamp correction.
-    shift: Option<Shift>,
 }
 
 impl Region {
@@ -243,7 +229,6 @@ impl Region {
             // incarnation recomputes this.
             moved = Vector::default();
         }
-        let shifts = shifts.into_iter().map(Arc::new).collect();
         let mut region = Self {
             seeds: config.joins.iter().map(|address| Seed::new(address)).collect(),
             actors: (0..config.actors).map(|_| Local::default()).collect(),
@@ -254,10 +239,9 @@ impl Region {
             hidden: BTreeMap::new(),
             clock: Clock::after(latest),
             shifts,
-            moved,
             clocks: Clocks::new(moment),
-            // The actors use the lower half of the writer IDs.
-            writers: 1 << 15,
+            told_correction: Clocks::new(moment).correction(),
+            horizons: Horizons::default(),
             peers: BTreeMap::new(),
             notes: VecDeque::new(),
             claims: BTreeMap::new(),
@@ -265,13 +249,7 @@ impl Region {
             takeovers: Takeovers::default(),
             inquiry: Inquiry::default(),
             receipts: VecDeque::new(),
-            // A peer may hold an earlier incarnation's write that the table has replaced since.
-            exposed: known.clone(),
-            followed: Time::ZERO,
-            stamped: Spans::default(),
-            correction_at: moment.now,
             confirmed: false,
-            corrected: 0,
             told_bytes: (0, 0),
             packets_sent: 0,
             pending_records: VecDeque::new(),
@@ -287,8 +265,9 @@ impl Region {
             collected,
         };
         region.load(table, moment);
-        region.writers =
-            region.writers.max(u16::try_from(region.config.actors).unwrap_or(u16::MAX));
+        if !moved.is_empty() {
+            region.log_changes(Vec::new(), Some(moved));
+        }
         region.resume_standing(moment);
         region.register(moment);
         region
@@ -302,8 +281,9 @@ impl Region {
             if row.value.is_some() {
                 self.tree.toggle(hash_of(row.space, row.name), row.stamp);
             }
-            self.clocks.see(row.stamp.time);
-            self.exposed.raise(row.stamp.origin, row.stamp.time);
+            if row.is_data() {
+                self.clocks.see(row.stamp.time);
+            }
             if row.space == Space::Region {
                 members.push(row.to_name());
             } else if row.value.is_none() {
@@ -317,7 +297,7 @@ impl Region {
         let receipts = self.receipts.make_contiguous();
         receipts.sort_unstable_by_key(|(_, record)| record.entry.stamp);
         self.table = table;
-        self.clocks.note_loaded();
+        self.collected.iter().for_each(|(_, time)| self.clocks.see(time));
         for name in members {
             self.meet_member(&name);
         }
@@ -355,14 +335,7 @@ impl Region {
             known: known.clone(),
             ..Record::default()
         };
-        self.pending_records.push_back(PendingRecord {
-            ticket,
-            changes,
-            repairs,
-            known,
-            packet,
-            shift: None,
-        });
+        self.pending_records.push_back(PendingRecord { ticket, changes, repairs, known, packet });
         if record.is_empty() && self.pending_records.len() == 1 {
             // There is nothing to log, and no earlier record to wait for.
             self.on_durable(ticket);
@@ -390,9 +363,6 @@ impl Region {
                 self.apply_change(change);
             }
             self.known.join(&pending.known);
-            if let Some(shift) = pending.shift {
-                self.shift(shift);
-            }
             if let Some(arrival) = pending.packet {
                 self.on_packet_durable(&arrival);
             }
@@ -410,21 +380,16 @@ impl Region {
         if up.joins {
             *local = Local { start: up.start, has_joined: true, ..Local::default() };
         }
-        if up.joins || local.origin == Origin::default() {
-            local.origin = up.origin;
-        }
-        // Its low-water mark is void until it has applied the correction.
-        let is_right = local.shift.is_none() && local.origin == up.origin;
-        local.clear = if is_right { up.clear } else { Time::ZERO };
+        (local.origin, local.clear) = (up.origin, up.clear);
         local.taken = up.taken;
         if local.taken == local.number {
             local.taken_through = local.sent_through;
         }
-        let is_current = is_right && local.sent_through == self.table.position();
+        let is_current = local.sent_through == self.table.position();
         let mut changes = up.changes.into_iter();
         while !changes.as_slice().is_empty() {
             self.table.fetch_changes(changes.as_slice());
-            for change in changes.as_mut_slice().iter_mut().take(TOGETHER) {
+            for change in changes.as_slice().iter().take(TOGETHER) {
                 self.take_own(change);
             }
             // Drop the changes in a batch: each drop is an atomic operation, which would stall on
@@ -432,39 +397,26 @@ impl Region {
             changes.nth(TOGETHER - 1);
         }
         // The feed has gained only the actor's own writes, so nothing in it is new to the actor.
-        if is_current && self.shifts.is_empty() && !up.joins {
+        if is_current && !up.joins {
             self.actors[actor].sent_through = self.table.position();
         }
     }
 
     /// Applies a change of one of the region's actors.
-    fn take_own(&mut self, change: &mut Change) {
-        let said = change.row().stamp;
-        for shift in &self.shifts {
-            change.correct(|entry| shift.apply_late(entry));
-        }
-        let stamp = change.row().stamp;
+    fn take_own(&mut self, change: &Change) {
         self.settle_claim(change);
         self.apply_change(change);
-        // Sessions may have seen the uncorrected stamp.
-        self.known.raise(said.origin, said.time);
-        if stamp != said {
-            self.moved.raise(stamp.origin, stamp.time);
-        }
+        let stamp = change.row().stamp;
+        self.known.raise(stamp.origin, stamp.time);
     }
 
     /// Applies a change, and updates everything that is derived from the table.
     fn apply_change(&mut self, change: &Change) {
         let row = change.row();
         let (space, name, stamp) = (row.space, row.name, row.stamp);
-        let is_own = stamp.origin.life() == self.config.life;
-        self.clocks.see_write(stamp.time, is_own);
-        if is_own {
-            self.stamped.add(stamp.time);
-            self.exposed.raise(stamp.origin, stamp.time);
+        if row.is_data() {
+            self.clocks.see(stamp.time);
         }
-        // After a jump, `Clocks` limits a correction to the size of the jump.
-        let (tracks, seen) = (!self.clocks.has_jumped(), row.seen);
         let mark = self.table.position() + 1;
         let note = match self.table.merge(&row, mark, |it| Replaced::of(&row, it)) {
             Ok(before) => {
@@ -484,14 +436,7 @@ impl Region {
                     }
                     if hidden.origin.life() != stamp.origin.life() {
                         self.hide(&row, hidden);
-                        if is_own && tracks {
-                            self.exposed.raise(hidden.origin, hidden.time);
-                        }
                     }
-                }
-                let replaced = before.as_ref().map(|before| before.stamp.time);
-                if is_own && tracks && replaced != Some(seen) {
-                    self.followed = self.followed.max(seen);
                 }
                 let note = before.and_then(|before| before.conflict.map(|note| *note));
                 if space == Space::Region {
@@ -502,10 +447,6 @@ impl Region {
                 note
             }
             Err(winner) if winner != stamp => {
-                // The next local write to the key may come from a session that has seen the loser.
-                if tracks && !is_own {
-                    self.exposed.raise(stamp.origin, stamp.time);
-                }
                 let winner = self.table.row(space, name).map(|it| it.to_change());
                 winner.and_then(|winner| self.on_lost(&row, &winner))
             }
@@ -555,9 +496,11 @@ impl Region {
 
     /// Runs timers. Call it at least every [`GAP`].
     pub fn on_tick(&mut self, moment: Moment) {
-        let correction_ms = self.clocks.correction_ms();
-        self.clocks.on_tick(moment, &mut self.peers);
-        if self.clocks.correction_ms().abs_diff(correction_ms) > CORRECTION_STEP_MS {
+        self.clocks.on_tick(moment, self.membership.stage, &mut self.peers);
+        let (new, old) = (self.clocks.correction(), self.told_correction);
+        let drift_ms = new.base_ms.unwrap_or(0).abs_diff(old.base_ms.unwrap_or(0));
+        if new.ms.abs_diff(old.ms).max(drift_ms) > CORRECTION_STEP_MS {
+            self.told_correction = new;
             self.ask_actors();
         }
         self.advance_standing(moment);
@@ -632,9 +575,16 @@ impl Region {
         &self.known
     }
 
-    /// Its timestamp corrections, which a checkpoint must include.
+    /// An earlier release's timestamp corrections, which a checkpoint must include.
     pub fn shifts(&self) -> impl Iterator<Item = &Shift> {
-        self.shifts.iter().map(AsRef::as_ref)
+        self.shifts.iter()
+    }
+
+    /// Always false: timestamps are final.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn may_correct_stamps(&self, _: Moment) -> bool {
+        false
     }
 
     /// The time up to which each origin's tombstones were collected.

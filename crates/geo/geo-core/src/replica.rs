@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::vec;
 
 use bytes::Bytes;
+use stdx::Instant;
 use thiserror::Error;
 
 use crate::change::{Change, Entry, Key, Space};
@@ -13,7 +14,7 @@ use crate::codec::{Reader, Writer};
 use crate::counter::CounterPart;
 use crate::message::{Down, Session};
 use crate::planted::planted;
-use crate::region::{AHEAD_MAX_MS, Correction, LOST_WRITERS_MAX, LostWrites, Moment};
+use crate::region::{Correction, Horizon, LOST_WRITERS_MAX, LostWrites};
 use crate::share::{Share, SharedTable};
 use crate::shift::Shift;
 use crate::stamp::{Clock, Origin, Stamp, Time};
@@ -24,6 +25,7 @@ mod account;
 mod idempotency;
 mod load;
 mod own;
+mod time;
 
 pub use account::{AccountError, Balance};
 pub(crate) use account::{Parts, account_of};
@@ -79,8 +81,6 @@ pub struct Replica {
     identity: Identity,
     table: Table,
     clock: Clock,
-    /// See [`anchored`](Self::anchored).
-    anchor: Time,
     known: Arc<Vector>,
     /// Writes that will never arrive, so sessions do not wait for them.
     lost: Vector,
@@ -94,6 +94,9 @@ pub struct Replica {
     /// As the region has sent it, and the offset that applied at the last `on_time`.
     correction: Correction,
     correction_ms: i64,
+    /// The monotonic clock and store time at the last `on_time`.
+    timed: Option<(Instant, u64)>,
+    horizon: Option<Horizon>,
     confirmed: bool,
     /// Timestamp corrections. They also apply to own writes that were in flight.
     shifts: Vec<Arc<Shift>>,
@@ -110,6 +113,7 @@ pub struct Replica {
 struct Update {
     down: Down,
     correction: Correction,
+    horizon: Option<Horizon>,
     table: Option<Box<SharedTable>>,
     changes: vec::IntoIter<Change>,
     adoption: Option<Adoption>,
@@ -133,7 +137,6 @@ impl Replica {
             overruled: own::Overruled::default(),
             identity,
             clock: Clock::default(),
-            anchor: Time::ZERO,
             known: Arc::default(),
             lost: Vector::default(),
             coming: VecDeque::new(),
@@ -143,6 +146,8 @@ impl Replica {
             is_watched: true,
             correction: Correction::default(),
             correction_ms: 0,
+            timed: None,
+            horizon: None,
             confirmed: false,
             shifts: Vec::new(),
             formers: Vec::new(),
@@ -210,49 +215,14 @@ impl Replica {
 
     /// The stamp of a write, and the time that it has seen.
     fn stamp(&mut self, wall_ms: u64, space: Space, name: &[u8], after: Time) -> (Stamp, Time) {
-        // A time far in the future came from a wrong clock. Those writes have been corrected and
-        // are here: see `can_follow`.
         let after = if self.can_follow(wall_ms, after) { after } else { Time::ZERO };
-        let before = self.table.row(space, name).map(|row| (row.stamp, row.seen));
-        let seen = before.map_or(after, |(stamp, _)| stamp.time.max(after));
+        let before = self.table.row(space, name);
+        let seen = before.map_or(after, |row| row.stamp.time.max(after));
         if !planted!(self.identity, WallClockOnly) {
             self.clock.observe(seen);
         }
-        let stamp = Stamp {
-            time: self.clock.tick(self.reference_ms(wall_ms)),
-            origin: self.identity.origin,
-        };
-        if self.can_follow(wall_ms, stamp.time) {
-            return (stamp, seen);
-        }
-        (stamp, self.anchored(wall_ms, before, after).unwrap_or(seen))
-    }
-
-    /// The time that a write with a future timestamp records as seen, if it descends from a valid
-    /// write: that write's time, made strictly increasing.
-    ///
-    /// The hub may already have planned a [`Shift`] without knowing of this write. The shift keeps
-    /// it after a valid `seen`, so successive overwrites stay after what they replaced and in order.
-    fn anchored(&mut self, wall_ms: u64, row: Option<(Stamp, Time)>, after: Time) -> Option<Time> {
-        let (stamp, seen) = row?;
-        let is_own = stamp.origin.life() == self.identity.origin.life();
-        let is_future = !self.can_follow(wall_ms, stamp.time);
-        let valid = if is_own && is_future { seen } else { stamp.time }.max(after);
-        if !self.can_follow(wall_ms, self.anchor) {
-            self.anchor = Time::ZERO;
-        }
-        (valid > Time::ZERO && self.can_follow(wall_ms, valid)).then(|| {
-            self.anchor = self.anchor.max(valid).next();
-            self.anchor
-        })
-    }
-
-    /// Whether a write can be stamped after this time. If not, the session's writes must arrive
-    /// first.
-    #[must_use]
-    pub const fn can_follow(&self, wall_ms: u64, after: Time) -> bool {
-        let limit = self.reference_ms(wall_ms).saturating_add(AHEAD_MAX_MS);
-        after.raw() <= Time::of_millis(limit).raw()
+        let time = self.clock.tick(self.reference_ms(wall_ms));
+        (Stamp { time, origin: self.identity.origin }, seen)
     }
 
     /// Applies a durable write.
@@ -299,6 +269,7 @@ impl Replica {
         self.coming.push_back(Update {
             changes: core::mem::take(&mut down.changes).into_iter(),
             correction: Correction { ms: down.correction_ms, base_ms: share.clock_base_ms },
+            horizon: share.horizon,
             down,
             table: share.table,
             adoption: share.segments.map(Adoption::from),
@@ -317,7 +288,7 @@ impl Replica {
     pub fn merge(&mut self, mut count: usize, mut seen: impl FnMut(&Key, &Entry)) -> bool {
         while count > 0 {
             count -= 1;
-            let Some(Update { down, correction, table, changes, adoption }) =
+            let Some(Update { down, correction, table, changes, adoption, .. }) =
                 self.coming.front_mut()
             else {
                 return false;
@@ -337,7 +308,7 @@ impl Replica {
             }
             if let Some(change) = changes.next() {
                 self.merged += 1;
-                if !planted!(self.identity, WallClockOnly) {
+                if change.row().is_data() && !planted!(self.identity, WallClockOnly) {
                     self.clock.observe(change.entry.stamp.time);
                 }
                 let own_part = |before: Option<Row<'_>>| {
@@ -365,6 +336,7 @@ impl Replica {
             self.merged = 0;
             if let Some(update) = self.coming.pop_front() {
                 (self.correction, self.correction_ms) = (update.correction, update.correction.ms);
+                self.horizon = update.horizon;
                 self.finish(update.down);
             }
         }
@@ -384,7 +356,7 @@ impl Replica {
 
     /// Corrects all timestamps, and continues under a new origin.
     fn shift(&mut self, shift: Arc<Shift>) {
-        let (_, latest) = self.table.shift(&shift);
+        let latest = self.table.shift(&shift);
         let before = shift.time(self.clock.last());
         self.clock = Clock::after(before.max(latest).max(shift.resume));
         if let Some(&origin) = shift.writers.get(&self.identity.origin) {
@@ -462,17 +434,6 @@ impl Replica {
     #[must_use]
     pub const fn writer(&self) -> u64 {
         self.identity.writer
-    }
-
-    /// Adapts the clock correction if the wall clock has stepped. Call it before stamping writes.
-    pub fn on_time(&mut self, moment: Moment) {
-        self.correction_ms = self.correction.at(moment);
-    }
-
-    /// The corrected wall clock.
-    #[must_use]
-    pub const fn reference_ms(&self, wall_ms: u64) -> u64 {
-        wall_ms.saturating_add_signed(self.correction_ms)
     }
 
     /// Stamps an increment, and returns the counter's new total.

@@ -1,6 +1,7 @@
 //! State that a hub shares with its actors: immutable packed keys, so that a process holds each
-//! key once, and the reference point of the clock correction.
+//! key once, and what they need for expiry.
 
+use crate::region::Horizon;
 use crate::stamp::Time;
 use crate::table::{Segments, Table};
 
@@ -14,6 +15,8 @@ pub struct Share {
     pub(crate) segments: Option<Segments>,
     /// See [`Correction::base_ms`](crate::region::Correction::base_ms).
     pub(crate) clock_base_ms: Option<i64>,
+    /// What the actor may reclaim once it has merged the message.
+    pub(crate) horizon: Option<Horizon>,
 }
 
 /// A copy-on-write clone of the hub's table.
@@ -22,7 +25,7 @@ pub(crate) struct SharedTable {
     pub(crate) table: Table,
     /// The position in the feed that the actor has reached, unless this is its first message.
     pub(crate) since: Option<u64>,
-    /// The latest time in the table.
+    /// The latest stamp of the data, including collected tombstones.
     pub(crate) latest: Time,
 }
 

@@ -1,8 +1,7 @@
-//! The correction of timestamps from a clock that was far ahead, which other regions refuse.
+//! A correction of timestamps from a clock that was far ahead.
 //!
-//! Once the clock is set or outvoted, they move back by its error, so that newer writes of other
-//! regions win against them. The region, each actor and log replay apply the same correction to
-//! what they hold, and to writes that were in flight.
+//! Releases up to `cbb5205` logged such corrections, and log replay still applies them. A region no
+//! longer makes any.
 
 use std::collections::BTreeMap;
 

@@ -163,9 +163,8 @@ impl Table {
         })
     }
 
-    /// Corrects timestamps. Returns the corrected changes with their former stamps, and the latest
-    /// time in the table.
-    pub(crate) fn shift(&mut self, shift: &Shift) -> (Vec<(Change, Stamp)>, Time) {
+    /// Corrects timestamps. Returns the latest time in the table.
+    pub(crate) fn shift(&mut self, shift: &Shift) -> Time {
         let (mut moved, mut latest) = (Vec::new(), Time::ZERO);
         for row in self.all() {
             let mut stamp = row.stamp;
@@ -173,14 +172,14 @@ impl Table {
                 let mut change = row.to_change();
                 change.correct(|entry| shift.apply(entry));
                 stamp = change.entry.stamp;
-                moved.push((change, row.stamp));
+                moved.push(change);
             }
             latest = latest.max(stamp.time);
         }
-        for (change, _) in &moved {
+        for change in &moved {
             self.put(change, 0);
         }
-        (moved, latest)
+        latest
     }
 
     /// Stores a change whatever its timestamp, and leaves the counts as they are.

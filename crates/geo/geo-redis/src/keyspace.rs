@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use geo_core::{Change, CounterPart, Key, Replica, Space, Time, WriteBuffer, member};
 
+use crate::lifetime::{FOREVER, NO_CLAIM};
 use crate::renewal::{Renewal, renewal_name};
 use crate::scan::Cursors;
-use crate::view::{Staged, View, expiry_name};
+use crate::view::{Staged, View};
 
 /// After writing this much, a pipeline continues in the next log record.
 const BATCH_BYTES_MAX: usize = 4 << 20;
@@ -77,7 +78,7 @@ impl<'a> Keyspace<'a> {
     pub fn renew(&mut self, key: &[u8]) -> bool {
         let view = self.view();
         let head = view.head(key);
-        let Some(expiry) = head.expiry.filter(|_| head.is_expired(view.now_ms)) else {
+        let Some(expiry) = head.expiry.filter(|_| view.has_expired(key, head)) else {
             return false;
         };
         let members = view.members(key, None).map(|cell| cell.time);
@@ -91,7 +92,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// As [`view`](Self::view), but staged values may be missing.
-    fn view_without_values(&self) -> View<'_> {
+    pub(crate) fn view_without_values(&self) -> View<'_> {
         View { staged: self.staged, ..View::new(self.replica, self.wall_ms) }
     }
 
@@ -107,29 +108,63 @@ impl<'a> Keyspace<'a> {
         self.bytes > 0
     }
 
-    /// Replaces a key of any type with a string that has no expiry.
-    pub(crate) fn set(&mut self, key: &[u8], value: &[u8]) -> Result<(), BatchFull> {
+    /// Whether the region has restarted and not caught up yet. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_catching_up(&self) -> bool {
+        self.is_catching_up
+    }
+
+    /// Replaces a key of any type with a string.
+    pub(crate) fn set(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        deadline_ms: Option<i64>,
+    ) -> Result<(), BatchFull> {
+        let had_expiry = self.view_without_values().get_expiry(key).is_some();
+        // No other region can be changing the expiry of a new key, which saves most claims.
+        let is_old = (had_expiry || deadline_ms.is_some()) && self.view().exists(key);
         self.clear_collections(key)?;
         // Before the value: a concurrent `SET .. EX` that beats the value then keeps its expiry.
-        self.persist(key);
+        if had_expiry && deadline_ms.is_none() {
+            self.record_expiry(key, None);
+        }
         self.bytes += self.replica.put(self.wall_ms, key, value, &mut self.changes);
+        if is_old || had_expiry {
+            self.claim(key, deadline_ms.unwrap_or(if is_old { FOREVER } else { NO_CLAIM }), false);
+        }
+        if deadline_ms.is_some() {
+            self.record_expiry(key, deadline_ms);
+        }
         Ok(())
     }
 
     /// Deletes a key. The tombstone also beats earlier strings that have not arrived yet.
+    ///
+    /// The deadline stays for concurrent increments and members, which survive. The next write
+    /// that creates the key drops it, and otherwise the reclaimer does.
     pub(crate) fn delete(&mut self, key: &[u8]) -> Result<(), BatchFull> {
         self.clear_collections(key)?;
-        // Also if no expiry is known here: an earlier one would apply to the next counter or set.
-        // Before the value, as in `set`.
-        self.write(Space::Wish, expiry_name(key).into(), None);
+        if self.view_without_values().get_expiry(key).is_some() {
+            match self.view().deadline(key) {
+                Some(deadline_ms) => self.claim(key, deadline_ms, true),
+                None => self.drop_expiry(key),
+            }
+        }
         self.write(Space::Value, Bytes::copy_from_slice(key), None);
         Ok(())
     }
 
     /// Prepares to write to a key that does not exist, by dropping its expiry and whatever expired.
     pub fn vacate(&mut self, key: &[u8]) {
-        if !self.renew(key) && self.view().head(key).expiry.is_some() {
-            self.persist(key);
+        if self.renew(key) {
+            return;
+        }
+        // After a `DEL`, the expiry of a string that it has beaten may be yet to arrive.
+        let view = self.view();
+        if view.head(key).expiry.is_some() || view.is_deleted(key) {
+            self.drop_expiry(key);
         }
     }
 
@@ -140,17 +175,6 @@ impl<'a> Keyspace<'a> {
         }
         self.vacate(key);
         Ok(())
-    }
-
-    pub(crate) fn expire(&mut self, key: &[u8], deadline_ms: i64) {
-        let deadline = Bytes::copy_from_slice(&deadline_ms.to_le_bytes());
-        self.write(Space::Wish, expiry_name(key).into(), Some(deadline));
-    }
-
-    pub(crate) fn persist(&mut self, key: &[u8]) {
-        if self.view_without_values().get_expiry(key).is_some() {
-            self.write(Space::Wish, expiry_name(key).into(), None);
-        }
     }
 
     pub(crate) fn set_member(&mut self, key: &[u8], name: &[u8], is_in: bool) {

@@ -12,6 +12,7 @@ mod acl;
 mod commands;
 mod introspection;
 mod keyspace;
+mod lifetime;
 mod pipeline;
 mod reclaim;
 mod renewal;

@@ -4,15 +4,21 @@
 //! stamped in the past instead, at a *horizon* up to which this region has every region's writes,
 //! so they lose against any write that it has not seen. They have an origin of their own, because
 //! the timestamps of one origin must increase.
+//!
+//! While a region is unreachable there is no such horizon. Expired values that it cannot have
+//! received are then *evicted*: replaced by a tombstone with their own stamp, which beats no other
+//! write. Every region does that for itself, and the expiry record stays until all are back.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use geo_core::{
-    Change, Clock, CounterPart, Entry, Key, Life, Origin, Space, Stamp, Time, member, split_name,
+    Change, Clock, CounterPart, Entry, Horizon, Key, Life, Origin, Space, Stamp, Time, Vector,
+    member, split_name,
 };
 
 use crate::keyspace::Keyspace;
+use crate::lifetime::{CLAIM_PREFIX, claimed_key};
 use crate::renewal::{RENEWAL_PREFIX, marked_key};
 use crate::view::{Cell, EXPIRY_PREFIX, View, expiry_name};
 
@@ -22,6 +28,12 @@ const STEP_KEYS: usize = 1_024;
 /// Members of one set that one step deletes.
 const STEP_MEMBERS: usize = 4_096;
 
+/// A step that evicts this many bytes has found much.
+const EVICTED_BYTES_MUCH: usize = 1 << 20;
+
+/// Origins that are set aside for each start of an actor.
+const WRITERS_PER_START: u16 = 16;
+
 /// The length of a native part's ID. Such a part belongs to its writer, and is never deleted.
 const NATIVE_ID_BYTES: usize = 8;
 
@@ -29,11 +41,12 @@ const NATIVE_ID_BYTES: usize = 8;
 #[derive(Clone, Debug)]
 pub struct Reclaimer {
     life: Life,
-    /// Counts down from the top; the hub's writers count up from the middle.
+    /// Counts down from the top; the actors use the lower half.
     writer: u16,
     clock: Clock,
     after_expiry: Option<Bytes>,
     after_renewal: Option<Bytes>,
+    after_claim: Option<Bytes>,
     after_counter: Option<Bytes>,
     positions: Positions,
 }
@@ -78,32 +91,61 @@ impl Reclaimer {
             clock: Clock::default(),
             after_expiry: None,
             after_renewal: None,
+            after_claim: None,
             after_counter: None,
             positions: Positions::default(),
         }
     }
 
+    /// The sweep of an actor that has restarted so many times, with origins of its own. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn after_restarts(life: Life, restarts: u64) -> Self {
+        let skipped = u16::try_from(restarts % 1_024).unwrap_or(0) * WRITERS_PER_START;
+        Self { writer: u16::MAX - skipped, ..Self::new(life) }
+    }
+
     /// Examines the next keys. The caller guarantees that all writes that any region has stamped,
     /// or will stamp, up to `horizon_ms` are in the keyspace.
     pub fn step(&mut self, keys: &mut Keyspace<'_>, horizon_ms: u64) -> Progress {
+        self.step_to(keys, &Horizon { time_ms: horizon_ms, stamps_ms: horizon_ms, absent: None })
+    }
+
+    /// As [`step`](Self::step), up to a region's horizon. Internal.
+    #[doc(hidden)]
+    pub fn step_to(&mut self, keys: &mut Keyspace<'_>, horizon: &Horizon) -> Progress {
+        let (time_ms, horizon_ms) = (horizon.time_ms.cast_signed(), horizon.stamps_ms);
+        // Store time may have stepped back since.
+        let time_ms = time_ms.min(keys.now_ms());
+        let names = page(keys.view(), Space::Wish, EXPIRY_PREFIX, &mut self.after_expiry);
+        let expiring = names.iter().map(|name| &name[EXPIRY_PREFIX.len()..]);
+        if let Some(absent) = &horizon.absent {
+            let sizes: Vec<_> =
+                expiring.filter_map(|it| evict(keys, it, time_ms, absent)).collect();
+            let is_much = sizes.iter().sum::<usize>() >= EVICTED_BYTES_MUCH;
+            return Progress { expired: 0, is_behind: is_much || sizes.len() >= STEP_KEYS / 4 };
+        }
         if self.clock.last().millis() > horizon_ms + 1_000 {
             // The clock was set back.
             (self.writer, self.clock) = (self.writer - 1, Clock::default());
         }
         let mut progress = Progress::default();
-        let mut deleted = 0;
-        let (horizon, view) = (Time::of_millis(horizon_ms), keys.view());
-        let names = page(view, Space::Wish, EXPIRY_PREFIX, &mut self.after_expiry);
-        for name in names {
+        let (mut deleted, horizon) = (0, Time::of_millis(horizon_ms));
+        for key in expiring {
             if keys.is_full() {
                 break;
             }
-            let key = &name[EXPIRY_PREFIX.len()..];
-            let (victims, is_expired) = expired(keys.view(), key, horizon, &mut self.positions);
+            let (victims, is_expired) =
+                expired(keys.view(), key, (time_ms, horizon), &mut self.positions);
             if is_expired {
                 keys.reset_counter(key);
                 progress.expired += 1;
             }
+            deleted += self.delete(keys, victims, horizon_ms);
+        }
+        let names = page(keys.view(), Space::Wish, CLAIM_PREFIX, &mut self.after_claim);
+        for key in names.iter().filter_map(|name| claimed_key(name)) {
+            let victims = settled_claims(keys.view(), key, horizon);
             deleted += self.delete(keys, victims, horizon_ms);
         }
         let after = &mut self.after_renewal;
@@ -155,12 +197,53 @@ fn page(
     live.map(|cell| Bytes::copy_from_slice(cell.name)).collect()
 }
 
+/// Evicts a key's value if it expired before `time_ms`, and returns its size.
+fn evict(keys: &mut Keyspace<'_>, key: &[u8], time_ms: i64, absent: &Vector) -> Option<usize> {
+    let view = keys.view();
+    let row = view.replica.row(key)?;
+    let (stamp, bytes) = (row.stamp, row.value?.len());
+    // Logging the tombstone adds its stamp to the version vector, so that must cover it already.
+    let is_safe = !absent.covers(stamp)
+        && view.replica.knows(stamp)
+        && view.get(Space::Value, key)?.time == stamp.time
+        && View { now_ms: time_ms, ..view }.is_expired(key);
+    is_safe.then(|| {
+        let key = Key { space: Space::Value, name: Bytes::copy_from_slice(key) };
+        keys.stage(Change::new(key, Entry { stamp, seen: stamp.time, value: None }));
+        bytes
+    })
+}
+
+/// A key's claims once nothing can be concurrent with them, unless they extend its expiry record.
+/// That record goes too if they cancel it, or if nothing has survived the key's deletion.
+fn settled_claims(view: View<'_>, key: &[u8], horizon: Time) -> Vec<Victim> {
+    let (mut claims, head) = (view.claims(key), view.head(key));
+    let cells = claims.iter().map(|it| it.cell).chain(head.expiry);
+    if claims.is_empty() || cells.map(|it| it.time).any(|time| time >= horizon) {
+        return Vec::new();
+    }
+    let mut victims = Vec::new();
+    if let Some(recorded) = head.recorded_deadline() {
+        let is_empty = || !View { now_ms: i64::MIN, ..view }.exists(key);
+        let deadline = view.extend(key, recorded);
+        if deadline.is_none() || claims.iter().any(|it| it.is_deletion) && is_empty() {
+            victims.push((Space::Wish, expiry_name(key).into()));
+        } else if deadline != Some(recorded) {
+            return victims;
+        }
+    }
+    // No replica may see a superseded claim without the one that supersedes it.
+    claims.sort_by_key(|it| it.cell.time);
+    victims.extend(claims.iter().map(|it| (Space::Wish, Bytes::copy_from_slice(it.cell.name))));
+    victims
+}
+
 /// The reclaimable registers of a key with an expiry record, and whether deleting them completes
 /// the removal of an expired key.
 fn expired(
     view: View<'_>,
     key: &[u8],
-    horizon: Time,
+    (time_ms, horizon): (i64, Time),
     positions: &mut Positions,
 ) -> (Vec<Victim>, bool) {
     let is_old = |time: Time| time < horizon;
@@ -169,11 +252,11 @@ fn expired(
         return (Vec::new(), false);
     }
     let record = (Space::Wish, Bytes::from(expiry_name(key)));
-    let Some(deadline) = head.deadline() else {
+    if head.recorded_deadline().is_none() {
         // A later value has cancelled it.
         return (vec![record], false);
-    };
-    if deadline >= horizon.millis().cast_signed() {
+    }
+    if !(View { now_ms: time_ms, ..view }).has_expired(key, head) {
         return (Vec::new(), false);
     }
     let after = positions.0.remove(&record.1);
@@ -186,7 +269,8 @@ fn expired(
     if after.is_some() || victims.len() < members.len() || members.len() == STEP_MEMBERS {
         return (victims, false);
     }
-    if view.get(Space::Value, key).is_some() {
+    // Another region may still have a value that was evicted here.
+    if view.get(Space::Value, key).is_some() || members.is_empty() && view.parts(key).is_empty() {
         victims.push((Space::Value, Bytes::copy_from_slice(key)));
     }
     victims.push(record);

@@ -103,10 +103,10 @@ impl<'a> View<'a> {
         for cell in self.range(Space::Wish, EXPIRY_PREFIX.into(), None) {
             let key = &cell.name[EXPIRY_PREFIX.len()..];
             let head = self.head(key);
-            if head.is_expired(self.now_ms) {
+            if self.has_expired(key, head) {
                 keys = keys.saturating_sub(head.value.is_some().into());
             } else {
-                expiring += usize::from(head.deadline().is_some() && self.exists(key));
+                expiring += usize::from(self.deadline(key).is_some() && self.exists(key));
             }
         }
         let is_hidden =

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use geo_core::{Change, CounterPart, Key, Replica, Row, Space, Time, member};
 use resp::parse_i64;
 
+use crate::lifetime::CLAIM_PREFIX;
 use crate::renewal::RENEWAL_PREFIX;
 
 /// The prefix of expiry records in [`Space::Wish`]. No request for coins has such a name.
@@ -110,7 +111,14 @@ impl<'a> View<'a> {
     /// Whether a key's deadline has passed. Its registers remain until they are reclaimed.
     #[must_use]
     pub fn is_expired(self, key: &[u8]) -> bool {
-        self.deadline(key).is_some_and(|it| it < self.now_ms)
+        self.get_expiry(key).is_some() && self.has_expired(key, self.head(key))
+    }
+
+    #[inline]
+    pub(crate) fn has_expired(self, key: &[u8], head: Head<'_>) -> bool {
+        let has_passed = |deadline: &i64| *deadline < self.now_ms;
+        let recorded = head.recorded_deadline().filter(has_passed);
+        recorded.and_then(|it| self.extend(key, it)).filter(has_passed).is_some()
     }
 
     /// Whether a key has a deadline but does not exist: it has expired, or was emptied.
@@ -123,7 +131,7 @@ impl<'a> View<'a> {
     #[must_use]
     pub fn hides_value(self, key: &[u8]) -> bool {
         let head = self.head(key);
-        head.value.is_none() || head.is_expired(self.now_ms)
+        head.value.is_none() || self.has_expired(key, head)
     }
 
     /// Whether a counter has increments that are neither deleted nor expired.
@@ -141,7 +149,7 @@ impl<'a> View<'a> {
     /// A key's deadline in Unix milliseconds.
     pub(crate) fn deadline(self, key: &[u8]) -> Option<i64> {
         self.get_expiry(key)?;
-        self.head(key).deadline()
+        self.extend(key, self.head(key).recorded_deadline()?)
     }
 
     /// A key's value and expiry record, unless a renewal hides them.
@@ -170,7 +178,7 @@ impl<'a> View<'a> {
     /// As [`Self::content`], but a set may be empty. Finding a member means passing all removed ones.
     pub(crate) fn content_or_set(self, key: &[u8]) -> Content<'a> {
         let head = self.head(key);
-        if head.is_expired(self.now_ms) {
+        if self.has_expired(key, head) {
             return Content::Missing;
         }
         let text = head.value.and_then(|cell| cell.value);
@@ -252,6 +260,14 @@ impl<'a> View<'a> {
         cell.value.is_some().then_some(cell)
     }
 
+    /// Whether a key's value register is a tombstone.
+    pub(crate) fn is_deleted(self, key: &[u8]) -> bool {
+        match self.staged.by_name[Space::Value.number()].get(key) {
+            Some(change) => change.entry.value.is_none(),
+            None => self.replica.row(key).is_some_and(|row| row.value.is_none()),
+        }
+    }
+
     /// The registers with a prefix that follow `after`, in order, including tombstones.
     pub(crate) fn range(
         self,
@@ -280,17 +296,13 @@ impl<'a> View<'a> {
 }
 
 impl Head<'_> {
-    /// The deadline in Unix milliseconds. A later write of the value cancels it.
-    pub(crate) fn deadline(self) -> Option<i64> {
+    /// The deadline in the expiry record, which claims may extend. A later value cancels it.
+    pub(crate) fn recorded_deadline(self) -> Option<i64> {
         let expiry = self.expiry?;
         if self.value.is_some_and(|value| value.time > expiry.time) {
             return None;
         }
         Some(i64::from_le_bytes(expiry.value?.try_into().ok()?))
-    }
-
-    pub(crate) fn is_expired(self, now_ms: i64) -> bool {
-        self.deadline().is_some_and(|it| it < now_ms)
     }
 }
 
@@ -311,7 +323,7 @@ impl<'a> Cell<'a> {
 /// Whether a register of [`Space::Wish`] holds an expiry, or the renewal of an expired key.
 #[must_use]
 pub fn is_expiry_record(key: &Key) -> bool {
-    let prefixes = [EXPIRY_PREFIX, RENEWAL_PREFIX];
+    let prefixes = [EXPIRY_PREFIX, RENEWAL_PREFIX, CLAIM_PREFIX];
     key.space == Space::Wish && prefixes.iter().any(|it| key.name.starts_with(it))
 }
 

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use geo::actors::{Answer, Answers, Operation, QueryMessage, Refusal};
-use geo_core::{AHEAD_MAX_MS, Session, Vector};
+use geo_core::{Session, Vector};
 use sim::{Violation, World};
 use stdx::{Instant, NodeId, Prng};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::narration;
-use crate::node::{Node, WALL_START_MS, members};
+use crate::node::{Node, members};
 use crate::run::Task;
 use crate::scenario::Scenario;
 
@@ -27,45 +27,12 @@ pub(crate) const ACCOUNT: &[u8] = b"account";
 /// A write's number. 0 stands for the initial absence of a value.
 type Id = u64;
 
-/// Writes stamped by a clock far ahead, which other regions refuse until they are corrected.
-#[derive(Default)]
-struct Early {
-    ids: BTreeSet<Id>,
-    /// Two clocks have been far ahead at once, and the writes since then.
-    were_two: bool,
-    since: BTreeSet<Id>,
-}
-
-impl Early {
-    /// Records that the written or read value has such a stamp.
-    fn note(&mut self, asked: Asked, answer: Option<&Answer>) {
-        match (asked, answer) {
-            (Asked::Write(_, id), _) => {
-                self.ids.insert(id);
-            }
-            (Asked::Get(_), Some(Answer::Value(Some(value)))) => {
-                self.ids.insert(id_of(value));
-            }
-            _ => {}
-        }
-    }
-
-    /// Whether a write must win against one that its client had seen. That is not guaranteed if
-    /// both have future stamps and two clocks were far ahead: each region corrects its copies by
-    /// its own estimate of the error.
-    fn is_in_order(&self, before: Id, after: Id) -> bool {
-        let are_early = self.ids.contains(&before) && self.ids.contains(&after);
-        !are_early || !self.since.contains(&after)
-    }
-}
-
 /// The clients and their history.
 pub(crate) struct Clients {
     prng: Prng,
     all: Vec<Client>,
     last_id: Id,
     deletions: BTreeSet<Id>,
-    early: Early,
     /// For each key the writes that an acknowledged one has replaced, whose client had seen them.
     pub(crate) replaced: BTreeMap<u64, BTreeSet<Id>>,
     /// Every request that was not refused, with the timestamps that its answer added, if any.
@@ -137,7 +104,6 @@ impl Clients {
             all: (0..scenario.clients).map(|_| Client::default()).collect(),
             last_id: 0,
             deletions: BTreeSet::new(),
-            early: Early::default(),
             replaced: BTreeMap::new(),
             history: Vec::new(),
             unreliable: BTreeSet::new(),
@@ -172,7 +138,7 @@ impl Clients {
                     return Ok(());
                 }
                 Some((_, Ok(Ok(answers)))) => {
-                    self.on_answer(world.now(), number, &request, answers)?;
+                    self.on_answer(number, &request, answers)?;
                 }
                 Some((_, Ok(Err(refusal)))) if request.was_not_executed(&refusal) => {}
                 _ if request.key.is_some() => {
@@ -234,11 +200,6 @@ impl Clients {
     fn ask(&mut self, world: &mut World<Node, Task>, scenario: &Scenario, number: usize) {
         let hosts = members(world);
         let region = hosts[self.prng.index(hosts.len())];
-        let is_ahead = |node: &NodeId| {
-            let start = world.config(*node);
-            start.is_some_and(|start| start.ahead_ms > AHEAD_MAX_MS.cast_signed())
-        };
-        self.early.were_two |= hosts.into_iter().filter(is_ahead).count() > 1;
         let actor = self.prng.index(scenario.actors);
         let key = self.prng.below(scenario.keys);
         let (asked, operation) = match self.prng.below(20) {
@@ -251,9 +212,6 @@ impl Clients {
                     self.deletions.insert(id);
                 }
                 let value = (!deletes).then(|| id.to_string().into());
-                if self.early.were_two {
-                    self.early.since.insert(id);
-                }
                 (Asked::Write(key, id), Operation::Put(name(key), value))
             }
             16 | 17 => {
@@ -302,20 +260,15 @@ impl Clients {
 
     fn on_answer(
         &mut self,
-        now: Instant,
         number: usize,
         request: &Request,
         (answers, session): (Vec<Answer>, Session),
     ) -> Result<(), Violation> {
         let asked = request.asked;
         self.answered += 1;
-        let early = &mut self.early;
         let client = &mut self.all[number];
         let before = core::mem::replace(&mut client.session, session);
         let stamps = client.session.seen.beyond(&before.seen);
-        if is_early(now, &stamps) {
-            early.note(asked, answers.first());
-        }
         self.history.push((request.region, asked, Some(stamps)));
         match (asked, answers.first()) {
             (Asked::Get(key), _) if self.unreliable.contains(&key) => {}
@@ -329,7 +282,6 @@ impl Clients {
                     }
                     if let Some(before) = client.seen.insert(key, id)
                         && before != id
-                        && early.is_in_order(before, id)
                     {
                         gone.insert(before);
                     }
@@ -348,9 +300,8 @@ impl Clients {
             (Asked::Write(key, id), _) => {
                 let gone = client.gone.entry(key).or_default();
                 let seen = client.seen.insert(key, id);
-                gone.extend(seen.filter(|before| early.is_in_order(*before, id)));
-                let replaced = gone.iter().filter(|it| early.is_in_order(**it, id));
-                self.replaced.entry(key).or_default().extend(replaced);
+                gone.extend(seen);
+                self.replaced.entry(key).or_default().extend(gone.iter());
             }
             (Asked::Add(by), _) => self.sums.added += by,
             (Asked::Deposit(amount), _) => self.sums.deposited += amount,
@@ -395,10 +346,4 @@ impl Request {
             _ => !self.is_retry,
         }
     }
-}
-
-/// Whether a write was stamped by a clock that was so far ahead that other regions refuse it.
-fn is_early(now: Instant, stamped: &Vector) -> bool {
-    let limit = WALL_START_MS + now.as_nanos() / 1_000_000 + AHEAD_MAX_MS;
-    stamped.iter().any(|(_, time)| time.millis() > limit)
 }

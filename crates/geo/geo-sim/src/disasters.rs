@@ -29,7 +29,7 @@ pub(crate) const KINDS: [&str; 7] = [
 pub(crate) const OTHER_STORE: NodeId = NodeId::new(8);
 pub(crate) const OTHER_STORE_KEY: &[u8] = b"stranger";
 
-const HOUR_MS: i64 = 3_600_000;
+pub(crate) const HOUR_MS: i64 = 3_600_000;
 
 /// The second step of a fault.
 #[derive(Clone, Copy, Debug)]
@@ -67,8 +67,7 @@ impl Disasters {
         match KINDS[usize::from(kind)] {
             "clock-off" => set_clock(world, node, draw % 8_000 - 4_000),
             "clock-far-off" => set_clock(world, node, HOUR_MS * (draw % 2)),
-            // If all clocks go back an hour, the order of writes is not guaranteed.
-            "clock-back" if node.get() == 1 && draw % 3 == 0 => set_clock(world, node, -HOUR_MS),
+            "clock-back" if draw % 3 == 0 => set_clock(world, node, -HOUR_MS),
             "clock-back" => set_clock(world, node, -12_000 - draw),
             "disk-lost" if may_lose => {
                 self.has_lost = true;

@@ -5,13 +5,15 @@
 //! are restored from copies and are forgotten. Disks fill up, clocks jump, and other stores try to
 //! join. Clients move between regions with their sessions, and retry with idempotency keys. Session
 //! guarantees must hold throughout and no coin may be spent twice. After the faults, all regions
-//! must converge on the last writes, the right sums, and no tombstones.
+//! must converge on the last writes, the right sums, and no tombstones. One run in four then draws
+//! a fault against Redis keys that have an expiry.
 //!
 //! [`run()`] runs one seed. [`Scenario`] holds what is drawn from it.
 
 mod checks;
 mod clients;
 mod disasters;
+mod expiry;
 mod liveness;
 mod narration;
 mod node;

@@ -43,6 +43,9 @@ impl Run<'_> {
         if self.scenario.seed % 16 == 15 && all.len() > 1 {
             self.check_reunion([first, last])?;
         }
+        if self.scenario.seed % 4 == 2 {
+            self.check_expiry()?;
+        }
         Ok(())
     }
 

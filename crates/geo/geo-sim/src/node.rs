@@ -9,9 +9,10 @@ use actors::{ActorRef, Budget, Reply, Setup, Spawn as _, Stage};
 use bytes::Bytes;
 use geo::actors::{
     Answers, Batch, Health, Hub, HubMessage, Journal, Net, Operation, Query, QueryMessage, Receipt,
-    Unsent, Wall,
+    Transaction, Unsent, Wall,
 };
 use geo_core::{Config, Identity, Life, Origin, Record, State, Table};
+use geo_redis::Pipeline;
 use parking_lot::Mutex;
 use sim::replay::View;
 use sim::{Context, DiskError, Process, SyncId, World};
@@ -330,6 +331,20 @@ impl Node {
         let (reply, answer) = Reply::channel();
         let batch = Batch { session, operations, reply };
         let told = self.actors[actor].tell(wrap(batch));
+        assert!(told.is_ok(), "the actor has room");
+        self.advance(context);
+        answer
+    }
+
+    /// Has the first actor run a Redis pipeline.
+    pub(crate) fn run_pipeline(
+        &mut self,
+        context: &mut Context<'_, Packet>,
+        pipeline: Arc<Mutex<Pipeline>>,
+    ) -> oneshot::Receiver<Answers> {
+        let (reply, answer) = Reply::channel();
+        let transaction = Transaction::writing(move |keys| pipeline.lock().run(keys), reply);
+        let told = self.actors[0].tell(QueryMessage::Transact(transaction));
         assert!(told.is_ok(), "the actor has room");
         self.advance(context);
         answer

@@ -76,7 +76,7 @@ impl Run<'_> {
             != Answer::Value(None))
     }
 
-    fn wait_until(
+    pub(crate) fn wait_until(
         &mut self,
         what: &str,
         mut is_done: impl FnMut(&mut Self) -> Result<bool, Violation>,

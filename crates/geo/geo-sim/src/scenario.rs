@@ -57,7 +57,7 @@ impl Scenario {
             weights = weights.with("clock-far-off", 0);
         }
         let mut plan = Plan::draw(&mut prng, &weights, trouble, gap);
-        let rare = draw_rare(seed, weights.weight("clock-far-off") > 0, trouble, gap);
+        let rare = draw_rare(seed, trouble, gap);
         plan.steps.extend(rare.steps);
         plan.steps.sort_by_key(|step| step.at);
         let far = Duration::from_millis(prng.range(1..250));
@@ -92,15 +92,11 @@ impl Scenario {
 }
 
 /// Draws the faults that an operator causes, on top of all others.
-fn draw_rare(seed: u64, has_fast_clocks: bool, trouble: Duration, gap: Duration) -> Plan {
+fn draw_rare(seed: u64, trouble: Duration, gap: Duration) -> Plan {
     let mut prng = Prng::from_seed(seed ^ 0x00d1_5a57);
     let mut weights = Weights::none(&KINDS);
     for kind in &KINDS[2..] {
         weights = weights.with(kind, u64::from(prng.chance(1, 3)));
-    }
-    if has_fast_clocks {
-        // A region whose clock stepped back would follow one that is an hour ahead.
-        weights = weights.with("clock-back", 0);
     }
     Plan::draw(&mut prng, &weights, trouble, gap)
 }

@@ -20,7 +20,6 @@ pub mod actors;
 pub mod backup;
 mod client;
 mod data_dir;
-mod expiry;
 mod grpc;
 mod http;
 mod journal;

@@ -5,22 +5,28 @@
 
 mod connection;
 
+use core::time::Duration;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use actors::ActorRef;
+use geo_core::GAP;
 use listen::{Arrivals, Entrance, Guests, Listener, Speech};
 use tokio::io::AsyncWriteExt as _;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use crate::actors::HubMessage;
+use crate::actors::{HubMessage, Mode};
 use crate::local::Local;
 use crate::security::Security;
 use crate::users::Authenticator;
 
 /// Concurrent connections, as in Redis.
 const CLIENTS_MAX: usize = 10_000;
+
+/// How long connections wait after a restart for the region to compare its clock with its peers'.
+/// Until then, a wrong clock would give keys wrong deadlines.
+const CLOCK_WAIT: Duration = Duration::from_secs(2);
 
 /// Counters for `INFO` and `/metrics`.
 #[derive(Debug, Default)]
@@ -45,6 +51,12 @@ pub(crate) struct Frontend {
 impl Frontend {
     /// Serves until it is dropped, which closes all connections.
     pub(crate) async fn serve(self, listener: Listener, security: Security) {
+        let opened = Instant::now();
+        while opened.elapsed() < CLOCK_WAIT
+            && self.local.transact(Mode::Inspect, |keys| keys.is_catching_up()).await == Ok(true)
+        {
+            sleep(GAP).await;
+        }
         let entrance = Entrance {
             refusal: "-ERR this port requires TLS\r\n",
             ..security.client_entrance(Speech::Other)

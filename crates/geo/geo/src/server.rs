@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -19,7 +20,6 @@ use tonic::transport::Server as Grpc;
 
 use crate::actors::{Hub, HubMessage, Journal, Query, QueryMessage, Unsent, Wall};
 use crate::data_dir::{DataDir, PlaceError};
-use crate::expiry::Expiry;
 use crate::grpc::{Authenticate, QueryService, UserService};
 use crate::http::Monitor;
 use crate::journal::{self, Disk, JournalError};
@@ -146,6 +146,12 @@ pub enum StartError {
     Ended,
 }
 
+/// The numbers that the actors share with the listeners.
+#[derive(Clone, Debug, Default)]
+struct Gauges {
+    expired: Arc<AtomicU64>,
+}
+
 /// A running region. Dropping it stops it.
 #[derive(Debug)]
 pub struct Server {
@@ -194,8 +200,9 @@ impl Server {
             };
             let writer = data_dir.as_ref().map_or(writer, |data_dir| data_dir.writer);
             config.writers = (0..options.actors).map(|at| part_of(writer, at)).collect();
+            let gauges = Gauges::default();
             let (system, hub, hub_thread, actors) =
-                spawn(&options, config, state, journal, &node, (writer, seed));
+                spawn(&options, config, state, journal, &node, (writer, seed), &gauges);
             let (fails, failed) = oneshot::channel();
             hub.on_end(move |_| drop(fails));
             let mut server = Self {
@@ -214,14 +221,14 @@ impl Server {
                 node,
                 started: tokio::time::Instant::now(),
             };
-            let monitor = server.monitor(&options);
+            let monitor = server.monitor(&options, gauges);
             server.open(sockets, &monitor, options.services.as_ref())?;
             for actor in &actors {
                 let ready = actor.ask(QueryMessage::IsReady).await;
                 ready.map_err(|_| StartError::Ended)?;
             }
             monitor.authenticator.reload().await;
-            server.start_tasks(&options, &monitor, Life::new(life), resp);
+            server.start_tasks(&options, &monitor, resp);
             if let Some(listener) = http {
                 server.tasks.spawn(monitor.serve(listener, server.stopped()));
             }
@@ -233,7 +240,7 @@ impl Server {
     }
 
     /// The state that the listeners share with the monitoring port.
-    fn monitor(&self, options: &Options) -> Monitor {
+    fn monitor(&self, options: &Options, gauges: Gauges) -> Monitor {
         let security = Security {
             reach: options.reach,
             tls: options.tls.clone(),
@@ -245,7 +252,7 @@ impl Server {
             authenticator: Authenticator::new(self.local(), security.clone()),
             security,
             redis: Arc::default(),
-            expired: Arc::default(),
+            expired: gauges.expired,
         }
     }
 
@@ -296,22 +303,9 @@ impl Server {
         Ok(())
     }
 
-    /// Starts following the users, reclaiming expired keys, and serving Redis clients.
-    fn start_tasks(
-        &mut self,
-        options: &Options,
-        monitor: &Monitor,
-        life: Life,
-        resp: Option<Listener>,
-    ) {
+    /// Starts following the users, and serving Redis clients.
+    fn start_tasks(&mut self, options: &Options, monitor: &Monitor, resp: Option<Listener>) {
         self.spawn_until_stopped(monitor.authenticator.clone().follow());
-        let expiry = Expiry {
-            local: self.local(),
-            hub: self.hub.clone(),
-            clock: Arc::clone(&options.clock),
-            expired: Arc::clone(&monitor.expired),
-        };
-        self.spawn_until_stopped(expiry.run(life));
         if let Some(listener) = resp {
             let frontend = Frontend {
                 local: self.local(),
@@ -516,6 +510,7 @@ fn spawn(
     journal: Option<Arc<dyn Journal>>,
     node: &Node,
     (writer, seed): (u64, u64),
+    gauges: &Gauges,
 ) -> (System, ActorRef<HubMessage>, HubThread, Vec<ActorRef<QueryMessage>>) {
     let mut system = System::new();
     let hub_cell = Arc::new(OnceLock::new());
@@ -524,16 +519,17 @@ fn spawn(
         let (hub, journal) = (Arc::clone(&hub_cell), journal.clone());
         let (clock, unsent) = (Arc::clone(&options.clock), Unsent::default());
         let (region, life, count) = (config.region.clone(), config.life, options.actors);
-        let mut starts = 0;
+        let (mut starts, gauges) = (0, gauges.clone());
         let make = move || {
             starts += 1;
             let number = 1 + at + (starts - 1) * count;
-            // The hub uses the upper half of the writer IDs.
+            // The reclaimer uses the upper half of the writer IDs.
             let origin = Origin::new(life, u16::try_from(number % (1 << 15)).unwrap_or(0));
             let identity = Identity::new(&region, origin, part_of(writer, at), seed);
             let start = starts as u64;
             let (hub, clock) = (Arc::clone(&hub), Arc::clone(&clock));
             Query::new(at, start, identity, hub, journal.clone(), clock, Arc::clone(&unsent))
+                .counting(Arc::clone(&gauges.expired))
         };
         actors.push(system.spawn(Setup::named(&format!("query {}", at + 1)), make));
     }

@@ -60,8 +60,11 @@ impl Region {
     }
 
     fn share_for(&mut self, at: usize, down: &Down) -> Share {
-        let mut share =
-            Share { clock_base_ms: self.clocks.correction().base_ms, ..Share::default() };
+        let mut share = Share {
+            clock_base_ms: self.clocks.correction().base_ms,
+            horizon: self.horizons.current.clone().filter(|_| at == 0 && down.known.is_some()),
+            ..Share::default()
+        };
         // An actor that lags would have to keep its older rows beside the new segments.
         if down.known.is_none() {
             return share;
@@ -91,7 +94,6 @@ impl Region {
             || !local.drops.is_empty()
             || is_whole
             || *local.told != **known
-            || local.shift.is_some()
             || local.was_confirmed != confirmed
             || local.generation != self.table.generation() && self.table.len() >= SHARED_KEYS_MIN
             || local.asked;
@@ -114,20 +116,14 @@ impl Region {
             local.told = Arc::clone(known);
         }
         self.told_bytes.0 += changes.iter().map(Change::bytes).sum::<usize>() as u64;
-        let shift = local.shift.take();
-        if let Some(shift) = &shift
-            && let Some(&origin) = shift.writers.get(&local.origin)
-        {
-            local.origin = origin;
-        }
         Some(Down {
             start: local.start,
             number: local.number,
             changes,
             drops: core::mem::take(&mut local.drops),
             known: is_all.then(|| Arc::clone(known)),
-            correction_ms: self.clocks.correction_ms(),
-            shift,
+            correction_ms: self.clocks.correction().ms,
+            shift: None,
             confirmed,
         })
     }
@@ -140,7 +136,8 @@ fn news(table: &Table, local: &Local) -> (Vec<Change>, u64) {
         if changes.len() == DOWN_CHANGES_MAX {
             return (changes, position - 1);
         }
-        if row.stamp.origin != local.origin {
+        // The first actor evicts an expired value under that value's own stamp.
+        if row.stamp.origin != local.origin || row.seen == row.stamp.time {
             changes.push(row.to_change());
         }
     }

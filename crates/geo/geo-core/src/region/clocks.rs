@@ -1,115 +1,135 @@
-//! Clock offset estimation and correction.
+//! Store time: the time by which a region stamps writes and expires keys.
 //!
-//! Packets carry the sender's time and an echo, which yield each peer's offset. A region follows
-//! the clock that is furthest ahead among those at most ten seconds ahead of the median. Of two
-//! clocks the slower is the median, because a timestamp in the future does harm and one in the past
-//! does not.
+//! It starts at the wall clock and then advances with the monotonic clock, so a step of the wall
+//! clock does not move it. Packets carry both times and an echo, which yield each peer's offsets.
+//! Three rules adjust it, and a joining region has no vote in any of them:
 //!
-//! A clock that is far behind its own region's timestamps is suspect: it has stepped back. It gets
-//! no vote as long as there is a clock that is not suspect.
-//!
-//! While no peer is reachable the last correction is held over, until the wall clock steps.
+//! 1. Regions whose store times differ [elect](Clocks::elect) one.
+//! 2. It [steps](Clocks::step) to a majority of wall clocks that has been far from it for 30 s.
+//! 3. It [follows](Clocks::follow) the fastest wall clock within 10 s, and only slews backwards.
 
+use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
 
 use stdx::Instant;
 
+use crate::marks::{Stage, StoreTime};
 use crate::region::peer::Peer;
 use crate::region::{AHEAD_MAX_MS, Moment};
 use crate::stamp::Time;
 
-/// Timestamps that are further ahead are corrected.
-pub(super) const WRONG_MS: u64 = AHEAD_MAX_MS + 1_000;
-
-/// A smaller offset may be network asymmetry.
+/// A smaller offset is not worth following.
 const TOLERANCE_MS: i64 = 250;
 
 /// The number of samples kept. The one with the shortest round trip counts.
 const SAMPLES: usize = 8;
 
+/// A sample with a longer round trip is too inexact for a vote.
+const TRIP_MS_MAX: u64 = 4_000;
+
 /// A larger change of the wall clock is a step.
 const STEP_MS: i64 = 1_000;
 
-/// The offset that turns the wall clock into the region's reference time.
+/// How long a majority of wall clocks must disagree with store time before it steps.
+const STEP_DELAY: Duration = Duration::from_secs(30);
+
+/// Store time that is ahead loses one part in this many. Stepping back would revive expired keys.
+const SLEW_DIVISOR: u32 = 20;
+
+/// The offset that turns the wall clock into store time.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Correction {
     pub(crate) ms: i64,
-    /// The wall clock's [base](base_of) when the offset was measured, if known.
+    /// The wall clock's [base](base_of) for which the offset holds, if known.
     pub(crate) base_ms: Option<i64>,
 }
 
 impl Correction {
-    /// The offset that applies at a moment. A slow clock that has been set forward since the
-    /// measurement has made up that much; adding it again would yield timestamps in the future.
+    /// The offset at a moment, which cancels any step of the wall clock since.
     pub(crate) fn at(self, moment: Moment) -> i64 {
         match self.base_ms.map(|base| base_of(moment) - base) {
-            Some(step) if step > STEP_MS && self.ms > 0 => (self.ms - step).max(0),
+            Some(step) if step.abs() > STEP_MS => self.ms.saturating_sub(step),
             _ => self.ms,
         }
     }
 }
 
-/// The state of this region's clock relative to its peers'.
+/// A region's store time.
 #[derive(Debug)]
 pub(super) struct Clocks {
     correction_ms: i64,
-    /// A peer's clock was compared with ours.
-    is_compared: bool,
-    /// The wall clock less the monotonic clock, and when that last stepped.
+    /// The wall clock less the monotonic clock at the last tick, and when that last stepped.
     base_ms: i64,
     set_at: Instant,
-    /// How far this region's time was ahead before it stepped back.
-    stepped_back_ms: i64,
-    /// The size of a large forward jump: from the latest stamp before it to the first one after it.
-    jump_ms: Option<i64>,
-    /// The latest stamp that was not in the future at the last tick.
-    limit: Time,
-    /// The latest stamp of another process that is within the limit.
-    foreign: Time,
-    /// The least distance from `foreign` to a later own write in the future. A hybrid logical clock
-    /// stands still while it is ahead of the reference, so such a write is less far ahead than the
-    /// clock was. Moving it further would put it behind writes that its client has seen.
-    headroom_ms: Option<i64>,
-    /// The last tick, and the latest stamp at that time.
-    ticked: (Instant, Time),
-    /// The latest stamp of all.
+    ticked_at: Instant,
+    /// A majority of the regions has had this store time, so it is more than one clock's reading.
+    is_confirmed: bool,
+    /// Since when a majority of wall clocks has been far from store time.
+    outvoted_at: Option<Instant>,
+    /// The latest stamp of the data.
     latest: Time,
-    /// The latest stamp at startup. Until a member has introduced itself, it may hold any of these.
-    loaded: Time,
 }
 
-/// Measurements of a peer's clock offset.
+/// A region's wall clock and store time, as offsets from this region's wall clock. For a peer they
+/// are lower bounds, so that network delay never moves store time forward.
+#[derive(Clone, Copy, Debug)]
+struct Vote {
+    wall_ms: i64,
+    time_ms: i64,
+    is_confirmed: bool,
+}
+
+/// Measurements of a peer's clocks.
 #[derive(Debug, Default)]
 pub(super) struct OffsetSamples {
-    /// The round-trip time, and how far its clock is ahead.
-    samples: VecDeque<(u64, i64)>,
+    samples: VecDeque<Sample>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    trip_ms: u64,
+    /// How far its wall clock is ahead.
+    ahead_ms: i64,
+    time: StoreTime,
 }
 
 /// The wall clock less the monotonic clock. It changes when the wall clock steps.
 fn base_of(moment: Moment) -> i64 {
-    let passed = moment.now.since(Instant::EPOCH).as_millis();
-    signed(moment.wall_ms) - i64::try_from(passed).unwrap_or(i64::MAX)
+    signed(moment.wall_ms) - millis(moment.now.since(Instant::EPOCH))
 }
 
 fn signed(millis: u64) -> i64 {
     i64::try_from(millis).unwrap_or(i64::MAX)
 }
 
+fn millis(duration: Duration) -> i64 {
+    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
+}
+
+const fn are_near(one_ms: i64, other_ms: i64) -> bool {
+    one_ms.abs_diff(other_ms) <= AHEAD_MAX_MS
+}
+
+/// The lower median.
+fn median(mut offsets: Vec<i64>) -> Option<i64> {
+    offsets.sort_unstable();
+    offsets.get(offsets.len().checked_sub(1)? / 2).copied()
+}
+
+fn walls_near(votes: &[Vote], time_ms: i64) -> usize {
+    votes.iter().filter(|it| are_near(it.wall_ms, time_ms)).count()
+}
+
 impl Clocks {
     pub(super) fn new(moment: Moment) -> Self {
         Self {
             correction_ms: 0,
-            is_compared: false,
             base_ms: base_of(moment),
             set_at: Instant::EPOCH,
-            stepped_back_ms: 0,
-            jump_ms: None,
-            limit: Time::of_millis(moment.wall_ms.saturating_add(AHEAD_MAX_MS)),
-            foreign: Time::ZERO,
-            headroom_ms: None,
-            ticked: (moment.now, Time::ZERO),
+            ticked_at: moment.now,
+            is_confirmed: false,
+            outvoted_at: None,
             latest: Time::ZERO,
-            loaded: Time::ZERO,
         }
     }
 
@@ -117,57 +137,31 @@ impl Clocks {
         self.latest = self.latest.max(time);
     }
 
-    /// As [`see`](Self::see), for a write that arrives while this process runs.
-    pub(super) fn see_write(&mut self, time: Time, is_own: bool) {
-        self.see(time);
-        if time <= self.limit {
-            if !is_own {
-                self.foreign = self.foreign.max(time);
-            }
-        } else if is_own {
-            let headroom = signed(time.millis()) - signed(self.foreign.millis()) - 1;
-            self.headroom_ms = Some(self.headroom_ms.map_or(headroom, |it| it.min(headroom)));
-        }
-    }
-
     pub(super) const fn latest(&self) -> Time {
         self.latest
     }
 
-    pub(super) const fn note_loaded(&mut self) {
-        self.loaded = self.latest;
+    /// Whether a time is far behind the data's stamps.
+    pub(super) const fn is_behind(&self, time_ms: u64) -> bool {
+        self.latest.millis() > time_ms.saturating_add(AHEAD_MAX_MS + STEP_MS.unsigned_abs())
     }
 
-    pub(super) const fn loaded(&self) -> Time {
-        self.loaded
-    }
-
-    /// Whether the wall clock has jumped forward, and no other clock has confirmed the new time.
-    pub(super) const fn has_jumped(&self) -> bool {
-        self.jump_ms.is_some()
-    }
-
-    /// Whether the wall clock is far behind this region's timestamps.
-    pub(super) const fn is_suspect(&self, moment: Moment) -> bool {
-        self.latest.millis() > moment.wall_ms.saturating_add(WRONG_MS)
-    }
-
-    pub(super) const fn correction_ms(&self) -> i64 {
-        self.correction_ms
+    /// Whether a wall clock with this offset from ours is far from store time.
+    pub(super) const fn is_wrong(&self, ahead_ms: i64) -> bool {
+        !are_near(ahead_ms, self.correction_ms)
     }
 
     pub(super) const fn correction(&self) -> Correction {
         Correction { ms: self.correction_ms, base_ms: Some(self.base_ms) }
     }
 
-    /// The corrected wall clock.
-    pub(super) fn reference_ms(&self, moment: Moment) -> u64 {
-        moment.wall_ms.saturating_add_signed(self.correction().at(moment))
+    pub(super) fn store_time(&self, moment: Moment) -> StoreTime {
+        StoreTime { correction_ms: self.correction().at(moment), is_confirmed: self.is_confirmed }
     }
 
-    /// Whether a timestamp is too far in the future.
-    pub(super) fn is_future(&self, moment: Moment, time: Time) -> bool {
-        time.millis() > self.reference_ms(moment).saturating_add(AHEAD_MAX_MS)
+    /// Store time, in milliseconds since 1970.
+    pub(super) fn reference_ms(&self, moment: Moment) -> u64 {
+        moment.wall_ms.saturating_add_signed(self.correction().at(moment))
     }
 
     /// Whether the wall clock has run without a step since it showed `wall_ms`.
@@ -177,128 +171,146 @@ impl Clocks {
         (base_of(moment) - self.base_ms).abs() <= STEP_MS && u128::from(elapsed) <= since_step
     }
 
-    pub(super) fn on_tick(&mut self, moment: Moment, peers: &mut BTreeMap<Box<str>, Peer>) {
-        let (base, before) = (base_of(moment), self.base_ms + self.correction_ms);
-        let (ticked_at, latest) = core::mem::replace(&mut self.ticked, (moment.now, self.latest));
-        if (base - self.base_ms).min(base - before) > signed(AHEAD_MAX_MS) {
-            // The jump happened since the last tick, and writes may have been stamped on either
-            // side.
-            let since = i64::try_from(moment.now.since(ticked_at).as_millis()).unwrap_or(i64::MAX);
-            let first = signed(moment.wall_ms) - since;
-            let jump = first - signed(latest.millis()) - since;
-            // A slow clock that catches up with the timestamps leaves no gap, and must not limit a
-            // later correction.
-            if jump > signed(AHEAD_MAX_MS) {
-                self.jump_ms = Some(jump);
-            }
+    pub(super) fn on_tick(
+        &mut self,
+        moment: Moment,
+        stage: Stage,
+        peers: &mut BTreeMap<Box<str>, Peer>,
+    ) {
+        let elapsed = moment.now.since(core::mem::replace(&mut self.ticked_at, moment.now));
+        self.correction_ms = self.correction().at(moment);
+        let before = core::mem::replace(&mut self.base_ms, base_of(moment));
+        if (self.base_ms - before).abs() > STEP_MS {
+            // All measurements are void. Nothing is decided in this tick either: a delay between
+            // the two clock readings looks like a step, and the next tick undoes it.
+            (self.set_at, self.outvoted_at) = (moment.now, None);
+            return peers.values_mut().for_each(|peer| peer.offsets = OffsetSamples::default());
         }
-        if (base - self.base_ms).abs() > STEP_MS {
-            // A step invalidates all measurements.
-            (self.set_at, self.correction_ms) = (moment.now, 0);
-            for peer in peers.values_mut() {
-                peer.offsets = OffsetSamples::default();
-            }
+        let has_vote = stage == Stage::Established;
+        self.is_confirmed &= has_vote;
+        let voters =
+            peers.values().filter(|it| it.life.is_none() || it.stage == Stage::Established);
+        let members = voters.clone().count() + usize::from(has_vote);
+        let mut votes: Vec<Vote> = voters.filter_map(|peer| peer.vote(moment.now)).collect();
+        let own = Vote { wall_ms: 0, time_ms: self.correction_ms, is_confirmed: self.is_confirmed };
+        votes.extend(has_vote.then_some(own));
+        self.elect(moment, &votes, members);
+        if has_vote {
+            let others = votes[..votes.len() - 1].iter();
+            let agreeing = others.filter(|it| are_near(it.time_ms, self.correction_ms)).count();
+            self.is_confirmed |= 2 * (agreeing + 1) > members;
+            // Unconfirmed time is one reading of a wall clock, which that clock may take back.
+            self.step(moment.now, &votes, if self.is_confirmed { members } else { votes.len() });
         }
-        self.base_ms = base;
-        let vote = |peer: &Peer| Some((peer.offset_ms(moment)?, peer.is_clock_suspect));
-        let mut votes: Vec<(i64, bool)> = peers.values().filter_map(vote).collect();
-        self.is_compared |= !votes.is_empty();
-        let is_holdover = votes.is_empty() && !peers.is_empty();
-        let agrees = |(ms, _): &(i64, bool)| ms.abs() <= signed(AHEAD_MAX_MS);
-        if !votes.is_empty() && votes.iter().all(agrees) && !self.is_suspect(moment) {
-            self.jump_ms = None;
-        }
-        votes.push((0, self.is_suspect(moment)));
-        if votes.iter().any(|(_, is_suspect)| !is_suspect) {
-            votes.retain(|(_, is_suspect)| !is_suspect);
-        }
-        let mut ahead: Vec<i64> = votes.into_iter().map(|(ms, _)| ms).collect();
-        ahead.sort_unstable();
-        let middle = ahead[(ahead.len() - 1) / 2];
-        let plausible = |ahead: &&i64| **ahead <= middle + signed(AHEAD_MAX_MS);
-        let furthest = ahead.iter().rev().find(plausible).copied().unwrap_or(0);
-        self.correction_ms = match furthest {
-            _ if is_holdover => self.correction_ms,
-            ms if ms.abs() < TOLERANCE_MS => 0,
-            ms => ms,
+        let slew = if 2 * votes.len() > members { elapsed / SLEW_DIVISOR } else { Duration::ZERO };
+        self.follow(&votes, millis(slew));
+    }
+
+    /// Adopts the best supported store time if that is far from this region's, and otherwise the
+    /// median of those near it. A clock may have led only some regions forward.
+    fn elect(&mut self, moment: Moment, votes: &[Vote], members: usize) {
+        let rank = |vote: &&Vote| {
+            let walls = walls_near(votes, vote.time_ms);
+            let confirms = |it: &&Vote| it.is_confirmed && are_near(it.time_ms, vote.time_ms);
+            let is_behind = self.is_behind(moment.wall_ms.saturating_add_signed(vote.time_ms));
+            // A monotonic clock can lose time, in a suspended machine, but cannot gain any. Of two
+            // wall clocks the slower one expires nothing early.
+            let order = if vote.is_confirmed { vote.time_ms } else { !vote.time_ms };
+            let confirmed = votes.iter().filter(confirms).count();
+            (2 * walls > members, confirmed, walls, !is_behind, vote.is_confirmed, order)
         };
-        let back = before - (self.base_ms + self.correction_ms);
-        if back > signed(AHEAD_MAX_MS) {
-            // In whole seconds, so that regions which were wrong together move back together.
-            // Rounded down: the last write must stay after everything that its writer had seen.
-            self.stepped_back_ms = (back + TOLERANCE_MS) / STEP_MS * STEP_MS;
-        }
-        self.limit = Time::of_millis(self.reference_ms(moment).saturating_add(AHEAD_MAX_MS));
-        if self.foreign > self.limit {
-            self.foreign = Time::ZERO;
-        }
-        if !self.is_future(moment, self.latest) {
-            (self.stepped_back_ms, self.headroom_ms) = (0, None);
+        let Some(best) = votes.iter().max_by_key(rank) else {
+            return;
+        };
+        let near = votes.iter().filter(|it| it.is_confirmed && !self.is_wrong(it.time_ms));
+        let median = median(near.map(|it| it.time_ms).collect());
+        let differs = |it: &i64| it.abs_diff(self.correction_ms) > STEP_MS.unsigned_abs();
+        if self.is_wrong(best.time_ms) {
+            self.correction_ms = best.time_ms;
+        } else if let Some(median) = median.filter(differs) {
+            self.correction_ms = median;
         }
     }
 
-    /// How far the latest timestamps are in the future, if the clock can be trusted again.
-    pub(super) fn ahead_ms(&self, moment: Moment) -> Option<u64> {
-        // Timestamps that are barely too far ahead soon become valid.
-        let limit = self.reference_ms(moment).saturating_add(WRONG_MS);
-        if self.latest.millis() <= limit {
-            return None;
-        }
-        let by = if self.stepped_back_ms > 0 {
-            self.stepped_back_ms
-        } else if self.is_compared {
-            signed(self.latest.millis()) - signed(self.reference_ms(moment))
-        } else {
-            return None;
+    /// Steps to the time of a majority of wall clocks, once they have insisted on it.
+    fn step(&mut self, now: Instant, votes: &[Vote], members: usize) {
+        let has_majority = |time_ms: &i64| 2 * walls_near(votes, *time_ms) > members;
+        let agreed = votes.iter().map(|it| it.wall_ms).filter(has_majority).min();
+        let Some(agreed) = agreed.filter(|_| !has_majority(&self.correction_ms)) else {
+            self.outvoted_at = None;
+            return;
         };
-        // Nothing may move before a timestamp from before the jump, or one that it followed.
-        let bounds = [self.jump_ms, self.headroom_ms].into_iter().flatten();
-        let by = bounds.fold(by, i64::min);
-        u64::try_from(by).ok().filter(|by| *by > 0)
+        if now.since(*self.outvoted_at.get_or_insert(now)) >= STEP_DELAY {
+            (self.correction_ms, self.outvoted_at) = (agreed, None);
+        }
     }
 
-    /// Records a correction, after which `latest` is the latest timestamp.
-    pub(super) fn settle(&mut self, latest: Time) {
-        self.latest = latest;
-        self.loaded = self.loaded.min(latest);
-        self.stepped_back_ms = 0;
-        (self.jump_ms, self.headroom_ms) = (None, None);
+    /// Follows the fastest wall clock that is near store time. The median keeps one clock from
+    /// leading it away in many small steps.
+    fn follow(&mut self, votes: &[Vote], slew_ms: i64) {
+        let walls = votes.iter().map(|it| it.wall_ms).filter(|it| !self.is_wrong(*it));
+        let Some((fastest, median)) = walls.clone().max().zip(median(walls.clone().collect()))
+        else {
+            return;
+        };
+        let leader = walls.filter(|it| are_near(*it, median)).max().unwrap_or(median);
+        let rounded =
+            |ms: i64| if ms.unsigned_abs() < TOLERANCE_MS.unsigned_abs() { 0 } else { ms };
+        let slowed = self.correction_ms.saturating_sub(slew_ms).max(rounded(fastest));
+        self.correction_ms = self.correction_ms.min(slowed).max(rounded(leader));
     }
 }
 
 impl Peer {
-    /// How far the peer's clock is ahead of the wall clock, if the peer is reachable.
-    pub(super) fn offset_ms(&self, moment: Moment) -> Option<i64> {
-        self.offsets.ahead_ms().filter(|_| self.is_heard(moment.now))
+    fn vote(&self, now: Instant) -> Option<Vote> {
+        let best =
+            self.offsets.best().filter(|it| self.is_heard(now) && it.trip_ms <= TRIP_MS_MAX)?;
+        let wall_ms = best.ahead_ms.saturating_sub(signed(best.trip_ms / 2));
+        Some(Vote {
+            wall_ms,
+            time_ms: wall_ms.saturating_add(best.time.correction_ms),
+            is_confirmed: self.offsets.samples.back()?.time.is_confirmed,
+        })
     }
 }
 
 impl OffsetSamples {
-    /// Adds a sample. `theirs` is the peer's clock when it sent the packet. `echo` is our clock in
+    /// Adds a sample. `theirs` is the peer's wall clock when it sent the packet. `echo` is ours in
     /// the last packet that it had received, and the time since then.
-    pub(super) fn measure(&mut self, moment: Moment, theirs: u64, echo: Option<(u64, u64)>) {
-        let Some((left, lay)) = echo else {
-            return;
-        };
+    pub(super) fn measure(
+        &mut self,
+        moment: Moment,
+        (theirs, time): (u64, StoreTime),
+        (left, lay): (u64, u64),
+    ) {
         let trip = moment.wall_ms.checked_sub(left).and_then(|all| all.checked_sub(lay));
         // The clock was set in between.
-        let Some(trip) = trip.filter(|trip| *trip < 60_000) else {
+        let Some(trip_ms) = trip.filter(|trip| *trip < 60_000) else {
             self.samples.clear();
             return;
         };
-        let ahead = signed(theirs) + signed(trip / 2) - signed(moment.wall_ms);
+        let ahead_ms = signed(theirs).saturating_add(signed(trip_ms / 2)) - signed(moment.wall_ms);
         if self.samples.len() == SAMPLES {
             self.samples.pop_front();
         }
-        // A step of either clock invalidates the earlier samples.
-        let is_new = |(_, before): &(u64, i64)| (before - ahead).abs() > STEP_MS + signed(trip);
-        if self.samples.back().is_some_and(is_new) {
+        // A step of either of its clocks invalidates the earlier samples.
+        let step_ms = STEP_MS.unsigned_abs();
+        let has_stepped = |before: &Sample| {
+            before.ahead_ms.abs_diff(ahead_ms) > step_ms + trip_ms
+                || before.time.correction_ms.abs_diff(time.correction_ms) > step_ms
+        };
+        if self.samples.back().is_some_and(has_stepped) {
             self.samples.clear();
         }
-        self.samples.push_back((trip, ahead));
+        self.samples.push_back(Sample { trip_ms, ahead_ms, time });
     }
 
+    /// How far the peer's wall clock is ahead.
     pub(super) fn ahead_ms(&self) -> Option<i64> {
-        self.samples.iter().min().map(|(_, ahead)| *ahead)
+        self.best().map(|it| it.ahead_ms)
+    }
+
+    fn best(&self) -> Option<&Sample> {
+        self.samples.iter().min_by_key(|it| (it.trip_ms, it.ahead_ms))
     }
 }

@@ -40,8 +40,6 @@ impl Region {
             }
             self.marks.push_back((moment.now, last));
         }
-        self.correct_stamps(moment);
-        self.settle();
         self.accept_forwarded();
         self.inquire(moment);
         self.expire(moment);
@@ -60,6 +58,7 @@ impl Region {
         self.upkept = moment.now;
         self.inherit(moment);
         self.suspect(moment);
+        self.advance_horizon(moment);
         let peers = &self.peers;
         self.hidden.retain(|_, hidden| !peers.values().all(|peer| peer.known.dominates(hidden)));
         if self.pending_records.is_empty() && self.membership.rejected_at.is_none() {

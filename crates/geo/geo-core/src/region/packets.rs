@@ -18,11 +18,11 @@ use stdx::Instant;
 
 use crate::change::{Change, Key};
 use crate::codec::Malformed;
-use crate::marks::{Marks, addressee};
+use crate::marks::{Marks, StoreTime, addressee};
 use crate::message::{Data, Hello, Packet};
 use crate::planted::planted;
 use crate::region::peer::{Arrival, End, Flight, Peer};
-use crate::region::{AHEAD_MAX_MS, GAP, Moment, Region};
+use crate::region::{GAP, Moment, Region};
 use crate::stamp::{Life, Origin, Time};
 use crate::table::{Row, Table};
 use crate::vector::Vector;
@@ -57,20 +57,25 @@ impl Region {
         peer.observe(moment.now, &packet);
         peer.knows_us = packet.to == self.config.life;
         let echo = packet.echo.filter(|(left, _)| self.clocks.is_continuous(moment, *left));
-        peer.offsets.measure(moment, packet.wall_ms, echo);
+        // An earlier release has no store time but its wall clock.
+        let time =
+            marks.and_then(|it| it.time).or_else(|| (!peer.reads_time).then(StoreTime::default));
+        if let Some((time, echo)) = time.zip(echo) {
+            peer.offsets.measure(moment, (packet.wall_ms, time), echo);
+        }
         if !peer.knows_us {
             peer.greet = true;
             return Ok(());
         }
         peer.on_receipt(moment.now, packet.ack);
         if let Some(data) = packet.data {
-            self.arrive(moment, packet.from, packet.life, data);
+            self.arrive(packet.from, packet.life, data);
         }
         Ok(())
     }
 
     /// Logs the payload of a packet, if it is the next in its session.
-    fn arrive(&mut self, moment: Moment, from: Box<str>, life: Life, mut data: Data) {
+    fn arrive(&mut self, from: Box<str>, life: Life, mut data: Data) {
         let Some(peer) = self.peers.get_mut(&from) else {
             return;
         };
@@ -84,13 +89,6 @@ impl Region {
         if superseded.count() >= SUPERSEDED_PACKETS_MAX {
             return;
         }
-        let is_future = |change: &Change| self.clocks.is_future(moment, change.entry.stamp.time);
-        if data.changes.iter().chain(&data.repairs).any(is_future) {
-            // Treated as lost. The sender corrects its timestamps and retransmits.
-            peer.refused = true;
-            return;
-        }
-        peer.refused = false;
         peer.coming.next += 1;
         peer.coming.told.join(&data.knows);
         let known = match &data.gives {
@@ -209,8 +207,12 @@ impl Region {
         let hears: Vec<Life> = heard.filter_map(|peer| peer.life).collect();
         for name in self.peers.keys().cloned().collect::<Vec<_>>() {
             if let Some((address, packet)) = self.compose(&name, moment, &hears) {
+                let peer = &self.peers[&name];
+                // A silent peer may have been replaced by an earlier release.
+                let reads_time = peer.reads_time && peer.is_heard(moment.now);
                 let marks = Marks {
-                    is_contested: self.peers[&name].is_contested(moment.now),
+                    is_contested: peer.is_contested(moment.now),
+                    time: reads_time.then(|| self.clocks.store_time(moment)),
                     addressee: addressee(&name),
                     ..self.marks(moment)
                 };
@@ -248,7 +250,8 @@ impl Region {
     fn marks(&self, moment: Moment) -> Marks {
         Marks {
             stage: self.membership.stage,
-            is_clock_suspect: self.clocks.is_suspect(moment),
+            is_clock_suspect: self.clocks.is_behind(moment.wall_ms),
+            reads_time: true,
             ..Marks::default()
         }
     }
@@ -293,15 +296,6 @@ impl Region {
         let peer = self.peers.get_mut(name)?;
         (peer.owes, peer.greet) = (false, false);
         peer.sent_at = Some(moment.now);
-        if let (Some(data), Some((clock, waited))) = (&packet.data, packet.echo) {
-            let times = data.changes.iter().chain(&data.repairs);
-            let latest = times.map(|change| change.entry.stamp.time).max();
-            // The peer may follow a clock that is ahead of its own, and accepts the same margin on
-            // top.
-            let limit = clock.saturating_add(waited + 2 * AHEAD_MAX_MS);
-            let accepted = latest.filter(|latest| latest.millis() <= limit);
-            peer.offered = peer.offered.max(accepted.unwrap_or_default());
-        }
         Some((address, packet))
     }
 

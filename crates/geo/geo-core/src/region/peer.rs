@@ -10,7 +10,7 @@ use crate::marks::{Marks, Stage};
 use crate::message::{Data, Hello, Listing, Note, Packet};
 use crate::region::admission::Rival;
 use crate::region::clocks::OffsetSamples;
-use crate::stamp::{Life, Time};
+use crate::stamp::Life;
 use crate::vector::Vector;
 
 /// After this much silence, a peer counts as unreachable.
@@ -68,10 +68,8 @@ pub(super) struct Peer {
     /// It suspects that another process runs under this region's name.
     pub(super) contests_us: bool,
     pub(super) rival: Option<Rival>,
-    /// Its clock is behind its own timestamps.
-    pub(super) is_clock_suspect: bool,
-    /// The latest timestamp that it may have accepted from us but not acknowledged yet.
-    pub(super) offered: Time,
+    /// Its release is later than `cbb5205`.
+    pub(super) reads_time: bool,
     /// The incarnations from which it receives directly.
     pub(super) hears: Vec<Life>,
     pub(super) heard_at: Option<Instant>,
@@ -90,8 +88,6 @@ pub(super) struct Peer {
     /// Its Merkle root in its last packet.
     pub(super) root: u64,
     pub(super) compared_at: Option<Instant>,
-    /// Its timestamps are too far in the future.
-    pub(super) refused: bool,
     pub(super) out: Outgoing,
     pub(super) coming: Incoming,
 }
@@ -233,7 +229,7 @@ impl Peer {
             self.ask();
         }
         self.contests_us = marks.is_contested;
-        self.is_clock_suspect = marks.is_clock_suspect;
+        self.reads_time = marks.reads_time;
         let Some(hello) = &packet.hello else {
             return;
         };
@@ -397,7 +393,7 @@ fn queue_note(notes: &mut VecDeque<Note>, note: &Note) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stamp::Origin;
+    use crate::stamp::{Origin, Time};
 
     /// A vector with entries for the sender, a region that we receive from directly, and one that
     /// we do not.

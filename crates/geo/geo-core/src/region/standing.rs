@@ -209,8 +209,10 @@ impl Region {
         }
         let waited = now.since(*self.membership.first_tick.get_or_insert(now));
         let is_away = |peer: &Peer| waited >= CONTACT_WAIT && peer.heard_at.is_none();
+        // Its clock may be wrong, too.
+        let is_met = |peer: &Peer| self.has_met(peer) && peer.offsets.ahead_ms().is_some();
         let mut peers = self.peers.values();
-        let is_over = waited >= CATCH_UP_WAIT || peers.all(|it| self.has_met(it) || is_away(it));
+        let is_over = waited >= CATCH_UP_WAIT || peers.all(|it| is_met(it) || is_away(it));
         self.membership.is_catching_up = !is_over;
         !is_over
     }

@@ -18,9 +18,9 @@ pub struct Status {
     pub keys: u64,
     /// The number of uncollected tombstones, in all spaces.
     pub deleted: u64,
-    /// The offset added to the wall clock to follow other regions, in milliseconds.
+    /// The offset of store time from the wall clock, in milliseconds.
     pub correction_ms: i64,
-    /// The number of future timestamps that were corrected.
+    /// Always 0: timestamps are no longer corrected.
     pub exchanged: u64,
     /// The number of recorded conflicts.
     pub conflicts: u64,
@@ -55,7 +55,7 @@ pub struct PeerStatus {
     pub has: (u64, u64),
     /// Its clock's offset from ours, in milliseconds. Positive if it is ahead.
     pub ahead_ms: Option<i64>,
-    /// Its changes are refused, because their timestamps are too far in the future.
+    /// Always false: changes are no longer refused for their timestamps.
     pub is_refused: bool,
 }
 
@@ -77,12 +77,14 @@ pub enum Warning {
     Unintroduced(Box<str>),
     /// The named member is unreachable.
     Away(Box<str>),
-    /// The named member's timestamps are in the future.
+    /// No longer raised: see [`ClockOff`](Self::ClockOff).
     ClockAhead(Box<str>),
     /// No region has answered at this `--join` address.
     Silent(Box<str>),
     /// This region's disk does not answer.
     DiskStalled,
+    /// The named region's wall clock is more than 10 s from store time.
+    ClockOff(Box<str>),
 }
 
 impl fmt::Display for Warning {
@@ -114,10 +116,10 @@ impl fmt::Display for Warning {
                  as unreachable",
             ),
             Self::Away(name) => write!(f, "region {name} is unreachable"),
-            Self::ClockAhead(name) => write!(
+            Self::ClockAhead(name) | Self::ClockOff(name) => write!(
                 f,
-                "changes from region {name} are refused because their timestamps are in the \
-                 future: check the clocks of both regions"
+                "the clock of region {name} is more than 10 s from the store's time, and is ignored \
+                 unless a majority of the regions agrees with it: check the clocks"
             ),
             Self::Silent(address) => write!(
                 f,
@@ -146,9 +148,12 @@ impl Region {
         for (name, peer) in &self.peers {
             if !peer.is_heard(moment.now) {
                 warnings.push(Warning::Away(name.clone()));
-            } else if peer.refused {
-                warnings.push(Warning::ClockAhead(name.clone()));
+            } else if peer.offsets.ahead_ms().is_some_and(|it| self.clocks.is_wrong(it)) {
+                warnings.push(Warning::ClockOff(name.clone()));
             }
+        }
+        if self.clocks.is_wrong(0) {
+            warnings.push(Warning::ClockOff(self.config.region.clone()));
         }
         let silent = self.seeds.iter().filter(|seed| self.awaits(seed));
         warnings.extend(silent.map(|seed| Warning::Silent(seed.address.clone())));
@@ -168,7 +173,7 @@ impl Region {
                 lacks: self.behind(name, moment.now),
                 has: peer.lacks,
                 ahead_ms: peer.offsets.ahead_ms(),
-                is_refused: peer.refused,
+                is_refused: false,
             }
         });
         Status {
@@ -176,8 +181,8 @@ impl Region {
             address: self.config.address.clone(),
             keys: self.table.live(Space::Value) as u64,
             deleted: self.table.deleted() as u64,
-            correction_ms: self.clocks.correction_ms(),
-            exchanged: self.corrected,
+            correction_ms: self.clocks.correction().ms,
+            exchanged: 0,
             conflicts: self.notes.len() as u64,
             namesake: self.membership.rejected_at.is_some()
                 || self

@@ -19,6 +19,9 @@ impl Replica {
     /// a time that does not depend on their size; the changes of the others join the update.
     pub(super) fn take_table(&mut self, shared: SharedTable, seen: &mut impl FnMut(&Key, &Entry)) {
         let SharedTable { mut table, since, latest } = shared;
+        if !planted!(self.identity, WallClockOnly) {
+            self.clock.observe(latest);
+        }
         let replaced: &[Space] = if self.is_watched { &[] } else { &PLAIN_SPACES };
         let is_small = |since: &u64| {
             let merged = Space::ALL.into_iter().filter(|it| !replaced.contains(it));
@@ -35,9 +38,6 @@ impl Replica {
         };
         for space in replaced {
             self.table.take_space(&mut table, *space, is_own);
-        }
-        if !planted!(self.identity, WallClockOnly) {
-            self.clock.observe(latest);
         }
         let update = self.coming.front_mut().expect("it had the table");
         let changes = table.feed(since).map(|(_, row)| row.to_change());
@@ -63,9 +63,6 @@ impl Replica {
                     kept.push(before.to_change());
                     continue;
                 }
-            }
-            if !planted!(self.identity, WallClockOnly) {
-                self.clock.observe(row.stamp.time);
             }
             let is_wish = row.space == Space::Wish && !is_idempotency_record(row.space, row.name);
             if self.is_ready || is_wish {

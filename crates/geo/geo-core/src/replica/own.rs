@@ -1,8 +1,8 @@
 //! Single-writer keys: this actor's parts of counters, and its region's parts of accounts.
 //!
-//! The owner's clock is monotonic, so its last write normally wins. The exception follows a clock
-//! that was far ahead: each region corrects its timestamps separately, so a stale copy of a part
-//! can end up later than the part. The owner then rewrites its value.
+//! The owner's clock is monotonic, so its last write normally wins. The exception comes from
+//! releases up to `cbb5205`, whose regions correct future timestamps separately, so that a stale
+//! copy of a part can end up later than the part. The owner then rewrites its value.
 
 use std::collections::BTreeMap;
 

@@ -129,6 +129,13 @@ impl<'a> Row<'a> {
         }
     }
 
+    /// Whether it is not the store's metadata. A hub stamps that before it has compared its clock
+    /// with any other, so those stamps must not advance the clocks that stamp data.
+    #[inline]
+    pub(crate) fn is_data(&self) -> bool {
+        self.space != Space::Region
+    }
+
     pub(crate) fn has_entry_of(&self, other: &Self) -> bool {
         // Large values are shared, and need no comparison.
         let is_shared = self.value.zip(other.value).is_some_and(|(a, b)| core::ptr::eq(a, b));

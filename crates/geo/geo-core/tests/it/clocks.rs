@@ -1,4 +1,4 @@
-//! Timestamps from clocks that are an hour ahead are corrected.
+//! Clocks that are an hour ahead.
 
 use core::time::Duration;
 
@@ -28,7 +28,7 @@ fn assert_stamped(world: &World, region: &str, name: &str, value: &str, written_
 }
 
 #[test]
-fn peers_refuse_future_stamps_until_they_are_corrected() {
+fn a_clock_that_steps_ahead_stamps_nothing_in_the_future() {
     let mut world = World::new(&["a", "b"]);
     world.run(5 * SECOND);
     world.put("a", "k", Some("before"));
@@ -38,17 +38,14 @@ fn peers_refuse_future_stamps_until_they_are_corrected() {
     world.put("a", "k", Some("wrong"));
     world.put("a", "gone", Some("v"));
     world.put("a", "gone", None);
-    world.run(Duration::from_millis(220));
-    assert!(status(&world, "b").peers[0].is_refused);
-    assert_eq!(value_and_skew(&world, "b", "k", written_ms).0, "before");
+    world.run(4 * GAP);
+    assert_stamped(&world, "b", "k", "wrong", written_ms);
     world.run(5 * SECOND);
     for region in ["a", "b"] {
         assert_stamped(&world, region, "k", "wrong", written_ms);
         assert!(!status(&world, region).peers[0].is_refused);
     }
-    assert!(status(&world, "a").exchanged >= 2);
-    assert_eq!(world.pairs["a"].region.shifts().count(), 1);
-    assert_eq!(status(&world, "b").exchanged, 0);
+    assert_eq!(world.pairs["a"].region.shifts().count(), 0);
     // Any new write is stamped later.
     for (region, value) in [("b", "later"), ("a", "last")] {
         let written_ms = world.moment().wall_ms;
@@ -62,7 +59,7 @@ fn peers_refuse_future_stamps_until_they_are_corrected() {
 }
 
 #[test]
-fn a_single_region_corrects_its_stamps_when_its_clock_is_set() {
+fn a_single_region_keeps_its_time_while_its_clock_is_wrong() {
     let mut world = World::new(&["a"]);
     world.run(5 * SECOND);
     let before_ms = world.moment().wall_ms;
@@ -74,12 +71,10 @@ fn a_single_region_corrects_its_stamps_when_its_clock_is_set() {
     let written_ms = world.moment().wall_ms;
     world.put("a", "k", Some("two"));
     world.run(20 * SECOND);
-    assert_eq!(status(&world, "a").exchanged, 0, "either time may be right");
     world.ahead_ms.clear();
     world.run(5 * SECOND);
     assert_stamped(&world, "a", "k", "two", written_ms);
     assert_stamped(&world, "a", "before", "v", before_ms);
-    assert_eq!(status(&world, "a").exchanged, 1);
 }
 
 #[test]
@@ -96,9 +91,13 @@ fn a_region_that_joins_with_a_wrong_clock_is_corrected() {
     world.is_cut = false;
     world.run(10 * SECOND);
     for region in ["a", "b", "c"] {
-        assert_stamped(&world, region, "k", "v", written_ms);
+        // Its first write had no other clock to go by.
+        assert_stamped(&world, region, "k", "v", written_ms + HOUR_MS);
         assert_eq!(status(&world, region).peers.len(), 2);
     }
+    world.put("a", "k", Some("later"));
+    world.run(SECOND);
+    assert_eq!(value_and_skew(&world, "c", "k", written_ms).0, "later");
     assert_eq!(status(&world, "c").correction_ms, -HOUR_MS.cast_signed());
 }
 
@@ -114,7 +113,7 @@ fn a_clock_that_follows_others_stamps_as_they_do() {
 }
 
 #[test]
-fn writes_during_a_correction_are_corrected_too() {
+fn writes_right_after_a_step_keep_their_time() {
     let mut world = World::new(&["a", "b"]);
     world.run(5 * SECOND);
     world.ahead_ms.insert("a".into(), HOUR_MS);
@@ -156,8 +155,8 @@ fn writes_keep_their_order_when_a_clock_is_set_back_too_far() {
     assert!((first..first + 200).contains(&second), "{first}, {second}");
 }
 
-/// Each region corrects its stamps separately, so another region's copy may end up later. The
-/// owner may crash this many ticks after that copy could reach it.
+/// Both clocks are wrong, and are set in a partition. The owner of a counter's part may crash this
+/// many ticks after that heals.
 fn claim(crash_after: u32) -> World {
     let mut world = World::new(&["a", "b"]);
     world.run(5 * SECOND);
@@ -197,22 +196,29 @@ fn a_single_writer_restores_its_key_over_a_stale_copy() {
 }
 
 #[test]
-fn a_region_that_starts_with_stamps_from_the_future_waits_for_another_clock() {
+fn a_region_that_starts_with_stamps_from_the_future_replicates_them() {
     let mut world = World::new(&["a"]);
     world.ahead_ms.insert("a".into(), HOUR_MS);
+    world.restart("a");
     world.run(SECOND);
     world.put("a", "k", Some("v"));
     world.run(SECOND);
     world.ahead_ms.clear();
     world.restart("a");
     world.run(5 * SECOND);
-    assert_eq!(status(&world, "a").exchanged, 0);
     world.add("b", &["a"]);
     world.run(5 * SECOND);
-    assert!(status(&world, "a").exchanged > 0);
-    let now_ms = world.moment().wall_ms;
+    assert_eq!(value_and_skew(&world, "b", "k", 0).0, "v");
+    // Concurrent writes are still ordered by real time, not by who has written more.
+    world.is_cut = true;
+    world.read_clocks("b");
+    (0..100).for_each(|_| world.put("a", "k", Some("busy")));
+    world.run(5 * SECOND);
+    world.put("b", "k", Some("later"));
+    world.is_cut = false;
+    world.run(5 * SECOND);
     for region in ["a", "b"] {
-        let (value, off) = value_and_skew(&world, region, "k", now_ms);
-        assert!(value == "v" && (-20_000..=0).contains(&off), "{off} ms");
+        assert_eq!(value_and_skew(&world, region, "k", 0).0, "later");
+        assert_eq!(status(&world, region).correction_ms, 0);
     }
 }

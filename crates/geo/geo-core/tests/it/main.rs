@@ -19,3 +19,4 @@ mod sizes;
 mod stalled_clocks;
 mod status;
 mod steps_back;
+mod store_time;

@@ -271,15 +271,22 @@ impl World {
 
     /// Runs a client operation in a region and commits its change.
     pub(crate) fn act(&mut self, region: &str, act: impl FnOnce(&mut Replica, u64) -> Change) {
-        let wall_ms = self.moment_of(region).wall_ms;
+        let wall_ms = self.read_clocks(region);
         let pair = self.pairs.get_mut(region).unwrap();
         let change = act(&mut pair.replica, wall_ms);
         pair.submit(change);
     }
 
     pub(crate) fn put(&mut self, region: &str, name: &str, value: Option<&str>) {
-        let wall_ms = self.moment_of(region).wall_ms;
+        let wall_ms = self.read_clocks(region);
         self.pairs.get_mut(region).unwrap().put(wall_ms, name, value);
+    }
+
+    /// Has a region's actor read its clocks, as it does before every request.
+    pub(crate) fn read_clocks(&mut self, region: &str) -> u64 {
+        let moment = self.moment_of(region);
+        self.pairs.get_mut(region).unwrap().replica.on_time(moment);
+        moment.wall_ms
     }
 }
 
@@ -430,7 +437,7 @@ fn regions_agree_a_few_seconds_after_an_hour_without_each_other() {
 }
 
 #[test]
-fn corrected_tombstones_are_collected() {
+fn tombstones_of_a_wrong_clock_are_collected() {
     let mut world = World::new(&["a", "b"]);
     world.run(Duration::from_secs(3));
     world.ahead_ms.insert("a".into(), 3_600_000);

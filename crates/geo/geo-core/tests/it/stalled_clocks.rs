@@ -1,5 +1,4 @@
-//! A hybrid logical clock that is ahead of the corrected wall clock stands still. The writes that
-//! it stamps meanwhile must not be moved back behind those that they replaced.
+//! Overwrites survive while half of the wall clocks are an hour ahead, and after they are set.
 
 use core::time::Duration;
 
@@ -10,8 +9,7 @@ use crate::regions::World;
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR_MS: u64 = 3_600_000;
 
-/// The clocks of `a` and `b` jump ahead. The others outvote them, but `a` cannot tell that `b` has
-/// refused its timestamps, so it corrects them only after the clocks have been set.
+/// The clocks of `a` and `b` jump ahead.
 fn stalled() -> World {
     let mut world = World::new(&["a", "b", "c", "d"]);
     world.run(5 * SECOND);
@@ -22,7 +20,7 @@ fn stalled() -> World {
     world.run(5 * SECOND);
     world.put("c", "k", Some("old"));
     world.run(SECOND);
-    assert_eq!(world.pairs["c"].contents().len(), 1, "`a` is still refused");
+    assert_eq!(world.pairs["c"].contents().len(), 2, "`a` keeps replicating");
     world
 }
 
@@ -50,19 +48,19 @@ fn check(restarts: bool) {
 }
 
 #[test]
-fn overwrites_survive_the_correction() {
+fn overwrites_survive() {
     check(false);
 }
 
 #[test]
-fn overwrites_survive_a_restart_and_the_correction() {
+fn overwrites_survive_a_restart() {
     check(true);
 }
 
-/// The hub plans a correction from the writes that it knows, and an actor reports later.
+/// The actor reports late, and has not noticed that its clock was set.
 #[test]
-fn overwrites_that_the_correction_did_not_know_of_survive() {
-    let (mut corrected_in_flight, values) = (0, ["new", "newer", "newest"]);
+fn overwrites_in_flight_survive() {
+    let values = ["new", "newer", "newest"];
     for (ticks, is_pipelined) in (0..12).flat_map(|it| [(it, false), (it, true)]) {
         let mut world = stalled();
         world.run(5 * SECOND);
@@ -88,12 +86,11 @@ fn overwrites_that_the_correction_did_not_know_of_survive() {
         world.run(2 * GAP);
         let a = world.pairs.get_mut("a").unwrap();
         a.is_silent = false;
-        corrected_in_flight += u32::from(a.replica.origin() != origin);
+        assert_eq!(a.replica.origin(), origin);
         world.run(30 * SECOND);
         assert_newest(&world);
         world.restart("a");
         world.run(5 * SECOND);
         assert_newest(&world);
     }
-    assert!(corrected_in_flight >= 2, "{corrected_in_flight}");
 }

@@ -55,7 +55,6 @@ fn writes_made_while_the_other_region_is_stopped_survive() {
     }
 }
 
-/// These actors never call `Replica::on_time`, so one write gets the obsolete clock correction.
 #[test]
 fn a_write_at_the_moment_a_slow_clock_is_set_forward_replicates() {
     let mut world = World::new(&["eu", "us"]);

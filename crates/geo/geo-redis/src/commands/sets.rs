@@ -87,7 +87,8 @@ fn change(call: &mut Call<'_, '_>, arguments: Arguments<'_>, is_in: bool) -> Out
         return Err("ERR too many members for so long a key: split the command".into());
     }
     let view = call.keys.view();
-    let is_missing = !may_exist(view, key)? || view.head(key).expiry.is_some() && !view.exists(key);
+    let has_history = || view.head(key).expiry.is_some() || view.is_deleted(key);
+    let is_missing = !may_exist(view, key)? || has_history() && !view.exists(key);
     if is_missing && is_in {
         call.keys.try_vacate(key)?;
     }

@@ -96,7 +96,7 @@ pub(super) fn mset(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome
     }
     while call.carry.next < arguments.len() {
         let at = call.carry.next;
-        call.keys.set(&arguments[at], &arguments[at + 1])?;
+        call.keys.set(&arguments[at], &arguments[at + 1], None)?;
         call.carry.next += 2;
     }
     call.out.ok();
@@ -144,10 +144,7 @@ pub(super) fn incr(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome
 }
 
 fn store(call: &mut Call<'_, '_>, key: &[u8], value: &[u8], deadline: Option<i64>) -> Outcome {
-    call.keys.set(key, value)?;
-    if let Some(deadline) = deadline {
-        call.keys.expire(key, deadline);
-    }
+    call.keys.set(key, value, deadline)?;
     call.out.ok();
     Ok(())
 }

@@ -27,7 +27,17 @@ fn concurrent_writes_converge_as_documented() {
         ["PING", "SET k v", "SADD k a", "DEL k; TYPE k", "1; none"],
         ["SET k a", "EXPIRE k 100", "SET k b", "TTL k", "-1"],
         ["SET k a", "SET k b", "EXPIRE k 100", "TTL k; GET k", "100; b"],
-        ["SET k a EX 50", "PERSIST k", "EXPIRE k 100", "TTL k", "100"],
+        ["SET k a EX 50", "PERSIST k", "EXPIRE k 100", "TTL k", "-1"],
+        ["SET k a EX 50", "SET k b", "EXPIRE k 3", "TTL k", "-1"],
+        ["SET k a", "EXPIRE k 100", "EXPIRE k 3; EXPIRE k 4", "TTL k", "100"],
+        ["SET k a", "EXPIRE k 100", "EXPIRE k 3", "EXPIRE k 7; TTL k", "1; 7"],
+        ["SET k a", "SET k b EX 100", "EXPIRE k 3", "TTL k", "100"],
+        ["SET k a EX 50", "PERSIST k", "SET k b EX 3", "TTL k", "3"],
+        ["INCR k; EXPIRE k 60", "INCR k", "DEL k", "GET k; TTL k", "1; 60"],
+        ["INCR k; EXPIRE k 60", "DEL k", "INCR k", "GET k; TTL k", "1; 60"],
+        ["PING", "INCR k; EXPIRE k 60", "DEL k", "GET k; TTL k", "1; 60"],
+        ["SADD k a; EXPIRE k 60", "SADD k b", "DEL k", "SMEMBERS k; TTL k", "[b]; 60"],
+        ["INCR k; EXPIRE k 60", "DEL k", "PING", "INCR k; TTL k", "1; -1"],
         ["INCR k", "EXPIRE k 100", "INCR k", "TTL k; GET k", "100; 2"],
         ["INCR k; PEXPIRE k 5", "INCR k", "INCR k", "GET k; TTL k", "2; -1"],
     ] {
@@ -66,6 +76,25 @@ fn reclaiming_loses_no_concurrent_write() {
     heal(&mut [&mut eu, &mut us]);
     for region in [&mut eu, &mut us] {
         assert_eq!(region.run(2_000, "GET v; SMEMBERS s; GET c"), "new; [a]; 1");
+    }
+}
+
+#[test]
+fn the_longest_time_to_live_outlasts_the_reclaimer_and_leaves_no_record() {
+    for (longest, ttl, registers) in [("PERSIST k", "-1", 1), ("EXPIRE k 100", "90", 4)] {
+        let (mut eu, mut us) = (Region::new(0), Region::new(1));
+        eu.run(0, "SET k v EX 50");
+        heal(&mut [&mut eu, &mut us]);
+        eu.run(10, longest);
+        us.run(20, "EXPIRE k 3");
+        heal(&mut [&mut eu, &mut us]);
+        us.reclaim(10_000, 9_000);
+        heal(&mut [&mut eu, &mut us]);
+        assert_eq!(eu.run(10_000, "GET k; TTL k"), format!("v; {ttl}"));
+        assert_eq!(eu.live_registers(), registers);
+        eu.run(10_000, "DEL k");
+        eu.reclaim(12_000, 11_000);
+        assert_eq!(eu.live_registers(), 0);
     }
 }
 

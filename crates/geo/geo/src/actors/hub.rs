@@ -36,7 +36,7 @@ pub struct Health {
     pub warnings: Vec<Warning>,
     /// Its version vector.
     pub known: Vector,
-    /// Its timestamps may yet be corrected, so it must not be backed up.
+    /// Always false: timestamps are final.
     pub may_correct_stamps: bool,
 }
 
@@ -357,6 +357,9 @@ impl Actor for Hub {
             HubMessage::Written(ticket, outcome) => self.on_written(ticket, outcome.is_ok()),
             HubMessage::Tick => {
                 self.pauses = false;
+                if self.is_stalled() {
+                    self.region.reset_horizon();
+                }
                 self.region.on_tick(moment);
                 self.warn(moment);
                 let myself = context.myself().clone();
@@ -369,7 +372,7 @@ impl Actor for Hub {
                 access: self.region.access(),
                 warnings: self.warnings(moment),
                 known: self.region.known().clone(),
-                may_correct_stamps: self.region.may_correct_stamps(moment),
+                may_correct_stamps: false,
             }),
             HubMessage::Missing(at, missing) => {
                 let lost = self.region.on_missing(&missing);

@@ -2,6 +2,7 @@
 
 mod idempotency;
 mod read;
+mod reclaim;
 mod transaction;
 mod waiting;
 
@@ -23,6 +24,7 @@ use crate::actors::{
     Answer, Answers, Batch, Event, HubMessage, Journal, Operation, Refusal, Sequence, Wall,
 };
 use idempotency::outcome_of;
+use reclaim::Sweep;
 pub(crate) use transaction::Mode;
 pub use transaction::Transaction;
 use transaction::Transactions;
@@ -85,6 +87,9 @@ pub struct Query {
     hub: Arc<std::sync::OnceLock<ActorRef<HubMessage>>>,
     journal: Option<Arc<dyn Journal>>,
     wall: Wall,
+    /// The reading that the replica's store time belongs to. A later one may follow a step.
+    wall_ms: u64,
+    sweep: Sweep,
     unsent: Unsent,
     joins: bool,
     /// The last merged update, as reported to the hub.
@@ -155,9 +160,11 @@ impl Query {
         Self {
             at,
             start,
+            sweep: Sweep::new(replica.origin().life(), start),
             replica,
             hub,
             journal,
+            wall_ms: wall(),
             wall,
             unsent,
             joins: true,
@@ -197,7 +204,7 @@ impl Query {
         };
         let mut idempotency_key = None;
         if let (Some((key, request)), [Step::Write(_, _, answer)]) = (once, &steps[..]) {
-            let record = self.replica.record((self.wall)(), &key, &request, outcome_of(answer));
+            let record = self.replica.record(self.wall_ms, &key, &request, outcome_of(answer));
             steps.push(Step::Write(record, None, Answer::Done));
             self.keys_in_flight.insert(key.clone());
             idempotency_key = Some(key);
@@ -241,7 +248,7 @@ impl Query {
         if writes && (is_full || self.is_failing || self.unsent.lock().len() >= UNSENT_MAX) {
             return Err(Refusal::Busy);
         }
-        let wall = if writes { (self.wall)() } else { 0 };
+        let wall = self.wall_ms;
         self.served += operations.len();
         let mut steps = Vec::with_capacity(operations.len());
         let mut operations = operations.into_iter();
@@ -431,7 +438,7 @@ impl Query {
         self.is_failing |= outcome.is_err();
         if self.is_failing && self.writing.is_empty() {
             // The queued batches depend on writes that failed.
-            self.is_failing = false;
+            (self.is_failing, self.sweep.is_behind) = (false, false);
             self.sequence = Sequence::default();
             for pending in core::mem::take(&mut self.queued) {
                 pending.refuse(&Refusal::Busy);
@@ -516,14 +523,14 @@ impl Query {
     }
 
     fn check_clock(&mut self, context: &Context<'_, QueryMessage>) {
-        let (now, wall_ms) = (context.now(), (self.wall)());
-        self.replica.on_time(Moment { now, wall_ms });
+        self.wall_ms = (self.wall)();
+        self.replica.on_time(Moment { now: context.now(), wall_ms: self.wall_ms });
     }
 
     /// Answers other regions' requests for coins.
     fn grant(&mut self, context: &Context<'_, QueryMessage>) {
         for name in core::mem::take(&mut self.wishes) {
-            if let Some(change) = self.replica.grant((self.wall)(), &name) {
+            if let Some(change) = self.replica.grant(self.wall_ms, &name) {
                 self.enqueue(context, Pending::own(change));
             }
         }
@@ -532,7 +539,7 @@ impl Query {
     /// Restamps this actor's parts that a stale copy has replaced.
     fn take_back(&mut self, context: &Context<'_, QueryMessage>) {
         if !self.is_failing {
-            for change in self.replica.take_back((self.wall)()) {
+            for change in self.replica.take_back(self.wall_ms) {
                 self.enqueue(context, Pending::own(change));
             }
         }
@@ -587,6 +594,7 @@ impl Actor for Query {
                 self.retry(context);
                 self.inquire(context);
                 self.take_back(context);
+                self.sweep.is_due = true;
                 let myself = context.myself().clone();
                 context.tell_after(&myself, GAP, QueryMessage::Tick)?;
             }
@@ -604,8 +612,9 @@ impl Actor for Query {
         if !more && !self.wishes.is_empty() {
             self.grant(context);
         }
+        let is_behind = self.reclaim(context);
         self.write(context);
-        Ok(if more { Work::More } else { Work::Done })
+        Ok(if more || is_behind { Work::More } else { Work::Done })
     }
 }
 

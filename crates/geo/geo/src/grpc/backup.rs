@@ -28,12 +28,6 @@ pub(super) async fn start(
         Access::NameTaken => return Err(status_of(&Refusal::NameTaken)),
         Access::CatchingUp | Access::Full => {}
     }
-    if health.may_correct_stamps {
-        return Err(Status::unavailable(
-            "this region's clock has jumped or was ahead, and a backup would keep its wrong \
-             timestamps: back up another region, or wait until the clocks agree",
-        ));
-    }
     let snapshot = hub.ask(HubMessage::Snapshot).await.map_err(gone)?;
     let encoder = Encoder::new(&health.status.region, snapshot);
     let (responses, pieces) = mpsc::channel(PIECES_MAX);

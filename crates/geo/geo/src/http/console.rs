@@ -58,7 +58,7 @@ fn problem(warning: &Warning) -> Problem {
             // A name is any text, and the command is meant to be pasted into a shell.
             format!("kontiki geo forget -- '{}'", name.replace('\'', "'\\''")),
         ),
-        Warning::ClockAhead(_) => ("", "chronyc tracking".to_owned()),
+        Warning::ClockOff(_) => ("", "chronyc tracking".to_owned()),
         _ => ("", "kontiki geo status".to_owned()),
     };
     let mut text = warning.to_string();

@@ -109,7 +109,7 @@ async fn a_restored_region_does_not_spend_twice_or_bring_deleted_keys_back() {
 }
 
 #[tokio::test]
-async fn a_region_is_not_backed_up_until_its_future_timestamps_are_corrected() {
+async fn a_region_whose_clock_has_jumped_is_backed_up() {
     testkit::clock::go_virtual();
     let eu = start("eu", &[], None).await;
     let us = start("us", &[&eu], None).await;
@@ -119,16 +119,11 @@ async fn a_region_is_not_backed_up_until_its_future_timestamps_are_corrected() {
         let started = stub.backup(pb::BackupRequest {}).await;
         started.err().map(|status| status.message().to_owned())
     };
-    let is_refused = async || refusal().await.is_some_and(|it| it.contains("clock"));
     eu.relay.block(true);
     us.relay.block(true);
     us.clock_ms.store(3_600_000, Ordering::Relaxed);
     deposit(&us, 100).await;
-    eventually(REMOTE, "the jump is noticed", is_refused).await;
-    us.clock_ms.store(0, Ordering::Relaxed);
-    assert!(is_refused().await);
-    eu.relay.block(false);
-    us.relay.block(false);
-    let is_served = async || refusal().await.is_none();
-    eventually(10 * REMOTE, "a backup after the correction", is_served).await;
+    let is_noticed = async || us.status().await.warnings.iter().any(|it| it.contains("clock"));
+    eventually(REMOTE, "the jump is noticed", is_noticed).await;
+    assert_eq!(refusal().await, None);
 }

@@ -241,7 +241,7 @@ async fn a_slow_clock_stays_corrected_for_expiries_in_a_partition() {
 }
 
 #[tokio::test]
-async fn expired_keys_are_reclaimed_but_not_during_a_partition() {
+async fn a_partition_keeps_only_the_expired_values_that_the_other_side_has() {
     go_virtual();
     let regions = pair().await;
     let [eu, us] = &regions;
@@ -250,6 +250,10 @@ async fn expired_keys_are_reclaimed_but_not_during_a_partition() {
     at_us.await_replies("DBSIZE", "2").await;
     partition(&regions, true);
     assert_eq!(at_us.ask("SET b kept").await, "OK");
+    sleep(Duration::from_secs(6)).await;
+    assert_eq!(at_eu.ask("SET c 1 EX 1; SET d 1 EX 1").await, "OK; OK");
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(at_us.ask("SET d kept").await, "OK");
     sleep(Duration::from_secs(40)).await;
     assert_eq!((&*at_eu.ask("DBSIZE").await, eu.status().await.keys), ("0", 2));
     partition(&regions, false);
@@ -257,10 +261,10 @@ async fn expired_keys_are_reclaimed_but_not_during_a_partition() {
         eventually(Duration::from_secs(90), "it is reclaimed", async || {
             sleep(Duration::from_secs(1)).await;
             let status = region.status().await;
-            (status.keys, status.deleted) == (1, 0)
+            (status.keys, status.deleted) == (2, 0)
         })
         .await;
-        assert_eq!(Redis::of(region).await.ask("MGET a b").await, "[nil kept]");
+        assert_eq!(Redis::of(region).await.ask("MGET a b c d").await, "[nil kept nil kept]");
     }
 }
 

@@ -22,6 +22,18 @@ pub struct Transaction {
 
 type Body = Box<dyn FnOnce(Option<&mut Keyspace<'_>>) + Send + Sync>;
 
+impl Transaction {
+    /// A function that may write, for the simulator. It is not called if it is refused. Internal.
+    #[doc(hidden)]
+    pub fn writing(
+        run: impl FnOnce(&mut Keyspace<'_>) + Send + Sync + 'static,
+        reply: Reply<Answers>,
+    ) -> Self {
+        let run = Box::new(|keys: Option<&mut Keyspace<'_>>| keys.map_or((), run));
+        Self { mode: Mode::Write, run, reply }
+    }
+}
+
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Mode {
     /// Reads durable state, even if the region has not loaded the store.
@@ -36,8 +48,8 @@ pub(crate) enum Mode {
 #[derive(Debug, Default)]
 pub(super) struct Transactions {
     /// While it is not empty, it has the writes of all transactions that are not durable yet.
-    staged: Staged,
-    cursors: Cursors,
+    pub(super) staged: Staged,
+    pub(super) cursors: Cursors,
     /// Notified when users or the region's access may have changed.
     pub(super) users: Option<mpsc::Sender<()>>,
 }
@@ -61,7 +73,7 @@ impl Query {
         let Transactions { staged, cursors, .. } = &mut self.transactions;
         let mut nothing = Staged::new();
         let staged = if mode == Mode::Write { staged } else { &mut nothing };
-        let mut keys = Keyspace::new(&mut self.replica, staged, cursors, (self.wall)());
+        let mut keys = Keyspace::new(&mut self.replica, staged, cursors, self.wall_ms);
         keys.set_catching_up(self.access == Access::CatchingUp);
         run(Some(&mut keys));
         let changes = keys.into_changes();
@@ -78,7 +90,7 @@ impl Query {
         }
     }
 
-    fn refusal(&self, mode: Mode) -> Option<Refusal> {
+    pub(super) fn refusal(&self, mode: Mode) -> Option<Refusal> {
         let is_busy = || {
             self.queued_bytes >= QUEUED_BYTES_MAX
                 || self.is_failing
@@ -94,7 +106,7 @@ impl Query {
         }
     }
 
-    fn log(
+    pub(super) fn log(
         &mut self,
         context: &Context<'_, QueryMessage>,
         changes: Vec<Change>,
@@ -139,7 +151,7 @@ impl Query {
         if !self.has_expiries() {
             return;
         }
-        let wall = (self.wall)();
+        let wall = self.wall_ms;
         for operation in operations {
             if let Some(key) = operation.creates()
                 && View::new(&self.replica, wall).has_stale_deadline(key)
@@ -170,7 +182,7 @@ impl Query {
         if !self.has_expiries() && !matches!(operation, Operation::Names(..)) {
             return self.read(operation, session);
         }
-        let view = View::new(&self.replica, (self.wall)());
+        let view = View::new(&self.replica, self.wall_ms);
         match operation {
             Operation::Get(key) if view.hides_value(&key) => {
                 // The session must still see a deletion.
@@ -207,7 +219,7 @@ impl Query {
     }
 
     pub(super) fn is_expired(&self, key: &[u8]) -> bool {
-        self.has_expiries() && View::new(&self.replica, (self.wall)()).is_expired(key)
+        self.has_expiries() && View::new(&self.replica, self.wall_ms).is_expired(key)
     }
 }
 

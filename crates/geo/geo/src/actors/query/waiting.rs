@@ -100,12 +100,11 @@ impl Query {
             return Some((Refusal::Unknown, WAIT_TIMEOUT));
         }
         // A blind write only has to be later than the session, which its timestamp ensures,
-        // unless that timestamp is in the future and will be moved back.
+        // unless the session's time is implausible.
         let is_blind = operations
             .iter()
             .all(|operation| matches!(operation, Operation::Put(..) | Operation::Member(..)));
-        let latest = session.latest().max(self.replica.clear());
-        let is_served = is_blind && self.replica.can_follow((self.wall)(), latest)
+        let is_served = is_blind && self.replica.can_follow(self.wall_ms, session.latest())
             || self.replica.covers(session);
         (!is_served).then_some((Refusal::Behind, SESSION_TIMEOUT))
     }

@@ -1,0 +1,110 @@
+//! The horizon: the point in the past up to which expired keys may be reclaimed.
+//!
+//! Once a second the hub samples store time and its version vector. A sample becomes the horizon
+//! when replication with the reachable regions has been healthy for 15 s after it, and all their
+//! vectors cover it. Every write that they made before it has then arrived, and every later one
+//! is stamped after it.
+
+use core::time::Duration;
+use std::collections::VecDeque;
+
+use stdx::Instant;
+
+use crate::change::Space;
+use crate::region::peer::Peer;
+use crate::region::{Access, Moment, Region, Warning};
+use crate::stamp::Life;
+use crate::vector::Vector;
+
+/// Exceeds the time in which a silent region is noticed, plus [`LAG_MS_MAX`].
+const DELAY: Duration = Duration::from_secs(15);
+
+/// Replication is healthy if no change has been unacknowledged for longer, in either direction.
+const LAG_MS_MAX: u64 = 5_000;
+
+const SAMPLES_MAX: usize = 64;
+
+/// What a replica may reclaim. Internal.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Horizon {
+    /// No reachable region can still extend an earlier deadline.
+    pub time_ms: u64,
+    /// It has their writes with earlier stamps. This is later than `time_ms` while stamps are ahead.
+    pub stamps_ms: u64,
+    /// While regions are unreachable: the writes that they may have.
+    pub absent: Option<Vector>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Horizons {
+    pub(super) current: Option<Horizon>,
+    samples: VecDeque<(Instant, Horizon, Vector)>,
+    /// The reachable incarnations, and the writes that any had when they became the only ones.
+    group: Option<(Vec<Life>, Vector)>,
+}
+
+impl Region {
+    /// Restarts the wait for the horizon, because writes are held up that replication does not
+    /// know of. Internal.
+    #[doc(hidden)]
+    pub fn reset_horizon(&mut self) {
+        self.horizons.samples.clear();
+        self.horizons.current = None;
+    }
+
+    pub(super) fn advance_horizon(&mut self, moment: Moment) {
+        let before = self.horizons.current.clone();
+        if self.sample_horizon(moment).is_none() {
+            self.reset_horizon();
+        }
+        let may_reclaim = self.table.live(Space::Wish) + self.table.live(Space::Count) > 0;
+        if let Some(first) = self.actors.first_mut() {
+            first.asked |= may_reclaim && self.horizons.current != before;
+        }
+    }
+
+    /// Returns `None` if replication is not healthy.
+    fn sample_horizon(&mut self, moment: Moment) -> Option<()> {
+        let heard = || self.peers.iter().filter(|(_, peer)| peer.is_heard(moment.now));
+        let lives: Vec<Life> = heard().filter_map(|(_, peer)| peer.life).collect();
+        let group = self.horizons.group.take();
+        // A region that only a peer hears would get writes without this one knowing.
+        let is_closed = |peer: &Peer| peer.hears.iter().all(|life| lives.contains(life));
+        heard().all(|(_, peer)| is_closed(peer)).then_some(())?;
+        let shared = group.filter(|(before, _)| *before == lives).map(|(_, shared)| shared);
+        let shared = shared.unwrap_or_else(|| {
+            (self.horizons.samples, self.horizons.current) = Default::default();
+            let vectors = heard().map(|(_, peer)| &peer.known).chain([&self.known]);
+            vectors.flat_map(Vector::iter).collect()
+        });
+        self.horizons.group = Some((lives, shared.clone()));
+
+        let is_current = |(name, peer): (&Box<str>, &Peer)| {
+            peer.lacks.1.max(self.behind(name, moment.now).1) <= LAG_MS_MAX
+        };
+        (self.access() == Access::Full && heard().all(is_current)).then_some(())?;
+        // Any other warning is about a region whose writes may be missing.
+        let is_harmless =
+            |it: &Warning| matches!(it, Warning::OtherStore(_) | Warning::ClockOff(_));
+        let is_whole = self.warnings(moment).iter().all(is_harmless);
+        let time_ms = self.clocks.reference_ms(moment);
+        let sample = Horizon {
+            time_ms,
+            stamps_ms: time_ms.max(self.clocks.latest().millis() + 1),
+            absent: (!is_whole).then_some(shared),
+        };
+        let samples = &mut self.horizons.samples;
+        let is_continued =
+            |last: &Horizon| last.time_ms <= time_ms && last.absent.is_none() == is_whole;
+        let is_valid = samples.back().is_none_or(|(_, last, _)| is_continued(last));
+        (is_valid && samples.len() < SAMPLES_MAX).then_some(())?;
+        samples.push_back((moment.now, sample, self.known.clone()));
+        while let Some((_, horizon, _)) = samples.pop_front_if(|(at, _, known)| {
+            moment.now.since(*at) >= DELAY && heard().all(|(_, it)| it.known.dominates(known))
+        }) {
+            self.horizons.current = Some(horizon);
+        }
+        Some(())
+    }
+}

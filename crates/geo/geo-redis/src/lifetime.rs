@@ -1,0 +1,125 @@
+//! Concurrent changes of a key's time to live: the longest wins.
+//!
+//! The expiry record is a last-writer-wins register, so it may hold the shorter of two concurrent
+//! deadlines. Each writer therefore also keeps its latest deadline in a *claim* of its own, which
+//! lists the claims that it supersedes: together they are a multi-value register. They can only
+//! extend the record's deadline, so reads look at them only once that has passed.
+
+use bytes::Bytes;
+use geo_core::{Space, Time, member, split_name};
+
+use crate::keyspace::Keyspace;
+use crate::view::{Cell, View, expiry_name};
+
+/// The prefix of claims in [`Space::Wish`]. No request for coins has such a name.
+pub(crate) const CLAIM_PREFIX: &[u8] = &[0, 0xfb];
+
+/// The deadline in the claim of a writer that has removed the expiry.
+pub(crate) const FOREVER: i64 = i64::MAX;
+
+/// The deadline in a claim that only supersedes others.
+pub(crate) const NO_CLAIM: i64 = i64::MIN;
+
+/// One writer's claim.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Claim<'a> {
+    pub(crate) cell: Cell<'a>,
+    /// It was left by a `DEL`, for the increments and members that survive that.
+    pub(crate) is_deletion: bool,
+    deadline_ms: i64,
+    /// The [`id`](Self::id)s of the claims that its writer had seen.
+    superseded: &'a [[u8; 16]],
+}
+
+impl<'a> Claim<'a> {
+    fn decode(cell: Cell<'a>) -> Option<Self> {
+        let (&flag, rest) = cell.value?.split_first()?;
+        let (deadline, rest) = rest.split_first_chunk()?;
+        Some(Self {
+            cell,
+            is_deletion: flag == 1,
+            deadline_ms: i64::from_le_bytes(*deadline),
+            superseded: rest.as_chunks().0,
+        })
+    }
+
+    /// Its writer and its time.
+    fn id(self) -> [u8; 16] {
+        let writer = self.cell.name.last_chunk().map_or(0, |it| u64::from_be_bytes(*it));
+        (u128::from(writer) << 64 | u128::from(self.cell.time.raw())).to_be_bytes()
+    }
+
+    fn is_superseded(self, all: &[Self]) -> bool {
+        let id = self.id();
+        let mut seen = all.iter().flat_map(|it| it.superseded);
+        seen.any(|it| it[..8] == id[..8] && *it >= id)
+    }
+}
+
+impl<'a> View<'a> {
+    pub(crate) fn claims(self, key: &[u8]) -> Vec<Claim<'a>> {
+        let cells =
+            self.has_expiries().then(|| self.range(Space::Wish, claim_name(key, b""), None));
+        cells.into_iter().flatten().filter_map(Claim::decode).collect()
+    }
+
+    /// The longest of a recorded deadline and those concurrent with it; `None` if one is unlimited.
+    pub(crate) fn extend(self, key: &[u8], recorded_ms: i64) -> Option<i64> {
+        let claims = self.claims(key);
+        // A later `SET` has replaced the key together with its expiry.
+        let replaced = self.get(Space::Value, key).map_or(Time::ZERO, |it| it.time);
+        let valid =
+            claims.iter().filter(|it| it.cell.time > replaced && !it.is_superseded(&claims));
+        match valid.map(|it| it.deadline_ms).max() {
+            Some(FOREVER) if recorded_ms != FOREVER => None,
+            longest => longest.max(Some(recorded_ms)),
+        }
+    }
+}
+
+impl Keyspace<'_> {
+    /// Sets a key's deadline.
+    pub(crate) fn expire(&mut self, key: &[u8], deadline_ms: i64) {
+        self.claim(key, deadline_ms, false);
+        self.record_expiry(key, Some(deadline_ms));
+    }
+
+    /// Removes a key's expiry, also against concurrent ones.
+    pub(crate) fn persist(&mut self, key: &[u8]) {
+        if self.view_without_values().get_expiry(key).is_some() {
+            self.claim(key, FOREVER, false);
+            self.record_expiry(key, None);
+        }
+    }
+
+    /// Drops the expiry of a key that no longer exists.
+    pub(crate) fn drop_expiry(&mut self, key: &[u8]) {
+        if !self.view_without_values().claims(key).is_empty() {
+            self.claim(key, NO_CLAIM, false);
+        }
+        self.record_expiry(key, None);
+    }
+
+    pub(crate) fn record_expiry(&mut self, key: &[u8], deadline_ms: Option<i64>) {
+        let value = deadline_ms.map(|it| Bytes::copy_from_slice(&it.to_le_bytes()));
+        self.write(Space::Wish, expiry_name(key).into(), value);
+    }
+
+    /// Writes this writer's claim, which supersedes all that it has.
+    pub(crate) fn claim(&mut self, key: &[u8], deadline_ms: i64, is_deletion: bool) {
+        let name = claim_name(key, &self.replica.writer().to_be_bytes());
+        let mut value = [&[u8::from(is_deletion)][..], &deadline_ms.to_le_bytes()].concat();
+        let claims = self.view_without_values().claims(key);
+        value.extend(claims.iter().filter(|it| it.cell.name != name).flat_map(|it| it.id()));
+        self.write(Space::Wish, name, Some(value.into()));
+    }
+}
+
+fn claim_name(key: &[u8], writer: &[u8]) -> Bytes {
+    [CLAIM_PREFIX, &member(key, writer).name].concat().into()
+}
+
+/// The key of a claim.
+pub(crate) fn claimed_key(name: &[u8]) -> Option<&[u8]> {
+    Some(split_name(name.strip_prefix(CLAIM_PREFIX)?)?.0)
+}

@@ -1,0 +1,250 @@
+//! Faults against Redis keys with an expiry, drawn once the regions have converged: a clock that
+//! steps, an empty region with a wrong clock, an outage, and concurrent changes of an expiry.
+
+use core::ops::RangeInclusive;
+use core::time::Duration;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use geo_core::{Access, Space, Warning};
+use geo_redis::{DEFAULT_USER, Login, Pipeline, Proof, Route, Session};
+use parking_lot::Mutex;
+use resp::{Decoder, Limits, Value, ValueDecoder};
+use sim::Violation;
+use stdx::{NodeId, Prng};
+
+use crate::disasters::{HOUR_MS, set_clock};
+use crate::node::{Node, Start, members};
+use crate::run::{Run, Task};
+
+const LIFETIME: &str = "keys live as long as they were given";
+const RECLAIMED: &str = "expired values are freed";
+
+/// The machine of a region that joins late.
+const NEWCOMER: NodeId = NodeId::new(7);
+
+const ERRORS_MS: [i64; 5] = [HOUR_MS, -HOUR_MS, 25_000, -25_000, 10 * 365 * 24 * HOUR_MS];
+
+const SECOND: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_millis(20);
+const POLLS_MAX: usize = 3_000;
+
+/// The time to live that is left of 600 s at the end of a fault.
+const TTL_LEFT: RangeInclusive<i64> = 500..=601;
+
+impl Run<'_> {
+    pub(crate) fn check_expiry(&mut self) -> Result<(), Violation> {
+        let mut prng = Prng::from_seed(self.scenario.seed ^ 0x00e8_9127);
+        let mut all = members(&mut self.world);
+        let first = prng.index(all.len());
+        all.rotate_left(first);
+        self.wait_until("store time returns to the clocks", |run| {
+            Ok(all.iter().all(|it| run.warnings(*it).is_some_and(|it| it.is_empty())))
+        })?;
+        self.pass(3 * SECOND)?;
+        match prng.below(if all.len() > 1 { 4 } else { 2 }) {
+            0 => self.step_clock(&mut prng, &all),
+            1 => self.join_with_wrong_clock(&mut prng, all),
+            2 => self.lose_region(&all),
+            _ => self.race(&mut prng, &all),
+        }
+    }
+
+    /// One clock steps under load, perhaps in a partition or with a restart, and is set again.
+    fn step_clock(&mut self, prng: &mut Prng, all: &[NodeId]) -> Result<(), Violation> {
+        self.begin_load(all)?;
+        let (variant, rounds) = (prng.below(3), prng.range(1..40));
+        if variant == 1 {
+            self.isolate(all);
+        }
+        set_clock(&mut self.world, all[0], ERRORS_MS[prng.index(ERRORS_MS.len())]);
+        if variant == 2 && all.len() > 1 {
+            self.world.crash(all[0]);
+            self.start_and_catch_up(all[0])?;
+        }
+        self.load(all, 0..rounds)?;
+        set_clock(&mut self.world, all[0], 0);
+        self.load(all, rounds..rounds + 4)?;
+        self.world.network_mut().heal();
+        self.check_load(all, rounds + 4)
+    }
+
+    fn join_with_wrong_clock(
+        &mut self,
+        prng: &mut Prng,
+        mut all: Vec<NodeId>,
+    ) -> Result<(), Violation> {
+        self.begin_load(&all)?;
+        let mut start = Start::alone(NEWCOMER, self.scenario);
+        (start.joins, start.ahead_ms) = (vec![all[0]], ERRORS_MS[prng.index(ERRORS_MS.len())]);
+        self.world.add_host(NEWCOMER, start);
+        self.start_and_catch_up(NEWCOMER)?;
+        let warning = Warning::ClockOff(NEWCOMER.get().to_string().into());
+        self.wait_until("a wrong clock is reported", |run| {
+            Ok(run.warnings(all[0]).is_some_and(|it| it.contains(&warning)))
+        })?;
+        all.push(NEWCOMER);
+        self.load(&all, 0..10)?;
+        set_clock(&mut self.world, NEWCOMER, 0);
+        self.check_load(&all, 10)
+    }
+
+    /// The others free what expires while a region is down, but not what that region has extended.
+    fn lose_region(&mut self, all: &[NodeId]) -> Result<(), Violation> {
+        self.redis(all[1], "SET extended v EX 600")?;
+        self.expect(all, "EXISTS extended", &[1..=1])?;
+        self.isolate(all);
+        self.redis(all[0], "PERSIST extended")?;
+        self.world.crash(all[0]);
+        self.redis(all[1], "PEXPIRE extended 1")?;
+        self.pass(10 * SECOND)?;
+        for (number, region) in all[1..].iter().cycle().take(6).enumerate() {
+            self.redis(*region, &format!("SET brief{number} v PX 500"))?;
+        }
+        let holds_none = |run: &mut Self, regions: &[NodeId], space, prefix: &[u8]| {
+            let tables = regions.iter().filter_map(|it| run.world.act(*it, Node::tables));
+            tables.flatten().all(|it| it.rows(space, prefix, None).all(|row| row.value.is_none()))
+        };
+        self.pass(SECOND)?;
+        self.wait_until(RECLAIMED, |run| Ok(holds_none(run, &all[1..], Space::Value, b"brief")))?;
+        self.world.network_mut().heal();
+        self.start_and_catch_up(all[0])?;
+        self.wait_until(RECLAIMED, |run| Ok(holds_none(run, all, Space::Wish, b"\0\xfe")))?;
+        self.expect(all, "TTL extended; EXISTS brief0 brief5", &[-1..=-1, 0..=0])
+    }
+
+    /// Two regions change the same keys in a partition, in either order.
+    fn race(&mut self, prng: &mut Prng, all: &[NodeId]) -> Result<(), Violation> {
+        self.redis(all[0], "INCR hits; EXPIRE hits 600; SET kept v EX 600; SET longer v")?;
+        self.expect(all, "EXISTS longer", &[1..=1])?;
+        self.isolate(all);
+        let mut sides = [
+            "DEL hits; PERSIST kept; EXPIRE longer 600",
+            "INCR hits; EXPIRE kept 3; EXPIRE longer 3",
+        ];
+        sides.rotate_left(prng.index(2));
+        for (region, commands) in all.iter().zip(sides) {
+            self.redis(*region, commands)?;
+            self.pass(prng.duration(POLL..SECOND))?;
+        }
+        self.world.network_mut().heal();
+        self.pass(prng.duration(4 * SECOND..25 * SECOND))?;
+        let expected = [1..=1, TTL_LEFT, -1..=-1, TTL_LEFT];
+        self.expect(all, "GET hits; TTL hits; TTL kept; TTL longer", &expected)
+    }
+
+    fn begin_load(&mut self, all: &[NodeId]) -> Result<(), Violation> {
+        self.redis(all[0], "SET gone v PX 1; INCR n; EXPIRE n 600; SADD s x; EXPIRE s 600")?;
+        self.pass(2 * SECOND)?;
+        self.expect(all, "TTL s; EXISTS gone", &[TTL_LEFT, 0..=0])
+    }
+
+    fn load(&mut self, all: &[NodeId], rounds: core::ops::Range<u64>) -> Result<(), Violation> {
+        for (round, region) in rounds.zip(all.iter().cycle()) {
+            let commands = format!("EXISTS gone; INCR n; SADD s {round}; SET t{round} v EX 600");
+            if self.redis(*region, &commands)?[0] != 0 {
+                return Err(Violation::new(
+                    LIFETIME,
+                    format!("an expired key is back at {region}"),
+                ));
+            }
+            self.pass(10 * POLL)?;
+        }
+        Ok(())
+    }
+
+    fn check_load(&mut self, all: &[NodeId], rounds: u64) -> Result<(), Violation> {
+        let mut commands = vec!["GET n; SCARD s; TTL n".to_owned()];
+        commands.extend((0..rounds).map(|round| format!("TTL t{round}")));
+        let count = rounds.cast_signed() + 1;
+        let mut expected = vec![count..=count; 2];
+        expected.extend((0..=rounds).map(|_| TTL_LEFT));
+        self.expect(all, &commands.join(";"), &expected)
+    }
+
+    /// Waits until every region's replies are in these ranges.
+    fn expect(
+        &mut self,
+        all: &[NodeId],
+        commands: &str,
+        expected: &[RangeInclusive<i64>],
+    ) -> Result<(), Violation> {
+        for region in all {
+            let end = self.world.now().after(40 * SECOND);
+            loop {
+                let replies = self.redis(*region, commands)?;
+                if replies.iter().zip(expected).all(|(reply, range)| range.contains(reply)) {
+                    break;
+                }
+                if self.world.now() >= end {
+                    let detail = format!("{commands} at {region}: {replies:?}, not {expected:?}");
+                    return Err(Violation::new(LIFETIME, detail));
+                }
+                self.pass(10 * POLL)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs commands, separated by `;`. A reply that is no number counts as 0.
+    fn redis(&mut self, region: NodeId, commands: &str) -> Result<Vec<i64>, Violation> {
+        let login = Login { name: DEFAULT_USER.into(), proof: Proof::Node };
+        let mut session = Session::new(1, String::new(), login, Arc::default());
+        let mut pipeline = Pipeline::default();
+        for command in commands.split(';') {
+            let (line, mut decoder) = (format!("{command}\r\n"), Decoder::new(Limits::default()));
+            let request = decoder.decode(line.as_bytes()).ok().flatten().expect("a command");
+            assert!(matches!(session.route(&request, &mut pipeline), Route::Queued));
+        }
+        let pipeline = Arc::new(Mutex::new(pipeline));
+        let run = |node: &mut Node, context: &mut sim::Context<'_, _>| {
+            node.run_pipeline(context, Arc::clone(&pipeline))
+        };
+        let (mut answer, mut outcome) = (self.world.act(region, run), None);
+        for _ in 0..POLLS_MAX {
+            outcome = answer.as_mut().and_then(|it| it.try_recv().ok());
+            if outcome.is_some() {
+                break;
+            }
+            self.pass(POLL)?;
+        }
+        let mut output: BytesMut = core::mem::take(&mut pipeline.lock().output);
+        let mut decoder = ValueDecoder::new();
+        let replies =
+            core::iter::from_fn(|| decoder.decode(&mut output).expect("it is well-formed"));
+        let numbers = replies.map(|reply| match reply {
+            Value::Integer(number) => Some(number),
+            Value::Bulk(text) => resp::parse_i64(&text),
+            Value::Error(_) => None,
+            _ => Some(0),
+        });
+        let numbers = numbers.collect::<Option<_>>().filter(|_| matches!(outcome, Some(Ok(_))));
+        let failure = || format!("{commands} fails at {region}: {outcome:?}");
+        numbers.ok_or_else(|| Violation::new("regions go on", failure()))
+    }
+
+    fn start_and_catch_up(&mut self, region: NodeId) -> Result<(), Violation> {
+        self.world.schedule(Duration::ZERO, Task::Start(region));
+        self.wait_until("regions go on", |run| {
+            Ok(run.world.act(region, Node::health).is_some_and(|it| it.access == Access::Full))
+        })?;
+        self.pass(SECOND)
+    }
+
+    /// Partitions the first region from the others.
+    fn isolate(&mut self, all: &[NodeId]) {
+        for other in &all[1..] {
+            self.world.network_mut().cut(all[0], *other);
+        }
+    }
+
+    fn warnings(&mut self, region: NodeId) -> Option<Vec<Warning>> {
+        let mut warnings = self.world.act(region, Node::health)?.warnings;
+        warnings.retain(|it| matches!(it, Warning::ClockOff(_) | Warning::Away(_)));
+        Some(warnings)
+    }
+
+    fn pass(&mut self, duration: Duration) -> Result<(), Violation> {
+        self.step_until(self.world.now().after(duration), false)
+    }
+}

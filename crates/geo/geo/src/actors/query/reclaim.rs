@@ -1,0 +1,64 @@
+//! Reclaims expired keys between the first actor's other work.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use actors::Context;
+use geo_core::Life;
+use geo_redis::{Keyspace, Reclaimer};
+
+use super::transaction::Transactions;
+use super::{Mode, UNSENT_MAX};
+use crate::actors::{Query, QueryMessage};
+
+/// With this many records waiting for the disk, the sweep continues only at the next tick.
+const RECORDS_MAX: usize = 2;
+
+#[derive(Debug)]
+pub(super) struct Sweep {
+    reclaimer: Reclaimer,
+    /// A tick has passed since the last step.
+    pub(super) is_due: bool,
+    pub(super) is_behind: bool,
+    /// The number of keys reclaimed.
+    expired: Arc<AtomicU64>,
+}
+
+impl Sweep {
+    pub(super) fn new(life: Life, start: u64) -> Self {
+        let reclaimer = Reclaimer::after_restarts(life, start.saturating_sub(1));
+        Self { reclaimer, is_due: false, is_behind: false, expired: Arc::default() }
+    }
+}
+
+impl Query {
+    /// Counts the reclaimed keys in this counter.
+    pub(crate) fn counting(mut self, expired: Arc<AtomicU64>) -> Self {
+        self.sweep.expired = expired;
+        self
+    }
+
+    /// Takes a step if one is due. Returns true if the next should follow at once.
+    pub(super) fn reclaim(&mut self, context: &Context<'_, QueryMessage>) -> bool {
+        let has_room =
+            || self.writing.len() < RECORDS_MAX && self.unsent.lock().len() < UNSENT_MAX / 4;
+        let is_due = self.sweep.is_due || self.sweep.is_behind && has_room();
+        if !is_due || self.refusal(Mode::Write).is_some() {
+            return false;
+        }
+        (self.sweep.is_due, self.sweep.is_behind) = (false, false);
+        let Some(horizon) = self.replica.horizon().cloned() else {
+            return false;
+        };
+        let Transactions { staged, cursors, .. } = &mut self.transactions;
+        let mut keys = Keyspace::new(&mut self.replica, staged, cursors, self.wall_ms);
+        let progress = self.sweep.reclaimer.step_to(&mut keys, &horizon);
+        let changes = keys.into_changes();
+        if !changes.is_empty() {
+            self.log(context, changes, None);
+        }
+        self.sweep.expired.fetch_add(progress.expired as u64, Ordering::Relaxed);
+        self.sweep.is_behind = progress.is_behind;
+        progress.is_behind
+    }
+}
