@@ -128,7 +128,7 @@ fn tarball(program: &Program, directory: &Path) -> Result<PathBuf> {
     let name = format!("kontiki-{}-linux-{}", program.version, program.architecture);
     let stage = Stage::new(directory, "tar")?;
     program.install(&stage, &name)?;
-    for file in ["kontiki.toml", "systemd", "monitoring"] {
+    for file in ["kontiki.toml", "geo.toml", "systemd", "monitoring"] {
         let to = format!("{name}/share/doc/kontiki/{file}");
         stage.copy(format!("packaging/{file}"), &to)?;
     }

@@ -10,6 +10,7 @@ use super::Program;
 use super::stage::{EPOCH, Stage, output};
 
 const CONFIGURATION: &str = "etc/kontiki/kontiki.toml";
+const GEO_CONFIGURATION: &str = "etc/kontiki/geo.toml";
 
 const DESCRIPTION: &str = "durable, linearizable key/value database for Redis clients
  Kontiki replicates with Raft, so a failover loses no acknowledged write. The same
@@ -22,11 +23,12 @@ pub(super) fn build(program: &Program, directory: &Path) -> Result<PathBuf> {
     let manual = stage.root.join("usr/share/man");
     output("gzip", &[Path::new("-9nr"), &manual])?;
     stage.copy("packaging/kontiki.toml", CONFIGURATION)?;
+    stage.copy("packaging/geo.toml", GEO_CONFIGURATION)?;
     stage.copy("packaging/systemd", "usr/lib/systemd/system")?;
     stage.copy("packaging/monitoring", "usr/share/doc/kontiki/monitoring")?;
     stage.copy("LICENSE-MIT", "usr/share/doc/kontiki/copyright")?;
     stage.copy("packaging/debian", "DEBIAN")?;
-    stage.write("DEBIAN/conffiles", format!("/{CONFIGURATION}\n"))?;
+    stage.write("DEBIAN/conffiles", format!("/{CONFIGURATION}\n/{GEO_CONFIGURATION}\n"))?;
     let binary = fs::read(&program.path)?;
     let (size, glibc) = (binary.len() >> 10, glibc_minor(&binary));
     let control = format!(
