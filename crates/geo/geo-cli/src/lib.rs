@@ -2,6 +2,7 @@
 
 mod backup;
 mod commands;
+mod memory;
 mod serve;
 mod status;
 

@@ -17,6 +17,8 @@ use mud::Classic;
 use stdx::ByteSize;
 use tonic::service::Routes;
 
+use crate::memory::default_bytes_max;
+
 const ALLOCATOR: Allocator = Allocator {
     release_free_memory: allocator::release_free_memory,
     allow_huge_pages: allocator::allow_huge_pages,
@@ -72,6 +74,14 @@ pub(crate) struct ServeArgs {
     /// Serve Redis clients at this host:port [default: off]
     #[arg(long, value_name = "ADDR")]
     resp_listen: Option<String>,
+    /// Allow SET NX, SET XX and their relatives, decided by this region alone. Two regions can both
+    /// succeed, so they make no lock. Django's sessions and some rate limiters need them
+    #[arg(long)]
+    resp_local_conditions: bool,
+    /// Refuse clients' writes, except deletions, while the process uses more memory; 0 for no limit
+    /// [default: 75% of the machine's or container's memory]
+    #[arg(long, value_name = "SIZE")]
+    max_memory: Option<ByteSize>,
     /// Maximum concurrent connections per client address, over all client ports [default: no limit]
     #[arg(long, value_name = "N")]
     client_connections: Option<u32>,
@@ -114,6 +124,9 @@ fn options(args: ServeArgs) -> Result<Options> {
     options.advertise = args.advertise;
     options.http_listen = args.http_listen;
     options.resp_listen = args.resp_listen;
+    options.resp_local_conditions = args.resp_local_conditions;
+    let memory_bytes_max = args.max_memory.map(ByteSize::get).or_else(default_bytes_max);
+    options.memory_bytes_max = memory_bytes_max.filter(|it| *it > 0);
     options.client_allowance = Allowance {
         connections: args.client_connections,
         bytes_per_second: args.client_rate.map(ByteSize::get),

@@ -37,6 +37,8 @@ pub use counter::{CounterPart, Total, split_name};
 #[doc(hidden)]
 pub use fuzz::fuzz_decode;
 pub use message::{Data, Down, Hello, Listing, NAME_BYTES_MAX, Note, Packet, Session, Up};
+#[doc(hidden)]
+pub use meta::transactions_key;
 #[cfg(feature = "planted")]
 pub use planted::PlantedBug;
 #[doc(hidden)]

@@ -22,6 +22,8 @@ pub(crate) enum Meta {
     Vacated = b'v',
     /// By region: rewritten to start a barrier.
     Barrier = b'b',
+    /// Without a subject: clients have used transactions, so updates must be seen whole.
+    Transactions = b't',
 }
 
 impl Meta {
@@ -36,6 +38,18 @@ impl Meta {
         let entry = table.get(Space::Region, &self.key(subject).name)?;
         entry.value.as_ref()
     }
+}
+
+/// The key that precedes a store's first transaction. Internal.
+#[doc(hidden)]
+#[must_use]
+pub fn transactions_key() -> Key {
+    Meta::Transactions.key("")
+}
+
+/// Whether the store has transactions. Without them, no client need wait for a whole update.
+pub(crate) fn has_transactions(table: &Table) -> bool {
+    table.row(Space::Region, &[PREFIX, Meta::Transactions as u8]).is_some()
 }
 
 /// Every region that was ever a member, with its address unless it was forgotten.

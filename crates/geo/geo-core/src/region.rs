@@ -145,6 +145,9 @@ pub struct Region {
     /// The clock correction when the actors were last sent a message for its sake.
     told_correction: Correction,
     horizons: Horizons,
+    has_old_peer: bool,
+    /// Since when the table has had only a part of some peer's changes.
+    torn_at: Option<Instant>,
     /// An earlier release's timestamp corrections, until their writes are in the version vector.
     shifts: Vec<Shift>,
     actors: Vec<Local>,
@@ -242,6 +245,8 @@ impl Region {
             clocks: Clocks::new(moment),
             told_correction: Clocks::new(moment).correction(),
             horizons: Horizons::default(),
+            has_old_peer: false,
+            torn_at: None,
             peers: BTreeMap::new(),
             notes: VecDeque::new(),
             claims: BTreeMap::new(),

@@ -13,6 +13,7 @@ use crate::change::{Change, Entry, Key, Space};
 use crate::codec::{Reader, Writer};
 use crate::counter::CounterPart;
 use crate::message::{Down, Session};
+use crate::meta::has_transactions;
 use crate::planted::planted;
 use crate::region::{Correction, Horizon, LOST_WRITERS_MAX, LostWrites};
 use crate::share::{Share, SharedTable};
@@ -77,6 +78,7 @@ impl Identity {
 /// A write is stamped first ([`write`](Self::write)) and takes effect once it is durable
 /// ([`commit`](Self::commit)), so that no client reads what a power loss could undo.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about its region")]
 pub struct Replica {
     identity: Identity,
     table: Table,
@@ -97,6 +99,7 @@ pub struct Replica {
     /// The monotonic clock and store time at the last `on_time`.
     timed: Option<(Instant, u64)>,
     horizon: Option<Horizon>,
+    has_old_peer: bool,
     confirmed: bool,
     /// Timestamp corrections. They also apply to own writes that were in flight.
     shifts: Vec<Arc<Shift>>,
@@ -148,6 +151,7 @@ impl Replica {
             correction_ms: 0,
             timed: None,
             horizon: None,
+            has_old_peer: false,
             confirmed: false,
             shifts: Vec::new(),
             formers: Vec::new(),
@@ -266,6 +270,7 @@ impl Replica {
     /// As [`take`](Self::take), for a message from [`poll_update`](crate::Region::poll_update).
     pub fn update(&mut self, mut down: Down, share: Share) {
         self.confirmed &= down.confirmed;
+        self.has_old_peer = share.has_old_peer;
         self.coming.push_back(Update {
             changes: core::mem::take(&mut down.changes).into_iter(),
             correction: Correction { ms: down.correction_ms, base_ms: share.clock_base_ms },
@@ -341,6 +346,20 @@ impl Replica {
             }
         }
         !self.coming.is_empty()
+    }
+
+    /// Whether it may hold a part of another region's transaction until it merges more. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_be_torn(&self) -> bool {
+        self.coming.front().is_some_and(|it| it.changes.len() > 0) && has_transactions(&self.table)
+    }
+
+    /// Whether another region runs release `cbb5205` or an earlier one. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_old_peer(&self) -> bool {
+        self.has_old_peer
     }
 
     fn finish(&mut self, down: Down) {

@@ -17,6 +17,8 @@ pub struct Share {
     pub(crate) clock_base_ms: Option<i64>,
     /// What the actor may reclaim once it has merged the message.
     pub(crate) horizon: Option<Horizon>,
+    /// A peer runs release `cbb5205` or an earlier one.
+    pub(crate) has_old_peer: bool,
 }
 
 /// A copy-on-write clone of the hub's table.

@@ -1,5 +1,6 @@
 //! The command table: names, arities, key positions and handlers.
 
+mod hashes;
 mod keys;
 mod sets;
 mod strings;
@@ -11,22 +12,28 @@ use accounts::catalogue::Catalogue;
 use accounts::commands::Categories;
 use resp::{Request, parse_i64};
 
-use self::Keys::{All, First, Pairs};
-use self::Kind::{Container, Local, Read, Refused, Write};
+use self::Keys::{All, Counted, First, Pairs};
+use self::Kind::{Container, Local, Read, Refused, Script, Write};
 use crate::keyspace::BatchFull;
 use crate::pipeline::{Arguments, Call};
+use crate::script;
 
 pub(crate) const SYNTAX: &str = "ERR syntax error";
 pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
+pub(crate) const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 
 /// The permission for backups and for removing regions. It has the same name in the database.
 const ADMINISTRATION: &str = "kontiki.admin";
 
 const CONDITION: &str = "two regions could both find the condition true";
-pub(crate) const TRANSACTION: &str = "a transaction cannot exclude writes in other regions";
+const TRANSACTION: &str = "a transaction cannot exclude writes in other regions";
 const CLAIM: &str = "two regions could both take the same value";
 const REWRITE: &str = "concurrent changes in two regions would overwrite each other";
+
+/// The writes that are allowed beyond the memory limit, since they free memory.
+const FREEING: &str =
+    "del unlink getdel srem hdel flushall flushdb expire pexpire expireat pexpireat getex persist";
 
 /// An index into the command table, and also into the [`catalogue`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -45,12 +52,16 @@ pub(crate) enum Keys {
     First,
     All,
     Pairs,
+    /// As many as the second argument says, after that.
+    Counted,
 }
 
 #[derive(Clone, Copy)]
 pub(crate) enum Kind {
     Read(Handler),
     Write(Handler),
+    /// It is run by the script interpreter, and may write or not.
+    Script(bool),
     /// The session answers it.
     Local,
     /// Its first argument is a subcommand.
@@ -60,7 +71,7 @@ pub(crate) enum Kind {
 }
 
 type Handler = fn(&mut Call<'_, '_>, Arguments<'_>) -> Outcome;
-type Outcome = Result<(), Stop>;
+pub(crate) type Outcome = Result<(), Stop>;
 
 /// Why a command has not written its reply.
 #[derive(Debug)]
@@ -118,6 +129,36 @@ const SPECS: &[Spec] = &[
     keyed("sinter", -2, All, Read(sets::combine)),
     keyed("sdiff", -2, All, Read(sets::combine)),
     keyed("sscan", -3, First, Read(sets::sscan)),
+    keyed("evalsha", -3, Counted, Script(true)),
+    keyed("eval", -3, Counted, Script(true)),
+    plain("multi", 1, Local),
+    plain("exec", 1, Local),
+    keyed("hset", -4, First, Write(hashes::hset)),
+    keyed("hget", 3, First, Read(hashes::hget)),
+    keyed("hgetall", 2, First, Read(hashes::hgetall)),
+    keyed("hincrby", 4, First, Write(hashes::hincrby)),
+    keyed("hdel", -3, First, Write(hashes::hdel)),
+    keyed("hmset", -4, First, Write(hashes::hset)),
+    keyed("hmget", -3, First, Read(hashes::hget)),
+    keyed("hexists", 3, First, Read(hashes::hget)),
+    keyed("hstrlen", 3, First, Read(hashes::hget)),
+    keyed("hkeys", 2, First, Read(hashes::hgetall)),
+    keyed("hvals", 2, First, Read(hashes::hgetall)),
+    keyed("hlen", 2, First, Read(hashes::hgetall)),
+    keyed("hscan", -3, First, Read(hashes::hscan)),
+    keyed("hsetnx", 4, First, Write(hashes::hset)),
+    keyed("setnx", 3, First, Write(strings::mset)),
+    keyed("msetnx", -3, Pairs, Write(strings::mset)),
+    keyed("getset", 3, First, Write(strings::take)),
+    keyed("getdel", 2, First, Write(strings::take)),
+    keyed("rename", 3, All, Write(strings::rename)),
+    keyed("renamenx", 3, All, Write(strings::rename)),
+    keyed("evalsha_ro", -3, Counted, Script(false)),
+    keyed("eval_ro", -3, Counted, Script(false)),
+    plain("script", -2, Container),
+    plain("script|load", 3, Script(false)),
+    plain("script|exists", -3, Script(false)),
+    plain("script|flush", -2, Script(false)),
     plain("scan", -2, Read(keys::scan)),
     plain("keys", 2, Read(keys::keys)),
     plain("dbsize", 1, Read(keys::dbsize)),
@@ -157,23 +198,13 @@ const SPECS: &[Spec] = &[
     plain("acl|setuser", -3, Local),
     plain("acl|users", 2, Local),
     plain("acl|whoami", 2, Local),
-    plain("multi", -1, Refused(TRANSACTION)),
-    plain("exec", -1, Refused(TRANSACTION)),
     plain("watch", -1, Refused(TRANSACTION)),
-    plain("eval", -1, Refused(TRANSACTION)),
-    plain("evalsha", -1, Refused(TRANSACTION)),
-    plain("fcall", -1, Refused(TRANSACTION)),
-    plain("setnx", -1, Refused(CONDITION)),
-    plain("msetnx", -1, Refused(CONDITION)),
-    plain("renamenx", -1, Refused(CONDITION)),
-    plain("getset", -1, Refused(CLAIM)),
-    plain("getdel", -1, Refused(CLAIM)),
-    plain("rename", -1, Refused(CLAIM)),
     plain("spop", -1, Refused(CLAIM)),
     plain("smove", -1, Refused(CLAIM)),
     plain("append", -1, Refused(REWRITE)),
     plain("setrange", -1, Refused(REWRITE)),
     plain("incrbyfloat", -1, Refused(REWRITE)),
+    plain("hincrbyfloat", -1, Refused(REWRITE)),
 ];
 
 /// The commands and permissions that ACL rules can name.
@@ -216,6 +247,46 @@ impl Command {
         &SPECS[self.0]
     }
 
+    /// Runs a command that is not the session's.
+    #[inline]
+    pub(crate) fn run(self, call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+        call.command = self;
+        match self.spec().kind {
+            Write(_) if call.keys.is_out_of_memory && self.may_grow() => Err(OUT_OF_MEMORY.into()),
+            Read(run) | Write(run) => run(call, arguments),
+            Script(_) => script::run(call, arguments),
+            Local | Container | Refused(_) => unreachable!("only data commands are queued"),
+        }
+    }
+
+    pub(crate) const fn may_write(self) -> bool {
+        matches!(self.spec().kind, Write(_) | Script(true))
+    }
+
+    pub(crate) fn may_grow(self) -> bool {
+        matches!(self.spec().kind, Write(_)) && FREEING.split(' ').all(|it| it != self.spec().name)
+    }
+
+    /// The error for a request whose outcome depends on what other regions have not written.
+    pub(crate) fn refuse_condition(self, request: &Request<'_>) -> Result<(), String> {
+        let name = self.spec().name;
+        let (option, reason) = match name {
+            "set" => {
+                let options = [(" NX", CONDITION), (" XX", CONDITION), (" GET", CLAIM)];
+                let find = |word| options.into_iter().find(|it| is(word, &it.0[1..]));
+                let Some(found) = request.iter().skip(3).find_map(find) else {
+                    return Ok(());
+                };
+                found
+            }
+            "setnx" | "msetnx" | "hsetnx" | "renamenx" => ("", CONDITION),
+            "getset" | "getdel" | "rename" => ("", CLAIM),
+            _ => return Ok(()),
+        };
+        let refusal = refusal(&format!("{}{option}", name.to_ascii_uppercase()), reason);
+        Err(format!("{refusal}, or let each region decide alone with --resp-local-conditions"))
+    }
+
     pub(crate) fn categories(self) -> Categories {
         Categories::of_command(self.spec().name).unwrap_or_default()
     }
@@ -225,13 +296,17 @@ impl Command {
         self,
         request: &Request<'a>,
     ) -> impl Iterator<Item = (usize, &'a [u8])> + use<'a> {
-        let (count, step) = match self.spec().keys {
-            None => (0, 1),
-            Some(First) => (1, 1),
-            Some(All) => (usize::MAX, 1),
-            Some(Pairs) => (usize::MAX, 2),
+        let (first, count, step) = match self.spec().keys {
+            None => (1, 0, 1),
+            Some(First) => (1, 1, 1),
+            Some(All) => (1, usize::MAX, 1),
+            Some(Pairs) => (1, usize::MAX, 2),
+            Some(Counted) => {
+                let count = request.get(2).and_then(parse_i64).unwrap_or(0);
+                (3, usize::try_from(count).unwrap_or(0), 1)
+            }
         };
-        request.iter().enumerate().skip(1).step_by(step).take(count)
+        request.iter().enumerate().skip(first).step_by(step).take(count)
     }
 }
 

@@ -45,6 +45,22 @@ impl Info {
 
     /// Writes the sections that an `INFO` request asks for.
     pub fn write(&self, request: &Request<'_>, out: &mut Encoder<'_>) {
+        self.write_with_memory(request, (0, 0), out);
+    }
+
+    /// As [`write`](Self::write), with the bytes of memory in use and their limit. Internal.
+    #[doc(hidden)]
+    pub fn write_with_memory(
+        &self,
+        request: &Request<'_>,
+        (used, max): (u64, u64),
+        out: &mut Encoder<'_>,
+    ) {
+        let memory = format!(
+            "used_memory:{used}\r\nused_memory_human:{:.2}M\r\nused_memory_rss:{used}\r\n\
+             maxmemory:{max}\r\nmaxmemory_policy:noeviction\r\n",
+            used as f64 / f64::from(1 << 20)
+        );
         let server = format!(
             "redis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nserver_name:kontiki-geo\r\n\
              region:{}\r\ntcp_port:{}\r\nuptime_in_seconds:{}\r\n",
@@ -67,6 +83,7 @@ impl Info {
         let sections = [
             ("Server", server),
             ("Clients", format!("connected_clients:{}\r\n", self.clients)),
+            ("Memory", memory),
             ("Persistence", persistence),
             ("Stats", stats),
             ("Replication", replication),
@@ -80,9 +97,14 @@ impl Info {
 }
 
 /// The settings that tools read. None can be changed.
-pub(crate) fn config(request: &Request<'_>, out: &mut Encoder<'_>) {
-    let settings =
-        [("databases", "1"), ("maxmemory", "0"), ("maxmemory-policy", "noeviction"), ("save", "")];
+pub(crate) fn config(request: &Request<'_>, memory_bytes_max: u64, out: &mut Encoder<'_>) {
+    let memory = memory_bytes_max.to_string();
+    let settings = [
+        ("databases", "1"),
+        ("maxmemory", &*memory),
+        ("maxmemory-policy", "noeviction"),
+        ("save", ""),
+    ];
     let is_wanted = |(name, _): &&(&str, &str)| {
         let mut patterns = request.iter().skip(2);
         patterns.any(|pattern| glob_match(&pattern.to_ascii_lowercase(), name.as_bytes()))
@@ -136,7 +158,7 @@ fn describe(command: Command, out: &mut Encoder<'_>) {
     out.set(flags.len());
     flags.iter().for_each(|flag| out.simple(flag));
     let positions = match spec.keys {
-        None => [0, 0, 0],
+        None | Some(Keys::Counted) => [0, 0, 0],
         Some(Keys::First) => [1, 1, 1],
         Some(Keys::All) => [1, -1, 1],
         Some(Keys::Pairs) => [1, -1, 2],

@@ -1,15 +1,21 @@
 //! Writes to the Redis keyspace. They are stamped here; the actor logs and commits them.
 
 use bytes::Bytes;
-use geo_core::{Change, CounterPart, Key, Replica, Space, Time, WriteBuffer, member};
+use geo_core::{
+    Change, CounterPart, Key, Replica, Space, Time, WriteBuffer, member, transactions_key,
+};
 
+use crate::hash::HASH_PREFIX;
 use crate::lifetime::{FOREVER, NO_CLAIM};
 use crate::renewal::{Renewal, renewal_name};
 use crate::scan::Cursors;
-use crate::view::{Staged, View};
+use crate::view::{Counter, Staged, View};
 
 /// After writing this much, a pipeline continues in the next log record.
 const BATCH_BYTES_MAX: usize = 4 << 20;
+
+/// The limit on the writes of a transaction or script, which share a log record.
+const TRANSACTION_BYTES_MAX: usize = 64 << 20;
 
 /// Ends the name of a part that `INCR` writes. Unlike a native part, which
 /// only its owner may write, such a part can be reclaimed by any region.
@@ -26,7 +32,20 @@ pub struct Keyspace<'a> {
     /// The changes that `staged` has. The others are values.
     staged_count: usize,
     bytes: usize,
+    bytes_max: usize,
     is_catching_up: bool,
+    pub(crate) is_out_of_memory: bool,
+    /// See [`View::has_hashes`].
+    pub(crate) has_hashes: bool,
+}
+
+/// The state at the start of a transaction or script.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Savepoint {
+    changes: usize,
+    bytes: usize,
+    /// The length of the undo log, if it is within a transaction.
+    undo: Option<usize>,
 }
 
 /// The batch is full, and a large set has been deleted only in part.
@@ -35,13 +54,16 @@ pub(crate) struct BatchFull;
 
 impl<'a> Keyspace<'a> {
     /// Reads see `staged` over the replica, and writes are added to it.
-    pub const fn new(
+    pub fn new(
         replica: &'a mut Replica,
         staged: &'a mut Staged,
         cursors: &'a mut Cursors,
         wall_ms: u64,
     ) -> Self {
+        let view = View { staged, ..View::new(replica, wall_ms) };
+        let hashes = || view.range(Space::Wish, HASH_PREFIX.into(), None);
         Self {
+            has_hashes: view.has_expiries() && hashes().next().is_some(),
             replica,
             cursors,
             staged,
@@ -49,7 +71,9 @@ impl<'a> Keyspace<'a> {
             changes: WriteBuffer::new(),
             staged_count: 0,
             bytes: 0,
+            bytes_max: BATCH_BYTES_MAX,
             is_catching_up: false,
+            is_out_of_memory: false,
         }
     }
 
@@ -57,6 +81,42 @@ impl<'a> Keyspace<'a> {
     /// another region may have extended its deadline. `SET` replaces a key as it always does.
     pub const fn set_catching_up(&mut self, is_catching_up: bool) {
         self.is_catching_up = is_catching_up;
+    }
+
+    /// Refuses the commands that may need more memory. Internal.
+    #[doc(hidden)]
+    pub const fn set_out_of_memory(&mut self, is_out_of_memory: bool) {
+        self.is_out_of_memory = is_out_of_memory;
+    }
+
+    /// Starts writes that take effect together or not at all. They may be nested.
+    pub(crate) fn begin(&mut self, may_write: bool) -> Savepoint {
+        let marker = transactions_key();
+        let is_first = self.view().get(marker.space, &marker.name).is_none() && may_write;
+        let undo = self.staged.undo.as_ref().map(Vec::len);
+        let savepoint = Savepoint { changes: self.staged_count, bytes: self.bytes, undo };
+        if undo.is_none() {
+            self.staged.undo = Some(Vec::new());
+            self.bytes_max = self.bytes + TRANSACTION_BYTES_MAX;
+        }
+        if is_first {
+            self.write(marker.space, marker.name, Some(Bytes::new()));
+        }
+        savepoint
+    }
+
+    /// Keeps or discards the writes since a savepoint.
+    pub(crate) fn end(&mut self, savepoint: Savepoint, is_kept: bool) {
+        if !is_kept {
+            self.stage_all();
+            self.staged.roll_back(savepoint.undo.unwrap_or(0));
+            let changes = core::mem::replace(&mut self.changes, WriteBuffer::new()).into_changes();
+            changes.into_iter().take(savepoint.changes).for_each(|it| self.changes.push(it));
+            (self.staged_count, self.bytes) = (savepoint.changes, savepoint.bytes);
+        }
+        if savepoint.undo.is_none() {
+            (self.staged.undo, self.bytes_max) = (None, BATCH_BYTES_MAX);
+        }
     }
 
     /// The writes of this batch, in order.
@@ -82,9 +142,11 @@ impl<'a> Keyspace<'a> {
             return false;
         };
         let members = view.members(key, None).map(|cell| cell.time);
+        let members = members.chain(view.field_times(key).map(|(_, time)| time));
         let observed = Renewal { head: expiry.time, members: members.max().unwrap_or(Time::ZERO) };
         let renewal = view.renewal(key).map_or(observed, |it| it.join(observed));
         self.reset_counter(key);
+        self.reset_fields(key);
         let record = renewal_name(key, &self.replica.writer().to_be_bytes());
         self.write(Space::Wish, record, Some(renewal.encode()));
         self.write(Space::Wish, renewal_name(key, b""), Some(Bytes::new()));
@@ -93,7 +155,11 @@ impl<'a> Keyspace<'a> {
 
     /// As [`view`](Self::view), but staged values may be missing.
     pub(crate) fn view_without_values(&self) -> View<'_> {
-        View { staged: self.staged, ..View::new(self.replica, self.wall_ms) }
+        View {
+            staged: self.staged,
+            has_hashes: self.has_hashes,
+            ..View::new(self.replica, self.wall_ms)
+        }
     }
 
     pub(crate) fn now_ms(&self) -> i64 {
@@ -101,11 +167,7 @@ impl<'a> Keyspace<'a> {
     }
 
     pub(crate) const fn is_full(&self) -> bool {
-        self.bytes >= BATCH_BYTES_MAX
-    }
-
-    pub(crate) const fn has_written(&self) -> bool {
-        self.bytes > 0
+        self.bytes >= self.bytes_max
     }
 
     /// Whether the region has restarted and not caught up yet. Internal.
@@ -182,9 +244,9 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Adds to this writer's part of a counter. Returns `None` if the part would overflow.
-    pub(crate) fn add(&mut self, key: &[u8], by: i64) -> Option<()> {
+    pub(crate) fn add_to(&mut self, counter: &Counter, by: i64) -> Option<()> {
         let writer = self.replica.writer();
-        let (prefix, parts) = (writer.to_be_bytes(), self.view_without_values().parts(key));
+        let (prefix, parts) = (writer.to_be_bytes(), self.view_without_values().parts_of(counter));
         let is_own = |id: &[u8]| matches!(id.strip_prefix(&prefix), Some([.., PART_MARK]));
         let part = parts.iter().rfind(|part| part.total.is_some() && is_own(part.id));
         // A reclaimed part's name is never used again: a region that was restored from a backup can
@@ -201,33 +263,37 @@ impl<'a> Keyspace<'a> {
         // ensures that it survives together with the new total.
         if let (Some(part), Some(reset), None) = (part, reset, amount) {
             let (suffix, record) = part.reset_record(writer, reset);
-            self.write(Space::Count, member(key, &suffix).name, Some(record));
+            self.write(counter.space, counter.name(&suffix), Some(record));
         }
         let total = Bytes::copy_from_slice(&sum.to_le_bytes());
-        self.write(Space::Count, member(key, &id).name, Some(total));
+        self.write(counter.space, counter.name(&id), Some(total));
         Some(())
     }
 
     /// Cancels the increments that this replica has seen.
     pub(crate) fn reset_counter(&mut self, key: &[u8]) {
+        self.reset(&Counter::of(key));
+    }
+
+    pub(crate) fn reset(&mut self, counter: &Counter) {
         let writer = self.replica.writer();
-        let parts = self.view_without_values().parts(key);
+        let parts = self.view_without_values().parts_of(counter);
         let live = parts.iter().filter(|part| part.amount().is_some());
         let records = live.filter_map(|part| Some(part.reset_record(writer, part.total?)));
         for (suffix, record) in records.collect::<Vec<_>>() {
-            self.write(Space::Count, member(key, &suffix).name, Some(record));
+            self.write(counter.space, counter.name(&suffix), Some(record));
         }
     }
 
-    /// Removes the increments and members that this replica has seen. On an error, at least one
-    /// member is left, and nothing else has changed.
+    /// Removes the increments, members and fields that this replica has seen. On an error, at least
+    /// one member or field is left, and nothing else has changed.
     fn clear_collections(&mut self, key: &[u8]) -> Result<(), BatchFull> {
         let view = self.view_without_values();
         let has_counters = view.has_any(Space::Count);
         if view.has_any(Space::Member) {
             let (mut names, mut bytes, mut is_all) = (Vec::new(), self.bytes, true);
             for cell in view.members(key, None) {
-                if bytes >= BATCH_BYTES_MAX {
+                if bytes >= self.bytes_max {
                     is_all = false;
                     break;
                 }
@@ -238,6 +304,9 @@ impl<'a> Keyspace<'a> {
                 self.write(Space::Member, name, None);
             }
             is_all.then_some(()).ok_or(BatchFull)?;
+        }
+        if self.has_hashes {
+            self.clear_fields(key)?;
         }
         if has_counters {
             self.reset_counter(key);

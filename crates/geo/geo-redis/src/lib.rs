@@ -10,14 +10,19 @@
 
 mod acl;
 mod commands;
+mod hash;
 mod introspection;
 mod keyspace;
 mod lifetime;
 mod pipeline;
+mod queue;
 mod reclaim;
 mod renewal;
 mod scan;
+mod script;
 mod session;
+mod settings;
+mod transaction;
 mod users;
 mod view;
 
@@ -27,7 +32,11 @@ pub use keyspace::Keyspace;
 pub use pipeline::Pipeline;
 pub use reclaim::{Progress, Reclaimer};
 pub use scan::Cursors;
+#[doc(hidden)]
+pub use script::ScriptCall;
 pub use session::{Action, Route, Session};
+#[doc(hidden)]
+pub use settings::{Scripting, Settings};
 pub use users::{Account, DEFAULT_USER, Login, Proof, UserError, Users, is_user_record};
 pub use view::{Staged, View, is_expiry_record};
 

@@ -17,10 +17,11 @@ use geo_core::{
     member, split_name,
 };
 
+use crate::hash::{HASH_PREFIX, counter_of_part, field_counter};
 use crate::keyspace::Keyspace;
 use crate::lifetime::{CLAIM_PREFIX, claimed_key};
 use crate::renewal::{RENEWAL_PREFIX, marked_key};
-use crate::view::{Cell, EXPIRY_PREFIX, View, expiry_name};
+use crate::view::{Cell, Counter, EXPIRY_PREFIX, View, expiry_name};
 
 /// Registers of each kind that one step examines.
 const STEP_KEYS: usize = 1_024;
@@ -48,6 +49,7 @@ pub struct Reclaimer {
     after_renewal: Option<Bytes>,
     after_claim: Option<Bytes>,
     after_counter: Option<Bytes>,
+    after_field: Option<Bytes>,
     positions: Positions,
 }
 
@@ -93,6 +95,7 @@ impl Reclaimer {
             after_renewal: None,
             after_claim: None,
             after_counter: None,
+            after_field: None,
             positions: Positions::default(),
         }
     }
@@ -139,6 +142,7 @@ impl Reclaimer {
                 expired(keys.view(), key, (time_ms, horizon), &mut self.positions);
             if is_expired {
                 keys.reset_counter(key);
+                keys.reset_fields(key);
                 progress.expired += 1;
             }
             deleted += self.delete(keys, victims, horizon_ms);
@@ -156,11 +160,13 @@ impl Reclaimer {
             }
         }
         let names = page(keys.view(), Space::Count, b"", &mut self.after_counter);
-        let mut counters: Vec<&[u8]> =
-            names.iter().filter_map(|it| Some(split_name(it)?.0)).collect();
+        let fields = page(keys.view(), Space::Wish, HASH_PREFIX, &mut self.after_field);
+        let counters = names.iter().filter_map(|it| Some(Counter::of(split_name(it)?.0)));
+        let fields = fields.iter().filter_map(|it| counter_of_part(it));
+        let mut counters: Vec<_> = counters.chain(fields).collect();
         counters.dedup();
-        for key in counters {
-            let victims = spent_parts(keys.view(), key, horizon);
+        for counter in counters {
+            let victims = spent_parts(keys.view(), &counter, horizon);
             deleted += self.delete(keys, victims, horizon_ms);
         }
         progress.is_behind = deleted >= STEP_KEYS / 4 || keys.is_full();
@@ -265,12 +271,16 @@ fn expired(
     let old = members.iter().filter(|cell| is_old(cell.time));
     let mut victims: Vec<Victim> =
         old.map(|cell| (Space::Member, member(key, cell.name).name)).collect();
+    let fields: Vec<_> = view.field_times(key).take(STEP_MEMBERS).collect();
+    let old = fields.iter().filter(|(_, time)| is_old(*time));
+    victims.extend(old.map(|(field, _)| (Space::Wish, field_counter(key, field).prefix)));
+    let count = members.len() + fields.len();
     // Only a pass from the start proves that no member is left.
-    if after.is_some() || victims.len() < members.len() || members.len() == STEP_MEMBERS {
+    if after.is_some() || victims.len() < count || count >= STEP_MEMBERS {
         return (victims, false);
     }
     // Another region may still have a value that was evicted here.
-    if view.get(Space::Value, key).is_some() || members.is_empty() && view.parts(key).is_empty() {
+    if view.get(Space::Value, key).is_some() || count == 0 && view.parts(key).is_empty() {
         victims.push((Space::Value, Bytes::copy_from_slice(key)));
     }
     victims.push(record);
@@ -293,6 +303,10 @@ fn renewed(view: View<'_>, marker: Bytes, horizon: Time, positions: &mut Positio
             positions.record(&marker, &hidden);
             let names = hidden.iter().map(|cell| member(key, cell.name).name);
             victims.extend(names.map(|name| (Space::Member, name)));
+            let fields = view.field_times(key).filter(|(_, time)| can_go(*time, renewal.members));
+            let names =
+                fields.take(STEP_MEMBERS).map(|(field, _)| field_counter(key, field).prefix);
+            victims.extend(names.map(|name| (Space::Wish, name)));
         }
         for (space, name) in [(Space::Value, key), (Space::Wish, &expiry_name(key)[..])] {
             if view.get(space, name).is_some_and(|cell| can_go(cell.time, renewal.head)) {
@@ -313,20 +327,19 @@ fn renewed(view: View<'_>, marker: Bytes, horizon: Time, positions: &mut Positio
 
 /// The registers of parts whose increments were all reset before the horizon. A part comes before
 /// its reset records, so no replica sees it without them.
-fn spent_parts(view: View<'_>, key: &[u8], horizon: Time) -> Vec<Victim> {
+fn spent_parts(view: View<'_>, counter: &Counter, horizon: Time) -> Vec<Victim> {
     let mut victims = Vec::new();
-    for part in view.parts(key) {
+    for part in view.parts_of(counter) {
         if part.amount().is_some() || part.id.len() == NATIVE_ID_BYTES {
             continue;
         }
-        let cells = view.elements(Space::Count, key, None).filter(|cell| {
+        let cells = view.cells_of(counter).filter(|cell| {
             let decoded = CounterPart::decode(cell.name, cell.time, cell.value.unwrap_or_default());
             decoded.is_some_and(|it| it.id == part.id)
         });
         let cells: Vec<_> = cells.collect();
         if cells.iter().all(|cell| cell.time < horizon) {
-            let names = cells.iter().map(|cell| member(key, cell.name).name);
-            victims.extend(names.map(|name| (Space::Count, name)));
+            victims.extend(cells.iter().map(|cell| (counter.space, counter.name(cell.name))));
         }
     }
     victims

@@ -5,14 +5,15 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use geo_core::{Space, member, split_name};
 
+use crate::hash::{HASH_PREFIX, hash_name};
 use crate::view::{Content, EXPIRY_PREFIX, View};
 
 /// The memory for positions. The oldest cursors become invalid first.
 const CURSOR_BYTES_MAX: usize = 32 << 20;
 
-/// A key can turn from a set or counter into a string without ceasing to exist, but not the other
+/// A key can turn from a set, hash or counter into a string without ceasing to exist, but not the other
 /// way. In this order, an iteration therefore finds every key that exists throughout.
-const SPACES: [Space; 3] = [Space::Member, Space::Count, Space::Value];
+const SPACES: [Space; 4] = [Space::Member, Space::Wish, Space::Count, Space::Value];
 
 /// Where an iteration continues.
 #[derive(Clone, Debug, Default)]
@@ -91,12 +92,12 @@ impl<'a> View<'a> {
         None
     }
 
-    /// The number of keys, and of those that have an expiry. This examines every counter, set and
+    /// The number of keys, and of those that have an expiry. This examines every collection and
     /// expiry record, but no other value.
     #[must_use]
     pub fn key_counts(self) -> (usize, usize) {
-        let (mut keys, mut expiring) = (self.durable_count(Space::Value), 0);
-        for space in [Space::Member, Space::Count] {
+        let (mut keys, mut expiring) = (self.value_count(), 0);
+        for space in [Space::Member, Space::Wish, Space::Count] {
             let is_home = |key: &&[u8]| self.home(key, self.content(key)) == Some(space);
             keys += self.names(space, None).filter(is_home).count();
         }
@@ -120,6 +121,7 @@ impl<'a> View<'a> {
         match content {
             Content::Missing => None,
             Content::Set => Some(Space::Member),
+            Content::Hash => Some(Space::Wish),
             Content::Number(_) if self.head(key).value.is_none() => Some(Space::Count),
             Content::Number(_) | Content::Text(_) => Some(Space::Value),
         }
@@ -127,13 +129,15 @@ impl<'a> View<'a> {
 
     /// The distinct Redis keys that have a register or tombstone in a space.
     fn names(self, space: Space, after: Option<Bytes>) -> impl Iterator<Item = &'a [u8]> {
+        let prefix = if space == Space::Wish { HASH_PREFIX } else { b"" };
         let seek = move |after: Option<&[u8]>| {
             // Skips nearly all elements of a collection; `find` below skips the rest.
             let after = after.map(|key| match space {
                 Space::Value => Bytes::copy_from_slice(key),
+                Space::Wish => hash_name(key, &[0xff; 16]),
                 _ => member(key, &[0xff; 16]).name,
             });
-            self.range(space, Bytes::new(), after)
+            self.range(space, prefix.into(), after)
         };
         let mut cells = seek(after.as_deref());
         let mut last: Option<&'a [u8]> = None;
@@ -145,7 +149,8 @@ impl<'a> View<'a> {
                 cells = seek(last);
             }
             let previous = last.or(after.as_deref());
-            let mut keys = cells.by_ref().filter_map(|it| Some(split_name(it.name)?.0));
+            let mut keys =
+                cells.by_ref().filter_map(|it| Some(split_name(&it.name[prefix.len()..])?.0));
             let key = keys.find(|key| Some(*key) != previous)?;
             last = Some(key);
             last

@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use geo_core::KEY_BYTES_MAX;
 use resp::{Encoder, Protocol, Request, parse_i64};
 
-use crate::commands::{
-    Command, Kind, NOT_AN_INTEGER, SYNTAX, TRANSACTION, is, quoted, refusal, wrong_arity,
-};
+use crate::commands::{Command, Kind, NOT_AN_INTEGER, SYNTAX, is, quoted, refusal, wrong_arity};
 use crate::introspection::{self, REDIS_VERSION};
 use crate::pipeline::Pipeline;
+use crate::queue::Entry;
+use crate::settings::Settings;
+use crate::transaction::Transaction;
 use crate::users::{Account, DEFAULT_USER, Login, Proof, Users};
 use crate::{RESERVED, acl, is_reserved};
 
@@ -18,6 +20,9 @@ const LABEL_BYTES_MAX: usize = 1_024;
 
 /// Commands that need neither authentication nor permission.
 const OPEN: [&str; 4] = ["auth", "hello", "quit", "reset"];
+
+const QUEUED: &[u8] = b"+QUEUED\r\n";
+const DISCARDED: &str = "EXECABORT Transaction discarded because of";
 
 /// One connection.
 #[derive(Debug)]
@@ -33,7 +38,8 @@ pub struct Session {
     login: Login,
     account: Option<Arc<Account>>,
     /// Between a `MULTI` and its `EXEC` or `DISCARD`.
-    is_in_transaction: bool,
+    transaction: Option<Transaction>,
+    settings: Arc<Settings>,
     /// The options of a `HELLO` that waits for its password to be verified.
     hello: Option<(Protocol, Option<String>)>,
 }
@@ -81,8 +87,31 @@ impl Session {
             users,
             initial: login.clone(),
             login,
-            is_in_transaction: false,
+            transaction: None,
+            settings: Arc::default(),
             hello: None,
+        }
+    }
+
+    /// Applies the listener's settings. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_settings(self, settings: Arc<Settings>) -> Self {
+        Self { settings, ..self }
+    }
+
+    /// The memory of the open transaction. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn queued_bytes(&self) -> usize {
+        self.transaction.as_ref().map_or(0, |it| it.queue.bytes())
+    }
+
+    /// Makes the open transaction fail, because one of its requests was refused. Internal.
+    #[doc(hidden)]
+    pub fn fail_transaction(&mut self) {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.fail();
         }
     }
 
@@ -102,7 +131,12 @@ impl Session {
     /// that the connection must be closed. A client that has presented none may still authenticate.
     pub fn refresh(&mut self, users: Arc<Users>) -> bool {
         let had_account = self.is_authenticated();
-        (self.account, self.users) = (users.admit(&self.login), users);
+        let account = users.admit(&self.login);
+        if !self.account.as_ref().zip(account.as_ref()).is_some_and(|(old, new)| old.is_same(new)) {
+            // Its commands were authorized by the old rules.
+            self.fail_transaction();
+        }
+        (self.account, self.users) = (account, users);
         let is_anonymous = self.login.proof == Proof::Trusted && *self.login.name == *DEFAULT_USER;
         self.is_authenticated() || !had_account || is_anonymous
     }
@@ -120,79 +154,111 @@ impl Session {
 
     /// Authorizes a request that has at least one word.
     pub fn route(&mut self, request: &Request<'_>, pipeline: &mut Pipeline) -> Route {
-        let command = match Command::of(request) {
-            Ok(command) => command,
-            Err(error) => return Route::Error(error),
-        };
-        let spec = command.spec();
-        if self.is_in_transaction || spec.name == "multi" && self.is_authenticated() {
-            return self.refuse_transaction(command);
-        }
-        if let Err(error) = self.check(command, request) {
-            return Route::Error(error);
-        }
-        if let Kind::Local | Kind::Container = spec.kind {
-            return Route::Local(command);
-        }
+        self.try_route(request, pipeline).unwrap_or_else(|error| {
+            self.fail_transaction();
+            Route::Error(error)
+        })
+    }
+
+    #[inline]
+    fn try_route(
+        &mut self,
+        request: &Request<'_>,
+        pipeline: &mut Pipeline,
+    ) -> Result<Route, String> {
+        let command = Command::of(request)?;
         if pipeline.waiting() == 0 {
             pipeline.protocol = self.protocol;
             pipeline.restricted = self.account.clone().filter(|it| !it.is_unrestricted());
+            // Connections would contend for the reference count.
+            if !pipeline.settings.as_ref().is_some_and(|it| Arc::ptr_eq(it, &self.settings)) {
+                pipeline.settings = Some(Arc::clone(&self.settings));
+            }
         }
-        pipeline.push(command, request);
-        Route::Queued
+        let is_local = matches!(command.spec().kind, Kind::Local | Kind::Container);
+        if is_local {
+            return self.route_local(command, request, pipeline);
+        }
+        self.check(command, request)?;
+        match &mut self.transaction {
+            None => pipeline.queue.push_request(command, request),
+            Some(transaction) => {
+                transaction.push(Entry::Command(command), request.iter().skip(1))?;
+                pipeline.push_reply(QUEUED);
+            }
+        }
+        Ok(Route::Queued)
+    }
+
+    /// The replies within a transaction join the pipeline, so that several transactions share one
+    /// run.
+    fn route_local(
+        &mut self,
+        command: Command,
+        request: &Request<'_>,
+        pipeline: &mut Pipeline,
+    ) -> Result<Route, String> {
+        let checked = self.check(command, request);
+        match (command.spec().name, &mut self.transaction) {
+            // If `MULTI` itself failed, the commands of a client that has not waited for its reply
+            // would run one by one. `EXEC` fails instead.
+            ("multi", None) if self.account.is_some() => {
+                self.transaction =
+                    Some(Transaction { is_failed: checked.is_err(), ..Transaction::default() });
+                pipeline.push_reply(b"+OK\r\n");
+            }
+            (_, None) => return checked.map(|()| Route::Local(command)),
+            ("discard" | "quit" | "reset", _) => return Ok(Route::Local(command)),
+            ("multi", _) => {
+                return Ok(Route::Error("ERR MULTI calls can not be nested".to_owned()));
+            }
+            ("exec", Some(transaction)) => {
+                let transaction = core::mem::take(transaction);
+                self.transaction = None;
+                checked.map_err(|error| format!("{DISCARDED}: {error}"))?;
+                if transaction.is_failed {
+                    return Err(format!("{DISCARDED} previous errors."));
+                }
+                transaction.submit(&mut pipeline.queue);
+            }
+            ("ping" | "echo" | "select" | "unwatch", _) => {
+                checked?;
+                let mut reply = BytesMut::new();
+                self.answer(command, request, &mut Encoder::new(&mut reply, self.protocol));
+                self.transaction.get_or_insert_default().push(Entry::Reply, [&*reply])?;
+                pipeline.push_reply(QUEUED);
+            }
+            _ => return Err("ERR Command not allowed inside a transaction".to_owned()),
+        }
+        Ok(Route::Queued)
     }
 
     /// Refuses a request while the region cannot serve this client. A transaction still begins and
     /// ends, so that none of its commands runs if the region recovers in the middle.
     pub fn refuse(&mut self, request: &Request<'_>, error: String) -> Route {
-        match Command::of(request) {
-            Ok(command) if self.is_in_transaction || command.spec().name == "multi" => {
-                self.refuse_transaction(command)
+        let is_open = self.transaction.is_some();
+        match Command::of(request).map(|it| (it, it.spec().name)) {
+            Ok((command, "multi")) if !is_open => Route::Local(command),
+            Ok((command, "discard" | "quit" | "reset")) if is_open => Route::Local(command),
+            Ok((_, "exec")) if is_open => {
+                self.transaction = None;
+                Route::Error(format!("{DISCARDED}: {error}"))
             }
-            _ => Route::Error(error),
+            _ => {
+                self.fail_transaction();
+                Route::Error(error)
+            }
         }
     }
 
-    /// Fails a transaction as Redis does if it cannot queue a command. If `MULTI` itself failed,
-    /// the commands of a client that has not waited for its reply would run one by one.
-    fn refuse_transaction(&mut self, command: Command) -> Route {
-        let error = refusal("MULTI", TRANSACTION);
-        match command.spec().name {
-            "multi" if !self.is_in_transaction => Route::Local(command),
-            "discard" | "quit" | "reset" => Route::Local(command),
-            "exec" => {
-                self.is_in_transaction = false;
-                Route::Error(error.replacen("ERR", "EXECABORT", 1))
-            }
-            _ => Route::Error(error),
-        }
-    }
-
+    #[inline]
     fn check(&self, command: Command, request: &Request<'_>) -> Result<(), String> {
         let spec = command.spec();
         if matches!(spec.kind, Kind::Local) && OPEN.contains(&spec.name) {
             return Ok(());
         }
-        let account = self.account.as_ref();
-        let account = account.ok_or("NOAUTH Authentication required.")?;
-        if let Kind::Refused(reason) = spec.kind {
-            return Err(refusal(&spec.name.to_ascii_uppercase(), reason));
-        }
-        if !account.is_unrestricted() {
-            let checked = account.check(command.0, request.get(1), command.keys(request));
-            checked.map_err(|denied| format!("NOPERM {}", account.explain(spec.name, denied)))?;
-        }
-        if let Kind::Write(_) = spec.kind {
-            for (_, key) in command.keys(request) {
-                if key.len() > KEY_BYTES_MAX {
-                    return Err(format!("ERR a key has at most {KEY_BYTES_MAX} bytes"));
-                }
-                if is_reserved(key) {
-                    return Err(format!("ERR keys that begin with {RESERVED} are read-only"));
-                }
-            }
-        }
-        Ok(())
+        let account = self.account.as_deref().ok_or("NOAUTH Authentication required.")?;
+        permit(Some(account).filter(|it| !it.is_unrestricted()), &self.settings, command, request)
     }
 
     /// Answers a command that [`route`](Self::route) has left to the session.
@@ -249,18 +315,20 @@ impl Session {
             },
             "reset" => {
                 let (address, users) = (self.address.clone(), Arc::clone(&self.users));
-                *self = Self::new(self.id, address, self.initial.clone(), users);
+                let fresh = Self::new(self.id, address, self.initial.clone(), users);
+                *self = fresh.with_settings(Arc::clone(&self.settings));
                 out.simple("RESET");
             }
             "multi" => {
-                self.is_in_transaction = true;
+                self.transaction = Some(Transaction { is_failed: true, ..Transaction::default() });
                 out.ok();
             }
-            "discard" if !core::mem::take(&mut self.is_in_transaction) => {
+            "exec" => return Err("ERR EXEC without MULTI".to_owned()),
+            "discard" if self.transaction.take().is_none() => {
                 return Err("ERR DISCARD without MULTI".to_owned());
             }
             "discard" | "unwatch" => out.ok(),
-            "config|get" => introspection::config(request, out),
+            "config|get" => introspection::config(request, self.settings.memory_bytes_max, out),
             "acl|whoami" => out.optional_bulk(self.account.as_ref().map(|it| &*it.name)),
             _ if name.starts_with("acl") => return acl::answer(&self.users, name, request, out),
             _ if name.starts_with("client") => self.client(name, request, out)?,
@@ -390,6 +458,42 @@ impl Session {
         }
         Ok(())
     }
+}
+
+/// Checks a request of a client or its script. `restricted` is the user, if it lacks any permission.
+#[inline]
+pub(crate) fn permit(
+    restricted: Option<&Account>,
+    settings: &Settings,
+    command: Command,
+    request: &Request<'_>,
+) -> Result<(), String> {
+    let spec = command.spec();
+    if let Kind::Refused(reason) = spec.kind {
+        return Err(refusal(&spec.name.to_ascii_uppercase(), reason));
+    }
+    if let Some(account) = restricted {
+        let checked = account.check(command.0, request.get(1), command.keys(request));
+        checked.map_err(|denied| format!("NOPERM {}", account.explain(spec.name, denied)))?;
+        // This option reveals the old value.
+        if spec.name == "set" && request.iter().skip(3).any(|word| is(word, "GET")) {
+            account.allow("get", &[&request[1]]).map_err(|why| format!("NOPERM {why}"))?;
+        }
+    }
+    if let Kind::Write(_) = spec.kind {
+        if !settings.has_local_conditions {
+            command.refuse_condition(request)?;
+        }
+        for (_, key) in command.keys(request) {
+            if key.len() > KEY_BYTES_MAX {
+                return Err(format!("ERR a key has at most {KEY_BYTES_MAX} bytes"));
+            }
+            if is_reserved(key) {
+                return Err(format!("ERR keys that begin with {RESERVED} are read-only"));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn label(word: &[u8]) -> Result<String, String> {

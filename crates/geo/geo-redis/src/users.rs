@@ -106,6 +106,11 @@ impl Account {
         })
     }
 
+    /// Whether both come from the same write.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        (&self.name, self.generation, self.time) == (&other.name, other.generation, other.time)
+    }
+
     /// Whether it has every permission.
     #[must_use]
     pub const fn is_unrestricted(&self) -> bool {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use geo_core::{Change, CounterPart, Key, Replica, Row, Space, Time, member};
 use resp::parse_i64;
 
+use crate::hash::HASH_PREFIX;
 use crate::lifetime::CLAIM_PREFIX;
 use crate::renewal::RENEWAL_PREFIX;
 
@@ -22,13 +23,19 @@ pub struct Staged {
     by_name: [BTreeMap<Bytes, Change>; Space::ALL.len()],
     /// Values are indexed only once a command reads, so a pipeline of `SET`s skips that cost.
     unindexed: Vec<Change>,
+    /// During a transaction: each indexed write's key, and the write that it replaced.
+    pub(crate) undo: Option<Vec<(Key, Option<Change>)>>,
 }
 
 impl Staged {
     /// No writes.
     #[must_use]
     pub const fn new() -> Self {
-        Self { by_name: [const { BTreeMap::new() }; Space::ALL.len()], unindexed: Vec::new() }
+        Self {
+            by_name: [const { BTreeMap::new() }; Space::ALL.len()],
+            unindexed: Vec::new(),
+            undo: None,
+        }
     }
 
     /// Whether there are no writes.
@@ -41,7 +48,7 @@ impl Staged {
     pub fn push(&mut self, change: Change) {
         match change.row().space {
             Space::Value => self.unindexed.push(change),
-            space => drop(self.by_name[space.number()].insert(change.key.name.clone(), change)),
+            _ => self.insert(change),
         }
     }
 
@@ -52,9 +59,48 @@ impl Staged {
     }
 
     pub(crate) fn index(&mut self) {
-        for change in self.unindexed.drain(..) {
-            self.by_name[Space::Value.number()].insert(change.key.name.clone(), change);
+        if !self.unindexed.is_empty() {
+            core::mem::take(&mut self.unindexed).into_iter().for_each(|it| self.insert(it));
         }
+    }
+
+    fn insert(&mut self, change: Change) {
+        let key = change.key.clone();
+        let Some(undo) = &mut self.undo else {
+            return drop(self.by_name[key.space.number()].insert(key.name, change));
+        };
+        let replaced = self.by_name[key.space.number()].insert(key.name.clone(), change);
+        undo.push((key, replaced));
+    }
+
+    /// Takes back the writes since the undo log had this length.
+    pub(crate) fn roll_back(&mut self, length: usize) {
+        self.index();
+        for (key, replaced) in self.undo.iter_mut().flat_map(|it| it.drain(length..).rev()) {
+            let by_name = &mut self.by_name[key.space.number()];
+            match replaced {
+                Some(change) => by_name.insert(key.name, change),
+                None => by_name.remove(&key.name),
+            };
+        }
+    }
+}
+
+/// The registers of a counter: those of a space whose names continue a prefix.
+#[derive(Debug, Eq, PartialEq)]
+pub(crate) struct Counter {
+    pub(crate) space: Space,
+    pub(crate) prefix: Bytes,
+}
+
+impl Counter {
+    /// The counter of a string.
+    pub(crate) fn of(key: &[u8]) -> Self {
+        Self { space: Space::Count, prefix: member(key, b"").name }
+    }
+
+    pub(crate) fn name(&self, suffix: &[u8]) -> Bytes {
+        [&self.prefix[..], suffix].concat().into()
     }
 }
 
@@ -80,6 +126,7 @@ pub(crate) enum Content<'a> {
     Text(&'a [u8]),
     /// A string that has been incremented.
     Number(i64),
+    Hash,
     Set,
 }
 
@@ -89,6 +136,8 @@ pub struct View<'a> {
     pub(crate) replica: &'a Replica,
     pub(crate) staged: &'a Staged,
     pub(crate) now_ms: i64,
+    /// False only if there is no hash, which saves a seek for each key.
+    pub(crate) has_hashes: bool,
 }
 
 impl<'a> View<'a> {
@@ -99,6 +148,7 @@ impl<'a> View<'a> {
             replica,
             staged: &NOTHING_STAGED,
             now_ms: replica.reference_ms(wall_ms).cast_signed(),
+            has_hashes: true,
         }
     }
 
@@ -137,7 +187,7 @@ impl<'a> View<'a> {
     /// Whether a counter has increments that are neither deleted nor expired.
     #[must_use]
     pub fn has_counter(self, key: &[u8]) -> bool {
-        !self.is_expired(key) && self.added(key).is_some()
+        !self.is_expired(key) && add_up(0, &self.parts(key)).is_some()
     }
 
     /// Whether a set has members that have not expired.
@@ -167,7 +217,7 @@ impl<'a> View<'a> {
         self.has_expiries().then(|| self.get(Space::Wish, &expiry_name(key)))?
     }
 
-    /// A string hides a counter unless it is an integer, and both hide a set.
+    /// A string hides a counter unless it is an integer, both hide a hash, and all hide a set.
     pub(crate) fn content(self, key: &[u8]) -> Content<'a> {
         match self.content_or_set(key) {
             Content::Set if self.members(key, None).next().is_none() => Content::Missing,
@@ -184,29 +234,44 @@ impl<'a> View<'a> {
         let text = head.value.and_then(|cell| cell.value);
         if self.has_any(Space::Count)
             && let Some(base) = text.map_or(Some(0), parse_i64)
-            && let Some(added) = self.added(key)
+            && let Some(sum) = add_up(base, &self.parts(key))
         {
-            // Regions can pass the limit together although none does alone.
-            let sum = i128::from(base) + added;
-            let limit = if sum > 0 { i64::MAX } else { i64::MIN };
-            return Content::Number(i64::try_from(sum).unwrap_or(limit));
+            return Content::Number(sum);
         }
-        text.map_or(Content::Set, Content::Text)
+        match text {
+            Some(text) => Content::Text(text),
+            None if self.has_hashes && self.fields(key, None).next().is_some() => Content::Hash,
+            None => Content::Set,
+        }
     }
 
     pub(crate) fn exists(self, key: &[u8]) -> bool {
         self.content(key) != Content::Missing
     }
 
-    fn added(self, key: &[u8]) -> Option<i128> {
-        let parts = self.parts(key);
-        let amounts = parts.iter().filter_map(CounterPart::amount);
-        amounts.map(i128::from).reduce(|sum, amount| sum + amount)
+    pub(crate) fn parts(self, key: &[u8]) -> Vec<CounterPart<'a>> {
+        if self.has_any(Space::Count) { self.parts_of(&Counter::of(key)) } else { Vec::new() }
     }
 
-    pub(crate) fn parts(self, key: &[u8]) -> Vec<CounterPart<'a>> {
-        let cells = self.elements(Space::Count, key, None);
+    pub(crate) fn parts_of(self, counter: &Counter) -> Vec<CounterPart<'a>> {
+        let cells = self.cells_of(counter).filter(|cell| !cell.name.is_empty());
         CounterPart::collect(cells.filter_map(|cell| Some((cell.name, cell.time, cell.value?))))
+    }
+
+    /// The live registers with a counter's prefix, named by what follows that.
+    pub(crate) fn cells_of(self, counter: &Counter) -> impl Iterator<Item = Cell<'a>> + use<'a> {
+        let length = counter.prefix.len();
+        let cells = self.range(counter.space, counter.prefix.clone(), None);
+        let live = cells.filter(|cell| cell.value.is_some());
+        live.map(move |cell| Cell { name: &cell.name[length..], ..cell })
+    }
+
+    /// The number of live value registers.
+    pub(crate) fn value_count(self) -> usize {
+        let staged = &self.staged.by_name[Space::Value.number()];
+        let added = staged.values().filter(|it| it.entry.value.is_some()).count();
+        let was_live = |name: &&Bytes| self.replica.row(name).is_some_and(|it| it.value.is_some());
+        self.durable_count(Space::Value) + added - staged.keys().filter(was_live).count()
     }
 
     /// The members of a set that follow `after`, even if it has expired or a string hides it.
@@ -248,7 +313,7 @@ impl<'a> View<'a> {
         self.durable_count(space) > 0 || !self.staged.by_name[space.number()].is_empty()
     }
 
-    pub(crate) fn durable_count(self, space: Space) -> usize {
+    fn durable_count(self, space: Space) -> usize {
         self.replica.table().live(space)
     }
 
@@ -320,11 +385,19 @@ impl<'a> Cell<'a> {
     }
 }
 
-/// Whether a register of [`Space::Wish`] holds an expiry, or the renewal of an expired key.
+/// Whether a register of [`Space::Wish`] holds an expiry or other state of a Redis key.
 #[must_use]
 pub fn is_expiry_record(key: &Key) -> bool {
-    let prefixes = [EXPIRY_PREFIX, RENEWAL_PREFIX, CLAIM_PREFIX];
+    let prefixes = [EXPIRY_PREFIX, RENEWAL_PREFIX, CLAIM_PREFIX, HASH_PREFIX];
     key.space == Space::Wish && prefixes.iter().any(|it| key.name.starts_with(it))
+}
+
+/// A number plus a counter's increments, if it has any.
+pub(crate) fn add_up(base: i64, parts: &[CounterPart<'_>]) -> Option<i64> {
+    let amounts = parts.iter().filter_map(CounterPart::amount).map(i128::from);
+    let sum = i128::from(base) + amounts.reduce(|sum, amount| sum + amount)?;
+    // Regions can pass the limit together although none does alone.
+    Some(i64::try_from(sum).unwrap_or(if sum > 0 { i64::MAX } else { i64::MIN }))
 }
 
 pub(crate) fn expiry_name(key: &[u8]) -> Vec<u8> {

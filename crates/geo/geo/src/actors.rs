@@ -8,6 +8,7 @@ mod hub;
 mod query;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use bytes::Bytes;
 
@@ -15,6 +16,14 @@ pub use batch::{Answer, Answers, Batch, Collection, Event, Operation, Refusal};
 pub use hub::{Health, Hub, HubMessage, Snapshot};
 pub(crate) use query::Mode;
 pub use query::{Query, QueryMessage, Transaction, Unsent, WISH_AGAIN};
+
+/// What the query actors share with the rest of the process.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Gauges {
+    /// The number of expired keys that were reclaimed.
+    pub(crate) expired: Arc<AtomicU64>,
+    pub(crate) is_out_of_memory: Arc<AtomicBool>,
+}
 
 /// The callback for a record that has become durable, or has failed.
 pub type Receipt = Box<dyn FnOnce(Result<(), Arc<str>>) + Send>;

@@ -138,7 +138,7 @@ fn status_of(refusal: &Refusal) -> Status {
         | Refusal::Loading
         | Refusal::NameTaken => guard::rejected(Status::unavailable(text)),
         Refusal::KeyReused(_) => Status::invalid_argument(text),
-        Refusal::Busy => Status::resource_exhausted(text),
+        Refusal::Busy | Refusal::OutOfMemory => Status::resource_exhausted(text),
         Refusal::Disk(_) | Refusal::Unknown => Status::aborted(text),
         Refusal::Overflow(_) => Status::failed_precondition(text),
         Refusal::Account(AccountError::Elsewhere(_) | AccountError::Unconfirmed) => {

@@ -23,6 +23,7 @@ mod data_dir;
 mod grpc;
 mod http;
 mod journal;
+mod limit;
 mod local;
 mod redis;
 mod security;

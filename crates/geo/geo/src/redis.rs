@@ -4,6 +4,7 @@
 //! every other Redis client of the region at once, which connection pools rely on.
 
 mod connection;
+mod scripts;
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use actors::ActorRef;
 use geo_core::GAP;
+use geo_redis::Settings;
 use listen::{Arrivals, Entrance, Guests, Listener, Speech};
 use tokio::io::AsyncWriteExt as _;
 use tokio::task::JoinSet;
@@ -20,6 +22,7 @@ use crate::actors::{HubMessage, Mode};
 use crate::local::Local;
 use crate::security::Security;
 use crate::users::Authenticator;
+pub(crate) use scripts::scripting;
 
 /// Concurrent connections, as in Redis.
 const CLIENTS_MAX: usize = 10_000;
@@ -44,6 +47,7 @@ pub(crate) struct Frontend {
     pub(crate) statistics: Arc<Statistics>,
     pub(crate) expired: Arc<AtomicU64>,
     pub(crate) quotas: Option<Guests>,
+    pub(crate) settings: Arc<Settings>,
     pub(crate) is_durable: bool,
     pub(crate) started: Instant,
 }

@@ -2,13 +2,13 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use actors::remote::Node;
 use actors::{ActorRef, Budget, Setup, Spawn as _, System, Traffic};
 use geo_core::{Config, GAP, Identity, Life, NAME_BYTES_MAX, Origin, State};
+use geo_redis::Settings;
 use kv_proto::accounts::v1::accounts_server::AccountsServer;
 use listen::{Allowance, Arrivals, Boxed, Guests, Listener, Reach, Socket, Speech, Tls};
 use stdx::Instant;
@@ -18,14 +18,15 @@ use tokio::task::JoinSet;
 use tonic::service::{InterceptorLayer, Routes};
 use tonic::transport::Server as Grpc;
 
-use crate::actors::{Hub, HubMessage, Journal, Query, QueryMessage, Unsent, Wall};
+use crate::actors::{Gauges, Hub, HubMessage, Journal, Query, QueryMessage, Unsent, Wall};
 use crate::data_dir::{DataDir, PlaceError};
 use crate::grpc::{Authenticate, QueryService, UserService};
 use crate::http::Monitor;
 use crate::journal::{self, Disk, JournalError};
+use crate::limit;
 use crate::local::Local;
 use crate::proto::query_server::QueryServer;
-use crate::redis::Frontend;
+use crate::redis::{Frontend, scripting};
 use crate::security::{self, RegionsOnly, Security};
 use crate::users::Authenticator;
 
@@ -85,6 +86,10 @@ pub struct Options {
     pub resp_listen: Option<String>,
     /// Quotas for each client address.
     pub client_allowance: Allowance,
+    /// Allows `SET NX` and its relatives. Each region decides them alone, so they make no lock.
+    pub resp_local_conditions: bool,
+    /// The resident size of the process beyond which clients can only read and delete.
+    pub memory_bytes_max: Option<u64>,
 }
 
 impl Options {
@@ -110,6 +115,8 @@ impl Options {
             http_listen: None,
             resp_listen: None,
             client_allowance: Allowance::default(),
+            resp_local_conditions: false,
+            memory_bytes_max: None,
         }
     }
 }
@@ -146,12 +153,6 @@ pub enum StartError {
     Ended,
 }
 
-/// The numbers that the actors share with the listeners.
-#[derive(Clone, Debug, Default)]
-struct Gauges {
-    expired: Arc<AtomicU64>,
-}
-
 /// A running region. Dropping it stops it.
 #[derive(Debug)]
 pub struct Server {
@@ -168,6 +169,7 @@ pub struct Server {
     stop: watch::Sender<bool>,
     tasks: JoinSet<()>,
     node: Node,
+    gauges: Gauges,
     started: tokio::time::Instant,
 }
 
@@ -219,9 +221,10 @@ impl Server {
                 stop: watch::Sender::new(false),
                 tasks: JoinSet::new(),
                 node,
+                gauges,
                 started: tokio::time::Instant::now(),
             };
-            let monitor = server.monitor(&options, gauges);
+            let monitor = server.monitor(&options);
             server.open(sockets, &monitor, options.services.as_ref())?;
             for actor in &actors {
                 let ready = actor.ask(QueryMessage::IsReady).await;
@@ -240,7 +243,7 @@ impl Server {
     }
 
     /// The state that the listeners share with the monitoring port.
-    fn monitor(&self, options: &Options, gauges: Gauges) -> Monitor {
+    fn monitor(&self, options: &Options) -> Monitor {
         let security = Security {
             reach: options.reach,
             tls: options.tls.clone(),
@@ -252,7 +255,7 @@ impl Server {
             authenticator: Authenticator::new(self.local(), security.clone()),
             security,
             redis: Arc::default(),
-            expired: gauges.expired,
+            expired: Arc::clone(&self.gauges.expired),
         }
     }
 
@@ -303,9 +306,13 @@ impl Server {
         Ok(())
     }
 
-    /// Starts following the users, and serving Redis clients.
+    /// Starts following the users, watching the memory, and serving Redis clients.
     fn start_tasks(&mut self, options: &Options, monitor: &Monitor, resp: Option<Listener>) {
         self.spawn_until_stopped(monitor.authenticator.clone().follow());
+        if let Some(bytes_max) = options.memory_bytes_max {
+            let is_exceeded = Arc::clone(&self.gauges.is_out_of_memory);
+            self.spawn_until_stopped(limit::watch(bytes_max, is_exceeded));
+        }
         if let Some(listener) = resp {
             let frontend = Frontend {
                 local: self.local(),
@@ -314,6 +321,11 @@ impl Server {
                 statistics: Arc::clone(&monitor.redis),
                 expired: Arc::clone(&monitor.expired),
                 quotas: monitor.security.quotas.clone(),
+                settings: Arc::new(Settings {
+                    has_local_conditions: options.resp_local_conditions,
+                    memory_bytes_max: options.memory_bytes_max.unwrap_or(0),
+                    scripting: Some(scripting()),
+                }),
                 is_durable: options.data_dir.is_some(),
                 started: self.started,
             };
@@ -402,7 +414,8 @@ impl Server {
     #[must_use]
     pub fn manage_memory(&self, allocator: Allocator) -> Boxed<'static, ()> {
         let (changes, hub) = (&self.hub_thread.changes, &self.hub_thread.runtime);
-        Box::pin(memory::manage(allocator, Arc::clone(changes), hub.clone()))
+        let is_out_of_memory = Arc::clone(&self.gauges.is_out_of_memory);
+        Box::pin(memory::manage(allocator, Arc::clone(changes), is_out_of_memory, hub.clone()))
     }
 
     /// Returns when the region has failed, or its log is unusable until a restart.
@@ -528,8 +541,10 @@ fn spawn(
             let identity = Identity::new(&region, origin, part_of(writer, at), seed);
             let start = starts as u64;
             let (hub, clock) = (Arc::clone(&hub), Arc::clone(&clock));
-            Query::new(at, start, identity, hub, journal.clone(), clock, Arc::clone(&unsent))
-                .counting(Arc::clone(&gauges.expired))
+            let mut query =
+                Query::new(at, start, identity, hub, journal.clone(), clock, Arc::clone(&unsent));
+            query.gauges = gauges.clone();
+            query
         };
         actors.push(system.spawn(Setup::named(&format!("query {}", at + 1)), make));
     }

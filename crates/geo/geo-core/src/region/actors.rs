@@ -1,10 +1,12 @@
 //! Passes changes from a region to its query actors, one message in flight for each.
 
+use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::change::Change;
 use crate::message::Down;
+use crate::meta::has_transactions;
 use crate::region::{GAP, Local, Moment, Region};
 use crate::share::{BACKLOG_DIVISOR, Share, SharedTable};
 use crate::table::Table;
@@ -19,14 +21,26 @@ const BACKLOG_KEY_BYTES: usize = 32;
 /// From this many keys on, new segments are sent to the actors even if nothing else has changed.
 const SHARED_KEYS_MIN: usize = 1 << 10;
 
+/// How long the first actor's update waits for the rest of a peer's changes.
+const TORN_WAIT: Duration = Duration::from_secs(2);
+
 impl Region {
     /// Queues the updates that are due for the region's actors.
     pub(super) fn inform(&mut self, moment: Moment) {
+        let has_old_peer = self.peers.values().any(|it| it.life.is_some() && !it.reads_time);
+        if core::mem::replace(&mut self.has_old_peer, has_old_peer) != has_old_peer {
+            self.ask_actors();
+        }
+        // The feed holds each key once, so only its end is sure to lie between transactions.
+        let is_torn = self.peers.values().any(|it| it.is_torn && it.is_heard(moment.now))
+            && has_transactions(&self.table);
+        self.torn_at = self.torn_at.or(Some(moment.now)).filter(|_| is_torn);
+        let waits = self.torn_at.is_some_and(|at| moment.now.since(at) < TORN_WAIT);
         let known = Arc::new(self.known.clone());
         let backlog_max = self.backlog_max();
         // Most actors are at the same position.
         let mut backlogs = BTreeMap::new();
-        for at in 0..self.actors.len() {
+        for at in usize::from(waits)..self.actors.len() {
             let local = &self.actors[at];
             let is_early = local.sent_at.is_some_and(|sent| moment.now.since(sent) < GAP);
             if !local.has_joined || is_early || local.taken != local.number {
@@ -63,6 +77,7 @@ impl Region {
         let mut share = Share {
             clock_base_ms: self.clocks.correction().base_ms,
             horizon: self.horizons.current.clone().filter(|_| at == 0 && down.known.is_some()),
+            has_old_peer: self.has_old_peer,
             ..Share::default()
         };
         // An actor that lags would have to keep its older rows beside the new segments.
@@ -86,8 +101,13 @@ impl Region {
     ) -> Option<Down> {
         let (local, confirmed) = (&mut self.actors[at], self.confirmed);
         let since = local.behind_since.unwrap_or(local.sent_through);
-        let (mut changes, through) =
-            if is_whole { (Vec::new(), self.table.position()) } else { news(&self.table, local) };
+        let limit =
+            if at == 0 && has_transactions(&self.table) { usize::MAX } else { DOWN_CHANGES_MAX };
+        let (mut changes, through) = if is_whole {
+            (Vec::new(), self.table.position())
+        } else {
+            news(&self.table, local, limit)
+        };
         let is_all = through == self.table.position();
         local.behind_since = (!is_all).then_some(since);
         let has_news = !changes.is_empty()
@@ -130,10 +150,10 @@ impl Region {
 }
 
 /// The next changes for an actor, and the position that they reach.
-fn news(table: &Table, local: &Local) -> (Vec<Change>, u64) {
+fn news(table: &Table, local: &Local, limit: usize) -> (Vec<Change>, u64) {
     let mut changes = Vec::new();
     for (position, row) in table.feed(local.sent_through) {
-        if changes.len() == DOWN_CHANGES_MAX {
+        if changes.len() == limit {
             return (changes, position - 1);
         }
         // The first actor evicts an expired value under that value's own stamp.

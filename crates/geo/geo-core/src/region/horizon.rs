@@ -80,10 +80,8 @@ impl Region {
         });
         self.horizons.group = Some((lives, shared.clone()));
 
-        let is_current = |(name, peer): (&Box<str>, &Peer)| {
-            peer.lacks.1.max(self.behind(name, moment.now).1) <= LAG_MS_MAX
-        };
-        (self.access() == Access::Full && heard().all(is_current)).then_some(())?;
+        let lags = heard().map(|(name, peer)| peer.lacks.1.max(self.behind(name, moment.now).1));
+        (self.access() == Access::Full && lags.max() <= Some(LAG_MS_MAX)).then_some(())?;
         // Any other warning is about a region whose writes may be missing.
         let is_harmless =
             |it: &Warning| matches!(it, Warning::OtherStore(_) | Warning::ClockOff(_));

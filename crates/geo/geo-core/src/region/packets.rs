@@ -111,8 +111,8 @@ impl Region {
         if !is_resync {
             self.compare(&from, &data.leaves, &data.listings);
         }
-        let arrival =
-            Arrival { from, life, session: data.session, number: data.number, knows: data.knows };
+        let (session, number, is_last) = (data.session, data.number, data.gives.is_some());
+        let arrival = Arrival { from, life, session, number, knows: data.knows, is_last };
         if planted!(self.config, EarlyReceipt)
             && let Some(peer) = self.peers.get_mut(&arrival.from)
         {
@@ -194,6 +194,7 @@ impl Region {
             return;
         }
         peer.known.join(&arrival.knows);
+        peer.is_torn = !arrival.is_last;
         if peer.coming.session == arrival.session {
             peer.coming.durable = arrival.number;
             peer.owes = true;

@@ -70,6 +70,8 @@ pub(super) struct Peer {
     pub(super) rival: Option<Rival>,
     /// Its release is later than `cbb5205`.
     pub(super) reads_time: bool,
+    /// Its last durable packet ended before its feed did, perhaps within a transaction.
+    pub(super) is_torn: bool,
     /// The incarnations from which it receives directly.
     pub(super) hears: Vec<Life>,
     pub(super) heard_at: Option<Instant>,
@@ -208,6 +210,8 @@ pub(super) struct Arrival {
     pub(super) session: u64,
     pub(super) number: u64,
     pub(super) knows: Vector,
+    /// It reaches the end of the sender's feed.
+    pub(super) is_last: bool,
 }
 
 impl Peer {

@@ -20,3 +20,4 @@ mod stalled_clocks;
 mod status;
 mod steps_back;
 mod store_time;
+mod transactions;

@@ -15,7 +15,7 @@ const SCAN_COUNT_MAX: usize = 100_000;
 /// Names that `FLUSHALL` examines in one batch.
 const FLUSH_COUNT: usize = 10_000;
 
-/// The arguments of `SCAN` and `SSCAN`.
+/// The arguments of `SCAN`, `SSCAN` and `HSCAN`.
 pub(super) struct Scan<'a> {
     pub(super) position: Position,
     pub(super) count: usize,
@@ -124,10 +124,6 @@ pub(super) fn keys(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome
 }
 
 pub(super) fn dbsize(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Outcome {
-    // Values are counted by the table, which has them only once they are durable.
-    if call.keys.has_written() {
-        return Err(Stop::Again);
-    }
     call.out.count(call.keys.view().key_counts().0);
     Ok(())
 }
@@ -237,6 +233,7 @@ const fn type_name(content: Content<'_>) -> &'static str {
     match content {
         Content::Missing => "none",
         Content::Text(_) | Content::Number(_) => "string",
+        Content::Hash => "hash",
         Content::Set => "set",
     }
 }

@@ -11,7 +11,7 @@ use crate::pipeline::{Arguments, Call};
 use crate::scan::Position;
 use crate::view::{Content, View};
 
-/// The bytes of registers that one `SADD` or `SREM` writes. Each repeats the set's name.
+/// The bytes of registers that one command writes. Each repeats the collection's name.
 const WRITE_BYTES_MAX: usize = 128 << 20;
 
 pub(super) fn sadd(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
@@ -80,12 +80,7 @@ pub(super) fn sscan(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcom
 /// other regions that have not arrived yet.
 fn change(call: &mut Call<'_, '_>, arguments: Arguments<'_>, is_in: bool) -> Outcome {
     let key = &arguments[0];
-    if arguments.rest(1).any(|name| name.len() > KEY_BYTES_MAX) {
-        return Err(format!("ERR a member has at most {KEY_BYTES_MAX} bytes").into());
-    }
-    if key.len().saturating_mul(arguments.len()) > WRITE_BYTES_MAX {
-        return Err("ERR too many members for so long a key: split the command".into());
-    }
+    check_size(key, arguments.rest(1), "member")?;
     let view = call.keys.view();
     let has_history = || view.head(key).expiry.is_some() || view.is_deleted(key);
     let is_missing = !may_exist(view, key)? || has_history() && !view.exists(key);
@@ -101,12 +96,28 @@ fn change(call: &mut Call<'_, '_>, arguments: Arguments<'_>, is_in: bool) -> Out
     Ok(())
 }
 
+/// Checks the members or fields of a write.
+pub(super) fn check_size<'a>(
+    key: &[u8],
+    names: impl Iterator<Item = &'a [u8]>,
+    noun: &str,
+) -> Outcome {
+    let (count, longest) = names.fold((1, 0), |(count, max), it| (count + 1, it.len().max(max)));
+    if longest > KEY_BYTES_MAX {
+        return Err(format!("ERR a {noun} has at most {KEY_BYTES_MAX} bytes").into());
+    }
+    if key.len().saturating_mul(count) > WRITE_BYTES_MAX {
+        return Err(format!("ERR too many {noun}s for so long a key: split the command").into());
+    }
+    Ok(())
+}
+
 /// Whether the members of a key, if it has any, are visible.
 fn may_exist(view: View<'_>, key: &[u8]) -> Result<bool, Stop> {
     match view.content_or_set(key) {
         Content::Missing => Ok(false),
         Content::Set => Ok(true),
-        Content::Text(_) | Content::Number(_) => Err(WRONG_TYPE.into()),
+        Content::Text(_) | Content::Number(_) | Content::Hash => Err(WRONG_TYPE.into()),
     }
 }
 

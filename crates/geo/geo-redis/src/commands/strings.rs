@@ -2,19 +2,18 @@
 
 use std::borrow::Cow;
 
-use resp::parse_i64;
+use resp::{Encoder, parse_i64};
 
 use super::{
-    CLAIM, CONDITION, NOT_AN_INTEGER, Outcome, SYNTAX, Stop, WRONG_TYPE, integer, invalid_expiry,
-    is, refusal, wrong_arity,
+    NOT_AN_INTEGER, Outcome, SYNTAX, Stop, WRONG_TYPE, integer, invalid_expiry, is, wrong_arity,
 };
 use crate::pipeline::{Arguments, Call};
-use crate::view::Content;
+use crate::view::{Content, Counter};
 
 /// The longest reply to `MGET`, which may name one large value many times.
 const REPLY_BYTES_MAX: usize = 512 << 20;
 
-const OVERFLOW: &str = "ERR increment or decrement would overflow";
+pub(super) const OVERFLOW: &str = "ERR increment or decrement would overflow";
 
 /// An expiry option of `SET` or `GETEX`.
 #[derive(Clone, Copy)]
@@ -36,9 +35,14 @@ pub(super) fn mget(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome
     for key in arguments.rest(0) {
         let text = text(call.keys.view().content(key)).unwrap_or_default();
         call.out.optional_bulk(text.as_deref());
-        if call.out.len() > REPLY_BYTES_MAX {
-            return Err(format!("ERR the reply exceeds {REPLY_BYTES_MAX} bytes").into());
-        }
+        check_reply(&call.out)?;
+    }
+    Ok(())
+}
+
+pub(super) fn check_reply(out: &Encoder<'_>) -> Outcome {
+    if out.len() > REPLY_BYTES_MAX {
+        return Err(format!("ERR the reply exceeds {REPLY_BYTES_MAX} bytes").into());
     }
     Ok(())
 }
@@ -64,15 +68,17 @@ pub(super) fn getrange(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Out
 }
 
 pub(super) fn set(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
-    for word in arguments.rest(2) {
-        for (option, reason) in [("NX", CONDITION), ("XX", CONDITION), ("GET", CLAIM)] {
-            if is(word, option) {
-                return Err(refusal(&format!("SET {option}"), reason).into());
-            }
-        }
+    let (key, value) = (&arguments[0], &arguments[1]);
+    if arguments.len() == 2 {
+        return store(call, key, value, None);
     }
-    let key = &arguments[0];
-    let deadline = match expiry(arguments.rest(2), "KEEPTTL")? {
+    let conditions = ["NX", "XX", "GET"];
+    let [nx, xx, get] = conditions.map(|option| arguments.rest(2).any(|word| is(word, option)));
+    if nx && xx {
+        return Err(SYNTAX.into());
+    }
+    let options = arguments.rest(2).filter(|word| !conditions.iter().any(|it| is(word, it)));
+    let deadline = match expiry(options, "KEEPTTL")? {
         None => None,
         Some(Expiry::Time(option, amount)) => Some(deadline(call, option, amount)?),
         Some(Expiry::Flag) => {
@@ -80,7 +86,48 @@ pub(super) fn set(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome 
             view.deadline(key).filter(|_| view.exists(key))
         }
     };
-    store(call, key, &arguments[1], deadline)
+    let old = if get { owned_text(call, key)? } else { None };
+    let applies = !(nx || xx) || call.keys.view().exists(key) == xx;
+    if applies {
+        write(call, key, value, deadline)?;
+    }
+    if applies && !get {
+        call.out.ok();
+    } else {
+        call.out.optional_bulk(old.as_deref());
+    }
+    Ok(())
+}
+
+/// `GETSET` and `GETDEL`.
+pub(super) fn take(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    let (key, old) = (&arguments[0], owned_text(call, &arguments[0])?);
+    match arguments.get(1) {
+        Some(value) => call.keys.set(key, value, None)?,
+        None if old.is_some() => call.keys.delete(key)?,
+        None => {}
+    }
+    call.out.optional_bulk(old.as_deref());
+    Ok(())
+}
+
+/// `RENAME` and `RENAMENX`.
+pub(super) fn rename(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    let (source, target, view) = (&arguments[0], &arguments[1], call.keys.view());
+    let value = text(view.content(source)).map_err(|_| "ERR the geo store renames only strings")?;
+    let (value, deadline) = (value.ok_or("ERR no such key")?.into_owned(), view.deadline(source));
+    let is_conditional = call.command.spec().name == "renamenx";
+    let applies = source != target && !(is_conditional && view.exists(target));
+    if applies {
+        call.keys.set(target, &value, deadline)?;
+        call.keys.delete(source)?;
+    }
+    if is_conditional {
+        call.out.integer(applies.into());
+    } else {
+        call.out.ok();
+    }
+    Ok(())
 }
 
 /// `SETEX` and `PSETEX`.
@@ -90,22 +137,31 @@ pub(super) fn setex(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcom
     store(call, &arguments[0], &arguments[2], Some(deadline))
 }
 
+/// `MSET`, `MSETNX` and `SETNX`.
 pub(super) fn mset(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    let name = call.command.spec().name;
     if !arguments.len().is_multiple_of(2) {
-        return Err(wrong_arity("mset").into());
+        return Err(wrong_arity(name).into());
+    }
+    if name != "mset" && arguments.rest(0).step_by(2).any(|key| call.keys.view().exists(key)) {
+        call.out.integer(0);
+        return Ok(());
     }
     while call.carry.next < arguments.len() {
         let at = call.carry.next;
         call.keys.set(&arguments[at], &arguments[at + 1], None)?;
         call.carry.next += 2;
     }
-    call.out.ok();
+    match name {
+        "mset" => call.out.ok(),
+        _ => call.out.integer(1),
+    }
     Ok(())
 }
 
 pub(super) fn getex(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
     let (key, expiry) = (&arguments[0], expiry(arguments.rest(1), "PERSIST")?);
-    let Some(text) = text(call.keys.view().content(key))?.map(Cow::into_owned) else {
+    let Some(text) = owned_text(call, key)? else {
         call.out.null();
         return Ok(());
     };
@@ -129,7 +185,7 @@ pub(super) fn incr(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome
         by = by.checked_neg().ok_or("ERR decrement would overflow")?;
     }
     let before = match call.keys.view().content(key) {
-        Content::Set => return Err(WRONG_TYPE.into()),
+        Content::Set | Content::Hash => return Err(WRONG_TYPE.into()),
         Content::Text(text) => parse_i64(text).ok_or(NOT_AN_INTEGER)?,
         Content::Number(number) => number,
         Content::Missing => {
@@ -138,15 +194,32 @@ pub(super) fn incr(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome
         }
     };
     let after = before.checked_add(by).ok_or(OVERFLOW)?;
-    call.keys.add(key, by).ok_or(OVERFLOW)?;
+    call.keys.add_to(&Counter::of(key), by).ok_or(OVERFLOW)?;
     call.out.integer(after);
     Ok(())
 }
 
 fn store(call: &mut Call<'_, '_>, key: &[u8], value: &[u8], deadline: Option<i64>) -> Outcome {
-    call.keys.set(key, value, deadline)?;
+    write(call, key, value, deadline)?;
     call.out.ok();
     Ok(())
+}
+
+fn write(call: &mut Call<'_, '_>, key: &[u8], value: &[u8], deadline: Option<i64>) -> Outcome {
+    if call.is_counting
+        && let (Some(first @ 1..), Some(deadline)) = (parse_i64(value), deadline)
+        && !call.keys.view().exists(key)
+    {
+        call.keys.try_vacate(key)?;
+        call.keys.add_to(&Counter::of(key), first).ok_or(OVERFLOW)?;
+        call.keys.expire(key, deadline);
+        return Ok(());
+    }
+    Ok(call.keys.set(key, value, deadline)?)
+}
+
+fn owned_text(call: &mut Call<'_, '_>, key: &[u8]) -> Result<Option<Vec<u8>>, Stop> {
+    Ok(text(call.keys.view().content(key))?.map(Cow::into_owned))
 }
 
 fn text(content: Content<'_>) -> Result<Option<Cow<'_, [u8]>>, Stop> {
@@ -154,7 +227,7 @@ fn text(content: Content<'_>) -> Result<Option<Cow<'_, [u8]>>, Stop> {
         Content::Missing => Ok(None),
         Content::Text(text) => Ok(Some(text.into())),
         Content::Number(number) => Ok(Some(number.to_string().into_bytes().into())),
-        Content::Set => Err(WRONG_TYPE.into()),
+        Content::Set | Content::Hash => Err(WRONG_TYPE.into()),
     }
 }
 

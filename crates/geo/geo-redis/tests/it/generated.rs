@@ -5,9 +5,15 @@ use stdx::Prng;
 
 use crate::region::{Region, heal};
 
-const STATE: &str = "KEYS *; DBSIZE; GET a; SMEMBERS a; PTTL a; GET b; SMEMBERS b; PTTL b";
+const STATE: &str = "KEYS *; DBSIZE; GET a; SMEMBERS a; HGETALL a; PTTL a; GET b; SMEMBERS b; \
+                     HGETALL b; PTTL b";
 
-const WRITES: [&str; 10] = [
+const WRITES: [&str; 15] = [
+    "HSET _ f 1 g text",
+    "HINCRBY _ f 2",
+    "HINCRBY _ h 1",
+    "HDEL _ f",
+    "PEXPIRE _ 200",
     "SET _ 5",
     "SET _ text PX 40",
     "INCR _",

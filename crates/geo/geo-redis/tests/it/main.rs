@@ -3,6 +3,8 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod generated;
+mod hashes;
 mod region;
 mod renewals;
 mod stories;
+mod transactions;

@@ -126,6 +126,9 @@ pub enum Refusal {
     /// The idempotency key belongs to a different request.
     #[error(transparent)]
     KeyReused(#[from] KeyReused),
+    /// The process has reached its memory limit.
+    #[error("the region has reached its memory limit: delete keys, or raise --max-memory")]
+    OutOfMemory,
 }
 
 impl Operation {

@@ -21,7 +21,7 @@ use stdx::Instant;
 use tokio::sync::mpsc;
 
 use crate::actors::{
-    Answer, Answers, Batch, Event, HubMessage, Journal, Operation, Refusal, Sequence, Wall,
+    Answer, Answers, Batch, Event, Gauges, HubMessage, Journal, Operation, Refusal, Sequence, Wall,
 };
 use idempotency::outcome_of;
 use reclaim::Sweep;
@@ -90,6 +90,7 @@ pub struct Query {
     /// The reading that the replica's store time belongs to. A later one may follow a step.
     wall_ms: u64,
     sweep: Sweep,
+    pub(crate) gauges: Gauges,
     unsent: Unsent,
     joins: bool,
     /// The last merged update, as reported to the hub.
@@ -164,6 +165,7 @@ impl Query {
             replica,
             hub,
             journal,
+            gauges: Gauges::default(),
             wall_ms: wall(),
             wall,
             unsent,
@@ -247,6 +249,9 @@ impl Query {
         let is_full = self.queued_bytes >= QUEUED_BYTES_MAX;
         if writes && (is_full || self.is_failing || self.unsent.lock().len() >= UNSENT_MAX) {
             return Err(Refusal::Busy);
+        }
+        if self.is_out_of_memory() && operations.iter().any(|it| it.creates().is_some()) {
+            return Err(Refusal::OutOfMemory);
         }
         let wall = self.wall_ms;
         self.served += operations.len();

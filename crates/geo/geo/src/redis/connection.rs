@@ -1,9 +1,11 @@
 //! One Redis connection: reads requests, has the actor run them in batches, and sends the replies.
 
+use core::time::Duration;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::buf::Limit;
 use bytes::{Buf as _, BufMut as _, BytesMut};
 use geo_core::{Access, VALUE_BYTES_MAX};
 use geo_redis::{Action, Info, Pipeline, Route, Session};
@@ -12,9 +14,11 @@ use listen::{Held, ReadHalf, Stream, WriteHalf};
 use resp::{Decoder, Encoder, Limits, Request};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::watch;
+use tokio::time::timeout;
 use tonic::transport::server::Connected as _;
 
 use crate::actors::{HubMessage, Mode, Refusal};
+use crate::limit::resident_bytes;
 use crate::redis::Frontend;
 use crate::users::{Directory, Scope};
 
@@ -30,9 +34,15 @@ const UNAUTHENTICATED_REQUEST_BYTES_MAX: usize = 16 << 10;
 /// Within a pipeline, replies are sent once there are this many bytes.
 const SEND_BYTES: usize = 256 << 10;
 
-/// With this many bytes of unread replies, the client is not read from. It is generous because some
-/// clients, such as redis-py, read nothing until they have sent a whole pipeline.
+/// With this many bytes of unread replies, no more commands run.
 const UNREAD_BYTES_MAX: usize = 64 << 20;
+
+/// Requests that are buffered meanwhile. Some clients, such as redis-py, read nothing until they
+/// have sent a whole pipeline.
+const BACKLOG_BYTES_MAX: usize = 256 << 20;
+
+/// With both buffers full, a client that reads nothing for this long is disconnected.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 const LIMITS: Limits = Limits {
     bulk_bytes_max: VALUE_BYTES_MAX,
@@ -49,6 +59,8 @@ struct Connection {
     peer: Peer,
     session: Session,
     pipeline: Pipeline,
+    /// Input that was read while the replies were blocked.
+    backlog: BytesMut,
     directory: watch::Receiver<Directory>,
     /// Why this client cannot be served at the moment.
     unavailable: Option<Refusal>,
@@ -66,13 +78,15 @@ pub(super) async fn serve(frontend: Arc<Frontend>, stream: Stream, id: u64) {
     let login = authenticator.login_of(&peer);
     let (reader, writer) = stream.into_split();
     let mut connection = Connection {
-        session: Session::new(id, address, login, authenticator.users()),
+        session: Session::new(id, address, login, authenticator.users())
+            .with_settings(Arc::clone(&frontend.settings)),
         memory: quota.and_then(|(quotas, address)| quotas.hold(address)),
         frontend,
         reader,
         writer,
         peer,
         pipeline: Pipeline::default(),
+        backlog: BytesMut::new(),
         directory,
         unavailable: None,
     };
@@ -100,8 +114,7 @@ impl Connection {
                 decoder.shrink();
             }
             input.reserve(read_bytes);
-            let held = input.len() + self.pipeline.output.len();
-            if let Some(Err(error)) = self.memory.as_mut().map(|it| it.set(held)) {
+            if let Err(error) = self.hold(input.len()) {
                 return self.abort(&error.to_string()).await;
             }
             let mut room = (&mut input).limit(read_bytes);
@@ -116,7 +129,8 @@ impl Connection {
                     is_flushed = true;
                     continue;
                 }
-                count = self.reader.read_buf(&mut room), if is_flushed || is_authenticated => count?,
+                count = read(&mut self.reader, &mut self.backlog, &mut room),
+                    if is_flushed || is_authenticated => count?,
             };
             read_bytes =
                 if count < read_bytes { (2 * count).max(read_bytes / 2) } else { 2 * read_bytes };
@@ -142,6 +156,7 @@ impl Connection {
             done += request.consumed();
             if request.is_empty() {
                 if let Some(refused) = decoder.refused() {
+                    self.session.fail_transaction();
                     self.error(&format!("ERR {refused}")).await?;
                 }
                 continue;
@@ -203,7 +218,9 @@ impl Connection {
             Action::Random(digits) => self.out().bulk(passwords::random_hex(digits).as_bytes()),
             Action::Info => {
                 let info = self.info(Info::wants(request, "keyspace")).await?;
-                info.write(request, &mut self.out());
+                let memory =
+                    (resident_bytes().unwrap_or(0), self.frontend.settings.memory_bytes_max);
+                info.write_with_memory(request, memory, &mut self.out());
             }
             Action::SignIn(name, password) => {
                 let login = authenticator.sign_in(&self.peer, name, password).await;
@@ -289,24 +306,66 @@ impl Connection {
             sent = flush(&mut self.writer, &mut self.pipeline.output) => sent?,
             () = core::future::ready(()) => {}
         }
-        let unread = self.pipeline.output.len();
-        if let Some(memory) = &mut self.memory {
-            memory.set(unread).map_err(io::Error::other)?;
-        }
-        if unread >= UNREAD_BYTES_MAX {
+        self.hold(0)?;
+        if self.pipeline.output.len() >= UNREAD_BYTES_MAX {
             self.send().await?;
         }
         Ok(())
     }
 
+    /// Charges the buffers, and this much input, to the client's quota.
+    fn hold(&mut self, input_bytes: usize) -> io::Result<()> {
+        let Some(memory) = &mut self.memory else {
+            return Ok(());
+        };
+        let queued = self.backlog.len() + self.session.queued_bytes();
+        memory.set(input_bytes + queued + self.pipeline.output.len()).map_err(io::Error::other)
+    }
+
+    /// Sends all replies. It reads on meanwhile, since the client may be blocked in a write.
     async fn send(&mut self) -> io::Result<()> {
-        flush(&mut self.writer, &mut self.pipeline.output).await?;
+        let mut may_read = self.session.is_authenticated();
+        loop {
+            let (unread, has_room) =
+                (self.pipeline.output.len(), self.backlog.len() < BACKLOG_BYTES_MAX);
+            let sent = timeout(STALL_TIMEOUT, flush(&mut self.writer, &mut self.pipeline.output));
+            let read = async {
+                self.backlog.reserve(READ_BYTES_MIN);
+                self.reader.read_buf(&mut self.backlog).await
+            };
+            tokio::select! {
+                biased;
+                sent = sent => match sent {
+                    Ok(sent) => break sent?,
+                    Err(_) if has_room || self.pipeline.output.len() < unread => {}
+                    Err(_) => return Err(io::Error::other("it sends without reading its replies")),
+                },
+                count = read, if may_read && has_room => may_read = count? > 0,
+            }
+            self.hold(0)?;
+        }
         // A client that is slow to read must not keep its permissions for the rest of its input.
         if self.directory.has_changed().is_ok_and(|has| has) {
             self.refresh()?;
         }
         Ok(())
     }
+}
+
+/// Reads from the backlog, and once that is empty from the socket.
+async fn read(
+    reader: &mut ReadHalf,
+    backlog: &mut BytesMut,
+    room: &mut Limit<&mut BytesMut>,
+) -> io::Result<usize> {
+    let count = backlog.len().min(room.remaining_mut());
+    if count == 0 {
+        *backlog = BytesMut::new();
+        return reader.read_buf(room).await;
+    }
+    room.put_slice(&backlog[..count]);
+    backlog.advance(count);
+    Ok(count)
 }
 
 /// Sends all replies. If it is cancelled, `output` has those that were not sent.

@@ -6,7 +6,7 @@
 
 use core::time::Duration;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Condvar, Mutex};
 use tokio::runtime::Handle;
@@ -37,7 +37,12 @@ pub struct Allocator {
 }
 
 /// Runs forever. `changes` counts those that the hub has applied.
-pub(super) async fn manage(allocator: Allocator, changes: Arc<AtomicU64>, hub: Handle) {
+pub(super) async fn manage(
+    allocator: Allocator,
+    changes: Arc<AtomicU64>,
+    is_out_of_memory: Arc<AtomicBool>,
+    hub: Handle,
+) {
     let release = allocator.release_free_memory;
     let mut interval = tokio::time::interval(INTERVAL);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -55,7 +60,7 @@ pub(super) async fn manage(allocator: Allocator, changes: Arc<AtomicU64>, hub: H
             (allocator.allow_huge_pages)(false);
         }
         release();
-        if TRIMS.contains(&quiet) {
+        if TRIMS.contains(&quiet) || is_out_of_memory.load(Ordering::Relaxed) {
             hub.spawn(async move { release() });
             on_workers(release, RENDEZVOUS_TIMEOUT);
         }
@@ -83,7 +88,6 @@ fn on_workers(function: impl Fn() + Clone + Send + 'static, timeout: Duration) {
 #[cfg(test)]
 mod tests {
     use std::collections::HashSet;
-    use std::sync::atomic::AtomicBool;
     use std::thread;
 
     use tokio::time::sleep;
@@ -106,7 +110,7 @@ mod tests {
             allow_huge_pages: |is_allowed| IS_ALLOWED.store(is_allowed, Ordering::Relaxed),
         };
         let changes = Arc::<AtomicU64>::default();
-        tokio::spawn(manage(allocator, Arc::clone(&changes), Handle::current()));
+        tokio::spawn(manage(allocator, Arc::clone(&changes), Arc::default(), Handle::current()));
         sleep(INTERVAL / 2).await;
         for (count, is_burst) in [(10, false), (50_000, true), (0, false), (2_000, true)] {
             for _ in 0..BURST_END {

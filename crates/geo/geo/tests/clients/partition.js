@@ -11,7 +11,9 @@ async function write(client, name) {
   assert.equal(await client.set(`session:${name}`, "token", "EX", 1000), "OK");
   assert.equal(await client.sadd("online", name), 1);
   await assert.rejects(client.set("lock", name, "NX"), /needs coordination/);
-  await assert.rejects(client.multi().set("lock", name).exec(), /needs coordination/);
+  await assert.rejects(client.multi().set("lock", name, "NX").exec(), /EXECABORT/);
+  const replies = await client.multi().incr("visits").decr("visits").exec();
+  assert.deepEqual(replies, [[null, 101], [null, 100]]);
   assert.equal(await client.get("lock"), null);
 }
 

@@ -37,9 +37,12 @@ def write(client: redis.Redis, name: str) -> None:
     assert client.sadd("online", name) == 1
     assert refused(lambda: client.set("lock", name, nx=True))
     transaction = client.pipeline()
-    transaction.set("lock", name)
+    transaction.set("lock", name, nx=True)
     assert refused(transaction.execute)
     assert client.get("lock") is None
+    transaction.incr("visits")
+    transaction.decr("visits")
+    assert transaction.execute() == [101, 100]
 
 
 def main(phase: str, eu_port: str, us_port: str) -> None:

@@ -17,6 +17,7 @@ mod redis;
 mod redis_clients;
 mod redis_differential;
 mod redis_pipelines;
+mod redis_scripts;
 mod regions;
 mod remote_sync;
 mod requests;

@@ -71,7 +71,7 @@ impl Redis {
     }
 }
 
-fn show(value: &Value) -> String {
+pub(crate) fn show(value: &Value) -> String {
     match value {
         Value::Null => "nil".to_owned(),
         Value::Integer(number) => number.to_string(),
@@ -86,11 +86,21 @@ fn show(value: &Value) -> String {
 
 /// Starts a region with a Redis listener, once an earlier one has released its directory.
 pub(crate) async fn start(name: &str, joins: &[&Region], dir: Option<&Path>) -> Region {
+    start_with(name, joins, dir, false).await
+}
+
+pub(crate) async fn start_with(
+    name: &str,
+    joins: &[&Region],
+    dir: Option<&Path>,
+    has_local_conditions: bool,
+) -> Region {
     let started = std::time::Instant::now();
     loop {
         let change = |options: &mut Options| {
             options.resp_listen = Some("127.0.0.1:0".to_owned());
             options.data_dir = dir.map(Path::to_owned);
+            options.resp_local_conditions = has_local_conditions;
         };
         match Region::try_start_with(name, 2, joins, change).await {
             Err(StartError::Journal(_)) if started.elapsed() < testkit::DEADLINE => {
@@ -103,8 +113,12 @@ pub(crate) async fn start(name: &str, joins: &[&Region], dir: Option<&Path>) -> 
 
 /// Two regions that have loaded the store.
 pub(crate) async fn pair() -> [Region; 2] {
-    let eu = start("eu", &[], None).await;
-    let us = start("us", &[&eu], None).await;
+    pair_with(false).await
+}
+
+pub(crate) async fn pair_with(has_local_conditions: bool) -> [Region; 2] {
+    let eu = start_with("eu", &[], None, has_local_conditions).await;
+    let us = start_with("us", &[&eu], None, has_local_conditions).await;
     Redis::of(&us).await.await_replies("DBSIZE", "0").await;
     eu.meet(1).await;
     [eu, us]
@@ -273,15 +287,15 @@ async fn commands_that_need_coordination_are_refused_with_the_reason() {
     let region = start("eu", &[], None).await;
     let mut redis = Redis::of(&region).await;
     let others = ["SET k v NX EX 5", "SETNX k v", "WATCH k", "SPOP s"];
-    for command in others.into_iter().chain(["MULTI; SET k v", "EXEC"]) {
+    for command in others.into_iter().chain(["GETDEL k", "RENAME k l"]) {
         let reply = format!("{:?}", redis.replies(command).await);
         assert!(reply.contains("needs coordination between regions"), "{reply}");
     }
-    let replies = redis.ask("SET a 1; MULTI; SET k v; EXEC; GET k; GET a").await;
+    let replies = redis.ask("SET a 1; MULTI; SET k v NX; EXEC; GET k; GET a").await;
     assert_eq!(replies, "OK; OK; ERR; EXECABORT; nil; 1");
     // A client that sends each command in a packet of its own.
     for (command, reply) in
-        [("MULTI", "OK"), ("INCR a", "ERR"), ("MULTI", "ERR"), ("DISCARD", "OK"), ("GET a", "1")]
+        [("MULTI", "OK"), ("INCR a", "QUEUED"), ("MULTI", "ERR"), ("DISCARD", "OK"), ("GET a", "1")]
     {
         assert_eq!(redis.ask(command).await, reply, "{command}");
     }
@@ -308,6 +322,8 @@ async fn a_loading_region_says_so() {
     let mut redis = Redis::of(&us).await;
     let replies = redis.ask("GET k; INCR n; PING; ACL SETUSER eve on nopass +@all").await;
     assert_eq!(replies, "LOADING; LOADING; PONG; ERR");
+    let replies = redis.ask("GET k; MULTI; INCR n; EXEC; PING").await;
+    assert_eq!(replies, "LOADING; OK; QUEUED; LOADING; PONG");
     assert!(redis.ask("INFO persistence").await.contains("loading:1"));
 }
 
@@ -315,11 +331,37 @@ async fn a_loading_region_says_so() {
 async fn a_client_may_send_a_long_pipeline_before_it_reads() {
     let region = start("eu", &[], None).await;
     let mut redis = Redis::of(&region).await;
-    // Both directions exceed what the sockets buffer.
-    let echo = format!("ECHO {}", "v".repeat(1 << 20));
-    let pipeline = vec![echo; 48].join(";");
-    let replies = within("the pipeline", redis.replies(&pipeline)).await;
-    assert_eq!(replies.len(), 48);
+    // Both directions exceed what the sockets buffer, and the replies their limit.
+    let (value, mut echo) = (vec![b'v'; 1 << 20], BytesMut::new());
+    encode_request(&mut echo, &[&b"ECHO"[..], &value[..]]);
+    for _ in 0..120 {
+        within("the pipeline", redis.stream.write_all(&echo)).await.unwrap();
+    }
+    let expected = Some(Value::Bulk(value.into()));
+    for _ in 0..120 {
+        assert!(redis.next().await == expected);
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn beyond_the_memory_limit_clients_only_read_and_delete() {
+    let eu = start("eu", &[], None).await;
+    let us = Region::start_with("us", 1, &[&eu], |options| {
+        options.resp_listen = Some("127.0.0.1:0".to_owned());
+        options.memory_bytes_max = Some(1_000);
+    })
+    .await;
+    Redis::of(&eu).await.ask("MSET a 1 b 2").await;
+    let mut redis = Redis::of(&us).await;
+    redis.await_replies("GET b", "2").await;
+    let replies = redis.ask("SET c 1; MULTI; DEL b; INCR n; EXEC; DEL a; KEYS *").await;
+    assert_eq!(replies, "OOM; OK; QUEUED; QUEUED; OOM; 1; [b]");
+    assert_eq!(redis.ask("EVAL return(redis.call('incr','n')) 0").await, "OOM");
+    let refusal = us.client(0).put("c", "1").await.unwrap_err();
+    assert_eq!(refusal.code(), tonic::Code::ResourceExhausted);
+    let info = redis.ask("INFO memory").await;
+    assert!(info.contains("maxmemory:1000\r") && !info.contains("used_memory:0"), "{info}");
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use resp::Value;
 use stdx::Prng;
 
-use crate::redis::{Redis, start};
+use crate::redis::{Redis, start_with};
 
 /// `K` is a key, `V` a value, `N` a number, `M` a member, `T` a Unix time in the far future or the
 /// past, `F` one in the far future, and `O` an option of `EXPIRE`.
@@ -16,7 +16,11 @@ const COMMANDS: &str = "GET K;SET K V;SET K V;SET K V KEEPTTL;SET K V EXAT F;SET
     EXPIRETIME K;PEXPIRETIME K;SADD K M;SADD K M M M;SREM K M M;SISMEMBER K M;SMISMEMBER K M M;\
     SCARD K;SMEMBERS K;SUNION K K;SINTER K K;SDIFF K K K;SSCAN K 0 COUNT 99 MATCH [ab];KEYS *;\
     KEYS k[12];SCAN 0 COUNT 999;SCAN 0 COUNT 999 TYPE set;SCAN x;SCAN 0 COUNT 0;DBSIZE;GET;PING;\
-    PING V;ECHO V;SELECT 0;SELECT 16;CLIENT SETNAME M;CLIENT GETNAME;ACL WHOAMI;DISCARD";
+    PING V;ECHO V;SELECT 0;SELECT 16;CLIENT SETNAME M;CLIENT GETNAME;ACL WHOAMI;DISCARD;EXEC;\
+    SET K V NX;SET K V XX EX 5000;SET K V GET;SET K V NX GET;SET K V NX XX;SETNX K V;\
+    MSETNX K V K V;GETSET K V;GETDEL K;HSET K M V;HSET K M V M V;HSET K M V M;HMSET K M V;\
+    HSETNX K M V;HINCRBY K M N;HINCRBY K M N;HDEL K M M;HGET K M;HMGET K M M;HEXISTS K M;\
+    HSTRLEN K M;HLEN K;HKEYS K;HVALS K;HGETALL K;HSCAN K 0 COUNT 99 MATCH a";
 
 fn generate(random: &mut Prng) -> String {
     if random.below(200) == 0 {
@@ -48,7 +52,10 @@ fn normalize(command: &str, reply: &mut Value) {
         Value::Integer(at @ 1..4_000_000_000) if name == "EXPIRETIME" => *at = 1,
         Value::Integer(at @ 1..4_000_000_000_000) if name == "PEXPIRETIME" => *at = 1,
         Value::Array(items) if name.ends_with("SCAN") => normalize("KEYS", &mut items[1]),
-        Value::Array(items) | Value::Set(items) if !["MGET", "SMISMEMBER"].contains(&name) => {
+        Value::Map(pairs) => pairs.sort_by_key(|pair| format!("{pair:?}")),
+        Value::Array(items) | Value::Set(items)
+            if !["MGET", "HMGET", "SMISMEMBER"].contains(&name) =>
+        {
             items.sort_by_key(|item| format!("{item:?}"));
         }
         _ => {}
@@ -62,7 +69,7 @@ async fn generated_pipelines_get_the_replies_of_redis() {
     };
     let dir = tempfile::tempdir().unwrap();
     for (seed, dir) in [(2, None), (3, Some(dir.path()))] {
-        let region = start("eu", &[], dir).await;
+        let region = start_with("eu", &[], dir, true).await;
         let (mut ours, mut theirs) =
             (Redis::of(&region).await, Redis::at(reference.address()).await);
         for redis in [&mut ours, &mut theirs] {

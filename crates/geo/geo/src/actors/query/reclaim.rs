@@ -1,7 +1,6 @@
 //! Reclaims expired keys between the first actor's other work.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use actors::Context;
 use geo_core::Life;
@@ -20,24 +19,16 @@ pub(super) struct Sweep {
     /// A tick has passed since the last step.
     pub(super) is_due: bool,
     pub(super) is_behind: bool,
-    /// The number of keys reclaimed.
-    expired: Arc<AtomicU64>,
 }
 
 impl Sweep {
     pub(super) fn new(life: Life, start: u64) -> Self {
         let reclaimer = Reclaimer::after_restarts(life, start.saturating_sub(1));
-        Self { reclaimer, is_due: false, is_behind: false, expired: Arc::default() }
+        Self { reclaimer, is_due: false, is_behind: false }
     }
 }
 
 impl Query {
-    /// Counts the reclaimed keys in this counter.
-    pub(crate) fn counting(mut self, expired: Arc<AtomicU64>) -> Self {
-        self.sweep.expired = expired;
-        self
-    }
-
     /// Takes a step if one is due. Returns true if the next should follow at once.
     pub(super) fn reclaim(&mut self, context: &Context<'_, QueryMessage>) -> bool {
         let has_room =
@@ -57,7 +48,7 @@ impl Query {
         if !changes.is_empty() {
             self.log(context, changes, None);
         }
-        self.sweep.expired.fetch_add(progress.expired as u64, Ordering::Relaxed);
+        self.gauges.expired.fetch_add(progress.expired as u64, Ordering::Relaxed);
         self.sweep.is_behind = progress.is_behind;
         progress.is_behind
     }

@@ -1,6 +1,7 @@
 //! Functions that run on an actor's Redis keyspace, and expiry for the native operations.
 
 use core::fmt;
+use std::sync::atomic::Ordering;
 
 use actors::{Context, Reply};
 use bytes::Bytes;
@@ -70,11 +71,17 @@ impl Query {
             run(None);
             return reply.send(Err(refusal));
         }
+        while self.replica.may_be_torn() {
+            self.merge();
+            self.check_clock(context);
+        }
+        let is_out_of_memory = self.is_out_of_memory();
         let Transactions { staged, cursors, .. } = &mut self.transactions;
         let mut nothing = Staged::new();
         let staged = if mode == Mode::Write { staged } else { &mut nothing };
         let mut keys = Keyspace::new(&mut self.replica, staged, cursors, self.wall_ms);
         keys.set_catching_up(self.access == Access::CatchingUp);
+        keys.set_out_of_memory(is_out_of_memory);
         run(Some(&mut keys));
         let changes = keys.into_changes();
         self.served += changes.len();
@@ -82,6 +89,10 @@ impl Query {
             return reply.send(Ok((Vec::new(), Session::default())));
         }
         self.log(context, changes, Some(reply));
+    }
+
+    pub(super) fn is_out_of_memory(&self) -> bool {
+        self.gauges.is_out_of_memory.load(Ordering::Relaxed)
     }
 
     pub(super) fn set_access(&mut self, access: Access) {
