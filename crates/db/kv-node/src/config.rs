@@ -39,6 +39,10 @@ pub struct Config {
     pub advertise: Option<String>,
     /// The cluster that the node belongs to. Default: a single-node cluster.
     pub cluster: Cluster,
+    /// How long the empty nodes of a [`Cluster::Static`] wait for a peer that does not answer, and
+    /// may have data, before a majority of them founds a new cluster. `None`: until it answers.
+    /// Default zero; `kontiki serve` waits for 30 s.
+    pub bootstrap_timeout: Option<Duration>,
     /// This node's failure domain. The cluster records it, and keeps it if the node later starts
     /// without one. Default none.
     pub zone: Option<Zone>,
@@ -135,8 +139,8 @@ pub enum Cluster {
     Embedded,
     /// A cluster whose first members all start with the same name and list.
     Static {
-        /// The name, from which the cluster's id is derived. Clusters with different names reject
-        /// each other's connections, so give each a unique name.
+        /// The name. Nodes with different names reject each other's connections, even before their
+        /// clusters have been founded and have unique ids.
         name: String,
         /// The founding members, including this node: id and gRPC address (`host:port`).
         peers: BTreeMap<NodeId, String>,
@@ -208,6 +212,7 @@ impl Default for Config {
             client_allowance: Allowance::default(),
             advertise: None,
             cluster: Cluster::default(),
+            bootstrap_timeout: Some(Duration::ZERO),
             zone: None,
             learner: false,
             preference_patience: Duration::from_secs(10),

@@ -4,6 +4,7 @@
 //! LOCK          held while a node runs here
 //! IDENTITY      format version, cluster, node, first voters, directory id, lease promise,
 //!               feature levels (text)
+//! CLUSTER       the cluster's unique id (text; see `bootstrap/cluster_id.rs`)
 //! PEERS         addresses of nodes (text; see transport/book.rs)
 //! STORES        the ids of other members' directories (text; see transport/stores.rs)
 //! STORES.removed  the ids that removed members had

@@ -2,12 +2,14 @@
 //!
 //! See `docs/internals/node.md` for the threads, the loop and what is durable when.
 
+mod abandon;
 mod blocking_permits;
 mod bounded_clock;
 mod budget;
 mod checkpointer;
 mod clocks;
 pub(crate) mod disk_watch;
+mod enrol;
 mod fetcher;
 pub(crate) mod full_disk;
 mod group;

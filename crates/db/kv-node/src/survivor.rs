@@ -1,8 +1,8 @@
 //! Disaster recovery: turns one node's data into a new cluster when the majority is lost for good.
 //!
 //! The old directory is never changed. The work happens in a temporary copy, which is renamed when
-//! it is complete. The copy gets a new cluster id, so that remaining nodes of the old cluster never
-//! talk to it.
+//! it is complete. The copy keeps the cluster's name, so that it starts with the old settings. It gets
+//! a new unique id, so that remaining nodes of the old cluster never talk to it.
 
 mod copy;
 mod error;
@@ -21,6 +21,7 @@ use shard_core::CONTROLLER;
 use stdx::{GroupId, LogIndex, NodeId, Term};
 use wal::{CorruptError, DumpError, LogReader, OpenError, Opened, Recovered};
 
+use crate::bootstrap::cluster_id::ClusterId;
 use crate::disk::{DataDir, Identity, group_dir};
 use crate::ids::HOME_GROUP;
 use crate::log_entry::{KIND_MEMBERSHIP, decode_entry};
@@ -40,6 +41,10 @@ const CUTS_MAX: u32 = 100;
 pub struct Survivor {
     data: DataDir,
     identity: Identity,
+    /// Its cluster's unique id, if it has learnt one.
+    cluster_id: Option<u64>,
+    /// The node id that the new directory gets.
+    successor: NodeId,
     members: BTreeSet<NodeId>,
     last: Option<(Term, LogIndex)>,
     /// The same for the groups other than the home group.
@@ -112,6 +117,8 @@ impl Survivor {
             voters.insert(group, logged.unwrap_or_else(|| founders.into_iter().collect()));
         }
         Ok(Self {
+            cluster_id: ClusterId::load(dir)?.get(),
+            successor: identity.node,
             others,
             before_damage: BTreeMap::new(),
             voters,
@@ -138,7 +145,25 @@ impl Survivor {
     /// Its cluster.
     #[must_use]
     pub const fn cluster(&self) -> u64 {
-        self.identity.cluster
+        match self.cluster_id {
+            Some(id) => id,
+            None => self.identity.cluster,
+        }
+    }
+
+    /// Whether both may belong to one cluster: a node that was down may lack the unique id.
+    /// Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shares_cluster_with(&self, other: &Self) -> bool {
+        let ids = self.cluster_id.zip(other.cluster_id);
+        self.identity.cluster == other.identity.cluster && ids.is_none_or(|(one, two)| one == two)
+    }
+
+    /// Gives the new directory another node id. Internal.
+    #[doc(hidden)]
+    pub const fn revive_as(&mut self, node: NodeId) {
+        self.successor = node;
     }
 
     /// The cluster's voters, as far as this node knew.
@@ -336,18 +361,20 @@ impl Survivor {
         (index, term): (LogIndex, Term),
     ) -> Result<u64, SurvivorError> {
         let identity = Identity {
-            cluster: stdx::random_id(),
-            node: self.node(),
-            voters: vec![self.node()],
+            cluster: self.identity.cluster,
+            node: self.successor,
+            voters: vec![self.successor],
             joining: false,
             store: stdx::random_id(),
             promise: Duration::ZERO,
         };
         let base =
-            LogBase { index, term, membership: Arc::new(Membership::of_voters([self.node()])) };
-        begin_log(&new.join("wal"), old_log, identity.cluster, &base)?;
+            LogBase { index, term, membership: Arc::new(Membership::of_voters([self.successor])) };
+        begin_log(&new.join("wal"), old_log, identity.node, &base)?;
+        let id = stdx::random_id();
+        ClusterId::create(new.path(), Some(id), true)?;
         new.create_identity(&identity, self.data.identity_file().levels()?)?;
-        Ok(identity.cluster)
+        Ok(id)
     }
 
     /// Maps corruption in a copied log to its location in the original.
@@ -417,11 +444,11 @@ fn open_engine(dir: &Path, group: GroupId) -> Result<FjallEngine, EngineError> {
 }
 
 /// The options for a log like the one in `like`.
-fn log_options(like: &Path, cluster: Option<u64>) -> Result<wal::Options, SurvivorError> {
+fn log_options(like: &Path, node: Option<NodeId>) -> Result<wal::Options, SurvivorError> {
     let missing = || DumpError::Missing { dir: like.to_path_buf() };
     let found = wal::identity(like)?.ok_or_else(missing)?;
     let mut options =
-        wal::Options::new(wal::Identity { cluster: cluster.unwrap_or(found.cluster), ..found });
+        wal::Options::new(wal::Identity { node: node.unwrap_or(found.node), ..found });
     if wal::format(like)?.as_deref() != Some(options.format.name()) {
         options.format = wal::Format::Text(Arc::new(LogLines));
     }
@@ -479,8 +506,8 @@ fn apply(
 }
 
 /// Creates a log that begins after `base`, in the format of another one.
-fn begin_log(dir: &Path, like: &Path, cluster: u64, base: &LogBase) -> Result<(), SurvivorError> {
-    let Opened { mut log, .. } = wal::open(dir, log_options(like, Some(cluster))?)?;
+fn begin_log(dir: &Path, like: &Path, node: NodeId, base: &LogBase) -> Result<(), SurvivorError> {
+    let Opened { mut log, .. } = wal::open(dir, log_options(like, Some(node))?)?;
     if base.index > LogIndex::ZERO {
         write_base(&mut *log, HOME_GROUP, base)?;
     }

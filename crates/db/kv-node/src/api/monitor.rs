@@ -22,6 +22,7 @@ use crate::node::full_disk::Finder;
 use crate::node::handle::ReplicaHandle;
 use crate::node::publish::Snapshot;
 use crate::node::status::{DataStatus, DiskStatus, MemberStatus, NodeStatus, Role};
+use crate::transport::enrolment::describe_lost_data;
 
 /// How long a readiness probe waits for the node to catch up.
 const CATCH_UP_WAIT: Duration = Duration::from_millis(500);
@@ -162,7 +163,7 @@ impl Monitor {
         });
         NodeStatus {
             node_id: own,
-            cluster_id: format!("{:016x}", shared.node.identity.cluster).into_boxed_str(),
+            cluster_id: format!("{:016x}", self.cluster_id()).into_boxed_str(),
             role: snapshot.role,
             term: snapshot.term,
             leader,
@@ -190,6 +191,7 @@ impl Monitor {
             trouble: self
                 .disk_trouble(snapshot.role)
                 .or_else(|| self.lost_data_trouble())
+                .or_else(|| shared.node.enrolment.trouble())
                 .or_else(|| self.missing_zones(&snapshot)),
             line: *shared.node.line.lock(),
             doors: shared.node.connections.doors(),
@@ -276,14 +278,8 @@ impl Monitor {
     }
 
     fn lost_data_trouble(&self) -> Option<Box<str>> {
-        let witness = self.home.transport.witness_of_lost_data()?.get();
-        let own = self.node_id().get();
-        let text = format!(
-            "node {own} does not vote, because node {witness} has recorded an earlier data \
-             directory for it; if most nodes have lost their data, keep the directory of node \
-             {witness} and see `kontiki recover --help`"
-        );
-        Some(text.into())
+        let witness = self.home.transport.witness_of_lost_data()?;
+        Some(describe_lost_data(self.node_id(), witness).into())
     }
 
     /// Whether a group that this node leads cannot commit, because too few zones are available.
@@ -349,10 +345,12 @@ impl Monitor {
         self.home.node().identity.node
     }
 
-    /// The cluster's id.
+    /// The cluster's id. It is the hash of the cluster's name until the cluster is founded, and
+    /// below feature level 11.
     #[must_use]
     pub fn cluster_id(&self) -> u64 {
-        self.home.node().identity.cluster
+        let node = self.home.node();
+        node.enrolment.id.get().unwrap_or(node.identity.cluster)
     }
 
     /// Whether this node leads the home group.
@@ -435,6 +433,9 @@ impl Monitor {
     }
 
     fn check_slots(&self, unavailable_max: usize) -> Result<(), String> {
+        if self.home.node().enrolment.is_removed() {
+            return Err("this node was removed from the cluster".to_owned());
+        }
         let leadership = self.home.replica.published.leadership();
         let serves = |leader| leader != self.node_id() || leadership.serves;
         if !leadership.leader.is_some_and(serves) {

@@ -6,7 +6,7 @@ use raft::Membership;
 use tokio::time::sleep;
 
 use crate::node::handle::ReplicaHandle;
-use crate::transport::{Book, FrameError, Joined};
+use crate::transport::{FrameError, Joined, Welcome};
 
 /// The pause between rounds of join requests, and between checks whether a learner can be promoted.
 pub(crate) const JOIN_PAUSE: Duration = Duration::from_millis(250);
@@ -34,7 +34,7 @@ pub(crate) async fn ask_in_turn<A: Future<Output = Result<Joined, FrameError>>>(
     members: &[String],
     rounds: usize,
     ask: impl Fn(String) -> A,
-) -> Result<(u64, Book, u32), String> {
+) -> Result<Welcome, String> {
     let mut reason = String::new();
     for _ in 0..rounds {
         for member in members {
@@ -43,7 +43,7 @@ pub(crate) async fn ask_in_turn<A: Future<Output = Result<Joined, FrameError>>>(
                 answer = ask(leader.clone()).await;
             }
             match answer {
-                Ok(Joined::Done { cluster, book, level }) => return Ok((cluster, book, level)),
+                Ok(Joined::Done(welcome)) => return Ok(welcome),
                 Ok(Joined::NotLeader { .. }) => {
                     reason = format!("{member} knows no leader at the moment");
                 }

@@ -22,6 +22,7 @@ use crate::push::bus;
 use crate::shards::follow::remote::answer_follow;
 use crate::shards::supply::remote::answer_fetch;
 use crate::trace::Record;
+use crate::transport::enrolment::Enrolment;
 use crate::transport::frame::{FrameError, ItemReader, Kind};
 use crate::transport::received::Received;
 use crate::transport::submission::{Submission, fit_into_frame};
@@ -102,6 +103,20 @@ impl Owner for PeerEndpoint {
 
     fn has_empty_log(&self) -> bool {
         self.replica.published.snapshot().last_index == LogIndex::ZERO
+    }
+
+    fn is_blank(&self) -> bool {
+        let snapshot = self.replica.published.snapshot();
+        snapshot.last_index == LogIndex::ZERO && snapshot.term.get() == 0
+    }
+
+    fn led_term(&self) -> Option<u64> {
+        let published = &self.replica.published;
+        published.leadership().serves.then(|| published.snapshot().term.get())
+    }
+
+    fn enrolment(&self) -> &Enrolment {
+        &self.replica.node.enrolment
     }
 
     fn submit(&self, submission: Submission) {

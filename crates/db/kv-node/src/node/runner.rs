@@ -46,7 +46,7 @@ pub(crate) fn spawn(
 }
 
 /// Stops the node, because continuing could violate its guarantees.
-fn fail(shared: &Shared, reason: &str) {
+pub(super) fn fail(shared: &Shared, reason: &str) {
     let node = shared.identity.node;
     tracing::error!("{node} cannot continue: {reason}");
     if shared.config.on_fatal == OnFatal::Abort {

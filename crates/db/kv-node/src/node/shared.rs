@@ -25,12 +25,14 @@ use crate::push::hub::Hub;
 use crate::shards::state::Shards;
 use crate::trace::Trace;
 use crate::transport::Identity;
+use crate::transport::enrolment::Enrolment;
 use crate::visitors::Connections;
 
 /// The node-wide state, shared by all threads, connections and handles.
 pub(crate) struct Shared {
     pub(crate) config: Valid<Config>,
     pub(crate) identity: Identity,
+    pub(crate) enrolment: Enrolment,
     pub(crate) features: Features,
     pub(crate) inbox: Arc<Inbox>,
     /// All local replicas, until the node stops.

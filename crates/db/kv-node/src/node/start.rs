@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use listen::{Boxed, Guests, HTTP_REFUSAL, Listener, Speech};
 use parking_lot::Mutex;
-use stdx::NodeId;
+use stdx::{LogIndex, NodeId};
 use tokio::runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
@@ -17,14 +17,17 @@ use crate::accounts::Permissions;
 use crate::activity::Activity;
 use crate::api::Handle;
 use crate::api::admission::Admission;
+use crate::bootstrap::cluster_id::ClusterId;
 use crate::clock;
 use crate::config::{Cluster, Config, Valid};
 use crate::disk::{self, DataDir};
 use crate::error::{StartError, describe};
+use crate::features::level::Feature;
 use crate::features::{Features, Levels};
 use crate::ids::HOME_GROUP;
 use crate::node::checkpointer::{CheckpointThread, Checkpointer};
 use crate::node::disk_watch::DiskCalls;
+use crate::node::enrol::{enrol, watch_identity};
 use crate::node::full_disk::FullDisk;
 use crate::node::group::Group;
 use crate::node::grpc_queue::OtherGrpc;
@@ -50,15 +53,16 @@ use crate::node::upgrade::finish_upgrade;
 use crate::node::watches::tell_watches;
 use crate::node::worker::{self, Worker};
 use crate::node::zones::declare_home;
-use crate::node::{Node, fetcher, repair};
+use crate::node::{Node, abandon, fetcher, repair};
 use crate::push::hub::Hub;
 use crate::push::{bus, feed};
 use crate::shards::maintenance::tend_groups;
 use crate::shards::state::Shards;
 use crate::snapshot::{self, SnapshotThread};
 use crate::trace::Trace;
+use crate::transport::enrolment::Enrolment;
 use crate::transport::{
-    self, Book, GrpcQueues, Identity, Inbound, Joined, PeerQueue, Stores, Transport,
+    self, Book, GrpcQueues, Identity, Inbound, Joined, PeerQueue, Stores, Transport, Welcome,
 };
 use crate::visitors::Connections;
 
@@ -71,6 +75,7 @@ const JOIN_ROUNDS: usize = 20;
 pub(crate) fn start(config: Valid<Config>) -> Boxed<'static, Result<Node, StartError>> {
     Box::pin(async move {
         let data = DataDir::open(&config.data_dir)?;
+        abandon::finish(&data)?;
         let known = check_identity(&config, &data)?;
         let listener = open_listener(&config)?;
         let listen_address = listener.as_ref().map(Listener::local_addr);
@@ -225,7 +230,7 @@ fn check_alone(config: &Config, recovery: &Recovery) -> Result<(), StartError> {
     Err(StartError::NotAlone { dir: config.data_dir.clone() })
 }
 
-/// The cluster id of a name: FNV-1a, which will never change.
+/// The cluster number of a name: FNV-1a, which will never change.
 fn cluster_of(name: &str) -> u64 {
     name.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
@@ -240,6 +245,7 @@ async fn new_identity(
     book: &mut Book,
 ) -> Result<disk::Identity, StartError> {
     let newest = config.feature_level_max;
+    let mut id = None;
     let (cluster, voters, levels) = match &config.cluster {
         Cluster::Single | Cluster::Embedded => {
             (stdx::random_id(), vec![config.node_id], Levels::at(newest))
@@ -250,14 +256,15 @@ async fn new_identity(
         }
         Cluster::Join { members } => {
             let own_address = own_address.expect("a joining node has a listener");
-            let (cluster, known, level) = join(config, members, own_address).await?;
-            book.merge(&known);
+            let welcome = join(config, members, own_address).await?;
+            id = welcome.id;
+            book.merge(&welcome.book);
             book.save(&data.join("PEERS")).map_err(|source| StartError::Io {
                 action: "write",
                 path: data.join("PEERS"),
                 source,
             })?;
-            (cluster, Vec::new(), Levels::at(level))
+            (welcome.cluster, Vec::new(), Levels::at(welcome.level))
         }
     };
     let joining = voters.is_empty();
@@ -269,6 +276,10 @@ async fn new_identity(
         store: stdx::random_id(),
         promise: config.raft.election_timeout_min,
     };
+    // A sole founder has no peer to agree with.
+    let is_sole_founder = config.cluster.peers().len() == 1 && newest >= Feature::Level11.level();
+    let id = if is_sole_founder { Some(identity.store) } else { id };
+    ClusterId::create(data.path(), id, false)?;
     data.create_identity(&identity, levels)?;
     Ok(identity)
 }
@@ -278,7 +289,7 @@ async fn join(
     config: &Config,
     members: &[String],
     own_address: &str,
-) -> Result<(u64, Book, u32), StartError> {
+) -> Result<Welcome, StartError> {
     let (tls, node, level) = (config.tls.as_ref(), config.node_id, config.feature_level_max);
     let ask = |member: String| async move {
         transport::join(tls, &member, node, own_address, level).await
@@ -307,7 +318,10 @@ impl Assembly {
         let Recovery { log, home, others } = recovery;
         let trace = open_trace(&config, &data)?;
         let permissions = Permissions::new(kv_commands::catalogue(), home.engine.view().system());
-        let node = Arc::new(share(config, identity, features, permissions, trace));
+        let is_pending =
+            config.cluster.peers().len() > 1 && home.restored.last_index == LogIndex::ZERO;
+        let enrolment = Enrolment::new(ClusterId::load(data.path())?, is_pending);
+        let node = Arc::new(share(config, identity, enrolment, features, permissions, trace));
         let mut groups = vec![assemble(&node, home)];
         groups.extend(others.into_iter().map(|other| assemble(&node, other)));
         let replica = Arc::clone(&groups[0].host.replica);
@@ -362,6 +376,7 @@ fn open_trace(config: &Config, data: &DataDir) -> Result<Option<Trace>, StartErr
 fn share(
     config: Valid<Config>,
     identity: Identity,
+    enrolment: Enrolment,
     features: Features,
     permissions: Permissions,
     trace: Option<Trace>,
@@ -376,6 +391,7 @@ fn share(
         })),
         config,
         identity,
+        enrolment,
         features,
         replicas: Replicas::default(),
         shards: Shards::default(),
@@ -499,10 +515,18 @@ fn spawn_tasks(
     tasks.push(tokio::spawn(tend_groups(handle.clone())).abort_handle());
     tasks.push(tokio::spawn(bus::maintain_links(handle.clone())).abort_handle());
     tasks.push(tokio::spawn(feed::run(handle.clone())).abort_handle());
-    if found.joining {
-        let task = promote_when_ready(handle.clone(), Arc::downgrade(runner), found);
+    if !matches!(handle.node().config.cluster, Cluster::Embedded) {
+        let task = watch_identity(handle.clone(), found.voters.clone());
         tasks.push(tokio::spawn(task).abort_handle());
     }
+    let (home, weak) = (handle.clone(), Arc::downgrade(runner));
+    let become_member = async move {
+        let found = enrol(&home, &weak, found).await;
+        if found.joining {
+            promote_when_ready(home, weak, found).await;
+        }
+    };
+    tasks.push(tokio::spawn(become_member).abort_handle());
     if let Some(zone) = handle.node().config.zone.clone() {
         tasks.push(tokio::spawn(declare_home(handle.clone(), zone)).abort_handle());
     }
@@ -544,7 +568,7 @@ async fn promote_when_ready(
         }
         let tls = handle.node().config.tls.as_ref();
         match transport::promote(tls, &leader, found.cluster, own).await {
-            Ok(Joined::Done { .. }) => tracing::info!("{own} was promoted to voter"),
+            Ok(Joined::Done(_)) => tracing::info!("{own} was promoted to voter"),
             Ok(Joined::Refused { reason }) => tracing::debug!("not promoted yet: {reason}"),
             Ok(Joined::NotLeader { .. }) => {}
             Err(error) => tracing::debug!("could not request promotion from {leader}: {error}"),

@@ -48,7 +48,7 @@ pub(crate) async fn declare_home(handle: ReplicaHandle, zone: Zone) {
                 let tls = handle.node().config.tls.as_ref();
                 match transport::declare_home(tls, &leader, identity.cluster, own, &zone).await {
                     Ok(Joined::Refused { reason }) => Some(reason),
-                    Ok(Joined::Done { .. } | Joined::NotLeader { .. }) => None,
+                    Ok(Joined::Done(_) | Joined::NotLeader { .. }) => None,
                     Err(error) => Some(error.to_string()),
                 }
             }

@@ -39,6 +39,11 @@ impl Book {
         self.entries.get(&node).map(|entry| Arc::clone(&entry.address))
     }
 
+    /// The nodes that have an address.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.entries.keys().copied()
+    }
+
     /// The addresses of all nodes but one.
     pub(crate) fn addresses_without(&self, node: NodeId) -> Vec<String> {
         let others = self.entries.iter().filter(|(other, _)| **other != node);

@@ -27,6 +27,8 @@
 //! report       nothing, or 4 u8 | length u32 | see node/reports.rs
 //! ```
 //!
+//! A node with data sends its cluster's unique id after its levels: see standing.rs.
+//!
 //! A node ignores the rest of an item from the first section that it does not know.
 //!
 //! Integers are little-endian. The version in the preface no longer changes: a new kind of item or

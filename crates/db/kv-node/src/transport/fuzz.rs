@@ -5,7 +5,7 @@ use core::task::{Context, Poll, Waker};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use kv_core::Reply;
-use stdx::{GroupId, LogIndex, Term};
+use stdx::{GroupId, LogIndex, NodeId, Term};
 
 use crate::error::ExecuteError;
 use crate::node::reports;
@@ -15,9 +15,10 @@ use crate::transport::frame::{
     decode_outcome, decode_raft, encode_outcome, seal, take_chunk, take_clocks, take_levels,
     take_replacement, take_report, take_u8, take_u64,
 };
-use crate::transport::join::decode_answer;
+use crate::transport::join::{decode_answer, decode_standing};
 use crate::transport::link::decode_forward;
 use crate::transport::read_leases::decode_read_leases;
+use crate::transport::standing::take_cluster_id;
 use crate::transport::stream::take_revisions;
 
 /// Fuzzes the decoders of peer frames, twice: with the input as it is, and with its length and
@@ -82,6 +83,7 @@ fn decode(kind: Kind, mut body: Bytes) -> Result<(), FrameError> {
             Book::decode(&mut body)?;
             take_clocks(&mut body)?;
             take_levels(&mut body)?;
+            take_cluster_id(&mut body)?;
         }
         Kind::Refusal => drop(String::from_utf8_lossy(&body)),
         Kind::Raft => drop(decode_raft(body)?),
@@ -93,6 +95,7 @@ fn decode(kind: Kind, mut body: Bytes) -> Result<(), FrameError> {
             Book::decode(&mut body)?;
             take_clocks(&mut body)?;
             take_levels(&mut body)?;
+            take_cluster_id(&mut body)?;
             if let Some(mut section) = take_report(&mut body)? {
                 take_u8(&mut section)?;
                 reports::take_report(section)?;
@@ -105,7 +108,10 @@ fn decode(kind: Kind, mut body: Bytes) -> Result<(), FrameError> {
             take_u64(&mut body)?;
             take_chunk(&mut body)?;
         }
-        Kind::Answer => drop(decode_answer(body)?),
+        Kind::Answer => {
+            decode_answer(body.clone())?;
+            decode_standing(body, 0, NodeId::ZERO)?;
+        }
         Kind::Fetch => {
             take_u64(&mut body)?;
             take_chunk(&mut body)?;

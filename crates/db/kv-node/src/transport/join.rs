@@ -13,6 +13,7 @@ use stdx::NodeId;
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
+use crate::bootstrap::Standing;
 use crate::error::AdminError;
 use crate::features::{Advertisement, Levels};
 use crate::transport::dial::dial_either;
@@ -20,7 +21,9 @@ use crate::transport::frame::{
     FrameError, ItemBuilder, ItemReader, Kind, PREFACE, put_levels, put_text, take_levels,
     take_text, take_u8, take_u64,
 };
+use crate::transport::link::CONNECT_TIMEOUT;
 use crate::transport::peers::{PeerRequest, Transport};
+use crate::transport::standing::{take_cluster_id, take_standing};
 use crate::transport::{Book, Identity};
 
 /// The timeout for one member's response. A membership change needs a round of replication.
@@ -30,6 +33,11 @@ const JOIN: u8 = 1;
 const PROMOTE: u8 = 2;
 const HOME: u8 = 3;
 const REPLACE: u8 = 4;
+
+/// A request for promotion in this cluster asks for the peer's standing instead. Earlier releases
+/// refuse it with their cluster's number, whereas they would close the connection on a new kind of
+/// request, which a failing node or a proxy does too.
+const NO_CLUSTER: u64 = 0;
 
 /// Precedes the asker's data directory id. It differs from the tag of the optional levels before it.
 const STORE: u8 = 0x80;
@@ -44,12 +52,44 @@ const REFUSED: u8 = 2;
 /// A member's response.
 #[derive(Debug)]
 pub(crate) enum Joined {
-    /// The request succeeded. `level` is the cluster's feature level.
-    Done { cluster: u64, book: Book, level: u32 },
+    /// The request succeeded.
+    Done(Welcome),
     /// A redirect to the leader, if its address is known.
     NotLeader { address: Option<String> },
     /// The request was refused.
     Refused { reason: String },
+}
+
+/// What a member tells a node that it has admitted.
+#[derive(Debug)]
+pub(crate) struct Welcome {
+    pub(crate) cluster: u64,
+    /// The cluster's unique id, if it has one.
+    pub(crate) id: Option<u64>,
+    pub(crate) book: Book,
+    /// The cluster's feature level.
+    pub(crate) level: u32,
+}
+
+impl Transport {
+    /// Asks a peer whether it has data, and what this node is to its cluster.
+    pub(crate) async fn standing_of(&self, peer: NodeId) -> Standing {
+        let Identity { cluster, node, store } = self.identity();
+        let question = question(NO_CLUSTER, PROMOTE, node, "", (Advertisement::OLDEST, store));
+        let known = self.address(peer);
+        let configured = self.configured_address(peer).filter(|it| Some(it) != known.as_ref());
+        for address in [known, configured].into_iter().flatten() {
+            let answer = exchange(self.tls(), &address, &question, CONNECT_TIMEOUT).await;
+            // The link to the peer logs why it is unreachable.
+            if let Ok((Kind::Answer, body)) = answer
+                && let Ok(standing) = decode_standing(body, cluster, peer)
+                && standing != Standing::Silent
+            {
+                return standing;
+            }
+        }
+        Standing::Silent
+    }
 }
 
 /// Asks one member to add this node as a learner.
@@ -105,8 +145,25 @@ async fn ask(
     what: u8,
     node: NodeId,
     text: &str,
-    (advertised, store): (Advertisement, u64),
+    details: (Advertisement, u64),
 ) -> Result<Joined, FrameError> {
+    let question = question(cluster, what, node, text, details);
+    match exchange(tls, member, &question, ANSWER_TIMEOUT).await? {
+        (Kind::Refusal, body) => {
+            Ok(Joined::Refused { reason: String::from_utf8_lossy(&body).into_owned() })
+        }
+        (Kind::Answer, body) => decode_answer(body),
+        _ => Err(FrameError::Malformed { what: "an answer" }),
+    }
+}
+
+fn question(
+    cluster: u64,
+    what: u8,
+    node: NodeId,
+    text: &str,
+    (advertised, store): (Advertisement, u64),
+) -> Vec<u8> {
     let mut item = ItemBuilder::new(Kind::Ask);
     let body = item.body();
     body.put_u64_le(cluster);
@@ -120,24 +177,40 @@ async fn ask(
     }
     let mut question = Vec::from(PREFACE);
     question.extend_from_slice(&item.finish());
+    question
+}
+
+async fn exchange(
+    tls: Option<&Tls>,
+    member: &str,
+    question: &[u8],
+    limit: Duration,
+) -> Result<(Kind, Bytes), FrameError> {
     let exchange = async {
         let stream = dial_either(tls, member).await?;
         let (reader, mut writer) = stream.into_split();
-        writer.write_all(&question).await?;
+        writer.write_all(question).await?;
         writer.flush().await?;
         ItemReader::new(reader).next().await
     };
-    let answered = timeout(ANSWER_TIMEOUT, exchange).await;
-    let (kind, body) =
-        answered.map_err(|_| FrameError::Io(std::io::ErrorKind::TimedOut.into()))??;
-    if kind == Kind::Refusal {
-        let reason = String::from_utf8_lossy(&body).into_owned();
-        return Ok(Joined::Refused { reason });
+    let answered = timeout(limit, exchange).await;
+    answered.map_err(|_| FrameError::Io(std::io::ErrorKind::TimedOut.into()))?
+}
+
+/// The standing of `peer` in an answer. A node with another cluster name is not that peer.
+pub(super) fn decode_standing(
+    mut body: Bytes,
+    cluster: u64,
+    peer: NodeId,
+) -> Result<Standing, FrameError> {
+    if take_u64(&mut body)? != cluster {
+        return Ok(Standing::Silent);
     }
-    if kind != Kind::Answer {
-        return Err(FrameError::Malformed { what: "an answer" });
-    }
-    decode_answer(body)
+    take_u8(&mut body)?;
+    take_text(&mut body)?;
+    Book::decode(&mut body)?;
+    take_levels(&mut body)?;
+    take_standing(&mut body, peer)
 }
 
 pub(crate) fn decode_answer(mut body: Bytes) -> Result<Joined, FrameError> {
@@ -145,11 +218,11 @@ pub(crate) fn decode_answer(mut body: Bytes) -> Result<Joined, FrameError> {
     let code = take_u8(&mut body)?;
     let text = take_text(&mut body)?;
     Ok(match code {
-        DONE => Joined::Done {
-            cluster,
-            book: Book::decode(&mut body)?,
-            level: take_levels(&mut body)?.levels.enabled,
-        },
+        DONE => {
+            let book = Book::decode(&mut body)?;
+            let level = take_levels(&mut body)?.levels.enabled;
+            Joined::Done(Welcome { cluster, id: take_cluster_id(&mut body)?, book, level })
+        }
         NOT_LEADER => Joined::NotLeader { address: (!text.is_empty()).then_some(text) },
         _ => Joined::Refused { reason: text },
     })
@@ -214,5 +287,10 @@ pub(crate) async fn answer_ask(
     put_text(body, &text);
     transport.book().encode(body);
     put_levels(body, features.advertisement());
+    let has_data = !transport.owner().has_empty_log();
+    transport.put_cluster_id(body);
+    if let (PROMOTE, NO_CLUSTER, Some(store)) = (what, cluster, store) {
+        transport.put_standing(body, has_data, (node, store));
+    }
     Ok(item.finish())
 }

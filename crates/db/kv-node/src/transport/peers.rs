@@ -12,7 +12,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use group_core::Outcome;
 use kv_core::{Batch, ClockReport};
 use listen::{Boxed, Demand, ReadHalf, Tls, WriteHalf, host_of};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use passwords::Proofs;
 use raft::{NodeHeartbeat, Zone};
 use stdx::{GroupId, Instant, NodeId};
@@ -23,6 +23,7 @@ use crate::clock;
 use crate::error::{AdminError, ExecuteError};
 use crate::features::Features;
 use crate::transport::authorize::authorize_book;
+use crate::transport::enrolment::Enrolment;
 use crate::transport::frame::{
     FrameError, ItemBuilder, ItemReader, Kind, put_clocks, put_levels, put_proofs,
     put_replacements, put_report, take_clocks, take_levels, take_proofs, take_replacement,
@@ -30,6 +31,7 @@ use crate::transport::frame::{
 };
 use crate::transport::link::{Link, WantedLink};
 use crate::transport::received::Received;
+use crate::transport::standing::{peek_cluster_id, take_cluster_id};
 use crate::transport::stores::{StoreError, Stores};
 use crate::transport::submission::Submission;
 use crate::transport::witnesses::{Contact, Witnesses, is_of_election};
@@ -60,6 +62,12 @@ pub(crate) trait Owner: Send + Sync {
     fn receive(&self, received: Received) -> bool;
     /// Whether this node has never stored an entry of the home group.
     fn has_empty_log(&self) -> bool;
+    /// Whether it has, besides, never voted or heard from a leader.
+    fn is_blank(&self) -> bool;
+    /// The home group's term, if this node leads it.
+    fn led_term(&self) -> Option<u64>;
+    /// This node's progress in finding its cluster.
+    fn enrolment(&self) -> &Enrolment;
     /// A forwarded write arrived.
     fn submit(&self, submission: Submission);
     /// This node's feature levels.
@@ -352,6 +360,7 @@ impl Transport {
 
     /// Passes Raft messages to the node, except those of elections that it must stay out of.
     pub(super) fn deliver(&self, mut received: Received) -> bool {
+        self.owner().enrolment().filter(&mut received, || self.owner().has_empty_log());
         let mut messages = received.messages.iter();
         if messages.any(|(_, it)| is_of_election(it)) && self.owner().has_empty_log() {
             let peers: Vec<_> = self.inner.links.read().keys().copied().collect();
@@ -372,6 +381,10 @@ impl Transport {
         let mut stores = self.inner.stores.lock().all();
         stores.push(self.inner.identity.store);
         stores
+    }
+
+    pub(super) fn known_stores(&self) -> MutexGuard<'_, Stores> {
+        self.inner.stores.lock()
     }
 
     fn save_stores(&self) {
@@ -434,7 +447,12 @@ impl Transport {
                 "could not write {file}: {error}; addresses may be stale after a restart"
             );
         }
-        let item = self.book_item(&book, self.owner().clocks(), |_| {});
+        self.announce();
+    }
+
+    /// Sends the address book and the cluster's id to all peers, ahead of the next heartbeat.
+    pub(crate) fn announce(&self) {
+        let item = self.book_item(&self.book(), self.owner().clocks(), |_| {});
         for wanted in self.inner.links.read().values() {
             wanted.link.outbox.push_kept(item.clone());
         }
@@ -474,6 +492,7 @@ impl Transport {
         let (book, clocks) = (Book::decode(body)?, take_clocks(body)?);
         let heard = self.owner().features().heard(from, take_levels(body)?);
         heard.map_err(|reason| FrameError::Refused(reason.into()))?;
+        self.heard_cluster_id(from, take_cluster_id(body)?);
         self.inner.heard.lock().insert(from, clock::now());
         self.merge_book(&book);
         self.owner().heard_clocks(from, clocks);
@@ -513,6 +532,7 @@ impl Transport {
         self.book().encode(body);
         put_clocks(body, self.owner().clocks());
         put_levels(body, self.owner().features().advertisement());
+        self.put_cluster_id(body);
         if self.is_private(to) {
             put_proofs(body, &Proofs::shared().all());
         }
@@ -549,7 +569,11 @@ impl Transport {
         } else if expected.is_some_and(|expected| expected != from) || from == own {
             Some(format!("wrong node: expected {}, but {from} answered", expected.unwrap_or(own)))
         } else {
-            self.meet(from, store)
+            let id = peek_cluster_id(body.clone())?;
+            // A peer with data may refuse this node's reply, unless it has sent one itself.
+            let is_tentative = id.is_some() && expected.is_none();
+            self.refuse_foreign(Identity { cluster, node: from, store }, id)
+                .or_else(|| self.meet(from, store, is_tentative))
         };
         if let Some(refusal) = refusal {
             return Err(FrameError::Refused(refusal.into()));
@@ -559,8 +583,20 @@ impl Transport {
     }
 
     /// Checks a peer's data directory id. Returns the reason to refuse the peer, if any.
-    fn meet(&self, from: NodeId, store: u64) -> Option<String> {
-        let met = self.inner.stores.lock().meet(from, store);
+    ///
+    /// A blank node has nothing to protect, and refuses no directory: it may have met a cluster
+    /// whose other nodes were about to be wiped too.
+    fn meet(&self, from: NodeId, store: u64, is_tentative: bool) -> Option<String> {
+        let is_blank = self.owner().is_blank();
+        if is_blank && is_tentative {
+            return None;
+        }
+        let mut stores = self.inner.stores.lock();
+        if is_blank && stores.of(from) != Some(store) {
+            stores.forget(from);
+        }
+        let met = stores.meet(from, store);
+        drop(stores);
         match met {
             Ok(()) => None,
             Err(StoreError::Replaced) => Some(format!(
@@ -596,6 +632,7 @@ impl Transport {
         book.encode(item.body());
         put_clocks(item.body(), clocks);
         put_levels(item.body(), self.owner().features().advertisement());
+        self.put_cluster_id(item.body());
         put_last_section(item.body());
         item.finish()
     }

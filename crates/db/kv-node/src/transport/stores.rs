@@ -132,6 +132,20 @@ impl Stores {
         is_missed
     }
 
+    /// Forgets a member's directory, so that the next one that it presents is recorded.
+    pub(crate) fn forget(&mut self, node: NodeId) {
+        self.known.remove(&node);
+    }
+
+    pub(crate) fn is_member(&self, node: NodeId) -> bool {
+        self.members.contains(&node)
+    }
+
+    /// Whether this node has seen a node leave the cluster.
+    pub(crate) fn was_removed(&self, node: NodeId) -> bool {
+        self.leaving.contains_key(&node) || self.removed.iter().any(|(it, _)| *it == node)
+    }
+
     /// Whether a member is refused because it has another directory.
     pub(crate) fn is_replaced(&self, node: NodeId) -> bool {
         self.replaced.contains_key(&node) && self.known.contains_key(&node)

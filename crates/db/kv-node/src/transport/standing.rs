@@ -1,0 +1,132 @@
+//! The parts of the peer protocol that tell clusters apart: the unique id that a node with data
+//! sends after its levels, and the answer to a question about a peer's [`Standing`].
+//!
+//! ```text
+//! cluster id   nothing, or 64 u8 | id u64
+//! standing     nothing, or 65 u8 | node u64 | store u64 | state u8 | led term u64
+//! ```
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use stdx::NodeId;
+
+use crate::bootstrap::cluster_id::merge;
+use crate::bootstrap::{Admission, Holder, Standing};
+use crate::error::describe;
+use crate::transport::frame::{FrameError, take_clocks, take_levels, take_u8, take_u64};
+use crate::transport::peers::Transport;
+use crate::transport::{Book, Identity};
+
+const CLUSTER_ID: u8 = 64;
+const STANDING: u8 = 65;
+
+/// The states of a peer with data, numbered from 1. Zero is an empty log.
+const ADMISSIONS: [Admission; 4] =
+    [Admission::Member, Admission::LostData, Admission::Invited, Admission::NotMember];
+
+pub(super) fn take_cluster_id(body: &mut Bytes) -> Result<Option<u64>, FrameError> {
+    if body.first() != Some(&CLUSTER_ID) {
+        return Ok(None);
+    }
+    body.advance(1);
+    take_u64(body).map(Some)
+}
+
+/// The unique id in a hello, which is read up to its address book.
+pub(super) fn peek_cluster_id(mut body: Bytes) -> Result<Option<u64>, FrameError> {
+    Book::decode(&mut body)?;
+    take_clocks(&mut body)?;
+    take_levels(&mut body)?;
+    take_cluster_id(&mut body)
+}
+
+/// The rest of an answer after its levels: the standing of `peer`.
+pub(super) fn take_standing(body: &mut Bytes, peer: NodeId) -> Result<Standing, FrameError> {
+    let id = take_cluster_id(body)?;
+    if body.first() != Some(&STANDING) {
+        return Ok(Standing::OlderRelease);
+    }
+    body.advance(1);
+    let (node, store) = (NodeId::new(take_u64(body)?), take_u64(body)?);
+    let (state, term) = (usize::from(take_u8(body)?), take_u64(body)?);
+    Ok(match state.checked_sub(1).map(|at| ADMISSIONS.get(at)) {
+        _ if node != peer => Standing::Silent,
+        None => Standing::Empty { store },
+        Some(Some(&asker)) => {
+            Standing::Data(Holder { id, asker, led_term: (term != 0).then_some(term) })
+        }
+        Some(None) => return Err(FrameError::Malformed { what: "a peer's standing" }),
+    })
+}
+
+impl Transport {
+    /// An empty node sends no id: its own is provisional.
+    pub(super) fn put_cluster_id(&self, body: &mut BytesMut) {
+        let owner = self.owner();
+        if let Some(id) = owner.enrolment().id.get().filter(|_| !owner.has_empty_log()) {
+            body.put_u8(CLUSTER_ID);
+            body.put_u64_le(id);
+        }
+    }
+
+    /// Tells a node with this data directory what it is to this cluster. `has_data` was read
+    /// before the cluster id was written, so that a peer with data never seems to lack its id.
+    pub(super) fn put_standing(
+        &self,
+        body: &mut BytesMut,
+        has_data: bool,
+        (asker, asker_store): (NodeId, u64),
+    ) {
+        let is_recovered = self.owner().enrolment().id.is_recovered();
+        let admission = {
+            let stores = self.known_stores();
+            match (stores.is_member(asker), stores.of(asker)) {
+                (true, Some(known)) if known != asker_store => Admission::LostData,
+                (true, _) => Admission::Member,
+                // A node that was removed does not add itself again.
+                (false, _) if is_recovered && !stores.was_removed(asker) => Admission::Invited,
+                (false, _) => Admission::NotMember,
+            }
+        };
+        let state = (1..).zip(ADMISSIONS).find(|(_, it)| has_data && *it == admission);
+        body.put_u8(STANDING);
+        body.put_u64_le(self.identity().node.get());
+        body.put_u64_le(self.identity().store);
+        body.put_u8(state.map_or(0, |(state, _)| state));
+        body.put_u64_le(self.owner().led_term().unwrap_or(0));
+    }
+
+    /// The reason to refuse a peer of another cluster with the same name, if it is one.
+    pub(super) fn refuse_foreign(&self, peer: Identity, theirs: Option<u64>) -> Option<String> {
+        let (owner, own, from) = (self.owner(), self.identity().node, peer.node);
+        let id = &owner.enrolment().id;
+        let ours = id.get().filter(|_| !owner.has_empty_log())?;
+        let stores = self.known_stores();
+        match theirs {
+            _ if stores.of(from) == Some(peer.store) => None,
+            Some(theirs) if theirs != ours => Some(format!(
+                "wrong cluster: {from} belongs to cluster {theirs:016x}, {own} to {ours:016x}"
+            )),
+            // It may belong to the lost cluster, which had no unique id.
+            None if id.is_recovered() && !stores.is_member(from) => Some(format!(
+                "{from} has not joined cluster {ours:016x}, which was recovered on {own}; it does \
+                 so by itself if its data directory is empty"
+            )),
+            _ => None,
+        }
+    }
+
+    /// Learns the cluster's unique id from a member whose data directory is known.
+    pub(super) fn heard_cluster_id(&self, from: NodeId, theirs: Option<u64>) {
+        let owner = self.owner();
+        let id = &owner.enrolment().id;
+        let Some(theirs) = theirs.filter(|it| Some(*it) != id.get() && self.knows_store(from))
+        else {
+            return;
+        };
+        let adopt = |own: Option<u64>| Some(merge(own.filter(|_| !owner.has_empty_log()), theirs));
+        // The next heartbeat retries.
+        if let Err(error) = id.update(adopt) {
+            tracing::warn!("cannot store the cluster's id: {}", describe(&error));
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! How empty nodes find their cluster: after a recovery, during a restore, and beside others of the
+//! same name. `kv-node` tests the rules themselves in every order.
+
+use std::fs;
+
+use kv::config::Config;
+use kv::node::{Feature, NodeStatus};
+use kv::survivor::Survivor;
+use stdx::NodeId;
+
+use crate::cluster::{TestCluster, contents, n, read, within, write};
+
+fn patient(config: &mut Config) {
+    config.bootstrap_timeout = None;
+}
+
+async fn with_a_key(tune: fn(&mut Config)) -> TestCluster {
+    let mut cluster = TestCluster::new(3);
+    cluster.tune = tune;
+    for id in 1..=3 {
+        cluster.start(n(id)).await;
+    }
+    write(&cluster.handle(cluster.leader().await), "key", "old").await;
+    let has_met_all = |id| cluster.handle(n(id)).monitor().data_directory_ids().len() == 3;
+    cluster.until("all nodes have met", |_| (1..=3).all(has_met_all)).await;
+    cluster.assert_agreement().await;
+    cluster
+}
+
+/// Moves a stopped node's directory away: its threads may still be closing files.
+fn wipe(cluster: &TestCluster, id: NodeId) {
+    fs::rename(cluster.data_dir(id), cluster.data_dir(id).with_extension("old")).unwrap();
+}
+
+/// Stops all nodes, and leaves only node 3, recovered.
+async fn lose_quorum(cluster: &mut TestCluster) {
+    for id in [1, 2, 3].map(n) {
+        cluster.shut_down(id).await;
+        wipe(cluster, id);
+    }
+    let survivor = Survivor::open(&cluster.data_dir(n(3)).with_extension("old")).unwrap();
+    survivor.revive(&cluster.data_dir(n(3))).unwrap();
+}
+
+async fn until_trouble(cluster: &TestCluster, id: NodeId, text: &str) {
+    let says = |it: &NodeStatus| it.trouble.as_ref().is_some_and(|it| it.contains(text));
+    cluster.until(text, |all| all.iter().any(|it| it.node_id == id && says(it))).await;
+}
+
+/// Waits until all three nodes vote in one cluster. Returns its id.
+async fn until_whole(cluster: &TestCluster) -> Box<str> {
+    let is_whole = |all: &[NodeStatus]| {
+        all.iter().all(|it| {
+            let voters = it.members.iter().filter(|member| member.voter).count();
+            let is_well = it.last_index.get() > 0 && it.trouble.is_none();
+            is_well && voters == 3 && it.cluster_id == all[0].cluster_id
+        })
+    };
+    cluster.until("three voters", is_whole).await;
+    cluster.assert_agreement().await;
+    cluster.handle(n(1)).monitor().status().cluster_id
+}
+
+async fn recover_in_order(order: [u64; 3]) {
+    let mut cluster = with_a_key(patient).await;
+    let old = until_whole(&cluster).await;
+    lose_quorum(&mut cluster).await;
+    for id in order.map(n) {
+        cluster.start(id).await;
+        if cluster.nodes.contains_key(&n(3)) {
+            let has_key = |_: &_| contents(&cluster.handle(id)).len() == 1;
+            cluster.until("the recovered key", has_key).await;
+        } else if cluster.nodes.len() == 2 {
+            until_trouble(&cluster, id, "waits for node 3").await;
+        }
+    }
+    assert_ne!(until_whole(&cluster).await, old);
+    cluster.kill(n(3));
+    let leader = cluster.handle(cluster.leader().await);
+    assert_eq!(read(&leader, "key").await.as_deref(), Some("old"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn empty_nodes_join_a_recovered_one_that_returns_first() {
+    recover_in_order([3, 1, 2]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn empty_nodes_join_a_recovered_one_that_returns_second() {
+    recover_in_order([2, 3, 1]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn empty_nodes_join_a_recovered_one_that_returns_last() {
+    recover_in_order([1, 2, 3]).await;
+}
+
+/// Nodes 1 and 2 found a cluster after their timeout, while the recovered node 3 is down.
+async fn founded_by_mistake() -> TestCluster {
+    let mut cluster = with_a_key(|_| {}).await;
+    lose_quorum(&mut cluster).await;
+    cluster.start(n(1)).await;
+    cluster.start(n(2)).await;
+    cluster.leader().await;
+    cluster.assert_agreement().await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_without_keys_is_abandoned_for_a_recovered_one() {
+    let mut cluster = founded_by_mistake().await;
+    cluster.start(n(3)).await;
+    for id in [1, 2].map(n) {
+        let mut failed = cluster.nodes[&id].failed();
+        within("its end", async { failed.wait_for(Option::is_some).await.map(drop) })
+            .await
+            .unwrap();
+        // A server restarts itself.
+        cluster.kill(id);
+        cluster.start(id).await;
+    }
+    until_whole(&cluster).await;
+    assert_eq!(read(&cluster.handle(n(1)), "key").await.as_deref(), Some("old"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_with_keys_is_kept_and_reports_the_recovered_one() {
+    let mut cluster = founded_by_mistake().await;
+    write(&cluster.handle(n(1)), "key", "new").await;
+    cluster.start(n(3)).await;
+    for id in [1, 2].map(n) {
+        until_trouble(&cluster, id, "node 3 has the data of an earlier cluster").await;
+    }
+    assert_eq!(read(&cluster.handle(n(1)), "key").await.as_deref(), Some("new"));
+    assert_eq!(read(&cluster.handle(n(3)), "key").await.as_deref(), Some("old"));
+}
+
+/// Also in a cluster without a unique id, whose nodes an empty one cannot tell from new ones.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_that_are_wiped_one_after_the_other_form_a_new_cluster() {
+    let held = |config: &mut Config| config.feature_level_max = 10;
+    for tune in [patient, held] {
+        let mut cluster = with_a_key(tune).await;
+        let old = until_whole(&cluster).await;
+        cluster.tune = patient;
+        for id in [2, 1, 3].map(n) {
+            cluster.kill(id);
+            wipe(&cluster, id);
+            cluster.start(id).await;
+            if id != n(3) {
+                until_trouble(&cluster, id, "has recorded an earlier data directory").await;
+                let is_noticed = |_: &_| cluster.handle(n(3)).monitor().has_lost_data(id);
+                cluster.until("the survivor's refusal", is_noticed).await;
+            }
+        }
+        until_whole(&cluster).await;
+        cluster.until("a new id", |all| all.iter().all(|it| it.cluster_id != old)).await;
+        assert_eq!(read(&cluster.handle(n(2)), "key").await, None);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upgrade_gives_a_cluster_an_id_of_its_own_which_then_stays() {
+    let mut cluster = with_a_key(|config| config.feature_level_max = 10).await;
+    let of_name = until_whole(&cluster).await;
+    cluster.tune = |_| {};
+    for id in [1, 2, 3].map(n) {
+        cluster.shut_down(id).await;
+        cluster.start(id).await;
+        cluster.leader().await;
+    }
+    cluster.until("a new id", |all| all.iter().all(|it| it.cluster_id != of_name)).await;
+    let unique = until_whole(&cluster).await;
+    assert!(cluster.handle(n(1)).database().supports(Feature::Level11));
+    for id in [1, 2, 3].map(n) {
+        cluster.kill(id);
+    }
+    cluster.start(n(2)).await;
+    assert_eq!(cluster.handle(n(2)).monitor().status().cluster_id, unique);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removed_node_says_so_whether_it_was_down_or_ran() {
+    let mut cluster = with_a_key(patient).await;
+    let leader = cluster.leader().await;
+    let [down, running] = [0, 1].map(|step| n((leader.get() + step) % 3 + 1));
+    cluster.kill(down);
+    for id in [down, running] {
+        let handle = cluster.handle(cluster.leader().await);
+        within("removing", handle.admin().remove_member(id)).await.unwrap();
+    }
+    cluster.start(down).await;
+    for id in [down, running] {
+        until_trouble(&cluster, id, "was removed from the cluster").await;
+        let refusal = cluster.handle(id).monitor().check_ready().unwrap_err();
+        assert!(refusal.contains("removed"), "{refusal}");
+    }
+}
