@@ -1,7 +1,10 @@
 //! A node's settings. [`cli_base::settings`] adds the file.
 
+pub(crate) mod variables;
+
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::builder::BoolishValueParser;
@@ -13,6 +16,9 @@ use stdx::{ByteSize, NodeId};
 
 use crate::error::Hint;
 use crate::span::Span;
+
+/// Long enough for machines that are started together, and short enough to wait for.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// All settings. One that is absent has its default.
 #[derive(Args, Clone, Debug, Default)]
@@ -27,6 +33,10 @@ pub(crate) struct Settings {
     /// each one's id and gRPC address, as `1=host:port,2=host:port`
     #[arg(long, env = "KONTIKI_PEERS", value_delimiter = ',', value_name = "ID=ADDR")]
     peers: Vec<Peer>,
+    /// How long empty nodes wait for one of --peers that does not answer, and may have data, before
+    /// a majority founds a new cluster. With `never`, all of them must answer [default: 30s]
+    #[arg(long, env = "KONTIKI_BOOTSTRAP_TIMEOUT", value_name = "DURATION")]
+    bootstrap_timeout: Option<Timeout>,
     /// Join a running cluster, with a new --node-id: gRPC addresses of some of its nodes. With
     /// --peers, it applies only if this node is not listed there, so that all nodes can share
     /// their settings
@@ -156,6 +166,22 @@ impl FromStr for Peer {
     }
 }
 
+/// A duration, or `never`.
+#[derive(Clone, Copy, Debug)]
+struct Timeout(Option<Duration>);
+
+impl FromStr for Timeout {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if text == "never" {
+            return Ok(Self(None));
+        }
+        let Span(span) = text.parse().map_err(|error| format!("{error}; or write `never`"))?;
+        Ok(Self(Some(span)))
+    }
+}
+
 /// The log's format on disk.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Format {
@@ -268,6 +294,7 @@ impl Settings {
             .checked()?,
             advertise: self.advertise,
             cluster,
+            bootstrap_timeout: self.bootstrap_timeout.map_or(Some(BOOTSTRAP_TIMEOUT), |it| it.0),
             zone,
             learner: self.learner.unwrap_or(false),
             feature_level_max: self.max_feature_level.unwrap_or(default.feature_level_max),
@@ -455,6 +482,15 @@ mod tests {
         assert!(node.config.validate().is_err());
         let default = typed("--election-timeout 1s").into_node().unwrap();
         assert_eq!(default.config.raft, Config::default().raft);
+    }
+
+    #[test]
+    fn the_bootstrap_timeout_is_a_duration_or_never() {
+        let timeout = |flag| typed(flag).into_node().unwrap().config.bootstrap_timeout;
+        assert_eq!(timeout(""), Some(BOOTSTRAP_TIMEOUT));
+        assert_eq!(timeout("--bootstrap-timeout 0s"), Some(Duration::ZERO));
+        assert_eq!(timeout("--bootstrap-timeout never"), None);
+        assert!(Typed::try_parse_from(["serve", "--bootstrap-timeout", "soon"]).is_err());
     }
 
     #[test]

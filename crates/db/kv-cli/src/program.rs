@@ -128,6 +128,7 @@ fn run<S: Services>(args: Args<S>) -> Result<ExitCode> {
         Command::Database(database) => match *database {
             DatabaseCommand::Config(config) => {
                 log::start(&args.log, None)?;
+                crate::config::variables::warn_of_unknown(&command::<S>());
                 runtime()?.block_on(settings::check::run(config, command::<S>, check::<S>))
             }
             other => run_database(other, &args.log),

@@ -3,13 +3,16 @@
 
 use std::fs;
 use std::io::{self, Write as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
 use cli_base::note;
 use kv::survivor::{Lost, Revived, Survivor, SurvivorError};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use stdx::NodeId;
 
 use crate::counted::counted;
 use crate::date::Date;
@@ -20,7 +23,7 @@ use crate::up::SHAPE_FILE;
 ///
 /// The directory with the longest log is copied, and the copy becomes a single-node cluster. Writes
 /// that only the lost nodes had are gone: this command reports what may be missing. The old
-/// directories are not changed. All nodes must be stopped.
+/// directories are kept. All nodes must be stopped.
 ///
 /// In a sharded cluster, each group is taken from the directory with its longest log, and the new
 /// cluster has all data in one group.
@@ -28,18 +31,25 @@ use crate::up::SHAPE_FILE;
 /// As long as a majority may come back, wait for it: then nothing is lost.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
+  kontiki recover /var/lib/kontiki --in-place
   kontiki recover /data/node-3 --into /data/new
-  kontiki serve --node-id 3 --data-dir /data/new
 
-To go on with several nodes, start others that join it, with empty directories:
-  kontiki serve --node-id 4 --data-dir /data/node-4 --join HOST:7379")]
+Then start all nodes with their usual settings, the others with empty directories. They join the
+recovered node by themselves.")]
 pub(crate) struct RecoverArgs {
     /// Data directories of the surviving nodes, or the directory of a `kontiki up`
     #[arg(required = true, value_name = "DIR")]
     from: Vec<PathBuf>,
     /// The data directory to create for the new cluster's node
-    #[arg(long, value_name = "DIR")]
-    into: PathBuf,
+    #[arg(long, value_name = "DIR", required_unless_present = "in_place")]
+    into: Option<PathBuf>,
+    /// Put the new cluster in place of the first DIR, and keep that as DIR.before-recovery
+    #[arg(long, conflicts_with = "into")]
+    in_place: bool,
+    /// The id of the new cluster's node [default: that of the first DIR with --in-place, or else
+    /// of the directory that is copied]
+    #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
+    node_id: Option<u64>,
     /// Continue even if the given nodes form a majority, which needs no recovery, or some slots are
     /// missing
     #[arg(long)]
@@ -52,8 +62,10 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode> {
         survivors.push(Survivor::open(&dir).map_err(explain)?);
     }
     check(&survivors, args.force)?;
+    let first = (survivors[0].node(), survivors[0].dir().to_path_buf());
+    let into = args.into.clone().map_or_else(|| beside(&first.1), Ok)?;
     if survivors.len() > 1 {
-        read_damaged_logs(&mut survivors, &args.into);
+        read_damaged_logs(&mut survivors, &into);
     }
     for survivor in &survivors {
         note!("{}", describe(survivor));
@@ -62,23 +74,32 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode> {
         .iter()
         .max_by_key(|it| it.rank())
         .ok_or_else(|| anyhow!("no data directory was given"))?;
-    let (node, dir) = (best.node(), best.dir().to_path_buf());
+    let (node, mut old) = (best.node(), best.dir().to_path_buf());
     let is_here = |node| survivors.iter().any(|it| it.node() == node && it.damage().is_none());
     let lost = best.members().iter().filter(|it| **it != node && !is_here(**it));
     let lost = lost.map(|node| node.get().to_string());
     let lost = lost.collect::<Vec<_>>().join(", ");
+    let node = args.node_id.map_or(if args.in_place { first.0 } else { node }, NodeId::new);
+    for survivor in &mut survivors {
+        survivor.revive_as(node);
+    }
     let has_groups = survivors.iter().any(Survivor::has_groups);
     let revived = if has_groups {
         let lost = if args.force { Lost::Accept } else { Lost::Refuse };
-        Survivor::revive_together(&survivors, &args.into, lost)
+        Survivor::revive_together(&survivors, &into, lost)
     } else {
         let best = survivors.into_iter().max_by_key(Survivor::rank);
-        best.expect("it was just found").revive(&args.into)
+        best.expect("it was just found").revive(&into)
     };
     let revived = revived.map_err(explain)?;
+    let mut new = into;
+    if args.in_place {
+        swap(&new, &first.1)?;
+        (old, new) = (new, first.1);
+    }
     note!(
         "\n{} holds cluster {:016x}: {} as of revision {}, written on {}\n",
-        args.into.display(),
+        new.display(),
         revived.cluster,
         counted(revived.keys, "key"),
         revived.revision.get(),
@@ -95,13 +116,52 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode> {
     note!("{}", warning(&revived, &lost).trim_end());
     writeln!(
         io::stdout(),
-        "\nstart it with\n  kontiki serve --node-id {} --data-dir {}\n\
-         and never restart a node of the old cluster, such as {}",
+        "\nstart it with its usual settings and\n  kontiki serve --node-id {} --data-dir {}\n\
+         start the other nodes with empty directories, and they join it\n\
+         never restart a node of the old cluster, such as {}",
         node.get(),
-        args.into.display(),
-        dir.display()
+        new.display(),
+        old.display()
     )?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// The directory in which a recovery in place builds the new cluster, and then keeps the old one.
+fn beside(dir: &Path) -> Result<PathBuf> {
+    let real = dir.canonicalize().with_context(|| format!("cannot read {}", dir.display()))?;
+    let device = |path: &Path| fs::metadata(path).map(|it| it.dev());
+    ensure!(
+        device(&real)? == device(&real.join(".."))?,
+        Hint::new(
+            format!("{} is a mount point, which cannot be replaced", dir.display()),
+            "recover --into a new directory, and then exchange their contents"
+        )
+    );
+    let mut name = real.into_os_string();
+    name.push(".before-recovery");
+    ensure!(
+        !Path::new(&name).exists(),
+        Hint::new(
+            format!("an earlier recovery has left {}", name.display()),
+            "to recover again, move that directory away"
+        )
+    );
+    Ok(name.into())
+}
+
+/// Exchanges two directories atomically, so that the node's directory is never missing: a node that
+/// is started in between would be empty.
+fn swap(new: &Path, old: &Path) -> Result<()> {
+    let swapped = old.canonicalize().and_then(|old| {
+        renameat_with(CWD, new, CWD, &old, RenameFlags::EXCHANGE)?;
+        files::sync_names_around(&old)
+    });
+    swapped.with_context(|| {
+        Hint::new(
+            format!("cannot put the new cluster in place of {}", old.display()),
+            format!("it is complete in {}: exchange their contents by hand", new.display()),
+        )
+    })
 }
 
 /// Lets damaged logs compete with the others, using space beside the new directory.
@@ -128,13 +188,12 @@ fn nodes_in(dir: &Path) -> Vec<PathBuf> {
 }
 
 fn check(survivors: &[Survivor], force: bool) -> Result<()> {
-    let Some(first) = survivors.first() else {
-        bail!(Hint::new(
-            "no node data was found",
-            "name the data directories of the surviving nodes"
-        ));
-    };
-    if let Some(other) = survivors.iter().find(|it| it.cluster() != first.cluster()) {
+    ensure!(
+        !survivors.is_empty(),
+        Hint::new("no node data was found", "name the data directories of the surviving nodes")
+    );
+    let mut pairs = survivors.iter().flat_map(|one| survivors.iter().map(move |it| (one, it)));
+    if let Some((first, other)) = pairs.find(|(one, other)| !one.shares_cluster_with(other)) {
         bail!(Hint::new(
             format!(
                 "{} and {} belong to different clusters",

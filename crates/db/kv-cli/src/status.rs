@@ -1,5 +1,6 @@
 //! `kontiki status`: every node at a glance.
 
+mod foreign;
 mod health;
 mod survey;
 mod table;
@@ -16,6 +17,7 @@ use kv::node::Feature;
 use kv_proto::admin::v1::{Door, Member, Role};
 use serde::Serialize;
 use tokio::task::LocalSet;
+use tonic::Code;
 
 use self::survey::{Answers, Survey};
 use crate::client::{ClientArgs, committed};
@@ -226,12 +228,8 @@ fn summarise(
     for member in members {
         cluster.add_member(member, statuses.contains_key(&member.node_id), failures);
     }
-    if let (None, Some(follower)) = (leader, newest)
-        && let Some(reason) = cluster.unreachable.get_mut(&follower.leader)
-    {
-        let id = follower.node_id;
-        *reason +=
-            &format!(" (node {id} follows it; if that lasts, only this machine cannot reach it)");
+    if let (None, Some(follower)) = (leader, newest) {
+        cluster.add_silent_leader(follower, failures);
     }
     cluster
 }
@@ -293,7 +291,28 @@ fn role_name(role: Role) -> &'static str {
     }
 }
 
+/// Whether a node runs, but does not admit this client.
+fn is_refusal(failed: &Failed) -> bool {
+    failed.code == Code::Unauthenticated
+}
+
 impl Cluster {
+    /// A follower's leader gave no status. If it only refused this client, it still leads.
+    fn add_silent_leader(
+        &mut self,
+        follower: &StatusResponse,
+        failures: &BTreeMap<String, Failed>,
+    ) {
+        if failures.get(&follower.leader_address).is_some_and(is_refusal) {
+            self.leader = follower.leader;
+        } else if let Some(reason) = self.unreachable.get_mut(&follower.leader) {
+            let id = follower.node_id;
+            *reason += &format!(
+                " (node {id} follows it; if that lasts, only this machine cannot reach it)"
+            );
+        }
+    }
+
     fn add_member(&mut self, member: &Member, answers: bool, failures: &BTreeMap<String, Failed>) {
         if !member.zone.is_empty() {
             let zone = self.zones.entry(member.zone.clone()).or_default();
@@ -308,6 +327,10 @@ impl Cluster {
                 },
                 |failed| match &*failed.reason {
                     "BEHIND" => format!("{failed} (it runs, but does not follow a leader)"),
+                    _ if is_refusal(failed) => format!(
+                        "{failed} (it runs, but a client on another machine must be a user: see \
+                         `kontiki user add`)"
+                    ),
                     _ => failed.to_string(),
                 },
             );
@@ -320,5 +343,7 @@ impl Cluster {
     }
 }
 
+#[cfg(test)]
+mod identity_tests;
 #[cfg(test)]
 mod tests;

@@ -160,6 +160,35 @@ fn a_wiped_majority_does_not_form_an_empty_cluster() {
 }
 
 #[test]
+fn status_and_top_name_a_node_of_another_cluster_at_the_address_of_a_member() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut ours = Cluster::start(&directory.path().join("ours"), 3);
+    let mut theirs = Cluster::start(&directory.path().join("theirs"), 3);
+    printed(&theirs, &["put", "a", "theirs"]);
+    wait_until("their node 3 has data", || {
+        run(&["get", "a", "--stale", "--endpoint", &theirs.grpc(2)]).status.success()
+    });
+    ours.kill_node(2);
+    theirs.kill_node(2);
+    wait_for_status(&ours, |it| it.contains("node 1 leads") || it.contains("node 2 leads"));
+    let peers = format!("--peers=1={},2={},3={}", theirs.grpc(0), theirs.grpc(1), theirs.grpc(2));
+    let data = format!("--data-dir={}", theirs.data_dir(2).display());
+    let listen = format!("--grpc-listen={}", ours.grpc(2));
+    let any = ["--resp-listen=127.0.0.1:0", "--http-listen=127.0.0.1:0"];
+    let words = ["serve", "--node-id=3", &peers, &data, &listen, any[0], any[1]].map(str::to_owned);
+    let mut moved = Process::start(&words, &directory.path().join("moved.log"));
+    moved.wait_for_line("ready").unwrap();
+    for endpoints in [ours.grpc(0), ours.endpoints()] {
+        for name in ["status", "top"] {
+            let ran = run(&[name, "--endpoint", &endpoints, "--timeout", "60"]);
+            let text = String::from_utf8_lossy(&ran.stdout);
+            assert!(text.contains("node 3 does not answer: node 3 of another cluster"), "{ran:?}");
+            assert!(!text.contains(&theirs.grpc(0)) && ran.status.code() == Some(1), "{ran:?}");
+        }
+    }
+}
+
+#[test]
 fn unavailable_groups_show_everywhere() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = sharded(directory.path(), "1,3");

@@ -169,6 +169,16 @@ fn config_check_judges_the_file_the_variables_and_the_flags_and_writes_nothing()
 }
 
 #[test]
+fn config_check_names_a_misspelt_variable() {
+    let mut command = kontiki();
+    command.args(["config", "check"]).env("KONTIKI_PEER", "1=a:1").env("KONTIKI_GEO_ACTORS", "4");
+    let output = command.output().unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && errors.lines().count() == 1, "{output:?}");
+    assert!(errors.contains("KONTIKI_PEER is ignored: did you mean KONTIKI_PEERS?"), "{errors}");
+}
+
+#[test]
 fn config_check_refuses_a_trace_file_in_a_missing_directory() {
     let dir = tempfile::tempdir().unwrap();
     for (file, code) in [("trace.txt", 0), ("../trace.txt", 0), ("typo/trace.txt", 2)] {

@@ -132,6 +132,14 @@ fn follow_the_guide(directory: &Path) {
     let refusal = said(&unauthenticated.env("KONTIKI_NEW_PASSWORD", "x").output().unwrap());
     assert!(refusal.contains("authentication required"), "{refusal}");
 
+    // Only the node on the same machine answers, and it may be a follower.
+    for id in 1..=3 {
+        let status = format!("kontiki status --tls-dir db{id} || true");
+        wait_until("a leader is named", || {
+            sh(Some(&format!("node-{id}")), &status).contains(" leads,")
+        });
+    }
+
     let first_user = block("3. Create an administrator", "sh").replace("/etc/kontiki/tls", "db1");
     sh(Some("node-1"), &first_user);
     // The names from `peers` must survive a restart, because the certificates have no addresses.

@@ -6,6 +6,7 @@ use anyhow::{Result, anyhow, bail};
 use kv::client::{Client, Failed, StatusResponse};
 use tokio::task::JoinSet;
 
+use super::foreign::{self, ByAddress};
 use crate::client::{ClientArgs, unanswered};
 use crate::error::Hint;
 
@@ -24,6 +25,41 @@ pub(super) struct Answers {
     pub(super) failures: BTreeMap<String, Failed>,
 }
 
+impl Answers {
+    /// Keeps the nodes of one cluster. Another cluster's node at a member's address is a failure of
+    /// that member; at any other of the `endpoints`, it is the user's mistake.
+    pub(super) fn sort(
+        answered: ByAddress,
+        mut failures: BTreeMap<String, Failed>,
+        reference: &StatusResponse,
+        endpoints: &[String],
+    ) -> Result<Self> {
+        let (ours, others): (ByAddress, ByAddress) =
+            answered.into_iter().partition(|(_, it)| foreign::belongs(it, reference));
+        let members = ours.values().flat_map(|it| &it.members);
+        let addresses: BTreeSet<_> = members.map(|it| it.address.clone()).collect();
+        // An endpoint may be another name of a member's address.
+        let is_at_member = |node: &StatusResponse| {
+            let mut found = others.iter().filter(|(address, _)| addresses.contains(*address));
+            found.any(|(_, it)| (it.node_id, &it.cluster_id) == (node.node_id, &node.cluster_id))
+        };
+        for (address, status) in &others {
+            if endpoints.contains(address) && status.last_index > 0 && !is_at_member(status) {
+                bail!(Hint::new(
+                    "the endpoints belong to different clusters",
+                    "name nodes of one cluster"
+                ));
+            }
+            failures.insert(address.clone(), foreign::failure(status));
+        }
+        let mut ours = Vec::from_iter(ours);
+        // A node that answers under two names is shown under its own, which comes last.
+        ours.sort_by_key(|(address, _)| addresses.contains(address));
+        let statuses = ours.into_iter().map(|(address, it)| (it.node_id, (address, it)));
+        Ok(Self { statuses: statuses.collect(), failures })
+    }
+}
+
 impl Survey {
     pub(super) const fn new(args: ClientArgs) -> Self {
         Self { args, clients: BTreeMap::new(), members: Vec::new() }
@@ -31,11 +67,12 @@ impl Survey {
 
     /// Asks the named nodes, then the members that they know.
     pub(super) async fn ask(&mut self) -> Result<Answers> {
-        let mut statuses: BTreeMap<u64, (String, StatusResponse)> = BTreeMap::new();
+        let (mut answered, mut reference) = (ByAddress::new(), None);
         let mut failures: BTreeMap<String, Failed> = BTreeMap::new();
         let mut asked = BTreeSet::new();
         let mut waiting: BTreeSet<String> = self.args.endpoint.iter().cloned().collect();
         waiting.extend(self.members.iter().cloned());
+        let named: Vec<_> = waiting.iter().cloned().collect();
         while !waiting.is_empty() {
             // Concurrently, on this thread, so that unreachable nodes cost only one timeout.
             let mut calls = JoinSet::new();
@@ -47,37 +84,32 @@ impl Survey {
             while let Some(answers) = calls.join_next().await {
                 for (address, answer) in answers? {
                     match answer {
-                        Ok(status) => {
-                            let members =
-                                status.members.iter().map(|member| member.address.clone());
-                            waiting.extend(members.filter(|address| !address.is_empty()));
-                            statuses.insert(status.node_id, (address, status));
-                        }
-                        Err(failed) => {
-                            failures.insert(address, failed);
-                        }
+                        Ok(status) => drop(answered.insert(address, status)),
+                        Err(failed) => drop(failures.insert(address, failed)),
                     }
                 }
             }
-            waiting.retain(|address| !asked.contains(address));
+            // The named nodes decide which cluster is meant, unless they are empty.
+            if reference.as_ref().is_none_or(|it: &StatusResponse| it.last_index == 0) {
+                reference = foreign::reference(&answered, &named).cloned();
+            }
+            let is_ours = |it: &&StatusResponse| {
+                reference.as_ref().is_some_and(|reference| foreign::belongs(it, reference))
+            };
+            let members = answered.values().filter(is_ours).flat_map(|it| &it.members);
+            waiting.extend(members.map(|it| it.address.clone()));
+            waiting.retain(|address| !address.is_empty() && !asked.contains(address));
         }
-        if statuses.is_empty() {
+        let Some(reference) = reference else {
             let error = failures.values().next().map_or_else(
                 || anyhow!(Hint::new("no node was named", "pass --endpoint host:port")),
                 unanswered,
             );
             return Err(error.context("no node answers"));
-        }
-        let ids: BTreeSet<_> =
-            statuses.values().map(|(_, status)| status.cluster_id.clone()).collect();
-        if ids.len() > 1 {
-            bail!(Hint::new(
-                "the endpoints belong to different clusters",
-                "name nodes of one cluster"
-            ));
-        }
-        self.members = statuses.values().map(|(at, _)| at.clone()).collect();
-        Ok(Answers { statuses, failures })
+        };
+        let answers = Answers::sort(answered, failures, &reference, &self.args.endpoint)?;
+        self.members = answers.statuses.values().map(|(at, _)| at.clone()).collect();
+        Ok(answers)
     }
 
     fn client(&mut self, address: String) -> Result<Client> {
