@@ -2,7 +2,7 @@
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: kontiki
-resources: [nodes.yaml, services.yaml, backup.yaml, restore.yaml]
+resources: [nodes.yaml, services.yaml, backup.yaml, restore.yaml, recover.yaml]
 # Scale here: `kubectl apply` would undo a `kubectl scale`. Remove a node from the cluster first.
 replicas:
   - { name: kontiki, count: 3 }

@@ -56,6 +56,7 @@ mod real_files;
 mod real_input;
 mod released;
 mod replace;
+mod runbooks;
 mod schedulers;
 mod services;
 mod shards;

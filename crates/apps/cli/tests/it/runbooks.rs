@@ -1,0 +1,219 @@
+//! The runbooks of `docs/operations`, with the settings that the guide, the Debian package and the
+//! Kubernetes manifests ship. Only addresses and paths are replaced, and no step changes a setting.
+//! Each deployment has its nodes return in another order.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Output;
+
+use tempfile::TempDir;
+
+use crate::cluster::{Process, free_ports, kontiki, log_of, wait_until};
+use crate::tls::{Certificates, flag, said};
+
+const GUIDE: &str = include_str!("../../../../../docs/guide/three-machines.md");
+const DEBIAN: &str = include_str!("../../../../../packaging/kontiki.toml");
+const NODES: &str = include_str!("../../../../../packaging/kubernetes/nodes.yaml");
+const RECOVER_JOB: &str = include_str!("../../../../../packaging/kubernetes/recover.yaml");
+const BACKUP_JOB: &str = include_str!("../../../../../packaging/kubernetes/backup.yaml");
+const RESTORE_JOB: &str = include_str!("../../../../../packaging/kubernetes/restore.yaml");
+
+/// The settings of node 1.
+enum Settings {
+    File(String),
+    /// `NAME=value`, one on each line.
+    Variables(String),
+}
+
+struct Deployment {
+    /// Nodes 1 to 3. First, so that they end before their directory is removed.
+    nodes: [Option<Process>; 3],
+    dir: TempDir,
+    settings: Settings,
+    first_port: u16,
+    /// The directories of the nodes' certificate, of the CA's, and of the administrator's.
+    tls: [PathBuf; 3],
+}
+
+impl Deployment {
+    fn new(settings: Settings) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let issuer = Certificates::new(dir.path(), "certificates");
+        let tls = [issuer.node("node"), issuer.authority(), issuer.client("alice")];
+        Self { nodes: [None, None, None], dir, settings, first_port: free_ports(9), tls }
+    }
+
+    fn address(&self, id: usize, listener: usize) -> String {
+        format!("127.0.0.1:{}", usize::from(self.first_port) + 3 * listener + id - 1)
+    }
+
+    fn data_dir(&self, id: usize) -> PathBuf {
+        self.dir.path().join(format!("data-{id}"))
+    }
+
+    /// Replaces the addresses and paths in a text of node `id`.
+    fn localize(&self, text: &str, id: usize) -> String {
+        let (data, tls) = (self.data_dir(id), self.tls[0].to_str().unwrap());
+        let mut text = text
+            .replace("node-id = 1", &format!("node-id = {id}"))
+            .replace("$(POD)", &format!("kontiki-{id}"))
+            .replace("$(NAMESPACE)", "kontiki")
+            .replace("=/tls", &format!("={tls}"))
+            .replace("/etc/kontiki/tls", tls)
+            .replace("/data/latest.backup", self.dir.path().join("backup").to_str().unwrap());
+        for path in ["/var/lib/kontiki", "/data/node"] {
+            text = text.replace(path, data.to_str().unwrap());
+        }
+        for (listener, port) in [7379, 6379, 8379].into_iter().enumerate() {
+            text = text.replace(&format!("0.0.0.0:{port}"), &self.address(id, listener));
+        }
+        for peer in 1..=3 {
+            for host in [format!("db{peer}"), format!("kontiki-{peer}.$(DOMAIN)")] {
+                text = text.replace(&format!("{host}:7379"), &self.address(peer, 0));
+            }
+        }
+        text
+    }
+
+    /// Starts a node, and waits until it listens.
+    fn start(&mut self, id: usize) {
+        let mut command = kontiki();
+        match &self.settings {
+            Settings::File(text) => {
+                let file = self.dir.path().join(format!("{id}.toml"));
+                fs::write(&file, self.localize(text, id)).unwrap();
+                command.env("KONTIKI_CONFIG", file);
+            }
+            Settings::Variables(text) => {
+                let text = self.localize(text, id);
+                command.envs(text.lines().map(|line| line.split_once('=').unwrap()));
+                command.env("KONTIKI_NODE_ID", id.to_string());
+            }
+        }
+        let log = self.dir.path().join(format!("node-{id}.log"));
+        let mut node = Process::spawn(command, &["serve".to_owned()], &log);
+        assert!(node.wait_for_line("listening").is_some(), "{}", log_of(self.dir.path(), id - 1));
+        self.nodes[id - 1] = Some(node);
+    }
+
+    fn lose(&mut self, id: usize) {
+        self.nodes[id - 1] = None;
+        fs::remove_dir_all(self.data_dir(id)).unwrap();
+    }
+
+    /// Runs a client without a certificate, or as the administrator.
+    fn run(&self, is_admin: bool, line: &str) -> Output {
+        let endpoints = [1, 2, 3].map(|id| self.address(id, 0)).join(",");
+        let mut command = kontiki();
+        command.args(line.split(' ')).arg(flag(&self.tls[1 + usize::from(is_admin)]));
+        command.env("KONTIKI_ENDPOINT", endpoints).arg("--timeout=60");
+        command.env("KONTIKI_NEW_PASSWORD", if is_admin { "found" } else { "lost" });
+        command.env("KONTIKI_PASSWORD", "found").output().unwrap()
+    }
+
+    fn must(&self, is_admin: bool, line: &str) -> String {
+        let output = self.run(is_admin, line);
+        assert!(output.status.success(), "{line}: {}", said(&output));
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// Waits until three voters are healthy.
+    fn until_whole(&self, is_admin: bool) {
+        wait_until("a leader and two followers", || {
+            let status = self.run(is_admin, "status");
+            status.status.success() && said(&status).matches("  follower").count() == 2
+        });
+    }
+
+    fn until_logged(&self, id: usize, text: &str) {
+        wait_until(text, || log_of(self.dir.path(), id - 1).contains(text));
+    }
+
+    /// `order` is that in which nodes return. Node 3 survives the loss of the quorum.
+    fn follow_the_runbooks(mut self, order: [usize; 3], [backup, recover, restore]: [&str; 3]) {
+        order.into_iter().for_each(|id| self.start(id));
+        self.until_whole(false);
+        self.must(false, "user add alice --admin");
+        self.must(true, "user allow default off");
+        self.must(true, "put key backed-up");
+        self.must(true, &self.localize(backup, 1));
+
+        // A lost password.
+        self.must(true, "user passwd alice");
+        self.must(false, "put key recovered --user alice");
+
+        // A node that lost its data.
+        self.lose(order[1]);
+        self.start(order[1]);
+        self.must(true, &format!("member replace {}", order[1]));
+        self.until_whole(true);
+
+        // Quorum loss.
+        let stale_read = format!("get key --stale --endpoint {}", self.address(3, 0));
+        wait_until("node 3 has the key", || self.run(true, &stale_read).stdout == b"recovered\n");
+        self.nodes[2] = None;
+        self.lose(1);
+        self.lose(2);
+        let recovered = kontiki().args(self.localize(recover, 3).split(' ')).output().unwrap();
+        assert!(recovered.status.success(), "{}", said(&recovered));
+        for id in order {
+            if id == 3 && order[2] == 3 {
+                self.until_logged(order[1], "waits for node 3");
+            }
+            self.start(id);
+        }
+        self.until_whole(true);
+        assert_eq!(self.must(true, "get key"), "recovered\n");
+
+        // A restore, for which the nodes are emptied one after the other.
+        for id in order {
+            self.lose(id);
+            self.start(id);
+        }
+        self.until_whole(false);
+        let has_users = restore.contains("--add-users");
+        if has_users {
+            self.must(false, "user add alice --admin");
+        }
+        self.must(has_users, &self.localize(restore, 1));
+        assert_eq!(self.must(true, "get key"), "backed-up\n");
+    }
+}
+
+/// The commands of `backup.md` and `recovery.md`.
+const COMMANDS: [&str; 3] = [
+    "backup /data/latest.backup",
+    "recover /var/lib/kontiki --in-place",
+    "restore /data/latest.backup",
+];
+
+fn between<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
+    text.split_once(start).unwrap().1.split_once(end).unwrap().0
+}
+
+#[test]
+fn the_runbooks_work_with_the_settings_of_the_guide() {
+    let file = between(GUIDE, "```toml\n", "```").to_owned();
+    Deployment::new(Settings::File(file)).follow_the_runbooks([3, 1, 2], COMMANDS);
+}
+
+#[test]
+fn the_runbooks_work_with_the_settings_of_the_debian_package() {
+    let paragraphs = DEBIAN.split("\n\n").filter(|it| !it.starts_with("# To join"));
+    let lines = paragraphs.flat_map(str::lines).filter(|it| *it != "#" && !it.starts_with("# "));
+    let file: Vec<_> = lines.map(|line| line.trim_start_matches('#')).collect();
+    Deployment::new(Settings::File(file.join("\n"))).follow_the_runbooks([2, 3, 1], COMMANDS);
+}
+
+#[test]
+fn the_runbooks_work_with_the_settings_of_the_kubernetes_manifests() {
+    let variables = NODES.split("name: KONTIKI_").skip(1).filter_map(|entry| {
+        let (name, rest) = entry.split_once([',', '\n'])?;
+        let value = rest.trim_start().strip_prefix("value: ")?.lines().next()?;
+        Some(format!("KONTIKI_{name}={}\n", value.trim_end_matches(" }").trim_matches('"')))
+    });
+    let jobs = [BACKUP_JOB, RECOVER_JOB, RESTORE_JOB];
+    let commands = jobs.map(|job| between(job, "args: [", "]").replace(", ", " "));
+    let deployment = Deployment::new(Settings::Variables(variables.collect()));
+    deployment.follow_the_runbooks([1, 2, 3], commands.each_ref().map(String::as_str));
+}
