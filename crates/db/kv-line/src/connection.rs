@@ -8,6 +8,7 @@
 
 use core::fmt::Display;
 use core::mem;
+use core::time::Duration;
 use std::io;
 use std::net::SocketAddr;
 
@@ -21,6 +22,7 @@ use listen::{Held, ReadHalf, Stream, TooMuch};
 use thiserror::Error;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
+use tokio::time::sleep;
 
 use super::access::{self, Failure, written};
 use super::lines::{Line, Lines};
@@ -357,7 +359,7 @@ impl Connection {
     /// Answers with a key's values.
     async fn tell(&mut self, key: &[u8], stored: Result<Bytes, Failure>) -> Result<(), Failure> {
         for value in values::of(&stored?) {
-            self.outlet.answer(&[key, b":", value]).await;
+            self.answer(&[key, b":", value]).await;
         }
         Ok(())
     }
@@ -365,7 +367,26 @@ impl Connection {
     /// Replies with an error for a line's request.
     async fn fail(&mut self, line: u64, why: Failure) {
         self.handle.admission().line_counters().errors += 1;
-        self.outlet.answer(&[error_line(line, &why).as_bytes()]).await;
+        self.answer(&[error_line(line, &why).as_bytes()]).await;
+    }
+
+    /// Queues a reply. While that waits for the client, it reads further requests: the client may
+    /// not begin to read before it has written all of them.
+    async fn answer(&mut self, parts: &[&[u8]]) {
+        let (mut delay, mut may_read) = (Some(limits::BACKLOG_DELAY), self.caller.who().is_some());
+        loop {
+            let Self { outlet, reader, lines, .. } = self;
+            may_read &= lines.input().len() < limits::BACKLOG_BYTES_MAX;
+            let has_read = tokio::select! {
+                biased;
+                () = outlet.answer(parts) => return,
+                has_read = read_ahead(reader, lines.input(), delay.take()), if may_read => has_read,
+            };
+            may_read = has_read && self.hold().is_ok();
+            if may_read {
+                self.outlet.extend_timeout();
+            }
+        }
     }
 
     /// Waits for input.
@@ -410,6 +431,25 @@ async fn read(reader: &mut ReadHalf, input: &mut BytesMut) -> io::Result<usize> 
     }
     input.reserve(limits::READ_BYTES);
     reader.read_buf(input).await
+}
+
+/// Reads [`limits::PIPELINE_BYTES_MIN`] after a delay. Returns false if the input ends or fails
+/// first, which the next ordinary read finds again.
+async fn read_ahead(reader: &mut ReadHalf, input: &mut BytesMut, delay: Option<Duration>) -> bool {
+    if let Some(delay) = delay {
+        sleep(delay).await;
+    }
+    let end = input.len() + limits::PIPELINE_BYTES_MIN;
+    if input.capacity() < end {
+        // Pending requests share the buffer, so growing it copies all of it.
+        input.reserve(limits::PIPELINE_BYTES_MIN.max(input.len() / 2));
+    }
+    while input.len() < end {
+        if !matches!(reader.read_buf(input).await, Ok(1..)) {
+            return false;
+        }
+    }
+    true
 }
 
 /// An error reply. It contains no colon, unlike a reply with a value.

@@ -23,6 +23,18 @@ pub(super) const UNSENT_BYTES_MAX: u32 = 128 << 10;
 /// further replies are dropped. Until then its requests wait.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Bytes of requests that are read while the reply queue is full, so that a client can write a whole
+/// pipeline before it reads.
+pub(super) const BACKLOG_BYTES_MAX: usize = 128 << 20;
+
+/// For how long a reply must wait before requests are read meanwhile. A client that reads while it
+/// writes then gets backpressure instead.
+pub(super) const BACKLOG_DELAY: Duration = Duration::from_millis(20);
+
+/// A client that sends this many bytes within [`STALL_TIMEOUT`] is still writing its pipeline, and
+/// is not stalled.
+pub(super) const PIPELINE_BYTES_MIN: usize = 16 << 10;
+
 /// The most requests of one client that run together.
 pub(super) const BATCH_REQUESTS_MAX: usize = 4_096;
 

@@ -34,8 +34,7 @@ impl Lines {
         self.bytes_max = bytes_max;
     }
 
-    /// The input buffer. Once [`Self::take`] returns `None`, it holds at most one line plus the
-    /// input that was added last.
+    /// The input buffer. Once [`Self::take`] returns `None`, it holds at most one line.
     pub(super) const fn input(&mut self) -> &mut BytesMut {
         &mut self.input
     }

@@ -2,8 +2,9 @@
 //!
 //! Replies that the client does not read at once wait in a [`Queue`], and are sent whenever the
 //! connection waits for something else. When the queue is full the connection applies backpressure,
-//! so a slow reader loses nothing. A client whose socket takes nothing for [`STALL_TIMEOUT`] counts as not
-//! reading: its requests keep running, and their replies are dropped until it reads again.
+//! so a slow reader loses nothing. A client whose socket takes nothing for [`STALL_TIMEOUT`], and
+//! that is not writing a long pipeline, counts as not reading: its requests keep running, and their
+//! replies are dropped until it reads again.
 
 use core::future::{Future, poll_fn};
 use core::pin::{Pin, pin};
@@ -35,7 +36,7 @@ pub(super) struct Outlet {
 struct Pipe {
     writer: WriteHalf,
     queue: Queue,
-    /// The time since which the client has read none of its pending replies.
+    /// The time since which the queue is full, and the client has read nothing.
     stuck_since: Option<Instant>,
     /// Sending has failed. Requests already received still run, and the read side reports how the
     /// connection ended.
@@ -58,10 +59,7 @@ impl Pipe {
                 self.is_broken = true;
                 self.queue = Queue::default();
             }
-            Poll::Pending => {
-                self.stuck_since.get_or_insert_with(Instant::now);
-                return Poll::Pending;
-            }
+            Poll::Pending => return Poll::Pending,
         }
         Poll::Ready(true)
     }
@@ -111,12 +109,17 @@ impl Outlet {
         }
     }
 
+    /// Restarts the [`STALL_TIMEOUT`].
+    pub(super) const fn extend_timeout(&mut self) {
+        self.pipe.stuck_since = None;
+    }
+
     /// Waits for room in the queue. Returns false if the client stalls or the frontend stops first.
     async fn make_room(&mut self, bytes: usize) -> bool {
         let Self { pipe, stopping, .. } = self;
         while !pipe.queue.has_room(bytes) {
-            let stuck = pipe.stuck_since.map(|since| since.elapsed());
-            let time_left = STALL_TIMEOUT.saturating_sub(stuck.unwrap_or_default());
+            let stuck = pipe.stuck_since.get_or_insert_with(Instant::now).elapsed();
+            let time_left = STALL_TIMEOUT.saturating_sub(stuck);
             let sending = poll_fn(|context| match pipe.poll_send(context) {
                 Poll::Pending if time_left == Duration::ZERO => Poll::Ready(false),
                 sending => sending,

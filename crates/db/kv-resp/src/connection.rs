@@ -6,10 +6,11 @@
 //! it. A few reads between writes join their batch ([`batch`]), since separate segments would cost
 //! a commit each. So do all reads of keys that this node does not have.
 //!
-//! An idle connection holds no input buffer. A client that does not read its replies gets
-//! backpressure.
+//! An idle connection holds no input buffer. While a client does not read its replies, its further
+//! requests wait in a [`backlog`].
 
 mod auth;
+mod backlog;
 mod batch;
 mod blocking;
 mod database;
@@ -116,6 +117,7 @@ pub(super) struct Connection {
     protocol: Protocol,
     decoder: Decoder,
     input: BytesMut,
+    backlog: backlog::Backlog,
     /// The bytes of input that are answered.
     done: usize,
     /// The bytes of input whose keys are qualified, if a database other than 0 is selected.
@@ -166,6 +168,7 @@ impl Connection {
             protocol: Protocol::default(),
             decoder: Decoder::new(limits::REQUEST),
             input: BytesMut::new(),
+            backlog: backlog::Backlog::default(),
             done: 0,
             qualified: 0,
             prefetched: 0,

@@ -21,9 +21,17 @@ pub(super) const UNAUTHENTICATED_READ_BYTES: usize = 1 << 10;
 /// is full, so a client cannot make the server allocate what it never sends.
 pub(super) const READ_AHEAD_BYTES_MAX: usize = 1 << 20;
 
-/// Bytes of replies that are buffered, a single large one excepted. A client that does not read
-/// its replies gets backpressure, so this bounds its memory.
+/// Bytes of replies that are buffered, a single large one excepted. No further request runs until
+/// the client has read them.
 pub(super) const OUTPUT_BYTES_MAX: usize = 256 << 10;
+
+/// Bytes of requests that are buffered while a client does not read its replies. Beyond this, or
+/// beyond its memory quota, its connection is closed.
+pub(super) const BACKLOG_BYTES_MAX: usize = 512 << 20;
+
+/// For how long a socket must take no reply before requests are buffered. A client that reads while
+/// it writes then gets backpressure instead.
+pub(super) const BACKLOG_DELAY: Duration = Duration::from_millis(20);
 
 /// Memory of an output buffer that an idle connection keeps.
 pub(super) const OUTPUT_BYTES_KEPT: usize = 2 << 10;

@@ -3,7 +3,7 @@
 use core::future::{Future as _, poll_fn};
 use core::pin::{Pin, pin};
 use core::sync::atomic::Ordering;
-use core::task::{Poll, ready};
+use core::task::{Context, Poll, ready};
 use std::io;
 use std::time::Instant;
 
@@ -12,8 +12,10 @@ use kv_node::accounts::UNAUTHENTICATED_REQUEST_BYTES_MAX;
 use listen::TooMuch;
 use resp::Encoder;
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
+use tokio::time::{Sleep, sleep};
 
 use super::Connection;
+use super::backlog::Backlog;
 use super::observe::Marks;
 use crate::limits;
 
@@ -33,24 +35,8 @@ impl Connection {
             Encoder::new(&mut self.output, self.protocol).error(&format!("ERR {error}"));
         }
         let bytes = self.output.len();
-        while !self.output.is_empty() {
-            let Self { stream, output, client, .. } = &mut *self;
-            let sent = poll_fn(|context| {
-                let written = Pin::new(&mut *stream).poll_write(context, output);
-                if written.is_pending() && client.poll_stopped(context.waker()).is_ready() {
-                    return Poll::Ready(Ok(0));
-                }
-                written
-            })
-            .await?;
-            if sent == 0 {
-                return Err(io::ErrorKind::WriteZero.into());
-            }
-            self.output.advance(sent);
-        }
-        if self.stream.is_encrypted() {
-            self.flush_encrypted().await?;
-        }
+        let mut stall = None;
+        poll_fn(|context| self.poll_send(context, &mut stall)).await?;
         self.frontend.stats.thread(self.thread).bytes_out.add(bytes as u64);
         if self.output.capacity() > limits::OUTPUT_BYTES_KEPT {
             self.output = BytesMut::new();
@@ -60,22 +46,64 @@ impl Connection {
         refused.map_err(io::Error::other)
     }
 
-    /// Charges the buffered bytes to the client's quota.
+    /// Charges the backlog and these buffered bytes to the client's quota.
     fn hold(&mut self, bytes: usize) -> Result<(), TooMuch> {
-        self.held.as_mut().map_or(Ok(()), |held| held.set(bytes))
+        self.held.as_mut().map_or(Ok(()), |held| held.set(self.backlog.bytes() + bytes))
     }
 
-    /// Flushes the data that the TLS layer still buffers.
-    async fn flush_encrypted(&mut self) -> io::Result<()> {
-        let Self { stream, client, .. } = &mut *self;
-        poll_fn(|context| {
-            let flushed = Pin::new(&mut *stream).poll_flush(context);
-            if flushed.is_pending() && client.poll_stopped(context.waker()).is_ready() {
-                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+    /// Writes the output. `stall` is the timer that runs while the socket takes nothing.
+    #[inline]
+    fn poll_send(
+        &mut self,
+        context: &mut Context<'_>,
+        stall: &mut Option<Pin<Box<Sleep>>>,
+    ) -> Poll<io::Result<()>> {
+        while !self.output.is_empty() {
+            match Pin::new(&mut self.stream).poll_write(context, &self.output)? {
+                Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                Poll::Ready(sent) => self.output.advance(sent),
+                Poll::Pending => return self.poll_stalled(context, stall).map(Err),
             }
-            flushed
-        })
-        .await
+            *stall = None;
+        }
+        if self.stream.is_encrypted()
+            && Pin::new(&mut self.stream).poll_flush(context)?.is_pending()
+        {
+            return self.poll_stalled(context, stall).map(Err);
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Reads requests into the backlog while the socket is full. Ready if the connection must close.
+    #[cold]
+    fn poll_stalled(
+        &mut self,
+        context: &mut Context<'_>,
+        stall: &mut Option<Pin<Box<Sleep>>>,
+    ) -> Poll<io::Error> {
+        if self.client.poll_stopped(context.waker()).is_ready() {
+            return Poll::Ready(io::ErrorKind::WriteZero.into());
+        }
+        if self.auth.user().is_none() {
+            return Poll::Pending;
+        }
+        let timer = stall.get_or_insert_with(|| Box::pin(sleep(limits::BACKLOG_DELAY)));
+        ready!(timer.as_mut().poll(context));
+        let reason = loop {
+            ready!(self.backlog.poll_read(context, &mut self.stream));
+            if self.backlog.bytes() > limits::BACKLOG_BYTES_MAX {
+                break format!("more than {} MiB are waiting", limits::BACKLOG_BYTES_MAX >> 20);
+            }
+            if let Err(error) = self.hold(self.input.len() - self.done + self.output.len()) {
+                break error.to_string();
+            }
+        };
+        // An error reply would not be read, and could fall into the middle of another.
+        let peer = self.client.peer;
+        tracing::warn!(
+            "closing Redis client {peer}, which sends requests but reads no replies: {reason}"
+        );
+        Poll::Ready(io::Error::other(reason))
     }
 
     /// Waits for input; 0 at its end. It also returns, with 1, if the client gets a mailbox.
@@ -89,7 +117,7 @@ impl Connection {
         if self.client.is_stopped() {
             return Ok(0);
         }
-        if self.input.is_empty() {
+        if self.input.is_empty() && self.backlog.is_idle() {
             // An idle connection needs no buffer, and allocating one is cheap.
             self.input = BytesMut::new();
             self.decoder.shrink();
@@ -113,6 +141,10 @@ impl Connection {
             let error = "NOAUTH Authentication required before a request this large.";
             return self.hang_up(error).await;
         };
+        if !self.backlog.is_idle() {
+            let bytes = self.backlog.take(&mut self.input);
+            return self.note_input(bytes).await;
+        }
         self.input.reserve(ahead);
         let room = self.input.capacity() - self.input.len();
         let Self { stream, input, client, .. } = &mut *self;
@@ -130,6 +162,11 @@ impl Connection {
         } else {
             bytes.clamp(limits::READ_BYTES, self.read_bytes)
         };
+        self.note_input(bytes).await
+    }
+
+    /// Accounts for bytes that were added to the input, and returns their number.
+    async fn note_input(&mut self, bytes: usize) -> io::Result<usize> {
         self.arrived = Instant::now();
         self.auth.arrived();
         let heard = self.arrived.duration_since(self.client.since).as_millis();
@@ -153,7 +190,7 @@ impl Connection {
 
     /// Discards the input, sends a last error, and reports the end of input.
     async fn hang_up(&mut self, error: &str) -> io::Result<usize> {
-        self.input = BytesMut::new();
+        (self.input, self.backlog) = (BytesMut::new(), Backlog::default());
         // The caller may be cancelled during the flush, and must not continue reading.
         self.client.stop();
         Encoder::new(&mut self.output, self.protocol).error(error);

@@ -21,6 +21,7 @@ mod leases;
 mod line;
 mod listings;
 mod locks;
+mod long_pipelines;
 mod lossy;
 mod members;
 mod once;

@@ -1,8 +1,7 @@
 //! The RESP frontend against raw sockets: ordering, split requests, malformed input, limits, slow
 //! and many clients.
 
-use std::io::{ErrorKind, Write as _};
-use std::time::Duration;
+use std::io::Write as _;
 
 use bytes::BytesMut;
 use kv::resp_server::Options;
@@ -126,27 +125,18 @@ async fn a_client_too_many_is_told_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_does_not_read_replies_is_not_read_from() {
+async fn who_does_not_read_replies_gets_no_further_ones() {
     let frontends = Frontends::open().await;
     let mut slow = frontends.connect();
     let value = "v".repeat(1 << 20);
     assert_eq!(show(&slow.call(&["SET", "big", &value])), "+OK");
-    slow.stream.set_write_timeout(Some(Duration::from_millis(500))).unwrap();
-    // Requests terabytes and reads nothing: the server must apply backpressure long before all
-    // requests are sent.
+    slow.stream.set_write_timeout(Some(testkit::DEADLINE)).unwrap();
+    // Requests a terabyte and reads nothing: the server buffers the requests, and does not run them.
     let mut requests = BytesMut::new();
-    for _ in 0..10_000 {
-        encode_request(&mut requests, &["GET", "big"]);
-    }
-    let mut sent = 0;
-    let refused = loop {
-        match slow.stream.write(&requests) {
-            Ok(count) => sent += count,
-            Err(error) => break error,
-        }
-        assert!(sent < 1 << 30, "the server takes requests without end");
-    };
-    assert!(matches!(refused.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut), "{refused}");
+    encode_request(&mut requests, &["GET", "big"]);
+    slow.send(&requests.repeat(100));
+    slow.send(b"DEL big\r\n");
+    slow.send(&requests.repeat(1_000_000));
     // Other clients are served meanwhile, and the slow one can be killed.
     let mut other = frontends.connect();
     assert_eq!(show(&other.call(&["STRLEN", "big"])), ":1048576");

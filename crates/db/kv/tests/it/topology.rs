@@ -11,7 +11,7 @@
 mod checker;
 mod collections;
 mod commands;
-mod deployment;
+pub(crate) mod deployment;
 mod dumps;
 mod expect;
 mod generator;

@@ -27,7 +27,7 @@ use crate::cluster::{TestCluster, n, within};
 use crate::shards::{change, group};
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Shape {
+pub(crate) enum Shape {
     OneNode,
     ThreeNodes,
     /// On three nodes. Node 1 has no replica of group 3, so its requests for it cross the network.
@@ -35,30 +35,30 @@ pub(super) enum Shape {
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Transport {
+pub(crate) enum Transport {
     Plain,
     /// Between clients and nodes, and between nodes.
     Tls,
 }
 
-pub(super) struct Frontends {
-    pub(super) resp: RespServer,
-    pub(super) line: LineServer,
+pub(crate) struct Frontends {
+    pub(crate) resp: RespServer,
+    pub(crate) line: LineServer,
     pub(super) grpc: Channel,
 }
 
-pub(super) struct Deployment {
+pub(crate) struct Deployment {
     pub(super) shape: Shape,
-    pub(super) frontends: Vec<Frontends>,
+    pub(crate) frontends: Vec<Frontends>,
     /// The clients' TLS configuration.
-    pub(super) tls: Option<Tls>,
+    pub(crate) tls: Option<Tls>,
     _grpc_servers: JoinSet<()>,
     pub(super) cluster: TestCluster,
     _certificates: TempDir,
 }
 
 impl Deployment {
-    pub(super) async fn start(shape: Shape, transport: Transport) -> Self {
+    pub(crate) async fn start(shape: Shape, transport: Transport) -> Self {
         let size = if shape == Shape::OneNode { 1 } else { 3 };
         let (mut cluster, certificates) = (TestCluster::new(size), issue_certificates());
         let open = |name: &str| {
@@ -138,15 +138,14 @@ async fn channel(address: SocketAddr, tls: Option<&Tls>) -> Channel {
 trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
-/// A client of RESP or of the line protocol. It reads while it writes, so that a long pipeline
-/// does not deadlock on backpressure.
-pub(super) struct Connection {
+/// A client of RESP or of the line protocol. It reads while it writes, unless stated otherwise.
+pub(crate) struct Connection {
     reader: ReadHalf<Box<dyn Socket>>,
     writer: WriteHalf<Box<dyn Socket>>,
 }
 
 impl Connection {
-    pub(super) async fn open(address: SocketAddr, tls: Option<&Tls>) -> Self {
+    pub(crate) async fn open(address: SocketAddr, tls: Option<&Tls>) -> Self {
         let stream = TcpStream::connect(address).await.unwrap();
         stream.set_nodelay(true).unwrap();
         let socket: Box<dyn Socket> = match tls {
@@ -180,13 +179,25 @@ impl Connection {
     }
 
     /// Sends lines, and an empty one to confirm them. Returns the lines before its error.
-    pub(super) async fn lines(&mut self, lines: &[Bytes]) -> Vec<Bytes> {
+    pub(crate) async fn lines(&mut self, lines: &[Bytes]) -> Vec<Bytes> {
         let bytes = [&lines.join(&b'\n')[..], b"\n\n"].concat();
         let last = format!("ERR line {}, it is empty\n", lines.len() + 1);
         let is_complete = |input: &mut BytesMut| input.ends_with(last.as_bytes());
         let output = self.exchange(&bytes, is_complete).await.freeze();
         let replies = output[..output.len() - last.len()].split_inclusive(|byte| *byte == b'\n');
         replies.map(|it| output.slice_ref(&it[..it.len() - 1])).collect()
+    }
+
+    /// Sends bytes and the end of the input, and only then reads everything.
+    pub(crate) async fn write_then_read(mut self, output: &[u8]) -> Vec<u8> {
+        let mut input = Vec::new();
+        let exchange = async {
+            self.writer.write_all(output).await.unwrap();
+            self.writer.shutdown().await.unwrap();
+            self.reader.read_to_end(&mut input).await.unwrap();
+        };
+        within("the replies", exchange).await;
+        input
     }
 
     async fn exchange(

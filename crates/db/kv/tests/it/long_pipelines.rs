@@ -1,0 +1,76 @@
+//! Clients that write a whole pipeline before they read, as redis-py and Jedis do.
+
+use std::io::{ErrorKind, Write as _};
+
+use bytes::BytesMut;
+use kv::resp_server::Options;
+use resp::{Value, encode_request};
+
+use crate::cluster::{TestCluster, n};
+use crate::frontends::Client;
+use crate::topology::deployment::{Connection, Deployment, Shape, Transport};
+use crate::topology::listen;
+
+/// Requests and replies each have 24 MB, far more than the sockets' buffers hold.
+const ROUNDS: usize = 800;
+const BYTES: usize = 30_000;
+
+async fn assert_answered(transport: Transport) {
+    let deployment = Deployment::start(Shape::OneNode, transport).await;
+    let (frontends, tls) = (&deployment.frontends[0], deployment.tls.as_ref());
+    let text = |nth: usize| format!("{nth:04}").repeat(BYTES / 4);
+
+    let mut requests = BytesMut::new();
+    let mut replies = String::new();
+    for nth in 0..ROUNDS {
+        encode_request(&mut requests, &["ECHO", &text(nth)]);
+        replies.extend([format!("${BYTES}\r\n"), text(nth), "\r\n".to_owned()]);
+        if nth % 100 == 0 {
+            encode_request(&mut requests, &["INCR", "n"]);
+            replies.extend([format!(":{}\r\n", nth / 100 + 1)]);
+        }
+    }
+    let client = Connection::open(frontends.resp.local_addr(), tls).await;
+    assert!(client.write_then_read(&requests).await == replies.as_bytes());
+
+    // The line protocol repeats the key in its reply, and queues 500 replies.
+    let key = text(0);
+    let mut client = Connection::open(frontends.line.local_addr(), tls).await;
+    assert!(client.lines(&[format!("Put:{key}:v").into()]).await.is_empty());
+    let found = client.write_then_read(format!("Get:{key}\n").repeat(2 * ROUNDS).as_bytes()).await;
+    assert!(found == format!("{key}:v\n").repeat(2 * ROUNDS).as_bytes(), "{}", found.len());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pipeline_that_is_written_before_any_reply_is_read_is_answered() {
+    assert_answered(Transport::Plain).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_encrypted_one_is_answered_too() {
+    assert_answered(Transport::Tls).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_never_reads_is_closed_at_its_memory_quota() {
+    const QUOTA: usize = 8 << 20;
+    let mut cluster = TestCluster::new(1);
+    cluster.tune = |config| config.client_allowance.memory = Some(QUOTA as u64);
+    cluster.start(n(1)).await;
+    cluster.leader().await;
+    let server = listen(cluster.handle(n(1)), Options::default());
+    let mut client = Client::connect(server.local_addr());
+    client.stream.set_write_timeout(Some(testkit::DEADLINE)).unwrap();
+    let mut request = BytesMut::new();
+    encode_request(&mut request, &["ECHO", &"x".repeat(BYTES)]);
+    let mut results = (0..(256 << 20) / BYTES).map(|_| client.stream.write_all(&request));
+    let (sent, error) = (results.by_ref().enumerate())
+        .find_map(|(sent, result)| Some((sent, result.err()?)))
+        .expect("the server takes requests without end");
+    assert!(matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe), "{error}");
+    assert!(sent * BYTES > QUOTA / 2, "{sent}");
+    // Its memory is free again.
+    let text = "x".repeat(QUOTA / 4);
+    let reply = Client::connect(server.local_addr()).call(&["ECHO", &text]);
+    assert!(reply == Value::Bulk(text.into()));
+}
