@@ -11,6 +11,7 @@ mod diagnostics;
 mod help;
 mod info;
 pub(super) mod migrations;
+mod persistence;
 mod pubsub;
 mod scripts;
 mod server;
@@ -34,6 +35,7 @@ const ALL: &[Handlers] = &[
     diagnostics::HANDLERS,
     help::HANDLERS,
     info::HANDLERS,
+    persistence::HANDLERS,
     pubsub::HANDLERS,
     scripts::HANDLERS,
     server::HANDLERS,

@@ -65,6 +65,7 @@ const OBJECT: &[Spec] = &[
 
 const MEMORY: &[Spec] = &[
     call!("memory|usage").docs("server", "4.0.0", "An estimate of the memory that a key takes."),
+    Spec::local("memory|stats", 2).docs("server", "4.0.0", "The memory of this node."),
     Spec::local("memory|help", 2).docs("server", "4.0.0", "The subcommands."),
 ];
 

@@ -33,6 +33,8 @@ const SLOWLOG: &[Spec] = &[
     Spec::local("slowlog|help", 2).docs("server", "6.2.0", "The subcommands."),
 ];
 
+const ALREADY_SAVED: &str = "Does nothing: every acknowledged write is on disk.";
+
 const LATENCY: &[Spec] = &[
     Spec::local("latency|latest", 2).flags(OPERATOR).docs(
         "server",
@@ -69,6 +71,19 @@ pub(crate) const SPECS: &[Spec] =
             "generic",
             "3.0.0",
             "How many other nodes have every acknowledged write.",
+        ),
+        Spec::local("waitaof", 4).only_flags(Flags::NOSCRIPT).docs(
+            "generic",
+            "7.2.0",
+            "How many nodes have every acknowledged write on disk.",
+        ),
+        Spec::local("save", 1).only_flags(OPERATOR).docs("server", "1.0.0", ALREADY_SAVED),
+        Spec::local("bgsave", -1).only_flags(OPERATOR).docs("server", "1.0.0", ALREADY_SAVED),
+        Spec::local("bgrewriteaof", 1).only_flags(OPERATOR).docs("server", "1.0.0", ALREADY_SAVED),
+        Spec::local("lastsave", 1).flags(Flags::FAST).docs(
+            "server",
+            "1.0.0",
+            "The current time: every acknowledged write is on disk.",
         ),
         Spec::local("readonly", 1).flags(Flags::FAST).docs(
             "cluster",

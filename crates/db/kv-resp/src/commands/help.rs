@@ -40,7 +40,12 @@ fn memory_help(
     _request: &Request<'_>,
     out: &mut Encoder<'_>,
 ) -> Result<Flow, CommandError> {
-    let lines = ["USAGE <key> [SAMPLES <count>]", "    Estimate the memory of a key."];
+    let lines = [
+        "USAGE <key> [SAMPLES <count>]",
+        "    Estimate the memory of a key.",
+        "STATS",
+        "    Return the memory of this node.",
+    ];
     write_help(out, "MEMORY", &lines);
     Ok(Flow::Continue)
 }

@@ -97,6 +97,7 @@ fn write_section(name: &str, session: &Session<'_>, status: &NodeStatus, text: &
             text.section("Persistence");
             text.line("loading", 0);
             text.line("async_loading", 0);
+            text.line("rdb_bgsave_in_progress", 0);
             if let Some(saved) = &status.disk.saved {
                 text.line("rdb_last_save_time", saved.at_seconds);
                 text.line("rdb_last_bgsave_time_sec", saved.took_seconds);

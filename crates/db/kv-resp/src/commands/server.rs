@@ -26,15 +26,23 @@ fn time(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>
 /// less one. It never waits, because a write is acknowledged only after that replication.
 fn wait(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     integer(&request[1])?;
-    let timeout = integer(&request[2])
+    out.count(followers_in_quorum(session, &request[2])?);
+    Ok(Flow::Continue)
+}
+
+/// Checks the timeout of `WAIT` or `WAITAOF`, and returns the number of replicas in their replies.
+pub(super) fn followers_in_quorum(
+    session: &Session<'_>,
+    timeout: &[u8],
+) -> Result<usize, CommandError> {
+    let timeout = integer(timeout)
         .map_err(|_| CommandError::fixed("ERR timeout is not an integer or out of range"))?;
     if timeout < 0 {
         return Err(CommandError::fixed("ERR timeout is negative"));
     }
     let status = session.frontend.handle.monitor().status();
     let voters = status.members.iter().filter(|member| member.voter).count();
-    out.count(voters / 2);
-    Ok(Flow::Continue)
+    Ok(voters / 2)
 }
 
 /// Enables bounded-staleness reads on this connection, which this node answers locally.

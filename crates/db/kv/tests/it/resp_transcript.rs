@@ -310,6 +310,15 @@ async fn connections_and_operators() {
         COMMAND GETKEYS PING => -ERR The command has no key arguments
         COMMAND INFO nosuch => *1 _
         WAIT 0 0 => :0
+        WAITAOF 1 0 0 => *2 :1 :0
+        WAITAOF 2 0 0 => -ERR value is out of range, value must between 0 and 1
+        WAITAOF 1 -1 0 => -ERR value is out of range, must be positive
+        WAITAOF 1 0 -1 => -ERR timeout is negative
+        SAVE => +OK
+        BGSAVE => +Background saving started
+        BGSAVE SCHEDULE => +Background saving started
+        BGSAVE NOW => -ERR syntax error
+        BGREWRITEAOF => +Background append only file rewriting started
         CONFIG SET slowlog-log-slower-than -1 => +OK
         SLOWLOG RESET => +OK
         SLOWLOG GET => *0

@@ -1,0 +1,82 @@
+//! Redis's commands about persistence and memory, which scripts and health checks call.
+//!
+//! A write is on the disks of a majority before it is acknowledged, so none of them has anything to
+//! do or to wait for.
+
+use kv_commands::arguments::{integer, is};
+use kv_node::process::Memory;
+use resp::{Encoder, Request};
+
+use super::server::followers_in_quorum;
+use crate::error::CommandError;
+use crate::session::{Flow, Handlers, Session};
+
+type Done = Result<Flow, CommandError>;
+
+/// The leader counts as the local server.
+fn waitaof(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    if !matches!(integer(&request[1])?, 0 | 1) {
+        return Err(CommandError::fixed("ERR value is out of range, value must between 0 and 1"));
+    }
+    if !matches!(integer(&request[2]), Ok(0..)) {
+        return Err(CommandError::fixed("ERR value is out of range, must be positive"));
+    }
+    let followers = followers_in_quorum(session, &request[3])?;
+    out.array(2);
+    out.count(1);
+    out.count(followers);
+    Ok(Flow::Continue)
+}
+
+fn save(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    out.ok();
+    Ok(Flow::Continue)
+}
+
+fn bgsave(_session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    if request.len() > 2 || request.get(1).is_some_and(|word| !is(word, "SCHEDULE")) {
+        return Err(CommandError::SYNTAX);
+    }
+    out.simple("Background saving started");
+    Ok(Flow::Continue)
+}
+
+fn bgrewriteaof(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    out.simple("Background append only file rewriting started");
+    Ok(Flow::Continue)
+}
+
+/// The current time, so a script that polls it after `BGSAVE` continues within a second.
+fn lastsave(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    out.integer(session.frontend.handle.database().time_of_day().as_secs().cast_signed());
+    Ok(Flow::Continue)
+}
+
+/// The fields of Redis's reply that have a meaning here, with the numbers of `INFO`.
+fn memory_stats(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    let data = session.frontend.handle.monitor().status().data;
+    let (now, peak) = Memory::read().map_or((0, 0), |it| (it.now, it.peak));
+    let fields = [
+        ("peak.allocated", peak),
+        ("total.allocated", now),
+        ("overhead.total", now.saturating_sub(data.memory_bytes)),
+        ("keys.count", data.keys),
+        ("keys.bytes-per-key", data.memory_bytes.checked_div(data.keys).unwrap_or(0)),
+        ("dataset.bytes", data.memory_bytes),
+    ];
+    out.map(fields.len());
+    for (name, value) in fields {
+        out.bulk(name.as_bytes());
+        out.integer(value.cast_signed());
+    }
+    Ok(Flow::Continue)
+}
+
+pub(super) const HANDLERS: Handlers = &[
+    ("waitaof", waitaof),
+    ("save", save),
+    ("bgsave", bgsave),
+    ("bgrewriteaof", bgrewriteaof),
+    ("lastsave", lastsave),
+    ("memory|stats", memory_stats),
+];
