@@ -268,6 +268,10 @@ impl Table for Records {
         self.by_key.values().filter(|it| !it.0.kind.is_hidden()).count() as u64
     }
 
+    fn records(&self) -> u64 {
+        self.by_key.len() as u64
+    }
+
     fn answers(&self) -> (u64, u64) {
         let records = self.by_key.iter();
         let answers = records.filter(|(_, (meta, _))| meta.kind == Kind::Answer);

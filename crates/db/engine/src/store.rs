@@ -481,6 +481,10 @@ impl Table for Store {
         self.keys - self.answers.count - self.answers.pages
     }
 
+    fn records(&self) -> u64 {
+        self.keys + self.recent_replies.count()
+    }
+
     fn answers(&self) -> (u64, u64) {
         (
             self.answers.count + self.recent_replies.count(),

@@ -140,7 +140,7 @@ impl<T: Table> Execution<'_, T> {
     pub(crate) fn remove_record(&mut self, key: T::Key<'_>) -> Result<bool, T::Error> {
         let removed = self.table.remove(key)?;
         if let (Some(version), Some(versions)) = (removed, &mut *self.versions) {
-            versions.removed(T::slot(key), version);
+            versions.removed(T::bytes(key), T::slot(key), version);
         }
         Ok(removed.is_some())
     }
@@ -184,6 +184,10 @@ impl<T: Table> Records for Execution<'_, T> {
 
     fn id_salt(&self, key: &[u8]) -> u64 {
         self.next_version(self.table.key(key), None) ^ self.table.id_salt()
+    }
+
+    fn floor_if_missing_since(&self, key: &[u8], since: u64) -> Option<u64> {
+        self.versions.as_ref().map_or(Some(0), |it| it.floor_if_missing_since(key, since))
     }
 
     fn allowance(&self) -> usize {

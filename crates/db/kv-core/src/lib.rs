@@ -85,6 +85,7 @@ pub mod types;
 pub mod value;
 mod versions;
 pub mod view;
+mod watch;
 mod wire;
 
 pub use batch::{Batch, begin_payload, decode_replies, encode_replies};

@@ -70,7 +70,21 @@ pub const WORKING_BYTES_MAX: usize = 256 << 20;
 /// The longest idempotency key.
 pub const REQUEST_NAME_BYTES_MAX: usize = 256;
 
-/// The most saved replies of idempotent requests, and their bytes. Further requests are refused.
+/// A group remembers a removed key, for `WATCH`, until it has removed at least this many others or
+/// this many milliseconds have passed.
+#[doc(hidden)]
+pub const REMOVALS_KEPT_MIN: usize = 1 << 15;
+/// See [`REMOVALS_KEPT_MIN`].
+#[doc(hidden)]
+pub const REMOVALS_KEPT_MS: u64 = 300_000;
+
+/// The most records, hidden ones included, of a group whose keys are remembered one by one when it
+/// is cleared. Clearing a larger one counts as removing every key that is watched.
+#[doc(hidden)]
+pub const CLEARED_RECORDS_NOTED_MAX: usize = 4_096;
+
+/// Below feature level 11, the most saved replies of idempotent requests, and their bytes. Further
+/// requests are refused.
 pub const ANSWERS_MAX: u64 = 1 << 20;
 /// See [`ANSWERS_MAX`].
 pub const ANSWERS_BYTES_MAX: u64 = 256 << 20;

@@ -63,6 +63,8 @@ const STATE_WITH_SLOTS: u8 = 5;
 const STATE_AMID_OTHERS: u8 = 6;
 /// Version 6 followed by the slot locks, while a transaction holds any.
 const STATE_WITH_SLOT_LOCKS: u8 = 7;
+/// Added to any version if the key versions include the recent removals.
+const STATE_WITH_REMOVALS: u8 = 128;
 
 /// The state machine's own state. All else is in the table.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -98,7 +100,8 @@ impl StateMachine {
     ///
     /// From version 2 on the system records follow, and from 3 on the locks. Version 4 adds the
     /// restore in progress, version 5 the group's slot state, version 6 that and the state of
-    /// cluster-wide operations, and version 7 also the slot locks.
+    /// cluster-wide operations, and version 7 also the slot locks. 128 is added to the version if
+    /// the key versions end with the recent removals.
     pub fn encode(&self, buf: &mut BytesMut) {
         let has_locks = self.is_restoring() || self.shards.is_some() || !self.locks.is_unused();
         let has_system = has_locks || !self.system.is_untouched();
@@ -106,7 +109,7 @@ impl StateMachine {
         let locking = shards.filter(|shards| shards.has_slot_locks());
         let is_amid_others = locking.is_some()
             || shards.is_some_and(|shards| self.is_restoring() || shards.has_barrier());
-        buf.put_u8(if locking.is_some() {
+        let version = if locking.is_some() {
             STATE_WITH_SLOT_LOCKS
         } else if is_amid_others {
             STATE_AMID_OTHERS
@@ -120,7 +123,9 @@ impl StateMachine {
             STATE_WITH_SYSTEM
         } else {
             STATE_VERSION
-        });
+        };
+        let has_removals = self.versions.as_ref().is_some_and(Versions::has_removals);
+        buf.put_u8(version | if has_removals { STATE_WITH_REMOVALS } else { 0 });
         put_number(buf, self.time.now_ms());
         buf.put_i64_le(self.time.calendar_ahead_ms());
         buf.put_u8(u8::from(self.versions.is_some()));
@@ -157,16 +162,17 @@ impl StateMachine {
     ///
     /// When the bytes are not exactly that.
     pub fn decode(mut input: &[u8]) -> Result<Self, DecodeError> {
-        let version = take_u8(&mut input, "the state")?;
+        let first = take_u8(&mut input, "the state")?;
+        let version = first & !STATE_WITH_REMOVALS;
         if !matches!(version, STATE_VERSION..=STATE_WITH_SLOT_LOCKS) {
-            let (what, value) = ("version of the state", u64::from(version));
+            let (what, value) = ("version of the state", u64::from(first));
             return Err(DecodeError::Unknown { what, value });
         }
         let now_ms = take_number(&mut input, "a time")?;
         let time = ClusterTime::new(now_ms, take_i64(&mut input, "a calendar")?);
         let versions = match take_u8(&mut input, "a flag")? {
             0 => None,
-            _ => Some(Versions::decode(&mut input)?),
+            _ => Some(Versions::decode(&mut input, first != version)?),
         };
         let (mut system, mut locks) = (SystemRecords::default(), Locks::default());
         if version >= STATE_WITH_SYSTEM {
@@ -266,6 +272,9 @@ impl StateMachine {
         if header.rules >= Rules::Versions && self.versions.is_none() {
             let peak = table.version_max().map_err(ApplyError::Table)?;
             self.versions = Some(Versions::since(peak));
+        }
+        if let Some(versions) = &mut self.versions {
+            versions.begin_entry(self.time.now_ms(), header.rules >= Rules::RecentRemovals);
         }
         Ok(commands)
     }

@@ -84,6 +84,10 @@ impl Table for MapTable {
         self.0.values().filter(|it| !it.0.kind.is_hidden()).count() as u64
     }
 
+    fn records(&self) -> u64 {
+        self.0.len() as u64
+    }
+
     fn answers(&self) -> (u64, u64) {
         let records = self.0.iter();
         let answers = records.filter(|(_, (meta, _))| meta.kind == Kind::Answer);

@@ -3,7 +3,7 @@
 //! The client gives each request an idempotency key. The reply is saved under that key in the hash
 //! slot of the request's first key, so that it migrates with the data, and a retry gets the saved
 //! reply. Saved replies are ordinary table records of [`crate::Kind::Answer`], so they are included
-//! in checkpoints and snapshots, and expire by cluster time.
+//! in checkpoints and snapshots, leave memory like other records, and expire by cluster time.
 //!
 //! There are two kinds of idempotency key:
 //!

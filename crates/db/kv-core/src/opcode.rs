@@ -160,6 +160,13 @@ pub trait Records {
         0
     }
 
+    /// The version floor of a missing key's slot, unless the key may have been removed with a
+    /// version above `since`. Internal.
+    #[doc(hidden)]
+    fn floor_if_missing_since(&self, _key: &[u8], _since: u64) -> Option<u64> {
+        Some(0)
+    }
+
     /// The bytes that a write may still create: see [`crate::limits::CREATED_BYTES_MAX`].
     fn allowance(&self) -> usize {
         usize::MAX

@@ -32,6 +32,7 @@ use crate::options::{Deadline, Expiry};
 use crate::reply::{Reply, ReplyError, Seen};
 use crate::slot::hash_slot;
 use crate::time::ClusterTime;
+use crate::transaction::{Compare, Operand};
 pub use crate::types::optimistic::{OptimisticCommand, Stored};
 use crate::value::{Kind, Meta};
 
@@ -100,6 +101,8 @@ struct Entry {
     anchor: Option<usize>,
     /// The version of a user's key in the source; 0 if it is absent.
     read_version: u64,
+    /// The lowest [`Operand::Missing`] with which a unit has watched it.
+    missing_since: Option<u64>,
     /// The date at which expiry changes that version, if it ever does.
     changes_ms: Option<u64>,
     record: Option<(Meta, Bytes)>,
@@ -281,6 +284,38 @@ impl Overlay {
         Ok(self.entries[at].read_version == version && !self.entries[at].is_dirty)
     }
 
+    /// As [`Self::has_version`], for the state in which a key was watched. Internal.
+    ///
+    /// # Errors
+    ///
+    /// When the key cannot be read.
+    #[doc(hidden)]
+    pub fn is_unchanged(
+        &mut self,
+        source: &mut dyn Source,
+        key: &[u8],
+        watched: Operand<'_>,
+    ) -> Result<bool, Interrupt> {
+        let since = match watched {
+            Operand::Version(version) => return self.has_version(source, key, version),
+            Operand::Value(_) => return Err(Interrupt::Unsupported),
+            Operand::Missing(since) => since,
+        };
+        let is_missing = self.has_version(source, key, 0)?;
+        if !is_missing || !is_user_key(key) {
+            return Ok(is_missing);
+        }
+        // A failure is final. A success may be stale, so the commit compares again.
+        let compare = Compare::unchanged(key, watched);
+        let holds = source.read(&compare.read()).and_then(|it| compare.holds_for(&it));
+        let holds = holds.ok_or(Interrupt::Unavailable)?;
+        if holds {
+            let entry = self.change(self.positions[key]);
+            entry.missing_since = Some(entry.missing_since.map_or(since, |it| it.min(since)));
+        }
+        Ok(holds)
+    }
+
     /// Runs a data command as the state machine would.
     ///
     /// # Errors
@@ -338,6 +373,7 @@ impl Overlay {
             saved_in: None,
             anchor,
             read_version,
+            missing_since: None,
             changes_ms,
             record,
             unit: None,

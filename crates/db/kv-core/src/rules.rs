@@ -19,14 +19,18 @@ pub enum Rules {
     /// Pops leave stale entries in the index of a sorted set, which later removals sweep. A key
     /// between two leaves joins the earlier one.
     LazyIndex = 6,
+    /// A group remembers the keys that it has removed recently, so that `WATCH` sees a missing key
+    /// come and go. Saved replies have no limit of their own, and a coordinator can free those of
+    /// its parts.
+    RecentRemovals = 7,
 }
 
 impl Rules {
-    /// The newest rules that need no feature level.
+    /// The newest rules that need no feature level. Servers normally write [`Self::NEWEST`].
     pub const LATEST: Self = Self::Versions;
 
     /// The rules of the highest feature level.
-    pub const NEWEST: Self = Self::LazyIndex;
+    pub const NEWEST: Self = Self::RecentRemovals;
 
     /// The rules of commands that run outside the log, as those of scripts do. Their records are
     /// replicated, so every release with collections must be able to read them.
@@ -42,6 +46,7 @@ impl Rules {
             4 => Some(Self::BoundedGrowth),
             5 => Some(Self::BoundedCleanup),
             6 => Some(Self::LazyIndex),
+            7 => Some(Self::RecentRemovals),
             _ => None,
         }
     }

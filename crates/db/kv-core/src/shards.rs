@@ -40,6 +40,8 @@ use crate::reply::Reply;
 use crate::slot::{SLOT_COUNT, hash_slot};
 use crate::slot_set::SlotSet;
 use crate::transaction::Transaction;
+#[doc(hidden)]
+pub use crate::versions::SlotRemovals;
 
 /// The random bytes with which a transaction's id begins.
 const UNIQUE_BYTES: usize = 16;
@@ -93,6 +95,14 @@ pub enum ShiftStep<'a> {
     Seal {
         /// The slots' version floors: new keys must start above them.
         versions: Vec<(u16, u64)>,
+    },
+    /// `Seal`, from a source that remembers its recent removals. Needs feature level 11. Internal.
+    #[doc(hidden)]
+    SealWithRemovals {
+        /// The slots' version floors.
+        versions: Vec<(u16, u64)>,
+        /// The removals that have raised them.
+        removals: SlotRemovals,
     },
     /// The target starts serving the slots.
     Take,
@@ -163,6 +173,8 @@ pub enum PartStep<'a> {
     },
     /// Commits or aborts the part as decided, and releases its locks. Reply: `Transaction` with the
     /// replies of its commands, also if they ran earlier; `Nil` if none ran.
+    ///
+    /// With a `keep_ms` of 0, it frees the saved reply of a part that ran earlier.
     Finish {
         /// The slot of the part's first key, where its reply is saved for a while.
         slot: u16,

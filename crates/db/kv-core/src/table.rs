@@ -75,6 +75,12 @@ pub trait Table {
     /// The number of saved replies ([`crate::value::Kind::Answer`]), and their bytes.
     fn answers(&self) -> (u64, u64);
 
+    /// The number of all records, hidden ones included; the maximum if it is unknown. Internal.
+    #[doc(hidden)]
+    fn records(&self) -> u64 {
+        u64::MAX
+    }
+
     /// The number of keys in some slots, excluding saved replies.
     ///
     /// # Errors

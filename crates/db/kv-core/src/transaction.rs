@@ -74,6 +74,10 @@ pub enum Operand<'a> {
     /// Its value, byte by byte. If the key doesn't exist or is not a string, no such comparison
     /// holds, not even `NotEqual`.
     Value(&'a [u8]),
+    /// Equal if the key is missing, and has not existed since its slot had this version floor;
+    /// otherwise greater. Needs feature level 11. Internal.
+    #[doc(hidden)]
+    Missing(u64),
 }
 
 /// How the left side of a comparison relates to the right one.
@@ -111,6 +115,8 @@ impl<'a> Compare<'a> {
             (Operand::Value(_), Some((meta, _))) if meta.kind != Kind::String => return false,
             (Operand::Value(value), Some((_, found))) => found.cmp(value),
             (Operand::Value(_), None) => return false,
+            // The record alone cannot tell whether the key has existed in between.
+            (Operand::Missing(_), _) => record.is_some().cmp(&false),
         };
         self.relation.holds(ordering)
     }

@@ -4,28 +4,38 @@
 //! or a stale compare-and-set could succeed (the ABA problem). A tombstone per key would use memory
 //! forever, so each hash slot keeps one *version floor*: the highest version at which one of its
 //! keys was deleted. New keys in the slot count on from there.
+//!
+//! A missing key has no version. The recent [`removals`] tell whether it has existed in between.
 
-use bytes::{BufMut, BytesMut};
+mod floors;
+mod removals;
 
-use crate::slot::SLOT_COUNT;
+use bytes::BytesMut;
+
+use self::floors::Floors;
+use self::removals::Removals;
+use crate::limits::CLEARED_RECORDS_NOTED_MAX;
+use crate::listing::ListQuery;
+use crate::slot::hash_slot;
+use crate::slot_set::SlotSet;
+use crate::table::Table;
 use crate::wire::{DecodeError, put_number, take_number};
-
-/// Floors are allocated for this many slots at a time. One of a thousand groups has 16 slots, and a
-/// flat array would cost it up to 128 KiB.
-const PAGE_SLOTS: u16 = 64;
-
-type Page = [u64; PAGE_SLOTS as usize];
 
 /// The version floors, which summarize the versions of removed keys.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Versions {
     /// The highest version that any key ever had.
     peak: u64,
-    /// The floor that all slots share: the peak when the keyspace was last cleared.
-    base: u64,
-    /// The highest removed version of each slot. A page exists only if it has one above 0.
-    removed: Vec<Option<Box<Page>>>,
+    /// The highest removed version of each slot, or the peak when the keyspace was last cleared.
+    floors: Floors,
+    /// `None` until the first entry that follows [`crate::batch::Rules::RecentRemovals`].
+    removals: Option<Box<Removals>>,
 }
+
+/// The recent removals in some slots, which migrate with them. Internal.
+#[doc(hidden)]
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct SlotRemovals(Box<Removals>);
 
 impl Versions {
     /// The initial state, given that the highest version of all existing keys is `peak`.
@@ -36,21 +46,25 @@ impl Versions {
     /// The version with which a new key of a slot begins.
     #[inline]
     pub(crate) fn first(&self, slot: u16) -> u64 {
-        let page = self.removed.get(usize::from(slot / PAGE_SLOTS));
-        let page = page.and_then(Option::as_ref);
-        let removed = page.map_or(0, |page| page[usize::from(slot % PAGE_SLOTS)]);
-        removed.max(self.base) + 1
+        self.floors.of(slot) + 1
     }
 
     /// The highest version with which a key of a slot may have been removed.
     pub(crate) fn floor(&self, slot: u16) -> u64 {
-        self.first(slot) - 1
+        self.floors.of(slot)
     }
 
     /// The sum of all slots' floors: it rises whenever one of them does.
     pub(crate) fn floors(&self) -> u64 {
-        let above = self.known().map(|(_, it)| it.saturating_sub(self.base));
-        above.fold(self.base.wrapping_mul(SLOT_COUNT.into()), u64::wrapping_add)
+        self.floors.sum()
+    }
+
+    /// The floor of a missing key's slot, unless the key may have been removed with a version above
+    /// `since`.
+    pub(crate) fn floor_if_missing_since(&self, key: &[u8], since: u64) -> Option<u64> {
+        let slot = hash_slot(key);
+        let (floor, removals) = (self.floor(slot), self.removals.as_ref());
+        (floor <= since || removals.is_some_and(|it| it.bound(key, slot) <= since)).then_some(floor)
     }
 
     /// Notes a version that a key has now.
@@ -59,107 +73,151 @@ impl Versions {
         self.peak = self.peak.max(version);
     }
 
-    /// Notes that a key of a slot was removed.
-    pub(crate) fn removed(&mut self, slot: u16, version: u64) {
-        if version == 0 {
-            return;
+    /// Notes that a key was removed. Hidden records have version 0, and do not count.
+    pub(crate) fn removed(&mut self, key: &[u8], slot: u16, version: u64) {
+        self.floors.raise(slot, version);
+        if let Some(removals) = self.removals.as_mut().filter(|_| version > 0) {
+            removals.note(key, slot, version);
         }
-        let nth = usize::from(slot / PAGE_SLOTS);
-        if self.removed.len() <= nth {
-            self.removed.resize(nth + 1, None);
-        }
-        let page = self.removed[nth].get_or_insert_with(|| Box::new([0; _]));
-        let highest = &mut page[usize::from(slot % PAGE_SLOTS)];
-        *highest = version.max(*highest);
     }
 
-    /// The slots from which keys were removed, in order, each with its highest removed version.
-    fn known(&self) -> impl Iterator<Item = (u16, u64)> {
-        let pages = (0..SLOT_COUNT).step_by(PAGE_SLOTS.into()).zip(&self.removed);
-        let pages = pages.filter_map(|(first, page)| Some((first, page.as_deref()?)));
-        let slots = pages.flat_map(|(first, page)| (first..).zip(page.iter().copied()));
-        slots.filter(|(_, version)| *version > 0)
+    /// Notes that any key of a slot may have been removed with this version.
+    pub(crate) fn raise_floor(&mut self, slot: u16, version: u64) {
+        self.floors.raise(slot, version);
+        if let Some(removals) = &mut self.removals {
+            removals.forgotten.raise(slot, version);
+        }
     }
 
-    /// Notes that all keys were removed.
+    /// Notes that a key was created and removed again outside the log.
+    pub(crate) fn came_and_went(&mut self, key: &[u8], slot: u16) {
+        if self.has_removals() {
+            let version = self.first(slot);
+            self.reached(version);
+            self.removed(key, slot, version);
+        }
+    }
+
+    /// Begins an entry. Once removals are remembered they stay so, because a new leader may not know
+    /// yet that it can write the newer rules.
+    pub(crate) fn begin_entry(&mut self, now_ms: u64, remembers_removals: bool) {
+        if remembers_removals && !self.has_removals() {
+            self.removals = Some(Box::new(Removals::after(self.floors.clone())));
+        }
+        if let Some(removals) = &mut self.removals {
+            removals.advance(now_ms);
+        }
+    }
+
+    pub(crate) const fn has_removals(&self) -> bool {
+        self.removals.is_some()
+    }
+
+    /// Notes the keys of a table, or of some of its slots, that are about to be removed at once. If
+    /// they are too many to list, every key counts as removed.
+    pub(crate) fn before_clear<T: Table>(
+        &mut self,
+        table: &mut T,
+        slots: Option<&SlotSet>,
+    ) -> Result<(), T::Error> {
+        if !self.has_removals() {
+            return Ok(());
+        }
+        // Migrated slots bring floors above the peak, which the clear must not lower.
+        self.peak = self.highest();
+        let Some(removals) = &mut self.removals else {
+            return Ok(());
+        };
+        if table.records() > CLEARED_RECORDS_NOTED_MAX as u64 {
+            **removals = Removals::after(Floors::flat(self.peak));
+            return Ok(());
+        }
+        let all = ListQuery::new(b"", None, CLEARED_RECORDS_NOTED_MAX);
+        for item in table.list(&ListQuery { keys_only: true, ..all })?.items {
+            let slot = hash_slot(&item.key);
+            if slots.is_none_or(|it| it.contains(slot)) {
+                removals.note(&item.key, slot, item.meta.version);
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes that all keys were removed, after [`Self::before_clear`].
     pub(crate) fn cleared(&mut self) {
-        self.base = self.peak;
-        self.removed = Vec::new();
+        self.floors = Floors::flat(self.peak);
+    }
+
+    /// The same for the keys of some slots.
+    pub(crate) fn cleared_slots(&mut self, slots: &SlotSet) {
+        let highest = self.highest();
+        slots.iter().for_each(|slot| self.floors.raise(slot, highest));
+    }
+
+    /// The recent removals in some slots, if they are remembered.
+    pub(crate) fn removals_in(&self, slots: &SlotSet) -> Option<SlotRemovals> {
+        Some(SlotRemovals(Box::new(self.removals.as_ref()?.of_slots(slots))))
+    }
+
+    /// Takes the floors of migrating slots, and the removals that raised them if those are known.
+    pub(crate) fn take_in(&mut self, floors: &[(u16, u64)], incoming: Option<&SlotRemovals>) {
+        if let (Some(removals), Some(incoming)) = (&mut self.removals, incoming) {
+            removals.absorb(&incoming.0);
+            floors.iter().for_each(|(slot, version)| self.floors.raise(*slot, *version));
+        } else {
+            floors.iter().for_each(|(slot, version)| self.raise_floor(*slot, *version));
+        }
     }
 
     /// The highest known version.
     pub(crate) fn highest(&self) -> u64 {
-        let removed = self.known().map(|(_, version)| version).max().unwrap_or(0);
-        self.peak.max(self.base).max(removed)
+        self.peak.max(self.floors.highest())
+    }
+
+    /// The part that a restore keeps of a backup's versions.
+    pub(crate) fn without_removals(self) -> Self {
+        Self { removals: None, ..self }
     }
 
     /// The state after restoring a backup whose own state was `backup`. The restored versions were
     /// raised by `above`, and reach up to `peak`.
     pub(crate) fn restored(self, backup: Option<Self>, above: u64, peak: u64) -> Self {
         let mut restored = backup.unwrap_or_default();
-        restored.base += above;
         restored.peak = (restored.peak + above).max(peak).max(self.peak);
-        for version in restored.removed.iter_mut().flatten().flat_map(|it| &mut **it) {
-            *version += if *version == 0 { 0 } else { above };
-        }
+        restored.floors.lift(above);
         // Keys of the backup may have expired since it began to be restored.
-        for (slot, version) in self.known() {
-            restored.removed(slot, version);
+        for (slot, version) in self.floors.known() {
+            restored.floors.raise(slot, version);
         }
-        restored
+        let removals = self.has_removals().then(|| Removals::after(restored.floors.clone()));
+        Self { removals: removals.map(Box::new), ..restored }
     }
 
-    /// Appends the binary form: peak, base, a count, and slot and version of each that has one.
+    /// Appends the binary form: the peak, the floors and, if it [has any](Self::has_removals), the
+    /// removals.
     pub(crate) fn encode(&self, buf: &mut BytesMut) {
         put_number(buf, self.peak);
-        put_number(buf, self.base);
-        put_number(buf, self.known().count() as u64);
-        for (slot, version) in self.known() {
-            buf.put_u16_le(slot);
-            put_number(buf, version);
+        self.floors.encode(buf);
+        if let Some(removals) = &self.removals {
+            removals.encode(buf);
         }
     }
 
     /// Reads what [`Self::encode`] wrote.
-    pub(crate) fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
-        let mut versions = Self {
+    pub(crate) fn decode(input: &mut &[u8], has_removals: bool) -> Result<Self, DecodeError> {
+        Ok(Self {
             peak: take_number(input, "a version")?,
-            base: take_number(input, "a version")?,
-            removed: Vec::new(),
-        };
-        for _ in 0..take_number(input, "slots")? {
-            let Some((slot, rest)) = input.split_first_chunk::<2>() else {
-                return Err(DecodeError::Truncated { what: "a slot" });
-            };
-            *input = rest;
-            let slot = u16::from_le_bytes(*slot);
-            if slot >= SLOT_COUNT {
-                let (what, value) = ("slot", u64::from(slot));
-                return Err(DecodeError::Unknown { what, value });
-            }
-            versions.removed(slot, take_number(input, "a version")?);
-        }
-        Ok(versions)
+            floors: Floors::decode(input)?,
+            removals: has_removals.then(|| Removals::decode(input)).transpose()?.map(Box::new),
+        })
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+impl SlotRemovals {
+    pub(crate) fn encode(&self, buf: &mut BytesMut) {
+        self.0.encode(buf);
+    }
 
-    #[test]
-    fn only_pages_with_a_floor_are_allocated() {
-        let mut versions = Versions::default();
-        for (slot, version) in [(SLOT_COUNT - 1, 7), (64, 3), (64, 2), (200, 0)] {
-            versions.removed(slot, version);
-        }
-        assert_eq!(versions.removed.iter().flatten().count(), 2);
-        let floors = [0, 63, 64, 65, 200, SLOT_COUNT - 1].map(|slot| versions.floor(slot));
-        assert_eq!(floors, [0, 0, 3, 0, 0, 7]);
-        assert_eq!((versions.floors(), versions.highest()), (10, 7));
-        let mut bytes = BytesMut::new();
-        versions.encode(&mut bytes);
-        assert_eq!(bytes[..], [0, 0, 2, 64, 0, 3, 0xff, 0x3f, 7]);
-        assert_eq!(Versions::decode(&mut &bytes[..]).unwrap(), versions);
+    pub(crate) fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
+        Ok(Self(Box::new(Removals::decode(input)?)))
     }
 }

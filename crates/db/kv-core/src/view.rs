@@ -31,7 +31,7 @@ use crate::shards::PartStep;
 use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
 use crate::time::ClusterTime;
-use crate::transaction::{Operand, Transaction};
+use crate::transaction::Transaction;
 use crate::types::databases::{DatabaseCommand, count_reply};
 use crate::value::{Kind, Meta};
 
@@ -122,8 +122,7 @@ fn transaction<V: View>(
 ) -> Result<Reply, V::Error> {
     let mut succeeded = true;
     for compare in &transaction.compares {
-        let record = view.record(compare.key, matches!(compare.with, Operand::Value(_)))?;
-        succeeded &= compare.holds(record.as_ref().map(|(meta, value)| (*meta, &**value)));
+        succeeded &= compare.holds_in(&mut Viewed(view))?;
     }
     let replies = read_all(view, transaction.branch(succeeded), foreign)?;
     Ok(Reply::Transaction(Box::new(TransactionReply { succeeded, replies })))
@@ -207,6 +206,10 @@ impl<V: View> Records for Viewed<'_, V> {
 
     fn page(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, V::Error> {
         self.0.borrow_page(key)
+    }
+
+    fn floor_if_missing_since(&self, key: &[u8], since: u64) -> Option<u64> {
+        self.0.machine().floor_if_missing_since(key, since)
     }
 }
 

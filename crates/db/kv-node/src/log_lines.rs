@@ -133,6 +133,7 @@ fn transaction(transaction: &Transaction<'_>) -> String {
         let (of, with) = match compare.with {
             Operand::Version(version) => ("VERSION", version.to_string()),
             Operand::Value(value) => ("VALUE", word(value)),
+            Operand::Missing(floor) => ("MISSING-SINCE", floor.to_string()),
         };
         format!("{of} {} {relation} {with}", word(compare.key))
     });

@@ -204,7 +204,9 @@ pub(crate) fn describe_migration(shift: &Shift<'_>) -> String {
             let (bytes, gone) = (records.len(), gone.len());
             format!("{bytes} bytes of records, {gone} deleted keys")
         }
-        ShiftStep::Seal { .. } => "all records received".to_owned(),
+        ShiftStep::Seal { .. } | ShiftStep::SealWithRemovals { .. } => {
+            "all records received".to_owned()
+        }
         ShiftStep::Take => "serve the slots".to_owned(),
         ShiftStep::Freeze { slots } => format!("freeze slots {slots}"),
         ShiftStep::Thaw => "abort".to_owned(),

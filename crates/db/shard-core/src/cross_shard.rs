@@ -461,9 +461,14 @@ async fn ask_until<C: Coordinator>(
 }
 
 async fn look<C: Coordinator>(coordinator: &C, key: &[u8], with_value: bool) -> Option<Reply> {
+    ask(coordinator, &Command::Look { key, with_value }).await
+}
+
+/// Runs a read of one key.
+async fn ask<C: Coordinator>(coordinator: &C, read: &Command<'_>) -> Option<Reply> {
     let mut batch = Batch::new();
-    batch.push(&Command::Look { key, with_value });
-    ask_slot(coordinator, hash_slot(key), &batch).await
+    batch.push(read);
+    ask_slot(coordinator, hash_slot(read.first_key()?), &batch).await
 }
 
 fn put_if_none_exists<'a>(pairs: &[(&'a [u8], &'a [u8])]) -> Transaction<'a> {

@@ -69,6 +69,12 @@ pub trait Hands: Sync {
     /// The version floors of these slots.
     fn versions_of(&self, slots: &SlotSet) -> Vec<(u16, u64)>;
 
+    /// The step that gives the target what is known of the removed keys of these slots. Internal.
+    #[doc(hidden)]
+    fn sealing(&self, slots: &SlotSet) -> ShiftStep<'static> {
+        ShiftStep::Seal { versions: self.versions_of(slots) }
+    }
+
     /// Waits until this replica has applied everything that the group has acknowledged. Another
     /// node may lead it by now.
     fn catch_up(&self) -> impl Future<Output = Result<(), Self::Error>> + Send;
@@ -263,8 +269,7 @@ impl<H: Hands> Migration<'_, H> {
             // The version floors would not fit beside a record of the largest size.
             let takes = is_last && rest.is_empty() && batch.bytes().len() <= BATCH_BYTES_MAX / 2;
             if takes {
-                let versions = self.hands.versions_of(slots);
-                push(&mut batch, *id, ShiftStep::Seal { versions });
+                push(&mut batch, *id, self.hands.sealing(slots));
                 push(&mut batch, *id, ShiftStep::Take);
             }
             // The source deletes its records on the strength of these replies.

@@ -70,6 +70,10 @@ impl<T: Table> Table for Recorded<'_, T> {
         self.table.count()
     }
 
+    fn records(&self) -> u64 {
+        self.table.records()
+    }
+
     fn answers(&self) -> (u64, u64) {
         self.table.answers()
     }

@@ -11,7 +11,7 @@ use crate::once::RequestName;
 use crate::opcode::{MIGRATION, PART};
 use crate::reply::Reply;
 use crate::restore::NUMBER_MAX;
-use crate::shards::{Decision, Part, PartStep, Shift, ShiftStep};
+use crate::shards::{Decision, Part, PartStep, Shift, ShiftStep, SlotRemovals};
 use crate::slot_set::SlotSet;
 use crate::wire::{
     DecodeError, put_number, put_string, take_key, take_number, take_slot, take_string, take_u8,
@@ -37,11 +37,12 @@ pub(super) fn put_migration(buf: &mut BytesMut, migration: &Shift<'_>) {
         }
         ShiftStep::Seal { versions } => {
             buf.put_u8(4);
-            put_number(buf, versions.len() as u64);
-            for (slot, version) in versions {
-                buf.put_u16_le(*slot);
-                put_number(buf, *version);
-            }
+            put_floors(buf, versions);
+        }
+        ShiftStep::SealWithRemovals { versions, removals } => {
+            buf.put_u8(9);
+            put_floors(buf, versions);
+            removals.encode(buf);
         }
         ShiftStep::Take => buf.put_u8(5),
         ShiftStep::Freeze { slots } => {
@@ -69,15 +70,15 @@ pub(super) fn take_migration<'a>(input: &mut &'a [u8]) -> Result<Shift<'a>, Deco
             let gone = (0..count).map(|_| take_key(input));
             ShiftStep::Records { round, now_ms, records, gone: gone.collect::<Result<_, _>>()? }
         }
-        4 => {
-            let count = take_number(input, "versions")?;
-            let versions = (0..count).map(|_| Ok((take_slot(input)?, take_version(input)?)));
-            ShiftStep::Seal { versions: versions.collect::<Result<_, DecodeError>>()? }
-        }
+        4 => ShiftStep::Seal { versions: take_floors(input)? },
         5 => ShiftStep::Take,
         6 => ShiftStep::Freeze { slots: SlotSet::decode(input)? },
         7 => ShiftStep::Thaw,
         8 => ShiftStep::Drop { count_max: take_number(input, "a count")? },
+        9 => ShiftStep::SealWithRemovals {
+            versions: take_floors(input)?,
+            removals: SlotRemovals::decode(input)?,
+        },
         value => return Err(unknown("step of a migration", value)),
     };
     Ok(Shift { id, step })
@@ -212,6 +213,19 @@ pub(super) fn take_part<'a>(input: &mut &'a [u8]) -> Result<Part<'a>, DecodeErro
         value => return Err(unknown("step of a cross-shard transaction", value)),
     };
     Ok(Part { id, step })
+}
+
+fn put_floors(buf: &mut BytesMut, floors: &[(u16, u64)]) {
+    put_number(buf, floors.len() as u64);
+    for (slot, version) in floors {
+        buf.put_u16_le(*slot);
+        put_number(buf, *version);
+    }
+}
+
+fn take_floors(input: &mut &[u8]) -> Result<Vec<(u16, u64)>, DecodeError> {
+    let count = take_number(input, "versions")?;
+    (0..count).map(|_| Ok((take_slot(input)?, take_version(input)?))).collect()
 }
 
 /// Decodes a version, bounded so that later increments cannot overflow.

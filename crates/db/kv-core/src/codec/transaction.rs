@@ -31,6 +31,10 @@ pub(crate) fn put_compares(buf: &mut BytesMut, compares: &[Compare<'_>]) {
                 buf.put_u8(2);
                 put_string(buf, value);
             }
+            Operand::Missing(floor) => {
+                buf.put_u8(3);
+                put_number(buf, floor);
+            }
         }
     }
 }
@@ -63,6 +67,7 @@ fn take_compare<'a>(input: &mut &'a [u8]) -> Result<Compare<'a>, DecodeError> {
     let with = match take_u8(input, "an operand")? {
         1 => Operand::Version(take_number(input, "a version")?),
         2 => Operand::Value(take_value(input)?),
+        3 => Operand::Missing(take_number(input, "a version")?),
         value => return Err(unknown("operand", value)),
     };
     Ok(Compare { key, relation, with })

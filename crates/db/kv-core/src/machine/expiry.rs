@@ -183,9 +183,9 @@ impl StateMachine {
         }
         let versions = &mut self.versions;
         let rest =
-            table.expire(now_ms, cost_max.saturating_sub(cost), &mut |_, slot, version| {
+            table.expire(now_ms, cost_max.saturating_sub(cost), &mut |key, slot, version| {
                 if let Some(versions) = versions {
-                    versions.removed(slot, version);
+                    versions.removed(key, slot, version);
                 }
             })?;
         Ok((count + rest, cost + rest))
@@ -227,7 +227,7 @@ impl StateMachine {
         }
         let key = table.key(key);
         if let (Some(version), Some(versions)) = (table.expire_key(key)?, &mut self.versions) {
-            versions.removed(T::slot(key), version);
+            versions.removed(T::bytes(key), T::slot(key), version);
         }
         Ok(prepared.work)
     }

@@ -82,7 +82,7 @@ impl StateMachine {
             };
             versions.reached(known.highest());
             for slot in slots.iter().filter(|slot| known.floor(*slot) > 0) {
-                versions.removed(slot, known.floor(slot));
+                versions.raise_floor(slot, known.floor(slot));
             }
         }
         let united = Self {

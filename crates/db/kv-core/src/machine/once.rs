@@ -56,12 +56,14 @@ impl<T: Table> Execution<'_, T> {
         Ok(reply)
     }
 
-    /// Drops the session's previous reply if it is in another slot. Returns false if the limit of
-    /// saved replies is reached.
+    /// Drops the session's previous reply if it is in another slot. Returns false if the rules
+    /// limit the saved replies, and that limit is reached.
     pub(super) fn make_room(&mut self, slot: u16, name: RequestName<'_>) -> Result<bool, T::Error> {
-        let (count, bytes) = self.table.answers();
-        if count >= ANSWERS_MAX || bytes >= ANSWERS_BYTES_MAX {
-            return Ok(false);
+        if self.allowance.rules < Rules::RecentRemovals {
+            let (count, bytes) = self.table.answers();
+            if count >= ANSWERS_MAX || bytes >= ANSWERS_BYTES_MAX {
+                return Ok(false);
+            }
         }
         if let Some(previous) = name.previous.filter(|previous| *previous != slot) {
             let key = answer_key(previous, name.bytes);
@@ -105,6 +107,17 @@ impl<T: Table> Execution<'_, T> {
         };
         let key = self.table.key(key);
         self.table.put(key, meta, &kept)
+    }
+
+    /// Reduces a saved reply to the fact of its execution, which still stops late duplicates.
+    pub(super) fn free_answer(&mut self, key: &[u8]) -> Result<(), T::Error> {
+        let found = self.table.get(self.table.key(key))?.map(|it| it.meta);
+        let now_ms = self.time.now_ms();
+        let Some(meta) = found.filter(|it| it.kind == Kind::Answer && !it.is_due(now_ms)) else {
+            return Ok(());
+        };
+        let left_ms = meta.expires_ms.saturating_sub(now_ms);
+        self.keep_answer(key, 0, &Reply::Error(ReplyError::AnswerNotKept), left_ms)
     }
 
     /// The saved reply of a request that already ran, or an error if it is outdated.

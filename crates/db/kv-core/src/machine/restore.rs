@@ -82,7 +82,7 @@ impl Restoring {
             count: number()?,
             versions: match take_u8(input, "a flag")? {
                 0 => None,
-                _ => Some(Versions::decode(input)?),
+                _ => Some(Versions::decode(input, false)?),
             },
             system: SystemRecords::decode(input)?,
             is_sealed: false,
@@ -225,7 +225,7 @@ impl StateMachine {
             above: self.versions.as_ref().map_or(0, Versions::highest),
             peak: 0,
             count: 0,
-            versions: backup.versions,
+            versions: backup.versions.map(Versions::without_removals),
             system: backup.system,
             is_sealed: false,
         }));

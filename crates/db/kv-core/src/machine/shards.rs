@@ -21,7 +21,9 @@ use crate::effects::Effect;
 use crate::layout::{split_value, take_record};
 use crate::limits::{BATCH_BYTES_MAX, PART_NAME_BYTES_MAX};
 use crate::reply::{Reply, ReplyError};
-use crate::shards::{EXPIRED_WHILE_FROZEN, HeldPart, Phase, Shift, ShiftStep, Underway};
+use crate::shards::{
+    EXPIRED_WHILE_FROZEN, HeldPart, Phase, Shift, ShiftStep, SlotRemovals, Underway,
+};
 use crate::slot::{SLOT_COUNT, hash_slot};
 use crate::slot_set::SlotSet;
 use crate::table::Table;
@@ -422,6 +424,23 @@ impl StateMachine {
         floors.filter(|(_, version)| *version > 0).collect()
     }
 
+    /// The step that ends the migration of some slots from this group. A group remembers removals
+    /// only once every node supports that, so the target can decode it. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sealing(&self, slots: &SlotSet) -> ShiftStep<'static> {
+        let versions = self.versions_of(slots);
+        match self.versions.as_ref().and_then(|it| it.removals_in(slots)) {
+            Some(removals) => ShiftStep::SealWithRemovals { versions, removals },
+            None => ShiftStep::Seal { versions },
+        }
+    }
+
+    /// See [`crate::opcode::Records::floor_if_missing_since`].
+    pub(crate) fn floor_if_missing_since(&self, key: &[u8], since: u64) -> Option<u64> {
+        self.versions.as_ref().map_or(Some(0), |it| it.floor_if_missing_since(key, since))
+    }
+
     /// The highest version with which a key of a slot may have been removed.
     pub(crate) fn version_floor(&self, slot: u16) -> u64 {
         self.versions.as_ref().map_or(0, |it| it.floor(slot))
@@ -470,11 +489,11 @@ impl StateMachine {
         if shards.in_flight.is_empty() {
             return Ok(None);
         }
-        while table.remove_slots(&shards.here, CLEAR_CHUNK)? == CLEAR_CHUNK {}
         if let Some(versions) = &mut self.versions {
-            let highest = versions.highest();
-            shards.here.iter().for_each(|slot| versions.removed(slot, highest));
+            versions.before_clear(table, Some(&shards.here))?;
+            versions.cleared_slots(&shards.here);
         }
+        while table.remove_slots(&shards.here, CLEAR_CHUNK)? == CLEAR_CHUNK {}
         Ok(Some(Reply::Ok))
     }
 
@@ -529,20 +548,10 @@ impl StateMachine {
                 self.take_in(table, *now_ms, records)?;
                 Reply::Ok
             }
-            ShiftStep::Seal { versions } => match self.phase(id) {
-                Some(Phase::Sealed) => Reply::Ok,
-                Some(Phase::Coming) => {
-                    let known = self.versions.get_or_insert_default();
-                    for (slot, version) in versions {
-                        known.removed(*slot, *version);
-                    }
-                    if let Some(participation) = self.shards_mut().in_flight.get_mut(&id) {
-                        participation.phase = Phase::Sealed;
-                    }
-                    Reply::Ok
-                }
-                _ => Reply::Nil,
-            },
+            ShiftStep::Seal { versions } => self.seal(id, versions, None),
+            ShiftStep::SealWithRemovals { versions, removals } => {
+                self.seal(id, versions, Some(removals))
+            }
             ShiftStep::Take => {
                 let shards = self.shards_mut();
                 done(shards.serve(id, Phase::Sealed) || shards.last.contains(id))
@@ -565,6 +574,16 @@ impl StateMachine {
                 Reply::Ok
             }
         })
+    }
+
+    fn seal(&mut self, id: u64, floors: &[(u16, u64)], removals: Option<&SlotRemovals>) -> Reply {
+        if self.phase(id) == Some(Phase::Coming) {
+            self.versions.get_or_insert_default().take_in(floors, removals);
+            if let Some(participation) = self.shards_mut().in_flight.get_mut(&id) {
+                participation.phase = Phase::Sealed;
+            }
+        }
+        done(self.phase(id) == Some(Phase::Sealed))
     }
 
     fn phase(&self, id: u64) -> Option<Phase> {

@@ -43,16 +43,10 @@ impl<T: Table> Execution<'_, T> {
 
     pub(super) fn all_hold(&mut self, compares: &[Compare<'_>]) -> Result<bool, T::Error> {
         for compare in compares {
-            if !self.holds(compare)? {
+            if !compare.holds_in(self)? {
                 return Ok(false);
             }
         }
         Ok(true)
-    }
-
-    fn holds(&mut self, compare: &Compare<'_>) -> Result<bool, T::Error> {
-        let key = self.table.key(compare.key);
-        let record = self.table.get(key)?;
-        Ok(compare.holds(record.map(|record| (record.meta, record.value))))
     }
 }

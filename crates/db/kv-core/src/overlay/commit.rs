@@ -9,7 +9,7 @@ use crate::batch::Batch;
 use crate::command::Command;
 use crate::reply::Reply;
 use crate::slot::hash_slot;
-use crate::transaction::{Compare, Transaction};
+use crate::transaction::{Compare, Operand, Transaction};
 
 /// The transaction of some units that share keys.
 #[derive(Debug)]
@@ -64,8 +64,9 @@ impl Overlay {
             let key = &owner.key[..];
             if entry.anchor.is_none() {
                 keys.push(entry.key.clone());
-                let compare = Compare::version(key, entry.read_version);
-                transaction.compares.push(compare);
+                let read = Operand::Version(entry.read_version);
+                let read = entry.missing_since.map_or(read, Operand::Missing);
+                transaction.compares.push(Compare::unchanged(key, read));
                 if reserved.remove(key) {
                     let release = Command::Optimistic(OptimisticCommand::Release { key });
                     transaction.then.push(release);

@@ -176,6 +176,9 @@ impl<T: Table> Execution<'_, T> {
     }
 
     pub(super) fn clear(&mut self) -> Result<Reply, T::Error> {
+        if let Some(versions) = self.versions {
+            versions.before_clear(self.table, None)?;
+        }
         self.table.clear()?;
         if let Some(versions) = self.versions {
             versions.cleared();

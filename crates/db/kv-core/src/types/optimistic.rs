@@ -38,6 +38,11 @@ opcodes! {
         80 => [Command::Optimistic(OptimisticCommand::Fetch { key, page })] (key: KEY, page: PAGE),
             Description::reads("FETCH", "fetch").key(key),
             fetch(records, key, page);
+
+        87 => [Command::Optimistic(OptimisticCommand::Watch { key, since })]
+            (key: KEY, since: Number("a version")),
+            Description::reads("WATCH", "watch").key(key),
+            crate::watch::read(records, key, *since);
     }
 
     on execution {
@@ -48,7 +53,7 @@ opcodes! {
                 None => Description::frees("STORE", "store"),
             }
             .key(key),
-            store(execution, if page.is_empty() { key } else { page }, record.as_deref());
+            store(execution, key, page, record.as_deref());
 
         85 => [Command::Optimistic(OptimisticCommand::Foreseen { reply })] (reply: REPLY),
             Description::frees("FORESEEN", "foreseen"),
@@ -131,13 +136,16 @@ fn fetch<R: Records + ?Sized>(records: &mut R, key: &[u8], page: &[u8]) -> Resul
 fn store<T: Table>(
     execution: &mut Execution<'_, T>,
     key: &[u8],
+    page: &[u8],
     record: Option<&Stored<'_>>,
 ) -> Result<Reply, T::Error> {
-    let key = execution.table.key(key);
+    let key = execution.table.key(if page.is_empty() { key } else { page });
     let Some(record) = record else {
-        let removed = execution.table.remove(key)?;
-        if let (Some(version @ 1..), Some(versions)) = (removed, &mut *execution.versions) {
-            versions.removed(T::slot(key), version);
+        if !execution.remove_record(key)?
+            && page.is_empty()
+            && let Some(versions) = execution.versions
+        {
+            versions.came_and_went(T::bytes(key), T::slot(key));
         }
         return Ok(Reply::Ok);
     };

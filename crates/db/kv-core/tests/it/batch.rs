@@ -132,6 +132,7 @@ fn a_payload_header_is_read_as_it_was_written() {
         Rules::BoundedGrowth,
         Rules::BoundedCleanup,
         Rules::LazyIndex,
+        Rules::RecentRemovals,
     ] {
         for calendar_ahead_ms in [None, Some(-1), Some(0)] {
             let now_ms = 1 << 40;

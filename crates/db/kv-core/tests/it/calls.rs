@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::BytesMut;
 use kv_core::batch::{PayloadHeader, Rules};
 use kv_core::collections::{Call, Op, Token, is_reserved, tokens};
-use kv_core::opcode::Effect;
+use kv_core::opcode::{Effect, Found};
 use kv_core::overlay::{OptimisticCommand, Overlay, Source};
 use kv_core::shards::{Shift, ShiftStep};
 use kv_core::view::{self, View};
@@ -144,7 +144,12 @@ impl View for Replica {
     }
 
     fn record(&self, key: &[u8], _: bool) -> Result<Option<(Meta, bytes::Bytes)>, Self::Error> {
-        Ok(self.1.0.get(key).map(|(meta, value)| (*meta, value.clone().into())))
+        let record = self.1.0.get(key).filter(|(meta, _)| !self.0.hides(key, *meta));
+        Ok(record.map(|(meta, value)| (*meta, value.clone().into())))
+    }
+
+    fn borrow_page(&self, key: &[u8]) -> Result<Option<Found<'_>>, Self::Error> {
+        Ok(self.1.0.get(key).map(|(meta, value)| (*meta, value.into())))
     }
 
     fn page(&self, _: &ListQuery<'_>) -> Result<ListPage, Self::Error> {

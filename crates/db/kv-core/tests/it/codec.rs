@@ -170,7 +170,7 @@ fn expiries(key: &[u8]) -> impl Iterator<Item = Command<'_>> {
 /// Every relation and operand, and a command in each list.
 fn transaction<'a>(key: &'a [u8], value: &'a [u8]) -> Transaction<'a> {
     let relations = [Relation::Equal, Relation::NotEqual, Relation::Less, Relation::Greater];
-    let operands = [Operand::Version(u64::MAX), Operand::Value(value)];
+    let operands = [Operand::Version(u64::MAX), Operand::Value(value), Operand::Missing(300)];
     let compares = relations
         .into_iter()
         .flat_map(|relation| operands.map(|with| Compare { key, relation, with }));

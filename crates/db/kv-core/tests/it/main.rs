@@ -29,4 +29,5 @@ mod state;
 mod table;
 mod timekeeper;
 mod transactions;
+mod watch;
 mod wrong_clocks;

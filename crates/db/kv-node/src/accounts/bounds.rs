@@ -130,7 +130,9 @@ impl Bounds<'_> {
                 for compare in &transaction.compares {
                     match compare.with {
                         Operand::Value(_) => one("get", compare.key, Access::READ)?,
-                        Operand::Version(_) => one("exists", compare.key, Access::NONE)?,
+                        Operand::Version(_) | Operand::Missing(_) => {
+                            one("exists", compare.key, Access::NONE)?;
+                        }
                     }
                 }
                 let mut commands = transaction.then.iter().chain(&transaction.otherwise);

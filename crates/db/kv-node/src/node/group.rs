@@ -112,7 +112,9 @@ impl Host for Shell {
 
     fn rules(&self) -> Rules {
         let features = &self.replica.node.features;
-        if features.has_enabled(Feature::LazyIndex) {
+        if features.has_enabled(Feature::Level11) {
+            Rules::RecentRemovals
+        } else if features.has_enabled(Feature::LazyIndex) {
             Rules::LazyIndex
         } else if features.has_enabled(Feature::BoundedCleanup) {
             Rules::BoundedCleanup

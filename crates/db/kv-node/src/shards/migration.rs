@@ -180,6 +180,10 @@ impl Hands for Migration<'_> {
         self.handle.view().versions_of(slots)
     }
 
+    fn sealing(&self, slots: &SlotSet) -> ShiftStep<'static> {
+        kv_core::View::machine(&self.handle.view()).sealing(slots)
+    }
+
     async fn catch_up(&self) -> Result<(), ShardError> {
         self.times.lock().frozen = Some(Instant::now());
         Ok(self.handle.read_barrier().await?)

@@ -215,10 +215,10 @@ impl Connection {
         if !view.has_all_slots() {
             return Ok(false);
         }
-        if watched.holds(&view)? {
-            self.write_replies(queue, plan, Results::View(&view));
-        } else {
-            Encoder::new(&mut self.output, self.protocol).null_array();
+        match watched.holds(&view)? {
+            Some(true) => self.write_replies(queue, plan, Results::View(&view)),
+            Some(false) => Encoder::new(&mut self.output, self.protocol).null_array(),
+            None => return Ok(false),
         }
         Ok(true)
     }

@@ -4,17 +4,19 @@ use std::collections::BTreeSet;
 
 use engine::ReadView;
 use kv_commands::arguments::{from, is_key};
-use kv_core::{Batch, Command, Compare, Reply};
+use kv_core::{Batch, Command, Compare, Operand, Reply};
+use kv_node::api::Database;
+use kv_node::node::Feature;
 use resp::Request;
 
 use super::Connection;
 use crate::error::{CommandError, FromNode as _};
 use crate::limits;
 
-/// Keys that a transaction depends on, each with the version that it had; 0 if it didn't exist.
+/// Keys that a transaction depends on, each with the state that it had.
 #[derive(Debug, Default)]
 pub(super) struct Watched {
-    pub(super) keys: Vec<(Vec<u8>, u64)>,
+    pub(super) keys: Vec<(Vec<u8>, Operand<'static>)>,
     bytes: usize,
 }
 
@@ -22,25 +24,22 @@ impl Watched {
     /// The comparisons that must hold for the transaction to run.
     pub(super) fn compares(&self) -> Vec<Compare<'_>> {
         let keys = self.keys.iter();
-        keys.map(|(key, version)| Compare::version(key, *version)).collect()
+        keys.map(|(key, state)| Compare::unchanged(key, *state)).collect()
     }
 
-    /// Whether no key has changed, as seen in a view.
-    pub(super) fn holds(&self, view: &ReadView<'_>) -> Result<bool, CommandError> {
-        for (key, version) in &self.keys {
-            if version_of(view, key)? != *version {
-                return Ok(false);
+    /// Whether no key has changed, as seen in a view; `None` if that refuses a key.
+    pub(super) fn holds(&self, view: &ReadView<'_>) -> Result<Option<bool>, CommandError> {
+        for compare in self.compares() {
+            let holds = compare.holds_for(&answer(view, &compare.read())?);
+            if holds != Some(true) {
+                return Ok(holds);
             }
         }
-        Ok(true)
+        Ok(Some(true))
     }
 
-    /// Watches one more key. A key that is already watched keeps its version.
-    fn add(
-        &mut self,
-        key: &[u8],
-        version: impl FnOnce() -> Result<u64, CommandError>,
-    ) -> Result<(), CommandError> {
+    /// Watches one more key. A key that is already watched keeps its state.
+    fn add(&mut self, key: &[u8], reply: &Reply) -> Result<(), CommandError> {
         if self.keys.iter().any(|(watched, _)| watched == key) {
             return Ok(());
         }
@@ -52,14 +51,17 @@ impl Watched {
             ));
         }
         self.bytes += key.len();
-        self.keys.push((key.to_vec(), version()?));
+        let state = Operand::watched(reply).ok_or_else(|| match reply {
+            Reply::Error(error) => CommandError::of_reply(*error, "watch"),
+            _ => CommandError::NO_REPLY,
+        })?;
+        self.keys.push((key.to_vec(), state));
         Ok(())
     }
 }
 
-fn version_of(view: &ReadView<'_>, key: &[u8]) -> Result<u64, CommandError> {
-    let meta = view.meta(key).map_err(CommandError::storage)?;
-    Ok(meta.map_or(0, |meta| meta.version))
+fn answer(view: &ReadView<'_>, read: &Command<'_>) -> Result<Reply, CommandError> {
+    view.answer(read).map_err(CommandError::storage)?.ok_or(CommandError::NO_REPLY)
 }
 
 /// The keys of a `WATCH`. One that is too long never changes, and no replica could decode it.
@@ -79,49 +81,41 @@ impl Connection {
         let keys = keys.take(limits::WATCHED_KEYS_MAX + 1);
         let keys: Vec<Vec<u8>> = keys.map(<[u8]>::to_vec).collect();
         self.done += request.consumed();
-        let result = if self.frontend.handle.database().is_sharded() {
-            self.ask_for_versions(&keys).await
-        } else {
-            self.note_versions(&keys).await
-        };
+        let result =
+            read_states(self.frontend.handle.database(), &keys).await.and_then(|replies| {
+                keys.iter().zip(&replies).try_for_each(|(key, reply)| self.watched.add(key, reply))
+            });
         if let (Err(_), Some(key)) = (&result, keys.into_iter().next()) {
             // A change could go unnoticed now. No key has this version, so the transaction aborts.
-            self.watched.keys = vec![(key, u64::MAX)];
+            self.watched.keys = vec![(key, Operand::Version(u64::MAX))];
         }
         match result {
             Ok(()) => self.output.extend_from_slice(b"+OK\r\n"),
             Err(error) => self.refuse(error),
         }
     }
+}
 
-    async fn note_versions(&mut self, keys: &[Vec<u8>]) -> Result<(), CommandError> {
-        // A stale view can only cause a spurious abort: the transaction compares versions when it
-        // is applied, and versions are never reused.
-        let database = self.frontend.handle.database();
+/// Reads the keys, with one reply for each.
+async fn read_states(database: &Database, keys: &[Vec<u8>]) -> Result<Vec<Reply>, CommandError> {
+    let sees_removals = database.supports(Feature::Level11);
+    let reads = keys.iter().map(|key| match sees_removals {
+        true => Compare::watch(key),
+        false => Command::Look { key, with_value: false },
+    });
+    let reads: Vec<_> = reads.collect();
+    if !database.is_sharded() {
+        // A stale view can only cause a spurious abort: the transaction compares versions when
+        // it is applied, and versions are never reused.
         database.read_barrier().await.map_err(CommandError::of_read)?;
         let view = database.view();
-        for key in keys {
-            self.watched.add(key, || version_of(&view, key))?;
+        let replies = reads.iter().map(|read| answer(&view, read));
+        let replies: Vec<_> = replies.collect::<Result<_, _>>()?;
+        if !replies.iter().any(|it| matches!(it, Reply::Error(_))) {
+            return Ok(replies);
         }
-        Ok(())
     }
-
-    /// Reads the watched keys' versions in a sharded cluster.
-    async fn ask_for_versions(&mut self, keys: &[Vec<u8>]) -> Result<(), CommandError> {
-        let mut looks = Batch::new();
-        for key in keys {
-            let with_value = false;
-            looks.push(&Command::Look { key, with_value });
-        }
-        let replies = self.frontend.handle.database().execute(looks).await;
-        let replies = replies.map_err(CommandError::of_execute)?;
-        for (key, reply) in keys.iter().zip(replies) {
-            self.watched.add(key, || match reply {
-                Reply::Seen(seen) => Ok(seen.record.map_or(0, |(meta, _)| meta.version)),
-                Reply::Error(error) => Err(CommandError::of_reply(error, "watch")),
-                _ => Err(CommandError::NO_REPLY),
-            })?;
-        }
-        Ok(())
-    }
+    let mut batch = Batch::new();
+    reads.iter().for_each(|read| batch.push(read));
+    database.execute(batch).await.map_err(CommandError::of_execute)
 }

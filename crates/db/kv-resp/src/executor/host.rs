@@ -246,10 +246,14 @@ impl Host {
         Ok(replies)
     }
 
-    pub(super) fn has_version(&mut self, key: &[u8], version: u64) -> Result<bool, Stop> {
+    pub(super) fn is_unchanged(
+        &mut self,
+        key: &[u8],
+        state: kv_core::Operand<'_>,
+    ) -> Result<bool, Stop> {
         let node = self.node.as_mut().expect(IN_A_ROUND);
-        let has = self.overlay.has_version(node, key, version);
-        has.map_err(|interrupt| node.stop(interrupt))
+        let holds = self.overlay.is_unchanged(node, key, state);
+        holds.map_err(|interrupt| node.stop(interrupt))
     }
 
     /// Runs a request that the caller may run.

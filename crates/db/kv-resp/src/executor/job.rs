@@ -38,8 +38,8 @@ pub(crate) struct Caller {
 pub(crate) enum Work {
     /// Encoded requests of the scripting commands. At least the first is answered.
     Pipeline(Caller, Bytes),
-    /// The encoded requests of a `MULTI`, and the watched keys with their versions.
-    Transaction(Caller, Bytes, Vec<(Vec<u8>, u64)>),
+    /// The encoded requests of a `MULTI`, and the watched keys as they were.
+    Transaction(Caller, Bytes, Vec<(Vec<u8>, kv_core::Operand<'static>)>),
     /// One command of the state machine.
     Commands(Batch),
 }

@@ -378,11 +378,11 @@ impl Rounds {
         &mut self,
         frontend: &Frontend,
         caller: &Caller,
-        (requests, watched): (&[u8], &[(Vec<u8>, u64)]),
+        (requests, watched): (&[u8], &[(Vec<u8>, kv_core::Operand<'_>)]),
         outcome: &mut Outcome,
     ) -> Result<(), Stop> {
-        for (key, version) in watched {
-            if !self.host.borrow_mut().has_version(key, *version)? {
+        for (key, state) in watched {
+            if !self.host.borrow_mut().is_unchanged(key, *state)? {
                 outcome.is_discarded = true;
                 return Ok(());
             }

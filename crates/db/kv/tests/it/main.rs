@@ -59,4 +59,5 @@ mod topology_faults;
 mod upgrades;
 mod users;
 mod watch;
+mod watched_keys;
 mod zones;

@@ -31,6 +31,10 @@ const NOT_KEPT: Reply = Reply::Error(ReplyError::AnswerNotKept);
 /// Added to the decision in the provisional reply of a parallel commit.
 const PARALLEL: u8 = 128;
 
+/// The saved reply of a part is freed if it has this many bytes. A shorter one takes little more
+/// space than the record that must stay in any case.
+const FREED_BYTES_MIN: usize = 512;
+
 /// Why nothing ran, and how the next attempt must differ.
 pub(super) enum Restart {
     /// It met reserved or contended keys, and needs reservations of its own.
@@ -328,6 +332,7 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
                 (*reply, _) = ask_until(self.coordinator, holder, &batch, is_there).await?;
             }
         }
+        self.free_replies(&replies);
         let transaction = &self.request.transaction;
         let reply = merge_replies(transaction, &self.shares, replies).map(|mut done| {
             limit_replies(transaction.branch(done.succeeded), &mut done.replies);
@@ -335,6 +340,18 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
         });
         self.clean_up(reply.as_ref()).await;
         reply
+    }
+
+    /// Frees the groups' copies of large replies. Those of an idempotent request stay until they
+    /// expire, because a retry at another node may be collecting them.
+    fn free_replies(&self, replies: &[Reply]) {
+        let parts = self.shares.values().zip(replies).filter(|_| self.request.name.is_none());
+        for (share, _) in parts.filter(|(_, reply)| reply.payload_bytes() >= FREED_BYTES_MIN) {
+            // A part that a late duplicate has prepared again must not run, hence the abort.
+            let (slot, decision) = (share.slot(), Decision::Forget);
+            let step = PartStep::Finish { slot, decision, keep_ms: 0 };
+            self.coordinator.tell_later(slot, batch_of(&self.id, step));
+        }
     }
 
     /// Deletes the decision records once every group has applied the decision. If this is lost,

@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 use bytes::BytesMut;
 use kv_core::batch::begin_payload_with_calendar;
 use kv_core::{
-    Command, Compare, DatabaseCommand, Deadline, Expiry, MapTable, Meta, Put, Reply, Seen,
+    Command, Compare, DatabaseCommand, Deadline, Expiry, MapTable, Meta, Operand, Put, Reply, Seen,
     StateMachine, Transaction, TransactionReply,
 };
 
-use super::{Coordinator, RESERVED_KEY, look, only_if, reserved_key};
+use super::{Coordinator, RESERVED_KEY, ask, look, only_if, reserved_key};
 
 /// The most bytes of values that are read, and that are moved.
 const COPIED_BYTES_MAX: usize = 128 << 20;
@@ -94,10 +94,16 @@ impl<'a> Rewrite<'a> {
             }
             seen.insert(key, *found);
         }
-        let succeeded = compares.clone().all(|compare| {
+        let mut succeeded = compares.clone().all(|compare| {
             let record = seen[compare.key].record.as_ref();
             compare.holds(record.map(|(meta, value)| (*meta, &**value)))
         });
+        for compare in compares.filter(|it| matches!(it.with, Operand::Missing(_))) {
+            // A version does not show that a key came and went. Once it has, that stays so.
+            succeeded =
+                succeeded && compare.holds_for(&ask(coordinator, &compare.read()).await?)?;
+            guards.extend(succeeded.then_some(*compare));
+        }
         let involves_collections = seen.values().any(holds_collection)
             || transaction.commands().any(|command| {
                 let is_seen = |key: &&[u8]| seen.contains_key(key);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kv_core::limits::BATCH_COMMANDS_MAX;
 use kv_core::overlay::CONFLICT;
 use kv_core::{
-    Batch, Command, Operand, Reply, ReplyError, ShardRead, SlotSet, Transaction, TransactionReply,
+    Batch, Command, Compare, Reply, ReplyError, ShardRead, SlotSet, Transaction, TransactionReply,
 };
 use stdx::GroupId;
 
@@ -39,10 +39,7 @@ pub(super) async fn read<C: Coordinator>(
     attempt: usize,
 ) -> Result<TransactionReply, Abort<C>> {
     // The branch is known only once the compares are read, so both branches are read with them.
-    let compared = transaction.compares.iter().map(|compare| Command::Look {
-        key: compare.key,
-        with_value: matches!(compare.with, Operand::Value(_)),
-    });
+    let compared = transaction.compares.iter().map(Compare::read);
     let reads = compared.chain(transaction.commands().cloned());
     let reads = only_if(Vec::new(), reads.collect());
     let scope = within.cloned().or_else(|| scope_of(&reads));
@@ -70,10 +67,7 @@ fn evaluate(
     let otherwise = then.split_off(transaction.then.len());
     let mut succeeded = true;
     for (compare, reply) in transaction.compares.iter().zip(replies) {
-        let Reply::Seen(seen) = reply else {
-            return Err(reply);
-        };
-        succeeded &= compare.holds(seen.record.as_ref().map(|(meta, value)| (*meta, &**value)));
+        succeeded &= compare.holds_for(&reply).ok_or(reply)?;
     }
     let mut replies = if succeeded { then } else { otherwise };
     limit_replies(transaction.branch(succeeded), &mut replies);

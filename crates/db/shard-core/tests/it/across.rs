@@ -6,10 +6,11 @@ use std::sync::Mutex;
 use std::task::{Context, Poll, Waker};
 
 use bytes::BytesMut;
+use kv_core::batch::{PayloadHeader, Rules};
 use kv_core::collections::{Call, Op};
 use kv_core::{
     Batch, Command, Compare, Deadline, Expiry, Fence, Fenced, Kind, LockCommand, MapTable, Once,
-    Put, Reply, ReplyError, RequestName, StateMachine, Transaction, begin_payload,
+    Put, Reply, ReplyError, RequestName, Stamp, StateMachine, Transaction,
 };
 use shard_core::{Coordinator, end_part, is_moving, run_across};
 use stdx::GroupId;
@@ -25,7 +26,9 @@ impl Group {
         let (mut entry, mut replies) = (BytesMut::new(), Vec::new());
         // Reads are not logged, so they do not advance the group's time.
         let is_read = commands.each().all(|(command, _)| command.is_read());
-        begin_payload(&mut entry, 1_000 + if is_read { 0 } else { self.2 });
+        let now_ms = 1_000 + if is_read { 0 } else { self.2 };
+        let stamp = Stamp { now_ms, calendar_ahead_ms: None };
+        PayloadHeader { rules: Rules::NEWEST, stamp }.encode(&mut entry);
         entry.extend_from_slice(commands.bytes());
         let applied = self.0.apply_entry(&mut self.1, &entry, Some(&mut replies));
         applied.expect("it was encoded here");
@@ -338,6 +341,25 @@ fn a_reserved_key_fails_the_whole_command() {
         for command in [command, Command::Transaction(Box::new(transaction))] {
             let (one, two) = both();
             assert_same(one, &two, &command);
+        }
+    }
+}
+
+#[test]
+fn a_large_reply_is_freed_once_delivered_unless_a_retry_may_collect_it() {
+    let then = vec![Command::Get { key: b"a" }, Command::Increment { key: b"b", by: 1 }];
+    let plain = Command::Transaction(Box::new(Transaction { then, ..Transaction::default() }));
+    for (command, is_freed) in [(plain.clone(), true), (named(plain), false)] {
+        for (lost, is_parallel) in failures(0..5) {
+            let (mut one, two) = both();
+            let put = batch(&Command::Put(Put::new(b"a", &[b'v'; 10_000])));
+            one.run(&put);
+            two.state().groups[1].run(&put);
+            two.state().is_parallel = is_parallel;
+            two.state().lost = lost..lost + 1;
+            assert_same(one, &two, &command);
+            let (_, bytes) = kv_core::Table::answers(&two.state().groups[1].1);
+            assert_eq!(bytes < 200, is_freed, "{bytes} bytes");
         }
     }
 }

@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::slot_lock::{Scoped, SlotLock};
 use super::{PREFETCHED_MAX, PreparedPart, Shards, for_each_key, for_each_unlocked_key};
+use crate::batch::Rules;
 use crate::codec::shards::{put_intent, take_intent};
 use crate::codec::transaction::put_transaction;
 use crate::command::Command;
@@ -152,7 +153,14 @@ impl StateMachine {
         (decision, keep_ms): (Decision, u64),
     ) -> Result<Reply, T::Error> {
         if self.slot_of_part(id).is_none() {
-            let known = self.execution(table).known(&finished_key(slot, id), 0)?;
+            let key = finished_key(slot, id);
+            // The records of a frozen slot must not change.
+            let is_here = self.slots().is_none_or(|here| here.contains(slot));
+            if keep_ms == 0 && is_here && self.allowance.rules >= Rules::RecentRemovals {
+                self.execution(table).free_answer(&key)?;
+                return Ok(Reply::Nil);
+            }
+            let known = self.execution(table).known(&key, 0)?;
             return Ok(known.unwrap_or(Reply::Nil));
         }
         let (held, lock) = self.shards_mut().let_go(id).expect("it was just seen");

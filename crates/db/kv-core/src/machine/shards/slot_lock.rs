@@ -222,6 +222,10 @@ impl<T: Table> Table for Scoped<'_, T> {
         self.table.get(key)
     }
 
+    fn records(&self) -> u64 {
+        self.table.records()
+    }
+
     fn answers(&self) -> (u64, u64) {
         self.table.answers()
     }

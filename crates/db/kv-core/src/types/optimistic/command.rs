@@ -13,6 +13,16 @@ pub enum OptimisticCommand<'a> {
         /// The hidden record, or nothing.
         page: &'a [u8],
     },
+    /// Reads what [`crate::Compare::unchanged`] compares. Reply: `Version` if the key exists; `Nil`
+    /// if it may have been removed with a version above `since`; otherwise `Integer`, the version
+    /// floor of its slot. Needs feature level 11. Internal.
+    #[doc(hidden)]
+    Watch {
+        /// The key.
+        key: &'a [u8],
+        /// An earlier version floor of its slot.
+        since: u64,
+    },
     /// Writes or removes a record as it is given; no other record changes. Reply: `Ok`.
     Store {
         /// The user's key.
