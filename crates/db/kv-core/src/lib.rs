@@ -72,6 +72,8 @@ pub mod planted;
 mod properties;
 pub mod reply;
 pub mod restore;
+#[doc(hidden)]
+pub mod rollout;
 mod rules;
 pub mod shards;
 pub mod slot;

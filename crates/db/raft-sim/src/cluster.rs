@@ -103,6 +103,7 @@ impl Cluster {
                     .filter(|other| options.dozes && *other != number)
                     .map(node_id)
                     .collect(),
+                rollout: kv_core::rollout::Rollout::draw(seed),
             };
             world.add_host(node_id(number), config);
             world.start(node_id(number)).expect("an empty disk is a fine one");

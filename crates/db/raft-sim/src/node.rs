@@ -18,6 +18,7 @@ use std::collections::VecDeque;
 
 use group_core::{Group, InFlight, Publication};
 use kv_core::Planted;
+use kv_core::rollout::Rollout;
 use raft::{
     Committed, Entry, Fetch, Fetched, Inherited, LimboIndex, LogBase, NodeHeartbeats, Payload,
     Persist, Raft, Restored, TrueTime,
@@ -58,6 +59,9 @@ pub struct NodeConfig {
     pub planted: Planted,
     /// The recipients of this node's heartbeats. Without any, its group never quiesces.
     pub pulses_to: Vec<NodeId>,
+    /// The rules of the entries that it proposes. Internal.
+    #[doc(hidden)]
+    pub rollout: Rollout,
 }
 
 /// Work that the core requested and that may be delayed.
@@ -359,7 +363,7 @@ impl Process for RaftNode {
         let valid = config.raft.clone().validate().map_err(|error| error.to_string())?;
         let seed = context.prng.next_u64();
         let raft = Raft::new(valid, context.id, restored, context.now, seed);
-        let host = SimHost::new(machine, context);
+        let host = SimHost::new(machine, config.rollout, context);
         let mut node = Self {
             group: Group::new(GROUP, raft, config.group, host),
             config: config.clone(),

@@ -149,6 +149,7 @@ impl Regions {
                 watched_drift_ppm: 500,
                 planted: Planted::default(),
                 pulses_to: Vec::new(),
+                rollout: kv_core::rollout::Rollout::NEWEST,
             };
             world.add_host(id, config);
         }

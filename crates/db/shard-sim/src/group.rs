@@ -4,7 +4,9 @@ use core::convert::Infallible;
 use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use kv_core::batch::{Rules, take_payload_header};
 use kv_core::machine::Sweep;
+use kv_core::opcode::Found;
 use kv_core::{
     ListPage, ListQuery, MapTable, Meta, Planted, Recorded, Recording, Reply, SlotSet,
     StateMachine, View, hash_slot,
@@ -76,9 +78,10 @@ impl Replica {
     fn apply(&mut self, entry: &[u8], replies: Option<&mut Vec<Reply>>) {
         let mut table = Recorded { table: &mut self.table, changes: &mut self.changes };
         // There are too few keys to exhaust the real budget of a sweep.
+        let header = take_payload_header(&mut &*entry).expect("it was encoded here");
         let sweep = match entry.len() % 3 {
-            0 => Sweep::of(entry),
-            rest => Sweep::at_most(rest - 1),
+            rest @ 1.. if header.rules >= Rules::BoundedExpiry => Sweep::at_most(rest - 1),
+            _ => Sweep::of(entry),
         };
         let applied = self.machine.apply_entry_with(&mut table, entry, sweep, replies);
         applied.expect("it was encoded here");
@@ -131,6 +134,10 @@ impl View for Replica {
             let value = if with_value { &value[..] } else { &[] };
             (*meta, Bytes::copy_from_slice(value))
         }))
+    }
+
+    fn borrow_page(&self, key: &[u8]) -> Result<Option<Found<'_>>, Infallible> {
+        Ok(self.table.0.get(key).map(|(meta, value)| (*meta, value.into())))
     }
 
     fn page(&self, query: &ListQuery<'_>) -> Result<ListPage, Infallible> {

@@ -262,6 +262,10 @@ impl Hands for Node {
         self.look(|replica| replica.machine.versions_of(slots))
     }
 
+    fn sealing(&self, slots: &SlotSet) -> ShiftStep<'static> {
+        self.look(|replica| replica.machine.sealing(slots))
+    }
+
     async fn catch_up(&self) -> Result<(), Lost> {
         let until = lock(&self.world).deadline();
         loop {

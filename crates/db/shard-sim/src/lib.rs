@@ -18,6 +18,7 @@
 //! | [`run_keyspace`] | clear, count and list the keyspace while keys are renamed |
 //! | [`run_model`] | send every data command in every way, and check each reply and each error |
 //! | [`run_queues`] | pass jobs between collections with scripts and blocking pops, and account for each |
+//! | `run_watches` | watch missing keys, which come and go or stay missing |
 //!
 //! A [`Story`] runs a scripted scenario: `tests/SCENARIOS.md` has a list.
 
@@ -40,6 +41,7 @@ mod scale;
 mod settings;
 mod story;
 mod swarm;
+mod watches;
 mod world;
 
 use core::ops::AddAssign;
@@ -267,6 +269,21 @@ pub fn run_model(seed: u64, bug: Option<RoutingBug>) -> Result<Summary, String> 
         story.add_client(model::contend);
     }
     story.run(MODEL_DURATION)?;
+    story.end()
+}
+
+/// The same with clients that watch missing keys. Internal.
+///
+/// # Errors
+///
+/// The first transaction that ran or aborted wrongly, or another violated invariant.
+#[doc(hidden)]
+pub fn run_watches(seed: u64) -> Result<Summary, String> {
+    let mut story = without_counters(seed, None);
+    for client in 0..3 {
+        story.add_client(|world| watches::watch(world, client));
+    }
+    story.run(TRANSACTION_FAULT_DURATION)?;
     story.end()
 }
 

@@ -6,7 +6,7 @@ use stdx::Instant;
 
 use crate::{
     Story, Summary, TRANSACTION_FAULT_DURATION, bank_settings, run, run_bank, run_keyspace,
-    run_model, run_multi_puts, run_pipelines, run_queues,
+    run_model, run_multi_puts, run_pipelines, run_queues, run_watches,
 };
 
 /// The property of every violation. The detail names the invariant.
@@ -29,7 +29,8 @@ impl sim::Scenario for Swarm {
             let runs = [run, run_bank, run_pipelines, run_multi_puts, run_keyspace].into_iter();
             let runs = runs.map(|run| run(seed, None));
             let queues = run_queues(seed, None).map(|it| it.cluster);
-            let runs: Result<Vec<_>, _> = runs.chain([run_model(seed, None), queues]).collect();
+            let others = [run_model(seed, None), queues, run_watches(seed)];
+            let runs: Result<Vec<_>, _> = runs.chain(others).collect();
             match runs {
                 Ok(all) => all.into_iter().for_each(|summary| sum += summary),
                 Err(detail) => failures.push(failure(seed, detail)),

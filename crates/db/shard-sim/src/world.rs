@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use kv_core::batch::begin_payload_with_calendar;
+use kv_core::batch::PayloadHeader;
+use kv_core::rollout::Rollout;
 use kv_core::system::SHARDS;
-use kv_core::{Batch, Command, Reply, ReplyError, SystemChange, begin_payload};
+use kv_core::{Batch, Command, Reply, ReplyError, Stamp, SystemChange};
 use shard_core::{CONTROLLER, Configuration, Known};
 use sim::linear::History;
 use sim::replay::Replay;
@@ -40,6 +41,8 @@ pub(crate) const FIRST_DATE_MS: u64 = 2_000_000_000_000;
 pub(crate) struct World {
     pub(crate) settings: Settings,
     pub(crate) prng: Prng,
+    /// The rules that leaders write.
+    pub(crate) rollout: Rollout,
     pub(crate) now: Instant,
     pub(crate) groups: BTreeMap<GroupId, Group>,
     latest: Arc<Known>,
@@ -84,6 +87,7 @@ impl World {
         Self {
             settings,
             prng: Prng::from_seed(seed),
+            rollout: Rollout::draw(seed),
             now: Instant::EPOCH,
             groups: ids.map(|id| (id, Group::new())).collect(),
             heard: heard.collect(),
@@ -360,15 +364,11 @@ impl World {
 
     /// Delivers commands to a group, which runs them if it has a leader.
     pub(crate) fn arrive(&mut self, id: GroupId, batch: &Batch) -> Option<Vec<Reply>> {
-        self.groups[&id].leader()?;
-        let mut entry = BytesMut::new();
-        let count_ms = self.clock_ms(id);
-        if self.has_calendar {
-            let ahead_ms = (self.date_ms() - count_ms).cast_signed();
-            begin_payload_with_calendar(&mut entry, count_ms, ahead_ms);
-        } else {
-            begin_payload(&mut entry, count_ms);
-        }
+        let node = id.get() * REPLICAS as u64 + self.groups[&id].leader()? as u64;
+        let rules = self.rollout.rules(node, self.now.since(Instant::EPOCH));
+        let (mut entry, now_ms) = (BytesMut::new(), self.clock_ms(id));
+        let calendar_ahead_ms = self.has_calendar.then(|| (self.date_ms() - now_ms).cast_signed());
+        PayloadHeader { rules, stamp: Stamp { now_ms, calendar_ahead_ms } }.encode(&mut entry);
         entry.extend_from_slice(batch.bytes());
         let replies = self.group(id).append(entry.freeze());
         let is_refused = match batch.each().next() {

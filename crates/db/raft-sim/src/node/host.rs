@@ -2,9 +2,12 @@
 //! handles.
 
 use core::convert::Infallible;
+use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use group_core::{AdminError, ExecuteError, Host, Notice, Outcome, ReadError};
+use kv_core::batch::Rules;
+use kv_core::rollout::Rollout;
 use kv_core::timekeeper::REPORT_PERIOD;
 use kv_core::{Batch, ClockReport, ClusterTime, Reply, Timekeeper};
 use raft::{Entry, Membership, Proposed};
@@ -25,6 +28,8 @@ pub(super) struct SimHost {
     pub(super) was_read: bool,
     /// The core's term while entries are applied.
     pub(super) term: Term,
+    id: NodeId,
+    rollout: Rollout,
     time: Timekeeper,
     /// The clocks at the present input.
     now: Instant,
@@ -34,7 +39,7 @@ pub(super) struct SimHost {
 }
 
 impl SimHost {
-    pub(super) fn new(machine: Machine, context: &NodeContext<'_>) -> Self {
+    pub(super) fn new(machine: Machine, rollout: Rollout, context: &NodeContext<'_>) -> Self {
         let applied = machine.database().state().time();
         Self {
             machine,
@@ -42,6 +47,8 @@ impl SimHost {
             is_disk_full: false,
             was_read: false,
             term: Term::ZERO,
+            id: context.id,
+            rollout,
             time: Timekeeper::new(context.id, context.now, applied),
             now: context.now,
             date_ms: date_ms(context),
@@ -101,6 +108,10 @@ impl Host for SimHost {
         self.machine.apply(entry, replies);
         self.outputs.applied.push(Applied { entry: entry.clone(), in_term: self.term });
         Ok(())
+    }
+
+    fn rules(&self) -> Rules {
+        self.rollout.rules(self.id.get(), Duration::from_millis(self.date_ms - FIRST_DATE_MS))
     }
 
     fn next_deadline(&self) -> Option<u64> {

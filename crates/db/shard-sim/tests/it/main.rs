@@ -11,6 +11,7 @@ mod groups;
 mod model;
 mod queues;
 mod routing;
+mod watches;
 mod wild;
 
 use std::time::Duration;
