@@ -8,13 +8,16 @@
 //! | [`Overtime`] | when a client whose timeout has passed gets its null reply |
 //! | [`PopSession`] | the idempotency keys of those pops |
 //! | [`Tracking`] | the clients that may have cached a key |
+//! | `OutageDetector` | when waiting clients must leave a node that cannot serve |
 //!
 //! [`wire`] is the protocol between nodes. None of this state is in the Raft log: it describes
 //! connections, and ends with them. `docs/internals/push.md` has the design.
 
 mod blocking;
+mod outage;
 mod overtime;
 mod own_writes;
+mod resets;
 mod session;
 mod subscriptions;
 mod tracking;
@@ -22,8 +25,12 @@ mod waiters;
 pub mod wire;
 
 pub use blocking::BlockingCommand;
+#[doc(hidden)]
+pub use outage::{Awaited, Fault, Outage, OutageDetector};
 pub use overtime::Overtime;
 pub use own_writes::OwnWrites;
+#[doc(hidden)]
+pub use resets::Resets;
 pub use session::PopSession;
 pub use subscriptions::{Kind, Message, Subscriptions};
 pub use tracking::Tracking;

@@ -19,6 +19,19 @@ pub enum Kind {
 impl Kind {
     /// All kinds, in the order of their numbers on the wire.
     pub const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::Shard];
+
+    /// False if a subscription certainly matches no channel of keyspace events. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_hear_events(self, name: &[u8]) -> bool {
+        const PREFIX: &[u8] = b"__key";
+        let literal = name.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default();
+        match self {
+            Self::Channel => name.starts_with(PREFIX),
+            Self::Pattern => literal.starts_with(PREFIX) || PREFIX.starts_with(literal),
+            Self::Shard => false,
+        }
+    }
 }
 
 /// A published message.
@@ -89,6 +102,14 @@ impl<T> Subscriptions<T> {
             .filter(|(pattern, _)| glob_match(pattern, &message.channel))
             .flat_map(|(pattern, all)| all.values().map(move |it| (it, Some(pattern))));
         exact.map(|it| (it, None)).chain(matching)
+    }
+
+    /// Every subscription. Internal.
+    #[doc(hidden)]
+    pub fn all(&self) -> impl Iterator<Item = (Kind, &Bytes, &T)> {
+        Kind::ALL.into_iter().zip(&self.names).flat_map(|(kind, names)| {
+            names.iter().flat_map(move |(name, all)| all.values().map(move |it| (kind, name, it)))
+        })
     }
 
     /// The channels or patterns that have a subscriber, in order.

@@ -27,6 +27,7 @@ mod flow;
 mod join;
 mod known;
 mod lead;
+mod links;
 mod load;
 mod migration;
 mod owners;
@@ -45,6 +46,8 @@ pub use cross_shard::{
 pub use error::ChangeError;
 pub use known::Known;
 pub use lead::{Configurer, Leader, configure, lead};
+#[doc(hidden)]
+pub use links::LinkTable;
 pub use load::Loads;
 pub use migration::{DROPPED_MAX, Hands, Outcome, hand_over};
 pub use places::Homes;

@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod blocking;
+mod outage;
 mod own_writes;
 mod subscriptions;
 mod tracking;

@@ -8,6 +8,7 @@
 mod across;
 mod codec;
 mod controller;
+mod links;
 mod load;
 mod moving;
 mod places;
