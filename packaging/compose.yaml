@@ -19,17 +19,17 @@ x-node: &node
 services:
   node1:
     <<: *node
-    command: [serve, --node-id=1]
+    command: [serve, --node-id=1, "--resp-advertise=127.0.0.1:6379"]
     volumes: ["node1:/data"]
     ports: ["127.0.0.1:6379:6379", "127.0.0.1:7379:7379", "127.0.0.1:8379:8379"]
   node2:
     <<: *node
-    command: [serve, --node-id=2]
+    command: [serve, --node-id=2, "--resp-advertise=127.0.0.1:6380"]
     volumes: ["node2:/data"]
     ports: ["127.0.0.1:6380:6379", "127.0.0.1:7380:7379", "127.0.0.1:8380:8379"]
   node3:
     <<: *node
-    command: [serve, --node-id=3]
+    command: [serve, --node-id=3, "--resp-advertise=127.0.0.1:6381"]
     volumes: ["node3:/data"]
     ports: ["127.0.0.1:6381:6379", "127.0.0.1:7381:7379", "127.0.0.1:8381:8379"]
 

@@ -57,6 +57,14 @@ pub(crate) struct Settings {
     /// Listen address for Redis clients [default: 127.0.0.1:6379]
     #[arg(long, env = "KONTIKI_RESP_LISTEN", value_name = "ADDR")]
     resp_listen: Option<String>,
+    /// Address at which Redis clients reach this node, as told to cluster and Sentinel clients.
+    /// Set it behind a port mapping [default: the address of --resp-listen]
+    #[arg(long, env = "KONTIKI_RESP_ADVERTISE", value_name = "ADDR")]
+    resp_advertise: Option<String>,
+    /// Listen address for Sentinel clients that check the sentinel's ROLE, such as redis-rs. Others
+    /// can use --resp-listen [default: off]
+    #[arg(long, env = "KONTIKI_SENTINEL_LISTEN", value_name = "ADDR")]
+    sentinel_listen: Option<String>,
     /// Listen address for gRPC clients and the other nodes [default: 127.0.0.1:7379]
     #[arg(long, env = "KONTIKI_GRPC_LISTEN", value_name = "ADDR")]
     grpc_listen: Option<String>,
@@ -64,7 +72,7 @@ pub(crate) struct Settings {
     /// [default: linearizable]
     #[arg(long, env = "KONTIKI_READ_MODE", value_name = "MODE")]
     read_mode: Option<ReadMode>,
-    /// Topology shown to Redis cluster clients: a single node, or the leader of each slot
+    /// Topology shown to Redis cluster clients: a single shard, or the leader of each slot
     /// [default: one]
     #[arg(long, env = "KONTIKI_CLUSTER_VIEW", value_name = "VIEW")]
     cluster_view: Option<ClusterView>,
@@ -209,7 +217,7 @@ fn redis_options(
 /// The topology shown to Redis cluster clients.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 enum ClusterView {
-    /// This node appears to have all slots, and forwards requests
+    /// One node appears to have all slots, and the others to be its replicas
     One,
     /// The leader of each slot; keyspace commands cover only the groups that this node leads
     Leaders,
@@ -249,6 +257,8 @@ enum ReadMode {
 pub(crate) struct Node {
     pub(crate) config: Config,
     pub(crate) resp: resp_server::Options,
+    pub(crate) resp_advertise: Option<String>,
+    pub(crate) sentinel_listen: Option<String>,
     /// `None` disables the line frontend.
     pub(crate) line: Option<line_server::Options>,
     pub(crate) http_listen: String,
@@ -266,6 +276,7 @@ impl Settings {
         // Checked before anything is created.
         let addresses = [&resp_listen, &listen, &http_listen];
         check_listeners(addresses.into_iter().chain(&self.line_listen), reach)?;
+        self.sentinel_listen.as_deref().map(|it| listen::allowed(it, reach)).transpose()?;
         let node_id = self.node_id.map_or(default.node_id, NodeId::new);
         let cluster = cluster(node_id, self.peers, self.join, self.cluster_name)?;
         let engine_memory = self.engine_memory.unwrap_or_else(|| cluster.default_engine_memory());
@@ -321,8 +332,24 @@ impl Settings {
             ..redis_options(self.read_mode, self.cluster_view, self.max_staleness)
         };
         let line = self.line_listen.map(|listen| line_options(listen, reach));
-        Ok(Node { config, resp, line, http_listen })
+        let resp_advertise = self.resp_advertise.map(advertised).transpose()?;
+        Ok(Node {
+            config,
+            resp,
+            resp_advertise,
+            sentinel_listen: self.sentinel_listen,
+            line,
+            http_listen,
+        })
     }
+}
+
+fn advertised(address: String) -> Result<String> {
+    if !kv::config::is_address(&address) {
+        let problem = format!("--resp-advertise {address:?} is not an address");
+        bail!(Hint::new(problem, "write HOST:PORT"));
+    }
+    Ok(address)
 }
 
 /// The configured listen address, or the default port on loopback.

@@ -88,7 +88,8 @@ impl ServeConfig {
 
 pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
     let mut signals = Signals::new()?;
-    let config::Node { config, resp, line, http_listen } = serve.node;
+    let config::Node { config, resp, resp_advertise, sentinel_listen, line, http_listen } =
+        serve.node;
     let id = config.node_id;
     let data_dir = config.data_dir.clone();
     let config = config.validate().context(INVALID)?;
@@ -105,7 +106,13 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
         }
         () = signals.asked() => return Ok(ExitCode::SUCCESS),
     };
-    let frontends = Frontends::open(&mut node, recorder, &resp, line.as_ref(), &http_listen)?;
+    if let Some(address) = &resp_advertise {
+        node.handle().admission().advertise_resp(address);
+    }
+    let mut frontends = Frontends::open(&mut node, recorder, &resp, line.as_ref(), &http_listen)?;
+    if let Some(listen) = sentinel_listen {
+        frontends.open_sentinel(&node, &kv::resp_server::Options { listen, ..resp })?;
+    }
     say!("listening: {}", frontends.addresses());
     let mut failed = node.failed();
     let handle = node.handle();

@@ -16,6 +16,7 @@ mod numbers;
 mod object;
 mod pubsub;
 mod scripts;
+mod sentinel;
 mod server;
 mod sets;
 mod sort;
@@ -57,4 +58,5 @@ pub(crate) const ALL: &[&[Spec]] = &[
     server::SPECS,
     server::INFO_SPECS,
     cluster::SPECS,
+    sentinel::SPECS,
 ];

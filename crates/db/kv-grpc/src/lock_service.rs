@@ -5,6 +5,7 @@ use core::time::Duration;
 use kv_core::{Claimant, Fence};
 use kv_node::node::Handle;
 use kv_node::node::push::{PushLimits, PushQueue};
+use kv_node::push::Awaited;
 use kv_proto::lock::v1 as pb;
 use kv_proto::reason::failed;
 use pb::release_request::Who;
@@ -46,7 +47,7 @@ impl pb::lock_server::Lock for LockService {
             let pushes = PushQueue::new(PushLimits::CALL);
             let acquired = tokio::select! {
                 acquired = self.handle.database().acquire_lock_while(claim, ttl, wait, pushes, check) => acquired?,
-                status = until_leaderless(&self.handle), if !wait.is_zero() => return Err(status),
+                status = until_leaderless(&self.handle, Awaited::Cluster), if !wait.is_zero() => return Err(status),
                 _ = closing.wait_for(|closing| *closing) => return Err(failed(
                     Code::Unavailable,
                     "the node is shutting down: retry on another node, which keeps your position \

@@ -5,6 +5,7 @@ use kv_core::limits::KEY_BYTES_MAX;
 use kv_core::{Change, Piece, Revision};
 use kv_node::node::watches::{Watch, WatchError, is_watched};
 use kv_node::node::{HOME_GROUP, Handle, Scope};
+use kv_node::push::Awaited;
 use kv_node::shards::follow::{FollowError, Following, Places};
 use kv_proto::kv::v1 as pb;
 use kv_proto::reason::failed;
@@ -197,7 +198,7 @@ impl AcceptedWatch {
         let end = tokio::select! {
             forbidden = guard::until_forbidden(&handle, &prefix) => Some(forbidden),
             () = handle.database().until_sharded(), if is_one => Some(sharded()),
-            status = until_leaderless(&handle) => Some(status),
+            status = until_leaderless(&handle, Awaited::Changes) => Some(status),
             end = self.tell(&handle, &answers) => end,
             _ = closing.wait_for(|closing| *closing) => Some(failed(
                 Code::Unavailable,

@@ -9,8 +9,9 @@
 //! | [`link`], [`bus`] | requests to peers, outside the log |
 //! | [`waiting`] | one blocked client |
 //! | [`feed`] | follows all groups, for keyspace events and invalidations |
+//! | [`outage`] | disconnects waiting clients while the node cannot serve them |
 //!
-//! Nothing here connects or runs until a client uses it. `docs/internals/push.md` has the design.
+//! Nothing here connects to a peer until a client uses it. `docs/internals/push.md` has the design.
 
 mod api;
 mod broker;
@@ -19,10 +20,13 @@ pub(crate) mod feed;
 pub(crate) mod hub;
 mod link;
 pub(crate) mod mailbox;
+pub(crate) mod outage;
 mod waiting;
 
 pub use crate::node::push::Notice;
 pub use broker::Broker;
 pub use mailbox::Mailbox;
+#[doc(hidden)]
+pub use push_core::Awaited;
 pub use push_core::{Kind, Message, Wanted};
 pub use waiting::Waiting;

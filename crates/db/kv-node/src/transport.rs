@@ -9,6 +9,9 @@
 //! through tonic (one at a time: 24 us and 44 us; 64 KiB frames: 54 us and 97 us). The port is
 //! shared with gRPC: the first byte of a connection identifies the protocol.
 //!
+//! While the link between two nodes is broken, their connections go through a third: see [`probe`]
+//! and [`relay`].
+//!
 //! Delivery is best-effort, since Raft retransmits. The oldest messages are dropped first, because
 //! newer ones supersede them.
 
@@ -24,9 +27,12 @@ mod join;
 mod link;
 mod outbox;
 pub(crate) mod peers;
+mod probe;
 pub(crate) mod read_leases;
 pub(crate) mod received;
+mod relay;
 pub(crate) mod reply;
+mod routes;
 mod standing;
 mod stores;
 pub(crate) mod stream;

@@ -14,6 +14,7 @@ pub(super) mod migrations;
 mod persistence;
 mod pubsub;
 mod scripts;
+pub(super) mod sentinel;
 mod server;
 mod tracking;
 
@@ -38,6 +39,7 @@ const ALL: &[Handlers] = &[
     persistence::HANDLERS,
     pubsub::HANDLERS,
     scripts::HANDLERS,
+    sentinel::HANDLERS,
     server::HANDLERS,
     tracking::HANDLERS,
 ];

@@ -22,6 +22,7 @@ mod pushes;
 mod query;
 mod random;
 mod scans;
+mod sentinel;
 mod serve;
 mod session;
 mod stats;

@@ -30,11 +30,13 @@ use tokio::sync::{mpsc, watch};
 
 use super::clients::{Client, Clients};
 use super::commands::local_handlers;
+use super::commands::sentinel::announce_masters;
 use super::connection::Connection;
 use super::denials::Denials;
 use super::diagnostics::{Monitors, Timings};
 use super::executor::Executor;
 use super::scans::Scans;
+use super::sentinel::Sentinel;
 use super::session::Frontend;
 use super::stats::{Stats, Totals};
 use super::{limits, random};
@@ -112,6 +114,20 @@ impl RespServer {
     ///
     /// When the address cannot be bound or a thread can't be started.
     pub fn start(handle: Handle, options: &Options) -> Result<Self, RespError> {
+        Self::start_as(handle, options, false)
+    }
+
+    /// Starts a further listener whose `ROLE` is `sentinel`, which some clients check. Internal.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::start`].
+    #[doc(hidden)]
+    pub fn start_sentinel(handle: Handle, options: &Options) -> Result<Self, RespError> {
+        Self::start_as(handle, &Options { threads: NonZeroUsize::MIN, ..options.clone() }, true)
+    }
+
+    fn start_as(handle: Handle, options: &Options, is_sentinel: bool) -> Result<Self, RespError> {
         let socket = listen::bind(&options.listen, options.reach).map_err(RespError::Listen)?;
         let local = socket.local_addr();
         // If a node has several of these frontends, it advertises the first.
@@ -139,14 +155,16 @@ impl RespServer {
             shows_leaders: options.shows_leaders,
             redirects: options.redirects,
             order: options.pipeline_order,
+            sentinel: Sentinel::new(is_sentinel),
             scans: Scans::default(),
             timings: Timings::default(),
             monitors: Monitors::default(),
             hints: Mutex::default(),
             executor: Executor::default(),
         });
-        let activity = frontend.handle.admission().activity();
-        activity.register(Arc::<Frontend>::downgrade(&frontend));
+        if !is_sentinel {
+            frontend.handle.admission().activity().register(Arc::<Frontend>::downgrade(&frontend));
+        }
         let (stop, stopping) = watch::channel(false);
         let mut server = Self { frontend: Arc::clone(&frontend), local, stop, threads: Vec::new() };
         let load: Arc<[AtomicUsize]> =
@@ -269,6 +287,9 @@ impl Acceptor {
         };
         let permissions = self.frontend.handle.admission().permissions();
         let mut users = permissions.watch();
+        let frontend = Arc::clone(&self.frontend);
+        // It ends with this thread's runtime.
+        tokio::spawn(async move { announce_masters(&frontend).await });
         loop {
             tokio::select! {
                 arrived = listener.accept() => self.take(arrived.stream, arrived.peer).await,

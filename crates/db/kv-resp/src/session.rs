@@ -17,6 +17,7 @@ use super::denials::Denials;
 use super::diagnostics::{Monitors, Timings};
 use super::executor::Executor;
 use super::scans::Scans;
+use super::sentinel::Sentinel;
 use super::stats::Stats;
 
 /// The state that all connections share.
@@ -44,6 +45,7 @@ pub(crate) struct Frontend {
     pub(super) redirects: bool,
     /// See [`super::serve::Options::pipeline_order`].
     pub(super) order: Order,
+    pub(super) sentinel: Sentinel,
     pub(super) scans: Scans,
     pub(super) timings: Timings,
     pub(super) monitors: Monitors,

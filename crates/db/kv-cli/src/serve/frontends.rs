@@ -23,6 +23,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(crate) struct Frontends {
     resp: RespServer,
+    sentinel: Option<RespServer>,
     line: Option<LineServer>,
     grpc: SocketAddr,
     http: SocketAddr,
@@ -63,12 +64,23 @@ impl Frontends {
         let http = tokio::spawn(async move { http.serve(sources, until).await.context("HTTP") });
         Ok(Self {
             resp,
+            sentinel: None,
             line,
             grpc: grpc_address,
             http: http_address,
             stop,
             serving: vec![grpc, http],
         })
+    }
+
+    pub(crate) fn open_sentinel(
+        &mut self,
+        node: &Node,
+        options: &resp_server::Options,
+    ) -> Result<()> {
+        let sentinel = RespServer::start_sentinel(node.handle(), options);
+        self.sentinel = Some(sentinel.context("cannot open --sentinel-listen")?);
+        Ok(())
     }
 
     pub(crate) fn addresses(&self) -> String {
@@ -83,6 +95,9 @@ impl Frontends {
     /// node has stopped.
     pub(crate) async fn close(self) {
         self.stop.send_replace(true);
+        if let Some(sentinel) = self.sentinel {
+            sentinel.shutdown().await;
+        }
         self.resp.shutdown().await;
         if let Some(line) = self.line {
             line.shutdown().await;

@@ -1,5 +1,6 @@
 //! Client admission, common to all frontends: TLS, quotas, users and the connection registry.
 
+use core::sync::atomic::Ordering;
 use std::net::SocketAddr;
 
 use listen::{Entrance, Guests, Reach, Speech, Stream, Tls};
@@ -87,6 +88,18 @@ impl Admission {
     /// Records the RESP address that cluster clients are given. Only the first call counts.
     pub fn announce_resp(&self, address: SocketAddr) {
         self.home.node().resp_address.get_or_init(|| address);
+        let host = self.home.client_host(address.ip());
+        let announced = &self.home.transport.routes().resp_address;
+        announced.get_or_init(|| format!("{host}:{}", address.port()).into());
+    }
+
+    /// Gives clients this `host:port` instead of the listener's address, which a port mapping
+    /// hides. Call it before the frontend starts. Internal.
+    #[doc(hidden)]
+    pub fn advertise_resp(&self, address: &str) {
+        let routes = self.home.transport.routes();
+        routes.resp_address.get_or_init(|| address.into());
+        routes.is_resp_mapped.store(true, Ordering::Relaxed);
     }
 
     /// The encrypted or metered gRPC connections that arrive on the peer port. `Some` only once.

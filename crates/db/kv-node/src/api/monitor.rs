@@ -192,7 +192,8 @@ impl Monitor {
                 .disk_trouble(snapshot.role)
                 .or_else(|| self.lost_data_trouble())
                 .or_else(|| shared.node.enrolment.trouble())
-                .or_else(|| self.missing_zones(&snapshot)),
+                .or_else(|| self.missing_zones(&snapshot))
+                .or_else(|| self.link_trouble()),
             line: *shared.node.line.lock(),
             doors: shared.node.connections.doors(),
         }

@@ -156,6 +156,11 @@ impl PushQueue {
         core::mem::take(&mut queued.pushes)
     }
 
+    /// Makes [`Self::ready`] return.
+    pub(crate) fn wake(&self) {
+        self.ready.notify_one();
+    }
+
     /// Returns after a push or an overflow, which may have been taken already.
     pub(crate) async fn ready(&self) {
         self.ready.notified().await;

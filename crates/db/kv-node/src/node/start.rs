@@ -55,7 +55,7 @@ use crate::node::worker::{self, Worker};
 use crate::node::zones::declare_home;
 use crate::node::{Node, abandon, fetcher, repair};
 use crate::push::hub::Hub;
-use crate::push::{bus, feed};
+use crate::push::{bus, feed, outage};
 use crate::shards::maintenance::tend_groups;
 use crate::shards::state::Shards;
 use crate::snapshot::{self, SnapshotThread};
@@ -515,6 +515,7 @@ fn spawn_tasks(
     tasks.push(tokio::spawn(tend_groups(handle.clone())).abort_handle());
     tasks.push(tokio::spawn(bus::maintain_links(handle.clone())).abort_handle());
     tasks.push(tokio::spawn(feed::run(handle.clone())).abort_handle());
+    tasks.push(tokio::spawn(outage::run(handle.clone())).abort_handle());
     if !matches!(handle.node().config.cluster, Cluster::Embedded) {
         let task = watch_identity(handle.clone(), found.voters.clone());
         tasks.push(tokio::spawn(task).abort_handle());

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use engine::History;
 use kv_core::{Change, Effect, Effects, Passed, Revision, UnresolvedPiece};
 use parking_lot::Mutex;
+use push_core::Resets;
 use stdx::LogIndex;
 use tokio::sync::Notify;
 use tokio::time::{MissedTickBehavior, interval};
@@ -41,6 +42,7 @@ pub(crate) struct Waiters {
     /// Separate locks, so that the Raft thread never waits for the matching of keys.
     prefixes: Mutex<Prefixes>,
     locks: Mutex<Queues<Passed>>,
+    pub(crate) resets: Mutex<Resets>,
 }
 
 /// A queue's entry in the registry, which is removed when this is dropped.
@@ -71,6 +73,7 @@ struct Prefixes {
 impl Waiters {
     /// The engine's subscriber.
     pub(crate) fn deliver(&self, effects: &Effects) {
+        self.resets.lock().record(effects);
         if self.watches.load(Ordering::SeqCst) > 0 {
             self.has_changes.notify_one();
         }

@@ -8,10 +8,10 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_core::{Change, HistoryGone, Piece, Revision, UnresolvedPiece};
+use kv_core::{Change, HistoryGone, Piece, Recording, Revision, UnresolvedPiece};
 use stdx::LogIndex;
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::node::handle::ReplicaHandle;
 use crate::node::listings::run_blocking;
@@ -23,6 +23,11 @@ const WATCHES_MAX: usize = 10_000;
 
 /// A watch reports its progress after this long without a change.
 pub(crate) const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
+
+/// A reset is in the history a moment before the waiters record it. A watch checks for that record
+/// at this interval, and at most this often.
+const RESET_POLL: Duration = Duration::from_millis(1);
+const RESET_POLLS_MAX: usize = 1_000;
 
 /// What a watch is for.
 #[derive(Clone, Debug)]
@@ -108,13 +113,35 @@ impl Watch {
                 }
                 found
             } else {
-                self.catch_up().await?
+                match self.catch_up().await {
+                    Err(WatchError::Gone(gone)) => Some(self.pass_reset(gone).await?),
+                    found => found?,
+                }
             };
             if let Some(piece) = found {
                 self.next = self.next.max(piece.through.next());
                 return Ok(piece);
             }
         }
+    }
+
+    /// Reports a reset as a flush, if it hides no change of a key. That is enough for the node's own
+    /// feed, whereas a client's watch would take it for the removal of all keys.
+    async fn pass_reset(&self, gone: HistoryGone) -> Result<Piece, HistoryGone> {
+        if matches!(self.subject, Subject::Prefix(_)) {
+            return Err(gone);
+        }
+        let resets = &self.handle.replica.waiters.resets;
+        let verdict = || resets.lock().is_only_reset(self.next, gone.first);
+        for _ in (0..RESET_POLLS_MAX).take_while(|_| verdict().is_none()) {
+            sleep(RESET_POLL).await;
+        }
+        if verdict() != Some(true) {
+            return Err(gone);
+        }
+        let (index, mut flush) = (gone.first.previous(), Recording::default());
+        flush.push(Change::Cleared);
+        Ok(Piece { revisions: vec![Revision { index, changes: flush.take() }], through: index })
     }
 
     /// Reads the history, and registers at its end.

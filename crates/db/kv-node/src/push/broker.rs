@@ -9,7 +9,7 @@ use kv_core::glob::Glob;
 use kv_core::{Batch, Change, Reply};
 use parking_lot::{Mutex, RwLock};
 use push_core::{Kind, Message, OwnWrites, Subscriptions, Tracking};
-use stdx::{GroupId, LogIndex};
+use stdx::{GroupId, Instant, LogIndex};
 use tokio::sync::watch;
 
 use crate::node::push::Notice;
@@ -20,6 +20,9 @@ const TRACKING_BYTES_MAX: usize = 64 << 20;
 
 /// Bytes of channel names that one node contributes to a listing.
 const NAMES_BYTES_MAX: usize = 32 << 20;
+
+/// The channel on which a RESP2 connection receives invalidations.
+const INVALIDATIONS: &[u8] = b"__redis__:invalidate";
 
 /// The subscriptions and tracked keys of this node's clients, which it knows by their ids.
 #[derive(Debug)]
@@ -35,6 +38,8 @@ struct Caches {
     table: Tracking,
     /// The mailbox that receives each tracking client's invalidations.
     clients: BTreeMap<u64, Arc<Mailbox>>,
+    /// The own mailboxes of the clients that redirect their invalidations.
+    redirected: BTreeMap<u64, Arc<Mailbox>>,
     /// The recent writes of clients with `NOLOOP`.
     own_writes: BTreeMap<u64, OwnWrites>,
 }
@@ -46,6 +51,7 @@ impl Broker {
             caches: Mutex::new(Caches {
                 table: Tracking::new(TRACKING_BYTES_MAX),
                 clients: BTreeMap::new(),
+                redirected: BTreeMap::new(),
                 own_writes: BTreeMap::new(),
             }),
             is_tracking: watch::Sender::new(false),
@@ -89,6 +95,39 @@ impl Broker {
         count
     }
 
+    /// Disconnects the subscribers from before a peer had to drop a message. The receivers of
+    /// invalidations have missed nothing.
+    pub(super) fn close_subscribers_since(&self, dropped: Instant) {
+        self.close_subscribers(|_, name, it| it.opened <= dropped && name != INVALIDATIONS);
+    }
+
+    /// Publishes a message to this node's subscribers only. Internal.
+    #[doc(hidden)]
+    pub fn publish_here(&self, message: Message) {
+        self.deliver(message, None);
+    }
+
+    /// Disconnects the clients with a subscription that may have missed a message.
+    pub(super) fn close_subscribers(&self, has_missed: impl Fn(Kind, &[u8], &Mailbox) -> bool) {
+        let subscriptions = self.subscriptions.read();
+        let affected = subscriptions.all().filter(|(kind, name, it)| has_missed(*kind, name, it));
+        affected.for_each(|(.., mailbox)| mailbox.close());
+    }
+
+    /// Flushes the caches of all tracking clients, and disconnects them.
+    pub(super) fn close_caches(&self) {
+        let mut caches = self.caches.lock();
+        caches.invalidate_all();
+        caches.clients.values().chain(caches.redirected.values()).for_each(|it| it.close());
+    }
+
+    /// Registers the own mailbox of a tracking client that redirects its invalidations, so that it
+    /// is disconnected together with their receiver. Internal.
+    #[doc(hidden)]
+    pub fn redirect_from(&self, client: u64, own: Arc<Mailbox>) {
+        self.caches.lock().redirected.insert(client, own);
+    }
+
     pub(super) fn names(&self, kind: Kind, pattern: &[u8]) -> Vec<Bytes> {
         let glob = Glob::for_keys(pattern);
         let (subscriptions, mut bytes) = (self.subscriptions.read(), 0);
@@ -122,6 +161,7 @@ impl Broker {
     pub fn stop_tracking(&self, client: u64) {
         let mut caches = self.caches.lock();
         caches.clients.remove(&client);
+        caches.redirected.remove(&client);
         caches.own_writes.remove(&client);
         caches.table.unfollow(client);
         if caches.clients.is_empty() {

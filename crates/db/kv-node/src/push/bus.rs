@@ -6,6 +6,7 @@
 //! ```text
 //! push     hello's body          the first item, confirmed by an empty piece
 //! push     request               any number, each answered by a piece with its response
+//! missed   age in ms u64         the sender had to drop a message then; answered likewise
 //! ```
 
 use core::convert::Infallible;
@@ -23,12 +24,14 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::clock;
+use crate::features::level::Feature;
 use crate::node::handle::ReplicaHandle;
 use crate::push::feed;
 use crate::push::hub::Hub;
 use crate::push::link::{Link, encode};
 use crate::transport::Transport;
-use crate::transport::frame::{FrameError, HEADER_BYTES, ItemBuilder, ItemReader, Kind};
+use crate::transport::frame::{FrameError, HEADER_BYTES, ItemBuilder, ItemReader, Kind, take_u64};
 use crate::transport::stream::open;
 
 /// How often a peer that has waiters is pinged, and the pause before a failed one is dialled again.
@@ -100,15 +103,16 @@ impl Drop for Dialer {
 impl Dialer {
     async fn run(self) {
         loop {
-            while self.link.is_idle() && !self.hub.has_waiters() {
+            while self.link.is_idle() && !self.link.has_dropped() && !self.hub.has_waiters() {
                 self.link.writer.notified().await;
             }
             let began = Instant::now();
             let (is_stalled, is_gone) = match timeout(self.limit, self.connect()).await {
-                Ok(Ok((reader, writer))) => {
-                    let is_stalled = self.converse(reader, writer).await;
-                    (is_stalled, is_stalled)
-                }
+                Ok(Ok((reader, writer))) => tokio::select! {
+                    is_stalled = self.converse(reader, writer) => (is_stalled, is_stalled),
+                    // A request that arrives now is unsent, and waits for the next connection.
+                    () = self.until_tunnel_is_needless() => continue,
+                },
                 // A refusal is quick, so every request may try again: the peer may be back.
                 Ok(Err(error)) => {
                     tracing::debug!("cannot push to {}: {error}", self.peer);
@@ -137,7 +141,7 @@ impl Dialer {
 
     /// Runs until the connection fails. Returns true if the peer stopped responding.
     async fn converse(&self, reader: ItemReader<ReadHalf>, writer: WriteHalf) -> bool {
-        self.link.connected();
+        self.link.connected(self.transport.owner().features().has_enabled(Feature::Level11));
         self.hub.announce_all(&self.link);
         let announced = self.link.send(encode(&Request::Ping));
         let catch_up = async {
@@ -156,6 +160,17 @@ impl Dialer {
             tracing::debug!("the push connection to {} ended: {error}", self.peer);
             false
         })
+    }
+
+    /// Returns when the direct link is back after it was relayed, and no request is in flight.
+    async fn until_tunnel_is_needless(&self) {
+        let mut route = self.transport.routes().watch(self.peer);
+        // The transport owns the sender.
+        drop(route.wait_for(Option::is_some).await);
+        drop(route.wait_for(Option::is_none).await);
+        while !self.link.is_idle() {
+            sleep(PROBE_PERIOD).await;
+        }
     }
 
     /// Returns `Ok` when a response is overdue.
@@ -208,8 +223,15 @@ pub(crate) async fn serve(
             response.encode(item.body());
             writer.write_all(&item.finish()).await?;
             writer.flush().await?;
-            let request = Request::decode(&reader.next().await?.1).ok_or(MALFORMED)?;
-            response = respond(home, request, &connection).await;
+            let (kind, mut body) = reader.next().await?;
+            response = if kind == Kind::Missed {
+                let age = take_u64(&mut body)?.saturating_mul(1_000_000);
+                let dropped = clock::now().as_nanos().saturating_sub(age);
+                hub.broker.close_subscribers_since(stdx::Instant::from_nanos(dropped));
+                Response::default()
+            } else {
+                respond(home, Request::decode(&body).ok_or(MALFORMED)?, &connection).await
+            };
         }
     };
     let ended = tokio::select! {

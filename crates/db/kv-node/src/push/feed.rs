@@ -1,19 +1,21 @@
 //! Follows the changes of all groups, for this node's subscribers and tracking clients.
 //!
 //! Every node follows for itself, as a watch does, and delivers only to its own clients. So an
-//! event fires once per subscriber, whichever node leads, and a replayed log fires none.
+//! event fires once per subscriber, whichever node leads, and a replayed log fires none. If
+//! the feed misses changes, it flushes the clients' caches and disconnects the subscribers of events.
 
 use core::time::Duration;
 
 use kv_core::{Event, Revision};
-use push_core::{Kind, Message};
+use push_core::{Awaited, Kind, Message};
 use stdx::GroupId;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::error::ReadError;
 use crate::node::handle::ReplicaHandle;
 use crate::node::watches::{Subject, WatchError};
 use crate::push::hub::Hub;
+use crate::push::outage::{grace, is_behind};
 use crate::shards::follow::{FollowError, Following};
 
 /// The pause before a failed feed starts again.
@@ -85,19 +87,16 @@ async fn until_needed(hub: &Hub, wanted: bool) {
     }
 }
 
-/// Clients can still read, and so cache, while a group without a quorum keeps the feed from
-/// starting, or while the leader answers for a replica that applies nothing.
+/// Clients can still read, and so cache, while a group without a leader holds up the feed, or while
+/// the leader answers for a replica that applies nothing.
 async fn flush_while_blind(home: &ReplicaHandle) {
-    let node = home.node();
+    let hub = &home.node().push;
     loop {
         sleep(FLUSH_PERIOD).await;
-        let is_behind = || {
-            let replicas = node.replicas.all().into_iter();
-            replicas.filter_map(|it| home.of_group(it.group)).any(|it| it.is_left_behind())
-        };
-        let is_following = *node.push.is_following.borrow();
-        if !is_following || is_behind() {
-            node.push.broker.invalidate_all();
+        let is_following = *hub.is_following.borrow();
+        let is_held_up = hub.outage.borrow().ends(Awaited::Changes);
+        if !is_following || is_held_up || is_behind(home) {
+            hub.broker.invalidate_all();
         }
     }
 }
@@ -115,33 +114,48 @@ async fn follow_forever(home: &ReplicaHandle) {
             tracing::warn!("keyspace notifications and client tracking need a watch: {error}");
         }
         if let Ok(mut following) = begun {
-            if has_gap {
-                hub.broker.invalidate_all();
-            }
-            hub.is_following.send_replace(true);
             loop {
-                match following.next().await {
-                    Ok((group, piece)) => {
-                        piece.revisions.iter().for_each(|it| deliver(hub, group, it));
-                    }
-                    Err(error) => {
-                        tracing::warn!(
-                            "keyspace notifications may be lost, and caches are flushed: {error}"
-                        );
-                        hub.broker.invalidate_all();
-                        if !following.skip_gap().await {
-                            break;
-                        }
-                        // The gap may have grown meanwhile.
-                        hub.broker.invalidate_all();
-                    }
+                if core::mem::replace(&mut has_gap, true) {
+                    hub.broker.invalidate_all();
+                }
+                hub.is_following.send_replace(true);
+                let error = follow(home, &mut following).await;
+                tracing::warn!(
+                    "caches are flushed, and subscribers of keyspace events disconnected: {error}"
+                );
+                // First, so that a new subscriber is either disconnected or waits for the feed.
+                hub.is_following.send_replace(false);
+                hub.broker.invalidate_all();
+                hub.close_event_subscribers();
+                if !following.skip_gap().await {
+                    break;
                 }
             }
-            hub.is_following.send_replace(false);
-            hub.broker.invalidate_all();
-            has_gap = true;
+        } else {
+            hub.close_event_subscribers();
         }
         sleep(RESTART_PAUSE).await;
+    }
+}
+
+/// Delivers changes until some are lost, or a group has been unreachable for too long.
+async fn follow(home: &ReplicaHandle, following: &mut Following) -> FollowError {
+    let (hub, mut failing_since) = (&home.node().push, None);
+    loop {
+        match following.next().await {
+            Ok((group, piece)) => {
+                failing_since = None;
+                piece.revisions.iter().for_each(|it| deliver(hub, group, it));
+            }
+            Err(error) => {
+                let since = *failing_since.get_or_insert_with(Instant::now);
+                if !error.is_transient() || since.elapsed() > grace(&home.node().config) / 2 {
+                    return error;
+                }
+                hub.broker.invalidate_all();
+                sleep(RESTART_PAUSE).await;
+            }
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use kv_core::system::KEYSPACE_EVENTS;
 use kv_core::{Effect, Effects, EventFilter, SystemRecords};
 use parking_lot::{Mutex, RwLock};
 use push_core::wire::{Request, Response};
-use push_core::{Prospect, Ticket, WaitQueues, Waiter, Wanted};
+use push_core::{Outage, Prospect, Ticket, WaitQueues, Waiter, Wanted};
 use stdx::NodeId;
 use tokio::sync::{Notify, oneshot, watch};
 
@@ -35,6 +35,7 @@ pub(crate) struct Hub {
     revision: AtomicU64,
     /// Whether the feed is running.
     pub(super) is_following: watch::Sender<bool>,
+    pub(super) outage: watch::Sender<Outage>,
 }
 
 #[derive(Debug)]
@@ -65,6 +66,7 @@ impl Hub {
             events: watch::Sender::default(),
             revision: AtomicU64::new(0),
             is_following: watch::Sender::new(false),
+            outage: watch::Sender::default(),
         })
     }
 
@@ -109,11 +111,20 @@ impl Hub {
         });
     }
 
+    /// Disconnects the subscribers of keyspace events, because some are lost or held up.
+    pub(super) fn close_event_subscribers(&self) {
+        if self.events.borrow().is_on() {
+            self.broker.close_subscribers(|kind, name, _| kind.may_hear_events(name));
+        }
+    }
+
     /// Sends a request to every peer. A channel closes if its peer fails.
     pub(super) fn broadcast(&self, request: &Request) -> Vec<oneshot::Receiver<Response>> {
         let (links, mut item) = (self.links.read(), None);
-        let send =
-            |link: &Arc<Link>| link.send(item.get_or_insert_with(|| encode(request)).clone());
+        let is_publish = matches!(request, Request::Publish(_));
+        let send = |link: &Arc<Link>| {
+            link.queue(item.get_or_insert_with(|| encode(request)).clone(), is_publish)
+        };
         links.values().map(send).collect()
     }
 

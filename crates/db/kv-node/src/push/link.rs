@@ -5,11 +5,13 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
+use bytes::{BufMut as _, Bytes};
 use parking_lot::Mutex;
 use push_core::wire::{Request, Response};
+use stdx::Instant;
 use tokio::sync::{Notify, oneshot};
 
+use crate::clock;
 use crate::transport::frame::{ItemBuilder, Kind};
 
 /// The requests to one peer that have no response yet.
@@ -25,8 +27,10 @@ pub(super) struct Link {
 #[derive(Debug, Default)]
 struct State {
     unsent: Vec<Bytes>,
-    /// One for each request, sent or not, in order.
-    awaited: VecDeque<oneshot::Sender<Response>>,
+    /// One for each request, sent or not, in order, and whether it publishes messages.
+    awaited: VecDeque<(oneshot::Sender<Response>, bool)>,
+    /// When a message was last dropped, until the peer has been told.
+    dropped: Option<Instant>,
     /// The peer has timed out. Requests are dropped until it responds again.
     is_stalled: bool,
 }
@@ -41,13 +45,20 @@ pub(super) fn encode(request: &Request) -> Bytes {
 impl Link {
     /// Queues an encoded request. The channel closes if the peer fails or is stalled.
     pub(super) fn send(&self, item: Bytes) -> oneshot::Receiver<Response> {
+        self.queue(item, false)
+    }
+
+    /// As [`Self::send`], for a request that may publish messages.
+    pub(super) fn queue(&self, item: Bytes, is_publish: bool) -> oneshot::Receiver<Response> {
         let (sender, receiver) = oneshot::channel();
         let mut state = self.state.lock();
         if !state.is_stalled {
             state.unsent.push(item);
-            state.awaited.push_back(sender);
+            state.awaited.push_back((sender, is_publish));
             self.writer.notify_one();
             self.reader.notify_one();
+        } else if is_publish {
+            state.dropped = Some(clock::now());
         }
         receiver
     }
@@ -60,7 +71,7 @@ impl Link {
     pub(super) fn respond(&self, response: Response) {
         let oldest = self.state.lock().awaited.pop_front();
         // Most senders do not wait.
-        drop(oldest.map(|sender| sender.send(response)));
+        drop(oldest.map(|(sender, _)| sender.send(response)));
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -68,12 +79,30 @@ impl Link {
         state.awaited.is_empty() && !state.is_stalled
     }
 
-    pub(super) fn connected(&self) {
-        self.state.lock().is_stalled = false;
+    /// Whether the peer has missed a message, and does not know yet.
+    pub(super) fn has_dropped(&self) -> bool {
+        self.state.lock().dropped.is_some()
+    }
+
+    /// Starts a connection, with the notice of dropped messages if the peer understands it.
+    pub(super) fn connected(&self, may_tell: bool) {
+        let mut state = self.state.lock();
+        state.is_stalled = false;
+        if let Some(dropped) = state.dropped.take().filter(|_| may_tell) {
+            let age = clock::now().since(dropped).as_millis();
+            let mut item = ItemBuilder::new(Kind::Missed);
+            item.body().put_u64_le(u64::try_from(age).unwrap_or(u64::MAX));
+            state.unsent.insert(0, item.finish());
+            // It counts as a message, so that it is repeated if this connection fails too.
+            state.awaited.push_front((oneshot::channel().0, true));
+        }
     }
 
     /// Fails all requests.
     pub(super) fn fail(&self, is_stalled: bool) {
-        *self.state.lock() = State { is_stalled, ..State::default() };
+        let mut state = self.state.lock();
+        let drops = state.awaited.iter().any(|(_, is_publish)| *is_publish);
+        let dropped = drops.then(clock::now).or(state.dropped);
+        *state = State { dropped, is_stalled, ..State::default() };
     }
 }

@@ -65,6 +65,13 @@ pub enum FollowError {
     },
 }
 
+impl FollowError {
+    /// Whether [`Following::next`] may be called again, and then resumes without a gap.
+    pub(crate) const fn is_transient(&self) -> bool {
+        matches!(self, Self::Read(_) | Self::Execute(_) | Self::Away { .. })
+    }
+}
+
 /// The start revision of each group.
 pub type Places = BTreeMap<GroupId, LogIndex>;
 
@@ -88,6 +95,8 @@ pub struct Following {
     past: BTreeSet<GroupId>,
     /// A group whose stream has ended at a gap in its history, and the revision after that gap.
     gap: Option<(GroupId, LogIndex)>,
+    /// A group whose stream has ended, and must be resumed at another replica.
+    interrupted: Option<GroupId>,
 }
 
 /// The state of one watched group.
@@ -175,6 +184,7 @@ impl Following {
             left: BTreeSet::new(),
             past: BTreeSet::new(),
             gap: None,
+            interrupted: None,
             handle,
         };
         if !following.handle.was_sharded() {
@@ -258,6 +268,10 @@ impl Following {
     /// See [`FollowError`].
     pub async fn next(&mut self) -> Result<(GroupId, Piece), FollowError> {
         loop {
+            if let Some(group) = self.interrupted {
+                self.follow_elsewhere(group).await?;
+                self.interrupted = None;
+            }
             for (id, group) in &mut self.groups {
                 if let Some(batch) = group.pass_on(&mut self.left) {
                     return Ok((*id, batch));
@@ -274,7 +288,7 @@ impl Following {
                     let batch = match batch {
                         // The group has moved to other nodes, or the remote node has changed.
                         Err(FollowError::Watch(WatchError::Left) | FollowError::Away { .. }) => {
-                            self.follow_elsewhere(id).await?;
+                            self.interrupted = Some(id);
                             continue;
                         }
                         Err(FollowError::Watch(WatchError::Gone(gone))) => {
@@ -290,7 +304,8 @@ impl Following {
                 }
                 changed = self.news.changed() => {
                     changed.map_err(|_| ReadError::ShuttingDown)?;
-                    self.add_new().await?;
+                    let added = self.add_new().await;
+                    added.inspect_err(|_| self.news.mark_changed())?;
                 }
             }
         }

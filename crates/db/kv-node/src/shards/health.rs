@@ -84,6 +84,17 @@ impl Monitor {
         Health { degraded: degraded.collect() }
     }
 
+    /// Names this node's broken links, for `kontiki status`.
+    pub(crate) fn link_trouble(&self) -> Option<Box<str>> {
+        let own = self.node_id().get();
+        let links = self.home.transport.routes().relayed().into_iter().map(|(peer, relay)| {
+            let (peer, relay) = (peer.get(), relay.get());
+            format!("the link from node {own} to node {peer} is down, and node {relay} relays")
+        });
+        let text = links.collect::<Vec<_>>().join("; ");
+        (!text.is_empty()).then(|| format!("{text}: check the network between them").into())
+    }
+
     /// `placement` is the group's nodes and replica count in the configuration. A local replica
     /// knows the voters better.
     fn assess(

@@ -156,7 +156,7 @@ fn has_everything(view: &ReadView<'_>) -> bool {
 }
 
 /// The groups that have slots or are about to get some, and the home group, which is the first.
-pub(super) fn with_data(configuration: &Configuration) -> Vec<GroupId> {
+pub(crate) fn with_data(configuration: &Configuration) -> Vec<GroupId> {
     let mut groups: BTreeSet<_> = configuration.held_ranges().into_keys().collect();
     groups.extend(configuration.handovers.iter().map(|it| it.to));
     groups.insert(HOME_GROUP);

@@ -1,7 +1,9 @@
 //! The cluster layout shown to clients, as in `CLUSTER SLOTS`.
 //!
-//! Once there are several groups, each node records its RESP address.
+//! Nodes learn each other's RESP addresses from their probes. Once there are several groups, each
+//! node also records its own in the log.
 
+use core::sync::atomic::Ordering;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -32,10 +34,13 @@ pub struct Place {
 impl Place {
     fn read((name, record): (&Bytes, &SystemRecord)) -> Option<Self> {
         let node = core::str::from_utf8(name.strip_prefix(PREFIX)?).ok()?;
-        let address = core::str::from_utf8(&record.value).ok()?;
+        Self::parse(NodeId::new(node.parse().ok()?), core::str::from_utf8(&record.value).ok()?)
+    }
+
+    fn parse(node: NodeId, address: &str) -> Option<Self> {
         let (_, port) = address.rsplit_once(':')?;
         Some(Self {
-            node: NodeId::new(node.parse().ok()?),
+            node,
             // Redis clients expect IPv6 addresses without brackets.
             host: host_of(address).to_owned(),
             port: port.parse().ok()?,
@@ -97,8 +102,11 @@ impl ReplicaHandle {
         let Some(listener) = self.node().resp_address.get() else {
             return Ok(());
         };
-        let host = self.client_host(listener.ip());
-        let (name, address) = (name_of(own), format!("{host}:{}", listener.port()));
+        let (host, port) = match (Monitor { home: self.clone() }).mapped_resp_place() {
+            Some(mapped) => (mapped.host, mapped.port),
+            None => (self.client_host(listener.ip()), listener.port()),
+        };
+        let (name, address) = (name_of(own), format!("{host}:{port}"));
         let known = self.view().system().get(&name).cloned();
         if known.is_some_and(|known| known.value == address.as_bytes()) {
             return Ok(());
@@ -119,6 +127,34 @@ fn name_of(node: NodeId) -> Vec<u8> {
 }
 
 impl Monitor {
+    /// The RESP address of this node or a peer, if it is known. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn resp_place(&self, node: NodeId) -> Option<Place> {
+        let routes = self.home.transport.routes();
+        match node == self.node_id() {
+            true => Place::parse(node, routes.resp_address.get()?),
+            false => Place::parse(node, routes.resp_addresses.lock().get(&node)?),
+        }
+    }
+
+    /// This node's RESP address, if it is behind a port mapping. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn mapped_resp_place(&self) -> Option<Place> {
+        let is_mapped = self.home.transport.routes().is_resp_mapped.load(Ordering::Relaxed);
+        is_mapped.then(|| self.resp_place(self.node_id()))?
+    }
+
+    /// The other members whose RESP addresses are known. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn resp_peers(&self) -> Vec<Place> {
+        let mut members = self.home.replica.published.snapshot().membership.members();
+        members.remove(&self.node_id());
+        members.into_iter().filter_map(|node| self.resp_place(node)).collect()
+    }
+
     /// The cluster layout; `None` while one group has all slots.
     pub fn topology(&self) -> Option<Topology> {
         if !self.home.is_sharded() {

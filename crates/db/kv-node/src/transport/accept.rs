@@ -12,12 +12,12 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::transport::authorize::{is_authorized, refuse};
+use crate::transport::dial::{keep_alive, prepare};
 use crate::transport::frame::{FrameError, ItemBuilder, ItemReader, Kind, PREFACE};
 use crate::transport::inbound::{Inbound, PeerQueue, log_end};
 use crate::transport::join::answer_ask;
-use crate::transport::link::prepare;
 use crate::transport::peers::Transport;
-use crate::transport::stream::keep_alive;
+use crate::transport::{probe, relay};
 
 /// The timeout for the first bytes of a new connection, which identify its protocol.
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
@@ -123,6 +123,11 @@ async fn converse(
     let mut reader = ItemReader::new(stream);
     let first = timeout(FIRST_BYTES_TIMEOUT, reader.next()).await;
     let (kind, body) = first.map_err(|_| FrameError::Closed)??;
+    match kind {
+        Kind::Probe => return probe::accept(transport, body, reader).await.map(|()| None),
+        Kind::Relay => return relay::accept(transport, body, reader).map(|()| None),
+        _ => {}
+    }
     let writer = reader.stream();
     if kind == Kind::Ask {
         let answer = answer_ask(transport, body).await?;

@@ -1,9 +1,20 @@
 //! Connections to peers, with or without TLS.
 
+use core::time::Duration;
 use std::io;
 
 use listen::{Demand, Identity, Stream, Tls};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
+
+/// The timeout for connecting, and again for the exchange of hellos.
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long bytes may stay unacknowledged before a connection counts as dead.
+const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The idle time before a keepalive probe, and between probes.
+const KEEPALIVE: Duration = Duration::from_secs(5);
 
 /// The connection mode to try next.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -51,4 +62,16 @@ pub(crate) async fn dial_either(tls: Option<&Tls>, address: &str) -> io::Result<
             second.map_err(|_| error)
         }
     }
+}
+
+/// Configures a socket to send small messages at once and to detect dead peers.
+pub(super) fn prepare(stream: &TcpStream) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    SockRef::from(stream).set_tcp_user_timeout(Some(UNACKNOWLEDGED_TIMEOUT))
+}
+
+/// Detects a peer that has lost power while this side sends nothing.
+pub(super) fn keep_alive(socket: &TcpStream) -> io::Result<()> {
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
+    SockRef::from(socket).set_tcp_keepalive(&keepalive)
 }

@@ -20,6 +20,8 @@
 //! follow       watch request | hello                             instead of a hello;
 //!                                                                see shards/follow/remote.rs
 //! push         hello, then requests                              instead of a hello; see push/bus.rs
+//! probe        hello                                             instead of a hello; see probe.rs
+//! relay        target u64 | hello                                instead of a hello; see relay.rs
 //! clocks       nothing, or 1 u8 | wall clock in ms u64 | cluster time known u8
 //!              | cluster time in ms u64 | is leader u8
 //! levels       nothing, or 3 u8 | length u32 | supported u32 | enabled u32 | pledged u32 | founding u8
@@ -46,6 +48,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::error::ExecuteError;
 use crate::features::{Advertisement, Levels};
+use crate::transport::routes::Route;
 use crate::transport::stores::Replacement;
 
 /// The preface of a connection. The last byte is the protocol version.
@@ -88,6 +91,9 @@ pub(crate) enum Kind {
     NodeHeartbeat = 12,
     Push = 13,
     ReadLeases = 14,
+    Probe = 20,
+    Relay = 21,
+    Missed = 22,
 }
 
 impl Kind {
@@ -107,6 +113,9 @@ impl Kind {
             12 => Self::NodeHeartbeat,
             13 => Self::Push,
             14 => Self::ReadLeases,
+            20 => Self::Probe,
+            21 => Self::Relay,
+            22 => Self::Missed,
             _ => return None,
         })
     }
@@ -225,6 +234,8 @@ pub(crate) fn decode_heartbeat(body: Bytes) -> Result<NodeHeartbeat, FrameError>
 pub(crate) struct ItemReader<R> {
     stream: R,
     buffer: BytesMut,
+    /// Reads fail once this route gets another relay: the connection has gone silent.
+    pub(super) route: Option<Route>,
 }
 
 impl ItemReader<Stream> {
@@ -235,14 +246,13 @@ impl ItemReader<Stream> {
     /// Splits the connection, and keeps what was read ahead.
     pub(crate) fn into_split(self) -> (ItemReader<ReadHalf>, WriteHalf) {
         let (stream, writer) = self.stream.into_split();
-        let buffer = self.buffer;
-        (ItemReader { stream, buffer }, writer)
+        (ItemReader { stream, buffer: self.buffer, route: self.route }, writer)
     }
 }
 
 impl<R: AsyncRead + Unpin> ItemReader<R> {
     pub(crate) fn new(stream: R) -> Self {
-        Self { stream, buffer: BytesMut::with_capacity(READ_BYTES) }
+        Self { stream, buffer: BytesMut::with_capacity(READ_BYTES), route: None }
     }
 
     /// The next item; payloads share the read buffer. Cancel-safe.
@@ -251,7 +261,16 @@ impl<R: AsyncRead + Unpin> ItemReader<R> {
             if let Some(item) = self.take()? {
                 return Ok(item);
             }
-            if self.stream.read_buf(&mut self.buffer).await? == 0 {
+            let read = self.stream.read_buf(&mut self.buffer);
+            let count = match &mut self.route {
+                None => read.await?,
+                Some(route) => tokio::select! {
+                    biased;
+                    count = read => count?,
+                    () = until_relayed(route) => 0,
+                },
+            };
+            if count == 0 {
                 return Err(FrameError::Closed);
             }
         }
@@ -289,6 +308,11 @@ impl<R: AsyncRead + Unpin> ItemReader<R> {
             self.buffer.reserve(missing.max(READ_BYTES));
         }
     }
+}
+
+/// A tunnel keeps working when the direct link returns, so that change does not count.
+async fn until_relayed(route: &mut Route) {
+    while route.changed().await.is_ok() && route.borrow_and_update().is_none() {}
 }
 
 pub(crate) fn take_u64(body: &mut Bytes) -> Result<u64, FrameError> {

@@ -16,12 +16,11 @@ use tokio::time::timeout;
 use crate::bootstrap::Standing;
 use crate::error::AdminError;
 use crate::features::{Advertisement, Levels};
-use crate::transport::dial::dial_either;
+use crate::transport::dial::{CONNECT_TIMEOUT, dial_either};
 use crate::transport::frame::{
     FrameError, ItemBuilder, ItemReader, Kind, PREFACE, put_levels, put_text, take_levels,
     take_text, take_u8, take_u64,
 };
-use crate::transport::link::CONNECT_TIMEOUT;
 use crate::transport::peers::{PeerRequest, Transport};
 use crate::transport::standing::{take_cluster_id, take_standing};
 use crate::transport::{Book, Identity};

@@ -15,20 +15,21 @@ use listen::{ReadHalf, WriteHalf};
 use parking_lot::Mutex;
 use stdx::{Backoff, GroupId, NodeId, Prng};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
 use crate::clock;
 use crate::error::ExecuteError;
-use crate::transport::dial::{Attempt, dial};
+use crate::transport::dial::{Attempt, CONNECT_TIMEOUT, prepare};
 use crate::transport::frame::{
     FrameError, ItemBuilder, ItemReader, Kind, PREFACE, decode_outcome, take_u64,
 };
 use crate::transport::outbox::Outbox;
 use crate::transport::peers::Transport;
 use crate::transport::reply::{ReplyBatch, ReplySender};
+use crate::transport::routes::Route;
+use crate::transport::{probe, relay};
 
 /// The initial backoff after a failed attempt to connect; it doubles.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
@@ -36,11 +37,12 @@ const BACKOFF_MIN: Duration = Duration::from_millis(20);
 /// The maximum backoff: a node that returns is reconnected within this time.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// The timeout for connecting, and again for the exchange of hellos.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long traffic stays on a tunnel after the direct link has returned, while forwarded writes
+/// are in flight: their outcome is lost with the connection.
+const DRAIN_MAX: Duration = Duration::from_secs(10);
 
-/// How long bytes may stay unacknowledged before a connection counts as dead.
-const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(10);
+/// The interval at which that is checked.
+const DRAIN_PERIOD: Duration = Duration::from_millis(1);
 
 /// A shorter absence is a restart or a broken connection, and is not worth a warning.
 const ABSENCE_MIN: Duration = Duration::from_secs(1);
@@ -80,15 +82,11 @@ impl Link {
             forwards: Mutex::default(),
         });
         let mut dialler = Dialler::new(transport.clone(), Arc::clone(&link));
+        let probes = probe::run(transport.clone(), peer);
         transport.spawn_link(async move {
-            let dial = async {
-                loop {
-                    dialler.connect_once().await;
-                    sleep(dialler.pause()).await;
-                }
-            };
             tokio::select! {
-                () = dial => {}
+                _ = dialler.run() => {}
+                _ = probes => {}
                 // Nothing is ever sent: the other end is dropped.
                 _ = stopped => {}
             }
@@ -138,6 +136,17 @@ impl Link {
     pub(crate) fn has_forwards(&self) -> bool {
         let forwards = self.forwards.lock();
         forwards.waiting.values().any(|it| !it.is_closed())
+    }
+
+    /// Returns when the connection must move to another route.
+    async fn rerouted(&self, route: &mut Route) {
+        // The transport owns the sender, and outlives its links.
+        if route.changed().await.is_ok() && route.borrow().is_none() {
+            let began = Instant::now();
+            while self.has_forwards() && began.elapsed() < DRAIN_MAX {
+                sleep(DRAIN_PERIOD).await;
+            }
+        }
     }
 
     fn settle_forward(&self, id: u64, outcome: Outcome, replies: &mut ReplyBatch<Outcome>) {
@@ -193,6 +202,24 @@ impl Dialler {
         }
     }
 
+    async fn run(&mut self) -> Infallible {
+        let link = Arc::clone(&self.link);
+        let mut route = self.transport.routes().watch(link.peer);
+        loop {
+            let relay = *route.borrow_and_update();
+            let dial = async {
+                loop {
+                    self.connect_once(relay).await;
+                    sleep(self.pause()).await;
+                }
+            };
+            tokio::select! {
+                () = dial => {}
+                () = link.rerouted(&mut route) => link.disconnected(),
+            }
+        }
+    }
+
     /// The next backoff: exponential, with jitter so that nodes do not dial in lockstep.
     fn pause(&mut self) -> Duration {
         let backoff = self.backoff.advance();
@@ -210,12 +237,12 @@ impl Dialler {
         other.or_else(|| self.transport.address(peer))
     }
 
-    async fn connect_once(&mut self) {
+    async fn connect_once(&mut self, relay: Option<NodeId>) {
         let link = Arc::clone(&self.link);
         let Some(address) = self.next_address() else {
             return self.failed(&absent("its address is not known yet"), "?");
         };
-        let connected = timeout(CONNECT_TIMEOUT, self.dial(&address)).await;
+        let connected = timeout(CONNECT_TIMEOUT, self.dial(&address, relay)).await;
         let (reader, writer, socket) = match connected {
             Ok(Ok(halves)) => halves,
             Ok(Err(error)) => {
@@ -241,8 +268,9 @@ impl Dialler {
         self.failed(&error, &address);
     }
 
-    async fn dial(&self, address: &str) -> Result<Halves, FrameError> {
-        let stream = dial(self.transport.tls(), address, self.attempt).await?;
+    async fn dial(&self, address: &str, relay: Option<NodeId>) -> Result<Halves, FrameError> {
+        let peer = (self.link.peer, address);
+        let stream = relay::connect(&self.transport, peer, relay, self.attempt).await?;
         prepare(stream.socket())?;
         // The same open file, so it doesn't block either (see dup(2)).
         let socket = (!stream.is_encrypted()).then(|| stream.socket().as_fd().try_clone_to_owned());
@@ -300,12 +328,6 @@ fn absent(why: &'static str) -> FrameError {
 
 /// The halves of a connection, and the raw socket if it is not encrypted.
 type Halves = (ItemReader<ReadHalf>, WriteHalf, Option<std::net::TcpStream>);
-
-/// Configures a socket to send small messages at once and to detect dead peers.
-pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    socket2::SockRef::from(stream).set_tcp_user_timeout(Some(UNACKNOWLEDGED_TIMEOUT))
-}
 
 /// Reads the responses on a dialled connection: outcomes and address books.
 async fn read_outcomes(

@@ -31,6 +31,7 @@ use crate::transport::frame::{
 };
 use crate::transport::link::{Link, WantedLink};
 use crate::transport::received::Received;
+use crate::transport::routes::Routes;
 use crate::transport::standing::{peek_cluster_id, take_cluster_id};
 use crate::transport::stores::{StoreError, Stores};
 use crate::transport::submission::Submission;
@@ -108,6 +109,7 @@ struct Inner {
     /// When each connected peer was last heard.
     heard: Mutex<BTreeMap<NodeId, Instant>>,
     links: RwLock<BTreeMap<NodeId, WantedLink>>,
+    routes: Routes,
     /// Set when all tasks must stop.
     closed: watch::Sender<bool>,
     owner: Arc<dyn Owner>,
@@ -184,6 +186,7 @@ impl Transport {
                 witnesses: Mutex::default(),
                 heard: Mutex::default(),
                 links: RwLock::default(),
+                routes: Routes::default(),
                 closed,
                 owner,
                 runtime,
@@ -206,6 +209,10 @@ impl Transport {
 
     pub(crate) fn owner(&self) -> &dyn Owner {
         &*self.inner.owner
+    }
+
+    pub(crate) fn routes(&self) -> &Routes {
+        &self.inner.routes
     }
 
     pub(crate) fn queue_bytes_max(&self) -> usize {

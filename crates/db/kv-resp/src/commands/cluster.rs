@@ -1,7 +1,8 @@
-//! `CLUSTER`: presents this node as a single-node cluster with every slot, or reports which node
-//! leads which slots.
+//! `CLUSTER`: presents the cluster as a single shard, or reports which node leads which slots.
 //!
 //! Any node executes any command, wherever its keys are. A cluster-aware client only saves a hop.
+
+use std::net::IpAddr;
 
 use kv_core::{SLOT_COUNT, hash_slot};
 use kv_node::node::HOME_GROUP;
@@ -26,24 +27,69 @@ pub(super) fn name_of(session: &Session<'_>, node: NodeId) -> String {
     format!("{cluster:024x}{:016x}", node.get())
 }
 
-/// The topology shown to clients. Unless leaders are shown, it is this node alone, with all slots.
-fn seen(session: &Session<'_>) -> Topology {
-    let handle = &session.frontend.handle;
-    let own = handle.monitor().node_id();
-    let shown = handle.monitor().topology().filter(|_| session.frontend.shows_leaders);
-    let mut topology = shown.unwrap_or_else(|| Topology {
-        number: handle.monitor().status().term.get(),
-        places: Vec::new(),
-        groups: [(HOME_GROUP, vec![own])].into(),
+/// This node's address: the one that the client connected to, unless a port mapping hides that.
+pub(super) fn own_place(session: &Session<'_>) -> Place {
+    let (monitor, client) = (session.frontend.handle.monitor(), session.client);
+    let seen = || Place { node: monitor.node_id(), host: client.host(), port: client.local.port() };
+    match session.frontend.sentinel.is_dedicated {
+        true => monitor.resp_place(monitor.node_id()).unwrap_or_else(seen),
+        false => monitor.mapped_resp_place().unwrap_or_else(seen),
+    }
+}
+
+/// The other members, except those that listen only on loopback if the client does not.
+pub(super) fn peer_places(session: &Session<'_>) -> Vec<Place> {
+    let is_loopback = |place: &Place| {
+        place.host == "localhost" || place.host.parse().is_ok_and(|it: IpAddr| it.is_loopback())
+    };
+    let is_local = session.client.local.ip().to_canonical().is_loopback();
+    let mut peers = session.frontend.handle.monitor().resp_peers();
+    if !is_local && !is_loopback(&own_place(session)) {
+        peers.retain(|it| !is_loopback(it));
+    }
+    peers
+}
+
+/// One primary with all slots, and replicas that tell a client where to ask if it fails.
+fn one_shard(session: &Session<'_>) -> Topology {
+    let monitor = session.frontend.handle.monitor();
+    let (mut places, live) = (peer_places(session), monitor.live_nodes());
+    let down = places.iter().filter(|it| !live.contains(&it.node)).count();
+    // If most nodes seem to be down, this one may be partitioned, and clients need the others.
+    if 2 * down <= places.len() {
+        places.retain(|it| live.contains(&it.node));
+    }
+    let own = monitor.node_id();
+    let mut nodes: Vec<_> = [own].into_iter().chain(places.iter().map(|it| it.node)).collect();
+    // GLIDE wants a majority of the nodes to agree. But a client that knows this node by another
+    // address than its peers do may reach no other, so its primary is this one.
+    if monitor.resp_place(own) == Some(own_place(session)) {
+        let leader = monitor.leader().map(|(id, _)| id);
+        nodes.sort_by_key(|it| (!live.contains(it), Some(*it) != leader, *it));
+    }
+    Topology {
+        number: monitor.status().term.get(),
+        groups: [(HOME_GROUP, nodes)].into(),
         runs: vec![(0, SLOT_COUNT - 1, HOME_GROUP)],
-    });
-    // For this node, advertise the address that the client connected to.
+        places,
+    }
+}
+
+/// The leaders of the groups, if they are shown.
+fn leaders(session: &Session<'_>) -> Option<Topology> {
+    session.frontend.shows_leaders.then(|| session.frontend.handle.monitor().topology())?
+}
+
+/// The topology shown to clients.
+fn seen(session: &Session<'_>) -> Topology {
+    complete(session, leaders(session).unwrap_or_else(|| one_shard(session)))
+}
+
+/// Adds this node, and gives each node one role.
+fn complete(session: &Session<'_>, mut topology: Topology) -> Topology {
+    let own = session.frontend.handle.monitor().node_id();
     topology.places.retain(|place| place.node != own);
-    topology.places.push(Place {
-        node: own,
-        host: session.client.host(),
-        port: session.client.local.port(),
-    });
+    topology.places.push(own_place(session));
     let leaders: Vec<NodeId> =
         topology.groups.values().filter_map(|nodes| nodes.first().copied()).collect();
     for nodes in topology.groups.values_mut() {
@@ -66,7 +112,9 @@ fn info(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>
     let slots_ok = usize::from(SLOT_COUNT) - slots_fail;
     let state = if status.leader.is_some() && slots_fail == 0 { "ok" } else { "fail" };
     let seen = seen(session);
-    let (term, nodes, size) = (seen.number, seen.places.len(), seen.groups.len());
+    // `kontiki import` takes more than one known node for a view that lists only some of the keys.
+    let nodes = if leaders(session).is_some() { seen.places.len() } else { 1 };
+    let (term, size) = (seen.number, seen.groups.len());
     let text = format!(
         "cluster_enabled:0\r\ncluster_state:{state}\r\ncluster_slots_assigned:{SLOT_COUNT}\r\n\
          cluster_slots_ok:{slots_ok}\r\ncluster_slots_pfail:0\r\ncluster_slots_fail:{slots_fail}\r\n\
@@ -82,12 +130,17 @@ fn info(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>
 fn nodes(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     let own = session.frontend.handle.monitor().node_id();
     let seen = seen(session);
+    let primary = seen.groups.values().flatten().next().filter(|_| leaders(session).is_none());
     let mut text = String::new();
     for place in &seen.places {
         let (host, port) = (&place.host, place.port);
         let myself = if place.node == own { "myself," } else { "" };
+        let role = match primary.filter(|it| **it != place.node) {
+            Some(primary) => format!("slave {}", name_of(session, *primary)),
+            None => "master -".to_owned(),
+        };
         text += &format!(
-            "{} {host}:{port}@{port} {myself}master - 0 0 {} connected",
+            "{} {host}:{port}@{port} {myself}{role} 0 0 {} connected",
             name_of(session, place.node),
             seen.number
         );
@@ -162,7 +215,11 @@ fn shards(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'
     Ok(Flow::Continue)
 }
 
-fn myid(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+pub(super) fn myid(
+    session: &mut Session<'_>,
+    _request: &Request<'_>,
+    out: &mut Encoder<'_>,
+) -> Done {
     out.bulk(name(session).as_bytes());
     Ok(Flow::Continue)
 }

@@ -7,6 +7,7 @@ use kv_node::push::{Kind, Message};
 use resp::{Encoder, Request};
 
 use super::help::write_help;
+use super::sentinel::SWITCH_MASTER;
 use crate::error::CommandError;
 use crate::limits::{SUBSCRIPTION_BYTES_MAX, SUBSCRIPTION_OVERHEAD_BYTES};
 use crate::pushes::Job;
@@ -55,12 +56,15 @@ fn subscribe(
     }
     let mut hear_events = Vec::new();
     for name in from(request, 1) {
+        if name == SWITCH_MASTER {
+            session.frontend.sentinel.add_name(None);
+        }
         let names = &mut pushes.subscriptions[kind as usize];
         if !names.contains_key(name) {
             let name = Bytes::copy_from_slice(name);
             names.insert(name.clone(), None);
             pushes.subscription_bytes += cost(&name);
-            hear_events.extend(may_hear_events(kind, &name).then(|| name.clone()));
+            hear_events.extend(kind.may_hear_events(&name).then(|| name.clone()));
             let broker = database.broker();
             broker.subscribe(kind, name, client.id, client.open_mailbox());
         }
@@ -71,17 +75,6 @@ fn subscribe(
         pushes.defer(out, Job::SkipOldEvents(kind, hear_events));
     }
     Ok(Flow::Continue)
-}
-
-/// False if a subscription certainly matches no channel of keyspace events.
-fn may_hear_events(kind: Kind, name: &[u8]) -> bool {
-    const PREFIX: &[u8] = b"__key";
-    let literal = name.split(|byte| b"*?[\\".contains(byte)).next();
-    match kind {
-        Kind::Channel => name.starts_with(PREFIX),
-        Kind::Pattern => literal.is_some_and(|it| it.starts_with(PREFIX) || PREFIX.starts_with(it)),
-        Kind::Shard => false,
-    }
 }
 
 fn unsubscribe(

@@ -81,6 +81,10 @@ fn debug_help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Enco
 
 /// Every node accepts writes, so to a client each is a master without replicas.
 fn role(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    if session.frontend.sentinel.is_dedicated {
+        session.frontend.sentinel.write_role(out);
+        return Ok(Flow::Continue);
+    }
     let applied = session.frontend.handle.monitor().status().applied;
     out.array(3);
     out.bulk(b"master");

@@ -133,6 +133,9 @@ fn tracking(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<
         None => client.open_mailbox(),
     };
     broker.start_tracking(client.id, mailbox, &tracking.prefixes);
+    if tracking.redirect.is_some() {
+        broker.redirect_from(client.id, client.open_mailbox());
+    }
     let mut pushes = client.pushes.lock();
     pushes.tracking = Some(tracking);
     pushes.defer(out, Job::AwaitTracking);

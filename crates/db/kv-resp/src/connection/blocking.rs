@@ -14,7 +14,7 @@ use kv_commands::{Command, Shape, write_reply};
 use kv_core::{Batch, Reply, ReplyError, Transaction};
 use kv_node::accounts::Caller;
 use kv_node::push::Waiting;
-use push_core::{BlockingCommand, Overtime, PopSession};
+use push_core::{BlockingCommand, Outage, Overtime, PopSession};
 use resp::{Decoder, Encoder};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -124,7 +124,7 @@ impl Connection {
         };
         let outcome = match first {
             Ok(Some(reply)) => Ok(Some(reply)),
-            first => match self.wait(&mut wait, first.is_err(), deadline).await? {
+            first => match self.wait(&mut wait, first.err(), deadline).await? {
                 Some(outcome) => outcome,
                 None => return Ok(false),
             },
@@ -156,11 +156,11 @@ impl Connection {
     async fn wait(
         &mut self,
         wait: &mut Wait,
-        has_failed: bool,
+        failure: Option<CommandError>,
         deadline: Option<Instant>,
     ) -> io::Result<Option<Attempt>> {
         let (spec, request) = (wait.command.spec, wait.request.clone());
-        let mut waited = pin!(wait.until_served(has_failed, deadline));
+        let mut waited = pin!(wait.until_served(failure, deadline));
         let mut outcome = self.block_on(waited.as_mut()).await?;
         let was_blocked = self.client.pushes.lock().unblock.take().is_some();
         // The write that woke the client has used up the tracking of its key.
@@ -172,15 +172,19 @@ impl Connection {
         }
         // The node is closing the connection. A pop in flight still gets its reply.
         if outcome.is_none() && was_blocked && self.client.is_stopped() {
-            outcome = Some(waited.await).filter(|it| *it != Ok(None));
+            outcome = Some(waited.await);
         }
-        Ok(outcome)
+        Ok(outcome.filter(|it| *it != Ok(None) || !self.client.is_stopped()))
     }
 }
 
 impl Wait {
     /// Waits until the command is served or fails; `None` if it times out or is unblocked.
-    async fn until_served(&mut self, has_failed: bool, deadline: Option<Instant>) -> Attempt {
+    async fn until_served(
+        &mut self,
+        mut failure: Option<CommandError>,
+        deadline: Option<Instant>,
+    ) -> Attempt {
         // Local replicas wake the waiter on every change, but this node may lack a replica of some
         // group.
         if self.waiting.block().await && self.frontend.handle.database().is_sharded() {
@@ -188,10 +192,15 @@ impl Wait {
         }
         let (sender, mut unblocked) = oneshot::channel();
         self.client.pushes.lock().unblock = Some(sender);
-        let mut failing_since = has_failed.then(Instant::now);
+        let mut failing_since = failure.is_some().then(Instant::now);
+        let mut outages = self.frontend.handle.database().watch_outage();
         let (mut backoff, mut check_at) = (Duration::ZERO, deadline);
         loop {
             let (may_end, mut has_timed_out) = (self.in_doubt.is_none(), false);
+            if may_end && self.must_leave(&outages.borrow_and_update()) {
+                self.client.stop();
+                return failure.map_or(Ok(None), Err);
+            }
             tokio::select! {
                 biased;
                 how = &mut unblocked, if may_end => return match how {
@@ -201,6 +210,12 @@ impl Wait {
                     Ok(Unblock::Timeout) | Err(_) => Ok(None),
                 },
                 () = self.waiting.woken() => {}
+                // A later key may be affected, or a wake-up may have been lost.
+                Ok(()) = outages.changed() => {
+                    if may_end && self.must_leave(&outages.borrow()) {
+                        continue;
+                    }
+                }
                 // A client whose first attempt or wake-up has failed may have an element waiting.
                 () = until(check_at), if failing_since.is_none() => {
                     if !self.overtime.needs_attempt(self.waiting.is_behind()) {
@@ -223,7 +238,7 @@ impl Wait {
             }
             match self.attempt().await {
                 Ok(None) => {
-                    (failing_since, backoff) = (None, Duration::ZERO);
+                    (failure, failing_since, backoff) = (None, None, Duration::ZERO);
                     let Some(overtime) = overtime else { continue };
                     let Some(pause) = self.overtime.pause(overtime) else {
                         return Ok(None);
@@ -237,18 +252,27 @@ impl Wait {
                         return Ok(None);
                     }
                     let since = failing_since.get_or_insert_with(Instant::now);
-                    // A node that is shutting down executes nothing more, and a full disk is no
-                    // outage that a failover ends.
-                    let is_final = error.is_out_of_space() && self.in_doubt.is_none();
-                    if is_final
-                        || self.client.is_stopped()
-                        || since.elapsed() > limits::BLOCKED_OUTAGE_MAX
-                    {
+                    if self.is_final(&error, since.elapsed()) {
                         return Err(error);
                     }
+                    failure = Some(error);
                 }
             }
         }
+    }
+
+    /// Whether a failure ends the command. A node that is shutting down executes nothing more, and a
+    /// full disk is no outage that a failover ends.
+    fn is_final(&self, error: &CommandError, failing_for: Duration) -> bool {
+        error.is_out_of_space() && self.in_doubt.is_none()
+            || self.client.is_stopped()
+            || failing_for > limits::BLOCKED_OUTAGE_MAX
+    }
+
+    /// Whether this node cannot serve the first key, and therefore none: it has priority.
+    fn must_leave(&self, outage: &Outage) -> bool {
+        let (database, first) = (self.frontend.handle.database(), self.blocking.keys().first());
+        first.is_some_and(|key| outage.ends(database.awaited_at(key)))
     }
 
     async fn attempt(&mut self) -> Attempt {

@@ -7,6 +7,7 @@ use std::io;
 use accounts::commands::Access;
 use kv_commands::arguments::unsigned;
 use kv_node::accounts::{Bounds, Caller, Permissions};
+use kv_node::push::Awaited;
 use resp::Encoder;
 
 use super::Connection;
@@ -45,7 +46,12 @@ impl Connection {
             self.pushes(),
             check
         ));
-        let taken = match self.block_on(taken.as_mut()).await? {
+        let ended = tokio::select! {
+            ended = self.block_on(taken.as_mut()) => ended?,
+            // The owner keeps its place in the queue if it retries at another node.
+            () = handle.database().until_outage(Awaited::Cluster), if !wait.is_zero() => None,
+        };
+        let taken = match ended {
             Some(taken) => taken,
             // Disconnected because permissions were revoked: the lock request is being withdrawn.
             None if check().is_err() => taken.await,

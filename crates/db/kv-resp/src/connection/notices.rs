@@ -138,9 +138,15 @@ impl Connection {
         loop {
             tokio::select! {
                 read = self.fill(true) => return read,
-                () = mailbox.ready() => self.write_notices(),
+                () = mailbox.ready() => {}
             }
+            let is_closed = mailbox.is_closed();
+            self.write_notices();
             self.flush().await?;
+            if is_closed {
+                self.client.stop();
+                return Ok(0);
+            }
         }
     }
 
@@ -237,6 +243,11 @@ async fn run(
             }
         }
         Job::SkipOldEvents(kind, names) => {
+            if database.until_following().await.is_err() {
+                // The feed will start after events that the subscription is entitled to.
+                client.mailbox.get().inspect(|it| it.close());
+                return Ok(());
+            }
             // Without a leader the subscription remains, and may get events of slightly earlier
             // writes.
             let first = database.next_revisions().await.ok().map(Arc::new);

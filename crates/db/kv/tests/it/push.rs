@@ -7,10 +7,12 @@ mod caching;
 mod contention;
 mod databases;
 mod diagnostics;
+mod discovery;
 mod events;
 #[cfg(target_os = "linux")]
 mod long_commands;
 mod outage;
+mod partitions;
 mod permissions;
 mod pubsub;
 mod replicas;
@@ -73,6 +75,14 @@ impl Site {
     fn kill(&mut self, id: NodeId) {
         self.cluster.kill(id);
         self.servers.remove(&id);
+    }
+
+    /// Waits until each node has probed the others, and knows their RESP addresses.
+    async fn until_introduced(&self) {
+        let knows_all = |id: &NodeId| {
+            self.cluster.handle(*id).monitor().resp_peers().len() + 1 == self.servers.len()
+        };
+        self.cluster.until("all addresses", |_| self.servers.keys().all(knows_all)).await;
     }
 
     /// The leader of the home group, and the two other nodes.

@@ -1,6 +1,6 @@
-//! A proxy between nodes that can partition one link, dropping its traffic silently.
+//! A proxy between nodes that can partition them or break links, dropping their traffic silently.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use stdx::NodeId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
@@ -8,33 +8,60 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// The offset of the sender's id in a peer connection: after the preface, the hello's header and
-/// the cluster id.
-const FROM: usize = 8 + 9 + 8;
+/// The size of the preface and of the first item's header, whose last byte is its kind.
+const HEAD: usize = 8 + 9;
+
+/// The kinds of first items that need special treatment.
+const FOLLOW: u8 = 11;
+const PROBE: u8 = 20;
+const RELAY: u8 = 21;
+
+/// The node that dials, and the one that accepts.
+type Link = [NodeId; 2];
 
 /// The proxies in front of all nodes.
 #[derive(Default)]
 pub(crate) struct Switch {
-    cut: watch::Sender<Option<[NodeId; 2]>>,
+    shared: Arc<Shared>,
     ports: JoinSet<()>,
+}
+
+#[derive(Default)]
+struct Shared {
+    faults: watch::Sender<Faults>,
+    /// Tunnels that were asked for. All nodes have one IP address, so only this tells a relay's
+    /// connection from one of the origin.
+    tunnels: Mutex<Vec<Link>>,
+}
+
+#[derive(Default)]
+struct Faults {
+    links: Vec<Link>,
+    spares_tunnels: bool,
 }
 
 impl Switch {
     /// Forwards `address` to a node that listens at `listen`.
     pub(crate) async fn plug(&mut self, address: &str, node: NodeId, listen: &str) {
         let listener = TcpListener::bind(address).await.unwrap();
-        let (cut, listen) = (self.cut.subscribe(), Arc::<str>::from(listen));
+        let (shared, listen) = (Arc::clone(&self.shared), Arc::<str>::from(listen));
         self.ports.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {
-                connections.spawn(pass(client, node, Arc::clone(&listen), cut.clone()));
+                connections.spawn(pass(client, node, Arc::clone(&listen), Arc::clone(&shared)));
             }
         });
     }
 
-    /// Partitions the link between two nodes, or heals it with `None`.
+    /// Partitions two nodes from each other, so that no relay helps, or heals them with `None`.
     pub(crate) fn cut(&self, between: Option<[NodeId; 2]>) {
-        self.cut.send_replace(between);
+        let links = between.into_iter().flat_map(|[a, b]| [[a, b], [b, a]]).collect();
+        self.shared.faults.send_replace(Faults { links, spares_tunnels: false });
+    }
+
+    /// Breaks exactly these links, each in one direction.
+    pub(crate) fn break_links(&self, links: &[Link]) {
+        self.shared.faults.send_replace(Faults { links: links.to_vec(), spares_tunnels: true });
     }
 }
 
@@ -42,12 +69,30 @@ async fn pass(
     mut client: TcpStream,
     to: NodeId,
     listen: Arc<str>,
-    mut cut: watch::Receiver<Option<[NodeId; 2]>>,
+    shared: Arc<Shared>,
 ) -> std::io::Result<()> {
-    let mut head = [0; FROM + 8];
+    let mut head = vec![0; HEAD];
     client.read_exact(&mut head).await?;
-    let from = NodeId::new(u64::from_le_bytes(head[FROM..].try_into().unwrap()));
-    let is_cut = |cut: &Option<[NodeId; 2]>| [Some([from, to]), Some([to, from])].contains(cut);
+    let length = u32::from_le_bytes(head[8..12].try_into().unwrap());
+    head.resize(HEAD - 1 + length as usize, 0);
+    client.read_exact(&mut head[HEAD..]).await?;
+    let kind = head[HEAD - 1];
+    let hello = match kind {
+        // After the group, the question, the revision, and a prefix with its length.
+        FOLLOW => HEAD + 21 + usize::from(head[HEAD + 17]),
+        RELAY => HEAD + 8,
+        _ => HEAD,
+    };
+    let node = |at: usize| NodeId::new(u64::from_le_bytes(head[at..at + 8].try_into().unwrap()));
+    let link = [node(hello + 8), to];
+    let is_tunnel = {
+        let mut tunnels = shared.tunnels.lock().unwrap();
+        tunnels.extend((kind == RELAY).then(|| [link[0], node(HEAD)]));
+        let at = tunnels.iter().position(|it| *it == link && ![PROBE, RELAY].contains(&kind));
+        at.map(|at| tunnels.remove(at)).is_some()
+    };
+    let is_cut = |it: &Faults| it.links.contains(&link) && !(is_tunnel && it.spares_tunnels);
+    let mut faults = shared.faults.subscribe();
     let mut server = TcpStream::connect(&*listen).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
@@ -57,10 +102,10 @@ async fn pass(
     };
     tokio::select! {
         biased;
-        _ = cut.wait_for(is_cut) => {}
+        _ = faults.wait_for(is_cut) => {}
         passed = passing => return passed.map(drop),
     }
     // Both ends stay open during the partition.
-    drop(cut.wait_for(|cut| !is_cut(cut)).await);
+    drop(faults.wait_for(|it| !is_cut(it)).await);
     Ok(())
 }

@@ -177,7 +177,10 @@ async fn a_watch_outlasts_an_outage_of_a_cluster_with_users() {
 
 async fn outlast_an_outage(has_users: bool, reason: &str) {
     let mut cluster = TestCluster::new(3);
-    cluster.tune = |config| config.read_timeout = Duration::from_secs(1);
+    cluster.tune = |config| {
+        (config.read_timeout, config.leader_wait) =
+            (Duration::from_secs(1), Duration::from_secs(2));
+    };
     for id in [1, 2, 3].map(n) {
         cluster.start(id).await;
     }

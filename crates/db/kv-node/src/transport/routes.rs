@@ -1,0 +1,54 @@
+//! The route to each peer, and what else the probes have found.
+
+use core::sync::atomic::AtomicBool;
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+use shard_core::LinkTable;
+use stdx::NodeId;
+use tokio::sync::watch;
+
+/// Follows the relay for one peer; `None` stands for the direct link.
+pub(crate) type Route = watch::Receiver<Option<NodeId>>;
+
+/// Shares a [`LinkTable`], and publishes its decisions.
+#[derive(Debug, Default)]
+pub(crate) struct Routes {
+    table: Mutex<LinkTable>,
+    relays: Mutex<BTreeMap<NodeId, watch::Sender<Option<NodeId>>>>,
+    /// The address at which Redis clients reach this node.
+    pub(crate) resp_address: OnceLock<Arc<str>>,
+    /// It was configured, and is not the address of the listener.
+    pub(crate) is_resp_mapped: AtomicBool,
+    /// Those of the peers.
+    pub(crate) resp_addresses: Mutex<BTreeMap<NodeId, Arc<str>>>,
+}
+
+impl Routes {
+    pub(crate) fn watch(&self, peer: NodeId) -> Route {
+        self.relays.lock().entry(peer).or_default().subscribe()
+    }
+
+    /// The peers whose links are broken, and their relays.
+    pub(crate) fn relayed(&self) -> Vec<(NodeId, NodeId)> {
+        let relays = self.relays.lock();
+        relays.iter().filter_map(|(peer, relay)| Some((*peer, (*relay.borrow())?))).collect()
+    }
+
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut LinkTable) -> T) -> T {
+        let mut table = self.table.lock();
+        let (result, relays) = (change(&mut table), self.relays.lock());
+        for (peer, published) in relays.iter() {
+            let relay = table.relay(*peer);
+            if published.send_if_modified(|it| core::mem::replace(it, relay) != relay) {
+                if let Some(relay) = relay {
+                    tracing::warn!("the link to {peer} is down: {relay} relays");
+                } else {
+                    tracing::info!("the traffic to {peer} is no longer relayed");
+                }
+            }
+        }
+        result
+    }
+}
