@@ -41,6 +41,9 @@ const HALF_CLOSE_GRACE: Duration = Duration::from_millis(100);
 /// How many of a command's first keys are probed on their own if its keys cannot all be read.
 const FALLBACK_KEYS_MAX: usize = 16;
 
+const UNBLOCKED: CommandError =
+    CommandError::fixed("UNBLOCKED client unblocked via CLIENT UNBLOCK");
+
 /// One blocking command. It borrows nothing from the connection, which keeps reading meanwhile.
 struct Wait {
     frontend: Arc<Frontend>,
@@ -204,9 +207,7 @@ impl Wait {
             tokio::select! {
                 biased;
                 how = &mut unblocked, if may_end => return match how {
-                    Ok(Unblock::Error) => Err(CommandError::fixed(
-                        "UNBLOCKED client unblocked via CLIENT UNBLOCK",
-                    )),
+                    Ok(Unblock::Error) => Err(UNBLOCKED),
                     Ok(Unblock::Timeout) | Err(_) => Ok(None),
                 },
                 () = self.waiting.woken() => {}
