@@ -13,4 +13,5 @@ pub mod limits;
 #[cfg(feature = "objects")]
 pub mod objects;
 pub mod progress;
+pub mod sniff;
 pub mod storage;

@@ -33,7 +33,7 @@ const JOBS: &[(&str, &[&str], Factory)] = &[
     ("groupby", &["agg", "by", "delimiter", "null", "output"], groupby::make),
     ("inverted-index", &["words"], index::make),
     ("join", &["delimiter", "how", "key", "null", "on", "output"], join::make),
-    ("sort", &["boundaries"], sort::make),
+    ("sort", &["boundaries", "by", "delimiter", "null", "order", "output"], sort::make),
     ("top", &["by", "delimiter", "n", "null", "order", "output"], top::make),
     ("wordcount", &["words"], wordcount::make),
 ];
@@ -50,7 +50,12 @@ pub(crate) fn resolve(name: &str, args: &Args) -> Result<Arc<dyn Job>, SpecError
         return Err(SpecError::Unknown { name: name.to_owned(), known: known.join(", ") });
     };
     let settings = [settings::HEADER, settings::PLAN, settings::MAP_ONLY];
-    let is_known = |arg: &str| known.contains(&arg) || settings.contains(&arg);
+    let of_tables = [settings::SCHEMA, settings::DECIMAL];
+    if !known.contains(&"null") && of_tables.iter().any(|name| args.contains_key(*name)) {
+        let text = format!("`{job}` reads lines, and --schema and --decimal are for tables");
+        return Err(SpecError::Task(text));
+    }
+    let is_known = |arg: &str| [*known, &settings, &of_tables].iter().any(|it| it.contains(&arg));
     if let Some(unknown) = args.keys().find(|arg| !is_known(arg)) {
         let reason = format!("it has no such argument; it has [{}]", known.join(", "));
         return Err(SpecError::argument(job, unknown, &reason));

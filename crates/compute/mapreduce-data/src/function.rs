@@ -10,9 +10,10 @@ use std::path::PathBuf;
 use crate::digest::key_hash;
 use crate::error::{InputError, SpecError, Stopped, TaskError, UserError};
 use crate::progress::Cancel;
+use crate::sniff::Decimal;
 use crate::spec::Args;
 use crate::split::{Format, Split};
-use crate::table::{self, Batch, Header, ScanOptions};
+use crate::table::{self, Batch, Header, ScanOptions, Type};
 
 /// One record of an input.
 #[derive(Clone, Copy, Debug)]
@@ -275,6 +276,10 @@ pub struct InputPlan<'a> {
     pub is_format_chosen: bool,
     /// Set when planning should stop.
     pub cancel: &'a Cancel,
+    /// The column types that the user has declared.
+    pub(crate) types: &'a [(String, Type)],
+    /// The user's decimal separator.
+    pub(crate) decimal: Option<Decimal>,
 }
 
 impl InputPlan<'_> {
@@ -300,6 +305,8 @@ impl InputPlan<'_> {
         ScanOptions {
             header: self.header,
             is_format_chosen: self.is_format_chosen,
+            types: self.types.to_vec(),
+            decimal: self.decimal,
             ..ScanOptions::default()
         }
     }
@@ -374,6 +381,12 @@ pub trait Job: Debug + Send + Sync {
     /// How a planned job writes its rows, if they are a table in CSV or JSON Lines. The coordinator
     /// records this in the manifest, for the jobs that read the output.
     fn output_layout(&self) -> Option<table::Layout> {
+        None
+    }
+
+    /// The columns of that table, with their types. For the built-in table jobs.
+    #[doc(hidden)]
+    fn output_fields(&self) -> Option<Vec<table::Field>> {
         None
     }
 

@@ -9,6 +9,7 @@ use crate::input::{Encoding, Reader, record_start, unpack};
 use crate::run::{Check, Cursor, RunWriter, verify};
 use crate::split::{Compression, CsvOptions, Format, Split};
 use crate::streaming::{self, Errors, Sink};
+use crate::table::parse_declarations;
 use crate::task::ShuffleCompression;
 
 /// Checks that an extent is rejected or survives a round trip, and that the block reader accepts
@@ -92,7 +93,7 @@ impl Sink for Heard {
 }
 
 /// Checks that a program's output parses the same in any chunking, which the first byte selects.
-/// The bytes are also parsed as a command line, as fields and as words.
+/// The bytes are also parsed as a command line, as fields, as words and as typed values.
 ///
 /// # Panics
 ///
@@ -116,6 +117,7 @@ pub fn streaming(bytes: &[u8]) {
     if let Ok(Ok(words)) = words {
         assert!(!words[0].is_empty());
     }
+    casts(text);
     let split = fields::split(text, b',');
     assert_eq!(split.join(&b','), text);
     for field in split {
@@ -127,12 +129,31 @@ pub fn streaming(bytes: &[u8]) {
     }
 }
 
+/// Checks that a cast leaves its own result as it is. The first line declares types, and the others
+/// are values.
+fn casts(text: &[u8]) {
+    let mut lines = text.split(|byte| *byte == b'\n');
+    let declared =
+        lines.next().and_then(|line| parse_declarations(str::from_utf8(line).ok()?).ok());
+    for (_, target) in declared.unwrap_or_default() {
+        for value in lines.clone() {
+            let (mut once, mut twice) = (Vec::new(), Vec::new());
+            // The result may be beyond the limits on years and digits.
+            if target.cast(value, &mut once).and_then(|()| target.cast(&once, &mut twice)).is_some()
+            {
+                assert_eq!(once, twice, "{target}");
+            }
+        }
+    }
+}
+
 /// Seed inputs: program output and command lines.
 #[must_use]
 pub fn streaming_samples() -> Vec<Vec<u8>> {
     [
         "\x02key\tvalue\nkey\t1\nno tab\n\npartial",
         "\x05reporter:counter:group,name,5\nreporter:status:half way\na traceback\n",
+        "\x03a:timestamptz,b:decimal(9,2),c:int,d:time\n2024-02-29T23:59:59.5-01:30\n-1.5e1\n9:30",
         "\x01python3 'my map.py' --flag \"a \\\" b\" c\\ d",
         "\x07a,\"b,\"\"c\"\"\",d\nd\u{e9}j\u{e0} vu",
     ]

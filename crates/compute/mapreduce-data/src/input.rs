@@ -2,6 +2,7 @@
 
 mod blocks;
 mod hive;
+mod lakes;
 mod numbers;
 #[cfg(feature = "objects")]
 mod objects;
@@ -33,8 +34,7 @@ pub(crate) use source::parquet_columns;
 
 #[cfg(feature = "parquet")]
 pub(crate) use parquet::{
-    Batches, Declared, declared as parquet_declared, fuzz as fuzz_parquet,
-    fuzz_samples as fuzz_parquet_samples, subdivide,
+    Batches, fuzz as fuzz_parquet, fuzz_samples as fuzz_parquet_samples, subdivide,
 };
 
 use crate::error::UserError;

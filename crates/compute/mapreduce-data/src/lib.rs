@@ -47,7 +47,7 @@ pub mod typed;
 #[cfg(feature = "objects")]
 use io_formats::objects;
 use io_formats::progress;
-pub use io_formats::{fields, storage};
+pub use io_formats::{fields, sniff, storage};
 
 pub use builtin::builtin_jobs;
 pub use counters::Counters;

@@ -16,12 +16,26 @@ pub const SECONDARY_SORT: &str = "mapreduce_job_secondary_sort";
 pub const REUSE_MAPPER: &str = "mapreduce_job_reuse_mapper";
 /// If set, a streaming mapper's line that starts with a tab lists keys for the engine to count.
 pub const COUNT_KEYS: &str = "mapreduce_job_count_keys";
+/// The types of some input columns, as in `code:text,price:decimal(12,2)`.
+pub const SCHEMA: &str = "mapreduce_input_schema";
+/// The decimal separator of numbers in CSV tables: `point` or `comma`.
+pub const DECIMAL: &str = "mapreduce_input_decimal";
 /// The schema and other decisions of a table job, as JSON. Set by [`crate::plan_job`].
 pub(crate) const PLAN: &str = "mapreduce_input_plan";
 
 /// Every setting.
-pub(crate) const ALL: [&str; 8] =
-    [HEADER, ROWS, FILES, MAP_ONLY, SECONDARY_SORT, REUSE_MAPPER, COUNT_KEYS, PLAN];
+pub(crate) const ALL: [&str; 10] = [
+    HEADER,
+    ROWS,
+    FILES,
+    MAP_ONLY,
+    SECONDARY_SORT,
+    REUSE_MAPPER,
+    COUNT_KEYS,
+    SCHEMA,
+    DECIMAL,
+    PLAN,
+];
 
 /// The directory for side files, inside an attempt's directory.
 pub const FILES_DIRECTORY: &str = "files";

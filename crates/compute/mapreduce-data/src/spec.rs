@@ -11,7 +11,9 @@ use crate::error::{SpecError, TaskError};
 use crate::function::{InputPlan, Job};
 use crate::progress::Cancel;
 use crate::settings;
+use crate::sniff::Decimal;
 use crate::split::{InputOptions, Split};
+use crate::table::parse_declarations;
 
 /// Arguments of a job by name.
 pub type Args = BTreeMap<String, String>;
@@ -156,6 +158,14 @@ impl FunctionSpec {
         settings::ALL.iter().any(|name| self.setting(name).is_some())
     }
 
+    /// Whether the job has, or asks for, a table's schema. Internal: not part of the API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_schema(&self) -> bool {
+        let names = [settings::PLAN, settings::SCHEMA, settings::DECIMAL];
+        names.iter().any(|name| self.setting(name).is_some())
+    }
+
     /// The same job with one of the [`settings`].
     #[must_use]
     pub fn with_setting(&self, name: &str, value: &str) -> Self {
@@ -186,8 +196,19 @@ pub fn plan_job(
     partitions: u32,
     cancel: &Cancel,
 ) -> Result<(FunctionSpec, Vec<Split>), TaskError> {
+    let types = spec.setting(settings::SCHEMA).map(parse_declarations).transpose();
+    let types = types.map_err(|reason| SpecError::Task(format!("--schema: {reason}")))?;
+    let decimal = spec.setting(settings::DECIMAL).map(|text| match text {
+        "point" => Ok(Decimal::Point),
+        "comma" => Ok(Decimal::Comma),
+        _ => {
+            Err(SpecError::Task(format!("unknown decimal separator `{text}`: use point or comma")))
+        }
+    });
     let plan = InputPlan {
         splits,
+        types: types.as_deref().unwrap_or_default(),
+        decimal: decimal.transpose()?,
         header: spec.setting(settings::HEADER).unwrap_or("auto").parse()?,
         is_format_chosen: options.format.is_some(),
         cancel,

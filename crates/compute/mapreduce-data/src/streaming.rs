@@ -9,9 +9,11 @@
 //!
 //! The programs see `mapreduce_task_partition`, `mapreduce_job_reduces` and, in a map task,
 //! `mapreduce_map_input_file` and `mapreduce_map_input_columns` (the header line, if it is known)
-//! in their environment, besides what the job adds.
+//! in their environment, besides what the job adds. A mapper of table rows also gets
+//! `mapreduce_map_input_schema`, the path of a JSON file with the columns and their types.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::sync::Arc;
 
 use crate::error::{SpecError, Stopped, TaskError, UserError};
@@ -156,6 +158,14 @@ impl Job for Streaming {
             let line = String::from_utf8_lossy(line).into_owned();
             pipe.env.insert("mapreduce_map_input_columns".to_owned(), line);
         }
+        if let Some((.., schema)) = &pipe.feed.rows {
+            // A wide table's schema would exceed the limit on a variable.
+            let path = context.dir.join("schema.json");
+            let json = serde_json::to_vec(&schema.fields()).expect("a schema is plain data");
+            let written = fs::write(&path, json).and_then(|()| std::path::absolute(&path));
+            let path = written.map_err(|error| TaskError::disk(&path, "write", error))?;
+            pipe.env.insert("mapreduce_map_input_schema".to_owned(), path.display().to_string());
+        }
         Ok(self.boxed(pipe))
     }
 
@@ -288,6 +298,9 @@ impl Mapper for Pipe {
     }
 
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
+        if let Some((decoder, ..)) = &self.feed.rows {
+            decoder.count_notes(out);
+        }
         if self.feed.is_unsplit {
             let name = "files not split because they may have a header (see --header)";
             out.count("input", name, 1);

@@ -5,25 +5,31 @@
 //! columns by name into a [`Schema`]. In a map task, a [`Decoder`] turns the records of one split
 //! into [`Row`]s in the schema's column order. [`Dialect`] writes rows as CSV or JSON Lines.
 //!
-//! Values keep their text. A column's type decides how they compare and how they are written as
-//! JSON, so `007` and a 30-digit identifier come out as they went in.
+//! Values keep their text. A column's [`Kind`] decides how they compare and how they are written as
+//! JSON, so `007` and a 30-digit identifier come out as they went in. A column also has the exact
+//! type that its files or the user declare, which a job passes on to its output.
 
 mod batch;
+mod cast;
 mod cell;
 mod decoder;
 mod delimiters;
 mod digits;
+mod field;
 pub(crate) mod formatted;
-mod json;
+pub(crate) mod json;
+mod keys;
 mod layout;
 mod mapper;
 pub(crate) mod number;
 mod sample;
 mod scan;
+pub(crate) mod time;
+mod types;
 mod value;
 
 use core::str::FromStr;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -35,10 +41,13 @@ pub(crate) use batch::Texts;
 pub(crate) use batch::{Dictionary, Entries, Vector};
 pub use cell::{Cell, Dialect, Row};
 pub use decoder::Decoder;
+#[doc(hidden)]
+pub use field::Field;
 #[cfg(feature = "parquet")]
 pub(crate) use json::cell as json_cell;
 #[cfg(feature = "parquet")]
 pub(crate) use json::suggested_kind;
+pub(crate) use keys::KeyCheck;
 pub use layout::Layout;
 pub(crate) use layout::keep_rows_whole;
 pub(crate) use mapper::{RowMapper, RowOf, RowView, Rows, SingleRow, TableMapper};
@@ -46,6 +55,9 @@ pub(crate) use sample::{
     first_part, first_record, keep_headers_whole, may_have_header, skip_headers,
 };
 pub use scan::{Scan, ScanOptions};
+#[cfg(feature = "parquet")]
+pub(crate) use types::DECIMAL_DIGITS_MAX;
+pub(crate) use types::{Type, parse_declarations};
 pub(crate) use value::{Value, has_bare_numbers};
 
 /// The type of a column or of a value.
@@ -96,9 +108,25 @@ pub struct Schema {
     positional: usize,
     /// CSV text that means null, besides an empty field.
     null: Option<String>,
-    /// Columns of Parquet times, once with each number of decimals that a file gives their seconds.
+    /// The type of each column. Plans of earlier versions have none.
+    #[serde(default)]
+    types: Vec<Type>,
+    /// The columns whose values are converted to their type as they are read.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    casts: BTreeSet<usize>,
+    /// How CSV files write the columns of formatted numbers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    notations: Vec<field::Notation>,
+    /// The CSV files that have rows of titles above their header, and how many.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    titles: BTreeMap<String, usize>,
+    /// Only in plans of earlier versions, which have no `casts`: columns of Parquet times, once
+    /// with each number of decimals that a file gives their seconds.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     time_digits: BTreeSet<(usize, u32)>,
+    /// The columns whose type the user has declared. Only needed during planning.
+    #[serde(skip)]
+    declared: BTreeSet<usize>,
     /// Columns that a file with a fixed set of columns lacks, and the first such file. Only needed
     /// during planning.
     #[serde(skip)]
@@ -201,6 +229,11 @@ impl Schema {
     pub(crate) fn push_key(&mut self, name: String) {
         let kind = Kind::Null;
         self.columns.push(Column { name, kind });
+    }
+
+    /// The number of columns in a CSV file of the table, without those of its partition.
+    pub(crate) const fn stored_columns(&self) -> usize {
+        self.positional
     }
 
     /// Whether a table without names has columns beyond those in its files.

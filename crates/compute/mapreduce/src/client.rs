@@ -57,9 +57,10 @@ impl Client {
         files: Vec<SideFile>,
     ) -> Result<String, Error> {
         let is_plain = files.is_empty() && request.reduces > 0 && !request.function.has_settings();
+        let format = if is_plain { limits::FORMAT } else { limits::FORMAT_SETTINGS };
         let message = SubmitRequest {
             files,
-            format: if is_plain { limits::FORMAT } else { limits::FORMAT_SETTINGS },
+            format: if request.function.has_schema() { limits::FORMAT_TYPES } else { format },
             request: encode(request)?,
         };
         let mut client = self.connected().await?;

@@ -14,6 +14,8 @@ pub const FORMAT_TOGETHER: u32 = 2;
 /// The format of a job with engine settings (tables, headers, side files, map-only), which older
 /// programs would ignore.
 pub const FORMAT_SETTINGS: u32 = 3;
+/// The format of a job with a table's schema, whose types older programs would ignore.
+pub(crate) const FORMAT_TYPES: u32 = 4;
 /// The format of a list of inputs whose Parquet digests cover only some columns.
 pub const FORMAT_COLUMNS: u32 = 3;
 /// Capacity of the queue to one worker. Further messages are dropped, and retransmitted later.

@@ -2,28 +2,10 @@
 
 use std::borrow::Cow;
 
-use mapreduce_data::fields;
+pub use mapreduce_data::sniff::Decimal;
+use mapreduce_data::{fields, sniff};
 
 use crate::input::{comments, numbers, objection};
-
-/// The decimal separator.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub enum Decimal {
-    /// `1.5`
-    #[default]
-    Point,
-    /// `1,5`
-    Comma,
-}
-
-impl Decimal {
-    const fn mark(self) -> char {
-        match self {
-            Self::Point => '.',
-            Self::Comma => ',',
-        }
-    }
-}
 
 /// Where the coordinates are in a line.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -97,8 +79,7 @@ pub(crate) fn number(text: &[u8], decimal: Decimal) -> Option<f64> {
     {
         return Some(value);
     }
-    let plain = plain(std::str::from_utf8(text).ok()?, decimal)?;
-    plain.parse().ok()
+    sniff::plain_number(text, decimal)?.parse().ok()
 }
 
 /// Whether a cell is a number in any supported notation.
@@ -109,130 +90,6 @@ pub(crate) fn is_number(text: &[u8]) -> bool {
 
 pub(crate) fn integer(text: &[u8]) -> Option<i64> {
     std::str::from_utf8(text).ok()?.parse().ok()
-}
-
-/// Thousands separators: spaces of several widths, apostrophes, and the non-decimal mark.
-const GROUPS: [char; 8] = [',', '.', ' ', '\'', '\u{a0}', '\u{2009}', '\u{202f}', '\u{2019}'];
-
-/// Normalizes a number: no thousands separators, and a decimal point.
-fn plain(text: &str, decimal: Decimal) -> Option<String> {
-    let (sign, digits) = match text.strip_prefix(['-', '\u{2212}']) {
-        Some(digits) => ("-", digits),
-        None => ("", text.strip_prefix('+').unwrap_or(text)),
-    };
-    let end = digits.find([decimal.mark(), 'e', 'E']);
-    let (whole, rest) = digits.split_at(end.unwrap_or(digits.len()));
-    let group = whole.chars().find(|c| GROUPS.contains(c));
-    let whole = match group {
-        None => whole.to_owned(),
-        Some(group) => {
-            let mut groups = whole.split(group);
-            let first = groups.next().unwrap_or_default();
-            let leads = (1..=3).contains(&first.len()) && !first.starts_with('0');
-            let fits = leads && groups.all(|group| group.len() == 3);
-            fits.then(|| whole.replace(group, ""))?
-        }
-    };
-    // The parser catches any other errors.
-    let rest = match decimal {
-        Decimal::Point => rest.to_owned(),
-        Decimal::Comma if rest.contains('.') => return None,
-        Decimal::Comma => rest.replacen(',', ".", 1),
-    };
-    Some(format!("{sign}{whole}{rest}"))
-}
-
-/// A cell's evidence about the decimal separator.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Evidence {
-    None,
-    Is(Decimal),
-    /// Ambiguous, as in `1,234`: a decimal or a thousands separator.
-    Open,
-    /// As in `1.234`: a decimal point, unless another number shows otherwise.
-    LikelyPoint,
-}
-
-fn evidence(text: &[u8]) -> Evidence {
-    let digits = text.strip_prefix(b"-").unwrap_or(text);
-    let count = |mark: u8| digits.iter().filter(|byte| **byte == mark).count();
-    let last = digits.iter().rposition(|byte| b".,".contains(byte));
-    let Some(last) = last else {
-        return Evidence::None;
-    };
-    let (mark, other) = if digits[last] == b',' {
-        (Decimal::Comma, Decimal::Point)
-    } else {
-        (Decimal::Point, Decimal::Comma)
-    };
-    if number(text, mark).is_none() && number(text, other).is_none() {
-        return Evidence::None;
-    }
-    let (commas, points) = (count(b','), count(b'.'));
-    if commas > 0 && points > 0 {
-        return Evidence::Is(mark);
-    }
-    if commas + points > 1 {
-        // Only a thousands separator can repeat.
-        return Evidence::Is(other);
-    }
-    let (whole, fraction) = (&digits[..last], &digits[last + 1..]);
-    let is_group = fraction.len() == 3 && (1..=3).contains(&whole.len()) && whole != b"0";
-    if !is_group {
-        return Evidence::Is(mark);
-    }
-    if mark == Decimal::Comma { Evidence::Open } else { Evidence::LikelyPoint }
-}
-
-/// A note on the first cell like `45.000`, if no cell shows that its point is a decimal point.
-pub(crate) fn doubt_about_point<'a>(cells: impl Iterator<Item = Cow<'a, [u8]>>) -> Option<String> {
-    let mut first = None;
-    for cell in cells {
-        match evidence(&cell) {
-            Evidence::Is(_) => return None,
-            Evidence::LikelyPoint => first = first.or(Some(cell)),
-            Evidence::None | Evidence::Open => {}
-        }
-    }
-    let text = String::from_utf8_lossy(first.as_deref()?);
-    Some(format!(
-        "is read with decimal points; if the point in `{text}` separates thousands, pass --decimal comma"
-    ))
-}
-
-/// Detects the decimal separator of some cells. Fails if it is ambiguous.
-pub(crate) fn decimal<'a>(
-    cells: impl Iterator<Item = Cow<'a, [u8]>>,
-    delimiter: Option<u8>,
-) -> Result<Decimal, String> {
-    let (mut found, mut open): (Option<(Decimal, String)>, Option<String>) = (None, None);
-    for cell in cells {
-        let shown = || String::from_utf8_lossy(&cell).into_owned();
-        match (evidence(&cell), &found) {
-            (Evidence::None | Evidence::LikelyPoint, _) => {}
-            (Evidence::Open, _) => open = open.or_else(|| Some(shown())),
-            (Evidence::Is(mark), None) => found = Some((mark, shown())),
-            (Evidence::Is(mark), Some((known, _))) if mark == *known => {}
-            (Evidence::Is(_), Some((_, other))) => {
-                return Err(format!(
-                    "`{other}` and `{}` have different decimal separators: pass --decimal point or \
-                     --decimal comma",
-                    shown()
-                ));
-            }
-        }
-    }
-    match (found, open, delimiter) {
-        (Some((mark, _)), ..) => Ok(mark),
-        (None, None, _) => Ok(Decimal::Point),
-        // Semicolon delimiters are typical where the comma is the decimal separator.
-        (None, Some(_), Some(b';')) => Ok(Decimal::Comma),
-        (None, Some(_), Some(b',')) => Ok(Decimal::Point),
-        (None, Some(text), _) => Err(format!(
-            "`{text}` may have a decimal or thousands separator: pass --decimal comma or \
-             --decimal point"
-        )),
-    }
 }
 
 /// The kind of a parsed line.
@@ -345,23 +202,6 @@ mod tests {
     }
 
     #[test]
-    fn decimal_marks_are_found_or_asked_for() {
-        let check = |cells: &[&str], delimiter, expected: Option<Decimal>| {
-            let cells = cells.iter().map(|cell| Cow::Borrowed(cell.as_bytes()));
-            assert_eq!(decimal(cells, Some(delimiter)).ok(), expected);
-        };
-        check(&["1,5", "1.234,5", "x", "7"], b';', Some(Decimal::Comma));
-        check(&["1,234", "1,234.5"], b'\t', Some(Decimal::Point));
-        check(&["1,234"], b'\t', None);
-        check(&["1,234"], b';', Some(Decimal::Comma));
-        check(&["1,234"], b',', Some(Decimal::Point));
-        check(&["1,5", "1.5"], b'\t', None);
-        check(&["0,123"], b'\t', Some(Decimal::Comma));
-        check(&["1.234"], b'\t', Some(Decimal::Point));
-        check(&["1.234.567"], b';', Some(Decimal::Comma));
-    }
-
-    #[test]
     fn lines_are_read_by_their_cells() {
         let cells =
             Cells { delimiter: Some(b';'), decimal: Decimal::Comma, width: 3, take: vec![2, 0] };
@@ -374,13 +214,5 @@ mod tests {
         assert_eq!(parse("1;x"), Err("has 2 fields where the first point has 3".to_owned()));
         assert!(parse("1;\"open").unwrap_err().contains("the quote before"));
         assert!(parse("#N/A;x;1").unwrap_err().contains("a spreadsheet"));
-    }
-
-    #[test]
-    fn a_point_before_three_digits_is_in_doubt_until_another_number_settles_it() {
-        let doubt = |cells: &[&str]| doubt_about_point(cells.iter().map(|it| it.as_bytes().into()));
-        assert!(doubt(&["950", "45.000"]).unwrap().contains("`45.000`"));
-        assert_eq!(doubt(&["45.000", "0.5"]), None);
-        assert_eq!(doubt(&["950"]), None);
     }
 }

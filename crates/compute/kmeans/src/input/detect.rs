@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use mapreduce_data::fields;
+use mapreduce_data::{fields, sniff};
 
 use crate::input::cells::{self, Cells, Decimal, integer, is_missing, is_number};
 use crate::input::columns::{Columns, Header, Reading, aside, check_column, doubt_about_column};
@@ -11,8 +11,6 @@ use crate::input::{comments, numbers};
 
 /// The number of lines that are sampled.
 pub(super) const SAMPLE_LINES: usize = 200;
-/// The limit on title lines above a table.
-const TITLES_MAX: usize = 10;
 /// A column that counts up over this many lines is reported as a likely row index.
 const COUNTED_MIN: usize = 5;
 
@@ -168,11 +166,11 @@ fn detect_in(lines: &[Line], reading: &Reading) -> Result<Option<Detected>, Reco
     });
     let decimal = match reading.decimal {
         Some(decimal) => decimal,
-        None => cells::decimal(taken.clone(), table.delimiter)?,
+        None => sniff::decimal(taken.clone(), table.delimiter)?,
     };
     // Semicolons are typical where a point separates thousands.
     if reading.decimal.is_none() && decimal == Decimal::Point && table.delimiter == Some(b';') {
-        notes.extend(cells::doubt_about_point(taken));
+        notes.extend(sniff::doubt_about_point(taken));
     }
     warn(&columns, &table, first, &take, reading, &mut notes);
     let cells = Cells { delimiter: table.delimiter, decimal, width, take };
@@ -208,19 +206,12 @@ impl<'a> Table<'a> {
     fn of(lines: &'a [Line], reading: &Reading) -> Option<Self> {
         let mut lines: Vec<&Line> = lines.iter().collect();
         let mut delimiter = reading.delimiter;
-        // The `sep=` line that spreadsheets write.
-        if let Some([b's', b'e', b'p', b'=', said]) = lines.first().map(|line| &line.text[..]) {
-            delimiter = delimiter.or(Some(*said));
+        if let Some(said) = lines.first().and_then(|line| sniff::stated_delimiter(&line.text)) {
+            delimiter = delimiter.or(Some(said));
             lines.remove(0);
         }
-        // Skip title lines, which have no delimiter.
-        let delimiter = delimiter.or_else(|| {
-            let most = TITLES_MAX.min(lines.len().saturating_sub(1));
-            (0..=most).find_map(|titles| {
-                let texts = lines.iter().skip(titles).map(|line| &line.text[..]);
-                fields::delimiter(texts)
-            })
-        });
+        let texts = lines.iter().map(|line| &line.text[..]);
+        let delimiter = delimiter.or_else(|| sniff::delimiter_below_titles(&texts));
         // Other lines may be truncated: fall back to any line that splits into numbers.
         let delimiter = delimiter.or_else(|| {
             lines.iter().find_map(|line| {

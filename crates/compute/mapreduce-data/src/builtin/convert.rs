@@ -12,10 +12,12 @@ use crate::progress::Cancel;
 use crate::spec::Args;
 use crate::split::Split;
 use crate::streaming::{TaskRanges, Verbatim, map_tasks};
-use crate::table::{Decoder, Layout};
+use crate::table::{Decoder, Field, Layout};
 
 #[cfg(feature = "parquet")]
 mod parquet;
+#[cfg(feature = "parquet")]
+mod writer;
 
 /// The argument in which [`Job::prepare`] records the Parquet type of each column.
 pub(super) const TYPES: &str = "types";
@@ -72,7 +74,7 @@ impl Job for Convert {
         let plan = self.plan.as_ref().ok_or_else(unplanned)?;
         #[cfg(feature = "parquet")]
         if let Some(types) = &self.types {
-            return Ok(Box::new(parquet::Writer::new(&plan.schema, types)?));
+            return Ok(Box::new(writer::Writer::new(parquet::columns(&plan.schema, types)?)?));
         }
         let header = plan.dialect.header(plan.schema.names());
         let header = header.filter(|_| plan.schema.is_named());
@@ -89,7 +91,12 @@ impl Job for Convert {
     }
 
     fn plan_inputs(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {
-        self.table.plan(plan, &[], |_| Ok(()))
+        self.table.plan(plan, &[], |_, _| Ok(()))
+    }
+
+    fn output_fields(&self) -> Option<Vec<Field>> {
+        let plan = self.plan.as_ref().filter(|_| self.types.is_none())?;
+        Some(plan.schema.fields())
     }
 
     fn prepare(&self, splits: &[Split], _: u32, cancel: &Cancel) -> Result<Args, TaskError> {
@@ -122,10 +129,15 @@ impl Mapper for Rows {
         };
         let value = match self.is_parquet {
             #[cfg(feature = "parquet")]
-            true => parquet::encode(&row),
+            true => writer::encode(&row),
             _ => self.plan.dialect.row(self.plan.schema.names(), &row),
         };
         Ok(out.emit(&self.key, &value.map_err(UserError::Input)?)?)
+    }
+
+    fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
+        self.decoder.count_notes(out);
+        Ok(())
     }
 }
 

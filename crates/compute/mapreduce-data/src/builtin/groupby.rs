@@ -11,7 +11,7 @@ use crate::error::{SpecError, TaskError, UserError};
 use crate::function::{InputPlan, Job, Mapper, Output, Reducer, TaskContext, Values};
 use crate::spec::Args;
 use crate::split::Split;
-use crate::table::{Decoder, Dialect, Layout, Schema, TableMapper};
+use crate::table::{Decoder, Dialect, Field, KeyCheck, Kind, Layout, Schema, TableMapper, Type};
 
 mod ids;
 mod mapper;
@@ -101,6 +101,31 @@ impl GroupBy {
         let columns = columns.map(|name| name.map(|name| find("agg", name)).transpose());
         Ok((keys.collect::<Result<_, _>>()?, columns.collect::<Result<_, _>>()?))
     }
+
+    /// The columns of the output: the keys, then the aggregates.
+    fn fields(&self, schema: &Schema) -> Result<Vec<Field>, SpecError> {
+        let (keys, columns) = self.bind(schema)?;
+        let key = |(at, given): (usize, &String)| match schema.columns().get(at) {
+            Some(_) => schema.field(at),
+            None => Field { name: given.clone(), ..Field::default() },
+        };
+        let mut fields: Vec<Field> = keys.into_iter().zip(&self.by).map(key).collect();
+        for (aggregate, column) in self.aggregates.iter().zip(columns) {
+            let mut name = aggregate.label.clone();
+            while fields.iter().any(|field| field.name == name) {
+                name.push_str(SUFFIX);
+            }
+            let source = column.map(|at| schema.field(at)).unwrap_or_default();
+            let (kind, data_type) = match aggregate.function {
+                Function::Count => (Kind::Number, Type::INT64),
+                Function::Sum => (Kind::Number, source.data_type.of_sum()),
+                Function::Mean => (Kind::Number, Type::Double),
+                Function::Min | Function::Max => (source.kind, source.data_type),
+            };
+            fields.push(Field { name, kind, data_type });
+        }
+        Ok(fields)
+    }
 }
 
 impl Job for GroupBy {
@@ -116,8 +141,7 @@ impl Job for GroupBy {
         let bound = |at: &usize| Some((*at, plan.schema.columns().get(*at)?.clone()));
         let sources = columns.iter().map(|at| at.as_ref().and_then(bound));
         let mapper = GroupMapper::new(
-            &plan.schema,
-            plan.dialect,
+            Arc::clone(&plan),
             (!keys.is_empty()).then(|| keys.iter().filter_map(bound).collect()),
             self.aggregates.iter().cloned().zip(sources).collect(),
         );
@@ -127,29 +151,17 @@ impl Job for GroupBy {
 
     fn reducer(&self, context: &TaskContext) -> Result<Box<dyn Reducer>, UserError> {
         let plan = self.plan.as_ref().ok_or_else(unplanned)?;
-        let bound = self.bind(&plan.schema);
-        let (keys, _) = bound.map_err(|error| UserError::Failed(error.to_string()))?;
-        let name = |(index, given): (&usize, &'_ String)| {
-            let column = plan.schema.columns().get(*index);
-            column.map_or(given, |column| &column.name).clone()
-        };
-        let keys: Vec<String> = keys.iter().zip(&self.by).map(name).collect();
-        let mut labels: Vec<String> = Vec::new();
-        for Aggregate { label, .. } in &self.aggregates {
-            let mut label = label.clone();
-            while keys.contains(&label) || labels.contains(&label) {
-                label.push_str(SUFFIX);
-            }
-            labels.push(label);
-        }
-        let header = plan.dialect.header(keys.iter().chain(&labels).map(String::as_str));
+        let fields = self.fields(&plan.schema);
+        let fields = fields.map_err(|error| UserError::Failed(error.to_string()))?;
+        let names = fields.iter().map(|field| field.name.as_str());
+        let header = plan.dialect.header(names.clone());
         Ok(Box::new(GroupReducer {
             header: HeaderLine::new(header, context),
             dialect: plan.dialect,
             aggregates: self
                 .aggregates
                 .iter()
-                .zip(&labels)
+                .zip(names.skip(self.by.len()))
                 .map(|(aggregate, label)| (aggregate.function, plan.dialect.separator(label)))
                 .collect(),
             states: Vec::new(),
@@ -169,17 +181,26 @@ impl Job for GroupBy {
         Some(Layout::new(self.plan.as_ref()?.dialect, true))
     }
 
+    fn output_fields(&self) -> Option<Vec<Field>> {
+        self.fields(&self.plan.as_ref()?.schema).ok()
+    }
+
     fn plan_inputs(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {
         let columns = self.aggregates.iter().filter_map(|aggregate| aggregate.column.as_ref());
         let names: Vec<String> = self.by.iter().chain(columns).cloned().collect();
-        self.table.plan(plan, &names, |schema| {
-            for (aggregate, index) in self.aggregates.iter().zip(self.bind(schema)?.1) {
-                if let (Function::Min | Function::Max, Some(index)) = (aggregate.function, index) {
-                    let checked = schema.check_order(index);
+        self.table.plan(plan, &names, |schema, splits| {
+            let (keys, columns) = self.bind(schema)?;
+            for (aggregate, column) in self.aggregates.iter().zip(columns) {
+                let Some(at) = column.filter(|_| aggregate.function != Function::Count) else {
+                    continue;
+                };
+                schema.read_as_numbers(at);
+                if matches!(aggregate.function, Function::Min | Function::Max) {
+                    let checked = schema.check_order(at);
                     checked.map_err(|reason| SpecError::argument("groupby", "agg", &reason))?;
                 }
             }
-            Ok(())
+            schema.settle_keys(splits, &keys, plan.cancel)
         })
     }
 }
@@ -200,6 +221,9 @@ impl Reducer for GroupReducer {
         values: &mut dyn Values,
         out: &mut dyn Output,
     ) -> Result<(), UserError> {
+        if KeyCheck::is_report(key) {
+            return KeyCheck::reduce(key, values, out);
+        }
         self.header.write(out)?;
         self.states.resize_with(self.aggregates.len(), State::default);
         while let Some(mut value) = values.next()? {

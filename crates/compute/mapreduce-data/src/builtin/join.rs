@@ -3,6 +3,9 @@
 //! The output has the key columns, then the other columns of the first input, then those of the
 //! second. As in SQL, a null key matches nothing. Mappers render their rows in the output dialect,
 //! so reducers only concatenate fragments.
+//!
+//! A reducer keeps a key's rows of the first input and streams those of the second. If the former
+//! spill to disk, it becomes a block nested loop join, which reads them once per block of the latter.
 
 use core::ops::Range;
 use std::sync::Arc;
@@ -11,18 +14,19 @@ use crate::builtin::Arguments;
 use crate::builtin::tables::{HeaderLine, unplanned};
 use crate::error::{SpecError, TaskError, UserError};
 use crate::function::{Emit, InputPlan, Job, Mapper, Output, Record, Reducer, TaskContext, Values};
-use crate::limits;
 use crate::progress::Cancel;
 use crate::spec::{Args, plan_args, read_plan};
 use crate::split::{Format, Split};
 use crate::table::{
-    Cell, Decoder, Dialect, Header, Kind, Layout, Row, RowMapper, RowOf, RowView, Rows, Schema,
-    TableMapper, Value,
+    Cell, Decoder, Dialect, Field, Header, KeyCheck, Kind, Layout, Row, RowMapper, RowOf, RowView,
+    Rows, Schema, TableMapper, Value,
 };
 
+mod buffer;
 mod columns;
 mod plan;
 
+use buffer::{Block, Buffer};
 use columns::{Fragments, Rendered};
 use plan::{JoinArgs, JoinPlan};
 
@@ -95,14 +99,18 @@ impl Job for Join {
             unmatched: [0; 2],
             keys_not_utf8: 0,
             is_first: context.task == 0,
-            left: Vec::new(),
-            ends: Vec::new(),
+            left: Buffer::new(context.dir.join("frequent-key"), context.cancel.clone()),
+            right: Block::default(),
         }))
     }
 
     fn output_layout(&self) -> Option<Layout> {
         let plan = self.plan.as_ref()?;
         Some(Layout::new(plan.dialect, plan.header().is_some()))
+    }
+
+    fn output_fields(&self) -> Option<Vec<Field>> {
+        self.plan.as_ref()?.fields()
     }
 
     fn plan_inputs(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {
@@ -117,7 +125,14 @@ impl Job for Join {
         if self.plan.as_ref().is_some_and(|plan| plan.delimiters.is_none()) {
             return Ok(Args::new());
         }
-        let plan = InputPlan { splits, header: Header::None, is_format_chosen: true, cancel };
+        let plan = InputPlan {
+            splits,
+            header: Header::None,
+            is_format_chosen: true,
+            cancel,
+            types: &[],
+            decimal: None,
+        };
         let delimiters = self.args.detect_delimiters(&plan)?;
         Ok(Args::from([("delimiter".to_owned(), delimiters)]))
     }
@@ -161,10 +176,15 @@ enum Comparison {
     As(Kind),
     /// As times whose seconds have this many decimals.
     Time(u32),
+    /// As text in which integers are padded with zeros to this width.
+    Padded(usize),
 }
 
 impl Comparison {
     fn of(plan: &JoinPlan, key: usize) -> Self {
+        if let Some(width) = plan.widths.get(&key) {
+            return Self::Padded(*width);
+        }
         let columns = plan
             .sides
             .iter()
@@ -172,13 +192,15 @@ impl Comparison {
         Schema::key_time_digits(columns).map_or(Self::As(plan.keys[key].kind), Self::Time)
     }
 
-    /// Writes a value of a column of this type as a key.
+    /// Writes a value of a column of this type as a key. Returns whether it is worth a check.
     #[inline(always)]
-    fn write(self, value: Value<'_>, column: Kind, dialect: Dialect, out: &mut Vec<u8>) {
+    fn write(self, value: Value<'_>, column: Kind, dialect: Dialect, out: &mut Vec<u8>) -> bool {
         match self {
-            Self::As(kind) => value.write_key(column, kind, dialect, out),
+            Self::As(kind) => return value.write_key(column, kind, dialect, out),
             Self::Time(digits) => value.write_time_key(digits, dialect, out),
+            Self::Padded(width) => value.write_padded_key(column, width, dialect, out),
         }
+        false
     }
 }
 
@@ -187,6 +209,8 @@ struct JoinMapper {
     plan: Arc<JoinPlan>,
     side: usize,
     keys: Vec<(OutputColumn, Comparison)>,
+    /// For each key.
+    checks: Vec<Option<KeyCheck>>,
     others: Vec<OutputColumn>,
     key_prefix_len: usize,
     key: Vec<u8>,
@@ -206,6 +230,9 @@ impl JoinMapper {
             kind: columns.get(index).map_or(Kind::Text, |column| column.kind),
             separator: plan.dialect.separator(name),
         };
+        let checks = own.keys.iter().zip(&plan.keys);
+        let checks =
+            checks.map(|(at, key)| KeyCheck::new(own.schema.as_ref()?, *at, &key.name, key.kind));
         let keys = own.keys.iter().zip(&plan.keys).enumerate();
         let keys =
             keys.map(|(number, (at, key))| (output(*at, &key.name), Comparison::of(plan, number)));
@@ -214,6 +241,7 @@ impl JoinMapper {
             plan: Arc::clone(plan),
             side,
             keys: keys.collect(),
+            checks: checks.collect(),
             others: others.map(|(at, name)| output(at, name)).collect(),
             key_prefix_len: plan.key_prefix().len(),
             key: Vec::new(),
@@ -328,7 +356,7 @@ impl RowMapper for JoinMapper {
             self.check_utf8(row).map_err(UserError::Input)?;
         }
         self.key.clear();
-        for (column, comparison) in &self.keys {
+        for (at, (column, comparison)) in self.keys.iter().enumerate() {
             if let Some(row) = row.decoded().filter(|row| row.cells.len() <= column.index) {
                 let (count, number) = (row.cells.len(), column.index + 1);
                 return Err(UserError::Failed(format!(
@@ -339,7 +367,11 @@ impl RowMapper for JoinMapper {
             let value = row.get(column.index);
             has_null |= value.is_null();
             dialect.write_separator(&column.separator, &mut self.key);
-            comparison.write(value, column.kind, dialect, &mut self.key);
+            if comparison.write(value, column.kind, dialect, &mut self.key)
+                && let Some(check) = &mut self.checks[at]
+            {
+                check.observe(value);
+            }
         }
         self.value.clear();
         self.value.push(TAGS[self.side]);
@@ -387,7 +419,7 @@ impl RowMapper for JoinMapper {
                 out.count("join", &format!("rows of the {side} input{what}"), count);
             }
         }
-        Ok(())
+        Ok(self.checks.iter().flatten().try_for_each(|check| check.emit(out))?)
     }
 }
 
@@ -404,9 +436,42 @@ struct JoinReducer {
     /// The current key as a fragment.
     key: Vec<u8>,
     key_prefix_len: usize,
-    /// The key's rows of the first input, and the end of each.
-    left: Vec<u8>,
-    ends: Vec<usize>,
+    /// The key's rows of the first input.
+    left: Buffer,
+    /// If those have spilled, the rows of the second input that are not yet joined with them.
+    right: Block,
+}
+
+impl JoinReducer {
+    /// Joins and clears the block of the second input's rows.
+    #[cold]
+    fn join_block(&mut self, out: &mut dyn Output) -> Result<(), UserError> {
+        let (dialect, key) = (self.plan.dialect, &self.key[..]);
+        self.left.for_each(|left| {
+            let mut rows = self.right.iter();
+            Ok(rows.try_for_each(|right| dialect.write_line([key, left, right], out))?)
+        })?;
+        self.right.clear();
+        Ok(())
+    }
+
+    /// Joins a row of the second input with the key's rows of the first.
+    #[inline]
+    fn join_row(&mut self, right: &[u8], out: &mut dyn Output) -> Result<(), UserError> {
+        let (dialect, key) = (self.plan.dialect, &self.key[..]);
+        let Some(rows) = self.left.in_memory() else {
+            self.right.push(right);
+            return if self.right.is_full() { self.join_block(out) } else { Ok(()) };
+        };
+        self.unmatched[1] += usize::from(rows.is_empty());
+        if rows.is_empty() && self.plan.sides[1].is_kept {
+            dialect.write_line([key, &self.nulls[0], right], out)?;
+        }
+        for left in rows.iter() {
+            dialect.write_line([key, left, right], out)?;
+        }
+        Ok(())
+    }
 }
 
 impl Reducer for JoinReducer {
@@ -416,51 +481,42 @@ impl Reducer for JoinReducer {
         values: &mut dyn Values,
         out: &mut dyn Output,
     ) -> Result<(), UserError> {
+        if KeyCheck::is_report(key) {
+            return KeyCheck::reduce(key, values, out);
+        }
         self.header.write(out)?;
         self.key.truncate(self.key_prefix_len);
         self.key.extend_from_slice(key);
-        let (dialect, sides) = (self.plan.dialect, &self.plan.sides);
-        let (key, nulls) = (&self.key[..], &self.nulls);
         // Values come in the order of map tasks, so all rows of the first input come first.
-        let (left, ends, mut has_right) = (&mut self.left, &mut self.ends, false);
-        left.clear();
-        ends.clear();
+        let mut has_right = false;
         while let Some(value) = values.next()? {
             match value.split_first() {
                 Some((&FINISHED, line)) => out.write_line(line)?,
-                Some((tag, fragment)) if *tag == TAGS[0] && !has_right => {
-                    if left.len() + ends.len() + fragment.len() >= limits::RECORD_BYTES_MAX {
-                        let text = "a key has too many rows in the first input: swap the inputs";
-                        return Err(UserError::new(text));
-                    }
-                    left.extend_from_slice(fragment);
-                    ends.push(left.len());
-                }
+                Some((tag, left)) if *tag == TAGS[0] && !has_right => self.left.push(left)?,
                 Some((tag, right)) if *tag == TAGS[1] => {
                     has_right = true;
-                    self.unmatched[1] += usize::from(ends.is_empty());
-                    if ends.is_empty() && sides[1].is_kept {
-                        dialect.write_line([key, &nulls[0], right], out)?;
-                    }
-                    for left in fragments(left, ends) {
-                        dialect.write_line([key, left, right], out)?;
-                    }
+                    self.join_row(right, out)?;
                 }
                 _ => {
                     return Err(UserError::new("the splits are not in the order of the inputs"));
                 }
             }
         }
-        if has_right == ends.is_empty() && !key.is_ascii() {
+        if !self.right.is_empty() {
+            self.join_block(out)?;
+        }
+        let (dialect, key) = (self.plan.dialect, &self.key[..]);
+        if has_right == (self.left.len() == 0) && !key.is_ascii() {
             self.keys_not_utf8 += i64::from(str::from_utf8(key).is_err());
         }
         if !has_right {
-            self.unmatched[0] += ends.len();
-            for left in fragments(left, ends).filter(|_| sides[0].is_kept) {
-                dialect.write_line([key, left, &nulls[1]], out)?;
+            self.unmatched[0] += self.left.len();
+            if self.plan.sides[0].is_kept {
+                let nulls = &self.nulls[1];
+                self.left.for_each(|left| Ok(dialect.write_line([key, left, nulls], out)?))?;
             }
         }
-        Ok(())
+        self.left.clear()
     }
 
     fn finish(&mut self, out: &mut dyn Output) -> Result<(), UserError> {
@@ -478,9 +534,4 @@ impl Reducer for JoinReducer {
         }
         Ok(self.header.write(out)?)
     }
-}
-
-fn fragments<'a>(bytes: &'a [u8], ends: &'a [usize]) -> impl Iterator<Item = &'a [u8]> {
-    let mut start = 0;
-    ends.iter().map(move |end| &bytes[core::mem::replace(&mut start, *end)..*end])
 }

@@ -1,4 +1,4 @@
-//! `sort`: all lines in byte order, across all output files.
+//! `sort`: all lines in byte order, or the rows of a table by some columns, across all output files.
 //!
 //! Each partition takes a range of keys. The ranges come from a sample of the inputs that is drawn
 //! once, before the first task, and kept in the arguments.
@@ -8,13 +8,20 @@ use std::sync::Arc;
 use crate::builtin::Arguments;
 use crate::error::{SpecError, TaskError, UserError};
 use crate::function::{
-    Emit, Job, Mapper, Output, Partitioner, Record, Reducer, TaskContext, Values,
+    Emit, InputPlan, Job, Mapper, Output, Partitioner, Record, Reducer, TaskContext, Values,
 };
 use crate::input::{Encoding, Reader};
 use crate::progress::Cancel;
 use crate::run::prefix;
 use crate::spec::Args;
 use crate::split::{Compression, Format, Split};
+
+mod table;
+
+/// The sort key of the record at a position, if it has one.
+type KeyOf = Box<dyn FnMut(u64, &[u8]) -> Option<Vec<u8>>>;
+/// Prepares to find the keys in a split.
+type OpenKeys<'a> = &'a dyn Fn(&Split) -> Result<KeyOf, TaskError>;
 
 /// Range boundaries are truncated to this length.
 const BOUNDARY_BYTES_MAX: usize = 64;
@@ -37,7 +44,11 @@ pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError>
             })?
         }
     };
-    Ok(Arc::new(Sort { boundaries: Arc::new(boundaries) }))
+    let boundaries = Arc::new(boundaries);
+    Ok(match table::TableSort::parse(arguments, &boundaries)? {
+        Some(sort) => Arc::new(sort),
+        None => Arc::new(Sort { boundaries }),
+    })
 }
 
 #[derive(Debug)]
@@ -56,10 +67,11 @@ impl Job for Sort {
     }
 
     fn partitioner(&self) -> Box<dyn Partitioner> {
-        Box::new(Ranges {
-            heads: self.boundaries.iter().map(|key| prefix(key)).collect(),
-            boundaries: Arc::clone(&self.boundaries),
-        })
+        Box::new(Ranges::new(&self.boundaries))
+    }
+
+    fn plan_inputs(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {
+        table::plan_lines(plan)
     }
 
     fn prepare(
@@ -68,22 +80,37 @@ impl Job for Sort {
         partitions: u32,
         cancel: &Cancel,
     ) -> Result<Args, TaskError> {
-        let mut sample = sample(splits, partitions, cancel)?;
-        sample.sort_unstable();
-        let mut boundaries = Vec::new();
-        for partition in 1..u64::from(partitions) {
-            let at = sample.len() as u64 * partition / u64::from(partitions);
-            let Some(key) = sample.get(usize::try_from(at).unwrap_or(usize::MAX)) else {
-                break;
-            };
-            boundaries.push(hex::encode(&key[..key.len().min(BOUNDARY_BYTES_MAX)]));
-        }
-        Ok(Args::from([("boundaries".to_owned(), boundaries.join(","))]))
+        boundaries(splits, partitions, cancel, &|_| Ok(Box::new(|_, line| Some(line.to_vec()))))
     }
 }
 
-/// Samples lines from across the inputs.
-fn sample(splits: &[Split], partitions: u32, cancel: &Cancel) -> Result<Vec<Vec<u8>>, TaskError> {
+/// The argument that divides the keys into ranges of about equal size.
+fn boundaries(
+    splits: &[Split],
+    partitions: u32,
+    cancel: &Cancel,
+    open: OpenKeys<'_>,
+) -> Result<Args, TaskError> {
+    let mut sample = sample(splits, partitions, cancel, open)?;
+    sample.sort_unstable();
+    let mut boundaries = Vec::new();
+    for partition in 1..u64::from(partitions) {
+        let at = sample.len() as u64 * partition / u64::from(partitions);
+        let Some(key) = sample.get(usize::try_from(at).unwrap_or(usize::MAX)) else {
+            break;
+        };
+        boundaries.push(hex::encode(&key[..key.len().min(BOUNDARY_BYTES_MAX)]));
+    }
+    Ok(Args::from([("boundaries".to_owned(), boundaries.join(","))]))
+}
+
+/// Samples keys from across the inputs.
+fn sample(
+    splits: &[Split],
+    partitions: u32,
+    cancel: &Cancel,
+    open: OpenKeys<'_>,
+) -> Result<Vec<Vec<u8>>, TaskError> {
     let total: u64 = splits.iter().map(|split| split.len).sum();
     let places = (u64::from(partitions) * PLACES_EACH).clamp(PLACES_MIN, PLACES_MAX);
     let places_in = |bytes: u64| {
@@ -109,6 +136,7 @@ fn sample(splits: &[Split], partitions: u32, cancel: &Cancel) -> Result<Vec<Vec<
             // A compressed file can only be read from its start.
             _ => (true, split.encoding),
         };
+        let mut key_of = open(split)?;
         for place in 0..if packed { 1 } else { share } {
             cancel.check()?;
             let mut part = split.clone();
@@ -122,7 +150,7 @@ fn sample(splits: &[Split], partitions: u32, cancel: &Cancel) -> Result<Vec<Vec<
                 }
             }
             let most = if packed { share * PLACE_BYTES } else { PLACE_BYTES };
-            take_lines(&part, most, &mut sample)?;
+            take_keys(&part, most, &mut key_of, &mut sample)?;
         }
     }
     Ok(sample)
@@ -135,12 +163,18 @@ fn line_format(format: &Format) -> Format {
     }
 }
 
-fn take_lines(part: &Split, most: u64, sample: &mut Vec<Vec<u8>>) -> Result<(), TaskError> {
+fn take_keys(
+    part: &Split,
+    most: u64,
+    key_of: &mut KeyOf,
+    sample: &mut Vec<Vec<u8>>,
+) -> Result<(), TaskError> {
     let mut reader = Reader::open(part)?;
     let mut taken = 0;
     while let Some(block) = reader.next_block()? {
-        for (_, line) in block.records() {
-            sample.push(line[..line.len().min(BOUNDARY_BYTES_MAX)].to_vec());
+        for (position, line) in block.records() {
+            let key = key_of(position, line);
+            sample.extend(key.map(|key| key[..key.len().min(BOUNDARY_BYTES_MAX)].to_vec()));
             taken += line.len() as u64 + 1;
             if taken >= most {
                 return Ok(());
@@ -157,6 +191,13 @@ fn from_hex(text: &str) -> Option<Vec<u8>> {
 struct Ranges {
     heads: Vec<u64>,
     boundaries: Arc<Vec<Vec<u8>>>,
+}
+
+impl Ranges {
+    fn new(boundaries: &Arc<Vec<Vec<u8>>>) -> Self {
+        let heads = boundaries.iter().map(|key| prefix(key)).collect();
+        Self { heads, boundaries: Arc::clone(boundaries) }
+    }
 }
 
 impl Partitioner for Ranges {
@@ -208,10 +249,7 @@ mod tests {
     fn keys_go_to_their_range() {
         let keys = ["b", "longer-than-8-a", "longer-than-8-b"];
         let keys: Vec<Vec<u8>> = keys.iter().map(|key| key.as_bytes().to_vec()).collect();
-        let ranges = Ranges {
-            heads: keys.iter().map(|key| prefix(key)).collect(),
-            boundaries: Arc::new(keys),
-        };
+        let ranges = Ranges::new(&Arc::new(keys));
         let expected = [
             ("", 0),
             ("a", 0),

@@ -62,18 +62,20 @@ impl TableArgs {
         }
     }
 
-    /// Plans all inputs as one table. `check` rejects a schema that lacks the job's columns.
+    /// Plans all inputs as one table. `bind` rejects a schema that lacks the job's columns, and
+    /// prepares those for their use.
     pub(super) fn plan(
         &self,
         plan: &InputPlan<'_>,
         names: &[String],
-        check: impl FnOnce(&Schema) -> Result<(), SpecError>,
+        bind: impl FnOnce(&mut Schema, &[Split]) -> Result<(), TaskError>,
     ) -> Result<(Vec<Split>, Args), TaskError> {
         let mut scan = Scan::read(plan.splits, self.options(plan, 0, names), plan.cancel)?;
         scan.assume_header();
         let dialect = self.output.or_else(|| scan.dialect()).unwrap_or(Dialect::Csv(b','));
-        let (schema, splits) = scan.finish()?;
-        check(&schema)?;
+        let (mut schema, splits) = scan.finish()?;
+        Schema::check_declared(&[&schema], plan.types)?;
+        bind(&mut schema, &splits)?;
         Ok((splits, plan_args(&TablePlan { schema, dialect })))
     }
 }
@@ -116,7 +118,8 @@ pub(super) fn check_order(column: &Column, cell: &Cell<'_>) -> Result<(), UserEr
 
 /// Tells the user that a column is not ordered as numbers, which is easy to overlook when its
 /// values have units or decimal commas. `has_text` tells whether text occurred after the sample.
-pub(super) fn note_text_order(column: Option<&Column>, has_text: bool, out: &mut dyn Emit) {
+pub(super) fn note_text_order(schema: &Schema, at: usize, has_text: bool, out: &mut dyn Emit) {
+    let column = schema.columns().get(at).filter(|_| !schema.field(at).data_type.needs_cast());
     if let Some(column) = column.filter(|column| has_text || column.kind == Kind::Text) {
         out.count("table", &format!("splits in which `{}` was compared as text", column.name), 1);
     }

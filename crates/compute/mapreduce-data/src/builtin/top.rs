@@ -12,7 +12,7 @@ use crate::function::{
 };
 use crate::spec::Args;
 use crate::split::Split;
-use crate::table::{Decoder, Kind, Layout, Schema};
+use crate::table::{Decoder, Field, Kind, Layout, Schema};
 
 /// The largest `n`. Each mapper holds that many rows in memory.
 const ROWS_MAX: usize = 100_000;
@@ -47,10 +47,12 @@ struct Top {
 
 impl Top {
     fn bind(&self, schema: &Schema) -> Result<usize, SpecError> {
-        let found = tables::column(schema, &self.by, true);
-        let found = found.and_then(|index| schema.check_order(index).map(|()| index));
-        found.map_err(|reason| SpecError::argument("top", "by", &reason))
+        tables::column(schema, &self.by, true).map_err(|reason| wrong(&reason))
     }
+}
+
+fn wrong(reason: &str) -> SpecError {
+    SpecError::argument("top", "by", reason)
 }
 
 impl Job for Top {
@@ -90,7 +92,15 @@ impl Job for Top {
 
     fn plan_inputs(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {
         let names = core::slice::from_ref(&self.by);
-        self.table.plan(plan, names, |schema| self.bind(schema).map(drop))
+        self.table.plan(plan, names, |schema, _| {
+            let at = self.bind(schema)?;
+            schema.read_as_numbers(at);
+            Ok(schema.check_order(at).map_err(|reason| wrong(&reason))?)
+        })
+    }
+
+    fn output_fields(&self) -> Option<Vec<Field>> {
+        Some(self.plan.as_ref()?.schema.fields())
     }
 }
 
@@ -139,8 +149,8 @@ impl Mapper for TopMapper {
     }
 
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
-        let column = self.plan.schema.columns().get(self.column);
-        tables::note_text_order(column, self.has_text, out);
+        self.decoder.count_notes(out);
+        tables::note_text_order(&self.plan.schema, self.column, self.has_text, out);
         for (mut key, line) in self.best.drain() {
             key.extend_from_slice(&line);
             out.emit(&key, &line)?;

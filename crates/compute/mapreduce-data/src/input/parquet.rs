@@ -1,20 +1,16 @@
 //! Reading Parquet rows as JSON Lines, in batches of columns, or as numbers.
 
-use std::collections::BTreeMap;
 use std::io::{self, Read};
-use std::sync::Arc;
 
-use parquet::basic::{ConvertedType, Type as Physical};
 use parquet::errors::ParquetError;
 use parquet::file::reader::FileReader as _;
 use parquet::record::reader::RowIter;
-use parquet::schema::types::Type;
 
 use crate::error::InputError;
 use crate::guard;
 use crate::input::hive;
 use crate::split::Split;
-use crate::table::{Column, Kind};
+use crate::table::Field;
 
 mod batches;
 mod chunks;
@@ -30,7 +26,7 @@ mod numbers;
 mod pages;
 mod stored;
 mod subdivide;
-mod time;
+mod types;
 
 pub(crate) use batches::Batches;
 pub(crate) use chunks::Chunks;
@@ -54,52 +50,15 @@ pub(super) fn row_groups(location: &str, len: u64) -> Result<Vec<u64>, InputErro
     groups.map_err(|error| InputError::io(location, error))
 }
 
-/// The top-level columns of a file, each with the decimals of its seconds if it holds times.
-pub(super) fn columns(split: &Split) -> Result<Vec<(Column, Option<u32>)>, InputError> {
+/// The top-level columns of a file.
+pub(super) fn columns(split: &Split) -> Result<Vec<Field>, InputError> {
     let chunks = Chunks::open(&split.location, split.file_len)?;
     let columns = guarded(|| {
         let reader = TableFile::open(chunks, |_| false)?;
-        let fields = reader.metadata().file_metadata().schema().get_fields();
-        let columns = fields.iter().map(|field| {
-            let (name, kind) = (field.name().to_owned(), json::kind(field));
-            (Column { name, kind }, json::time_digits(field))
-        });
-        Ok(columns.collect())
+        let nodes = reader.metadata().file_metadata().schema().get_fields();
+        Ok(nodes.iter().map(|node| types::field(node)).collect())
     });
     columns.map_err(|error| InputError::io(&split.location, error))
-}
-
-/// The type that a file gives a column of numbers or booleans.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Declared {
-    Boolean,
-    Integer,
-    Float,
-    /// The precision and scale.
-    Decimal(i32, i32),
-}
-
-/// The types of a file's top-level columns of numbers and booleans, by name.
-pub(crate) fn declared(split: &Split) -> Result<BTreeMap<String, Declared>, InputError> {
-    let of = |field: &Type| match json::kind(field) {
-        Kind::Boolean => Some(Declared::Boolean),
-        Kind::Number if field.get_basic_info().converted_type() == ConvertedType::DECIMAL => {
-            Some(Declared::Decimal(field.get_precision(), field.get_scale()))
-        }
-        Kind::Number => Some(match field.get_physical_type() {
-            Physical::INT32 | Physical::INT64 => Declared::Integer,
-            _ => Declared::Float,
-        }),
-        _ => None,
-    };
-    let chunks = Chunks::open(&split.location, split.file_len)?;
-    let types = guarded(|| {
-        let reader = TableFile::open(chunks, |_| false)?;
-        let fields = reader.metadata().file_metadata().schema().get_fields();
-        let named = |field: &Arc<Type>| Some((field.name().to_owned(), of(field)?));
-        Ok(fields.iter().filter_map(named).collect())
-    });
-    types.map_err(|error| InputError::io(&split.location, error))
 }
 
 /// The rows of a split's row groups as lines.

@@ -8,7 +8,7 @@ use std::{fs, io};
 pub(crate) use io_formats::storage::is_remote as is_url;
 
 use crate::error::InputError;
-use crate::input::{Encoding, Reader, records};
+use crate::input::{Encoding, Reader, lakes, records};
 use crate::limits;
 use crate::split::{Compression, CsvOptions, Format, InputOptions, Split};
 
@@ -56,6 +56,7 @@ pub fn find_inputs(inputs: &[String]) -> Result<Vec<Found>, InputError> {
     let outputs = found.iter().filter_map(output_of);
     let outputs: BTreeSet<&str> = outputs.map(|(_, directory)| directory).collect();
     outputs.into_iter().try_for_each(check_finished)?;
+    lakes::check(inputs, &found)?;
     Ok(found)
 }
 

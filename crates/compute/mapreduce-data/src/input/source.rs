@@ -8,7 +8,7 @@ use crate::error::InputError;
 use crate::input::packing::unpack;
 use crate::input::plan::is_url;
 use crate::split::{Format, Split};
-use crate::table::Column;
+use crate::table::Field;
 
 /// Opens a split's file from `start` to its end, decompressed as the split specifies.
 pub(crate) fn open(split: &Split, start: u64) -> Result<Box<dyn Read>, InputError> {
@@ -71,15 +71,14 @@ fn open_rows(split: &Split) -> Result<Box<dyn Read>, InputError> {
     Err(no_parquet(&split.location))
 }
 
-/// The top-level columns of a Parquet file, without its partition columns. Those that hold times
-/// come with the decimals of their seconds.
+/// The top-level columns of a Parquet file, without its partition columns.
 #[cfg(feature = "parquet")]
-pub(crate) fn parquet_columns(split: &Split) -> Result<Vec<(Column, Option<u32>)>, InputError> {
+pub(crate) fn parquet_columns(split: &Split) -> Result<Vec<Field>, InputError> {
     super::parquet::columns(split)
 }
 
 #[cfg(not(feature = "parquet"))]
-pub(crate) fn parquet_columns(split: &Split) -> Result<Vec<(Column, Option<u32>)>, InputError> {
+pub(crate) fn parquet_columns(split: &Split) -> Result<Vec<Field>, InputError> {
     Err(no_parquet(&split.location))
 }
 

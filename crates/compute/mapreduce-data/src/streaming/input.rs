@@ -47,7 +47,12 @@ impl Input {
             let mut scan = Scan::read(plan.splits, plan.scan_options(), plan.cancel)?;
             scan.assume_header();
             let (schema, splits) = scan.finish()?;
+            Schema::check_declared(&[&schema], plan.types)?;
             return Ok((splits, plan_args(&schema)));
+        }
+        if !plan.types.is_empty() || plan.decimal.is_some() {
+            let text = "--schema and --decimal are for tables: add --rows csv, tsv or jsonl";
+            return Err(SpecError::Task(text.to_owned()).into());
         }
         let splits = match plan.header {
             Header::Auto => table::keep_headers_whole(&plan.lines()?)?,

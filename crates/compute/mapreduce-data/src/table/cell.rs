@@ -47,10 +47,23 @@ impl<'a> Cell<'a> {
     /// A CSV field, as text or null.
     pub(super) fn of_field(field: &'a [u8], delimiter: u8, null: Option<&str>) -> Self {
         let text = fields::unquote(field);
-        let is_null = text.is_empty() || null.is_some_and(|null| is_spelled(field, null));
+        // It is written as an empty field, so that the next job need not know the marker.
+        if !text.is_empty() && null.is_some_and(|null| is_spelled(field, null)) {
+            return Self::NULL;
+        }
         let is_unclosed = field.first() == Some(&b'"') && text.len() == field.len();
-        let cell = if is_null { Self::NULL } else { Self::new(Kind::Text, text) };
+        let cell = if text.is_empty() { Self::NULL } else { Self::new(Kind::Text, text) };
         Self { source: (!is_unclosed).then_some((delimiter, field)), ..cell }
+    }
+
+    /// Another value, which is still written as this one's CSV field.
+    pub(super) fn with_value(self, kind: Kind, text: Vec<u8>) -> Self {
+        Self { kind, text: text.into(), source: self.source }
+    }
+
+    /// Whether the value is from a CSV field in quotes.
+    pub(super) fn is_quoted(&self) -> bool {
+        self.source.is_some_and(|(_, field)| field.starts_with(b"\""))
     }
 
     /// The same value without a copy of its text.
@@ -82,7 +95,8 @@ impl<'a> Cell<'a> {
     /// Gives text the type of its column, if it has the form of that type.
     pub(super) fn typed(mut self, column: Kind) -> Self {
         if self.kind == Kind::Text && column != Kind::Text {
-            let inferred = self.inferred();
+            let is_nested = column == Kind::Nested && is_nested(&self.text);
+            let inferred = if is_nested { Kind::Nested } else { self.inferred() };
             if column.unify(inferred) == inferred {
                 self.kind = inferred;
             }
@@ -166,6 +180,13 @@ impl<'a> Cell<'a> {
             },
         }
     }
+}
+
+/// Whether text is a JSON array or object on one line, as a job writes nested values to CSV.
+fn is_nested(text: &[u8]) -> bool {
+    matches!(text, [b'[' | b'{', ..])
+        && !text.contains(&b'\n')
+        && serde_json::from_slice::<IgnoredAny>(text).is_ok()
 }
 
 /// An encoding is detected from the start of a file, so later text may be in another one. Replacing

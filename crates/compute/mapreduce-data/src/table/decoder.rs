@@ -6,8 +6,11 @@ use std::sync::Arc;
 use serde::de::IgnoredAny;
 
 use crate::error::InputError;
+use crate::function::Emit;
 use crate::input;
+use crate::sniff::Decimal;
 use crate::split::{Format, Split};
+use crate::table::cast::Cast;
 use crate::table::cell::check_utf8;
 use crate::table::{Cell, Kind, Row, Schema, json, sample};
 
@@ -18,6 +21,9 @@ pub struct Decoder {
     layout: Layout,
     /// The file's partition values, by column.
     partitions: Vec<(usize, String)>,
+    pub(super) casts: Vec<Cast>,
+    /// The rows above the header, if this split has them.
+    titles: usize,
 }
 
 #[derive(Debug)]
@@ -50,10 +56,13 @@ impl Decoder {
         let partitions = partitions.collect();
         let unsupported =
             |reason| InputError::Unsupported { location: split.location.clone(), reason };
+        let titles = schema.titles.get(&split.location).copied().unwrap_or(0);
+        let mut delimiter = None;
         let layout = match split.format {
             Format::Csv(csv) => {
-                let first = csv.header.then(|| sample::first_record(split));
-                let first = first.transpose()?.flatten();
+                delimiter = Some(csv.delimiter);
+                let first = csv.header.then(|| sample::records(split, &split.format, titles + 1));
+                let first = first.transpose()?.and_then(|mut records| records.pop());
                 let find = |name: String| {
                     let changed = || {
                         unsupported(format!("its column `{name}` is new since the job was planned"))
@@ -78,7 +87,18 @@ impl Decoder {
             }
             Format::Text => return Err(unsupported("it was not planned as a table".to_owned())),
         };
-        Ok(Self { schema, layout, partitions })
+        let (casts, titles) = (schema.casts_for(delimiter), titles * usize::from(split.start == 0));
+        Ok(Self { schema, layout, partitions, casts, titles })
+    }
+
+    /// Tells the user what was detected about the file.
+    pub(crate) fn count_notes(&self, out: &mut dyn Emit) {
+        if self.casts.iter().any(|cast| cast.decimal == Some(Decimal::Comma)) {
+            out.count("table", "splits that were read with decimal commas (see --decimal)", 1);
+        }
+        if let Ok(titles @ 1..) = i64::try_from(self.titles) {
+            out.count("table", "rows above a header that were skipped as titles", titles);
+        }
     }
 
     pub(super) fn schema(&self) -> &Schema {
@@ -87,7 +107,7 @@ impl Decoder {
 
     /// In CSV, the delimiter and the table's column for each field.
     #[inline]
-    pub(super) fn fields(&self) -> Option<(u8, &[usize])> {
+    pub(crate) fn fields(&self) -> Option<(u8, &[usize])> {
         match &self.layout {
             Layout::Csv { delimiter, targets, .. } => Some((*delimiter, targets)),
             Layout::Json { .. } => None,
@@ -96,7 +116,7 @@ impl Decoder {
 
     /// Whether the record at this position is the header, or precedes it.
     #[inline]
-    pub(super) fn is_header(&self, position: u64) -> bool {
+    pub(crate) fn is_header(&self, position: u64) -> bool {
         matches!(self.layout, Layout::Csv { header: Some(header), .. } if position <= header)
     }
 
@@ -163,12 +183,21 @@ impl Decoder {
                 };
                 for (name, cell) in members {
                     match index.get(&*name) {
+                        // The reader writes `month=10` as a number, even beside `month=01`.
+                        Some(at)
+                            if *is_parquet
+                                && row.cells[*at].text() == cell.text()
+                                && cell.kind() == Kind::Number => {}
                         Some(at) if *is_parquet => row.cells[*at] = cell.typed(columns[*at].kind),
                         Some(at) => row.cells[*at] = cell,
                         None => row.extra.push((name, cell)),
                     }
                 }
             }
+        }
+        for cast in &self.casts {
+            let cell = core::mem::replace(&mut row.cells[cast.column], Cell::NULL);
+            row.cells[cast.column] = cast.cell(cell)?;
         }
         Ok(Some(row))
     }

@@ -9,7 +9,7 @@ use crate::table::number::Number;
 use crate::table::{Cell, Kind};
 
 /// The keys and values of an object; `None` if the text is anything else.
-pub(super) fn members(text: &[u8]) -> Option<Vec<(Cow<'_, str>, Cell<'_>)>> {
+pub(crate) fn members(text: &[u8]) -> Option<Vec<(Cow<'_, str>, Cell<'_>)>> {
     let inner = text.trim_ascii().strip_prefix(b"{")?.strip_suffix(b"}")?;
     let mut rest = inner.trim_ascii();
     let mut members = Vec::new();
@@ -20,6 +20,19 @@ pub(super) fn members(text: &[u8]) -> Option<Vec<(Cow<'_, str>, Cell<'_>)>> {
         rest = if after.is_empty() { after } else { after.strip_prefix(b",")? };
     }
     Some(members)
+}
+
+/// The elements of an array; `None` if the text is anything else.
+#[cfg(feature = "parquet")]
+pub(crate) fn elements(text: &[u8]) -> Option<Vec<Cell<'_>>> {
+    let mut rest = text.trim_ascii().strip_prefix(b"[")?.strip_suffix(b"]")?.trim_ascii();
+    let mut elements = Vec::new();
+    while !rest.is_empty() {
+        let (value, after) = split_value(rest)?;
+        elements.push(cell(value)?);
+        rest = if after.is_empty() { after } else { after.strip_prefix(b",")? };
+    }
+    Some(elements)
 }
 
 /// The first JSON value and the text after it, without surrounding whitespace.

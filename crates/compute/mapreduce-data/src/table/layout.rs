@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::InputError;
 use crate::input;
 use crate::split::{CsvOptions, Format, Split};
-use crate::table::{Dialect, sample};
+use crate::table::{Dialect, Field, sample};
 
 /// A larger manifest is ignored. It takes about 200 bytes per output file.
 const MANIFEST_BYTES_MAX: u64 = 64 << 20;
@@ -35,7 +35,7 @@ impl Layout {
 pub(crate) fn keep_rows_whole(splits: &[Split]) -> Result<Vec<Split>, InputError> {
     let (mut manifests, mut out) = (Manifests::default(), Vec::new());
     for file in sample::files(splits) {
-        if let Some(Dialect::Csv(delimiter)) = manifests.layout(&file[0])?.map(|it| it.dialect) {
+        if let Some(Dialect::Csv(delimiter)) = manifests.of(&file[0])?.map(|it| it.table.dialect) {
             let csv = CsvOptions { delimiter, ..CsvOptions::default() };
             sample::reformat(file, &Format::Csv(csv), &mut out)?;
         } else {
@@ -50,8 +50,8 @@ pub(crate) fn keep_rows_whole(splits: &[Split]) -> Result<Vec<Split>, InputError
 pub(super) struct Manifests<'a>(BTreeMap<&'a str, Option<Manifest>>);
 
 impl<'a> Manifests<'a> {
-    /// The layout of a split's file, if a table job wrote it and its size has not changed since.
-    pub(super) fn layout(&mut self, split: &'a Split) -> Result<Option<Layout>, InputError> {
+    /// The manifest of a split's file, if a table job wrote it and its size has not changed since.
+    pub(super) fn of(&mut self, split: &'a Split) -> Result<Option<&Manifest>, InputError> {
         let location = split.location.as_str();
         let (directory, name) = location.rsplit_once('/').unwrap_or((".", location));
         if split.format != Format::Text || !name.starts_with("mr-out-") {
@@ -62,15 +62,17 @@ impl<'a> Manifests<'a> {
         }
         let is_own = |file: &File| file.name == name && file.bytes == split.file_len;
         let manifest = self.0[directory].as_ref();
-        let manifest = manifest.filter(|manifest| manifest.files.iter().any(is_own));
-        Ok(manifest.map(|manifest| manifest.table))
+        Ok(manifest.filter(|manifest| manifest.files.iter().any(is_own)))
     }
 }
 
 /// The fields of the coordinator's manifest that describe a table.
 #[derive(Deserialize)]
-struct Manifest {
-    table: Layout,
+pub(super) struct Manifest {
+    pub(super) table: Layout,
+    /// Empty if the job did not record them.
+    #[serde(default)]
+    pub(super) columns: Vec<Field>,
     files: Vec<File>,
 }
 

@@ -7,6 +7,7 @@ use crate::error::UserError;
 use crate::fields;
 use crate::function::{Emit, Mapper, Record};
 use crate::table::batch::{Batch, Vector};
+use crate::table::cast::{self, Cast};
 use crate::table::{Cell, Decoder, Row, Value, delimiters};
 
 /// A row of a table, in whatever form its file gave it.
@@ -69,6 +70,8 @@ pub(crate) struct TableMapper<M> {
     sources: Vec<usize>,
     /// For each column of the schema, its value where the file lacks it: null, or a partition's.
     defaults: Vec<Cell<'static>>,
+    /// Those of the decoder's casts that concern the mapper's columns.
+    casts: Vec<Cast>,
     starts: Vec<usize>,
     /// Whether the last CSV row so far is a spreadsheet's summary row.
     ends_with_total: bool,
@@ -77,6 +80,7 @@ pub(crate) struct TableMapper<M> {
 impl<M: RowMapper> TableMapper<M> {
     /// `used` tells which columns the mapper reads.
     pub(crate) fn new(mapper: M, decoder: Decoder, used: impl Fn(usize) -> bool) -> Self {
+        let casts = decoder.casts.iter().filter(|cast| used(cast.column)).cloned().collect();
         let names = decoder.schema().names().enumerate();
         let (used, names): (Vec<usize>, Vec<String>) =
             names.filter(|(at, _)| used(*at)).map(|(at, name)| (at, name.to_owned())).unzip();
@@ -92,6 +96,7 @@ impl<M: RowMapper> TableMapper<M> {
             names,
             sources,
             defaults,
+            casts,
             starts: Vec::new(),
             ends_with_total: false,
         }
@@ -143,7 +148,7 @@ impl<M: RowMapper> TableMapper<M> {
             sources: &self.sources,
             defaults: &self.defaults,
         };
-        let mapped = self.mapper.map_rows(&fields, &mut regular, out);
+        let mapped = cast::map_rows(&mut self.mapper, &self.casts, &fields, &mut regular, out);
         rows.start += regular.start;
         mapped
     }
@@ -185,13 +190,14 @@ impl<M: RowMapper> Mapper for TableMapper<M> {
         out: &mut dyn Emit,
     ) -> Result<(), UserError> {
         let batch = Columns { batch, sources: &self.sources, defaults: &self.defaults };
-        self.mapper.map_rows(&batch, rows, out)
+        cast::map_rows(&mut self.mapper, &self.casts, &batch, rows, out)
     }
 
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
         if self.ends_with_total {
             out.count("table", "rows that look like totals but count as data", 1);
         }
+        self.decoder.count_notes(out);
         self.mapper.finish(out)
     }
 }

@@ -6,6 +6,7 @@ use crate::error::{InputError, TaskError};
 use crate::fields;
 use crate::input::{self, Reader};
 use crate::progress::Cancel;
+use crate::sniff;
 use crate::split::{CsvOptions, Format, Split};
 use crate::table::{Cell, Column, Kind, json, positional_name};
 
@@ -31,7 +32,7 @@ pub(super) fn files(splits: &[Split]) -> impl Iterator<Item = &[Split]> {
 }
 
 /// The whole text file that a split is part of.
-fn whole(split: &Split, format: Format) -> Split {
+pub(super) fn whole(split: &Split, format: Format) -> Split {
     Split { start: 0, len: split.file_len, format, ..split.clone() }
 }
 
@@ -62,9 +63,8 @@ pub(super) fn records(
     Ok(found)
 }
 
-/// Excel writes and reads `sep=;` above the header.
 const fn is_preamble(record: &[u8]) -> bool {
-    matches!(record, [b's', b'e', b'p', b'=', _])
+    sniff::stated_delimiter(record).is_some()
 }
 
 /// Refuses a file whose header is not its first line, which is all that a reader drops.

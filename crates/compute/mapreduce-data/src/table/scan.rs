@@ -6,10 +6,15 @@ use crate::error::{InputError, SpecError, TaskError};
 use crate::fields;
 use crate::input;
 use crate::progress::Cancel;
+use crate::sniff::{self, Decimal};
 use crate::split::{CsvOptions, Format, Split};
-use crate::table::layout::{Layout, Manifests};
+use crate::table::layout::{Layout, Manifest, Manifests};
 use crate::table::sample::{self, Evidence, Record};
-use crate::table::{Cell, Column, Dialect, Header, Kind, Schema, formatted, json, positional_name};
+use crate::table::{
+    Cell, Column, Dialect, Header, Kind, Schema, Type, formatted, json, positional_name,
+};
+
+mod typing;
 
 /// The user's options for a table's files.
 #[derive(Clone, Debug, Default)]
@@ -28,6 +33,10 @@ pub struct ScanOptions {
     pub are_names_required: bool,
     /// The splits' format was chosen explicitly, so text has exactly one record per line.
     pub is_format_chosen: bool,
+    /// The types that the user has declared, by column name.
+    pub(crate) types: Vec<(String, Type)>,
+    /// The decimal separator in CSV; detected for each file if `None`.
+    pub(crate) decimal: Option<Decimal>,
 }
 
 impl ScanOptions {
@@ -58,8 +67,12 @@ struct File<'a> {
     formatted: Vec<(usize, String)>,
     /// The JSON keys with [ambiguous](json::is_ambiguous) strings, which `columns` leaves out of account.
     ambiguous: BTreeSet<String>,
-    /// For each of `columns` in Parquet, the decimals of its seconds if it holds times.
-    time_digits: Vec<Option<u32>>,
+    /// The types of `columns`, except for JSON keys that were found after the sample.
+    types: Vec<Type>,
+    /// Those of `columns` that can be read as formatted numbers, and their decimal separator.
+    notations: BTreeMap<usize, Decimal>,
+    /// In CSV, the rows above the header.
+    titles: usize,
     /// Whether `format` comes from a job's manifest, so that no detection may change it.
     is_recorded: bool,
 }
@@ -87,8 +100,10 @@ impl<'a> Scan<'a> {
         let mut manifests = Manifests::default();
         for splits in sample::files(splits) {
             cancel.check()?;
-            let file = match manifests.layout(&splits[0])? {
-                Some(layout) if options.allows(layout) => File::recorded(splits, &options, layout)?,
+            let file = match manifests.of(&splits[0])? {
+                Some(found) if options.allows(found.table) => {
+                    File::recorded(splits, &options, found)?
+                }
                 _ => File::read(splits, &options, lead)?,
             };
             if let (None, Format::Csv(csv)) = (lead, &file.format) {
@@ -107,6 +122,8 @@ impl<'a> Scan<'a> {
         let repeated = sets.filter(|set| set.len() > 1 && !seen.insert(set.clone()));
         let repeated: Vec<String> = repeated.flatten().collect();
         scan.suggest_names(&repeated);
+        let declared = scan.options.types.iter().map(|(name, _)| name.clone());
+        scan.suggest_names(&declared.collect::<Vec<_>>());
         // A first file may hold nothing but the header of the files after it.
         if let [first, rest @ ..] = scan.files.as_mut_slice()
             && scan.options.header == Header::Auto
@@ -254,11 +271,6 @@ impl<'a> Scan<'a> {
         })
     }
 
-    fn time_digits(&self, table: &Columns) -> BTreeSet<(usize, u32)> {
-        let columns = self.files.iter().flat_map(|file| file.names().zip(&file.time_digits));
-        columns.filter_map(|(name, digits)| Some((table.index[name], (*digits)?))).collect()
-    }
-
     fn schema(&self) -> Schema {
         let mut columns = Columns::default();
         let named = || self.files.iter().filter(|file| file.is_named() && !file.columns.is_empty());
@@ -297,15 +309,19 @@ impl<'a> Scan<'a> {
             }
         }
         let formatted = self.files.iter().flat_map(|file| file.formatted_in(&columns));
-        Schema {
+        let titled = self.files.iter().filter(|file| file.titles > 0);
+        let mut schema = Schema {
             formatted: formatted.collect(),
-            time_digits: self.time_digits(&columns),
             columns: columns.all,
             is_named: lead.is_some(),
             positional,
             null: self.options.null.clone(),
             gaps: gaps.into_iter().collect(),
-        }
+            titles: titled.map(|file| (file.splits[0].location.clone(), file.titles)).collect(),
+            ..Schema::default()
+        };
+        self.add_types(&mut schema);
+        schema
     }
 }
 
@@ -337,7 +353,9 @@ impl<'a> File<'a> {
             first: None,
             formatted: Vec::new(),
             ambiguous: BTreeSet::new(),
-            time_digits: Vec::new(),
+            types: Vec::new(),
+            notations: BTreeMap::new(),
+            titles: 0,
             is_recorded: false,
         }
     }
@@ -346,12 +364,14 @@ impl<'a> File<'a> {
     fn recorded(
         splits: &'a [Split],
         options: &ScanOptions,
-        layout: Layout,
+        manifest: &Manifest,
     ) -> Result<Self, InputError> {
-        let (split, mut file) = (&splits[0], Self::new(splits));
+        let (split, mut file, layout) = (&splits[0], Self::new(splits), manifest.table);
         file.is_recorded = true;
         let Dialect::Csv(delimiter) = layout.dialect else {
-            file.read_json(&sample::records(split, &Format::JsonLines, sample::ROWS_MAX)?);
+            let names = manifest.columns.iter().map(|field| field.name.as_str());
+            file.read_json(names, &sample::records(split, &Format::JsonLines, sample::ROWS_MAX)?);
+            file.adopt(&manifest.columns);
             return Ok(file);
         };
         let has_header = match options.header {
@@ -366,6 +386,9 @@ impl<'a> File<'a> {
         });
         let records = sample::records(split, &file.format, sample::ROWS_MAX)?;
         file.read_csv(delimiter, &records, options);
+        if has_header == layout.has_header && file.columns.len() == manifest.columns.len() {
+            file.adopt(&manifest.columns);
+        }
         Ok(file)
     }
 
@@ -376,7 +399,9 @@ impl<'a> File<'a> {
     ) -> Result<Self, InputError> {
         let (split, mut file) = (&splits[0], Self::new(splits));
         if split.format == Format::Parquet {
-            (file.columns, file.time_digits) = input::parquet_columns(split)?.into_iter().unzip();
+            let fields = input::parquet_columns(split)?.into_iter();
+            (file.columns, file.types) =
+                fields.map(|it| (Column { name: it.name, kind: it.kind }, it.data_type)).unzip();
             return Ok(file);
         }
         let records = sample::records(split, &split.format, sample::ROWS_MAX)?;
@@ -385,7 +410,7 @@ impl<'a> File<'a> {
         if split.format == Format::JsonLines
             || (may_be_json && records.first().is_some_and(is_object))
         {
-            file.read_json(&records);
+            file.read_json([], &records);
             return Ok(file);
         }
         if may_be_json {
@@ -394,14 +419,23 @@ impl<'a> File<'a> {
         let (csv, records) = layout(split, records, options, lead)?;
         file.format = Format::Csv(csv);
         file.read_csv(csv.delimiter, &records, options);
-        if options.are_names_required && options.header == Header::Auto && !file.is_named() {
-            refuse_titles(split, csv.delimiter, &records, &options.names)?;
+        if options.header == Header::Auto
+            && !file.is_named()
+            && !sample::is_later_part(&split.location)
+            && let Some(at) = sample::header_below_titles(&records, csv.delimiter, &options.names)
+        {
+            file.read_csv(csv.delimiter, &records[at..], options);
+            file.set_header();
+            file.titles = at;
         }
         Ok(file)
     }
 
-    fn read_json(&mut self, records: &[Record]) {
-        let (mut columns, mut cells) = (Columns::default(), Vec::new());
+    /// `known` are the names of the first columns.
+    fn read_json<'n>(&mut self, known: impl IntoIterator<Item = &'n str>, records: &[Record]) {
+        let mut columns = Columns::default();
+        known.into_iter().for_each(|name| columns.add(name, Kind::Null));
+        let mut cells = vec![Vec::new(); columns.all.len()];
         let objects = records.iter().filter_map(|(_, text)| json::members(text));
         for (name, cell) in objects.flatten() {
             if json::is_ambiguous(&cell) {
@@ -414,6 +448,7 @@ impl<'a> File<'a> {
             cells[columns.index[&*name]].push(cell);
         }
         (self.format, self.columns) = (Format::JsonLines, columns.all);
+        self.types = cells.iter().map(|cells| typing::inferred(cells.iter())).collect();
         self.find_formatted(|at| formatted::obstacle(cells[at].iter()));
     }
 
@@ -449,6 +484,9 @@ impl<'a> File<'a> {
         self.find_formatted(|at| {
             formatted::obstacle(rows[1..].iter().filter_map(|row| row.get(at)))
         });
+        self.find_notations(&rows[1..], delimiter, options.decimal);
+        let inferred = |at| typing::inferred(rows.iter().filter_map(|row| row.get::<usize>(at)));
+        self.types = (0..self.columns.len()).map(inferred).collect();
         let evidence = sample::evidence(&rows);
         self.first = Some(FirstRow {
             kinds: rows[0].iter().map(sample::suggested_kind).collect(),
@@ -495,27 +533,6 @@ impl<'a> File<'a> {
     }
 }
 
-/// Refuses a file whose header is below other rows. They and the header would be read as data.
-fn refuse_titles(
-    split: &Split,
-    delimiter: u8,
-    records: &[Record],
-    names: &[String],
-) -> Result<(), InputError> {
-    let at = sample::header_below_titles(records, delimiter, names);
-    let Some(at) = at.filter(|_| !sample::is_later_part(&split.location)) else {
-        return Ok(());
-    };
-    let header = String::from_utf8_lossy(&records[at].1);
-    Err(InputError::Unsupported {
-        location: split.location.clone(),
-        reason: format!(
-            "its header seems to be `{header:.80}`, which is not the first row: remove the titles \
-             or comments above it, or pass --header none if all rows are data"
-        ),
-    })
-}
-
 /// Refuses a JSON array of objects, which would be read as delimited text.
 fn refuse_json_array(split: &Split, records: &[Record]) -> Result<(), InputError> {
     let bytes = records.iter().flat_map(|(_, record)| record);
@@ -547,11 +564,14 @@ fn layout(
         let like_lead = lead.filter(|(delimiter, len)| width(records, *delimiter) == Some(*len));
         let lines = records.iter().map(|(_, text)| text.as_slice());
         let known = options.delimiter.or_else(|| like_lead.map(|(delimiter, _)| delimiter));
+        let has_titles =
+            |it: &u8| sample::header_below_titles(records, *it, &options.names).is_some();
         known
             .or_else(|| width(records, b'\t').map(|_| b'\t'))
-            .or_else(|| fields::delimiter(lines))
+            .or_else(|| fields::delimiter(lines.clone()))
             // After a stray quote, only `width` sees the rest of the line.
             .or_else(|| (*b";,|").into_iter().find(|it| width(records, *it).is_some()))
+            .or_else(|| sniff::delimiter_below_titles(&lines).filter(has_titles))
     };
     if let Format::Csv(csv) = split.format {
         let is_usual = matches!(csv.delimiter, b',' | b'\t') || options.delimiter.is_some();

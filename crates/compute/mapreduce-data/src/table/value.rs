@@ -14,7 +14,7 @@ use crate::table::{Cell, Dialect, Kind};
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Value<'a> {
     Null,
-    /// A CSV field that means null, and its delimiter.
+    /// An empty CSV field, which means null, and its delimiter.
     Missing(&'a [u8], u8),
     /// Any other CSV field, with its quotes, and its delimiter.
     Field(&'a [u8], u8),
@@ -31,8 +31,11 @@ pub(crate) enum Value<'a> {
 impl<'a> Value<'a> {
     #[inline]
     pub(super) fn of_field(field: &'a [u8], delimiter: u8, null: Option<&str>) -> Self {
-        if matches!(field, b"" | b"\"\"") || null.is_some_and(|null| is_spelled(field, null)) {
+        if matches!(field, b"" | b"\"\"") {
             return Self::Missing(field, delimiter);
+        }
+        if null.is_some_and(|null| is_spelled(field, null)) {
+            return Self::Null;
         }
         Self::Field(field, delimiter)
     }
@@ -42,10 +45,7 @@ impl<'a> Value<'a> {
         let mut text = Vec::new();
         match self {
             Self::Null => return Cell::NULL,
-            Self::Missing(field, delimiter) => {
-                return Cell::of_field(field, delimiter, core::str::from_utf8(field).ok());
-            }
-            Self::Field(field, delimiter) => {
+            Self::Missing(field, delimiter) | Self::Field(field, delimiter) => {
                 return Cell::of_field(field, delimiter, None).typed(column);
             }
             Self::Text(text) => return Cell::new(Kind::Text, text).typed(column),
@@ -112,9 +112,16 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Writes the value as a key of the type `key`: equal values become equal text.
+    /// Writes the value as a key of the type `key`: equal values become equal text. Returns true
+    /// unless the value was plainly of that type.
     #[inline(always)]
-    pub(crate) fn write_key(self, column: Kind, key: Kind, dialect: Dialect, out: &mut Vec<u8>) {
+    pub(crate) fn write_key(
+        self,
+        column: Kind,
+        key: Kind,
+        dialect: Dialect,
+        out: &mut Vec<u8>,
+    ) -> bool {
         let is_number = key == Kind::Number && has_bare_numbers(dialect);
         match (self, dialect) {
             (Self::Integer(number), _) if is_number => write_integer(number, out),
@@ -129,8 +136,37 @@ impl<'a> Value<'a> {
             ) if key == Kind::Text && *first != b'"' => {
                 fields::quote(text, d, out);
             }
-            _ => dialect.write(&self.cell(column).key(key), out),
+            _ => {
+                dialect.write(&self.cell(column).key(key), out);
+                return true;
+            }
         }
+        false
+    }
+
+    /// Writes the value as a text key in which an integer has at least `width` digits.
+    #[inline(never)]
+    pub(crate) fn write_padded_key(
+        self,
+        column: Kind,
+        width: usize,
+        dialect: Dialect,
+        out: &mut Vec<u8>,
+    ) {
+        if let Self::Field(digits, _) | Self::Text(digits) = self
+            && digits.len() == width
+            && digits.iter().all(u8::is_ascii_digit)
+        {
+            return dialect.write(&Cell::new(Kind::Text, digits), out);
+        }
+        let cell = self.cell(column);
+        let key = cell.key(column);
+        if key.text().is_empty() || !key.text().iter().all(u8::is_ascii_digit) {
+            return dialect.write(&key.key(Kind::Text), out);
+        }
+        let mut padded = vec![b'0'; width.saturating_sub(key.text().len())];
+        padded.extend_from_slice(key.text());
+        dialect.write(&Cell::new(Kind::Text, padded), out);
     }
 
     /// Writes the value as a text key in which the seconds of a time have `digits` decimals.

@@ -116,13 +116,26 @@ fn formatted_dates_and_numbers_are_not_ordered_as_text() {
         let csv = world.write("a.csv", format!("id,x\n1,7\n2,\"{value}\"\n"));
         let json = world.write("a.jsonl", format!("{{\"id\":1,\"x\":\"{value}\"}}\n"));
         let cause = format!("cannot be ordered: it has values like `{value}`");
-        for input in [[csv], [json]] {
-            refused(&world, &top, &input, &cause);
-            refused(&world, &max, &input, &cause);
+        // CSV may have thousands separators, a decimal comma and any sign.
+        let largest = [
+            ("1,250.50", "1250.50"),
+            ("9,5", "9.5"),
+            ("\u{2212}4", "7"),
+            ("+5.5", "7"),
+            ("+20", "20"),
+        ];
+        let largest = largest.iter().find(|(formatted, _)| *formatted == value);
+        let inputs = [[json], [csv]];
+        if let Some((_, largest)) = largest {
+            check(&mut world, &max, &inputs[1], &format!("max(x)\n{largest}\n"));
+        }
+        for input in &inputs[..if largest.is_some() { 1 } else { 2 }] {
+            refused(&world, &top, input, &cause);
+            refused(&world, &max, input, &cause);
         }
     }
     let signed = [world.write("a.csv", "id,x\n1,+4712345\n2,-3\n")];
-    refused(&world, &top, &signed, "without a plus sign");
+    check(&mut world, &max, &signed, "max(x)\n4712345\n");
     // Among words, such a value is one more word.
     let words = "1,$9\n2,a\n3,b";
     for (rows, last) in [

@@ -38,7 +38,7 @@ fn the_output_has_a_decimal_type_that_holds_every_file() {
     let text = world.write("d.csv", "x\n1.5\n");
     let cases = [
         (vec![&cents], "DECIMAL(18,2)", "9999999999999999.99 -0.05 0.00"),
-        (vec![&whole], "DECIMAL(10)", "7"),
+        (vec![&whole], "DECIMAL(10,0)", "7"),
         (vec![&fine, &whole], "DECIMAL(15,5)", "-12.50000 7.00000"),
         (vec![&cents, &fine], "DECIMAL(21,5)", "9999999999999999.99000 -0.05000 0.00000 -12.50000"),
         (vec![&fine, &text], "DOUBLE", "-12.5 1.5"),

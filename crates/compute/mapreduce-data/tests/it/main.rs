@@ -21,9 +21,12 @@ mod objects;
 #[cfg(feature = "parquet")]
 mod parquet;
 #[cfg(feature = "parquet")]
+mod parquet_schemas;
+#[cfg(feature = "parquet")]
 mod parquet_types;
 mod sampling;
 mod saved;
+mod schemas;
 #[cfg(feature = "objects")]
 mod stores;
 mod streaming;

@@ -51,6 +51,25 @@ fn objects_are_read_like_files() {
 }
 
 #[test]
+fn a_delta_table_in_a_store_is_refused() {
+    let store = Store::start(|_| true);
+    for key in ["t/_delta_log/0.json", "t/y=1/a.parquet", "plain/a.parquet"] {
+        store.put(&format!("bucket/lake/{key}"), "1\n");
+    }
+    run_apart("objects::lake_in_a_store", &store.environment());
+}
+
+#[test]
+#[ignore = "started by the test above, which starts the store"]
+fn lake_in_a_store() {
+    for input in ["", "/t", "/t/y=1/", "/t/*/*.parquet"] {
+        let error = find_inputs(&[format!("s3://bucket/lake{input}")]).unwrap_err();
+        assert!(error.to_string().contains("lake/t: it is a Delta Lake table"), "{error}");
+    }
+    assert_eq!(find_inputs(&["s3://bucket/lake/plain".to_owned()]).unwrap().len(), 1);
+}
+
+#[test]
 fn patterns_stay_in_their_folder_and_folder_markers_are_not_input() {
     let store = Store::start(|_| true);
     for marker in ["d/", "d/old/", "d/none/", "t.parquet/", "blob"] {

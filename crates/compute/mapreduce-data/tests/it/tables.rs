@@ -113,13 +113,13 @@ fn mistakes_are_named() {
 }
 
 #[test]
-fn a_json_array_and_a_decimal_comma_are_refused_with_their_cause() {
+fn a_json_array_and_mixed_decimal_separators_are_refused_with_their_cause() {
     let world = World::new();
     let sum = builtin("groupby", &[("agg", "sum(n)")]);
     for (name, text, cause) in [
         ("line.json", "[{\"n\":1},{\"n\":2}]", "a JSON array"),
         ("indented.json", "[\n  {\n    \"n\": 1\n  }\n]\n", "a JSON array"),
-        ("comma.csv", "town;n\nOslo;1,5\nRome;2\n", "write numbers as in -1234.5"),
+        ("comma.csv", "town;n\nOslo;1,5\nRome;2.5\n", "write numbers as in -1234.5"),
     ] {
         refused(&world, &sum, &[world.write(name, text)], cause);
     }
@@ -137,17 +137,22 @@ fn a_header_is_not_counted_as_a_row() {
 }
 
 #[test]
-fn a_header_below_titles_is_refused_instead_of_read_as_data() {
+fn a_header_below_titles_is_found_and_the_titles_are_counted() {
     let mut world = World::new();
     let plain = world.write("plain.csv", "id,town,size\n3,Bern,1\n");
     let table = "id,town,size\n1,Oslo,7\n2,Rome,9\n";
-    let cause = "header seems to be `id,town,size`";
+    let name = "table:rows above a header that were skipped as titles";
     for titles in ["Report,,\n,,\n", "Report\n\n", "# From: a, b, c\n# Rows: 2\n"] {
         let titled = world.write("titled.csv", format!("{titles}{table}"));
         let inputs = [plain.clone(), titled];
-        refused(&world, &builtin("groupby", &[]), &inputs, cause);
-        refused(&world, &builtin("join", &[]), &inputs, cause);
-        refused(&world, &builtin("top", &[("by", "size")]), &inputs[1..], cause);
+        check(&mut world, &builtin("groupby", &[]), &inputs, "count\n3\n");
+        let join = builtin("join", &[("how", "right")]);
+        let joined = "id,town,size,town_right,size_right\n1,,,Oslo,7\n2,,,Rome,9\n";
+        check(&mut world, &join, &inputs, joined);
+        let top = builtin("top", &[("by", "size")]);
+        check(&mut world, &top, &inputs[1..], table);
+        let count = titles.lines().filter(|line| !line.is_empty()).count();
+        assert_eq!(counter(&world, &top, &inputs, name), i64::try_from(count).unwrap());
     }
     for data in ["#1,a,2\n#2,b,3\n4,c,5\n", "1,,\n2,b,3\n4,c,5\n", "#,a,b\n1,x,2\n2,y,3\n3,z,4\n"] {
         let input = [world.write("data.csv", data)];

@@ -40,6 +40,13 @@ pub(super) struct StepArgs {
     /// and gives a file with a header to a single mapper]
     #[arg(long, value_name = "MODE", value_parser = ["auto", "none", "skip", "repeat"])]
     header: Option<String>,
+    /// Types of a table's columns, such as `code:text,day:date,price:decimal(12,2)`. Also boolean,
+    /// integer, double, time, timestamp and timestamptz [default: from the files]
+    #[arg(long, value_name = "COLUMN:TYPE,..")]
+    schema: Option<String>,
+    /// Decimal separator of the numbers in CSV tables [default: detected]
+    #[arg(long, value_name = "MARK", value_parser = ["point", "comma"])]
+    decimal: Option<String>,
     /// An argument of the job, such as --arg pattern=error
     #[arg(long = "arg", value_name = "NAME=VALUE", conflicts_with = "map")]
     arguments: Vec<String>,
@@ -81,10 +88,10 @@ impl StepArgs {
     }
 
     /// A built-in job that is asked for Parquet writes JSON Lines, and `convert` follows it: the
-    /// column types are known only when all rows are.
+    /// types of columns that no file declares are known only when all rows are.
     pub(super) fn expand(mut self, registry: &Registry) -> Vec<Self> {
         let is_table_job = |name: &str| {
-            ["groupby", "join", "top"].contains(&name)
+            ["groupby", "join", "sort", "top"].contains(&name)
                 && registry.names().all(|native| native != name)
         };
         let output = self.arguments.iter_mut().rfind(|word| word.starts_with("output="));
@@ -107,6 +114,8 @@ impl StepArgs {
         let mut function = self.code(registry)?;
         for (name, value) in [
             (settings::HEADER, self.header.as_deref()),
+            (settings::SCHEMA, self.schema.as_deref()),
+            (settings::DECIMAL, self.decimal.as_deref()),
             (settings::ROWS, self.rows.as_deref()),
             (settings::SECONDARY_SORT, self.secondary_sort.as_deref()),
             (settings::REUSE_MAPPER, self.reuse_mapper.then_some("true")),

@@ -61,7 +61,9 @@ pub(crate) fn plan(
     let is_plain = splits.iter().all(|input| input.single().is_some());
     let plan = Plan { maps, reduces: request.reduces, seed: stdx::random_id() };
     Ok(JobSpec {
-        format: if request.function.has_settings() {
+        format: if request.function.has_schema() {
+            limits::FORMAT_TYPES
+        } else if request.function.has_settings() {
             limits::FORMAT_SETTINGS
         } else if is_plain {
             limits::FORMAT

@@ -13,7 +13,7 @@ use std::time::Instant;
 
 use mapreduce_core::{AttemptId, MapDone, Receipt, ReduceDone, Tally, TaskId, TaskReceipt};
 use mapreduce_data::storage::{Created, Move, Storage, StorageError};
-use mapreduce_data::table::Layout;
+use mapreduce_data::table::{Field, Layout};
 use mapreduce_data::{Format, FunctionSpec};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -50,9 +50,12 @@ pub(crate) const RUN: &str = "run";
 pub(crate) struct Manifest {
     pub(crate) format: u32,
     pub(crate) job: String,
-    /// Set by table jobs. [`mapreduce_data::table::Scan`] reads it and `files`.
+    /// Set by table jobs. [`mapreduce_data::table::Scan`] reads it, `columns` and `files`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) table: Option<Layout>,
+    /// The table's columns and their types.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) columns: Vec<Field>,
     pub(crate) files: Vec<OutputFile>,
 }
 
@@ -317,7 +320,7 @@ pub(crate) fn publish(
     job: &str,
     splits: Vec<MapInput>,
     columns: Option<Vec<String>>,
-    table: Option<Layout>,
+    table: Option<&(Layout, Vec<Field>)>,
     mut receipt: Receipt,
 ) -> Result<(), Error> {
     let inputs = inputs_of(job, splits, columns, &mut receipt);
@@ -344,11 +347,13 @@ fn publish_once(
     storage: &dyn Storage,
     job: &str,
     inputs: &Inputs,
-    table: Option<Layout>,
+    table: Option<&(Layout, Vec<Field>)>,
     receipt: &Receipt,
 ) -> Result<(), Error> {
     let location = storage.location();
-    let manifest = Manifest { table, ..manifest_of(job, receipt) };
+    let (table, columns) = table.cloned().unzip();
+    let manifest =
+        Manifest { table, columns: columns.unwrap_or_default(), ..manifest_of(job, receipt) };
     // Without the claim there is nothing to commit: an earlier call did it, or another job took
     // over the output.
     if claimant(storage)?.as_deref() == Some(job) {
@@ -482,6 +487,7 @@ fn manifest_of(job: &str, receipt: &Receipt) -> Manifest {
         format: limits::FORMAT,
         job: job.to_owned(),
         table: None,
+        columns: Vec::new(),
         files: receipt.reduces.iter().enumerate().map(file).collect(),
     }
 }

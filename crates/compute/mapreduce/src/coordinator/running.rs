@@ -119,13 +119,15 @@ impl Running {
         let functions = self.spec.request.function.resolve(&mapreduce_data::Registry::new());
         let functions = functions.ok();
         let columns = functions.as_ref().and_then(|job| job.columns_read());
-        let table = functions.and_then(|job| job.output_layout());
+        let table = functions
+            .and_then(|job| Some((job.output_layout()?, job.output_fields().unwrap_or_default())));
         let storage = Arc::clone(&self.storage);
         tokio::task::spawn_blocking(move || {
             if let Err(error) = mapreduce_core::check_receipt(&receipt) {
                 tracing::error!(error, "the receipt is inconsistent");
             }
-            let result = publish::publish(&*storage, &job, splits, columns, table, receipt);
+            let result =
+                publish::publish(&*storage, &job, splits, columns, table.as_ref(), receipt);
             let _gone = inputs.blocking_send(Input::Published { job, result });
         });
     }

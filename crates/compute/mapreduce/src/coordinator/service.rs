@@ -131,7 +131,9 @@ impl Coordinator for Service {
         request: Request<SubmitRequest>,
     ) -> Result<Response<SubmitReply>, Status> {
         let request = request.into_inner();
-        if ![limits::FORMAT, limits::FORMAT_SETTINGS].contains(&request.format) {
+        if ![limits::FORMAT, limits::FORMAT_SETTINGS, limits::FORMAT_TYPES]
+            .contains(&request.format)
+        {
             return Err(Status::invalid_argument("unknown format: run the same version"));
         }
         let job: JobRequest =

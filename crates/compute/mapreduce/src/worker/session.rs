@@ -252,7 +252,7 @@ impl Worker {
         }
         Ok(Hello {
             format: limits::FORMAT,
-            job_format: limits::FORMAT_SETTINGS,
+            job_format: limits::FORMAT_TYPES,
             worker: self.id.0,
             slots: self.config.slots,
             address: self.address.address.clone(),

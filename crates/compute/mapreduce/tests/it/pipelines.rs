@@ -123,6 +123,22 @@ fn a_step_knows_the_header_and_delimiter_of_the_one_before() {
 }
 
 #[test]
+fn a_step_knows_the_nulls_and_types_of_the_one_before() {
+    let lab = Lab::new(0);
+    fs::write(lab.path("a.csv"), "tail,speed,model\nN1,NA,3.1\nN2,432,3.10\nN3,NA,3.1\n").unwrap();
+    fs::write(lab.path("b.csv"), "tail,owner\nN1,Ann\nN2,Bob\nN3,Ann\n").unwrap();
+    let join = "join --arg key=tail --arg null=NA --schema model:text --input a.csv b.csv";
+    let then = [
+        "--then=groupby --arg by=model --arg agg=count(speed) --arg output=parquet",
+        "--then=sort --arg by=model --arg order=desc --arg output=csv --reduces 1",
+    ];
+    succeeded(&run(&lab, &join.split(' ').chain(then).collect::<Vec<_>>()));
+    let rows = fs::read_to_string(lab.output().join("mr-out-0")).unwrap();
+    assert_eq!(rows, "model,count(speed)\n3.10,1\n3.1,0\n");
+    verify(&lab);
+}
+
+#[test]
 fn outputs_whose_headers_differ_are_not_matched_by_position() {
     let lab = Lab::new(0);
     let rows: String = (0..20).map(|n| format!("x{n},y{n}\n")).collect::<Vec<_>>().concat();

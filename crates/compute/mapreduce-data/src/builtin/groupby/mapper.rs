@@ -5,15 +5,17 @@
 
 use core::ops::Range;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use crate::builtin::groupby::ids::{Code, Ids};
 use crate::builtin::groupby::state::{State, Term};
 use crate::builtin::groupby::{Aggregate, Function};
-use crate::builtin::tables;
+use crate::builtin::tables::{self, TablePlan};
 use crate::error::UserError;
 use crate::function::Emit;
 use crate::table::{
-    Column, Dialect, Dictionary, Entries, Kind, RowMapper, RowView, Rows, Schema, SingleRow, Value,
+    Column, Dialect, Dictionary, Entries, KeyCheck, Kind, RowMapper, RowView, Rows, Schema,
+    SingleRow, Value,
 };
 
 /// The most memory for groups, whatever the task has. It keeps ids within 32 bits.
@@ -30,6 +32,7 @@ struct Key {
     separator: Vec<u8>,
     /// See [`Schema::key_time_digits`].
     time_digits: Option<u32>,
+    check: Option<KeyCheck>,
     values: Ids,
     /// Numbers the pairs of an id of all earlier keys and an id of this one.
     pairs: Ids,
@@ -49,6 +52,7 @@ struct EntryTerms {
 /// Groups are numbered by the ids of their keys, and the key is rendered once for each group. Two
 /// spellings of one key are two groups until the reducer merges them.
 pub(super) struct GroupMapper {
+    plan: Arc<TablePlan>,
     dialect: Dialect,
     is_grouped: bool,
     keys: Vec<Key>,
@@ -79,15 +83,16 @@ pub(super) struct GroupMapper {
 impl GroupMapper {
     /// Columns come with their index in the schema. An aggregate without one counts rows.
     pub(super) fn new(
-        schema: &Schema,
-        dialect: Dialect,
+        plan: Arc<TablePlan>,
         keys: Option<Vec<(usize, Column)>>,
         aggregates: Vec<(Aggregate, Option<(usize, Column)>)>,
     ) -> Self {
+        let (schema, dialect) = (&plan.schema, plan.dialect);
         let key = |(index, column): (usize, Column)| Key {
             index,
             separator: dialect.separator(&column.name),
             time_digits: Schema::key_time_digits([(schema, index)]),
+            check: KeyCheck::new(schema, index, &column.name, column.kind),
             column,
             values: Ids::default(),
             pairs: Ids::default(),
@@ -114,6 +119,7 @@ impl GroupMapper {
             ids: Vec::new(),
             terms: Vec::new(),
             late_texts: BTreeSet::new(),
+            plan,
         }
     }
 
@@ -143,14 +149,17 @@ impl GroupMapper {
             if *group as usize != self.ends.len() {
                 continue;
             }
-            for key in &self.keys {
+            for key in &mut self.keys {
                 self.dialect.write_separator(&key.separator, &mut self.fragments);
                 let kind = key.column.kind;
                 let value = batch.get(row, key.index);
                 check_encoding(self.dialect, row, value)?;
-                match key.time_digits {
-                    None => value.write_key(kind, kind, self.dialect, &mut self.fragments),
-                    Some(digits) => value.write_time_key(digits, self.dialect, &mut self.fragments),
+                if let Some(digits) = key.time_digits {
+                    value.write_time_key(digits, self.dialect, &mut self.fragments);
+                } else if value.write_key(kind, kind, self.dialect, &mut self.fragments)
+                    && let Some(check) = &mut key.check
+                {
+                    check.observe(value);
                 }
             }
             self.ends.push(self.fragments.len());
@@ -380,12 +389,14 @@ impl RowMapper for GroupMapper {
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
         let mut noted = BTreeSet::new();
         for (aggregate, source) in &self.aggregates {
-            if let (Function::Min | Function::Max, Some((at, column))) =
-                (aggregate.function, source)
+            if let (Function::Min | Function::Max, Some((at, _))) = (aggregate.function, source)
                 && noted.insert(*at)
             {
-                tables::note_text_order(Some(column), self.late_texts.contains(at), out);
+                tables::note_text_order(&self.plan.schema, *at, self.late_texts.contains(at), out);
             }
+        }
+        for check in self.keys.iter().filter_map(|key| key.check.as_ref()) {
+            check.emit(out)?;
         }
         if !self.is_grouped && self.ends.is_empty() {
             // Without keys there is one group, even in an empty table.

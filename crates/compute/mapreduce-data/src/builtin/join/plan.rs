@@ -1,6 +1,6 @@
 //! The arguments of a join, and the columns of its output.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -8,8 +8,9 @@ use crate::builtin::Arguments;
 use crate::builtin::tables::{self, TableArgs};
 use crate::error::{SpecError, TaskError};
 use crate::function::InputPlan;
+use crate::progress::Cancel;
 use crate::split::Split;
-use crate::table::{Cell, Column, Dialect, Kind, Row, Scan, Schema};
+use crate::table::{Cell, Column, Dialect, Field, Kind, Row, Scan, Schema, Type};
 
 /// Appended to a column of the second input whose name is taken.
 const SUFFIX: &str = "_right";
@@ -35,6 +36,10 @@ pub(super) struct JoinPlan {
     /// The names of the keys that are numbers in one input and text in the other.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) mixed_keys: Vec<String>,
+    /// The keys, by index, that are numbers in one input and padded with zeros to a fixed width in
+    /// the other, as in `month=01`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) widths: BTreeMap<usize, usize>,
     /// The delimiters, for a job whose splits do not record their layout.
     pub(super) delimiters: Option<[u8; 2]>,
 }
@@ -97,6 +102,7 @@ impl JoinArgs {
             sides: [side(0)?, side(1)?],
             has_header: false,
             mixed_keys: Vec::new(),
+            widths: BTreeMap::new(),
             delimiters: Some(delimiters),
         })
     }
@@ -122,10 +128,17 @@ impl JoinArgs {
         left.suggest_names(&names);
         right.suggest_names(&names);
         let dialect = self.table.output.or_else(|| left.dialect()).or_else(|| right.dialect());
-        let ((left, mut splits), (right, more)) = (left.finish()?, right.finish()?);
-        splits.extend(more);
-        let plan = self.bind([left, right], dialect.unwrap_or(Dialect::Csv(b'\t')))?;
-        Ok((splits, plan))
+        let ((left, first), (right, second)) = (left.finish()?, right.finish()?);
+        Schema::check_declared(&[&left, &right], plan.types)?;
+        let mut schemas = [left, right];
+        let keys = self.find_keys(&schemas)?;
+        let dialect = dialect.unwrap_or(Dialect::Csv(b'\t'));
+        let widths = match is_by_text(&schemas, dialect) {
+            true => BTreeMap::new(),
+            false => align_keys(&mut schemas, &keys, [&first, &second], plan.cancel)?,
+        };
+        let plan = self.bind(schemas, keys, widths, dialect);
+        Ok(([first, second].concat(), plan))
     }
 
     /// The position of an input's first key column, unless it is given by name.
@@ -172,8 +185,14 @@ impl JoinArgs {
         Ok([find(0, "first")?, find(1, "second")?])
     }
 
-    fn bind(&self, schemas: [Schema; 2], dialect: Dialect) -> Result<JoinPlan, SpecError> {
-        let [left_keys, right_keys] = self.find_keys(&schemas)?;
+    fn bind(
+        &self,
+        schemas: [Schema; 2],
+        [left_keys, right_keys]: [Vec<usize>; 2],
+        widths: BTreeMap<usize, usize>,
+        dialect: Dialect,
+    ) -> JoinPlan {
+        let has_casts = schemas.iter().any(Schema::has_casts);
         let is_named = schemas.each_ref().map(Schema::is_named);
         let key = |(left, right): (&usize, &usize)| {
             let both = [schemas[0].columns().get(*left), schemas[1].columns().get(*right)];
@@ -181,18 +200,19 @@ impl JoinArgs {
             let named = both[usize::from(!is_named[0] && is_named[1])].or(both[1]);
             Column {
                 name: named.map(|column| column.name.clone()).unwrap_or_default(),
-                // Lines without any names are joined by their text.
-                kind: match (is_named, dialect) {
-                    ([false, false], Dialect::Csv(_)) => Kind::Text,
-                    _ => kinds.fold(Kind::Null, Kind::unify),
+                kind: match is_by_text(&schemas, dialect) {
+                    true => Kind::Text,
+                    false => kinds.fold(Kind::Null, Kind::unify),
                 },
             }
         };
         let keys: Vec<Column> = left_keys.iter().zip(&right_keys).map(key).collect();
-        let mixed_keys = mixed_keys(&schemas, [&left_keys, &right_keys]);
+        let mixed_keys = mixed_keys(&schemas, [&left_keys, &right_keys], &widths);
         let mut taken: BTreeSet<String> = keys.iter().map(|key| key.name.clone()).collect();
-        let needs_columns =
-            dialect == Dialect::Json || self.kept != [false; 2] || self.table.null.is_some();
+        let needs_columns = dialect == Dialect::Json
+            || self.kept != [false; 2]
+            || self.table.null.is_some()
+            || has_casts;
         let has_header = is_named.contains(&true)
             && schemas.iter().all(|schema| schema.is_named() || schema.columns().is_empty());
         let mut side = |schema: Schema, keys: Vec<usize>, is_kept| {
@@ -210,20 +230,77 @@ impl JoinArgs {
             Side { schema, keys, names, is_kept }
         };
         let [left, right] = schemas;
-        Ok(JoinPlan {
+        JoinPlan {
             dialect,
             sides: [side(left, left_keys, self.kept[0]), side(right, right_keys, self.kept[1])],
             keys,
             has_header,
             mixed_keys,
+            widths,
             delimiters: None,
-        })
+        }
     }
+}
+
+/// Lines without any names or types are joined by their text.
+fn is_by_text(schemas: &[Schema; 2], dialect: Dialect) -> bool {
+    dialect != Dialect::Json && !schemas.iter().any(|it| it.is_named() || it.has_casts())
+}
+
+/// Makes each pair of key columns comparable. Returns [`JoinPlan::widths`].
+fn align_keys(
+    schemas: &mut [Schema; 2],
+    keys: &[Vec<usize>; 2],
+    splits: [&[Split]; 2],
+    cancel: &Cancel,
+) -> Result<BTreeMap<usize, usize>, TaskError> {
+    let mut widths = BTreeMap::new();
+    for side in [0, 1] {
+        schemas[side].settle_keys(splits[side], &keys[side], cancel)?;
+    }
+    for (number, (left, right)) in keys[0].iter().zip(&keys[1]).enumerate() {
+        let at = [*left, *right];
+        let fields = [0, 1].map(|side| schemas[side].field(at[side]));
+        let common = fields[0].unify(&fields[1]).data_type;
+        for side in [0, 1] {
+            let (own, other) = (&fields[side], &fields[1 - side]);
+            let is_fixed = own.data_type == Type::Text && schemas[side].is_declared(at[side]);
+            if is_fixed {
+                continue;
+            }
+            if common.needs_cast() && own.data_type != common {
+                schemas[side].cast(at[side], common.clone());
+            } else if (own.kind, other.kind) == (Kind::Text, Kind::Number) {
+                let width = schemas[side].padded_width(splits[side], at[side], cancel)?;
+                widths.extend(width.map(|width| (number, width)));
+            }
+        }
+    }
+    Ok(widths)
 }
 
 impl JoinPlan {
     pub(super) fn header(&self) -> Option<Vec<u8>> {
         self.dialect.header(self.names()).filter(|_| self.has_header)
+    }
+
+    /// The columns of the output, unless its lines may have any number of fields.
+    pub(super) fn fields(&self) -> Option<Vec<Field>> {
+        let [left, right] = &self.sides;
+        let schemas = [left.schema.as_ref()?, right.schema.as_ref()?];
+        let key = |(key, (left, right)): (&Column, (&usize, &usize))| {
+            let both = schemas[0].field(*left).unify(&schemas[1].field(*right));
+            let data_type = if both.kind == key.kind { both.data_type } else { Type::Inferred };
+            Field { name: key.name.clone(), kind: key.kind, data_type }
+        };
+        let keys = self.keys.iter().zip(left.keys.iter().zip(&right.keys));
+        let mut fields: Vec<Field> = keys.map(key).collect();
+        for (side, schema) in self.sides.iter().zip(schemas) {
+            let others = (0..).filter(|at| !side.keys.contains(at)).zip(&side.names);
+            fields
+                .extend(others.map(|(at, name)| Field { name: name.clone(), ..schema.field(at) }));
+        }
+        Some(fields)
     }
 
     /// The start of every key's fragment that is left out of the shuffle, where only the first
@@ -274,11 +351,16 @@ impl JoinPlan {
 }
 
 /// The first input's names for the keys that are numbers in one input and text in the other.
-fn mixed_keys(schemas: &[Schema; 2], [left, right]: [&[usize]; 2]) -> Vec<String> {
+fn mixed_keys(
+    schemas: &[Schema; 2],
+    [left, right]: [&[usize]; 2],
+    widths: &BTreeMap<usize, usize>,
+) -> Vec<String> {
     let name = |(left, right): (&usize, &usize)| {
         let (left, right) = (schemas[0].columns().get(*left)?, schemas[1].columns().get(*right)?);
         let kinds = [left.kind, right.kind];
         (kinds.contains(&Kind::Number) && kinds.contains(&Kind::Text)).then(|| left.name.clone())
     };
-    left.iter().zip(right).filter_map(name).collect()
+    let pairs = left.iter().zip(right).enumerate();
+    pairs.filter(|(at, _)| !widths.contains_key(at)).filter_map(|(_, pair)| name(pair)).collect()
 }

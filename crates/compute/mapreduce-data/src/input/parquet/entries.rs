@@ -11,8 +11,8 @@ use parquet::schema::types::ColumnDescPtr;
 
 use crate::input::parquet::json;
 use crate::input::parquet::pages::damaged;
-use crate::input::parquet::time::write_date;
 use crate::table::number::write_scaled;
+use crate::table::time::write_date;
 use crate::table::{Cell, Entries, Kind, Texts, Vector, json_cell};
 
 /// Empty entries of the type that suits a column.

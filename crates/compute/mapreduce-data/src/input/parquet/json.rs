@@ -11,8 +11,8 @@ use parquet::schema::types::{Type, TypePtr};
 use serde_json::Value;
 
 use crate::input::parquet::int96;
-use crate::input::parquet::time::{date, time_of_day, timestamp};
 use crate::table::Kind;
+use crate::table::time::{date, time_of_day, timestamp};
 
 /// Writes the rows of one file.
 pub(super) struct RowWriter {
@@ -67,21 +67,6 @@ pub(super) fn kind(node: &Type) -> Kind {
         Physical::BOOLEAN => Kind::Boolean,
         Physical::INT32 | Physical::INT64 | Physical::FLOAT | Physical::DOUBLE => Kind::Number,
         _ => Kind::Text,
-    }
-}
-
-/// The decimals of the seconds, if a top-level column holds timestamps or times of day.
-pub(super) fn time_digits(node: &Type) -> Option<u32> {
-    if kind(node) != Kind::Text {
-        return None;
-    }
-    let info = node.get_basic_info();
-    match (info.logical_type_ref(), info.converted_type()) {
-        (Some(LogicalType::Timestamp(time)), _) => Some(digits(time.unit)),
-        (Some(LogicalType::Time(time)), _) => Some(digits(time.unit)),
-        (_, ConvertedType::TIME_MILLIS | ConvertedType::TIMESTAMP_MILLIS) => Some(3),
-        (_, ConvertedType::TIME_MICROS | ConvertedType::TIMESTAMP_MICROS) => Some(6),
-        _ => (node.get_physical_type() == Physical::INT96).then_some(9),
     }
 }
 
@@ -207,7 +192,7 @@ pub(super) fn widen(value: f32) -> f64 {
     number.expect("a finite float is written as a number")
 }
 
-const fn digits(unit: TimeUnit) -> u32 {
+pub(super) const fn digits(unit: TimeUnit) -> u32 {
     match unit {
         TimeUnit::MILLIS => 3,
         TimeUnit::MICROS => 6,

@@ -1,0 +1,134 @@
+//! The types in a [`Schema`]: asking for them, and changing them while a job is planned.
+
+use serde::{Deserialize, Serialize};
+
+use crate::error::SpecError;
+use crate::sniff::Decimal;
+use crate::table::cast::Cast;
+use crate::table::{Kind, Schema, Type};
+
+/// A column with its type, as a job's manifest records it. Internal: not part of the API.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Field {
+    pub(crate) name: String,
+    pub(crate) kind: Kind,
+    #[serde(rename = "type")]
+    pub(crate) data_type: Type,
+}
+
+impl Field {
+    /// A column that takes its values from both. It has the name of this one.
+    pub(crate) fn unify(&self, other: &Self) -> Self {
+        let data_type = self.data_type.unify(&other.data_type);
+        Self::settled(self.name.clone(), self.kind.unify(other.kind), data_type)
+    }
+
+    /// A column whose sources have these unified kinds and types, which may contradict each other.
+    pub(super) fn settled(name: String, kind: Kind, data_type: Type) -> Self {
+        match data_type.kind() {
+            Some(own) if own == kind || data_type.needs_cast() => {
+                Self { name, kind: own, data_type }
+            }
+            _ => Self { name, kind, data_type: Type::Inferred },
+        }
+    }
+}
+
+/// Says that CSV files with this delimiter have formatted numbers in a column, as in `1.234,5`.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub(super) struct Notation {
+    pub(super) column: usize,
+    pub(super) delimiter: u8,
+    pub(super) has_decimal_comma: bool,
+}
+
+impl Schema {
+    /// A column with its type. A table without columns has no rows, and accepts any index.
+    pub(crate) fn field(&self, at: usize) -> Field {
+        self.columns.get(at).map_or_else(Field::default, |column| Field {
+            name: column.name.clone(),
+            kind: column.kind,
+            data_type: self.types.get(at).cloned().unwrap_or_default(),
+        })
+    }
+
+    pub(crate) fn fields(&self) -> Vec<Field> {
+        (0..self.columns.len()).map(|at| self.field(at)).collect()
+    }
+
+    /// Whether rows beyond the sample may contradict a column's kind.
+    pub(crate) fn is_inferred(&self, at: usize) -> bool {
+        self.types.get(at).is_some_and(Type::is_inferred)
+    }
+
+    /// Whether the user has chosen a column's type.
+    pub(crate) fn is_declared(&self, at: usize) -> bool {
+        self.declared.contains(&at)
+    }
+
+    pub(crate) fn has_casts(&self) -> bool {
+        !self.casts.is_empty()
+    }
+
+    /// Gives a column a type, and has its values converted to it as they are read.
+    pub(crate) fn cast(&mut self, at: usize, target: Type) {
+        let Some(kind) = target.kind().filter(|_| at < self.types.len()) else {
+            return;
+        };
+        (self.columns[at].kind, self.types[at]) = (kind, target);
+        self.formatted.retain(|(column, _)| *column != at);
+        self.casts.insert(at);
+    }
+
+    /// Makes a column numeric if it has formatted numbers. Columns that a job only passes on or
+    /// uses as keys stay text: `1,2` may as well be a list.
+    pub(crate) fn read_as_numbers(&mut self, at: usize) {
+        if !self.is_declared(at) && self.notations.iter().any(|it| it.column == at) {
+            self.cast(at, Type::Number);
+        }
+    }
+
+    /// Applies the user's types to the columns that this table has.
+    pub(super) fn declare(&mut self, types: &[(String, Type)]) {
+        for (name, target) in types {
+            if let Ok(at) = self.find(name) {
+                self.cast(at, target.clone());
+                self.declared.insert(at);
+            }
+        }
+    }
+
+    /// Refuses a declared column that none of a job's tables has.
+    pub(crate) fn check_declared(
+        tables: &[&Self],
+        types: &[(String, Type)],
+    ) -> Result<(), SpecError> {
+        for (name, _) in types {
+            let tables = tables.iter().filter(|table| !table.columns.is_empty());
+            let reasons: Option<Vec<String>> = tables.map(|table| table.find(name).err()).collect();
+            if let Some(reason) = reasons.unwrap_or_default().first() {
+                return Err(SpecError::Task(format!("--schema: {reason}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// The casts for a CSV file with this delimiter, or for a file of another format.
+    pub(super) fn casts_for(&self, delimiter: Option<u8>) -> Vec<Cast> {
+        let cast = |&column: &usize| {
+            let Field { name, kind, data_type: target } = self.field(column);
+            let is_own = |it: &&Notation| (it.column, Some(it.delimiter)) == (column, delimiter);
+            let notation = self.notations.iter().find(is_own).filter(|_| kind == Kind::Number);
+            let decimal = notation
+                .map(|it| if it.has_decimal_comma { Decimal::Comma } else { Decimal::Point });
+            let is_needed = match target {
+                Type::Text => delimiter.is_none(),
+                Type::Number => decimal.is_some(),
+                _ => true,
+            };
+            is_needed.then_some(Cast { column, name, target, decimal })
+        };
+        self.casts.iter().filter_map(cast).collect()
+    }
+}

@@ -1,0 +1,142 @@
+//! Parquet's types pass through a job, and make other files' values comparable.
+
+use std::fs::File;
+
+use mapreduce_data::{Cancel, FunctionSpec, InputOptions, plan_job};
+use parquet::file::reader::{FileReader as _, SerializedFileReader};
+
+use crate::parquet_types::copy;
+use crate::schemas::typed;
+use crate::tables::{check, refused};
+use crate::world::{World, builtin};
+
+const PARQUET: (&str, &str) = ("output", "parquet");
+
+fn convert(world: &mut World, job: &FunctionSpec, inputs: &[String], name: &str) -> String {
+    world.partitions = 1;
+    let bytes = world.run(job, inputs).concat();
+    world.write(name, bytes)
+}
+
+/// Runs a job and then `convert`, with the manifest that the coordinator puts between them.
+fn to_parquet(world: &mut World, job: &FunctionSpec, inputs: &[String]) -> String {
+    let (splits, options) = (world.splits(inputs), InputOptions::default());
+    let planned = plan_job(job, &world.registry, &splits, &options, 1, &Cancel::new()).unwrap().0;
+    let planned = planned.resolve(&world.registry).unwrap();
+    let rows = convert(world, job, inputs, "step/mr-out-0");
+    let manifest = serde_json::json!({
+        "table": planned.output_layout(),
+        "columns": planned.output_fields(),
+        "files": [{"name": "mr-out-0", "bytes": std::fs::metadata(&rows).unwrap().len()}],
+    });
+    world.write("step/_SUCCESS", "");
+    world.write("step/_kontiki/manifest.json", manifest.to_string());
+    convert(world, &builtin("convert", &[PARQUET]), &[rows], "result.parquet")
+}
+
+/// The path and the type of each leaf column.
+fn columns(path: &str) -> Vec<String> {
+    let file = SerializedFileReader::new(File::open(path).unwrap()).unwrap();
+    let leaves = file.metadata().file_metadata().schema_descr().columns().iter();
+    let describe = |leaf: &parquet::schema::types::ColumnDescPtr| {
+        let name = leaf.path().string();
+        match leaf.logical_type_ref() {
+            Some(parquet::basic::LogicalType::Decimal(it)) => {
+                format!("{name} DECIMAL({},{})", it.precision, it.scale)
+            }
+            Some(logical) => format!("{name} {logical:?}"),
+            None => format!("{name} {}", leaf.physical_type()),
+        }
+    };
+    leaves.map(describe).collect()
+}
+
+#[test]
+fn types_and_values_survive_every_job() {
+    let world = &mut World::new();
+    let input = [copy(world, "types", "types.parquet")];
+    let lines = builtin("sort", &[]);
+    let expected = (columns(&input[0]), world.lines(&lines, &input));
+    let direct = convert(world, &builtin("convert", &[PARQUET]), &input, "direct.parquet");
+    assert_eq!((columns(&direct), world.lines(&lines, &[direct])), expected);
+    let keys = "ns,utc,local,clock,floats,whole,cents,id,nested";
+    for format in ["jsonl", "csv"] {
+        for name in ["top", "sort"] {
+            let job = builtin(name, &[("by", "whole"), ("output", format)]);
+            let result = to_parquet(world, &job, &input);
+            assert_eq!((columns(&result), world.lines(&lines, &[result])), expected, "{name}");
+        }
+        let job = builtin("join", &[("on", keys), ("output", format)]);
+        let result = to_parquet(world, &job, &[input[0].clone(), input[0].clone()]);
+        assert_eq!((columns(&result), world.lines(&lines, &[result])), expected);
+    }
+}
+
+#[test]
+fn null_and_empty_lists_stay_apart() {
+    let world = &mut World::new();
+    let input = [copy(world, "int96", "int96.parquet")];
+    let result = [convert(world, &builtin("convert", &[PARQUET]), &input, "result.parquet")];
+    let lines = builtin("sort", &[]);
+    assert_eq!(world.lines(&lines, &result), world.lines(&lines, &input));
+}
+
+#[test]
+fn the_type_of_an_aggregate_does_not_depend_on_its_value() {
+    let world = &mut World::new();
+    let csv = [world.write("a.csv", "weight,price,n\n1.0,0.50,1\n2.0,1.50,1\n")];
+    let job = typed("convert", &[PARQUET], "price:decimal(12,2)");
+    let parquet = [convert(world, &job, &csv, "a.parquet")];
+    let args = [("agg", "sum(weight),sum(price),mean(n),max(price),sum(n)"), ("output", "jsonl")];
+    let expected = [
+        "sum(weight) DOUBLE",
+        "sum(price) DECIMAL(38,2)",
+        "mean(n) DOUBLE",
+        "max(price) DECIMAL(12,2)",
+        "sum(n) INT64",
+    ];
+    assert_eq!(columns(&to_parquet(world, &builtin("groupby", &args), &parquet)), expected);
+    let job = typed("groupby", &args, "price:decimal(12,2)");
+    assert_eq!(columns(&to_parquet(world, &job, &csv)), expected);
+}
+
+#[test]
+fn an_empty_result_has_its_columns() {
+    let world = &mut World::new();
+    let countries = world.write("countries.csv", "country,name,area\nNO,Norway,0.4\n");
+    let inputs = [countries, world.write("owners.csv", "tail,owner\nN1,Ann\n")];
+    let job = builtin("join", &[("on", "country=tail"), ("output", "jsonl")]);
+    let expected = ["country String", "name String", "area DOUBLE", "owner String"];
+    assert_eq!(columns(&to_parquet(world, &job, &inputs)), expected);
+}
+
+#[test]
+fn a_timestamp_in_csv_equals_the_same_in_parquet() {
+    let world = &mut World::new();
+    let csv = world.write("a.csv", "t,rain\n2024-01-01 10:00:00,1\n2024-01-01T11:00,0\n");
+    let job = typed("convert", &[PARQUET], "t:timestamp");
+    let parquet = convert(world, &job, core::slice::from_ref(&csv), "a.parquet");
+    let join = builtin("join", &[("key", "t"), ("output", "csv")]);
+    let expected =
+        "t,rain,rain_right\n2024-01-01 10:00:00.000000,1,1\n2024-01-01 11:00:00.000000,0,0\n";
+    check(world, &join, &[parquet.clone(), csv.clone()], expected);
+    let inputs = [csv, parquet];
+    check(world, &join, &inputs, expected);
+    let expected = "t,count\n2024-01-01 10:00:00.000000,2\n2024-01-01 11:00:00.000000,2\n";
+    check(world, &builtin("groupby", &[("by", "t")]), &inputs, expected);
+    world.write("a.csv", "t,rain\n01.01.2024 10:00,1\n");
+    refused(world, &join, &inputs, "write it as in 2024-01-31 09:30:00");
+}
+
+#[test]
+fn a_padded_partition_of_parquet_files_is_text_in_every_row() {
+    let world = &mut World::new();
+    for month in ["01", "10"] {
+        copy(world, "names", &format!("sales/month={month}/0.parquet"));
+    }
+    let sales = world.path("sales").display().to_string();
+    let inputs = [sales, world.write("months.csv", "month,days\n1,31\n2,28\n10,31\n")];
+    assert_eq!(world.lines(&builtin("join", &[("key", "month")]), &inputs).len(), 6);
+    let rows = world.lines(&builtin("convert", &[("output", "jsonl")]), &inputs[..1]);
+    assert_eq!(rows[1], r#"{"id":1,"name":"Ann","month":"10"}"#);
+}
