@@ -11,7 +11,7 @@ use crate::limits::{CENTERS_MAX, PARTS_MAX};
 pub enum Init {
     /// k-means||: a few rounds over the data, then k-means++ among some candidates.
     Parallel,
-    /// k-means++: one pass over the data for each centroid.
+    /// Greedy k-means++: a few passes over the data for each centroid.
     PlusPlus,
     /// Rows sampled uniformly.
     Random,

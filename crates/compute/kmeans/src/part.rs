@@ -312,6 +312,13 @@ impl Part {
             let Shard { points, state, near, weights, .. } = shard;
             let view = View { points, weights, first };
             let draw = |seed, round| Draws::new(seed, round, first);
+            if let Question::Potential { largest } = question
+                && let Some(center) = near.trial(centers, dimension)
+            {
+                let mut total = Exact::new(largest);
+                near.add_trial(isa, view, center, &mut total);
+                return Answer::total(total);
+            }
             if question.is_about_centers() && !matches!(question, Question::Inertia { .. }) {
                 near.update(isa, points, centers, dimension);
             }

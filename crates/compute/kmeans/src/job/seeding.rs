@@ -71,16 +71,32 @@ impl<C: Cluster> Job<'_, C> {
         Ok(self.cluster.ask(question, &[]).await?.rows)
     }
 
+    /// Greedy k-means++: each centre is the one of several samples that lowers the potential most.
     pub(super) async fn seed_plus_plus(&mut self, run: u32) -> Result<Vec<f64>, JobError> {
+        self.seed_by_trials(run, 2 + u64::from(self.options.k.ilog2())).await
+    }
+
+    async fn seed_by_trials(&mut self, run: u32, trials: u64) -> Result<Vec<f64>, JobError> {
         let mut centers = self.seed_random_one(run).await?;
         for round in 1..self.options.k as u64 {
-            let question = Question::Race { seed: self.seed_of(run), round };
-            let answer = self.cluster.ask(question, &centers).await?;
-            if let Some(row) = answer.rows.first() {
-                centers.extend(row.values.iter().copied().map(f64::from));
-            } else {
+            let mut best: Option<(f64, Vec<f64>)> = None;
+            for trial in 0..trials {
+                let question =
+                    Question::Race { seed: self.seed_of(run), round: trial << 32 | round };
+                let answer = self.cluster.ask(question, &centers).await?;
+                if answer.rows.is_empty() {
+                    break;
+                }
+                let tried = [&centers[..], &values_of(&answer.rows)].concat();
+                let potential = if trials > 1 { self.potential(&tried).await? } else { 0.0 };
+                if best.as_ref().is_none_or(|(least, _)| potential < *least) {
+                    best = Some((potential, tried));
+                }
+            }
+            match best {
+                Some((_, tried)) => centers = tried,
                 // Every row is a centre already: the rest are empty clusters.
-                centers.extend_from_within(..self.dataset.dimension());
+                None => centers.extend_from_within(..self.dataset.dimension()),
             }
         }
         Ok(centers)
@@ -109,7 +125,7 @@ impl<C: Cluster> Job<'_, C> {
             centers.extend(values_of(&answer.rows));
         }
         if centers.len() / dimension <= self.options.k {
-            return self.seed_plus_plus(run).await;
+            return self.seed_by_trials(run, 1).await;
         }
         let answer = self.cluster.ask(Question::Weights, &centers).await?;
         let candidates = Candidates { values: centers, weights: answer.counts, dimension };

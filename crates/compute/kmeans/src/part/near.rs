@@ -6,7 +6,7 @@
 use std::hint::select_unpredictable;
 
 use kmeans_kernels::{
-    BLOCK, Centroids, Isa, Points, distances_squared, for_each_block, narrow,
+    BLOCK, Centroids, Exact, Isa, Points, distances_squared, for_each_block, narrow,
     pair_distances_squared,
 };
 
@@ -39,6 +39,30 @@ impl Near {
             self.add_several(isa, points, fresh, known);
         }
         self.centers = centers.to_vec();
+    }
+
+    /// The last of `centers`, if the others are those that are cached.
+    pub(super) fn trial<'a>(&self, centers: &'a [f64], dimension: usize) -> Option<&'a [f64]> {
+        let last = centers.strip_prefix(&self.centers[..])?;
+        (!self.centers.is_empty() && last.len() == dimension).then_some(last)
+    }
+
+    /// Adds up the squared distances as if there were one more centre. The cache stays valid for
+    /// the next trial of greedy k-means++.
+    pub(super) fn add_trial(&self, isa: Isa, view: View<'_>, center: &[f64], total: &mut Exact) {
+        let mut squares = [0.0; BLOCK];
+        for (first, own) in (0..).step_by(BLOCK).zip(self.squares.chunks(BLOCK)) {
+            distances_squared(
+                isa,
+                view.points,
+                first,
+                center,
+                &[0; BLOCK][..own.len()],
+                &mut squares,
+            );
+            squares.iter_mut().zip(own).for_each(|(new, old)| *new = new.min(*old));
+            view.add_squares(isa, first, &squares[..own.len()], total);
+        }
     }
 
     fn add_one(&mut self, isa: Isa, points: &Points, center: &[f64], index: u32) {
