@@ -51,6 +51,9 @@ def metadata(version: str, licences: list[Path]) -> str:
         *(f"Requires-Dist: {dependency}" for dependency in project["dependencies"]),
         "Description-Content-Type: text/markdown",
     ]
+    for extra, dependencies in project["optional-dependencies"].items():
+        fields.append(f"Provides-Extra: {extra}")
+        fields += [f'Requires-Dist: {one}; extra == "{extra}"' for one in dependencies]
     return "\n".join(fields) + "\n\n" + (SOURCE / "README.md").read_text()
 
 

@@ -10,7 +10,7 @@ import os
 import subprocess
 import tempfile
 import warnings
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from numbers import Integral, Real
@@ -40,6 +40,7 @@ _CHUNK_VALUES = 1 << 20
 _FILE_VALUES_MIN = 1 << 22
 
 Floats = NDArray[np.floating[Any]]
+Seeding = Literal["k-means||", "k-means++", "random"]
 
 
 class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, BaseEstimator):
@@ -49,10 +50,12 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
     ----------
     n_clusters : int, default=8
         The number of clusters.
-    init : {"k-means||", "k-means++", "random"} or array of shape (n_clusters, n_features)
+    init : {"k-means||", "k-means++", "random"}, callable or array of shape (n_clusters, n_features)
         The initial centroids. The default, "k-means||", needs the fewest passes over the data.
+        `init(X, n_clusters, random_state=random_state)` returns such an array.
     n_init : "auto" or int, default="auto"
-        Runs with different seeds, of which the best is kept. "auto" is 10 for "random", else 1.
+        Runs with different seeds, of which the best is kept. "auto" is 10 for "random" and for a
+        callable, else 1.
     max_iter : int, default=300
         The maximum number of iterations of one run.
     tol : float, default=1e-4
@@ -64,6 +67,13 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
         Determines the seeding.
     n_jobs : int or None, default=None
         Threads for `fit`. None and -1 mean one for each CPU.
+    verbose : int, default=0
+        If positive, the iterations and the inertia of each fit are printed.
+    copy_x : bool, default=True
+        For compatibility with scikit-learn. `X` is never modified.
+    algorithm : {"lloyd", "elkan"}, default="lloyd"
+        For compatibility with scikit-learn. Both name the same exact result, and distance bounds
+        are always used.
 
     Attributes
     ----------
@@ -79,26 +89,32 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
 
     _parameter_constraints: ClassVar[dict[str, list[Any]]] = {
         "n_clusters": [Interval(Integral, 1, None, closed="left")],
-        "init": [StrOptions({"k-means||", "k-means++", "random"}), "array-like"],
+        "init": [StrOptions({"k-means||", "k-means++", "random"}), callable, "array-like"],
         "n_init": [StrOptions({"auto"}), Interval(Integral, 1, None, closed="left")],
         "max_iter": [Interval(Integral, 1, None, closed="left")],
         "tol": [Interval(Real, 0, None, closed="left")],
         "metric": [StrOptions({"euclidean", "cosine"})],
         "random_state": ["random_state"],
         "n_jobs": [None, Integral],
+        "verbose": ["verbose"],
+        "copy_x": ["boolean"],
+        "algorithm": [StrOptions({"lloyd", "elkan"})],
     }
 
     def __init__(
         self,
         n_clusters: int = 8,
         *,
-        init: Literal["k-means||", "k-means++", "random"] | ArrayLike = "k-means||",
+        init: Seeding | Callable[..., ArrayLike] | ArrayLike = "k-means||",
         n_init: Literal["auto"] | int = "auto",
         max_iter: int = 300,
         tol: float = 1e-4,
         metric: Literal["euclidean", "cosine"] = "euclidean",
         random_state: int | np.random.RandomState | None = None,
         n_jobs: int | None = None,
+        verbose: int = 0,
+        copy_x: bool = True,
+        algorithm: Literal["lloyd", "elkan"] = "lloyd",
     ) -> None:
         self.n_clusters = n_clusters
         self.init = init
@@ -108,6 +124,9 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
         self.metric = metric
         self.random_state = random_state
         self.n_jobs = n_jobs
+        self.verbose = verbose
+        self.copy_x = copy_x
+        self.algorithm = algorithm
 
     def fit(
         self, X: ArrayLike, y: object = None, sample_weight: ArrayLike | None = None
@@ -119,10 +138,10 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
         rows, columns = points.shape
         if rows < self.n_clusters:
             raise ValueError(f"n_samples={rows} should be >= n_clusters={self.n_clusters}.")
-        output = self._run(points, _weights(sample_weight, rows))
+        fits = self._fits(points, _weights(sample_weight, rows))
+        summary, output = min(fits, key=lambda fit: fit[0]["inertia"])
 
         end = output.index(b"\n") + 1
-        summary = json.loads(output[:end])
         centers = np.frombuffer(output, "<f8", self.n_clusters * columns, end)
         self.cluster_centers_: Floats = centers.reshape(-1, columns).astype(points.dtype)
         self.labels_ = np.frombuffer(output, "<i4", rows, end + centers.nbytes).astype(np.int32)
@@ -183,7 +202,21 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
             chunk = points[start : start + step].astype(np.float64, copy=False)
             yield chunk, (halves - (chunk - origin) @ centers.T).argmin(axis=1).astype(np.int32)
 
-    def _run(self, points: Floats, weights: Floats | None) -> bytes:
+    def _fits(self, points: Floats, weights: Floats | None) -> Iterator[tuple[Any, bytes]]:
+        """Yields the summary and the output of each run of the program."""
+        state = check_random_state(self.random_state)
+        starts: Iterable[Any] = [self.init]
+        if callable(init := self.init):
+            count = 10 if self.n_init == "auto" else self.n_init
+            starts = (init(points, self.n_clusters, random_state=state) for _ in range(count))
+        for start in starts:
+            output = self._run(points, weights, start, state.randint(2**31 - 1))
+            summary = json.loads(output[: output.index(b"\n")])
+            if self.verbose:
+                print(f"{summary['iterations']} iterations, inertia {summary['inertia']}.")
+            yield summary, output
+
+    def _run(self, points: Floats, weights: Floats | None, start: Any, seed: int) -> bytes:
         threads = joblib.effective_n_jobs(-1 if self.n_jobs is None else self.n_jobs)
         count = max(1, min(threads, len(points), points.size // _FILE_VALUES_MIN))
         starts = [len(points) * part // count for part in range(count + 1)]
@@ -204,7 +237,8 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
             names = list(pool.map(write, range(count)))
             # Not a pipe, through which the labels would pass in small pieces.
             output = stack.enter_context(open(_memory_file("output"), "rb"))
-            options = [*self._options(Path(directory), points.shape[1]), f"--threads={threads}"]
+            options = self._options(Path(directory), points.shape[1], start)
+            options += [f"--seed={seed}", f"--threads={threads}"]
             if weights is not None:
                 options.append(f"--weight-column={points.shape[1] + 1}")
             done = subprocess.run(
@@ -230,13 +264,13 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
             raise KontikiError(f"kontiki ended with status {done.returncode}: {message}")
         return result
 
-    def _options(self, directory: Path, columns: int) -> list[str]:
-        if isinstance(self.init, str):
-            init: str = self.init
+    def _options(self, directory: Path, columns: int, start: Any) -> list[str]:
+        if isinstance(start, str):
+            init = start
             automatic = 10 if init == "random" else 1
             n_init = automatic if self.n_init == "auto" else self.n_init
         else:
-            centers = check_array(self.init, dtype=np.float64, input_name="init")
+            centers = check_array(start, dtype=np.float64, input_name="init")
             if centers.shape != (self.n_clusters, columns):
                 expected = (self.n_clusters, columns)
                 raise ValueError(f"init has the shape {centers.shape}; expected {expected}.")
@@ -248,7 +282,6 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
             f"--n-init={n_init}",
             f"--max-iterations={self.max_iter}",
             f"--tolerance={float(self.tol)!r}",
-            f"--seed={check_random_state(self.random_state).randint(2**31 - 1)}",
             *(["--cosine"] if self.metric == "cosine" else []),
         ]
 

@@ -1,5 +1,6 @@
 """MapReduce jobs as plain functions: the client's side. `_task.py` runs them on the workers."""
 
+import itertools
 import json
 import os
 import pickle
@@ -9,14 +10,14 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, Protocol
 
 import cloudpickle
 
 from ._program import KontikiError, program
-from ._task import hashable
+from ._task import BATCH_BYTES, hashable, row_decoder
 
 Location = str | os.PathLike[str]
 Mapper = Callable[..., Iterable[Any] | None]
@@ -26,6 +27,15 @@ _TASK = "kontiki_task.py"
 _JOB = "kontiki_job.pickle"
 _CLEANUP_SECONDS = 3
 _DETAILS = "hint: for details, see "
+# A map task reads whole row groups, so small ones let all workers share a frame.
+_ROW_GROUP_ROWS = 50_000
+
+
+class Frame(Protocol):
+    """A table of pandas, Polars, PyArrow or DuckDB."""
+
+    @property
+    def columns(self) -> Any: ...
 
 
 class Result:
@@ -44,14 +54,41 @@ class Result:
 
     def rows(self) -> Iterator[dict[str, Any]]:
         """Yields each row. A pair is `{"key": key, "value": value}`."""
-        for file in self._metadata("manifest.json")["files"]:
+        manifest = self._metadata("manifest.json")
+        decode = row_decoder(manifest.get("columns", []), typed=True)
+        for file in manifest["files"]:
             with Path(self.location, file["name"]).open("rb") as lines:
-                yield from map(json.loads, lines)
+                while batch := lines.read(BATCH_BYTES) + lines.readline():
+                    yield from decode(batch)
 
     def items(self) -> Iterator[tuple[Any, Any]]:
         """Yields each pair. JSON has no tuples, so lists in keys become tuples again."""
         for row in self.rows():
             yield hashable(row["key"]), row["value"]
+
+    def to_pandas(self) -> Any:
+        """Returns the rows as a `pandas.DataFrame`."""
+        import pandas
+
+        return pandas.DataFrame(self._columns())
+
+    def to_polars(self) -> Any:
+        """Returns the rows as a `polars.DataFrame`."""
+        import polars
+
+        return polars.DataFrame(self._columns(), strict=False)
+
+    def to_arrow(self) -> Any:
+        """Returns the rows as a `pyarrow.Table`."""
+        import pyarrow
+
+        return pyarrow.table(self._columns())
+
+    def _columns(self) -> dict[str, list[Any]]:
+        rows = list(self.rows())
+        names = [column["name"] for column in self._metadata("manifest.json").get("columns", [])]
+        found = dict.fromkeys(itertools.chain(names, *rows))
+        return {name: [row.get(name) for row in rows] for name in found}
 
     def _metadata(self, name: str) -> Any:
         if "://" in self.location:
@@ -67,11 +104,14 @@ def mapreduce(
     mapper: Mapper,
     reducer: Reducer | None = None,
     *,
-    input: Location | Result | Sequence[Location | Result],
+    input: Location | Result | Frame | Sequence[Location | Result | Frame],
     output: Location | None = None,
     combiner: Reducer | None = None,
     sort_by: Callable[[Any], Any] | None = None,
     rows: bool | None = None,
+    schema: Mapping[str, str] | None = None,
+    output_schema: Mapping[str, str] | None = None,
+    typed: bool | None = None,
     with_path: bool = False,
     files: Location | Sequence[Location] = (),
     workers: int | None = None,
@@ -90,13 +130,18 @@ def mapreduce(
         reducer: `reducer(key, values)` yields pairs or dicts, which are written as JSON Lines.
             `values` is an iterator, in input order. Without a reducer the mapper's pairs or dicts
             are the output, in input order.
-        input: Files, directories, glob patterns, object store URLs or earlier results.
+        input: Files, directories, glob patterns, object store URLs, earlier results or data
+            frames.
         output: A directory or URL. By default a temporary directory that lasts as long as the
             result.
         combiner: Like a reducer, but run any number of times on the mapper's pairs.
         sort_by: Secondary sort: each key's values are ordered by `sort_by(value)`.
         rows: Whether a record is a table row as a dict (CSV, JSON Lines, Parquet) instead of a
-            line. By default, only if an input is a `Result`.
+            line. By default, only with `schema`, or if an input is a `Result` or a data frame.
+        schema: The types of some input columns, such as `{"code": "text", "day": "date"}`.
+        output_schema: The same for the output. Its readers get values of these types.
+        typed: Whether dates, times, bytes and NaN in rows are Python's instead of strings. By
+            default as for `rows`.
         with_path: Call `mapper(path, record)`. This starts one process for each file.
         files: Modules and data files to copy into the functions' working directory.
         workers: Worker processes; by default one for each CPU.
@@ -117,11 +162,17 @@ def mapreduce(
         raise ValueError("sort_by cannot be used with a combiner")
     if on and output is None:
         raise ValueError("on= needs an output that the workers can reach")
-    inputs = [input] if isinstance(input, str | os.PathLike | Result) else list(input)
+    given: Any = input
+    is_one = isinstance(given, str | os.PathLike | Result) or _is_frame(given)
+    inputs: list[Any] = [given] if is_one else list(given)
+    has_frames = any(map(_is_frame, inputs))
+    if on and has_frames:
+        raise ValueError("on= needs files that the workers can reach: save the data frame first")
     shipped = [files] if isinstance(files, str | os.PathLike) else files
     is_chained = any(isinstance(one, Result) for one in inputs)
+    is_table = is_chained or has_frames or bool(schema)
     if rows is None:
-        rows = is_chained
+        rows = is_table
     if output is None:
         temporary = tempfile.TemporaryDirectory(prefix="kontiki-")
         result = Result(Path(temporary.name, "output"))
@@ -136,19 +187,21 @@ def mapreduce(
         "same_python": python == sys.executable,
         "rows": rows,
         "chained": is_chained,
+        "typed": is_table if typed is None else typed,
         "with_path": with_path,
     }
     task = shlex.join([python, _TASK, _JOB])
     arguments = [f"--map={task} map", f"--reduce={task} reduce" if reducer else "--reduces=0"]
-    for one in inputs:
-        location = one.location if isinstance(one, Result) else os.path.expanduser(one)
-        arguments.append(f"--input={location}")
+    if output_schema:
+        convert = ["convert", "--arg=output=jsonl", f"--schema={_declarations(output_schema)}"]
+        arguments.append(f"--then={shlex.join(convert)}")
     for flag, value in [
         ("--output", result.location),
         ("--name", getattr(mapper, "__name__", "python")),
         # Sets would otherwise be ordered differently in every attempt.
         ("--env", "PYTHONHASHSEED=0"),
         ("--rows", "jsonl" if rows else None),
+        ("--schema", _declarations(schema) if schema else None),
         ("--secondary-sort", "text" if sort_by else None),
         ("--workers", workers),
         ("--reduces", reduces),
@@ -160,11 +213,42 @@ def mapreduce(
     arguments += ["--overwrite"] * overwrite + ["--reuse-mapper"] * (not with_path)
     arguments += ["--count-keys"] * (reducer is not None and sort_by is None)
     with tempfile.TemporaryDirectory(prefix="kontiki-") as directory:
+        for number, one in enumerate(inputs):
+            location = _location(one, Path(directory, f"frame-{number}.parquet"))
+            arguments.append(f"--input={location}")
         shutil.copyfile(Path(__file__).with_name("_task.py"), Path(directory, _TASK))
         Path(directory, _JOB).write_bytes(pickle.dumps(job, protocol=4))
         arguments += [f"--file={Path(directory, name)}" for name in (_TASK, _JOB)]
         _run([*arguments, *options], verbose, keeps_output=output is not None)
     return result
+
+
+def _declarations(schema: Mapping[str, str]) -> str:
+    return ",".join('"{}":{}'.format(name.replace('"', '""'), schema[name]) for name in schema)
+
+
+def _is_frame(one: Any) -> bool:
+    # Not `one.columns`, for which a lazy frame would run its query's planner.
+    return hasattr(type(one), "columns")
+
+
+def _location(one: Any, spare: Path) -> str:
+    """Where an input is. A data frame is first written to the Parquet file `spare`."""
+    if isinstance(one, Result):
+        return one.location
+    if not _is_frame(one):
+        return os.path.expanduser(str(os.fspath(one)))
+    if hasattr(type(one), "iloc"):
+        # An index without a name only numbers the rows.
+        named = one.reset_index() if any(one.index.names) else one
+        named.rename(columns=str).to_parquet(spare, index=False, row_group_size=_ROW_GROUP_ROWS)
+    elif write := getattr(one, "sink_parquet", None) or getattr(one, "write_parquet", None):
+        write(str(spare), row_group_size=_ROW_GROUP_ROWS)
+    else:
+        import pyarrow.parquet
+
+        pyarrow.parquet.write_table(pyarrow.table(one), spare, row_group_size=_ROW_GROUP_ROWS)
+    return str(spare)
 
 
 def _run(arguments: list[str], verbose: bool, keeps_output: bool) -> None:

@@ -22,7 +22,7 @@ import time
 from binascii import a2b_base64, b2a_base64
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from decimal import Decimal
+from decimal import MAX_PREC, Context, Decimal
 from fractions import Fraction
 from functools import partial
 from json.encoder import encode_basestring
@@ -52,6 +52,7 @@ _CONTROL_BYTES = bytes(range(0x0C))
 _ESCAPED = re.compile(rb"\x0b(.)")
 _END = b"\x01"
 _NINE = ord("9")
+_EXACT = Context(prec=MAX_PREC)
 # The types of pandas' missing values.
 _MISSING = ("NaTType", "NAType")
 
@@ -199,6 +200,64 @@ def hashable(key: Any) -> Any:
     return tuple(map(hashable, key)) if isinstance(key, list) else key
 
 
+Convert = Callable[[Any], Any]
+
+
+def _timestamp(text: str) -> datetime.datetime:
+    # Python has no nanoseconds.
+    moment = datetime.datetime.fromisoformat(text[:26].removesuffix(" +0"))
+    return moment.replace(tzinfo=datetime.timezone.utc) if text.endswith("+00:00") else moment
+
+
+# For the types that JSON lacks, how a value is restored from its text.
+_CONVERTERS: dict[str, Convert] = {
+    "binary": a2b_base64,
+    "date": datetime.date.fromisoformat,
+    "double": float,
+    "float": float,
+    "time": lambda text: datetime.time.fromisoformat(text[:15]),
+    "timestamp": _timestamp,
+}
+
+
+def _converter(kind: dict[str, Any], typed: bool) -> Convert | None:
+    """Restores a value of this type, which may be null. None if JSON has it as it should be."""
+    convert = _CONVERTERS.get(kind["name"]) if typed else None
+    if kind["name"] == "decimal" and kind["scale"] > 0:
+        zero = Decimal(0).scaleb(-kind["scale"])
+        # Sums and keys come without trailing zeros.
+        return lambda text: None if text is None else _EXACT.add(Decimal(text), zero)
+    if kind["name"] == "list" and (element := _converter(kind["element"], typed)):
+        return lambda values: values and list(map(element, values))
+    if kind["name"] == "map" and (value := _converter(kind["value"], typed)):
+        return lambda entries: entries and {key: value(one) for key, one in entries.items()}
+    if kind["name"] == "struct" and (members := _converters(kind["fields"], typed)):
+        return lambda row: row and row | {name: one(row[name]) for name, one in members.items()}
+    return convert and (lambda text: None if text is None else convert(text))
+
+
+def _converters(fields: Iterable[Any], typed: bool) -> dict[str, Convert]:
+    return {name: one for name, kind in fields if (one := _converter(kind, typed))}
+
+
+def row_decoder(columns: list[dict[str, Any]], typed: bool) -> Callable[[bytes], list[Any]]:
+    """Decodes JSON Lines with these columns. Unless `typed`, only decimals differ from JSON."""
+    converters = _converters(((column["name"], column["type"]) for column in columns), typed)
+    decimals = {column["name"] for column in columns if column["type"]["name"] == "decimal"}
+
+    def decode(lines: bytes) -> list[Any]:
+        array = b"[%b]" % lines.removesuffix(b"\n").replace(b"\n", b",")
+        rows: list[Any] = json.loads(array)
+        # A float has lost digits, so decimals are taken from a second pass.
+        exact = json.loads(array, parse_float=str) if decimals & converters.keys() else rows
+        for name, convert in converters.items():
+            for row, source in zip(rows, exact if name in decimals else rows, strict=True):
+                row[name] = convert(source.get(name))
+        return rows
+
+    return decode
+
+
 class Task:
     """A job's functions, and the pairs that a mapper has not written yet."""
 
@@ -208,6 +267,7 @@ class Task:
             self.mapper = partial(self.mapper, os.environ.get("mapreduce_map_input_file"))  # noqa: SIM112
         self.has_rows: bool = job["rows"]
         self.is_chained: bool = job.get("chained", False)
+        self.is_typed: bool = job.get("typed", False)
         self.out = out
         # The records or keys that were read, and those among them that have not been started.
         self.read: tuple[int, Iterator[Any]] = (0, iter(()))
@@ -217,9 +277,14 @@ class Task:
 
     def map(self, source: BinaryIO) -> None:
         batches = iter(lambda: source.read(BATCH_BYTES) + source.readline(), b"")
+        columns = []
+        if path := os.environ.get("mapreduce_map_input_schema"):  # noqa: SIM112
+            with open(path, "rb") as file:
+                columns = json.load(file)
+        decode = row_decoder(columns, self.is_typed)
         for number, batch in enumerate(batches, 1):
             if self.has_rows:
-                records = json.loads(b"[%b]" % batch[:-1].replace(b"\n", b","))
+                records = decode(batch)
                 for row in records if self.is_chained else ():
                     if "key" in row and "value" in row:
                         row["key"] = hashable(row["key"])

@@ -1,7 +1,12 @@
 """`kontiki.KMeans` against scikit-learn's conventions and results."""
 
+import io
 import os
+import subprocess
+import sys
 import unittest
+from contextlib import redirect_stdout
+from typing import Any
 from unittest import mock
 
 import numpy as np
@@ -48,6 +53,27 @@ class Results(unittest.TestCase):
             model = KMeans(4, random_state=0, n_jobs=3).fit(points)
             assert_array_equal(model.cluster_centers_, expected.cluster_centers_)
             assert_array_equal(model.labels_, expected.labels_)
+
+    def test_the_best_start_of_a_callable_is_kept(self) -> None:
+        starts = []
+
+        def init(X: Any, n_clusters: int, random_state: np.random.RandomState) -> Any:
+            starts.append(X[random_state.permutation(len(X))[:n_clusters]])
+            return starts[-1]
+
+        model = KMeans(9, init=init, n_init=3, verbose=1, copy_x=False, algorithm="elkan")
+        with redirect_stdout(io.StringIO()) as printed:
+            model.set_params(random_state=0).fit(POINTS)
+        inertias = [KMeans(9, init=start).fit(POINTS).inertia_ for start in starts]
+        self.assertEqual((len(set(inertias)), model.inertia_), (3, min(inertias)))
+        self.assertEqual(printed.getvalue().count("inertia"), 3)
+
+    def test_only_this_class_needs_scikit_learn(self) -> None:
+        hide = "import sys; sys.modules['sklearn'] = sys.modules['numpy'] = None"
+        script = f"{hide}; import kontiki; print(kontiki.mapreduce.__name__); kontiki.KMeans"
+        done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True)
+        self.assertEqual(done.stdout, "mapreduce\n")
+        self.assertIn("pip install scikit-learn", done.stderr)
 
     def test_cosine_ignores_length(self) -> None:
         points = np.array([[1, 0.1], [100, 1], [0.1, 1], [1, 100]])

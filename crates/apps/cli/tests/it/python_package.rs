@@ -28,7 +28,7 @@ fn install(peer: &Path, work: &Workdir) -> PathBuf {
     python
 }
 
-fn passes_its_tests(module: &str, more: impl FnOnce(&Workdir, &dyn Fn() -> Command)) {
+fn passes_its_tests(modules: &str, more: impl FnOnce(&Workdir, &dyn Fn() -> Command)) {
     let Some(peer) = testkit::peers::python(&["cloudpickle", "pandas", "pip", "sklearn"]) else {
         return;
     };
@@ -43,14 +43,17 @@ fn passes_its_tests(module: &str, more: impl FnOnce(&Workdir, &dyn Fn() -> Comma
         command
     };
     let tests = source().join("tests");
-    let text = expect_code(python().args(["-m", "unittest", module]).env("PYTHONPATH", tests), 0);
+    let text = expect_code(
+        python().args(["-m", "unittest"]).args(modules.split(' ')).env("PYTHONPATH", tests),
+        0,
+    );
     assert!(text.trim_end().ends_with("\nOK"), "{text}");
     more(&work, &python);
 }
 
 #[test]
 fn the_wheel_has_the_command_and_runs_mapreduce_jobs() {
-    passes_its_tests("test_mapreduce", |work, python| {
+    passes_its_tests("test_mapreduce test_types", |work, python| {
         let version = expect_code(Command::new(work.path("venv/bin/kontiki")).arg("--version"), 0);
         assert!(version.starts_with("kontiki "), "{version}");
         let guide = fs::read_to_string(source().join("../docs/guide/mapreduce.md")).unwrap();

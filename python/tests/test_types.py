@@ -1,0 +1,70 @@
+"""Column types reach Python functions and their results; data frames go in and come out."""
+
+import datetime
+import shutil
+import subprocess
+import tempfile
+import unittest
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import kontiki
+
+PRICE = Decimal("1234567890123456.78")
+DAY = datetime.date(2024, 2, 29)
+TESTDATA = Path(__file__).parents[2] / "crates/compute/mapreduce-data/tests/testdata"
+
+
+class Frame:
+    """Has the methods of a frame of Polars or DuckDB, and the rows of a file from PyArrow."""
+
+    columns = ()
+
+    def write_parquet(self, path: str, row_group_size: int) -> None:
+        shutil.copyfile(TESTDATA / "types.parquet", path)
+
+
+class Types(unittest.TestCase):
+    def test_a_decimal_in_parquet_keeps_its_digits(self) -> None:
+        with tempfile.TemporaryDirectory() as directory:
+            Path(directory, "a.csv").write_text(f"price,day,x\n{PRICE},{DAY},0.5\n,,1.5\n")
+            words = "mr run convert --arg output=parquet -w 1 -i a.csv -o table --schema"
+            command = [str(kontiki.program()), *words.split(), "price:decimal(18,2),day:date"]
+            subprocess.run(command, cwd=directory, check=True, capture_output=True)
+            result = kontiki.mapreduce(
+                lambda row: [(repr(row), 1)], input=Path(directory, "table"), rows=True, workers=1
+            )
+            rows = [{"price": PRICE, "day": str(DAY), "x": 0.5}, dict(price=None, day=None, x=1.5)]
+            self.assertEqual([key for key, _ in result.items()], list(map(repr, rows)))
+
+    def test_declared_types_pass_through_a_job_to_a_frame(self) -> None:
+        schema = {"a,b": "text", "price": "decimal(38,2)", "at": "timestamptz(3)"}
+        with tempfile.TemporaryDirectory() as directory:
+            path = Path(directory, "a.csv")
+            path.write_text(f'"a,b",price,at\n3.10,{PRICE},2024-02-29T01:00+01:00\n')
+            result = kontiki.mapreduce(
+                lambda row: [row | {"price": row["price"] * 2, "day": row["at"].date()}],
+                input=path,
+                schema=schema,
+                output_schema=schema | {"day": "date"},
+                workers=1,
+            )
+        at = datetime.datetime(2024, 2, 29, tzinfo=datetime.timezone.utc)
+        expected = [{"a,b": "3.10", "price": PRICE * 2, "at": at, "day": DAY}]
+        self.assertEqual(list(result.rows()), expected)
+        self.assertEqual(result.to_pandas().to_dict("records"), expected)
+
+    def test_a_data_frame_is_an_input_with_python_values(self) -> None:
+        def chosen(row: dict[str, Any]) -> list[tuple[str, str]]:
+            return [(name, repr(row[name])) for name in ("utc", "floats", "cents", "nested")]
+
+        at = datetime.datetime(2024, 3, 5, 10, 0, 0, 123456)
+        expected = {
+            "utc": at.replace(tzinfo=datetime.timezone.utc),
+            "floats": [float("nan"), float("inf"), float("-inf")],
+            "cents": Decimal("-0.50"),
+            "nested": {"at": [at], "by": {"k": at}},
+        }
+        result = kontiki.mapreduce(chosen, input=Frame(), workers=1)
+        self.assertEqual(list(result.items()), chosen(expected))
