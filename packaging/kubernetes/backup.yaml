@@ -1,5 +1,13 @@
-# A daily backup, which replaces the previous one once it is complete. To keep several, or to keep
-# them outside the cluster, name an object such as s3://BUCKET/$(JOB).backup instead of the file.
+# Rendered from packaging/helm/kontiki by `cargo xtask chart`.
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: kontiki-backups
+  annotations: { helm.sh/resource-policy: keep }
+spec:
+  accessModes: [ReadWriteOnce]
+  resources: { requests: { storage: 40Gi } }
+---
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -13,15 +21,18 @@ spec:
       template:
         spec:
           restartPolicy: Never
+          # Otherwise the service `kontiki` would set variables that begin with KONTIKI_.
           enableServiceLinks: false
           automountServiceAccountToken: false
           securityContext:
             runAsNonRoot: true
             fsGroup: 65532
+            # Otherwise every start would make the private data directory readable by the group.
+            fsGroupChangePolicy: OnRootMismatch
             seccompProfile: { type: RuntimeDefault }
           containers:
             - name: backup
-              image: kontiki
+              image: kontiki:0.1.0
               args: [backup, --force, /data/latest.backup]
               env:
                 - name: JOB
@@ -42,11 +53,3 @@ spec:
               persistentVolumeClaim: { claimName: kontiki-backups }
             - name: tls
               secret: { secretName: kontiki-backup-tls, defaultMode: 288 } # 0440
----
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata:
-  name: kontiki-backups
-spec:
-  accessModes: [ReadWriteOnce]
-  resources: { requests: { storage: 40Gi } }

@@ -1,3 +1,15 @@
+# Rendered from packaging/helm/kontiki by `cargo xtask chart`.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: kontiki
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: kontiki
+      app.kubernetes.io/component: node
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -22,13 +34,13 @@ spec:
       # Otherwise the service `kontiki` would set variables that begin with KONTIKI_.
       enableServiceLinks: false
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
         fsGroup: 65532
         # Otherwise every start would make the private data directory readable by the group.
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
+      terminationGracePeriodSeconds: 30
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -38,7 +50,7 @@ spec:
                 labelSelector: { matchLabels: *labels }
       containers:
         - name: kontiki
-          image: kontiki
+          image: kontiki:0.1.0
           args: [serve]
           env:
             - name: POD
@@ -63,14 +75,17 @@ spec:
             - { name: KONTIKI_RESP_LISTEN, value: "0.0.0.0:6379" }
             - { name: KONTIKI_GRPC_LISTEN, value: "0.0.0.0:7379" }
             - { name: KONTIKI_HTTP_LISTEN, value: "0.0.0.0:8379" }
-            - { name: KONTIKI_ENGINE_MEMORY, value: 2GiB }
+            - { name: KONTIKI_ENGINE_MEMORY, value: "2GiB" }
           ports:
             - { name: redis, containerPort: 6379 }
             - { name: grpc, containerPort: 7379 }
             - { name: http, containerPort: 8379 }
           resources:
-            requests: { cpu: "1", memory: 4Gi }
-            limits: { memory: 4Gi }
+            limits:
+              memory: 4Gi
+            requests:
+              cpu: "1"
+              memory: 4Gi
           # Opening a large directory takes a while: up to half an hour is allowed.
           startupProbe:
             httpGet: &alive { path: /healthz, port: http, scheme: HTTPS }
@@ -101,14 +116,3 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources: { requests: { storage: 20Gi } }
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: kontiki
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: kontiki
-      app.kubernetes.io/component: node

@@ -1,3 +1,4 @@
+# Rendered from packaging/helm/kontiki by `cargo xtask chart`.
 # Never scheduled: a template for the recovery from a lost quorum, while no node runs. It names the
 # claim of node 1; docs/operations/kubernetes.md shows how to run it on that of the survivor.
 apiVersion: batch/v1
@@ -13,16 +14,18 @@ spec:
       template:
         spec:
           restartPolicy: Never
+          # Otherwise the service `kontiki` would set variables that begin with KONTIKI_.
           enableServiceLinks: false
           automountServiceAccountToken: false
           securityContext:
             runAsNonRoot: true
             fsGroup: 65532
+            # Otherwise every start would make the private data directory readable by the group.
             fsGroupChangePolicy: OnRootMismatch
             seccompProfile: { type: RuntimeDefault }
           containers:
             - name: recover
-              image: kontiki
+              image: kontiki:0.1.0
               args: [recover, /data/node, --in-place]
               securityContext:
                 allowPrivilegeEscalation: false

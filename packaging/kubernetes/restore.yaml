@@ -1,3 +1,4 @@
+# Rendered from packaging/helm/kontiki by `cargo xtask chart`.
 # Never scheduled: a template for `kubectl create job restore --from cronjob/kontiki-restore`.
 apiVersion: batch/v1
 kind: CronJob
@@ -12,17 +13,22 @@ spec:
       template:
         spec:
           restartPolicy: Never
+          # Otherwise the service `kontiki` would set variables that begin with KONTIKI_.
           enableServiceLinks: false
           automountServiceAccountToken: false
           securityContext:
             runAsNonRoot: true
             fsGroup: 65532
+            # Otherwise every start would make the private data directory readable by the group.
+            fsGroupChangePolicy: OnRootMismatch
             seccompProfile: { type: RuntimeDefault }
           containers:
             - name: restore
-              image: kontiki
+              image: kontiki:0.1.0
               args: [restore, --add-users, /data/latest.backup]
               env:
+                - name: JOB
+                  valueFrom: { fieldRef: { fieldPath: metadata.name } }
                 - name: NAMESPACE
                   valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
                 - { name: KONTIKI_ENDPOINT, value: "kontiki.$(NAMESPACE).svc:7379" }

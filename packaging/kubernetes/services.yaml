@@ -1,3 +1,4 @@
+# Rendered from packaging/helm/kontiki by `cargo xtask chart`.
 # For clients: any ready node.
 apiVersion: v1
 kind: Service

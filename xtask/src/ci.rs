@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::ValueEnum;
 use xtask::sh;
 
-use crate::{api, book, runner, suite, tidy};
+use crate::{api, book, chart, runner, suite, tidy};
 
 const CLIPPY: sh::Cargo<'_> = sh::Cargo {
     args: &["clippy", "--quiet", "--workspace", "--all-targets", "--", "-D", "warnings"],
@@ -33,7 +33,7 @@ pub(crate) fn lint(run: impl Fn(sh::Cargo<'_>) -> Result<()>) -> Result<()> {
 /// One job.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Job {
-    /// The checks that compile nothing: format, tidy, the released API and the book.
+    /// The checks that compile nothing: format, tidy, the released API, the book and the chart.
     Sources,
     /// `sources`, then clippy and the API documentation, with warnings denied.
     Smoke,
@@ -79,6 +79,10 @@ fn sources() -> Result<()> {
     match sh::have(&sh::tool("mdbook"), &["--version"]) {
         true => book::run()?,
         false => eprintln!("book: NOT CHECKED, because mdbook is not installed"),
+    }
+    match sh::have(&sh::tool("helm"), &["version"]) {
+        true => chart::run(true)?,
+        false => eprintln!("chart: NOT CHECKED, because helm is not installed"),
     }
     Ok(())
 }

@@ -18,6 +18,7 @@ use xtask::{compat, sh};
 
 mod api;
 mod book;
+mod chart;
 mod ci;
 mod dist;
 mod modules;
@@ -77,6 +78,8 @@ enum Command {
     },
     /// Render the manual with mdBook into target/book, and check its links.
     Book,
+    /// Lint the Helm chart, and render packaging/kubernetes from it.
+    Chart,
     /// Regenerate what is generated under docs/, and build the API documentation.
     Docs {
         /// Fail when a generated page is stale instead of rewriting it.
@@ -109,6 +112,7 @@ fn main() -> ExitCode {
         Command::Pgo => forward("pgo", &[]),
         Command::Schedulers(args) => schedulers::run(&args),
         Command::Bless { args } => suite::bless(&args),
+        Command::Chart => chart::run(false),
         Command::Book => book::run(),
         Command::Docs { check } => suite::docs(check),
     })

@@ -1,0 +1,47 @@
+//! `cargo xtask chart`: lints the Helm chart, and renders `packaging/kubernetes` from its defaults.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, Result, ensure};
+use xtask::sh;
+
+use crate::reference::write_generated;
+
+const CHART: &str = "packaging/helm/kontiki";
+
+/// Values that select the branches of the templates that the defaults do not.
+const OTHER_VALUES: [&str; 2] = [
+    "tls.enabled=false,backup.enabled=false,monitoring.enabled=true,storage.className=fast",
+    "tls.issuerRef.name=ca,zones.spread=true,zones.assign=true,settings.client-rate=2000000,\
+     backup.location=s3://bucket,backup.restoreFrom=s3://bucket/a,backup.credentialsSecret=s3,\
+     monitoring.enabled=true,monitoring.credentialsSecret=prometheus",
+];
+
+/// Writes the manifests, or with `check` fails if one is stale.
+pub(crate) fn run(check: bool) -> Result<()> {
+    helm(&["lint", "--strict", CHART])?;
+    for values in OTHER_VALUES {
+        helm(&["template", "other", CHART, "--set", values])?;
+    }
+    let mut files = BTreeMap::<&str, Vec<&str>>::new();
+    let rendered = helm(&["template", "kontiki", CHART])?;
+    for document in rendered.split("---\n# Source: kontiki/templates/").skip(1) {
+        let (name, text) = document.split_once('\n').context("helm printed an empty document")?;
+        files.entry(name).or_default().push(text.trim());
+    }
+    ensure!(!files.is_empty(), "helm printed no manifest");
+    for (name, documents) in files {
+        let documents = documents.join("\n---\n");
+        let text = format!("# Rendered from {CHART} by `cargo xtask chart`.\n{documents}\n");
+        write_generated(&format!("packaging/kubernetes/{name}"), &text, check, "chart")?;
+    }
+    Ok(())
+}
+
+fn helm(args: &[&str]) -> Result<String> {
+    let output = sh::command(sh::tool("helm")).args(args).current_dir(sh::root()).output();
+    let output = output.context("cannot run helm: is it installed and on PATH?")?;
+    let (text, errors) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
+    ensure!(output.status.success(), "helm {}: {text}{errors}", args.join(" "));
+    Ok(text)
+}
