@@ -80,6 +80,8 @@ fn better_seeding_costs_less() {
     let (random, plus_plus) = (potential(Init::Random), potential(Init::PlusPlus));
     let parallel = potential(Init::Parallel);
     assert!(plus_plus < random, "{plus_plus} {random}");
+    // scikit-learn's mean is 636,000 with as many trials, and 771,000 with one.
+    assert!(plus_plus / 10.0 < 690_000.0, "{plus_plus}");
     assert!(parallel < 0.9 * plus_plus, "{parallel} {plus_plus}");
 }
 
