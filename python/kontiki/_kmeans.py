@@ -101,6 +101,11 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
         "algorithm": [StrOptions({"lloyd", "elkan"})],
     }
 
+    # For estimators that were pickled before these parameters existed.
+    verbose: int = 0
+    copy_x: bool = True
+    algorithm: str = "lloyd"
+
     def __init__(
         self,
         n_clusters: int = 8,

@@ -13,6 +13,7 @@ import numpy as np
 import pandas as pd
 from numpy.testing import assert_allclose, assert_array_equal
 from sklearn import cluster
+from sklearn.base import clone
 from sklearn.datasets import make_blobs
 from sklearn.utils import estimator_checks
 
@@ -67,6 +68,11 @@ class Results(unittest.TestCase):
         inertias = [KMeans(9, init=start).fit(POINTS).inertia_ for start in starts]
         self.assertEqual((len(set(inertias)), model.inertia_), (3, min(inertias)))
         self.assertEqual(printed.getvalue().count("inertia"), 3)
+
+    def test_a_pickle_without_the_later_parameters_can_be_cloned_and_fitted(self) -> None:
+        model = KMeans(4, random_state=0).fit(POINTS)
+        del model.verbose, model.copy_x, model.algorithm
+        assert_array_equal(clone(model).fit(POINTS).labels_, model.fit(POINTS).labels_)
 
     def test_only_this_class_needs_scikit_learn(self) -> None:
         hide = "import sys; sys.modules['sklearn'] = sys.modules['numpy'] = None"
