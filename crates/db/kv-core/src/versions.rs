@@ -7,6 +7,7 @@
 //!
 //! A missing key has no version. The recent [`removals`] tell whether it has existed in between.
 
+mod clear;
 mod floors;
 mod removals;
 
@@ -14,11 +15,8 @@ use bytes::BytesMut;
 
 use self::floors::Floors;
 use self::removals::Removals;
-use crate::limits::CLEARED_RECORDS_NOTED_MAX;
-use crate::listing::ListQuery;
 use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
-use crate::table::Table;
 use crate::wire::{DecodeError, put_number, take_number};
 
 /// The version floors, which summarize the versions of removed keys.
@@ -111,35 +109,6 @@ impl Versions {
 
     pub(crate) const fn has_removals(&self) -> bool {
         self.removals.is_some()
-    }
-
-    /// Notes the keys of a table, or of some of its slots, that are about to be removed at once. If
-    /// they are too many to list, every key counts as removed.
-    pub(crate) fn before_clear<T: Table>(
-        &mut self,
-        table: &mut T,
-        slots: Option<&SlotSet>,
-    ) -> Result<(), T::Error> {
-        if !self.has_removals() {
-            return Ok(());
-        }
-        // Migrated slots bring floors above the peak, which the clear must not lower.
-        self.peak = self.highest();
-        let Some(removals) = &mut self.removals else {
-            return Ok(());
-        };
-        if table.records() > CLEARED_RECORDS_NOTED_MAX as u64 {
-            **removals = Removals::after(Floors::flat(self.peak));
-            return Ok(());
-        }
-        let all = ListQuery::new(b"", None, CLEARED_RECORDS_NOTED_MAX);
-        for item in table.list(&ListQuery { keys_only: true, ..all })?.items {
-            let slot = hash_slot(&item.key);
-            if slots.is_none_or(|it| it.contains(slot)) {
-                removals.note(&item.key, slot, item.meta.version);
-            }
-        }
-        Ok(())
     }
 
     /// Notes that all keys were removed, after [`Self::before_clear`].
