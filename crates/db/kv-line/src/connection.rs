@@ -139,8 +139,10 @@ impl Connection {
                 }
                 break End::Http;
             }
-            self.execute().await;
-            if let Err(end) = self.fill().await {
+            if !self.pending.is_empty() {
+                // Further lines may arrive while their replies wait.
+                self.execute().await;
+            } else if let Err(end) = self.fill().await {
                 break end;
             }
         };
