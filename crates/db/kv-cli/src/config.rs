@@ -333,14 +333,8 @@ impl Settings {
         };
         let line = self.line_listen.map(|listen| line_options(listen, reach));
         let resp_advertise = self.resp_advertise.map(advertised).transpose()?;
-        Ok(Node {
-            config,
-            resp,
-            resp_advertise,
-            sentinel_listen: self.sentinel_listen,
-            line,
-            http_listen,
-        })
+        let sentinel_listen = self.sentinel_listen;
+        Ok(Node { config, resp, resp_advertise, sentinel_listen, line, http_listen })
     }
 }
 
