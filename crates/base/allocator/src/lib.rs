@@ -1,7 +1,7 @@
 //! The binary's allocator, chosen for many small allocations on several threads.
 //!
 //! It is a separate crate because every allocation runs the code generated here, and the binary's
-//! own code is compiled without optimisation.
+//! own code is compiled without optimisation in the dev profile.
 
 use core::ffi::{c_int, c_long};
 use std::sync::LazyLock;
