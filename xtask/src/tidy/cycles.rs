@@ -1,4 +1,4 @@
-//! Import cycles between the files of the database's crates stay small.
+//! Import cycles between the files of a crate stay small.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,18 +11,23 @@ use crate::tidy::{Report, Tree};
 /// The files of one cycle can only be understood together.
 const CYCLE_FILES_MAX: usize = 10;
 
-/// Prefixes of the checked crates' names. `raft` is one state machine, spread over its files.
-const CHECKED: [&str; 4] = ["kv", "engine", "group-core", "shard-core"];
+/// `raft` is one state machine, spread over its files.
+const EXEMPT: &str = "raft";
+
+/// Crates whose largest cycle is still over the limit, with its size. It may only shrink.
+const LARGER: [(&str, usize); 5] = [
+    ("geo-core", 15),
+    ("geo-redis", 14),
+    ("kmeans-kernels", 11),
+    ("mapreduce-data", 56),
+    ("shard-sim", 21),
+];
 
 type Graph<'w> = BTreeMap<&'w str, BTreeSet<&'w str>>;
 
 pub(crate) fn check(tree: &Tree, report: &mut Report) {
     let mut sources = tree.rust_sources();
-    sources.retain(|path, _| {
-        let directory = path.split_once("/src/").map_or("", |(it, _)| it);
-        let name = directory.rsplit('/').next().unwrap_or(directory);
-        CHECKED.iter().any(|prefix| name.starts_with(prefix))
-    });
+    sources.retain(|path, _| path.starts_with("crates/") && crate_of(path) != EXEMPT);
     let workspace = match Workspace::parse(&sources) {
         Ok(workspace) => workspace,
         Err(error) => return report.add("crates", 0, format!("cannot be parsed: {error:#}")),
@@ -31,16 +36,23 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
     let reach: Graph<'_> = graph.keys().map(|it| (*it, reachable(&graph, it))).collect();
     for (file, reached) in &reach {
         let cycle: Vec<_> = reached.iter().filter(|it| reach[*it].contains(file)).collect();
-        if cycle.len() > CYCLE_FILES_MAX && cycle[0] == file {
+        let larger = LARGER.iter().find(|(name, _)| *name == crate_of(file));
+        let limit = larger.map_or(CYCLE_FILES_MAX, |(_, size)| *size);
+        if cycle.len() > limit && cycle[0] == file {
             let names = cycle.iter().filter_map(|it| it.split("/src/").nth(1));
             let text = format!(
-                "is in an import cycle of {} files; the limit is {CYCLE_FILES_MAX}: {}",
+                "is in an import cycle of {} files; the limit is {limit}: {}",
                 cycle.len(),
                 names.collect::<Vec<_>>().join(" ")
             );
             report.add(file, 0, text);
         }
     }
+}
+
+fn crate_of(path: &str) -> &str {
+    let directory = path.split_once("/src/").map_or("", |(it, _)| it);
+    directory.rsplit('/').next().unwrap_or(directory)
 }
 
 /// For each file, the files that define what it uses. A re-export is not a use.
