@@ -10,8 +10,8 @@ use crate::limits::{
     DESCRIPTION_BYTES_MAX, EDITS_KEPT, HOLDS_MAX, NAME_CHARS_MAX, PRICE_MAX, QUANTITY_MAX,
 };
 use crate::reserved::{Reserved, put_shelf};
-pub(crate) use crate::text::normal_name;
 use crate::stock::{UNCOUNTED, is_counted, moved, units};
+pub(crate) use crate::text::normal_name;
 use crate::wish::{Fan, FanId, Wishers};
 use crate::{Moment, Money, Party, Refusal};
 
