@@ -66,10 +66,7 @@ pub fn queue_notices(draft: &mut Draft<'_>) -> Result<(), Halt> {
                 (format!("New order {number}"), text, "/desk".to_owned())
             }
             Topic::Cancelled => {
-                let lines = lines(&order, Some(&recipient));
-                let text = format!(
-                    "The order of {buyer} was cancelled. Do not send:\n\n{lines}\nYour orders:"
-                );
+                let text = cancellation(&order, &buyer, &recipient);
                 (format!("Order {number} is cancelled"), text, "/desk".to_owned())
             }
         };
@@ -77,6 +74,17 @@ pub fn queue_notices(draft: &mut Draft<'_>) -> Result<(), Halt> {
         queue(draft, &addressee, contact, content);
     }
     Ok(())
+}
+
+/// Tells a seller what not to send, and to return a direct payment that has arrived.
+fn cancellation(order: &Order, buyer: &Party, seller: &Party) -> String {
+    let lines = lines(order, Some(seller));
+    let refund = if order.details.received.contains_key(seller) {
+        format!("You have received {} for it: return that yourself.\n\n", order.part_total(seller))
+    } else {
+        String::new()
+    };
+    format!("The order of {buyer} was cancelled. Do not send:\n\n{lines}\n{refund}Your orders:")
 }
 
 /// Returns the party whose [`Contact`] gets the buyer's messages about an order.

@@ -3,12 +3,13 @@
 use core::time::Duration;
 
 use market_core::cart::{check_out, set};
-use market_core::delivery::ship;
+use market_core::delivery::{cancel, ship};
 use market_core::goods::withdraw;
 use market_core::mail::reset::{self, LINK_LIFE, LINKS_MAX};
 use market_core::mail::{self, Mail, Mailbox, OUTBOX, QUEUED_MAX, check_address, queue_notices};
 use market_core::order::Method;
 use market_core::payment::Refund;
+use market_core::payment::machine::mark_received;
 use market_core::picture::{self, Format, GRACE, Gallery, PICTURES_MAX, Picture, UNUSED};
 use market_core::stripe::refund_failed;
 use market_core::{Party, Refusal, decode, member, settings};
@@ -78,6 +79,27 @@ fn an_order_and_its_mail_are_committed_together_and_once() {
         assert!(mail.text.contains("2 x Lamp: $20\n2 x Desk: $20\n"), "{mail:?}");
     }
     market.assert_sound();
+}
+
+#[test]
+fn a_seller_is_asked_to_return_a_cancelled_orders_transfer_only_if_it_has_arrived() {
+    for is_received in [false, true] {
+        let mut market = market_with_addresses();
+        let item = market.sell(&shop(), "Lamp", 3);
+        let order = market.run(move |draft| {
+            set(draft, &anna(), item, 1, LINK_LIFE)?;
+            check_out(draft, &anna(), "key", None, &Method::Direct)
+        });
+        let id = (anna(), order.unwrap().id);
+        let cancelled = market.run(move |draft| {
+            mark_received(draft, &shop(), &id, is_received)?;
+            cancel(draft, &anna(), &id)?;
+            queue_notices(draft)
+        });
+        cancelled.unwrap();
+        let mail = outbox(&market).into_iter().find(|it| &*it.to == "shop@example.com").unwrap();
+        assert_eq!(mail.text.contains("You have received $10 for it"), is_received, "{mail:?}");
+    }
 }
 
 #[test]
