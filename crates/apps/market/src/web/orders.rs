@@ -229,6 +229,9 @@ impl Site {
                     @if pays_each && part != PartState::Cancelled && !order.details.received.contains_key(seller) {
                         p { "Pay this seller " strong { (order.refundable(seller).to_string()) } "." }
                     }
+                    @if part == PartState::Cancelled && order.details.received.contains_key(seller) {
+                        p { "The seller refunds " strong { (order.part_total(seller).to_string()) } " directly." }
+                    }
                     @if !terms.is_empty() && part != PartState::Cancelled {
                         details open[order.pay == Pay::Direct] {
                             summary { "The seller's instructions" }

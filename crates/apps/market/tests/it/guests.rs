@@ -107,6 +107,7 @@ async fn a_seller_records_a_bank_transfer_and_is_told_to_return_it_after_a_cance
         assert_shows(&anna.get(&page).await, text);
     }
     anna.post(&format!("{page}/cancel"), &[]).await;
+    assert_shows(&anna.get(&page).await, "The seller refunds <strong>$10<");
     let news = anna.get("/news").await;
     assert_eq!(news.text.matches("Shop has received your payment of $10").count(), 2);
     assert_shows(&news, "Shop refunds $10 directly");
