@@ -10,7 +10,7 @@ fn root() -> PathBuf {
 /// The manifests of all crates and of the workspace, with their directories' names.
 fn manifests() -> Vec<(String, String)> {
     let children = |path: PathBuf| fs::read_dir(path).unwrap().map(|it| it.unwrap().path());
-    let crates = children(root().join("crates")).flat_map(children);
+    let crates = children(root().join("crates")).filter(|it| it.is_dir()).flat_map(children);
     let directories = crates.chain([root().canonicalize().unwrap()]);
     let read = |directory: PathBuf| {
         let name = directory.file_name()?.to_str()?.to_owned();
