@@ -172,5 +172,7 @@ fn a_sharded_cluster_of_the_previous_release_is_upgraded_with_no_failed_request(
     assert!(refusal.contains("n4 is too old for this cluster"), "{refusal}");
     drop(nodes);
     let refusal = layout.refusal(1);
-    assert!(refusal.contains("another program version's layout"), "{refusal}");
+    // The second is the wording of `09b40e6`, which has no feature levels.
+    let reasons = ["requires feature level", "another program version's layout"];
+    assert!(reasons.iter().any(|it| refusal.contains(it)), "{refusal}");
 }
