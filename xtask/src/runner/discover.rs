@@ -111,7 +111,7 @@ mod tests {
     /// The libraries that the tests of this selection need, each with its enabled features.
     fn libraries(selection: &str) -> BTreeSet<String> {
         let mut tree = sh::command(sh::cargo());
-        tree.args(["tree", "--offline", "--prefix=none", "--format={lib} {p} {f}", selection]);
+        tree.args(["tree", "--locked", "--prefix=none", "--format={lib} {p} {f}", selection]);
         let tree = output(tree.current_dir(sh::root())).unwrap();
         let libraries = tree.lines().filter(|it| it.starts_with(|it| it != ' '));
         let libraries = libraries.filter(|it| !it.starts_with("xtask "));
