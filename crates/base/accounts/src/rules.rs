@@ -8,7 +8,7 @@ mod channels;
 use core::fmt;
 use std::collections::BTreeMap;
 
-use kv_core::glob_match;
+use stdx::glob::glob_match;
 use thiserror::Error;
 
 use crate::catalogue::Catalogue;

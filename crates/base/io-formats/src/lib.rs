@@ -8,10 +8,10 @@
 #[cfg(feature = "compression")]
 pub mod compression;
 pub mod encoding;
-pub mod fields;
 pub mod limits;
 #[cfg(feature = "objects")]
 pub mod objects;
 pub mod progress;
-pub mod sniff;
 pub mod storage;
+
+pub use delimited::{fields, sniff};

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::quotas::ConnectionQuota;
 use crate::{
-    Connection, Demand, Guests, Handshakes, Listener, Reach, Speech, Stream, Tls, is_here,
+    Alpn, ClientQuotas, Connection, Demand, Handshakes, Listener, Reach, Stream, Tls, is_here,
 };
 
 /// The timeout for a client's first bytes and TLS handshake.
@@ -22,27 +22,27 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first byte of a TLS connection: the handshake record type.
 const HANDSHAKE: u8 = 0x16;
 
-/// The reply to a plaintext client, in HTTP: for [`Entrance::refusal`].
+/// The reply to a plaintext client, in HTTP: for [`ListenerPolicy::refusal`].
 pub const HTTP_REFUSAL: &str = "HTTP/1.1 426 Upgrade Required\r\nUpgrade: TLS/1.2\r\n\
     Connection: close\r\nContent-Type: text/plain\r\nContent-Length: 56\r\n\r\n\
     this port speaks TLS only: use https, or pass --tls-dir\n";
 
 /// A listener's admission settings: reach, TLS and quotas.
 #[derive(Clone, Debug, Default)]
-pub struct Entrance {
+pub struct ListenerPolicy {
     /// The clients that may reach the listener.
     pub reach: Reach,
     /// The TLS configuration, if any.
     pub tls: Option<Tls>,
     /// The application protocol, for ALPN.
-    pub speech: Speech,
+    pub speech: Alpn,
     /// The reply to a plaintext client when TLS is required.
     pub refusal: &'static str,
     /// The per-client quotas, if any.
-    pub guests: Option<Guests>,
+    pub guests: Option<ClientQuotas>,
 }
 
-impl Entrance {
+impl ListenerPolicy {
     /// Detects TLS and performs the handshake. May take a while, so do not call it in the accept
     /// loop.
     ///
@@ -128,7 +128,7 @@ impl Entrance {
 #[derive(Debug)]
 pub struct Arrivals {
     listener: Listener,
-    entrance: Entrance,
+    entrance: ListenerPolicy,
     handshakes: Handshakes,
     greeting: JoinSet<Option<(Stream, SocketAddr)>>,
 }
@@ -136,7 +136,7 @@ pub struct Arrivals {
 impl Arrivals {
     /// The admitted connections of a listener.
     #[must_use]
-    pub fn new(listener: Listener, entrance: Entrance) -> Self {
+    pub fn new(listener: Listener, entrance: ListenerPolicy) -> Self {
         Self { listener, entrance, handshakes: Handshakes::default(), greeting: JoinSet::new() }
     }
 

@@ -90,7 +90,7 @@ pub(crate) struct Certificates {
     /// A hash of the source files.
     pub(crate) mark: u64,
     roots: Arc<RootCertStore>,
-    /// One for each [`Speech`](crate::Speech). `None` if this process has no certificate.
+    /// One for each [`Alpn`](crate::Alpn). `None` if this process has no certificate.
     pub(crate) server: Option<[Arc<ServerConfig>; 3]>,
     pub(crate) client: Arc<ClientConfig>,
     /// The expiry of this process's certificate, in Unix seconds.

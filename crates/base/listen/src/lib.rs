@@ -3,7 +3,7 @@
 //! [`bind`] refuses addresses that other machines can reach, unless TLS is on or the operator has
 //! opted out ([`Reach`]); no other crate binds a TCP port. Errors name the cause, and
 //! [`Error::hint`] the remedy. A [`Listener`] survives running out of file descriptors. An
-//! [`Entrance`] detects [`Tls`] or plaintext on a new connection and identifies the peer.
+//! [`ListenerPolicy`] detects [`Tls`] or plaintext on a new connection and identifies the peer.
 //!
 //! ```
 //! # tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
@@ -38,19 +38,19 @@ mod tls;
 mod x509;
 
 pub use address::{Reach, allowed, host_of, is_here, resolve};
-pub use admission::{Arrivals, Entrance, HTTP_REFUSAL};
+pub use admission::{Arrivals, HTTP_REFUSAL, ListenerPolicy};
 pub use certificates::{AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, TlsError, check_issued};
 #[doc(hidden)]
 #[expect(deprecated, reason = "the old path must keep working")]
-pub use compat::Door;
+pub use compat::{Door, Entrance, Guests, Speech, TooMuch};
 pub use error::Error;
 pub use handshakes::{Handshake, Handshakes};
 pub use identity::{Identity, name_in};
 pub use listener::{Connection, KEEPALIVE, Listener, Socket, bind};
 pub use nodes::{LOOPBACK_NAMES, NODES_FILE, OWN_AUTHORITY_PREFIX, is_host_name};
 pub use probe::{Protocol, probe};
-pub use quotas::{Allowance, Guests, Held, TooMuch, ZeroQuota, client_of};
+pub use quotas::{Allowance, ClientQuotas, Held, QuotaExceeded, ZeroQuota, client_of};
 pub use serving::{Boxed, serve_until};
 pub use stream::{ReadHalf, Stream, WriteHalf};
-pub use tls::{Demand, Speech, Tls};
+pub use tls::{Alpn, Demand, Tls};
 pub use x509::{IssuerFields, NameAttribute};

@@ -53,7 +53,7 @@ pub struct ZeroQuota {
 #[error(
     "this client has too much data in flight: its limit is {most} bytes of memory (--client-memory)"
 )]
-pub struct TooMuch {
+pub struct QuotaExceeded {
     most: u64,
 }
 
@@ -69,7 +69,7 @@ const DEBTORS_MAX: usize = 10_000;
 
 /// The usage of each client address. Clones share it.
 #[derive(Clone, Debug)]
-pub struct Guests {
+pub struct ClientQuotas {
     allowance: Allowance,
     by_address: Arc<Mutex<HashMap<IpAddr, Account>>>,
 }
@@ -87,7 +87,7 @@ struct Account {
 #[derive(Debug)]
 pub(crate) struct ConnectionQuota {
     address: IpAddr,
-    guests: Guests,
+    guests: ClientQuotas,
     pause: Option<Pin<Box<Sleep>>>,
 }
 
@@ -95,7 +95,7 @@ pub(crate) struct ConnectionQuota {
 #[derive(Debug)]
 pub struct Held {
     address: IpAddr,
-    guests: Guests,
+    guests: ClientQuotas,
     bytes: u64,
 }
 
@@ -110,7 +110,7 @@ impl Account {
     }
 }
 
-impl Guests {
+impl ClientQuotas {
     /// An empty registry; `None` if there are no limits.
     #[must_use]
     pub fn new(allowance: Allowance) -> Option<Self> {
@@ -149,7 +149,7 @@ impl Held {
     /// # Errors
     ///
     /// If it grows and the client's total would exceed its quota.
-    pub fn set(&mut self, bytes: usize) -> Result<(), TooMuch> {
+    pub fn set(&mut self, bytes: usize) -> Result<(), QuotaExceeded> {
         let (before, bytes) = (self.bytes, bytes as u64);
         if bytes == before {
             return Ok(());
@@ -159,7 +159,7 @@ impl Held {
         account.held = account.held - before + bytes;
         self.bytes = bytes;
         match self.guests.allowance.memory {
-            Some(most) if bytes > before && account.held > most => Err(TooMuch { most }),
+            Some(most) if bytes > before && account.held > most => Err(QuotaExceeded { most }),
             _ => Ok(()),
         }
     }
@@ -251,9 +251,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_has_so_many_connections_and_no_other_is_counted() {
-        assert!(Guests::new(Allowance::default()).is_none());
+        assert!(ClientQuotas::new(Allowance::default()).is_none());
         let allowance = Allowance { connections: Some(2), ..Allowance::default() };
-        let guests = Guests::new(allowance).unwrap();
+        let guests = ClientQuotas::new(allowance).unwrap();
         let first = guests.enter(from("10.0.0.1")).unwrap();
         let _second = guests.enter(from("[::ffff:10.0.0.1]")).unwrap();
         assert!(guests.enter(from("10.0.0.1")).is_none());
@@ -268,7 +268,7 @@ mod tests {
     #[tokio::test]
     async fn a_client_takes_up_so_much_memory_on_all_connections_together() {
         let allowance = Allowance { memory: Some(1_000), ..Allowance::default() };
-        let guests = Guests::new(allowance).unwrap();
+        let guests = ClientQuotas::new(allowance).unwrap();
         let mut held =
             ["10.0.0.1", "10.0.0.1", "10.0.0.2"].map(|it| guests.hold(from(it)).unwrap());
         held[0].set(600).unwrap();
@@ -285,7 +285,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn who_sends_too_much_waits_for_as_long_as_it_takes() {
         let allowance = Allowance { bytes_per_second: Some(1_000), ..Allowance::default() };
-        let guests = Guests::new(allowance).unwrap();
+        let guests = ClientQuotas::new(allowance).unwrap();
         let mut quota = guests.enter(from("10.0.0.1")).unwrap();
         let began = Instant::now();
         for bytes in [900, 1_100, 2_000] {

@@ -37,7 +37,7 @@ pub enum Demand {
 
 /// The application protocol of a TLS connection, for ALPN.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub enum Speech {
+pub enum Alpn {
     /// No ALPN name.
     #[default]
     Other,
@@ -196,7 +196,7 @@ impl Tls {
     }
 
     /// Performs the server-side handshake.
-    pub(crate) async fn accept(&self, stream: TcpStream, speech: Speech) -> io::Result<Stream> {
+    pub(crate) async fn accept(&self, stream: TcpStream, speech: Alpn) -> io::Result<Stream> {
         let certificates = self.certificates();
         let servers = certificates.server.as_ref();
         let servers = servers.ok_or_else(|| io::Error::other("there is no certificate"))?;

@@ -10,7 +10,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use listen::grpc::{BoxedIo, Peer};
 use listen::http::{Client, serve_wrapped};
-use listen::{Arrivals, Boxed, Entrance, HTTP_REFUSAL, Listener, Reach, Speech, Stream, Tls};
+use listen::{Alpn, Arrivals, Boxed, HTTP_REFUSAL, Listener, ListenerPolicy, Reach, Stream, Tls};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
 use tonic::transport::server::Connected as Identified;
@@ -26,7 +26,7 @@ const POLICY: &str = "default-src 'self'; img-src 'self' data:; frame-ancestors 
 #[derive(Debug)]
 pub struct Port {
     listener: Listener,
-    entrance: Entrance,
+    entrance: ListenerPolicy,
 }
 
 /// Keeps a [`Port`] open until it is dropped.
@@ -44,14 +44,14 @@ impl Port {
     /// When the address is more exposed than `reach` allows, or cannot be bound.
     pub fn bind(address: &str, reach: Reach, tls: Option<Tls>) -> Result<Self, listen::Error> {
         let entrance =
-            Entrance { reach, tls, speech: Speech::Http1, refusal: HTTP_REFUSAL, guests: None };
+            ListenerPolicy { reach, tls, speech: Alpn::Http1, refusal: HTTP_REFUSAL, guests: None };
         let listener = listen::bind(address, reach)?.listener()?;
         Ok(Self::new(listener, entrance))
     }
 
     /// A port with the caller's own admission settings.
     #[must_use]
-    pub const fn new(listener: Listener, entrance: Entrance) -> Self {
+    pub const fn new(listener: Listener, entrance: ListenerPolicy) -> Self {
         Self { listener, entrance }
     }
 

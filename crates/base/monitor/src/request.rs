@@ -63,8 +63,14 @@ impl Request {
     /// The name matters because any web site can point its own name at 127.0.0.1 (DNS rebinding).
     #[must_use]
     pub fn is_local(&self) -> bool {
+        self.is_here() && self.is_addressed_directly()
+    }
+
+    /// Whether the client names this process by address or as `localhost`.
+    #[must_use]
+    pub fn is_addressed_directly(&self) -> bool {
         let is_address = |host: &str| host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-        self.is_here() && self.host().is_some_and(|host| host == "localhost" || is_address(host))
+        self.host().is_some_and(|host| host == "localhost" || is_address(host))
     }
 
     fn is_here(&self) -> bool {

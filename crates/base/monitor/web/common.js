@@ -58,7 +58,7 @@ export async function query(name, parameters = {}) {
   // Not `location.href`, because fetch refuses an address that carries a password.
   const address = new URL(`console/${name}?${new URLSearchParams(parameters)}`, location.origin + location.pathname);
   // Other queries may wait for the user to type a password.
-  const signal = name == "state" ? AbortSignal.timeout(TIMEOUT_MS) : null;
+  const signal = ["state", "charts"].includes(name) ? AbortSignal.timeout(TIMEOUT_MS) : null;
   const response = await fetch(address, { signal }).catch((cause) => {
     throw new Error("the server does not answer. It may be down, frozen or unreachable.", { cause });
   });
@@ -93,39 +93,84 @@ export function showProblems(problems, healthy) {
   show("problems", ...(problems.length ? problems.map(box) : [element("div", { className: "problem none" }, healthy)]));
 }
 
-// Charts of the last two minutes. A point has one value for each name; null leaves a gap.
+// Charts. A line is `{ name, points }`. A point is `[age in seconds, value]`, the newest first; a null
+// value leaves a gap.
 
-const histories = {};
+const TICKS_SECONDS = [30, 120, 900, 21600];
 
-export function chart(id, names, format, point) {
-  const [points, now] = [(histories[id] ??= []), performance.now()];
-  if (point) points.push(Object.assign(point, { at: now }));
-  while (points.length && now - points[0].at > SAMPLES_MAX * PERIOD_MS) points.shift();
-  const highest = Math.max(0, ...points.flat());
-  const latest = names.map((name, nth) =>
-    element("span", { className: `series-${nth}` }, element("b", {}, format(points.at(-1)?.[nth])), ` ${name}`));
-  const peak = styled("muted", highest ? `peak ${format(highest)} in 2 min` : "");
-  const canvas = element("canvas", { ariaHidden: "true" });
-  byId(id).replaceChildren(element("p", { className: "legend" }, ...latest, peak), canvas);
+const lineColour = (nth) => ["var(--first)", "var(--second)", "var(--good)"][nth]
+  ?? `light-dark(oklch(0.48 0.15 ${nth * 107}), oklch(0.8 0.12 ${nth * 107}))`;
+
+// The top of an axis: a round number, in the unit that `format` shows.
+function ceiling(highest, format) {
+  if (format == size) return 2 ** Math.ceil(Math.log2(Math.max(2, highest)));
+  const power = 10 ** Math.floor(Math.log10(highest || 1));
+  return [1, 2, 4, 6, 8, 10].map((it) => it * power).find((it) => it >= highest);
+}
+
+// Round local times within the last `seconds`, each with its position from 0 to 1.
+function timeTicks(seconds) {
+  const [now, step] = [Date.now() / 1000, TICKS_SECONDS.find((it) => seconds / it <= 5)];
+  const ticks = [];
+  for (let age = (now - new Date().getTimezoneOffset() * 60) % step; age < seconds; age += step) {
+    const time = new Date(Math.round(now - age) * 1000).toLocaleTimeString("sv");
+    ticks.push({ at: 1 - age / seconds, text: step < 60 ? time : time.slice(0, 5) });
+  }
+  return ticks;
+}
+
+// Draws the last `seconds`. The legend has the latest values, or those under the pointer.
+export function plot(id, lines, format, seconds) {
+  const highest = Math.max(0, ...lines.map(({ points }) => Math.max(...points.map((it) => it[1]))));
+  const [top, ticks, box] = [ceiling(highest, format), timeTicks(seconds), byId(id)];
+  const legend = element("p", { className: "legend" });
+  const showLegend = () => legend.replaceChildren(...lines.map(({ name, points }, nth) => {
+    const value = points.find(([age]) => age >= (box.age ?? 0))?.[1];
+    return element("span", { style: { color: lineColour(nth) } }, element("b", {}, format(value)), ` ${name}`);
+  }), styled("muted", box.age ? moment(Date.now() / 1000 - box.age) : highest ? `peak ${format(highest)}` : ""));
+  showLegend();
+  const canvas = element("canvas", {});
+  box.onpointermove = box.onpointerleave = ({ target, offsetX }) => {
+    box.age = target == canvas ? (1 - offsetX / canvas.clientWidth) * seconds : 0;
+    showLegend();
+  };
+  box.replaceChildren(legend, element("div", { className: "plot", ariaHidden: "true" },
+    element("div", { className: "y-axis" }, ...[top, top / 2, 0].map((it) => styled("", format(it)))),
+    canvas,
+    element("div", { className: "x-axis" },
+      ...ticks.map(({ at, text }) => element("span", { style: { left: `${at * 100}%` } }, text)))));
   const [width, height] = [canvas.clientWidth, canvas.clientHeight];
   [canvas.width, canvas.height] = [width * devicePixelRatio, height * devicePixelRatio];
   const context = canvas.getContext("2d");
   context.scale(devicePixelRatio, devicePixelRatio);
   context.fillStyle = "#8883";
   for (const y of [2, height / 2, height - 2]) context.fillRect(0, y, width, 1);
-  const step = width / Math.max(now - (points[0]?.at ?? now), 30 * PERIOD_MS);
-  latest.forEach((label, nth) => {
-    Object.assign(context, { strokeStyle: getComputedStyle(label).color, lineWidth: 2, lineJoin: "round", lineCap: "round" });
+  for (const { at } of ticks) context.fillRect(at * width, 2, 1, height);
+  lines.forEach(({ points }, nth) => {
+    const strokeStyle = getComputedStyle(legend.children[nth]).color;
+    Object.assign(context, { strokeStyle, lineWidth: 2, lineJoin: "round", lineCap: "round" });
     context.beginPath();
-    points.forEach((point, at) => {
-      const [x, y] = [width - (now - point.at) * step, height - 2 - ((height - 4) * point[nth]) / (highest || 1)];
-      if (point[nth] == null) return;
+    points.forEach(([age, value], at) => {
+      const [x, y] = [width * (1 - age / seconds), height - 2 - ((height - 4) * value) / top];
+      if (value == null) return;
       // A line starts with a short dash, so that a sample between two gaps is visible.
-      if (points[at - 1]?.[nth] == null) context.moveTo(x - 2, y);
+      if (points[at - 1]?.[1] == null) context.moveTo(x - 2, y);
       context.lineTo(x, y);
     });
     context.stroke();
   });
+}
+
+// A chart of the page's own samples of the last two minutes. A sample has one value for each name.
+
+const histories = {};
+
+export function chart(id, names, format, sample) {
+  const [samples, now] = [(histories[id] ??= []), performance.now() / 1000];
+  if (sample) samples.unshift(Object.assign(sample, { at: now }));
+  samples.splice(SAMPLES_MAX);
+  const lines = names.map((name, nth) => ({ name, points: samples.map((it) => [now - it.at, it[nth]]) }));
+  plot(id, lines, format, (SAMPLES_MAX * PERIOD_MS) / 1000);
 }
 
 // The growth of a counter per second. One that fell was reset by a restart.

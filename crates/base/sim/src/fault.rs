@@ -9,6 +9,8 @@ use core::time::Duration;
 
 use stdx::{NodeId, Prng};
 
+#[doc(hidden)]
+pub use crate::compat::Who;
 use crate::network::NetworkOptions;
 use crate::process::Process;
 use crate::replay::Topic;
@@ -24,7 +26,7 @@ const DEGRADED: NetworkOptions = NetworkOptions {
 
 /// The target of a fault.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Who {
+pub enum FaultTarget {
     /// The machine at this index, modulo the number of machines at that time.
     Nth(u64),
     /// The current leader, or the first machine if there is none.
@@ -35,38 +37,38 @@ pub enum Who {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Fault {
     /// The process dies; restarted after `lasts`.
-    Crash(Who),
+    Crash(FaultTarget),
     /// Every process dies; restarted after `lasts`.
     CrashAll,
     /// The process is paused, as by SIGSTOP.
-    Pause(Who),
+    Pause(FaultTarget),
     /// The node is partitioned from all others.
-    Isolate(Who),
+    Isolate(FaultTarget),
     /// The node can receive but not send.
-    Mute(Who),
+    Mute(FaultTarget),
     /// The node receives no messages.
-    Deafen(Who),
+    Deafen(FaultTarget),
     /// A partition into two sides, which the number's bits assign.
     Split(u64),
     /// A partition into two sides that are connected only through one node.
     Bridge {
         /// The node that is connected to both sides.
-        bridge: Who,
+        bridge: FaultTarget,
         /// A bitmask that assigns nodes to sides.
         sides: u64,
     },
     /// Messages are lost, duplicated and reordered much more than usual.
     BadWeather,
     /// Syncs stall.
-    DiskStall(Who),
+    DiskStall(FaultTarget),
     /// Writes fail.
-    DiskFull(Who),
+    DiskFull(FaultTarget),
     /// The next sync fails.
-    SyncFailure(Who),
+    SyncFailure(FaultTarget),
     /// A bit on the disk flips. The system under test decides where, and whether that is allowed.
-    BitFlip(Who, u64),
+    BitFlip(FaultTarget, u64),
     /// The clock jumps forwards by `lasts`.
-    ClockJump(Who),
+    ClockJump(FaultTarget),
     /// A system-specific fault: its kind, and a random number.
     System(u8, u64),
 }
@@ -287,7 +289,8 @@ impl fmt::Display for Plan {
 }
 
 fn draw_fault(prng: &mut Prng, kind: Kind) -> Fault {
-    let who = if prng.chance(2, 5) { Who::Leader } else { Who::Nth(prng.below(64)) };
+    let who =
+        if prng.chance(2, 5) { FaultTarget::Leader } else { FaultTarget::Nth(prng.below(64)) };
     match kind {
         Kind::Crash => Fault::Crash(who),
         Kind::CrashAll => Fault::CrashAll,
@@ -315,9 +318,9 @@ pub fn begin<P: Process, T>(
     leader: Option<NodeId>,
 ) -> Option<FaultEnd> {
     let hosts: Vec<NodeId> = world.hosts().collect();
-    let find = |who: Who| match who {
-        Who::Leader => leader.or_else(|| hosts.first().copied()),
-        Who::Nth(number) => hosts.get(nth(number, hosts.len())).copied(),
+    let find = |who: FaultTarget| match who {
+        FaultTarget::Leader => leader.or_else(|| hosts.first().copied()),
+        FaultTarget::Nth(number) => hosts.get(nth(number, hosts.len())).copied(),
     };
     match step.fault {
         Fault::Crash(who) => {

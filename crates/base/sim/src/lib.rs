@@ -19,6 +19,7 @@
 //! requests within a bounded time.
 
 mod clock;
+mod compat;
 mod disk;
 mod failure;
 pub mod fault;
@@ -27,15 +28,19 @@ mod network;
 mod process;
 mod queue;
 pub mod replay;
+#[doc(hidden)]
+pub mod sandbox;
 pub mod scenario;
 mod shrink;
 mod trace;
 mod world;
 
 pub use clock::NodeClock;
+#[doc(hidden)]
+pub use compat::Who;
 pub use disk::{Disk, DiskError, DiskOptions, SyncId};
 pub use failure::{Failure, Violation};
-pub use fault::{Fault, FaultEnd, Plan, PlanStep, Weights, Who};
+pub use fault::{Fault, FaultEnd, FaultTarget, Plan, PlanStep, Weights};
 pub use network::{Arrivals, Delay, LinkCounters, LongReorder, Network, NetworkOptions};
 pub use process::{Context, Message, Process};
 pub use queue::EventQueue;

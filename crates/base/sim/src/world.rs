@@ -1,5 +1,6 @@
 //! The simulation loop: runs processes, delivers messages, advances time and injects faults.
 
+mod control;
 mod record;
 
 use core::time::Duration;
@@ -13,6 +14,7 @@ use crate::network::{Network, NetworkOptions};
 use crate::process::{Context, Message, Process};
 use crate::queue::EventQueue;
 use crate::replay::{Replay, Topic};
+use crate::sandbox::Drops;
 use crate::trace::{Recording, Trace};
 
 /// The maximum number of inputs queued for a paused process. Further ones are dropped, as by a full
@@ -108,6 +110,7 @@ pub struct World<P: Process, T> {
     options: WorldOptions,
     prng: Prng,
     network: Network,
+    drops: Drops,
     trace: Trace,
     replay: Replay,
     // Buffers that handlers fill; kept to save allocations.
@@ -128,6 +131,7 @@ impl<P: Process, T> World<P, T> {
             options,
             prng,
             network,
+            drops: Drops::default(),
             trace: Trace::new(options.recording),
             replay: Replay::default(),
             outbox: Vec::new(),
@@ -425,7 +429,12 @@ impl<P: Process, T> World<P, T> {
         message: P::Message,
         recorded: Option<usize>,
     ) -> Step<T> {
-        if !self.network.arrives(from, to) || self.liveness(to) == Liveness::Down {
+        let is_dropped = self.drops.take((from, to));
+        if is_dropped {
+            let text = || format!("misses a dropped message: {}", message.describe());
+            self.narrate(Topic::Fault, Some(to), text);
+        }
+        if is_dropped || !self.network.arrives(from, to) || self.liveness(to) == Liveness::Down {
             if let Some(position) = recorded {
                 self.replay.lose(position);
             }

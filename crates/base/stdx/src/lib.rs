@@ -26,6 +26,7 @@ pub mod calendar;
 pub mod duration;
 pub mod error;
 mod fingerprint;
+pub mod glob;
 mod id;
 mod instant;
 pub mod leb128;

@@ -10,8 +10,12 @@
 #![expect(clippy::missing_panics_doc, reason = "every fixture fails its test by panicking")]
 
 #[cfg(feature = "tokio")]
+mod async_client;
+mod client;
+#[cfg(feature = "tokio")]
 pub mod clock;
 mod disk;
+pub mod http;
 pub mod peers;
 mod ports;
 mod process;
@@ -20,6 +24,9 @@ mod redis;
 use std::thread;
 use std::time::{Duration, Instant};
 
+#[cfg(feature = "tokio")]
+pub use async_client::AsyncClient;
+pub use client::{Client, show};
 pub use disk::SmallDisk;
 pub use ports::{free_address, free_ports};
 pub use process::Process;

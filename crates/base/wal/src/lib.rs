@@ -36,7 +36,7 @@
 //!
 //! [`Format::Binary`] stores all groups in one sequence of segments. [`Format::Text`] uses a
 //! directory of human-readable files per group. Both share their recovery rules and tests. The
-//! layouts are in `docs/internals/wal.md`.
+//! design is in `docs/internals/wal.md`, and the layouts are in the modules.
 //!
 //! # Trade-offs
 //!

@@ -1,4 +1,9 @@
 //! Opening a directory: lock, identity, recovery.
+//!
+//! | File | Content |
+//! | --- | --- |
+//! | `lock` | empty; locked while a process has the log open |
+//! | `identity.txt` | version, cluster, node, `binary` or `text`, checksum; created once, last |
 
 use std::fs::{File, TryLockError};
 use std::io;

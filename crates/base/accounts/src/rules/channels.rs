@@ -1,6 +1,6 @@
 //! Channel permissions: the rules `&pattern`, `allchannels` and `resetchannels`.
 
-use kv_core::glob_match;
+use stdx::glob::glob_match;
 
 use super::{Selector, User};
 

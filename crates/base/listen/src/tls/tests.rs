@@ -7,7 +7,8 @@ use tokio::io::AsyncWriteExt as _;
 
 use super::*;
 use crate::{
-    Arrivals, Entrance, Identity, LOOPBACK_NAMES, NODES_FILE, OWN_AUTHORITY_PREFIX, Reach, bind,
+    Arrivals, Identity, LOOPBACK_NAMES, ListenerPolicy, NODES_FILE, OWN_AUTHORITY_PREFIX, Reach,
+    bind,
 };
 
 const BOTH: &[Usage] = &[ServerAuth, ClientAuth];
@@ -93,7 +94,7 @@ fn a_host_name_has_no_port_list_or_brackets() {
 
 fn listen(tls: &Tls) -> Arrivals {
     let listener = bind("127.0.0.1:0", Reach::ThisMachine).unwrap().listener();
-    let entrance = Entrance { tls: Some(tls.clone()), ..Entrance::default() };
+    let entrance = ListenerPolicy { tls: Some(tls.clone()), ..ListenerPolicy::default() };
     Arrivals::new(listener.unwrap(), entrance)
 }
 

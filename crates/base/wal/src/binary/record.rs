@@ -1,4 +1,49 @@
-//! Records: the unit of writes, checksums and chaining. See `docs/internals/wal.md` for the layout.
+//! Records: the unit of writes, checksums and chaining.
+//!
+//! Integers are little-endian. Checksums are CRC32C. A record's header has 24 bytes:
+//!
+//! | Offset | Bytes | Content |
+//! | --- | --- | --- |
+//! | 0 | 4 | body size |
+//! | 4 | 4 | body checksum |
+//! | 8 | 4 | link of the previous record; the salt for a segment's first record |
+//! | 12 | 4 | *synced*: this segment was durable up to this offset when the record was written |
+//! | 16 | 1 | kind: 1 append, 2 mark, 3 opened |
+//! | 17 | 3 | zero |
+//! | 20 | 4 | *link*: checksum of the preceding 20 bytes, seeded with the salt |
+//!
+//! The link chains records, because it covers the body checksum and the previous link. The salt
+//! prevents stale bytes in a recycled file from passing as records of this segment.
+//!
+//! An *append* holds one group's part of a batch. Its vote, base and entries become durable
+//! atomically:
+//!
+//! | Bytes | Content | Present |
+//! | --- | --- | --- |
+//! | 1 | flags: 1 vote, 2 vote cast, 4 base, 8 base resets the log, 16 group removed | always |
+//! | 3 | zero | always |
+//! | 4 | number of entries | always |
+//! | 8 | group | always |
+//! | 8 + 8 | term, node voted for | flag 1 |
+//! | 8 + 8 + 4 + n | index, term, data length, data | flag 4 |
+//! | 8 | index of the first entry | with entries |
+//! | 8 + 4 + 1 + n | term, payload length, kind, payload | per entry |
+//!
+//! An entry at an existing index truncates the log from that index. A base discards all entries
+//! through its index, and with flag 8 all later ones too. That flag is computed at write time,
+//! because the older entries that determine it may be gone at replay.
+//!
+//! Flag 16 appears alone. It means that the node has left the group, and voids all earlier records
+//! of the group; a new group with the same number may follow. (The text format deletes the group's
+//! files.) Versions that predate this flag reject a log that contains it.
+//!
+//! The body of *opened* is the number of times that the log has been opened (8 bytes). It is
+//! written and synced at every start, directly after the last valid record. It forks the checksum
+//! chain, so bytes that a crash left past the end cannot rejoin the log, even if the same record is
+//! written before them again.
+//!
+//! A *mark* has no body. It is written after the last record following every `sync`, is not itself
+//! synced, and is overwritten by the next record.
 
 use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};

@@ -1,4 +1,34 @@
 //! Segments: files with a header and a chain of records.
+//!
+//! Integers are little-endian. Checksums are CRC32C.
+//!
+//! | File | Content |
+//! | --- | --- |
+//! | `segment-<16 hex digits>.wal` | a segment, by sequence number: from 1, without gaps |
+//! | `spare-<16 hex digits>.wal` | a preallocated or recycled file for a later segment |
+//!
+//! A segment's header is written and synced under the spare name. The file is then renamed and the
+//! directory synced before any record is written. A bad segment header is therefore corruption,
+//! never a torn write.
+//!
+//! Segment header, 64 bytes:
+//!
+//! | Offset | Bytes | Content |
+//! | --- | --- | --- |
+//! | 0 | 8 | `KONTIWAL` |
+//! | 8 | 4 | format version: 1 |
+//! | 12 | 4 | header size: 64 |
+//! | 16 | 8 | cluster |
+//! | 24 | 8 | node |
+//! | 32 | 8 | sequence number |
+//! | 40 | 4 | end offset of the previous segment's records; 0 if there is none |
+//! | 44 | 4 | link of the previous segment's last record |
+//! | 48 | 4 | file size; a shorter file was truncated |
+//! | 52 | 8 | zero |
+//! | 60 | 4 | checksum of the preceding 60 bytes: the segment's *salt* |
+//!
+//! Records follow, aligned to 8 bytes. A record that does not fit starts the next segment; a record
+//! larger than a segment gets a segment of its own size.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,12 +1,6 @@
-//! Detecting how a CSV file is written: its `sep=` line, its delimiter below any titles, and the
-//! notation of its numbers. k-means and MapReduce share these rules.
+//! The notation of numbers: decimal marks and thousands separators.
 
 use std::borrow::Cow;
-
-use crate::fields;
-
-/// The most title lines above a table that delimiter detection skips.
-const TITLES_MAX: usize = 10;
 
 /// The decimal separator.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -27,21 +21,6 @@ impl Decimal {
     }
 }
 
-/// The delimiter in a line such as `sep=;`, which Excel writes and reads above the header.
-#[must_use]
-pub const fn stated_delimiter(line: &[u8]) -> Option<u8> {
-    match line {
-        [b's', b'e', b'p', b'=', delimiter] => Some(*delimiter),
-        _ => None,
-    }
-}
-
-/// As [`fields::delimiter`], for lines that may start with titles.
-pub fn delimiter_below_titles<'a>(lines: &(impl Iterator<Item = &'a [u8]> + Clone)) -> Option<u8> {
-    let most = TITLES_MAX.min(lines.clone().count().saturating_sub(1));
-    (0..=most).find_map(|titles| fields::delimiter(lines.clone().skip(titles)))
-}
-
 /// Thousands separators: spaces of several widths, apostrophes, and the non-decimal mark.
 const GROUPS: [char; 8] = [',', '.', ' ', '\'', '\u{a0}', '\u{2009}', '\u{202f}', '\u{2019}'];
 
@@ -49,6 +28,23 @@ const GROUPS: [char; 8] = [',', '.', ' ', '\'', '\u{a0}', '\u{2009}', '\u{202f}'
 #[must_use]
 pub fn is_number(text: &[u8], decimal: Decimal) -> bool {
     plain_number(text, decimal).is_some_and(|plain| plain.parse::<f64>().is_ok())
+}
+
+/// Whether text is a number in any notation.
+#[must_use]
+pub fn is_any_number(text: &[u8]) -> bool {
+    is_number(text, Decimal::Point) || is_number(text, Decimal::Comma)
+}
+
+/// How pandas, R, spreadsheets and databases write a missing value, in any case.
+const MISSING: [&[u8]; 11] =
+    [b"", b"NA", b"N/A", b"#N/A", b"<NA>", b"NaN", b"-NaN", b"null", b"None", b"\\N", b"?"];
+
+/// Whether a cell stands for a missing value.
+#[inline]
+#[must_use]
+pub fn is_missing(text: &[u8]) -> bool {
+    MISSING.iter().any(|mark| mark.eq_ignore_ascii_case(text))
 }
 
 /// Normalizes a number: no thousands separators, and a decimal point. The result is not checked.

@@ -1,0 +1,4 @@
+//! Internal: CSV fields, and detection of how a table is written, without I/O.
+
+pub mod fields;
+pub mod sniff;

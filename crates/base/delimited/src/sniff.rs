@@ -1,0 +1,68 @@
+//! Detecting how a table is written: its `sep=` line, delimiter, titles, header and decimal mark.
+//!
+//! k-means, the table jobs and the market's import decide with these rules. Each keeps its own row
+//! parser, and its own policy on what it accepts.
+
+use crate::fields;
+
+mod header;
+mod numbers;
+
+pub use header::{
+    Cell, Evidence, best_header, evidence, first_numbers, has_name, header_below_titles, is_lone,
+    lone_titles,
+};
+pub use numbers::{
+    Decimal, decimal, doubt_about_point, is_any_number, is_missing, is_number, plain_number,
+};
+
+/// The delimiters that are found without a `sep=` line, from the most common.
+pub const DELIMITERS: [u8; 4] = *b",;\t|";
+/// The most title lines above a table that delimiter detection skips.
+const TITLES_MAX: usize = 10;
+
+/// The delimiter in a line such as `sep=;`, which Excel writes and reads above the header.
+#[must_use]
+pub const fn stated_delimiter(line: &[u8]) -> Option<u8> {
+    match line {
+        [b's', b'e', b'p', b'=', delimiter] => Some(*delimiter),
+        _ => None,
+    }
+}
+
+/// Detects the delimiter of some lines. If it shows only below the first few, `has_titles` must
+/// confirm it.
+pub fn delimiter<'a>(
+    lines: &(impl Iterator<Item = &'a [u8]> + Clone),
+    has_titles: impl FnOnce(&u8) -> bool,
+) -> Option<u8> {
+    let is_uniform = |it: &u8| uniform_width(lines.clone(), *it).is_some();
+    let below = |titles| fields::delimiter(lines.clone().skip(titles));
+    Some(b'\t')
+        .filter(is_uniform)
+        .or_else(|| below(0))
+        // After a stray quote, only `uniform_width` sees the rest of the line.
+        .or_else(|| (*b";,|").into_iter().find(is_uniform))
+        .or_else(|| (1..=TITLES_MAX).find_map(below).filter(has_titles))
+}
+
+/// The number of fields, if every line has the same number and more than one.
+pub fn uniform_width<'a>(lines: impl Iterator<Item = &'a [u8]>, delimiter: u8) -> Option<usize> {
+    let mut widths = lines.map(|line| split_fields(line, delimiter).len());
+    let first = widths.next()?;
+    (first > 1 && widths.all(|width| width == first)).then_some(first)
+}
+
+/// The fields of a record. A quote that is never closed is an ordinary character.
+#[inline]
+#[must_use]
+pub fn split_fields(record: &[u8], delimiter: u8) -> Vec<&[u8]> {
+    let mut found = fields::split(record, delimiter);
+    let is_unclosed = |last: &mut &[u8]| {
+        last.first() == Some(&b'"') && memchr::memchr_iter(b'"', last).count() % 2 == 1
+    };
+    if let Some(rest) = found.pop_if(is_unclosed) {
+        found.extend(rest.split(|byte| *byte == delimiter));
+    }
+    found
+}
