@@ -13,7 +13,7 @@
 //! that become visible together through one atomic, fsynced update of fjall's manifest. This takes
 //! two thirds of the CPU time of write batches, and correctness does not depend on the journal.
 
-mod manifest;
+pub(crate) mod manifest;
 mod runs;
 mod sink;
 mod tables;
@@ -135,7 +135,13 @@ impl Disk {
         let Some(generation) = read_current(dir)? else {
             return Self::create(dir, options);
         };
-        for stale in list_generations(dir)? {
+        let generations = list_generations(dir)?;
+        // `CURRENT` has no checksum: after a flipped bit, the data would be removed as stale.
+        if !generations.contains(&generation) {
+            let what = "CURRENT names a generation that does not exist";
+            return Err(EngineError::Corrupt { path: dir.to_owned(), what });
+        }
+        for stale in generations {
             if stale != generation {
                 remove_generation(&generation_path(dir, stale))?;
             }

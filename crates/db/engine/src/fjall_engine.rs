@@ -23,6 +23,7 @@ use crate::fjall_view::FjallView;
 use crate::history::History;
 use crate::key_index::IndexOptions;
 use crate::load::{load, load_within};
+use crate::marker::markers;
 use crate::memory_snapshot::MemorySnapshot;
 use crate::options::{Budget, Options};
 use crate::preparation::{BackgroundBuild, Preparation};
@@ -222,10 +223,11 @@ impl FjallEngine {
         (state.applied, state.term, state.is_applying) = (index, term, false);
         self.evict_some(&mut state.store);
         let hides = (was_restoring, state.machine.is_restoring());
-        if self.barriers.is_open()
-            && let Some(barrier) = state.machine.halt().map(<[u8]>::to_vec)
-        {
-            self.barriers.arrive(&barrier, || Cut::new(&mut state));
+        if self.barriers.is_open() {
+            let barrier = state.machine.halt().map(<[u8]>::to_vec);
+            for name in markers(payload).into_iter().chain(barrier.as_deref()) {
+                self.barriers.arrive(name, || Cut::new(&mut state));
+            }
         }
         let lacks_index = core::mem::take(&mut state.store.lacks_index);
         drop(state);

@@ -43,6 +43,7 @@ mod cursor;
 mod damage;
 mod deadlines;
 mod deferred;
+mod digest;
 mod disk;
 mod disk_snapshot;
 mod engine;
@@ -58,6 +59,7 @@ mod key_counts;
 mod key_index;
 mod listing;
 mod load;
+mod marker;
 mod memory;
 mod memory_snapshot;
 mod options;
@@ -86,6 +88,10 @@ mod yielder;
 #[expect(deprecated, reason = "former names stay importable")]
 pub use compat::{Courtesy, LockBell};
 pub use deferred::DeferredReplies;
+#[doc(hidden)]
+pub use digest::{Digest, Divergence};
+#[doc(hidden)]
+pub use disk::manifest::fuzz::{fuzz_manifest, fuzz_manifest_samples};
 pub use engine::{Engine, EngineStats};
 pub use error::EngineError;
 pub use excerpt::Excerpt;
@@ -94,6 +100,8 @@ pub use fjall_engine::FjallEngine;
 pub use found::{Found, ScanPage};
 pub use history::{History, HistoryFile, Subscriber};
 pub use kv_core::{ListItem, ListPage};
+#[doc(hidden)]
+pub use marker::marker;
 pub use memory::MemoryEngine;
 pub use options::{Budget, Options};
 pub use preparation::Preparation;

@@ -18,6 +18,7 @@ use crate::error::EngineError;
 use crate::export::{Bookmark, Exported};
 use crate::found::{Found, ScanPage};
 use crate::history::History;
+use crate::marker::markers;
 use crate::options::Options;
 use crate::rendezvous::{Rendezvous, Waiting};
 use crate::snapshot::{self, Header, SnapshotSource, Writer};
@@ -117,8 +118,10 @@ impl Engine for MemoryEngine {
         state.machine.apply_entry(&mut records, payload, replies)?;
         (state.applied, state.applied_term) = (index, term);
         let hides = (was_restoring, state.machine.is_restoring());
-        if let Some(barrier) = state.machine.halt() {
-            self.barriers.arrive(barrier, || state.snapshot());
+        if self.barriers.is_open() {
+            for name in markers(payload).into_iter().chain(state.machine.halt()) {
+                self.barriers.arrive(name, || state.snapshot());
+            }
         }
         drop(guard);
         self.history.publish(&changes.finish(index, hides));

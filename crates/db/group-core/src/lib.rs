@@ -32,7 +32,9 @@ mod error;
 mod group;
 mod host;
 mod in_flight;
+mod keepalives;
 mod limbo;
+mod reads;
 mod reservations;
 mod slow_disk;
 
@@ -44,5 +46,12 @@ pub use group::Group;
 pub use group::publish::{Leadership, Publication};
 pub use host::{Host, Notice, Outcome};
 pub use in_flight::InFlight;
+#[doc(hidden)]
+pub use keepalives::{Keepalives, ThreadState};
+#[doc(hidden)]
+pub use limbo::Inheritance;
 pub use limbo::index_entry;
+pub use reads::Freshness;
+#[doc(hidden)]
+pub use reads::{Basis, Evidence, ReadSet};
 pub use reservations::Reservations;

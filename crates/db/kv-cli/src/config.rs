@@ -114,6 +114,10 @@ pub(crate) struct Settings {
     /// they need no password while the user `default` has none
     #[arg(long, env = "KONTIKI_INSECURE_LISTEN", num_args = 0..=1, default_missing_value = "true", value_parser = BoolishValueParser::new(), value_name = "BOOL")]
     insecure_listen: Option<bool>,
+    /// With --insecure-listen: the console also shows keys and activity to remote clients that need
+    /// no password. Use in a container whose ports are published only on loopback
+    #[arg(long, env = "KONTIKI_INSECURE_CONSOLE", num_args = 0..=1, default_missing_value = "true", value_parser = BoolishValueParser::new(), value_name = "BOOL")]
+    insecure_console: Option<bool>,
     /// This node's failure domain, such as a region or a data centre. The cluster records it
     #[arg(long, env = "KONTIKI_ZONE", value_name = "NAME")]
     zone: Option<String>,
@@ -261,7 +265,13 @@ pub(crate) struct Node {
     pub(crate) sentinel_listen: Option<String>,
     /// `None` disables the line frontend.
     pub(crate) line: Option<line_server::Options>,
-    pub(crate) http_listen: String,
+    pub(crate) http: Http,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Http {
+    pub(crate) listen: String,
+    pub(crate) is_console_insecure: bool,
 }
 
 impl Settings {
@@ -333,8 +343,9 @@ impl Settings {
         };
         let line = self.line_listen.map(|listen| line_options(listen, reach));
         let resp_advertise = self.resp_advertise.map(advertised).transpose()?;
-        let sentinel_listen = self.sentinel_listen;
-        Ok(Node { config, resp, resp_advertise, sentinel_listen, line, http_listen })
+        let is_console_insecure = self.insecure_console.unwrap_or(false);
+        let http = Http { listen: http_listen, is_console_insecure };
+        Ok(Node { config, resp, resp_advertise, sentinel_listen: self.sentinel_listen, line, http })
     }
 }
 

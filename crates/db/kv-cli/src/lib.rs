@@ -24,6 +24,7 @@ mod txn;
 mod umask;
 mod up;
 mod user;
+mod verify;
 mod wal;
 mod watch;
 

@@ -14,7 +14,7 @@ use cli_base::{error, settings};
 
 use crate::{
     VERSION, backup, cert, client, cluster, data, import, lock, member, recover, serve, shard,
-    status, txn, umask, up, user, wal, watch,
+    status, txn, umask, up, user, verify, wal, watch,
 };
 
 /// The commands that a binary has besides those of the database.
@@ -86,6 +86,7 @@ enum DatabaseCommand {
     Backup(backup::BackupArgs),
     Restore(backup::restore::RestoreArgs),
     Recover(recover::RecoverArgs),
+    Verify(verify::VerifyArgs),
     Import(import::ImportArgs),
     /// Change the membership, or transfer leadership.
     Member(member::MemberArgs),
@@ -203,6 +204,7 @@ async fn client(command: DatabaseCommand) -> Result<ExitCode> {
         DatabaseCommand::Top(args) => status::top::run(args).await,
         DatabaseCommand::Backup(args) => backup::run(args).await,
         DatabaseCommand::Restore(args) => backup::restore::run(args).await,
+        DatabaseCommand::Verify(args) => verify::run(args).await,
         DatabaseCommand::Import(args) => import::run(args).await,
         DatabaseCommand::Member(args) => member::run(args).await,
         DatabaseCommand::Shard(args) => shard::run(args).await,

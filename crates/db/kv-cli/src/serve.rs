@@ -88,8 +88,7 @@ impl ServeConfig {
 
 pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
     let mut signals = Signals::new()?;
-    let config::Node { config, resp, resp_advertise, sentinel_listen, line, http_listen } =
-        serve.node;
+    let config::Node { config, resp, resp_advertise, sentinel_listen, line, http } = serve.node;
     let id = config.node_id;
     let data_dir = config.data_dir.clone();
     let config = config.validate().context(INVALID)?;
@@ -109,7 +108,7 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
     if let Some(address) = &resp_advertise {
         node.handle().admission().advertise_resp(address);
     }
-    let mut frontends = Frontends::open(&mut node, recorder, &resp, line.as_ref(), &http_listen)?;
+    let mut frontends = Frontends::open(&mut node, recorder, &resp, line.as_ref(), &http)?;
     if let Some(listen) = sentinel_listen {
         frontends.open_sentinel(&node, &kv::resp_server::Options { listen, ..resp })?;
     }

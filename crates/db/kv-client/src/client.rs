@@ -16,6 +16,7 @@ mod outcome;
 pub(crate) mod session;
 mod shards;
 mod users;
+mod verify;
 mod watch;
 
 use core::error::Error;

@@ -18,7 +18,8 @@ use clap::Args;
 use kv_proto::accounts::v1::AdmitRequest;
 use listen::grpc::Peer;
 use listen::{
-    Arrivals, Demand, Entrance, HTTP_REFUSAL, Identity, Reach, Speech, Tls, TlsError, bind, is_here,
+    Alpn, Arrivals, Demand, HTTP_REFUSAL, Identity, ListenerPolicy, Reach, Tls, TlsError, bind,
+    is_here,
 };
 use thiserror::Error;
 use tonic::Status;
@@ -134,10 +135,10 @@ impl ServiceListener {
     /// If the address is more exposed than allowed, or cannot be bound.
     pub fn open(&self, address: &str) -> Result<Arrivals, listen::Error> {
         let listener = bind(address, self.reach)?.listener()?;
-        let entrance = Entrance {
+        let entrance = ListenerPolicy {
             reach: self.reach,
             tls: self.tls.clone(),
-            speech: Speech::Http2,
+            speech: Alpn::Http2,
             refusal: HTTP_REFUSAL,
             guests: None,
         };

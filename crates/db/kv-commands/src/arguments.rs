@@ -6,6 +6,9 @@ use resp::{Request, parse_i64};
 
 use crate::error::CommandError;
 
+/// Bytes of an argument that an error quotes.
+pub(crate) const QUOTED_BYTES_MAX: usize = 128;
+
 /// Parses a 64-bit integer.
 ///
 /// # Errors
@@ -52,7 +55,14 @@ pub fn text(argument: &[u8]) -> String {
     String::from_utf8_lossy(argument).into_owned()
 }
 
+/// The beginning of an argument, for an error message.
+#[must_use]
+pub fn quoted(argument: &[u8]) -> String {
+    text(&argument[..argument.len().min(QUOTED_BYTES_MAX)])
+}
+
 /// Returns true if the argument is this word, in any case.
+#[inline]
 #[must_use]
 pub fn is(argument: &[u8], word: &str) -> bool {
     argument.eq_ignore_ascii_case(word.as_bytes())

@@ -11,6 +11,7 @@ use resp::{Encoder, Protocol, Request};
 use crate::error::CommandError;
 use crate::read::Source;
 use crate::reply::{Shape, write_reply};
+use crate::role::Role;
 
 /// The row of the collection command with this name. Its arity, keys and kind come from its [`Op`].
 macro_rules! call {
@@ -77,7 +78,7 @@ pub(crate) fn push(
 
 /// Writes the reply to a read.
 pub(crate) fn answer(
-    op: &'static Op,
+    (op, role): (&'static Op, Role),
     request: &Request<'_>,
     source: Source<'_>,
     now_ms: &dyn Fn() -> u64,
@@ -105,9 +106,8 @@ pub(crate) fn answer(
     if let Reply::Error(error) = reply {
         return Err(CommandError::of_reply(error, op.name));
     }
-    match op.name {
-        "httl" => write_times_left(&reply, 1_000, now_ms(), out)?,
-        "hpttl" => write_times_left(&reply, 1, now_ms(), out)?,
+    match role {
+        Role::TimesLeft { unit_ms } => write_times_left(&reply, unit_ms.into(), now_ms(), out)?,
         _ => write_reply(&reply, op.name, Shape::Plain, out),
     }
     Ok(())

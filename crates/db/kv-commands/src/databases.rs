@@ -14,7 +14,8 @@ use crate::arguments::{from, integer, is, is_key, key};
 use crate::error::CommandError;
 use crate::flags::{Flags, Keys};
 use crate::reply::Shape;
-use crate::spec::{Control, Handler, Spec};
+use crate::role::Role;
+use crate::spec::Spec;
 use crate::table::{CommandTable, Lookup};
 
 const OUT_OF_RANGE: CommandError = CommandError::fixed("ERR DB index is out of range");
@@ -52,15 +53,12 @@ pub fn qualify<'a>(
         let Lookup::Known(command) = table.lookup(&inner) else {
             return None;
         };
-        skipped += match command.spec.handler {
-            Handler::Control(Control::Once) => 2,
-            Handler::Control(Control::Fence) => 3,
-            _ => break (command.spec, inner),
-        };
+        match command.spec.prefix_len() {
+            Some(len) => skipped += len,
+            None => break (command.spec, inner),
+        }
     };
-    let is_global =
-        matches!(spec.group, "scripting" | "pubsub") || spec.name.starts_with("kontiki.");
-    if is_global || !spec.accepts(inner.len()) {
+    if spec.flags.has(Flags::UNQUALIFIED) || !spec.accepts(inner.len()) {
         return None;
     }
     let mut arguments: Vec<_> = request.iter().map(Cow::Borrowed).collect();
@@ -68,7 +66,7 @@ pub fn qualify<'a>(
         arguments[skipped + at] = database::qualify(database, &inner[at]).into_vec().into();
     }
     // `FLUSHDB` has no key, so an empty qualified key carries its database number.
-    if spec.name == "flushdb" && split(&inner[inner.len() - 1]).0 == 0 {
+    if spec.role == Role::FlushDatabase && split(&inner[inner.len() - 1]).0 == 0 {
         arguments.push(database::qualify(database, b"").into_vec().into());
     }
     Some(arguments)
@@ -140,7 +138,7 @@ fn copy(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError>
 }
 
 /// Below feature level 4 there is only database 0.
-const ONLY_FLUSHDB: Spec = Spec::write("flushdb", -1, flushall);
+const ONLY_FLUSHDB: Spec = Spec::write("flushdb", -1, flushall).role(Role::FlushDatabase);
 
 pub(crate) const SPECS: &[Spec] = &[
     Spec::call(COPY, copy).docs("generic", "6.2.0", "Copies a value to another key."),
@@ -149,15 +147,15 @@ pub(crate) const SPECS: &[Spec] = &[
         "1.0.0",
         "Moves a key to another database.",
     ),
-    Spec::write("swapdb", 3, swapdb).flags(Flags::FAST).since_level_4(None).docs(
+    Spec::write("swapdb", 3, swapdb).flags(Flags::FAST).role(Role::SwapDatabases).level(4).docs(
         "server",
         "4.0.0",
         "Exchanges the keys of two databases.",
     ),
-    Spec::write("flushdb", -1, flushdb).since_level_4(Some(&ONLY_FLUSHDB)).docs(
-        "server",
-        "1.0.0",
-        "Deletes every key of the selected database.",
-    ),
+    Spec::write("flushdb", -1, flushdb)
+        .role(Role::FlushDatabase)
+        .level(4)
+        .fallback(&ONLY_FLUSHDB)
+        .docs("server", "1.0.0", "Deletes every key of the selected database."),
     Spec::write("flushall", -1, flushall).docs("server", "1.0.0", "Deletes every key."),
 ];

@@ -120,3 +120,9 @@ impl CommandError {
         self.text().starts_with("OOM ")
     }
 }
+
+impl From<CommandError> for String {
+    fn from(error: CommandError) -> Self {
+        error.0.into_owned()
+    }
+}

@@ -4,9 +4,10 @@ use core::ops::BitOr;
 
 use resp::Request;
 
-/// Properties that clients route and retry by; the names are Redis's.
+/// Properties that clients route and retry by; the names are Redis's. `COMMAND` shows none of
+/// those after [`Self::PUBSUB`], which are for frontends.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Flags(u16);
+pub struct Flags(u32);
 
 impl Flags {
     /// No flag.
@@ -37,6 +38,20 @@ impl Flags {
     pub const IMMEDIATE: Self = Self(1 << 11);
     /// Belongs to pub/sub.
     pub const PUBSUB: Self = Self(1 << 15);
+    /// Allowed while a RESP2 connection is subscribed.
+    pub const WHILE_SUBSCRIBED: Self = Self(1 << 16);
+    /// A local command that scripts may call. It has no effect, so a retry may repeat it.
+    pub const REPEATABLE: Self = Self(1 << 17);
+    /// A local command that a transaction may run while it holds a view.
+    pub const UNDER_VIEW: Self = Self(1 << 18);
+    /// Does not end the effect of `CLIENT CACHING`.
+    pub const KEEPS_CACHING: Self = Self(1 << 19);
+    /// Its keys are not qualified by the selected database.
+    pub const UNQUALIFIED: Self = Self(1 << 20);
+    /// It, or one of its subcommands, may carry a password.
+    pub const SECRET: Self = Self(1 << 21);
+    /// It runs in the log, and its reply has stored values: see [`crate::ReplyWindow`].
+    pub const FETCHES: Self = Self(1 << 22);
 
     const NAMES: [(Self, &'static str); 12] = [
         (Self::WRITE, "write"),
@@ -105,6 +120,7 @@ impl Keys {
     pub const SECOND: Self = Self { first: 2, last: 2, step: 1 };
 
     /// The positions in a request with this many arguments, the name included.
+    #[inline]
     pub fn positions(self, arguments: usize) -> impl Iterator<Item = usize> {
         let index = |at: i32| usize::try_from(at).unwrap_or(0);
         let end = if self.last < 0 {
@@ -117,6 +133,7 @@ impl Keys {
     }
 
     /// The keys of a request.
+    #[inline]
     pub fn of<'a>(self, request: &Request<'a>) -> impl Iterator<Item = &'a [u8]> {
         let positions = self.positions(request.len());
         positions.filter_map(|at| request.get(at))

@@ -1,5 +1,6 @@
 //! The Redis command layer: the command table, argument parsing, key positions, ACL categories and
-//! replies. It uses no I/O, clock or randomness, so connections and transactions share it.
+//! replies. It uses no I/O, clock or randomness, so connections and transactions share it. The
+//! geo store uses its rows too, and the replies of [`acl`] and [`hello`].
 //!
 //! A request names a row ([`Spec`]), whose [`Handler`] turns it into `kv-core` commands and their
 //! replies into RESP:
@@ -13,24 +14,30 @@
 //!
 //! `docs/internals/commands.md` has the recipe for a new command.
 
+pub mod acl;
 pub mod arguments;
 mod call;
 mod commands;
 pub mod databases;
 mod error;
 mod flags;
+pub mod hello;
 mod listing;
 mod read;
 mod reply;
+mod role;
 mod spec;
 mod table;
 pub mod unknown;
+mod window;
 
 pub use call::has_malformed_key;
 pub use error::CommandError;
 pub use flags::{Flags, Keys};
 pub use listing::{Listing, Method, Walk};
 pub use read::{Context, Hits, Placement, Read, Source, returns_value};
-pub use reply::{REPLY_BYTES_MAX, Shape, write_reply};
+pub use reply::{REPLY_BYTES_MAX, Shape, write_list, write_reply};
+pub use role::{LibraryAction, Role, ScriptAction};
 pub use spec::{Control, Growth, Handler, ListingHandler, Spec, WriteHandler};
 pub use table::{Command, CommandTable, Lookup, catalogue};
+pub use window::ReplyWindow;

@@ -132,7 +132,7 @@ impl Read {
         out: &mut Encoder<'_>,
     ) -> Result<(), CommandError> {
         if let Some(op) = spec.op {
-            return call::answer(op, request, source, context.now_ms, out);
+            return call::answer((op, spec.role), request, source, context.now_ms, out);
         }
         let mut results = Results {
             spec,

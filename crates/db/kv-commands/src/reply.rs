@@ -37,3 +37,10 @@ pub fn write_reply(reply: &Reply, name: &str, shape: Shape, out: &mut Encoder<'_
         }
     }
 }
+
+/// Writes an array of bulk strings.
+pub fn write_list(items: impl IntoIterator<Item: AsRef<[u8]>>, out: &mut Encoder<'_>) {
+    let items: Vec<_> = items.into_iter().collect();
+    out.array(items.len());
+    items.iter().for_each(|item| out.bulk(item.as_ref()));
+}

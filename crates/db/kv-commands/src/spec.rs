@@ -3,14 +3,17 @@
 use accounts::commands::{Access, Categories};
 use kv_core::Batch;
 use kv_core::collections::{KeySpec, Op};
+use kv_core::limits::VALUE_BYTES_MAX;
 use kv_core::opcode::Effect;
-use resp::Request;
+use resp::{Encoder, Request};
 
+use crate::arguments::{from, is};
 use crate::error::CommandError;
 use crate::flags::{Flags, Keys};
 use crate::listing::Listing;
 use crate::read::{Format, Query, Read, plain, value};
 use crate::reply::Shape;
+use crate::role::Role;
 
 /// Parses a write. Adds exactly one command to the batch, or fails and adds none.
 pub type WriteHandler = fn(&Request<'_>, &mut Batch) -> Result<Shape, CommandError>;
@@ -107,14 +110,18 @@ pub struct Spec {
     pub handler: Handler,
     /// The collection command that it is, if any.
     pub op: Option<&'static Op>,
-    /// It needs feature level 4 although it has no `op`.
-    is_level_4: bool,
-    /// Its `op` needs feature level 5.
+    /// Its individual treatment by frontends.
+    pub role: Role,
+    /// The feature level that it needs.
+    pub level: u32,
+    /// Whether `level` is 5.
     pub is_level_5: bool,
-    /// The row to use instead until feature level 4 is enabled.
+    /// The row to use instead until its level is enabled.
     pub fallback: Option<&'static Self>,
     /// See [`Self::access_by_options`].
     option_access: fn(&Request<'_>) -> Option<Access>,
+    /// See [`Self::offset_written`].
+    offset: fn(&Request<'_>) -> u64,
 }
 
 impl Spec {
@@ -130,10 +137,12 @@ impl Spec {
             summary: "",
             handler,
             op: None,
-            is_level_4: false,
+            role: Role::Ordinary,
+            level: 1,
             is_level_5: false,
             fallback: None,
             option_access: |_| None,
+            offset: |_| 0,
         }
     }
 
@@ -158,7 +167,7 @@ impl Spec {
             Effect::Frees => Self::write(op.name, op.arity, push),
             Effect::Writes => Self::write(op.name, op.arity, push).flags(Flags::DENYOOM),
         };
-        spec.op = Some(op);
+        (spec.op, spec.level) = (Some(op), 4);
         // Other commands take data from a second key, or write at an offset, or decompress.
         let is_plain =
             matches!(op.keys, KeySpec::Range(1, 1)) && matches!(op.number, 100..500 | 600..700);
@@ -172,7 +181,9 @@ impl Spec {
         }
     }
 
-    pub(crate) const fn local(name: &'static str, arity: i32) -> Self {
+    /// A command without keys that a frontend answers.
+    #[must_use]
+    pub const fn local(name: &'static str, arity: i32) -> Self {
         let flags = Flags::LOADING.with(Flags::STALE);
         Self::new(name, arity, flags, Handler::Local)
     }
@@ -201,15 +212,28 @@ impl Spec {
         self
     }
 
-    pub(crate) const fn since_level_4(mut self, fallback: Option<&'static Self>) -> Self {
-        self.is_level_4 = true;
-        self.fallback = fallback;
+    pub(crate) const fn fetching(self) -> Self {
+        self.flags(Flags::FETCHES)
+    }
+
+    pub(crate) const fn role(mut self, role: Role) -> Self {
+        self.role = role;
         self
     }
 
-    pub(crate) const fn since_level_5(mut self) -> Self {
-        self.is_level_5 = true;
+    pub(crate) const fn level(mut self, level: u32) -> Self {
+        (self.level, self.is_level_5) = (level, level == 5);
         self
+    }
+
+    pub(crate) const fn fallback(mut self, fallback: &'static Self) -> Self {
+        self.fallback = Some(fallback);
+        self
+    }
+
+    pub(crate) const fn writes_at(mut self, offset: fn(&Request<'_>) -> u64) -> Self {
+        self.offset = offset;
+        self.growth(Growth::Unbounded)
     }
 
     pub(crate) const fn growth(mut self, growth: Growth) -> Self {
@@ -242,14 +266,37 @@ impl Spec {
         if self.arity < 0 { arguments >= wanted } else { arguments == wanted }
     }
 
-    /// Returns true if the command cannot run until feature level 4 is enabled. Reads that
-    /// older releases have are computed from the fetched record until then.
+    /// Returns true if the command cannot run until feature level 4 is enabled.
     #[inline]
     #[must_use]
     pub fn needs_collections(&self) -> bool {
-        self.is_level_4
-            || self.flags.has(Flags::PUBSUB)
-            || self.op.is_some_and(|op| !matches!(op.name, "object|encoding" | "memory|usage"))
+        self.level >= 4
+    }
+
+    /// The largest offset in bytes at which a request may write into a string; 0 if it has none.
+    #[must_use]
+    pub fn offset_written(&self, request: &Request<'_>) -> usize {
+        usize::try_from((self.offset)(request)).unwrap_or(usize::MAX).min(VALUE_BYTES_MAX)
+    }
+
+    /// Returns true for a write whose reply has stored values.
+    #[inline]
+    #[must_use]
+    pub fn fetches(&self, request: &Request<'_>) -> bool {
+        self.flags.has(Flags::FETCHES)
+            || self.role == Role::Set
+                && request.len() > 3
+                && from(request, 3).any(|it| is(it, "GET"))
+    }
+
+    /// For a command that prefixes another, its own number of arguments, the name included.
+    #[must_use]
+    pub const fn prefix_len(&self) -> Option<usize> {
+        match self.handler {
+            Handler::Control(Control::Once) => Some(2),
+            Handler::Control(Control::Fence) => Some(3),
+            _ => None,
+        }
     }
 
     /// The positions of a request's keys, also where they depend on the arguments.
@@ -302,9 +349,9 @@ impl Spec {
     /// The positions of the channels or patterns that a request needs permission for.
     #[must_use]
     pub fn channel_positions(&self, request: &Request<'_>) -> core::ops::Range<usize> {
-        match self.name {
-            "publish" | "spublish" => 1..2,
-            "subscribe" | "psubscribe" | "ssubscribe" => 1..request.len(),
+        match self.role {
+            Role::Publish { .. } => 1..2,
+            Role::Subscribe { .. } => 1..request.len(),
             _ => 0..0,
         }
     }
@@ -330,13 +377,32 @@ impl Spec {
         (self.option_access)(request)
     }
 
-    /// The ACL categories of the command.
+    /// The ACL categories of the command. Those of Redis 7.2 are a fixed list in `accounts`, which
+    /// also has the commands that no row implements.
     #[must_use]
     pub fn categories(&self) -> Categories {
         Categories::of_command(self.name).unwrap_or_else(|| self.own_categories())
     }
 
-    /// The categories of a command that Redis does not have.
+    /// Begins its entry in the reply to `COMMAND`. The caller adds two arrays: the key
+    /// specifications and the subcommands.
+    pub fn begin_entry(&self, flags: Flags, out: &mut Encoder<'_>) {
+        out.array(10);
+        out.bulk(self.name.as_bytes());
+        out.integer(self.arity.into());
+        out.set(flags.names().count());
+        flags.names().for_each(|flag| out.simple(flag));
+        for number in [self.keys.first, self.keys.last, self.keys.step] {
+            out.integer(number.into());
+        }
+        let categories = self.categories();
+        out.set(categories.names().count());
+        categories.names().for_each(|name| out.simple(&format!("@{name}")));
+        // Tips.
+        out.array(0);
+    }
+
+    /// The categories of a command that Redis 7.2 does not have.
     fn own_categories(&self) -> Categories {
         let speed = if self.flags.has(Flags::FAST) { "fast" } else { "slow" };
         let group = match self.group {

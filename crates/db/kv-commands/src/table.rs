@@ -20,6 +20,38 @@ pub fn catalogue() -> Catalogue {
     Catalogue::new(commands.chain(others))
 }
 
+impl Spec {
+    /// The row of a command or subcommand. Meant for constants: it searches all rows.
+    ///
+    /// # Panics
+    ///
+    /// When there is none.
+    #[must_use]
+    pub const fn named(name: &str) -> &'static Self {
+        let mut groups = commands::ALL;
+        while let [group, rest @ ..] = groups {
+            if let Some(spec) = search(group, name) {
+                return spec;
+            }
+            groups = rest;
+        }
+        panic!("no command has this name");
+    }
+}
+
+const fn search(mut specs: &'static [Spec], name: &str) -> Option<&'static Spec> {
+    while let [spec, rest @ ..] = specs {
+        if spec.name.eq_ignore_ascii_case(name) {
+            return Some(spec);
+        }
+        if let Some(subcommand) = search(spec.subcommands(), name) {
+            return Some(subcommand);
+        }
+        specs = rest;
+    }
+    None
+}
+
 /// A command and its index in the table, by which it is counted.
 #[derive(Clone, Copy, Debug)]
 pub struct Command {
@@ -173,6 +205,20 @@ impl CommandTable {
         }
     }
 
+    /// The top-level command after any prefixes such as `KONTIKI.ONCE token`. Arities are not
+    /// checked.
+    #[must_use]
+    pub fn innermost(&self, request: &Request<'_>) -> Option<&'static Spec> {
+        let mut at = 0;
+        loop {
+            let spec = self.find(request.get(at)?)?.spec;
+            match spec.prefix_len() {
+                Some(len) => at += len,
+                None => return Some(spec),
+            }
+        }
+    }
+
     fn find_subcommand(&self, container: Command, word: &[u8]) -> Option<Command> {
         let first = self.first_subcommand[usize::from(container.index)];
         let position = container.spec.subcommands().iter().position(|spec| {
@@ -217,6 +263,9 @@ fn hash(packed: u128) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use kv_core::limits::VALUE_BYTES_MAX;
+    use resp::{Decoder, Limits};
+
     use super::*;
     use crate::flags::Keys;
 
@@ -253,5 +302,24 @@ mod tests {
         let count = names.len();
         names.dedup();
         assert_eq!(names.len(), count, "a name is used twice");
+    }
+
+    #[test]
+    fn the_length_of_a_write_at_an_offset_is_known_before_it_runs() {
+        for (line, length) in [
+            ("setrange k 70000 x", 70_000),
+            ("setbit k 100000000 1", 12_500_000),
+            ("setbit k 99999999999 1", VALUE_BYTES_MAX),
+            ("setbit k x 1", 0),
+            ("bitfield k", 0),
+            ("bitfield k SET i64 80 99999999", 10),
+            ("bitfield k OVERFLOW SAT SET u8 0 1 INCRBY U16 #500 1", 1_000),
+            ("pfadd k 100000000", 0),
+        ] {
+            let (input, mut decoder) = (format!("{line}\r\n"), Decoder::new(Limits::default()));
+            let request = decoder.decode(input.as_bytes()).unwrap().unwrap();
+            let spec = CommandTable::new().innermost(&request).unwrap();
+            assert_eq!(spec.offset_written(&request), length, "{line}");
+        }
     }
 }

@@ -2,11 +2,8 @@
 
 use resp::Request;
 
-use crate::arguments::{from, text};
+use crate::arguments::{QUOTED_BYTES_MAX, from, quoted, text};
 use crate::error::CommandError;
-
-/// Bytes of the name and of all arguments that the error quotes.
-const QUOTED_BYTES_MAX: usize = 128;
 
 /// The error for a command that doesn't exist, with the beginning of its arguments.
 #[must_use]
@@ -19,8 +16,7 @@ pub fn command(request: &Request<'_>) -> CommandError {
         let room = QUOTED_BYTES_MAX - arguments.len();
         arguments += &format!("'{}' ", text(&argument[..argument.len().min(room)]));
     }
-    let name = &request[0];
-    let name = text(&name[..name.len().min(QUOTED_BYTES_MAX)]);
+    let name = quoted(&request[0]);
     CommandError::new(format!(
         "ERR unknown command '{name}', with args beginning with: {arguments}"
     ))
@@ -29,10 +25,9 @@ pub fn command(request: &Request<'_>) -> CommandError {
 /// The error for a subcommand that doesn't exist.
 #[must_use]
 pub fn subcommand(container: &str, request: &Request<'_>) -> CommandError {
-    let word = &request[1];
     CommandError::new(format!(
         "ERR unknown subcommand '{}'. Try {} HELP.",
-        text(&word[..word.len().min(QUOTED_BYTES_MAX)]),
+        quoted(&request[1]),
         container.to_ascii_uppercase()
     ))
 }

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use stdx::LogIndex;
 
 use crate::changes::Change;
+use crate::events::Event;
 use crate::lock::Passed;
 use crate::patched::Deferred;
 use crate::slot_set::SlotSet;
@@ -77,6 +78,13 @@ impl Effects {
     pub fn iter(&self) -> impl Iterator<Item = Effect<'_>> {
         let changes = Change::all(&self.changes).map(Effect::Changed);
         changes.chain(self.events())
+    }
+
+    /// Whether the entry fired a keyspace event, which it can without changing a key. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_keyspace_events(&self) -> bool {
+        Event::all(&self.changes).next().is_some()
     }
 
     /// The effects other than changes. They are rare, and [`crate::History`] does not retain them.

@@ -52,7 +52,6 @@ pub mod effects;
 mod events;
 mod execution;
 mod extended;
-pub mod glob;
 mod hidden;
 mod history;
 pub mod layout;
@@ -99,7 +98,6 @@ pub use command::{
 pub use effects::{Effect, Effects};
 pub use events::{Event, EventFilter};
 pub use extended::Extended;
-pub use glob::glob_match;
 pub use history::{
     Block, History, HistoryGone, Piece, PlainBlock, Revision, StoredBytes, UnresolvedPiece,
 };
@@ -115,6 +113,7 @@ pub use restore::{Restore, RestoreStep};
 pub use shards::{Part, Shift};
 pub use slot::{SLOT_COUNT, hash_slot};
 pub use slot_set::{NotSlots, SlotSet};
+pub use stdx::glob::{self, glob_match};
 pub use system::{SystemChange, SystemRecord, SystemRecords};
 pub use table::{Patch, Record, Splice, Table};
 pub use time::{ClusterTime, Stamp};

@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use kv_node::accounts::{Applicant, Known, Place, Scope, UserError, users};
-use kv_node::node::Handle;
+use kv_node::api::Handle;
+use kv_node::api::accounts::{Applicant, Known, Place, Scope, UserError, users};
 use kv_proto::accounts::v1 as pb;
 use kv_proto::reason::failed;
 use listen::Identity;

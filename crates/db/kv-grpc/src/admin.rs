@@ -1,9 +1,9 @@
 //! The service `Admin`.
 
 use accounts::commands::ADMINISTRATION;
-use kv_node::node::{AdminError, Handle, LineStatus, MemberStatus, Role};
-use kv_node::shards::DegradedGroup;
-use kv_node::visitors::{Door, Doors, Visits};
+use kv_node::api::shards::DegradedGroup;
+use kv_node::api::visitors::{ConnectionCounts, CountsByFrontend, Frontend};
+use kv_node::api::{AdminError, Handle, LineStatus, MemberStatus, Role};
 use kv_proto::admin::v1 as pb;
 use raft::Zone;
 use stdx::NodeId;
@@ -38,7 +38,7 @@ impl pb::admin_server::Admin for AdminService {
         within(&metadata, async {
             allow(&self.handle, ADMINISTRATION)?;
             let node = node_id(body.node_id)?;
-            if !kv_node::config::is_address(&body.address) {
+            if !kv_node::api::config::is_address(&body.address) {
                 return Err(Status::invalid_argument(format!(
                     "{:?} is not an address; write host:port",
                     body.address
@@ -246,9 +246,9 @@ fn led_groups(handle: &Handle) -> Vec<pb::LedGroup> {
     groups.collect()
 }
 
-fn frontends(frontends: &Doors) -> Vec<pb::Door> {
-    let frontends = Door::ALL.into_iter().zip(frontends);
-    let frontend = |(frontend, visits): (Door, &Visits)| pb::Door {
+fn frontends(frontends: &CountsByFrontend) -> Vec<pb::Door> {
+    let frontends = Frontend::ALL.into_iter().zip(frontends);
+    let frontend = |(frontend, visits): (Frontend, &ConnectionCounts)| pb::Door {
         name: frontend.name().to_owned(),
         active: visits.active,
         dropped: visits.dropped,

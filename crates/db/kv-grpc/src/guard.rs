@@ -10,8 +10,8 @@ use core::task::{Context, Poll};
 use std::sync::Arc;
 
 use kv_core::Batch;
-use kv_node::accounts::{AGE_MAX, Applicant, Bounds, Caller, Denied, Forbidden, Known, Place};
-use kv_node::node::{Handle, Scope};
+use kv_node::api::accounts::{AGE_MAX, Applicant, Bounds, Caller, Denied, Forbidden, Known, Place};
+use kv_node::api::{Handle, Scope};
 use kv_proto::reason::failed;
 use listen::grpc::Peer;
 use listen::{Boxed, Identity, is_here};

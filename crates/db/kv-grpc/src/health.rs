@@ -4,7 +4,7 @@ use core::convert::Infallible;
 use core::future::pending;
 use core::time::Duration;
 
-use kv_node::node::Handle;
+use kv_node::api::Handle;
 use kv_proto::admin::v1::admin_server::AdminServer;
 use kv_proto::kv::v1::kv_server::KvServer;
 use tokio::time::timeout;

@@ -4,7 +4,7 @@ use core::convert::Infallible;
 use core::pin::Pin;
 use core::task::{Context, Poll};
 
-use kv_node::visitors::{Connections, CountedStream, Door};
+use kv_node::api::visitors::{Connections, CountedStream, Frontend};
 use listen::Stream;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
@@ -19,7 +19,7 @@ pub(super) struct Incoming {
 
 impl Incoming {
     fn receive(&self, stream: impl Into<Stream>) -> CountedStream {
-        self.connections.receive(Door::Grpc, stream.into())
+        self.connections.receive(Frontend::Grpc, stream.into())
     }
 }
 

@@ -1,7 +1,6 @@
 //! The service `Kv`.
 
 use core::ops::RangeInclusive;
-use core::sync::atomic::{AtomicBool, Ordering};
 use core::time::Duration;
 use std::sync::Arc;
 
@@ -9,8 +8,8 @@ use bytes::Bytes;
 use engine::{EngineError, ReadView};
 use kv_core::limits::{BATCH_BYTES_MAX, BATCH_REPLY_BYTES_MAX};
 use kv_core::{Batch, Reply, ReplyError};
-use kv_node::accounts::scope_tokens;
-use kv_node::node::{Freshness, Handle, Scope};
+use kv_node::api::accounts::scope_tokens;
+use kv_node::api::{Freshness, Handle, Scope};
 use kv_proto::kv::v1 as pb;
 use kv_proto::reason::SLOTS_KEY;
 use pb::operation::Operation;
@@ -63,14 +62,11 @@ impl pb::kv_server::Kv for KvService {
         let (metadata, _, body) = request.into_parts();
         let answer = read_within(&metadata, async {
             check_get(&body)?;
-            if !self.handle.database().is_sharded() {
-                let scope = Scope::Keys(&[&body.key]);
-                let freshness = freshness(body.consistency, body.max_staleness_ms)?;
-                guard::allow_read(&self.handle, scope)?;
-                let read = |view: &ReadView<'_>| get(view, &body.key);
-                if let Some(found) = self.read(freshness, scope, read).await? {
-                    return found;
-                }
+            let scope = Scope::Keys(&[&body.key]);
+            let freshness = freshness(body.consistency, body.max_staleness_ms)?;
+            guard::allow_read(&self.handle, scope)?;
+            if let Some(found) = self.read(freshness, scope, |view| get(view, &body.key)).await? {
+                return found;
             }
             match self.one(Operation::Get(body)).await? {
                 OperationResult::Get(done) => Ok(done),
@@ -124,16 +120,13 @@ impl pb::kv_server::Kv for KvService {
         let (metadata, _, body) = request.into_parts();
         let answer = read_within(&metadata, async {
             check_list(&body)?;
-            if !self.handle.database().is_sharded() {
-                let scope = Scope::Prefix(&body.prefix);
-                let freshness = freshness(body.consistency, body.max_staleness_ms)?;
-                guard::allow_list(&self.handle, &body.prefix, body.keys_only)?;
-                let prepared = self.handle.database().prepare_listing(&query(&body)).await;
-                let _prepared = prepared.map_err(|error| status::of_engine(&error))?;
-                let read = |view: &ReadView<'_>| list(view, &body);
-                if let Some(found) = self.read(freshness, scope, read).await? {
-                    return Ok(found);
-                }
+            let scope = Scope::Prefix(&body.prefix);
+            let freshness = freshness(body.consistency, body.max_staleness_ms)?;
+            guard::allow_list(&self.handle, &body.prefix, body.keys_only)?;
+            let prepared = self.handle.database().prepare_listing(&query(&body)).await;
+            let _prepared = prepared.map_err(|error| status::of_engine(&error))?;
+            if let Some(found) = self.read(freshness, scope, |view| list(view, &body)).await? {
+                return Ok(found);
             }
             match self.one(Operation::List(body)).await? {
                 OperationResult::List(done) => Ok(done),
@@ -235,51 +228,23 @@ impl KvService {
             // A cancelled call must not abandon a two-phase commit with its locks.
             let handle = self.handle.clone();
             let task = tokio::spawn(async move { handle.database().execute(batch).await });
-            task.await.unwrap_or(Err(kv_node::node::ExecuteError::Unknown))
+            task.await.unwrap_or(Err(kv_node::api::ExecuteError::Unknown))
         } else {
             self.handle.database().execute(batch).await
         };
         replies.map_err(|error| status::of_execute(error, &self.handle))
     }
 
-    /// Reads with the requested consistency; `None` if some keys have migrated to other groups
-    /// meanwhile. The caller has checked the permissions.
+    /// Reads from a view; `None` if the read must be routed. The caller has checked the permissions.
     async fn read<T>(
         &self,
         freshness: Freshness,
         scope: Scope<'_>,
-        read: impl Fn(&ReadView<'_>) -> Result<T, EngineError>,
+        read: impl FnOnce(&ReadView<'_>) -> Result<T, EngineError>,
     ) -> Result<Option<T>, Status> {
-        let is_partial = AtomicBool::new(false);
-        let read = |view: &ReadView<'_>| {
-            is_partial.store(!view.has_all_slots(), Ordering::Relaxed);
-            read(view)
-        };
-        let found = self.read_from_view(freshness, scope, &read).await?;
-        Ok((!is_partial.into_inner()).then_some(found))
-    }
-
-    async fn read_from_view<T>(
-        &self,
-        freshness: Freshness,
-        scope: Scope<'_>,
-        read: &impl Fn(&ReadView<'_>) -> Result<T, EngineError>,
-    ) -> Result<T, Status> {
-        let failed = |error: EngineError| status::of_engine(&error);
-        let now = match freshness {
-            Freshness::Linearizable => self.handle.database().read_now(scope, read),
-            Freshness::Within(bound) => self.handle.database().read_within(bound, read),
-            Freshness::Any => read(&self.handle.database().view()).map(Some),
-        };
-        if let Some(found) = now.map_err(failed)? {
-            return Ok(found);
-        }
-        let waited = match freshness {
-            Freshness::Within(bound) => self.handle.database().wait_for_proof(bound).await,
-            Freshness::Linearizable | Freshness::Any => self.handle.database().read_barrier().await,
-        };
-        waited.map_err(|error| status::of_read(error, &self.handle))?;
-        read(&self.handle.database().view()).map_err(failed)
+        let view = self.handle.database().reads(freshness).view(|| scope.into()).await;
+        let view = view.map_err(|error| status::of_read(error, &self.handle))?;
+        view.map(|view| read(&view)).transpose().map_err(|error| status::of_engine(&error))
     }
 
     /// Runs a batch: adjacent writes together, each read after the writes that precede it.
@@ -305,7 +270,7 @@ impl KvService {
             let start = results.len();
             if reads && returned > BATCH_REPLY_BYTES_MAX {
                 results.extend(segment.iter().map(|_| Err(too_much_read())));
-            } else if reads && !self.handle.database().is_sharded() {
+            } else if reads {
                 self.run_reads(segment, &mut results).await;
             } else {
                 self.run_writes(segment, &mut results).await;
@@ -357,15 +322,9 @@ impl KvService {
             })
             .collect();
         // All reads of the segment use the strictest consistency that any of them requests.
-        let wishes: Result<Vec<Freshness>, Status> =
-            requests.iter().map(|get| freshness(get.consistency, get.max_staleness_ms)).collect();
-        let freshness = match wishes {
-            Ok(wishes) => wishes.into_iter().min().unwrap_or_default(),
-            Err(status) => {
-                results.extend(segment.iter().map(|_| Err(status.clone())));
-                return;
-            }
-        };
+        // `is_allowed_get` has refused the invalid ones.
+        let requested = requests.iter().map(|get| freshness(get.consistency, get.max_staleness_ms));
+        let freshness = requested.map(Result::unwrap_or_default).min().unwrap_or_default();
         let keys: Vec<&[u8]> = requests.iter().map(|request| &*request.key).collect();
         let read = |view: &ReadView<'_>| {
             view.warm(&keys);

@@ -1,8 +1,8 @@
 //! Ends long calls at a node that cannot serve them. It may be partitioned from a healthy majority,
 //! where the client can continue.
 
-use kv_node::node::Handle;
-use kv_node::push::Awaited;
+use kv_node::api::Handle;
+use kv_node::api::push::Awaited;
 use kv_proto::reason::failed;
 use tonic::{Code, Status};
 

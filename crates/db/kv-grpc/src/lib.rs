@@ -1,5 +1,5 @@
-//! The gRPC frontend: the services `Kv`, `Lock`, `Admin`, `Accounts`, `Shards` and `Classic`, with
-//! reflection and health checks.
+//! The gRPC frontend: the services `Kv`, `Lock`, `Admin`, `Accounts`, `Shards`, `Replicas` and
+//! `Classic`, with reflection and health checks.
 //!
 //! Any node answers any call: writes are forwarded to the leader, linearizable reads wait for its
 //! confirmation. Only membership changes and leadership transfers must be sent to the leader; the
@@ -25,6 +25,7 @@ mod shards_service;
 mod stats;
 mod status;
 pub mod txn;
+mod verify;
 mod watch;
 
 use core::future::Future;
@@ -32,11 +33,12 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use kv_core::limits::BATCH_BYTES_MAX;
-use kv_node::accounts::UNAUTHENTICATED_REQUEST_BYTES_MAX as OPEN_BYTES_MAX;
-use kv_node::exposition::{Collector, Exposition};
-use kv_node::node::Handle;
+use kv_node::api::Handle;
+use kv_node::api::accounts::UNAUTHENTICATED_REQUEST_BYTES_MAX as OPEN_BYTES_MAX;
+use kv_node::api::exposition::{Collector, Exposition};
 use kv_proto::accounts::v1::accounts_server::AccountsServer;
 use kv_proto::admin::v1::admin_server::AdminServer;
+use kv_proto::admin::v1::replicas_server::ReplicasServer;
 use kv_proto::classic::v1::classic_server::ClassicServer;
 use kv_proto::kv::v1::kv_server::KvServer;
 use kv_proto::lock::v1::lock_server::LockServer;
@@ -139,6 +141,8 @@ fn serve_all(
         let classic = ClassicServer::new(classic::ClassicService { kv: kv.clone() });
         // No limit on responses here: it would turn an executed transaction into an error.
         let kv = KvServer::new(kv).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let replicas =
+            verify::ReplicasService { handle: handle.clone(), closing: is_closing.clone() };
         let admin = AdminServer::new(admin::AdminService {
             handle: handle.clone(),
             backups: backup::Backups::new(is_closing),
@@ -161,6 +165,7 @@ fn serve_all(
             .add_service(admin)
             .add_service(accounts)
             .add_service(shards)
+            .add_service(ReplicasServer::new(replicas))
             .add_service(classic)
             // These three need no authentication.
             .add_service(health.max_decoding_message_size(OPEN_BYTES_MAX))

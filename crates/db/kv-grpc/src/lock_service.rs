@@ -3,9 +3,8 @@
 use core::time::Duration;
 
 use kv_core::{Claimant, Fence};
-use kv_node::node::Handle;
-use kv_node::node::push::{PushLimits, PushQueue};
-use kv_node::push::Awaited;
+use kv_node::api::Handle;
+use kv_node::api::push::{Awaited, PushLimits, PushQueue};
 use kv_proto::lock::v1 as pb;
 use kv_proto::reason::failed;
 use pb::release_request::Who;

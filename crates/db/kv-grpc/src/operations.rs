@@ -9,8 +9,7 @@ use kv_core::{
     AppendReturning, Batch, ClusterTime, Command, Condition, Deadline, Expiry, Fence, ListPage,
     ListQuery, Meta, Put, Reply, ReplyError, RequestName, Returning, hash_slot,
 };
-use kv_node::api::ANSWER_KEPT;
-use kv_node::node::locks;
+use kv_node::api::{ANSWER_KEPT, locks};
 use kv_proto::kv::v1 as pb;
 use pb::operation::Operation;
 use pb::operation_result::Result as OperationResult;

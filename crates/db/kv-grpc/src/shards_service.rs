@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use accounts::commands::ADMINISTRATION;
 use kv_core::SlotSet;
-use kv_node::node::Handle;
-use kv_node::shards::{Departure, ShardError};
+use kv_node::api::Handle;
+use kv_node::api::shards::{Departure, ShardError};
 use kv_proto::shard::v1 as pb;
 use pb::change_request::Change;
-use shard_core::{CONTROLLER, ChangeError, Configuration, Homes, Sizing};
+use shard_core::{CONTROLLER, ChangeError, Configuration, NodeZones, Sizing};
 use stdx::{GroupId, NodeId};
 use tonic::{Request, Response, Status};
 
@@ -82,7 +82,7 @@ fn apply(
     present: &Configuration,
     change: &Change,
     moved: &SlotSet,
-    homes: &Homes,
+    homes: &NodeZones,
 ) -> Result<Configuration, ChangeError> {
     let replicas = |count: u32| usize::try_from(count).ok().filter(|&count| count > 0);
     match change {
@@ -128,7 +128,7 @@ fn slots_of(ranges: &[pb::SlotRange]) -> Result<SlotSet, Status> {
     slots.map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
-fn refused(error: &ShardError, handle: &Handle) -> Status {
+pub(super) fn refused(error: &ShardError, handle: &Handle) -> Status {
     match error {
         ShardError::Read(error) => status::of_read(*error, handle),
         ShardError::Execute(error) => status::of_execute(*error, handle),

@@ -2,8 +2,8 @@
 
 use core::sync::atomic::{AtomicU64, Ordering};
 
-use kv_node::activity::{Reporter, Traffic};
-use kv_node::exposition::Exposition;
+use kv_node::api::activity::{Reporter, Traffic};
+use kv_node::api::exposition::Exposition;
 
 /// The calls that are counted.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

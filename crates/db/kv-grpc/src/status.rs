@@ -2,7 +2,7 @@
 
 use engine::EngineError;
 use kv_core::ReplyError;
-use kv_node::node::{AdminError, ExecuteError, Handle, LockError, ReadError};
+use kv_node::api::{AdminError, ExecuteError, Handle, LockError, ReadError};
 use kv_proto::reason::{
     FENCED, LEADER_KEY, OUTCOME_KEY, OUTCOME_REJECTED, OUTCOME_UNKNOWN, failed,
 };

@@ -3,10 +3,9 @@
 use bytes::Bytes;
 use kv_core::limits::KEY_BYTES_MAX;
 use kv_core::{Change, Piece, Revision};
-use kv_node::node::watches::{Watch, WatchError, is_watched};
-use kv_node::node::{HOME_GROUP, Handle, Scope};
-use kv_node::push::Awaited;
-use kv_node::shards::follow::{FollowError, Following, Places};
+use kv_node::api::push::Awaited;
+use kv_node::api::shards::{FollowError, Following, Places};
+use kv_node::api::{HOME_GROUP, Handle, Scope, Watch, WatchError, is_watched};
 use kv_proto::kv::v1 as pb;
 use kv_proto::reason::failed;
 use pb::change::Type;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use accounts::commands::Access as KeyAccess;
-use kv_node::accounts::{Applicant, Bounds, Caller, Denied, Known, Place};
-use kv_node::node::Handle;
+use kv_node::api::Handle;
+use kv_node::api::accounts::{Applicant, Bounds, Caller, Denied, Known, Place};
 use monitor::{Refusal, Request};
 
 /// An authenticated request.
@@ -87,17 +87,19 @@ impl<'a> Access<'a> {
 
     /// Refuses a client that is neither local nor signed in. The HTTP port is often more exposed
     /// than the data ports, for metrics.
-    pub(crate) fn require_private(&self) -> Result<(), Refusal> {
+    pub(crate) fn require_private(&self, is_insecure: bool) -> Result<(), Refusal> {
         let request = self.request;
         let has_credentials = request.credentials().is_some() || request.peer().identity.is_some();
         let is_signed_in =
             has_credentials && self.user.as_ref().is_some_and(|it| !it.user.needs_no_password);
         match &self.user {
             _ if is_signed_in || request.is_local() => Ok(()),
+            _ if is_insecure && request.is_trusted() && request.is_addressed_directly() => Ok(()),
             Some(_) => Err(sign_in_required()),
             None => Err(Refusal::forbidden(
                 "without a password, this can be seen only at localhost, from the node's own \
-                 machine or container; `kontiki user add` creates a user to sign in with",
+                 machine or container; `kontiki user add` creates a user to sign in with, and \
+                 --insecure-console admits other machines",
             )),
         }
     }

@@ -1,6 +1,6 @@
 //! The `# HELP` lines of the metrics that are counted through the process's recorder.
 
-use kv_node::exposition::Exposition;
+use kv_node::api::exposition::Exposition;
 
 /// One metric per line: its name after `kontiki_`, then its description.
 const DESCRIPTIONS: &str = "\

@@ -12,11 +12,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use kv_node::visitors::Door;
-use listen::{Boxed, HTTP_REFUSAL, Listener, Reach, Speech};
+use kv_node::api::visitors::Frontend;
+use listen::{Alpn, Boxed, HTTP_REFUSAL, Listener, Reach};
 use monitor::Port;
 use thiserror::Error;
 
+use crate::console::Backend;
 use crate::page::Page;
 pub use page::{Recorder, Sources};
 
@@ -36,7 +37,10 @@ pub enum HttpError {
 
 /// A bound listener that does not serve yet.
 #[derive(Debug)]
-pub struct HttpServer(Listener);
+pub struct HttpServer {
+    listener: Listener,
+    is_console_insecure: bool,
+}
 
 impl HttpServer {
     /// Listens on `host:port`; port 0 picks a free one. Called on the runtime that serves.
@@ -47,14 +51,23 @@ impl HttpServer {
     pub fn bind(address: &str, reach: Reach) -> Result<Self, HttpError> {
         listen::bind(address, reach)
             .and_then(listen::Socket::listener)
-            .map(Self)
+            .map(|listener| Self { listener, is_console_insecure: false })
             .map_err(HttpError::Listen)
+    }
+
+    /// Whether the console shows keys and activity to every trusted client, not only to local ones.
+    /// A container needs it: clients of a published port seem to come from another machine.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_insecure_console(mut self, is_insecure: bool) -> Self {
+        self.is_console_insecure = is_insecure;
+        self
     }
 
     /// The listener's address, with the port that the system chose.
     #[must_use]
     pub const fn local_addr(&self) -> SocketAddr {
-        self.0.local_addr()
+        self.listener.local_addr()
     }
 
     /// Serves until `shutdown`, then finishes the requests in flight.
@@ -80,14 +93,20 @@ impl HttpServer {
             let upkeep = upkeep(sources.recorder.clone());
             let admission = sources.handle.admission();
             let connections = admission.connections().clone();
-            let entrance = admission.entrance(Speech::Http1, HTTP_REFUSAL);
-            let http = self.0.local_addr();
-            let page = Arc::new(Page { sources, http });
-            let count = move |stream| connections.receive(Door::Http, stream);
-            let server = Port::new(self.0, entrance).serve(page, count, shutdown);
+            let entrance = admission.entrance(Alpn::Http1, HTTP_REFUSAL);
+            let http = self.listener.local_addr();
+            let console = Backend { is_insecure: self.is_console_insecure, ..Backend::default() };
+            let page = Arc::new(Page { sources, http, console });
+            let count = move |stream| connections.receive(Frontend::Http, stream);
+            let server = Port::new(self.listener, entrance).serve(
+                Arc::<Page>::clone(&page),
+                count,
+                shutdown,
+            );
             tokio::select! {
                 served = server => served.map_err(HttpError::Serve),
                 () = upkeep => Ok(()),
+                () = page.console.charts.sample(&page.sources.handle) => Ok(()),
             }
         })
     }

@@ -1,11 +1,10 @@
 //! The frontends' counters and the node's state in Prometheus's text format. The node's own
 //! counters come from the process's recorder.
 
-use kv_node::api::GroupStatus;
-use kv_node::exposition::Exposition;
-use kv_node::node::{LineStatus, NodeStatus, Role};
-use kv_node::shards::Health;
-use kv_node::visitors::{Door, Doors, Visits};
+use kv_node::api::exposition::Exposition;
+use kv_node::api::shards::Health;
+use kv_node::api::visitors::{ConnectionCounts, CountsByFrontend, Frontend};
+use kv_node::api::{GroupStatus, LineStatus, NodeStatus, Role};
 use listen::Tls;
 
 use crate::page::Sources;
@@ -25,6 +24,7 @@ pub(super) fn render(sources: &Sources) -> Exposition {
     node(&status, policy, &mut text);
     groups(&sources.handle.monitor().groups(), &mut text);
     sources.handle.monitor().collect_resources(&mut text);
+    sources.handle.monitor().collect_verdicts(&mut text);
     health(&sources.handle.monitor().health(), &mut text);
     let help = "1 while a group that this node leads cannot commit in enough zones.";
     let lacks_zones = u8::from(sources.handle.monitor().lacks_zones());
@@ -81,8 +81,8 @@ fn health(health: &Health, text: &mut Exposition) {
     }
 }
 
-fn frontends(frontends: &Doors, text: &mut Exposition) {
-    type Count = fn(&Visits) -> u64;
+fn frontends(frontends: &CountsByFrontend, text: &mut Exposition) {
+    type Count = fn(&ConnectionCounts) -> u64;
     let counts: [(&str, &str, &str, Count); 2] = [
         ("kontiki_clients", "gauge", "Clients connected.", |frontend| frontend.active),
         (
@@ -94,7 +94,7 @@ fn frontends(frontends: &Doors, text: &mut Exposition) {
     ];
     for (name, kind, help, count) in counts {
         text.head(name, kind, help);
-        for (frontend, visits) in Door::ALL.into_iter().zip(frontends) {
+        for (frontend, visits) in Frontend::ALL.into_iter().zip(frontends) {
             let label = format!("door=\"{}\"", frontend.name());
             text.sample(name, &label, count(visits));
         }

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use kv_node::exposition::{Collector, Exposition};
-use kv_node::node::Handle;
+use kv_node::api::Handle;
+use kv_node::api::exposition::{Collector, Exposition};
 use listen::Demand;
 use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle};
 use monitor::{Console, Refusal, Reply, Request, Service, reply};
@@ -46,6 +46,7 @@ pub struct Sources {
 pub(crate) struct Page {
     pub(crate) sources: Sources,
     pub(crate) http: SocketAddr,
+    pub(crate) console: console::Backend,
 }
 
 impl Service for Page {
@@ -89,7 +90,7 @@ impl Service for Page {
     }
 
     fn query<'a>(&'a self, name: &'a str, request: &'a Request) -> Reply<'a, Value> {
-        Box::pin(console::query(&self.sources.handle, name, request))
+        Box::pin(console::query(&self.sources.handle, &self.console, name, request))
     }
 
     /// The node's addresses.

@@ -1,28 +1,41 @@
 // The console of a database node.
 
 import {
-  byId, chart, count, duration, element, moment, poll, query, rate, row, show, showFigures, showProblems, showQuery,
+  byId, count, duration, element, moment, plot, poll, query, show, showFigures, showProblems, showQuery,
   size, styled, sum, table, view,
 } from "./common.js";
 
 const DATABASES = 16;
+const INDENT_MAX = 32;
 
 const colour = (group) => `oklch(0.52 0.12 ${(group * 137.5 + 112) % 360})`;
 
 // The cluster.
 
-// Bucket i of a histogram counts what took less than 2^i microseconds.
-function p99(buckets, before) {
-  const growth = buckets.map((it, nth) => Math.max(0, it - (before[nth] ?? 0)));
-  let [total, below] = [sum(growth), 0];
-  return total ? 2 ** growth.findIndex((it) => (below += it) >= 0.99 * total) / 1e6 : null;
-}
+// Each chart's format, and the names of its lines unless they are nodes.
+const perSecond = (rate) => (rate != null && rate < 10 ? `${+rate.toFixed(2)}` : count(rate));
+const CHARTS = {
+  throughput: [perSecond, ["Redis", "gRPC and line"]],
+  latency: [(micros) => duration(micros && micros / 1e6), ["reads", "writes"]],
+  requests: [perSecond],
+  memory: [size],
+  disk: [size],
+};
 
-function showTraffic(state, before) {
-  const rates = before && ["resp_commands", "other_operations"].map((name) => rate(state, before, (it) => it[name]));
-  const latencies = before && ["read_latency", "write_latency"].map((name) => p99(state[name], before[name]));
-  chart("throughput", ["Redis", "gRPC and line"], count, rates);
-  chart("latency", ["reads", "writes"], duration, latencies);
+let charts = null;
+
+async function showCharts() {
+  const [seconds, at] = [+byId("period").value, performance.now()];
+  if (charts?.seconds != seconds || at - charts.at > Math.min(charts.step, 10) * 1000) {
+    charts = { ...(await query("charts", { seconds })), seconds, at };
+  }
+  for (const [id, [format, names]] of Object.entries(CHARTS)) {
+    const found = charts.lines.filter((it) => it.chart == id);
+    const line = (name, number) => ({
+      name, points: found.find((it) => it.line == number)?.values.map((it, nth) => [nth * charts.step, it]) ?? [],
+    });
+    plot(id, names?.map(line) ?? found.map((it) => line(`node ${it.line}`, it.line)), format, charts.seconds);
+  }
 }
 
 function showSlots({ groups, migrations }) {
@@ -139,19 +152,69 @@ function describe(value) {
   return `${value.type} of ${extent}; version ${value.version}; ${expiry}`;
 }
 
+// Indents a JSON object or array; other text stays as it is. Printing the parsed value instead would
+// round large numbers and reorder keys.
+function indented(text) {
+  const json = text.replaceAll("\\x0d\n", "\n");
+  try {
+    if (!(JSON.parse(json) instanceof Object)) return text;
+  } catch {
+    return text;
+  }
+  let depth = 0;
+  const newline = (change) => `\n${"  ".repeat(Math.min((depth += change), INDENT_MAX))}`;
+  return json.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|[{[]\s*[}\]]|[{}[\],:]|\s+/g, (token) => {
+    if (token == "{" || token == "[") return token + newline(1);
+    if (token == "}" || token == "]") return newline(-1) + token;
+    return token == "," ? token + newline(0) : token == ":" ? ": " : token.trim();
+  });
+}
+
+// The pages of the value that are loaded.
+let pages = [];
+
+function showPages() {
+  const { columns, type } = pages[0];
+  byId("json").hidden = true;
+  const format = (text) => {
+    const formatted = type == "stream" ? text.replace(/(?<=: )[{[].*$/gm, indented) : indented(text);
+    if (formatted != text) byId("json").hidden = false;
+    return byId("format").checked ? formatted : text;
+  };
+  show("value", columns
+    ? table(columns, pages.flatMap((it) => it.rows ?? []).map((cells) => cells.map((it) => styled("text", format(it)))))
+    : element("pre", {}, format(pages.map((it) => it.text).join(""))));
+}
+byId("format").onchange = showPages;
+
+const consumerGroups = (found) => [
+  table(
+    ["Group", "Consumers", "Pending", "Lag", "Last delivered"],
+    found.groups.map((it) => [styled("text", it.name), it.consumers, it.pending, it.lag || "–", it["last-delivered-id"]]),
+    "This stream has none."),
+  found.count > found.groups.length ? `${count(found.count - found.groups.length)} more groups are not shown.` : "",
+];
+
 async function showValue(title, parameters) {
   reading = parameters;
   const [box, more] = [byId("value"), byId("more-value")];
   const value = await query("key", parameters).catch((error) => ({ error }));
+  const groups = value.type == "stream"
+    && await query("consumer-groups", parameters).then(consumerGroups, (error) => [`Not shown: ${error.message}`]);
   if (reading != parameters) return;
+  byId("stream").hidden = !groups;
+  show("consumer-groups", ...(groups || []));
   const facts = element("p", { className: value.error ? "bad" : "muted" }, value.error?.message ?? describe(value));
   show("key-facts", element("h2", {}, title), facts);
   if (!parameters.cursor) {
-    box.replaceChildren(value.columns ? table(value.columns, []) : element("pre", {}));
-    box.hidden = !!value.error;
+    pages = [];
+    box.hidden = byId("json").hidden = !!value.error;
     box.scrollTop = 0;
   }
-  box.firstChild.append(...(value.rows?.map((cells) => row(cells.map((it) => styled("text", it)))) ?? [value.text ?? ""]));
+  if (!value.error) {
+    pages.push(value);
+    showPages();
+  }
   // A page that has failed can be requested again.
   const { cursor } = value.error ? parameters : value;
   more.hidden = cursor == null;
@@ -171,7 +234,7 @@ function keyItem(key, database) {
     await showValue(label, { database, name: key.id });
     if (!clicks && document.activeElement == target) byId("value").focus();
   };
-  return element("li", {}, element("button", { onclick, title: label }, label));
+  return element("li", {}, element("button", { onclick, title: label }, label), element("small", {}, key.type));
 }
 
 async function listKeys(parameters) {
@@ -183,8 +246,7 @@ async function listKeys(parameters) {
   if (listing != parameters) return;
   list.append(...page.keys.map((key) => keyItem(key, parameters.database)));
   const note = `Keys listed: ${count(list.children.length)}${page.cursor == null ? "" : " so far"}`;
-  const isPattern = !page.error && !list.children.length && /[*?[]/.test(parameters.prefix);
-  show("key-note", page.error ? styled("bad", page.error.message) : note, isPattern ? ". Enter a prefix, not a pattern." : "");
+  show("key-note", page.error ? styled("bad", page.error.message) : note);
   const { cursor } = page.error ? parameters : page;
   more.hidden = cursor == null;
   more.onclick = () => listKeys({ ...parameters, cursor });
@@ -196,8 +258,7 @@ search.elements.database.onchange = () => search.requestSubmit();
 search.onsubmit = (event) => {
   event.preventDefault();
   const { database, prefix } = Object.fromEntries(new FormData(search));
-  // As in a Redis pattern, a final star stands for the rest of the key.
-  listKeys({ database, prefix: prefix.replace(/\*$/, "") });
+  listKeys({ database, [/[*?[]/.test(prefix) ? "pattern" : "prefix"]: prefix });
 };
 
 // The arrow keys move through the list, and Escape returns to it from the value.
@@ -221,9 +282,9 @@ async function showActivity() {
   }));
 }
 
-poll(async (state, before) => {
+poll(async (state) => {
   showCluster(state);
-  showTraffic(state, before);
+  if (view().name == "cluster") await showCharts();
   if (view().name == "activity") await showActivity();
   if (view().name == "keys" && !listing) search.requestSubmit();
 }, "kontiki status");

@@ -5,9 +5,9 @@ use std::time::Instant;
 use bytes::Bytes;
 use engine::EngineError;
 use kv_core::limits::VALUE_BYTES_MAX;
-use kv_core::{Batch, Command, Condition, Expiry, Meta, Put, Reply, ReplyError};
-use kv_node::accounts::{Busy, Forbidden};
-use kv_node::node::{ExecuteError, Handle, ReadError};
+use kv_core::{Batch, Command, Condition, Expiry, Put, Reply, ReplyError};
+use kv_node::api::accounts::{Busy, Forbidden};
+use kv_node::api::{ExecuteError, Freshness, Handle, QueryError, ReadError};
 use thiserror::Error;
 
 use super::request::ParseError;
@@ -22,6 +22,8 @@ pub(super) enum Failure {
     Execute(#[from] ExecuteError),
     #[error(transparent)]
     Read(#[from] ReadError),
+    #[error(transparent)]
+    Query(#[from] QueryError),
     #[error(transparent)]
     Refused(#[from] ReplyError),
     #[error("authentication required: send Auth with your name and password")]
@@ -54,7 +56,7 @@ pub(super) fn written(reply: Option<Reply>) -> Result<(), Failure> {
     }
 }
 
-/// The value from a read that ran in the log; an empty string if the key is absent.
+/// The value from a read that ran in a batch; an empty string if the key is absent.
 pub(super) fn found(reply: Reply) -> Result<Bytes, Failure> {
     match reply {
         Reply::Value(found) => Ok(found.unwrap_or_default()),
@@ -63,45 +65,32 @@ pub(super) fn found(reply: Reply) -> Result<Bytes, Failure> {
     }
 }
 
-/// Reads a key's version and string from the locally applied state. An absent key has version 0 and
-/// an empty string.
-pub(super) fn read_local(handle: &Handle, key: &[u8]) -> Result<(u64, Bytes), Failure> {
-    let view = handle.database().view();
-    if !view.has_all_slots() {
-        return Err(ReplyError::Elsewhere.into());
-    }
-    string(view.get(key)?.map(|it| (it.meta, it.value.into_owned().into())))
+/// Reads a key's string from the locally applied state; `None` if the read must be routed.
+pub(super) fn read_applied(handle: &Handle, key: &[u8]) -> Option<Result<Bytes, Failure>> {
+    let reply = handle.database().complete_view()?.answer(&Command::Get { key }).transpose()?;
+    Some(reply.map_err(Failure::from).and_then(found))
 }
 
-fn string(record: Option<(Meta, Bytes)>) -> Result<(u64, Bytes), Failure> {
-    match record {
-        None => Ok((0, Bytes::new())),
-        Some((meta, _)) if meta.kind.is_collection() => Err(ReplyError::WrongType.into()),
-        Some((meta, value)) => Ok((meta.version, value)),
-    }
-}
-
-/// As `read_local`, but linearizable, and from whichever group has the key.
-async fn present(handle: &Handle, key: &[u8]) -> Result<(u64, Bytes), Failure> {
-    if !handle.database().is_sharded() {
-        handle.database().read_barrier().await?;
-        return read_local(handle, key);
-    }
+/// Reads a key's version and string linearizably. An absent key has version 0 and an empty string.
+async fn read_versioned(handle: &Handle, key: &[u8]) -> Result<(u64, Bytes), Failure> {
     let mut batch = Batch::new();
     let with_value = true;
     batch.push(&Command::Look { key, with_value });
-    match handle.database().execute(batch).await?.pop() {
-        Some(Reply::Seen(seen)) => string(seen.record),
+    match handle.database().reads(Freshness::Linearizable).query(batch).await?.0.pop() {
+        Some(Reply::Seen(seen)) => match seen.record {
+            None => Ok((0, Bytes::new())),
+            Some((meta, _)) if meta.kind.is_collection() => Err(ReplyError::WrongType.into()),
+            Some((meta, value)) => Ok((meta.version, value)),
+        },
         Some(Reply::Error(error)) => Err(error.into()),
         other => Err(Failure::Internal(other)),
     }
 }
 
-/// The length of a key's value in the local state.
-pub(super) fn held_bytes(handle: &Handle, key: &[u8]) -> Result<usize, EngineError> {
-    let view = handle.database().view();
-    let found = view.get(key)?;
-    Ok(found.map_or(0, |found| found.value.len()))
+/// The length of a key's value in the local state; `None` if the key may be elsewhere.
+pub(super) fn held_bytes(handle: &Handle, key: &[u8]) -> Result<Option<usize>, EngineError> {
+    let Some(view) = handle.database().complete_view() else { return Ok(None) };
+    Ok(Some(view.get(key)?.map_or(0, |found| found.value.len())))
 }
 
 /// Replaces one of a key's values by compare-and-set, retrying until the write timeout.
@@ -113,7 +102,7 @@ pub(super) async fn update(
 ) -> Result<(), Failure> {
     let began = Instant::now();
     while began.elapsed() < handle.database().execute_timeout() {
-        let (version, stored) = present(handle, key).await?;
+        let (version, stored) = read_versioned(handle, key).await?;
         let value = values::updated(&stored, old, new);
         if value.len() > VALUE_BYTES_MAX {
             return Err(Failure::Full);

@@ -14,11 +14,11 @@ use std::net::SocketAddr;
 
 use accounts::commands::Access;
 use bytes::{Bytes, BytesMut};
-use kv_core::{AppendReturning, Batch, Command};
-use kv_node::accounts::{Bounds, Caller, Place, UNAUTHENTICATED_REQUEST_BYTES_MAX};
-use kv_node::node::{Handle, ReadError};
-use kv_node::shards::Order;
-use listen::{Held, ReadHalf, Stream, TooMuch};
+use kv_core::{AppendReturning, Batch, Command, Reply};
+use kv_node::api::accounts::{Bounds, Caller, Place, UNAUTHENTICATED_REQUEST_BYTES_MAX};
+use kv_node::api::shards::Order;
+use kv_node::api::{ExecuteError, Freshness, Handle, ReadError};
+use listen::{Held, QuotaExceeded, ReadHalf, Stream};
 use thiserror::Error;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
@@ -30,6 +30,9 @@ use super::outlet::{Outlet, stopped};
 use super::request::{ParseError, Request, parse};
 use super::{limits, values};
 
+/// The error of a read whose routed batch has failed.
+const NO_LEADER: ReadError = ReadError::NoLeader { leader: None };
+
 /// Why a connection ended.
 #[derive(Debug, Error)]
 pub(super) enum End {
@@ -40,7 +43,7 @@ pub(super) enum End {
     #[error("this node is shutting down")]
     Closing,
     #[error(transparent)]
-    TooMuch(#[from] TooMuch),
+    QuotaExceeded(#[from] QuotaExceeded),
     #[error("the connection broke: {0}")]
     Broken(#[from] io::Error),
 }
@@ -269,10 +272,7 @@ impl Connection {
 
     /// Adds a read to the batch if it has writes.
     async fn read(&mut self, key: Bytes) {
-        // The values of other groups have an unknown size, and are all held until they are queued.
-        let is_full =
-            self.reads >= limits::SHARDED_READS_MAX && self.handle.database().is_sharded();
-        if is_full || !self.batch.is_empty() && !self.push_read(&key) {
+        if !self.batch.is_empty() && !self.push_read(&key) {
             self.execute().await;
         }
         self.reads += 1;
@@ -282,8 +282,10 @@ impl Connection {
     /// Adds a read to the batch. Returns false if its reply may be too large, or the log is in text
     /// format.
     fn push_read(&mut self, key: &[u8]) -> bool {
-        let Ok(held) = access::held_bytes(&self.handle, key) else {
-            return false;
+        let held = match access::held_bytes(&self.handle, key) {
+            Ok(Some(held)) => held,
+            Ok(None) if self.reads < limits::ROUTED_READS_MAX => 0,
+            Ok(None) | Err(_) => return false,
         };
         // The preceding writes may all go to this key.
         let bytes = held + self.batch.bytes().len();
@@ -302,59 +304,72 @@ impl Connection {
         if self.pending.is_empty() {
             return;
         }
-        let pending = mem::take(&mut self.pending);
+        let mut pending = mem::take(&mut self.pending);
         self.handle.admission().line_counters().requests += pending.len() as u64;
         (self.read_bytes, self.reads) = (0, 0);
-        let is_sharded = self.handle.database().is_sharded();
-        if is_sharded && self.batch.is_empty() {
-            // Batch the reads, so that each is routed to its key's group.
-            for pending in &pending {
-                if let What::Get(key) = &pending.what {
-                    self.batch.push(&Command::Get { key });
-                }
-            }
+        let batch = mem::take(&mut self.batch);
+        let (mut replies, failure) = match self.submit(batch).await {
+            Ok(replies) => (replies.into_iter(), None),
+            Err(error) => (Vec::new().into_iter(), Some(error)),
+        };
+        if failure == Some(ExecuteError::Unknown) {
+            refuse_reads_before_writes(&mut pending);
         }
-        let executing =
-            self.handle.database().execute_ordered(mem::take(&mut self.batch), Order::Strict);
-        let (replies, failure) = match self.outlet.meanwhile(executing).await {
-            Ok(replies) => (replies, None),
-            Err(error) => (Vec::new(), Some(error)),
-        };
         // No replies means that there were no writes, or that they failed. Reads may still succeed.
-        let reads_here = replies.is_empty();
-        let mut replies = replies.into_iter();
-        let is_read = |pending: &Pending| matches!(pending.what, What::Get(_));
-        let keys = pending.iter().filter_map(Pending::key_to_read);
-        let confirmed = if is_sharded {
-            Err(ReadError::NoLeader { leader: None })
-        } else if reads_here
-            && pending.iter().any(is_read)
-            && !self.handle.database().has_read_lease_for(keys)
-        {
-            self.outlet.meanwhile(self.handle.database().read_barrier()).await
-        } else {
-            Ok(())
-        };
-        for Pending { line, what } in pending {
+        let is_local =
+            if replies.len() == 0 { self.prepare_reads(&pending).await } else { Ok(false) };
+        let (mut pending, mut routed) = (pending.into_iter(), Vec::new().into_iter());
+        while let Some(Pending { line, what }) = pending.next() {
             let done = match (what, failure) {
                 (What::ParseError(error), _) => Err(error.into()),
                 (What::Refused(why), _) => Err(why),
                 (What::Write, Some(error)) => Err(error.into()),
                 (What::Write, None) => written(replies.next()),
                 (What::Get(key), _) => {
-                    let stored = match (replies.next(), confirmed) {
-                        (Some(reply), _) => access::found(reply),
-                        (None, Ok(())) => {
-                            access::read_local(&self.handle, &key).map(|(_, found)| found)
-                        }
-                        (None, Err(error)) => Err(error.into()),
-                    };
-                    self.tell(&key, stored).await
+                    let known = replies.next().map(access::found).or_else(|| routed.next());
+                    let mut stored = known.or_else(|| match (is_local, failure) {
+                        (Ok(true), _) => access::read_applied(&self.handle, &key),
+                        (Ok(false), None) => None,
+                        (Ok(false), Some(_)) => Some(Err(NO_LEADER.into())),
+                        (Err(error), _) => Some(Err(error.into())),
+                    });
+                    if stored.is_none() {
+                        routed = self.route_reads(&key, pending.as_slice()).await.into_iter();
+                        stored = routed.next();
+                    }
+                    self.tell(&key, stored.unwrap_or(Err(Failure::Internal(None)))).await
                 }
             };
             if let Err(why) = done {
                 self.fail(line, why).await;
             }
+        }
+    }
+
+    async fn submit(&mut self, batch: Batch) -> Result<Vec<Reply>, ExecuteError> {
+        if batch.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.outlet.meanwhile(self.handle.database().execute_ordered(batch, Order::Strict)).await
+    }
+
+    /// Waits until the applied state serves the reads among some requests. False if they must be
+    /// routed.
+    async fn prepare_reads(&mut self, requests: &[Pending]) -> Result<bool, ReadError> {
+        let keys = || requests.iter().filter_map(Pending::key_to_read);
+        let view = self.handle.database().reads(Freshness::Linearizable).view(|| keys().collect());
+        Ok(keys().next().is_none() || self.outlet.meanwhile(view).await?.is_some())
+    }
+
+    /// Routes a read, together with the first few reads among the later requests.
+    async fn route_reads(&mut self, key: &[u8], later: &[Pending]) -> Vec<Result<Bytes, Failure>> {
+        let mut batch = Batch::new();
+        let keys = [key].into_iter().chain(later.iter().filter_map(Pending::key_to_read));
+        keys.take(limits::ROUTED_READS_MAX).for_each(|key| batch.push(&Command::Get { key }));
+        let count = batch.len();
+        match self.submit(batch).await {
+            Ok(replies) => replies.into_iter().map(access::found).collect(),
+            Err(_) => (0..count).map(|_| Err(NO_LEADER.into())).collect(),
         }
     }
 
@@ -405,7 +420,7 @@ impl Connection {
     }
 
     /// Charges the buffered input to the client's quota.
-    fn hold(&mut self) -> Result<(), TooMuch> {
+    fn hold(&mut self) -> Result<(), QuotaExceeded> {
         let bytes = self.lines.input().len();
         self.held.as_mut().map_or(Ok(()), |held| held.set(bytes))
     }
@@ -454,6 +469,14 @@ async fn read_ahead(reader: &mut ReadHalf, input: &mut BytesMut, delay: Option<D
     true
 }
 
+/// A write with an unknown outcome may have been applied, and an earlier read must not see it.
+fn refuse_reads_before_writes(requests: &mut [Pending]) {
+    let earlier = requests.iter_mut().rev().skip_while(|it| !matches!(it.what, What::Write));
+    for read in earlier.filter(|it| it.key_to_read().is_some()) {
+        read.what = What::Refused(NO_LEADER.into());
+    }
+}
+
 /// An error reply. It contains no colon, unlike a reply with a value.
 fn error_line(line: u64, why: &impl Display) -> String {
     format!("ERR line {line}, {why}").replace(':', ";").replace('\n', " ")
@@ -462,7 +485,16 @@ fn error_line(line: u64, why: &impl Display) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kv_node::node::ExecuteError;
+    use kv_node::api::ExecuteError;
+
+    #[test]
+    fn only_the_reads_after_the_last_write_outlast_an_unknown_outcome() {
+        let requests = [What::Write, What::Get("a".into()), What::Write, What::Get("b".into())];
+        let mut requests = requests.map(|what| Pending { line: 0, what });
+        refuse_reads_before_writes(&mut requests);
+        let after = requests.map(|it| it.what);
+        assert!(matches!(after, [What::Write, What::Refused(_), What::Write, What::Get(_)]));
+    }
 
     #[test]
     fn errors_are_one_line_without_a_colon() {

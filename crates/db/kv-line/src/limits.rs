@@ -44,8 +44,9 @@ pub(super) const BATCH_BYTES_AIM: usize = 512 << 10;
 /// The most bytes of values that the reads in one batch of writes may return.
 pub(super) const READ_BYTES_IN_BATCH_MAX: usize = 4 << 20;
 
-/// On a sharded cluster, a read joins at most this many pending requests.
-pub(super) const SHARDED_READS_MAX: usize = 16;
+/// The most reads that are routed together. Their values have an unknown size, and are all held
+/// until they are queued.
+pub(super) const ROUTED_READS_MAX: usize = 16;
 
 const _: () = assert!(
     KEY_BYTES_MAX + VALUE_BYTES_MAX < ANSWER_BYTES_MAX / 2,

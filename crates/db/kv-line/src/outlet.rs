@@ -13,7 +13,7 @@ use core::time::Duration;
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use kv_node::node::Handle;
+use kv_node::api::Handle;
 use listen::WriteHalf;
 use tokio::io::AsyncWrite as _;
 use tokio::sync::watch;

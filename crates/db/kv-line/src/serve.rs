@@ -3,9 +3,9 @@
 use std::io;
 use std::net::SocketAddr;
 
-use kv_node::node::Handle;
-use kv_node::visitors::{self, CLIENTS_MAX, Registration};
-use listen::{Connection as Arrival, Entrance, Listener, Reach, Speech};
+use kv_node::api::Handle;
+use kv_node::api::visitors::{self, CLIENTS_MAX, Registration};
+use listen::{Alpn, Connection as Arrival, Listener, ListenerPolicy, Reach};
 use socket2::SockRef;
 use thiserror::Error;
 use tokio::io::AsyncWriteExt as _;
@@ -68,9 +68,9 @@ impl LineServer {
         let local = listener.local_addr();
         handle.admission().line_counters().address = Some(local);
         let (stop, stopping) = watch::channel(false);
-        let entrance = Entrance {
+        let entrance = ListenerPolicy {
             reach: options.reach,
-            ..handle.admission().entrance(Speech::Other, "ERR this port speaks TLS only\n")
+            ..handle.admission().entrance(Alpn::Other, "ERR this port speaks TLS only\n")
         };
         let acceptor = Acceptor {
             handle,
@@ -101,7 +101,7 @@ impl LineServer {
 /// Accepts connections.
 struct Acceptor {
     handle: Handle,
-    entrance: Entrance,
+    entrance: ListenerPolicy,
     clients_max: usize,
     stopping: watch::Receiver<bool>,
     clients: JoinSet<()>,
@@ -186,7 +186,7 @@ impl Presence {
         }
         line.active += 1;
         let visitors = handle.admission().connections();
-        let visit = visitors.enter(visitors::Door::Line, Some(peer), line.address);
+        let visit = visitors.enter(visitors::Frontend::Line, Some(peer), line.address);
         Some(Self { handle: handle.clone(), _visit: visit })
     }
 }

@@ -11,6 +11,7 @@ mod leased_reads;
 mod local_reads;
 pub(crate) mod monitor;
 mod pipeline;
+mod reads;
 mod reserve;
 mod resources;
 
@@ -18,13 +19,19 @@ use std::sync::Arc;
 
 use crate::node::handle::ReplicaHandle;
 pub use crate::shards::supply::SupplyError;
+#[doc(hidden)]
+pub use crate::verify::Comparison;
 pub use admin::Admin;
 pub use admission::Admission;
 pub use backup::BackupSource;
 pub use database::{ANSWER_KEPT, Database};
+#[doc(hidden)]
+pub use group_core::{Freshness, ReadSet};
 pub use leased_reads::LeasedReads;
 pub use local_reads::LocalReads;
 pub use monitor::{GroupStatus, Monitor, NodeReport};
+#[doc(hidden)]
+pub use reads::{Fallback, PipelineGuard, QueryError, Reads};
 
 /// A cloneable handle to a running node.
 #[derive(Clone, Debug)]
@@ -41,7 +48,7 @@ struct Parts {
 impl Handle {
     pub(crate) fn new(home: ReplicaHandle) -> Self {
         Self(Arc::new(Parts {
-            database: Database { home: home.clone() },
+            database: Database::new(&home),
             admin: Admin { home: home.clone() },
             monitor: Monitor { home: home.clone() },
             admission: Admission { home },
@@ -86,4 +93,66 @@ impl Handle {
         // Nothing is ever sent: this returns only when the sender is dropped.
         drop(alive.changed().await);
     }
+}
+
+// What else the frontends use. Each item is documented where it is defined.
+
+#[doc(hidden)]
+pub use crate::node::watches::{Watch, WatchError, is_watched};
+#[doc(hidden)]
+pub use crate::node::{
+    ASTRAY_MS, AdminError, ExecuteError, Feature, HOME_GROUP, LineStatus, LockError, MemberStatus,
+    NodeStatus, ReadError, Role, Scope, describe_error, locks,
+};
+
+#[doc(hidden)]
+pub mod accounts {
+    pub use crate::accounts::{
+        AGE_MAX, Applicant, Bounds, Busy, Caller, DEFAULT_USER, Denied, Forbidden, Known,
+        Permissions, Place, Scope, UNAUTHENTICATED_REQUEST_BYTES_MAX, UserError, random_hex,
+        scope_tokens, users,
+    };
+}
+
+#[doc(hidden)]
+pub mod activity {
+    pub use crate::activity::{ClientDetails, Reporter, SlowCommand, Traffic};
+}
+
+#[doc(hidden)]
+pub mod config {
+    pub use crate::config::is_address;
+}
+
+#[doc(hidden)]
+pub mod exposition {
+    pub use crate::exposition::{Collector, Exposition};
+}
+
+#[doc(hidden)]
+pub mod process {
+    pub use crate::process::{CpuTime, Memory};
+}
+
+#[doc(hidden)]
+pub mod push {
+    pub use crate::node::push::{PushLimits, PushQueue};
+    pub use crate::push::{Awaited, Kind, Mailbox, Message, Notice, Waiting};
+}
+
+#[doc(hidden)]
+pub mod shards {
+    pub use crate::shards::follow::{FollowError, Following, Places};
+    pub use crate::shards::topology::{Place, Topology};
+    pub use crate::shards::{
+        Configuration, DegradedGroup, Departure, Health, Order, Progress, ShardError,
+    };
+}
+
+#[doc(hidden)]
+pub mod visitors {
+    pub use crate::visitors::{
+        CLIENTS_MAX, ConnectionCounts, Connections, CountedStream, CountsByFrontend, Entry,
+        Frontend, Registration,
+    };
 }

@@ -268,3 +268,18 @@ impl Handle {
         self.monitor().departures(configuration)
     }
 }
+
+#[doc(hidden)]
+pub use crate::visitors::Frontend as Door;
+
+#[deprecated = "renamed to `CountsByFrontend`"]
+#[doc(hidden)]
+pub type Doors = crate::visitors::CountsByFrontend;
+
+#[deprecated = "renamed to `ConnectionCounts`"]
+#[doc(hidden)]
+pub type Visits = crate::visitors::ConnectionCounts;
+
+#[deprecated = "renamed to `SlotMigration`"]
+#[doc(hidden)]
+pub type Handover = crate::shards::SlotMigration;

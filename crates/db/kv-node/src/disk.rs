@@ -2,15 +2,17 @@
 //!
 //! ```text
 //! LOCK          held while a node runs here
-//! IDENTITY      format version, cluster, node, first voters, directory id, lease promise,
+//! IDENTITY      format version, cluster, node, first voters, `member` or `joining`, directory id,
+//!               the longest time for which the node may have promised not to vote,
 //!               feature levels (text)
-//! CLUSTER       the cluster's unique id (text; see `bootstrap/cluster_id.rs`)
+//! CLUSTER       the cluster's unique id, and whether `kontiki recover` made this directory
+//!               (text; see `bootstrap/cluster_id.rs`)
 //! PEERS         addresses of nodes (text; see transport/book.rs)
 //! STORES        the ids of other members' directories (text; see transport/stores.rs)
-//! STORES.removed  the ids that removed members had
+//! STORES.removed  the ids that the last 32 removed members had
 //! wal/          the log
 //! engine/       the state machine
-//! snapshots/    snapshots being sent and received
+//! snapshots/    sending-<id>, receiving, install.data and install.meta
 //! ```
 
 use core::time::Duration;

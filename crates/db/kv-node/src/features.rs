@@ -79,9 +79,13 @@ impl Features {
     }
 
     /// Records a peer's levels. An error means that the connection must be closed.
-    pub(crate) fn heard(&self, peer: NodeId, advertised: Advertisement) -> Result<(), String> {
+    pub(crate) fn on_advertisement(
+        &self,
+        peer: NodeId,
+        advertised: Advertisement,
+    ) -> Result<(), String> {
         let mut state = self.state.lock();
-        let next = state.negotiation.heard(peer, advertised)?;
+        let next = state.negotiation.on_advertisement(peer, advertised)?;
         self.commit(&mut state, next);
         let Advertisement { supported, levels } = state.negotiation.advertisement();
         let is_settled = levels.is_founding || levels.enabled == supported;

@@ -25,6 +25,7 @@ mod snapshot;
 pub mod survivor;
 mod trace;
 mod transport;
+mod verify;
 pub mod visitors;
 
 pub use exposition;

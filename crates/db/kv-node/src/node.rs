@@ -31,6 +31,7 @@ mod peer_endpoint;
 pub(crate) mod publish;
 pub mod push;
 pub(crate) mod read_lease;
+mod reads;
 mod reclaim;
 pub(crate) mod recovery;
 mod repair;
@@ -64,12 +65,11 @@ pub use crate::error::{AdminError, ExecuteError, ReadError, StartError};
 pub use crate::features::level::{Feature, FeatureLevels};
 pub use crate::ids::HOME_GROUP;
 pub use bounded_clock::{BoundedClock, KernelClock};
+pub use group_core::Freshness;
 pub use handle::ReadGuard;
-pub use inheritance::Scope;
-pub use inheritance::guard::InheritedGuard;
+pub use inheritance::{InheritedGuard, Scope};
 pub use kv_core::timekeeper::ASTRAY_MS;
 pub use locks::LockError;
-pub use staleness::Freshness;
 pub use status::{
     DataStatus, DiskStatus, LineStatus, MemberStatus, NodeStatus, Role, Saved, lease_policy_name,
 };

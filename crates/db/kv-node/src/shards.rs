@@ -3,9 +3,14 @@
 //! The slot configuration is a record of the controller, group 0 (see `shard_core`). Nothing here
 //! runs while the cluster has one group.
 //!
+//! Four types act on the whole cluster: [`client::GroupClient`] reaches any one group,
+//! [`controller::Controller`] reads and changes the configuration through it, and
+//! [`router::Router`] and [`migration_source::Migrations`] build on both.
+//!
 //! | Module | Job |
 //! | --- | --- |
 //! | [`state`] | this node's view of the configuration |
+//! | [`client`] | requests to one group, local or remote |
 //! | [`controller`], [`controller_sync`] | create group 0, and keep its members those of the cluster |
 //! | [`change`] | configuration changes by administrators |
 //! | [`router`], [`parts`] | route requests; run cross-shard transactions |
@@ -25,8 +30,9 @@ mod barrier;
 mod batching;
 mod change;
 pub(crate) mod cleanup;
-mod controller;
-mod controller_sync;
+pub(crate) mod client;
+pub(crate) mod controller;
+pub(crate) mod controller_sync;
 mod error;
 pub mod follow;
 mod health;
@@ -36,24 +42,21 @@ pub(crate) mod maintenance;
 mod members;
 mod migration;
 mod migration_source;
-pub(crate) mod parts;
+mod parts;
 mod progress;
 mod queues;
 mod requests;
 mod restore;
-mod router;
+pub(crate) mod router;
 mod rules;
 pub(crate) mod state;
 pub(crate) mod supply;
 mod throttle;
 pub mod topology;
 
-use core::sync::atomic::Ordering;
-
-use stdx::{GroupId, NodeId};
-
-use crate::error::ReadError;
-use crate::ids::HOME_GROUP;
+#[expect(deprecated, reason = "former names")]
+#[doc(hidden)]
+pub use crate::compat::Handover;
 use crate::node::handle::ReplicaHandle;
 pub use error::ShardError;
 pub use health::{DegradedGroup, Health};
@@ -61,32 +64,13 @@ pub use progress::Departure;
 pub use shard_core::Known;
 pub(crate) use shard_core::is_moving;
 pub use shard_core::{
-    CONTROLLER, ChangeError, Configuration, Group, Handover, Order, Progress, Sizing,
+    CONTROLLER, ChangeError, Configuration, Group, Order, Progress, Sizing, SlotMigration,
 };
 
 impl ReplicaHandle {
-    /// This node's replica of the home group.
-    pub(crate) fn home(&self) -> Result<Self, ReadError> {
-        self.of_group(HOME_GROUP).ok_or(ReadError::ShuttingDown)
-    }
-
-    /// The members of the cluster, as far as this node knows.
-    pub(crate) fn members(&self) -> Result<Vec<NodeId>, ReadError> {
-        let members = self.home()?.replica.published.snapshot().membership;
-        Ok(members.members().into_iter().collect())
-    }
-
-    /// The groups with data that this node leads.
-    pub(crate) fn led_groups(&self) -> Vec<GroupId> {
-        let replicas = self.node().replicas.all();
-        let led = replicas.iter().filter(|it| it.published.is_leading());
-        let led = led.map(|it| it.group);
-        led.filter(|group| *group != CONTROLLER).collect()
-    }
-
     /// Whether there were ever several groups. The home group's state may then be incomplete.
     pub(crate) fn was_sharded(&self) -> bool {
-        self.node().shards.was_sharded.load(Ordering::Acquire)
+        self.node().shards.was_sharded()
     }
 
     /// Whether keys are in several groups. Then [`Self::view`] has only some of them.

@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_told_is_in_the_file_and_a_later_life_adds_to_it() {
+    fn records_reach_the_file_and_a_restart_appends_to_it() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("dump.txt");
         for _ in 0..2 {

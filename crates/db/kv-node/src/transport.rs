@@ -44,7 +44,7 @@ pub(crate) use book::Book;
 pub(crate) use frame::{FrameBuilder, FrameError, ITEM_BYTES_MAX};
 pub use fuzz::{fuzz_frames, fuzz_frames_samples};
 pub(crate) use inbound::{Inbound, PeerQueue, serve_inbound};
-pub(crate) use join::{Joined, Welcome, declare_home, join, promote, replace};
+pub(crate) use join::{Joined, Recipient, Welcome, declare_home, join, promote, replace};
 pub(crate) use outbox::Outbox;
 pub(crate) use peers::{Owner, Parts, PeerRequest, Transport, WeakTransport};
 

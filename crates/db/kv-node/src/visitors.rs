@@ -8,6 +8,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+#[expect(deprecated, reason = "former names")]
+#[doc(hidden)]
+pub use crate::compat::{Door, Doors, Visits};
 use listen::Stream;
 use listen::grpc::Peer;
 use parking_lot::Mutex;
@@ -20,7 +23,7 @@ pub const CLIENTS_MAX: usize = 10_000;
 
 /// A frontend.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Door {
+pub enum Frontend {
     /// RESP.
     Redis,
     /// gRPC.
@@ -31,8 +34,8 @@ pub enum Door {
     Line,
 }
 
-impl Door {
-    /// All frontends, in the order of [`Doors`].
+impl Frontend {
+    /// All frontends, in the order of [`CountsByFrontend`].
     pub const ALL: [Self; 4] = [Self::Redis, Self::Grpc, Self::Http, Self::Line];
 
     /// The frontend's name in metrics and lists.
@@ -49,15 +52,15 @@ impl Door {
 
 /// A frontend's connection counts since the node started.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Visits {
+pub struct ConnectionCounts {
     /// Clients that are connected.
     pub active: u64,
     /// Clients that have disconnected, for any reason.
     pub dropped: u64,
 }
 
-/// The counts of each frontend, in the order of [`Door::ALL`].
-pub type Doors = [Visits; Door::ALL.len()];
+/// The counts of each frontend, in the order of [`Frontend::ALL`].
+pub type CountsByFrontend = [ConnectionCounts; Frontend::ALL.len()];
 
 /// A client that is connected.
 #[derive(Clone, Debug)]
@@ -65,7 +68,7 @@ pub struct Entry {
     /// Unique within the node.
     pub id: u64,
     /// The frontend.
-    pub door: Door,
+    pub door: Frontend,
     /// The client's address.
     pub peer: Option<SocketAddr>,
     /// The address that it connected to.
@@ -81,7 +84,7 @@ pub struct Connections(Arc<Mutex<Book>>);
 #[derive(Debug, Default)]
 struct Book {
     last_id: u64,
-    doors: Doors,
+    by_frontend: CountsByFrontend,
     present: BTreeMap<u64, Entry>,
 }
 
@@ -107,29 +110,29 @@ impl Connections {
     #[must_use]
     pub fn enter(
         &self,
-        door: Door,
+        door: Frontend,
         peer: Option<SocketAddr>,
         local: Option<SocketAddr>,
     ) -> Registration {
         let mut book = self.0.lock();
         book.last_id += 1;
         let id = book.last_id;
-        book.doors[door as usize].active += 1;
+        book.by_frontend[door as usize].active += 1;
         let entry = Entry { id, door, peer, local, since: Instant::now() };
         book.present.insert(id, entry);
         Registration { id, visitors: self.clone() }
     }
 
     /// Counts a connection while it is open.
-    pub fn receive(&self, door: Door, stream: Stream) -> CountedStream {
+    pub fn receive(&self, door: Frontend, stream: Stream) -> CountedStream {
         let (peer, local) = (stream.peer_addr().ok(), stream.socket().local_addr().ok());
         CountedStream { stream, _visit: self.enter(door, peer, local) }
     }
 
     /// The connection counts of each frontend.
     #[must_use]
-    pub fn doors(&self) -> Doors {
-        self.0.lock().doors
+    pub fn doors(&self) -> CountsByFrontend {
+        self.0.lock().by_frontend
     }
 
     /// All open connections, oldest first.
@@ -143,9 +146,9 @@ impl Drop for Registration {
     fn drop(&mut self) {
         let mut book = self.visitors.0.lock();
         if let Some(entry) = book.present.remove(&self.id) {
-            let visits = &mut book.doors[entry.door as usize];
-            visits.active -= 1;
-            visits.dropped += 1;
+            let counts = &mut book.by_frontend[entry.door as usize];
+            counts.active -= 1;
+            counts.dropped += 1;
         }
     }
 }
@@ -219,12 +222,12 @@ mod tests {
     #[test]
     fn active_and_closed_connections_are_counted_by_frontend() {
         let visitors = Connections::default();
-        let first = visitors.enter(Door::Grpc, None, None);
-        let second = visitors.enter(Door::Line, None, None);
+        let first = visitors.enter(Frontend::Grpc, None, None);
+        let second = visitors.enter(Frontend::Line, None, None);
         drop(first);
-        let doors = visitors.doors();
-        let [redis, grpc, _, line] = doors;
-        assert_eq!(redis, Visits::default());
+        let by_frontend = visitors.doors();
+        let [redis, grpc, _, line] = by_frontend;
+        assert_eq!(redis, ConnectionCounts::default());
         assert_eq!((grpc.active, grpc.dropped), (0, 1));
         assert_eq!((line.active, line.dropped), (1, 0));
         let listed: Vec<u64> = visitors.list().iter().map(|entry| entry.id).collect();

@@ -3,7 +3,7 @@
 use core::sync::atomic::Ordering;
 use core::time::Duration;
 
-use kv_node::activity::{ClientDetails, Reporter, SlowCommand, Traffic};
+use kv_node::api::activity::{ClientDetails, Reporter, SlowCommand, Traffic};
 
 use crate::clients::Client;
 use crate::session::Frontend;

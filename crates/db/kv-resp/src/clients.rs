@@ -8,9 +8,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use accounts::rules::Asked;
-use kv_node::accounts::{Caller, Permissions};
-use kv_node::push::{Kind, Mailbox};
-use kv_node::visitors::{Connections, Door, Registration};
+use kv_node::api::accounts::{Caller, Permissions};
+use kv_node::api::push::{Kind, Mailbox};
+use kv_node::api::visitors::{Connections, Frontend, Registration};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -196,7 +196,7 @@ impl Clients {
             self.refused.fetch_add(1, Ordering::Relaxed);
             return None;
         }
-        let registration = self.connections.enter(Door::Redis, Some(peer), Some(local));
+        let registration = self.connections.enter(Frontend::Redis, Some(peer), Some(local));
         let client = Arc::new(Client {
             id: registration.id,
             _registration: registration,

@@ -38,7 +38,7 @@ use std::time::Instant;
 use bytes::BytesMut;
 use kv_commands::{Command, Control, Flags, Handler, ListingHandler, Lookup, Read, Shape, unknown};
 use kv_core::Batch;
-use kv_node::node::Feature;
+use kv_node::api::{Fallback, Feature};
 use listen::{Held, Stream};
 use push_core::{BlockingCommand, PopSession};
 use resp::{Decoder, Encoder, Protocol, Request};
@@ -113,7 +113,7 @@ pub(super) struct Connection {
     stream: Stream,
     /// The client's use of its memory quota, if there is one.
     held: Option<Held>,
-    pushes: Option<Arc<kv_node::node::push::PushQueue>>,
+    pushes: Option<Arc<kv_node::api::push::PushQueue>>,
     protocol: Protocol,
     decoder: Decoder,
     input: BytesMut,
@@ -302,13 +302,13 @@ impl Connection {
             Err(Rejected::Hangup) => return Some(Next::Close),
             Err(rejected) => {
                 self.done += request.consumed();
-                let is_exec = transaction::is_exec(&request);
+                let is_exec = transaction::is_exec(&self.frontend.commands, &request);
                 self.reject(rejected, is_exec);
                 return None;
             }
         };
         if self.transaction.is_some() && !command.spec.flags.has(Flags::IMMEDIATE) {
-            self.queue();
+            self.queue(command);
             return None;
         }
         if let Some(next) = outside_batch(parties.0, &mut self.budget, command, &request, waiting) {
@@ -345,21 +345,19 @@ impl Connection {
         let waiting = !self.pending.is_empty();
         match command.spec.handler {
             Handler::Control(Control::Once | Control::Fence) => self.run_on_terms(command),
-            Handler::Read(read) if waiting => self.add_read(command, read),
-            Handler::Read(read) if self.reads_remotely() => self.read_sharded(command, read),
+            Handler::Read(read) if waiting || self.reads_at_leader => self.add_read(command, read),
             _ if waiting => Some(Next::Execute),
-            Handler::Read(_) => self.read_now(),
+            Handler::Read(read) => match self.read_locally(self.freshness()) {
+                Ok(_) => None,
+                Err(Fallback::Wait) => Some(Next::Barrier),
+                Err(Fallback::Route) => self.add_read(command, read),
+            },
             Handler::Listing(parse) => Some(Next::Listing(command, parse)),
             Handler::Local => self.run_local(command),
             Handler::Control(control) => self.control(command, control),
             // Answered by `check`: a container without subcommand has the wrong arity.
             Handler::Container(_) | Handler::Write(_) => None,
         }
-    }
-
-    /// Returns true if this node's own view cannot answer reads.
-    fn reads_remotely(&self) -> bool {
-        self.reads_at_leader || self.frontend.handle.database().is_sharded()
     }
 
     /// Runs the command that the input begins with.
@@ -489,9 +487,10 @@ fn check(frontend: &Frontend, request: &Request<'_>) -> Result<Command, Rejected
 
 /// Refuses or replaces a command that some node of the cluster could not decode.
 fn check_level(frontend: &Frontend, command: Command) -> Result<Command, Rejected> {
-    let feature = match command.spec.is_level_5 {
-        true => Feature::Redis8Commands,
-        false => Feature::Collections,
+    let feature = match command.spec.level {
+        ..=4 => Feature::Collections,
+        5 => Feature::Redis8Commands,
+        _ => Feature::Level11,
     };
     if frontend.handle.database().supports(feature) {
         return Ok(command);

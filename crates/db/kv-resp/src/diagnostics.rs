@@ -8,8 +8,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kv_commands::{Role, Spec};
 use kv_core::database::split;
-use kv_node::push::{Mailbox, Notice};
+use kv_node::api::push::{Mailbox, Notice};
 use parking_lot::{Mutex, RwLock};
 use resp::Request;
 
@@ -111,7 +112,7 @@ impl Timings {
     }
 
     /// Records a command wherever it reaches the threshold.
-    pub(super) fn record(&self, request: &Request<'_>, timing: Timing<'_>) {
+    pub(super) fn record(&self, spec: &Spec, request: &Request<'_>, timing: Timing<'_>) {
         let micros = u64::try_from(timing.spent.as_micros()).unwrap_or(u64::MAX);
         let (at_seconds, millis) = (timing.now.as_secs(), micros / 1_000);
         let records = &mut *self.records.lock();
@@ -120,7 +121,7 @@ impl Timings {
                 id: records.next_id,
                 at_seconds,
                 micros,
-                arguments: abridge(original(request)),
+                arguments: abridge(original(spec, request)),
                 peer: timing.peer,
                 name: timing.name.to_vec(),
             });
@@ -149,9 +150,9 @@ impl Latencies {
 }
 
 /// The arguments as the client sent them, before its keys were qualified by their database.
-fn original<'a>(request: &Request<'a>) -> Vec<&'a [u8]> {
+fn original<'a>(spec: &Spec, request: &Request<'a>) -> Vec<&'a [u8]> {
     let mut arguments: Vec<_> = request.iter().collect();
-    if request[0].eq_ignore_ascii_case(b"flushdb") {
+    if spec.role == Role::FlushDatabase {
         arguments.pop_if(|last| split(last).0 != 0);
     }
     arguments.into_iter().map(|it| split(it).1).collect()
@@ -203,11 +204,12 @@ impl Monitors {
         &self,
         now: Duration,
         (database, peer): (u8, SocketAddr),
+        spec: &Spec,
         request: &Request<'_>,
     ) {
         let (seconds, micros) = (now.as_secs(), now.subsec_micros());
         let mut line = format!("+{seconds}.{micros:06} [{database} {peer}]");
-        for argument in original(request) {
+        for argument in original(spec, request) {
             line.push_str(" \"");
             argument.iter().for_each(|byte| escape(*byte, &mut line));
             line.push('"');

@@ -1,7 +1,7 @@
 //! Translates the node's errors into error replies.
 
 pub(super) use kv_commands::CommandError;
-use kv_node::node::{ExecuteError, LockError, ReadError};
+use kv_node::api::{ExecuteError, LockError, QueryError, ReadError};
 
 /// Error replies for failures of the node. A trait, because [`CommandError`] is of another crate.
 pub(super) trait FromNode {
@@ -14,6 +14,9 @@ pub(super) trait FromNode {
 
     /// A failed read.
     fn of_read(error: ReadError) -> Self;
+
+    /// A failed read-only command.
+    fn of_query(error: QueryError) -> Self;
 }
 
 impl FromNode for CommandError {
@@ -52,6 +55,14 @@ impl FromNode for CommandError {
             ReadError::ShuttingDown => {
                 Self::fixed("CLUSTERDOWN this node is shutting down: try another one")
             }
+        }
+    }
+
+    fn of_query(error: QueryError) -> Self {
+        match error {
+            QueryError::Barrier(error) => Self::of_read(error),
+            QueryError::Routed(error) => Self::of_execute(error),
+            QueryError::Storage(error) => Self::storage(error),
         }
     }
 }

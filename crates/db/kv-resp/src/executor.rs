@@ -20,8 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_core::{Batch, Reply, ReplyError};
-use kv_node::api::Database;
-use kv_node::node::Feature;
+use kv_node::api::{Database, Feature};
 use tokio::sync::{mpsc, oneshot};
 
 use self::job::Job;

@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use kv_core::limits::{BATCH_BYTES_MAX, VALUE_BYTES_MAX};
-use kv_node::node::push::PushLimits;
+use kv_node::api::push::PushLimits;
 use resp::Limits;
 
 /// The smallest size of a socket read.

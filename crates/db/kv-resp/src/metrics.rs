@@ -1,6 +1,6 @@
 //! The RESP frontend's Prometheus metrics.
 
-use kv_node::exposition::{Collector, Exposition};
+use kv_node::api::exposition::{Collector, Exposition};
 
 use super::session::Frontend;
 use super::stats::{BUCKETS, HistogramTotals};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_core::EventFilter;
-use kv_node::push::{Kind, Message};
-use kv_node::shards::follow::Places;
+use kv_node::api::push::{Kind, Message};
+use kv_node::api::shards::Places;
 use resp::{Encoder, Protocol};
 use tokio::sync::oneshot;
 

@@ -14,12 +14,12 @@ use std::time::Instant;
 
 use bytes::BytesMut;
 use kv_commands::CommandTable;
-use kv_node::accounts::Place;
-use kv_node::exposition::Collector;
-use kv_node::node::Handle;
-use kv_node::shards::Order;
-use kv_node::visitors::CLIENTS_MAX;
-use listen::{Entrance, Reach, Speech, Stream};
+use kv_node::api::Handle;
+use kv_node::api::accounts::Place;
+use kv_node::api::exposition::Collector;
+use kv_node::api::shards::Order;
+use kv_node::api::visitors::CLIENTS_MAX;
+use listen::{Alpn, ListenerPolicy, Reach, Stream};
 use parking_lot::Mutex;
 use resp::{Encoder, Protocol};
 use thiserror::Error;
@@ -134,9 +134,9 @@ impl RespServer {
         handle.admission().announce_resp(local);
         let commands = CommandTable::new();
         let stats = Stats::new(options.threads.get(), commands.all().len());
-        let entrance = Entrance {
+        let entrance = ListenerPolicy {
             reach: options.reach,
-            ..handle.admission().entrance(Speech::Other, NOT_ENCRYPTED)
+            ..handle.admission().entrance(Alpn::Other, NOT_ENCRYPTED)
         };
         let clients = Clients::new(options.clients_max, handle.admission().connections().clone());
         let frontend = Arc::new(Frontend {

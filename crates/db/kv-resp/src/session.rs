@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use kv_commands::{Command, CommandError, CommandTable};
-use kv_node::node::Handle;
-use kv_node::shards::Order;
-use listen::Entrance;
+use kv_node::api::Handle;
+use kv_node::api::shards::Order;
+use listen::ListenerPolicy;
 use parking_lot::Mutex;
 use resp::{Encoder, Protocol, Request};
 
@@ -29,7 +29,7 @@ pub(crate) struct Frontend {
     pub(super) clients: Clients,
     pub(super) stats: Stats,
     pub(super) denials: Denials,
-    pub(super) entrance: Entrance,
+    pub(super) entrance: ListenerPolicy,
     pub(super) started: Instant,
     /// Forty hexadecimal digits, new at every start.
     pub(super) run_id: String,

@@ -1,12 +1,15 @@
-//! [`People`]: the accounts of a service, kept in its store.
+//! [`AccountStore`]: the accounts of a service, kept in its store.
 //!
 //! The database's own users are in [`kv_node::accounts`].
 
 mod people;
 
+#[expect(deprecated, reason = "former names")]
+#[doc(hidden)]
+pub use crate::compat::People;
 pub use kv_node::accounts::Busy;
 pub use kv_node::accounts::users::stored as stored_users;
 pub use people::{
-    ACCESS_LIFE, PASSWORD_BYTES_MAX, People, PeopleError, Person, ROLE_BYTES_MAX, ROLES_MAX,
+    ACCESS_LIFE, AccountStore, PASSWORD_BYTES_MAX, PeopleError, Person, ROLE_BYTES_MAX, ROLES_MAX,
     SESSION_LIFE, Session,
 };

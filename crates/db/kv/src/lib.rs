@@ -2,6 +2,7 @@
 //! other services keep their state.
 
 pub mod accounts;
+mod compat;
 pub mod http;
 pub mod store;
 

@@ -9,7 +9,7 @@ use stdx::LogIndex;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Resets {
     applied: LogIndex,
-    /// The last entry that changed a key, or may have.
+    /// The last entry that changed a key or fired an event, or may have.
     changed: LogIndex,
     /// The last reset, and `changed` at that time.
     reset: (LogIndex, LogIndex),
@@ -21,7 +21,7 @@ impl Resets {
     pub fn record(&mut self, effects: &Effects) {
         let (index, mut changes) = (effects.index(), effects.iter());
         let is_change = |it| matches!(it, Effect::Changed(change) if change != Change::Cleared);
-        if index != self.applied.next() || changes.any(is_change) {
+        if index != self.applied.next() || changes.any(is_change) || effects.has_keyspace_events() {
             self.changed = index;
         }
         if effects.events().any(|it| matches!(it, Effect::Reset)) {

@@ -1,6 +1,8 @@
 //! Simulated clients. Each runs one operation at a time, and records every reply in the history for
 //! the linearizability checker.
 
+mod scripted;
+
 use core::fmt;
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -109,6 +111,8 @@ pub struct Clients {
     /// The last entry that was checked for that.
     applied: LogIndex,
     served: Served,
+    /// The clients send only the requests that they are given.
+    is_scripted: bool,
 }
 
 impl Clients {
@@ -135,6 +139,7 @@ impl Clients {
             fates: BTreeMap::new(),
             applied: LogIndex::ZERO,
             served: Served::default(),
+            is_scripted: false,
         }
     }
 
@@ -419,6 +424,9 @@ impl Clients {
     }
 
     fn next(&mut self, world: &mut RaftWorld, client: usize) {
+        if self.is_scripted {
+            return;
+        }
         let think = self.prng.duration(Duration::from_micros(10)..self.think_max);
         world.schedule(think, Task::Client(client));
     }

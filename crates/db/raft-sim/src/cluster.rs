@@ -153,12 +153,16 @@ impl Cluster {
         Ok(())
     }
 
-    /// Gives a node an input, and runs the checkers on the result.
+    /// Gives a node an input, and runs the checkers on the result. `None` if it is down, paused or
+    /// in a long turn.
     pub fn act<R>(
         &mut self,
         id: NodeId,
         action: impl FnOnce(&mut RaftNode, &mut sim::Context<'_, crate::wire::Packet>) -> R,
     ) -> Option<R> {
+        if self.world.process(id).is_some_and(RaftNode::is_in_long_turn) {
+            return None;
+        }
         let result = self.world.act(id, action);
         self.observe(id);
         result

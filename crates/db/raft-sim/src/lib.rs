@@ -13,6 +13,7 @@ pub mod checkers;
 mod clients;
 mod cluster;
 mod command;
+mod compat;
 mod coverage;
 mod database;
 mod explore;
@@ -23,6 +24,7 @@ mod options;
 mod read_leases;
 pub mod regions;
 mod run;
+mod sandbox;
 mod scenario;
 mod snapshots;
 mod storage;
@@ -33,6 +35,9 @@ mod wire;
 pub use clients::{Clients, Served};
 pub use cluster::{Cluster, Task, node_id};
 pub use command::Command;
+#[expect(deprecated, reason = "former names")]
+#[doc(hidden)]
+pub use compat::Told;
 pub use coverage::Coverage;
 pub use database::Database;
 pub use explore::{Exploration, ExploreOptions, explore, explore_read_leases};
@@ -41,9 +46,11 @@ pub use node::{Appended, Applied, DISK_RESERVE, NodeConfig, Outputs, RaftNode, W
 pub use options::{Options, SYSTEM_KINDS, draw_policy};
 pub use read_leases::HOLDER_ZONE;
 pub use run::{RunOptions, Summary, draw_plan, run, run_dozing, run_plan, run_seed};
+#[doc(hidden)]
+pub use sandbox::with_unconfirmed_reads;
 pub use scenario::{ELECTION_TIMEOUT, Scenario};
 pub use snapshots::Snapshots;
 pub use storage::LogStore;
 pub use swarm::Swarm;
-pub use users::{Told, Users};
+pub use users::{Outcomes, Users};
 pub use wire::Packet;

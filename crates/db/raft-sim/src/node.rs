@@ -7,6 +7,7 @@
 mod disk_space;
 mod heartbeat;
 mod host;
+mod long_turn;
 mod narration;
 mod outputs;
 mod requests;
@@ -15,18 +16,20 @@ mod turn;
 
 use core::time::Duration;
 use std::collections::VecDeque;
+use std::sync::Arc;
 
-use group_core::{Group, InFlight, Publication};
+use group_core::{Group, InFlight, Inheritance, Keepalives, Publication};
 use kv_core::Planted;
 use kv_core::rollout::Rollout;
 use raft::{
-    Committed, Entry, Fetch, Fetched, Inherited, LimboIndex, LogBase, NodeHeartbeats, Payload,
-    Persist, Raft, Restored, TrueTime,
+    Committed, Entry, Fetch, Fetched, LogBase, NodeHeartbeats, Payload, Persist, Raft, Restored,
+    TrueTime,
 };
 use sim::{Context, DiskError, Process, SyncId};
 use stdx::{GroupId, Instant, LogIndex, NodeId};
 
 use self::host::SimHost;
+use self::long_turn::LongTurn;
 use crate::machine::Machine;
 use crate::snapshots::Snapshots;
 use crate::storage::LogStore;
@@ -104,13 +107,15 @@ pub struct RaftNode {
     /// The time of the group's next timer.
     timer_at: Option<Instant>,
     heartbeats: Option<NodeHeartbeats>,
+    keepalives: Keepalives,
+    long_turn: Option<LongTurn>,
     installing: bool,
     /// The last readings of this node's clock and of its reference clock.
     clocks: (Instant, Instant),
     /// The group's latest publication.
     shown: Publication,
     /// The keys in limbo, cached while the inherited lease is unchanged.
-    limbo: Option<(Inherited, LimboIndex)>,
+    limbo: Option<Arc<Inheritance>>,
     /// The published read lease.
     in_flight: InFlight,
 }
@@ -294,7 +299,20 @@ impl RaftNode {
         self.installing = true;
     }
 
-    fn end_batch(&mut self, context: &mut NodeContext<'_>, batch: Batch) {
+    fn receive(&mut self, context: &NodeContext<'_>, from: NodeId, packet: Packet) {
+        self.group.host.hear(from, packet.report);
+        let raft = &mut self.group.raft;
+        if let Some(heartbeat) = packet.heartbeat() {
+            self.on_heartbeat(context, from, &heartbeat);
+        } else if let Some(message) = packet.read_lease() {
+            raft.on_read_lease_message(context.now, from, message);
+        } else {
+            raft.on_message(context.now, from, packet.decode());
+        }
+    }
+
+    fn end_batch(&mut self, context: &mut NodeContext<'_>) {
+        let batch = self.syncing.pop_front().expect("each sync has its batch");
         self.store.synced(batch.log_end);
         if batch.trims {
             self.store.trim(context.disk);
@@ -378,6 +396,8 @@ impl Process for RaftNode {
             timer_at: None,
             heartbeats: (!config.pulses_to.is_empty())
                 .then(|| NodeHeartbeats::new(&config.raft, context.now, seed)),
+            keepalives: Keepalives::default(),
+            long_turn: None,
             installing: false,
             clocks: (context.now, context.reference()),
             shown: Publication::default(),
@@ -389,20 +409,18 @@ impl Process for RaftNode {
     }
 
     fn on_message(&mut self, context: &mut NodeContext<'_>, from: NodeId, packet: Packet) {
-        self.watch_clock(context);
-        self.group.host.hear(from, packet.report);
-        let raft = &mut self.group.raft;
-        if let Some(heartbeat) = packet.heartbeat() {
-            self.on_heartbeat(context, from, &heartbeat);
-        } else if let Some(message) = packet.read_lease() {
-            raft.on_read_lease_message(context.now, from, message);
-        } else {
-            raft.on_message(context.now, from, packet.decode());
+        if let Some(turn) = &mut self.long_turn {
+            return turn.queue(from, packet);
         }
+        self.watch_clock(context);
+        self.receive(context, from, packet);
         self.turn(context);
     }
 
     fn on_timeout(&mut self, context: &mut NodeContext<'_>) {
+        if let Some(turn) = self.long_turn.take() {
+            return self.continue_long_turn(context, turn);
+        }
         self.watch_clock(context);
         self.turn(context);
     }
@@ -417,13 +435,19 @@ impl Process for RaftNode {
             context.abort(error.to_string());
             return;
         }
+        if let Some(turn) = &mut self.long_turn {
+            turn.syncs += 1;
+            return;
+        }
         self.watch_clock(context);
-        let batch = self.syncing.pop_front();
-        self.end_batch(context, batch.expect("each sync has its batch"));
+        self.end_batch(context);
         self.turn(context);
     }
 
     fn timeout(&self) -> Option<Instant> {
+        if let Some(turn) = &self.long_turn {
+            return Some(turn.timeout());
+        }
         let work = self.work_at.filter(|_| !self.work.is_empty() && !self.installing);
         let heartbeat = self.heartbeats.as_ref().map(NodeHeartbeats::poll_timeout);
         [self.timer_at, self.readers_at, work, heartbeat].into_iter().flatten().min()

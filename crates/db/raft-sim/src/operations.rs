@@ -1,11 +1,13 @@
 //! Operator actions during faults, and corruption of Raft's disks. They are drawn into the plan
 //! like faults, so that shrinking can drop them.
 
+use core::time::Duration;
 use std::collections::BTreeSet;
 
+use group_core::ThreadState;
 use raft::{LogBase, Membership, MembershipChange, ZoneChange};
 use sim::replay::Topic;
-use sim::{Fault, Liveness, PlanStep, Who};
+use sim::{Fault, FaultTarget, Liveness, PlanStep};
 use stdx::{LogIndex, NodeId};
 
 use crate::checkers::ChangeCheck;
@@ -20,6 +22,14 @@ pub fn begin(cluster: &mut Cluster, step: &PlanStep, leader: Option<NodeId>) -> 
             rot(cluster, who, draw, leader);
             true
         }
+        // Runs with node heartbeats have everything that the keepalive thread repeats.
+        Fault::Pause(who) if cluster.options().dozes => {
+            let id = match who {
+                FaultTarget::Leader => leader,
+                FaultTarget::Nth(number) => pick(&hosts(cluster), number),
+            };
+            id.is_some_and(|id| occupy(cluster, id, step.lasts))
+        }
         Fault::System(kind, draw) => {
             if let Some(leader) = leader {
                 operate(cluster, leader, SYSTEM_KINDS[usize::from(kind)], draw);
@@ -28,6 +38,17 @@ pub fn begin(cluster: &mut Cluster, step: &PlanStep, leader: Option<NodeId>) -> 
         }
         _ => false,
     }
+}
+
+/// Replaces half of all pauses by a long turn. Returns whether it did.
+fn occupy(cluster: &mut Cluster, id: NodeId, length: Duration) -> bool {
+    let state = match length.as_micros() % 8 {
+        0 | 1 => ThreadState::Running,
+        2 => ThreadState::WaitsForRead,
+        3 => ThreadState::Blocked,
+        _ => return false,
+    };
+    cluster.act(id, |node, context| node.begin_long_turn(context, length, state)).is_some()
 }
 
 fn operate(cluster: &mut Cluster, leader: NodeId, kind: &str, draw: u64) {
@@ -161,15 +182,15 @@ fn draw_change(
 }
 
 /// Corrupts a log, if that leaves a majority of intact nodes.
-fn rot(cluster: &mut Cluster, who: Who, draw: u64, leader: Option<NodeId>) {
+fn rot(cluster: &mut Cluster, who: FaultTarget, draw: u64, leader: Option<NodeId>) {
     let voters = cluster.options().voters;
     let lost = cluster.rotten().len() as u64;
     if (lost + 1) * 2 >= voters {
         return;
     }
     let id = match who {
-        Who::Leader => leader.unwrap_or(node_id(0)),
-        Who::Nth(number) => node_id(number % voters),
+        FaultTarget::Leader => leader.unwrap_or(node_id(0)),
+        FaultTarget::Nth(number) => node_id(number % voters),
     };
     if cluster.rotten().contains(&id) || cluster.world.liveness(id) != Liveness::Up {
         return;

@@ -15,7 +15,7 @@ use crate::cluster::{Cluster, Task, node_id};
 use crate::coverage::Coverage;
 use crate::options::Options;
 use crate::swarm::Swarm;
-use crate::users::Told;
+use crate::users::Outcomes;
 
 /// The most runs that shrinking may take.
 const SHRINK_RUNS_MAX: usize = 80;
@@ -36,7 +36,7 @@ pub struct Summary {
     /// The coverage counters.
     pub coverage: Coverage,
     /// The counters of the database's users.
-    pub told: Told,
+    pub told: Outcomes,
     /// How long the healed cluster took to converge and serve.
     pub healed_in: Duration,
 }
@@ -48,7 +48,7 @@ impl fmt::Display for Summary {
             "hash {:#018x}, {} events, {} virtual, healed in {:?}\n{}\n{}",
             self.hash, self.events, self.ended, self.healed_in, self.served, self.coverage
         )?;
-        if self.told == Told::default() {
+        if self.told == Outcomes::default() {
             return Ok(());
         }
         write!(f, "\n{}", self.told)

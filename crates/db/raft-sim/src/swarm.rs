@@ -8,7 +8,7 @@ use crate::cluster::Cluster;
 use crate::coverage::Coverage;
 use crate::options::Options;
 use crate::run::{draw_plan, drive_plan, run_and_shrink};
-use crate::users::Told;
+use crate::users::Outcomes;
 
 /// A family of runs whose options are drawn from the seed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -39,15 +39,12 @@ impl Swarm {
             Self::Database => ("database", Options::draw_database(seed)),
         }
     }
-}
 
-impl sim::Scenario for Swarm {
-    fn record(&self, seed: u64) -> Run {
-        let (_, options) = self.draw(seed);
-        let mut cluster = Cluster::new(seed, &options, Recording::Off);
+    pub(crate) fn record_with(self, seed: u64, options: &Options) -> Run {
+        let mut cluster = Cluster::new(seed, options, Recording::Off);
         cluster.world.record();
-        let verdict = drive_plan(&mut cluster, &draw_plan(seed, &options)).map(|healed_in| {
-            let guarantees = if *self == Self::Database {
+        let verdict = drive_plan(&mut cluster, &draw_plan(seed, options)).map(|healed_in| {
+            let guarantees = if self == Self::Database {
                 "Transactions ran exactly once, fencing tokens kept lock holders apart, and \
                  watches missed no change"
             } else {
@@ -60,17 +57,23 @@ impl sim::Scenario for Swarm {
             )
         });
         Run {
-            setup: describe(&options),
+            setup: describe(options),
             replay: cluster.world.take_replay(),
             ended: cluster.world.now(),
             verdict,
         }
     }
+}
+
+impl sim::Scenario for Swarm {
+    fn record(&self, seed: u64) -> Run {
+        self.record_with(seed, &self.draw(seed).1)
+    }
 
     fn sweep(&self, seeds: Seeds) -> Result<String, Vec<Failure>> {
         let mut served = Served::default();
         let mut coverage = Coverage::default();
-        let mut told = Told::default();
+        let mut told = Outcomes::default();
         for seed in seeds.iter() {
             let summary = run_and_shrink(*self, seed, seeds.steps_max).map_err(|it| vec![*it])?;
             if seeds.count == 1 {

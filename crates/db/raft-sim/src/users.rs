@@ -33,7 +33,7 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(5);
 
 /// The outcomes of users' requests, counted.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Told {
+pub struct Outcomes {
     /// Transactions of sessions.
     pub transactions: u64,
     /// Requests that were retried for lack of a reply.
@@ -48,7 +48,7 @@ pub struct Told {
     pub gone: u64,
 }
 
-impl Told {
+impl Outcomes {
     /// Adds another run's counts.
     pub const fn add(&mut self, other: Self) {
         self.transactions += other.transactions;
@@ -60,7 +60,7 @@ impl Told {
     }
 }
 
-impl fmt::Display for Told {
+impl fmt::Display for Outcomes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { transactions, repeated, counted, fenced, changes, gone } = self;
         write!(
@@ -125,7 +125,7 @@ pub struct Users {
     next_number: u64,
     think_max: Duration,
     timeout: Duration,
-    told: Told,
+    told: Outcomes,
 }
 
 impl Users {
@@ -153,7 +153,7 @@ impl Users {
             next_number: FIRST_NUMBER,
             think_max: options.think_max,
             timeout: options.patience,
-            told: Told::default(),
+            told: Outcomes::default(),
         }
     }
 
@@ -166,7 +166,7 @@ impl Users {
 
     /// The outcome counters.
     #[must_use]
-    pub const fn told(&self) -> Told {
+    pub const fn told(&self) -> Outcomes {
         self.told
     }
 

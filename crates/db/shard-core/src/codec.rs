@@ -22,7 +22,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use kv_core::{DecodeError, SLOT_COUNT, SlotSet};
 use stdx::{GroupId, NodeId};
 
-use crate::configuration::{Configuration, Group, Handover};
+use crate::configuration::{Configuration, Group, SlotMigration};
 use crate::owners::Owners;
 use crate::sizing::Sizing;
 
@@ -145,7 +145,7 @@ impl Configuration {
         }
         let mut handovers = Vec::new();
         for _ in 0..input.try_get_u32_le().map_err(truncated)? {
-            handovers.push(Handover {
+            handovers.push(SlotMigration {
                 id: take(input)?,
                 slots: SlotSet::decode(input)?,
                 from: GroupId::new(take(input)?),

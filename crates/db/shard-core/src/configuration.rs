@@ -60,7 +60,7 @@ impl Group {
 
 /// A slot migration from one group to another.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Handover {
+pub struct SlotMigration {
     /// The migration's id. Later migrations have greater ones.
     pub id: u64,
     /// The migrating slots.
@@ -93,7 +93,7 @@ pub struct Configuration {
     /// Every group that has ever joined.
     pub groups: BTreeMap<GroupId, Group>,
     /// The migrations in progress.
-    pub handovers: Vec<Handover>,
+    pub handovers: Vec<SlotMigration>,
     /// The id of the latest migration.
     pub last_handover: u64,
     /// Whether slots are continuously rebalanced by load, rather than by count.
@@ -451,7 +451,7 @@ impl Configuration {
     /// aborts any earlier migration from there. `None` if no slot must move, or a migration is
     /// passing.
     #[must_use]
-    pub fn begin_handover(&self, from: GroupId, count_max: usize) -> Option<(Self, Handover)> {
+    pub fn begin_handover(&self, from: GroupId, count_max: usize) -> Option<(Self, SlotMigration)> {
         if self.is_settled() || self.passing(from).is_some() {
             return None;
         }
@@ -463,7 +463,7 @@ impl Configuration {
         // Targets take turns, so that one that is down does not block the others.
         let turn = self.last_handover % (others.len() as u64).max(1);
         let to = others.into_iter().nth(usize::try_from(turn).ok()?)?;
-        let handover = Handover {
+        let handover = SlotMigration {
             id: self.last_handover + 1,
             slots: moves()
                 .filter(|(.., target)| *target == to)
@@ -483,7 +483,7 @@ impl Configuration {
 
     /// The passing migration out of a group, if any.
     #[must_use]
-    pub fn passing(&self, from: GroupId) -> Option<&Handover> {
+    pub fn passing(&self, from: GroupId) -> Option<&SlotMigration> {
         let mut handovers = self.handovers.iter();
         handovers.find(|it| it.from == from && it.passes)
     }
@@ -524,7 +524,7 @@ impl Configuration {
         Some(next)
     }
 
-    fn take_handover(&mut self, id: u64) -> Option<Handover> {
+    fn take_handover(&mut self, id: u64) -> Option<SlotMigration> {
         let at = self.handovers.iter().position(|it| it.id == id)?;
         Some(self.handovers.remove(at))
     }

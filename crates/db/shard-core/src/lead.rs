@@ -8,7 +8,7 @@ use kv_core::Reply;
 use kv_core::shards::{ShiftStep, Underway};
 use stdx::{GroupId, Instant};
 
-use crate::configuration::{Configuration, Ending, Handover};
+use crate::configuration::{Configuration, Ending, SlotMigration};
 use crate::migration::Outcome;
 
 /// The pause before a failed migration is retried: the target may have to clean up, or has no
@@ -71,11 +71,11 @@ pub trait Leader: Configurer {
     /// Runs [`hand_over()`](crate::hand_over()).
     fn hand_over(
         &self,
-        handover: &Handover,
+        handover: &SlotMigration,
     ) -> impl Future<Output = Result<Outcome<Self::Error>, Self::Error>> + Send;
 }
 
-/// Runs one round of a leader's background work. `heard` is its cached configuration, and `gives`
+/// Runs one round of a leader's background work. `known` is its cached configuration, and `gives`
 /// says whether its group has slots to migrate. Returns whether more work may be left.
 ///
 /// # Errors
@@ -83,13 +83,13 @@ pub trait Leader: Configurer {
 /// When an outcome is unknown. The next call resumes from the recorded state.
 pub async fn lead<L: Leader>(
     leader: &L,
-    heard: &Configuration,
+    known: &Configuration,
     gives: bool,
 ) -> Result<bool, L::Error> {
     let mut gone = Vec::new();
     // Orphaned migrations end as the configuration says.
     for migration in leader.shifts() {
-        match heard.ending(leader.group(), &migration) {
+        match known.ending(leader.group(), &migration) {
             None => {}
             Some(Ending::Take) => drop(leader.shift(migration.id, ShiftStep::Take).await?),
             Some(Ending::Thaw) => drop(leader.shift(migration.id, ShiftStep::Thaw).await?),

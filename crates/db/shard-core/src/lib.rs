@@ -20,6 +20,7 @@
 
 mod balance;
 mod codec;
+mod compat;
 mod configuration;
 mod cross_shard;
 mod error;
@@ -38,7 +39,10 @@ mod relief;
 mod router;
 mod sizing;
 
-pub use configuration::{CONTROLLER, Configuration, Ending, Group, Handover};
+#[expect(deprecated, reason = "former names")]
+#[doc(hidden)]
+pub use compat::{Handover, Hands, Homes, Journey, Trend};
+pub use configuration::{CONTROLLER, Configuration, Ending, Group, SlotMigration};
 pub use cross_shard::{
     Coordinator, HELD_MAX, ask_slot, end_part, is_moving, merge, postpone_keys, release_keys,
     release_part, reserve_keys, run_across,
@@ -49,9 +53,9 @@ pub use lead::{Configurer, Leader, configure, lead};
 #[doc(hidden)]
 pub use links::LinkTable;
 pub use load::Loads;
-pub use migration::{DROPPED_MAX, Hands, Outcome, hand_over};
-pub use places::Homes;
-pub use progress::{Journey, Progress};
+pub use migration::{DROPPED_MAX, MigrationHost, Outcome, hand_over};
+pub use places::NodeZones;
+pub use progress::{MigrationCounters, Progress};
 pub use relief::Relief;
 pub use router::{Order, Router, anchor, route, route_shared, safe_to_retry, shareable_groups};
-pub use sizing::{Sizing, Trend};
+pub use sizing::{Autoscaler, Sizing};

@@ -20,7 +20,7 @@ use kv_core::shards::{Part, PartStep, Shift, ShiftStep};
 use kv_core::{Batch, Command, Reply, ReplyError, SlotSet};
 use stdx::GroupId;
 
-use crate::configuration::{Configuration, Handover};
+use crate::configuration::{Configuration, SlotMigration};
 
 /// The slots are frozen once at most this many changed records are left to send.
 const REST_MAX: usize = 500;
@@ -39,7 +39,7 @@ pub const DROPPED_MAX: u64 = 1_024;
 const PROBE_ID: &[u8] = b"hand-over";
 
 /// The environment of a migration's source leader: a node, or a simulated one.
-pub trait Hands: Sync {
+pub trait MigrationHost: Sync {
     /// A failure that leaves the outcome unknown.
     type Error: Send;
 
@@ -52,7 +52,10 @@ pub trait Hands: Sync {
 
     /// Starts tracking changes to the slots, and sends all their records as round 0. Returns false
     /// if the target refuses them.
-    fn copy(&self, handover: &Handover) -> impl Future<Output = Result<bool, Self::Error>> + Send;
+    fn copy(
+        &self,
+        handover: &SlotMigration,
+    ) -> impl Future<Output = Result<bool, Self::Error>> + Send;
 
     /// The keys that changed since the last call; `None` if tracking was interrupted.
     fn changed(&self) -> Option<Vec<Box<[u8]>>>;
@@ -105,27 +108,27 @@ pub enum Outcome<E> {
 /// # Errors
 ///
 /// When the outcome is unknown. The configuration shows a later caller what is left to do.
-pub async fn hand_over<H: Hands>(
-    hands: &H,
-    handover: &Handover,
+pub async fn hand_over<H: MigrationHost>(
+    host: &H,
+    handover: &SlotMigration,
 ) -> Result<Outcome<H::Error>, H::Error> {
-    let mut migration = Migration { hands, handover, round: 0 };
+    let mut migration = Migration { host, handover, round: 0 };
     let id = handover.id;
     let mut reason = None;
     if !handover.passes {
         match migration.copy_and_catch_up().await {
             Ok(true) => {}
             other => {
-                hands.configure(|it| it.give_up_handover(id)).await?;
+                host.configure(|it| it.give_up_handover(id)).await?;
                 return Ok(Outcome::Stayed(other.err()));
             }
         }
-        if !hands.configure(|it| it.pass_handover(id)).await? {
+        if !host.configure(|it| it.pass_handover(id)).await? {
             return Ok(Outcome::Stayed(None));
         }
         match migration.pass().await {
             Ok(true) => {
-                hands.configure(|it| it.end_handover(id)).await?;
+                host.configure(|it| it.end_handover(id)).await?;
                 return Ok(Outcome::Moved);
             }
             other => reason = other.err(),
@@ -134,11 +137,11 @@ pub async fn hand_over<H: Hands>(
     match migration.is_taken().await? {
         None => Ok(Outcome::Open),
         Some(true) => {
-            hands.configure(|it| it.end_handover(id)).await?;
+            host.configure(|it| it.end_handover(id)).await?;
             Ok(Outcome::Moved)
         }
         Some(false) => {
-            hands.configure(|it| it.undo_handover(id)).await?;
+            host.configure(|it| it.undo_handover(id)).await?;
             Ok(Outcome::Stayed(reason))
         }
     }
@@ -176,22 +179,22 @@ impl Configuration {
 }
 
 struct Migration<'h, H> {
-    hands: &'h H,
-    handover: &'h Handover,
+    host: &'h H,
+    handover: &'h SlotMigration,
     round: u64,
 }
 
-impl<H: Hands> Migration<'_, H> {
+impl<H: MigrationHost> Migration<'_, H> {
     async fn step(&self, group: GroupId, step: ShiftStep<'_>) -> Result<Reply, H::Error> {
         let mut batch = Batch::new();
         push(&mut batch, self.handover.id, step);
-        let mut replies = self.hands.run(group, batch).await?;
+        let mut replies = self.host.run(group, batch).await?;
         Ok(replies.pop().unwrap_or(Reply::Nil))
     }
 
     /// Copies all records, then their changes, until few are left. The source keeps serving.
     async fn copy_and_catch_up(&mut self) -> Result<bool, H::Error> {
-        if !self.open().await? || !self.hands.copy(self.handover).await? {
+        if !self.open().await? || !self.host.copy(self.handover).await? {
             return Ok(false);
         }
         self.send_rounds().await
@@ -205,7 +208,7 @@ impl<H: Hands> Migration<'_, H> {
             if self.step(self.handover.to, ShiftStep::Open { slots }).await? == Reply::Ok {
                 return Ok(true);
             }
-            if !self.hands.wait().await {
+            if !self.host.wait().await {
                 break;
             }
         }
@@ -241,7 +244,7 @@ impl<H: Hands> Migration<'_, H> {
             match self.step(self.handover.from, freeze).await? {
                 Reply::Ok => break,
                 // A cross-shard transaction has locked some of the keys.
-                Reply::Integer(_) if self.hands.wait().await => {
+                Reply::Integer(_) if self.host.wait().await => {
                     if self.send_changed(false).await?.is_none() {
                         return Ok(false);
                     }
@@ -249,32 +252,32 @@ impl<H: Hands> Migration<'_, H> {
                 _ => return Ok(false),
             }
         }
-        self.hands.catch_up().await?;
+        self.host.catch_up().await?;
         Ok(self.send_changed(true).await?.is_some())
     }
 
     /// Sends the changes since the last round. Returns the number of records, or `None` if the
     /// migration failed. With the last round, the target takes the slots.
     async fn send_changed(&mut self, is_last: bool) -> Result<Option<usize>, H::Error> {
-        let Handover { id, slots, to, .. } = self.handover;
-        let Some(keys) = self.hands.changed() else {
+        let SlotMigration { id, slots, to, .. } = self.handover;
+        let Some(keys) = self.host.changed() else {
             // A snapshot or a flush has replaced the records that were sent.
             return Ok(None);
         };
         let mut rest = &keys[..];
         while !rest.is_empty() || is_last {
             self.round += 1;
-            let (mut batch, count) = self.hands.bring(*id, self.round, rest)?;
+            let (mut batch, count) = self.host.bring(*id, self.round, rest)?;
             rest = &rest[count..];
             // The version floors would not fit beside a record of the largest size.
             let takes = is_last && rest.is_empty() && batch.bytes().len() <= BATCH_BYTES_MAX / 2;
             if takes {
-                push(&mut batch, *id, self.hands.sealing(slots));
+                push(&mut batch, *id, self.host.sealing(slots));
                 push(&mut batch, *id, ShiftStep::Take);
             }
             // The source deletes its records on the strength of these replies.
             let accepted = vec![Reply::Ok; batch.len()];
-            if self.hands.run(*to, batch).await? != accepted {
+            if self.host.run(*to, batch).await? != accepted {
                 return Ok(None);
             }
             if takes {
@@ -286,7 +289,7 @@ impl<H: Hands> Migration<'_, H> {
 
     /// Whether the target took the slots. If not, it never will. `None` if it cannot tell.
     async fn is_taken(&self) -> Result<Option<bool>, H::Error> {
-        let Handover { slots, to, .. } = self.handover;
+        let SlotMigration { slots, to, .. } = self.handover;
         let count_max = DROPPED_MAX;
         loop {
             match self.step(*to, ShiftStep::Drop { count_max }).await? {
@@ -301,7 +304,7 @@ impl<H: Hands> Migration<'_, H> {
             id: PROBE_ID,
             step: PartStep::Forget { slot: slots.iter().next().unwrap_or(0) },
         })));
-        let replies = self.hands.run(*to, batch).await?;
+        let replies = self.host.run(*to, batch).await?;
         Ok(match replies[..] {
             [Reply::Ok] => Some(true),
             [Reply::Error(ReplyError::Elsewhere)] => Some(false),

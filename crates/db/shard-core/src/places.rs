@@ -12,7 +12,7 @@ use crate::flow::{Cost, Flow, RANKS};
 const REPLICAS: usize = 3;
 
 /// The zone of each node. A node without an entry counts as a zone of its own.
-pub type Homes = BTreeMap<NodeId, String>;
+pub type NodeZones = BTreeMap<NodeId, String>;
 
 /// The objective of a placement.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -46,7 +46,7 @@ struct Demand {
 fn choose(
     demands: &BTreeMap<GroupId, Demand>,
     (nodes, unfit): (&[NodeId], &BTreeSet<NodeId>),
-    homes: &Homes,
+    node_zones: &NodeZones,
     objective: Objective<'_>,
 ) -> BTreeMap<GroupId, Vec<NodeId>> {
     let [in_zone, on_node, moves] = objective.costs();
@@ -75,7 +75,7 @@ fn choose(
             {
                 continue;
             }
-            let home = homes.get(node);
+            let home = node_zones.get(node);
             let alone = home.is_none().then_some(node);
             let zone = *zones.entry((home, alone)).or_insert_with(|| {
                 let zone = flow.vertex();
@@ -133,14 +133,14 @@ impl Configuration {
         &self,
         demands: &BTreeMap<GroupId, Demand>,
         nodes: &[NodeId],
-        homes: &Homes,
+        node_zones: &NodeZones,
         objective: Objective<'_>,
     ) -> Result<Self, ChangeError> {
         if let Some((group, demand)) = demands.iter().find(|(_, it)| it.replicas > nodes.len()) {
             return Err(self.few_nodes(*group, demand.replicas, nodes.len()));
         }
         let mut next = self.clone();
-        for (group, nodes) in choose(demands, (nodes, &self.unfit), homes, objective) {
+        for (group, nodes) in choose(demands, (nodes, &self.unfit), node_zones, objective) {
             if next.groups[&group].nodes != nodes {
                 next = next.place(group, nodes)?;
                 // One change, however many groups move.
@@ -187,13 +187,13 @@ impl Configuration {
     /// `None` if there is no newcomer, while slots or replicas are moving, or while a node with
     /// replicas is not ready: a group must not give up a live node and keep a dead one.
     #[must_use]
-    pub fn fill(&self, homes: &Homes, ready: &BTreeSet<NodeId>) -> Option<Self> {
+    pub fn fill(&self, node_zones: &NodeZones, ready: &BTreeSet<NodeId>) -> Option<Self> {
         let (demands, empty) = (self.demands(), &self.newcomers & ready);
         let mut hosts = demands.values().flat_map(|it| &it.nodes);
         if empty.is_empty() || !self.is_at_rest() || !hosts.all(|it| ready.contains(it)) {
             return None;
         }
-        let next = self.place_all(&demands, self.members(), homes, Objective::Fill(&empty));
+        let next = self.place_all(&demands, self.members(), node_zones, Objective::Fill(&empty));
         Some(Self { newcomers: &self.newcomers - &empty, ..next.ok()? })
     }
 
@@ -206,7 +206,7 @@ impl Configuration {
     /// When a group needs more replicas than there are nodes.
     pub fn spread_nodes(
         &self,
-        homes: &Homes,
+        node_zones: &NodeZones,
         replicas: Option<usize>,
     ) -> Result<Self, ChangeError> {
         let mut demands = self.demands();
@@ -217,7 +217,7 @@ impl Configuration {
             // These get their share once they are ready.
             newcomers: &self.newcomers & &self.unfit,
             drained: BTreeSet::new(),
-            ..self.place_all(&demands, self.members(), homes, Objective::Even)?
+            ..self.place_all(&demands, self.members(), node_zones, Objective::Even)?
         };
         Ok(match replicas {
             Some(_) => next.without_replica_targets(),
@@ -238,10 +238,10 @@ impl Configuration {
     pub fn drain(
         &self,
         node: NodeId,
-        homes: &Homes,
+        node_zones: &NodeZones,
         replicas: Option<usize>,
     ) -> Result<Self, ChangeError> {
-        self.drain_with(node, homes, |present, _| replicas.unwrap_or(present))
+        self.drain_with(node, node_zones, |present, _| replicas.unwrap_or(present))
     }
 
     /// Like [`Self::drain`], but groups shrink to the nodes that are left.
@@ -249,8 +249,8 @@ impl Configuration {
     /// # Errors
     ///
     /// When the node is not a member, or is the only one.
-    pub fn evacuate(&self, node: NodeId, homes: &Homes) -> Result<Self, ChangeError> {
-        self.drain_with(node, homes, |present, nodes| present.min(nodes).max(1))
+    pub fn evacuate(&self, node: NodeId, node_zones: &NodeZones) -> Result<Self, ChangeError> {
+        self.drain_with(node, node_zones, |present, nodes| present.min(nodes).max(1))
     }
 
     /// Makes a change in which the `unfit` nodes get a new replica only if its group would have too
@@ -321,14 +321,18 @@ impl Configuration {
 
     /// Adds replicas on `ready` nodes to the groups that lack some. `None` if none can be added.
     #[must_use]
-    pub fn restore_replicas(&self, homes: &Homes, ready: &BTreeSet<NodeId>) -> Option<Self> {
+    pub fn restore_replicas(
+        &self,
+        node_zones: &NodeZones,
+        ready: &BTreeSet<NodeId>,
+    ) -> Option<Self> {
         let mut next = self.clone();
         let targets = self.replica_targets.iter();
         for (&id, &target) in targets.filter(|(id, _)| self.needs_nodes(**id)) {
             let group = self.groups.get(&id)?;
             let mut spare = self.candidates();
             spare.retain(|node| ready.contains(node) && group.hosts().all(|it| it != *node));
-            let nodes = next.add_nodes(group.nodes.clone(), spare, target, homes);
+            let nodes = next.add_nodes(group.nodes.clone(), spare, target, node_zones);
             let count = nodes.len();
             if count == group.nodes.len() {
                 continue;
@@ -349,7 +353,7 @@ impl Configuration {
     fn drain_with(
         &self,
         node: NodeId,
-        homes: &Homes,
+        node_zones: &NodeZones,
         replicas: impl Fn(usize, usize) -> usize,
     ) -> Result<Self, ChangeError> {
         self.check_member(node)?;
@@ -359,7 +363,7 @@ impl Configuration {
         for demand in demands.values_mut().filter(|it| it.nodes.contains(&node)) {
             demand.replicas = replicas(demand.replicas, others.len());
         }
-        let mut next = self.place_all(&demands, &others, homes, Objective::Still)?;
+        let mut next = self.place_all(&demands, &others, node_zones, Objective::Still)?;
         let targets = demands.keys().map(|id| (*id, self.replicas_wanted(*id)));
         next.replica_targets.extend(targets.filter(|(_, target)| *target > others.len()));
         next.newcomers.remove(&node);
@@ -376,7 +380,7 @@ impl Configuration {
     pub fn join_anywhere(
         &self,
         group: GroupId,
-        homes: &Homes,
+        node_zones: &NodeZones,
         replicas: Option<usize>,
     ) -> Result<Self, ChangeError> {
         match self.groups.get(&group) {
@@ -384,7 +388,7 @@ impl Configuration {
             Some(known) => return self.join(group, known.nodes.clone()),
             None => {}
         }
-        let nodes = self.nodes_for(group, homes, replicas, |_| true)?;
+        let nodes = self.nodes_for(group, node_zones, replicas, |_| true)?;
         self.join(group, nodes)
     }
 
@@ -392,7 +396,7 @@ impl Configuration {
     pub(crate) fn nodes_for(
         &self,
         group: GroupId,
-        homes: &Homes,
+        node_zones: &NodeZones,
         replicas: Option<usize>,
         may_have: impl Fn(NodeId) -> bool,
     ) -> Result<Vec<NodeId>, ChangeError> {
@@ -402,7 +406,7 @@ impl Configuration {
         if replicas > members.len() {
             return Err(self.few_nodes(group, replicas, members.len()));
         }
-        Ok(self.add_nodes(Vec::new(), members, replicas, homes))
+        Ok(self.add_nodes(Vec::new(), members, replicas, node_zones))
     }
 
     /// Adds the best of the `spare` nodes to the `chosen` ones, up to `replicas` in all.
@@ -411,7 +415,7 @@ impl Configuration {
         mut chosen: Vec<NodeId>,
         spare: Vec<NodeId>,
         replicas: usize,
-        homes: &Homes,
+        node_zones: &NodeZones,
     ) -> Vec<NodeId> {
         // No other replica moves, so the greedy choice is optimal.
         let demands = self.demands();
@@ -419,8 +423,8 @@ impl Configuration {
         let mut left: Vec<_> = spare.into_iter().map(|it| (load(it), it)).collect();
         while chosen.len() < replicas && !left.is_empty() {
             let neighbours = |node: &NodeId| {
-                let zones = chosen.iter().filter_map(|it| homes.get(it));
-                zones.filter(|zone| Some(*zone) == homes.get(node)).count()
+                let zones = chosen.iter().filter_map(|it| node_zones.get(it));
+                zones.filter(|zone| Some(*zone) == node_zones.get(node)).count()
             };
             let is_unfit = |node: &NodeId| self.unfit.contains(node);
             left.sort_by_key(|&(load, node)| (is_unfit(&node), neighbours(&node), load, node));

@@ -1,6 +1,6 @@
 //! Progress of a group's outgoing slot migrations.
 //!
-//! The leader counts in a [`Journey`] and stores the resulting [`Progress`], so that every node can
+//! The leader counts in a [`MigrationCounters`] and stores the resulting [`Progress`], so that every node can
 //! report it.
 
 use core::time::Duration;
@@ -10,7 +10,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use kv_core::{DecodeError, SlotSet};
 use stdx::Instant;
 
-use crate::configuration::{Configuration, Handover};
+use crate::configuration::{Configuration, SlotMigration};
 
 const VERSION: u8 = 1;
 
@@ -126,7 +126,7 @@ impl Progress {
 
 /// A leader's progress counters over consecutive migrations.
 #[derive(Clone, Debug, Default)]
-pub struct Journey {
+pub struct MigrationCounters {
     /// The current migration, and its number of slots.
     handover: u64,
     slots: SlotSet,
@@ -140,7 +140,7 @@ pub struct Journey {
     pace: Pace,
 }
 
-impl Journey {
+impl MigrationCounters {
     /// Starts counting for a migration, unless it is the current one. `before` is the last stored
     /// progress, and `data_bytes` the group's size.
     pub fn begin(
@@ -148,7 +148,7 @@ impl Journey {
         now: Instant,
         before: Progress,
         configuration: &Configuration,
-        handover: &Handover,
+        handover: &SlotMigration,
         data_bytes: u64,
     ) {
         if (self.handover, &self.slots) == (handover.id, &handover.slots) {

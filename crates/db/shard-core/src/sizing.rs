@@ -12,7 +12,7 @@ use stdx::{GroupId, NodeId};
 use crate::configuration::{Configuration, HOME};
 use crate::error::ChangeError;
 use crate::load::{Loads, WHOLE};
-use crate::places::Homes;
+use crate::places::NodeZones;
 
 /// Consecutive observations that must agree before a group is added.
 const OBSERVATIONS_TO_GROW: u32 = 3;
@@ -95,19 +95,19 @@ impl Sizing {
 
 /// Hysteresis for autoscaling: groups are added or removed only for a sustained load.
 #[derive(Clone, Debug, Default)]
-pub struct Trend {
+pub struct Autoscaler {
     /// Whether more groups are needed, and how many consecutive observations said so.
     wish: Option<(bool, u32)>,
 }
 
-impl Trend {
+impl Autoscaler {
     /// Records an observation. If a change is due, returns the next configuration and resets the
     /// count.
     pub fn look(
         &mut self,
         present: &Configuration,
         loads: &Loads,
-        homes: &Homes,
+        node_zones: &NodeZones,
         ready: &BTreeSet<NodeId>,
     ) -> Option<Configuration> {
         // Loads are unreliable during a migration.
@@ -116,7 +116,7 @@ impl Trend {
         }
         let before = self.wish.take();
         let sizing = present.sizing?;
-        let next = present.resize(loads, homes, ready)?;
+        let next = present.resize(loads, node_zones, ready)?;
         let count = present.count();
         let is_more = next.count() > count;
         let looks = before.filter(|(more, _)| *more == is_more);
@@ -155,7 +155,12 @@ impl Configuration {
     ///
     /// A new group goes to the least loaded `ready` nodes, in distinct zones if possible.
     #[must_use]
-    pub fn resize(&self, loads: &Loads, homes: &Homes, ready: &BTreeSet<NodeId>) -> Option<Self> {
+    pub fn resize(
+        &self,
+        loads: &Loads,
+        node_zones: &NodeZones,
+        ready: &BTreeSet<NodeId>,
+    ) -> Option<Self> {
         let sizing = self.sizing?;
         let mut groups = self.taking_part();
         if !self.is_at_rest() || !groups.all(|id| loads.bytes.contains_key(&id)) {
@@ -166,9 +171,9 @@ impl Configuration {
         let (count, total) = (self.count(), carried.values().sum::<u64>());
         let without_one = total / u64::from(count.saturating_sub(1).max(1));
         if count < sizing.least {
-            self.grow(weights, homes, ready)
+            self.grow(weights, node_zones, ready)
         } else if count < sizing.most && carried.values().all(|it| *it >= WHOLE) {
-            let next = self.grow(weights.clone(), homes, ready)?;
+            let next = self.grow(weights.clone(), node_zones, ready)?;
             // If a slot or two carry most of the load, a new group would only leave their old one
             // idle.
             let carried = next.carried(&weights)?;
@@ -181,8 +186,13 @@ impl Configuration {
     }
 
     /// Adds a group and assigns it its share of the load.
-    fn grow(&self, mut weights: Vec<u64>, homes: &Homes, ready: &BTreeSet<NodeId>) -> Option<Self> {
-        let (group, nodes) = self.next_group(homes, ready)?;
+    fn grow(
+        &self,
+        mut weights: Vec<u64>,
+        node_zones: &NodeZones,
+        ready: &BTreeSet<NodeId>,
+    ) -> Option<Self> {
+        let (group, nodes) = self.next_group(node_zones, ready)?;
         let mut next = self.join(group, nodes).ok()?;
         next.wanted.clone_from(&self.wanted);
         let fair = weights.iter().sum::<u64>() / u64::from(next.count());
@@ -195,7 +205,7 @@ impl Configuration {
     /// The next group to add: a former one whose nodes are all available, or else a new one.
     fn next_group(
         &self,
-        homes: &Homes,
+        node_zones: &NodeZones,
         ready: &BTreeSet<NodeId>,
     ) -> Option<(GroupId, Vec<NodeId>)> {
         let ready = ready - &self.drained;
@@ -208,7 +218,7 @@ impl Configuration {
         }
         let mut free = (HOME.get() + 1..).map(GroupId::new);
         let group = free.find(|id| !self.groups.contains_key(id))?;
-        let nodes = self.nodes_for(group, homes, None, |node| ready.contains(&node));
+        let nodes = self.nodes_for(group, node_zones, None, |node| ready.contains(&node));
         Some((group, nodes.ok()?))
     }
 

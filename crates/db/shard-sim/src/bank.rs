@@ -19,7 +19,7 @@ fn account(number: u64) -> String {
     format!("account-{}", number % ACCOUNTS)
 }
 
-fn transaction(then: Vec<Command<'_>>) -> Command<'_> {
+pub(crate) fn transaction(then: Vec<Command<'_>>) -> Command<'_> {
     Command::Transaction(Box::new(Transaction { then, ..Transaction::default() }))
 }
 
@@ -102,7 +102,7 @@ pub(crate) async fn audit(world: Shared) {
     lock(&world).busy -= 1;
 }
 
-fn balances(reply: &Reply) -> Option<Vec<i64>> {
+pub(crate) fn balances(reply: &Reply) -> Option<Vec<i64>> {
     let Reply::Transaction(done) = reply else {
         return None;
     };

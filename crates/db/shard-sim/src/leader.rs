@@ -9,7 +9,8 @@ use kv_core::shards::{Shift, ShiftStep, Underway};
 use kv_core::{Batch, Command, Kind, Reply, SlotSet, hash_slot};
 use shard_core::{CONTROLLER, Known};
 use shard_core::{
-    Configuration, Configurer, Handover, Hands, Leader, Outcome, configure, hand_over, lead,
+    Configuration, Configurer, Leader, MigrationHost, Outcome, SlotMigration, configure, hand_over,
+    lead,
 };
 use sim::replay::Topic;
 use stdx::{GroupId, Instant};
@@ -185,7 +186,7 @@ impl Leader for Node {
         lock(&self.world).slots_at_once()
     }
 
-    async fn hand_over(&self, handover: &Handover) -> Result<Outcome<Lost>, Lost> {
+    async fn hand_over(&self, handover: &SlotMigration) -> Result<Outcome<Lost>, Lost> {
         lock(&self.world).summary.handovers += u64::from(!handover.passes);
         let outcome = hand_over(self, handover).await;
         self.look(|replica| replica.changes.track(SlotSet::default()));
@@ -193,7 +194,7 @@ impl Leader for Node {
     }
 }
 
-impl Hands for Node {
+impl MigrationHost for Node {
     type Error = Lost;
 
     async fn run(&self, group: GroupId, commands: Batch) -> Result<Vec<Reply>, Lost> {
@@ -216,7 +217,7 @@ impl Hands for Node {
         }
     }
 
-    async fn copy(&self, handover: &Handover) -> Result<bool, Lost> {
+    async fn copy(&self, handover: &SlotMigration) -> Result<bool, Lost> {
         let keys = self.look(|replica| {
             replica.changes.track(handover.slots.clone());
             let keys = replica.table.0.keys();

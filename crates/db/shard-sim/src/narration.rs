@@ -9,6 +9,7 @@ use sim::Liveness;
 use sim::replay::{Cell, Event, Operation, Replay, Status, Topic, Transmission, View};
 use stdx::{GroupId, Instant, NodeId};
 
+use crate::controls::node;
 use crate::group::{Reach, Server};
 use crate::settings::{Network, Settings};
 use crate::world::{HOME, World};
@@ -18,10 +19,6 @@ const ROUTER: NodeId = NodeId::new(0);
 
 /// The most keys shown for one group.
 const KEYS_SHOWN: usize = 10;
-
-const fn node(group: GroupId) -> NodeId {
-    NodeId::new(group.get() + 1)
-}
 
 pub(crate) fn setup(settings: &Settings) -> String {
     let workload = match settings.tellers {
@@ -42,13 +39,15 @@ impl World {
     /// Starts to record a replay.
     pub(crate) fn record(&mut self) {
         self.replay = Replay::on();
-        self.replay.add_node(ROUTER, "router".to_owned());
+        let router = self.controls.router.map_or(ROUTER, node);
+        self.replay.add_node(router, "router".to_owned());
         let view = View { role: "coordinator", ..View::default() };
-        self.replay.view(self.now, ROUTER, view);
-        self.replay.push(self.now, Event::Liveness(ROUTER, Liveness::Up));
+        self.replay.view(self.now, router, view);
+        self.replay.push(self.now, Event::Liveness(router, Liveness::Up));
         for id in self.groups.keys().copied().collect::<Vec<_>>() {
             let name = match id {
                 CONTROLLER => "controller".to_owned(),
+                _ if node(id) == router => continue,
                 _ => format!("shard {}", id.get()),
             };
             self.replay.add_node(node(id), name);
@@ -58,7 +57,7 @@ impl World {
     }
 
     pub(crate) fn record_view(&mut self, id: GroupId) {
-        if !self.replay.is_on() {
+        if !self.replay.is_on() || self.controls.router == Some(id) {
             return;
         }
         let group = &self.groups[&id];
@@ -130,6 +129,7 @@ impl World {
         };
         let sender = match command {
             Command::Shift(_) => node(server.group),
+            _ if self.controls.router.is_some() => node(server.group),
             _ => ROUTER,
         };
         let (from, to, text) = match replies {

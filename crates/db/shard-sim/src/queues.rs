@@ -25,7 +25,8 @@ pub(crate) use self::bugs::reseeded;
 use self::containers::command;
 use self::ledger::Ledger;
 use crate::coordinator::Router;
-use crate::{Shared, Summary, TRANSACTION_FAULT_DURATION, lock, rest, turn, without_counters};
+use crate::runs::{TRANSACTION_FAULT_DURATION, without_counters};
+use crate::{Shared, Summary, lock, rest, turn};
 
 const WORKERS: usize = 4;
 const SCRIPT_NODES: usize = 2;

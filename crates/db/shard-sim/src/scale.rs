@@ -11,7 +11,7 @@ use stdx::GroupId;
 use crate::bank::booking;
 use crate::coordinator::retry_until_reply;
 use crate::world::nodes;
-use crate::{Settings, Shared, Story, lock};
+use crate::{Settings, ShardScenario, Shared, lock};
 
 /// The time that a group needs for one request.
 const REQUEST: Duration = Duration::from_millis(4);
@@ -57,10 +57,10 @@ impl Scale {
 }
 
 /// A cluster whose clients write `keys_at_once` keys per request, and its requests per second.
-fn busy(groups: u32, keys_at_once: usize) -> Result<(Story, u64), String> {
+fn busy(groups: u32, keys_at_once: usize) -> Result<(ShardScenario, u64), String> {
     let count = u64::from(groups);
     let settings = Settings { groups: count + 1, request: REQUEST, ..Settings::QUIET };
-    let mut story = Story::new(count, settings);
+    let mut story = ShardScenario::new(count, settings);
     story.change(move |it| {
         it.join_several(GroupId::new(2), groups - 1, |it, id| it.join(id, nodes())).ok()
     })?;

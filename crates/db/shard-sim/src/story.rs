@@ -57,14 +57,14 @@ struct Task {
 /// A running simulation. Its methods return a description of the first violated invariant as their
 /// error.
 #[expect(missing_debug_implementations, reason = "tasks are futures")]
-pub struct Story {
+pub struct ShardScenario {
     /// Chooses the next task.
     prng: Prng,
     world: Shared,
     tasks: Vec<Task>,
 }
 
-impl Story {
+impl ShardScenario {
     /// Creates a world. The same seed gives the same run.
     #[must_use]
     pub fn new(seed: u64, settings: Settings) -> Self {
@@ -155,12 +155,16 @@ impl Story {
         lock(&self.world)
     }
 
+    /// The virtual time that the next step takes.
+    pub(crate) fn step_duration(&self) -> Duration {
+        ACTION / u32::try_from(self.tasks.len().max(1)).expect("there are few tasks")
+    }
+
     /// Polls one task.
-    fn step(&mut self) -> Result<(), String> {
+    pub(crate) fn step(&mut self) -> Result<(), String> {
         let started = {
             let mut world = self.world();
-            let tasks = u32::try_from(self.tasks.len().max(1)).expect("there are few tasks");
-            world.pass(ACTION / tasks);
+            world.pass(self.step_duration());
             let started = core::mem::take(&mut world.started).into_iter();
             // The controller has no slots to look after.
             let started = started.filter(|server| server.group != CONTROLLER);

@@ -4,13 +4,14 @@ use sim::scenario::FAILURES_MAX;
 use sim::{Failure, Plan, Run, Seeds, Violation};
 use stdx::Instant;
 
+use crate::runs::{TRANSACTION_FAULT_DURATION, bank_settings};
 use crate::{
-    Story, Summary, TRANSACTION_FAULT_DURATION, bank_settings, run, run_bank, run_keyspace,
-    run_model, run_multi_puts, run_pipelines, run_queues, run_watches,
+    ShardScenario, Summary, run, run_bank, run_keyspace, run_model, run_multi_puts, run_pipelines,
+    run_queues, run_watches,
 };
 
 /// The property of every violation. The detail names the invariant.
-const PROPERTY: &str = "sharding";
+pub(crate) const PROPERTY: &str = "sharding";
 
 /// A sharded cluster whose faults are drawn from the seed. A sweep runs every workload; a replay
 /// shows that of [`run_bank`].
@@ -19,7 +20,7 @@ pub struct Swarm;
 
 impl sim::Scenario for Swarm {
     fn record(&self, seed: u64) -> Run {
-        Story::new(seed, bank_settings(None))
+        ShardScenario::new(seed, bank_settings(None))
             .record(PROPERTY, |story| story.run(TRANSACTION_FAULT_DURATION))
     }
 

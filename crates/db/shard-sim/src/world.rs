@@ -16,6 +16,7 @@ use sim::replay::Replay;
 use stdx::{GroupId, Instant, NodeId, Prng};
 
 use crate::Summary;
+use crate::controls::Controls;
 use crate::group::{Group, REPLICAS, Reach, Server};
 use crate::settings::{Network, Settings};
 
@@ -67,7 +68,7 @@ pub(crate) struct World {
     pub(crate) has_calendar: bool,
     /// The expected value of each counter.
     pub(crate) sums: BTreeMap<String, i64>,
-    /// Writes that [`crate::Story::write`] began.
+    /// Writes that [`crate::ShardScenario::write`] began.
     pub(crate) written: u64,
     /// The history of the shared keys.
     pub(crate) history: History,
@@ -76,6 +77,7 @@ pub(crate) struct World {
     pub(crate) violation: Option<String>,
     pub(crate) summary: Summary,
     pub(crate) replay: Replay,
+    pub(crate) controls: Controls,
 }
 
 impl World {
@@ -108,6 +110,7 @@ impl World {
             violation: None,
             summary: Summary::default(),
             replay: Replay::default(),
+            controls: Controls::default(),
         }
     }
 
@@ -235,7 +238,7 @@ impl World {
     /// Whether a server is up and connected to a group. Requests may still be lost.
     pub(crate) fn reaches(&self, server: Server, group: GroupId) -> bool {
         match self.groups[&server.group].replicas[server.replica].reach {
-            Reach::All => true,
+            Reach::All => !self.controls.is_cut(server.group, group),
             Reach::NotController => group != CONTROLLER,
             Reach::Nobody | Reach::Down => false,
         }
@@ -303,16 +306,17 @@ impl World {
         if !self.reaches(server, group) {
             return None;
         }
-        let is_lost = self.is_lost();
+        let is_dropped = self.controls.drops(server.group, group);
+        let is_lost = is_dropped || self.is_lost();
         self.record_message((server, group), batch, None, is_lost);
         if is_lost {
-            if self.late.len() < LATE_MAX {
+            if !is_dropped && self.late.len() < LATE_MAX {
                 self.late.push((group, batch.clone()));
             }
             return None;
         }
         let replies = self.arrive(group, batch)?;
-        let is_lost = self.is_lost();
+        let is_lost = self.is_lost() || self.controls.drops(group, server.group);
         self.record_message((server, group), batch, Some(&replies), is_lost);
         (!is_lost).then_some(replies)
     }
@@ -326,6 +330,7 @@ impl World {
     ) -> Option<Vec<Reply>> {
         self.groups[&group].leader()?;
         let is_lost = !self.reaches(server, group) || self.is_lost();
+        let is_lost = is_lost || self.controls.drops(server.group, group);
         self.record_message((server, group), batch, None, is_lost);
         if is_lost {
             return None;
@@ -339,8 +344,9 @@ impl World {
     }
 
     /// A group's clock. The clocks of two groups are unrelated.
-    pub(crate) const fn clock_ms(&self, id: GroupId) -> u64 {
-        self.now.as_nanos() / 1_000_000 + 1 + 1_000_000 * id.get()
+    pub(crate) fn clock_ms(&self, id: GroupId) -> u64 {
+        let ahead_ms = self.controls.clocks_ahead_ms.get(&id).unwrap_or(&0);
+        self.now.as_nanos() / 1_000_000 + 1 + 1_000_000 * id.get() + ahead_ms
     }
 
     /// The date, which all groups agree on if they have a calendar.

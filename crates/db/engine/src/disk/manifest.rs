@@ -11,6 +11,8 @@
 //! Numbers are little-endian. lsm-tree writes only the low byte of a level's number of runs, and
 //! cannot read a manifest with more than 255. This module can.
 
+pub(crate) mod fuzz;
+
 use std::collections::HashSet;
 use std::fs;
 use std::io::{self, Cursor, Write as _};
@@ -57,27 +59,25 @@ impl Manifest {
         let mut current = &fs::read(directory.join("current"))?[..];
         let (version, checksum) = (current.try_get_u64_le()?, current.try_get_u128_le()?);
         let file = fs::read(directory.join(format!("v{version}")))?;
-        let sections = (xxh3_128(&file) == checksum).then(|| split_sections(&file));
-        let sections = sections.flatten().ok_or_else(invalid)?;
-        let tables = sections.iter().find(|(name, _)| name == TABLES_SECTION);
-        let (runs, lower_levels) = tables.and_then(|it| decode(&it.1)).ok_or_else(invalid)?;
-        Ok(Self { directory: directory.to_owned(), version, sections, runs, lower_levels })
+        Self::parse(directory, version, &file, checksum).ok_or_else(invalid)
+    }
+
+    fn parse(directory: &Path, version: u64, file: &[u8], checksum: u128) -> Option<Self> {
+        // The checksum comes first: `sfa` allocates as many sections as the file claims.
+        let sections = (xxh3_128(file) == checksum).then(|| split_sections(file))??;
+        let (_, tables) = sections.iter().find(|(name, _)| name == TABLES_SECTION)?;
+        let (runs, lower_levels) = decode(tables)?;
+        Some(Self { directory: directory.to_owned(), version, sections, runs, lower_levels })
     }
 
     /// Atomically and durably makes this the next version. An open LSM must be reopened before
     /// it changes again.
     pub(super) fn commit(&mut self) -> io::Result<()> {
-        let (tables, mut file) = (self.encode(), Cursor::new(Vec::new()));
-        let mut archive = sfa::Writer::from_writer(&mut file);
-        for (name, content) in &self.sections {
-            archive.start(name.clone())?;
-            archive.write_all(if name == TABLES_SECTION { &tables } else { content })?;
-        }
-        archive.finish().map_err(io::Error::other)?;
+        let file = self.file()?;
         self.version += 1;
-        files::replace(&self.directory.join(format!("v{}", self.version)), file.get_ref())?;
+        files::replace(&self.directory.join(format!("v{}", self.version)), &file)?;
         let mut current = self.version.to_le_bytes().to_vec();
-        current.put_u128_le(xxh3_128(file.get_ref()));
+        current.put_u128_le(xxh3_128(&file));
         current.put_u8(XXH3);
         files::replace(&self.directory.join("current"), &current)
     }
@@ -107,6 +107,13 @@ impl Manifest {
         self.directory.join("tables").join(id.to_string())
     }
 
+    fn file(&self) -> io::Result<Vec<u8>> {
+        let tables = self.encode();
+        archive(&Vec::from_iter(self.sections.iter().map(|(name, content)| {
+            (&name[..], if name == TABLES_SECTION { &tables[..] } else { &content[..] })
+        })))
+    }
+
     fn encode(&self) -> Vec<u8> {
         let low_byte = |count: usize| count.to_le_bytes()[0];
         let mut bytes = vec![low_byte(1 + self.lower_levels.len())];
@@ -124,6 +131,17 @@ impl Manifest {
         }
         bytes
     }
+}
+
+fn archive(sections: &[(&[u8], &[u8])]) -> io::Result<Vec<u8>> {
+    let mut file = Cursor::new(Vec::new());
+    let mut archive = sfa::Writer::from_writer(&mut file);
+    for (name, content) in sections {
+        archive.start(name.to_vec())?;
+        archive.write_all(content)?;
+    }
+    archive.finish().map_err(io::Error::other)?;
+    Ok(file.into_inner())
 }
 
 fn split_sections(file: &[u8]) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {

@@ -85,10 +85,15 @@ impl Disk {
 /// Repairs a closed fjall database to which an earlier release has added more runs than lsm-tree
 /// can read. Each step is atomic, and needs room for [`MERGED_RUNS`] of the smallest runs only.
 pub(super) fn repair(database: &Path) -> Result<(), EngineError> {
-    // fjall creates or reports whatever is missing or damaged.
+    // fjall creates or reports whatever is missing.
     let keyspaces = fs::read_dir(database.join("keyspaces")).into_iter().flatten().flatten();
     for path in keyspaces.map(|it| it.path()) {
-        if Manifest::read(&path).is_ok_and(|it| it.runs.len() > READABLE_RUNS_MAX) {
+        let manifest = Manifest::read(&path);
+        // lsm-tree does not verify the checksum, and deletes the tables that it finds no entry for.
+        if manifest.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::InvalidData) {
+            return Err(EngineError::Corrupt { path, what: "its list of tables is damaged" });
+        }
+        if manifest.is_ok_and(|it| it.runs.len() > READABLE_RUNS_MAX) {
             let _lock = lock(database)?;
             let repaired = repair_keyspace(&path);
             repaired.map_err(|error| lsm_error("merge checkpoints", path, error.into()))?;

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
@@ -61,6 +62,29 @@ fn a_first_start_that_was_interrupted_is_made_up_for() {
         assert_eq!(engine.applied(), LogIndex::ZERO, "{path:?}");
     }
     assert!(all.len() > 3, "{all:?}");
+}
+
+#[test]
+fn a_flipped_bit_in_the_metadata_is_refused_and_deletes_nothing() {
+    let dir = temporary();
+    let keys = filled(dir.path()).stats().keys;
+    let mut targets = vec![dir.path().join("CURRENT")];
+    for current in files(dir.path()).iter().filter(|it| it.ends_with("current")) {
+        let version = u64::from_le_bytes(fs::read(current).unwrap()[..8].try_into().unwrap());
+        targets.push(current.with_file_name(format!("v{version}")));
+    }
+    assert!(targets.len() > 1);
+    for path in targets {
+        let intact = fs::read(&path).unwrap();
+        // Rewriting a truncated file would make ext4 flush it each time.
+        let file = fs::File::options().write(true).open(&path).unwrap();
+        for (at, byte) in (0..).zip(intact) {
+            file.write_all_at(&[byte ^ 2], at).unwrap();
+            assert!(open(dir.path()).is_err(), "byte {at} of {path:?}");
+            file.write_all_at(&[byte], at).unwrap();
+        }
+    }
+    assert_eq!(open(dir.path()).unwrap().stats().keys, keys);
 }
 
 #[test]

@@ -4,14 +4,14 @@ use std::io::Read;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::BytesMut;
-use engine::{Engine, FjallEngine, MemoryEngine, Options, SnapshotReader, Union, Waiting};
+use engine::{Digest, Engine, FjallEngine, MemoryEngine, Options, SnapshotReader, Union, Waiting};
 use kv_core::shards::{PartStep, ShiftStep};
 use kv_core::{
     Batch, Command, Deadline, Expiry, Part, Put, Reply, Shift, SlotSet, begin_payload, hash_slot,
 };
 use stdx::{LogIndex, Term};
 
-use crate::workload::temporary;
+use crate::workload::{Workload, temporary};
 
 /// Applies a command as the next entry.
 pub(crate) fn apply(engine: &dyn Engine, now_ms: u64, command: &Command<'_>) -> Reply {
@@ -163,4 +163,36 @@ fn the_snapshots_of_all_groups_become_one_as_of_a_single_group() {
     real.install(&mut &bytes[..]).unwrap();
     let missing = Union::open([&snapshots[1][..]]).map(drop).unwrap_err();
     assert!(missing.to_string().contains("none of the groups"), "{missing}");
+}
+
+#[test]
+fn both_engines_have_the_same_digest_at_a_marker_whatever_follows_it() {
+    for seed in 0..4 {
+        let dir = temporary();
+        let fjall = FjallEngine::open(dir.path(), Options::default()).unwrap();
+        let engines: [(&dyn Engine, u32); 2] = [(&fjall, 50), (&MemoryEngine::new(), 0)];
+        let [stored, model] = engines.map(|(engine, later_entries)| {
+            let mut workload = Workload::new(seed, 200);
+            workload.clears = false;
+            let mut write = |entries| {
+                for _ in 0..entries {
+                    let index = engine.applied().next();
+                    engine.apply(index, Term::new(1), &workload.payload(), None).unwrap();
+                }
+            };
+            write(50);
+            let mut wait = |_| {
+                apply(engine, 0, &engine::marker(b"other"));
+                write(50);
+                apply(engine, 0, &engine::marker(b"mine"));
+                write(later_entries);
+                apply(engine, 0, &engine::marker(b"mine"));
+                false
+            };
+            let mut snapshot = engine.snapshot_of_halt(b"mine", &mut wait).unwrap().unwrap();
+            Digest::read(&mut snapshot, &|| true).unwrap().unwrap()
+        });
+        assert!(stored == model && stored.records > 0, "seed {seed}");
+        assert_eq!(stored.index, LogIndex::new(102));
+    }
 }

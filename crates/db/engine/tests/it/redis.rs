@@ -1,7 +1,5 @@
 //! Differential test: the same random commands run on the state machine and a real `redis-server`.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::BytesMut;
@@ -10,86 +8,45 @@ use kv_core::{
     AppendReturning, Batch, Command, Condition, Deadline, ExpireCondition, Expiry, ListQuery, Put,
     Reply, ReplyError, Returning, begin_payload, glob_match, hash_slot,
 };
+use resp::Value;
 use stdx::{Prng, Term};
+use testkit::Client;
 
 /// A running server and a connection to it.
 struct Redis {
     _server: testkit::Redis,
-    stream: BufReader<TcpStream>,
+    client: Client,
 }
 
 impl Redis {
     /// Returns `None` if `redis-server` is not installed.
     fn start(options: &[&str]) -> Option<Self> {
         let server = testkit::Redis::start_with(options)?;
-        let stream = TcpStream::connect(server.address()).unwrap();
-        stream.set_nodelay(true).unwrap();
-        Some(Self { _server: server, stream: BufReader::new(stream) })
+        Some(Self { client: Client::connect(server.address()), _server: server })
     }
 
-    fn call(&mut self, arguments: &[&[u8]]) -> Answer {
-        let mut request = format!("*{}\r\n", arguments.len()).into_bytes();
-        for argument in arguments {
-            request.extend_from_slice(format!("${}\r\n", argument.len()).as_bytes());
-            request.extend_from_slice(argument);
-            request.extend_from_slice(b"\r\n");
-        }
-        self.stream.get_mut().write_all(&request).unwrap();
-        self.answer()
+    fn call(&mut self, arguments: &[&[u8]]) -> Value {
+        self.client.call_bytes(arguments)
     }
-
-    fn answer(&mut self) -> Answer {
-        let mut line = String::new();
-        self.stream.read_line(&mut line).unwrap();
-        let rest = line[1..].trim_end();
-        match line.as_bytes()[0] {
-            b'+' => Answer::Status(rest.to_owned()),
-            b'-' => Answer::Error(rest.to_owned()),
-            b':' => Answer::Integer(rest.parse().unwrap()),
-            b'$' => match usize::try_from(rest.parse::<i64>().unwrap()) {
-                Ok(length) => {
-                    let mut bytes = vec![0; length + 2];
-                    self.stream.read_exact(&mut bytes).unwrap();
-                    bytes.truncate(length);
-                    Answer::Bulk(Some(bytes))
-                }
-                Err(_) => Answer::Bulk(None),
-            },
-            b'*' => {
-                let count = rest.parse::<usize>().unwrap();
-                Answer::Array((0..count).map(|_| self.answer()).collect())
-            }
-            other => panic!("unexpected answer {other}"),
-        }
-    }
-}
-
-#[derive(Clone, Debug, Eq, PartialEq)]
-enum Answer {
-    Status(String),
-    Error(String),
-    Integer(i64),
-    Bulk(Option<Vec<u8>>),
-    Array(Vec<Self>),
 }
 
 /// The reply that a frontend would send.
-fn answer_of(reply: Reply, name: &str) -> Answer {
+fn answer_of(reply: Reply, name: &str) -> Value {
     match (reply, name) {
-        (Reply::Ok, "SETNX") => Answer::Integer(1),
-        (Reply::Nil, "SETNX") => Answer::Integer(0),
-        (Reply::Ok, _) => Answer::Status("OK".to_owned()),
-        (Reply::Nil, _) => Answer::Bulk(None),
-        (Reply::Integer(number), _) => Answer::Integer(number),
-        (Reply::Value(value), _) => Answer::Bulk(value.map(|value| value.to_vec())),
-        (Reply::Float(text), _) => Answer::Bulk(Some(text.to_vec())),
+        (Reply::Ok, "SETNX") => Value::Integer(1),
+        (Reply::Nil, "SETNX") => Value::Integer(0),
+        (Reply::Ok, _) => Value::Simple("OK".into()),
+        (Reply::Nil, _) => Value::Null,
+        (Reply::Integer(number), _) => Value::Integer(number),
+        (Reply::Value(value), _) => value.map_or(Value::Null, Value::Bulk),
+        (Reply::Float(text), _) => Value::Bulk(text),
         (Reply::Error(ReplyError::TooLarge), _) => {
-            Answer::Error("ERR string exceeds maximum allowed size (proto-max-bulk-len)".to_owned())
+            Value::Error("ERR string exceeds maximum allowed size (proto-max-bulk-len)".into())
         }
-        (Reply::Error(ReplyError::InvalidExpireTime), name) => {
-            Answer::Error(format!("ERR invalid expire time in '{}' command", name.to_lowercase()))
-        }
-        (Reply::Error(error), _) => Answer::Error(format!("ERR {error}")),
+        (Reply::Error(ReplyError::InvalidExpireTime), name) => Value::Error(
+            format!("ERR invalid expire time in '{}' command", name.to_lowercase()).into(),
+        ),
+        (Reply::Error(error), _) => Value::Error(format!("ERR {error}").into()),
         (other, _) => panic!("unexpected reply {other:?}"),
     }
 }
@@ -329,17 +286,18 @@ fn contents(engine: &MemoryEngine) -> Vec<(Vec<u8>, Vec<u8>, i64)> {
 }
 
 fn contents_of_redis(redis: &mut Redis) -> Vec<(Vec<u8>, Vec<u8>, i64)> {
-    let Answer::Array(keys) = redis.call(&[b"KEYS", b"*"]) else { panic!("KEYS") };
+    let Value::Array(keys) = redis.call(&[b"KEYS", b"*"]) else { panic!("KEYS") };
     let mut all = Vec::new();
     for key in keys {
-        let Answer::Bulk(Some(key)) = key else { panic!("a key") };
-        let Answer::Bulk(value) = redis.call(&[b"GET", &key]) else { panic!("GET") };
-        let Answer::Integer(deadline) = redis.call(&[b"PEXPIRETIME", &key]) else {
+        let Value::Bulk(key) = key else { panic!("a key") };
+        let value = redis.call(&[b"GET", &key]);
+        let Value::Integer(deadline) = redis.call(&[b"PEXPIRETIME", &key]) else {
             panic!("PEXPIRETIME")
         };
         // It may have had a deadline in the past, and be gone now.
-        if let Some(value) = value {
-            all.push((key, value, deadline));
+        match value {
+            Value::Bulk(value) => all.push((key.to_vec(), value.to_vec(), deadline)),
+            other => assert_eq!(other, Value::Null),
         }
     }
     all.sort();
@@ -391,11 +349,11 @@ fn compare_patterns(redis: &mut Redis) {
     }
     for _ in 0..3_000 {
         let pattern = draw(7);
-        let Answer::Array(found) = redis.call(&[b"KEYS", &pattern]) else { panic!("KEYS") };
+        let Value::Array(found) = redis.call(&[b"KEYS", &pattern]) else { panic!("KEYS") };
         let mut expected: Vec<_> = found
             .into_iter()
             .map(|key| match key {
-                Answer::Bulk(Some(key)) => key,
+                Value::Bulk(key) => key.to_vec(),
                 other => panic!("a key: {other:?}"),
             })
             .collect();
@@ -419,6 +377,6 @@ fn keys_have_the_slots_that_redis_gives_them() {
         let length = prng.index(40);
         let key: Vec<u8> = (0..length).map(|_| *prng.choose(b"ab{}c12").unwrap()).collect();
         let expected = redis.call(&[b"CLUSTER", b"KEYSLOT", &key]);
-        assert_eq!(Answer::Integer(hash_slot(&key).into()), expected, "{key:?}");
+        assert_eq!(Value::Integer(hash_slot(&key).into()), expected, "{key:?}");
     }
 }

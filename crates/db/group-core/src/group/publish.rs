@@ -7,6 +7,7 @@ use stdx::{Instant, LogIndex, NodeId, Term};
 use super::Group;
 use crate::host::Host;
 use crate::in_flight::InFlight;
+use crate::limbo::Inheritance;
 
 /// This node's view of the leadership.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -57,6 +58,12 @@ impl<H: Host> Group<H> {
     /// skipped while [`raft::Raft::read_lease`] is `None` and was so at the last call.
     pub fn update_in_flight(&self, in_flight: &mut InFlight) {
         in_flight.update(&self.raft, self.expiry);
+    }
+
+    /// Indexes the limbo. Call it once for each new [`Publication::inherited`].
+    #[doc(hidden)]
+    pub fn inheritance(&self, lease: Inherited) -> Inheritance {
+        Inheritance::new(&self.raft, lease, self.expiry)
     }
 
     /// The state to publish to readers, before any message is sent.

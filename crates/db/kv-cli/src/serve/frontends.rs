@@ -37,9 +37,10 @@ impl Frontends {
         recorder: Recorder,
         resp: &resp_server::Options,
         line: Option<&line_server::Options>,
-        http_listen: &str,
+        http: &crate::config::Http,
     ) -> Result<Self> {
-        let http = HttpServer::bind(http_listen, resp.reach)?;
+        let http = HttpServer::bind(&http.listen, resp.reach)?
+            .with_insecure_console(http.is_console_insecure);
         let resp = RespServer::start(node.handle(), resp)?;
         let line = line.map(|options| LineServer::start(node.handle(), options)).transpose()?;
         let incoming =

@@ -44,7 +44,7 @@ const ACL: &[Spec] = &[
         "6.0.0",
         "Fails: the cluster keeps the users.",
     ),
-    Spec::control("acl|setuser", -3, Control::SetUser).flags(ADMIN).docs(
+    Spec::control("acl|setuser", -3, Control::SetUser).flags(ADMIN).flags(Flags::SECRET).docs(
         "server",
         "6.0.0",
         "Makes or changes a user.",
@@ -58,5 +58,8 @@ const ACL: &[Spec] = &[
     Spec::local("acl|help", 2).docs("server", "6.0.0", "The subcommands."),
 ];
 
-pub(crate) const SPECS: &[Spec] =
-    &[Spec::container("acl", ACL).docs("server", "6.0.0", "Manages users and their permissions.")];
+pub(crate) const SPECS: &[Spec] = &[Spec::container("acl", ACL).flags(Flags::SECRET).docs(
+    "server",
+    "6.0.0",
+    "Manages users and their permissions.",
+)];

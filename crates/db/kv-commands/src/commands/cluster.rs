@@ -10,7 +10,11 @@ const CLUSTER: &[Spec] = &[
     Spec::local("cluster|slots", 2).docs("cluster", "3.0.0", "The slot ranges and their leaders."),
     Spec::local("cluster|shards", 2).docs("cluster", "7.0.0", "The slot ranges and their leaders."),
     Spec::local("cluster|myid", 2).docs("cluster", "3.0.0", "This node's name."),
-    Spec::local("cluster|keyslot", 3).docs("cluster", "3.0.0", "The slot of a key."),
+    Spec::local("cluster|keyslot", 3).flags(Flags::REPEATABLE).docs(
+        "cluster",
+        "3.0.0",
+        "The slot of a key.",
+    ),
     Spec::listing("cluster|countkeysinslot", 3, count_keys_in_slot).docs(
         "cluster",
         "3.0.0",

@@ -1,25 +1,30 @@
 //! The command table's rows for the commands that concern a connection.
 
 use crate::flags::Flags;
+use crate::role::Role;
 use crate::spec::{Control, Spec};
 
 const CONNECTION: Flags = Flags::NOSCRIPT.with(Flags::FAST);
-const SIGN_IN: Flags = CONNECTION.with(Flags::LOADING).with(Flags::STALE).with(Flags::NO_AUTH);
+const SIGN_IN: Flags =
+    CONNECTION.with(Flags::LOADING).with(Flags::STALE).with(Flags::NO_AUTH).with(Flags::SECRET);
+const LEAVE: Flags =
+    CONNECTION.with(Flags::NO_AUTH).with(Flags::IMMEDIATE).with(Flags::WHILE_SUBSCRIBED);
+pub(super) const TRIVIAL: Flags = Flags::FAST.with(Flags::REPEATABLE).with(Flags::UNDER_VIEW);
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::local("ping", -1).flags(Flags::FAST).docs("connection", "1.0.0", "Tests the connection."),
-    Spec::local("echo", 2).flags(Flags::FAST).docs("connection", "1.0.0", "Returns its argument."),
-    Spec::local("quit", -1).flags(CONNECTION.with(Flags::NO_AUTH).with(Flags::IMMEDIATE)).docs(
+    Spec::local("ping", -1).flags(TRIVIAL.with(Flags::WHILE_SUBSCRIBED)).docs(
         "connection",
         "1.0.0",
-        "Closes the connection.",
+        "Tests the connection.",
     ),
-    Spec::local("reset", 1).flags(CONNECTION.with(Flags::NO_AUTH).with(Flags::IMMEDIATE)).docs(
+    Spec::local("echo", 2).flags(TRIVIAL).docs("connection", "1.0.0", "Returns its argument."),
+    Spec::local("quit", -1).flags(LEAVE).docs("connection", "1.0.0", "Closes the connection."),
+    Spec::local("reset", 1).flags(LEAVE).role(Role::Reset).docs(
         "connection",
         "6.2.0",
         "Resets the connection's state.",
     ),
-    Spec::local("select", 2).flags(Flags::FAST).docs(
+    Spec::local("select", 2).flags(Flags::FAST.with(Flags::UNDER_VIEW)).role(Role::Select).docs(
         "connection",
         "1.0.0",
         "Selects a database, from 0 to 15.",
@@ -36,7 +41,7 @@ pub(crate) const SPECS: &[Spec] = &[
     ),
 ];
 
-const QUIET: Flags = Flags::NOSCRIPT;
+const QUIET: Flags = Flags::NOSCRIPT.with(Flags::KEEPS_CACHING);
 
 const CLIENT: &[Spec] = &[
     Spec::local("client|id", 2).flags(QUIET).docs(
@@ -85,12 +90,12 @@ const CLIENT: &[Spec] = &[
         "Accepted: access times are not tracked.",
     ),
     Spec::local("client|reply", 3).flags(QUIET).docs("connection", "3.2.0", "Accepts ON."),
-    Spec::local("client|tracking", -3).flags(QUIET).docs(
+    Spec::local("client|tracking", -3).flags(QUIET).role(Role::Tracking).docs(
         "connection",
         "6.0.0",
         "Turns client-side caching on or off.",
     ),
-    Spec::local("client|caching", 3).flags(QUIET).docs(
+    Spec::local("client|caching", 3).flags(QUIET).role(Role::Tracking).docs(
         "connection",
         "6.0.0",
         "Chooses whether the next read is tracked.",
@@ -110,7 +115,11 @@ const CLIENT: &[Spec] = &[
         "5.0.0",
         "Ends a blocking command of a client.",
     ),
-    Spec::local("client|help", 2).docs("connection", "5.0.0", "The subcommands."),
+    Spec::local("client|help", 2).flags(Flags::KEEPS_CACHING).docs(
+        "connection",
+        "5.0.0",
+        "The subcommands.",
+    ),
 ];
 
 pub(crate) const CLIENT_SPECS: &[Spec] =

@@ -11,13 +11,13 @@ pub(crate) const SPECS: &[Spec] = &[
     call!("geodist").docs("geo", "3.2.0", "The distance between two members."),
     call!("geosearch").docs("geo", "6.2.0", "The members within a circle or a box."),
     call!("geosearchstore").docs("geo", "6.2.0", "Stores the members within a circle or a box."),
-    call!("georadius").keys(Keys::ONE).docs(
+    call!("georadius").keys(Keys::ONE).fetching().docs(
         "geo",
         "3.2.0",
         "Returns or stores the members near a position.",
     ),
     call!("georadius_ro").docs("geo", "3.2.10", "The members near a position."),
-    call!("georadiusbymember").keys(Keys::ONE).docs(
+    call!("georadiusbymember").keys(Keys::ONE).fetching().docs(
         "geo",
         "3.2.0",
         "Returns or stores the members near a member.",

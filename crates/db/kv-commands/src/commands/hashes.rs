@@ -2,6 +2,7 @@
 
 use crate::call::call;
 use crate::flags::Flags;
+use crate::role::Role;
 use crate::spec::Spec;
 
 #[rustfmt::skip]
@@ -31,16 +32,18 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs("hash", "7.4.0", "Makes fields expire at a Unix time in seconds."),
     call!("hpexpireat").flags(Flags::FAST)
         .docs("hash", "7.4.0", "Makes fields expire at a Unix time in milliseconds."),
-    call!("httl").flags(Flags::FAST).docs("hash", "7.4.0", "The seconds until fields expire."),
-    call!("hpttl").flags(Flags::FAST)
+    call!("httl").flags(Flags::FAST).role(Role::TimesLeft { unit_ms: 1_000 })
+        .docs("hash", "7.4.0", "The seconds until fields expire."),
+    call!("hpttl").flags(Flags::FAST).role(Role::TimesLeft { unit_ms: 1 })
         .docs("hash", "7.4.0", "The milliseconds until fields expire."),
     call!("hexpiretime").flags(Flags::FAST)
         .docs("hash", "7.4.0", "The deadlines of fields, in Unix seconds."),
     call!("hpexpiretime").flags(Flags::FAST)
         .docs("hash", "7.4.0", "The deadlines of fields, in Unix milliseconds."),
     call!("hpersist").flags(Flags::FAST).docs("hash", "7.4.0", "Removes the deadlines of fields."),
-    call!("hgetdel").flags(Flags::FAST).docs("hash", "8.0.0", "Reads fields and deletes them."),
-    call!("hgetex").flags(Flags::FAST)
+    call!("hgetdel").flags(Flags::FAST).fetching()
+        .docs("hash", "8.0.0", "Reads fields and deletes them."),
+    call!("hgetex").flags(Flags::FAST).fetching()
         .docs("hash", "8.0.0", "Reads fields and changes their deadlines."),
     call!("hsetex").flags(Flags::FAST).docs("hash", "8.0.0", "Sets fields and their deadlines."),
 ];

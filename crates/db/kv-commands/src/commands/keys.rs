@@ -144,7 +144,7 @@ pub(crate) const SPECS: &[Spec] = &[
         "1.0.0",
         "The type of a value.",
     ),
-    call!("dump").docs("generic", "2.6.0", "Serializes a value in Redis's format."),
+    call!("dump").fetching().docs("generic", "2.6.0", "Serializes a value in Redis's format."),
     call!("restore").docs("generic", "2.6.0", "Creates a key from the result of DUMP."),
     Spec::listing("keys", 2, keys).docs(
         "generic",

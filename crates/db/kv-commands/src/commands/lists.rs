@@ -12,13 +12,14 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs("list", "1.0.0", "Adds elements at the right end of a list."),
     call!("lpushx").flags(Flags::FAST).docs("list", "2.2.0", "As LPUSH, if the list exists."),
     call!("rpushx").flags(Flags::FAST).docs("list", "2.2.0", "As RPUSH, if the list exists."),
-    call!("lpop").flags(Flags::FAST)
+    call!("lpop").flags(Flags::FAST).fetching()
         .docs("list", "1.0.0", "Takes elements from the left end of a list."),
-    call!("rpop").flags(Flags::FAST)
+    call!("rpop").flags(Flags::FAST).fetching()
         .docs("list", "1.0.0", "Takes elements from the right end of a list."),
-    call!("lmpop").docs("list", "7.0.0", "Takes elements from the first list that exists."),
-    call!("lmove").docs("list", "6.2.0", "Moves an element from one list to another."),
-    call!("rpoplpush").docs("list", "1.2.0", "The old form of LMOVE RIGHT LEFT."),
+    call!("lmpop").fetching()
+        .docs("list", "7.0.0", "Takes elements from the first list that exists."),
+    call!("lmove").fetching().docs("list", "6.2.0", "Moves an element from one list to another."),
+    call!("rpoplpush").fetching().docs("list", "1.2.0", "The old form of LMOVE RIGHT LEFT."),
     call!("llen").flags(Flags::FAST).docs("list", "1.0.0", "The length of a list."),
     call!("lindex").docs("list", "1.0.0", "The element at an index."),
     call!("lrange").docs("list", "1.0.0", "The elements between two indexes."),

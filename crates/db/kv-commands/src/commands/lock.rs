@@ -26,21 +26,23 @@ fn extend(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandErro
     Ok(Shape::Plain)
 }
 
+const FAST: Flags = Flags::FAST.with(Flags::UNQUALIFIED);
+
 pub(crate) const SPECS: &[Spec] = &[
     Spec::control("kontiki.lock", -4, Control::Lock)
-        .flags(Flags::WRITE.with(Flags::BLOCKING).with(Flags::NOSCRIPT))
+        .flags(Flags::WRITE.with(Flags::BLOCKING).with(Flags::NOSCRIPT).with(Flags::UNQUALIFIED))
         .keys(Keys::ONE)
         .docs(
             "generic",
             "7.2.0",
             "Acquires a lock, optionally waiting for it, and returns its fencing token.",
         ),
-    Spec::write("kontiki.extend", 4, extend).flags(Flags::FAST).keys(Keys::ONE).docs(
+    Spec::write("kontiki.extend", 4, extend).flags(FAST).keys(Keys::ONE).docs(
         "generic",
         "7.2.0",
         "Renews a lock.",
     ),
-    Spec::write("kontiki.unlock", 3, unlock).flags(Flags::FAST).keys(Keys::ONE).docs(
+    Spec::write("kontiki.unlock", 3, unlock).flags(FAST).keys(Keys::ONE).docs(
         "generic",
         "7.2.0",
         "Frees a lock.",

@@ -39,8 +39,9 @@ fn freq(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
     Ok(())
 }
 
+/// Below feature level 4, `OBJECT ENCODING` and `MEMORY USAGE` are computed from the fetched record.
 const OBJECT: &[Spec] = &[
-    call!("object|encoding").docs(
+    call!("object|encoding").level(1).docs(
         "generic",
         "2.2.3",
         "The encoding that Redis would use for the value.",
@@ -64,7 +65,11 @@ const OBJECT: &[Spec] = &[
 ];
 
 const MEMORY: &[Spec] = &[
-    call!("memory|usage").docs("server", "4.0.0", "An estimate of the memory that a key takes."),
+    call!("memory|usage").level(1).docs(
+        "server",
+        "4.0.0",
+        "An estimate of the memory that a key takes.",
+    ),
     Spec::local("memory|stats", 2).docs("server", "4.0.0", "The memory of this node."),
     Spec::local("memory|help", 2).docs("server", "4.0.0", "The subcommands."),
 ];

@@ -1,19 +1,27 @@
 //! The command table's rows for pub/sub and `MONITOR`. The frontend implements them.
 
 use crate::flags::Flags;
+use crate::role::Role;
 use crate::spec::Spec;
 
-const fn subscription(name: &'static str, arity: i32) -> Spec {
-    Spec::local(name, arity).flags(Flags::PUBSUB.with(Flags::NOSCRIPT))
+const fn pubsub(name: &'static str, arity: i32) -> Spec {
+    Spec::local(name, arity).flags(Flags::PUBSUB.with(Flags::UNQUALIFIED)).level(4)
 }
 
-const fn publication(name: &'static str) -> Spec {
-    Spec::local(name, 3).flags(Flags::PUBSUB.with(Flags::FAST))
+const fn subscription(name: &'static str, arity: i32) -> Spec {
+    pubsub(name, arity).flags(Flags::NOSCRIPT.with(Flags::WHILE_SUBSCRIBED))
+}
+
+const fn subscribe(name: &'static str, is_pattern: bool) -> Spec {
+    subscription(name, -2).role(Role::Subscribe { is_pattern })
+}
+
+const fn publish(name: &'static str, is_sharded: bool) -> Spec {
+    pubsub(name, 3).flags(Flags::FAST).role(Role::Publish { is_sharded })
 }
 
 const fn query(name: &'static str, arity: i32, since: &'static str, summary: &'static str) -> Spec {
-    let spec = Spec::local(name, arity).flags(Flags::PUBSUB);
-    spec.docs("pubsub", since, summary)
+    pubsub(name, arity).docs("pubsub", since, summary)
 }
 
 const PUBSUB: &[Spec] = &[
@@ -26,14 +34,14 @@ const PUBSUB: &[Spec] = &[
 ];
 
 pub(crate) const SPECS: &[Spec] = &[
-    subscription("subscribe", -2).docs("pubsub", "2.0.0", "Subscribes to channels."),
-    subscription("psubscribe", -2).docs("pubsub", "2.0.0", "Subscribes to patterns."),
-    subscription("ssubscribe", -2).docs("pubsub", "7.0.0", "Subscribes to shard channels."),
+    subscribe("subscribe", false).docs("pubsub", "2.0.0", "Subscribes to channels."),
+    subscribe("psubscribe", true).docs("pubsub", "2.0.0", "Subscribes to patterns."),
+    subscribe("ssubscribe", false).docs("pubsub", "7.0.0", "Subscribes to shard channels."),
     subscription("unsubscribe", -1).docs("pubsub", "2.0.0", "Leaves channels."),
     subscription("punsubscribe", -1).docs("pubsub", "2.0.0", "Leaves patterns."),
     subscription("sunsubscribe", -1).docs("pubsub", "7.0.0", "Leaves shard channels."),
-    publication("publish").docs("pubsub", "2.0.0", "Sends a message to a channel."),
-    publication("spublish").docs("pubsub", "7.0.0", "Sends a message to a shard channel."),
+    publish("publish", false).docs("pubsub", "2.0.0", "Sends a message to a channel."),
+    publish("spublish", true).docs("pubsub", "7.0.0", "Sends a message to a shard channel."),
     Spec::container("pubsub", PUBSUB).docs("pubsub", "2.8.0", "The subscriptions of all nodes."),
     Spec::local("monitor", 1).flags(Flags::ADMIN.with(Flags::NOSCRIPT)).docs(
         "server",

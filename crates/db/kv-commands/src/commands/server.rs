@@ -1,6 +1,8 @@
 //! The command table's rows for the commands that concern a node.
 
+use super::connection::TRIVIAL;
 use crate::flags::Flags;
+use crate::role::Role;
 use crate::spec::Spec;
 
 const OPERATOR: Flags = Flags::ADMIN.with(Flags::NOSCRIPT);
@@ -61,13 +63,13 @@ const LATENCY: &[Spec] = &[
 
 pub(crate) const SPECS: &[Spec] =
     &[
-        Spec::local("time", 1).flags(Flags::FAST).docs("server", "2.6.0", "The time of this node."),
+        Spec::local("time", 1).flags(TRIVIAL).docs("server", "2.6.0", "The time of this node."),
         Spec::local("role", 1).flags(Flags::NOSCRIPT.with(Flags::FAST)).docs(
             "server",
             "2.8.12",
             "Always master: every node accepts writes.",
         ),
-        Spec::local("wait", 3).only_flags(Flags::NOSCRIPT).docs(
+        Spec::local("wait", 3).only_flags(Flags::NOSCRIPT).flags(Flags::REPEATABLE).docs(
             "generic",
             "3.0.0",
             "How many other nodes have every acknowledged write.",
@@ -116,7 +118,11 @@ const CONFIG: &[Spec] = &[
         "2.0.0",
         "Parameters and their values.",
     ),
-    Spec::local("config|set", -4).flags(OPERATOR).docs("server", "2.0.0", "Changes parameters."),
+    Spec::local("config|set", -4).flags(OPERATOR).role(Role::Configure).docs(
+        "server",
+        "2.0.0",
+        "Changes parameters.",
+    ),
     Spec::local("config|resetstat", 2).flags(OPERATOR).docs(
         "server",
         "2.0.0",
@@ -130,8 +136,12 @@ const CONFIG: &[Spec] = &[
     Spec::local("config|help", 2).docs("server", "5.0.0", "The subcommands."),
 ];
 
-pub(crate) const CONFIG_SPECS: &[Spec] =
-    &[Spec::container("config", CONFIG).docs("server", "2.0.0", "Parameters of the server.")];
+pub(crate) const CONFIG_SPECS: &[Spec] = &[Spec::container("config", CONFIG)
+    .flags(Flags::SECRET)
+    .docs("server", "2.0.0", "Parameters of the server.")];
 
-pub(crate) const INFO_SPECS: &[Spec] =
-    &[Spec::local("info", -1).docs("server", "1.0.0", "Server information and statistics.")];
+pub(crate) const INFO_SPECS: &[Spec] = &[Spec::local("info", -1).flags(Flags::REPEATABLE).docs(
+    "server",
+    "1.0.0",
+    "Server information and statistics.",
+)];

@@ -8,7 +8,8 @@ use crate::spec::Spec;
 pub(crate) const SPECS: &[Spec] = &[
     call!("sadd").flags(Flags::FAST).docs("set", "1.0.0", "Adds members to a set."),
     call!("srem").flags(Flags::FAST).docs("set", "1.0.0", "Removes members from a set."),
-    call!("spop").flags(Flags::FAST).docs("set", "1.0.0", "Takes random members from a set."),
+    call!("spop").flags(Flags::FAST).fetching()
+        .docs("set", "1.0.0", "Takes random members from a set."),
     call!("smove").flags(Flags::FAST)
         .docs("set", "1.0.0", "Moves a member from one set to another."),
     call!("scard").flags(Flags::FAST).docs("set", "1.0.0", "The number of members of a set."),

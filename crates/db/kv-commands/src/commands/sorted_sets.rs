@@ -12,11 +12,11 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs("sorted-set", "1.2.0", "Adds a number to a member's score."),
     call!("zrem").flags(Flags::FAST)
         .docs("sorted-set", "1.2.0", "Removes members from a sorted set."),
-    call!("zpopmin").flags(Flags::FAST)
+    call!("zpopmin").flags(Flags::FAST).fetching()
         .docs("sorted-set", "5.0.0", "Takes the members with the lowest scores."),
-    call!("zpopmax").flags(Flags::FAST)
+    call!("zpopmax").flags(Flags::FAST).fetching()
         .docs("sorted-set", "5.0.0", "Takes the members with the highest scores."),
-    call!("zmpop")
+    call!("zmpop").fetching()
         .docs("sorted-set", "7.0.0", "Takes members from the first sorted set that exists."),
     call!("zcard").flags(Flags::FAST)
         .docs("sorted-set", "1.2.0", "The number of members of a sorted set."),

@@ -20,7 +20,7 @@ const XGROUP: &[Spec] = &[
 const XINFO: &[Spec] = &[
     call!("xinfo|stream").docs("stream", "5.0.0", "Describes a stream."),
     call!("xinfo|groups").docs("stream", "5.0.0", "Lists the consumer groups."),
-    call!("xinfo|consumers").only_flags(Flags::READONLY).docs(
+    call!("xinfo|consumers").only_flags(Flags::READONLY).fetching().docs(
         "stream",
         "5.0.0",
         "Lists a group's consumers.",
@@ -34,12 +34,12 @@ pub(crate) const SPECS: &[Spec] = &[
     call!("xrange").docs("stream", "5.0.0", "The entries in a range of IDs."),
     call!("xrevrange").docs("stream", "5.0.0", "The entries in a range, newest first."),
     call!("xdel").flags(Flags::FAST).docs("stream", "5.0.0", "Deletes entries."),
-    call!("xdelex").flags(Flags::FAST).since_level_5().docs(
+    call!("xdelex").flags(Flags::FAST).level(5).docs(
         "stream",
         "8.2.0",
         "Deletes entries, and may drop or respect the groups' references to them.",
     ),
-    call!("xackdel").flags(Flags::FAST).since_level_5().docs(
+    call!("xackdel").flags(Flags::FAST).level(5).docs(
         "stream",
         "8.2.0",
         "Acknowledges pending entries and deletes them.",
@@ -51,23 +51,23 @@ pub(crate) const SPECS: &[Spec] = &[
         "5.0.0",
         "The entries after an ID, from several streams.",
     ),
-    call!("xreadgroup").flags(Flags::BLOCKING).docs(
+    call!("xreadgroup").flags(Flags::BLOCKING).fetching().docs(
         "stream",
         "5.0.0",
         "Delivers entries to a consumer of a group.",
     ),
     call!("xack").flags(Flags::FAST).docs("stream", "5.0.0", "Acknowledges pending entries."),
-    call!("xpending").only_flags(Flags::READONLY).docs(
+    call!("xpending").only_flags(Flags::READONLY).fetching().docs(
         "stream",
         "5.0.0",
         "The pending entries of a group.",
     ),
-    call!("xclaim").flags(Flags::FAST).docs(
+    call!("xclaim").flags(Flags::FAST).fetching().docs(
         "stream",
         "5.0.0",
         "Moves pending entries to a consumer.",
     ),
-    call!("xautoclaim").flags(Flags::FAST).docs(
+    call!("xautoclaim").flags(Flags::FAST).fetching().docs(
         "stream",
         "6.2.0",
         "Moves idle pending entries to a consumer.",

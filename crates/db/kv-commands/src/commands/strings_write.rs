@@ -7,11 +7,12 @@ use kv_core::{
 };
 use resp::Request;
 
-use crate::arguments::{from, integer, is, key};
+use crate::arguments::{from, integer, is, key, unsigned};
 use crate::call::call;
 use crate::error::CommandError;
 use crate::flags::{Flags, Keys};
 use crate::reply::Shape;
+use crate::role::Role;
 use crate::spec::{Growth, Spec};
 
 /// The options after the value of `SET` or the key of `GETEX`.
@@ -251,6 +252,7 @@ fn put_pairs(
 pub(crate) const SPECS: &[Spec] =
     &[
         Spec::write("set", -3, set)
+            .role(Role::Set)
             .option_access(set_access)
             .growth(Growth::Replaces)
             .flags(Flags::DENYOOM)
@@ -273,8 +275,9 @@ pub(crate) const SPECS: &[Spec] =
         Spec::write("getset", 3, getset)
             .flags(Flags::DENYOOM.with(Flags::FAST))
             .keys(Keys::ONE)
+            .fetching()
             .docs("string", "1.0.0", "Stores a value and returns the old one."),
-        Spec::write("getdel", 2, getdel).flags(Flags::FAST).keys(Keys::ONE).docs(
+        Spec::write("getdel", 2, getdel).flags(Flags::FAST).keys(Keys::ONE).fetching().docs(
             "string",
             "6.2.0",
             "Returns the value and deletes the key.",
@@ -293,7 +296,7 @@ pub(crate) const SPECS: &[Spec] =
             "9.0.0",
             "Valkey's form of DELEX with IFEQ.",
         ),
-        Spec::write("getex", -2, getex).flags(Flags::FAST).keys(Keys::ONE).docs(
+        Spec::write("getex", -2, getex).flags(Flags::FAST).keys(Keys::ONE).fetching().docs(
             "string",
             "6.2.0",
             "Returns the value and changes the expiry.",
@@ -303,7 +306,7 @@ pub(crate) const SPECS: &[Spec] =
             .keys(Keys::ONE)
             .docs("string", "2.0.0", "Adds to the end of a value."),
         Spec::write("setrange", 4, setrange)
-            .growth(Growth::Unbounded)
+            .writes_at(|request| unsigned(&request[2]).unwrap_or(0))
             .flags(Flags::DENYOOM)
             .keys(Keys::ONE)
             .docs("string", "2.2.0", "Overwrites a part of a value, padding with zero bytes."),
@@ -312,7 +315,7 @@ pub(crate) const SPECS: &[Spec] =
             .flags(Flags::DENYOOM)
             .keys(Keys::PAIRS)
             .docs("string", "1.0.1", "Stores several values atomically."),
-        call!("msetex").since_level_5().docs(
+        call!("msetex").level(5).docs(
             "string",
             "8.4.0",
             "Stores several values, conditionally and with an expiry if asked.",

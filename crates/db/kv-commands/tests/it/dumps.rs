@@ -1,47 +1,30 @@
 //! `DUMP` and `RESTORE`: payloads are interchangeable with a real Redis, and errors are the same.
 
-use std::io::{Read as _, Write as _};
-
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use rdb::{Element, Id, Writer};
-use resp::{Value, ValueDecoder, encode_request};
-use testkit::Redis;
+use resp::{Value, ValueDecoder};
+use testkit::{Client, Redis};
 
 use crate::server::Server;
 
 const OK: Value = Value::Simple(Bytes::from_static(b"OK"));
 
-#[expect(clippy::disallowed_types, reason = "a test, not the core")]
-type Socket = std::net::TcpStream;
-
 enum Peer {
     Ours(Box<Server>),
-    Theirs(Socket),
+    Theirs(Client),
 }
 
 impl Peer {
     /// Runs a command line; `$` stands for the payload.
     fn run(&mut self, line: &str, payload: &[u8]) -> Value {
         let words = line.split(' ').map(|it| if it == "$" { payload } else { it.as_bytes() });
-        let (words, mut bytes): (Vec<_>, _) = (words.collect(), BytesMut::new());
+        let words: Vec<_> = words.collect();
         match self {
-            Self::Ours(server) => bytes = server.call(&words),
-            Self::Theirs(socket) => {
-                encode_request(&mut bytes, &words);
-                socket.write_all(&bytes.split()).expect("Redis reads");
+            Self::Ours(server) => {
+                let reply = ValueDecoder::new().decode(&mut server.call(&words));
+                reply.expect("a valid reply").expect("a complete reply")
             }
-        }
-        let (mut decoder, mut buffer) = (ValueDecoder::new(), [0; 4_096]);
-        loop {
-            match (decoder.decode(&mut bytes).expect("a reply"), &mut *self) {
-                (Some(reply), _) => return reply,
-                (None, Self::Ours(_)) => unreachable!("our reply is complete"),
-                (None, Self::Theirs(socket)) => {
-                    let count = socket.read(&mut buffer).expect("Redis replies");
-                    assert_ne!(count, 0, "Redis closed the connection");
-                    bytes.extend_from_slice(&buffer[..count]);
-                }
-            }
+            Self::Theirs(client) => client.call_bytes(&words),
         }
     }
 
@@ -60,8 +43,8 @@ fn ours() -> Peer {
 /// Redis checks every detail of a payload.
 fn both() -> Option<(Redis, [Peer; 2])> {
     let redis = Redis::start_with(&["--sanitize-dump-payload", "yes"])?;
-    let socket = Socket::connect(redis.address()).expect("Redis listens");
-    Some((redis, [ours(), Peer::Theirs(socket)]))
+    let client = Client::connect(redis.address());
+    Some((redis, [ours(), Peer::Theirs(client)]))
 }
 
 fn payload(elements: &[Element<'_>]) -> Vec<u8> {

@@ -1,7 +1,7 @@
 //! `/console/clients` and `/console/slow`: this node's connections and slow log.
 
-use kv_node::node::Handle;
-use kv_node::visitors::Door;
+use kv_node::api::Handle;
+use kv_node::api::visitors::Frontend;
 use serde_json::{Value, json};
 
 use super::text::shown;
@@ -12,7 +12,7 @@ const SLOW_COMMANDS_MAX: usize = 50;
 /// The newest connections, except those of this frontend.
 pub(super) fn clients(handle: &Handle) -> Value {
     let mut entries = handle.admission().connections().list();
-    entries.retain(|entry| entry.door != Door::Http);
+    entries.retain(|entry| entry.door != Frontend::Http);
     let newest = &entries[entries.len().saturating_sub(CLIENTS_MAX)..];
     let ids: Vec<_> = newest.iter().map(|entry| entry.id).collect();
     let details = handle.admission().activity().clients(&ids);

@@ -1,15 +1,17 @@
-//! `/console/keys?database=..&prefix=..&cursor=..`: a page of the keys with a prefix.
+//! `/console/keys?database=..&prefix=..&cursor=..`: a page of the keys with a prefix. With
+//! `pattern` instead, of those that match a glob pattern.
 //!
-//! A key travels as `{text, id}`. The reply's `cursor` continues the listing, and is null at its end.
+//! A key travels as `{text, id, type}`. The reply's `cursor` continues the listing, and is null at its end.
 
 use kv_core::database::{self, DATABASES, qualify_pattern, split};
 use kv_core::limits::KEY_BYTES_MAX;
-use kv_core::{Batch, Command, ListQuery, Reply};
-use kv_node::node::{HOME_GROUP, Handle};
+use kv_core::{Batch, Command, Kind, ListItem, ListQuery, Reply};
+use kv_node::api::{Freshness, Handle};
 use monitor::{Refusal, Request};
 use serde_json::{Value, json};
+use stdx::glob::Glob;
 
-use super::text::{id_of, key_of, shown, unescape};
+use super::text::{id_of, key_of, parse_pattern, shown, unescape};
 use crate::access::Access;
 
 const PAGE_KEYS: usize = 100;
@@ -21,31 +23,64 @@ const STEP_MIN: u64 = 128;
 const STEP_MAX: u64 = 8_192;
 const STEPS_MAX: usize = 32;
 
+/// The keys that one step of an ordered listing examines, and one request.
+const LIST_STEP_MAX: usize = 1_000;
+const EXAMINED_MAX: usize = 50_000;
+
 /// Keys as their clients name them, and the cursor of the next page.
-type KeyPage = (Vec<Vec<u8>>, Option<String>);
+type KeyPage = (Vec<(Vec<u8>, Kind)>, Option<String>);
+
+/// The keys that a request asks for.
+struct Search {
+    database: u8,
+    pattern: Vec<u8>,
+    glob: Glob,
+    /// All matches start with it.
+    prefix: Vec<u8>,
+}
+
+impl Search {
+    fn new(database: u8, request: &Request) -> Result<Self, Refusal> {
+        let (pattern, prefix) = match request.parameter("pattern").as_str() {
+            "" => {
+                let prefix = unescape(&request.parameter("prefix"));
+                (prefix.iter().flat_map(|byte| [b'\\', *byte]).chain([b'*']).collect(), prefix)
+            }
+            text => parse_pattern(text),
+        };
+        if prefix.len() > KEY_BYTES_MAX {
+            return Err(Refusal::bad_request("the prefix is longer than any key"));
+        }
+        Ok(Self { database, glob: Glob::new(&pattern, KEY_BYTES_MAX), pattern, prefix })
+    }
+
+    fn select(&self, item: &ListItem) -> Option<(Vec<u8>, Kind)> {
+        let (database, key) = split(&item.key);
+        let is_match =
+            database == self.database && key.starts_with(&self.prefix) && self.glob.matches(key);
+        is_match.then(|| (key.to_vec(), item.meta.kind))
+    }
+}
 
 pub(super) async fn list(
     handle: &Handle,
     access: &Access<'_>,
     request: &Request,
 ) -> Result<Value, Refusal> {
-    let database = selected_database(access, request)?;
-    let prefix = unescape(&request.parameter("prefix"));
+    let search = Search::new(selected_database(access, request)?, request)?;
     let cursor = request.parameter("cursor");
-    if prefix.len() > KEY_BYTES_MAX {
-        return Err(Refusal::bad_request("the prefix is longer than any key"));
-    }
     access.allow("scan")?;
     access.check(|bounds| {
-        let covered = bounds.allow_prefix(&prefix, true);
+        let covered = bounds.allow_prefix(&search.prefix, true);
         covered.map_err(|error| format!("{error}: enter a prefix that its key patterns cover"))
     })?;
-    let (keys, cursor) = match database {
-        0 => list_in_order(handle, &prefix, &cursor).await?,
-        _ => scan(handle, database, &prefix, &cursor).await?,
+    let (keys, cursor) = match search.database {
+        0 => list_in_order(handle, &search, &cursor).await?,
+        _ => scan(handle, &search, &cursor).await?,
     };
     let keys = keys.iter();
-    let keys = keys.map(|key| json!({"text": shown(key), "id": id_of(key)}));
+    let keys =
+        keys.map(|(key, kind)| json!({"text": shown(key), "id": id_of(key), "type": kind.name()}));
     Ok(json!({"keys": Value::from_iter(keys), "cursor": cursor}))
 }
 
@@ -63,44 +98,43 @@ pub(super) fn selected_database(access: &Access<'_>, request: &Request) -> Resul
 }
 
 /// Lists database 0, skipping the range that each other database occupies among its keys.
-async fn list_in_order(handle: &Handle, prefix: &[u8], cursor: &str) -> Result<KeyPage, Refusal> {
+async fn list_in_order(handle: &Handle, search: &Search, cursor: &str) -> Result<KeyPage, Refusal> {
     let mut after = match cursor {
         "" => None,
         _ => Some(key_of(cursor)?),
     };
-    let mut keys: Vec<Vec<u8>> = Vec::new();
+    let (mut keys, mut examined) = (Vec::new(), 0);
     loop {
-        let wanted = PAGE_KEYS.saturating_sub(keys.len()).max(1);
-        let query =
-            ListQuery { keys_only: true, ..ListQuery::new(prefix, after.as_deref(), wanted) };
-        let Reply::Listing(page) = read(handle, &Command::List(query)).await? else {
+        // Steps grow while few keys match.
+        let limit = examined.clamp(PAGE_KEYS, LIST_STEP_MAX);
+        let query = ListQuery::new(&search.prefix, after.as_deref(), limit);
+        let command = Command::List(ListQuery { keys_only: true, ..query });
+        let Reply::Listing(page) = read(handle, &command).await? else {
             return Err(unexpected());
         };
-        let own = page.items.iter().filter(|item| split(&item.key).0 == 0);
-        keys.extend(own.map(|item| item.key.to_vec()));
+        for (nth, item) in (1..).zip(&page.items) {
+            keys.extend(search.select(item));
+            examined += 1;
+            let slack = if item.key.len() > CURSOR_BYTES_MAX { 2 } else { 1 };
+            let is_full = keys.len() >= slack * PAGE_KEYS || examined >= slack * EXAMINED_MAX;
+            if is_full && split(&item.key).0 == 0 {
+                return Ok((keys, (page.more || nth < page.items.len()).then(|| id_of(&item.key))));
+            }
+        }
         let Some(last) = page.items.last().filter(|_| page.more) else {
             return Ok((keys, None));
         };
-        match split(&last.key).0 {
-            0 if last.key.len() > CURSOR_BYTES_MAX && keys.len() < 2 * PAGE_KEYS => {
-                after = Some(last.key.to_vec());
-            }
-            0 => return Ok((keys, Some(id_of(&last.key)))),
+        after = Some(match split(&last.key).0 {
+            0 => last.key.to_vec(),
             // The character after the brace that opens every hash tag.
-            other => after = Some([&database::prefix(other)[..], b"|"].concat()),
-        }
+            other => [&database::prefix(other)[..], b"|"].concat(),
+        });
     }
 }
 
 /// Scans another database. Its keys are stored behind a hash tag, so they have no common order.
-async fn scan(
-    handle: &Handle,
-    database: u8,
-    prefix: &[u8],
-    cursor: &str,
-) -> Result<KeyPage, Refusal> {
-    let escaped = prefix.iter().flat_map(|byte| [b'\\', *byte]);
-    let pattern = qualify_pattern(database, &Vec::from_iter(escaped.chain([b'*'])));
+async fn scan(handle: &Handle, search: &Search, cursor: &str) -> Result<KeyPage, Refusal> {
+    let pattern = qualify_pattern(search.database, &search.pattern);
     let pattern = Some(&pattern[..]).filter(|it| it.len() <= KEY_BYTES_MAX);
     let (mut cursor, mut count, mut keys) = (number(cursor)?, STEP_MIN, Vec::new());
     for _ in 0..STEPS_MAX {
@@ -111,16 +145,37 @@ async fn scan(
         let [Reply::Version(next), Reply::Listing(page)] = &step.replies[..] else {
             return Err(unexpected());
         };
-        let found = page.items.iter().map(|item| split(&item.key));
-        let found = found.filter(|(its, key)| *its == database && key.starts_with(prefix));
-        keys.extend(found.map(|(_, key)| key.to_vec()));
+        keys.extend(page.items.iter().filter_map(|item| search.select(item)));
         (cursor, count) = (*next, (count * 2).min(STEP_MAX));
         if cursor == 0 || keys.len() >= PAGE_KEYS {
             break;
         }
     }
-    keys.sort_unstable();
+    keys.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+    read_types(handle, search.database, &mut keys).await?;
     Ok((keys, (cursor != 0).then(|| cursor.to_string())))
+}
+
+/// A scan reports every key as a string.
+async fn read_types(
+    handle: &Handle,
+    database: u8,
+    keys: &mut [(Vec<u8>, Kind)],
+) -> Result<(), Refusal> {
+    for keys in keys.chunks_mut(PAGE_KEYS) {
+        let mut batch = Batch::new();
+        for (key, _) in &*keys {
+            let key = &database::qualify(database, key).into_vec();
+            batch.push(&Command::Look { key, with_value: false });
+        }
+        for ((_, kind), reply) in keys.iter_mut().zip(read_all(handle, batch).await?) {
+            let Reply::Seen(seen) = reply else {
+                return Err(unexpected());
+            };
+            *kind = seen.record.as_ref().map_or(*kind, |(meta, _)| meta.kind);
+        }
+    }
+    Ok(())
 }
 
 /// A numeric cursor; 0 if it is empty.
@@ -133,17 +188,18 @@ pub(super) fn number(cursor: &str) -> Result<u64, Refusal> {
 
 /// Runs one linearizable read. The caller has checked the permissions.
 pub(super) async fn read(handle: &Handle, command: &Command<'_>) -> Result<Reply, Refusal> {
-    let (database, mut batch) = (handle.database(), Batch::new());
+    let mut batch = Batch::new();
     batch.push(command);
-    let replies = if database.is_sharded() {
-        database.execute(batch).await
-    } else {
-        database.ask(HOME_GROUP, batch).await
-    };
-    match replies.map_err(Refusal::unavailable)?.pop() {
-        Some(Reply::Error(error)) => Err(Refusal::unavailable(error)),
-        reply => reply.ok_or_else(unexpected),
-    }
+    read_all(handle, batch).await?.pop().ok_or_else(unexpected)
+}
+
+async fn read_all(handle: &Handle, batch: Batch) -> Result<Vec<Reply>, Refusal> {
+    let replies = handle.database().reads(Freshness::Linearizable).query(batch).await;
+    let replies = replies.map_err(Refusal::unavailable)?.0.into_iter().map(|reply| match reply {
+        Reply::Error(error) => Err(Refusal::unavailable(error)),
+        reply => Ok(reply),
+    });
+    replies.collect()
 }
 
 pub(super) fn unexpected() -> Refusal {

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use kv_node::node::{ASTRAY_MS, NodeStatus, describe_error};
-use kv_node::shards::Health;
+use kv_node::api::shards::Health;
+use kv_node::api::{ASTRAY_MS, NodeStatus, describe_error};
 use monitor::Problem;
 use stdx::NodeId;
 

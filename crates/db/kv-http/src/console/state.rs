@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kv_core::{SLOT_COUNT, SlotSet};
-use kv_node::api::{Monitor, NodeReport};
-use kv_node::node::{HOME_GROUP, Handle, NodeStatus};
-use kv_node::shards::Configuration;
-use kv_node::visitors::Door;
+use kv_node::api::shards::Configuration;
+use kv_node::api::visitors::Frontend;
+use kv_node::api::{HOME_GROUP, Handle, Monitor, NodeReport, NodeStatus};
 use serde_json::{Value, json};
 use stdx::{GroupId, NodeId};
 
@@ -29,12 +28,11 @@ pub(super) fn get(handle: &Handle) -> Value {
             "disk_bytes": report.map(|it| it.disk_bytes),
         })
     });
-    let clients = Door::ALL.into_iter().zip(status.doors);
+    let clients = Frontend::ALL.into_iter().zip(status.doors);
     let clients = clients.map(|(frontend, counts)| json!([frontend.name(), counts.active]));
     let lost = |node| monitor.has_lost_data(node);
     let (health, full_disks) = (monitor.health(), monitor.full_disks());
     let problems = problems(&status, &health, &live, &full_disks, &lost);
-    let traffic = handle.admission().activity().traffic();
     let known = monitor.known_shards();
     let configuration = known.as_ref().map(|known| &known.configuration);
     json!({
@@ -53,10 +51,6 @@ pub(super) fn get(handle: &Handle) -> Value {
         "problems": Value::from_iter(problems),
         "groups": groups(monitor, (&status, &live), configuration, &reports),
         "migrations": configuration.map_or(json!([]), |it| migrations(monitor, it)),
-        "resp_commands": traffic.resp_commands,
-        "other_operations": traffic.grpc_operations + status.line.requests,
-        "read_latency": traffic.read_latency,
-        "write_latency": traffic.write_latency,
     })
 }
 

@@ -63,6 +63,26 @@ pub(super) fn unescape(text: &str) -> Vec<u8> {
     bytes
 }
 
+/// A typed glob pattern, in which `\xNN` is a literal byte, and the prefix that all matches have.
+pub(super) fn parse_pattern(text: &str) -> (Vec<u8>, Vec<u8>) {
+    let (mut rest, mut pattern, mut prefix) = (text.as_bytes(), Vec::new(), Vec::new());
+    let mut is_literal = true;
+    while let Some(first) = rest.first() {
+        let (byte, length) = match (escaped_byte(rest), rest) {
+            (Some(byte), _) => (byte, 4),
+            (None, [b'\\', byte, ..]) => (*byte, 2),
+            _ => (*first, 1),
+        };
+        is_literal &= length > 1 || !b"*?[".contains(&byte);
+        prefix.extend(is_literal.then_some(byte));
+        // An escaped byte could not begin a range.
+        pattern.extend((length > 1 && byte.is_ascii_punctuation()).then_some(b'\\'));
+        pattern.push(byte);
+        rest = &rest[length..];
+    }
+    (pattern, prefix)
+}
+
 /// The byte of a leading `\xNN`.
 fn escaped_byte(text: &[u8]) -> Option<u8> {
     let [b'\\', b'x', high, low, ..] = text else {
@@ -91,6 +111,17 @@ mod tests {
         assert_eq!(shown("a\u{202e}\\n".as_bytes()), r"a\xe2\x80\xae\n");
         for key in [&b"\\x41"[..], b"\\\0\\x\xff\\x4", "\u{202e}\u{85}\u{e9}".as_bytes()] {
             assert_eq!(unescape(&shown(key)), key);
+        }
+    }
+
+    #[test]
+    fn a_pattern_has_a_literal_prefix() {
+        for (text, pattern, prefix) in [
+            ("user:*:name", "user:*:name", "user:"),
+            (r"\x2a\?\x41?", r"\*\?A?", "*?A"),
+            (r"[\x00-\x1f]a", "[\0-\x1f]a", ""),
+        ] {
+            assert_eq!(parse_pattern(text), (pattern.into(), prefix.into()));
         }
     }
 

@@ -8,7 +8,7 @@ use kv_core::collections::{Call, Op, Token, tokens};
 use kv_core::database::{qualify, split};
 use kv_core::limits::KEY_BYTES_MAX;
 use kv_core::{Command, Kind, Reply};
-use kv_node::node::Handle;
+use kv_node::api::Handle;
 use monitor::{Refusal, Request};
 use serde_json::{Value, json};
 
@@ -17,6 +17,7 @@ use super::text::{front, key_of, shown};
 use crate::access::Access;
 
 const PAGE_ELEMENTS: usize = 100;
+const GROUPS_MAX: usize = 1_000;
 const PAGE_BYTES: usize = 64 << 10;
 
 /// A longer element of a collection is shown truncated.
@@ -49,11 +50,7 @@ pub(super) async fn show(
     access: &Access<'_>,
     request: &Request,
 ) -> Result<Value, Refusal> {
-    let name = key_of(&request.parameter("name"))?;
-    let key = qualify(selected_database(access, request)?, &name).into_vec();
-    if key.len() > KEY_BYTES_MAX {
-        return Err(Refusal::bad_request("the key is too long"));
-    }
+    let key = requested_key(access, request)?;
     let (bare, cursor) = (split(&key).1, request.parameter("cursor"));
     let allow = |command| access.check(|bounds| bounds.allow(command, &[bare], KeyAccess::READ));
     // Either one tells whether the key exists, and whether it is a string.
@@ -77,6 +74,36 @@ pub(super) async fn show(
     page["version"] = json!(meta.version);
     page["ttl_ms"] = json!((meta.expires_ms != 0).then(|| meta.expires_ms.saturating_sub(now_ms)));
     Ok(page)
+}
+
+/// `/console/consumer-groups`: a stream's groups, with the fields of `XINFO GROUPS`.
+pub(super) async fn consumer_groups(
+    handle: &Handle,
+    access: &Access<'_>,
+    request: &Request,
+) -> Result<Value, Refusal> {
+    let (key, op) = (requested_key(access, request)?, Op::named("xinfo|groups"));
+    access.check(|bounds| bounds.allow(op.name, &[split(&key).1], KeyAccess::READ))?;
+    let command = Command::Call(Call::new(op, vec![&b"groups"[..], &key[..]], 0));
+    let Reply::Output(output) = read(handle, &command).await? else {
+        return Err(unexpected());
+    };
+    let groups = Tree::parse(&mut tokens(&output))?.children();
+    let count = groups.len();
+    let groups = groups.into_iter().take(GROUPS_MAX).map(|group| {
+        let fields = group.leaves();
+        Value::from_iter(fields.as_chunks().0.iter().map(|[name, it]| (name.clone(), it.clone())))
+    });
+    Ok(json!({"count": count, "groups": Value::from_iter(groups)}))
+}
+
+fn requested_key(access: &Access<'_>, request: &Request) -> Result<Vec<u8>, Refusal> {
+    let name = key_of(&request.parameter("name"))?;
+    let key = qualify(selected_database(access, request)?, &name).into_vec();
+    if key.len() > KEY_BYTES_MAX {
+        return Err(Refusal::bad_request("the key is too long"));
+    }
+    Ok(key)
 }
 
 fn string_page(value: &[u8], cursor: &str) -> Result<Value, Refusal> {

@@ -12,6 +12,9 @@ use crate::node::handle::ReplicaHandle;
 use crate::node::inbox::Control;
 use crate::node::shared::ShutdownMode;
 use crate::shards::ShardError;
+use crate::shards::controller::Controller;
+use crate::shards::controller_sync::dismiss;
+use crate::shards::router::Router;
 use crate::shards::supply::SupplyError;
 
 /// The administrative API of a node.
@@ -35,7 +38,7 @@ impl Admin {
     /// [controller](crate::shards::CONTROLLER), a leader that is to remove itself transfers
     /// leadership, and names the new leader.
     pub async fn remove_member(&self, node: NodeId) -> Result<(), AdminError> {
-        let unplaced = self.home.do_without(node).await;
+        let unplaced = Controller::new(&self.home).do_without(node).await;
         unplaced.map_err(|error| match error {
             // Another node may have a leader. The step is idempotent, and the member stays.
             ShardError::Read(_)
@@ -44,7 +47,7 @@ impl Admin {
             ) => AdminError::NotLeader { leader: None, address: None },
             error => AdminError::Refused { reason: error.to_string().into() },
         })?;
-        self.home.dismiss(node).await
+        dismiss(&self.home, node).await
     }
 
     /// Sets the lease policy, by which leaders serve linearizable reads locally. Does nothing if it
@@ -144,7 +147,7 @@ impl Admin {
     ///
     /// When it cannot be read, or is no longer kept.
     pub async fn shards(&self, number: Option<u64>) -> Result<Configuration, ShardError> {
-        self.home.shards(number).await
+        Controller::new(&self.home).shards(number).await
     }
 
     /// Changes the shard configuration. `change` runs again after a concurrent change.
@@ -156,7 +159,7 @@ impl Admin {
         &self,
         change: impl Fn(&Configuration) -> Result<Configuration, ChangeError>,
     ) -> Result<Configuration, ShardError> {
-        self.home.change_shards(change).await
+        Controller::new(&self.home).change_shards(change).await
     }
 
     /// The data for a backup: of all groups at one instant, if the cluster is sharded.
@@ -166,7 +169,7 @@ impl Admin {
     /// When a group's snapshot is not available.
     pub async fn backup(&self) -> Result<BackupSource, SupplyError> {
         Ok(BackupSource(if self.home.is_sharded() {
-            Data::Groups(self.home.supplies().await?)
+            Data::Groups(Router::new(&self.home).supplies().await?)
         } else {
             Data::Home(self.home.clone(), tokio::runtime::Handle::current())
         }))
@@ -179,12 +182,11 @@ impl Admin {
     /// Every error but [`ExecuteError::Unknown`] means that the step was not executed.
     pub async fn restore(&self, id: u64, step: RestoreStep<'_>) -> Result<Reply, ExecuteError> {
         if self.home.was_sharded() {
-            return self.home.restore_anywhere(id, step).await;
+            return Router::new(&self.home).restore_anywhere(id, step).await;
         }
         let mut batch = Batch::new();
         batch.push(&Command::Restore(Restore { id, step }));
-        let home = self.home.clone();
-        let mut replies = Database { home }.execute(batch).await?;
+        let mut replies = Database::new(&self.home).execute(batch).await?;
         Ok(replies.pop().unwrap_or(Reply::Nil))
     }
 }

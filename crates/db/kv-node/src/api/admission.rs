@@ -3,7 +3,7 @@
 use core::sync::atomic::Ordering;
 use std::net::SocketAddr;
 
-use listen::{Entrance, Guests, Reach, Speech, Stream, Tls};
+use listen::{Alpn, ClientQuotas, ListenerPolicy, Reach, Stream, Tls};
 use parking_lot::MutexGuard;
 use tokio::sync::mpsc;
 
@@ -11,6 +11,7 @@ use crate::accounts::Permissions;
 use crate::activity::Activity;
 use crate::node::handle::ReplicaHandle;
 use crate::node::status::LineStatus;
+use crate::shards::topology::client_host;
 use crate::visitors::Connections;
 
 /// The connection and authentication API of a node.
@@ -22,13 +23,13 @@ pub struct Admission {
 impl Admission {
     /// The admission settings for one of this node's listeners.
     #[must_use]
-    pub fn entrance(&self, speech: Speech, refusal: &'static str) -> Entrance {
-        Entrance {
+    pub fn entrance(&self, speech: Alpn, refusal: &'static str) -> ListenerPolicy {
+        ListenerPolicy {
             reach: self.home.node().config.reach,
             tls: self.home.node().config.tls.clone(),
             speech,
             refusal,
-            guests: self.home.node().guests.clone(),
+            guests: self.home.node().quotas.clone(),
         }
     }
 
@@ -46,8 +47,8 @@ impl Admission {
 
     /// The per-client quotas, if any are configured.
     #[must_use]
-    pub fn quotas(&self) -> Option<&Guests> {
-        self.home.node().guests.as_ref()
+    pub fn quotas(&self) -> Option<&ClientQuotas> {
+        self.home.node().quotas.as_ref()
     }
 
     /// The users and their permissions.
@@ -88,7 +89,7 @@ impl Admission {
     /// Records the RESP address that cluster clients are given. Only the first call counts.
     pub fn announce_resp(&self, address: SocketAddr) {
         self.home.node().resp_address.get_or_init(|| address);
-        let host = self.home.client_host(address.ip());
+        let host = client_host(&self.home, address.ip());
         let announced = &self.home.transport.routes().resp_address;
         announced.get_or_init(|| format!("{host}:{}", address.port()).into());
     }

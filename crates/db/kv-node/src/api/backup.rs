@@ -8,6 +8,7 @@ use kv_core::SlotSet;
 use tokio::runtime::Handle;
 
 use crate::node::handle::ReplicaHandle;
+use crate::shards::router::Router;
 use crate::shards::supply::Supply;
 
 /// The data of a cluster, ready to be read as one snapshot.
@@ -47,7 +48,7 @@ impl BackupSource {
                 if let Some(snapshot) = whole_snapshot(&home)? {
                     return Ok(snapshot);
                 }
-                let supplies = runtime.block_on(home.supplies());
+                let supplies = runtime.block_on(Router::new(&home).supplies());
                 supplies.map_err(|error| EngineError::SnapshotRead(io::Error::other(error)))?
             }
         };

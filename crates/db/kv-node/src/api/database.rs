@@ -5,6 +5,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 use engine::{EngineError, Preparation, ReadView};
+use group_core::{Freshness, ReadSet};
 use kv_core::timekeeper::ASTRAY_MS;
 use kv_core::{Batch, Command, ListQuery, Reply};
 use stdx::{GroupId, LogIndex};
@@ -14,11 +15,11 @@ use crate::config::LogFormat;
 use crate::error::{ExecuteError, ReadError};
 use crate::features::level::Feature;
 use crate::node::handle::{ReadGuard, ReplicaHandle, execute_error};
-use crate::node::inheritance::Scope;
-use crate::node::inheritance::guard::InheritedGuard;
+use crate::node::inheritance::{InheritedGuard, Scope};
 use crate::node::watches::{Subject, Watch};
 use crate::shards::backoff::Backoff;
 use crate::shards::follow::{FollowError, Following, Places, begin_here};
+use crate::shards::router::Router;
 use crate::shards::{Order, is_moving};
 use crate::trace::Record;
 
@@ -29,9 +30,14 @@ pub const ANSWER_KEPT: Duration = Duration::from_secs(600);
 #[derive(Clone, Debug)]
 pub struct Database {
     pub(crate) home: ReplicaHandle,
+    pub(super) router: Router,
 }
 
 impl Database {
+    pub(crate) fn new(home: &ReplicaHandle) -> Self {
+        Self { home: home.clone(), router: Router::new(home) }
+    }
+
     /// Runs encoded commands and returns one reply per command once they are durable on a quorum
     /// and applied. A node that is not the leader forwards them. In a sharded cluster, commands
     /// that share no key may overlap: see [`Self::execute_ordered`].
@@ -54,17 +60,17 @@ impl Database {
         order: Order,
     ) -> Result<Vec<Reply>, ExecuteError> {
         if self.is_sharded() {
-            return self.home.execute_anywhere(batch, order).await;
+            return self.router.execute_anywhere(batch, order).await;
         }
         // Only a leader with a lease knows for certain that the cluster is not sharded.
         let kept = self.try_read().is_none().then(|| batch.clone());
         if kept.is_some() && !self.home.is_all_at_home(&batch).await.map_err(execute_error)? {
-            return self.home.execute_anywhere(batch, order).await;
+            return self.router.execute_anywhere(batch, order).await;
         }
         let replies = self.home.execute_in_group(batch).await?;
         match kept {
             Some(batch) if replies.iter().any(is_moving) => {
-                self.home.execute_moved(&batch, replies, order).await
+                self.router.execute_moved(&batch, replies, order).await
             }
             _ => Ok(replies),
         }
@@ -93,12 +99,9 @@ impl Database {
     /// Whether a read lease makes [`Self::view`] linearizable for these keys, as a
     /// [`Self::read_barrier`] would for all.
     pub fn has_read_lease_for<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> bool {
-        let lease = &self.home.replica.published.read_lease;
-        lease.begin_read().is_some_and(|guard| {
-            let keys: Vec<_> = keys.collect();
-            // The read itself reports a storage error.
-            (guard.settles(Scope::Keys(&keys), &self.view())).unwrap_or(false)
-        })
+        let replica = &self.home.replica;
+        replica.published.read_lease.begin_read().is_some()
+            && replica.fresh_view_now(Freshness::Linearizable, || keys.collect()).is_some()
     }
 
     /// Serves a linearizable read without waiting, under the leader's lease or through
@@ -112,21 +115,8 @@ impl Database {
         scope: Scope<'_>,
         read: impl FnOnce(&ReadView<'_>) -> Result<T, EngineError>,
     ) -> Result<Option<T>, EngineError> {
-        if let Some(guard) = self.try_read() {
-            let found = read(&guard.view())?;
-            return Ok(guard.confirm().then_some(found));
-        }
-        let Some(guard) = self.try_inherited() else {
-            return Ok(None);
-        };
-        let found = {
-            let view = guard.view();
-            if !guard.settles(scope, &view)? {
-                return Ok(None);
-            }
-            read(&view)?
-        };
-        Ok(guard.confirm().then_some(found))
+        let view = self.home.replica.fresh_view_now(Freshness::Linearizable, || scope.into());
+        view.map(|view| read(&view)).transpose()
     }
 
     /// A bounded-staleness read of the locally applied state. Returns `None` if this node cannot
@@ -140,26 +130,9 @@ impl Database {
         bound: Duration,
         read: impl FnOnce(&ReadView<'_>) -> Result<T, E>,
     ) -> Result<Option<T>, E> {
-        let replica = &*self.home.replica;
-        if let Some(guard) = self.try_read() {
-            let found = read(&guard.view())?;
-            if guard.confirm() {
-                return Ok(Some(found));
-            }
-            return Ok(None);
-        }
-        replica.staleness.want(bound);
-        let Some(proof) = replica.staleness.proof() else {
-            return Ok(None);
-        };
-        if !proof.allows(clock::now(), bound) {
-            return Ok(None);
-        }
-        let found = read(&self.view())?;
-        // Checked again, because the process may have been paused in between.
-        let proof = replica.staleness.proof();
-        let allowed = proof.is_some_and(|proof| proof.allows(clock::now(), bound));
-        Ok(allowed.then_some(found))
+        let view =
+            self.home.replica.fresh_view_now(Freshness::Within(bound), || ReadSet::Everything);
+        view.map(|view| read(&view)).transpose()
     }
 
     /// The Unix time by this node's clock, corrected for its offset from the cluster's time if that
@@ -236,7 +209,7 @@ impl Database {
     }
 
     /// Builds the key index and loads evicted records ahead of a listing, so that it holds its view
-    /// only briefly. Keep the result until the listing is done.
+    /// only briefly. Keep the result until the listing is done. A routed listing prepares itself.
     ///
     /// # Errors
     ///
@@ -245,30 +218,33 @@ impl Database {
         &self,
         query: &ListQuery<'_>,
     ) -> Result<Option<Preparation>, EngineError> {
-        let needed = self.view().prepare([Command::List(*query)]);
+        let needed = self.complete_view().and_then(|view| view.prepare([Command::List(*query)]));
         self.home.run_preparation(needed).await
     }
 
     /// Answers a read-only command from one instant of the applied state: linearizable after
     /// [`Self::read_barrier`]. Listings and `KEYS` do not block writes, as they may in a view.
-    /// `None` if the home group lacks some slots, because the cluster is sharded or about to be.
+    /// `None` if the cluster is sharded or about to be.
     ///
     /// # Errors
     ///
     /// When the storage cannot be read.
     pub async fn answer_applied(&self, read: &Command<'_>) -> Result<Option<Reply>, EngineError> {
-        let needed = self.view().prepare([read]);
-        let _prepared = self.home.run_preparation(needed).await?;
         let mut batch = Batch::new();
         batch.push(read);
-        let replies = {
-            let view = self.view();
-            if !view.has_all_slots() {
-                return Ok(None);
-            }
-            view.answer_batch(&batch)?
-        };
-        Ok(self.home.finish(replies).await?.pop())
+        Ok(self.answer_batch(&batch).await?.and_then(|mut replies| replies.pop()))
+    }
+
+    pub(super) async fn answer_batch(
+        &self,
+        batch: &Batch,
+    ) -> Result<Option<Vec<Reply>>, EngineError> {
+        let _prepared = self.home.run_preparation(self.home.preparation(batch)).await?;
+        let replies = self.complete_view().map(|view| view.answer_batch(batch));
+        match replies.transpose()? {
+            Some(replies) => self.home.finish(replies).await.map(Some),
+            None => Ok(None),
+        }
     }
 
     /// Runs a read whose reply may have millions of keys on a blocking thread, so that merging,
@@ -302,7 +278,7 @@ impl Database {
     ///
     /// As [`Self::execute`].
     pub async fn ask(&self, group: GroupId, batch: Batch) -> Result<Vec<Reply>, ExecuteError> {
-        self.home.ask(group, batch).await
+        self.router.groups().ask(group, batch).await
     }
 
     /// Whether the keys are in several groups. [`Self::view`] then has only some of them.

@@ -3,15 +3,14 @@
 use std::sync::Arc;
 
 use engine::{KeyHash, ReadView};
+use group_core::{Basis, Freshness, ReadSet};
 use kv_core::hash_slot;
 use shard_core::Known;
 
 use crate::api::Database;
-use crate::node::inheritance::Scope;
-use crate::node::publish::LeaseEpoch;
 use crate::node::replica::Replica;
 
-/// A batch of local reads, each under the leader's lease or the read lease of its key's group.
+/// A batch of local reads, each under a lease of its key's group.
 ///
 /// A lease is checked once for all reads of its group, so every request must have arrived before
 /// the batch began.
@@ -21,16 +20,7 @@ use crate::node::replica::Replica;
 pub struct LeasedReads<'a> {
     database: &'a Database,
     known: Arc<Known>,
-    replicas: Vec<(Arc<Replica>, Lease)>,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Lease {
-    Leader(LeaseEpoch),
-    /// A read lease, with no write in flight.
-    Clear,
-    /// A read lease for the keys that no entry in flight affects.
-    PerKey,
+    replicas: Vec<(Arc<Replica>, Option<Basis>)>,
 }
 
 impl Database {
@@ -50,7 +40,8 @@ impl LeasedReads<'_> {
     pub fn prefetch(&mut self, keys: &[KeyHash]) {
         let replicas = keys.iter().map(|key| self.position_of(key.slot()));
         let replicas: Vec<_> = replicas.collect();
-        for (at, (replica, _)) in self.replicas.iter().enumerate() {
+        let leased = self.replicas.iter().enumerate().filter(|(_, (_, basis))| basis.is_some());
+        for (at, (replica, _)) in leased {
             let own = keys.iter().zip(&replicas).filter(|it| *it.1 == Some(at));
             replica.engine.view().prefetch(own.map(|(key, _)| *key));
         }
@@ -62,17 +53,13 @@ impl LeasedReads<'_> {
     pub fn read<T>(&mut self, key: &[u8], read: impl FnOnce(&ReadView<'_>) -> T) -> Option<T> {
         let (slot, database) = (hash_slot(key), self.database);
         let at = self.position_of(slot)?;
-        let (replica, lease) = &self.replicas[at];
-        let guard = match lease {
-            Lease::Leader(_) | Lease::Clear => None,
-            Lease::PerKey => Some(replica.published.read_lease.begin_read()?),
-        };
+        let (replica, Some(basis)) = &self.replicas[at] else { return None };
         // One view at a time: holding those of several groups could deadlock with their writers.
         let view = replica.engine.view();
-        // The routed read reports a storage error.
-        let is_settled =
-            guard.is_none_or(|it| it.settles(Scope::Keys(&[key]), &view).unwrap_or(false));
-        if !is_settled || !view.machine().serves(slot, key) {
+        // The view knows the applied steps of migrations and transactions. While one is undecided,
+        // neither an inherited lease nor a read lease covers any key.
+        if !view.machine().serves(slot, key) || !replica.covers(basis, &view, || ReadSet::Key(key))
+        {
             return None;
         }
         let found = read(&view);
@@ -84,13 +71,10 @@ impl LeasedReads<'_> {
     /// Whether everything that was read is linearizable.
     #[must_use]
     pub fn confirm(&self) -> bool {
-        self.replicas.iter().all(|(replica, lease)| match lease {
-            Lease::Leader(epoch) => replica.published.confirm_read(*epoch),
-            Lease::Clear | Lease::PerKey => true,
-        })
+        self.replicas.iter().all(|(replica, basis)| basis.iter().all(|it| it.confirm(&**replica)))
     }
 
-    /// The position in `replicas` of a slot's replica, if that has a lease.
+    /// The position in `replicas` of a slot's replica, if this node has one.
     #[inline]
     fn position_of(&mut self, slot: u16) -> Option<usize> {
         let group = self.known.configuration.holder(slot);
@@ -98,13 +82,8 @@ impl LeasedReads<'_> {
             return Some(at);
         }
         let replica = self.database.home.node().replicas.get(group)?;
-        let published = &replica.published;
-        let lease = match published.begin_read() {
-            Some(epoch) => Lease::Leader(epoch),
-            None if published.read_lease.begin_read()?.is_clear => Lease::Clear,
-            None => Lease::PerKey,
-        };
-        self.replicas.push((replica, lease));
+        let basis = replica.basis(Freshness::Linearizable);
+        self.replicas.push((replica, basis));
         Some(self.replicas.len() - 1)
     }
 }

@@ -3,7 +3,6 @@
 use core::sync::atomic::Ordering;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,7 +10,7 @@ use engine::{EngineError, EngineStats};
 use group_core::Leadership;
 use kv_core::SlotSet;
 use kv_core::database::Counts;
-use shard_core::{CONTROLLER, Homes, Known};
+use shard_core::{CONTROLLER, Known};
 use stdx::{GroupId, LogIndex, NodeId, Term};
 use tokio::sync::watch;
 
@@ -314,7 +313,7 @@ impl Monitor {
     pub fn led_slots(&self) -> SlotSet {
         let mut slots = SlotSet::default();
         if let Some(known) = self.home.node().shards.known() {
-            for group in self.home.led_groups() {
+            for group in self.home.node().led_groups() {
                 slots.add(&known.configuration.held_by(group));
             }
         }
@@ -331,7 +330,7 @@ impl Monitor {
         let (configuration, own) = (&known.configuration, self.home.node().identity.node);
         let groups = configuration.groups.keys().copied();
         let groups =
-            groups.filter(|it| self.home.leader_of(*it).is_none_or(|leader| leader == own));
+            groups.filter(|it| self.home.node().leader_of(*it).is_none_or(|leader| leader == own));
         let groups: BTreeSet<_> = groups.collect();
         let is_covered = |slot: &u16| {
             groups.contains(&configuration.holder(*slot))
@@ -369,7 +368,7 @@ impl Monitor {
     /// A group's leader, if known.
     #[must_use]
     pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
-        self.home.leader_of(group)
+        self.home.node().leader_of(group)
     }
 
     /// Subscribes to changes of the home group's leadership.
@@ -466,25 +465,7 @@ impl Monitor {
     /// The data groups that this node leads.
     #[must_use]
     pub fn led_groups(&self) -> Vec<GroupId> {
-        self.home.led_groups()
-    }
-
-    /// The members of the controller, group 0.
-    #[must_use]
-    pub fn controller_nodes(&self) -> Vec<NodeId> {
-        self.home.controller_nodes()
-    }
-
-    /// The zone of each node.
-    #[must_use]
-    pub fn homes(&self) -> Homes {
-        self.home.homes()
-    }
-
-    /// The host that cluster clients should dial to reach a listener of this node at `local`.
-    #[must_use]
-    pub fn client_host(&self, local: IpAddr) -> String {
-        self.home.client_host(local)
+        self.home.node().led_groups()
     }
 
     /// The random ids of the members' data directories.

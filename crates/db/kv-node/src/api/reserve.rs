@@ -7,7 +7,6 @@ use shard_core::{postpone_keys, release_keys, reserve_keys};
 use super::Database;
 use crate::error::ExecuteError;
 use crate::features::level::Feature;
-use crate::shards::parts::Across;
 
 impl Database {
     /// Makes the leaders of some keys delay other writes to them, until they are released or for
@@ -17,18 +16,18 @@ impl Database {
     ///
     /// When a group does not answer. The caller still releases the keys.
     pub async fn reserve(&self, keys: &[&[u8]], duration: Duration) -> Result<(), ExecuteError> {
-        reserve_keys(&Across(&self.home), keys, duration).await
+        reserve_keys(&self.router, keys, duration).await
     }
 
     /// Tries to keep reserved keys, and their fields, from expiring for `duration`.
     pub async fn postpone_expiry(&self, keys: &[&[u8]], duration: Duration) {
         if self.supports(Feature::BoundedExpiry) {
-            postpone_keys(&Across(&self.home), keys, duration).await;
+            postpone_keys(&self.router, keys, duration).await;
         }
     }
 
     /// Ends reservations. Those of a group that does not answer expire.
     pub async fn release(&self, keys: &[&[u8]]) {
-        release_keys(&Across(&self.home), keys).await;
+        release_keys(&self.router, keys).await;
     }
 }

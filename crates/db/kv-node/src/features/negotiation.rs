@@ -80,7 +80,7 @@ impl Negotiation {
         self.own
     }
 
-    /// The result of [`Self::heard`] or [`Self::advance`] is durable.
+    /// The result of [`Self::on_advertisement`] or [`Self::advance`] is durable.
     pub(super) const fn stored(&mut self, levels: Levels) {
         self.own.levels = levels;
     }
@@ -95,7 +95,11 @@ impl Negotiation {
     }
 
     /// The levels to store after a peer's advertisement, or why the two nodes are incompatible.
-    pub(super) fn heard(&mut self, peer: NodeId, theirs: Advertisement) -> Result<Levels, String> {
+    pub(super) fn on_advertisement(
+        &mut self,
+        peer: NodeId,
+        theirs: Advertisement,
+    ) -> Result<Levels, String> {
         let Advertisement { supported, levels } = self.own;
         self.admit(peer, theirs.supported)?;
         check(self.node, supported, theirs.levels.enabled)?;
@@ -165,8 +169,8 @@ mod tests {
         Negotiation::new(NodeId::new(id), supported, levels, members(count))
     }
 
-    fn hear(node: &mut Negotiation, peer: u64, theirs: Advertisement) -> Levels {
-        let next = node.heard(NodeId::new(peer), theirs).unwrap();
+    fn receive(node: &mut Negotiation, peer: u64, theirs: Advertisement) -> Levels {
+        let next = node.on_advertisement(NodeId::new(peer), theirs).unwrap();
         node.stored(next);
         next
     }
@@ -175,10 +179,10 @@ mod tests {
     fn a_majority_of_new_founders_enables_the_newest_level() {
         let mut first = node(1, 5, 2, Levels::founding(2));
         let founder = first.advertisement();
-        assert!(hear(&mut first, 2, founder).is_founding);
-        assert!(hear(&mut first, 9, founder).is_founding, "not a founder");
-        assert_eq!(hear(&mut first, 3, founder), Levels::at(2));
-        let refusal = first.heard(NodeId::new(4), Advertisement::OLDEST);
+        assert!(receive(&mut first, 2, founder).is_founding);
+        assert!(receive(&mut first, 9, founder).is_founding, "not a founder");
+        assert_eq!(receive(&mut first, 3, founder), Levels::at(2));
+        let refusal = first.on_advertisement(NodeId::new(4), Advertisement::OLDEST);
         assert!(refusal.unwrap_err().starts_with("n4 is too old"));
     }
 
@@ -186,8 +190,8 @@ mod tests {
     fn a_founder_that_meets_an_older_node_first_waits_for_it() {
         let mut first = node(1, 3, 2, Levels::founding(2));
         let founder = first.advertisement();
-        assert_eq!(hear(&mut first, 2, Advertisement::OLDEST), Levels::OLDEST);
-        assert_eq!(hear(&mut first, 3, founder), Levels::OLDEST);
+        assert_eq!(receive(&mut first, 2, Advertisement::OLDEST), Levels::OLDEST);
+        assert_eq!(receive(&mut first, 3, founder), Levels::OLDEST);
         assert_eq!(first.advance(&members(3)), Levels::OLDEST);
     }
 
@@ -217,7 +221,7 @@ mod tests {
                     _ => {
                         let (from, theirs, to) = in_flight.swap_remove(prng.index(in_flight.len()));
                         let target = nodes.iter_mut().find(|it| it.node.get() == to).unwrap();
-                        if let Ok(next) = target.heard(from, theirs) {
+                        if let Ok(next) = target.on_advertisement(from, theirs) {
                             target.stored(next);
                         }
                     }

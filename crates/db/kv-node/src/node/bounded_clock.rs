@@ -29,16 +29,16 @@ impl BoundedClock for KernelClock {
         let mut state: libc::timex = unsafe { core::mem::zeroed() };
         // SAFETY: the pointer is to a local structure with no other reference. With no mode set,
         // the call only writes to it.
-        let told = unsafe { libc::adjtimex(&raw mut state) };
-        bounds(told, &state)
+        let status = unsafe { libc::adjtimex(&raw mut state) };
+        bounds(status, &state)
     }
 }
 
 /// Converts the kernel's clock state into bounds on the true time.
-fn bounds(told: libc::c_int, state: &libc::timex) -> Option<TrueTime> {
+fn bounds(status: libc::c_int, state: &libc::timex) -> Option<TrueTime> {
     // Anything else is an error, an unsynchronised clock, or a day with a leap second, on which
     // clocks may disagree.
-    if told != libc::TIME_OK || state.status & libc::STA_UNSYNC != 0 {
+    if status != libc::TIME_OK || state.status & libc::STA_UNSYNC != 0 {
         return None;
     }
     // systemd-timesyncd reports an error of zero, which can't be trusted.

@@ -162,8 +162,7 @@ async fn join(
     let addresses = home.transport.address(peer).zip(home.transport.address(own));
     let (member, address) = addresses.ok_or_else(|| failed("an address is not known"))?;
     let (tls, address, level) = (config.tls.as_ref(), &*address, config.feature_level_max);
-    let ask =
-        |member: String| async move { transport::join(tls, &member, own, address, level).await };
+    let ask = |member| async move { transport::join(tls, &member, own, address, level).await };
     ask_in_turn(&[member.to_string()], 1, ask).await.map(drop).map_err(|reason| failed(&reason))
 }
 

@@ -18,7 +18,6 @@ use crate::config::LogFormat;
 use crate::error::{AdminError, ExecuteError, ReadError};
 use crate::features::level::Feature;
 use crate::ids::HOME_GROUP;
-use crate::node::inheritance::Inheritance;
 use crate::node::replica::Replica;
 use crate::node::timekeeping::describe_error;
 use crate::trace::Record;
@@ -277,7 +276,7 @@ pub(crate) fn end(group: &mut Group) {
     group.end();
     let published = &group.host.replica.published;
     published.set_lease(None);
-    published.set_inheritance(None, |basis| Inheritance::new(&group.raft, basis));
+    published.set_inheritance(None, |lease| group.inheritance(lease));
     let clear = |in_flight: &mut InFlight| *in_flight = InFlight::default();
     published.read_lease.update(false, clear);
     let over = Leadership { over: true, ..Leadership::default() };

@@ -10,7 +10,7 @@ use group_core::{Leadership, Outcome};
 use kv_core::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX};
 use kv_core::{Batch, DecodeError, Reply};
 use raft::MembershipChange;
-use stdx::{Instant, NodeId};
+use stdx::{GroupId, Instant, NodeId};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
@@ -97,6 +97,11 @@ impl ReplicaHandle {
     /// The state that all groups of this node share.
     pub(crate) fn node(&self) -> &Shared {
         &self.replica.node
+    }
+
+    /// A handle to this node's replica of another group, if it has one.
+    pub(crate) fn of_group(&self, group: GroupId) -> Option<Self> {
+        Some(Self { replica: self.node().replicas.get(group)?, transport: self.transport.clone() })
     }
 
     /// Executes commands that concern only this group.
@@ -287,7 +292,7 @@ impl ReplicaHandle {
     /// Whether a read lease shows that every entry is applied here, which also bounds staleness.
     fn is_current_by_read_lease(&self) -> bool {
         let (lease, staleness) = (&self.replica.published.read_lease, &self.replica.staleness);
-        let is_empty = || lease.begin_read().is_some_and(|guard| guard.is_empty);
+        let is_empty = || lease.begin_read().is_some_and(|in_flight| in_flight.is_empty());
         if !is_empty() {
             return false;
         }
@@ -354,23 +359,6 @@ impl ReplicaHandle {
     /// See [`AdminError`]; only the leader can do it.
     pub(crate) async fn promote(&self, node: NodeId) -> Result<(), AdminError> {
         self.change(MembershipChange::Promote(node)).await
-    }
-
-    /// Removes a member and adds it again as a learner, with any data directory.
-    pub(crate) async fn replace(&self, node: NodeId, address: &str) -> Result<(), AdminError> {
-        let members = || self.replica.published.snapshot().membership;
-        if node == self.node().identity.node {
-            return Err(AdminError::Refused { reason: "the leader can't replace itself".into() });
-        }
-        if members().is_voter(node) || self.transport.knows_store(node) {
-            tracing::warn!("{node} can't read its data: it rejoins as a learner");
-            // The node rejoins at once, and rejoins its other groups by itself: see `resync.rs`.
-            self.dismiss(node).await?;
-        }
-        if !members().contains(node) {
-            self.add_member(node, address).await?;
-        }
-        Ok(())
     }
 
     pub(crate) async fn change(&self, change: MembershipChange) -> Result<(), AdminError> {

@@ -23,7 +23,6 @@ use crate::clock;
 use crate::disk::group_dir;
 use crate::error::StartError;
 use crate::node::group::{Group, on_replica};
-use crate::node::handle::ReplicaHandle;
 use crate::node::inbox::Control;
 use crate::node::left::{self, Memory};
 use crate::node::publish::{Published, Snapshot};
@@ -31,6 +30,7 @@ use crate::node::recovery::{Recovered, make_snapshots_dir, open_engine, restore}
 use crate::node::replica::Replica;
 use crate::node::shared::Shared;
 use crate::node::status::Role;
+use crate::shards::controller::Controller;
 
 const VERSION_LINE: &str = "kontiki-group 1";
 
@@ -153,19 +153,14 @@ pub(crate) fn assemble(shared: &Arc<Shared>, recovered: Recovered) -> Group {
     on_replica(raft, Arc::new(replica))
 }
 
-impl ReplicaHandle {
-    /// A handle to this node's replica of another group, if it has one.
-    pub(crate) fn of_group(&self, group: GroupId) -> Option<Self> {
-        Some(Self { replica: self.node().replicas.get(group)?, transport: self.transport.clone() })
-    }
-
+impl Controller {
     /// Creates a replica of a group, unless one exists. `voters` are the initial members of a new
     /// group, each of which must do the same; empty when joining an existing group.
     pub(crate) async fn host(&self, group: GroupId, voters: Vec<NodeId>) -> Result<(), StartError> {
         if self.node().replicas.retire(group, false) {
             return Ok(());
         }
-        let shared = Arc::clone(&self.replica.node);
+        let shared = Arc::clone(&self.groups.node);
         let begun = spawn_blocking(move || begin(&shared, group, &voters)).await;
         let begun = begun.unwrap_or_else(|error| match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),

@@ -1,27 +1,10 @@
-//! Inherited reads: before it has committed anything, a new leader serves the keys that the
-//! undecided tail of the old leader's log (the *limbo*) cannot have changed.
-//!
-//! Entries change keys by their commands, and by their timestamps, at which keys expire. So besides
-//! the keys in limbo, a read waits for any key whose deadline, or that of a hash field, is not
-//! after the latest timestamp in limbo.
-
-pub(crate) mod guard;
+//! The guard for reads that are safe for some keys only: at a new leader that has no lease yet, and
+//! at a follower that holds a read lease.
 
 use engine::{EngineError, ReadView};
-use group_core::index_entry;
-use kv_core::collections::alarm_date_ms;
-use raft::{Inherited, LimboIndex, Raft};
+use group_core::{Basis, Freshness, ReadSet};
 
-use crate::clock;
-
-/// What a new leader may serve, and until when.
-#[derive(Debug)]
-pub(crate) struct Inheritance {
-    basis: Inherited,
-    limbo: LimboIndex,
-    /// The latest cluster time in limbo.
-    latest_ms: u64,
-}
+use crate::node::replica::Replica;
 
 /// The keys that a read covers.
 #[derive(Clone, Copy, Debug)]
@@ -32,167 +15,58 @@ pub enum Scope<'a> {
     Prefix(&'a [u8]),
 }
 
-impl Inheritance {
-    /// Indexes the limbo; called once for each new leader.
-    pub(crate) fn new(raft: &Raft, basis: Inherited) -> Self {
-        // After a restart, any deadline may have passed while the node was down.
-        let mut latest_ms = if raft.withholds_reads() { u64::MAX } else { 0 };
-        let limbo = raft.limbo_index(basis, |payload, limbo| {
-            match index_entry(payload, limbo) {
-                Ok(time) => latest_ms = latest_ms.max(time),
-                // Applying this entry will fail and stop the node; until then, every key is in
-                // limbo.
-                Err(_) => limbo.add_everything(),
-            }
-        });
-        Self { basis, limbo, latest_ms }
-    }
-
-    /// Whether it still matches the core's state.
-    pub(crate) fn is_of(&self, basis: Inherited) -> bool {
-        self.basis == basis
-    }
-
-    /// Whether it is still valid. Call it after reading the state.
-    pub(crate) fn is_running(&self) -> bool {
-        clock::now() < self.basis.until
-    }
-
-    /// Whether a read has the same result whether or not the limbo commits. `next_deadline` is the
-    /// earliest deadline of any key.
-    pub(crate) fn settles(
-        &self,
-        scope: Scope<'_>,
-        view: &ReadView<'_>,
-        next_deadline: Option<u64>,
-    ) -> Result<bool, EngineError> {
+impl<'a> From<Scope<'a>> for ReadSet<'a> {
+    fn from(scope: Scope<'a>) -> Self {
         match scope {
-            Scope::Prefix(prefix) => {
-                let nothing_expires = next_deadline.is_none_or(|it| it > self.latest_ms);
-                let end = end_of_prefix(prefix);
-                Ok(nothing_expires && !self.limbo.holds_range(prefix, end.as_deref()))
-            }
-            Scope::Keys(keys) => {
-                let is_in_limbo = keys.iter().any(|key| self.limbo.holds_key(key));
-                Ok(!is_in_limbo && !may_expire(keys, view, self.latest_ms)?)
-            }
+            Scope::Keys(keys) => keys.iter().copied().collect(),
+            Scope::Prefix(prefix) => Self::Prefix(prefix),
         }
     }
 }
 
-/// Whether one of the keys, or a field of one, expires by this cluster time.
-pub(super) fn may_expire(
-    keys: &[&[u8]],
-    view: &ReadView<'_>,
-    through_ms: u64,
-) -> Result<bool, EngineError> {
-    for key in keys {
-        let Some(found) = view.get(key)? else {
-            continue;
-        };
-        let is_due = |date_ms| date_ms <= view.time().date_of(through_ms);
-        if (1..=through_ms).contains(&found.meta.expires_ms)
-            || alarm_date_ms(found.meta.kind, &found.value).is_some_and(is_due)
-        {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+/// Permission to read the keys that no undecided entry (a log entry whose outcome this node does
+/// not know yet) affects.
+///
+/// A new leader has it until it has a lease, and a follower while it holds a read lease.
+///
+/// Take a view, read if [`Self::settles`] returns true, and reply only if [`Self::confirm`] then
+/// returns true.
+#[derive(Debug)]
+pub struct InheritedGuard<'a> {
+    replica: &'a Replica,
+    basis: Basis,
 }
 
-/// The first key after all that begin with `prefix`; `None` if there is none.
-fn end_of_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
-    let last = prefix.iter().rposition(|&byte| byte != u8::MAX)?;
-    let mut end = prefix[..=last].to_vec();
-    end[last] += 1;
-    Some(end)
-}
-
-#[cfg(test)]
-mod tests {
-    use bytes::{Bytes, BytesMut};
-    use engine::{Engine as _, MemoryEngine};
-    use kv_core::{Batch, Command, Deadline, Expiry, Put, begin_payload};
-    use stdx::{Instant, LogIndex, Term};
-
-    use super::*;
-
-    fn entry(time: u64, commands: &[Command<'_>]) -> Bytes {
-        let (mut payload, mut batch) = (BytesMut::new(), Batch::new());
-        begin_payload(&mut payload, time);
-        commands.iter().for_each(|command| batch.push(command));
-        payload.extend_from_slice(batch.bytes());
-        payload.freeze()
+impl<'a> InheritedGuard<'a> {
+    pub(crate) fn begin(replica: &'a Replica) -> Option<Self> {
+        let basis = replica.basis(Freshness::Linearizable)?;
+        (!matches!(basis, Basis::LeaderLease(_))).then_some(Self { replica, basis })
     }
 
-    fn inheritance(entries: &[Bytes]) -> Inheritance {
-        let (mut limbo, mut latest_ms) = (LimboIndex::default(), 0);
-        for payload in entries {
-            latest_ms = latest_ms.max(index_entry(payload, &mut limbo).unwrap());
-        }
-        let basis =
-            Inherited { until: Instant::EPOCH, committed: LogIndex::ZERO, through: LogIndex::ZERO };
-        Inheritance { basis, limbo, latest_ms }
+    /// The applied state. Holding the view blocks apply, so drop it soon.
+    #[must_use]
+    pub fn view(&self) -> ReadView<'_> {
+        self.replica.engine.view()
     }
 
-    /// Holds `old`, and `brief` until 1,500 ms.
-    fn engine() -> MemoryEngine {
-        let engine = MemoryEngine::new();
-        let brief = Put { expiry: Expiry::Set(Deadline::At(1_500)), ..Put::new(b"brief", b"1") };
-        let payload = entry(1_000, &[Command::Put(Put::new(b"old", b"1")), Command::Put(brief)]);
-        engine.apply(LogIndex::new(1), Term::new(1), &payload, None).unwrap();
-        engine
+    /// Whether a read has the same result whether or not the undecided entries are committed.
+    ///
+    /// # Errors
+    ///
+    /// When the storage can't be read.
+    pub fn settles(&self, scope: Scope<'_>, view: &ReadView<'_>) -> Result<bool, EngineError> {
+        self.replica.try_covers(&self.basis, view, &scope.into())
     }
 
-    #[track_caller]
-    fn check(limbo: &[Bytes], served: &[&str], waiting: &[&str]) {
-        let (inheritance, engine) = (inheritance(limbo), engine());
-        let deadline = engine.next_deadline();
-        let view = engine.view();
-        for (keys, expected) in [(served, true), (waiting, false)] {
-            for key in keys {
-                let scope = Scope::Keys(&[key.as_bytes()]);
-                let settled = inheritance.settles(scope, &view, deadline).unwrap();
-                assert_eq!(settled, expected, "{key}");
-            }
-        }
+    /// Whether nothing is undecided, so that [`Self::settles`] need not be asked.
+    #[must_use]
+    pub const fn settles_everything(&self) -> bool {
+        self.basis.covers_everything()
     }
 
-    #[test]
-    fn what_a_command_in_limbo_may_change_waits() {
-        let rename = Command::Rename { source: b"a", target: b"b", only_if_absent: false };
-        let look = Command::Get { key: b"old" };
-        let limbo = [entry(1_001, &[rename, look])];
-        check(&limbo, &["old", "brief", "c"], &["a", "b"]);
-        check(&[entry(1_001, &[Command::Clear])], &[], &["old", "c"]);
-    }
-
-    #[test]
-    fn a_key_that_may_have_expired_in_limbo_waits() {
-        check(&[entry(1_499, &[])], &["old", "brief"], &[]);
-        check(&[entry(1_500, &[])], &["old", "c"], &["brief"]);
-        check(&[entry(u64::MAX, &[])], &["old", "c"], &["brief"]);
-    }
-
-    #[test]
-    fn a_listing_waits_for_every_key_that_it_may_show() {
-        let put = Command::Put(Put::new(b"ab", b""));
-        let engine = engine();
-        let deadline = engine.next_deadline();
-        let view = engine.view();
-        for (time, prefix, settled) in [
-            (1_001, "a", false),
-            (1_001, "ab", false),
-            (1_001, "ac", true),
-            (1_001, "", false),
-            (1_500, "ac", false),
-        ] {
-            let inheritance = inheritance(&[entry(time, core::slice::from_ref(&put))]);
-            let scope = Scope::Prefix(prefix.as_bytes());
-            let found = inheritance.settles(scope, &view, deadline);
-            assert_eq!(found.unwrap(), settled, "{time} {prefix:?}");
-        }
-        assert_eq!(end_of_prefix(b"a\xff\xff"), Some(b"b".to_vec()));
-        assert_eq!(end_of_prefix(b"\xff"), None);
+    /// Whether what was read is linearizable.
+    #[must_use]
+    pub fn confirm(&self) -> bool {
+        self.basis.confirm(self.replica)
     }
 }

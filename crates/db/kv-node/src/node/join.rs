@@ -6,7 +6,7 @@ use raft::Membership;
 use tokio::time::sleep;
 
 use crate::node::handle::ReplicaHandle;
-use crate::transport::{FrameError, Joined, Welcome};
+use crate::transport::{FrameError, Joined, Recipient, Welcome};
 
 /// The pause between rounds of join requests, and between checks whether a learner can be promoted.
 pub(crate) const JOIN_PAUSE: Duration = Duration::from_millis(250);
@@ -33,14 +33,18 @@ impl ReplicaHandle {
 pub(crate) async fn ask_in_turn<A: Future<Output = Result<Joined, FrameError>>>(
     members: &[String],
     rounds: usize,
-    ask: impl Fn(String) -> A,
+    ask: impl Fn(Recipient) -> A,
 ) -> Result<Welcome, String> {
     let mut reason = String::new();
     for _ in 0..rounds {
         for member in members {
-            let mut answer = ask(member.clone()).await;
+            let mut answer = ask(Recipient::At(member.clone())).await;
             if let Ok(Joined::NotLeader { address: Some(leader) }) = &answer {
-                answer = ask(leader.clone()).await;
+                answer = ask(Recipient::At(leader.clone())).await;
+                // Only this link may be broken. An earlier release does not relay, and disconnects.
+                if answer.as_ref().is_err_and(|error| !error.is_refusal()) {
+                    answer = ask(Recipient::LeaderBehind(member.clone())).await.or(answer);
+                }
             }
             match answer {
                 Ok(Joined::Done(welcome)) => return Ok(welcome),

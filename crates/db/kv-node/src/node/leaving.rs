@@ -18,11 +18,11 @@ use tokio::time::sleep;
 use crate::disk::group_dir;
 use crate::error::describe;
 use crate::node::group::end;
-use crate::node::handle::ReplicaHandle;
 use crate::node::inbox::{Control, Step};
 use crate::node::left::{Memory, clean_up, give_up};
 use crate::node::log_writer::Job;
 use crate::node::worker::Worker;
+use crate::shards::controller::Controller;
 use crate::snapshot;
 
 /// The pause before retrying a query to group 0 or a write to disk.
@@ -34,10 +34,10 @@ impl Worker {
             Step::Rest(answer) => {
                 if let Some(mut group) = self.groups.remove(id) {
                     self.heartbeats.forget(id);
-                    self.keepalive.forget(id);
+                    self.keepalive.sent.lock().forget(id);
                     end(&mut group);
                     // The requester may be gone if the node is shutting down.
-                    let _is_heard = answer.send(Memory::of(&group.raft));
+                    let _is_received = answer.send(Memory::of(&group.raft));
                     self.resting.push(group);
                 }
             }
@@ -56,17 +56,17 @@ impl Worker {
     }
 }
 
-impl ReplicaHandle {
+impl Controller {
     /// Leaves a group that, as far as this node knows, is placed elsewhere. The replica resumes if
     /// that turns out to be wrong.
     pub(crate) async fn leave(self, group: GroupId) {
         let own = self.node().identity.node;
-        let shared = &self.replica;
-        if !shared.node.replicas.retire(group, true) {
+        let shared = self.node();
+        if !shared.replicas.retire(group, true) {
             return;
         }
         let (answer, rests) = oneshot::channel();
-        shared.node.inbox.control(Control::Leaving(group, Step::Rest(answer)));
+        shared.inbox.control(Control::Leaving(group, Step::Rest(answer)));
         // An error means that the node is stopping. It detects its removal again after a restart.
         let Ok(memory) = rests.await else { return };
         let known = loop {
@@ -77,11 +77,11 @@ impl ReplicaHandle {
         };
         let groups = &known.configuration.groups;
         if groups.get(&group).is_some_and(|it| it.hosts().any(|node| node == own)) {
-            shared.node.inbox.control(Control::Leaving(group, Step::Resume));
-            shared.node.replicas.retire(group, false);
+            shared.inbox.control(Control::Leaving(group, Step::Resume));
+            shared.replicas.retire(group, false);
             return;
         }
-        let dir = group_dir(&shared.node.config.data_dir, group);
+        let dir = group_dir(&shared.config.data_dir, group);
         loop {
             let place = dir.clone();
             match spawn_blocking(move || give_up(&place, memory)).await {
@@ -93,8 +93,8 @@ impl ReplicaHandle {
             sleep(RETRY_PAUSE).await;
         }
         let (answer, is_forgotten) = oneshot::channel();
-        shared.node.inbox.control(Control::Leaving(group, Step::Forget(answer)));
-        let replica = shared.node.replicas.remove(group);
+        shared.inbox.control(Control::Leaving(group, Step::Forget(answer)));
+        let replica = shared.replicas.remove(group);
         if let Some(replica) = &replica {
             replica.waiters.close();
         }

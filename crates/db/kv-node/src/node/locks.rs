@@ -7,6 +7,7 @@
 use core::time::Duration;
 use std::sync::Arc;
 
+use group_core::{Freshness, ReadSet};
 use kv_core::types::locks;
 use kv_core::{
     Batch, Claimant, Command, Fence, HeldLock, LockCommand, Passed, Reply, ReplyError, Turn,
@@ -167,14 +168,8 @@ impl Database {
         &self,
         name: &[u8],
     ) -> Result<Option<(HeldLock, Duration)>, ReadError> {
-        if let Some(guard) = self.try_read() {
-            let found = guard.view().lock(name);
-            if guard.confirm() {
-                return Ok(self.with_time_left(found));
-            }
-        }
-        self.read_barrier().await?;
-        let found = self.view().lock(name);
+        let reads = self.reads(Freshness::Linearizable);
+        let found = reads.home_view(|| ReadSet::Everything).await?.lock(name);
         Ok(self.with_time_left(found))
     }
 

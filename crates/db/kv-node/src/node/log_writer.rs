@@ -226,7 +226,7 @@ impl LogWriter {
         ));
         for answer in forgotten {
             // The requester may be gone if the node is shutting down.
-            let _is_heard = answer.send(());
+            let _is_received = answer.send(());
         }
         let rebased = writes.iter().filter(|write| write.base.is_some());
         let rebased: Vec<GroupId> = rebased.map(|write| write.group).collect();

@@ -19,6 +19,7 @@ use crate::node::handle::ReplicaHandle;
 use crate::node::inbox::Refusal;
 use crate::node::replica::Replica;
 use crate::push::bus;
+use crate::shards::controller_sync::replace;
 use crate::shards::follow::remote::answer_follow;
 use crate::shards::supply::remote::answer_fetch;
 use crate::trace::Record;
@@ -27,6 +28,7 @@ use crate::transport::frame::{FrameError, ItemReader, Kind};
 use crate::transport::received::Received;
 use crate::transport::submission::{Submission, fit_into_frame};
 use crate::transport::{Owner, PeerRequest, Transport, WeakTransport};
+use crate::verify::remote::answer_verify;
 
 /// The node as its transport sees it.
 pub(crate) struct PeerEndpoint {
@@ -115,6 +117,14 @@ impl Owner for PeerEndpoint {
         published.leadership().serves.then(|| published.snapshot().term.get())
     }
 
+    fn leader(&self) -> Option<NodeId> {
+        self.replica.published.leadership().leader
+    }
+
+    fn is_member(&self) -> bool {
+        self.replica.published.snapshot().membership.contains(self.replica.node.identity.node)
+    }
+
     fn enrolment(&self) -> &Enrolment {
         &self.replica.node.enrolment
     }
@@ -141,18 +151,18 @@ impl Owner for PeerEndpoint {
         self.replica.time.report()
     }
 
-    fn heard_clocks(&self, from: NodeId, report: Option<ClockReport>) {
+    fn on_clocks(&self, from: NodeId, report: Option<ClockReport>) {
         for replica in self.replica.node.replicas.all() {
             // Reports carry the home group's cluster time. Other groups have their own.
             let report = report.map(|report| match replica.group {
                 HOME_GROUP => report,
                 _ => ClockReport { count_ms: None, leads: false, ..report },
             });
-            replica.time.heard(from, report);
+            replica.time.on_report(from, report);
         }
     }
 
-    fn heard_report(&self, from: NodeId, section: Bytes) -> Result<(), FrameError> {
+    fn on_report(&self, from: NodeId, section: Bytes) -> Result<(), FrameError> {
         self.replica.node.reports.receive(clock::now(), from, section)
     }
 
@@ -181,6 +191,7 @@ impl Owner for PeerEndpoint {
             match first {
                 (Kind::Fetch, body) => answer_fetch(&home, body, reader, writer).await,
                 (Kind::Push, body) => bus::serve(&home, body, reader, writer).await,
+                (Kind::Verify, body) => answer_verify(&home, body, reader, writer).await,
                 (_, body) => answer_follow(&home, body, reader, writer).await,
             }
         })
@@ -233,7 +244,7 @@ impl Owner for PeerEndpoint {
                     }
                     result
                 }
-                PeerRequest::Replace { node, address } => handle.replace(node, &address).await,
+                PeerRequest::Replace { node, address } => replace(&handle, node, &address).await,
                 PeerRequest::Home { node, zone } => handle.set_home(node, zone).await,
                 PeerRequest::Promote { node } if members.voters.contains(&node) => Ok(()),
                 PeerRequest::Promote { node } => handle.promote(node).await,

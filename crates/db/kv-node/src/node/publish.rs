@@ -16,14 +16,13 @@
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::Arc;
 
-use group_core::Leadership;
+use group_core::{Inheritance, Leadership};
 use parking_lot::Mutex;
 use raft::{Inherited, Membership, PeerProgress};
 use stdx::{Instant, LogIndex, Term};
 use tokio::sync::watch;
 
 use crate::clock;
-use crate::node::inheritance::Inheritance;
 use crate::node::read_lease::PublishedReadLease;
 use crate::node::status::Role;
 
@@ -63,7 +62,7 @@ pub(crate) struct Published {
 
 /// Proof that the lease was valid when a read began.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LeaseEpoch(u64);
+pub(crate) struct LeaseEpoch(pub(super) u64);
 
 impl Published {
     pub(crate) fn new(snapshot: Snapshot) -> Self {
@@ -121,20 +120,11 @@ impl Published {
         }
     }
 
-    /// Starts a read without a lease: returns what a new leader may serve.
-    pub(crate) fn begin_inherited(&self) -> Option<Arc<Inheritance>> {
+    /// What a new leader may serve now, before it has a lease of its own.
+    pub(crate) fn inherited_lease(&self) -> Option<Arc<Inheritance>> {
         let inheritance = self.inheritance.lock().clone()?;
-        inheritance.is_running().then_some(inheritance)
-    }
-
-    /// Ends an inherited read: returns whether it was linearizable.
-    pub(crate) fn confirm_inherited(&self, began: &Arc<Inheritance>) -> bool {
-        let current = self.inheritance.lock();
-        current
-            .as_ref()
-            .is_some_and(|current| Arc::ptr_eq(current, began))
-            // The clock is read after the state, as with a lease.
-            && began.is_running()
+        // The clock is read after the state, as with a lease.
+        inheritance.is_valid(clock::now()).then_some(inheritance)
     }
 
     /// Publishes what may be served without a lease, made by `make` if it isn't known yet. Only

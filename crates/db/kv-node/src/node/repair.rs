@@ -99,9 +99,9 @@ pub(crate) async fn ask_others(
         describe(&damage)
     );
     let (tls, asker) = (config.tls.as_ref(), identity_of(found));
-    let ask = |member: String| async move {
+    let ask = |member: transport::Recipient| async move {
         // Until they elect another, peers redirect to a former leader, which does not answer yet.
-        if member == own {
+        if member == transport::Recipient::At(own.to_owned()) {
             return Ok(transport::Joined::NotLeader { address: None });
         }
         transport::replace(tls, &member, asker, own).await

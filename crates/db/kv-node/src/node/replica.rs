@@ -17,6 +17,7 @@ use crate::node::shared::Shared;
 use crate::node::staleness::Staleness;
 use crate::node::timekeeping::Timekeeping;
 use crate::node::waiters::Waiters;
+use crate::verify::state::Verification;
 
 /// A group's state at this node, and what is known of its leader.
 pub(crate) struct Replica {
@@ -28,6 +29,7 @@ pub(crate) struct Replica {
     pub(crate) time: Timekeeping,
     pub(crate) waiters: Arc<Waiters>,
     pub(crate) blocking_permits: BlockingPermits,
+    pub(crate) verification: Verification,
     /// Bytes of all entries applied since the start.
     pub(crate) applied_bytes: AtomicU64,
     /// A snapshot is being installed, which holds the engine's checkpoint lock.
@@ -66,6 +68,7 @@ impl Replica {
             engine,
             waiters,
             blocking_permits: BlockingPermits::default(),
+            verification: Verification::default(),
             applied_bytes: AtomicU64::new(0),
             is_installing: AtomicBool::new(false),
             is_retired: AtomicBool::new(false),
@@ -73,6 +76,13 @@ impl Replica {
             used: watch::Sender::new(()),
             node,
         }
+    }
+
+    /// The cluster's wall-clock time, in milliseconds since 1970.
+    pub(crate) fn date_ms(&self) -> u64 {
+        // Not the time of the last entry, which may be old.
+        let now_ms = self.time.now_ms();
+        self.engine.view().time().date_of(now_ms)
     }
 
     /// Whether the group has moved to other nodes.

@@ -1,8 +1,8 @@
 //! Status reports between nodes, so that any node's console shows the whole cluster.
 //!
-//! Reports travel with the heartbeat that nodes exchange every second, but only while an operator
-//! is looking at some node: an unobserved cluster sends none. A node also says there that its disk
-//! is full.
+//! Reports travel with the heartbeat that nodes exchange every second, but only while some node
+//! reads them, as its HTTP frontend does for the charts. A node also says there that its disk is
+//! full.
 //!
 //! ```text
 //! section  flags u8 | report, or nothing                 flags: 1 reports are wanted, 2 the disk is full

@@ -21,11 +21,11 @@ use tokio::time::sleep;
 use crate::disk::group_dir;
 use crate::error::describe;
 use crate::features::level::Feature;
-use crate::node::handle::ReplicaHandle;
 use crate::node::hosting;
 use crate::node::inbox::{Control, Step};
 use crate::node::left::{self, Memory};
 use crate::shards::ShardError;
+use crate::shards::controller::Controller;
 
 const VERSION_LINE: &str = "kontiki-lost 1\n";
 const RETURNS: &str = "kontiki-lost 1\nreturns\n";
@@ -71,7 +71,7 @@ enum RenewError {
     Ending,
 }
 
-impl ReplicaHandle {
+impl Controller {
     /// Whether this node's data of a group is unreadable.
     pub(crate) fn has_lost(&self, group: GroupId) -> bool {
         is_lost(&group_dir(&self.node().config.data_dir, group))

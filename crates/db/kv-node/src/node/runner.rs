@@ -24,6 +24,7 @@ use crate::node::shared::{Shared, ShutdownMode};
 use crate::node::status::Role;
 use crate::node::{fetcher, repair};
 use crate::shards::cleanup;
+use crate::shards::router::Router;
 use crate::snapshot;
 use crate::transport::Transport;
 
@@ -145,7 +146,7 @@ impl Runner {
             }
             ShutdownMode::Together => {}
         }
-        cleanup::flush(&home).await;
+        cleanup::flush(&Router::new(&home)).await;
         self.home.node.shutting_down.store(true, Ordering::Release);
         self.home.node.inbox.control(Control::Stop);
         let running = self.running.lock().take();

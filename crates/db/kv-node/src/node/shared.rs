@@ -4,7 +4,7 @@ use core::sync::atomic::{AtomicBool, AtomicU64};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
-use listen::Guests;
+use listen::ClientQuotas;
 use stdx::Instant;
 use tokio::sync::watch;
 
@@ -53,7 +53,7 @@ pub(crate) struct Shared {
     pub(crate) activity: Activity,
     pub(crate) reports: Reports,
     /// The per-client quotas, if any are configured.
-    pub(crate) guests: Option<Guests>,
+    pub(crate) quotas: Option<ClientQuotas>,
     /// Whether writes are refused for lack of disk space.
     pub(crate) full_disk: FullDisk,
     /// See [`crate::api::monitor::Monitor::applied_bytes`].

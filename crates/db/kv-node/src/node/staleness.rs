@@ -19,18 +19,6 @@ use tokio::sync::Notify;
 
 use crate::clock;
 
-/// The staleness that a read accepts.
-#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
-pub enum Freshness {
-    /// It shows every write that was acknowledged before the read began.
-    #[default]
-    Linearizable,
-    /// It shows every write that was acknowledged longer ago than this.
-    Within(Duration),
-    /// The node's local state, however stale.
-    Any,
-}
-
 /// Every write that was acknowledged before this moment is applied here.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Proof(Instant);
@@ -158,6 +146,8 @@ impl Staleness {
 
 #[cfg(test)]
 mod tests {
+    use group_core::Freshness;
+
     use super::*;
 
     const fn ms(millis: u64) -> Duration {

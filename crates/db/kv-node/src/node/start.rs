@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-use listen::{Boxed, Guests, HTTP_REFUSAL, Listener, Speech};
+use listen::{Alpn, Boxed, ClientQuotas, HTTP_REFUSAL, Listener};
 use parking_lot::Mutex;
 use stdx::{LogIndex, NodeId};
 use tokio::runtime;
@@ -62,7 +62,8 @@ use crate::snapshot::{self, SnapshotThread};
 use crate::trace::Trace;
 use crate::transport::enrolment::Enrolment;
 use crate::transport::{
-    self, Book, GrpcQueues, Identity, Inbound, Joined, PeerQueue, Stores, Transport, Welcome,
+    self, Book, GrpcQueues, Identity, Inbound, Joined, PeerQueue, Recipient, Stores, Transport,
+    Welcome,
 };
 use crate::visitors::Connections;
 
@@ -96,6 +97,7 @@ pub(crate) fn start(config: Valid<Config>) -> Boxed<'static, Result<Node, StartE
             Some(identity) => keep_promises(&config, &data, identity).await?,
             None => new_identity(&config, &data, own_address.as_deref(), &mut book).await?,
         };
+        remember_listed_address(&config, &data)?;
         if let Some(address) = &own_address {
             book.set(config.node_id, address, clock::wall_ms());
         }
@@ -130,6 +132,21 @@ pub(crate) fn start(config: Valid<Config>) -> Boxed<'static, Result<Node, StartE
         let (handle, runner, grpc) = assembly.run(found)?;
         Ok(Node { handle: Handle::new(handle), listen_address, grpc: Some(grpc), runner })
     })
+}
+
+/// Stores this node's first entry in `peers`, so that a later start notices an edit and announces
+/// it. The first one is not announced: the peers may list another route to this node.
+fn remember_listed_address(config: &Config, data: &DataDir) -> Result<(), StartError> {
+    let (own, file) = (config.node_id, data.join("PEERS"));
+    let mut stored = Book::load(&file)?;
+    if let (Some(listed), None) = (config.cluster.peers().get(&own), stored.address(own)) {
+        stored.suggest(own, listed);
+        // A node must start on a full disk too.
+        if let Err(error) = stored.save(&file) {
+            tracing::warn!("could not write {}: {error}", file.display());
+        }
+    }
+    Ok(())
 }
 
 /// Opens the log and the engine on a blocking thread.
@@ -291,9 +308,7 @@ async fn join(
     own_address: &str,
 ) -> Result<Welcome, StartError> {
     let (tls, node, level) = (config.tls.as_ref(), config.node_id, config.feature_level_max);
-    let ask = |member: String| async move {
-        transport::join(tls, &member, node, own_address, level).await
-    };
+    let ask = |member| async move { transport::join(tls, &member, node, own_address, level).await };
     let joined = ask_in_turn(members, JOIN_ROUNDS, ask).await;
     joined.map_err(|reason| StartError::Join { reason: reason.into() })
 }
@@ -381,7 +396,7 @@ fn share(
     permissions: Permissions,
     trace: Option<Trace>,
 ) -> Shared {
-    let guests = Guests::new(config.client_allowance);
+    let quotas = ClientQuotas::new(config.client_allowance);
     Shared {
         roster: super::roster::Roster::default(),
         inbox: Arc::new(Inbox::new(Limits {
@@ -399,7 +414,7 @@ fn share(
         permissions,
         other_grpc: OtherGrpc::new(GRPC_BACKLOG),
         resp_address: OnceLock::new(),
-        guests,
+        quotas,
         connections: Connections::of(identity.node),
         reports: Reports::default(),
         activity: Activity::default(),
@@ -503,9 +518,9 @@ fn spawn_tasks(
 ) {
     let mut tasks = Vec::new();
     if let Some(listener) = listener {
-        let entrance = Admission { home: handle.clone() }.entrance(Speech::Http2, HTTP_REFUSAL);
+        let policy = Admission { home: handle.clone() }.entrance(Alpn::Http2, HTTP_REFUSAL);
         let queues = GrpcQueues { plain: grpc, others: handle.node().other_grpc.sender.clone() };
-        let serving = transport::serve(handle.transport.clone(), listener, entrance, peers, queues);
+        let serving = transport::serve(handle.transport.clone(), listener, policy, peers, queues);
         tasks.push(tokio::spawn(serving).abort_handle());
     }
     tasks.push(tokio::spawn(keep_fresh(handle.clone())).abort_handle());
@@ -561,14 +576,13 @@ async fn promote_when_ready(
         if handle.membership_is(has_joined).await {
             break;
         }
-        let Some((_, Some(leader))) = handle.leader() else {
-            continue;
-        };
+        let Some((leader, _)) = handle.leader() else { continue };
+        let Some(recipient) = Recipient::leader(&handle.transport, leader) else { continue };
         if stays_learner || !handle.is_learner() {
             continue;
         }
         let tls = handle.node().config.tls.as_ref();
-        match transport::promote(tls, &leader, found.cluster, own).await {
+        match transport::promote(tls, &recipient, found.cluster, own).await {
             Ok(Joined::Done(_)) => tracing::info!("{own} was promoted to voter"),
             Ok(Joined::Refused { reason }) => tracing::debug!("not promoted yet: {reason}"),
             Ok(Joined::NotLeader { .. }) => {}

@@ -8,7 +8,7 @@ use engine::EngineStats;
 use raft::{LeasePolicy, Zone};
 use stdx::{LogIndex, NodeId, Term};
 
-use crate::visitors::Doors;
+use crate::visitors::CountsByFrontend;
 
 /// A node's Raft role.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -87,7 +87,7 @@ pub struct NodeStatus {
     /// The line frontend's counters.
     pub line: LineStatus,
     /// The connection counts of each frontend.
-    pub doors: Doors,
+    pub doors: CountsByFrontend,
 }
 
 /// The name of a policy in commands and metrics.

@@ -108,7 +108,7 @@ impl Timekeeping {
     }
 
     /// Records a peer's clock report, or that its message had none.
-    pub(crate) fn heard(&self, from: NodeId, report: Option<ClockReport>) {
+    pub(crate) fn on_report(&self, from: NodeId, report: Option<ClockReport>) {
         let mut timekeeper = self.timekeeper.lock();
         match report {
             Some(report) => timekeeper.heard(clock::now(), from, report),
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_is_told_in_the_largest_units() {
+    fn an_error_is_shown_in_the_largest_units() {
         for (ahead_ms, text) in [
             (1_499, "1 s ahead"),
             (-61_000, "1 min 1 s behind"),

@@ -125,7 +125,7 @@ impl Watch {
         }
     }
 
-    /// Reports a reset as a flush, if it hides no change of a key. That is enough for the node's own
+    /// Reports a reset as a flush, if it hides no change or event. That is enough for the node's own
     /// feed, whereas a client's watch would take it for the removal of all keys.
     async fn pass_reset(&self, gone: HistoryGone) -> Result<Piece, HistoryGone> {
         if matches!(self.subject, Subject::Prefix(_)) {

@@ -51,7 +51,6 @@ use crate::node::fetcher;
 use crate::node::group::{self, Group};
 use crate::node::groups::Groups;
 use crate::node::inbox::{Admin, Control, Drained, Inbox};
-use crate::node::inheritance::Inheritance;
 use crate::node::log_writer::{Job, LogQueue};
 use crate::node::publish::Snapshot;
 use crate::node::shared::Shared;
@@ -301,7 +300,7 @@ impl Worker {
             && let Some(heartbeat) = self.heartbeats.on_timeout(now)
         {
             self.transport.send_heartbeat(&heartbeat);
-            self.keepalive.note_heartbeat(heartbeat);
+            self.keepalive.sent.lock().heartbeat = Some(heartbeat);
         }
         while let Some((id, event)) = self.heartbeats.poll_event() {
             if let Some(group) = self.group(id) {
@@ -406,7 +405,7 @@ impl Worker {
         if group.id == HOME_GROUP {
             let members = group.raft.membership().members();
             self.transport.set_members(&members);
-            self.keepalive.forget_all();
+            self.keepalive.sent.lock().on_members_changed();
         }
     }
 
@@ -573,12 +572,12 @@ impl Worker {
         }
         published.set_applied(shown.applied);
         published.set_lease(shown.lease);
-        published.set_inheritance(shown.inherited, |basis| Inheritance::new(&group.raft, basis));
+        published.set_inheritance(shown.inherited, |lease| group.inheritance(lease));
         let is_held = group.raft.read_lease().is_some();
         let update = |in_flight: &mut _| group.update_in_flight(in_flight);
         published.read_lease.update(is_held, update);
+        self.keepalive.sent.lock().on_published(group.id, &shown);
         if shown.is_news {
-            self.keepalive.forget(group.id);
             published.set_leadership(shown.leadership, shown.leads);
             self.noteworthy = true;
             if group.id == HOME_GROUP {

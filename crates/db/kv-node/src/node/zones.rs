@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use crate::error::AdminError;
 use crate::node::handle::ReplicaHandle;
 use crate::node::join::JOIN_PAUSE;
-use crate::transport::{self, Joined};
+use crate::transport::{self, Joined, Recipient};
 
 impl ReplicaHandle {
     /// Sets a member's zone.
@@ -31,14 +31,15 @@ impl ReplicaHandle {
 pub(crate) async fn declare_home(handle: ReplicaHandle, zone: Zone) {
     let identity = handle.node().identity;
     let own = identity.node;
-    let mut told = false;
+    let mut has_warned = false;
     loop {
         let is_recorded = |members: &Membership| members.zones.home(own) == Some(&zone);
         if handle.membership_is(is_recorded).await {
             return;
         }
         let members = handle.replica.published.snapshot().membership;
-        let refused = match handle.leader() {
+        let leader = handle.leader().map(|(it, _)| (it, Recipient::leader(&handle.transport, it)));
+        let refused = match leader {
             _ if !members.contains(own) || is_recorded(&members) => None,
             Some((leader, _)) if leader == own => {
                 let set = handle.set_home(own, zone.clone()).await;
@@ -54,9 +55,9 @@ pub(crate) async fn declare_home(handle: ReplicaHandle, zone: Zone) {
             }
             _ => None,
         };
-        if let Some(reason) = refused.filter(|_| !told) {
+        if let Some(reason) = refused.filter(|_| !has_warned) {
             tracing::warn!("cannot register {own} in zone {zone}: {reason}; trying again");
-            told = true;
+            has_warned = true;
         }
         sleep(JOIN_PAUSE).await;
     }

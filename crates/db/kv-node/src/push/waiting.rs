@@ -48,11 +48,11 @@ impl Waiting {
     /// client.
     pub async fn block(&mut self) -> bool {
         self.takes_surplus = false;
-        let mut is_told = false;
+        let mut is_acknowledged = false;
         for response in self.hub.announce(self.ticket) {
-            is_told |= response.await.is_ok();
+            is_acknowledged |= response.await.is_ok();
         }
-        is_told
+        is_acknowledged
     }
 
     /// Lets the client take an element that those ahead of it do not need, as before it blocked.

@@ -21,8 +21,8 @@ use stdx::GroupId;
 
 use crate::error::ExecuteError;
 use crate::ids::HOME_GROUP;
-use crate::node::handle::ReplicaHandle;
 use crate::shards::backoff::Backoff;
+use crate::shards::client::GroupClient;
 
 /// The longest time for which cross-shard transactions wait if the barrier's requester fails.
 const SETTLED_MAX: Duration = Duration::from_secs(15);
@@ -48,7 +48,7 @@ pub(super) fn found(batch: &mut Batch, group: GroupId) {
     }
 }
 
-impl ReplicaHandle {
+impl GroupClient {
     /// Sets a barrier in these groups at one instant, with no cross-shard transaction half done.
     /// Returns false if it did not hold.
     pub(super) async fn run_barrier(
@@ -71,7 +71,7 @@ impl ReplicaHandle {
     /// Drains cross-shard transactions, and keeps new ones from starting.
     pub(super) async fn settle(&self, id: &[u8], groups: &[GroupId]) -> Result<(), ExecuteError> {
         for group in groups {
-            let mut backoff = Backoff::new(self.node().config.leader_wait);
+            let mut backoff = Backoff::new(self.node.config.leader_wait);
             loop {
                 let mut batch = Batch::new();
                 found(&mut batch, *group);

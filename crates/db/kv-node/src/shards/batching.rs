@@ -15,10 +15,9 @@ use stdx::GroupId;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use super::parts::Across;
 use super::queues::{Outcome, Queue, Request};
 use crate::error::ExecuteError;
-use crate::node::handle::ReplicaHandle;
+use crate::shards::router::Router;
 
 /// The most bytes of commands in a shared transaction. A larger one saves nothing more, and
 /// conflicts more often.
@@ -35,7 +34,7 @@ const INTERVAL: Duration = Duration::from_millis(4);
 /// it, they would split into two sets that take turns, and need twice the entries.
 const WINDOW_MAX: Duration = Duration::from_millis(1);
 
-impl ReplicaHandle {
+impl Router {
     /// Runs a batch in a shared transaction. `None` if it did not run, and must be routed.
     pub(super) async fn execute_shared(&self, batch: &Batch) -> Outcome {
         let shards = &self.node().shards;
@@ -56,8 +55,8 @@ impl ReplicaHandle {
             is_first
         };
         if is_first {
-            let (handle, has_queue) = (self.clone(), true);
-            self.transport.spawn(Drain { handle, has_queue }.run());
+            let (router, has_queue) = (self.clone(), true);
+            self.groups().transport.spawn(Drain { router, has_queue }.run());
         }
         // The node has stopped, perhaps with the transaction in flight.
         outcome.await.unwrap_or(Some(Err(ExecuteError::Unknown)))
@@ -66,7 +65,7 @@ impl ReplicaHandle {
 
 /// The task that turns the queue into transactions.
 struct Drain {
-    handle: ReplicaHandle,
+    router: Router,
     /// False once it has removed the queue. A new one belongs to another task.
     has_queue: bool,
 }
@@ -76,8 +75,8 @@ impl Drain {
         while let Some(requests) = self.take() {
             let (together, apart) = self.partition(requests);
             for requests in apart.into_values() {
-                let started = start(self.handle.clone(), requests);
-                self.handle.transport.spawn(async move {
+                let started = start(self.router.clone(), requests);
+                self.router.groups().transport.spawn(async move {
                     if let Some(ended) = started.await {
                         ended.reply();
                     }
@@ -85,7 +84,7 @@ impl Drain {
             }
             if together.is_empty() {
                 sleep(INTERVAL).await;
-            } else if let Some(ended) = start(self.handle.clone(), together).await {
+            } else if let Some(ended) = start(self.router.clone(), together).await {
                 let window = self.open_window(ended.callers.len());
                 ended.reply();
                 let _closed_or_timed_out = timeout(WINDOW_MAX, window).await;
@@ -95,7 +94,7 @@ impl Drain {
 
     /// Empties the queue, or removes it if it is empty.
     fn take(&mut self) -> Option<Vec<Request>> {
-        let mut queue = self.handle.node().shards.queues.transactions.lock();
+        let mut queue = self.router.node().shards.queues.transactions.lock();
         let requests = queue.take_if(|_| self.has_queue)?.requests;
         self.has_queue = !requests.is_empty();
         *queue = self.has_queue.then(Queue::default);
@@ -107,7 +106,7 @@ impl Drain {
         &self,
         mut requests: Vec<Request>,
     ) -> (Vec<Request>, BTreeMap<Vec<GroupId>, Vec<Request>>) {
-        let responsive = self.handle.node().shards.queues.responsive.lock();
+        let responsive = self.router.node().shards.queues.responsive.lock();
         let is_slow = |it: &mut Request| !it.groups.iter().all(|it| responsive.contains(it));
         let mut apart = BTreeMap::<_, Vec<_>>::new();
         for request in requests.extract_if(.., is_slow) {
@@ -120,7 +119,7 @@ impl Drain {
     /// Returns a channel that closes once this many more requests are queued.
     fn open_window(&self, count: usize) -> oneshot::Receiver<()> {
         let (sender, window) = oneshot::channel();
-        if let Some(queue) = &mut *self.handle.node().shards.queues.transactions.lock() {
+        if let Some(queue) = &mut *self.router.node().shards.queues.transactions.lock() {
             queue.window = Some((queue.requests.len() + count, sender));
         }
         window
@@ -157,24 +156,24 @@ impl Ended {
 
 /// Runs a transaction, and notes whether its groups are responsive. After [`RESPONSE_MAX`], another
 /// task completes it and replies.
-async fn start(handle: ReplicaHandle, requests: Vec<Request>) -> Option<Ended> {
+async fn start(router: Router, requests: Vec<Request>) -> Option<Ended> {
     let (mut batches, mut callers, mut groups) = (Vec::new(), Vec::new(), BTreeSet::new());
     for request in requests {
         batches.push(request.batch);
         callers.push(request.caller);
         groups.extend(request.groups);
     }
-    let coordinator = handle.clone();
+    let coordinator = router.clone();
     let mut transaction = Box::pin(async move {
-        let outcome = route_shared(&Across(&coordinator), &batches).await;
+        let outcome = route_shared(&coordinator, &batches).await;
         Ended { callers, outcome }
     });
     let ended = timeout(RESPONSE_MAX, &mut transaction).await.ok();
     if ended.is_none() {
         let rest = async move { transaction.await.reply() };
-        handle.transport.spawn(rest);
+        router.groups().transport.spawn(rest);
     }
-    let mut responsive = handle.node().shards.queues.responsive.lock();
+    let mut responsive = router.node().shards.queues.responsive.lock();
     match ended.as_ref().map(|it| &it.outcome) {
         Some(Ok(Some(_))) => responsive.extend(groups),
         _ => responsive.retain(|group| !groups.contains(group)),

@@ -1,30 +1,31 @@
 //! Reads and changes the shard configuration.
 
+use bytes::BytesMut;
 use kv_core::{SystemChange, SystemRecords};
-use shard_core::{CONTROLLER, ChangeError, Configuration, Homes};
+use shard_core::{CONTROLLER, ChangeError, Configuration, NodeZones};
 use stdx::NodeId;
 
 use super::Known;
 use crate::error::ExecuteError;
 use crate::features::level::Feature;
 use crate::ids::HOME_GROUP;
-use crate::node::handle::ReplicaHandle;
+use crate::shards::controller::Controller;
 use crate::shards::error::ShardError;
 use crate::shards::state::{RECORD, read};
 
 /// The maximum number of attempts under contention.
 const ATTEMPTS: usize = 100;
 
-impl ReplicaHandle {
+impl Controller {
     /// Reads group 0's records linearizably (empty if there is no such group), and the latest
     /// configuration, updated with the current members.
     async fn present(&self) -> Result<(SystemRecords, Known), ShardError> {
-        self.home()?.read_barrier().await?;
-        let system = match self.was_sharded() {
+        self.groups.home()?.read_barrier().await?;
+        let system = match self.node().shards.was_sharded() {
             true => self.certain_records().await?,
             false => SystemRecords::default(),
         };
-        let members = self.members()?;
+        let members = self.groups.members()?;
         let present = match read(&system) {
             Some(known) => Known::new(known.version, known.configuration.with_members(&members)),
             None => Known::new(0, Configuration::first(members)),
@@ -64,7 +65,7 @@ impl ReplicaHandle {
             self.check_nodes(&next)?;
             if present.version == 0 {
                 self.found_controller().await?;
-            } else if self.write_shards(&present, &next).await? {
+            } else if self.write_shards(&present, &next, None).await? {
                 return Ok(next);
             }
         }
@@ -73,7 +74,7 @@ impl ReplicaHandle {
 
     /// Takes a node that is about to be removed out of the configuration.
     pub(crate) async fn do_without(&self, node: NodeId) -> Result<(), ShardError> {
-        if !self.was_sharded() {
+        if !self.node().shards.was_sharded() {
             return Ok(());
         }
         let present = self.shards(None).await?;
@@ -85,17 +86,17 @@ impl ReplicaHandle {
     }
 
     /// The zone of each node, as far as this node knows.
-    pub(crate) fn homes(&self) -> Homes {
-        let Some(home) = self.of_group(HOME_GROUP) else {
-            return Homes::new();
+    pub(crate) fn node_zones(&self) -> NodeZones {
+        let Some(home) = self.groups.of_group(HOME_GROUP) else {
+            return NodeZones::new();
         };
         let members = home.replica.published.snapshot().membership;
-        let homes = members.zones.homes.iter();
-        homes.map(|(id, zone)| (*id, zone.name().to_owned())).collect()
+        let zones = members.zones.homes.iter();
+        zones.map(|(id, zone)| (*id, zone.name().to_owned())).collect()
     }
 
     fn check_nodes(&self, next: &Configuration) -> Result<(), ShardError> {
-        let members = self.members()?;
+        let members = self.groups.members()?;
         let groups = next.groups.values().filter(|group| group.takes_part);
         let mut nodes = groups.flat_map(|group| &group.nodes);
         match nodes.find(|node| !members.contains(node)) {
@@ -105,13 +106,14 @@ impl ReplicaHandle {
     }
 
     /// Replaces a configuration by compare-and-set. Returns false if it is no longer the latest.
+    /// A migration's `progress` record is written in the same entry.
     pub(super) async fn write_shards(
         &self,
         present: &Known,
         next: &Configuration,
+        progress: Option<(Vec<u8>, BytesMut)>,
     ) -> Result<bool, ShardError> {
-        let records = next.records_over(&present.configuration, &self.heard_records());
-        let progress = self.progress_with(&present.configuration, next);
+        let records = next.records_over(&present.configuration, &self.node().controller_records());
         let writes = records.iter();
         let mut change = SystemChange {
             expected: vec![(RECORD, present.version)],
@@ -121,7 +123,7 @@ impl ReplicaHandle {
             change.writes.push((name, Some(record)));
         }
         let is_exclusive = next.begins_migration(&present.configuration);
-        match self.change_records(CONTROLLER, change).await {
+        match self.groups.change_records(CONTROLLER, change).await {
             Err(ShardError::Execute(ExecuteError::Unknown)) if is_exclusive => Ok(false),
             // The stored records show whether the write took effect.
             Err(ShardError::Execute(ExecuteError::Unknown)) => {

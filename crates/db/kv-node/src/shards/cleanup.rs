@@ -11,8 +11,7 @@ use stdx::GroupId;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::parts::Across;
-use crate::node::handle::ReplicaHandle;
+use crate::shards::router::Router;
 
 /// How long commands accumulate. If the node crashes meanwhile, their records stay until they
 /// expire.
@@ -25,17 +24,17 @@ const COMMANDS_MAX: usize = 4_096;
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Sends an idempotent command to the group that serves a slot, soon.
-pub(super) fn defer(handle: &ReplicaHandle, slot: u16, command: Batch) {
-    let mut waiting = handle.node().shards.queues.cleanup.lock();
+pub(super) fn defer(router: &Router, slot: u16, command: Batch) {
+    let mut waiting = router.node().shards.queues.cleanup.lock();
     if waiting.len() >= COMMANDS_MAX {
         drop(waiting);
-        return Across(handle).tell(slot, command);
+        return router.tell(slot, command);
     }
     waiting.push((slot, command));
     if waiting.len() == 1 {
         drop(waiting);
-        let sender = handle.clone();
-        handle.transport.spawn(async move {
+        let sender = router.clone();
+        router.groups().transport.spawn(async move {
             sleep(DELAY).await;
             send_all(&sender).await;
         });
@@ -43,38 +42,38 @@ pub(super) fn defer(handle: &ReplicaHandle, slot: u16, command: Batch) {
 }
 
 /// Sends the waiting commands now, and waits for those in flight. Called when the node shuts down.
-pub(crate) async fn flush(handle: &ReplicaHandle) {
+pub(crate) async fn flush(router: &Router) {
     let flushed = async {
-        send_all(handle).await;
-        drop(handle.node().shards.queues.cleanup_in_flight.write().await);
+        send_all(router).await;
+        drop(router.node().shards.queues.cleanup_in_flight.write().await);
     };
     if timeout(FLUSH_TIMEOUT, flushed).await.is_err() {
         tracing::info!("some decision records were not deleted, and stay until they expire");
     }
 }
 
-async fn send_all(handle: &ReplicaHandle) {
-    let queues = &handle.node().shards.queues;
+async fn send_all(router: &Router) {
+    let queues = &router.node().shards.queues;
     let _in_flight = queues.cleanup_in_flight.read().await;
     let waiting = core::mem::take(&mut *queues.cleanup.lock());
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for (slot, command) in waiting {
-        let group = Across(handle).holder(slot, 0);
+        let group = router.holder(slot, 0);
         groups.entry(group).or_default().push((slot, command));
     }
     let groups = groups.into_iter();
-    let sent = groups.map(|(group, commands)| send(handle.clone(), group, commands));
+    let sent = groups.map(|(group, commands)| send(router.clone(), group, commands));
     sent.collect::<JoinSet<()>>().join_all().await;
 }
 
-async fn send(handle: ReplicaHandle, group: GroupId, commands: Vec<(u16, Batch)>) {
+async fn send(router: Router, group: GroupId, commands: Vec<(u16, Batch)>) {
     let mut batch = Batch::new();
     commands.iter().for_each(|(_, it)| batch.append(it));
     // Without a reply, each command is retried by itself.
-    let replies = handle.ask(group, batch).await.unwrap_or_default();
+    let replies = router.groups().ask(group, batch).await.unwrap_or_default();
     for (nth, (slot, command)) in commands.into_iter().enumerate() {
         if replies.get(nth).is_none_or(is_moving) {
-            Across(&handle).tell(slot, command);
+            router.tell(slot, command);
         }
     }
 }

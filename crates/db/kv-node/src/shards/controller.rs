@@ -14,18 +14,22 @@
 //! Group 0 starts with the configurations that earlier releases kept in the home group, or else
 //! with the initial one.
 
-use kv_core::{Batch, Command, Reply, ReplyError, SystemChange, SystemRecords};
+use std::sync::Arc;
+
+use kv_core::{SystemChange, SystemRecords};
 use listen::Boxed;
-use shard_core::{CONTROLLER, Configuration};
-use stdx::{GroupId, NodeId};
+use shard_core::{CONTROLLER, Configuration, Known};
+use stdx::NodeId;
 use tokio::time::{sleep, timeout};
 
 use super::ShardError;
 use crate::error::{ExecuteError, ReadError, describe};
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
+use crate::node::shared::Shared;
 use crate::shards::backoff::PERIOD;
-use crate::shards::state::RECORD;
+use crate::shards::client::GroupClient;
+use crate::shards::state::{RECORD, read};
 
 pub(super) const INITIAL_VOTERS: &[u8] = b"shards/controller";
 
@@ -80,7 +84,7 @@ async fn begin(home: &ReplicaHandle) -> Result<ReplicaHandle, String> {
     let initial_voters = || home.view().system().get(INITIAL_VOTERS).cloned();
     if initial_voters().is_none() {
         home.wait_ready().await;
-        let founded = home.found_controller().await;
+        let founded = Controller::new(home).found_controller().await;
         founded.map_err(|error| describe(&error))?;
     }
     let initial_voters = initial_voters().and_then(|record| InitialVoters::parse(&record.value));
@@ -88,7 +92,7 @@ async fn begin(home: &ReplicaHandle) -> Result<ReplicaHandle, String> {
         initial_voters.ok_or("cannot decode its list of founding members: use a newer release")?;
     let own = home.node().identity;
     let voters = initial_voters.first_members(own.node, own.store);
-    let hosted = home.host(CONTROLLER, voters).await;
+    let hosted = Controller::new(home).host(CONTROLLER, voters).await;
     hosted.map_err(|error| describe(&error))?;
     home.node().shards.news.send_replace(());
     let controller = home.of_group(CONTROLLER);
@@ -101,7 +105,9 @@ pub(super) async fn tidy(home: &ReplicaHandle) -> Result<(), ShardError> {
     let writes: Vec<_> = inherited(&system).map(|(name, _)| (name, None)).collect();
     if !writes.is_empty() {
         let expected = Vec::new();
-        home.change_records(HOME_GROUP, SystemChange { expected, writes }).await?;
+        GroupClient::new(home)
+            .change_records(HOME_GROUP, SystemChange { expected, writes })
+            .await?;
     }
     Ok(())
 }
@@ -112,15 +118,60 @@ fn inherited(home: &SystemRecords) -> impl Iterator<Item = (&[u8], &[u8])> {
     records.map(|(name, record)| (&name[..], &record.value[..]))
 }
 
-impl ReplicaHandle {
+impl Shared {
+    /// Group 0's locally applied records; empty if this node has no replica of it.
+    pub(super) fn controller_records(&self) -> SystemRecords {
+        let controller = self.replicas.get(CONTROLLER);
+        controller.map_or_else(SystemRecords::default, |it| it.engine.view().system().clone())
+    }
+}
+
+/// Reads and changes the shard configuration, and places this node's replicas as it demands.
+#[derive(Clone, Debug)]
+pub(crate) struct Controller {
+    pub(crate) groups: GroupClient,
+}
+
+impl Controller {
+    pub(crate) fn new(handle: &ReplicaHandle) -> Self {
+        Self { groups: GroupClient::new(handle) }
+    }
+
+    pub(crate) fn node(&self) -> &Shared {
+        &self.groups.node
+    }
+
+    /// The current configuration, read linearizably.
+    pub(crate) fn certain_shards(&self) -> Boxed<'_, Result<Arc<Known>, ExecuteError>> {
+        Box::pin(async move {
+            let no_leader = ExecuteError::NoLeader { leader: None };
+            let system = self.certain_records().await;
+            let system = system.map_err(|_| no_leader)?;
+            let version = system.get(RECORD).map(|record| record.version);
+            let known = self.node().shards.known();
+            match known.filter(|known| Some(known.version) == version) {
+                Some(known) => Ok(known),
+                None => read(&system).map(Arc::new).ok_or(no_leader),
+            }
+        })
+    }
+
+    /// Waits until this node knows a configuration, which a new node may not.
+    pub(super) async fn wait_for_configuration(&self) -> Result<(), ExecuteError> {
+        if !self.node().shards.has_configuration() {
+            self.certain_shards().await?;
+        }
+        Ok(())
+    }
+
     /// Writes the initial voters, unless they exist. This node has applied the record on return.
     pub(super) async fn found_controller(&self) -> Result<(), ShardError> {
-        let home = self.home()?;
+        let home = self.groups.home()?;
         home.read_barrier().await?;
         let own = self.node().identity;
         let store_of = |node| match node == own.node {
             true => own.store,
-            false => self.transport.store_of(node).unwrap_or(ANY_STORE),
+            false => self.groups.transport.store_of(node).unwrap_or(ANY_STORE),
         };
         let members = home.replica.published.snapshot().membership;
         let founders = members.voters.iter().map(|node| (*node, store_of(*node)));
@@ -129,7 +180,7 @@ impl ReplicaHandle {
             expected: vec![(INITIAL_VOTERS, 0)],
             writes: vec![(INITIAL_VOTERS, Some(initial_voters.as_bytes()))],
         };
-        self.change_records(HOME_GROUP, change).await?;
+        self.groups.change_records(HOME_GROUP, change).await?;
         Ok(home.read_barrier().await?)
     }
 
@@ -147,18 +198,12 @@ impl ReplicaHandle {
         })
     }
 
-    /// Group 0's locally applied records; empty if this node has no replica of it.
-    pub(super) fn heard_records(&self) -> SystemRecords {
-        let controller = self.node().replicas.get(CONTROLLER);
-        controller.map_or_else(SystemRecords::default, |it| it.engine.view().system().clone())
-    }
-
     /// Waits for this node's replica of group 0, which may be starting.
-    pub(super) async fn wait_for_controller(&self) -> Result<Self, ReadError> {
+    pub(super) async fn wait_for_controller(&self) -> Result<ReplicaHandle, ReadError> {
         let mut news = self.node().shards.watch();
         let begun = async {
             loop {
-                if let Some(controller) = self.of_group(CONTROLLER) {
+                if let Some(controller) = self.groups.of_group(CONTROLLER) {
                     return Ok(controller);
                 }
                 news.changed().await.map_err(|_| ReadError::ShuttingDown)?;
@@ -170,33 +215,17 @@ impl ReplicaHandle {
 
     /// Writes group 0's initial records, unless another node has done so.
     async fn write_first_records(&self) -> Result<(), ShardError> {
-        let system = self.home()?.view().system().clone();
+        let system = self.groups.home()?.view().system().clone();
         let mut first = bytes::BytesMut::new();
         let mut writes: Vec<_> =
             inherited(&system).map(|(name, value)| (name, Some(value))).collect();
         if system.get(RECORD).is_none() {
-            Configuration::first(self.members()?).encode(&mut first);
+            Configuration::first(self.groups.members()?).encode(&mut first);
             writes.push((RECORD, Some(&first)));
         }
         let expected = vec![(RECORD, 0)];
-        self.change_records(CONTROLLER, SystemChange { expected, writes }).await?;
+        self.groups.change_records(CONTROLLER, SystemChange { expected, writes }).await?;
         Ok(())
-    }
-
-    /// Changes a group's system records by compare-and-set. Returns false on a mismatch.
-    pub(super) async fn change_records(
-        &self,
-        group: GroupId,
-        change: SystemChange<'_>,
-    ) -> Result<bool, ShardError> {
-        let mut batch = Batch::new();
-        batch.push(&Command::System(Box::new(change)));
-        match self.ask(group, batch).await?.pop() {
-            Some(Reply::Version(_)) => Ok(true),
-            Some(Reply::Error(ReplyError::VersionMismatch { .. })) => Ok(false),
-            Some(Reply::Error(error)) => Err(ShardError::Refused(error)),
-            _ => Err(ExecuteError::Unknown.into()),
-        }
     }
 
     /// The voters of group 0, as far as this node knows; empty while the cluster has no such group.

@@ -17,7 +17,7 @@ use crate::error::{AdminError, describe};
 use crate::node::handle::ReplicaHandle;
 use crate::shards::ShardError;
 use crate::shards::backoff::Backoff;
-use crate::shards::controller::{take_part, tidy};
+use crate::shards::controller::{Controller, take_part, tidy};
 use crate::shards::leaders::Succession;
 use crate::shards::rules::{adopt_rules, adopt_rules_to_serve};
 
@@ -76,7 +76,7 @@ async fn step(
     succession: &mut Succession,
 ) -> Result<Next, ShardError> {
     if !home.node().shards.has_configuration() {
-        home.certain_records().await?;
+        Controller::new(home).certain_records().await?;
     }
     let own = home.node().identity.node;
     let members = |handle: &ReplicaHandle| handle.replica.published.snapshot().membership;
@@ -131,55 +131,74 @@ fn vote_for(node: NodeId, group: &Membership) -> Option<MembershipChange> {
     (!group.is_voter(node)).then_some(MembershipChange::Promote(node))
 }
 
-impl ReplicaHandle {
-    /// Removes a node from group 0, if there is one, and then from the home group.
-    pub(crate) async fn dismiss(&self, node: NodeId) -> Result<(), AdminError> {
-        if !self.was_sharded() {
-            return self.change(MembershipChange::Remove(node)).await;
-        }
-        let controller = self.lead_controller().await?;
-        if node == self.node().identity.node {
-            // This node cannot lead both groups to the end. The caller retries at the next leader.
-            self.transfer(None).await?;
-            return Err(self.not_leader());
-        }
-        let _alone = self.node().shards.members.lock().await;
-        let members = controller.replica.published.snapshot().membership;
-        if members.contains(node) {
-            let removed = controller.change(MembershipChange::Remove(node)).await;
-            removed.map_err(|error| match error {
-                AdminError::NotLeader { .. } => self.not_leader(),
-                error => error,
-            })?;
-        }
-        self.change(MembershipChange::Remove(node)).await
+/// Removes a member and adds it again as a learner, with any data directory.
+pub(crate) async fn replace(
+    home: &ReplicaHandle,
+    node: NodeId,
+    address: &str,
+) -> Result<(), AdminError> {
+    let members = || home.replica.published.snapshot().membership;
+    if node == home.node().identity.node {
+        return Err(AdminError::Refused { reason: "the leader can't replace itself".into() });
     }
+    if members().is_voter(node) || home.transport.knows_store(node) {
+        tracing::warn!("{node} can't read its data: it rejoins as a learner");
+        // The node rejoins at once, and rejoins its other groups by itself: see `resync.rs`.
+        dismiss(home, node).await?;
+    }
+    if !members().contains(node) {
+        home.add_member(node, address).await?;
+    }
+    Ok(())
+}
 
-    /// Waits until this node, which leads the home group, leads group 0 as well.
-    async fn lead_controller(&self) -> Result<Self, AdminError> {
-        let own = self.node().identity.node;
-        let mut backoff = Backoff::new(self.node().config.leader_wait);
-        while self.replica.published.leadership().leader == Some(own) {
-            // A new leader refuses membership changes until it has committed an entry.
-            let serves = |group: &Self| group.replica.published.leadership().serves;
-            let controller = self.of_group(CONTROLLER);
-            if let Some(controller) = controller.filter(|it| serves(it) && serves(self)) {
-                return Ok(controller);
-            }
-            if !backoff.wait().await {
-                return Err(AdminError::Refused {
-                    reason: "the controller (group 0) doesn't answer: see `kontiki status`".into(),
-                });
-            }
-        }
-        Err(self.not_leader())
+/// Removes a node from group 0, if there is one, and then from the home group.
+pub(crate) async fn dismiss(home: &ReplicaHandle, node: NodeId) -> Result<(), AdminError> {
+    if !home.was_sharded() {
+        return home.change(MembershipChange::Remove(node)).await;
     }
+    let controller = lead_controller(home).await?;
+    if node == home.node().identity.node {
+        // This node cannot lead both groups to the end. The caller retries at the next leader.
+        home.transfer(None).await?;
+        return Err(not_leader(home));
+    }
+    let _alone = home.node().shards.members.lock().await;
+    let members = controller.replica.published.snapshot().membership;
+    if members.contains(node) {
+        let removed = controller.change(MembershipChange::Remove(node)).await;
+        removed.map_err(|error| match error {
+            AdminError::NotLeader { .. } => not_leader(home),
+            error => error,
+        })?;
+    }
+    home.change(MembershipChange::Remove(node)).await
+}
 
-    fn not_leader(&self) -> AdminError {
-        let (leader, address) = self.leader().unzip();
-        let address = address.flatten();
-        AdminError::NotLeader { leader, address }
+/// Waits until this node, which leads the home group, leads group 0 as well.
+async fn lead_controller(home: &ReplicaHandle) -> Result<ReplicaHandle, AdminError> {
+    let own = home.node().identity.node;
+    let mut backoff = Backoff::new(home.node().config.leader_wait);
+    while home.replica.published.leadership().leader == Some(own) {
+        // A new leader refuses membership changes until it has committed an entry.
+        let serves = |group: &ReplicaHandle| group.replica.published.leadership().serves;
+        let controller = home.of_group(CONTROLLER);
+        if let Some(controller) = controller.filter(|it| serves(it) && serves(home)) {
+            return Ok(controller);
+        }
+        if !backoff.wait().await {
+            return Err(AdminError::Refused {
+                reason: "the controller (group 0) doesn't answer: see `kontiki status`".into(),
+            });
+        }
     }
+    Err(not_leader(home))
+}
+
+fn not_leader(home: &ReplicaHandle) -> AdminError {
+    let (leader, address) = home.leader().unzip();
+    let address = address.flatten();
+    AdminError::NotLeader { leader, address }
 }
 
 #[cfg(test)]

@@ -21,6 +21,8 @@ use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
 use crate::node::watches::{Subject, Watch, WatchError};
 use crate::shards::backoff::Backoff;
+use crate::shards::client::GroupClient;
+use crate::shards::controller::Controller;
 use remote::Question;
 
 /// Bytes that are read from a history at once.
@@ -76,7 +78,7 @@ impl FollowError {
 pub type Places = BTreeMap<GroupId, LogIndex>;
 
 /// A batch of one group's changes, or the error that ended its stream.
-pub(crate) type Told = (GroupId, Result<Piece, FollowError>);
+pub(crate) type Delivery = (GroupId, Result<Piece, FollowError>);
 
 /// A stream of the changes of all groups.
 #[derive(Debug)]
@@ -84,9 +86,9 @@ pub struct Following {
     handle: ReplicaHandle,
     subject: Subject,
     groups: BTreeMap<GroupId, Followed>,
-    told: mpsc::Receiver<Told>,
-    teller: mpsc::Sender<Told>,
-    tellers: JoinSet<()>,
+    deliveries: mpsc::Receiver<Delivery>,
+    sender: mpsc::Sender<Delivery>,
+    forwarders: JoinSet<()>,
     news: watch::Receiver<()>,
     /// Migrations whose departure from the source was delivered, or precedes the watch.
     left: BTreeSet<u64>,
@@ -173,13 +175,13 @@ impl Following {
         places: Option<Places>,
     ) -> Result<Self, FollowError> {
         let news = handle.node().shards.watch();
-        let (teller, told) = mpsc::channel(1);
+        let (sender, deliveries) = mpsc::channel(1);
         let mut following = Self {
             subject,
             groups: BTreeMap::new(),
-            told,
-            teller,
-            tellers: JoinSet::new(),
+            deliveries,
+            sender,
+            forwarders: JoinSet::new(),
             news,
             left: BTreeSet::new(),
             past: BTreeSet::new(),
@@ -195,7 +197,7 @@ impl Following {
             following.add(HOME_GROUP, None).await?;
             return Ok(following);
         }
-        let known = following.handle.certain_shards().await?;
+        let known = Controller::new(&following.handle).certain_shards().await?;
         let groups = alive(&known.configuration);
         if let Some(places) = &places {
             let all = &known.configuration.groups;
@@ -228,19 +230,19 @@ impl Following {
     ) -> Boxed<'_, Result<(), FollowError>> {
         Box::pin(async move {
             let (go_on, asked) = mpsc::channel(1);
-            let teller = self.teller.clone();
+            let sender = self.sender.clone();
             let mut backoff = Backoff::new(self.handle.node().config.leader_wait);
             let next = loop {
                 if let Some(here) = self.handle.of_group(group) {
                     let watch = begin_here(here, self.subject.clone(), from).await?;
                     let next = watch.place();
-                    self.tellers.spawn(tell(group, watch, teller, asked));
+                    self.forwarders.spawn(forward(group, watch, sender, asked));
                     break next;
                 }
                 let question = Question::Follow { from, subject: self.subject.clone() };
                 match remote::ask(&self.handle, group, &question).await {
                     Ok((next, answers)) => {
-                        self.tellers.spawn(answers.tell(teller, asked));
+                        self.forwarders.spawn(answers.forward(sender, asked));
                         break next;
                     }
                     // A new group may not have started yet, on this node or the remote one.
@@ -281,8 +283,8 @@ impl Following {
                 continue;
             }
             tokio::select! {
-                told = self.told.recv() => {
-                    let Some((id, batch)) = told else {
+                delivery = self.deliveries.recv() => {
+                    let Some((id, batch)) = delivery else {
                         return Err(ReadError::ShuttingDown.into());
                     };
                     let batch = match batch {
@@ -331,7 +333,7 @@ impl Following {
 
     /// Resumes a group's stream where it ended.
     async fn follow_elsewhere(&mut self, group: GroupId) -> Result<(), FollowError> {
-        let known = self.handle.known_shards()?;
+        let known = GroupClient::new(&self.handle).known_shards()?;
         if !alive(&known.configuration).contains(&group) {
             return Err(FollowError::Ended(group));
         }
@@ -380,7 +382,7 @@ impl Following {
             }
             if !is_to_come {
                 // While the consumer was slow, the source may have joined, and even ended.
-                let known = self.handle.certain_shards().await?;
+                let known = Controller::new(&self.handle).certain_shards().await?;
                 if self.add_missing(&known.configuration).await? {
                     return Ok(true);
                 }
@@ -430,16 +432,16 @@ pub(crate) async fn begin_here(
 }
 
 /// Forwards a watch's changes, one batch per request.
-async fn tell(
+async fn forward(
     group: GroupId,
     mut watch: Watch,
-    teller: mpsc::Sender<Told>,
+    sender: mpsc::Sender<Delivery>,
     mut asked: mpsc::Receiver<()>,
 ) {
     loop {
         let batch = watch.next().await.map_err(FollowError::from);
         let is_over = batch.is_err();
-        if teller.send((group, batch)).await.is_err() || is_over || asked.recv().await.is_none() {
+        if sender.send((group, batch)).await.is_err() || is_over || asked.recv().await.is_none() {
             return;
         }
     }

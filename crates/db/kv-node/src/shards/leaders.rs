@@ -13,6 +13,8 @@ use tokio::time::Instant;
 use super::ShardError;
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
+use crate::node::shared::Shared;
+use crate::shards::controller::Controller;
 
 /// How long the preferred leader must have been healthy. It may have just transferred leadership to
 /// shut down, or just started.
@@ -88,8 +90,8 @@ fn successor(handle: &ReplicaHandle) -> Option<NodeId> {
     // Relative to the latest contact, because a quiesced group hears no peer.
     let latest = snapshot.progress.iter().map(|peer| peer.last_heard).max();
     let is_well = snapshot.progress.iter().any(|peer| {
-        let is_heard = latest.is_some_and(|it| it.since(peer.last_heard) < SILENCE_MAX);
-        peer.id == *next && peer.lag < LAG_MAX && !peer.unfit && is_heard
+        let is_responsive = latest.is_some_and(|it| it.since(peer.last_heard) < SILENCE_MAX);
+        peer.id == *next && peer.lag < LAG_MAX && !peer.unfit && is_responsive
     });
     is_well.then_some(*next)
 }
@@ -117,9 +119,9 @@ pub(super) async fn announce(handle: &ReplicaHandle) -> Result<bool, ShardError>
         return Ok(false);
     }
     let name = record_of(group);
-    let before = handle.heard_records().get(&name).cloned();
-    let told = before.as_ref().and_then(read);
-    if told.is_some_and(|(term, _)| term >= role.term) {
+    let before = handle.node().controller_records().get(&name).cloned();
+    let recorded = before.as_ref().and_then(read);
+    if recorded.is_some_and(|(term, _)| term >= role.term) {
         return Ok(false);
     }
     let value = format!("{} {}", role.term.get(), own.get());
@@ -127,21 +129,30 @@ pub(super) async fn announce(handle: &ReplicaHandle) -> Result<bool, ShardError>
         expected: vec![(&name, before.map_or(0, |it| it.version))],
         writes: vec![(&name, Some(value.as_bytes()))],
     };
-    let is_written = handle.change_records(CONTROLLER, change).await?;
+    let controller = Controller::new(handle);
+    let is_written = controller.groups.change_records(CONTROLLER, change).await?;
     // After this, the node has the latest record, whichever node wrote it.
-    handle.certain_records().await?;
+    controller.certain_records().await?;
     Ok(!is_written)
 }
 
-impl ReplicaHandle {
+impl Shared {
     /// A group's leader, as far as this node knows.
     pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
-        if let Some(replica) = self.node().replicas.get(group) {
+        if let Some(replica) = self.replicas.get(group) {
             return replica.published.leadership().leader;
         }
-        let (_, leader) = read(self.heard_records().get(&record_of(group))?)?;
-        let known = self.node().shards.known()?;
+        let (_, leader) = read(self.controller_records().get(&record_of(group))?)?;
+        let known = self.shards.known()?;
         let mut hosts = known.configuration.groups.get(&group)?.hosts();
-        (leader != self.node().identity.node && hosts.any(|it| it == leader)).then_some(leader)
+        (leader != self.identity.node && hosts.any(|it| it == leader)).then_some(leader)
+    }
+
+    /// The groups with data that this node leads.
+    pub(crate) fn led_groups(&self) -> Vec<GroupId> {
+        let replicas = self.replicas.all();
+        let led = replicas.iter().filter(|it| it.published.is_leading());
+        let led = led.map(|it| it.group);
+        led.filter(|group| *group != CONTROLLER).collect()
     }
 }

@@ -8,12 +8,14 @@ use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 use kv_core::{SLOT_COUNT, SystemChange};
-use shard_core::{CONTROLLER, Configuration, Loads, Relief, Trend};
+use shard_core::{Autoscaler, CONTROLLER, Configuration, Loads, Relief};
 use tokio::time::sleep;
 
 use super::ShardError;
 use super::members::ready;
 use crate::node::handle::ReplicaHandle;
+use crate::shards::client::GroupClient;
+use crate::shards::controller::Controller;
 use crate::shards::state::RECORD;
 
 /// Reported loads are evaluated after this many report periods: a shorter load is not worth a move.
@@ -35,9 +37,9 @@ pub(super) async fn spread_by_load(handle: ReplicaHandle) {
             continue;
         }
         let done = async {
-            tell(&handle, &requests).await?;
+            report(&handle, &requests).await?;
             if !handle.replica.published.is_leading() {
-                watch.trend = Trend::default();
+                watch.autoscaler = Autoscaler::default();
             } else if round.is_multiple_of(PERIODS) {
                 watch.tick(&handle).await?;
             }
@@ -54,8 +56,8 @@ fn record_of(node: &str) -> Vec<u8> {
 }
 
 /// Reports this node's request counts, and the sizes of the groups that it leads.
-async fn tell(handle: &ReplicaHandle, requests: &[u64]) -> Result<(), ShardError> {
-    let led = handle.led_groups().into_iter();
+async fn report(handle: &ReplicaHandle, requests: &[u64]) -> Result<(), ShardError> {
+    let led = handle.node().led_groups().into_iter();
     let led = led.filter_map(|group| handle.node().replicas.get(group));
     let bytes = led.map(|it| (it.group, it.engine.stats().data_bytes));
     let (window, period) = (Loads::SPAN, handle.node().config.load_period);
@@ -66,7 +68,7 @@ async fn tell(handle: &ReplicaHandle, requests: &[u64]) -> Result<(), ShardError
     Loads::new(&requests, bytes.collect()).encode(&mut loads);
     let name = record_of(&handle.node().identity.node.get().to_string());
     let change = SystemChange { expected: Vec::new(), writes: vec![(&name, Some(&loads))] };
-    handle.change_records(CONTROLLER, change).await?;
+    GroupClient::new(handle).change_records(CONTROLLER, change).await?;
     Ok(())
 }
 
@@ -74,8 +76,8 @@ async fn tell(handle: &ReplicaHandle, requests: &[u64]) -> Result<(), ShardError
 #[derive(Debug, Default)]
 struct Watch {
     /// The version of each node's last report. A node without a newer one counts as gone.
-    heard: BTreeMap<Vec<u8>, u64>,
-    trend: Trend,
+    versions: BTreeMap<Vec<u8>, u64>,
+    autoscaler: Autoscaler,
     relief: Relief,
 }
 
@@ -83,9 +85,10 @@ impl Watch {
     /// Adds or removes a group, or else migrates slots away from overloaded groups.
     async fn tick(&mut self, handle: &ReplicaHandle) -> Result<(), ShardError> {
         let loads = self.add_up(handle);
-        let present = handle.shards(None).await?;
-        let (homes, ready) = (handle.homes(), ready(handle));
-        let resized = self.trend.look(&present, &loads, &homes, &ready);
+        let controller = Controller::new(handle);
+        let present = controller.shards(None).await?;
+        let (zones, ready) = (controller.node_zones(), ready(handle));
+        let resized = self.autoscaler.look(&present, &loads, &zones, &ready);
         if let Some(next) = &resized {
             announce(&present, next);
         }
@@ -99,19 +102,19 @@ impl Watch {
         };
         // If an administrator changed the configuration first, the next round reconsiders.
         let change = |it: &Configuration| Ok(if *it == present { &next } else { it }.clone());
-        handle.change_shards(change).await?;
+        controller.change_shards(change).await?;
         Ok(())
     }
 
     fn add_up(&mut self, handle: &ReplicaHandle) -> Loads {
         let mut loads = Loads::default();
-        let system = handle.heard_records();
+        let system = handle.node().controller_records();
         for (name, record) in system.list(&record_of("")) {
-            let before = self.heard.insert(name.to_vec(), record.version);
+            let before = self.versions.insert(name.to_vec(), record.version);
             if before != Some(record.version)
-                && let Ok(told) = Loads::decode(&record.value)
+                && let Ok(reported) = Loads::decode(&record.value)
             {
-                loads.add(&told);
+                loads.add(&reported);
             }
         }
         loads

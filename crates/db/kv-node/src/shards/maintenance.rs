@@ -23,8 +23,10 @@ use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
 use crate::node::watches::tell_watches;
 use crate::shards::backoff::PERIOD;
+use crate::shards::controller::Controller;
 use crate::shards::controller_sync::sync_controller;
-use crate::shards::migration_source::MigrationSource;
+use crate::shards::migration_source::Migrations;
+use crate::shards::topology::declare_resp_address;
 
 /// The pause before another attempt to create a replica, such as on a full disk.
 const HOSTING_RETRY: Duration = Duration::from_secs(5);
@@ -36,11 +38,11 @@ pub(crate) async fn tend_groups(handle: ReplicaHandle) {
     // Groups that the node is leaving. One that is assigned again starts after the leave completes.
     let (mut leaving, mut left) = (BTreeSet::new(), JoinSet::new());
     let mut news = handle.node().shards.watch();
-    let mut controller = JoinSet::new();
+    let (controller, mut syncing) = (Controller::new(&handle), JoinSet::new());
     loop {
         let mut has_failed = false;
-        if handle.was_sharded() && controller.is_empty() {
-            controller.spawn(sync_controller(handle.clone()));
+        if handle.was_sharded() && syncing.is_empty() {
+            syncing.spawn(sync_controller(handle.clone()));
         }
         if let Some(known) = handle.node().shards.known() {
             let own = handle.node().identity.node;
@@ -49,11 +51,11 @@ pub(crate) async fn tend_groups(handle: ReplicaHandle) {
                 if leaving.contains(id) {
                     continue;
                 }
-                if *id != HOME_GROUP && !tended.contains_key(id) && handle.has_lost(*id) {
-                    let (handle, id) = (handle.clone(), *id);
+                if *id != HOME_GROUP && !tended.contains_key(id) && controller.has_lost(*id) {
+                    let (controller, id) = (controller.clone(), *id);
                     leaving.insert(id);
                     left.spawn(async move {
-                        handle.renew(id).await;
+                        controller.renew(id).await;
                         id
                     });
                     continue;
@@ -61,10 +63,10 @@ pub(crate) async fn tend_groups(handle: ReplicaHandle) {
                 if *id != HOME_GROUP && !group.hosts().any(|node| node == own) {
                     tended.remove(id);
                     if handle.of_group(*id).is_some() {
-                        let (handle, id) = (handle.clone(), *id);
+                        let (controller, id) = (controller.clone(), *id);
                         leaving.insert(id);
                         left.spawn(async move {
-                            handle.leave(id).await;
+                            controller.leave(id).await;
                             id
                         });
                     }
@@ -73,7 +75,7 @@ pub(crate) async fn tend_groups(handle: ReplicaHandle) {
                 if tended.contains_key(id) {
                     continue;
                 }
-                match handle.host(*id, group.first_members(own).to_vec()).await {
+                match controller.host(*id, group.first_members(own).to_vec()).await {
                     Ok(()) => tended.extend(tasks_of(&handle, *id).map(|tasks| (*id, tasks))),
                     Err(error) => {
                         tracing::error!("{own} can't host a replica of {id}: {}", describe(&error));
@@ -147,7 +149,7 @@ async fn tend(handle: ReplicaHandle, home: ReplicaHandle) {
         if group == HOME_GROUP {
             handle.node().shards.come_together(&handle.view());
             if handle.is_sharded()
-                && let Err(error) = Box::pin(handle.declare_resp_address()).await
+                && let Err(error) = Box::pin(declare_resp_address(&handle)).await
             {
                 tracing::debug!("cannot record this node's RESP address: {error}");
             }
@@ -190,13 +192,13 @@ async fn tend_once(handle: &ReplicaHandle) -> Result<bool, ShardError> {
         return Ok(false);
     };
     if group != HOME_GROUP && handle.view().slots().is_none() {
-        MigrationSource(handle).shift(0, ShiftStep::Found).await?;
+        Migrations::new(handle).shift(0, ShiftStep::Found).await?;
     }
     let slots = handle.view().slots().map(SlotSet::len);
     count_slots(group, slots.unwrap_or_else(|| SLOT_COUNT.into()));
     // A restore would take the target for one of its groups, and abort.
     let gives = known.givers.contains(&group) && !handle.view().is_restoring();
-    lead(&MigrationSource(handle), &known.configuration, gives).await
+    lead(&Migrations::new(handle), &known.configuration, gives).await
 }
 
 fn count_slots(group: GroupId, slots: usize) {

@@ -16,7 +16,8 @@ use crate::clock;
 use crate::error::AdminError;
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
-use crate::shards::migration::configure;
+use crate::shards::controller::Controller;
+use crate::shards::migration_source::Migrations;
 
 /// Runs the next step. Returns whether there may be more.
 pub(super) async fn change_members(handle: &ReplicaHandle) -> Result<bool, ShardError> {
@@ -53,7 +54,7 @@ pub(super) async fn change_members(handle: &ReplicaHandle) -> Result<bool, Shard
         }
         MembershipChange::Remove(gone)
     } else {
-        configure(handle, |it| it.placed(group, &wanted.nodes)).await?;
+        Migrations::new(handle).configure(|it| it.placed(group, &wanted.nodes)).await?;
         tracing::info!("{group} is on the nodes {:?}", wanted.nodes);
         return Ok(true);
     };
@@ -83,10 +84,11 @@ async fn welcome(home: &ReplicaHandle) -> Result<bool, ShardError> {
     // A learner is still catching up with the home group, or is not meant to host other groups.
     let mut ready = ready(home);
     ready.retain(|node| membership.is_voter(*node) || !present.newcomers.contains(node));
-    let homes = home.homes();
-    let restored = present.restore_replicas(&homes, &ready);
-    let next = restored.or_else(|| present.fill(&homes, &ready)).unwrap_or(present);
-    if next == *stored || !home.write_shards(&known, &next).await? {
+    let controller = Controller::new(home);
+    let zones = controller.node_zones();
+    let restored = present.restore_replicas(&zones, &ready);
+    let next = restored.or_else(|| present.fill(&zones, &ready)).unwrap_or(present);
+    if next == *stored || !controller.write_shards(&known, &next, None).await? {
         return Ok(false);
     }
     if next.number != stored.number {

@@ -7,9 +7,9 @@ use engine::{Bookmark, Exported};
 use kv_core::layout::{put_record, split_records};
 use kv_core::limits::BATCH_BYTES_MAX;
 use kv_core::shards::{EXPIRED_WHILE_FROZEN, Shift, ShiftStep};
-use kv_core::{Batch, Command, Kind, Meta, Reply, ReplyError, SlotSet};
+use kv_core::{Batch, Command, Kind, Meta, Reply, SlotSet};
 use parking_lot::Mutex;
-use shard_core::{Configuration, Handover, Hands};
+use shard_core::{Configuration, MigrationHost, SlotMigration};
 use stdx::GroupId;
 use tokio::task::{JoinError, JoinSet, yield_now};
 use tokio::time::{Instant, sleep};
@@ -18,7 +18,8 @@ use crate::error::{ExecuteError, describe};
 use crate::node::handle::ReplicaHandle;
 use crate::shards::ShardError;
 use crate::shards::backoff::Backoff;
-use crate::shards::migration_source::MigrationSource;
+use crate::shards::client::GroupClient;
+use crate::shards::migration_source::Migrations;
 use crate::shards::throttle::Throttle;
 
 /// The size limit of one entry of records that changed during the copy.
@@ -36,7 +37,7 @@ type Sent = (Result<Vec<Reply>, ExecuteError>, Duration);
 
 /// One migration out of a group that this node leads.
 pub(super) struct Migration<'h> {
-    handle: &'h ReplicaHandle,
+    owner: Migrations<'h>,
     times: Mutex<Times>,
 }
 
@@ -65,9 +66,9 @@ impl Times {
 }
 
 impl<'h> Migration<'h> {
-    pub(super) fn new(handle: &'h ReplicaHandle) -> Self {
+    pub(super) fn new(owner: Migrations<'h>) -> Self {
         let times = Mutex::new(Times::new(Instant::now()));
-        Self { handle, times }
+        Self { owner, times }
     }
 
     /// The time for which the moved slots were unavailable; `None` if another node froze them.
@@ -77,17 +78,18 @@ impl<'h> Migration<'h> {
     }
 }
 
-impl Hands for Migration<'_> {
+impl MigrationHost for Migration<'_> {
     type Error = ShardError;
 
     async fn run(&self, group: GroupId, commands: Batch) -> Result<Vec<Reply>, ShardError> {
-        let replies = ask_with_retries(self.handle, group, || commands.clone()).await?;
+        let replies =
+            self.owner.controller.groups.ask_with_retries(group, || commands.clone()).await?;
         self.times.lock().answered = Instant::now();
         Ok(replies)
     }
 
-    async fn copy(&self, handover: &Handover) -> Result<bool, ShardError> {
-        let handle = self.handle;
+    async fn copy(&self, handover: &SlotMigration) -> Result<bool, ShardError> {
+        let handle = self.owner.source;
         self.times.lock().begin_copy();
         handle.replica.engine.track(handover.slots.clone());
         let slots = Arc::new(handover.slots.clone());
@@ -112,7 +114,7 @@ impl Hands for Migration<'_> {
                 let began = Instant::now();
                 let sent = send_copied(&handle, (id, to), &records).await;
                 if sent.is_ok() {
-                    handle.copied(data_bytes);
+                    Migrations::new(&handle).copied(data_bytes);
                 }
                 (sent, began.elapsed())
             });
@@ -121,7 +123,7 @@ impl Hands for Migration<'_> {
                 true => sending.join_next().await,
                 false => sending.try_join_next(),
             } {
-                let (true, took) = heard(sent)? else {
+                let (true, took) = acceptance(sent)? else {
                     return Ok(false);
                 };
                 slowest = slowest.max(Some(took));
@@ -131,7 +133,7 @@ impl Hands for Migration<'_> {
             }
         }
         while let Some(sent) = sending.join_next().await {
-            if let (false, _) = heard(sent)? {
+            if let (false, _) = acceptance(sent)? {
                 return Ok(false);
             }
         }
@@ -139,12 +141,12 @@ impl Hands for Migration<'_> {
     }
 
     fn changed(&self) -> Option<Vec<Box<[u8]>>> {
-        let touched = self.handle.replica.engine.take_touched();
+        let touched = self.owner.source.replica.engine.take_touched();
         (!touched.everything).then(|| touched.keys.into_iter().collect())
     }
 
     fn bring(&self, id: u64, round: u64, keys: &[Box<[u8]>]) -> Result<(Batch, usize), ShardError> {
-        let (now_ms, view) = (self.handle.now_ms(), self.handle.view());
+        let (now_ms, view) = (self.owner.source.now_ms(), self.owner.source.view());
         let mut bytes = 0;
         // A value can fill a whole entry, in which case it is sent alone.
         let few = keys.iter().take_while(|key| {
@@ -157,7 +159,7 @@ impl Hands for Migration<'_> {
         let exported = view.export_keys(keys[..count].iter().map(|key| &**key));
         drop(view);
         let (mut exported, gone) = exported.map_err(|error| failed(&error))?;
-        let expired = self.handle.replica.engine.unreported_expiries(&gone);
+        let expired = self.owner.source.replica.engine.unreported_expiries(&gone);
         for &(key, version) in &expired {
             let placeholder = Meta { kind: Kind::String, version, expires_ms: 0 };
             put_record(&mut exported.records, key, placeholder, b"");
@@ -177,20 +179,20 @@ impl Hands for Migration<'_> {
     }
 
     fn versions_of(&self, slots: &SlotSet) -> Vec<(u16, u64)> {
-        self.handle.view().versions_of(slots)
+        self.owner.source.view().versions_of(slots)
     }
 
     fn sealing(&self, slots: &SlotSet) -> ShiftStep<'static> {
-        kv_core::View::machine(&self.handle.view()).sealing(slots)
+        kv_core::View::machine(&self.owner.source.view()).sealing(slots)
     }
 
     async fn catch_up(&self) -> Result<(), ShardError> {
         self.times.lock().frozen = Some(Instant::now());
-        Ok(self.handle.read_barrier().await?)
+        Ok(self.owner.source.read_barrier().await?)
     }
 
     async fn wait(&self) -> bool {
-        let timeout = self.handle.node().config.leader_wait;
+        let timeout = self.owner.source.node().config.leader_wait;
         let waits = self.times.lock().may_wait(Instant::now(), timeout);
         if waits {
             sleep(HELD_PAUSE).await;
@@ -202,8 +204,8 @@ impl Hands for Migration<'_> {
         &self,
         change: impl Fn(&Configuration) -> Option<Configuration> + Send + Sync,
     ) -> Result<bool, ShardError> {
-        self.handle.waited(self.pause());
-        configure(self.handle, change).await
+        self.owner.waited(self.pause());
+        self.owner.configure(change).await
     }
 }
 
@@ -213,6 +215,7 @@ async fn send_copied(
     (id, to): (u64, GroupId),
     records: &[u8],
 ) -> Result<Vec<Reply>, ExecuteError> {
+    let groups = GroupClient::new(handle);
     // A record of the largest size fits into an entry only alone.
     for records in split_records(records, BATCH_BYTES_MAX / 2) {
         let step = || ShiftStep::Records {
@@ -224,7 +227,7 @@ async fn send_copied(
         };
         let mut backoff = Backoff::new(OVERLOAD_WAIT);
         let replies = loop {
-            match ask_with_retries(handle, to, || batch_of(id, step())).await {
+            match groups.ask_with_retries(to, || batch_of(id, step())).await {
                 Err(ExecuteError::Overloaded) if backoff.wait().await => {}
                 outcome => break outcome?,
             }
@@ -236,42 +239,6 @@ async fn send_copied(
     Ok(vec![Reply::Ok])
 }
 
-/// Derives the next configuration from the current one, unless `change` returns `None`.
-pub(super) async fn configure(
-    handle: &ReplicaHandle,
-    change: impl Fn(&Configuration) -> Option<Configuration> + Send + Sync,
-) -> Result<bool, ShardError> {
-    let mut backoff = Backoff::new(handle.node().config.leader_wait);
-    loop {
-        match shard_core::configure(&MigrationSource(handle), &change).await {
-            Err(_) if backoff.wait().await => {}
-            outcome => return outcome,
-        }
-    }
-}
-
-/// Runs idempotent commands in a group, retrying until it answers.
-pub(super) async fn ask_with_retries(
-    handle: &ReplicaHandle,
-    group: GroupId,
-    batch: impl Fn() -> Batch,
-) -> Result<Vec<Reply>, ExecuteError> {
-    let mut backoff = Backoff::new(handle.node().config.leader_wait);
-    loop {
-        match handle.ask(group, batch()).await {
-            // A write barrier is set.
-            Ok(replies)
-                if replies.contains(&Reply::Error(ReplyError::Held)) && backoff.wait().await => {}
-            Err(error @ ExecuteError::TooLarge { .. }) => {
-                tracing::warn!("{group} refused a step of a migration or restore: {error}");
-                return Err(error);
-            }
-            Err(_) if backoff.wait().await => {}
-            outcome => return outcome,
-        }
-    }
-}
-
 pub(super) fn batch_of(id: u64, step: ShiftStep<'_>) -> Batch {
     let mut batch = Batch::new();
     batch.push(&Command::Shift(Box::new(Shift { id, step })));
@@ -279,7 +246,7 @@ pub(super) fn batch_of(id: u64, step: ShiftStep<'_>) -> Batch {
 }
 
 /// Whether the target group accepted a batch, and the latency.
-fn heard(sent: Result<Sent, JoinError>) -> Result<(bool, Duration), ExecuteError> {
+fn acceptance(sent: Result<Sent, JoinError>) -> Result<(bool, Duration), ExecuteError> {
     let (replies, took) = sent.unwrap_or((Err(ExecuteError::Unknown), Duration::ZERO));
     Ok((replies? == [Reply::Ok], took))
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kv_core::shards::{ShiftStep, Underway};
 use kv_core::{Reply, SlotSet};
-use shard_core::{Configuration, Configurer, Handover, Leader, Outcome, hand_over};
+use shard_core::{Configuration, Configurer, Leader, Outcome, SlotMigration, hand_over};
 use stdx::GroupId;
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep};
@@ -13,16 +13,41 @@ use tokio::time::{Instant, sleep};
 use crate::clock;
 use crate::error::{ExecuteError, describe};
 use crate::node::handle::ReplicaHandle;
-use crate::shards::migration::{Migration, ask_with_retries, batch_of};
-use crate::shards::progress::telling;
+use crate::shards::backoff::Backoff;
+use crate::shards::controller::Controller;
+use crate::shards::migration::{Migration, batch_of};
 use crate::shards::throttle::{DropCount, Throttle, migration_bytes};
 use crate::shards::{Known, ShardError};
 
 /// The lower bound on the number of slots that one migration may take.
 const SLOTS_LEAST: u64 = 64;
 
-/// A node as the leader of a group.
-pub(super) struct MigrationSource<'h>(pub(super) &'h ReplicaHandle);
+/// The migrations out of a group that this node leads.
+#[derive(Clone)]
+pub(super) struct Migrations<'h> {
+    pub(super) source: &'h ReplicaHandle,
+    pub(super) controller: Controller,
+}
+
+impl<'h> Migrations<'h> {
+    pub(super) fn new(source: &'h ReplicaHandle) -> Self {
+        Self { source, controller: Controller::new(source) }
+    }
+
+    /// Derives the next configuration from the current one, unless `change` returns `None`.
+    pub(super) async fn configure(
+        &self,
+        change: impl Fn(&Configuration) -> Option<Configuration> + Send + Sync,
+    ) -> Result<bool, ShardError> {
+        let mut backoff = Backoff::new(self.source.node().config.leader_wait);
+        loop {
+            match shard_core::configure(self, &change).await {
+                Err(_) if backoff.wait().await => {}
+                outcome => return outcome,
+            }
+        }
+    }
+}
 
 /// The current configuration, with the lock that keeps this node's other leaders from changing it.
 pub(super) struct Turn<'h> {
@@ -36,19 +61,20 @@ impl AsRef<Configuration> for Turn<'_> {
     }
 }
 
-impl<'h> Configurer for MigrationSource<'h> {
+impl<'h> Configurer for Migrations<'h> {
     type Error = ShardError;
     type Latest = Turn<'h>;
 
     async fn latest(&self) -> Result<Turn<'h>, ShardError> {
         Ok(Turn {
-            _alone: self.0.node().shards.turn.lock().await,
-            known: self.0.certain_shards().await?,
+            _alone: self.source.node().shards.turn.lock().await,
+            known: self.controller.certain_shards().await?,
         })
     }
 
     async fn replace(&self, latest: Turn<'h>, next: &Configuration) -> Result<bool, ShardError> {
-        self.0.write_shards(&latest.known, next).await
+        let progress = self.progress_with(&latest.known.configuration, next);
+        self.controller.write_shards(&latest.known, next, progress).await
     }
 
     fn now(&self) -> stdx::Instant {
@@ -64,23 +90,24 @@ impl<'h> Configurer for MigrationSource<'h> {
     }
 }
 
-impl Leader for MigrationSource<'_> {
+impl Leader for Migrations<'_> {
     fn group(&self) -> GroupId {
-        self.0.replica.group
+        self.source.replica.group
     }
 
     fn shifts(&self) -> Vec<Underway> {
-        self.0.view().shifts()
+        self.source.view().shifts()
     }
 
     async fn shift(&self, id: u64, step: ShiftStep<'_>) -> Result<Reply, ShardError> {
         let batch = batch_of(id, step);
-        let mut replies = ask_with_retries(self.0, self.group(), || batch.clone()).await?;
+        let mut replies =
+            self.controller.groups.ask_with_retries(self.group(), || batch.clone()).await?;
         Ok(replies.pop().ok_or(ExecuteError::Unknown)?)
     }
 
     async fn drop_records(&self, id: u64) -> Result<(), ShardError> {
-        let (mut throttle, mut count) = (Throttle::new(self.0), DropCount::new());
+        let (mut throttle, mut count) = (Throttle::new(self.source), DropCount::new());
         loop {
             let (began, count_max) = (Instant::now(), count.at_most(throttle.limits().dropped));
             match self.shift(id, ShiftStep::Drop { count_max }).await? {
@@ -97,16 +124,17 @@ impl Leader for MigrationSource<'_> {
         // Slots that have already migrated count toward the data size until they are dropped.
         let going = self.shifts().into_iter().map(|it| it.slots.len());
         let with_data = held + going.sum::<usize>();
-        let bytes_each = self.0.replica.engine.stats().data_bytes / (with_data as u64).max(1) + 1;
-        let slots = (migration_bytes(self.0) / bytes_each).max(SLOTS_LEAST);
+        let bytes_each =
+            self.source.replica.engine.stats().data_bytes / (with_data as u64).max(1) + 1;
+        let slots = (migration_bytes(self.source) / bytes_each).max(SLOTS_LEAST);
         usize::try_from(slots).unwrap_or(usize::MAX)
     }
 
-    async fn hand_over(&self, handover: &Handover) -> Result<Outcome<ShardError>, ShardError> {
-        let Handover { slots, from, to, .. } = handover;
-        let migration = Migration::new(self.0);
-        let outcome = telling(self.0, handover, hand_over(&migration, handover)).await;
-        self.0.replica.engine.track(SlotSet::default());
+    async fn hand_over(&self, handover: &SlotMigration) -> Result<Outcome<ShardError>, ShardError> {
+        let SlotMigration { slots, from, to, .. } = handover;
+        let migration = Migration::new(self.clone());
+        let outcome = self.with_progress(handover, hand_over(&migration, handover)).await;
+        self.source.replica.engine.track(SlotSet::default());
         let outcome = outcome?;
         match &outcome {
             Outcome::Moved => {

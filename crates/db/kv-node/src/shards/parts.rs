@@ -17,32 +17,30 @@ use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
 use crate::shards::backoff::{Backoff, PERIOD};
 use crate::shards::cleanup;
+use crate::shards::router::Router;
 
 /// The most abandoned parts that one group's leader resolves concurrently.
 const ENDING_MAX: usize = 1_024;
 
-/// A node as the coordinator of a cross-shard command.
-pub(crate) struct Across<'h>(pub(crate) &'h ReplicaHandle);
-
-impl Coordinator for Across<'_> {
+impl Coordinator for Router {
     type Error = ExecuteError;
     type Patience = Backoff;
 
     const UNKNOWN: ExecuteError = ExecuteError::Unknown;
 
     fn holder(&self, slot: u16, attempt: usize) -> GroupId {
-        let known = self.0.node().shards.known();
+        let known = self.node().shards.known();
         known.map_or(HOME_GROUP, |known| known.at(attempt).holder(slot))
     }
 
     async fn ask(&self, group: GroupId, commands: Batch) -> Result<Vec<Reply>, ExecuteError> {
-        self.0.ask(group, commands).await
+        self.groups().ask(group, commands).await
     }
 
     fn tell(&self, slot: u16, commands: Batch) {
-        let handle = self.0.clone();
-        self.0.transport.spawn(async move {
-            if ask_slot(&Across(&handle), slot, &commands).await.is_none() {
+        let router = self.clone();
+        self.groups().transport.spawn(async move {
+            if ask_slot(&router, slot, &commands).await.is_none() {
                 tracing::debug!(
                     "could not notify slot {slot} that a cross-shard transaction has finished"
                 );
@@ -51,11 +49,11 @@ impl Coordinator for Across<'_> {
     }
 
     fn tell_later(&self, slot: u16, command: Batch) {
-        cleanup::defer(self.0, slot, command);
+        cleanup::defer(self, slot, command);
     }
 
     fn patience(&self) -> Backoff {
-        Backoff::new(self.0.node().config.leader_wait)
+        Backoff::new(self.node().config.leader_wait)
     }
 
     async fn wait(&self, backoff: &mut Backoff) -> bool {
@@ -67,19 +65,19 @@ impl Coordinator for Across<'_> {
     }
 
     fn date_ms(&self) -> u64 {
-        self.0.date_ms()
+        self.clock.date_ms()
     }
 
     fn known(&self) -> Option<Arc<Known>> {
-        self.0.node().shards.known()
+        self.node().shards.known()
     }
 
     fn supports_slot_locks(&self) -> bool {
-        self.0.node().features.supports(Feature::ScopedRequests)
+        self.node().features.supports(Feature::ScopedRequests)
     }
 
     fn supports_parallel_commit(&self) -> bool {
-        self.0.node().features.supports(Feature::ParallelCommit)
+        self.node().features.supports(Feature::ParallelCommit)
     }
 }
 
@@ -94,9 +92,9 @@ impl ReplicaHandle {
             {
                 let parts = self.view().parts_older_than(0);
                 if let Some(part) = parts.into_iter().find(|it| *it.id == *read.holder) {
-                    let (handle, group) = (self.clone(), self.replica.group);
+                    let (router, group) = (Router::new(self), self.replica.group);
                     self.transport.spawn(async move {
-                        if let Err(error) = release_part(&Across(&handle), group, &part).await {
+                        if let Err(error) = release_part(&router, group, &part).await {
                             tracing::debug!("{group}: read unlock failed: {}", describe(&error));
                         }
                     });
@@ -152,7 +150,7 @@ pub(super) async fn end_abandoned(handle: ReplicaHandle) {
 /// Makes one attempt to resolve a part, and returns its name.
 async fn end(handle: ReplicaHandle, part: HeldPart) -> Box<[u8]> {
     let group = handle.replica.group;
-    if let Err(error) = end_part(&Across(&handle), group, &part).await {
+    if let Err(error) = end_part(&Router::new(&handle), group, &part).await {
         tracing::debug!(
             "{group} could not resolve a prepared transaction; its keys stay locked: {}",
             describe(&error)

@@ -10,13 +10,13 @@ use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 use kv_core::{SystemChange, SystemRecords};
-use shard_core::{CONTROLLER, Configuration, Handover, Progress};
+use shard_core::{CONTROLLER, Configuration, Progress, SlotMigration};
 use stdx::GroupId;
 use tokio::time::sleep;
 
 use crate::api::monitor::Monitor;
 use crate::clock;
-use crate::node::handle::ReplicaHandle;
+use crate::shards::migration_source::Migrations;
 use crate::shards::state::RECORD;
 
 /// The interval of progress reports.
@@ -39,47 +39,40 @@ fn record_of(group: GroupId) -> Vec<u8> {
 }
 
 /// A group's recorded progress, if it is for the configuration with this number.
-fn told(system: &SystemRecords, group: GroupId, number: u64) -> Option<Progress> {
+fn recorded(system: &SystemRecords, group: GroupId, number: u64) -> Option<Progress> {
     let record = system.get(&record_of(group))?;
     let progress = Progress::decode(&record.value).ok();
     progress.filter(|progress| progress.number == number)
 }
 
-impl ReplicaHandle {
+impl Migrations<'_> {
     /// Records that `bytes` were copied to the target group.
     pub(super) fn copied(&self, bytes: u64) {
-        let mut journeys = self.node().shards.journeys.lock();
-        let journey = journeys.entry(self.replica.group).or_default();
-        journey.copied(clock::now(), bytes);
+        let mut migration_counters = self.source.node().shards.migration_counters.lock();
+        let counters = migration_counters.entry(self.source.replica.group).or_default();
+        counters.copied(clock::now(), bytes);
     }
 
     /// Records the time for which the migrating slots were unavailable.
     pub(super) fn waited(&self, pause: Option<Duration>) {
         if let Some(pause) = pause {
-            let mut journeys = self.node().shards.journeys.lock();
-            let journey = journeys.entry(self.replica.group).or_default();
-            journey.waited(pause);
+            let mut migration_counters = self.source.node().shards.migration_counters.lock();
+            let counters = migration_counters.entry(self.source.replica.group).or_default();
+            counters.waited(pause);
         }
     }
 
-    /// The cluster's wall-clock time, in milliseconds since 1970.
-    pub(super) fn date_ms(&self) -> u64 {
-        // Not the time of the last entry, which may be old.
-        let now_ms = self.now_ms();
-        self.view().time().date_of(now_ms)
-    }
-
     /// Starts counting for a migration if necessary, and returns its progress.
-    fn count_for(&self, configuration: &Configuration, handover: &Handover) -> Progress {
-        let (group, number) = (self.replica.group, configuration.number);
-        let (now, date_ms) = (clock::now(), self.date_ms());
-        let before = told(&self.heard_records(), group, number);
+    fn count_for(&self, configuration: &Configuration, handover: &SlotMigration) -> Progress {
+        let (group, number) = (self.source.replica.group, configuration.number);
+        let (now, date_ms) = (clock::now(), self.source.replica.date_ms());
+        let before = recorded(&self.source.node().controller_records(), group, number);
         let before = before.unwrap_or_else(|| Progress::new(number, date_ms));
-        let data_bytes = self.replica.engine.stats().data_bytes;
-        let mut journeys = self.node().shards.journeys.lock();
-        let journey = journeys.entry(group).or_default();
-        journey.begin(now, before, configuration, handover, data_bytes);
-        journey.progress(now, number, date_ms)
+        let data_bytes = self.source.replica.engine.stats().data_bytes;
+        let mut migration_counters = self.source.node().shards.migration_counters.lock();
+        let counters = migration_counters.entry(group).or_default();
+        counters.begin(now, before, configuration, handover, data_bytes);
+        counters.progress(now, number, date_ms)
     }
 
     /// The progress record, with its name, to write with a configuration that starts or ends a
@@ -89,10 +82,10 @@ impl ReplicaHandle {
         present: &Configuration,
         next: &Configuration,
     ) -> Option<(Vec<u8>, BytesMut)> {
-        let group = self.replica.group;
-        let ours = |it: &&Handover| it.from == group;
-        let is_new = |it: &&Handover| it.id > present.last_handover;
-        let has_arrived = |it: &&Handover| {
+        let group = self.source.replica.group;
+        let ours = |it: &&SlotMigration| it.from == group;
+        let is_new = |it: &&SlotMigration| it.id > present.last_handover;
+        let has_arrived = |it: &&SlotMigration| {
             let slot = it.slots.iter().next();
             slot.is_some_and(|slot| next.holder(slot) == it.to)
         };
@@ -102,9 +95,9 @@ impl ReplicaHandle {
             (Some(handover), _) => self.count_for(next, handover),
             (None, Some(handover)) => {
                 self.count_for(present, handover);
-                let date_ms = self.date_ms();
-                let journeys = self.node().shards.journeys.lock();
-                journeys[&group].arrived(clock::now(), next.number, date_ms)
+                let date_ms = self.source.replica.date_ms();
+                let migration_counters = self.source.node().shards.migration_counters.lock();
+                migration_counters[&group].arrived(clock::now(), next.number, date_ms)
             }
             (None, None) => return None,
         };
@@ -115,17 +108,34 @@ impl ReplicaHandle {
         Some((record_of(group), record))
     }
 
+    /// Reports a migration's progress while it runs.
+    pub(super) async fn with_progress<T>(
+        &self,
+        handover: &SlotMigration,
+        hand_over: impl Future<Output = T>,
+    ) -> T {
+        let outcome = tokio::select! {
+            outcome = hand_over => outcome,
+            never = self.keep_reporting(handover.id) => match never {},
+        };
+        if !self.source.replica.published.is_leading() {
+            // The new leader reports these metrics from now on.
+            measure(handover.from, 0, &Progress::default());
+        }
+        outcome
+    }
+
     /// Reports a migration's progress periodically.
-    async fn keep_telling(&self, id: u64) -> Infallible {
+    async fn keep_reporting(&self, id: u64) -> Infallible {
         loop {
             sleep(PERIOD).await;
-            self.tell_progress(id).await;
+            self.report_progress(id).await;
         }
     }
 
     /// Writes a migration's progress, unless the configuration is changing.
-    async fn tell_progress(&self, id: u64) {
-        let Some(known) = self.node().shards.known() else {
+    async fn report_progress(&self, id: u64) {
+        let Some(known) = self.source.node().shards.known() else {
             return;
         };
         let configuration = &known.configuration;
@@ -143,27 +153,10 @@ impl ReplicaHandle {
             expected: vec![(RECORD, known.version)],
             writes: vec![(&name, Some(&record))],
         };
-        if let Err(error) = self.change_records(CONTROLLER, change).await {
+        if let Err(error) = self.controller.groups.change_records(CONTROLLER, change).await {
             tracing::debug!("cannot record the migration progress of {}: {error}", handover.from);
         }
     }
-}
-
-/// Reports a migration's progress while it runs.
-pub(super) async fn telling<T>(
-    handle: &ReplicaHandle,
-    handover: &Handover,
-    hand_over: impl Future<Output = T>,
-) -> T {
-    let outcome = tokio::select! {
-        outcome = hand_over => outcome,
-        never = handle.keep_telling(handover.id) => match never {},
-    };
-    if !handle.replica.published.is_leading() {
-        // The new leader reports these metrics from now on.
-        measure(handover.from, 0, &Progress::default());
-    }
-    outcome
 }
 
 #[expect(clippy::cast_precision_loss, reason = "metrics are floats")]
@@ -189,11 +182,11 @@ impl Monitor {
     /// that give up none are omitted.
     #[must_use]
     pub fn departures(&self, configuration: &Configuration) -> BTreeMap<GroupId, Departure> {
-        let system = self.home.heard_records();
+        let system = self.home.node().controller_records();
         let leaving = configuration.leaving();
         let departure = |group: &GroupId| {
             let slots_left = leaving.get(group).copied().unwrap_or(0);
-            let progress = told(&system, *group, configuration.number);
+            let progress = recorded(&system, *group, configuration.number);
             let departure = Departure { slots_left, progress: progress.unwrap_or_default() };
             (slots_left > 0 || progress.is_some()).then_some((*group, departure))
         };
@@ -204,12 +197,12 @@ impl Monitor {
     /// known.
     #[must_use]
     pub fn moved_for(&self, number: u64) -> Option<Progress> {
-        let system = self.home.heard_records();
-        let told = system.list(PREFIX).filter_map(|(_, record)| {
+        let system = self.home.node().controller_records();
+        let recorded = system.list(PREFIX).filter_map(|(_, record)| {
             let progress = Progress::decode(&record.value).ok();
             progress.filter(|progress| progress.number == number)
         });
-        told.reduce(|one, other| Progress {
+        recorded.reduce(|one, other| Progress {
             began_ms: one.began_ms.min(other.began_ms),
             told_ms: one.told_ms.max(other.told_ms),
             slots: one.slots + other.slots,

@@ -23,6 +23,7 @@ use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
 use crate::shards::backoff::Backoff;
 use crate::shards::barrier::found;
+use crate::shards::router::Router;
 use crate::shards::state::with_data;
 
 /// The decision record's value for an aborted restore.
@@ -35,7 +36,7 @@ const LOOKUP_AFTER: Duration = Duration::from_secs(1);
 /// is not sealed yet.
 const SEALED_MAX: Duration = Duration::from_secs(10);
 
-impl ReplicaHandle {
+impl Router {
     /// Runs a step of a restore. The reply is that of a single group which has everything.
     pub(crate) async fn restore_anywhere(
         &self,
@@ -45,8 +46,8 @@ impl ReplicaHandle {
         match step {
             RestoreStep::Begin { state } | RestoreStep::Join { state } => {
                 // If it were cancelled with the request, only some groups would refuse writes.
-                let (handle, state) = (self.clone(), state.to_vec());
-                let begun = tokio::spawn(async move { handle.begin_restore(id, &state).await });
+                let (router, state) = (self.clone(), state.to_vec());
+                let begun = tokio::spawn(async move { router.begin_restore(id, &state).await });
                 begun.await.unwrap_or(Err(ExecuteError::Unknown))
             }
             RestoreStep::Records { records } => self.bring_records(id, records).await,
@@ -69,8 +70,8 @@ impl ReplicaHandle {
         let barrier = [b"restore ", &id.to_le_bytes()[..]].concat();
         let begun = self.join_restore(id, state, &barrier).await;
         if !matches!(begun, Ok(Reply::Ok)) {
-            let groups = with_data(&self.certain_shards().await?.configuration);
-            self.resume(&barrier, &groups).await?;
+            let groups = with_data(&self.controller.certain_shards().await?.configuration);
+            self.groups().resume(&barrier, &groups).await?;
         }
         begun
     }
@@ -92,14 +93,14 @@ impl ReplicaHandle {
                 self.end_restore(id, None).await?;
                 return Ok(Reply::Nil);
             }
-            let groups = with_data(&self.certain_shards().await?.configuration);
+            let groups = with_data(&self.controller.certain_shards().await?.configuration);
             let Some(group) = groups.iter().find(|group| !joined.contains(*group)) else {
                 break;
             };
             if joined.is_empty() {
                 // A restore erases the decisions of transactions in flight, so they are drained
                 // first.
-                self.settle(barrier, &groups).await?;
+                self.groups().settle(barrier, &groups).await?;
             }
             let state = match *group {
                 HOME_GROUP => state,
@@ -132,17 +133,17 @@ impl ReplicaHandle {
             found(&mut batch, group);
         }
         batch.push(&Command::Restore(Restore { id, step }));
-        let mut replies = self.ask(group, batch).await?;
+        let mut replies = self.groups().ask(group, batch).await?;
         replies.pop().ok_or(ExecuteError::Unknown)
     }
 
     /// Sends each record to the group that owns its slot. The other groups get an empty batch as a
     /// keepalive.
     async fn bring_records(&self, id: u64, records: &[u8]) -> Result<Reply, ExecuteError> {
-        self.hear_of_shards().await?;
+        self.controller.wait_for_configuration().await?;
         let mut backoff = Backoff::new(self.node().config.leader_wait);
         loop {
-            let known = self.known_shards()?;
+            let known = self.groups().known_shards()?;
             let groups = with_data(&known.configuration);
             let mut shares: BTreeMap<GroupId, Vec<u8>> =
                 groups.into_iter().map(|group| (group, Vec::new())).collect();
@@ -161,7 +162,7 @@ impl ReplicaHandle {
                 (*group, (batch, Vec::new()))
             });
             let mut worst = Reply::Ok;
-            for (_, outcome) in self.ask_all(batches.collect()).await {
+            for (_, outcome) in self.groups().ask_all(batches.collect()).await {
                 match outcome?.pop() {
                     Some(Reply::Ok) => {}
                     Some(other) if worst != Reply::Nil => worst = other,
@@ -178,14 +179,14 @@ impl ReplicaHandle {
 
     /// Commits a restore if the groups received this many records in all, and aborts it otherwise.
     async fn end_restore(&self, id: u64, count: Option<u64>) -> Result<Reply, ExecuteError> {
-        let groups = with_data(&self.certain_shards().await?.configuration);
+        let groups = with_data(&self.controller.certain_shards().await?.configuration);
         let mut came = 0;
         let mut is_sealed = true;
         if count.is_some() {
             let (mut seal, step) = (Batch::new(), RestoreStep::Seal);
             seal.push(&Command::Restore(Restore { id, step }));
             let batches = groups.iter().map(|it| (*it, (seal.clone(), Vec::new())));
-            for (_, outcome) in self.ask_all(batches.collect()).await {
+            for (_, outcome) in self.groups().ask_all(batches.collect()).await {
                 match outcome?.pop().ok_or(ExecuteError::Unknown)? {
                     Reply::Integer(count) => came += u64::try_from(count).unwrap_or(0),
                     _ => is_sealed = false,
@@ -223,7 +224,7 @@ impl ReplicaHandle {
         })));
         let mut backoff = Backoff::new(self.node().config.leader_wait);
         loop {
-            match self.ask(HOME_GROUP, batch.clone()).await.as_deref() {
+            match self.groups().ask(HOME_GROUP, batch.clone()).await.as_deref() {
                 Ok([Reply::Version(_)]) => return Ok(wanted == RESTORED),
                 Ok([Reply::Error(ReplyError::VersionMismatch { .. })]) => {
                     if let Some(is_restored) = self.decided_restore(&name).await? {
@@ -240,7 +241,7 @@ impl ReplicaHandle {
 
     async fn decided_restore(&self, name: &[u8]) -> Result<Option<bool>, ExecuteError> {
         let no_leader = ExecuteError::NoLeader { leader: None };
-        let home = self.of_group(HOME_GROUP).ok_or(no_leader)?;
+        let home = self.groups().of_group(HOME_GROUP).ok_or(no_leader)?;
         home.read_barrier().await.map_err(|_| no_leader)?;
         let decided = home.view().system().get(name).map(|record| record.value == RESTORED);
         Ok(decided)
@@ -269,7 +270,7 @@ impl ReplicaHandle {
     /// Deletes the decisions of earlier restores, which no group needs once all have joined this
     /// one.
     async fn forget_decisions(&self, id: u64) -> Result<(), ExecuteError> {
-        let home = self.of_group(HOME_GROUP);
+        let home = self.groups().of_group(HOME_GROUP);
         let system = home.map(|home| home.view().system().clone());
         let own = decision_record(id);
         let names = system.iter().flat_map(|system| system.list(RESTORES));
@@ -282,7 +283,7 @@ impl ReplicaHandle {
             writes: names.iter().map(|(name, _)| (&name[..], None)).collect(),
             ..SystemChange::default()
         })));
-        self.ask(HOME_GROUP, batch).await.map(drop)
+        self.groups().ask(HOME_GROUP, batch).await.map(drop)
     }
 }
 
@@ -300,16 +301,17 @@ impl Sealed {
         };
         match self.0 {
             Some((known, since)) if known == id => {
+                let router = Router::new(handle);
                 let decision = match since.elapsed() {
                     sealed_for if sealed_for < LOOKUP_AFTER => None,
                     sealed_for if sealed_for < SEALED_MAX => {
-                        handle.decided_restore(&decision_record(id)).await?
+                        router.decided_restore(&decision_record(id)).await?
                     }
-                    _ => Some(handle.decide_restore(id, GIVEN_UP).await?),
+                    _ => Some(router.decide_restore(id, GIVEN_UP).await?),
                 };
                 if let Some(is_restored) = decision {
                     let group = handle.replica.group;
-                    handle.conclude_restore(group, id, is_restored).await?;
+                    router.conclude_restore(group, id, is_restored).await?;
                 }
             }
             _ => self.0 = Some((id, Instant::now())),

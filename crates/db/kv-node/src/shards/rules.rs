@@ -58,8 +58,8 @@ fn next_change(
     // A commit can't span more zones than the group is in, now or soon.
     let reach = theirs.span(group.voters.iter().copied()).min(theirs.span(nodes.iter().copied()));
     let commit = theirs.commit.min(u8::try_from(reach).unwrap_or(u8::MAX));
-    let mut homes = theirs.homes.iter();
-    let moved = homes.find(|(id, zone)| group.contains(**id) && ours.home(**id) != Some(zone));
+    let mut zones = theirs.homes.iter();
+    let moved = zones.find(|(id, zone)| group.contains(**id) && ours.home(**id) != Some(zone));
     let change = match moved {
         // First, because nothing else may be able to commit.
         _ if commit.max(1) < ours.commit => ZoneChange::Commit(commit),

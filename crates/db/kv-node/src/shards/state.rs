@@ -8,7 +8,7 @@ use engine::ReadView;
 use kv_core::SystemRecords;
 use kv_core::system::SHARDS;
 use parking_lot::{Mutex, RwLock};
-use shard_core::{Configuration, Journey, Known};
+use shard_core::{Configuration, Known, MigrationCounters};
 use stdx::GroupId;
 use tokio::sync::watch;
 
@@ -17,7 +17,7 @@ use crate::shards::queues::Queues;
 use crate::shards::requests;
 
 /// The migration counters of each group that this node leads.
-pub(super) type Journeys = Mutex<BTreeMap<GroupId, Journey>>;
+pub(super) type CountersByGroup = Mutex<BTreeMap<GroupId, MigrationCounters>>;
 
 /// The record with the latest configuration. Earlier ones have their number appended: `shards/7`.
 pub(super) const RECORD: &[u8] = SHARDS;
@@ -29,14 +29,14 @@ pub(crate) struct Shards {
     /// Keys may be in more than one group.
     is_sharded: AtomicBool,
     /// The cluster has a group 0, or is about to.
-    pub(super) was_sharded: AtomicBool,
+    was_sharded: AtomicBool,
     /// The last seen revision of the home group's records.
     seen: AtomicU64,
     /// Notified when any of this changes, or when group 0 starts on this node.
     pub(super) news: watch::Sender<()>,
     pub(crate) requests: requests::Requests,
     pub(super) queues: Queues,
-    pub(super) journeys: Journeys,
+    pub(super) migration_counters: CountersByGroup,
     /// Whether there was client load during the last migration.
     pub(super) had_clients: AtomicBool,
     /// Serializes configuration changes by this node's leaders: of concurrent ones only one would
@@ -56,7 +56,7 @@ impl Default for Shards {
             news: watch::Sender::new(()),
             requests: requests::Requests::default(),
             queues: Queues::default(),
-            journeys: Journeys::default(),
+            migration_counters: CountersByGroup::default(),
             had_clients: AtomicBool::new(true),
             turn: tokio::sync::Mutex::default(),
             members: tokio::sync::Mutex::default(),
@@ -125,6 +125,10 @@ impl Shards {
         self.is_sharded.load(Ordering::Acquire)
     }
 
+    pub(super) fn was_sharded(&self) -> bool {
+        self.was_sharded.load(Ordering::Acquire)
+    }
+
     /// Records that the home group owns all slots again, if it does at this node.
     pub(crate) fn come_together(&self, view: &ReadView<'_>) {
         // Neither the configuration nor `is_sharded` changes while this lock is held.
@@ -149,10 +153,12 @@ impl Shards {
     }
 }
 
-/// Whether a group serves all slots, and none is migrating.
+/// Whether a group serves all slots, and none is migrating. A prepared part may outlast the other
+/// groups of its transaction, and only routed requests wait for its locks.
 #[inline]
 fn has_everything(view: &ReadView<'_>) -> bool {
-    view.slots().is_none() || view.has_all_slots() && view.shifts().is_empty()
+    view.slots().is_none()
+        || view.has_all_slots() && view.shifts().is_empty() && view.parts_older_than(0).is_empty()
 }
 
 /// The groups that have slots or are about to get some, and the home group, which is the first.

@@ -29,6 +29,7 @@ use tokio::time::timeout;
 use crate::error::ExecuteError;
 use crate::node::handle::ReplicaHandle;
 use crate::node::replica::Replica;
+use crate::shards::router::Router;
 use crate::shards::state::with_data;
 
 /// Attempts at a write barrier that holds in all groups.
@@ -203,7 +204,7 @@ pub enum SupplyError {
     Restless,
 }
 
-impl ReplicaHandle {
+impl Router {
     /// Snapshots of all groups at one instant, the home group's first. They contain every write
     /// acknowledged before, and each cross-shard transaction entirely or not at all.
     pub(crate) fn supplies(&self) -> Boxed<'_, Result<Vec<Supply>, SupplyError>> {
@@ -213,11 +214,11 @@ impl ReplicaHandle {
                 let id =
                     [stdx::random_id().to_le_bytes(), stdx::random_id().to_le_bytes()].concat();
                 let barrier = Bytes::from(id);
-                let groups = with_data(&self.certain_shards().await?.configuration);
+                let groups = with_data(&self.controller.certain_shards().await?.configuration);
                 let mut preparing = JoinSet::new();
                 for (nth, group) in groups.iter().copied().enumerate() {
-                    let (handle, barrier) = (self.clone(), barrier.clone());
-                    preparing.spawn(async move { (nth, handle.prepare(group, &barrier).await) });
+                    let (router, barrier) = (self.clone(), barrier.clone());
+                    preparing.spawn(async move { (nth, router.prepare(group, &barrier).await) });
                 }
                 let mut prepared = preparing.join_all().await;
                 prepared.sort_by_key(|(nth, _)| *nth);
@@ -231,8 +232,11 @@ impl ReplicaHandle {
                     }
                 }
                 // If it were cancelled with the request, writes would wait for the barrier's timeout.
-                let (handle, halted) = (self.clone(), groups.clone());
-                let held = tokio::spawn(async move { handle.run_barrier(&barrier, &halted).await });
+                let (router, halted) = (self.clone(), groups.clone());
+                let held =
+                    tokio::spawn(
+                        async move { router.groups().run_barrier(&barrier, &halted).await },
+                    );
                 if !held.await.unwrap_or(Err(ExecuteError::Unknown))? {
                     continue;
                 }
@@ -243,7 +247,7 @@ impl ReplicaHandle {
                     }
                 }
                 // Slots may have moved to a group that joined during the checkpoints.
-                let needed = with_data(&self.certain_shards().await?.configuration);
+                let needed = with_data(&self.controller.certain_shards().await?.configuration);
                 if needed.iter().all(|group| groups.contains(group)) {
                     return Ok(supplies);
                 }
@@ -254,24 +258,25 @@ impl ReplicaHandle {
 
     /// Finds a replica of a group that has written its checkpoint.
     async fn prepare(&self, group: GroupId, barrier: &Bytes) -> Result<Supply, SupplyError> {
-        if let Some(here) = self.of_group(group) {
+        if let Some(here) = self.groups().of_group(group) {
             let (source, mut supply) = Supply::new(barrier);
             source.spawn(&here);
             supply.prepared().await?;
             return Ok(supply);
         }
-        let known = self.known_shards()?;
+        let known = self.groups().known_shards()?;
         let nodes = known.configuration.groups.get(&group);
         let mut nodes: Vec<NodeId> = nodes.map_or_else(Vec::new, |group| group.nodes.clone());
         // A frozen node accepts the connection, and looks like one that writes a long checkpoint.
-        let live = self.transport.live_nodes();
+        let live = self.groups().transport.live_nodes();
         nodes.sort_by_key(|node| !live.contains(node));
         let mut reason = "no node has it".into();
         let own = self.node().identity.node;
         for node in nodes.into_iter().filter(|node| *node != own) {
             let (source, mut supply) = Supply::new(barrier);
-            let transport = self.transport.clone();
-            self.transport
+            let transport = self.groups().transport.clone();
+            self.groups()
+                .transport
                 .spawn(async move { remote::fetch(&transport, node, group, source).await });
             match supply.prepared().await {
                 Ok(()) => return Ok(supply),

@@ -10,12 +10,15 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use kv_core::{Batch, Command, SlotSet, SystemChange, SystemRecord};
 use listen::host_of;
+use shard_core::NodeZones;
 use stdx::{GroupId, NodeId};
 
 use super::ShardError;
 use crate::api::monitor::Monitor;
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
+use crate::shards::client::GroupClient;
+use crate::shards::controller::Controller;
 
 /// The name prefix of these records; the node's number follows.
 const PREFIX: &[u8] = b"doors/resp/";
@@ -82,43 +85,41 @@ impl Topology {
     }
 }
 
-impl ReplicaHandle {
-    /// The host that cluster clients should dial to reach a listener of this node at `local`. With
-    /// TLS, that is one which the certificate is valid for.
-    pub(crate) fn client_host(&self, local: IpAddr) -> String {
-        let advertised = self.transport.address(self.node().identity.node);
-        let advertised = advertised.as_deref().map(host_of);
-        let ip = local.to_canonical().to_string();
-        // A wildcard listener is reached at the same host as other nodes use.
-        let host = advertised.filter(|_| local.is_unspecified()).unwrap_or(&ip);
-        let tls = self.node().config.tls.as_ref();
-        let certified = tls.and_then(|tls| tls.certified_host(&[host, advertised.unwrap_or(host)]));
-        certified.unwrap_or_else(|| host.to_owned())
-    }
+/// The host that cluster clients should dial to reach a listener of this node at `local`. With
+/// TLS, that is one which the certificate is valid for.
+pub(crate) fn client_host(home: &ReplicaHandle, local: IpAddr) -> String {
+    let advertised = home.transport.address(home.node().identity.node);
+    let advertised = advertised.as_deref().map(host_of);
+    let ip = local.to_canonical().to_string();
+    // A wildcard listener is reached at the same host as other nodes use.
+    let host = advertised.filter(|_| local.is_unspecified()).unwrap_or(&ip);
+    let tls = home.node().config.tls.as_ref();
+    let certified = tls.and_then(|tls| tls.certified_host(&[host, advertised.unwrap_or(host)]));
+    certified.unwrap_or_else(|| host.to_owned())
+}
 
-    /// Records this node's RESP address, unless it is recorded already.
-    pub(super) async fn declare_resp_address(&self) -> Result<(), ShardError> {
-        let own = self.node().identity.node;
-        let Some(listener) = self.node().resp_address.get() else {
-            return Ok(());
-        };
-        let (host, port) = match (Monitor { home: self.clone() }).mapped_resp_place() {
-            Some(mapped) => (mapped.host, mapped.port),
-            None => (self.client_host(listener.ip()), listener.port()),
-        };
-        let (name, address) = (name_of(own), format!("{host}:{port}"));
-        let known = self.view().system().get(&name).cloned();
-        if known.is_some_and(|known| known.value == address.as_bytes()) {
-            return Ok(());
-        }
-        let mut batch = Batch::new();
-        batch.push(&Command::System(Box::new(SystemChange {
-            expected: Vec::new(),
-            writes: vec![(&name, Some(address.as_bytes()))],
-        })));
-        self.ask(HOME_GROUP, batch).await?;
-        Ok(())
+/// Records this node's RESP address, unless it is recorded already.
+pub(super) async fn declare_resp_address(home: &ReplicaHandle) -> Result<(), ShardError> {
+    let own = home.node().identity.node;
+    let Some(listener) = home.node().resp_address.get() else {
+        return Ok(());
+    };
+    let (host, port) = match (Monitor { home: home.clone() }).mapped_resp_place() {
+        Some(mapped) => (mapped.host, mapped.port),
+        None => (client_host(home, listener.ip()), listener.port()),
+    };
+    let (name, address) = (name_of(own), format!("{host}:{port}"));
+    let known = home.view().system().get(&name).cloned();
+    if known.is_some_and(|known| known.value == address.as_bytes()) {
+        return Ok(());
     }
+    let mut batch = Batch::new();
+    batch.push(&Command::System(Box::new(SystemChange {
+        expected: Vec::new(),
+        writes: vec![(&name, Some(address.as_bytes()))],
+    })));
+    GroupClient::new(home).ask(HOME_GROUP, batch).await?;
+    Ok(())
 }
 
 /// The name of a node's record.
@@ -127,6 +128,24 @@ fn name_of(node: NodeId) -> Vec<u8> {
 }
 
 impl Monitor {
+    /// The members of the controller, group 0.
+    #[must_use]
+    pub fn controller_nodes(&self) -> Vec<NodeId> {
+        Controller::new(&self.home).controller_nodes()
+    }
+
+    /// The zone of each node.
+    #[must_use]
+    pub fn homes(&self) -> NodeZones {
+        Controller::new(&self.home).node_zones()
+    }
+
+    /// The host that cluster clients should dial to reach a listener of this node at `local`.
+    #[must_use]
+    pub fn client_host(&self, local: IpAddr) -> String {
+        client_host(&self.home, local)
+    }
+
     /// The RESP address of this node or a peer, if it is known. Internal.
     #[doc(hidden)]
     #[must_use]
@@ -172,7 +191,7 @@ impl Monitor {
             let Some(group) = configuration.groups.get(id) else {
                 continue;
             };
-            let leader = self.home.leader_of(*id);
+            let leader = self.home.node().leader_of(*id);
             let mut nodes: Vec<_> = group.hosts().filter(has_listener).collect();
             nodes.sort_by_key(|node| (Some(*node) != leader, *node));
             groups.insert(*id, nodes);
@@ -212,7 +231,7 @@ impl Monitor {
         if configuration.wanted(slot) != holder || handovers.any(|it| it.slots.contains(slot)) {
             return None;
         }
-        let leader = self.home.leader_of(holder)?;
+        let leader = self.home.node().leader_of(holder)?;
         if leader == self.home.node().identity.node {
             return None;
         }

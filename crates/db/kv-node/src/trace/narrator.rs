@@ -241,7 +241,7 @@ mod tests {
         NodeId::new(id)
     }
 
-    fn told(records: impl IntoIterator<Item = Record>) -> Vec<String> {
+    fn narrated(records: impl IntoIterator<Item = Record>) -> Vec<String> {
         let mut narrator = Narrator::new(n(1));
         let mut out = String::new();
         for record in records {
@@ -280,8 +280,8 @@ mod tests {
     }
 
     #[test]
-    fn an_election_is_told() {
-        let lines = told([
+    fn an_election_is_narrated() {
+        let lines = narrated([
             turned(RoleKind::Follower, RoleKind::PreCandidate, RoleReason::ElectionTimeout),
             turned(RoleKind::PreCandidate, RoleKind::Candidate, RoleReason::PreVoteWon),
             turned(RoleKind::Candidate, RoleKind::Leader, RoleReason::Elected),
@@ -301,30 +301,30 @@ mod tests {
     fn a_round_of_heartbeats_is_one_line_and_none_while_there_is_no_lease() {
         let lease = Duration::from_secs(2);
         let renewed = "Leader 1 sending heartbeat & Renewing Lease";
-        let lines = told([heartbeat(1, lease), heartbeat(1, lease), heartbeat(2, lease)]);
+        let lines = narrated([heartbeat(1, lease), heartbeat(1, lease), heartbeat(2, lease)]);
         assert_eq!(lines, [renewed, renewed]);
         let waiting = [Record::LeaseWait, heartbeat(1, Duration::ZERO)];
-        assert_eq!(told(waiting.clone()).len(), 1);
+        assert_eq!(narrated(waiting.clone()).len(), 1);
         let over = [heartbeat(2, lease), heartbeat(3, lease)];
-        assert_eq!(told(waiting.into_iter().chain(over)).len(), 3);
+        assert_eq!(narrated(waiting.into_iter().chain(over)).len(), 3);
     }
 
     #[test]
-    fn the_end_of_a_leader_is_told() {
+    fn the_end_of_a_leader_is_narrated() {
         let lost = "Leader 1 lease renewal failed. Stepping Down.";
         let down = "1 Stepping down";
         for (reason, expected) in
             [(RoleReason::LeaseLost, vec![lost, down]), (RoleReason::NewerTerm, vec![down])]
         {
             let record = turned(RoleKind::Leader, RoleKind::Follower, reason);
-            assert_eq!(told([record]), expected);
+            assert_eq!(narrated([record]), expected);
         }
         let record = turned(RoleKind::PreCandidate, RoleKind::Follower, RoleReason::LeaderFound);
-        assert!(told([record]).is_empty());
+        assert!(narrated([record]).is_empty());
     }
 
     #[test]
-    fn answers_to_others_are_told() {
+    fn answers_to_others_are_narrated() {
         let vote =
             |granted| RequestVoteReply { term: Term::new(3), granted, old_lease: Duration::ZERO };
         let append = |outcome| AppendEntriesReply {
@@ -349,7 +349,7 @@ mod tests {
             append(rejected).into(),
         ];
         let records = messages.map(|message| Record::of_message(n(5), &message).unwrap());
-        let lines = told(records.into_iter().chain([Record::Unreachable(n(2))]));
+        let lines = narrated(records.into_iter().chain([Record::Unreachable(n(2))]));
         assert_eq!(
             lines,
             [
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_are_told_when_they_come_and_when_they_are_committed() {
+    fn operations_are_narrated_when_they_come_and_when_they_are_committed() {
         let payloads = [Payload::Noop, Payload::Data(set("x", "6"))];
         let entries: Entries = payloads
             .into_iter()
@@ -375,7 +375,7 @@ mod tests {
             })
             .collect();
         let applied = |leading| Record::Applied { leading, entries: entries.clone() };
-        let lines = told([
+        let lines = narrated([
             Record::Received(set("x", "6")),
             Record::Read("x".into()),
             applied(true),
@@ -392,7 +392,7 @@ mod tests {
                 "Node 1 (follower) committed the entry SET x 6 to the state machine.",
             ]
         );
-        let long = told([Record::Received(set("x", &"v".repeat(1_000)))]);
+        let long = narrated([Record::Received(set("x", &"v".repeat(1_000)))]);
         assert!(long[0].len() < 260 && long[0].ends_with("vv.. request."), "{long:?}");
     }
 }

@@ -4,7 +4,7 @@ use core::time::Duration;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use listen::{Connection, Entrance, Handshakes, Listener, Stream};
+use listen::{Connection, Handshakes, Listener, ListenerPolicy, Stream};
 use stdx::NodeId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -44,7 +44,7 @@ impl GrpcQueues {
 pub(crate) async fn serve(
     transport: Transport,
     mut listener: Listener,
-    entrance: Entrance,
+    policy: ListenerPolicy,
     peers: PeerQueue,
     grpc: GrpcQueues,
 ) {
@@ -53,11 +53,11 @@ pub(crate) async fn serve(
         let Connection { stream, peer, .. } = listener.accept().await;
         let handshake = handshakes.begin(peer);
         let task_transport = transport.clone();
-        let (entrance, peers, grpc) = (entrance.clone(), peers.clone(), grpc.clone());
+        let (policy, peers, grpc) = (policy.clone(), peers.clone(), grpc.clone());
         transport.spawn(async move {
             let greeting = async {
                 prepare(&stream)?;
-                let mut stream = entrance.identify(stream, peer).await?;
+                let mut stream = policy.identify(stream, peer).await?;
                 let first = stream.first_byte().await?;
                 // HTTP/2 begins with "PRI".
                 Ok::<_, std::io::Error>((stream, first))
@@ -70,7 +70,7 @@ pub(crate) async fn serve(
                     }
                     serve_peer(&task_transport, stream, peer, &peers).await;
                 }
-                Ok(Ok((stream, Some(_)))) => match entrance.admit(stream, peer) {
+                Ok(Ok((stream, Some(_)))) => match policy.admit(stream, peer) {
                     Ok(stream) => grpc.send(stream).await,
                     Err(error) => tracing::debug!("rejected the connection from {peer}: {error}"),
                 },
@@ -142,7 +142,7 @@ async fn converse(
         socket2::SockRef::from(writer.socket()).set_tcp_user_timeout(None)?;
         keep_alive(writer.socket())?;
     }
-    if matches!(kind, Kind::Fetch | Kind::Follow | Kind::Push) {
+    if matches!(kind, Kind::Fetch | Kind::Follow | Kind::Push | Kind::Verify) {
         let (mut reader, writer) = reader.into_split();
         let served = transport.owner().serve_stream((kind, body), &mut reader, writer);
         return served.await.map(|()| None);

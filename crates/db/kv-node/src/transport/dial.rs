@@ -7,6 +7,8 @@ use listen::{Demand, Identity, Stream, Tls};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 
+use crate::transport::frame::FrameError;
+
 /// The timeout for connecting, and again for the exchange of hellos.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -30,6 +32,19 @@ impl Attempt {
         match self {
             Self::First => Self::Second,
             Self::Second => Self::First,
+        }
+    }
+}
+
+impl FrameError {
+    /// Whether the nodes reach each other, but one rejects the other's identity or certificate.
+    pub(crate) fn is_refusal(&self) -> bool {
+        match self {
+            Self::Refused(_) => true,
+            Self::Io(it) => {
+                matches!(it.kind(), io::ErrorKind::InvalidData | io::ErrorKind::Other)
+            }
+            _ => false,
         }
     }
 }

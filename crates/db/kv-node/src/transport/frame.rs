@@ -22,6 +22,7 @@
 //! push         hello, then requests                              instead of a hello; see push/bus.rs
 //! probe        hello                                             instead of a hello; see probe.rs
 //! relay        target u64 | hello                                instead of a hello; see relay.rs
+//! verify       group u64 | id u64 | hello                        instead of a hello; see verify/remote.rs
 //! clocks       nothing, or 1 u8 | wall clock in ms u64 | cluster time known u8
 //!              | cluster time in ms u64 | is leader u8
 //! levels       nothing, or 3 u8 | length u32 | supported u32 | enabled u32 | pledged u32 | founding u8
@@ -94,6 +95,7 @@ pub(crate) enum Kind {
     Probe = 20,
     Relay = 21,
     Missed = 22,
+    Verify = 23,
 }
 
 impl Kind {
@@ -116,6 +118,7 @@ impl Kind {
             20 => Self::Probe,
             21 => Self::Relay,
             22 => Self::Missed,
+            23 => Self::Verify,
             _ => return None,
         })
     }
@@ -452,8 +455,8 @@ pub(crate) fn put_proofs(body: &mut BytesMut, proofs: &[u8]) {
 
 /// Takes the rest of the body, and returns its proofs section, if any.
 pub(crate) fn take_proofs(body: &mut Bytes) -> Bytes {
-    let told = core::mem::take(body);
-    if told.first() == Some(&PROOFS) { told.slice(1..) } else { Bytes::new() }
+    let section = core::mem::take(body);
+    if section.first() == Some(&PROOFS) { section.slice(1..) } else { Bytes::new() }
 }
 
 /// Codes of outcomes on the wire. Zero is success; retired numbers are never used again.

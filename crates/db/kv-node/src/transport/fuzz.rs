@@ -122,11 +122,13 @@ fn decode(kind: Kind, mut body: Bytes) -> Result<(), FrameError> {
             take_u64(&mut body)?;
             decode(Kind::Hello, body)?;
         }
+        Kind::Verify => take_u64(&mut body).and_then(|_group| decode(Kind::Relay, body))?,
         Kind::Missed => drop(take_u64(&mut body)?),
         Kind::Push => drop(push_core::wire::Request::decode(&body)),
         Kind::Chunk => {
             drop(push_core::wire::Response::decode(&body));
             drop(super::probe::decode_answer(body.clone()));
+            drop(engine::Digest::decode(&body));
             drop(take_revisions(body)?);
         }
         Kind::Follow => {
@@ -151,7 +153,7 @@ mod tests {
         for _ in 0..100_000 {
             let mut bytes = vec![0; 9 + prng.index(120)];
             prng.fill(&mut bytes);
-            bytes[8] = u8::try_from(1 + prng.below(22)).expect("a kind");
+            bytes[8] = u8::try_from(1 + prng.below(23)).expect("a kind");
             // Small bytes are more often valid lengths and kinds.
             for byte in &mut bytes[9..] {
                 if prng.chance(2, 3) {

@@ -23,7 +23,7 @@ use crate::transport::frame::{
 };
 use crate::transport::peers::{PeerRequest, Transport};
 use crate::transport::standing::{take_cluster_id, take_standing};
-use crate::transport::{Book, Identity};
+use crate::transport::{Book, Identity, relay};
 
 /// The timeout for one member's response. A membership change needs a round of replication.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,6 +47,26 @@ const NO_DETAILS: (Advertisement, u64) = (Advertisement::OLDEST, 0);
 const DONE: u8 = 0;
 const NOT_LEADER: u8 = 1;
 const REFUSED: u8 = 2;
+
+/// The member that gets a request.
+#[derive(Debug, Eq, PartialEq)]
+pub(crate) enum Recipient {
+    /// The one at this address.
+    At(String),
+    /// The leader, through the one at this address.
+    LeaderBehind(String),
+}
+
+impl Recipient {
+    /// The leader, on the route that this node's other traffic to it takes.
+    pub(crate) fn leader(transport: &Transport, leader: NodeId) -> Option<Self> {
+        let relay = *transport.routes().watch(leader).borrow();
+        Some(match relay {
+            Some(relay) => Self::LeaderBehind(transport.address(relay)?.to_string()),
+            None => Self::At(transport.address(leader)?.to_string()),
+        })
+    }
+}
 
 /// A member's response.
 #[derive(Debug)]
@@ -78,7 +98,8 @@ impl Transport {
         let known = self.address(peer);
         let configured = self.configured_address(peer).filter(|it| Some(it) != known.as_ref());
         for address in [known, configured].into_iter().flatten() {
-            let answer = exchange(self.tls(), &address, &question, CONNECT_TIMEOUT).await;
+            let member = Recipient::At(address.to_string());
+            let answer = exchange(self.tls(), &member, &question, CONNECT_TIMEOUT).await;
             // The link to the peer logs why it is unreachable.
             if let Ok((Kind::Answer, body)) = answer
                 && let Ok(standing) = decode_standing(body, cluster, peer)
@@ -94,7 +115,7 @@ impl Transport {
 /// Asks one member to add this node as a learner.
 pub(crate) async fn join(
     tls: Option<&Tls>,
-    member: &str,
+    member: &Recipient,
     node: NodeId,
     own: &str,
     supported: u32,
@@ -107,7 +128,7 @@ pub(crate) async fn join(
 /// Asks one member to promote this node to voter.
 pub(crate) async fn promote(
     tls: Option<&Tls>,
-    member: &str,
+    member: &Recipient,
     cluster: u64,
     node: NodeId,
 ) -> Result<Joined, FrameError> {
@@ -118,7 +139,7 @@ pub(crate) async fn promote(
 /// and acknowledgements.
 pub(crate) async fn replace(
     tls: Option<&Tls>,
-    member: &str,
+    member: &Recipient,
     asker: Identity,
     own: &str,
 ) -> Result<Joined, FrameError> {
@@ -129,7 +150,7 @@ pub(crate) async fn replace(
 /// Reports this node's zone to one member.
 pub(crate) async fn declare_home(
     tls: Option<&Tls>,
-    member: &str,
+    member: &Recipient,
     cluster: u64,
     node: NodeId,
     zone: &Zone,
@@ -139,7 +160,7 @@ pub(crate) async fn declare_home(
 
 async fn ask(
     tls: Option<&Tls>,
-    member: &str,
+    member: &Recipient,
     cluster: u64,
     what: u8,
     node: NodeId,
@@ -181,12 +202,15 @@ fn question(
 
 async fn exchange(
     tls: Option<&Tls>,
-    member: &str,
+    member: &Recipient,
     question: &[u8],
     limit: Duration,
 ) -> Result<(Kind, Bytes), FrameError> {
     let exchange = async {
-        let stream = dial_either(tls, member).await?;
+        let stream = match member {
+            Recipient::At(address) => dial_either(tls, address).await?,
+            Recipient::LeaderBehind(address) => relay::connect_to_leader(tls, address).await?,
+        };
         let (reader, mut writer) = stream.into_split();
         writer.write_all(question).await?;
         writer.flush().await?;

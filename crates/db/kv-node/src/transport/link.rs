@@ -180,7 +180,7 @@ struct Dialler {
     /// Since when the peer has been unreachable, if it is.
     away: Option<Instant>,
     /// The failure that was logged since the last connection.
-    told: Option<String>,
+    logged: Option<String>,
     attempt: Attempt,
     /// The attempts so far, until one succeeds.
     first_attempts: Option<u32>,
@@ -196,7 +196,7 @@ impl Dialler {
             prng,
             backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX),
             away: None,
-            told: None,
+            logged: None,
             attempt: Attempt::First,
             first_attempts: Some(0),
         }
@@ -254,7 +254,7 @@ impl Dialler {
         (self.attempt, self.first_attempts) = (Attempt::First, None);
         self.transport.contacted(link.peer, None);
         tracing::info!("connected to {} at {address}", link.peer);
-        (self.away, self.told) = (None, None);
+        (self.away, self.logged) = (None, None);
         self.backoff.reset();
         link.outbox.open(socket);
         let error = tokio::select! {
@@ -305,13 +305,13 @@ impl Dialler {
         });
         let trouble = error.to_string();
         let is_news = match error {
-            FrameError::Refused(_) => self.told.as_ref() != Some(&trouble),
-            _ => self.told.is_none() && away.elapsed() >= ABSENCE_MIN,
+            FrameError::Refused(_) => self.logged.as_ref() != Some(&trouble),
+            _ => self.logged.is_none() && away.elapsed() >= ABSENCE_MIN,
         };
         // A stopping node is expected to lose its peers, which may be stopping too.
         if is_news && !owner.is_ending() {
             tracing::warn!("{peer} at {address} is unreachable: {trouble}; trying again");
-            self.told = Some(trouble);
+            self.logged = Some(trouble);
         }
     }
 }

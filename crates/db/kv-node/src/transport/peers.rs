@@ -67,6 +67,10 @@ pub(crate) trait Owner: Send + Sync {
     fn is_blank(&self) -> bool;
     /// The home group's term, if this node leads it.
     fn led_term(&self) -> Option<u64>;
+    /// The home group's leader, if it is known.
+    fn leader(&self) -> Option<NodeId>;
+    /// Whether this node's log shows it as a member.
+    fn is_member(&self) -> bool;
     /// This node's progress in finding its cluster.
     fn enrolment(&self) -> &Enrolment;
     /// A forwarded write arrived.
@@ -76,9 +80,9 @@ pub(crate) trait Owner: Send + Sync {
     /// This node's clock report.
     fn clocks(&self) -> Option<ClockReport>;
     /// Records a peer's clock report, if it sent one.
-    fn heard_clocks(&self, from: NodeId, report: Option<ClockReport>);
+    fn on_clocks(&self, from: NodeId, report: Option<ClockReport>);
     /// A peer's heartbeat has a report section.
-    fn heard_report(&self, from: NodeId, section: Bytes) -> Result<(), FrameError>;
+    fn on_report(&self, from: NodeId, section: Bytes) -> Result<(), FrameError>;
     /// A peer is unreachable.
     fn unreachable(&self, peer: NodeId);
     /// Whether the node is shutting down, perhaps together with all others.
@@ -107,7 +111,7 @@ struct Inner {
     stores: Mutex<Stores>,
     witnesses: Mutex<Witnesses>,
     /// When each connected peer was last heard.
-    heard: Mutex<BTreeMap<NodeId, Instant>>,
+    last_contact: Mutex<BTreeMap<NodeId, Instant>>,
     links: RwLock<BTreeMap<NodeId, WantedLink>>,
     routes: Routes,
     /// Set when all tasks must stop.
@@ -184,7 +188,7 @@ impl Transport {
                 configured,
                 stores: Mutex::new(stores),
                 witnesses: Mutex::default(),
-                heard: Mutex::default(),
+                last_contact: Mutex::default(),
                 links: RwLock::default(),
                 routes: Routes::default(),
                 closed,
@@ -288,7 +292,7 @@ impl Transport {
         links.values().any(|wanted| wanted.link.has_forwards())
     }
 
-    fn link(&self, to: NodeId) -> Option<Arc<Link>> {
+    pub(super) fn link(&self, to: NodeId) -> Option<Arc<Link>> {
         if let Some(wanted) = self.inner.links.read().get(&to) {
             return Some(Arc::clone(&wanted.link));
         }
@@ -337,14 +341,14 @@ impl Transport {
 
     /// This node and the peers that it hears from.
     pub(crate) fn live_nodes(&self) -> BTreeSet<NodeId> {
-        let (heard, now) = (self.inner.heard.lock(), clock::now());
-        let live = heard.iter().filter(|(_, at)| now.since(**at) <= SILENCE_MAX);
+        let (last_contact, now) = (self.inner.last_contact.lock(), clock::now());
+        let live = last_contact.iter().filter(|(_, at)| now.since(**at) <= SILENCE_MAX);
         live.map(|(node, _)| *node).chain([self.inner.identity.node]).collect()
     }
 
     /// The connection to a peer has failed.
     pub(super) fn lost(&self, peer: NodeId) {
-        self.inner.heard.lock().remove(&peer);
+        self.inner.last_contact.lock().remove(&peer);
         self.owner().unreachable(peer);
     }
 
@@ -497,14 +501,14 @@ impl Transport {
     /// Merges a peer's address book, and handles the sections after it.
     pub(crate) fn take_book(&self, from: NodeId, body: &mut Bytes) -> Result<(), FrameError> {
         let (book, clocks) = (Book::decode(body)?, take_clocks(body)?);
-        let heard = self.owner().features().heard(from, take_levels(body)?);
-        heard.map_err(|reason| FrameError::Refused(reason.into()))?;
-        self.heard_cluster_id(from, take_cluster_id(body)?);
-        self.inner.heard.lock().insert(from, clock::now());
+        let negotiated = self.owner().features().on_advertisement(from, take_levels(body)?);
+        negotiated.map_err(|reason| FrameError::Refused(reason.into()))?;
+        self.on_cluster_id(from, take_cluster_id(body)?);
+        self.inner.last_contact.lock().insert(from, clock::now());
         self.merge_book(&book);
-        self.owner().heard_clocks(from, clocks);
+        self.owner().on_clocks(from, clocks);
         if let Some(section) = take_report(body)? {
-            self.owner().heard_report(from, section)?;
+            self.owner().on_report(from, section)?;
         }
         while let Some(replacement) = take_replacement(body)? {
             let is_new = self.inner.stores.lock().follow(replacement);

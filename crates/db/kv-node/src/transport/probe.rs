@@ -51,7 +51,7 @@ pub(super) async fn run(transport: Transport, peer: NodeId) -> Infallible {
                 routes.update(|table| table.answered(clock::now(), peer, &ages));
                 routes.resp_addresses.lock().insert(peer, address.into());
             }
-            Ok(Err(error)) if is_refusal(&error) => routes.update(|table| table.refused(peer)),
+            Ok(Err(error)) if error.is_refusal() => routes.update(|table| table.refused(peer)),
             // The link's own connection logs why a peer is unreachable.
             Ok(Err(_)) | Err(_) => {}
         }
@@ -83,17 +83,6 @@ async fn probe(
     }
 }
 
-/// Whether the nodes reach each other, but one rejects the other's identity or certificate.
-fn is_refusal(error: &FrameError) -> bool {
-    match error {
-        FrameError::Refused(_) => true,
-        FrameError::Io(it) => {
-            matches!(it.kind(), io::ErrorKind::InvalidData | io::ErrorKind::Other)
-        }
-        _ => false,
-    }
-}
-
 pub(super) fn decode_answer(mut body: Bytes) -> Result<Answer, FrameError> {
     let (address, mut ages) = (take_text(&mut body)?, Vec::new());
     while !body.is_empty() {
@@ -109,15 +98,18 @@ pub(super) async fn accept(
     hello: Bytes,
     mut reader: ItemReader<Stream>,
 ) -> Result<(), FrameError> {
-    if let Err(error) = transport.check_hello(Kind::Hello, hello, None) {
-        let mut refusal = ItemBuilder::new(Kind::Refusal);
-        refusal.body().put_slice(error.to_string().as_bytes());
-        reader.stream().write_all(&refusal.finish()).await?;
-        return Ok(reader.stream().shutdown().await?);
-    }
+    let from = match transport.check_hello(Kind::Hello, hello, None) {
+        Ok(from) => from,
+        Err(error) => {
+            let mut refusal = ItemBuilder::new(Kind::Refusal);
+            refusal.body().put_slice(error.to_string().as_bytes());
+            reader.stream().write_all(&refusal.finish()).await?;
+            return Ok(reader.stream().shutdown().await?);
+        }
+    };
     let answering = transport.clone();
     transport.spawn_link(async move {
-        let Err(error) = answer(&answering, reader).await;
+        let Err(error) = answer(&answering, from, reader).await;
         tracing::debug!("a connection for probes ended: {error}");
     });
     Ok(())
@@ -125,11 +117,16 @@ pub(super) async fn accept(
 
 async fn answer(
     transport: &Transport,
+    from: NodeId,
     mut reader: ItemReader<Stream>,
 ) -> Result<Infallible, FrameError> {
     reader.stream().move_to_current_runtime()?;
     let routes = transport.routes();
     loop {
+        if !transport.owner().is_member() {
+            // A new node learns the members from its log, but may need one as a relay to get it.
+            drop(transport.link(from));
+        }
         let mut item = ItemBuilder::new(Kind::Chunk);
         put_text(item.body(), routes.resp_address.get().map_or("", |it| it));
         for (node, age) in routes.update(|table| table.ages(clock::now())) {

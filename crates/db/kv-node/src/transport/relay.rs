@@ -6,17 +6,20 @@
 //! ```text
 //! relay    target u64 | hello's body     the first item. An empty piece confirms the tunnel
 //! ```
+//!
+//! A node that asks to join has no hello, and knows no ids. It sends only the target 0, which
+//! stands for the home group's leader.
 
 use std::io;
 
 use bytes::{BufMut as _, Bytes};
-use listen::Stream;
+use listen::{Stream, Tls};
 use socket2::SockRef;
 use stdx::NodeId;
 use tokio::io::{AsyncWriteExt as _, copy_bidirectional_with_sizes};
 use tokio::time::timeout;
 
-use crate::transport::dial::{Attempt, CONNECT_TIMEOUT, dial, keep_alive, prepare};
+use crate::transport::dial::{Attempt, CONNECT_TIMEOUT, dial, dial_either, keep_alive, prepare};
 use crate::transport::frame::{
     FrameError, HEADER_BYTES, ItemBuilder, ItemReader, Kind, PREFACE, take_u64,
 };
@@ -24,6 +27,9 @@ use crate::transport::peers::Transport;
 
 /// A tunnel's buffer in each direction.
 const BUFFER_BYTES: usize = 32 << 10;
+
+/// The target that stands for the home group's leader.
+const LEADER: NodeId = NodeId::ZERO;
 
 /// Connects to a peer at `address`, or through a relay.
 pub(super) async fn connect(
@@ -36,11 +42,22 @@ pub(super) async fn connect(
         return dial(transport.tls(), address, attempt).await;
     };
     let address = transport.address(relay).ok_or(io::ErrorKind::NotConnected)?;
-    let mut stream = dial(transport.tls(), &address, attempt).await?;
+    let stream = dial(transport.tls(), &address, attempt).await?;
     let mut item = ItemBuilder::new(Kind::Relay);
     item.body().put_u64_le(peer.get());
     item.body().put_slice(&transport.hello(relay)[HEADER_BYTES..]);
-    stream.write_all(&[&PREFACE[..], &item.finish()].concat()).await?;
+    request(stream, item.finish(), &relay.to_string()).await
+}
+
+/// Connects to the home group's leader through the member at `relay`.
+pub(super) async fn connect_to_leader(tls: Option<&Tls>, relay: &str) -> io::Result<Stream> {
+    let mut item = ItemBuilder::new(Kind::Relay);
+    item.body().put_u64_le(LEADER.get());
+    request(dial_either(tls, relay).await?, item.finish(), relay).await
+}
+
+async fn request(mut stream: Stream, item: Bytes, relay: &str) -> io::Result<Stream> {
+    stream.write_all(&[&PREFACE[..], &item].concat()).await?;
     stream.flush().await?;
     // The target says nothing before it is asked, so this reads nothing ahead.
     let confirmed = ItemReader::new(&mut stream).next().await;
@@ -57,7 +74,12 @@ pub(super) fn accept(
     mut origin: ItemReader<Stream>,
 ) -> Result<(), FrameError> {
     let target = NodeId::new(take_u64(&mut request)?);
-    transport.check_hello(Kind::Hello, request, None)?;
+    let target = if target == LEADER {
+        transport.owner().leader().ok_or(FrameError::Closed)?
+    } else {
+        transport.check_hello(Kind::Hello, request, None)?;
+        target
+    };
     let address = transport.address(target).ok_or(FrameError::Closed)?;
     let relay = transport.clone();
     transport.spawn_link(async move {

@@ -116,7 +116,7 @@ impl Transport {
     }
 
     /// Learns the cluster's unique id from a member whose data directory is known.
-    pub(super) fn heard_cluster_id(&self, from: NodeId, theirs: Option<u64>) {
+    pub(super) fn on_cluster_id(&self, from: NodeId, theirs: Option<u64>) {
         let owner = self.owner();
         let id = &owner.enrolment().id;
         let Some(theirs) = theirs.filter(|it| Some(*it) != id.get() && self.knows_store(from))

@@ -225,15 +225,15 @@ mod tests {
         assert_eq!(saw.replacements(), [], "the removal may be rolled back");
         assert!(saw.commit_members(&BTreeSet::new()));
         saw.save().unwrap();
-        let told = load("saw").replacements()[0];
+        let replacement = load("saw").replacements()[0];
         missed.meet(node, 0xc).unwrap_err();
-        assert!(!missed.follow(told), "the node has lost its data again");
+        assert!(!missed.follow(replacement), "the node has lost its data again");
         missed.meet(node, 0xb).unwrap_err();
-        assert!(missed.follow(told));
+        assert!(missed.follow(replacement));
         assert!(!missed.is_replaced(node));
         missed.meet(node, 0xb).unwrap();
         missed.meet(node, 0xa).unwrap_err();
-        assert!(!missed.follow(told));
+        assert!(!missed.follow(replacement));
     }
 
     #[test]

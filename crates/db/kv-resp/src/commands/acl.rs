@@ -1,9 +1,8 @@
 //! `ACL`: users and their permissions. Changes to users wait for a commit: see `connection::auth`.
 
-use accounts::commands::Categories;
 use kv_commands::arguments::{is, text};
-use kv_commands::{Lookup, Spec};
-use kv_node::accounts::{Known, random_hex};
+use kv_commands::{Lookup, acl, write_list};
+use kv_node::api::accounts::{Known, random_hex};
 use resp::{Encoder, Request, parse_i64};
 
 use super::help::write_help;
@@ -13,31 +12,8 @@ use crate::session::{Flow, Frontend, Handlers, Session};
 
 type Done = Result<Flow, CommandError>;
 
-/// The most bits of a password from `GENPASS`.
-const BITS_MAX: i64 = 4_096;
-
-/// Bytes of a category's name that an error quotes.
-const QUOTED_BYTES_MAX: usize = 128;
-
 fn cat(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let Some(name) = request.get(2) else {
-        let names = Categories::all_names();
-        out.array(names.len());
-        names.iter().for_each(|name| out.bulk(name.as_bytes()));
-        return Ok(Flow::Continue);
-    };
-    if request.len() > 3 {
-        return Err(CommandError::wrong_arity("acl|cat"));
-    }
-    let category = Categories::of_name(name).ok_or_else(|| {
-        let quoted = text(&name[..name.len().min(QUOTED_BYTES_MAX)]);
-        CommandError::new(format!("ERR Unknown category '{quoted}'"))
-    })?;
-    let all = session.frontend.commands.all();
-    let is_in = |spec: &&&Spec| spec.categories().meet(category);
-    let names: Vec<_> = all.iter().filter(is_in).map(|spec| spec.name).collect();
-    out.array(names.len());
-    names.iter().for_each(|name| out.bulk(name.as_bytes()));
+    acl::write_categories(session.frontend.commands.all().iter().copied(), request, out)?;
     Ok(Flow::Continue)
 }
 
@@ -49,68 +25,29 @@ fn whoami(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'
 
 fn users(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     let users = session.frontend.handle.admission().permissions().users();
-    out.array(users.iter().len());
-    users.iter().for_each(|known| out.bulk(&known.name));
+    write_list(users.iter().map(|known| &known.name), out);
     Ok(Flow::Continue)
 }
 
 fn list(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     let users = session.frontend.handle.admission().permissions().users();
-    out.array(users.iter().len());
-    for known in users.iter() {
-        out.bulk(&[b"user ", &*known.name, b" ", &known.user.describe()].concat());
-    }
+    write_list(users.iter().map(|known| acl::line(&known.name, &known.user)), out);
     Ok(Flow::Continue)
 }
 
 fn getuser(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     let users = session.frontend.handle.admission().permissions().users();
-    let Some(known) = users.get(&request[2]) else {
-        out.null();
-        return Ok(Flow::Continue);
-    };
-    out.map(6);
-    out.bulk(b"flags");
-    let flags = known.user.flags();
-    out.set(flags.len());
-    flags.iter().for_each(|flag| out.bulk(flag.as_bytes()));
-    out.bulk(b"passwords");
-    out.array(known.user.passwords.len());
-    let passwords = known.user.passwords.iter();
-    passwords.for_each(|password| out.bulk(password.as_bytes()));
-    let mut selectors = known.user.selectors();
-    if let Some(root) = selectors.next() {
-        write_selector(&root, out);
-    }
-    out.bulk(b"selectors");
-    out.array(selectors.len());
-    for selector in selectors {
-        out.map(3);
-        write_selector(&selector, out);
-    }
+    acl::write_user(users.get(&request[2]).map(|known| &known.user), out);
     Ok(Flow::Continue)
 }
 
-fn write_selector(rules: &[Vec<u8>; 3], out: &mut Encoder<'_>) {
-    for (name, rules) in ["commands", "keys", "channels"].iter().zip(rules) {
-        out.bulk(name.as_bytes());
-        out.bulk(rules);
-    }
-}
-
 fn genpass(_session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let bits = match request.get(2) {
-        _ if request.len() > 3 => return Err(CommandError::wrong_arity("acl|genpass")),
-        None => 256,
-        Some(bits) => parse_i64(bits).ok_or(CommandError::NOT_AN_INTEGER)?,
-    };
-    if !(1..=BITS_MAX).contains(&bits) {
+    let Some(digits) = acl::password_digits(request)? else {
         return Err(CommandError::fixed(
             "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number \
              up to 4096",
         ));
-    }
-    let digits = usize::try_from(bits).unwrap_or(0).div_ceil(4);
+    };
     out.bulk(random_hex(digits).as_bytes());
     Ok(Flow::Continue)
 }

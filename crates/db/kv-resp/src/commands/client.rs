@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use kv_commands::arguments::{from, integer, is, text};
-use kv_node::visitors::{self, Entry};
+use kv_node::api::visitors::{self, Entry};
 use resp::{Encoder, Request, parse_i64};
 
 use super::help::write_help;
@@ -220,7 +220,7 @@ fn list(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
     lines.extend(
         others
             .iter()
-            .filter(|entry| entry.door != visitors::Door::Redis && filter.takes_other(entry.id))
+            .filter(|entry| entry.door != visitors::Frontend::Redis && filter.takes_other(entry.id))
             .map(describe_other),
     );
     out.verbatim(*b"txt", lines.as_bytes());

@@ -5,8 +5,8 @@
 use std::net::IpAddr;
 
 use kv_core::{SLOT_COUNT, hash_slot};
-use kv_node::node::HOME_GROUP;
-use kv_node::shards::topology::{Place, Topology};
+use kv_node::api::HOME_GROUP;
+use kv_node::api::shards::{Place, Topology};
 use resp::{Encoder, Request};
 use stdx::NodeId;
 

@@ -3,7 +3,7 @@
 use core::ops::RangeInclusive;
 
 use kv_commands::arguments::{from, is};
-use kv_commands::{CommandTable, Flags, Handler, Keys, Spec, unknown};
+use kv_commands::{CommandTable, Control, Flags, Handler, Keys, Lookup, Spec, unknown, write_list};
 use kv_core::glob::Glob;
 use resp::{Encoder, Request};
 
@@ -25,23 +25,7 @@ fn check_count(request: &Request<'_>) -> Result<(), CommandError> {
 
 /// One entry, in the ten fields of Redis 7.
 fn write_entry(spec: &Spec, out: &mut Encoder<'_>) {
-    out.array(10);
-    out.bulk(spec.name.as_bytes());
-    out.integer(spec.arity.into());
-    let flags: Vec<_> = spec.flags.names().collect();
-    out.set(flags.len());
-    for flag in flags {
-        out.simple(flag);
-    }
-    for number in [spec.keys.first, spec.keys.last, spec.keys.step] {
-        out.integer(number.into());
-    }
-    let categories: Vec<_> = spec.categories().names().collect();
-    out.set(categories.len());
-    for category in categories {
-        out.simple(&format!("@{category}"));
-    }
-    out.array(0);
+    spec.begin_entry(spec.flags, out);
     write_key_spec(spec, out);
     out.array(spec.subcommands().len());
     for subcommand in spec.subcommands() {
@@ -175,43 +159,28 @@ fn list(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
         }
         _ => return Err(CommandError::SYNTAX),
     };
-    out.array(names.len());
-    for name in names {
-        out.bulk(name.as_bytes());
-    }
+    write_list(names, out);
     Ok(Flow::Continue)
 }
 
 fn getkeys(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let words: Vec<&[u8]> = from(request, 2).collect();
-    // The keys of `KONTIKI.ONCE token command ..` are those of the command.
-    let arguments = match &words[..] {
-        [name, _token, command @ ..] if is(name, "kontiki.once") && !command.is_empty() => command,
-        words => words,
+    let lookup = |request: &Request<'_>| match session.frontend.commands.lookup(request) {
+        Lookup::Known(command) => Ok(command.spec),
+        _ => Err(CommandError::fixed("ERR Invalid command specified")),
     };
-    let commands = &session.frontend.commands;
-    let mut spec = commands
-        .find(arguments[0])
-        .map(|command| command.spec)
-        .ok_or(CommandError::fixed("ERR Invalid command specified"))?;
-    if let (Handler::Container(subcommands), Some(word)) = (spec.handler, arguments.get(1)) {
-        spec = subcommands
-            .iter()
-            .find(|spec| spec.name.split_once('|').is_some_and(|(_, name)| is(word, name)))
-            .ok_or(CommandError::fixed("ERR Invalid command specified"))?;
+    let mut inner = request.skip(2);
+    // The keys of `KONTIKI.ONCE token command ..` are those of the command.
+    if matches!(lookup(&inner)?.handler, Handler::Control(Control::Once)) && inner.len() > 2 {
+        inner = inner.skip(2);
     }
+    let spec = lookup(&inner)?;
     if spec.keys == Keys::NONE && !spec.flags.has(Flags::MOVABLE_KEYS) {
         return Err(CommandError::fixed("ERR The command has no key arguments"));
     }
-    if !spec.accepts(arguments.len()) {
+    if !spec.accepts(inner.len()) {
         return Err(CommandError::fixed("ERR Invalid number of arguments specified for command"));
     }
-    let inner = request.skip(request.len() - arguments.len());
-    let keys: Vec<&[u8]> = spec.keys_of(&inner).collect();
-    out.array(keys.len());
-    for key in keys {
-        out.bulk(key);
-    }
+    write_list(spec.keys_of(&inner), out);
     Ok(Flow::Continue)
 }
 

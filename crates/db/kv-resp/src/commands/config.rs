@@ -5,7 +5,7 @@ use core::ops::RangeInclusive;
 use kv_commands::arguments::{from, is, text};
 use kv_core::limits::VALUE_BYTES_MAX;
 use kv_core::{EventFilter, glob_match};
-use kv_node::node::Feature;
+use kv_node::api::Feature;
 use listen::KEEPALIVE;
 use resp::{Encoder, Request, parse_i64};
 

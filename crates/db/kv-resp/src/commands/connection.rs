@@ -2,11 +2,11 @@
 
 use core::sync::atomic::Ordering;
 
-use kv_commands::arguments::{is, text};
-use kv_node::node::Feature;
-use resp::{Encoder, Protocol, Request, parse_i64};
+use kv_commands::hello::{Hello, write_greeting};
+use kv_node::api::Feature;
+use resp::{Encoder, Protocol, Request};
 
-use super::info::version;
+use super::client::check_label;
 use crate::clients::Labels;
 use crate::error::CommandError;
 use crate::session::{Flow, Handlers, Session};
@@ -64,76 +64,24 @@ fn select(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_
     Ok(Flow::Continue)
 }
 
-/// The arguments of `HELLO`.
-pub(crate) struct HelloArgs<'a> {
-    protocol: Protocol,
-    name: Option<&'a [u8]>,
-    pub(crate) credentials: Option<(&'a [u8], &'a [u8])>,
-}
-
 /// Reads the arguments of `HELLO`.
 pub(crate) fn hello_words(
     words: &[Vec<u8>],
     present: Protocol,
-) -> Result<HelloArgs<'_>, CommandError> {
-    let mut hello = HelloArgs { protocol: present, name: None, credentials: None };
-    if let Some(number) = words.get(1) {
-        hello.protocol = match parse_i64(number) {
-            Some(2) => Protocol::Resp2,
-            Some(3) => Protocol::Resp3,
-            Some(_) => return Err(CommandError::fixed("NOPROTO unsupported protocol version")),
-            None => {
-                return Err(CommandError::fixed(
-                    "ERR Protocol version is not an integer or out of range",
-                ));
-            }
-        };
-    }
-    let mut words = words.iter().skip(2).map(Vec::as_slice);
-    while let Some(word) = words.next() {
-        if is(word, "AUTH") && words.len() >= 2 {
-            hello.credentials = words.next().zip(words.next());
-        } else if is(word, "SETNAME") && words.len() >= 1 {
-            let word = words.next().unwrap_or_default();
-            super::client::check_label(word, "Client names")?;
-            hello.name = Some(word);
-        } else {
-            return Err(CommandError::new(format!(
-                "ERR Syntax error in HELLO option '{}'",
-                text(word)
-            )));
-        }
-    }
-    Ok(hello)
+) -> Result<Hello<'_, Vec<u8>>, CommandError> {
+    let name = |word: &[u8]| check_label(word, "Client names").map(|()| word.to_vec());
+    Hello::parse(words.iter().skip(1).map(Vec::as_slice), present, name)
 }
 
 /// Answers `HELLO`, after authentication.
-pub(crate) fn hello(session: &mut Session<'_>, words: &HelloArgs<'_>, out: &mut Encoder<'_>) {
+pub(crate) fn hello(session: &mut Session<'_>, words: Hello<'_, Vec<u8>>, out: &mut Encoder<'_>) {
     let protocol = words.protocol;
     if let Some(name) = words.name {
-        session.client.labels.lock().name = name.to_vec();
+        session.client.labels.lock().name = name;
     }
     *session.protocol = protocol;
     session.client.resp3.store(protocol == Protocol::Resp3, Ordering::Relaxed);
-    out.switch(protocol);
-    out.map(7);
-    for (key, value) in [
-        ("server", "redis"),
-        ("version", version::REDIS),
-        ("mode", "standalone"),
-        ("role", "master"),
-    ] {
-        out.bulk(key.as_bytes());
-        out.bulk(value.as_bytes());
-        if key == "version" {
-            out.bulk(b"proto");
-            out.integer(if protocol == Protocol::Resp3 { 3 } else { 2 });
-            out.bulk(b"id");
-            out.integer(i64::try_from(session.client.id).unwrap_or(i64::MAX));
-        }
-    }
-    out.bulk(b"modules");
-    out.array(0);
+    write_greeting(protocol, session.client.id, out);
 }
 
 pub(super) const HANDLERS: Handlers =

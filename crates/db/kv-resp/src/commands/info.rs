@@ -5,9 +5,9 @@ use std::process;
 use std::time::Instant;
 
 use kv_commands::arguments::from;
-use kv_node::node::NodeStatus;
-use kv_node::process::{CpuTime, Memory};
-use kv_node::push::Kind;
+use kv_node::api::NodeStatus;
+use kv_node::api::process::{CpuTime, Memory};
+use kv_node::api::push::Kind;
 use resp::{Encoder, Request};
 
 use crate::error::CommandError;
@@ -15,8 +15,8 @@ use crate::session::{Flow, Frontend, Handlers, Session};
 
 /// The versions reported to clients.
 pub(crate) mod version {
-    /// The version of Redis whose commands these are.
-    pub(crate) const REDIS: &str = "7.2.0";
+    pub(crate) use kv_commands::hello::REDIS_VERSION as REDIS;
+
     /// Kontiki's own version.
     pub(crate) const KONTIKI: &str = env!("CARGO_PKG_VERSION");
 }

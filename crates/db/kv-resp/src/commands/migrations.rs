@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use kv_core::SlotSet;
-use kv_node::shards::{Configuration, Departure, Progress};
+use kv_node::api::shards::{Configuration, Departure, Progress};
 use resp::{Encoder, Request};
 use stdx::GroupId;
 

@@ -4,7 +4,7 @@
 //! do or to wait for.
 
 use kv_commands::arguments::{integer, is};
-use kv_node::process::Memory;
+use kv_node::api::process::Memory;
 use resp::{Encoder, Request};
 
 use super::server::followers_in_quorum;

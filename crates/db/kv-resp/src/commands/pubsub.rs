@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use kv_commands::arguments::{from, text};
 use kv_core::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX};
-use kv_node::push::{Kind, Message};
+use kv_node::api::push::{Kind, Message};
 use resp::{Encoder, Request};
 
 use super::help::write_help;

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use kv_node::push::{Awaited, Kind, Message};
-use kv_node::shards::topology::Place;
+use kv_node::api::push::{Awaited, Kind, Message};
+use kv_node::api::shards::Place;
 use resp::{Encoder, Request};
 use stdx::NodeId;
 

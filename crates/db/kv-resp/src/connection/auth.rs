@@ -6,9 +6,10 @@ use std::sync::Arc;
 use accounts::commands::Categories;
 use accounts::rules::{Asked, Denied};
 use kv_commands::arguments::text;
-use kv_commands::{Command, Control, Flags, Handler, Spec};
+use kv_commands::hello::{NO_PASSWORD, UNAUTHENTICATED, WRONG_PASSWORD};
+use kv_commands::{Command, Control, Flags, Handler, Role, Spec};
 use kv_core::database::split;
-use kv_node::accounts::{Caller, Known, Scope, UserError, users};
+use kv_node::api::accounts::{Caller, Known, Scope, UserError, users};
 use resp::{Encoder, Request};
 
 use super::transaction::NOT_IN_TRANSACTION;
@@ -154,7 +155,8 @@ pub(crate) fn allows(
     }
     // These commands have no keys, so a denied position is that of a channel.
     let channels: Vec<_> = positions.clone().map(|at| &request[at]).collect();
-    let checked = known.user.check_channels(index, &channels, spec.name == "psubscribe");
+    let is_pattern = spec.role == Role::Subscribe { is_pattern: true };
+    let checked = known.user.check_channels(index, &channels, is_pattern);
     checked.map_err(|nth| Denied::Key(positions.start + nth))
 }
 
@@ -303,14 +305,11 @@ impl Connection {
         let users = self.frontend.handle.admission().permissions().users();
         let (name, password) = match words {
             [_, password] => {
-                let default = users.get(kv_node::accounts::DEFAULT_USER);
+                let default = users.get(kv_node::api::accounts::DEFAULT_USER);
                 if default.is_some_and(|known| known.user.needs_no_password) {
-                    return Err(CommandError::fixed(
-                        "ERR AUTH <password> called without any password configured for the default user. \
-                         Are you sure your configuration is correct?",
-                    ));
+                    return Err(NO_PASSWORD);
                 }
-                (kv_node::accounts::DEFAULT_USER, password)
+                (kv_node::api::accounts::DEFAULT_USER, password)
             }
             [_, name, password] => (&name[..], password),
             _ => return Err(CommandError::SYNTAX),
@@ -327,11 +326,7 @@ impl Connection {
             self.authenticate(name, password).await?;
         }
         if self.auth.caller.who().is_none() {
-            return Err(CommandError::fixed(
-                "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO \
-                 <proto> AUTH <user> <auth> option can be used to authenticate the client and select the RESP \
-                 protocol version at the same time",
-            ));
+            return Err(UNAUTHENTICATED);
         }
         let mut encoder = Encoder::new(&mut self.output, self.protocol);
         let mut session = Session {
@@ -339,7 +334,7 @@ impl Connection {
             client: &self.client,
             protocol: &mut self.protocol,
         };
-        hello(&mut session, &hello_words, &mut encoder);
+        hello(&mut session, hello_words, &mut encoder);
         self.update_mode();
         Ok(())
     }
@@ -363,9 +358,7 @@ impl Connection {
                     name,
                     Origin::TopLevel,
                 );
-                Err(CommandError::fixed(
-                    "WRONGPASS invalid username-password pair or user is disabled.",
-                ))
+                Err(WRONG_PASSWORD)
             }
             Err(busy) => Err(CommandError::new(format!("TRYAGAIN {busy}"))),
         }

@@ -6,15 +6,15 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use kv_commands::arguments::unsigned;
+use engine::ReadView;
 use kv_commands::{
-    Command, Context, Growth, Placement, Read, Source, Spec, returns_value, write_reply,
+    Command, Context, Growth, Placement, Read, ReplyWindow, Source, Spec, returns_value,
+    write_reply,
 };
 use kv_core::collections::{Call, is_whole};
-use kv_core::limits::{BATCH_COMMANDS_MAX, VALUE_BYTES_MAX};
+use kv_core::limits::BATCH_COMMANDS_MAX;
 use kv_core::{Reply, Transaction};
-use kv_node::api::Database;
-use kv_node::node::{Feature, ReadError};
+use kv_node::api::{Database, Feature, Freshness, ReadSet};
 use resp::{Decoder, Encoder, Request};
 
 use super::reads::Applied;
@@ -26,7 +26,7 @@ use crate::{databases, limits};
 /// The most bytes of a reply for one stored byte of a collection.
 const FRAMING_FACTOR: usize = 16;
 
-/// Bounds the reads of a batch, whose replies stay in memory until all of it is answered.
+/// Bounds the replies of a batch, which stay in memory until all of it is answered.
 #[derive(Debug, Default)]
 pub(super) struct Budget {
     /// Reads since the last write.
@@ -41,6 +41,8 @@ pub(super) struct Budget {
     is_alone: bool,
     /// The strings that are written at a large offset, and the sum of their lengths.
     long_strings: (BTreeMap<Vec<u8>, usize>, usize),
+    /// Unlike the other fields, it outlives the batch.
+    window: ReplyWindow,
 }
 
 impl Budget {
@@ -63,15 +65,17 @@ impl Budget {
         if !is_waiting {
             self.is_alone = is_alone;
             self.long_strings = (BTreeMap::new(), 0);
+            self.window.begin();
         }
         let fits = spec.growth != Growth::Unbounded || self.add_long_string(spec, request);
+        let fits = fits && (!spec.fetches(request) || self.window.admit());
         !is_waiting || fits && !(is_alone || self.is_alone)
     }
 
     /// Counts the string that a write at an offset creates, and returns false if the batch is full.
     /// All records that one log entry writes are in memory together.
     fn add_long_string(&mut self, spec: &Spec, request: &Request<'_>) -> bool {
-        let length = length_written(spec.name, request);
+        let length = spec.offset_written(request);
         let (lengths, bytes) = &mut self.long_strings;
         if length > limits::CREATED_BYTES_MAX / limits::BATCH_COMMANDS_MAX {
             let counted = lengths.entry(request[1].to_vec()).or_default();
@@ -92,17 +96,16 @@ impl Budget {
     }
 
     /// Counts the values that reads return, and returns false if they exceed the limit.
-    fn add_values(&mut self, database: &Database, reads: &[kv_core::Command<'_>]) -> bool {
+    fn add_values(&mut self, view: &ReadView<'_>, reads: &[kv_core::Command<'_>]) -> bool {
         let growth = self.replaced.saturating_add(self.added);
         if let [kv_core::Command::Call(call)] = reads {
-            let bytes = reply_bytes_max(database, call, growth).unwrap_or(usize::MAX);
+            let bytes = reply_bytes_max(view, call, growth).unwrap_or(usize::MAX);
             self.value_bytes = self.value_bytes.saturating_add(bytes);
             return self.value_bytes <= limits::VALUE_BYTES_BEHIND_WRITES_MAX;
         }
         let reads = reads.iter().filter(|read| returns_value(read));
         for key in reads.filter_map(kv_core::Command::first_key) {
             // A storage error is reported by the read itself.
-            let view = database.view();
             let length = view.get(key).ok().flatten().map_or(0, |it| it.value.len());
             self.value_bytes = self.value_bytes.saturating_add(growth.saturating_add(length));
         }
@@ -110,34 +113,11 @@ impl Budget {
     }
 }
 
-/// The largest offset in bytes at which a command may write into a string; 0 if it has none.
-fn length_written(name: &str, request: &Request<'_>) -> usize {
-    let number = |digits: &[u8]| unsigned(digits).unwrap_or(0);
-    let bits = match name {
-        "setrange" => number(&request[2]).saturating_mul(8),
-        "setbit" => number(&request[2]),
-        "bitfield" => {
-            // Each offset follows its type, such as `u8`. `#N` counts fields of that width.
-            let offset = |at: usize| match (&request[at - 1], &request[at]) {
-                ([b'i' | b'u' | b'I' | b'U', width @ ..], [b'#', count @ ..]) => {
-                    number(width).saturating_mul(number(count))
-                }
-                ([b'i' | b'u' | b'I' | b'U', ..], bits) => number(bits),
-                _ => 0,
-            };
-            (4..request.len()).map(offset).max().unwrap_or(0)
-        }
-        _ => 0,
-    };
-    usize::try_from(bits / 8).map_or(VALUE_BYTES_MAX, |it| it.min(VALUE_BYTES_MAX))
-}
-
 /// A bound on the reply of a collection command; `None` if the head of its key does not give one.
-fn reply_bytes_max(database: &Database, call: &Call<'_>, growth: usize) -> Option<usize> {
+fn reply_bytes_max(view: &ReadView<'_>, call: &Call<'_>, growth: usize) -> Option<usize> {
     let ([key], false) = (call.keys(), call.op().is_random || call.reads_unnamed_keys()) else {
         return None;
     };
-    let view = database.view();
     let length = match view.get(key).ok()? {
         Some(found) => is_whole(found.meta.kind, &found.value).then_some(found.value.len())?,
         None => 0,
@@ -163,7 +143,6 @@ pub(super) fn placement(database: &Database, spec: &Spec) -> Placement {
 impl Connection {
     /// Adds the read that the input begins with to the batch, unless the batch must run first.
     pub(super) fn add_read(&mut self, command: Command, read: Read) -> Option<Next> {
-        let is_remote = self.reads_remotely();
         let database = self.frontend.handle.database();
         let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
             return Some(Next::Execute);
@@ -173,8 +152,9 @@ impl Connection {
             && request.len() <= limits::KEYS_BEHIND_WRITES_MAX
             && self.batch.len() < limits::BATCH_COMMANDS_MAX
             && self.batch.bytes().len() + request.consumed() <= kv_core::limits::BATCH_BYTES_MAX;
-        let joins = if is_remote {
-            is_small || self.pending.is_empty()
+        let view = database.complete_view().filter(|_| !self.reads_at_leader);
+        let joins = if view.is_none() {
+            is_small && self.budget.window.admit() || self.pending.is_empty()
         } else {
             is_small && database.logs_reads()
         };
@@ -187,10 +167,11 @@ impl Connection {
         } else {
             read.commands(command.spec, &request, placement(database, command.spec))
         };
+        let local = view.zip(reads.as_ref().ok());
+        if local.is_some_and(|(view, reads)| !self.budget.add_values(&view, reads)) {
+            return Some(Next::Execute);
+        }
         match reads {
-            Ok(reads) if !is_remote && !self.budget.add_values(database, &reads) => {
-                return Some(Next::Execute);
-            }
             Ok(reads) => {
                 match &reads[..] {
                     [one] => self.batch.push(one),
@@ -215,7 +196,7 @@ impl Connection {
     pub(super) async fn execute(&mut self) {
         let began = Instant::now();
         let batch = core::mem::take(&mut self.batch);
-        let is_alone = core::mem::take(&mut self.budget).is_alone;
+        let Budget { is_alone, window, .. } = core::mem::take(&mut self.budget);
         self.reads_at_leader = false;
         let own = self.begin_own_writes(&batch);
         let outcome = if batch.is_empty() {
@@ -227,6 +208,7 @@ impl Connection {
             let outcome = database.execute_pipeline(batch, self.frontend.order).await;
             outcome.map_err(CommandError::of_execute)
         };
+        self.budget.window = window.after(outcome.as_deref().unwrap_or_default());
         self.end_own_writes(own, outcome.as_deref().unwrap_or_default());
         let stats = self.frontend.stats.thread(self.thread);
         let spent = began.elapsed();
@@ -286,14 +268,10 @@ impl Connection {
     async fn answer_failure(&mut self, failure: &CommandError) {
         let database = self.frontend.handle.database();
         let has_reads = self.pending.iter().any(|it| matches!(it, Pending::Read(..)));
-        let no_leader = ReadError::NoLeader { leader: None };
-        let barrier = if has_reads && !database.is_sharded() {
-            database.read_barrier().await
-        } else {
-            Err(no_leader)
+        let view = match has_reads {
+            true => database.reads(Freshness::Linearizable).view(|| ReadSet::Everything).await,
+            false => Ok(None),
         };
-        let view = barrier.map(|()| database.view());
-        let view = view.and_then(|view| view.has_all_slots().then_some(view).ok_or(no_leader));
         let stats = self.frontend.stats.thread(self.thread);
         let mut decoder = Decoder::new(limits::REQUEST);
         let mut out = Encoder::new(&mut self.output, self.protocol);
@@ -308,7 +286,7 @@ impl Connection {
         // Only a lone read is certain to be the cause of the failure, such as an exceeded limit.
         // A full disk is the cause for every read that was routed together with a write.
         let is_alone = self.pending.len() == 1 && *failure != CommandError::UNKNOWN;
-        let is_own = database.is_sharded() && (is_alone || failure.is_out_of_space());
+        let is_own = is_alone || failure.is_out_of_space();
         for (position, pending) in self.pending.drain(..).enumerate() {
             let result = match pending {
                 Pending::Read(..) if Some(position) < last_write => Err(CommandError::NO_LEADER),
@@ -316,11 +294,12 @@ impl Connection {
                 Pending::Reply(..) => Err(failure.clone()),
                 Pending::Read(command, read, at) => {
                     match (&view, decoder.decode(&self.input[at..])) {
-                        (Ok(view), Ok(Some(request))) => {
+                        (Ok(Some(view)), Ok(Some(request))) => {
                             let source = Source::Local(&mut Applied(view));
                             read.answer(command.spec, &request, source, &mut context, &mut out)
                         }
-                        (Err(error), _) if !is_own => Err(CommandError::of_read(*error)),
+                        (Err(error), _) => Err(CommandError::of_read(*error)),
+                        (Ok(None), _) if !is_own => Err(CommandError::NO_LEADER),
                         _ => Err(failure.clone()),
                     }
                 }
@@ -338,29 +317,5 @@ fn parts_of(reply: &Reply) -> &[Reply] {
     match reply {
         Reply::Transaction(done) => &done.replies,
         reply => core::slice::from_ref(reply),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_length_of_a_write_at_an_offset_is_known_before_it_runs() {
-        for (line, length) in [
-            ("setrange k 70000 x", 70_000),
-            ("setbit k 100000000 1", 12_500_000),
-            ("setbit k 99999999999 1", VALUE_BYTES_MAX),
-            ("setbit k x 1", 0),
-            ("bitfield k", 0),
-            ("bitfield k SET i64 80 99999999", 10),
-            ("bitfield k OVERFLOW SAT SET u8 0 1 INCRBY U16 #500 1", 1_000),
-            ("pfadd k 100000000", 0),
-        ] {
-            let (input, mut decoder) = (format!("{line}\r\n"), Decoder::new(limits::REQUEST));
-            let request = decoder.decode(input.as_bytes()).unwrap().unwrap();
-            let name = line.split(' ').next().unwrap();
-            assert_eq!(length_written(name, &request), length, "{line}");
-        }
     }
 }

@@ -11,9 +11,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_commands::{Command, Shape, write_reply};
-use kv_core::{Batch, Reply, ReplyError, Transaction};
-use kv_node::accounts::Caller;
-use kv_node::push::Waiting;
+use kv_core::{Batch, Reply, ReplyError};
+use kv_node::api::Freshness;
+use kv_node::api::accounts::Caller;
+use kv_node::api::push::Waiting;
 use push_core::{BlockingCommand, Outage, Overtime, PopSession};
 use resp::{Decoder, Encoder};
 use tokio::sync::oneshot;
@@ -24,7 +25,7 @@ use super::auth::{allows, explain};
 use super::notices::revoke;
 use crate::clients::Client;
 use crate::denials::Origin;
-use crate::error::{CommandError, FromNode as _};
+use crate::error::CommandError;
 use crate::pushes::Unblock;
 use crate::query;
 use crate::session::Frontend;
@@ -337,24 +338,10 @@ impl Wait {
         reads: Vec<kv_core::Command<'_>>,
     ) -> Result<(Vec<Reply>, bool), CommandError> {
         let database = self.frontend.handle.database();
-        let is_sharded = database.is_sharded();
-        let replies = if is_sharded {
-            let mut batch = Batch::new();
-            reads.iter().for_each(|read| batch.push(read));
-            let replies = database.execute(batch).await;
-            replies.map_err(CommandError::of_execute)?
-        } else {
-            let together = kv_core::Command::Transaction(Box::new(Transaction {
-                then: reads,
-                ..Transaction::default()
-            }));
-            match query::read(database, &together, None).await? {
-                Reply::Transaction(done) => done.replies,
-                error => vec![error],
-            }
-        };
+        let (replies, is_atomic) =
+            query::read_all(database, &reads, Freshness::Linearizable).await?;
         let replies = replies.into_iter().map(settled).collect::<Result<_, _>>()?;
-        Ok((replies, !is_sharded))
+        Ok((replies, is_atomic))
     }
 
     /// Completes an attempt after its probe.
@@ -390,7 +377,7 @@ impl Wait {
                 Pop { batch: self.session.wrap(take, || random::hex(32)), chosen, session: None };
             return self.pop(pop, false).await;
         }
-        let mut reply = query::read(database, &take, None).await?;
+        let mut reply = query::read(database, &take).await?;
         if reply == Reply::Error(ReplyError::AcrossGroups) {
             let mut plain = Batch::new();
             plain.push(&take);

@@ -2,10 +2,9 @@
 //! keys with it, so that no other part of a connection needs to know it.
 
 use bytes::BytesMut;
-use kv_commands::Listing;
-use kv_commands::arguments::is;
 use kv_commands::databases::qualify;
-use kv_node::node::Feature;
+use kv_commands::{Command, Control, Handler, Listing, Role};
+use kv_node::api::Feature;
 use resp::{Decoder, encode_request};
 
 use super::{Connection, Next};
@@ -26,11 +25,11 @@ impl Connection {
         let (database, mut decoder) = (self.database(), Decoder::new(limits::REQUEST));
         // The end of a transaction may undo its `SELECT`.
         let is_tentative = database != self.client.database();
-        let may_select = |name: &[u8]| {
-            let ends = ["EXEC", "DISCARD", "KONTIKI.ONCE", "KONTIKI.FENCE"];
-            is(name, "SELECT")
-                || is(name, "RESET")
-                || is_tentative && ends.iter().any(|end| is(name, end))
+        let may_select = |Command { spec, .. }| match spec.handler {
+            Handler::Control(Control::Exec | Control::Discard | Control::Once | Control::Fence) => {
+                is_tentative
+            }
+            _ => matches!(spec.role, Role::Select | Role::Reset),
         };
         let (mut end, mut qualified) = (self.done, BytesMut::new());
         while let Ok(Some(request)) = decoder.decode(&self.input[end..])
@@ -42,7 +41,7 @@ impl Connection {
                 Some(arguments) => encode_request(&mut qualified, &arguments),
                 None => qualified.extend_from_slice(bytes),
             }
-            if may_select(&request[0]) {
+            if self.frontend.commands.find(&request[0]).is_some_and(may_select) {
                 break;
             }
         }

@@ -15,7 +15,8 @@ use kv_commands::{
 };
 use kv_core::limits::BATCH_COMMANDS_MAX;
 use kv_core::{Batch, Reply, SlotSet};
-use kv_node::accounts::scope_tokens;
+use kv_node::api::accounts::scope_tokens;
+use kv_node::api::{Freshness, ReadSet};
 use resp::{Encoder, Request};
 
 use super::batch::placement;
@@ -109,10 +110,9 @@ impl Plan {
                 Part::Listing(command, listing)
             }
             Handler::Local => {
-                self.database =
-                    selected_by(frontend.handle.database(), request).unwrap_or(self.database);
-                self.excludes_view |=
-                    !matches!(command.spec.name, "ping" | "echo" | "select" | "time");
+                self.database = selected_by(frontend.handle.database(), command.spec, request)
+                    .unwrap_or(self.database);
+                self.excludes_view |= !command.spec.flags.has(kv_commands::Flags::UNDER_VIEW);
                 Part::Local(command)
             }
             Handler::Control(Control::Unwatch) => Part::Unwatch,
@@ -146,7 +146,7 @@ impl Connection {
             return Box::pin(self.execute_optimistically(queue, watched)).await;
         }
         let writes = plan.writes || terms.has_fence();
-        let fits_a_view = !writes && !plan.excludes_view && !database.is_sharded();
+        let fits_a_view = !writes && !plan.excludes_view;
         if fits_a_view && self.answer_from_a_view(queue, &plan, watched).await? {
             return Ok(());
         }
@@ -181,7 +181,7 @@ impl Connection {
         } else {
             let first = transaction.each().next();
             let (command, _) = first.ok_or(CommandError::NO_REPLY)?;
-            Some(query::read(database, &command, None).await?)
+            Some(query::read(database, &command).await?)
         };
         match reply {
             Some(Reply::Transaction(done)) if done.succeeded => {
@@ -199,7 +199,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Answers a read-only transaction from one view. False if slots have just left this group.
+    /// Answers a read-only transaction from one view. False if it must be routed.
     async fn answer_from_a_view(
         &mut self,
         queue: &Queue,
@@ -207,14 +207,9 @@ impl Connection {
         watched: &Watched,
     ) -> Result<bool, CommandError> {
         let frontend = Arc::clone(&self.frontend);
-        let database = frontend.handle.database();
-        // Any view after the barrier is linearizable. Under a lease this does not wait.
-        let barrier = database.read_barrier().await;
-        barrier.map_err(CommandError::of_read)?;
-        let view = database.view();
-        if !view.has_all_slots() {
-            return Ok(false);
-        }
+        let view =
+            frontend.handle.database().reads(Freshness::Linearizable).view(|| ReadSet::Everything);
+        let Some(view) = view.await.map_err(CommandError::of_read)? else { return Ok(false) };
         match watched.holds(&view)? {
             Some(true) => self.write_replies(queue, plan, Results::View(&view)),
             Some(false) => Encoder::new(&mut self.output, self.protocol).null_array(),

@@ -1,20 +1,18 @@
 //! Drives the reads of the whole keyspace: `SCAN`, `KEYS`, `DBSIZE` and the like.
 
-use core::time::Duration;
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::BytesMut;
 use kv_commands::{Command, Listing, ListingHandler, Method, Walk};
 use kv_core::SlotSet;
-use kv_node::accounts::Known;
-use kv_node::api::Database;
-use kv_node::node::Feature;
+use kv_node::api::accounts::Known;
+use kv_node::api::{Database, Feature, Freshness};
 use resp::{Encoder, Protocol};
 
 use super::Connection;
 use crate::error::CommandError;
-use crate::query::read;
+use crate::query::read_all;
 use crate::random;
 use crate::session::Frontend;
 
@@ -23,8 +21,7 @@ struct Job {
     listing: Listing,
     name: &'static str,
     protocol: Protocol,
-    /// The staleness that the client accepts.
-    tolerance: Option<Duration>,
+    freshness: Freshness,
 }
 
 impl Connection {
@@ -40,7 +37,7 @@ impl Connection {
             listing: super::database::scoped(&self.frontend, self.client.database(), listing),
             name: command.spec.name,
             protocol: self.protocol,
-            tolerance: self.tolerance(),
+            freshness: self.freshness(),
         });
         let reply = match job {
             Ok(job) if job.listing.is_keys() => {
@@ -88,7 +85,7 @@ impl Job {
         };
         let mut walk = self.listing.walk(slots, method, random::number());
         let is_visible = frontend.handle.admission().permissions().listable(user, self.name);
-        let outcome = complete(&mut walk, database, self.tolerance, is_visible).await;
+        let outcome = complete(&mut walk, database, self.freshness, is_visible).await;
         if let Some((cursor, slots)) = iteration {
             let next = if outcome.is_ok() { walk.cursor() } else { cursor };
             if next != 0 {
@@ -105,14 +102,14 @@ impl Job {
 async fn complete(
     walk: &mut Walk,
     database: &Database,
-    tolerance: Option<Duration>,
+    freshness: Freshness,
     is_visible: impl Fn(&[u8]) -> bool,
 ) -> Result<(), CommandError> {
     loop {
         let reply = match walk.next_read() {
-            Some(command) => read(database, &command, tolerance).await?,
+            Some(command) => read_all(database, &[command], freshness).await?.0.pop(),
             None => return Ok(()),
         };
-        walk.feed(&reply, &is_visible)?;
+        walk.feed(&reply.ok_or(CommandError::NO_REPLY)?, &is_visible)?;
     }
 }

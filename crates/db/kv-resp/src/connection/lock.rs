@@ -6,8 +6,8 @@ use std::io;
 
 use accounts::commands::Access;
 use kv_commands::arguments::unsigned;
-use kv_node::accounts::{Bounds, Caller, Permissions};
-use kv_node::push::Awaited;
+use kv_node::api::accounts::{Bounds, Caller, Permissions};
+use kv_node::api::push::Awaited;
 use resp::Encoder;
 
 use super::Connection;

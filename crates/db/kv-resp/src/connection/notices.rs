@@ -8,9 +8,9 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use kv_commands::{Command, Flags, Spec};
+use kv_commands::{Command, Flags, Role, Spec};
 use kv_core::{Batch, Reply};
-use kv_node::push::{Kind, Message, Notice};
+use kv_node::api::push::{Kind, Message, Notice};
 use resp::{Encoder, Protocol, Request};
 
 use super::{Connection, Rejected};
@@ -43,15 +43,13 @@ impl Mode {
         if self == Self::default() {
             return Ok(Some(command));
         }
-        let name = command.spec.name;
-        let joins = name.ends_with("publish") && self.deferred < limits::BATCH_COMMANDS_MAX;
+        let Spec { name, flags, role, .. } = command.spec;
+        let joins =
+            matches!(role, Role::Publish { .. }) && self.deferred < limits::BATCH_COMMANDS_MAX;
         if self.deferred > 0 && !joins {
             return Ok(None);
         }
-        if self.is_restricted
-            && !name.ends_with("subscribe")
-            && !matches!(name, "ping" | "quit" | "reset")
-        {
+        if self.is_restricted && !flags.has(Flags::WHILE_SUBSCRIBED) {
             return Err(Rejected::Error(CommandError::new(format!(
                 "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT \
                  / RESET are allowed in this context"

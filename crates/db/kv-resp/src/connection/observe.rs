@@ -6,10 +6,9 @@
 use core::time::Duration;
 
 use kv_commands::arguments::is;
-use kv_commands::{Control, Flags, Handler, Spec};
+use kv_commands::{CommandTable, Flags, Role, Spec};
 use resp::{Decoder, Request};
 
-use super::transaction::inner_name;
 use super::{Connection, admit};
 use crate::diagnostics::Timing;
 use crate::limits;
@@ -45,7 +44,7 @@ impl Connection {
         self.for_each_since(self.marks.shown, |spec, request| {
             if !spec.flags.has(Flags::ADMIN) {
                 let source = (self.database(), self.client.peer);
-                self.frontend.monitors.show(now, source, request);
+                self.frontend.monitors.show(now, source, spec, request);
             }
         });
     }
@@ -62,7 +61,7 @@ impl Connection {
             // A refused command ends it too, although it is not visited.
             tracking.is_inverted = false;
             self.for_each_since(self.marks.shown, |spec, _| {
-                tracking.is_inverted = spec.name.starts_with("client|");
+                tracking.is_inverted = spec.flags.has(Flags::KEEPS_CACHING);
             });
         }
     }
@@ -93,7 +92,7 @@ impl Connection {
                 peer: self.client.peer,
                 name: &name,
             };
-            self.frontend.timings.record(request, timing);
+            self.frontend.timings.record(spec, request, timing);
         });
     }
 
@@ -106,7 +105,7 @@ impl Connection {
             rest = &rest[request.consumed()..];
             if !request.is_empty()
                 && let Ok(command) = admit(&self.frontend, &self.auth, &request)
-                && !is_secret(command.spec, &request)
+                && !is_secret(&self.frontend.commands, command.spec, &request)
             {
                 visit(command.spec, &request);
             }
@@ -114,15 +113,9 @@ impl Connection {
     }
 }
 
-fn is_secret(spec: &Spec, request: &Request<'_>) -> bool {
-    match spec.handler {
-        Handler::Control(Control::Auth | Control::Hello | Control::SetUser) => true,
-        _ if spec.name == "config|set" => {
-            request.iter().any(|word| word.eq_ignore_ascii_case(b"requirepass"))
-        }
-        // These are refused under a token, but only after they have been admitted.
-        _ if spec.name.starts_with("kontiki.") => inner_name(request)
-            .is_some_and(|name| (["AUTH", "HELLO", "ACL", "CONFIG"].iter()).any(|it| is(name, it))),
-        _ => false,
-    }
+fn is_secret(table: &CommandTable, spec: &Spec, request: &Request<'_>) -> bool {
+    // A secret command is refused under a token, but only after it has been admitted.
+    let inner = spec.prefix_len().and_then(|_| table.innermost(request));
+    inner.unwrap_or(spec).flags.has(Flags::SECRET)
+        || spec.role == Role::Configure && request.iter().any(|word| is(word, "requirepass"))
 }

@@ -4,8 +4,8 @@
 use kv_commands::arguments::{lock_name, unsigned};
 use kv_commands::{Command, Control, Handler};
 use kv_core::{Batch, Fence, RequestName};
-use kv_node::accounts::scope_tokens;
 use kv_node::api::ANSWER_KEPT;
+use kv_node::api::accounts::scope_tokens;
 use resp::Request;
 
 use super::auth::Auth;
@@ -123,7 +123,7 @@ impl Connection {
         };
         let bytes = request.consumed();
         let in_transaction = self.transaction.is_some();
-        let is_exec = in_transaction && is_exec(&request);
+        let is_exec = in_transaction && is_exec(&self.frontend.commands, &request);
         let refused = |text| Err(CommandError::fixed(text));
         let mut batch = Batch::new();
         let result = match Terms::take(&self.frontend, &self.auth, &mut request, first) {

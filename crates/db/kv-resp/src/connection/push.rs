@@ -5,7 +5,7 @@ use core::pin::Pin;
 use std::io;
 use std::sync::Arc;
 
-use kv_node::node::push::PushQueue;
+use kv_node::api::push::PushQueue;
 
 use super::Connection;
 use crate::limits;

@@ -1,9 +1,6 @@
-//! Reads from this node's own view: under the leader's lease, within a staleness bound, under an
-//! inherited lease or a read lease, or after a read barrier.
+//! Pipelined reads, whose replies are encoded straight from this node's views.
 
-use core::convert::Infallible;
 use core::sync::atomic::Ordering;
-use core::time::Duration;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -11,15 +8,14 @@ use engine::{KeyHash, ReadView};
 use kv_commands::{Command, Context, Flags, Handler, Lookup, Read, Source, Spec};
 use kv_core::ClusterTime;
 use kv_core::opcode::{Found, Records};
-use kv_node::node::{ReadError, Scope};
-use kv_node::shards::Order;
+use kv_node::api::shards::Order;
+use kv_node::api::{Fallback, Freshness, ReadError, ReadSet};
 use resp::{Decoder, Encoder, Request};
 
+use super::Connection;
 use super::auth::admit;
-use super::{Connection, Next};
 use crate::error::{CommandError, FromNode as _};
 use crate::limits::{self, VIEW_TIME_MAX};
-use crate::session::Frontend;
 
 /// A view of the storage engine, as the command layer reads it.
 pub(super) struct Applied<'a, 'v>(pub(super) &'a ReadView<'v>);
@@ -43,119 +39,50 @@ impl Records for Applied<'_, '_> {
 }
 
 impl Connection {
-    /// Answers reads at once if this node leads and its lease is running.
-    pub(super) fn read_now(&mut self) -> Option<Next> {
+    /// The staleness that this client's reads accept.
+    pub(super) fn freshness(&self) -> Freshness {
+        match self.client.read_only.load(Ordering::Relaxed) {
+            true => Freshness::Within(self.frontend.max_staleness),
+            false => Freshness::Linearizable,
+        }
+    }
+
+    /// Answers the leading reads that this node can serve at once, and at least one. Returns true
+    /// if it stops because they take too long.
+    pub(super) fn read_locally(&mut self, freshness: Freshness) -> Result<bool, Fallback> {
         let frontend = Arc::clone(&self.frontend);
-        let Some(guard) = frontend.handle.database().try_read() else {
-            return self.read_without_lease(&frontend);
-        };
-        let (done, written) = (self.done, self.output.len());
-        self.run_reads(&Ok(&guard.view()), |_, _| true);
-        if guard.confirm() {
-            return None;
-        }
-        // The lease expired during the reads: discard their replies.
-        self.rewind(done, written);
-        Some(Next::Barrier)
-    }
-
-    fn read_without_lease(&mut self, frontend: &Frontend) -> Option<Next> {
-        let Some(bound) = self.tolerance() else {
-            return self.read_inherited(frontend);
-        };
-        let (done, written) = (self.done, self.output.len());
-        let found = frontend.handle.database().read_within(bound, |view| {
-            self.run_reads(&Ok(view), |_, _| true);
-            Ok::<(), Infallible>(())
-        });
-        if found == Ok(Some(())) {
-            return None;
-        }
-        self.rewind(done, written);
-        Some(Next::Barrier)
-    }
-
-    /// The staleness that this client's reads accept, if any.
-    pub(super) fn tolerance(&self) -> Option<Duration> {
-        let read_only = self.client.read_only.load(Ordering::Relaxed);
-        read_only.then_some(self.frontend.max_staleness)
-    }
-
-    /// Under an inherited lease or a read lease, answers the leading reads that are safe to serve
-    /// locally. The first other read needs a read barrier.
-    fn read_inherited(&mut self, frontend: &Frontend) -> Option<Next> {
-        let Some(guard) = frontend.handle.database().try_inherited() else {
-            return Some(Next::Barrier);
-        };
-        let (done, written) = (self.done, self.output.len());
-        {
-            let view = guard.view();
-            self.run_reads(&Ok(&view), |spec, request| {
-                if guard.settles_everything() {
-                    return true;
-                }
-                let keys: Vec<&[u8]> = spec.keys_of(request).collect();
-                let args = || request.iter().collect::<Vec<&[u8]>>();
-                !spec.op.is_some_and(|op| (op.reads_unnamed_keys)(&args()))
-                    && guard.settles(Scope::Keys(&keys), &view).unwrap_or(false)
-            });
-        }
-        if self.done > done && guard.confirm() {
-            return None;
-        }
-        self.rewind(done, written);
-        Some(Next::Barrier)
-    }
-
-    /// Answers single-key reads from this node's replicas, as far as their groups have leases here.
-    /// The first other read joins the batch.
-    pub(super) fn read_sharded(&mut self, command: Command, first: Read) -> Option<Next> {
-        let frontend = Arc::clone(&self.frontend);
-        let reads = frontend.handle.database().leased_reads();
-        let Some(mut reads) = reads.filter(|_| !self.reads_at_leader) else {
-            return self.add_read(command, first);
-        };
-        reads.prefetch(&self.upcoming_keys());
-        // Only `step` redirects, and reads that share a check of their lease may overlap.
-        let is_single = frontend.redirects || frontend.order == Order::Strict;
+        let mut guard = frontend.handle.database().reads(freshness).guard()?;
+        guard.prefetch(&self.upcoming_keys());
+        // Only `step` redirects, and reads from several views may be reordered.
+        let is_single =
+            !guard.is_atomic() && (frontend.redirects || frontend.order == Order::Strict);
         let (done, written, mut is_first) = (self.done, self.output.len(), true);
-        self.answer_reads(|spec, read, request, context, encoder| {
-            let mut keys = spec.keys_of(request);
-            let is_due = core::mem::take(&mut is_first) || !is_single;
-            let key = keys.next().filter(|_| is_due && keys.next().is_none())?;
-            if spec.spans_slots(request) {
+        let is_late = self.answer_reads(|spec, read, request, context, encoder| {
+            if is_single && !core::mem::take(&mut is_first) {
                 return None;
             }
-            reads.read(key, |view| {
-                let source = Source::Local(&mut Applied(view));
-                read.answer(spec, request, source, context, encoder)
+            let reads = || read_set(spec, request);
+            guard.read(reads, |view| {
+                read.answer(spec, request, Source::Local(&mut Applied(view)), context, encoder)
             })
         });
-        if self.done > done && reads.confirm() {
-            return None;
+        let fallback = guard.fallback();
+        if self.done > done && guard.confirm() {
+            return Ok(is_late);
         }
-        self.rewind(done, written);
-        self.add_read(command, first)
-    }
-
-    /// Discards unconfirmed replies, so that their requests run again.
-    fn rewind(&mut self, done: usize, written: usize) {
+        // Discard the unconfirmed replies, so that their requests run again.
         self.done = done;
         self.output.truncate(written);
         self.decoder.restart();
+        Err(fallback)
     }
 
     /// Waits for a read barrier, and answers all reads that have arrived.
     pub(super) async fn wait_to_read(&mut self) {
-        let frontend = Arc::clone(&self.frontend);
-        let waited = match self.tolerance() {
-            Some(bound) => frontend.handle.database().wait_for_proof(bound).await,
-            None => frontend.handle.database().read_barrier().await,
-        };
-        match waited {
+        match self.frontend.handle.database().reads(self.freshness()).wait().await {
             // The barrier also holds for later views.
             Ok(()) => {
-                while self.run_reads(&Ok(&frontend.handle.database().view()), |_, _| true) {
+                while self.read_locally(Freshness::Any) == Ok(true) {
                     self.yield_thread().await;
                 }
             }
@@ -163,31 +90,9 @@ impl Connection {
             // too.
             Err(ReadError::Behind) => self.reads_at_leader = true,
             Err(error) => {
-                self.run_reads(&Err(CommandError::of_read(error)), |_, _| true);
+                self.answer_reads(|_, _, _, _, _| Some(Err(CommandError::of_read(error))));
             }
         }
-    }
-
-    /// Answers the leading reads that `may` accepts, from a view or all with its error. Returns true
-    /// if the view's time ran out.
-    fn run_reads(
-        &mut self,
-        view: &Result<&ReadView<'_>, CommandError>,
-        may: impl Fn(&Spec, &Request<'_>) -> bool,
-    ) -> bool {
-        // Slots may have just migrated to another group. This node will learn of it shortly.
-        if view.as_ref().is_ok_and(|view| !view.has_all_slots()) {
-            return false;
-        }
-        if let Ok(view) = view {
-            view.prefetch(self.upcoming_keys().into_iter());
-        }
-        self.answer_reads(|spec, read, request, context, encoder| {
-            may(spec, request).then(|| {
-                let source = Source::Local(&mut Applied(view.clone()?));
-                read.answer(spec, request, source, context, encoder)
-            })
-        })
     }
 
     /// The keys of the reads that the input begins with, unless an earlier call has returned them.
@@ -300,4 +205,14 @@ impl Connection {
         self.took(now - began);
         is_late
     }
+}
+
+#[inline]
+fn read_set<'a>(spec: &Spec, request: &Request<'a>) -> ReadSet<'a> {
+    let args = || request.iter().collect::<Vec<_>>();
+    // The first test spares most commands the allocation of the second.
+    if spec.spans_slots(request) && spec.op.is_some_and(|op| (op.reads_unnamed_keys)(&args())) {
+        return ReadSet::Everything;
+    }
+    spec.keys_of(request).collect()
 }

@@ -25,7 +25,9 @@ pub(super) fn admit_here(
 ) -> Result<Command, Rejected> {
     let command = admit(frontend, auth, request)?;
     // The queued commands are here, wherever the lock of a fenced `EXEC` is.
-    if !frontend.redirects || is_exec(request) {
+    if !frontend.redirects
+        || command.spec.prefix_len().is_some() && is_exec(&frontend.commands, request)
+    {
         return Ok(command);
     }
     let moved = elsewhere(frontend, client, command, request).map(Rejected::Error);

@@ -6,8 +6,8 @@
 use kv_commands::Control;
 use kv_commands::arguments::is;
 use kv_core::SlotSet;
-use kv_node::node::Handle;
-use kv_node::shards::{Configuration, ShardError};
+use kv_node::api::Handle;
+use kv_node::api::shards::{Configuration, ShardError};
 use resp::Encoder;
 use stdx::{GroupId, NodeId};
 

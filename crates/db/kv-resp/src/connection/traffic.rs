@@ -8,8 +8,8 @@ use std::io;
 use std::time::Instant;
 
 use bytes::{Buf as _, BytesMut};
-use kv_node::accounts::UNAUTHENTICATED_REQUEST_BYTES_MAX;
-use listen::TooMuch;
+use kv_node::api::accounts::UNAUTHENTICATED_REQUEST_BYTES_MAX;
+use listen::QuotaExceeded;
 use resp::Encoder;
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
 use tokio::time::{Sleep, sleep};
@@ -47,7 +47,7 @@ impl Connection {
     }
 
     /// Charges the backlog and these buffered bytes to the client's quota.
-    fn hold(&mut self, bytes: usize) -> Result<(), TooMuch> {
+    fn hold(&mut self, bytes: usize) -> Result<(), QuotaExceeded> {
         self.held.as_mut().map_or(Ok(()), |held| held.set(self.backlog.bytes() + bytes))
     }
 

@@ -1,8 +1,7 @@
 //! `MULTI` and the commands that go with it: the queue of a transaction. [`super::exec`] runs it.
 
 use bytes::BytesMut;
-use kv_commands::arguments::is;
-use kv_commands::{Command, Control};
+use kv_commands::{Command, CommandTable, Control, Handler, Role};
 use kv_core::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use resp::{Decoder, Encoder, Request, encode_request};
 
@@ -44,20 +43,8 @@ impl Queue {
 }
 
 /// Returns true for `EXEC`, with or without tokens.
-pub(super) fn is_exec(request: &Request<'_>) -> bool {
-    inner_name(request).is_some_and(|name| is(name, "EXEC"))
-}
-
-/// The name of the command after any tokens.
-pub(super) fn inner_name<'r>(request: &'r Request<'_>) -> Option<&'r [u8]> {
-    let mut at = 0;
-    loop {
-        match request.get(at) {
-            Some(name) if is(name, "KONTIKI.ONCE") => at += 2,
-            Some(name) if is(name, "KONTIKI.FENCE") => at += 3,
-            name => return name,
-        }
-    }
+pub(super) fn is_exec(table: &CommandTable, request: &Request<'_>) -> bool {
+    table.innermost(request).is_some_and(|it| matches!(it.handler, Handler::Control(Control::Exec)))
 }
 
 impl Connection {
@@ -75,7 +62,7 @@ impl Connection {
     }
 
     /// Queues the command that the input begins with.
-    pub(super) fn queue(&mut self) {
+    pub(super) fn queue(&mut self, command: Command) {
         let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
             return;
         };
@@ -92,7 +79,8 @@ impl Connection {
         let arguments: Vec<&[u8]> = request.iter().collect();
         encode_request(&mut queue.requests, &arguments);
         queue.count += 1;
-        queue.selected = selected_by(self.frontend.handle.database(), &request).or(queue.selected);
+        queue.selected =
+            selected_by(self.frontend.handle.database(), command.spec, &request).or(queue.selected);
         self.output.extend_from_slice(b"+QUEUED\r\n");
     }
 
@@ -175,9 +163,7 @@ impl Connection {
                 track(&self.frontend, &self.client, command.spec, request);
             }
             commands.extend(admitted.as_ref().map(|it| it.index));
-            changes_tracking |= admitted
-                .as_ref()
-                .is_ok_and(|it| matches!(it.spec.name, "client|tracking" | "client|caching"));
+            changes_tracking |= admitted.as_ref().is_ok_and(|it| it.spec.role == Role::Tracking);
             if let Err(Rejected::Denied(denial)) = admitted {
                 is_denied = true;
                 self.log_denial(*denial, Origin::Transaction);

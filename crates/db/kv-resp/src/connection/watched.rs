@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 
 use engine::ReadView;
 use kv_commands::arguments::{from, is_key};
-use kv_core::{Batch, Command, Compare, Operand, Reply};
-use kv_node::api::Database;
-use kv_node::node::Feature;
+use kv_core::{Command, Compare, Operand, Reply};
+use kv_node::api::{Database, Feature, Freshness};
 use resp::Request;
 
 use super::Connection;
-use crate::error::{CommandError, FromNode as _};
-use crate::limits;
+use crate::error::CommandError;
+use crate::{limits, query};
 
 /// Keys that a transaction depends on, each with the state that it had.
 #[derive(Debug, Default)]
@@ -104,18 +103,5 @@ async fn read_states(database: &Database, keys: &[Vec<u8>]) -> Result<Vec<Reply>
         false => Command::Look { key, with_value: false },
     });
     let reads: Vec<_> = reads.collect();
-    if !database.is_sharded() {
-        // A stale view can only cause a spurious abort: the transaction compares versions when
-        // it is applied, and versions are never reused.
-        database.read_barrier().await.map_err(CommandError::of_read)?;
-        let view = database.view();
-        let replies = reads.iter().map(|read| answer(&view, read));
-        let replies: Vec<_> = replies.collect::<Result<_, _>>()?;
-        if !replies.iter().any(|it| matches!(it, Reply::Error(_))) {
-            return Ok(replies);
-        }
-    }
-    let mut batch = Batch::new();
-    reads.iter().for_each(|read| batch.push(read));
-    database.execute(batch).await.map_err(CommandError::of_execute)
+    Ok(query::read_all(database, &reads, Freshness::Linearizable).await?.0)
 }

@@ -85,7 +85,7 @@ async fn string_bytes(database: &Database, keys: &[Bytes]) -> Result<usize, Comm
         Reply::Integer(length) => usize::try_from(*length).ok(),
         _ => None,
     };
-    match read(database, &lengths, None).await? {
+    match read(database, &lengths).await? {
         Reply::Transaction(done) => Ok(done.replies.iter().filter_map(length).sum()),
         Reply::Error(error) => Err(CommandError::of_reply(error, "swapdb")),
         _ => Err(CommandError::NO_REPLY),
@@ -200,7 +200,7 @@ async fn is_too_slow(database: &Database, command: DatabaseCommand) -> Result<bo
 /// Counts the keys of one database, or of all.
 async fn count(database: &Database, number: Option<u8>) -> Result<i64, CommandError> {
     let command = number.map_or(Command::Count, |it| Command::Database(DatabaseCommand::Count(it)));
-    match read(database, &command, None).await? {
+    match read(database, &command).await? {
         Reply::Integer(count) => Ok(count),
         Reply::Error(error) => Err(CommandError::of_reply(error, "dbsize")),
         _ => Err(CommandError::NO_REPLY),
@@ -215,7 +215,7 @@ async fn scan(
 ) -> Result<(u64, Vec<Bytes>), CommandError> {
     let scan =
         Command::Scan { cursor, count: SCAN_STEP_KEYS, pattern: &qualify_pattern(number, b"*") };
-    let done = match read(database, &scan, None).await? {
+    let done = match read(database, &scan).await? {
         Reply::Transaction(done) => done,
         Reply::Error(error) => return Err(CommandError::of_reply(error, "scan")),
         _ => return Err(CommandError::NO_REPLY),

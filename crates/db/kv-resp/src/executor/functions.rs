@@ -5,8 +5,9 @@ mod payload;
 use core::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use kv_commands::Command;
+use kv_commands::LibraryAction::{Delete, Dump, Flush, List, Load, Restore};
 use kv_commands::arguments::{from, is, text};
+use kv_commands::{Command, LibraryAction, Role};
 use kv_core::{SystemChange, glob_match};
 use kv_script::{FunctionInfo, Interpreter, Library, LibraryHeader, Script};
 use resp::{Encoder, Request};
@@ -27,10 +28,7 @@ type Done = Result<(), CommandError>;
 
 /// Returns true if the command changes the libraries.
 pub(super) fn changes(command: Command) -> bool {
-    matches!(
-        command.spec.name,
-        "function|load" | "function|delete" | "function|flush" | "function|restore"
-    )
+    matches!(command.spec.role, Role::Library(Load | Delete | Flush | Restore))
 }
 
 #[derive(Default)]
@@ -86,29 +84,29 @@ impl Libraries {
     pub(super) fn manage(
         &mut self,
         (node, lua): (&Node, &mut Interpreter),
-        name: &str,
+        action: LibraryAction,
         request: &Request<'_>,
         out: &mut Encoder<'_>,
     ) -> Done {
         // These two must work even if a stored library no longer loads.
-        match name {
-            "function|flush" if request.len() > 3 => return Err(too_many_arguments(request)),
-            "function|flush" if !is_flush_mode(request) => {
+        match action {
+            Flush if request.len() > 3 => return Err(too_many_arguments(request)),
+            Flush if !is_flush_mode(request) => {
                 let text = "ERR FUNCTION FLUSH only supports SYNC|ASYNC option";
                 return Err(CommandError::fixed(text));
             }
-            "function|flush" => return node.flush(LIBRARY, LIBRARIES).map(|()| out.ok()),
-            "function|delete" => return delete(node, &request[2]).map(|()| out.ok()),
+            Flush => return node.flush(LIBRARY, LIBRARIES).map(|()| out.ok()),
+            Delete => return delete(node, &request[2]).map(|()| out.ok()),
             _ => self.refresh(node, lua)?,
         }
-        match name {
-            "function|load" => self.load((node, lua), request, out),
-            "function|restore" => self.restore((node, lua), request).map(|()| out.ok()),
-            "function|dump" => {
+        match action {
+            Load => self.load((node, lua), request, out),
+            Restore => self.restore((node, lua), request).map(|()| out.ok()),
+            Dump => {
                 self.dump(out);
                 Ok(())
             }
-            "function|list" => self.list(request, out),
+            List => self.list(request, out),
             _ => {
                 self.write_stats(out);
                 Ok(())

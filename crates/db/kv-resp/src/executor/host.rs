@@ -7,15 +7,14 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use kv_commands::databases::{number, qualify};
 use kv_commands::{
-    Command, Context, Flags, Handler, Listing, Lookup, Method, Placement, write_reply,
+    Command, Context, Flags, Handler, Listing, Lookup, Method, Placement, Role, write_reply,
 };
-use kv_core::collections::Op;
 use kv_core::overlay::{Interrupt, OVERLAY_BYTES_MAX, Overlay, Source};
 use kv_core::{Batch, Reply, ReplyError, SlotSet};
 use kv_node::api::LocalReads;
-use kv_node::push::{Kind, Message};
+use kv_node::api::push::{Kind, Message};
 use kv_script::Abort;
-use push_core::BlockingCommand;
+use push_core::{BlockingCommand, Wanted};
 use resp::{Decoder, Encoder, Request, encode_request};
 use tokio::runtime::Runtime;
 
@@ -28,9 +27,6 @@ use crate::error::CommandError;
 use crate::query::read;
 use crate::session::{Frontend, Session};
 use crate::{limits, random};
-
-/// The local commands that scripts may call. They have no effect, so a retry may repeat them.
-const LOCAL_COMMANDS: [&str; 6] = ["ping", "echo", "time", "info", "wait", "cluster|keyslot"];
 
 const NOT_ALLOWED: CommandError =
     CommandError::fixed("ERR This Redis command is not allowed from script");
@@ -78,7 +74,7 @@ impl Node {
     /// A linearizable read, wherever its keys are.
     fn read_anywhere(&self, command: &kv_core::Command<'_>) -> Result<Reply, CommandError> {
         let database = self.frontend.handle.database();
-        self.runtime.block_on(read(database, command, None))
+        self.runtime.block_on(read(database, command))
     }
 
     /// Runs one read of a listing. A scan takes many, so those use this node's replica if it has
@@ -86,8 +82,8 @@ impl Node {
     fn read_listing(&self, command: &kv_core::Command<'_>, name: &str) -> Result<Reply, Stop> {
         use kv_core::Command::{Scan, Transaction};
         let view = matches!(command, Scan { .. } | Transaction(_))
-            .then(|| self.frontend.handle.database().view())
-            .filter(engine::ReadView::has_all_slots);
+            .then(|| self.frontend.handle.database().complete_view())
+            .flatten();
         let answer = view.map(|it| it.answer(command)).transpose();
         match answer.map_err(CommandError::storage)?.flatten() {
             Some(Reply::Error(_)) | None => self.read_all(command, name),
@@ -115,9 +111,7 @@ impl Node {
     /// Reads from this node's replica if it has one. The view is not held between reads.
     fn read_nearby(&mut self, command: &kv_core::Command<'_>) -> Result<Reply, CommandError> {
         let database = self.frontend.handle.database();
-        let at_home = Some(database.view())
-            .filter(engine::ReadView::has_all_slots)
-            .map(|it| it.answer(command));
+        let at_home = database.complete_view().map(|it| it.answer(command));
         let answer =
             at_home.unwrap_or_else(|| self.runtime.block_on(self.reads.answer(database, command)));
         let reply = match answer.map_err(CommandError::storage)? {
@@ -291,15 +285,14 @@ impl Host {
                 Ok(listing) => self.list(listing, spec.name, out)?,
                 Err(error) => Err(error),
             },
-            Handler::Local if spec.name == "select" => number(&request[1]).map(|database| {
+            Handler::Local if spec.role == Role::Select => number(&request[1]).map(|database| {
                 self.database = database;
                 out.ok();
             }),
-            Handler::Local if spec.name == "publish" => {
-                self.publish(Kind::Channel, request, out)?
+            Handler::Local if let Role::Publish { is_sharded } = spec.role => {
+                self.publish(if is_sharded { Kind::Shard } else { Kind::Channel }, request, out)?
             }
-            Handler::Local if spec.name == "spublish" => self.publish(Kind::Shard, request, out)?,
-            Handler::Local if LOCAL_COMMANDS.contains(&spec.name) => {
+            Handler::Local if spec.flags.has(Flags::REPEATABLE) => {
                 let mut session = Session {
                     frontend: &self.node().frontend,
                     client: &self.caller().client,
@@ -385,16 +378,17 @@ impl Host {
             frontend.note_denial(&caller.client, reason, object, &user.name, Origin::Script);
             return Err(CommandError::generic(format!("ACL failure in script: {text}")));
         }
-        let is_stream_read = |op: &&Op| matches!(op.name, "xread" | "xreadgroup");
-        if let Some(op) = command.spec.op.filter(is_stream_read)
-            && BlockingCommand::parse(op, &request.iter().collect::<Vec<_>>()).is_some()
+        let spec = command.spec;
+        if let Some(op) = spec.op.filter(|_| spec.flags.has(Flags::BLOCKING))
+            && let Some(blocking) = BlockingCommand::parse(op, &request.iter().collect::<Vec<_>>())
+            && matches!(blocking.wanted(), Wanted::Entries | Wanted::Group(_))
         {
             return Err(CommandError::generic(format!(
                 "{} command is not allowed with BLOCK option from scripts",
                 op.name
             )));
         }
-        let writes = command.spec.flags.has(Flags::WRITE) || command.spec.name.ends_with("publish");
+        let writes = spec.flags.has(Flags::WRITE) || matches!(spec.role, Role::Publish { .. });
         if self.is_read_only && writes {
             let text = "ERR Write commands are not allowed from read-only scripts.";
             return Err(CommandError::fixed(text));

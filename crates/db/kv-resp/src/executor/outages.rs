@@ -65,13 +65,13 @@ impl Outages {
         key: Option<&[u8]>,
     ) -> Result<(), CommandError> {
         let Some(key) = key else {
-            if let Reply::Error(error) = read(database, &Command::Count, None).await? {
+            if let Reply::Error(error) = read(database, &Command::Count).await? {
                 return Err(CommandError::of_reply(error, "eval"));
             }
             self.0.lock().groups.clear();
             return Ok(());
         };
-        let reply = read(database, &Overlay::fetch(key), None).await?;
+        let reply = read(database, &Overlay::fetch(key)).await?;
         let (group, mut failed) = (database.group_of(key), self.0.lock());
         failed.groups.retain(|it| *it != group);
         if reply == Reply::Error(ReplyError::Held) {

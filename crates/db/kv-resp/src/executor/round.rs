@@ -13,9 +13,8 @@ use kv_core::database::qualify;
 use kv_core::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use kv_core::overlay::{Commit, Overlay};
 use kv_core::{Batch, Reply, ReplyError};
-use kv_node::api::Database;
-use kv_node::node::{ExecuteError, Feature};
-use kv_node::push::Message;
+use kv_node::api::push::Message;
+use kv_node::api::{Database, ExecuteError, Feature};
 use kv_script::KillSwitch;
 use resp::{Decoder, Encoder, Request};
 use tokio::runtime::{Builder, Runtime};
@@ -125,7 +124,7 @@ impl Rounds {
         let mut overlay = Overlay::new(date_ms(database), random::number());
         overlay.select_events(database.event_filter());
         overlay.send_clocks(database.supports(Feature::CommitClocks));
-        if database.is_sharded() {
+        if database.complete_view().is_none() {
             self.preload(frontend, &mut overlay);
         }
         let node = Node::new(Arc::clone(frontend), Rc::clone(&self.runtime));
@@ -298,8 +297,8 @@ impl Rounds {
                 Work::Pipeline(caller, requests) | Work::Transaction(caller, requests, _) => {
                     let mut database = caller.database;
                     for_each_request(frontend, requests, |command, request| {
-                        database =
-                            selected_by(frontend.handle.database(), request).unwrap_or(database);
+                        database = selected_by(frontend.handle.database(), command.spec, request)
+                            .unwrap_or(database);
                         let keys = command.spec.keys_of(request);
                         keys.for_each(|key| add(&qualify(database, key)));
                         true
@@ -389,8 +388,8 @@ impl Rounds {
         }
         let (mut result, mut bytes, caller) = (Ok(()), 0, &mut caller.clone());
         for_each_request(frontend, requests, |command, request| {
-            caller.database =
-                selected_by(frontend.handle.database(), request).unwrap_or(caller.database);
+            caller.database = selected_by(frontend.handle.database(), command.spec, request)
+                .unwrap_or(caller.database);
             let reply = match command.spec.handler {
                 // Libraries are not changed by the commit, and a retry would change them twice.
                 Handler::Control(Control::Script) if !super::functions::changes(command) => {
@@ -491,7 +490,7 @@ async fn commit(
     };
     let has_tokens = command.foreseen().is_some();
     let reply = if command.is_read_only() {
-        read(database, &command, None).await
+        read(database, &command).await
     } else {
         let mut replies = database.execute(batch.clone()).await;
         // Only now, so that ordinary commits are no larger.

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kv_commands::arguments::{from, integer, is};
-use kv_commands::{Command, Flags};
+use kv_commands::{Command, Flags, Role, ScriptAction};
 use kv_script::{Abort, Call, Interpreter, KillSwitch, Limits, Script};
 use resp::{Encoder, Request};
 
@@ -56,12 +56,12 @@ impl Scripts {
         request: &Request<'_>,
         out: &mut Encoder<'_>,
     ) -> Ran {
-        let (node, name) = (self.host.borrow().node().clone(), command.spec.name);
+        let (node, role) = (self.host.borrow().node().clone(), command.spec.role);
         self.cache.refresh(&node.system());
         if !command.spec.runs_script() {
-            return Ok(self.manage(&node, name, request, out));
+            return Ok(self.manage(&node, role, request, out));
         }
-        let code = match self.code(&node, name, request) {
+        let code = match self.code(&node, role, request) {
             Ok(code) => code,
             Err(error) => return Ok(Err(error)),
         };
@@ -103,10 +103,10 @@ impl Scripts {
     fn code(
         &mut self,
         node: &Node,
-        name: &str,
+        role: Role,
         request: &Request<'_>,
     ) -> Result<Code, CommandError> {
-        if name.starts_with("fcall") {
+        if role == Role::CallFunction {
             self.libraries.refresh(node, &mut self.interpreter)?;
             let (script, info) = self.libraries.find(&request[1])?;
             let bad = |_| CommandError::fixed("ERR Bad number of keys provided");
@@ -118,7 +118,7 @@ impl Scripts {
             });
         }
         let key_count = key_count(integer(&request[2])?, request)?;
-        let script = if name.starts_with("evalsha") {
+        let script = if role == Role::Script(ScriptAction::EvalSha) {
             let script = self.cache.find(&node.system(), &request[1]);
             let missing = "NOSCRIPT No matching script. Please use EVAL.";
             script.ok_or_else(|| CommandError::fixed(missing))?
@@ -144,36 +144,37 @@ impl Scripts {
     fn manage(
         &mut self,
         node: &Node,
-        name: &str,
+        role: Role,
         request: &Request<'_>,
         out: &mut Encoder<'_>,
     ) -> Result<(), CommandError> {
-        match name {
-            "script|load" => {
+        match role {
+            Role::Script(ScriptAction::Load) => {
                 check_size(&request[2])?;
                 let script = self.compile(&request[2])?;
                 node.store_script(&script)?;
                 out.bulk(script.sha().as_bytes());
             }
-            "script|exists" => {
+            Role::Script(ScriptAction::Exists) => {
                 out.array(request.len() - 2);
                 let system = node.system();
                 for sha in from(request, 2) {
                     out.integer(self.cache.find(&system, sha).is_some().into());
                 }
             }
-            "script|flush" if !is_flush_mode(request) => {
+            Role::Script(ScriptAction::Flush) if !is_flush_mode(request) => {
                 let text = "ERR SCRIPT FLUSH only support SYNC|ASYNC option";
                 return Err(CommandError::fixed(text));
             }
-            "script|flush" => {
+            Role::Script(ScriptAction::Flush) => {
                 node.flush(BODY, FLUSHED)?;
                 out.ok();
             }
-            _ => {
+            Role::Library(action) => {
                 let lua = &mut self.interpreter;
-                self.libraries.manage((node, lua), name, request, out)?;
+                self.libraries.manage((node, lua), action, request, out)?;
             }
+            _ => return Err(CommandError::NO_REPLY),
         }
         Ok(())
     }

@@ -1,19 +1,18 @@
 //! The same scripts here and in a real Redis.
 
 use std::cell::RefCell;
-use std::net::TcpStream;
 use std::rc::Rc;
 
 use kv_script::{Interpreter, KillSwitch};
 use resp::{Protocol, ValueDecoder};
 use stdx::Prng;
-use testkit::Redis;
+use testkit::{Client, Redis};
 
 use crate::{GENEROUS, Peer, run};
 
 struct Pair {
     ours: Interpreter,
-    theirs: Peer,
+    theirs: Client,
     protocol: Protocol,
     differences: Vec<String>,
     _redis: Redis,
@@ -22,10 +21,10 @@ struct Pair {
 impl Pair {
     fn start(protocol: Protocol) -> Option<Self> {
         let redis = Redis::start()?;
-        let connect = || Peer(TcpStream::connect(redis.address()).expect("Redis listens"));
-        let (host, mut theirs) = (Rc::new(RefCell::new(connect())), connect());
+        let connect = || Client::connect(redis.address());
+        let (host, mut theirs) = (Rc::new(RefCell::new(Peer(connect()))), connect());
         if protocol == Protocol::Resp3 {
-            theirs.ask(&[b"HELLO", b"3"]);
+            theirs.call_bytes(&[b"HELLO", b"3"]);
         }
         Some(Self {
             ours: Interpreter::new(host, GENEROUS, KillSwitch::default()),
@@ -37,13 +36,13 @@ impl Pair {
     }
 
     fn compare(&mut self, source: &str, arguments: &[&[u8]]) {
-        self.theirs.ask(&[b"FLUSHALL"]);
+        self.theirs.call_bytes(&[b"FLUSHALL"]);
         let ours = run(&mut self.ours, (source, None), arguments, self.protocol);
         let ours = ValueDecoder::new().decode(&mut ours.expect("no limit is exceeded"));
         let ours = ours.ok().flatten().expect("one reply");
-        self.theirs.ask(&[b"FLUSHALL"]);
+        self.theirs.call_bytes(&[b"FLUSHALL"]);
         let request: &[&[u8]] = &[b"EVAL", source.as_bytes(), b"1", b"key"];
-        let theirs = self.theirs.ask(&[request, arguments].concat());
+        let theirs = self.theirs.call_bytes(&[request, arguments].concat());
         if ours != theirs {
             let arguments: Vec<_> = arguments.iter().map(|it| it.escape_ascii()).collect();
             let arguments: Vec<_> = arguments.iter().map(ToString::to_string).collect();

@@ -4,47 +4,25 @@ mod differential;
 mod limits;
 
 use std::cell::RefCell;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use kv_script::{Abort, Call, Host, Interpreter, KillSwitch, Limits, STACK_BYTES, Script};
-use resp::{Encoder, Protocol, Value, ValueDecoder, encode_request};
+use resp::{Encoder, Protocol};
+use testkit::Client;
 
 const GENEROUS: Limits = Limits { time: Duration::from_secs(60), memory_bytes: 32 << 20 };
 
-/// A connection to Redis. As a host, it runs a script's commands there.
-struct Peer(TcpStream);
-
-impl Peer {
-    fn send(&mut self, request: &[u8]) -> Value {
-        self.0.write_all(request).expect("Redis reads");
-        let (mut decoder, mut input) = (ValueDecoder::new(), BytesMut::new());
-        loop {
-            if let Some(value) = decoder.decode(&mut input).expect("a valid reply") {
-                return value;
-            }
-            let mut chunk = [0; 4_096];
-            let count = self.0.read(&mut chunk).expect("Redis answers");
-            assert!(count > 0, "Redis closed the connection");
-            input.extend_from_slice(&chunk[..count]);
-        }
-    }
-
-    fn ask(&mut self, arguments: &[&[u8]]) -> Value {
-        let mut request = BytesMut::new();
-        encode_request(&mut request, arguments);
-        self.send(&request)
-    }
-}
+/// A host that runs a script's commands in Redis.
+struct Peer(Client);
 
 impl Host for Peer {
     fn call(&mut self, request: &[u8], reply: &mut Encoder<'_>) -> Result<(), Abort> {
         let is_resp3 = reply.protocol() == Protocol::Resp3;
-        self.ask(&[b"HELLO", if is_resp3 { b"3" } else { b"2" }]);
-        reply.value(&self.send(request));
+        self.0.call(&["HELLO", if is_resp3 { "3" } else { "2" }]);
+        self.0.send(request);
+        reply.value(&self.0.receive());
         Ok(())
     }
 

@@ -32,7 +32,7 @@ pub const SESSION_LIFE: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// lost.
 const SPENT_LIFE: Duration = Duration::from_secs(60);
 
-/// How long a result of [`People::who`] is cached.
+/// How long a result of [`AccountStore::who`] is cached.
 const TRUST: Duration = Duration::from_millis(500);
 const TRUSTED_MAX: usize = 100_000;
 
@@ -45,10 +45,10 @@ const ATTEMPTS: usize = 16;
 /// other kinds and from the users of the database. Cheap to clone.
 ///
 /// ```no_run
-/// # use kv::accounts::{People, PeopleError};
+/// # use kv::accounts::{AccountStore, PeopleError};
 /// # use kv::store::Store;
 /// # async fn shop(store: &Store) -> Result<(), PeopleError> {
-/// let people = People::open(store, "market")?;
+/// let people = AccountStore::open(store, "market")?;
 /// people.create("Ann", "correct horse", &["seller"]).await?;
 ///
 /// let session = people.sign_in("ann", "correct horse").await?;
@@ -68,7 +68,7 @@ const ATTEMPTS: usize = 16;
 ///   [`Self::sign_in_from`].
 /// * A reader of the keys `accounts/..` sees names, roles and password hashes, but no tokens.
 #[derive(Clone)]
-pub struct People {
+pub struct AccountStore {
     store: Store,
     kind: Arc<str>,
     trusted: Arc<Mutex<Trusted>>,
@@ -89,9 +89,9 @@ pub struct Person {
 /// The result of signing in. Both tokens are secrets.
 #[derive(Clone, Eq, PartialEq)]
 pub struct Session {
-    /// Identifies the caller: see [`People::who`].
+    /// Identifies the caller: see [`AccountStore::who`].
     pub access_token: String,
-    /// A single-use token for [`People::refresh`].
+    /// A single-use token for [`AccountStore::refresh`].
     pub refresh_token: String,
     /// The remaining lifetime of the access token.
     pub expires_in: Duration,
@@ -147,7 +147,7 @@ impl fmt::Debug for Session {
     }
 }
 
-impl fmt::Debug for People {
+impl fmt::Debug for AccountStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("People").field("kind", &self.kind).finish_non_exhaustive()
     }
@@ -159,7 +159,7 @@ struct Entry {
     version: u64,
 }
 
-impl People {
+impl AccountStore {
     /// Opens the accounts of a kind, such as `market` or `mud`. There may be none yet.
     ///
     /// # Errors

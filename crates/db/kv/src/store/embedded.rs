@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
+use crate::api::{Freshness, ReadSet};
 use crate::config::{Cluster, Config, OnFatal};
 use crate::grpc;
 use crate::lock::{Lock, LockOptions};
@@ -73,7 +74,7 @@ impl Embedded {
 
     pub(super) async fn get(&self, key: &[u8]) -> Result<Option<Found>, StoreError> {
         check(key, &[])?;
-        self.read(|view| {
+        self.read(ReadSet::Key(key), |view| {
             Ok(view.get(key)?.map(|found| match found.meta.kind.is_collection() {
                 true => Err(StoreError::Invalid { what: ReplyError::WrongType.to_string().into() }),
                 false => Ok(Found {
@@ -186,7 +187,7 @@ impl Embedded {
         let prepared = self.handle()?.database().prepare_listing(&query).await;
         let _prepared =
             prepared.map_err(|error| StoreError::Failed { reason: error.to_string().into() })?;
-        let page = self.read(|view| view.list(&query)).await?;
+        let page = self.read(ReadSet::Prefix(prefix), |view| view.list(&query)).await?;
         let found = page.items.into_iter().map(|item| {
             let found = Found { value: item.value, version: item.meta.version };
             (item.key, found)
@@ -274,17 +275,13 @@ impl Embedded {
 
     async fn read<T>(
         &self,
-        read: impl Fn(&ReadView<'_>) -> Result<T, EngineError>,
+        reads: ReadSet<'_>,
+        read: impl FnOnce(&ReadView<'_>) -> Result<T, EngineError>,
     ) -> Result<T, StoreError> {
         let handle = self.handle()?;
         let damaged = |error: EngineError| StoreError::Failed { reason: error.to_string().into() };
-        if let Some(guard) = handle.database().try_read() {
-            let found = read(&guard.view()).map_err(damaged)?;
-            if guard.confirm() {
-                return Ok(found);
-            }
-        }
-        handle.database().read_barrier().await.map_err(|error| match error {
+        let view = handle.database().reads(Freshness::Linearizable).home_view(|| reads);
+        let view = view.await.map_err(|error| match error {
             ReadError::ShuttingDown => self.failure().unwrap_or(StoreError::Closed),
             ReadError::NoLeader { .. }
             | ReadError::Overloaded
@@ -295,7 +292,7 @@ impl Embedded {
                 self.failure().unwrap_or(StoreError::Unavailable { what })
             }
         })?;
-        read(&handle.database().view()).map_err(damaged)
+        read(&view).map_err(damaged)
     }
 }
 

@@ -1,17 +1,15 @@
-//! A node with all its frontends open, and a plain client that speaks RESP over a socket.
+//! A node with all its frontends open.
 
-use std::io::{ErrorKind, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 
-use bytes::BytesMut;
 use kv::grpc::{self, GrpcMetrics};
 use kv::http::{HttpServer, Sources};
 use kv::line_server::{self, LineServer};
 use kv::node::Handle;
 use kv::resp_server::{Options, RespServer};
 use listen::Reach;
-use resp::{Encoder, Protocol, Value, ValueDecoder, encode_request};
+pub(crate) use testkit::{Client, show};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
@@ -92,79 +90,4 @@ pub(crate) fn open_line(handle: &Handle) -> LineServer {
         ..line_server::Options::default()
     };
     LineServer::start(handle.clone(), &options).unwrap()
-}
-
-/// A blocking client.
-pub(crate) struct Client {
-    pub(crate) stream: TcpStream,
-    input: BytesMut,
-    decoder: ValueDecoder,
-}
-
-impl Client {
-    pub(crate) fn connect(address: SocketAddr) -> Self {
-        let stream = TcpStream::connect(address).unwrap();
-        stream.set_nodelay(true).unwrap();
-        stream.set_read_timeout(Some(testkit::DEADLINE)).unwrap();
-        Self { stream, input: BytesMut::new(), decoder: ValueDecoder::new() }
-    }
-
-    pub(crate) fn send(&mut self, bytes: &[u8]) {
-        self.stream.write_all(bytes).unwrap();
-    }
-
-    /// The next reply.
-    pub(crate) fn receive(&mut self) -> Value {
-        loop {
-            if let Some(value) = self.decoder.decode(&mut self.input).unwrap() {
-                return value;
-            }
-            let mut buffer = [0; 16 << 10];
-            let count = self.stream.read(&mut buffer).unwrap();
-            assert_ne!(count, 0, "the server closed the connection");
-            self.input.extend_from_slice(&buffer[..count]);
-        }
-    }
-
-    /// Everything until the server closes the connection.
-    pub(crate) fn receive_all(&mut self) -> String {
-        let mut bytes = self.input.split().to_vec();
-        let mut buffer = [0; 16 << 10];
-        loop {
-            match self.stream.read(&mut buffer) {
-                Ok(0) => break,
-                Ok(count) => bytes.extend_from_slice(&buffer[..count]),
-                // The server closed the connection with unread input.
-                Err(error) if error.kind() == ErrorKind::ConnectionReset => break,
-                Err(error) => panic!("{error}"),
-            }
-        }
-        text_of(&bytes)
-    }
-
-    pub(crate) fn call(&mut self, arguments: &[&str]) -> Value {
-        let mut request = BytesMut::new();
-        encode_request(&mut request, arguments);
-        self.send(&request);
-        self.receive()
-    }
-
-    /// Sends a command in `redis-cli` syntax, and formats the reply.
-    pub(crate) fn line(&mut self, line: &str) -> String {
-        self.send(format!("{line}\r\n").as_bytes());
-        show(&self.receive())
-    }
-}
-
-/// Formats a value as RESP3.
-pub(crate) fn show(value: &Value) -> String {
-    let mut out = BytesMut::new();
-    Encoder::new(&mut out, Protocol::Resp3).value(value);
-    let text = text_of(&out);
-    text.trim_end_matches(r"\r\n").replace(r"\r\n", " ")
-}
-
-/// Bytes as text, with non-printable bytes escaped.
-fn text_of(bytes: &[u8]) -> String {
-    bytes.escape_ascii().to_string().replace(r"\'", "'")
 }

@@ -10,6 +10,10 @@ use raft::{Lease, LeaseClock, LeasePolicy, TrueTime};
 use stdx::NodeId;
 
 use crate::cluster::{TestCluster, n, put, read, within, write};
+use crate::frontends::open_line;
+use crate::read_leases::assert_reply;
+use crate::shards::{change, group};
+use crate::topology::listen;
 
 const fn lease(millis: u64) -> Lease {
     Lease { duration: Duration::from_millis(millis), drift_ppm: 500 }
@@ -84,6 +88,39 @@ async fn with_the_lease_in_the_log_a_new_leader_serves_reads_before_it_acknowled
     // The newest entry of the old leader was at most a third of a lease old.
     assert!(killed.elapsed() > Duration::from_secs(3));
     assert_eq!(read(&handle, "other").await.as_deref(), Some("new"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_inherited_lease_serves_the_frontends_with_one_group_and_with_two() {
+    for is_sharded in [false, true] {
+        // The successor commits nothing during this test, so no read barrier can complete.
+        let (mut cluster, policy) = (TestCluster::started(3).await, log(60_000));
+        let first = cluster.handle(cluster.leader().await);
+        if is_sharded {
+            let two = change(&first, |it| it.join(group(2), [1, 2, 3].map(n).into())).await;
+            assert_eq!(two.holder(kv_core::hash_slot(b"b")), group(1));
+            cluster.until("the drop", |_| first.database().view().shifts().is_empty()).await;
+        }
+        within("the policy", async {
+            while cluster.handle(cluster.leader().await).admin().set_lease(policy).await.is_err() {}
+        })
+        .await;
+        write(&first, "b", "v").await;
+        cluster.assert_agreement().await;
+        let leader = cluster.leader().await;
+        let next = succeed(&mut cluster, leader).await;
+        let handle = cluster.handle(next);
+        cluster.until("reads", |_| read_now(&handle, "b").is_some()).await;
+
+        let resp = listen(handle.clone(), kv::resp_server::Options::default());
+        let reads = "GET b\r\nMGET b {b}2\r\nWATCH b\r\n";
+        let replies = "$1\r\nv\r\n*2\r\n$1\r\nv\r\n$-1\r\n+OK\r\n";
+        assert_reply(resp.local_addr(), reads, replies).await;
+        // More than are routed together.
+        let (reads, replies) = ("Get:b\nGet:{b}2\n".repeat(20), "b:v\n".repeat(20));
+        assert_reply(open_line(&handle).local_addr(), &reads, &replies).await;
+        assert!(!handle.monitor().status().has_lease);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,12 +4,14 @@ use std::io::{ErrorKind, Write as _};
 
 use bytes::BytesMut;
 use kv::resp_server::Options;
+use kv_core::hash_slot;
 use resp::{Value, encode_request};
 
 use crate::cluster::{TestCluster, n};
-use crate::frontends::Client;
+use crate::frontends::{Client, show};
+use crate::shards::{group, settled};
 use crate::topology::deployment::{Connection, Deployment, Shape, Transport};
-use crate::topology::listen;
+use crate::topology::{listen, three_groups};
 
 /// Requests and replies each have 24 MB, far more than the sockets' buffers hold.
 const ROUNDS: usize = 800;
@@ -73,4 +75,36 @@ async fn a_client_that_never_reads_is_closed_at_its_memory_quota() {
     let text = "x".repeat(QUOTA / 4);
     let reply = Client::connect(server.local_addr()).call(&["ECHO", &text]);
     assert!(reply == Value::Bulk(text.into()));
+}
+
+/// Together, the replies of each pipeline exceed a peer message.
+#[tokio::test(flavor = "multi_thread")]
+async fn large_values_that_forwarded_writes_return_all_arrive() {
+    const COUNT: usize = 80;
+    // Node 1 has no replica of group 3.
+    let cluster = three_groups(&[2, 3]).await;
+    let slots = settled(&cluster.handle(n(1))).await.held_by(group(3));
+    let mut keys = (0..).map(|number| format!("{{{number}}}"));
+    let key = keys.find(|key| slots.contains(hash_slot(key.as_bytes()))).unwrap();
+    let server = listen(cluster.handle(n(1)), Options::default());
+    let (mut client, value) = (Client::connect(server.local_addr()), "v".repeat(1 << 20));
+    assert_eq!(show(&client.call(&["SET", &key, &value])), "+OK");
+    assert_eq!(show(&client.call(&["HSET", &format!("{key}h"), "f", &value])), ":1");
+    assert_eq!(show(&client.call(&["RPUSH", &format!("{key}l"), &value])), ":1");
+    let value = Value::Bulk(value.into());
+    let array = Value::Array(vec![value.clone()]);
+    for (lines, expected) in [
+        ("GETEX $\n", vec![&value]),
+        ("SET $ x NX GET\n", vec![&value]),
+        ("HGETEX $h FIELDS 1 f\n", vec![&array]),
+        ("RPOPLPUSH $l $l\n", vec![&value]),
+        ("PERSIST $\nGET $\n", vec![&Value::Integer(0), &value]),
+    ] {
+        let mut client = Client::connect(server.local_addr());
+        client.send(lines.replace('$', &key).repeat(COUNT).as_bytes());
+        for (nth, expected) in expected.repeat(COUNT).into_iter().enumerate() {
+            let reply = client.receive();
+            assert!(reply == *expected, "{lines}{nth}: {:.200}", show(&reply));
+        }
+    }
 }

@@ -221,6 +221,30 @@ async fn a_cluster_starts_again_after_all_its_nodes_have_moved() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_is_found_after_only_its_own_entry_in_peers_was_edited() {
+    let mut cluster = TestCluster::started(3).await;
+    write(&cluster.handle(cluster.leader().await), "key", "value").await;
+    cluster.assert_agreement().await;
+    // There and back again.
+    for address in [free_address(), cluster.address(n(3)).to_owned()] {
+        cluster.shut_down(n(3)).await;
+        let mut config = Config { listen: address.clone(), ..cluster.config(n(3)) };
+        let Cluster::Static { peers, .. } = &mut config.cluster else {
+            panic!("{:?}", config.cluster);
+        };
+        peers.insert(n(3), address.clone());
+        let node = cluster.try_start_with(config).await.unwrap();
+        cluster.nodes.insert(n(3), node);
+        let knows = |status: &kv::node::NodeStatus| {
+            status.members.iter().any(|it| it.address.as_deref() == Some(&address))
+        };
+        cluster.until("the new address", |all| all.iter().all(knows)).await;
+        write(&cluster.handle(cluster.leader().await), "key", &address).await;
+        assert_eq!(read(&cluster.handle(n(3)), "key").await, Some(address));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_that_has_died_is_not_promoted() {
     let mut cluster = TestCluster::started(1).await;
     let handle = cluster.handle(n(1));

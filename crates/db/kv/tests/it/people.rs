@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kv::accounts::{People, PeopleError};
+use kv::accounts::{AccountStore, PeopleError};
 use kv::store::{Location, Store};
 use tempfile::TempDir;
 
@@ -19,7 +19,7 @@ fn is_signed_out<T: core::fmt::Debug>(result: &Result<T, PeopleError>) -> bool {
 async fn people_sign_in_under_any_spelling_of_their_name() {
     let dir = TempDir::new().unwrap();
     let store = open(&dir).await;
-    let people = People::open(&store, "market").unwrap();
+    let people = AccountStore::open(&store, "market").unwrap();
     let made =
         people.create("Jos\u{e9}", "pass word", &["seller", "buyer", "seller"]).await.unwrap();
     assert_eq!((&*made.name, made.roles.join(",")), ("Jos\u{e9}", "buyer,seller".into()));
@@ -32,16 +32,16 @@ async fn people_sign_in_under_any_spelling_of_their_name() {
         assert!(matches!(refused, Err(PeopleError::Refused)), "{refused:?}");
     }
     // Another kind of account in the same store.
-    let players = People::open(&store, "mud").unwrap();
+    let players = AccountStore::open(&store, "mud").unwrap();
     assert!(is_signed_out(&players.who(&session.access_token).await));
     assert!(players.find("Jos\u{e9}").await.unwrap().is_none());
-    assert!(matches!(People::open(&store, "a/b"), Err(PeopleError::Kind)));
+    assert!(matches!(AccountStore::open(&store, "a/b"), Err(PeopleError::Kind)));
     // Refresh tokens and access tokens are not interchangeable.
     assert!(is_signed_out(&people.who(&session.refresh_token).await));
     assert!(is_signed_out(&people.refresh(&session.access_token).await));
     store.close().await.unwrap();
     let store = open(&dir).await;
-    let people = People::open(&store, "market").unwrap();
+    let people = AccountStore::open(&store, "market").unwrap();
     assert_eq!(people.who(&session.access_token).await.unwrap(), made);
     store.close().await.unwrap();
 }
@@ -50,7 +50,7 @@ async fn people_sign_in_under_any_spelling_of_their_name() {
 async fn a_refresh_token_is_good_once_and_its_thief_ends_the_session() {
     let dir = TempDir::new().unwrap();
     let store = open(&dir).await;
-    let people = People::open(&store, "mud").unwrap();
+    let people = AccountStore::open(&store, "mud").unwrap();
     people.create("ann", "a", &[]).await.unwrap();
     let first = people.sign_in("ann", "a").await.unwrap();
     let second = people.refresh(&first.refresh_token).await.unwrap();
@@ -79,8 +79,8 @@ async fn a_refresh_token_is_good_once_and_its_thief_ends_the_session() {
 async fn a_new_password_ends_what_was_begun_with_the_old_one() {
     let dir = TempDir::new().unwrap();
     let store = open(&dir).await;
-    let people = People::open(&store, "mud").unwrap();
-    let elsewhere = People::open(&store, "mud").unwrap();
+    let people = AccountStore::open(&store, "mud").unwrap();
+    let elsewhere = AccountStore::open(&store, "mud").unwrap();
     people.create("ann", "old", &["wizard"]).await.unwrap();
     let session = people.sign_in("ann", "old").await.unwrap();
     elsewhere.who(&session.access_token).await.unwrap();

@@ -23,14 +23,12 @@ use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::BytesMut;
 use kv::resp_server::{Options, RespServer};
 use kv_core::hash_slot;
-use resp::{Value, ValueDecoder, encode_request};
+use resp::Value;
 use stdx::NodeId;
-use testkit::Redis;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use testkit::{AsyncClient, Redis};
+use tokio::io::AsyncReadExt as _;
 
 use crate::cluster::{TestCluster, n, within};
 use crate::shards::{group, settled};
@@ -104,44 +102,27 @@ impl Site {
 }
 
 /// A client that writes requests as words, and shows replies as text.
-struct Client {
-    stream: TcpStream,
-    decoder: ValueDecoder,
-    input: BytesMut,
-}
+struct Client(AsyncClient);
 
 impl Client {
     async fn connect(address: SocketAddr) -> Self {
-        let stream = TcpStream::connect(address).await.unwrap();
-        stream.set_nodelay(true).unwrap();
-        Self { stream, decoder: ValueDecoder::new(), input: BytesMut::new() }
+        Self(AsyncClient::connect(address).await)
     }
 
     /// Sends one request per line. `''` is the empty argument.
     async fn send(&mut self, lines: &str) {
-        let mut bytes = BytesMut::new();
-        for line in lines.lines().filter(|line| !line.trim().is_empty()) {
-            let words = line.split_whitespace().map(|it| it.trim_matches('\''));
-            encode_request(&mut bytes, &words.collect::<Vec<_>>());
-        }
-        self.stream.write_all(&bytes).await.unwrap();
+        let lines = lines.lines().filter(|line| !line.trim().is_empty());
+        let lines = lines.map(|line| line.split_whitespace().map(|it| it.trim_matches('\'')));
+        self.0.send_all(lines.map(Iterator::collect).collect()).await;
     }
 
     async fn send_words(&mut self, words: &[&str]) {
-        let mut bytes = BytesMut::new();
-        encode_request(&mut bytes, words);
-        self.stream.write_all(&bytes).await.unwrap();
+        self.0.send_words(words).await;
     }
 
     /// The next reply or push; `None` once the server has closed the connection.
     async fn try_next(&mut self) -> Option<String> {
-        loop {
-            if let Some(value) = self.decoder.decode(&mut self.input).unwrap() {
-                return Some(show(&value));
-            }
-            let read = within("a reply", self.stream.read_buf(&mut self.input)).await;
-            read.ok().filter(|count| *count > 0)?;
-        }
+        self.0.next().await.as_ref().map(show)
     }
 
     async fn next(&mut self) -> String {
@@ -215,7 +196,7 @@ async fn compare_with_redis(script: &str) {
             client.call(&format!("HELLO {protocol}")).await;
             client.send(&format!("FLUSHALL\n{script}\nQUIT")).await;
             let mut text = String::new();
-            let read = within("the replies", client.stream.read_to_string(&mut text));
+            let read = within("the replies", client.0.stream.read_to_string(&mut text));
             read.await.unwrap();
             transcripts.push(text.replace("\r\n", " "));
         }

@@ -122,7 +122,7 @@ fn read_now(handle: &Handle, key: &str) -> Option<Option<String>> {
     found.unwrap()
 }
 
-async fn assert_reply(address: SocketAddr, request: &str, expected: &str) {
+pub(crate) async fn assert_reply(address: SocketAddr, request: &str, expected: &str) {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut reply = vec![0; expected.len()];

@@ -6,7 +6,9 @@ use kv_core::shards::{Decision, Part, PartStep};
 use kv_core::{Command, Once, Reply, RequestName, Transaction, hash_slot};
 
 use crate::cluster::{TestCluster, n};
+use crate::read_leases::assert_reply;
 use crate::shards::{change, get, group, run, set};
+use crate::topology::listen;
 
 /// In the first half of all slots, and in the second.
 const KEYS: [&str; 2] = ["b", "a"];
@@ -62,6 +64,27 @@ async fn keys_that_a_dead_node_prepared_become_readable_without_writes() {
         .until("the keys are free", |_| handle.database().view().parts_older_than(0).is_empty())
         .await;
     assert_eq!(get(&handle, key).await.as_deref(), Some("8"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_waits_for_a_prepared_key_even_if_one_group_has_all_slots_again() {
+    let cluster = TestCluster::started(1).await;
+    let handle = cluster.handle(n(1));
+    let resp = listen(handle.clone(), kv::resp_server::Options::default());
+    divide(&handle).await;
+    set(&handle, "b", "7").await;
+    change(&handle, |it| it.leave(group(2))).await;
+    cluster.until("one group", |_| !handle.database().is_sharded()).await;
+    // The state after the other part has committed and its slots have migrated here. It is made
+    // last, so that the part is not resolved during the migration.
+    let slot = hash_slot(b"b");
+    let hold = PartStep::Hold { decider: slot, part: counting(&["b"]) };
+    for step in [hold, PartStep::Decide { slot, decision: Decision::Then }] {
+        let part = Command::Part(Box::new(Part { id: b"left", step }));
+        assert_eq!(run(&handle, &part).await, Reply::Integer(1));
+    }
+    assert_reply(resp.local_addr(), "GET b\r\n", "$1\r\n8\r\n").await;
+    cluster.until("one group again", |_| !handle.database().is_sharded()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

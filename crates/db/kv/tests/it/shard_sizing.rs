@@ -7,7 +7,7 @@ use std::time::Duration;
 use kv::node::{Handle, NodeStatus};
 use kv::shards::{Configuration, Sizing};
 use kv_core::{Batch, Command};
-use shard_core::Homes;
+use shard_core::NodeZones;
 use tokio::task::JoinSet;
 
 use crate::cluster::{TestCluster, n, within};
@@ -120,7 +120,7 @@ async fn a_new_node_is_filled_by_itself_and_a_drained_one_is_not() {
     let node = cluster.try_start_with(config).await.unwrap();
     cluster.nodes.insert(n(2), node);
     until(&handle, "the new node's part", |it| on(it, 2) == 2).await;
-    change(&handle, |it| it.drain(n(2), &Homes::new(), None)).await;
+    change(&handle, |it| it.drain(n(2), &NodeZones::new(), None)).await;
     until(&handle, "an empty node", |it| on(it, 1) == 4).await;
     let config = joining(&cluster, n(3), n(1));
     let node = cluster.try_start_with(config).await.unwrap();

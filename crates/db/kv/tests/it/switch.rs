@@ -1,5 +1,6 @@
 //! A proxy between nodes that can partition them or break links, dropping their traffic silently.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use stdx::NodeId;
@@ -12,9 +13,13 @@ use tokio::task::JoinSet;
 const HEAD: usize = 8 + 9;
 
 /// The kinds of first items that need special treatment.
+const ASK: u8 = 7;
 const FOLLOW: u8 = 11;
 const PROBE: u8 = 20;
 const RELAY: u8 = 21;
+
+/// The start of a question for a peer's standing.
+const STANDING: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 2];
 
 /// The node that dials, and the one that accepts.
 type Link = [NodeId; 2];
@@ -32,6 +37,8 @@ struct Shared {
     /// Tunnels that were asked for. All nodes have one IP address, so only this tells a relay's
     /// connection from one of the origin.
     tunnels: Mutex<Vec<Link>>,
+    /// The same for a tunnel to the leader, which names neither end.
+    has_leader_tunnel: AtomicBool,
 }
 
 #[derive(Default)]
@@ -84,7 +91,17 @@ async fn pass(
         _ => HEAD,
     };
     let node = |at: usize| NodeId::new(u64::from_le_bytes(head[at..at + 8].try_into().unwrap()));
-    let link = [node(hello + 8), to];
+    let is_to_leader = kind == RELAY && node(HEAD) == NodeId::ZERO;
+    shared.has_leader_tunnel.fetch_or(is_to_leader, Ordering::SeqCst);
+    // A request for a membership change fails at once, which saves its timeout of ten seconds.
+    if kind == ASK
+        && !head[HEAD..].starts_with(&STANDING)
+        && !shared.has_leader_tunnel.swap(false, Ordering::SeqCst)
+        && shared.faults.borrow().links.contains(&[node(HEAD + 9), to])
+    {
+        return Ok(());
+    }
+    let link = [if is_to_leader { NodeId::ZERO } else { node(hello + 8) }, to];
     let is_tunnel = {
         let mut tunnels = shared.tunnels.lock().unwrap();
         tunnels.extend((kind == RELAY).then(|| [link[0], node(HEAD)]));

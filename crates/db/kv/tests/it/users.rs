@@ -400,12 +400,7 @@ async fn a_denied_operation_fails_no_other_of_its_batch() {
 }
 
 fn fetch(address: SocketAddr, path: &str, header: &str) -> String {
-    let mut stream = TcpStream::connect(address).unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n{header}\r\n");
-    stream.write_all(request.as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer.lines().next().unwrap().to_owned()
+    testkit::http::get(address.port(), path, header).lines().next().unwrap().to_owned()
 }
 
 #[tokio::test(flavor = "multi_thread")]

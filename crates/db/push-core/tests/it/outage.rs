@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use kv_core::{Change, Effects, Recording};
+use kv_core::{Change, Effect, Effects, EventFilter, MapTable, Recorded, Recording, Table as _};
 use push_core::{Awaited, Fault, Outage, OutageDetector, Resets};
 use stdx::{GroupId, Instant, LogIndex};
 
@@ -71,4 +71,17 @@ fn a_reset_is_harmless_only_to_a_reader_that_had_every_change() {
     assert_eq!(resets.is_only_reset(at(2), at(4)), Some(true));
     resets.record(&Effects::reset(at(9)));
     assert_eq!(resets.is_only_reset(at(4), at(10)), Some(false), "a snapshot");
+}
+
+/// As from a script that sets a key and deletes it again.
+#[test]
+fn a_reset_is_not_harmless_if_it_hides_an_event_without_a_change() {
+    let (at, mut resets, mut recording) = (LogIndex::new, Resets::default(), Recording::default());
+    recording.select_events(EventFilter::parse(b"E$").unwrap());
+    let event = Effect::Keyspace { class: b'$', name: "set", key: b"key" };
+    Recorded { table: &mut MapTable::default(), changes: &mut recording }.emit(event);
+    resets.record(&recording.finish(at(1), (false, false)));
+    resets.record(&Effects::reset(at(2)));
+    assert_eq!(resets.is_only_reset(at(1), at(3)), Some(false));
+    assert_eq!(resets.is_only_reset(at(2), at(3)), Some(true));
 }

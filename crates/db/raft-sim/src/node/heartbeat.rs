@@ -27,6 +27,7 @@ impl RaftNode {
             for to in &self.config.pulses_to {
                 context.send(*to, Packet::of_heartbeat(&heartbeat));
             }
+            self.keepalives.heartbeat = Some(heartbeat);
         }
         while let Some((_, event)) = heartbeats.poll_event() {
             self.group.raft.on_liveness_event(context.now, event);

@@ -1,9 +1,14 @@
 //! The requests of clients and operators. Replies come in the node's [`super::Outputs`].
 
+use core::convert::Infallible;
+use core::ops::Deref;
 use core::time::Duration;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use group_core::{ExecuteError, Host as _, index_entry};
+use group_core::{
+    Basis, Evidence, ExecuteError, Freshness, Host as _, InFlight, Inheritance, ReadSet,
+};
 use kv_core::Batch;
 use raft::{MembershipChange, Proposed};
 use stdx::{Instant, LogIndex, NodeId};
@@ -68,31 +73,19 @@ impl RaftNode {
             self.turn(context);
         }
         self.group.host.was_read = true;
-        let shown = self.shown;
-        let inherits = shown.lease.is_none_or(|until| until <= context.now)
-            || shown.floor.is_some_and(|floor| shown.applied < floor);
-        if inherits && !self.is_leased(context.now, &[key]) {
-            let inherited = shown.inherited.filter(|it| context.now < it.until)?;
-            if self.limbo.as_ref().map(|(of, _)| *of) != Some(inherited) {
-                let index = self.group.raft.limbo_index(inherited, |payload, limbo| {
-                    if index_entry(payload, limbo).is_err() {
-                        limbo.add_everything();
-                    }
-                });
-                self.limbo = Some((inherited, index));
-            }
-            let (_, limbo) = self.limbo.as_ref()?;
-            if limbo.holds_key(&[key]) {
-                return None;
-            }
-        }
-        let machine = self.machine();
-        Some((machine.read(key), machine.base.index, inherits))
-    }
-
-    /// Whether this node's read lease covers a read of a key at `now`.
-    fn is_leased(&self, now: Instant, key: &[u8]) -> bool {
-        self.in_flight.is_valid(now) && !self.in_flight.touches_key(key)
+        self.limbo = self.shown.inherited.map(|lease| {
+            let known = self.limbo.take().filter(|it| it.is_of(lease));
+            known.unwrap_or_else(|| Arc::new(self.group.inheritance(lease)))
+        });
+        let (evidence, machine) = (Published { node: self, now: context.now }, self.machine());
+        let basis = Basis::choose(&evidence, Freshness::Linearizable)?;
+        let (time, table) = (machine.database().state().time(), &machine.database().table().0);
+        let Ok(is_covered) = basis.covers(&evidence, &ReadSet::Key(&[key]), time, |key| {
+            Ok::<_, Infallible>(table.get(key).map(|(meta, value)| (*meta, value.into())))
+        });
+        let is_per_key = !matches!(basis, Basis::LeaderLease(_));
+        (is_covered && basis.confirm(&evidence))
+            .then(|| (machine.read(key), machine.base.index, is_per_key))
     }
 
     /// Requests a membership change. Returns false if it is refused at once.
@@ -114,5 +107,41 @@ impl RaftNode {
         let is_taken = self.group.host.outputs.transfers.len() == ended;
         self.turn(context);
         is_taken
+    }
+}
+
+/// What a node has published to its readers, at one instant.
+struct Published<'a> {
+    node: &'a RaftNode,
+    now: Instant,
+}
+
+impl Evidence for Published<'_> {
+    fn leader_lease(&self) -> Option<u64> {
+        let shown = &self.node.shown;
+        let is_valid = shown.lease.is_some_and(|until| self.now < until)
+            && shown.floor.is_none_or(|floor| floor <= shown.applied);
+        is_valid.then(|| shown.leadership.term.get())
+    }
+
+    fn keeps_leader_lease(&self, epoch: u64) -> bool {
+        self.leader_lease() == Some(epoch)
+    }
+
+    fn inherited_lease(&self) -> Option<Arc<Inheritance>> {
+        self.node.limbo.clone().filter(|it| it.is_valid(self.now))
+    }
+
+    fn read_lease(&self) -> Option<impl Deref<Target = InFlight>> {
+        Some(self.in_flight()).filter(|it| it.is_valid(self.now))
+    }
+
+    fn in_flight(&self) -> impl Deref<Target = InFlight> {
+        &self.node.in_flight
+    }
+
+    /// Simulated clients read linearizably, so a node keeps no staleness proof.
+    fn is_within(&self, _bound: Duration) -> bool {
+        false
     }
 }

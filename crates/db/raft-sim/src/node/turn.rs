@@ -3,7 +3,7 @@
 
 use core::time::Duration;
 
-use raft::Message;
+use raft::{Event, Message};
 
 use super::{NodeContext, RaftNode, Work};
 use crate::read_leases::is_holder;
@@ -57,9 +57,13 @@ impl RaftNode {
         self.group.host.outputs.dozes += u64::from(!was_quiesced && self.group.raft.is_quiesced());
         self.shown = self.group.publish();
         self.group.update_in_flight(&mut self.in_flight);
+        self.keepalives.on_published(self.group.id, &self.shown);
         self.send(context);
         busy |= self.take_work(context);
         while let Some(event) = self.group.poll_event() {
+            if matches!(event, Event::MembershipChanged { .. }) {
+                self.keepalives.on_members_changed();
+            }
             self.trace_event(context, &event);
             self.group.host.outputs.events.push(event);
             busy = true;
@@ -68,7 +72,7 @@ impl RaftNode {
     }
 
     fn send(&mut self, context: &mut NodeContext<'_>) {
-        while let Some(envelope) = self.group.raft.poll_transmit() {
+        while let Some(envelope) = self.keepalives.poll_transmit(&mut self.group) {
             let host = &mut self.group.host;
             let vote = granted_vote(envelope.to, &envelope.message);
             host.outputs.votes.extend(vote);

@@ -6,7 +6,7 @@ use kv_core::{Batch, Claimant, Command, Fence, Fenced, LockCommand, Put, Reply, 
 use sim::Violation;
 use stdx::Prng;
 
-use super::Told;
+use super::Outcomes;
 
 const LOCK: &[u8] = b"lock";
 const COUNT: &[u8] = b"count";
@@ -77,7 +77,7 @@ impl Holder {
         reply: &Reply,
         counts: &mut Counts,
         prng: &mut Prng,
-        told: &mut Told,
+        told: &mut Outcomes,
     ) -> Result<(), Violation> {
         match (self.phase, reply) {
             (Phase::Waits, Reply::Version(token)) => self.phase = Phase::Reads { token: *token },

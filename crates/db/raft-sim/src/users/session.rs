@@ -3,7 +3,7 @@
 use kv_core::{Batch, Command, Compare, Once, Reply, RequestName, Transaction};
 use sim::Violation;
 
-use super::Told;
+use super::Outcomes;
 
 /// One of two keys whose values always sum to zero. The hash tag puts all keys of transactions into
 /// one slot.
@@ -58,7 +58,7 @@ impl Session {
         (self.name.clone(), format!("transaction {}", self.done + 1))
     }
 
-    pub(super) fn hear(&mut self, reply: &Reply, told: &mut Told) -> Result<(), Violation> {
+    pub(super) fn hear(&mut self, reply: &Reply, told: &mut Outcomes) -> Result<(), Violation> {
         let name = &self.name;
         let count = self.done + 1;
         let replies = match reply {

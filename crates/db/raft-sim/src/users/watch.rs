@@ -6,7 +6,7 @@ use kv_core::{Change, Kind};
 use sim::Violation;
 use stdx::LogIndex;
 
-use super::Told;
+use super::Outcomes;
 use super::session::{LEFT, RIGHT};
 use crate::machine::Machine;
 
@@ -23,7 +23,7 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    pub(super) fn look(&mut self, machine: &Machine, told: &mut Told) -> Result<(), Violation> {
+    pub(super) fn look(&mut self, machine: &Machine, told: &mut Outcomes) -> Result<(), Violation> {
         let database = machine.database();
         let next = self.next.max(LogIndex::new(1));
         let Ok(batch) = database.history().since(next, BATCH_BYTES) else {

@@ -1,15 +1,14 @@
 //! The database's guarantees to clients, and planted bugs that break them.
 //!
 //! Each bug must be found within a stated number of seeds, and the same runs must pass without it.
-//! `docs/internals/simulation.md` has a table of them.
 
 use kv_core::Planted;
 use kv_core::planted::PlantedBug;
-use raft_sim::{Coverage, Options, Told, run};
+use raft_sim::{Coverage, Options, Outcomes, run};
 
 #[test]
 fn every_user_is_told_the_truth() {
-    let (mut told, mut coverage) = (Told::default(), Coverage::default());
+    let (mut told, mut coverage) = (Outcomes::default(), Coverage::default());
     for seed in 0x0dab_0000..0x0dab_0010 {
         let summary = run(seed, &Options::draw_database(seed));
         let summary = summary.unwrap_or_else(|failure| panic!("{failure}"));

@@ -5,6 +5,7 @@ mod database;
 mod determinism;
 mod explore;
 mod full_disks;
+mod keepalives;
 mod kvraft;
 mod leases;
 mod planted;

@@ -2,8 +2,7 @@
 //! must pass without it.
 //!
 //! Some bugs show in any run. Others need a rare interleaving, so the test overrides some of the
-//! random options and leaves the rest to the seed. `docs/internals/simulation.md` has a table of
-//! them.
+//! random options and leaves the rest to the seed.
 
 use core::time::Duration;
 

@@ -88,7 +88,7 @@ impl Coordinator for Two {
     }
 
     fn tell(&self, slot: u16, commands: Batch) {
-        let _is_heard = now(self.ask(self.holder(slot, 0), commands));
+        let _outcome = now(self.ask(self.holder(slot, 0), commands));
     }
 
     fn patience(&self) -> u8 {

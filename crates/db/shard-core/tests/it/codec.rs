@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 use kv_core::SLOT_COUNT;
-use shard_core::{Configuration, Homes, Sizing};
+use shard_core::{Configuration, NodeZones, Sizing};
 use stdx::NodeId;
 
 use super::controller::group;
@@ -49,7 +49,7 @@ fn every_addition_has_its_bit_and_damage_is_no_disaster() {
         if bits & 32 != 0 {
             // A group that lacks a replica, without setting any other format bit.
             configuration = configuration.join(group(3), nodes(&[1, 2, 3])).unwrap();
-            configuration = configuration.evacuate(NodeId::new(3), &Homes::new()).unwrap();
+            configuration = configuration.evacuate(NodeId::new(3), &NodeZones::new()).unwrap();
             configuration.drained.clear();
             let reduced = configuration.groups.get_mut(&group(3)).unwrap();
             (reduced.founders, reduced.before) = (reduced.nodes.clone(), Vec::new());

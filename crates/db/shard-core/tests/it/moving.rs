@@ -4,7 +4,7 @@ use core::convert::Infallible;
 
 use futures_util::FutureExt as _;
 use kv_core::{Batch, Command, Reply, ReplyError, SLOT_COUNT, SlotSet};
-use shard_core::{Configuration, Handover, Hands, Outcome, hand_over};
+use shard_core::{Configuration, MigrationHost, Outcome, SlotMigration, hand_over};
 use stdx::{GroupId, NodeId};
 
 use super::controller::group;
@@ -34,7 +34,7 @@ fn slots_migrate_in_batches_until_all_are_at_their_target() {
 /// afterwards says that it does not serve them.
 struct Terse(usize);
 
-impl Hands for Terse {
+impl MigrationHost for Terse {
     type Error = Infallible;
 
     async fn run(&self, _: GroupId, commands: Batch) -> Result<Vec<Reply>, Infallible> {
@@ -46,7 +46,7 @@ impl Hands for Terse {
         })
     }
 
-    async fn copy(&self, _: &Handover) -> Result<bool, Infallible> {
+    async fn copy(&self, _: &SlotMigration) -> Result<bool, Infallible> {
         Ok(true)
     }
 

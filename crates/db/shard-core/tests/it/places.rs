@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shard_core::{ChangeError, Configuration, Group, Homes};
+use shard_core::{ChangeError, Configuration, Group, NodeZones};
 use stdx::{NodeId, Prng};
 
 use super::controller::group;
@@ -11,7 +11,7 @@ fn nodes(ids: impl IntoIterator<Item = u64>) -> Vec<NodeId> {
     ids.into_iter().map(NodeId::new).collect()
 }
 
-fn homes(zones: &[&str]) -> Homes {
+fn node_zones(zones: &[&str]) -> NodeZones {
     let zones = (1..).zip(zones).filter(|(_, zone)| !zone.is_empty());
     zones.map(|(id, zone)| (NodeId::new(id), (*zone).to_owned())).collect()
 }
@@ -38,13 +38,13 @@ fn placed(configuration: &Configuration) -> Vec<Vec<NodeId>> {
 }
 
 /// Counts replica pairs in one zone, pairs on one node, and new replicas.
-fn costs(before: &[Vec<NodeId>], after: &[Vec<NodeId>], homes: &Homes) -> [usize; 3] {
+fn costs(before: &[Vec<NodeId>], after: &[Vec<NodeId>], node_zones: &NodeZones) -> [usize; 3] {
     let pairs = |count: usize| count * count.saturating_sub(1) / 2;
     let (mut in_zones, mut on_nodes) = (0, BTreeMap::<_, usize>::new());
     for group in after {
         let mut zones = BTreeMap::<_, usize>::new();
         for node in group {
-            if let Some(zone) = homes.get(node) {
+            if let Some(zone) = node_zones.get(node) {
                 *zones.entry(zone).or_default() += 1;
             }
             *on_nodes.entry(node).or_default() += 1;
@@ -92,24 +92,25 @@ fn no_way_is_better_than_what_is_chosen() {
     let mut prng = Prng::from_seed(11);
     for round in 0..150 {
         let count = 2 + prng.below(3);
-        let homes: Vec<&str> = (0..count).map(|_| ["", "a", "b", "c"][prng.index(4)]).collect();
-        let homes = self::homes(&homes);
+        let node_zones: Vec<&str> =
+            (0..count).map(|_| ["", "a", "b", "c"][prng.index(4)]).collect();
+        let node_zones = self::node_zones(&node_zones);
         let groups = 1 + prng.below(3);
         let before = random_groups(&mut prng, count, groups);
         let configuration = cluster(count, &before);
-        let after = placed(&configuration.spread_nodes(&homes, None).unwrap());
+        let after = placed(&configuration.spread_nodes(&node_zones, None).unwrap());
         let ways = all_ways(count, &before);
-        let best = ways.iter().map(|way| costs(&before, way, &homes)).min();
-        assert_eq!(Some(costs(&before, &after, &homes)), best, "round {round}: {before:?}");
+        let best = ways.iter().map(|way| costs(&before, way, &node_zones)).min();
+        assert_eq!(Some(costs(&before, &after, &node_zones)), best, "round {round}: {before:?}");
         // Draining a node moves only its own replicas, and places them optimally.
         let gone = NodeId::new(1 + prng.below(count));
-        let Ok(drained) = configuration.drain(gone, &homes, None) else {
+        let Ok(drained) = configuration.drain(gone, &node_zones, None) else {
             assert!(before.iter().any(|group| group.len() as u64 == count));
             continue;
         };
         let after = placed(&drained);
         let by_moves = |way: &[Vec<NodeId>]| {
-            let [in_zones, on_nodes, new] = costs(&before, way, &homes);
+            let [in_zones, on_nodes, new] = costs(&before, way, &node_zones);
             [new, in_zones, on_nodes]
         };
         let without = |way: &&Vec<Vec<NodeId>>| !way.iter().flatten().any(|node| *node == gone);
@@ -125,51 +126,51 @@ fn a_new_node_gets_its_part_and_nothing_else_moves() {
         let count = 4 + prng.below(6);
         let groups = 10 + prng.below(40);
         let before = random_groups(&mut prng, count, groups);
-        let even = cluster(count, &before).spread_nodes(&Homes::new(), None);
+        let even = cluster(count, &before).spread_nodes(&NodeZones::new(), None);
         let even = placed(&even.unwrap());
         let larger = cluster(count + 1, &even);
-        let next = larger.spread_nodes(&Homes::new(), None).unwrap();
+        let next = larger.spread_nodes(&NodeZones::new(), None).unwrap();
         let mut on_nodes = BTreeMap::<_, u64>::new();
         for node in placed(&next).into_iter().flatten() {
             *on_nodes.entry(node).or_default() += 1;
         }
         let (least, most) = (on_nodes.values().min(), on_nodes.values().max());
         assert!(on_nodes.len() as u64 == count + 1 && most.unwrap() - least.unwrap() <= 1);
-        let [.., new] = costs(&even, &placed(&next), &Homes::new());
+        let [.., new] = costs(&even, &placed(&next), &NodeZones::new());
         let share = on_nodes.values().sum::<u64>() / (count + 1);
         assert_eq!((new as u64, next.number), (share, larger.number + 1));
         // There is nothing to do then, and every node computes the same placement.
         let again = cluster(count + 1, &placed(&next));
-        assert_eq!(again.spread_nodes(&Homes::new(), None), Ok(again.clone()));
-        assert_eq!(larger.spread_nodes(&Homes::new(), None), Ok(next));
+        assert_eq!(again.spread_nodes(&NodeZones::new(), None), Ok(again.clone()));
+        assert_eq!(larger.spread_nodes(&NodeZones::new(), None), Ok(next));
     }
 }
 
 #[test]
 fn a_group_comes_to_different_zones_and_to_the_nodes_that_have_least() {
-    let homes = homes(&["a", "a", "b", "b", "c", "c"]);
+    let node_zones = node_zones(&["a", "a", "b", "b", "c", "c"]);
     let mut configuration = cluster(6, &[]);
     for id in 2..=7 {
-        configuration = configuration.join_anywhere(group(id), &homes, None).unwrap();
+        configuration = configuration.join_anywhere(group(id), &node_zones, None).unwrap();
     }
     let groups = placed(&configuration);
-    assert_eq!(costs(&groups, &groups, &homes), [0, 6 * 3, 0]);
-    let twice = configuration.join_anywhere(group(2), &homes, None);
+    assert_eq!(costs(&groups, &groups, &node_zones), [0, 6 * 3, 0]);
+    let twice = configuration.join_anywhere(group(2), &node_zones, None);
     assert_eq!(twice, Err(ChangeError::Joined { group: group(2) }));
     // A group rejoins on its former nodes.
     let left = configuration.leave(group(2)).unwrap();
-    let back = left.join_anywhere(group(2), &homes, Some(1)).unwrap();
+    let back = left.join_anywhere(group(2), &node_zones, Some(1)).unwrap();
     assert_eq!(placed(&back), groups);
-    let five = back.spread_nodes(&homes, Some(5)).unwrap();
+    let five = back.spread_nodes(&node_zones, Some(5)).unwrap();
     assert!(placed(&five).iter().all(|nodes| nodes.len() == 5));
     for (refused, text) in [
         (
-            back.join_anywhere(group(9), &homes, Some(7)),
+            back.join_anywhere(group(9), &node_zones, Some(7)),
             "group 9 can't have 7 replicas: there are 6 nodes for them; add a node, or lower --replicas",
         ),
-        (five.drain(NodeId::new(7), &homes, None), "node 7 is not a member of the cluster"),
+        (five.drain(NodeId::new(7), &node_zones, None), "node 7 is not a member of the cluster"),
         (
-            cluster(3, &[nodes(1..=3)]).drain(NodeId::new(3), &homes, None),
+            cluster(3, &[nodes(1..=3)]).drain(NodeId::new(3), &node_zones, None),
             "group 2 can't have 3 replicas: there are 2 nodes for them; add a node, or lower --replicas",
         ),
     ] {
@@ -177,7 +178,7 @@ fn a_group_comes_to_different_zones_and_to_the_nodes_that_have_least() {
     }
     // A lower replica count is used on request; groups not on the node are unchanged.
     let two = cluster(3, &[nodes(1..=3), nodes([1])]);
-    let two = two.drain(NodeId::new(3), &homes, Some(2)).unwrap();
+    let two = two.drain(NodeId::new(3), &node_zones, Some(2)).unwrap();
     assert_eq!(placed(&two), [nodes([1, 2]), nodes([1])]);
     assert!(two.without(NodeId::new(3)).is_err(), "it hasn't moved yet");
     let there = two.placed(group(2), &nodes([1, 2])).unwrap();
@@ -201,7 +202,7 @@ fn a_newcomer_is_filled_once_and_no_other_node_gets_anything() {
     let before = vec![nodes([1, 2]); 6];
     let four = cluster(3, &before).with_members(&nodes(1..=4));
     assert_eq!(four.newcomers, set([4]));
-    let filled = four.fill(&Homes::new(), &set(1..=4)).unwrap();
+    let filled = four.fill(&NodeZones::new(), &set(1..=4)).unwrap();
     let on = |node| {
         let all = placed(&filled).into_iter().flatten();
         all.filter(|it| it.get() == node).count()
@@ -211,14 +212,14 @@ fn a_newcomer_is_filled_once_and_no_other_node_gets_anything() {
     assert!(filled.with_members(&nodes(1..=4)).newcomers.is_empty());
     // A new node gets no replicas if the first group is the only one.
     let alone = cluster(3, &[]).with_members(&nodes(1..=4));
-    assert_eq!(alone.fill(&Homes::new(), &set([4])), Some(cluster(4, &[])));
+    assert_eq!(alone.fill(&NodeZones::new(), &set([4])), Some(cluster(4, &[])));
 }
 
 #[test]
 fn a_newcomer_waits_until_all_is_well() {
     let before = vec![nodes(1..=3); 4];
     let five = cluster(3, &before).with_members(&nodes(1..=5));
-    let fill = |it: &Configuration, ready| it.fill(&Homes::new(), &ready);
+    let fill = |it: &Configuration, ready| it.fill(&NodeZones::new(), &ready);
     assert_eq!(fill(&five, set(1..=3)), None, "they are not there");
     assert_eq!(fill(&five, set([1, 2, 4, 5])), None, "a host is down");
     let moving = five.balance();
@@ -228,7 +229,7 @@ fn a_newcomer_waits_until_all_is_well() {
     assert!(!placed(&one).concat().contains(&NodeId::new(5)));
     // A node that is being removed, or was drained, gets no replicas.
     let leaving = five.without(NodeId::new(4)).unwrap().unwrap();
-    let drained = leaving.drain(NodeId::new(5), &Homes::new(), None).unwrap();
+    let drained = leaving.drain(NodeId::new(5), &NodeZones::new(), None).unwrap();
     assert_eq!(fill(&drained, set(1..=5)), None);
     let gone = drained.with_members(&nodes([1, 2, 3, 5]));
     assert_eq!(gone.drained, set([5]));
@@ -237,14 +238,14 @@ fn a_newcomer_waits_until_all_is_well() {
 
 #[test]
 fn a_drained_node_stays_empty_until_an_administrator_says_otherwise() {
-    let homes = Homes::new();
+    let node_zones = NodeZones::new();
     let five = cluster(5, &[nodes([1, 2, 4]), nodes([1, 2, 5])]);
-    let drained = five.drain(NodeId::new(4), &homes, None).unwrap();
-    let drained = drained.drain(NodeId::new(5), &homes, None).unwrap();
-    let more = drained.join_anywhere(group(4), &homes, None).unwrap();
+    let drained = five.drain(NodeId::new(4), &node_zones, None).unwrap();
+    let drained = drained.drain(NodeId::new(5), &node_zones, None).unwrap();
+    let more = drained.join_anywhere(group(4), &node_zones, None).unwrap();
     assert_eq!(placed(&more), vec![nodes(1..=3); 3]);
     assert_eq!(
-        more.drain(NodeId::new(3), &homes, None).unwrap_err().to_string(),
+        more.drain(NodeId::new(3), &node_zones, None).unwrap_err().to_string(),
         "group 2 can't have 3 replicas: there are 2 nodes for them \
          (drained: 4, 5, until `kontiki shard balance --nodes`); add a node, or lower --replicas"
     );
@@ -252,7 +253,7 @@ fn a_drained_node_stays_empty_until_an_administrator_says_otherwise() {
     assert_eq!(named.drained, set([5]));
     let named = more.join_several(group(5), 2, |it, id| it.join(id, nodes([5])));
     assert_eq!(named.unwrap().drained, set([4]));
-    let even = more.spread_nodes(&homes, None).unwrap();
+    let even = more.spread_nodes(&node_zones, None).unwrap();
     assert!(even.drained.is_empty());
     assert_eq!(placed(&even).concat().iter().collect::<BTreeSet<_>>().len(), 5);
 }
@@ -262,7 +263,7 @@ fn every_node_leads_about_as_many_groups_as_the_others() {
     for (count, groups) in [(3, 5), (4, 7), (5, 19), (9, 80)] {
         let mut configuration = cluster(3, &vec![nodes(1..=3); groups]);
         configuration = configuration.with_members(&nodes(1..=count));
-        let spread = configuration.spread_nodes(&Homes::new(), None).unwrap();
+        let spread = configuration.spread_nodes(&NodeZones::new(), None).unwrap();
         let leaders = spread.leaders();
         assert_eq!(leaders.len(), groups + 1);
         let mut all = leaders.iter();
@@ -279,10 +280,10 @@ fn every_node_leads_about_as_many_groups_as_the_others() {
 #[test]
 fn a_new_group_avoids_unfit_nodes_while_enough_others_are_left() {
     let first = Configuration::first(nodes(1..=4));
-    let (group, homes) = (group(2), Homes::new());
+    let (group, node_zones) = (group(2), NodeZones::new());
     let join = |unfit: &[u64]| {
         let unfit = unfit.iter().copied().map(NodeId::new).collect();
-        let join = |it: &Configuration| it.join_anywhere(group, &homes, None);
+        let join = |it: &Configuration| it.join_anywhere(group, &node_zones, None);
         let next = first.avoiding(&unfit, join).unwrap();
         assert!(next.drained.is_empty());
         let mut nodes: Vec<_> = next.groups[&group].nodes.iter().map(|it| it.get()).collect();
@@ -298,13 +299,13 @@ fn a_new_group_avoids_unfit_nodes_while_enough_others_are_left() {
 fn no_change_moves_a_replica_to_an_unfit_node_unless_it_is_needed() {
     // The unfit nodes have replicas, and the fewest.
     let before = cluster(5, &[nodes([1, 2, 4]), nodes([1, 3, 5]), nodes(1..=3)]);
-    let (unfit, homes) = ([4, 5].map(NodeId::new).into(), Homes::new());
+    let (unfit, node_zones) = ([4, 5].map(NodeId::new).into(), NodeZones::new());
     let after =
         |change: &dyn Fn(&Configuration) -> _| placed(&before.avoiding(&unfit, change).unwrap());
-    assert_eq!(after(&|it| it.spread_nodes(&homes, None)), placed(&before));
-    assert_eq!(after(&|it| it.evacuate(NodeId::new(4), &homes))[0], nodes(1..=3));
-    assert_eq!(after(&|it| it.join_anywhere(group(9), &homes, None))[3], nodes(1..=3));
-    let drained = after(&|it| it.drain(NodeId::new(1), &homes, None));
+    assert_eq!(after(&|it| it.spread_nodes(&node_zones, None)), placed(&before));
+    assert_eq!(after(&|it| it.evacuate(NodeId::new(4), &node_zones))[0], nodes(1..=3));
+    assert_eq!(after(&|it| it.join_anywhere(group(9), &node_zones, None))[3], nodes(1..=3));
+    let drained = after(&|it| it.drain(NodeId::new(1), &node_zones, None));
     assert_eq!(drained[..2], [nodes([2, 3, 4]), nodes([2, 3, 5])]);
     assert_eq!(drained[2].len(), 3);
 }
@@ -314,7 +315,7 @@ fn balancing_takes_no_more_unfit_nodes_than_it_needs_and_fills_the_others_later(
     let mut before = cluster(4, &[nodes([1]), nodes([2]), nodes([1])]);
     let unfit: BTreeSet<_> = nodes([3, 4]).into_iter().collect();
     before.newcomers.clone_from(&unfit);
-    let after = before.avoiding(&unfit, |it| it.spread_nodes(&Homes::new(), Some(3)));
+    let after = before.avoiding(&unfit, |it| it.spread_nodes(&NodeZones::new(), Some(3)));
     let after = after.unwrap();
     assert!(placed(&after).iter().all(|it| it[..2] == nodes([1, 2])));
     assert_eq!(after.newcomers, unfit);

@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use bytes::BytesMut;
-use shard_core::{Configuration, Journey, Progress};
+use shard_core::{Configuration, MigrationCounters, Progress};
 use stdx::{Instant, NodeId};
 
 use super::controller::group;
@@ -21,26 +21,26 @@ fn two() -> Configuration {
 }
 
 #[test]
-fn a_journey_tells_what_went_what_will_and_how_fast() {
+fn counters_report_what_has_moved_what_is_left_and_the_rate() {
     let configuration = two();
     let number = configuration.number;
     let (begun, handover) = configuration.begin_handover(group(1), 4_096).unwrap();
-    let mut journey = Journey::default();
+    let mut counters = MigrationCounters::default();
     let before = Progress::new(number, 500);
-    journey.begin(at(0), before, &begun, &handover, DATA_BYTES);
-    let first = journey.progress(at(0), number, 600);
+    counters.begin(at(0), before, &begun, &handover, DATA_BYTES);
+    let first = counters.progress(at(0), number, 600);
     assert_eq!((first.copied, first.left), (0, DATA_BYTES / 2));
     assert_eq!(first.time_left(), None, "nothing was copied yet");
     for second in 1..=2 {
-        journey.copied(at(second * 1_000), 1_024_000);
+        counters.copied(at(second * 1_000), 1_024_000);
     }
-    let halfway = journey.progress(at(2_000), number, 2_600);
+    let halfway = counters.progress(at(2_000), number, 2_600);
     assert_eq!((halfway.slots, halfway.copied), (0, 2_048_000));
     assert_eq!((halfway.left, halfway.rate), (6_144_000, 1_024_000));
     assert_eq!(halfway.time_left(), Some(Duration::from_secs(6)));
-    journey.copied(at(3_000), 2_048_000);
-    journey.waited(Duration::from_millis(7));
-    let arrived = journey.arrived(at(3_000), number, 3_600);
+    counters.copied(at(3_000), 2_048_000);
+    counters.waited(Duration::from_millis(7));
+    let arrived = counters.arrived(at(3_000), number, 3_600);
     assert_eq!((arrived.began_ms, arrived.told_ms), (500, 3_600));
     assert_eq!((arrived.slots, arrived.bytes), (4_096, 4_096_000));
     assert_eq!((arrived.copied, arrived.left), (0, 4_096_000));
@@ -52,12 +52,12 @@ fn a_journey_tells_what_went_what_will_and_how_fast() {
     // The remaining slots, with less data than estimated, and a shorter pause.
     let left = begun.end_handover(handover.id).unwrap();
     let (begun, handover) = left.begin_handover(group(1), 16_384).unwrap();
-    journey.begin(at(3_100), arrived, &begun, &handover, DATA_BYTES);
-    let left = journey.progress(at(3_100), number, 3_700).left;
+    counters.begin(at(3_100), arrived, &begun, &handover, DATA_BYTES);
+    let left = counters.progress(at(3_100), number, 3_700).left;
     assert_eq!(left, arrived.left, "records that await deletion don't count");
-    journey.copied(at(3_200), 1_000_000);
-    journey.waited(Duration::from_millis(2));
-    let all = journey.arrived(at(3_200), number, 3_800);
+    counters.copied(at(3_200), 1_000_000);
+    counters.waited(Duration::from_millis(2));
+    let all = counters.arrived(at(3_200), number, 3_800);
     assert_eq!((all.slots, all.bytes, all.left), (8_192, 5_096_000, 0));
     assert_eq!((all.waited_us, all.began_ms), (7_000, 500));
     assert_eq!(all.time_left(), Some(Duration::ZERO));
@@ -66,22 +66,22 @@ fn a_journey_tells_what_went_what_will_and_how_fast() {
 #[test]
 fn the_rate_is_that_of_the_last_seconds() {
     let (begun, handover) = two().begin_handover(group(1), 16_384).unwrap();
-    let mut journey = Journey::default();
+    let mut counters = MigrationCounters::default();
     let before = Progress::new(begun.number, 0);
-    journey.begin(at(0), before, &begun, &handover, DATA_BYTES);
-    let rate = |journey: &Journey, ms| journey.progress(at(ms), begun.number, 0).rate;
+    counters.begin(at(0), before, &begun, &handover, DATA_BYTES);
+    let rate = |counters: &MigrationCounters, ms| counters.progress(at(ms), begun.number, 0).rate;
     // A batch every ten milliseconds.
     for nth in 1..=3_000 {
-        journey.copied(at(nth * 10), 1_000);
+        counters.copied(at(nth * 10), 1_000);
     }
-    assert!((99_000..=101_000).contains(&rate(&journey, 30_000)));
+    assert!((99_000..=101_000).contains(&rate(&counters, 30_000)));
     // Then the target group stops responding.
-    assert!((49_000..=51_000).contains(&rate(&journey, 35_000)));
+    assert!((49_000..=51_000).contains(&rate(&counters, 35_000)));
     let (again, next) = begun.begin_handover(group(1), 10).unwrap();
-    let mut restarted = journey.clone();
+    let mut restarted = counters.clone();
     restarted.begin(at(35_000), before, &again, &next, DATA_BYTES);
     assert_eq!(rate(&restarted, 36_000), 0, "nothing went for it yet");
-    let stalled = journey.progress(at(90_000), begun.number, 0);
+    let stalled = counters.progress(at(90_000), begun.number, 0);
     assert!(stalled.rate < 1_000, "{stalled:?}");
 }
 
@@ -91,12 +91,12 @@ fn a_new_leader_continues_the_progress_and_another_change_resets_it() {
     let passing = begun.pass_handover(handover.id).unwrap();
     let handover = passing.passing(group(1)).unwrap().clone();
     let before = Progress { slots: 10, bytes: 1_000, ..Progress::new(begun.number, 5) };
-    let mut journey = Journey::default();
-    journey.begin(at(0), before, &passing, &handover, DATA_BYTES);
-    let ended = journey.arrived(at(0), begun.number, 9);
+    let mut counters = MigrationCounters::default();
+    counters.begin(at(0), before, &passing, &handover, DATA_BYTES);
+    let ended = counters.arrived(at(0), begun.number, 9);
     assert_eq!((ended.slots, ended.bytes), (4_106, 4_097_000));
     // The configuration changed meanwhile: the new one counts only the last batch.
-    let ended = journey.arrived(at(0), begun.number + 1, 9);
+    let ended = counters.arrived(at(0), begun.number + 1, 9);
     assert_eq!((ended.slots, ended.bytes), (4_096, 4_096_000));
     assert_eq!((ended.number, ended.began_ms), (begun.number + 1, 9));
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use shard_core::{Configuration, Homes};
+use shard_core::{Configuration, NodeZones};
 use stdx::NodeId;
 
 use super::controller::group;
@@ -25,13 +25,13 @@ fn placed(configuration: &Configuration) -> Configuration {
 
 fn restored(configuration: &Configuration, ready: &[u64]) -> Option<Configuration> {
     let ready = BTreeSet::from_iter(nodes(ready));
-    configuration.restore_replicas(&Homes::new(), &ready)
+    configuration.restore_replicas(&NodeZones::new(), &ready)
 }
 
 #[test]
 fn the_replica_count_is_restored_on_the_same_or_another_node() {
-    let (three, lost, homes) = (cluster(&[1, 2, 3]), NodeId::new(3), Homes::new());
-    for reduced in [three.evacuate(lost, &homes), three.drain(lost, &homes, Some(2))] {
+    let (three, lost, node_zones) = (cluster(&[1, 2, 3]), NodeId::new(3), NodeZones::new());
+    for reduced in [three.evacuate(lost, &node_zones), three.drain(lost, &node_zones, Some(2))] {
         let reduced = placed(&reduced.unwrap());
         assert_eq!(reduced.groups[&group(2)].nodes, nodes(&[1, 2]));
         assert_eq!(reduced.replicas_wanted(group(2)), 3);
@@ -50,17 +50,17 @@ fn the_replica_count_is_restored_on_the_same_or_another_node() {
 
 #[test]
 fn a_spare_node_takes_over_at_once() {
-    let moved = cluster(&[1, 2, 3, 4]).evacuate(NodeId::new(3), &Homes::new());
+    let moved = cluster(&[1, 2, 3, 4]).evacuate(NodeId::new(3), &NodeZones::new());
     assert_eq!(moved.unwrap().groups[&group(2)].nodes, nodes(&[1, 2, 4]));
 }
 
 #[test]
 fn a_count_that_an_operator_chose_stays() {
-    let (lost, homes) = (NodeId::new(3), Homes::new());
-    let reduced = cluster(&[1, 2, 3]).evacuate(lost, &homes).unwrap();
+    let (lost, node_zones) = (NodeId::new(3), NodeZones::new());
+    let reduced = cluster(&[1, 2, 3]).evacuate(lost, &node_zones).unwrap();
     let chosen = [
-        (cluster(&[1, 2, 3, 4]).drain(lost, &homes, Some(2)), 2),
-        (reduced.spread_nodes(&homes, Some(2)), 2),
+        (cluster(&[1, 2, 3, 4]).drain(lost, &node_zones, Some(2)), 2),
+        (reduced.spread_nodes(&node_zones, Some(2)), 2),
         (reduced.place(group(2), nodes(&[2])), 1),
     ];
     for (configuration, count) in chosen {
@@ -84,6 +84,6 @@ fn a_group_keeps_its_replica_count_while_a_node_repairs_itself() {
     assert_eq!(again.unwrap().replicas_wanted(group(2)), 3);
     let by_hand = short.place(group(2), nodes(&[1, 2, 4])).unwrap();
     assert_eq!(restored(&by_hand, &[1, 2, 3, 4]), None);
-    let drained = short.drain(lost, &Homes::new(), None).unwrap();
+    let drained = short.drain(lost, &NodeZones::new(), None).unwrap();
     assert_eq!(restored(&drained, &[1, 2, 3]), None);
 }

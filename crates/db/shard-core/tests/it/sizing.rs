@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kv_core::SLOT_COUNT;
-use shard_core::{Configuration, Homes, Loads, Sizing, Trend};
+use shard_core::{Autoscaler, Configuration, Loads, NodeZones, Sizing};
 use stdx::{NodeId, Prng};
 
 use super::controller::group;
@@ -94,14 +94,14 @@ fn as_many_groups_as_the_load_fills_and_none_come_and_go() {
         let world = random_world(&mut prng, &sizing);
         let first = if seed % 2 == 0 { 1 } else { 10 };
         let mut present = settled(groups(first)).size_by_load(sizing);
-        let (mut trend, mut counts, mut last) = (Trend::default(), vec![first], 0);
+        let (mut autoscaler, mut counts, mut last) = (Autoscaler::default(), vec![first], 0);
         for look in 0..LOOKS {
             let mut noise = |count: u64| count * (80 + prng.below(41)) / 100;
             let loads = world.loads(&present, &mut noise);
-            let (homes, ready) = (Homes::new(), ready([1]));
-            let next = trend.look(&present, &loads, &homes, &ready);
+            let (node_zones, ready) = (NodeZones::new(), ready([1]));
+            let next = autoscaler.look(&present, &loads, &node_zones, &ready);
             if let Some(next) = next {
-                assert_eq!(Some(&next), present.resize(&loads, &homes, &ready).as_ref());
+                assert_eq!(Some(&next), present.resize(&loads, &node_zones, &ready).as_ref());
                 assert_eq!(next.number, present.number + 1);
                 present = settled(next);
                 counts.push(taking_part(&present).len() as u64);
@@ -129,14 +129,14 @@ fn as_many_groups_as_the_load_fills_and_none_come_and_go() {
 #[test]
 fn a_new_group_gets_its_part_of_the_load_after_three_looks() {
     let sizing = sizing(1, 8);
-    let homes = Homes::new();
+    let node_zones = NodeZones::new();
     let mut world = World::even(25_000);
     // Some slots are hotter than others.
     (world.requests[5], world.requests[6]) = (4_000, 4_000);
     let one = on_nodes(3).size_by_load(sizing);
     let loads = world.exact(&one);
-    let mut trend = Trend::default();
-    let mut look = |loads: &Loads| trend.look(&one, loads, &homes, &ready(1..=3));
+    let mut autoscaler = Autoscaler::default();
+    let mut look = |loads: &Loads| autoscaler.look(&one, loads, &node_zones, &ready(1..=3));
     let little = World::even(5_000).exact(&one);
     for loads in [&loads, &loads, &little, &loads, &loads] {
         assert_eq!(look(loads), None);
@@ -152,16 +152,16 @@ fn a_new_group_gets_its_part_of_the_load_after_three_looks() {
     let [a, b] = [carries(&two, 1), carries(&two, 2)];
     assert!(a.abs_diff(b) < a / 10, "{a} and {b}");
     // No resizing while slots migrate to the new group.
-    assert_eq!(two.resize(&world.exact(&two), &homes, &ready(1..=3)), None);
+    assert_eq!(two.resize(&world.exact(&two), &node_zones, &ready(1..=3)), None);
     let two = settled(two);
     assert_eq!(two.relieve(&world.exact(&two)), None);
-    assert!(two.resize(&world.exact(&two), &homes, &ready(1..=3)).is_some());
+    assert!(two.resize(&world.exact(&two), &node_zones, &ready(1..=3)).is_some());
 }
 
 #[test]
 fn the_one_with_the_least_data_leaves_and_only_its_slots_move() {
     let sizing = sizing(1, 8);
-    let (homes, nodes) = (Homes::new(), ready([1]));
+    let (node_zones, nodes) = (NodeZones::new(), ready([1]));
     let three = settled(groups(3)).size_by_load(sizing);
     let mut world = World::even(0);
     for (id, bytes) in [(1, 10), (2, 5_000), (3, 9_000)] {
@@ -169,33 +169,34 @@ fn the_one_with_the_least_data_leaves_and_only_its_slots_move() {
             world.bytes[usize::from(slot)] = bytes;
         }
     }
-    let mut trend = Trend::default();
+    let mut autoscaler = Autoscaler::default();
     let loads = world.exact(&three);
-    let looks = (1..).find_map(|look| Some((look, trend.look(&three, &loads, &homes, &nodes)?)));
+    let looks =
+        (1..).find_map(|look| Some((look, autoscaler.look(&three, &loads, &node_zones, &nodes)?)));
     let (looks, two) = looks.unwrap();
     assert_eq!((looks, taking_part(&two)), (10, vec![1, 3]));
     assert_eq!(moved(&three, &two), three.wanted_of(group(2)).len());
     assert!(two.wanted_of(group(1)).ranges().len() <= 3);
     // The first group stays, however low its load.
     let two = settled(two);
-    let one = two.resize(&world.exact(&two), &homes, &nodes).unwrap();
+    let one = two.resize(&world.exact(&two), &node_zones, &nodes).unwrap();
     assert_eq!(taking_part(&one), [1]);
     let one = settled(one);
-    assert_eq!(one.resize(&world.exact(&one), &homes, &nodes), None);
+    assert_eq!(one.resize(&world.exact(&one), &node_zones, &nodes), None);
     // A group that reports no size may hold any amount of data.
     let mut silent = world.exact(&three);
     silent.bytes.remove(&group(3));
-    assert_eq!(three.resize(&silent, &homes, &nodes), None);
+    assert_eq!(three.resize(&silent, &node_zones, &nodes), None);
 }
 
 #[test]
 fn a_group_begins_only_where_all_of_its_nodes_are_there() {
     let sizing = sizing(1, 8);
     let zones = [(1, "a"), (2, "a"), (3, "b"), (4, "c"), (5, "c")];
-    let homes: Homes = zones.map(|(id, zone)| (NodeId::new(id), zone.to_owned())).into();
+    let node_zones: NodeZones = zones.map(|(id, zone)| (NodeId::new(id), zone.to_owned())).into();
     let world = World::even(90_000);
     let grow = |it: &Configuration, ready: BTreeSet<NodeId>| {
-        let next = it.resize(&world.exact(it), &homes, &ready)?;
+        let next = it.resize(&world.exact(it), &node_zones, &ready)?;
         let known = it.groups.clone();
         let new = next.groups.iter().find(|(id, group)| {
             group.takes_part && !known.get(id).is_some_and(|before| before.takes_part)
@@ -227,7 +228,7 @@ fn no_group_comes_that_would_be_no_help() {
     let two = settled(groups(2)).size_by_load(sizing(1, 8));
     (world.requests[0], world.requests[16_000]) = (50_000, 50_000);
     assert_ne!(two.wanted(0), two.wanted(16_000));
-    let resize = |it: &Configuration| it.resize(&world.exact(it), &Homes::new(), &ready([1]));
+    let resize = |it: &Configuration| it.resize(&world.exact(it), &NodeZones::new(), &ready([1]));
     assert_eq!(resize(&two), None);
     // Unless the configured minimum requires it.
     let next = resize(&two.size_by_load(sizing(3, 3))).unwrap();
@@ -241,7 +242,7 @@ fn hot_slots_dont_keep_the_others_together() {
     let mut world = World::even(50_000);
     (world.requests[7], world.requests[8]) = (1_000_000, 1_000_000);
     let mut present = on_nodes(1).size_by_load(sizing(1, 20));
-    while let Some(next) = present.resize(&world.exact(&present), &Homes::new(), &ready([1])) {
+    while let Some(next) = present.resize(&world.exact(&present), &NodeZones::new(), &ready([1])) {
         present = settled(next);
     }
     let count = taking_part(&present).len();

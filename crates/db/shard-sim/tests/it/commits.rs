@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kv_core::{Batch, Command, Once, Reply, RequestName, Transaction};
-use shard_sim::{Planted, Settings, Story, Summary, run_bank, run_multi_puts};
+use shard_sim::{Planted, Settings, ShardScenario, Summary, run_bank, run_multi_puts};
 use stdx::GroupId;
 
 use crate::{Told, check, keys, ms, tell};
@@ -21,7 +21,7 @@ fn once(sequence: u64, command: Command<'_>) -> Command<'_> {
     Command::Once(Box::new(Once { name, command }))
 }
 
-fn takes(story: &mut Story, commands: &[Command<'_>], expected: u32) -> Told {
+fn takes(story: &mut ShardScenario, commands: &[Command<'_>], expected: u32) -> Told {
     let mut batch = Batch::new();
     commands.iter().for_each(|command| batch.push(command));
     let (replies, commits) = story.route(batch)?.ok_or("there is no reply")?;
@@ -90,7 +90,7 @@ fn a_migration_of_contended_keys_leaves_no_reservation_behind() {
 
 /// Has 24 clients increment the same keys, whose value is `before`, ten times each. Returns the
 /// virtual milliseconds that this took.
-fn contend(story: &mut Story, before: i64) -> Result<u64, String> {
+fn contend(story: &mut ShardScenario, before: i64) -> Result<u64, String> {
     let keys = keys(10);
     let increments = keys.iter().map(|key| Command::Increment { key: key.as_bytes(), by: 1 });
     let mut batch = Batch::new();

@@ -5,11 +5,11 @@
 //! lab's controller corresponds to both, plus the group that stores the configurations.
 
 use shard_core::{CONTROLLER, Configuration};
-use shard_sim::{Network, REPLICAS, Reach, Server, Settings, Story, Summary};
+use shard_sim::{Network, REPLICAS, Reach, Server, Settings, ShardScenario, Summary};
 
 use crate::{FOUR, SOON, Told, check, found, group, join, keys, leave, ms, read, tell, write};
 
-fn leaders(story: &Story) -> Vec<Server> {
+fn leaders(story: &ShardScenario) -> Vec<Server> {
     let groups = [0, 1, 2, 3, 4].map(group).into_iter();
     groups.filter_map(|id| story.leader(id)).collect()
 }
@@ -124,7 +124,7 @@ fn partition_recovery(rounds: u64, clerks: usize, network: Network) -> Summary {
     sum
 }
 
-fn come_back(story: &mut Story, cut: &[Server], round: u64) -> Told {
+fn come_back(story: &mut ShardScenario, cut: &[Server], round: u64) -> Told {
     if round.is_multiple_of(2) {
         story.change(toggle(4))?;
         let settled = story.settle(SOON * 4)?;
@@ -214,7 +214,7 @@ fn test_basic_move() {
 fn test_basic_concurrent_leave_join() {
     let settings = Settings { groups: 11, ..Settings::QUIET };
     tell(1, settings, |story| {
-        let at_once = |story: &mut Story, groups: &[u64]| {
+        let at_once = |story: &mut ShardScenario, groups: &[u64]| {
             for id in groups {
                 let server = Server { group: group(*id), replica: 0 };
                 story.begin_change(server, toggle(*id));

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use kv_core::hash_slot;
 use shard_core::Configuration;
-use shard_sim::{REPLICAS, Settings, Story, Summary};
+use shard_sim::{REPLICAS, Settings, ShardScenario, Summary};
 use stdx::{GroupId, NodeId};
 
 /// The result of a story's step, with a message on failure.
@@ -53,10 +53,10 @@ fn leave(id: u64) -> impl Fn(&Configuration) -> Option<Configuration> + Send + S
 /// Runs a story for several seeds, and sums their summaries. Each run must settle and pass the
 /// final checks.
 #[track_caller]
-fn tell(seeds: u64, settings: Settings, story: impl Fn(&mut Story) -> Told) -> Summary {
+fn tell(seeds: u64, settings: Settings, story: impl Fn(&mut ShardScenario) -> Told) -> Summary {
     let mut sum = Summary::default();
     for seed in 0..seeds {
-        let mut world = Story::new(seed, settings);
+        let mut world = ShardScenario::new(seed, settings);
         match story(&mut world).and_then(|()| world.end()) {
             Ok(summary) => sum += summary,
             Err(why) => panic!("seed {seed}: {why}"),
@@ -74,25 +74,25 @@ fn keys(count: usize) -> Vec<String> {
 }
 
 /// Splits the keys into those that a group owns and the rest.
-fn divide(story: &Story, keys: &[String], id: u64) -> (Vec<String>, Vec<String>) {
+fn divide(story: &ShardScenario, keys: &[String], id: u64) -> (Vec<String>, Vec<String>) {
     let configuration = story.configuration();
     let is_there = |key: &String| configuration.holder(hash_slot(key.as_bytes())) == group(id);
     keys.iter().cloned().partition(is_there)
 }
 
-fn write(story: &mut Story, keys: &[String], value: &str) -> Told {
+fn write(story: &mut ShardScenario, keys: &[String], value: &str) -> Told {
     let written = story.write(keys, value, SOON * 5)?;
     check(written == keys.len(), || format!("{written} writes"))
 }
 
 /// Checks that all keys have this value, and are read in time.
-fn read(story: &mut Story, keys: &[String], value: &str) -> Told {
+fn read(story: &mut ShardScenario, keys: &[String], value: &str) -> Told {
     let found = story.read(keys, value, SOON * 5)?;
     check(found == keys.len(), || format!("{found} of {} reads", keys.len()))
 }
 
 /// These groups share all slots; group 1, which had them at first, has none.
-fn found(story: &mut Story, groups: impl IntoIterator<Item = u64>) -> Told {
+fn found(story: &mut ShardScenario, groups: impl IntoIterator<Item = u64>) -> Told {
     story.join(groups)?;
     story.leave([1])
 }

@@ -3,6 +3,7 @@
 use core::sync::atomic::Ordering;
 use core::time::Duration;
 
+use group_core::Freshness;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -56,7 +57,8 @@ async fn keep_asking(handle: &ReplicaHandle) {
 impl ReplicaHandle {
     /// Whether this node's view of the users is at most [`AGE_MAX`] old, without asking a peer.
     pub(crate) fn users_are_fresh_now(&self) -> bool {
-        let are_fresh = self.is_fresh(AGE_MAX);
+        let basis = self.replica.basis(Freshness::Within(AGE_MAX));
+        let are_fresh = basis.is_some_and(|it| it.covers_everything());
         if are_fresh {
             self.node().permissions.settle();
         }
@@ -73,17 +75,6 @@ impl ReplicaHandle {
             self.node().permissions.settle();
         }
         is_proven
-    }
-
-    /// Whether the applied state is provably within the bound. Keeps it so while calls continue.
-    pub(crate) fn is_fresh(&self, bound: Duration) -> bool {
-        if self.try_read().is_some() {
-            return true;
-        }
-        let staleness = &self.replica.staleness;
-        staleness.want(bound);
-        let proof = staleness.proof();
-        proof.is_some_and(|proof| proof.allows(clock::now(), bound))
     }
 
     /// Waits until [`Self::view`] is fresh enough for a read that has just arrived. It is then

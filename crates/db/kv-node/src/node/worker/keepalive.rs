@@ -1,16 +1,8 @@
-//! Prevents elections while the Raft thread applies a long entry.
+//! The thread that sends [`Keepalives`] while the Raft thread is busy.
 //!
-//! A `SUNIONSTORE` of large sets, or a few dozen smaller ones in one entry, can take longer than the
-//! election timeout. An election would gain nothing, because the next leader has to apply the same
-//! entry. So another thread repeats the last message to each peer meanwhile. Raft tolerates
-//! duplicates, and they extend no lease.
-//!
-//! It does so only while the Raft thread is running, or waits for a long read. One that waits for a
-//! disk or another lock must be replaced. Only Linux tells these apart, so other systems send no
-//! keepalives.
+//! Only Linux tells a running thread from a blocked one, so other systems send none.
 
 use core::sync::atomic::{AtomicU64, Ordering};
-use core::time::Duration;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -18,29 +10,22 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 
+use group_core::{Keepalives, ThreadState};
 use parking_lot::Mutex;
-use raft::{Envelope, Message, NodeHeartbeat};
-use stdx::{GroupId, Instant, NodeId};
+use stdx::{Instant, NodeId};
 
 use super::Worker;
 use crate::clock;
 use crate::config::Cluster;
-use crate::node::replica::Replica;
 use crate::node::runner::spawn;
 use crate::transport::{FrameBuilder, Transport};
-
-/// No command below the limits takes this long, so the Raft thread is stuck in a loop.
-const TURN_MAX: Duration = Duration::from_secs(60);
 
 /// What the Raft thread has sent, and since when it is busy.
 #[derive(Debug, Default)]
 pub(in crate::node) struct Keepalive {
     /// The start of the current turn in nanoseconds of the node's clock; zero between turns.
     turn: AtomicU64,
-    /// The last message of each group to each peer. A quiesced leader has none.
-    messages: Mutex<BTreeMap<GroupId, BTreeMap<NodeId, Message>>>,
-    /// The last node heartbeat, which stands for the quiesced groups.
-    heartbeat: Mutex<Option<NodeHeartbeat>>,
+    pub(in crate::node) sent: Mutex<Keepalives>,
 }
 
 impl Keepalive {
@@ -52,35 +37,12 @@ impl Keepalive {
         Instant::from_nanos(self.turn.load(Ordering::Relaxed))
     }
 
-    pub(super) fn note(&self, group: GroupId, envelope: &Envelope) {
-        if let Some(message) = envelope.message.keepalive() {
-            let mut messages = self.messages.lock();
-            messages.entry(group).or_default().insert(envelope.to, message);
-        }
-    }
-
-    pub(super) fn note_heartbeat(&self, heartbeat: NodeHeartbeat) {
-        *self.heartbeat.lock() = Some(heartbeat);
-    }
-
-    /// A replica's messages are outdated: it is a quiesced leader, has another leader, or has left.
-    pub(in crate::node) fn forget(&self, group: GroupId) {
-        self.messages.lock().remove(&group);
-    }
-
-    /// The cluster has other members. A message would reopen the link to a removed one.
-    pub(super) fn forget_all(&self) {
-        self.messages.lock().clear();
-    }
-
     fn repeat(&self, transport: &Transport) {
-        let messages = self.messages.lock().clone();
+        let sent = self.sent.lock().clone();
         let mut frames = BTreeMap::<NodeId, FrameBuilder>::new();
-        for (group, messages) in messages {
-            for (to, message) in messages {
-                if let Some(item) = frames.entry(to).or_default().push(group, &message) {
-                    transport.send(to, item);
-                }
+        for (group, to, message) in sent.messages() {
+            if let Some(item) = frames.entry(to).or_default().push(group, message) {
+                transport.send(to, item);
             }
         }
         for (to, mut frame) in frames {
@@ -88,8 +50,7 @@ impl Keepalive {
                 transport.send(to, item);
             }
         }
-        let heartbeat = self.heartbeat.lock().clone();
-        if let Some(heartbeat) = heartbeat {
+        if let Some(heartbeat) = sent.heartbeat {
             transport.send_heartbeat(&heartbeat);
         }
     }
@@ -104,20 +65,23 @@ impl Worker {
             return Ok(stop);
         };
         let interval = config.raft.heartbeat_interval;
-        let lengths = interval..TURN_MAX;
         let (keepalive, transport) = (Arc::clone(&self.keepalive), self.transport.clone());
-        let (shared, stall) = (Arc::clone(&self.shared), config.raft.disk_stall_timeout);
-        // A read can wait for the disk too, so it gets only as long as a write to the log.
-        let waits_for_read = move |length: Duration| {
-            let is_held_up = |it: &Arc<Replica>| it.engine.waits_for_readers();
-            length < stall && shared.replicas.all().iter().any(is_held_up)
-        };
+        let shared = Arc::clone(&self.shared);
         let watch = move || {
             while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
                 let began = keepalive.turn();
+                if began == Instant::EPOCH {
+                    continue;
+                }
                 let length = clock::now().since(began);
-                let is_long = began != Instant::EPOCH && lengths.contains(&length);
-                if is_long && (is_running(&stat) || waits_for_read(length)) {
+                let state = if is_running(&stat) {
+                    ThreadState::Running
+                } else if shared.replicas.all().iter().any(|it| it.engine.waits_for_readers()) {
+                    ThreadState::WaitsForRead
+                } else {
+                    ThreadState::Blocked
+                };
+                if Keepalives::are_due(&shared.config.raft, length, state) {
                     keepalive.repeat(&transport);
                 }
             }

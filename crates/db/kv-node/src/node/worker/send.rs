@@ -1,6 +1,7 @@
 //! Sends the cores' messages, in one frame per peer.
 
 use super::Worker;
+use crate::node::group::Group;
 use crate::node::groups::Groups;
 use crate::trace::Record;
 use crate::transport::read_leases::ReadLeaseItems;
@@ -8,18 +9,14 @@ use crate::transport::read_leases::ReadLeaseItems;
 impl Worker {
     pub(super) fn send(&mut self, groups: &mut Groups) {
         let mut read_leases = ReadLeaseItems::default();
+        let poll_transmit = |group: &mut Group| self.keepalive.sent.lock().poll_transmit(group);
         for group in groups.awake() {
-            while let Some(envelope) = group.raft.poll_transmit() {
+            while let Some(envelope) = poll_transmit(group) {
                 group.host.note(|| Record::of_message(envelope.to, &envelope.message));
-                self.keepalive.note(group.id, &envelope);
                 let frame = self.frames.entry(envelope.to).or_default();
                 if let Some(item) = frame.push(group.id, &envelope.message) {
                     self.transport.send(envelope.to, item);
                 }
-            }
-            // A follower keeps its last reply: the leader may wake while this node is busy.
-            if group.raft.is_quiesced() && group.is_leader() {
-                self.keepalive.forget(group.id);
             }
             while let Some((to, message)) = group.raft.poll_read_lease_message() {
                 read_leases.push(to, group.id, message);

@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::node::handle::ReplicaHandle;
 use crate::node::watches::{PROGRESS_PERIOD, Subject, WatchError};
-use crate::shards::follow::{FollowError, Told, begin_here, leaves_here};
+use crate::shards::follow::{Delivery, FollowError, begin_here, leaves_here};
 use crate::transport::frame::{
     FrameError, HEADER_BYTES, ITEM_BYTES_MAX, ItemBuilder, ItemReader, Kind, put_chunk, put_text,
     take_chunk, take_text, take_u8, take_u64,
@@ -142,12 +142,16 @@ async fn ask_one(
 
 impl Answers {
     /// Forwards the received changes, one batch per request.
-    pub(crate) async fn tell(mut self, teller: mpsc::Sender<Told>, mut asked: mpsc::Receiver<()>) {
+    pub(crate) async fn forward(
+        mut self,
+        sender: mpsc::Sender<Delivery>,
+        mut asked: mpsc::Receiver<()>,
+    ) {
         loop {
             let batch = self.next().await;
             let is_over = batch.is_err();
-            let told = teller.send((self.group, batch)).await;
-            if told.is_err() || is_over || asked.recv().await.is_none() {
+            let sent = sender.send((self.group, batch)).await;
+            if sent.is_err() || is_over || asked.recv().await.is_none() {
                 return;
             }
         }

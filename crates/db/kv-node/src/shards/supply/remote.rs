@@ -41,7 +41,7 @@ pub(crate) async fn fetch(transport: &Transport, node: NodeId, group: GroupId, s
 }
 
 /// Returns once a peer has stayed silent. It counts checks, so a pause of this node counts as one.
-async fn silence(is_live: impl Fn() -> bool) {
+pub(crate) async fn silence(is_live: impl Fn() -> bool) {
     let mut seconds = 0;
     while seconds < SILENT_SECONDS_MAX {
         sleep(Duration::from_secs(1)).await;

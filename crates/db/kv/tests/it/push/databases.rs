@@ -89,7 +89,7 @@ async fn a_prefixed_key_with_a_wrong_tag_is_refused_and_changes_no_other_key() {
     assert_eq!(client.call("SELECT 1").await, "OK");
     let mut inline = async |line: &str| {
         let line = format!("{line}\r\n");
-        client.stream.write_all(line.as_bytes()).await.unwrap();
+        client.0.stream.write_all(line.as_bytes()).await.unwrap();
         client.next().await
     };
     // The same bytes are valid as an element.

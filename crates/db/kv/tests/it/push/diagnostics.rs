@@ -12,7 +12,7 @@ async fn a_monitor_sees_each_command_once_and_no_password() {
         "SET k \"\u{e9}\\ \n GET k \n AUTH user secret \n AUTH \n CONFIG GET save \n NOSUCH
         KEYS * \n MULTI \n DEL k \n EXEC \n PUBLISH c m";
     client.send(script).await;
-    let peer = client.stream.local_addr().unwrap();
+    let peer = client.0.stream.local_addr().unwrap();
     for expected in [
         r#""SET" "k" "\"\xc3\xa9\\""#,
         r#""GET" "k""#,
@@ -68,7 +68,7 @@ async fn the_slow_log_keeps_the_latest_commands_abridged() {
     client.call(&format!("SET k {long}")).await;
     client.call(&format!("EXISTS {many}")).await;
     let log = client.call("SLOWLOG GET -1").await;
-    let peer = client.stream.local_addr().unwrap();
+    let peer = client.0.stream.local_addr().unwrap();
     let newer = format!("[EXISTS {}... (10 more arguments)] {peer} worker]", &many[..60]);
     let older = format!("[SET k {}... (2 more bytes)] {peer} worker]]", &long[..128]);
     assert!(log.contains(&newer) && log.ends_with(&older), "{log}");

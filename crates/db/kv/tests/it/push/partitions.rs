@@ -8,6 +8,7 @@ use stdx::NodeId;
 
 use super::{Client, Site};
 use crate::cluster::{TestCluster, free_address, n};
+use crate::members::{joining, started};
 use crate::shards::{change, group};
 use crate::switch::Switch;
 
@@ -129,6 +130,22 @@ async fn every_node_serves_every_key_while_a_link_is_down() {
             assert_eq!(subscriber.next().await, format!("[message news {value}]"));
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_without_a_link_to_the_leader_joins_and_gets_its_vote_and_zone() {
+    let (mut site, mut switch) = switched(&[]).await;
+    let ([leader, other, _], new) = (site.roles().await, n(4));
+    let (address, zone) = (free_address(), Some("east".parse().unwrap()));
+    let config = joining(&site.cluster, new, other);
+    switch.plug(&address, new, &config.listen).await;
+    switch.break_links(&[[leader, new], [new, leader]]);
+    let node = started(Config { advertise: Some(address), zone, ..config }).await;
+    site.cluster.nodes.insert(new, node);
+    let has_joined = |status: &NodeStatus| {
+        status.members.iter().any(|it| it.node_id == new && it.voter && it.zone.is_some())
+    };
+    site.cluster.until("the new voter", |all| all.iter().all(has_joined)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,0 +1,215 @@
+//! The read path of every frontend. A read is served from a local view, waits for a read barrier,
+//! or is routed to the groups that own its keys.
+//!
+//! Read sets are passed as closures, because the common case needs none: one group, with a basis
+//! that covers every key.
+
+use engine::{EngineError, KeyHash, ReadView};
+use group_core::{Basis, Freshness, ReadSet};
+use kv_core::{Batch, Reply};
+use thiserror::Error;
+
+use crate::api::{Database, LeasedReads};
+use crate::error::{ExecuteError, ReadError};
+use crate::node::replica::Replica;
+
+/// Reads of one freshness. In a sharded cluster all of them are linearizable.
+#[derive(Clone, Copy, Debug)]
+pub struct Reads<'a> {
+    database: &'a Database,
+    freshness: Freshness,
+}
+
+impl Database {
+    /// Reads that accept this staleness.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub const fn reads(&self, freshness: Freshness) -> Reads<'_> {
+        Reads { database: self, freshness }
+    }
+
+    /// The applied state of all keys, however stale; `None` if reads must be routed.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn complete_view(&self) -> Option<ReadView<'_>> {
+        if self.is_sharded() {
+            return None;
+        }
+        Some(self.view()).filter(|view| self.is_complete(view))
+    }
+
+    /// Whether a view of the home group serves every key. If not, [`Self::execute`] routes.
+    #[inline]
+    fn is_complete(&self, view: &ReadView<'_>) -> bool {
+        view.slots().is_none() || {
+            // The Raft thread may have given up slots, and not have published that yet.
+            self.home.node().shards.home_applied(view);
+            !self.is_sharded()
+        }
+    }
+}
+
+impl<'a> Reads<'a> {
+    /// Starts to serve, without waiting, reads that have all arrived.
+    ///
+    /// # Errors
+    ///
+    /// When none of them can be served that way.
+    pub fn guard(self) -> Result<PipelineGuard<'a>, Fallback> {
+        let Self { database, freshness } = self;
+        if database.is_sharded() {
+            let groups = database.leased_reads().ok_or(Fallback::Route)?;
+            return Ok(PipelineGuard(Source::Groups(groups)));
+        }
+        let replica = &*database.home.replica;
+        let basis = replica.basis(freshness).ok_or(Fallback::Wait)?;
+        let view = database.complete_view().ok_or(Fallback::Route)?;
+        Ok(PipelineGuard(Source::Home { replica, basis, view }))
+    }
+
+    /// Waits for a read barrier. [`Freshness::Any`] then suffices for the reads that had arrived.
+    ///
+    /// # Errors
+    ///
+    /// When no leader confirms it in time.
+    pub async fn wait(self) -> Result<(), ReadError> {
+        self.database.home.barrier_for(self.freshness).await
+    }
+
+    /// One view that serves some reads, as does every later [`Database::complete_view`]; `None` if
+    /// they must be routed. Holding it blocks apply.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::wait`].
+    pub async fn view<'k>(
+        self,
+        reads: impl FnOnce() -> ReadSet<'k>,
+    ) -> Result<Option<ReadView<'a>>, ReadError> {
+        if self.database.is_sharded() {
+            return Ok(None);
+        }
+        Ok(Some(self.home_view(reads).await?).filter(|view| self.database.is_complete(view)))
+    }
+
+    /// As [`Self::view`], for state that never leaves the home group.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::wait`].
+    pub async fn home_view<'k>(
+        self,
+        reads: impl FnOnce() -> ReadSet<'k>,
+    ) -> Result<ReadView<'a>, ReadError> {
+        self.database.home.fresh_view(self.freshness, reads).await
+    }
+
+    /// Runs read-only commands outside the log, wherever their keys are. Returns their replies, and
+    /// whether all are from one instant.
+    ///
+    /// # Errors
+    ///
+    /// See [`QueryError`].
+    pub async fn query(self, batch: Batch) -> Result<(Vec<Reply>, bool), QueryError> {
+        let is_local = self.view(|| ReadSet::of(&batch)).await?.is_some();
+        if is_local && let Some(replies) = self.database.answer_batch(&batch).await? {
+            return Ok((replies, true));
+        }
+        Ok((self.database.execute(batch).await?, false))
+    }
+}
+
+/// A failed [`Reads::query`].
+#[derive(Debug, Error)]
+pub enum QueryError {
+    /// The read barrier failed.
+    #[error(transparent)]
+    Barrier(#[from] ReadError),
+    /// The routed read failed.
+    #[error(transparent)]
+    Routed(#[from] ExecuteError),
+    /// The storage cannot be read.
+    #[error("storage failed: {0}")]
+    Storage(#[from] EngineError),
+}
+
+/// What to do with a read that cannot be served at once.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Fallback {
+    /// Call [`Reads::wait`].
+    Wait,
+    /// Pass it to [`Database::execute`].
+    Route,
+}
+
+/// Serves pipelined reads with one basis for each group. It may block apply, so drop it soon.
+///
+/// Read with [`Self::read`], and reply only if [`Self::confirm`] then returns true.
+#[derive(Debug)]
+pub struct PipelineGuard<'a>(Source<'a>);
+
+#[derive(Debug)]
+enum Source<'a> {
+    Home { replica: &'a Replica, basis: Basis, view: ReadView<'a> },
+    Groups(LeasedReads<'a>),
+}
+
+impl PipelineGuard<'_> {
+    /// Whether all reads see one instant. Otherwise those of different keys may be reordered.
+    #[inline]
+    #[must_use]
+    pub const fn is_atomic(&self) -> bool {
+        matches!(self.0, Source::Home { .. })
+    }
+
+    /// What to do with a read that this guard declines, or does not confirm.
+    #[inline]
+    #[must_use]
+    pub const fn fallback(&self) -> Fallback {
+        match self.0 {
+            Source::Home { .. } => Fallback::Wait,
+            Source::Groups(_) => Fallback::Route,
+        }
+    }
+
+    /// Prefetches the keys of the reads that follow: see [`ReadView::prefetch`].
+    #[inline]
+    pub fn prefetch(&mut self, keys: &[KeyHash]) {
+        match &mut self.0 {
+            Source::Home { view, .. } => view.prefetch(keys.iter().copied()),
+            Source::Groups(groups) => groups.prefetch(keys),
+        }
+    }
+
+    /// Runs one read on the view that has its keys, or declines it.
+    #[inline]
+    pub fn read<'k, T>(
+        &mut self,
+        reads: impl FnOnce() -> ReadSet<'k>,
+        read: impl FnOnce(&ReadView<'_>) -> T,
+    ) -> Option<T> {
+        match &mut self.0 {
+            Source::Home { replica, basis, view } => {
+                replica.covers(basis, view, reads).then(|| read(view))
+            }
+            Source::Groups(groups) => match reads() {
+                ReadSet::Key(key) => groups.read(key, read),
+                _ => None,
+            },
+        }
+    }
+
+    /// Whether everything that was read is fresh enough.
+    #[must_use]
+    pub fn confirm(self) -> bool {
+        match self.0 {
+            Source::Home { replica, basis, view } => {
+                drop(view);
+                basis.confirm(replica)
+            }
+            Source::Groups(groups) => groups.confirm(),
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! Compares the replicas of a group: each hashes its data at the same log entry.
+//!
+//! ```text
+//! coordinator          each replica
+//! Prepare       -->    catches up, and writes a checkpoint
+//! Arm           -->    begins to wait for the marker; it writes no checkpoint meanwhile
+//! Mark          -->    (one of them) commits the marker
+//! Digest        -->    hashes the checkpoint that it cut at the marker's entry
+//! Agreed or Diverged   keeps the verdict for its metrics
+//! ```
+//!
+//! Writes continue throughout. The Raft thread only cuts the checkpoint, which copies no record.
+
+pub(crate) mod remote;
+mod session;
+pub(crate) mod state;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use engine::{Digest, Divergence};
+use exposition::Exposition;
+use shard_core::CONTROLLER;
+use stdx::{GroupId, LogIndex, NodeId};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::api::admin::Admin;
+use crate::api::monitor::Monitor;
+use crate::features::level::Feature;
+use crate::ids::HOME_GROUP;
+use crate::node::handle::ReplicaHandle;
+use crate::shards::ShardError;
+use remote::Remote;
+use session::{Session, Step};
+
+/// The result of comparing a group's replicas. Internal.
+#[derive(Debug, Default)]
+pub struct Comparison {
+    /// The entry at which they were compared.
+    pub index: LogIndex,
+    /// For each node: its number of records and where it differs, or why it was not compared.
+    pub replicas: BTreeMap<NodeId, Result<(u64, Divergence), String>>,
+}
+
+impl Admin {
+    /// The nodes of every group. Internal.
+    #[doc(hidden)]
+    pub async fn replica_nodes(&self) -> Result<BTreeMap<GroupId, Vec<NodeId>>, ShardError> {
+        let placed = self.shards(None).await?.groups.into_iter();
+        let mut groups: BTreeMap<_, _> = placed.map(|(id, group)| (id, group.nodes)).collect();
+        // These two follow the cluster's membership.
+        for local in [CONTROLLER, HOME_GROUP].iter().filter_map(|id| self.home.of_group(*id)) {
+            let members = local.replica.published.snapshot().membership.members();
+            groups.insert(local.replica.group, Vec::from_iter(members));
+        }
+        groups.retain(|_, nodes| !nodes.is_empty());
+        Ok(groups)
+    }
+
+    /// Whether every member can take part in [`Self::verify`]. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn can_verify(&self) -> bool {
+        self.home.node().features.supports(Feature::Level11)
+    }
+
+    /// Compares the replicas that these nodes have of a group. Internal.
+    #[doc(hidden)]
+    pub async fn verify(&self, group: GroupId, nodes: &[NodeId]) -> Comparison {
+        let mut round = Round::begin(&self.home, group, nodes).await;
+        round.step(|_| Some(Step::Prepare)).await;
+        round.step(|_| Some(Step::Arm)).await;
+        // If a failed attempt commits too, every replica takes the first marker.
+        for proposer in nodes {
+            if !round.step(|node| (node == *proposer).then_some(Step::Mark)).await.is_empty() {
+                break;
+            }
+        }
+        let mut comparison = compare(&round.step(|_| Some(Step::Digest)).await);
+        comparison.replicas.extend(round.failures.drain(..).map(|(node, why)| (node, Err(why))));
+        let is_complete = comparison.replicas.values().all(Result::is_ok);
+        let verdict = |node| match comparison.replicas.get(&node)? {
+            Ok((_, divergence)) if !divergence.is_empty() => Some(Step::Diverged),
+            _ => is_complete.then_some(Step::Agreed),
+        };
+        round.step(verdict).await;
+        for (node, why) in round.failures {
+            tracing::warn!("{node} did not get the result of verifying {group}: {why}");
+        }
+        comparison
+    }
+}
+
+impl Monitor {
+    /// Appends the last verdict on each local replica. Internal.
+    #[doc(hidden)]
+    pub fn collect_verdicts(&self, text: &mut Exposition) {
+        let replicas = self.home.node().replicas.all();
+        let verdicts = Vec::from_iter(replicas.iter().filter_map(|it| {
+            Some((format!("group=\"{}\"", it.group.get()), (*it.verification.verdict.lock())?))
+        }));
+        let name = "kontiki_replica_diverged";
+        text.head(name, "gauge", "1 if the last verification found that this replica differs.");
+        verdicts.iter().for_each(|(group, it)| text.sample(name, group, u8::from(it.has_diverged)));
+        let name = "kontiki_replica_verified_timestamp_seconds";
+        text.head(name, "gauge", "The last verification of this replica, as Unix time.");
+        verdicts.iter().for_each(|(group, it)| text.sample(name, group, it.at_seconds));
+    }
+}
+
+fn compare(encoded: &BTreeMap<NodeId, Bytes>) -> Comparison {
+    let digests = Vec::from_iter(encoded.values().map(|it| Digest::decode(it)));
+    let index = digests.iter().flatten().map(|it| it.index).min().unwrap_or_default();
+    let all = Vec::from_iter(digests.iter().flatten().filter(|it| it.index == index));
+    let results = digests.iter().map(|digest| match digest {
+        Some(it) if it.index == index => Ok((it.records, it.divergence(&all))),
+        _ => Err("it sent no digest of the marked entry".to_owned()),
+    });
+    Comparison { index, replicas: encoded.keys().copied().zip(results).collect() }
+}
+
+enum Participant {
+    Local(Session),
+    Remote(Box<Remote>),
+}
+
+/// The replicas that still take part, and why the others do not.
+#[derive(Default)]
+struct Round {
+    participants: Vec<(NodeId, Participant)>,
+    failures: Vec<(NodeId, String)>,
+}
+
+impl Round {
+    async fn begin(home: &ReplicaHandle, group: GroupId, nodes: &[NodeId]) -> Self {
+        let (id, mut round) = (stdx::random_id(), Self::default());
+        for node in nodes.iter().copied() {
+            let opened = if node == home.node().identity.node {
+                Session::open(home, group, id).await.map(Participant::Local)
+            } else {
+                let opened = Remote::open(&home.transport, node, group, id).await;
+                opened.map(|it| Participant::Remote(Box::new(it)))
+            };
+            match opened {
+                Ok(participant) => round.participants.push((node, participant)),
+                Err(why) => round.failures.push((node, why)),
+            }
+        }
+        round
+    }
+
+    /// Runs each participant's step, if it has one, concurrently. Returns the replies.
+    async fn step(&mut self, of: impl Fn(NodeId) -> Option<Step>) -> BTreeMap<NodeId, Bytes> {
+        let mut running = JoinSet::new();
+        for (node, mut participant) in core::mem::take(&mut self.participants) {
+            let Some(step) = of(node) else {
+                self.participants.push((node, participant));
+                continue;
+            };
+            running.spawn(async move {
+                let reply = match &mut participant {
+                    Participant::Local(it) => timeout(step.timeout(), it.run(step)).await,
+                    Participant::Remote(it) => timeout(step.timeout(), it.run(step)).await,
+                };
+                let late = |_| Err(format!("no result after {} s", step.timeout().as_secs()));
+                (node, participant, reply.unwrap_or_else(late))
+            });
+        }
+        let mut replies = BTreeMap::new();
+        for (node, participant, reply) in running.join_all().await {
+            match reply {
+                Ok(reply) => {
+                    replies.insert(node, reply);
+                    self.participants.push((node, participant));
+                }
+                Err(why) => self.failures.push((node, why)),
+            }
+        }
+        replies
+    }
+}

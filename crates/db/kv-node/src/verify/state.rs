@@ -1,0 +1,21 @@
+//! What a replica keeps between verifications.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+/// One replica's state.
+#[derive(Debug, Default)]
+pub(crate) struct Verification {
+    /// Held by the verification in progress, which bounds their threads and pinned checkpoints.
+    pub(super) turn: Arc<tokio::sync::Mutex<()>>,
+    pub(super) verdict: Mutex<Option<Verdict>>,
+}
+
+/// The result of a verification.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Verdict {
+    pub(super) has_diverged: bool,
+    /// Unix time.
+    pub(super) at_seconds: u64,
+}
