@@ -105,7 +105,7 @@ pub struct Node {
 }
 
 struct Inner {
-    life: u64,
+    incarnation: u64,
     links_opened: AtomicU64,
     connect: Connect,
     links: Mutex<Links>,
@@ -156,22 +156,22 @@ impl<M: Wire> Target for ActorRef<M> {
 }
 
 impl Node {
-    /// A node identified by `life`, which must differ between processes and between restarts.
+    /// A node identified by `incarnation`, which must differ between processes and restarts.
     #[must_use]
-    pub fn new(life: u64) -> Self {
+    pub fn new(incarnation: u64) -> Self {
         let plaintext: Connect = Arc::new(|endpoint, _| {
             Box::pin(async move { listen::grpc::connect_plaintext(&endpoint).await })
         });
-        Self::with_connect(life, plaintext)
+        Self::with_connect(incarnation, plaintext)
     }
 
     /// As [`new`](Self::new), with a custom way of connecting to other nodes.
     #[must_use]
-    pub fn with_connect(life: u64, connect: Connect) -> Self {
+    pub fn with_connect(incarnation: u64, connect: Connect) -> Self {
         let names = Arc::<Names>::default();
         Self {
             inner: Arc::new(Inner {
-                life,
+                incarnation,
                 links_opened: AtomicU64::new(0),
                 connect,
                 links: Mutex::default(),
@@ -208,7 +208,7 @@ impl Node {
             }
             // Each link numbers its messages from 1, and two addresses may reach the same node.
             let number = self.inner.links_opened.fetch_add(1, Ordering::Relaxed);
-            let sender = self.inner.life ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+            let sender = self.inner.incarnation ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
             let link = Arc::new(Link::new(sender, address));
             let connect = Arc::clone(&self.inner.connect);
             let task = tokio::spawn(link::run(Arc::clone(&link), connect)).abort_handle();
@@ -242,7 +242,7 @@ impl Drop for Inner {
 
 impl fmt::Debug for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "node {:016x}", self.inner.life)
+        write!(f, "node {:016x}", self.inner.incarnation)
     }
 }
 

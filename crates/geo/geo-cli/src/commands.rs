@@ -6,8 +6,9 @@ use std::process::ExitCode;
 use anyhow::Result;
 use bytes::Bytes;
 use clap::{Args, Subcommand, ValueEnum};
-use cli_base::note;
+use cli_base::{note, say};
 use geo::proto as pb;
+use geo::proto::store_time_client::StoreTimeClient;
 use tonic::{Code, Request};
 
 use super::{At, value};
@@ -409,4 +410,14 @@ pub(super) async fn forget(args: ForgetArgs) -> Result<ExitCode> {
         note!("there is no region {:?}", args.region);
     }
     Ok(ExitCode::from(NO))
+}
+
+pub(super) async fn confirm_clock(at: At) -> Result<ExitCode> {
+    let mut stub = StoreTimeClient::new(at.answer(at.client()?.signed_channel())?);
+    let response = stub.confirm_clock(pb::ConfirmClockRequest {}).await;
+    match at.answer(response)?.into_inner().step_ms {
+        0 => say!("store time is already within 10 s of this region's clock"),
+        step_ms => say!("store time moved by {step_ms:+} ms"),
+    }
+    Ok(ExitCode::SUCCESS)
 }

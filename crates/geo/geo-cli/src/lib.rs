@@ -67,6 +67,8 @@ enum GeoCommand {
     Status(status::StatusArgs),
     /// Remove a region that will never return. Its coins pass to one of the remaining regions.
     Forget(commands::ForgetArgs),
+    /// Step the store's time to this region's clock. Keys with an earlier deadline expire.
+    ConfirmClock(At),
     /// Save a consistent backup of a running region.
     Backup(backup::BackupArgs),
     /// Create a region's data directory from a backup.
@@ -190,6 +192,7 @@ async fn dispatch(args: GeoArgs) -> Result<ExitCode> {
         GeoCommand::Conflicts(args) => commands::conflicts(args).await,
         GeoCommand::Status(args) => status::run(args).await,
         GeoCommand::Forget(args) => commands::forget(args).await,
+        GeoCommand::ConfirmClock(at) => commands::confirm_clock(at).await,
         GeoCommand::Backup(args) => backup::backup(args).await,
         GeoCommand::Restore(args) => backup::restore(&args),
     }

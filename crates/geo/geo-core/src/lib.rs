@@ -13,12 +13,14 @@
 
 mod change;
 mod codec;
+mod compat;
 mod counter;
 #[doc(hidden)]
 pub mod fuzz;
 mod marks;
 mod message;
 mod meta;
+mod moment;
 mod names;
 mod planted;
 mod region;
@@ -33,27 +35,28 @@ mod vector;
 
 pub use change::{Change, Entry, KEY_BYTES_MAX, Key, Space, VALUE_BYTES_MAX, Write};
 pub use codec::{Malformed, Record};
+#[expect(deprecated, reason = "former names")]
+#[doc(hidden)]
+pub use compat::Life;
 pub use counter::{CounterPart, Total, split_name};
 #[doc(hidden)]
 pub use fuzz::fuzz_decode;
 pub use message::{Data, Down, Hello, Listing, NAME_BYTES_MAX, Note, Packet, Session, Up};
 #[doc(hidden)]
-pub use meta::transactions_key;
+pub use meta::{EXPIRY_PREFIX, transactions_key};
+pub use moment::{AHEAD_MAX_MS, Moment};
 #[cfg(feature = "planted")]
 pub use planted::PlantedBug;
-#[doc(hidden)]
-pub use region::Horizon;
-pub use region::{
-    AHEAD_MAX_MS, Access, CONTACT_WAIT, Config, GAP, LostWrites, Moment, PeerStatus, Region,
-    Status, Warning,
-};
+pub use region::{Access, CONTACT_WAIT, Config, GAP, PeerStatus, Region, Status, Warning};
 pub use replica::{
     AccountError, Balance, IDEMPOTENCY_KEY_BYTES_MAX, Identity, KeyReused, Overflow, Replica,
-    member, set_of,
+    member, prefixed_name, set_of,
 };
-pub use share::Share;
+#[doc(hidden)]
+pub use share::Horizon;
+pub use share::{LostWrites, Share};
 pub use shift::Shift;
-pub use stamp::{Clock, Life, Origin, Stamp, Time};
+pub use stamp::{Clock, Incarnation, Origin, Stamp, Time};
 pub use state::State;
 pub use table::{Applied, Row, Table, WriteBuffer};
 pub use vector::Vector;

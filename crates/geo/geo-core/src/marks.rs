@@ -12,9 +12,12 @@ const ADDRESSEE_SHIFT: u32 = 10;
 const READS_TIME: u64 = 1 << 42;
 const HAS_TIME: u64 = 1 << 43;
 const TIME_CONFIRMED: u64 = 1 << 44;
+const TIME_EPOCH_SHIFT: u32 = 45;
+const HAS_TRANSACTIONS: u64 = 1 << 61;
 
 /// The information in a packet beyond the fields of [`Packet`](crate::Packet).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 pub(crate) struct Marks {
     pub(crate) stage: Stage,
     /// Set on a packet whose only purpose is to reject the receiver.
@@ -27,6 +30,8 @@ pub(crate) struct Marks {
     pub(crate) addressee: u32,
     /// The sender can decode `time`. Release `cbb5205` cannot.
     pub(crate) reads_time: bool,
+    /// The sender's feed may contain transactions.
+    pub(crate) has_transactions: bool,
     /// Its offset follows the packet's fields, so it is sent only to a region that reads it.
     pub(crate) time: Option<StoreTime>,
 }
@@ -38,6 +43,8 @@ pub(crate) struct StoreTime {
     pub(crate) correction_ms: i64,
     /// A majority of the regions has had it.
     pub(crate) is_confirmed: bool,
+    /// The number of steps that operators have confirmed.
+    pub(crate) epoch: u16,
 }
 
 /// The sender's progress in joining a store.
@@ -82,13 +89,16 @@ impl Marks {
             | if self.is_contested { CONTESTED } else { 0 }
             | if self.is_clock_suspect { CLOCK_SUSPECT } else { 0 }
             | u64::from(self.addressee) << ADDRESSEE_SHIFT
+            | if self.has_transactions { HAS_TRANSACTIONS } else { 0 }
             | if self.reads_time { READS_TIME } else { 0 }
             | self.time.map_or(0, |it| HAS_TIME | if it.is_confirmed { TIME_CONFIRMED } else { 0 })
+            | self.time.map_or(0, |it| u64::from(it.epoch) << TIME_EPOCH_SHIFT)
     }
 
     /// `None` if the sender predates marks. The caller reads the offset of `time`.
     pub(crate) fn of_flags(flags: u64) -> Option<Self> {
         let [a, b, c, d, ..] = (flags >> ADDRESSEE_SHIFT).to_le_bytes();
+        let [low, high, ..] = (flags >> TIME_EPOCH_SHIFT).to_le_bytes();
         (flags & PRESENT != 0).then_some(Self {
             stage: match flags >> STAGE_SHIFT & 3 {
                 0 => Stage::Joining,
@@ -103,10 +113,12 @@ impl Marks {
             is_contested: flags & CONTESTED != 0,
             is_clock_suspect: flags & CLOCK_SUSPECT != 0,
             addressee: u32::from_le_bytes([a, b, c, d]),
+            has_transactions: flags & HAS_TRANSACTIONS != 0,
             reads_time: flags & READS_TIME != 0,
             time: (flags & HAS_TIME != 0).then_some(StoreTime {
                 correction_ms: 0,
                 is_confirmed: flags & TIME_CONFIRMED != 0,
+                epoch: u16::from_le_bytes([low, high]),
             }),
         })
     }
@@ -129,9 +141,11 @@ mod tests {
                     is_contested: stage == Stage::Ready,
                     is_clock_suspect: rejection.is_none(),
                     addressee: u32::MAX,
+                    has_transactions: rejection.is_some(),
                     reads_time: stage != Stage::Joining,
                     time: rejection.map(|it| StoreTime {
                         correction_ms: -3_600_000,
+                        epoch: 0x8003,
                         is_confirmed: it == Rejection::NameTaken,
                     }),
                 };

@@ -8,7 +8,7 @@ use crate::change::{Change, Entry, KEY_BYTES_MAX, Key, VALUE_BYTES_MAX};
 use crate::codec::{Malformed, Reader, Writer};
 use crate::marks::Marks;
 use crate::shift::Shift;
-use crate::stamp::{Life, Origin, Stamp, Time};
+use crate::stamp::{Incarnation, Origin, Stamp, Time};
 use crate::vector::Vector;
 
 /// The version of the replication protocol.
@@ -61,9 +61,9 @@ pub struct Packet {
     /// The sending region.
     pub from: Box<str>,
     /// The sender's incarnation.
-    pub life: Life,
+    pub life: Incarnation,
     /// The receiver's incarnation, as far as the sender knows.
-    pub to: Life,
+    pub to: Incarnation,
     /// The sender's wall clock.
     pub wall_ms: u64,
     /// The receiver's wall clock in its last packet, and the milliseconds since that arrived.
@@ -75,7 +75,7 @@ pub struct Packet {
     /// The sender's greeting.
     pub hello: Option<Hello>,
     /// The incarnations from which the sender receives directly.
-    pub hears: Vec<Life>,
+    pub hears: Vec<Incarnation>,
     /// The number of changes that the receiver has not acknowledged, and their age in milliseconds.
     pub behind: (u64, u64),
     /// The root of the sender's Merkle tree.
@@ -110,7 +110,7 @@ pub struct Data {
     pub knows: Vector,
     /// The receiver can then adopt the sender's vector, except for these incarnations, which send
     /// their writes directly.
-    pub gives: Option<Vec<Life>>,
+    pub gives: Option<Vec<Incarnation>>,
     /// Changes from the feed.
     pub changes: Vec<Change>,
     /// Changes found by anti-entropy.
@@ -191,8 +191,8 @@ impl Packet {
         writer.number(self.behind.1);
         writer.fixed(self.root);
         writer.number(self.hears.len() as u64);
-        for life in &self.hears {
-            writer.fixed(life.raw());
+        for incarnation in &self.hears {
+            writer.fixed(incarnation.raw());
         }
         let flags = u64::from(self.asks)
             | u64::from(self.hello.is_some()) << 1
@@ -226,14 +226,15 @@ impl Packet {
     pub(crate) fn decode_marked(bytes: &[u8]) -> Result<(Self, Option<Marks>), Malformed> {
         let mut reader = Reader::framed(bytes, PACKET_VERSION)?;
         let from = reader.text(NAME_BYTES_MAX, "a region's name")?;
-        let life = Life::new(reader.fixed("a life")?);
-        let to = Life::new(reader.fixed("a life")?);
+        let incarnation = Incarnation::new(reader.fixed("an incarnation")?);
+        let to = Incarnation::new(reader.fixed("an incarnation")?);
         let wall_ms = reader.number("a clock")?;
         let echo = (reader.number("an echo")?, reader.number("an echo")?);
         let ack = (reader.number("a receipt")?, reader.number("a receipt")?);
         let behind = (reader.number("a lag")?, reader.number("a lag")?);
         let root = reader.fixed("a root")?;
-        let hears = (0..reader.count("lives")?).map(|_| reader.fixed("a life").map(Life::new));
+        let hears = (0..reader.count("incarnations")?)
+            .map(|_| reader.fixed("an incarnation").map(Incarnation::new));
         let hears = hears.collect::<Result<_, _>>()?;
         let flags = reader.number("flags")?;
         let hello = if flags & 2 == 0 {
@@ -254,7 +255,7 @@ impl Packet {
         reader.end()?;
         let packet = Self {
             from,
-            life,
+            life: incarnation,
             to,
             wall_ms,
             echo: Some(echo).filter(|(at, _)| *at > 0),
@@ -288,8 +289,8 @@ impl Data {
         writer.vector(&self.knows);
         if let Some(except) = &self.gives {
             writer.number(except.len() as u64);
-            for life in except {
-                writer.fixed(life.raw());
+            for incarnation in except {
+                writer.fixed(incarnation.raw());
             }
         }
         writer.changes(&self.changes);
@@ -321,8 +322,9 @@ impl Data {
         let gives = if flags & 2 == 0 {
             None
         } else {
-            let lives = (0..reader.count("lives")?).map(|_| reader.fixed("a life").map(Life::new));
-            Some(lives.collect::<Result<_, _>>()?)
+            let incarnations = (0..reader.count("incarnations")?)
+                .map(|_| reader.fixed("an incarnation").map(Incarnation::new));
+            Some(incarnations.collect::<Result<_, _>>()?)
         };
         let changes = reader.changes()?;
         let repairs = reader.changes()?;

@@ -10,6 +10,10 @@ use crate::table::Table;
 
 const PREFIX: u8 = 0xff;
 
+/// The prefix of expiry records in [`Space::Wish`]. No request for coins has such a name. Internal.
+#[doc(hidden)]
+pub const EXPIRY_PREFIX: &[u8] = &[0, 0xfe];
+
 /// A kind of metadata. The discriminants are stored.
 #[derive(Clone, Copy, Debug)]
 #[repr(u8)]
@@ -22,6 +26,8 @@ pub(crate) enum Meta {
     Vacated = b'v',
     /// By region: rewritten to start a barrier.
     Barrier = b'b',
+    /// By region: the unverified gaps in its store time.
+    Gaps = b'g',
     /// Without a subject: clients have used transactions, so updates must be seen whole.
     Transactions = b't',
 }

@@ -14,11 +14,12 @@ use stdx::Instant;
 use crate::change::{Change, Entry, Key, Space};
 use crate::codec::{Malformed, Record};
 use crate::message::{Down, Note, PACKET_BYTES_MAX, Up};
+use crate::moment::{AHEAD_MAX_MS, Correction, Moment};
 use crate::planted::planted;
 use crate::replica::is_idempotency_record;
-use crate::share::Share;
+use crate::share::{Gap, Share};
 use crate::shift::Shift;
-use crate::stamp::{Clock, Life, Origin, Stamp, Time};
+use crate::stamp::{Clock, Incarnation, Origin, Stamp, Time};
 use crate::state::{State, is_forgotten};
 use crate::table::{Row, TOGETHER, Table};
 use crate::tree::{Tree, hash_of};
@@ -29,6 +30,7 @@ mod admission;
 mod barrier;
 mod claims;
 mod clocks;
+mod gaps;
 mod horizon;
 mod maintenance;
 mod members;
@@ -38,16 +40,13 @@ mod repair;
 mod sessions;
 mod standing;
 mod status;
+mod transfer;
 
 use clocks::Clocks;
-pub(crate) use clocks::Correction;
-pub use horizon::Horizon;
 use horizon::Horizons;
 use members::Takeovers;
 use peer::{Peer, Seed};
 use sessions::Inquiry;
-pub(crate) use sessions::LOST_WRITERS_MAX;
-pub use sessions::LostWrites;
 use standing::Membership;
 pub use standing::{Access, CONTACT_WAIT};
 pub use status::{PeerStatus, Status, Warning};
@@ -55,9 +54,6 @@ pub use status::{PeerStatus, Status, Warning};
 /// The minimum interval between messages from one actor or region to another, which keeps them
 /// below ten a second.
 pub const GAP: Duration = Duration::from_millis(110);
-
-/// A wall clock that is further from store time is wrong, and is not followed.
-pub const AHEAD_MAX_MS: u64 = 10_000;
 
 /// The most peers of one region.
 pub(crate) const REGIONS_MAX: usize = 64;
@@ -70,15 +66,6 @@ const NOTES_MAX: usize = 1_000;
 
 /// The limit on the keys and values of remembered conflicts. One response lists them all.
 const NOTES_BYTES_MAX: usize = 8 << 20;
-
-/// A reading of the monotonic clock and the wall clock.
-#[derive(Clone, Copy, Debug)]
-pub struct Moment {
-    /// The monotonic clock.
-    pub now: Instant,
-    /// The wall clock, in milliseconds since 1970. It may be wrong.
-    pub wall_ms: u64,
-}
 
 /// A region's configuration.
 #[derive(Clone, Debug)]
@@ -94,7 +81,7 @@ pub struct Config {
     /// The IDs of its actors' parts of counters: see [`Identity`](crate::Identity).
     pub writers: Vec<u64>,
     /// This incarnation: a random number.
-    pub life: Life,
+    pub life: Incarnation,
     /// The data directory is the original, and so the newest. A copy may be stale.
     pub proven: bool,
     /// The limit on bytes of changes in one packet; a single change may exceed it. It also scales
@@ -108,14 +95,14 @@ pub struct Config {
 impl Config {
     /// A region with one actor and no `--join` addresses.
     #[must_use]
-    pub fn new(region: &str, address: &str, life: Life) -> Self {
+    pub fn new(region: &str, address: &str, incarnation: Incarnation) -> Self {
         Self {
             region: region.into(),
             address: address.into(),
             joins: Vec::new(),
             actors: 1,
             writers: Vec::new(),
-            life,
+            life: incarnation,
             proven: false,
             packet_bytes: PACKET_BYTES_MAX,
             #[cfg(feature = "planted")]
@@ -136,6 +123,8 @@ pub struct Region {
     collected: Vector,
     /// Uncollected tombstones, oldest first.
     tombstones: VecDeque<Change>,
+    /// Those of evictions, which may be collected during an outage.
+    evictions: VecDeque<Change>,
     /// Writes superseded by another region's, until all peers know them: see `packets`.
     hidden: BTreeMap<Key, Vector>,
     clock: Clock,
@@ -143,11 +132,14 @@ pub struct Region {
     origin: Origin,
     clocks: Clocks,
     /// The clock correction when the actors were last sent a message for its sake.
-    told_correction: Correction,
+    announced_correction: Correction,
+    gaps: Gaps,
     horizons: Horizons,
     has_old_peer: bool,
-    /// Since when the table has had only a part of some peer's changes.
-    torn_at: Option<Instant>,
+    /// Incomplete transfers, by sending region.
+    transfers: BTreeMap<Box<str>, Transfer>,
+    /// The last ticket of the latest transfer that took several records.
+    torn_through: u64,
     /// An earlier release's timestamp corrections, until their writes are in the version vector.
     shifts: Vec<Shift>,
     actors: Vec<Local>,
@@ -164,7 +156,7 @@ pub struct Region {
     /// No other region knows of payments under this name that this one lacks, so it may spend.
     confirmed: bool,
     /// Bytes sent to its own actors, and to other regions.
-    told_bytes: (u64, u64),
+    sent_bytes: (u64, u64),
     packets_sent: u64,
     /// Records that are not durable yet.
     pending_records: VecDeque<PendingRecord>,
@@ -197,7 +189,7 @@ struct Local {
     behind_since: Option<u64>,
     /// The generation of the segments that it was last sent.
     generation: u64,
-    told: Arc<Vector>,
+    announced: Arc<Vector>,
     was_confirmed: bool,
     /// The message that made it current while no peer knew more about this region. From then on it
     /// can tell stale copies from newer data.
@@ -216,6 +208,24 @@ struct PendingRecord {
     known: Vector,
     /// The packet that it came with.
     packet: Option<peer::Arrival>,
+}
+
+/// The gaps in store time that no other clock has verified: see [`gaps`].
+#[derive(Debug, Default)]
+struct Gaps {
+    unverified: Vec<Gap>,
+    /// Store time when this was last logged, and how far the data's stamps were ahead of it.
+    time_ms: u64,
+    lead_ms: u64,
+    is_dirty: bool,
+}
+
+/// The changes that a peer has sent since its feed last ended. They outlast replication sessions.
+#[derive(Debug)]
+struct Transfer {
+    sender: Incarnation,
+    since: Instant,
+    changes: BTreeMap<Key, Change>,
 }
 
 impl Region {
@@ -239,14 +249,17 @@ impl Region {
             config,
             tree: Tree::new(),
             tombstones: VecDeque::new(),
+            evictions: VecDeque::new(),
             hidden: BTreeMap::new(),
             clock: Clock::after(latest),
             shifts,
             clocks: Clocks::new(moment),
-            told_correction: Clocks::new(moment).correction(),
+            announced_correction: Clocks::new(moment).correction(),
+            gaps: Gaps::default(),
             horizons: Horizons::default(),
             has_old_peer: false,
-            torn_at: None,
+            transfers: BTreeMap::new(),
+            torn_through: 0,
             peers: BTreeMap::new(),
             notes: VecDeque::new(),
             claims: BTreeMap::new(),
@@ -255,7 +268,7 @@ impl Region {
             inquiry: Inquiry::default(),
             receipts: VecDeque::new(),
             confirmed: false,
-            told_bytes: (0, 0),
+            sent_bytes: (0, 0),
             packets_sent: 0,
             pending_records: VecDeque::new(),
             tickets: 0,
@@ -273,6 +286,7 @@ impl Region {
         if !moved.is_empty() {
             region.log_changes(Vec::new(), Some(moved));
         }
+        region.resume_gaps(moment);
         region.resume_standing(moment);
         region.register(moment);
         region
@@ -310,10 +324,14 @@ impl Region {
 
     /// Stamps a write by the hub itself.
     fn write(&mut self, moment: Moment, key: Key, value: Option<Bytes>) -> Change {
+        self.write_at(self.clocks.reference_ms(moment), key, value)
+    }
+
+    fn write_at(&mut self, time_ms: u64, key: Key, value: Option<Bytes>) -> Change {
         let before = self.table.row(key.space, &key.name);
         let seen = before.map_or(Time::ZERO, |row| row.stamp.time);
         self.clock.observe(seen);
-        let time = self.clock.tick(self.clocks.reference_ms(moment));
+        let time = self.clock.tick(time_ms);
         let stamp = Stamp { time, origin: self.origin };
         Change::new(key, Entry { stamp, seen, value })
     }
@@ -431,6 +449,8 @@ impl Region {
                     if is_idempotency_record(space, name) {
                         self.receipts.push_back((self.upkept, row.to_change()));
                     }
+                } else if row.is_eviction() {
+                    self.evictions.push_back(row.to_change());
                 } else if space != Space::Region {
                     self.tombstones.push_back(row.to_change());
                 }
@@ -501,11 +521,13 @@ impl Region {
 
     /// Runs timers. Call it at least every [`GAP`].
     pub fn on_tick(&mut self, moment: Moment) {
+        let before_ms = self.clocks.reference_ms(moment);
         self.clocks.on_tick(moment, self.membership.stage, &mut self.peers);
-        let (new, old) = (self.clocks.correction(), self.told_correction);
+        self.track_gaps(moment, before_ms);
+        let (new, old) = (self.clocks.correction(), self.announced_correction);
         let drift_ms = new.base_ms.unwrap_or(0).abs_diff(old.base_ms.unwrap_or(0));
         if new.ms.abs_diff(old.ms).max(drift_ms) > CORRECTION_STEP_MS {
-            self.told_correction = new;
+            self.announced_correction = new;
             self.ask_actors();
         }
         self.advance_standing(moment);
@@ -513,6 +535,17 @@ impl Region {
         self.send_packets(moment);
         self.table.pack_some(self.actors.len());
         self.inform(moment);
+    }
+
+    /// Steps store time to this region's wall clock, for an operator. Returns the step in
+    /// milliseconds: 0 if the two are within 10 s. Internal.
+    ///
+    /// # Errors
+    ///
+    /// If the other regions would not follow, with the reason.
+    #[doc(hidden)]
+    pub fn confirm_clock(&mut self, moment: Moment) -> Result<i64, &'static str> {
+        self.clocks.confirm(moment, self.membership.stage, &mut self.peers)
     }
 
     /// Asks every actor to report its durable writes: see [`have_answered`](Self::have_answered).

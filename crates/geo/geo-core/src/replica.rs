@@ -10,13 +10,13 @@ use stdx::Instant;
 use thiserror::Error;
 
 use crate::change::{Change, Entry, Key, Space};
-use crate::codec::{Reader, Writer};
+use crate::codec::Reader;
 use crate::counter::CounterPart;
 use crate::message::{Down, Session};
 use crate::meta::has_transactions;
+use crate::moment::Correction;
 use crate::planted::planted;
-use crate::region::{Correction, Horizon, LOST_WRITERS_MAX, LostWrites};
-use crate::share::{Share, SharedTable};
+use crate::share::{Gap, Horizon, LOST_WRITERS_MAX, LostWrites, Share, SharedTable};
 use crate::shift::Shift;
 use crate::stamp::{Clock, Origin, Stamp, Time};
 use crate::table::{Adoption, Applied, Row, TOGETHER, Table, WriteBuffer};
@@ -99,6 +99,7 @@ pub struct Replica {
     /// The monotonic clock and store time at the last `on_time`.
     timed: Option<(Instant, u64)>,
     horizon: Option<Horizon>,
+    gaps: Vec<Gap>,
     has_old_peer: bool,
     confirmed: bool,
     /// Timestamp corrections. They also apply to own writes that were in flight.
@@ -117,6 +118,7 @@ struct Update {
     down: Down,
     correction: Correction,
     horizon: Option<Horizon>,
+    gaps: Vec<Gap>,
     table: Option<Box<SharedTable>>,
     changes: vec::IntoIter<Change>,
     adoption: Option<Adoption>,
@@ -151,6 +153,7 @@ impl Replica {
             correction_ms: 0,
             timed: None,
             horizon: None,
+            gaps: Vec::new(),
             has_old_peer: false,
             confirmed: false,
             shifts: Vec::new(),
@@ -271,10 +274,15 @@ impl Replica {
     pub fn update(&mut self, mut down: Down, share: Share) {
         self.confirmed &= down.confirmed;
         self.has_old_peer = share.has_old_peer;
+        // Gaps begin at once, and end only together with the time that they belong to.
+        if self.gaps.is_empty() {
+            self.gaps.clone_from(&share.gaps);
+        }
         self.coming.push_back(Update {
             changes: core::mem::take(&mut down.changes).into_iter(),
             correction: Correction { ms: down.correction_ms, base_ms: share.clock_base_ms },
             horizon: share.horizon,
+            gaps: share.gaps,
             down,
             table: share.table,
             adoption: share.segments.map(Adoption::from),
@@ -341,7 +349,7 @@ impl Replica {
             self.merged = 0;
             if let Some(update) = self.coming.pop_front() {
                 (self.correction, self.correction_ms) = (update.correction, update.correction.ms);
-                self.horizon = update.horizon;
+                (self.horizon, self.gaps) = (update.horizon, update.gaps);
                 self.finish(update.down);
             }
         }
@@ -564,10 +572,22 @@ pub fn set_of(name: &Bytes) -> Option<(Bytes, Bytes)> {
 
 /// Concatenates two names unambiguously.
 pub(crate) fn joined(first: &[u8], second: &[u8]) -> Bytes {
-    let mut writer = Writer::default();
-    writer.bytes(first);
-    writer.raw(second);
-    writer.into_bytes()
+    prefixed_name(b"", first, second)
+}
+
+/// A prefix and the name of a [`member`], in one allocation. Internal.
+#[doc(hidden)]
+#[must_use]
+pub fn prefixed_name(prefix: &[u8], first: &[u8], second: &[u8]) -> Bytes {
+    // `Bytes` allocates again if there is spare capacity.
+    let mut length = prefix.len() + first.len() + second.len();
+    stdx::leb128::write(first.len() as u64, |_| length += 1);
+    let mut name = Vec::with_capacity(length);
+    name.extend_from_slice(prefix);
+    stdx::leb128::write(first.len() as u64, |byte| name.push(byte));
+    name.extend_from_slice(first);
+    name.extend_from_slice(second);
+    name.into()
 }
 
 /// One writer's part of a counter.

@@ -1,9 +1,9 @@
 //! State that a hub shares with its actors: immutable packed keys, so that a process holds each
-//! key once, and what they need for expiry.
+//! key once, and what they need for expiry and sessions.
 
-use crate::region::Horizon;
 use crate::stamp::Time;
 use crate::table::{Segments, Table};
+use crate::vector::Vector;
 
 /// Accompanies a [`Down`](crate::Down) from [`Region::poll_update`](crate::Region::poll_update) to
 /// [`Replica::update`](crate::Replica::update).
@@ -13,12 +13,45 @@ pub struct Share {
     pub(crate) table: Option<Box<SharedTable>>,
     /// The hub's segments, if it has packed any since the previous message.
     pub(crate) segments: Option<Segments>,
-    /// See [`Correction::base_ms`](crate::region::Correction::base_ms).
+    /// See [`Correction::base_ms`](crate::moment::Correction::base_ms).
     pub(crate) clock_base_ms: Option<i64>,
     /// What the actor may reclaim once it has merged the message.
     pub(crate) horizon: Option<Horizon>,
     /// A peer runs release `cbb5205` or an earlier one.
     pub(crate) has_old_peer: bool,
+    pub(crate) gaps: Vec<Gap>,
+}
+
+/// A step of store time, or a downtime, that no other clock has verified.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Gap {
+    /// Writes up to this time precede it.
+    pub(crate) after: Time,
+    pub(crate) ms: i64,
+}
+
+/// What a replica may reclaim. Internal.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Horizon {
+    /// No reachable region can still extend an earlier deadline.
+    pub time_ms: u64,
+    /// It has their writes with earlier stamps. This exceeds `time_ms` while stamps are ahead.
+    pub stamps_ms: u64,
+    /// While regions are unreachable: the writes that they may have.
+    pub absent: Option<Vector>,
+}
+
+/// The limit on recorded writers with lost writes. Beyond it, losses are detected again.
+pub(crate) const LOST_WRITERS_MAX: usize = 4_096;
+
+/// Writes that sessions need not wait for.
+#[derive(Clone, Debug, Default)]
+pub struct LostWrites {
+    /// The writes that sessions have seen.
+    pub(crate) seen: Vector,
+    /// The writes of the same writers that survived. A replica needs these first.
+    pub(crate) survived: Vector,
 }
 
 /// A copy-on-write clone of the hub's table.

@@ -68,18 +68,20 @@ impl Shift {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stamp::Life;
+    use crate::stamp::Incarnation;
 
-    fn entry(life: u64, ms: u64, seen: u64) -> Entry {
+    fn entry(incarnation: u64, ms: u64, seen: u64) -> Entry {
         let time = Time::of_millis(ms);
-        let origin = Origin::new(Life::new(life), 1);
+        let origin = Origin::new(Incarnation::new(incarnation), 1);
         Entry { stamp: Stamp { time, origin }, seen: Time::of_millis(seen), value: None }
     }
 
     #[test]
     fn writes_keep_their_order_and_come_after_what_was_seen() {
-        let (ours, next) = (Life::new(1), 9);
-        let writers = [1, 2].map(|life| (Origin::new(Life::new(life), 1), Origin::new(ours, next)));
+        let (ours, next) = (Incarnation::new(1), 9);
+        let writers = [1, 2].map(|incarnation| {
+            (Origin::new(Incarnation::new(incarnation), 1), Origin::new(ours, next))
+        });
         let shift = Shift {
             from: Time::of_millis(5_000),
             by_ms: 4_000,

@@ -51,7 +51,7 @@ impl fmt::Debug for Time {
     }
 }
 
-/// A writer ID: one incarnation of one actor. The upper 48 bits are the [`Life`] of its process,
+/// A writer ID: one incarnation of one actor. The upper 48 bits are the [`Incarnation`] of its process,
 /// which is random, so IDs are never reused.
 #[derive(Clone, Copy, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Origin(u64);
@@ -59,8 +59,8 @@ pub struct Origin(u64);
 impl Origin {
     /// Writer `number` of an incarnation.
     #[must_use]
-    pub const fn new(life: Life, number: u16) -> Self {
-        Self(life.0 << 16 | number as u64)
+    pub const fn new(incarnation: Incarnation, number: u16) -> Self {
+        Self(incarnation.0 << 16 | number as u64)
     }
 
     /// An origin from its raw representation.
@@ -77,8 +77,8 @@ impl Origin {
 
     /// The incarnation that it belongs to.
     #[must_use]
-    pub const fn life(self) -> Life {
-        Life(self.0 >> 16)
+    pub const fn life(self) -> Incarnation {
+        Incarnation(self.0 >> 16)
     }
 }
 
@@ -90,9 +90,9 @@ impl fmt::Debug for Origin {
 
 /// An incarnation: one run of a region's process.
 #[derive(Clone, Copy, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct Life(u64);
+pub struct Incarnation(u64);
 
-impl Life {
+impl Incarnation {
     /// An incarnation, from the lower 48 bits of a random number.
     #[must_use]
     pub const fn new(random: u64) -> Self {
@@ -106,7 +106,7 @@ impl Life {
     }
 }
 
-impl fmt::Debug for Life {
+impl fmt::Debug for Incarnation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:x}", self.0)
     }

@@ -60,7 +60,7 @@ const fn mix(mut word: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stamp::{Life, Origin, Time};
+    use crate::stamp::{Incarnation, Origin, Time};
 
     #[test]
     fn regions_of_every_version_have_the_same_tree() {
@@ -71,10 +71,10 @@ mod tests {
         ];
         let mut tree = Tree::new();
         let toggle = |tree: &mut Tree| {
-            for (space, name, ms, life, writer, hash, leaf) in keys {
+            for (space, name, ms, incarnation, writer, hash, leaf) in keys {
                 assert_eq!(hash_of(space, name.as_bytes()), hash);
                 assert_eq!(leaf_of(hash), leaf);
-                let origin = Origin::new(Life::new(life), writer);
+                let origin = Origin::new(Incarnation::new(incarnation), writer);
                 // The second one's time has a counter.
                 let time = Time::from_raw(Time::of_millis(ms).raw() + u64::from(writer == 2) * 3);
                 tree.toggle(hash, Stamp { time, origin });

@@ -1,6 +1,6 @@
 //! Version vectors: how far each writer's writes are known.
 
-use crate::stamp::{Life, Origin, Stamp, Time};
+use crate::stamp::{Incarnation, Origin, Stamp, Time};
 
 /// For each origin, the time up to which its writes are present or superseded.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -66,10 +66,12 @@ impl Vector {
 
     /// The entries of one incarnation.
     #[must_use]
-    pub fn of_life(&self, life: Life) -> Self {
-        let start = self.find(Origin::new(life, 0)).unwrap_or_else(|at| at);
+    pub fn of_life(&self, incarnation: Incarnation) -> Self {
+        let start = self.find(Origin::new(incarnation, 0)).unwrap_or_else(|at| at);
         let times = self.times[start..].iter();
-        Self { times: times.take_while(|(origin, _)| origin.life() == life).copied().collect() }
+        Self {
+            times: times.take_while(|(origin, _)| origin.life() == incarnation).copied().collect(),
+        }
     }
 
     /// The entries, ordered by origin.

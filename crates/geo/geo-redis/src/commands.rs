@@ -1,4 +1,5 @@
-//! The command table: names, arities, key positions and handlers.
+//! The commands that the geo store has, and their handlers. Arities, key positions and categories
+//! come from the rows of [`kv_commands`].
 
 mod hashes;
 mod keys;
@@ -9,51 +10,44 @@ use std::borrow::Cow;
 use std::sync::LazyLock;
 
 use accounts::catalogue::Catalogue;
-use accounts::commands::Categories;
-use resp::{Request, parse_i64};
+use accounts::commands::{ADMINISTRATION, Categories};
+use geo_core::KEY_BYTES_MAX;
+use kv_commands::arguments::{is, quoted};
+use kv_commands::{CommandError, Role, ScriptAction, Spec};
+use resp::{Encoder, Request, parse_i64};
 
-use self::Keys::{All, Counted, First, Pairs};
-use self::Kind::{Container, Local, Read, Refused, Script, Write};
-use crate::keyspace::BatchFull;
-use crate::pipeline::{Arguments, Call};
-use crate::script;
+use self::hashes::Fields;
+use self::keys::Base::{Epoch, Now};
+use self::sets::Combination;
+use crate::keyspace::{BatchFull, Keyspace};
+use crate::local::{Acl, Client, Introspection, Local};
+use crate::queue::Arguments;
+use crate::scan::Position;
+use crate::settings::Settings;
+use crate::users::Account;
+use crate::{RESERVED, is_reserved, script};
 
 pub(crate) const SYNTAX: &str = "ERR syntax error";
 pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 pub(crate) const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 
-/// The permission for backups and for removing regions. It has the same name in the database.
-const ADMINISTRATION: &str = "kontiki.admin";
-
 const CONDITION: &str = "two regions could both find the condition true";
 const TRANSACTION: &str = "a transaction cannot exclude writes in other regions";
 const CLAIM: &str = "two regions could both take the same value";
 const REWRITE: &str = "concurrent changes in two regions would overwrite each other";
 
-/// The writes that are allowed beyond the memory limit, since they free memory.
-const FREEING: &str =
-    "del unlink getdel srem hdel flushall flushdb expire pexpire expireat pexpireat getex persist";
-
 /// An index into the command table, and also into the [`catalogue`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Command(pub(crate) usize);
 
-pub(crate) struct Spec {
-    pub(crate) name: &'static str,
-    /// As in Redis: the number of words, or the negated minimum.
-    pub(crate) arity: isize,
-    pub(crate) keys: Option<Keys>,
-    pub(crate) kind: Kind,
-}
-
-#[derive(Clone, Copy)]
-pub(crate) enum Keys {
-    First,
-    All,
-    Pairs,
-    /// As many as the second argument says, after that.
-    Counted,
+struct Row {
+    spec: Spec,
+    kind: Kind,
+    /// A write that is allowed beyond the memory limit.
+    frees: bool,
+    /// Why its outcome depends on other regions, if it does.
+    condition: Option<&'static str>,
 }
 
 #[derive(Clone, Copy)]
@@ -61,11 +55,9 @@ pub(crate) enum Kind {
     Read(Handler),
     Write(Handler),
     /// It is run by the script interpreter, and may write or not.
-    Script(bool),
+    Script(ScriptAction, bool),
     /// The session answers it.
-    Local,
-    /// Its first argument is a subcommand.
-    Container,
+    Local(Local),
     /// It needs coordination, for this reason.
     Refused(&'static str),
 }
@@ -81,137 +73,191 @@ pub(crate) enum Stop {
     Again,
 }
 
-const fn keyed(name: &'static str, arity: isize, keys: Keys, kind: Kind) -> Spec {
-    let keys = Some(keys);
-    Spec { name, arity, keys, kind }
+/// The progress of a command that spans several batches.
+#[derive(Debug, Default)]
+pub(crate) struct Carry {
+    /// The first argument that is not done.
+    pub(crate) next: usize,
+    pub(crate) count: usize,
+    pub(crate) position: Position,
 }
 
-const fn plain(name: &'static str, arity: isize, kind: Kind) -> Spec {
-    Spec { name, arity, keys: None, kind }
+/// The environment of a running command.
+pub(crate) struct Call<'a, 'k> {
+    pub(crate) command: Command,
+    pub(crate) keys: &'a mut Keyspace<'k>,
+    pub(crate) out: Encoder<'a>,
+    pub(crate) restricted: Option<&'a Account>,
+    pub(crate) settings: &'a Settings,
+    /// It is called by a script that counts: see [`ScriptCall`](crate::ScriptCall).
+    pub(crate) is_counting: bool,
+    pub(crate) carry: &'a mut Carry,
+}
+
+const fn row(spec: Spec, kind: Kind) -> Row {
+    Row { spec, kind, frees: false, condition: None }
+}
+
+const fn read(name: &str, run: Handler) -> Row {
+    row(*Spec::named(name), Kind::Read(run))
+}
+
+const fn write(name: &str, run: Handler) -> Row {
+    row(*Spec::named(name), Kind::Write(run))
+}
+
+const fn free(name: &str, run: Handler) -> Row {
+    Row { frees: true, ..write(name, run) }
+}
+
+const fn lua(name: &str, may_write: bool) -> Row {
+    let spec = *Spec::named(name);
+    let Role::Script(action) = spec.role else { panic!("this command concerns no script") };
+    row(spec, Kind::Script(action, may_write))
+}
+
+const fn local(name: &str, local: Local) -> Row {
+    row(*Spec::named(name), Kind::Local(local))
+}
+
+/// The subcommands of `COMMAND` have no rows in [`kv_commands`].
+const fn introspection(name: &'static str, arity: i32, what: Introspection) -> Row {
+    row(Spec::local(name, arity), Kind::Local(Local::Command(what)))
+}
+
+/// It is refused whatever its arguments are.
+const fn refused(name: &'static str, reason: &'static str) -> Row {
+    row(Spec::local(name, -1), Kind::Refused(reason))
+}
+
+impl Row {
+    const fn conditional(self, reason: &'static str) -> Self {
+        Self { condition: Some(reason), ..self }
+    }
 }
 
 /// Lookup is linear, so the most frequent commands come first.
-const SPECS: &[Spec] = &[
-    keyed("get", 2, First, Read(strings::get)),
-    keyed("set", -3, First, Write(strings::set)),
-    keyed("incr", 2, First, Write(strings::incr)),
-    keyed("del", -2, All, Write(keys::del)),
-    keyed("expire", -3, First, Write(keys::expire)),
-    keyed("sadd", -3, First, Write(sets::sadd)),
-    keyed("mget", -2, All, Read(strings::mget)),
-    keyed("mset", -3, Pairs, Write(strings::mset)),
-    keyed("setex", 4, First, Write(strings::setex)),
-    keyed("psetex", 4, First, Write(strings::setex)),
-    keyed("getex", -2, First, Write(strings::getex)),
-    keyed("strlen", 2, First, Read(strings::strlen)),
-    keyed("getrange", 4, First, Read(strings::getrange)),
-    keyed("decr", 2, First, Write(strings::incr)),
-    keyed("incrby", 3, First, Write(strings::incr)),
-    keyed("decrby", 3, First, Write(strings::incr)),
-    keyed("unlink", -2, All, Write(keys::del)),
-    keyed("exists", -2, All, Read(keys::exists)),
-    keyed("touch", -2, All, Read(keys::exists)),
-    keyed("type", 2, First, Read(keys::type_of)),
-    keyed("pexpire", -3, First, Write(keys::expire)),
-    keyed("expireat", -3, First, Write(keys::expire)),
-    keyed("pexpireat", -3, First, Write(keys::expire)),
-    keyed("persist", 2, First, Write(keys::persist)),
-    keyed("ttl", 2, First, Read(keys::ttl)),
-    keyed("pttl", 2, First, Read(keys::ttl)),
-    keyed("expiretime", 2, First, Read(keys::ttl)),
-    keyed("pexpiretime", 2, First, Read(keys::ttl)),
-    keyed("srem", -3, First, Write(sets::srem)),
-    keyed("sismember", 3, First, Read(sets::sismember)),
-    keyed("smismember", -3, First, Read(sets::smismember)),
-    keyed("scard", 2, First, Read(sets::scard)),
-    keyed("smembers", 2, First, Read(sets::combine)),
-    keyed("sunion", -2, All, Read(sets::combine)),
-    keyed("sinter", -2, All, Read(sets::combine)),
-    keyed("sdiff", -2, All, Read(sets::combine)),
-    keyed("sscan", -3, First, Read(sets::sscan)),
-    keyed("evalsha", -3, Counted, Script(true)),
-    keyed("eval", -3, Counted, Script(true)),
-    plain("multi", 1, Local),
-    plain("exec", 1, Local),
-    keyed("hset", -4, First, Write(hashes::hset)),
-    keyed("hget", 3, First, Read(hashes::hget)),
-    keyed("hgetall", 2, First, Read(hashes::hgetall)),
-    keyed("hincrby", 4, First, Write(hashes::hincrby)),
-    keyed("hdel", -3, First, Write(hashes::hdel)),
-    keyed("hmset", -4, First, Write(hashes::hset)),
-    keyed("hmget", -3, First, Read(hashes::hget)),
-    keyed("hexists", 3, First, Read(hashes::hget)),
-    keyed("hstrlen", 3, First, Read(hashes::hget)),
-    keyed("hkeys", 2, First, Read(hashes::hgetall)),
-    keyed("hvals", 2, First, Read(hashes::hgetall)),
-    keyed("hlen", 2, First, Read(hashes::hgetall)),
-    keyed("hscan", -3, First, Read(hashes::hscan)),
-    keyed("hsetnx", 4, First, Write(hashes::hset)),
-    keyed("setnx", 3, First, Write(strings::mset)),
-    keyed("msetnx", -3, Pairs, Write(strings::mset)),
-    keyed("getset", 3, First, Write(strings::take)),
-    keyed("getdel", 2, First, Write(strings::take)),
-    keyed("rename", 3, All, Write(strings::rename)),
-    keyed("renamenx", 3, All, Write(strings::rename)),
-    keyed("evalsha_ro", -3, Counted, Script(false)),
-    keyed("eval_ro", -3, Counted, Script(false)),
-    plain("script", -2, Container),
-    plain("script|load", 3, Script(false)),
-    plain("script|exists", -3, Script(false)),
-    plain("script|flush", -2, Script(false)),
-    plain("scan", -2, Read(keys::scan)),
-    plain("keys", 2, Read(keys::keys)),
-    plain("dbsize", 1, Read(keys::dbsize)),
-    plain("time", 1, Read(keys::time)),
-    plain("flushall", -1, Write(keys::flush)),
-    plain("flushdb", -1, Write(keys::flush)),
-    plain("ping", -1, Local),
-    plain("echo", 2, Local),
-    plain("auth", -2, Local),
-    plain("hello", -1, Local),
-    plain("select", 2, Local),
-    plain("quit", -1, Local),
-    plain("reset", 1, Local),
-    plain("info", -1, Local),
-    plain("discard", 1, Local),
-    plain("unwatch", 1, Local),
-    plain("client", -2, Container),
-    plain("client|id", 2, Local),
-    plain("client|info", 2, Local),
-    plain("client|getname", 2, Local),
-    plain("client|setname", 3, Local),
-    plain("client|setinfo", 4, Local),
-    plain("command", -1, Container),
-    plain("command|count", 2, Local),
-    plain("command|docs", -2, Local),
-    plain("command|info", -2, Local),
-    plain("command|list", 2, Local),
-    plain("config", -2, Container),
-    plain("config|get", -3, Local),
-    plain("acl", -2, Container),
-    plain("acl|cat", -2, Local),
-    plain("acl|deluser", -3, Local),
-    plain("acl|dryrun", -4, Local),
-    plain("acl|genpass", -2, Local),
-    plain("acl|getuser", 3, Local),
-    plain("acl|list", 2, Local),
-    plain("acl|setuser", -3, Local),
-    plain("acl|users", 2, Local),
-    plain("acl|whoami", 2, Local),
-    plain("watch", -1, Refused(TRANSACTION)),
-    plain("spop", -1, Refused(CLAIM)),
-    plain("smove", -1, Refused(CLAIM)),
-    plain("append", -1, Refused(REWRITE)),
-    plain("setrange", -1, Refused(REWRITE)),
-    plain("incrbyfloat", -1, Refused(REWRITE)),
-    plain("hincrbyfloat", -1, Refused(REWRITE)),
+static ROWS: &[Row] = &[
+    read("get", strings::get),
+    write("set", strings::set),
+    write("incr", |c, a| strings::incr(c, a, 1)),
+    free("del", keys::del),
+    free("expire", |c, a| keys::expire(c, a, 1_000, Now)),
+    write("sadd", sets::sadd),
+    read("mget", strings::mget),
+    write("mset", |c, a| strings::mset(c, a, false)),
+    write("setex", |c, a| strings::setex(c, a, b"EX")),
+    write("psetex", |c, a| strings::setex(c, a, b"PX")),
+    free("getex", strings::getex),
+    read("strlen", strings::strlen),
+    read("getrange", strings::getrange),
+    write("decr", |c, a| strings::incr(c, a, -1)),
+    write("incrby", |c, a| strings::incr(c, a, 1)),
+    write("decrby", |c, a| strings::incr(c, a, -1)),
+    free("unlink", keys::del),
+    read("exists", keys::exists),
+    read("touch", keys::exists),
+    read("type", keys::type_of),
+    free("pexpire", |c, a| keys::expire(c, a, 1, Now)),
+    free("expireat", |c, a| keys::expire(c, a, 1_000, Epoch)),
+    free("pexpireat", |c, a| keys::expire(c, a, 1, Epoch)),
+    free("persist", keys::persist),
+    read("ttl", |c, a| keys::ttl(c, a, 1_000, Now)),
+    read("pttl", |c, a| keys::ttl(c, a, 1, Now)),
+    read("expiretime", |c, a| keys::ttl(c, a, 1_000, Epoch)),
+    read("pexpiretime", |c, a| keys::ttl(c, a, 1, Epoch)),
+    free("srem", sets::srem),
+    read("sismember", sets::sismember),
+    read("smismember", sets::smismember),
+    read("scard", sets::scard),
+    read("smembers", |c, a| sets::combine(c, a, Combination::Union)),
+    read("sunion", |c, a| sets::combine(c, a, Combination::Union)),
+    read("sinter", |c, a| sets::combine(c, a, Combination::Intersection)),
+    read("sdiff", |c, a| sets::combine(c, a, Combination::Difference)),
+    read("sscan", sets::sscan),
+    lua("evalsha", true),
+    lua("eval", true),
+    local("multi", Local::Multi),
+    local("exec", Local::Exec),
+    write("hset", hashes::hset),
+    read("hget", hashes::hget),
+    read("hgetall", |c, a| hashes::hgetall(c, a, Fields::Pairs)),
+    write("hincrby", hashes::hincrby),
+    free("hdel", hashes::hdel),
+    write("hmset", hashes::hmset),
+    read("hmget", hashes::hmget),
+    read("hexists", hashes::hexists),
+    read("hstrlen", hashes::hstrlen),
+    read("hkeys", |c, a| hashes::hgetall(c, a, Fields::Names)),
+    read("hvals", |c, a| hashes::hgetall(c, a, Fields::Values)),
+    read("hlen", hashes::hlen),
+    read("hscan", hashes::hscan),
+    write("hsetnx", hashes::hsetnx).conditional(CONDITION),
+    write("setnx", |c, a| strings::mset(c, a, true)).conditional(CONDITION),
+    write("msetnx", |c, a| strings::mset(c, a, true)).conditional(CONDITION),
+    write("getset", strings::take).conditional(CLAIM),
+    free("getdel", strings::take).conditional(CLAIM),
+    write("rename", |c, a| strings::rename(c, a, false)).conditional(CLAIM),
+    write("renamenx", |c, a| strings::rename(c, a, true)).conditional(CONDITION),
+    lua("evalsha_ro", false),
+    lua("eval_ro", false),
+    local("script", Local::Container),
+    lua("script|load", false),
+    lua("script|exists", false),
+    lua("script|flush", false),
+    read("scan", keys::scan),
+    read("keys", keys::keys),
+    read("dbsize", keys::dbsize),
+    read("time", keys::time),
+    free("flushall", keys::flush),
+    free("flushdb", keys::flush),
+    local("ping", Local::Ping),
+    local("echo", Local::Echo),
+    local("auth", Local::Auth),
+    local("hello", Local::Hello),
+    local("select", Local::Select),
+    local("quit", Local::Quit),
+    local("reset", Local::Reset),
+    local("info", Local::Info),
+    local("discard", Local::Discard),
+    local("unwatch", Local::Unwatch),
+    local("client", Local::Container),
+    local("client|id", Local::Client(Client::Id)),
+    local("client|info", Local::Client(Client::Info)),
+    local("client|getname", Local::Client(Client::GetName)),
+    local("client|setname", Local::Client(Client::SetLabel)),
+    local("client|setinfo", Local::Client(Client::SetLabel)),
+    local("command", Local::Container),
+    introspection("command|count", 2, Introspection::Count),
+    introspection("command|docs", -2, Introspection::Docs),
+    introspection("command|info", -2, Introspection::Info),
+    introspection("command|list", 2, Introspection::List),
+    local("config", Local::Container),
+    local("config|get", Local::ConfigGet),
+    local("acl", Local::Container),
+    local("acl|cat", Local::Acl(Acl::Cat)),
+    local("acl|deluser", Local::Acl(Acl::DelUser)),
+    local("acl|dryrun", Local::Acl(Acl::DryRun)),
+    local("acl|genpass", Local::Acl(Acl::GenPass)),
+    local("acl|getuser", Local::Acl(Acl::GetUser)),
+    local("acl|list", Local::Acl(Acl::List)),
+    local("acl|setuser", Local::Acl(Acl::SetUser)),
+    local("acl|users", Local::Acl(Acl::Users)),
+    local("acl|whoami", Local::Acl(Acl::WhoAmI)),
+    refused("watch", TRANSACTION),
+    refused("spop", CLAIM),
+    refused("smove", CLAIM),
+    refused("append", REWRITE),
+    refused("setrange", REWRITE),
+    refused("incrbyfloat", REWRITE),
+    refused("hincrbyfloat", REWRITE),
 ];
 
 /// The commands and permissions that ACL rules can name.
 #[must_use]
 pub fn catalogue() -> &'static Catalogue {
     static CATALOGUE: LazyLock<Catalogue> = LazyLock::new(|| {
-        let commands = Command::all().map(|it| (it.spec().name, it.categories()));
+        let commands = Command::all().map(|it| (it.spec().name, it.spec().categories()));
         let administration = Categories::of_names(["admin", "slow", "dangerous"]);
         Catalogue::new(commands.chain([(ADMINISTRATION, administration)]))
     });
@@ -220,58 +266,61 @@ pub fn catalogue() -> &'static Catalogue {
 
 impl Command {
     pub(crate) fn all() -> impl Iterator<Item = Self> {
-        (0..SPECS.len()).map(Self)
+        (0..ROWS.len()).map(Self)
     }
 
     pub(crate) fn named(name: &[u8]) -> Option<Self> {
-        let is_named = |spec: &Spec| spec.name.as_bytes().eq_ignore_ascii_case(name);
-        SPECS.iter().position(is_named).map(Self)
+        ROWS.iter().position(|row| is(name, row.spec.name)).map(Self)
     }
 
     /// The command or subcommand of a request with the right arity, or else the error reply.
     pub(crate) fn of(request: &Request<'_>) -> Result<Self, String> {
         let found = Self::named(&request[0]).filter(|it| !it.spec().name.contains('|'));
         let mut command = found.ok_or_else(|| unknown(request))?;
-        if let (Container, Some(word)) = (command.spec().kind, request.get(1)) {
+        if let (Kind::Local(Local::Container), Some(word)) = (command.kind(), request.get(1)) {
             let name = command.spec().name;
             command = Self::named(&[name.as_bytes(), b"|", word].concat())
                 .ok_or_else(|| format!("ERR unknown subcommand '{}' of '{name}'", quoted(word)))?;
         }
-        let Spec { name, arity, .. } = *command.spec();
-        let words = arity.unsigned_abs();
-        let fits = request.len() == words || arity < 0 && request.len() > words;
-        fits.then_some(command).ok_or_else(|| wrong_arity(name))
+        let spec = command.spec();
+        spec.accepts(request.len()).then_some(command).ok_or_else(|| wrong_arity(spec.name))
     }
 
     pub(crate) const fn spec(self) -> &'static Spec {
-        &SPECS[self.0]
+        &ROWS[self.0].spec
+    }
+
+    pub(crate) const fn kind(self) -> Kind {
+        ROWS[self.0].kind
     }
 
     /// Runs a command that is not the session's.
     #[inline]
     pub(crate) fn run(self, call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
         call.command = self;
-        match self.spec().kind {
-            Write(_) if call.keys.is_out_of_memory && self.may_grow() => Err(OUT_OF_MEMORY.into()),
-            Read(run) | Write(run) => run(call, arguments),
-            Script(_) => script::run(call, arguments),
-            Local | Container | Refused(_) => unreachable!("only data commands are queued"),
+        match self.kind() {
+            Kind::Write(_) if call.keys.is_out_of_memory && self.may_grow() => {
+                Err(OUT_OF_MEMORY.into())
+            }
+            Kind::Read(run) | Kind::Write(run) => run(call, arguments),
+            Kind::Script(action, _) => script::run(call, arguments, action),
+            Kind::Local(_) | Kind::Refused(_) => unreachable!("only data commands are queued"),
         }
     }
 
     pub(crate) const fn may_write(self) -> bool {
-        matches!(self.spec().kind, Write(_) | Script(true))
+        matches!(self.kind(), Kind::Write(_) | Kind::Script(_, true))
     }
 
     pub(crate) fn may_grow(self) -> bool {
-        matches!(self.spec().kind, Write(_)) && FREEING.split(' ').all(|it| it != self.spec().name)
+        matches!(self.kind(), Kind::Write(_)) && !ROWS[self.0].frees
     }
 
     /// The error for a request whose outcome depends on what other regions have not written.
-    pub(crate) fn refuse_condition(self, request: &Request<'_>) -> Result<(), String> {
-        let name = self.spec().name;
-        let (option, reason) = match name {
-            "set" => {
+    fn refuse_condition(self, request: &Request<'_>) -> Result<(), String> {
+        let Row { spec, condition, .. } = &ROWS[self.0];
+        let (option, reason) = match *condition {
+            None if spec.role == Role::Set => {
                 let options = [(" NX", CONDITION), (" XX", CONDITION), (" GET", CLAIM)];
                 let find = |word| options.into_iter().find(|it| is(word, &it.0[1..]));
                 let Some(found) = request.iter().skip(3).find_map(find) else {
@@ -279,16 +328,11 @@ impl Command {
                 };
                 found
             }
-            "setnx" | "msetnx" | "hsetnx" | "renamenx" => ("", CONDITION),
-            "getset" | "getdel" | "rename" => ("", CLAIM),
-            _ => return Ok(()),
+            Some(reason) => ("", reason),
+            None => return Ok(()),
         };
-        let refusal = refusal(&format!("{}{option}", name.to_ascii_uppercase()), reason);
+        let refusal = refusal(&format!("{}{option}", spec.name.to_ascii_uppercase()), reason);
         Err(format!("{refusal}, or let each region decide alone with --resp-local-conditions"))
-    }
-
-    pub(crate) fn categories(self) -> Categories {
-        Categories::of_command(self.spec().name).unwrap_or_default()
     }
 
     /// The keys of a request, with their positions.
@@ -296,17 +340,8 @@ impl Command {
         self,
         request: &Request<'a>,
     ) -> impl Iterator<Item = (usize, &'a [u8])> + use<'a> {
-        let (first, count, step) = match self.spec().keys {
-            None => (1, 0, 1),
-            Some(First) => (1, 1, 1),
-            Some(All) => (1, usize::MAX, 1),
-            Some(Pairs) => (1, usize::MAX, 2),
-            Some(Counted) => {
-                let count = request.get(2).and_then(parse_i64).unwrap_or(0);
-                (3, usize::try_from(count).unwrap_or(0), 1)
-            }
-        };
-        request.iter().enumerate().skip(first).step_by(step).take(count)
+        let request = *request;
+        self.spec().key_positions(&request).filter_map(move |at| Some((at, request.get(at)?)))
     }
 }
 
@@ -328,7 +363,43 @@ impl From<BatchFull> for Stop {
     }
 }
 
-pub(crate) fn refusal(what: &str, reason: &str) -> String {
+/// Checks a request of a client or its script. `restricted` is the user, if it lacks any permission.
+#[inline]
+pub(crate) fn permit(
+    restricted: Option<&Account>,
+    settings: &Settings,
+    command: Command,
+    request: &Request<'_>,
+) -> Result<(), String> {
+    let spec = command.spec();
+    if let Kind::Refused(reason) = command.kind() {
+        return Err(refusal(&spec.name.to_ascii_uppercase(), reason));
+    }
+    if let Some(account) = restricted {
+        let checked = account.check(command.0, request.get(1), command.keys(request));
+        checked.map_err(|denied| format!("NOPERM {}", account.explain(spec.name, denied)))?;
+        // This option reveals the old value.
+        if spec.role == Role::Set && request.iter().skip(3).any(|word| is(word, "GET")) {
+            account.allow("get", &[&request[1]]).map_err(|why| format!("NOPERM {why}"))?;
+        }
+    }
+    if let Kind::Write(_) = command.kind() {
+        if !settings.has_local_conditions {
+            command.refuse_condition(request)?;
+        }
+        for key in spec.keys.of(request) {
+            if key.len() > KEY_BYTES_MAX {
+                return Err(format!("ERR a key has at most {KEY_BYTES_MAX} bytes"));
+            }
+            if is_reserved(key) {
+                return Err(format!("ERR keys that begin with {RESERVED} are read-only"));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn refusal(what: &str, reason: &str) -> String {
     format!(
         "ERR {what} needs coordination between regions, which the geo store does not have: \
          {reason}. Use the database (kontiki serve) for this"
@@ -336,16 +407,7 @@ pub(crate) fn refusal(what: &str, reason: &str) -> String {
 }
 
 pub(crate) fn wrong_arity(name: &str) -> String {
-    format!("ERR wrong number of arguments for '{name}' command")
-}
-
-/// A truncated argument, for an error message.
-pub(crate) fn quoted(word: &[u8]) -> Cow<'_, str> {
-    String::from_utf8_lossy(&word[..word.len().min(128)])
-}
-
-pub(crate) const fn is(word: &[u8], name: &str) -> bool {
-    word.eq_ignore_ascii_case(name.as_bytes())
+    CommandError::wrong_arity(name).into()
 }
 
 fn unknown(request: &Request<'_>) -> String {

@@ -6,7 +6,7 @@ use core::iter;
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use geo_core::{CounterPart, Space, Time, member, split_name};
+use geo_core::{CounterPart, Space, Time, member, prefixed_name, split_name};
 use resp::parse_i64;
 
 use crate::keyspace::{BatchFull, Keyspace};
@@ -133,7 +133,7 @@ fn resolve<'a>(cells: impl Iterator<Item = Cell<'a>>, hidden: Time) -> Option<Co
 }
 
 pub(crate) fn hash_name(key: &[u8], rest: &[u8]) -> Bytes {
-    [HASH_PREFIX, &member(key, rest).name].concat().into()
+    prefixed_name(HASH_PREFIX, key, rest)
 }
 
 /// A field's counter. Its prefix is the name of the field's own register.

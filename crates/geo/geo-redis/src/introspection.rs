@@ -1,13 +1,13 @@
 //! Server introspection: `INFO`, `COMMAND` and `CONFIG GET`.
 
-use kv_core::glob_match;
+use kv_commands::arguments::is;
+use kv_commands::hello::REDIS_VERSION;
+use kv_commands::{Flags, write_list};
 use resp::{Encoder, Request};
+use stdx::glob::glob_match;
 
-use crate::acl::write_list;
-use crate::commands::{Command, Keys, Kind, is};
-
-/// The Redis version that the server reports.
-pub(crate) const REDIS_VERSION: &str = "7.2.0";
+use crate::commands::{Command, Kind};
+use crate::local::Introspection;
 
 /// The facts that `INFO` reports about a region.
 #[derive(Clone, Debug, Default)]
@@ -117,19 +117,17 @@ pub(crate) fn config(request: &Request<'_>, memory_bytes_max: u64, out: &mut Enc
 }
 
 /// `COMMAND` and its subcommands. Refused commands are not listed.
-pub(crate) fn command(name: &str, request: &Request<'_>, out: &mut Encoder<'_>) {
+pub(crate) fn command(what: Introspection, request: &Request<'_>, out: &mut Encoder<'_>) {
     let is_listed = |command: &Command| {
-        !matches!(command.spec().kind, Kind::Refused(_)) && !command.spec().name.contains('|')
+        !matches!(command.kind(), Kind::Refused(_)) && !command.spec().name.contains('|')
     };
     let listed: Vec<Command> = Command::all().filter(is_listed).collect();
-    match name {
-        "command|count" => out.count(listed.len()),
-        "command|list" => {
-            write_list(out, &listed.iter().map(|it| it.spec().name).collect::<Vec<_>>());
-        }
+    match what {
+        Introspection::Count => out.count(listed.len()),
+        Introspection::List => write_list(listed.iter().map(|it| it.spec().name), out),
         // With an error, redis-cli falls back to its built-in help; with no entries it has none.
-        "command|docs" => out.error("ERR the geo store has no command documentation"),
-        _ if request.len() > 2 => {
+        Introspection::Docs => out.error("ERR the geo store has no command documentation"),
+        Introspection::Info if request.len() > 2 => {
             out.array(request.len() - 2);
             for word in request.iter().skip(2) {
                 match Command::named(word).filter(is_listed) {
@@ -138,7 +136,7 @@ pub(crate) fn command(name: &str, request: &Request<'_>, out: &mut Encoder<'_>) 
                 }
             }
         }
-        _ => {
+        Introspection::Info => {
             out.array(listed.len());
             listed.iter().for_each(|command| describe(*command, out));
         }
@@ -146,26 +144,12 @@ pub(crate) fn command(name: &str, request: &Request<'_>, out: &mut Encoder<'_>) 
 }
 
 fn describe(command: Command, out: &mut Encoder<'_>) {
-    let spec = command.spec();
-    out.array(10);
-    out.bulk(spec.name.as_bytes());
-    out.integer(spec.arity as i64);
-    let flags: &[&str] = match spec.kind {
-        Kind::Read(_) => &["readonly"],
-        Kind::Write(_) => &["write"],
-        _ => &[],
+    let flags = match command.kind() {
+        Kind::Read(_) => Flags::READONLY,
+        Kind::Write(_) => Flags::WRITE,
+        _ => Flags::NONE,
     };
-    out.set(flags.len());
-    flags.iter().for_each(|flag| out.simple(flag));
-    let positions = match spec.keys {
-        None | Some(Keys::Counted) => [0, 0, 0],
-        Some(Keys::First) => [1, 1, 1],
-        Some(Keys::All) => [1, -1, 1],
-        Some(Keys::Pairs) => [1, -1, 2],
-    };
-    positions.into_iter().for_each(|it| out.integer(it));
-    out.set(command.categories().names().count());
-    command.categories().names().for_each(|name| out.simple(&format!("@{name}")));
-    // Tips, key specifications and subcommands.
-    (0..3).for_each(|_| out.array(0));
+    command.spec().begin_entry(flags, out);
+    out.array(0);
+    out.array(0);
 }

@@ -7,9 +7,9 @@ use geo_core::{
 
 use crate::hash::HASH_PREFIX;
 use crate::lifetime::{FOREVER, NO_CLAIM};
-use crate::renewal::{Renewal, renewal_name};
+use crate::renewal::{RENEWAL_PREFIX, Renewal, renewal_name};
 use crate::scan::Cursors;
-use crate::view::{Counter, Staged, View};
+use crate::view::{Content, Counter, Staged, View};
 
 /// After writing this much, a pipeline continues in the next log record.
 const BATCH_BYTES_MAX: usize = 4 << 20;
@@ -17,12 +17,17 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 /// The limit on the writes of a transaction or script, which share a log record.
 const TRANSACTION_BYTES_MAX: usize = 64 << 20;
 
+/// The limits on the elements that [`Keyspace::exists`] remembers, and on each with its key.
+const WITNESSES_MAX: usize = 4_096;
+const WITNESS_BYTES_MAX: usize = 2_048;
+
 /// Ends the name of a part that `INCR` writes. Unlike a native part, which
 /// only its owner may write, such a part can be reclaimed by any region.
-const PART_MARK: u8 = b'r';
+pub(crate) const PART_MARK: u8 = b'r';
 
 /// A replica for the duration of one batch, and the writes of that batch.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about the batch")]
 pub struct Keyspace<'a> {
     pub(crate) replica: &'a mut Replica,
     pub(crate) cursors: &'a mut Cursors,
@@ -37,6 +42,7 @@ pub struct Keyspace<'a> {
     pub(crate) is_out_of_memory: bool,
     /// See [`View::has_hashes`].
     pub(crate) has_hashes: bool,
+    has_renewals: bool,
 }
 
 /// The state at the start of a transaction or script.
@@ -61,9 +67,12 @@ impl<'a> Keyspace<'a> {
         wall_ms: u64,
     ) -> Self {
         let view = View { staged, ..View::new(replica, wall_ms) };
-        let hashes = || view.range(Space::Wish, HASH_PREFIX.into(), None);
+        let has = |prefix: &'static [u8]| {
+            view.has_expiries() && view.range(Space::Wish, prefix.into(), None).next().is_some()
+        };
         Self {
-            has_hashes: view.has_expiries() && hashes().next().is_some(),
+            has_hashes: has(HASH_PREFIX),
+            has_renewals: has(RENEWAL_PREFIX),
             replica,
             cursors,
             staged,
@@ -147,6 +156,7 @@ impl<'a> Keyspace<'a> {
         let renewal = view.renewal(key).map_or(observed, |it| it.join(observed));
         self.reset_counter(key);
         self.reset_fields(key);
+        self.has_renewals = true;
         let record = renewal_name(key, &self.replica.writer().to_be_bytes());
         self.write(Space::Wish, record, Some(renewal.encode()));
         self.write(Space::Wish, renewal_name(key, b""), Some(Bytes::new()));
@@ -158,8 +168,36 @@ impl<'a> Keyspace<'a> {
         View {
             staged: self.staged,
             has_hashes: self.has_hashes,
+            has_renewals: self.has_renewals,
             ..View::new(self.replica, self.wall_ms)
         }
+    }
+
+    /// As [`View::exists`]. The search for a field or member resumes at the last one found, so
+    /// repeated calls do not pass the removed ones again.
+    pub(crate) fn exists(&mut self, key: &[u8]) -> bool {
+        match (View { has_hashes: false, ..self.view() }).content_or_set(key) {
+            Content::Set => {}
+            content => return content != Content::Missing,
+        }
+        let (view, last) = (self.view_without_values(), self.cursors.witnesses.get(key));
+        if last.is_some_and(|it| view.is_member(key, it) || view.field(key, it).is_some()) {
+            return true;
+        }
+        let find = |after: Option<&[u8]>| {
+            let field = view.fields(key, after).next().map(|it| it.0);
+            field.or_else(|| Some(view.members(key, after).next()?.name)).map(<[u8]>::to_vec)
+        };
+        let Some(found) = last.and_then(|it| find(Some(it))).or_else(|| find(None)) else {
+            return false;
+        };
+        if self.cursors.witnesses.len() == WITNESSES_MAX {
+            self.cursors.witnesses.clear();
+        }
+        if key.len() + found.len() <= WITNESS_BYTES_MAX {
+            self.cursors.witnesses.insert(key.to_vec(), found);
+        }
+        true
     }
 
     pub(crate) fn now_ms(&self) -> i64 {
@@ -186,7 +224,8 @@ impl<'a> Keyspace<'a> {
     ) -> Result<(), BatchFull> {
         let had_expiry = self.view_without_values().get_expiry(key).is_some();
         // No other region can be changing the expiry of a new key, which saves most claims.
-        let is_old = (had_expiry || deadline_ms.is_some()) && self.view().exists(key);
+        // Replacing one expiry with another always writes a claim, so that skips the lookups.
+        let is_old = had_expiry != deadline_ms.is_some() && self.view().exists(key);
         self.clear_collections(key)?;
         // Before the value: a concurrent `SET .. EX` that beats the value then keeps its expiry.
         if had_expiry && deadline_ms.is_none() {
@@ -243,17 +282,31 @@ impl<'a> Keyspace<'a> {
         self.write(Space::Member, member(key, name).name, is_in.then(Bytes::new));
     }
 
+    /// The usual `INCR` in one seek: this writer has a share in the number, and nothing overflows.
+    /// Returns the new value. In any other case, it writes nothing.
+    pub(crate) fn add_again(&mut self, key: &[u8], by: i64) -> Option<i64> {
+        let view = self.view();
+        let parts = view.parts(key);
+        let part = own_part(&parts, view.replica.writer())?;
+        part.amount()?.checked_add(by)?;
+        let after = view.number(key, &parts)?.checked_add(by)?;
+        let (name, sum) = (member(key, part.id).name, part.total?.sum.wrapping_add(by));
+        self.write(Space::Count, name, Some(Bytes::copy_from_slice(&sum.to_le_bytes())));
+        Some(after)
+    }
+
     /// Adds to this writer's part of a counter. Returns `None` if the part would overflow.
     pub(crate) fn add_to(&mut self, counter: &Counter, by: i64) -> Option<()> {
         let writer = self.replica.writer();
-        let (prefix, parts) = (writer.to_be_bytes(), self.view_without_values().parts_of(counter));
-        let is_own = |id: &[u8]| matches!(id.strip_prefix(&prefix), Some([.., PART_MARK]));
-        let part = parts.iter().rfind(|part| part.total.is_some() && is_own(part.id));
+        let parts = self.view_without_values().parts_of(counter);
+        let part = own_part(&parts, writer);
         // A reclaimed part's name is never used again: a region that was restored from a backup can
         // still reset the old total, which would be subtracted from the new one.
         let id = match part {
             Some(part) => part.id.to_vec(),
-            None => [&prefix[..], &self.now_ms().to_be_bytes(), &[PART_MARK]].concat(),
+            None => {
+                [&writer.to_be_bytes()[..], &self.now_ms().to_be_bytes(), &[PART_MARK]].concat()
+            }
         };
         let amount = part.and_then(CounterPart::amount);
         let reset = part.and_then(|part| part.reset);
@@ -332,4 +385,11 @@ impl<'a> Keyspace<'a> {
             self.staged_count += 1;
         }
     }
+}
+
+/// The part that a writer's `INCR` adds to.
+fn own_part<'a, 'b>(parts: &'a [CounterPart<'b>], writer: u64) -> Option<&'a CounterPart<'b>> {
+    let is_own =
+        |id: &[u8]| matches!(id.strip_prefix(&writer.to_be_bytes()), Some([.., PART_MARK]));
+    parts.iter().rfind(|part| part.total.is_some() && is_own(part.id))
 }

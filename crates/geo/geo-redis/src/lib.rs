@@ -8,12 +8,13 @@
 //! All state consists of ordinary last-writer-wins registers, so replication is unchanged.
 //! `docs/geo/geo-redis.md` states the semantics, and `docs/internals/geo.md` the encodings.
 
-mod acl;
 mod commands;
+mod evict;
 mod hash;
 mod introspection;
 mod keyspace;
 mod lifetime;
+mod local;
 mod pipeline;
 mod queue;
 mod reclaim;
@@ -29,6 +30,8 @@ mod view;
 pub use commands::{Command, catalogue};
 pub use introspection::Info;
 pub use keyspace::Keyspace;
+#[doc(hidden)]
+pub use kv_commands::ScriptAction;
 pub use pipeline::Pipeline;
 pub use reclaim::{Progress, Reclaimer};
 pub use scan::Cursors;

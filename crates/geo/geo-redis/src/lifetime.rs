@@ -6,7 +6,7 @@
 //! extend the record's deadline, so reads look at them only once that has passed.
 
 use bytes::Bytes;
-use geo_core::{Space, Time, member, split_name};
+use geo_core::{Space, Time, prefixed_name, split_name};
 
 use crate::keyspace::Keyspace;
 use crate::view::{Cell, View, expiry_name};
@@ -116,7 +116,7 @@ impl Keyspace<'_> {
 }
 
 fn claim_name(key: &[u8], writer: &[u8]) -> Bytes {
-    [CLAIM_PREFIX, &member(key, writer).name].concat().into()
+    prefixed_name(CLAIM_PREFIX, key, writer)
 }
 
 /// The key of a claim.

@@ -6,11 +6,9 @@ use bytes::BytesMut;
 use geo_core::Replica;
 use resp::{Encoder, Protocol};
 
-use crate::commands::{Command, Stop};
+use crate::commands::{Call, Carry, Command, Stop};
 use crate::keyspace::Keyspace;
-pub(crate) use crate::queue::Arguments;
 use crate::queue::{Entry, Queue};
-use crate::scan::Position;
 use crate::settings::Settings;
 use crate::transaction;
 use crate::users::Account;
@@ -36,27 +34,6 @@ pub struct Pipeline {
     carry: Carry,
     /// `done` and the length of `output` before the last run.
     before: (usize, usize),
-}
-
-/// The progress of a command that spans several batches.
-#[derive(Debug, Default)]
-pub(crate) struct Carry {
-    /// The first argument that is not done.
-    pub(crate) next: usize,
-    pub(crate) count: usize,
-    pub(crate) position: Position,
-}
-
-/// The environment of a running command.
-pub(crate) struct Call<'a, 'k> {
-    pub(crate) command: Command,
-    pub(crate) keys: &'a mut Keyspace<'k>,
-    pub(crate) out: Encoder<'a>,
-    pub(crate) restricted: Option<&'a Account>,
-    pub(crate) settings: &'a Settings,
-    /// It is called by a script that counts: see [`ScriptCall`](crate::ScriptCall).
-    pub(crate) is_counting: bool,
-    pub(crate) carry: &'a mut Carry,
 }
 
 impl Pipeline {

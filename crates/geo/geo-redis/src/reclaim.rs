@@ -5,18 +5,17 @@
 //! so they lose against any write that it has not seen. They have an origin of their own, because
 //! the timestamps of one origin must increase.
 //!
-//! While a region is unreachable there is no such horizon. Expired values that it cannot have
-//! received are then *evicted*: replaced by a tombstone with their own stamp, which beats no other
-//! write. Every region does that for itself, and the expiry record stays until all are back.
+//! While a region is unreachable there is no such horizon. See `evict` for that case.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use geo_core::{
-    Change, Clock, CounterPart, Entry, Horizon, Key, Life, Origin, Space, Stamp, Time, Vector,
+    Change, Clock, CounterPart, Entry, Horizon, Incarnation, Key, Origin, Space, Stamp, Time,
     member, split_name,
 };
 
+use crate::evict::evict;
 use crate::hash::{HASH_PREFIX, counter_of_part, field_counter};
 use crate::keyspace::Keyspace;
 use crate::lifetime::{CLAIM_PREFIX, claimed_key};
@@ -41,7 +40,7 @@ const NATIVE_ID_BYTES: usize = 8;
 /// An incremental sweep over the expiry records and counters.
 #[derive(Clone, Debug)]
 pub struct Reclaimer {
-    life: Life,
+    incarnation: Incarnation,
     /// Counts down from the top; the actors use the lower half.
     writer: u16,
     clock: Clock,
@@ -86,9 +85,9 @@ type Victim = (Space, Bytes);
 impl Reclaimer {
     /// The sweep of one incarnation of a region.
     #[must_use]
-    pub fn new(life: Life) -> Self {
+    pub fn new(incarnation: Incarnation) -> Self {
         Self {
-            life,
+            incarnation,
             writer: u16::MAX,
             clock: Clock::default(),
             after_expiry: None,
@@ -103,9 +102,9 @@ impl Reclaimer {
     /// The sweep of an actor that has restarted so many times, with origins of its own. Internal.
     #[doc(hidden)]
     #[must_use]
-    pub fn after_restarts(life: Life, restarts: u64) -> Self {
+    pub fn after_restarts(incarnation: Incarnation, restarts: u64) -> Self {
         let skipped = u16::try_from(restarts % 1_024).unwrap_or(0) * WRITERS_PER_START;
-        Self { writer: u16::MAX - skipped, ..Self::new(life) }
+        Self { writer: u16::MAX - skipped, ..Self::new(incarnation) }
     }
 
     /// Examines the next keys. The caller guarantees that all writes that any region has stamped,
@@ -178,7 +177,7 @@ impl Reclaimer {
         for (space, name) in victims {
             let stamp = Stamp {
                 time: self.clock.tick(horizon_ms),
-                origin: Origin::new(self.life, self.writer),
+                origin: Origin::new(self.incarnation, self.writer),
             };
             let seen = keys.view().get(space, &name);
             let entry =
@@ -201,23 +200,6 @@ fn page(
     *after = cells.get(STEP_KEYS - 1).map(|last| Bytes::copy_from_slice(last.name));
     let live = cells.iter().filter(|cell| cell.value.is_some());
     live.map(|cell| Bytes::copy_from_slice(cell.name)).collect()
-}
-
-/// Evicts a key's value if it expired before `time_ms`, and returns its size.
-fn evict(keys: &mut Keyspace<'_>, key: &[u8], time_ms: i64, absent: &Vector) -> Option<usize> {
-    let view = keys.view();
-    let row = view.replica.row(key)?;
-    let (stamp, bytes) = (row.stamp, row.value?.len());
-    // Logging the tombstone adds its stamp to the version vector, so that must cover it already.
-    let is_safe = !absent.covers(stamp)
-        && view.replica.knows(stamp)
-        && view.get(Space::Value, key)?.time == stamp.time
-        && View { now_ms: time_ms, ..view }.is_expired(key);
-    is_safe.then(|| {
-        let key = Key { space: Space::Value, name: Bytes::copy_from_slice(key) };
-        keys.stage(Change::new(key, Entry { stamp, seen: stamp.time, value: None }));
-        bytes
-    })
 }
 
 /// A key's claims once nothing can be concurrent with them, unless they extend its expiry record.

@@ -8,7 +8,7 @@
 //! writer in its name lets reads of all other keys get by with one lookup.
 
 use bytes::Bytes;
-use geo_core::{Space, Time, member, split_name};
+use geo_core::{Space, Time, prefixed_name, split_name};
 
 use crate::view::{Cell, View};
 
@@ -44,7 +44,7 @@ impl Renewal {
 impl<'a> View<'a> {
     /// The combined renewals of a key, if it has any.
     pub(crate) fn renewal(self, key: &[u8]) -> Option<Renewal> {
-        let marker = self.has_expiries().then(|| renewal_name(key, b""))?;
+        let marker = (self.has_renewals && self.has_expiries()).then(|| renewal_name(key, b""))?;
         self.get(Space::Wish, &marker)?;
         let records = self.range(Space::Wish, marker, None);
         records.filter_map(Renewal::decode).reduce(Renewal::join)
@@ -59,7 +59,7 @@ impl<'a> View<'a> {
 
 /// The name of a writer's record for a key. With an empty `writer`, that of the key's marker.
 pub(crate) fn renewal_name(key: &[u8], writer: &[u8]) -> Bytes {
-    [RENEWAL_PREFIX, &member(key, writer).name].concat().into()
+    prefixed_name(RENEWAL_PREFIX, key, writer)
 }
 
 /// The key that a register marks, if it is a marker.

@@ -1,6 +1,6 @@
 //! Iteration over the keyspace, and the numeric cursors that stand for positions in it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use geo_core::{Space, member, split_name};
@@ -26,6 +26,8 @@ pub(crate) struct Position {
 /// The positions of recent `SCAN`s. Clients expect a number, which cannot hold a key.
 #[derive(Debug, Default)]
 pub struct Cursors {
+    /// By key: the field or member that last proved it to exist.
+    pub(crate) witnesses: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The cursor of the first position.
     first: u64,
     positions: VecDeque<Position>,

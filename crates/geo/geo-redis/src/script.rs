@@ -5,19 +5,18 @@
 //! [`Settings::scripting`]: crate::Settings::scripting
 
 use bytes::BytesMut;
+use kv_commands::ScriptAction;
 use resp::{Decoder, Encoder, Limits, Protocol, Request};
 
-use crate::commands::{Command, Kind, Outcome, Stop};
-use crate::pipeline::{Arguments, Call, Carry};
-use crate::queue::Queue;
-use crate::session::permit;
+use crate::commands::{Call, Carry, Command, Kind, Outcome, Stop, permit};
+use crate::queue::{Arguments, Queue};
 use crate::transaction::complete;
 
 /// One `EVAL`, `EVALSHA` or `SCRIPT` command. Internal.
 pub struct ScriptCall<'s, 'a, 'k> {
     call: &'s mut Call<'a, 'k>,
-    /// The command's name, such as `eval` or `script|load`.
-    pub name: &'static str,
+    /// Which of them it is.
+    pub action: ScriptAction,
     /// The words after the first.
     pub arguments: Vec<&'s [u8]>,
     /// The script may not write.
@@ -27,13 +26,17 @@ pub struct ScriptCall<'s, 'a, 'k> {
     pub is_counting: bool,
 }
 
-pub(crate) fn run(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+pub(crate) fn run(
+    call: &mut Call<'_, '_>,
+    arguments: Arguments<'_>,
+    action: ScriptAction,
+) -> Outcome {
     let (command, settings) = (call.command, call.settings);
     let scripting = settings.scripting.as_ref().ok_or("ERR this region runs no scripts")?;
     let savepoint = call.keys.begin(command.may_write());
     let outcome = scripting(&mut ScriptCall {
         call,
-        name: command.spec().name,
+        action,
         arguments: arguments.rest(0).collect(),
         is_read_only: !command.may_write(),
         is_counting: false,
@@ -92,7 +95,7 @@ impl<'a> ScriptCall<'_, 'a, '_> {
     fn admit(&self, request: &Request<'_>) -> Result<Command, String> {
         let command = Command::of(request)?;
         permit(self.call.restricted, self.call.settings, command, request)?;
-        match command.spec().kind {
+        match command.kind() {
             Kind::Write(_) if self.is_read_only => {
                 Err("ERR Write commands are not allowed from read-only scripts.".to_owned())
             }
@@ -104,7 +107,7 @@ impl<'a> ScriptCall<'_, 'a, '_> {
 
 impl core::fmt::Debug for ScriptCall<'_, '_, '_> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        write!(f, "ScriptCall({})", self.name)
+        write!(f, "ScriptCall({:?})", self.action)
     }
 }
 

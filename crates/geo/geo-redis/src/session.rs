@@ -2,24 +2,24 @@
 
 use std::sync::Arc;
 
+use accounts::rules::Denied;
 use bytes::BytesMut;
-use geo_core::KEY_BYTES_MAX;
+use kv_commands::arguments::{is, quoted};
+use kv_commands::hello::{Hello, NO_PASSWORD, UNAUTHENTICATED, WRONG_PASSWORD, write_greeting};
+use kv_commands::{CommandError, Flags, acl, write_list};
 use resp::{Encoder, Protocol, Request, parse_i64};
 
-use crate::commands::{Command, Kind, NOT_AN_INTEGER, SYNTAX, is, quoted, refusal, wrong_arity};
-use crate::introspection::{self, REDIS_VERSION};
+use crate::commands::{Command, Kind, NOT_AN_INTEGER, SYNTAX, permit, wrong_arity};
+use crate::introspection;
+use crate::local::{Acl, Client, Introspection, Local};
 use crate::pipeline::Pipeline;
 use crate::queue::Entry;
 use crate::settings::Settings;
 use crate::transaction::Transaction;
 use crate::users::{Account, DEFAULT_USER, Login, Proof, Users};
-use crate::{RESERVED, acl, is_reserved};
 
 /// The longest client name, library name or library version.
 const LABEL_BYTES_MAX: usize = 1_024;
-
-/// Commands that need neither authentication nor permission.
-const OPEN: [&str; 4] = ["auth", "hello", "quit", "reset"];
 
 const QUEUED: &[u8] = b"+QUEUED\r\n";
 const DISCARDED: &str = "EXECABORT Transaction discarded because of";
@@ -175,9 +175,8 @@ impl Session {
                 pipeline.settings = Some(Arc::clone(&self.settings));
             }
         }
-        let is_local = matches!(command.spec().kind, Kind::Local | Kind::Container);
-        if is_local {
-            return self.route_local(command, request, pipeline);
+        if let Kind::Local(local) = command.kind() {
+            return self.route_local((command, local), request, pipeline);
         }
         self.check(command, request)?;
         match &mut self.transaction {
@@ -194,25 +193,25 @@ impl Session {
     /// run.
     fn route_local(
         &mut self,
-        command: Command,
+        (command, local): (Command, Local),
         request: &Request<'_>,
         pipeline: &mut Pipeline,
     ) -> Result<Route, String> {
         let checked = self.check(command, request);
-        match (command.spec().name, &mut self.transaction) {
+        match (local, &mut self.transaction) {
             // If `MULTI` itself failed, the commands of a client that has not waited for its reply
             // would run one by one. `EXEC` fails instead.
-            ("multi", None) if self.account.is_some() => {
+            (Local::Multi, None) if self.account.is_some() => {
                 self.transaction =
                     Some(Transaction { is_failed: checked.is_err(), ..Transaction::default() });
                 pipeline.push_reply(b"+OK\r\n");
             }
             (_, None) => return checked.map(|()| Route::Local(command)),
-            ("discard" | "quit" | "reset", _) => return Ok(Route::Local(command)),
-            ("multi", _) => {
+            (Local::Discard | Local::Quit | Local::Reset, _) => return Ok(Route::Local(command)),
+            (Local::Multi, _) => {
                 return Ok(Route::Error("ERR MULTI calls can not be nested".to_owned()));
             }
-            ("exec", Some(transaction)) => {
+            (Local::Exec, Some(transaction)) => {
                 let transaction = core::mem::take(transaction);
                 self.transaction = None;
                 checked.map_err(|error| format!("{DISCARDED}: {error}"))?;
@@ -221,7 +220,7 @@ impl Session {
                 }
                 transaction.submit(&mut pipeline.queue);
             }
-            ("ping" | "echo" | "select" | "unwatch", _) => {
+            (Local::Ping | Local::Echo | Local::Select | Local::Unwatch, _) => {
                 checked?;
                 let mut reply = BytesMut::new();
                 self.answer(command, request, &mut Encoder::new(&mut reply, self.protocol));
@@ -237,10 +236,12 @@ impl Session {
     /// ends, so that none of its commands runs if the region recovers in the middle.
     pub fn refuse(&mut self, request: &Request<'_>, error: String) -> Route {
         let is_open = self.transaction.is_some();
-        match Command::of(request).map(|it| (it, it.spec().name)) {
-            Ok((command, "multi")) if !is_open => Route::Local(command),
-            Ok((command, "discard" | "quit" | "reset")) if is_open => Route::Local(command),
-            Ok((_, "exec")) if is_open => {
+        match Command::of(request).map(|it| (it, it.kind())) {
+            Ok((command, Kind::Local(Local::Multi))) if !is_open => Route::Local(command),
+            Ok((command, Kind::Local(Local::Discard | Local::Quit | Local::Reset))) if is_open => {
+                Route::Local(command)
+            }
+            Ok((_, Kind::Local(Local::Exec))) if is_open => {
                 self.transaction = None;
                 Route::Error(format!("{DISCARDED}: {error}"))
             }
@@ -253,8 +254,7 @@ impl Session {
 
     #[inline]
     fn check(&self, command: Command, request: &Request<'_>) -> Result<(), String> {
-        let spec = command.spec();
-        if matches!(spec.kind, Kind::Local) && OPEN.contains(&spec.name) {
+        if command.spec().flags.has(Flags::NO_AUTH) {
             return Ok(());
         }
         let account = self.account.as_deref().ok_or("NOAUTH Authentication required.")?;
@@ -268,7 +268,7 @@ impl Session {
         request: &Request<'a>,
         out: &mut Encoder<'_>,
     ) -> Action<'a> {
-        let answered = self.try_answer(command.spec().name, request, out);
+        let answered = self.try_answer(command, request, out);
         answered.unwrap_or_else(|error| {
             out.error(&error);
             Action::Done
@@ -280,7 +280,7 @@ impl Session {
         let hello = self.hello.take();
         let account = login.as_ref().and_then(|login| self.users.admit(login));
         let (Some(login), Some(_)) = (login, &account) else {
-            return out.error("WRONGPASS invalid username-password pair or user is disabled.");
+            return out.error(WRONG_PASSWORD.text());
         };
         (self.login, self.account) = (login, account);
         match hello {
@@ -291,48 +291,51 @@ impl Session {
 
     fn try_answer<'a>(
         &mut self,
-        name: &str,
+        command: Command,
         request: &Request<'a>,
         out: &mut Encoder<'_>,
     ) -> Result<Action<'a>, String> {
-        match name {
-            "auth" => return self.auth(request),
-            "hello" => return self.hello(request, out),
-            "info" => return Ok(Action::Info),
-            "quit" => {
+        let Kind::Local(local) = command.kind() else {
+            return Err(CommandError::NO_REPLY.into());
+        };
+        match local {
+            Local::Auth => return self.auth(request),
+            Local::Hello => return self.hello(request, out),
+            Local::Info => return Ok(Action::Info),
+            Local::Quit => {
                 out.ok();
                 return Ok(Action::Close);
             }
-            "ping" => match request.get(1) {
-                _ if request.len() > 2 => return Err(wrong_arity(name)),
+            Local::Ping => match request.get(1) {
+                _ if request.len() > 2 => return Err(wrong_arity(command.spec().name)),
                 Some(message) => out.bulk(message),
                 None => out.simple("PONG"),
             },
-            "echo" => out.bulk(&request[1]),
-            "select" => match parse_i64(&request[1]).ok_or(NOT_AN_INTEGER)? {
+            Local::Echo => out.bulk(&request[1]),
+            Local::Select => match parse_i64(&request[1]).ok_or(NOT_AN_INTEGER)? {
                 0 => out.ok(),
                 _ => return Err("ERR DB index is out of range".to_owned()),
             },
-            "reset" => {
+            Local::Reset => {
                 let (address, users) = (self.address.clone(), Arc::clone(&self.users));
                 let fresh = Self::new(self.id, address, self.initial.clone(), users);
                 *self = fresh.with_settings(Arc::clone(&self.settings));
                 out.simple("RESET");
             }
-            "multi" => {
+            Local::Multi => {
                 self.transaction = Some(Transaction { is_failed: true, ..Transaction::default() });
                 out.ok();
             }
-            "exec" => return Err("ERR EXEC without MULTI".to_owned()),
-            "discard" if self.transaction.take().is_none() => {
+            Local::Exec => return Err("ERR EXEC without MULTI".to_owned()),
+            Local::Discard if self.transaction.take().is_none() => {
                 return Err("ERR DISCARD without MULTI".to_owned());
             }
-            "discard" | "unwatch" => out.ok(),
-            "config|get" => introspection::config(request, self.settings.memory_bytes_max, out),
-            "acl|whoami" => out.optional_bulk(self.account.as_ref().map(|it| &*it.name)),
-            _ if name.starts_with("acl") => return acl::answer(&self.users, name, request, out),
-            _ if name.starts_with("client") => self.client(name, request, out)?,
-            _ => introspection::command(name, request, out),
+            Local::Discard | Local::Unwatch => out.ok(),
+            Local::ConfigGet => introspection::config(request, self.settings.memory_bytes_max, out),
+            Local::Acl(what) => return self.acl(what, request, out),
+            Local::Client(what) => self.client(what, request, out)?,
+            Local::Command(what) => introspection::command(what, request, out),
+            Local::Container => introspection::command(Introspection::Info, request, out),
         }
         Ok(Action::Done)
     }
@@ -342,9 +345,7 @@ impl Session {
         let default = self.users.get(DEFAULT_USER);
         match (request.get(1), request.get(2), request.len()) {
             (_, None, _) if default.is_some_and(|it| it.user.needs_no_password) => {
-                Err("ERR AUTH <password> called without any password configured for the default \
-                 user. Are you sure your configuration is correct?"
-                    .to_owned())
+                Err(NO_PASSWORD.into())
             }
             (Some(password), None, _) => Ok(Action::SignIn(DEFAULT_USER, password)),
             (Some(name), Some(password), 3) => Ok(Action::SignIn(name, password)),
@@ -357,37 +358,14 @@ impl Session {
         request: &Request<'a>,
         out: &mut Encoder<'_>,
     ) -> Result<Action<'a>, String> {
-        let protocol = match request.get(1).map(parse_i64) {
-            None => self.protocol,
-            Some(Some(2)) => Protocol::Resp2,
-            Some(Some(3)) => Protocol::Resp3,
-            Some(Some(_)) => return Err("NOPROTO unsupported protocol version".to_owned()),
-            Some(None) => {
-                return Err("ERR Protocol version is not an integer or out of range".to_owned());
-            }
-        };
-        let (mut credentials, mut name) = (None, None);
-        let mut words = request.iter().skip(2);
-        while let Some(option) = words.next() {
-            let invalid = || format!("ERR Syntax error in HELLO option '{}'", quoted(option));
-            let word = words.next().ok_or_else(invalid)?;
-            if is(option, "AUTH") {
-                credentials = Some((word, words.next().ok_or_else(invalid)?));
-            } else if is(option, "SETNAME") {
-                name = Some(label(word)?);
-            } else {
-                return Err(invalid());
-            }
-        }
+        let Hello { protocol, name, credentials } =
+            Hello::parse(request.iter().skip(1), self.protocol, label)?;
         if let Some((user, password)) = credentials {
             self.hello = Some((protocol, name));
             return Ok(Action::SignIn(user, password));
         }
         if !self.is_authenticated() {
-            return Err("NOAUTH HELLO must be called with the client already authenticated, \
-                        otherwise the HELLO <proto> AUTH <user> <pass> option can be used to \
-                        authenticate the client and select the RESP protocol version at the same time"
-                .to_owned());
+            return Err(UNAUTHENTICATED.into());
         }
         self.greet(protocol, name, out);
         Ok(Action::Done)
@@ -398,40 +376,52 @@ impl Session {
         if let Some(name) = name {
             self.labels[0] = name;
         }
-        out.switch(protocol);
-        out.map(7);
-        for text in ["server", "redis", "version", REDIS_VERSION, "proto"] {
-            out.bulk(text.as_bytes());
-        }
-        out.integer(self.version());
-        out.bulk(b"id");
-        out.integer(self.id.cast_signed());
-        for text in ["mode", "standalone", "role", "master", "modules"] {
-            out.bulk(text.as_bytes());
-        }
-        out.array(0);
+        write_greeting(protocol, self.id, out);
     }
 
-    const fn version(&self) -> i64 {
-        match self.protocol {
-            Protocol::Resp2 => 2,
-            Protocol::Resp3 => 3,
+    fn acl<'a>(
+        &self,
+        what: Acl,
+        request: &Request<'a>,
+        out: &mut Encoder<'_>,
+    ) -> Result<Action<'a>, String> {
+        let (users, name) = (&self.users, request.get(2).unwrap_or_default());
+        match what {
+            Acl::SetUser => {
+                let rules = request.iter().skip(3).map(<[u8]>::to_vec);
+                return Ok(Action::SetUser(name, rules.collect()));
+            }
+            Acl::DelUser => return Ok(Action::RemoveUsers(request.iter().skip(2).collect())),
+            Acl::GenPass => {
+                let invalid = || format!("ERR a password has 1 to {} bits", acl::BITS_MAX);
+                return acl::password_digits(request)?.map(Action::Random).ok_or_else(invalid);
+            }
+            Acl::Cat => acl::write_categories(Command::all().map(Command::spec), request, out)?,
+            Acl::GetUser => acl::write_user(users.get(name).map(|it| &it.user), out),
+            Acl::DryRun => {
+                let unknown = || format!("ERR User '{}' not found", quoted(name));
+                dry_run(users.get(name).ok_or_else(unknown)?, &request.skip(3), out)?;
+            }
+            Acl::Users => write_list(users.iter().map(|it| &it.name), out),
+            Acl::List => write_list(users.iter().map(|it| acl::line(&it.name, &it.user)), out),
+            Acl::WhoAmI => out.optional_bulk(self.account.as_ref().map(|it| &*it.name)),
         }
+        Ok(Action::Done)
     }
 
     fn client(
         &mut self,
-        name: &str,
+        what: Client,
         request: &Request<'_>,
         out: &mut Encoder<'_>,
     ) -> Result<(), String> {
         let [client, library, version] = &self.labels;
-        match name {
-            "client|id" => out.integer(self.id.cast_signed()),
-            "client|getname" => {
+        match what {
+            Client::Id => out.integer(self.id.cast_signed()),
+            Client::GetName => {
                 out.optional_bulk(Some(client.as_bytes()).filter(|it| !it.is_empty()));
             }
-            "client|info" => {
+            Client::Info => {
                 let user = self.account.as_ref().map(|it| quoted(&it.name));
                 let text = format!(
                     "id={} addr={} name={client} db=0 user={} resp={} lib-name={library} \
@@ -439,11 +429,11 @@ impl Session {
                     self.id,
                     self.address,
                     user.unwrap_or_default(),
-                    self.version(),
+                    if self.protocol == Protocol::Resp3 { 3 } else { 2 },
                 );
                 out.verbatim(*b"txt", text.as_bytes());
             }
-            _ => {
+            Client::SetLabel => {
                 let (at, word) = match request.get(3) {
                     None => (0, &request[2]),
                     Some(word) if is(&request[2], "LIB-NAME") => (1, word),
@@ -460,49 +450,28 @@ impl Session {
     }
 }
 
-/// Checks a request of a client or its script. `restricted` is the user, if it lacks any permission.
-#[inline]
-pub(crate) fn permit(
-    restricted: Option<&Account>,
-    settings: &Settings,
-    command: Command,
-    request: &Request<'_>,
-) -> Result<(), String> {
-    let spec = command.spec();
-    if let Kind::Refused(reason) = spec.kind {
-        return Err(refusal(&spec.name.to_ascii_uppercase(), reason));
-    }
-    if let Some(account) = restricted {
-        let checked = account.check(command.0, request.get(1), command.keys(request));
-        checked.map_err(|denied| format!("NOPERM {}", account.explain(spec.name, denied)))?;
-        // This option reveals the old value.
-        if spec.name == "set" && request.iter().skip(3).any(|word| is(word, "GET")) {
-            account.allow("get", &[&request[1]]).map_err(|why| format!("NOPERM {why}"))?;
+fn dry_run(account: &Account, request: &Request<'_>, out: &mut Encoder<'_>) -> Result<(), String> {
+    let command = Command::of(request)?;
+    match account.check(command.0, request.get(1), command.keys(request)) {
+        Ok(()) => out.ok(),
+        Err(Denied::Key(at)) => {
+            let (user, key) = (quoted(&account.name), quoted(&request[at]));
+            out.bulk(
+                format!("User {user} has no permissions to access the '{key}' key").as_bytes(),
+            );
         }
-    }
-    if let Kind::Write(_) = spec.kind {
-        if !settings.has_local_conditions {
-            command.refuse_condition(request)?;
-        }
-        for (_, key) in command.keys(request) {
-            if key.len() > KEY_BYTES_MAX {
-                return Err(format!("ERR a key has at most {KEY_BYTES_MAX} bytes"));
-            }
-            if is_reserved(key) {
-                return Err(format!("ERR keys that begin with {RESERVED} are read-only"));
-            }
-        }
+        Err(denied) => out.bulk(account.explain(command.spec().name, denied).as_bytes()),
     }
     Ok(())
 }
 
-fn label(word: &[u8]) -> Result<String, String> {
+fn label(word: &[u8]) -> Result<String, CommandError> {
     if word.len() > LABEL_BYTES_MAX {
-        return Err(format!("ERR a name has at most {LABEL_BYTES_MAX} bytes"));
+        return Err(CommandError::new(format!("ERR a name has at most {LABEL_BYTES_MAX} bytes")));
     }
     if !word.iter().all(u8::is_ascii_graphic) {
         let error = "ERR Client names cannot contain spaces, newlines or special characters.";
-        return Err(error.to_owned());
+        return Err(CommandError::fixed(error));
     }
     Ok(String::from_utf8_lossy(word).into_owned())
 }

@@ -1,8 +1,7 @@
 //! `MULTI` and `EXEC`: the queued commands run without interruption, and share one log record.
 
-use crate::commands::{Command, OUT_OF_MEMORY, Outcome, Stop};
-use crate::pipeline::{Arguments, Call, Carry};
-use crate::queue::{Entry, Queue};
+use crate::commands::{Call, Carry, Command, OUT_OF_MEMORY, Outcome, Stop};
+use crate::queue::{Arguments, Entry, Queue};
 
 /// The limit on the queued commands.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
@@ -92,6 +91,10 @@ pub(crate) fn complete(
         match outcome {
             Ok(()) => return Ok(()),
             Err(Stop::Again) => {}
+            // The client retries after these, which would repeat the writes before them.
+            Err(Stop::Error(text)) if text.starts_with("OOM ") || text.starts_with("LOADING ") => {
+                return Err(Stop::Error(text));
+            }
             Err(Stop::Error(text)) => {
                 call.out.truncate(length);
                 call.out.error(&text);

@@ -5,15 +5,13 @@ use core::ops::Bound;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+pub(crate) use geo_core::EXPIRY_PREFIX;
 use geo_core::{Change, CounterPart, Key, Replica, Row, Space, Time, member};
 use resp::parse_i64;
 
 use crate::hash::HASH_PREFIX;
 use crate::lifetime::CLAIM_PREFIX;
 use crate::renewal::RENEWAL_PREFIX;
-
-/// The prefix of expiry records in [`Space::Wish`]. No request for coins has such a name.
-pub(crate) const EXPIRY_PREFIX: &[u8] = &[0, 0xfe];
 
 static NOTHING_STAGED: Staged = Staged::new();
 
@@ -138,6 +136,8 @@ pub struct View<'a> {
     pub(crate) now_ms: i64,
     /// False only if there is no hash, which saves a seek for each key.
     pub(crate) has_hashes: bool,
+    /// False only if no key was renewed, which saves a lookup for each key.
+    pub(crate) has_renewals: bool,
 }
 
 impl<'a> View<'a> {
@@ -149,6 +149,7 @@ impl<'a> View<'a> {
             staged: &NOTHING_STAGED,
             now_ms: replica.reference_ms(wall_ms).cast_signed(),
             has_hashes: true,
+            has_renewals: true,
         }
     }
 
@@ -168,7 +169,13 @@ impl<'a> View<'a> {
     pub(crate) fn has_expired(self, key: &[u8], head: Head<'_>) -> bool {
         let has_passed = |deadline: &i64| *deadline < self.now_ms;
         let recorded = head.recorded_deadline().filter(has_passed);
-        recorded.and_then(|it| self.extend(key, it)).filter(has_passed).is_some()
+        recorded.and_then(|_| self.deadline_of(key, head)).filter(has_passed).is_some()
+    }
+
+    /// The recorded deadline, extended by claims and by the time that may not have passed.
+    fn deadline_of(self, key: &[u8], head: Head<'_>) -> Option<i64> {
+        let deadline_ms = self.extend(key, head.recorded_deadline()?)?;
+        Some(deadline_ms.saturating_add(self.replica.unverified_ms(head.expiry?.time)))
     }
 
     /// Whether a key has a deadline but does not exist: it has expired, or was emptied.
@@ -199,7 +206,7 @@ impl<'a> View<'a> {
     /// A key's deadline in Unix milliseconds.
     pub(crate) fn deadline(self, key: &[u8]) -> Option<i64> {
         self.get_expiry(key)?;
-        self.extend(key, self.head(key).recorded_deadline()?)
+        self.deadline_of(key, self.head(key))
     }
 
     /// A key's value and expiry record, unless a renewal hides them.
@@ -243,6 +250,12 @@ impl<'a> View<'a> {
             None if self.has_hashes && self.fields(key, None).next().is_some() => Content::Hash,
             None => Content::Set,
         }
+    }
+
+    /// The value of a key that has these parts, if it is a [`Content::Number`].
+    pub(crate) fn number(self, key: &[u8], parts: &[CounterPart<'_>]) -> Option<i64> {
+        let head = Some(self.head(key)).filter(|it| !self.has_expired(key, *it))?;
+        add_up(head.value.and_then(|it| it.value).map_or(Some(0), parse_i64)?, parts)
     }
 
     pub(crate) fn exists(self, key: &[u8]) -> bool {

@@ -18,6 +18,7 @@ use crate::node::{Node, Start, members};
 use crate::run::{Run, Task};
 
 const LIFETIME: &str = "keys live as long as they were given";
+const ATOMIC: &str = "transactions are seen whole";
 const RECLAIMED: &str = "expired values are freed";
 
 /// The machine of a region that joins late.
@@ -42,10 +43,12 @@ impl Run<'_> {
             Ok(all.iter().all(|it| run.warnings(*it).is_some_and(|it| it.is_empty())))
         })?;
         self.pass(3 * SECOND)?;
-        match prng.below(if all.len() > 1 { 4 } else { 2 }) {
+        match prng.below(if all.len() > 1 { 6 } else { 2 }) {
             0 => self.step_clock(&mut prng, &all),
             1 => self.join_with_wrong_clock(&mut prng, all),
             2 => self.lose_region(&all),
+            3 => self.restart_in_isolation(&mut prng, &all),
+            4 => self.interrupt_transfer(&mut prng, &all),
             _ => self.race(&mut prng, &all),
         }
     }
@@ -67,6 +70,28 @@ impl Run<'_> {
         self.load(all, rounds..rounds + 4)?;
         self.world.network_mut().heal();
         self.check_load(all, rounds + 4)
+    }
+
+    /// A region restarts with a fast clock and reaches no other, repeatedly.
+    fn restart_in_isolation(&mut self, prng: &mut Prng, all: &[NodeId]) -> Result<(), Violation> {
+        self.begin_load(all)?;
+        let (ahead_ms, rounds) = (HOUR_MS << prng.below(16), prng.range(1..4).cast_signed());
+        for round in 1..=rounds {
+            self.isolate(all);
+            self.world.crash(all[0]);
+            set_clock(&mut self.world, all[0], ahead_ms);
+            self.start_and_catch_up(all[0])?;
+            self.redis(all[0], &format!("INCR n; SADD s {round}; SET brief v PX 500"))?;
+            self.expect(&all[..1], "EXISTS n s; EXISTS brief", &[2..=2, 0..=0])?;
+            if round == rounds || prng.below(2) == 0 {
+                self.world.network_mut().heal();
+                self.pass(5 * SECOND)?;
+                let count = round + 1;
+                let expected = [count..=count, count..=count, TTL_LEFT, 0..=0];
+                self.expect(all, "GET n; SCARD s; TTL n; EXISTS gone", &expected)?;
+            }
+        }
+        Ok(())
     }
 
     fn join_with_wrong_clock(
@@ -91,26 +116,76 @@ impl Run<'_> {
 
     /// The others free what expires while a region is down, but not what that region has extended.
     fn lose_region(&mut self, all: &[NodeId]) -> Result<(), Violation> {
-        self.redis(all[1], "SET extended v EX 600")?;
+        self.redis(all[1], "SADD old a; EXPIRE old 600; SET extended v EX 600")?;
         self.expect(all, "EXISTS extended", &[1..=1])?;
         self.isolate(all);
-        self.redis(all[0], "PERSIST extended")?;
+        self.redis(
+            all[0],
+            "PERSIST extended; PERSIST old; SADD set0 0; EXPIRE set0 600; PERSIST set0",
+        )?;
         self.world.crash(all[0]);
         self.redis(all[1], "PEXPIRE extended 1")?;
         self.pass(10 * SECOND)?;
         for (number, region) in all[1..].iter().cycle().take(6).enumerate() {
             self.redis(*region, &format!("SET brief{number} v PX 500"))?;
+            let writes = "HSET hash# f v; HINCRBY hash# n 1; SADD set# 1 2 3 4 5 6; INCR hit#";
+            let expiries = "PEXPIRE hash# 500; PEXPIRE set# 500; PEXPIRE hit# 500";
+            let commands = format!("{writes}; {expiries}").replace('#', &number.to_string());
+            self.redis(*region, &commands)?;
         }
+        self.redis(all[1], "SADD old b; PEXPIRE old 1")?;
         let holds_none = |run: &mut Self, regions: &[NodeId], space, prefix: &[u8]| {
             let tables = regions.iter().filter_map(|it| run.world.act(*it, Node::tables));
             tables.flatten().all(|it| it.rows(space, prefix, None).all(|row| row.value.is_none()))
         };
         self.pass(SECOND)?;
         self.wait_until(RECLAIMED, |run| Ok(holds_none(run, &all[1..], Space::Value, b"brief")))?;
+        for (space, prefix) in
+            [(Space::Wish, &b"\0\xfa"[..]), (Space::Member, b"\x04set"), (Space::Count, b"\x04hit")]
+        {
+            self.wait_until(RECLAIMED, |run| Ok(holds_none(run, &all[1..], space, prefix)))?;
+        }
+        self.pass(10 * SECOND)?;
         self.world.network_mut().heal();
         self.start_and_catch_up(all[0])?;
         self.wait_until(RECLAIMED, |run| Ok(holds_none(run, all, Space::Wish, b"\0\xfe")))?;
+        self.expect(all, "SCARD old; SCARD set0; EXISTS hash0 set5 hit3", &[2..=2, 1..=1, 0..=0])?;
         self.expect(all, "TTL extended; EXISTS brief0 brief5", &[-1..=-1, 0..=0])
+    }
+
+    /// Two regions' overlapping transactions take many packets, while links and regions fail.
+    fn interrupt_transfer(&mut self, prng: &mut Prng, all: &[NodeId]) -> Result<(), Violation> {
+        let names = |prefix| (0..20).map(|it| format!("{prefix}{it}")).collect::<Vec<_>>();
+        let groups = [names("left"), names("right")];
+        for (region, names) in all.iter().zip(&groups) {
+            let pairs = names.join(" 1 ");
+            self.redis(*region, &format!("MULTI; SET both 1; MSET {pairs} 1; EXEC"))?;
+        }
+        let [left, right] = groups.map(|it| it.join(" "));
+        let query = format!("EXISTS {left}; EXISTS {right}; EXISTS both");
+        for _ in 0..12 {
+            self.pass(prng.duration(POLL..SECOND))?;
+            let victim = all[prng.index(all.len())];
+            match prng.below(6) {
+                0 | 1 => {
+                    self.isolate(&all[..2 + prng.index(all.len() - 1)]);
+                    self.pass(4 * SECOND)?;
+                }
+                2 => {
+                    self.world.crash(victim);
+                    self.start_and_catch_up(victim)?;
+                }
+                _ => self.world.network_mut().heal(),
+            }
+            for region in all {
+                let counts = self.redis(*region, &query)?;
+                if !matches!(counts[..], [0, 0, 0] | [20, 0 | 20, 1] | [0, 20, 1]) {
+                    return Err(Violation::new(ATOMIC, format!("{region} has {counts:?} keys")));
+                }
+            }
+        }
+        self.world.network_mut().heal();
+        self.expect(all, &query, &[20..=20, 20..=20])
     }
 
     /// Two regions change the same keys in a partition, in either order.

@@ -20,6 +20,7 @@ mod node;
 mod resurrection;
 mod reunion;
 mod run;
+mod sandbox;
 mod scenario;
 mod swarm;
 

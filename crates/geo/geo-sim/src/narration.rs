@@ -59,6 +59,7 @@ pub(crate) fn operation(
         Operation::Put(key, None) => format!("delete {}", text(key)),
         Operation::Put(key, value) => format!("put {} {}", text(key), quote(value.as_ref())),
         Operation::Add(key, by) => format!("add {by} to {}", text(key)),
+        Operation::Count(key) => format!("count {}", text(key)),
         Operation::Deposit(_, amount) => format!("deposit {amount}"),
         Operation::Spend(_, amount, _) => format!("spend {amount}"),
         other => format!("{other:?}"),

@@ -11,7 +11,7 @@ use geo::actors::{
     Answers, Batch, Health, Hub, HubMessage, Journal, Net, Operation, Query, QueryMessage, Receipt,
     Transaction, Unsent, Wall,
 };
-use geo_core::{Config, Identity, Life, Origin, Record, State, Table};
+use geo_core::{Config, Identity, Incarnation, Origin, Record, State, Table};
 use geo_redis::Pipeline;
 use parking_lot::Mutex;
 use sim::replay::View;
@@ -62,9 +62,9 @@ impl Start {
         }
     }
 
-    fn config(&self, address: NodeId, life: Life, writer: u64) -> (Config, Identity) {
+    fn config(&self, address: NodeId, incarnation: Incarnation, writer: u64) -> (Config, Identity) {
         let region = self.name.get().to_string();
-        let mut config = Config::new(&region, &address.get().to_string(), life);
+        let mut config = Config::new(&region, &address.get().to_string(), incarnation);
         config.actors = self.actors;
         config.proven = self.proven_writer.is_some();
         // Small, so that replication spans many packets.
@@ -182,9 +182,9 @@ impl Process for Node {
         }
         let state = recover(context)?;
         let logged = context.is_recorded().then(|| state.clone());
-        let life = Life::new(context.prng.next_u64());
-        let writer = start.proven_writer.unwrap_or_else(|| life.raw() << 8);
-        let (config, template) = start.config(context.id, life, writer);
+        let incarnation = Incarnation::new(context.prng.next_u64());
+        let writer = start.proven_writer.unwrap_or_else(|| incarnation.raw() << 8);
+        let (config, template) = start.config(context.id, incarnation, writer);
 
         let wall_ms = Arc::new(AtomicU64::new(wall(context, start.ahead_ms)));
         let clock = clock(Arc::clone(&wall_ms));
@@ -199,7 +199,7 @@ impl Process for Node {
             identity.writer += at as u64;
             let make = move || {
                 let mut identity = identity.clone();
-                identity.origin = Origin::new(life, u16::try_from(at + 1).expect("a few"));
+                identity.origin = Origin::new(incarnation, u16::try_from(at + 1).expect("a few"));
                 let (hub, clock) = (Arc::clone(&hub), Arc::clone(&clock));
                 let journal: Arc<dyn Journal> = Arc::<PendingIo>::clone(&io);
                 Query::new(at, 1, identity, hub, Some(journal), clock, Arc::clone(&unsent))
@@ -330,8 +330,8 @@ impl Node {
     ) -> oneshot::Receiver<Answers> {
         let (reply, answer) = Reply::channel();
         let batch = Batch { session, operations, reply };
-        let told = self.actors[actor].tell(wrap(batch));
-        assert!(told.is_ok(), "the actor has room");
+        let sent = self.actors[actor].tell(wrap(batch));
+        assert!(sent.is_ok(), "the actor has room");
         self.advance(context);
         answer
     }
@@ -344,8 +344,8 @@ impl Node {
     ) -> oneshot::Receiver<Answers> {
         let (reply, answer) = Reply::channel();
         let transaction = Transaction::writing(move |keys| pipeline.lock().run(keys), reply);
-        let told = self.actors[0].tell(QueryMessage::Transact(transaction));
-        assert!(told.is_ok(), "the actor has room");
+        let sent = self.actors[0].tell(QueryMessage::Transact(transaction));
+        assert!(sent.is_ok(), "the actor has room");
         self.advance(context);
         answer
     }

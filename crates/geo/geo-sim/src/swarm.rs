@@ -12,27 +12,7 @@ pub struct Swarm;
 
 impl sim::Scenario for Swarm {
     fn record(&self, seed: u64) -> sim::Run {
-        let scenario = Scenario::draw(seed);
-        let mut run = Run::new(&scenario);
-        run.world.record();
-        let verdict = catch(|| run.drive()).map(|agreed| {
-            format!(
-                "No session went back in time and no coin was spent twice. All regions converged \
-                 on the last writes within {agreed:.0?} after the faults ended."
-            )
-        });
-        sim::Run {
-            setup: format!(
-                "Regions: {}. Clients that move between them: {}. Keys: {}. {}",
-                scenario.regions,
-                scenario.clients,
-                scenario.keys,
-                scenario.network.describe()
-            ),
-            replay: run.world.take_replay(),
-            ended: run.world.now(),
-            verdict,
-        }
+        record(&Scenario::draw(seed))
     }
 
     fn sweep(&self, seeds: Seeds) -> Result<String, Vec<Failure>> {
@@ -48,5 +28,28 @@ impl sim::Scenario for Swarm {
              regions agreed within {} ms (seed {:#x})",
             seeds.count, slowest.0, slowest.1
         ))
+    }
+}
+
+pub(crate) fn record(scenario: &Scenario) -> sim::Run {
+    let mut run = Run::new(scenario);
+    run.world.record();
+    let verdict = catch(|| run.drive()).map(|agreed| {
+        format!(
+            "No session went back in time and no coin was spent twice. All regions converged \
+                 on the last writes within {agreed:.0?} after the faults ended."
+        )
+    });
+    sim::Run {
+        setup: format!(
+            "Regions: {}. Clients that move between them: {}. Keys: {}. {}",
+            scenario.regions,
+            scenario.clients,
+            scenario.keys,
+            scenario.network.describe()
+        ),
+        replay: run.world.take_replay(),
+        ended: run.world.now(),
+        verdict,
     }
 }

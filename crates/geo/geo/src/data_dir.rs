@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_told_from_the_original() {
+    fn a_copy_is_distinguished_from_the_original() {
         let dir = tempfile::tempdir().unwrap();
         let (one, two) = (dir.path().join("one"), dir.path().join("two"));
         let data_dir = open(&one, "eu", 1);

@@ -27,7 +27,7 @@ pub(crate) use guard::Authenticate;
 use guard::caller;
 pub(crate) use users::UserService;
 
-/// The permission for backups and for removing regions.
+/// The permission for backups, for removing regions and for confirming a clock.
 const ADMINISTRATION: &str = "kontiki.admin";
 
 /// The `Query` service of one actor.
@@ -490,6 +490,20 @@ impl Query for QueryService {
         let make = |reply| HubMessage::Forget(region, reply);
         let found = self.hub.ask(make).await.map_err(gone)?;
         Ok(Response::new(pb::ForgetResponse { found }))
+    }
+}
+
+#[grpc_macros::service]
+impl pb::store_time_server::StoreTime for QueryService {
+    async fn confirm_clock(
+        &self,
+        request: Request<pb::ConfirmClockRequest>,
+    ) -> Result<Response<pb::ConfirmClockResponse>, Status> {
+        caller(&request)?.allow(ADMINISTRATION, &[])?;
+        let outcome = self.hub.ask(HubMessage::ConfirmClock).await.map_err(gone)?;
+        let step_ms = outcome.map_err(Status::failed_precondition)?;
+        tracing::warn!("an operator confirmed the clock: store time moves by {step_ms} ms");
+        Ok(Response::new(pb::ConfirmClockResponse { step_ms }))
     }
 }
 

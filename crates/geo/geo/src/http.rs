@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use actors::ActorRef;
 use geo_core::{Access, PeerStatus, Warning};
-use listen::{Boxed, Listener, Speech};
+use listen::{Alpn, Boxed, Listener};
 use monitor::{Console, Exposition, Port, Refusal, Reply, Request, Service, label};
 use serde_json::Value;
 
@@ -30,7 +30,7 @@ pub(crate) struct Monitor {
 
 impl Monitor {
     pub(crate) async fn serve(self, listener: Listener, shutdown: Boxed<'static, ()>) {
-        let port = Port::new(listener, self.security.entrance(Speech::Http1));
+        let port = Port::new(listener, self.security.entrance(Alpn::Http1));
         port.run(Arc::new(self), shutdown).await;
     }
 

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use actors::ActorRef;
 use geo_core::GAP;
 use geo_redis::Settings;
-use listen::{Arrivals, Entrance, Guests, Listener, Speech};
+use listen::{Alpn, Arrivals, ClientQuotas, Listener, ListenerPolicy};
 use tokio::io::AsyncWriteExt as _;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -28,8 +28,9 @@ pub(crate) use scripts::scripting;
 const CLIENTS_MAX: usize = 10_000;
 
 /// How long connections wait after a restart for the region to compare its clock with its peers'.
-/// Until then, a wrong clock would give keys wrong deadlines.
-const CLOCK_WAIT: Duration = Duration::from_secs(2);
+/// Until then, a wrong clock would hide live keys and give new ones wrong deadlines. It must exceed
+/// the wait for silent peers, after which an isolated region discounts its downtime.
+const CLOCK_WAIT: Duration = geo_core::CONTACT_WAIT.saturating_mul(2);
 
 /// Counters for `INFO` and `/metrics`.
 #[derive(Debug, Default)]
@@ -46,7 +47,7 @@ pub(crate) struct Frontend {
     pub(crate) authenticator: Authenticator,
     pub(crate) statistics: Arc<Statistics>,
     pub(crate) expired: Arc<AtomicU64>,
-    pub(crate) quotas: Option<Guests>,
+    pub(crate) quotas: Option<ClientQuotas>,
     pub(crate) settings: Arc<Settings>,
     pub(crate) is_durable: bool,
     pub(crate) started: Instant,
@@ -61,9 +62,9 @@ impl Frontend {
         {
             sleep(GAP).await;
         }
-        let entrance = Entrance {
+        let entrance = ListenerPolicy {
             refusal: "-ERR this port requires TLS\r\n",
-            ..security.client_entrance(Speech::Other)
+            ..security.client_entrance(Alpn::Other)
         };
         let mut arrivals = Arrivals::new(listener, entrance);
         let (frontend, mut connections) = (Arc::new(self), JoinSet::new());

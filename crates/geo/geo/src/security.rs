@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use actors::remote::Connect;
 use listen::grpc::{Connector, Peer};
 use listen::{
-    Demand, Entrance, Guests, HTTP_REFUSAL, Identity, NODES_FILE, Reach, Speech, Tls, is_here,
+    Alpn, ClientQuotas, Demand, HTTP_REFUSAL, Identity, ListenerPolicy, NODES_FILE, Reach, Tls,
+    is_here,
 };
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
@@ -21,7 +22,7 @@ const WARNINGS_MAX: usize = 256;
 pub(crate) struct Security {
     pub(crate) reach: Reach,
     pub(crate) tls: Option<Tls>,
-    pub(crate) quotas: Option<Guests>,
+    pub(crate) quotas: Option<ClientQuotas>,
 }
 
 /// Rejects calls on the replication port that do not come from a region.
@@ -29,19 +30,19 @@ pub(crate) struct Security {
 pub(crate) struct RegionsOnly(pub(crate) Security);
 
 impl Security {
-    pub(crate) fn entrance(&self, speech: Speech) -> Entrance {
-        Entrance {
+    pub(crate) fn entrance(&self, speech: Alpn) -> ListenerPolicy {
+        ListenerPolicy {
             reach: self.reach,
             tls: self.tls.clone(),
             speech,
             refusal: HTTP_REFUSAL,
-            ..Entrance::default()
+            ..ListenerPolicy::default()
         }
     }
 
     /// The same with the per-client quotas.
-    pub(crate) fn client_entrance(&self, speech: Speech) -> Entrance {
-        Entrance { guests: self.quotas.clone(), ..self.entrance(speech) }
+    pub(crate) fn client_entrance(&self, speech: Alpn) -> ListenerPolicy {
+        ListenerPolicy { guests: self.quotas.clone(), ..self.entrance(speech) }
     }
 
     /// Regions need a node certificate, except during a migration to TLS.

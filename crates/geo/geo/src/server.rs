@@ -7,10 +7,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use actors::remote::Node;
 use actors::{ActorRef, Budget, Setup, Spawn as _, System, Traffic};
-use geo_core::{Config, GAP, Identity, Life, NAME_BYTES_MAX, Origin, State};
+use geo_core::{Config, GAP, Identity, Incarnation, NAME_BYTES_MAX, Origin, State};
 use geo_redis::Settings;
 use kv_proto::accounts::v1::accounts_server::AccountsServer;
-use listen::{Allowance, Arrivals, Boxed, Guests, Listener, Reach, Socket, Speech, Tls};
+use listen::{Allowance, Alpn, Arrivals, Boxed, ClientQuotas, Listener, Reach, Socket, Tls};
 use stdx::Instant;
 use thiserror::Error;
 use tokio::sync::{Semaphore, oneshot, watch};
@@ -26,6 +26,7 @@ use crate::journal::{self, Disk, JournalError};
 use crate::limit;
 use crate::local::Local;
 use crate::proto::query_server::QueryServer;
+use crate::proto::store_time_server::StoreTimeServer;
 use crate::redis::{Frontend, scripting};
 use crate::security::{self, RegionsOnly, Security};
 use crate::users::Authenticator;
@@ -185,20 +186,21 @@ impl Server {
             check_name(&options.region)?;
             let sockets = bind(&options)?;
             let address = sockets[0].local_addr();
-            let (seed, life, writer) = (random()?, random()?, random()?);
+            let (seed, incarnation, writer) = (random()?, random()?, random()?);
             let http = bind_optional(options.http_listen.as_deref(), options.reach)?;
             let resp = bind_optional(options.resp_listen.as_deref(), options.reach)?;
             let (data_dir, disk, state) = load(&options, writer, seed).await?;
             let failures = disk.as_ref().map(|disk| Arc::clone(&disk.failures));
             let journal = disk.map(|disk| disk as Arc<dyn Journal>);
             let advertise = options.advertise.clone().unwrap_or_else(|| address.to_string());
-            let mut config = Config::new(&options.region, &advertise, Life::new(life));
+            let mut config =
+                Config::new(&options.region, &advertise, Incarnation::new(incarnation));
             config.joins = options.joins.iter().map(|address| address.as_str().into()).collect();
             config.actors = options.actors;
             config.proven = data_dir.as_ref().is_some_and(|data_dir| data_dir.is_proven);
             let node = match options.tls.clone() {
-                Some(tls) => Node::with_connect(life, security::connect(tls)),
-                None => Node::new(life),
+                Some(tls) => Node::with_connect(incarnation, security::connect(tls)),
+                None => Node::new(incarnation),
             };
             let writer = data_dir.as_ref().map_or(writer, |data_dir| data_dir.writer);
             config.writers = (0..options.actors).map(|at| part_of(writer, at)).collect();
@@ -247,7 +249,7 @@ impl Server {
         let security = Security {
             reach: options.reach,
             tls: options.tls.clone(),
-            quotas: Guests::new(options.client_allowance),
+            quotas: ClientQuotas::new(options.client_allowance),
         };
         Monitor {
             hub: self.hub.clone(),
@@ -274,7 +276,7 @@ impl Server {
                 .http2_keepalive_interval(Some(Duration::from_secs(30)));
             let (listener, stopped) = (socket.listener()?, self.stopped());
             let served = if at == 0 {
-                let arrivals = Arrivals::new(listener, security.entrance(Speech::Http2));
+                let arrivals = Arrivals::new(listener, security.entrance(Alpn::Http2));
                 let guard = InterceptorLayer::new(RegionsOnly(security.clone()));
                 let routes = Routes::new(self.node.service());
                 listen::grpc::serve(grpc, &guard, routes, arrivals, stopped)
@@ -286,14 +288,15 @@ impl Server {
                     disk: Arc::clone(&monitor.disk),
                     backups: Arc::clone(&backups),
                 };
+                let time = StoreTimeServer::new(service.clone());
                 let query = QueryServer::new(service).max_decoding_message_size(MESSAGE_BYTES);
                 let users = AccountsServer::new(UserService(monitor.authenticator.clone()));
-                let routes = Routes::new(query).add_service(users);
+                let routes = Routes::new(query).add_service(users).add_service(time);
                 let routes = match services {
                     Some(add) => add(self.local(), routes),
                     None => routes,
                 };
-                let arrivals = Arrivals::new(listener, security.client_entrance(Speech::Http2));
+                let arrivals = Arrivals::new(listener, security.client_entrance(Alpn::Http2));
                 let guard = Authenticate(monitor.authenticator.clone());
                 listen::grpc::serve(grpc, &guard, routes, arrivals, stopped)
             };
@@ -531,13 +534,13 @@ fn spawn(
     for at in 0..options.actors {
         let (hub, journal) = (Arc::clone(&hub_cell), journal.clone());
         let (clock, unsent) = (Arc::clone(&options.clock), Unsent::default());
-        let (region, life, count) = (config.region.clone(), config.life, options.actors);
+        let (region, incarnation, count) = (config.region.clone(), config.life, options.actors);
         let (mut starts, gauges) = (0, gauges.clone());
         let make = move || {
             starts += 1;
             let number = 1 + at + (starts - 1) * count;
             // The reclaimer uses the upper half of the writer IDs.
-            let origin = Origin::new(life, u16::try_from(number % (1 << 15)).unwrap_or(0));
+            let origin = Origin::new(incarnation, u16::try_from(number % (1 << 15)).unwrap_or(0));
             let identity = Identity::new(&region, origin, part_of(writer, at), seed);
             let start = starts as u64;
             let (hub, clock) = (Arc::clone(&hub), Arc::clone(&clock));

@@ -50,7 +50,7 @@ impl Letter {
 
 /// The outgoing queue for one remote node.
 pub(crate) struct Link {
-    life: u64,
+    incarnation: u64,
     address: Box<str>,
     queue: Mutex<Queue>,
     wake: Notify,
@@ -69,9 +69,9 @@ struct Queue {
 }
 
 impl Link {
-    pub(crate) fn new(life: u64, address: &str) -> Self {
+    pub(crate) fn new(incarnation: u64, address: &str) -> Self {
         Self {
-            life,
+            incarnation,
             address: address.into(),
             queue: Mutex::new(Queue {
                 letters: VecDeque::new(),
@@ -206,7 +206,7 @@ async fn send_frames(link: &Link, frames: mpsc::Sender<Frame>) {
         link.letters_after(|queue| queue.sent).await;
         let mut frame = link.next_frame();
         if core::mem::take(&mut greets) {
-            (frame.version, frame.sender) = (VERSION, link.life);
+            (frame.version, frame.sender) = (VERSION, link.incarnation);
         }
         place.send(frame);
     }

@@ -95,18 +95,18 @@ async fn a_panic_costs_the_state_and_no_message() {
 async fn watchers_learn_of_an_exhausted_restart_budget() {
     let (_system, actor) = careless(1);
     let (_other_system, watcher) = careless(0);
-    let (told, mut news) = mailbox("news", 4);
-    watcher.tell(Message::Watch(actor.clone(), told.clone())).unwrap();
+    let (observer, mut news) = mailbox("news", 4);
+    watcher.tell(Message::Watch(actor.clone(), observer.clone())).unwrap();
     watcher.ask(Message::Read).await.unwrap();
     actor.tell(Message::Panic).unwrap();
     actor.tell(Message::Panic).unwrap();
     assert_eq!(news.pop().await, Some("failed"));
     assert_eq!(actor.ask(Message::Read).await, Err(AskError::Ended));
     // A late watcher is notified at once.
-    watcher.tell(Message::Watch(actor, told.clone())).unwrap();
+    watcher.tell(Message::Watch(actor, observer.clone())).unwrap();
     assert_eq!(news.pop().await, Some("failed"));
     let (_third_system, third) = careless(0);
-    watcher.tell(Message::Watch(third.clone(), told)).unwrap();
+    watcher.tell(Message::Watch(third.clone(), observer)).unwrap();
     third.tell(Message::Stop).unwrap();
     assert_eq!(news.pop().await, Some("stopped"));
 }
@@ -114,8 +114,8 @@ async fn watchers_learn_of_an_exhausted_restart_budget() {
 #[tokio::test]
 async fn dropping_a_system_ends_its_actors() {
     let (system, actor) = careless(0);
-    let (told, mut news) = mailbox("news", 1);
-    actor.on_end(move |_| told.tell("ended").unwrap());
+    let (observer, mut news) = mailbox("news", 1);
+    actor.on_end(move |_| observer.tell("ended").unwrap());
     drop(system);
     let ended = timeout(testkit::DEADLINE, news.pop()).await.unwrap();
     assert_eq!(ended, Some("ended"));
@@ -131,10 +131,10 @@ async fn a_full_mailbox_hands_messages_back_and_late_ones_wait_for_room() {
     assert_eq!(actor.ask(Message::Read).await.unwrap().0, 64);
     assert_eq!(system.reports()[0].refused, 36);
 
-    let (told, mut news) = mailbox("news", 1);
-    told.tell("first").unwrap();
+    let (observer, mut news) = mailbox("news", 1);
+    observer.tell("first").unwrap();
     let delay = Duration::from_millis(20);
-    actor.tell(Message::Later(delay, told)).unwrap();
+    actor.tell(Message::Later(delay, observer)).unwrap();
     tokio::time::sleep(delay * 2).await;
     assert_eq!(news.pop().await, Some("first"));
     assert_eq!(news.pop().await, Some("later"));

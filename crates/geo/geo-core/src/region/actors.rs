@@ -1,13 +1,13 @@
 //! Passes changes from a region to its query actors, one message in flight for each.
 
-use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::change::Change;
 use crate::message::Down;
 use crate::meta::has_transactions;
-use crate::region::{GAP, Local, Moment, Region};
+use crate::moment::Moment;
+use crate::region::{Access, GAP, Local, Region};
 use crate::share::{BACKLOG_DIVISOR, Share, SharedTable};
 use crate::table::Table;
 use crate::vector::Vector;
@@ -21,26 +21,18 @@ const BACKLOG_KEY_BYTES: usize = 32;
 /// From this many keys on, new segments are sent to the actors even if nothing else has changed.
 const SHARED_KEYS_MIN: usize = 1 << 10;
 
-/// How long the first actor's update waits for the rest of a peer's changes.
-const TORN_WAIT: Duration = Duration::from_secs(2);
-
 impl Region {
     /// Queues the updates that are due for the region's actors.
     pub(super) fn inform(&mut self, moment: Moment) {
-        let has_old_peer = self.peers.values().any(|it| it.life.is_some() && !it.reads_time);
+        let has_old_peer = self.peers.values().any(|it| it.incarnation.is_some() && !it.reads_time);
         if core::mem::replace(&mut self.has_old_peer, has_old_peer) != has_old_peer {
             self.ask_actors();
         }
-        // The feed holds each key once, so only its end is sure to lie between transactions.
-        let is_torn = self.peers.values().any(|it| it.is_torn && it.is_heard(moment.now))
-            && has_transactions(&self.table);
-        self.torn_at = self.torn_at.or(Some(moment.now)).filter(|_| is_torn);
-        let waits = self.torn_at.is_some_and(|at| moment.now.since(at) < TORN_WAIT);
         let known = Arc::new(self.known.clone());
         let backlog_max = self.backlog_max();
         // Most actors are at the same position.
         let mut backlogs = BTreeMap::new();
-        for at in usize::from(waits)..self.actors.len() {
+        for at in usize::from(self.is_torn())..self.actors.len() {
             let local = &self.actors[at];
             let is_early = local.sent_at.is_some_and(|sent| moment.now.since(sent) < GAP);
             if !local.has_joined || is_early || local.taken != local.number {
@@ -68,7 +60,7 @@ impl Region {
 
     fn share_table(&mut self, since: Option<u64>) -> Box<SharedTable> {
         if since.is_none() {
-            self.told_bytes.0 += self.table.all().map(|row| row.bytes() as u64).sum::<u64>();
+            self.sent_bytes.0 += self.table.all().map(|row| row.bytes() as u64).sum::<u64>();
         }
         Box::new(SharedTable { table: self.table.share(), since, latest: self.clocks.latest() })
     }
@@ -80,6 +72,10 @@ impl Region {
             has_old_peer: self.has_old_peer,
             ..Share::default()
         };
+        // Until then a peer may yet verify the time, and no expired key is replaced.
+        if self.access() == Access::Full {
+            share.gaps.clone_from(&self.gaps.unverified);
+        }
         // An actor that lags would have to keep its older rows beside the new segments.
         if down.known.is_none() {
             return share;
@@ -113,7 +109,7 @@ impl Region {
         let has_news = !changes.is_empty()
             || !local.drops.is_empty()
             || is_whole
-            || *local.told != **known
+            || *local.announced != **known
             || local.was_confirmed != confirmed
             || local.generation != self.table.generation() && self.table.len() >= SHARED_KEYS_MIN
             || local.asked;
@@ -133,9 +129,9 @@ impl Region {
         local.was_confirmed = confirmed;
         local.asked = false;
         if is_all {
-            local.told = Arc::clone(known);
+            local.announced = Arc::clone(known);
         }
-        self.told_bytes.0 += changes.iter().map(Change::bytes).sum::<usize>() as u64;
+        self.sent_bytes.0 += changes.iter().map(Change::bytes).sum::<usize>() as u64;
         Some(Down {
             start: local.start,
             number: local.number,
@@ -156,8 +152,7 @@ fn news(table: &Table, local: &Local, limit: usize) -> (Vec<Change>, u64) {
         if changes.len() == limit {
             return (changes, position - 1);
         }
-        // The first actor evicts an expired value under that value's own stamp.
-        if row.stamp.origin != local.origin || row.seen == row.stamp.time {
+        if row.stamp.origin != local.origin || row.is_eviction() {
             changes.push(row.to_change());
         }
     }

@@ -17,10 +17,11 @@ use crate::change::Space;
 use crate::marks::{Marks, Rejection, Stage, addressee};
 use crate::message::{Hello, Packet};
 use crate::meta;
+use crate::moment::Moment;
 use crate::region::peer::{Peer, SILENCE};
 use crate::region::standing::Standing;
-use crate::region::{Moment, REGIONS_MAX, Region};
-use crate::stamp::Life;
+use crate::region::{REGIONS_MAX, Region};
+use crate::stamp::Incarnation;
 use crate::vector::Vector;
 
 /// A packet that arrives this long after its sender was replaced shows that it is still running.
@@ -29,9 +30,9 @@ const LATE_MAX: Duration = Duration::from_secs(2);
 /// A second process that uses a peer's name.
 #[derive(Debug)]
 pub(super) struct Rival {
-    life: Life,
+    incarnation: Incarnation,
     address: Box<str>,
-    heard_at: Instant,
+    last_packet_at: Instant,
     /// When the current process took its place. `None` if the rival is the rejected newcomer.
     replaced_at: Option<Instant>,
 }
@@ -49,20 +50,25 @@ impl Peer {
     /// Whether the process that had this peer's name before may still be running.
     pub(super) fn is_contested(&self, now: Instant) -> bool {
         let rival = self.rival.as_ref();
-        rival
-            .is_some_and(|rival| rival.replaced_at.is_some() && now.since(rival.heard_at) < SILENCE)
+        rival.is_some_and(|rival| {
+            rival.replaced_at.is_some() && now.since(rival.last_packet_at) < SILENCE
+        })
     }
 
     /// Remembers the current process when another one takes its name at a different address.
     pub(super) fn replace(&mut self, now: Instant, address: &str) {
-        if let (Some(life), Some(former), Some(heard_at)) =
-            (self.life, &self.address, self.heard_at)
+        if let (Some(incarnation), Some(former), Some(last_packet_at)) =
+            (self.incarnation, &self.address, self.last_packet_at)
             && **former != *address
-            && self.is_heard(now)
+            && self.is_reachable(now)
             && !self.is_contested(now)
         {
-            self.rival =
-                Some(Rival { life, address: former.clone(), heard_at, replaced_at: Some(now) });
+            self.rival = Some(Rival {
+                incarnation,
+                address: former.clone(),
+                last_packet_at,
+                replaced_at: Some(now),
+            });
         }
     }
 }
@@ -79,7 +85,7 @@ impl Region {
             return false;
         }
         let peer = self.peers.get(&packet.from);
-        if peer.is_some_and(|peer| peer.life == Some(packet.life)) {
+        if peer.is_some_and(|peer| peer.incarnation == Some(packet.life)) {
             return true;
         }
         if peer.is_none() && self.peers.len() >= REGIONS_MAX || self.is_rival(moment, packet) {
@@ -141,7 +147,7 @@ impl Region {
     fn may_meet(&self, hello: &Hello, marks: Option<Marks>) -> bool {
         let is_new = match marks {
             Some(marks) => marks.stage != Stage::Established,
-            None => !hello.dialed.is_empty() && lives(&hello.known).len() <= 1,
+            None => !hello.dialed.is_empty() && incarnations(&hello.known).len() <= 1,
         };
         if is_new || self.is_related(&hello.known) {
             return true;
@@ -153,21 +159,23 @@ impl Region {
         let mut stores = self
             .peers
             .values()
-            .filter(|peer| peer.life.is_some() && peer.stage == Stage::Established)
+            .filter(|peer| peer.incarnation.is_some() && peer.stage == Stage::Established)
             .peekable();
         self.membership.standing == Standing::Joining
             && is_chosen
             && (stores.peek().is_none()
-                || stores.any(|peer| !lives(&peer.known).is_disjoint(&lives(&hello.known))))
+                || stores.any(|peer| {
+                    !incarnations(&peer.known).is_disjoint(&incarnations(&hello.known))
+                }))
     }
 
     /// Whether a version vector shares a writer with this region's history.
     fn is_related(&self, theirs: &Vector) -> bool {
-        let mut ours = lives(&self.known);
+        let mut ours = incarnations(&self.known);
         // The vector lags behind the table during a transfer.
         let members = self.table.range(Space::Region, b"", None);
         ours.extend(members.map(|(_, entry)| entry.stamp.origin.life()));
-        !ours.is_disjoint(&lives(theirs))
+        !ours.is_disjoint(&incarnations(theirs))
     }
 
     /// Handles a packet from a second process with a peer's name. False if it is not from one.
@@ -175,26 +183,27 @@ impl Region {
         let Some(peer) = self.peers.get_mut(&packet.from) else {
             return false;
         };
-        let (is_contested, is_heard) = (peer.is_contested(moment.now), peer.is_heard(moment.now));
-        let Some(rival) = peer.rival.as_mut().filter(|it| it.life == packet.life) else {
+        let (is_contested, is_reachable) =
+            (peer.is_contested(moment.now), peer.is_reachable(moment.now));
+        let Some(rival) = peer.rival.as_mut().filter(|it| it.incarnation == packet.life) else {
             return false;
         };
-        rival.heard_at = moment.now;
-        match (rival.replaced_at, peer.life, &mut peer.address) {
+        rival.last_packet_at = moment.now;
+        match (rival.replaced_at, peer.incarnation, &mut peer.address) {
             (Some(at), ..) if is_contested && moment.now.since(at) < LATE_MAX => return true,
             (Some(_), Some(newcomer), Some(address)) if is_contested => {
-                (rival.life, rival.replaced_at) = (newcomer, None);
+                (rival.incarnation, rival.replaced_at) = (newcomer, None);
                 core::mem::swap(&mut rival.address, address);
-                (peer.life, peer.heard_at) = (None, Some(moment.now));
+                (peer.incarnation, peer.last_packet_at) = (None, Some(moment.now));
                 peer.owes = true;
             }
-            (None, ..) if is_heard => {}
+            (None, ..) if is_reachable => {}
             _ => {
                 peer.rival = None;
                 return false;
             }
         }
-        let to = (rival.life, rival.address.clone());
+        let to = (rival.incarnation, rival.address.clone());
         self.ignore(moment, &packet.from, Ignored::Namesake);
         self.reject(to, "".into(), Rejection::NameTaken);
         true
@@ -252,7 +261,12 @@ impl Region {
         }
     }
 
-    fn reject(&mut self, (to, address): (Life, Box<str>), reached: Box<str>, why: Rejection) {
+    fn reject(
+        &mut self,
+        (to, address): (Incarnation, Box<str>),
+        reached: Box<str>,
+        why: Rejection,
+    ) {
         let packet = Packet {
             from: self.config.region.clone(),
             life: self.config.life,
@@ -269,6 +283,6 @@ impl Region {
     }
 }
 
-fn lives(vector: &Vector) -> BTreeSet<Life> {
+fn incarnations(vector: &Vector) -> BTreeSet<Incarnation> {
     vector.iter().map(|(origin, _)| origin.life()).collect()
 }

@@ -9,28 +9,31 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use crate::meta::Meta;
+use crate::moment::Moment;
+use crate::region::Region;
 use crate::region::peer::Peer;
-use crate::region::{Moment, Region};
-use crate::stamp::{Life, Stamp};
+use crate::stamp::{Incarnation, Stamp};
 use crate::vector::Vector;
 
 #[derive(Debug)]
 pub(super) struct Barrier {
     write: Stamp,
     /// Each peer's version vector when it first covered the write. A restart voids it.
-    acks: BTreeMap<Box<str>, (Life, Vector)>,
+    acks: BTreeMap<Box<str>, (Incarnation, Vector)>,
 }
 
 impl Barrier {
     pub(super) fn is_passed(&mut self, peers: &BTreeMap<Box<str>, Peer>, known: &Vector) -> bool {
         let mut is_passed = known.covers(self.write);
         for (name, peer) in peers {
-            self.acks.retain(|acker, (life, _)| acker != name || peer.life == Some(*life));
-            if let Some(life) = peer.life
+            self.acks.retain(|acker, (incarnation, _)| {
+                acker != name || peer.incarnation == Some(*incarnation)
+            });
+            if let Some(incarnation) = peer.incarnation
                 && peer.known.covers(self.write)
                 && !self.acks.contains_key(name)
             {
-                self.acks.insert(name.clone(), (life, peer.known.clone()));
+                self.acks.insert(name.clone(), (incarnation, peer.known.clone()));
             }
             let ack = self.acks.get(name);
             is_passed &= ack.is_some_and(|(_, theirs)| known.dominates(theirs));

@@ -5,7 +5,8 @@
 //! Three rules adjust it, and a joining region has no vote in any of them:
 //!
 //! 1. Regions whose store times differ [elect](Clocks::elect) one.
-//! 2. It [steps](Clocks::step) to a majority of wall clocks that has been far from it for 30 s.
+//! 2. It [steps](Clocks::step) to a majority of wall clocks that has been far from it for 30 s,
+//!    or to a wall clock that an operator [confirms](Clocks::confirm).
 //! 3. It [follows](Clocks::follow) the fastest wall clock within 10 s, and only slews backwards.
 
 use core::time::Duration;
@@ -14,8 +15,8 @@ use std::collections::{BTreeMap, VecDeque};
 use stdx::Instant;
 
 use crate::marks::{Stage, StoreTime};
+use crate::moment::{AHEAD_MAX_MS, Correction, Moment, STEP_MS, base_of, millis, signed};
 use crate::region::peer::Peer;
-use crate::region::{AHEAD_MAX_MS, Moment};
 use crate::stamp::Time;
 
 /// A smaller offset is not worth following.
@@ -27,32 +28,11 @@ const SAMPLES: usize = 8;
 /// A sample with a longer round trip is too inexact for a vote.
 const TRIP_MS_MAX: u64 = 4_000;
 
-/// A larger change of the wall clock is a step.
-const STEP_MS: i64 = 1_000;
-
 /// How long a majority of wall clocks must disagree with store time before it steps.
 const STEP_DELAY: Duration = Duration::from_secs(30);
 
 /// Store time that is ahead loses one part in this many. Stepping back would revive expired keys.
 const SLEW_DIVISOR: u32 = 20;
-
-/// The offset that turns the wall clock into store time.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Correction {
-    pub(crate) ms: i64,
-    /// The wall clock's [base](base_of) for which the offset holds, if known.
-    pub(crate) base_ms: Option<i64>,
-}
-
-impl Correction {
-    /// The offset at a moment, which cancels any step of the wall clock since.
-    pub(crate) fn at(self, moment: Moment) -> i64 {
-        match self.base_ms.map(|base| base_of(moment) - base) {
-            Some(step) if step.abs() > STEP_MS => self.ms.saturating_sub(step),
-            _ => self.ms,
-        }
-    }
-}
 
 /// A region's store time.
 #[derive(Debug)]
@@ -64,6 +44,10 @@ pub(super) struct Clocks {
     ticked_at: Instant,
     /// A majority of the regions has had this store time, so it is more than one clock's reading.
     is_confirmed: bool,
+    /// It is confirmed, or at least one peer or an operator has agreed with it.
+    pub(super) is_verified: bool,
+    /// See [`StoreTime::epoch`]. It spreads with the time, so the latest confirmation wins.
+    epoch: u16,
     /// Since when a majority of wall clocks has been far from store time.
     outvoted_at: Option<Instant>,
     /// The latest stamp of the data.
@@ -77,6 +61,7 @@ struct Vote {
     wall_ms: i64,
     time_ms: i64,
     is_confirmed: bool,
+    epoch: u16,
 }
 
 /// Measurements of a peer's clocks.
@@ -93,19 +78,6 @@ struct Sample {
     time: StoreTime,
 }
 
-/// The wall clock less the monotonic clock. It changes when the wall clock steps.
-fn base_of(moment: Moment) -> i64 {
-    signed(moment.wall_ms) - millis(moment.now.since(Instant::EPOCH))
-}
-
-fn signed(millis: u64) -> i64 {
-    i64::try_from(millis).unwrap_or(i64::MAX)
-}
-
-fn millis(duration: Duration) -> i64 {
-    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
-}
-
 const fn are_near(one_ms: i64, other_ms: i64) -> bool {
     one_ms.abs_diff(other_ms) <= AHEAD_MAX_MS
 }
@@ -120,6 +92,13 @@ fn walls_near(votes: &[Vote], time_ms: i64) -> usize {
     votes.iter().filter(|it| are_near(it.wall_ms, time_ms)).count()
 }
 
+/// The time of a majority of wall clocks, unless one agrees with `time_ms`.
+fn majority_against(votes: &[Vote], members: usize, time_ms: i64) -> Option<i64> {
+    let has_majority = |time_ms: &i64| 2 * walls_near(votes, *time_ms) > members;
+    let agreed = votes.iter().map(|it| it.wall_ms).filter(has_majority).min();
+    agreed.filter(|_| !has_majority(&time_ms))
+}
+
 impl Clocks {
     pub(super) fn new(moment: Moment) -> Self {
         Self {
@@ -128,6 +107,8 @@ impl Clocks {
             set_at: Instant::EPOCH,
             ticked_at: moment.now,
             is_confirmed: false,
+            is_verified: false,
+            epoch: 0,
             outvoted_at: None,
             latest: Time::ZERO,
         }
@@ -156,7 +137,11 @@ impl Clocks {
     }
 
     pub(super) fn store_time(&self, moment: Moment) -> StoreTime {
-        StoreTime { correction_ms: self.correction().at(moment), is_confirmed: self.is_confirmed }
+        StoreTime {
+            correction_ms: self.correction().at(moment),
+            is_confirmed: self.is_confirmed,
+            epoch: self.epoch,
+        }
     }
 
     /// Store time, in milliseconds since 1970.
@@ -188,22 +173,68 @@ impl Clocks {
         }
         let has_vote = stage == Stage::Established;
         self.is_confirmed &= has_vote;
-        let voters =
-            peers.values().filter(|it| it.life.is_none() || it.stage == Stage::Established);
-        let members = voters.clone().count() + usize::from(has_vote);
-        let mut votes: Vec<Vote> = voters.filter_map(|peer| peer.vote(moment.now)).collect();
-        let own = Vote { wall_ms: 0, time_ms: self.correction_ms, is_confirmed: self.is_confirmed };
-        votes.extend(has_vote.then_some(own));
+        let (votes, members) = self.votes(moment.now, has_vote, peers);
         self.elect(moment, &votes, members);
         if has_vote {
             let others = votes[..votes.len() - 1].iter();
             let agreeing = others.filter(|it| are_near(it.time_ms, self.correction_ms)).count();
             self.is_confirmed |= 2 * (agreeing + 1) > members;
+            self.is_verified |= self.is_confirmed || agreeing > 0;
             // Unconfirmed time is one reading of a wall clock, which that clock may take back.
             self.step(moment.now, &votes, if self.is_confirmed { members } else { votes.len() });
         }
         let slew = if 2 * votes.len() > members { elapsed / SLEW_DIVISOR } else { Duration::ZERO };
         self.follow(&votes, millis(slew));
+    }
+
+    /// See [`Region::confirm_clock`](crate::Region::confirm_clock).
+    pub(super) fn confirm(
+        &mut self,
+        moment: Moment,
+        stage: Stage,
+        peers: &mut BTreeMap<Box<str>, Peer>,
+    ) -> Result<i64, &'static str> {
+        if stage != Stage::Established {
+            return Err("this region is still joining the store, so its clock has no vote");
+        }
+        self.on_tick(moment, stage, peers);
+        if !self.is_wrong(0) {
+            self.is_verified = true;
+            return Ok(0);
+        }
+        if peers.values().any(|it| it.is_reachable(moment.now) && it.vote(moment.now).is_none()) {
+            return Err("the regions are still comparing their clocks: try again in a few seconds");
+        }
+        let (votes, members) = self.votes(moment.now, true, peers);
+        // They would undo the step, but not the expiry of keys in between.
+        if majority_against(&votes, members, 0).is_some() {
+            return Err(
+                "a majority of the regions' clocks agrees on another time: set those first",
+            );
+        }
+        (self.epoch, self.is_confirmed) = (self.epoch.saturating_add(1), true);
+        Ok(core::mem::take(&mut self.correction_ms).saturating_neg())
+    }
+
+    /// The votes of the reachable regions, this one's last, and the number of regions with a vote.
+    fn votes(
+        &self,
+        now: Instant,
+        has_vote: bool,
+        peers: &BTreeMap<Box<str>, Peer>,
+    ) -> (Vec<Vote>, usize) {
+        let voters =
+            peers.values().filter(|it| it.incarnation.is_none() || it.stage == Stage::Established);
+        let members = voters.clone().count() + usize::from(has_vote);
+        let mut votes: Vec<Vote> = voters.filter_map(|peer| peer.vote(now)).collect();
+        let own = Vote {
+            wall_ms: 0,
+            time_ms: self.correction_ms,
+            is_confirmed: self.is_confirmed,
+            epoch: self.epoch,
+        };
+        votes.extend(has_vote.then_some(own));
+        (votes, members)
     }
 
     /// Adopts the best supported store time if that is far from this region's, and otherwise the
@@ -217,7 +248,15 @@ impl Clocks {
             // wall clocks the slower one expires nothing early.
             let order = if vote.is_confirmed { vote.time_ms } else { !vote.time_ms };
             let confirmed = votes.iter().filter(confirms).count();
-            (2 * walls > members, confirmed, walls, !is_behind, vote.is_confirmed, order)
+            (
+                2 * walls > members,
+                vote.epoch,
+                confirmed,
+                walls,
+                !is_behind,
+                vote.is_confirmed,
+                order,
+            )
         };
         let Some(best) = votes.iter().max_by_key(rank) else {
             return;
@@ -230,13 +269,12 @@ impl Clocks {
         } else if let Some(median) = median.filter(differs) {
             self.correction_ms = median;
         }
+        self.epoch = self.epoch.max(best.epoch);
     }
 
     /// Steps to the time of a majority of wall clocks, once they have insisted on it.
     fn step(&mut self, now: Instant, votes: &[Vote], members: usize) {
-        let has_majority = |time_ms: &i64| 2 * walls_near(votes, *time_ms) > members;
-        let agreed = votes.iter().map(|it| it.wall_ms).filter(has_majority).min();
-        let Some(agreed) = agreed.filter(|_| !has_majority(&self.correction_ms)) else {
+        let Some(agreed) = majority_against(votes, members, self.correction_ms) else {
             self.outvoted_at = None;
             return;
         };
@@ -264,12 +302,13 @@ impl Clocks {
 impl Peer {
     fn vote(&self, now: Instant) -> Option<Vote> {
         let best =
-            self.offsets.best().filter(|it| self.is_heard(now) && it.trip_ms <= TRIP_MS_MAX)?;
+            self.offsets.best().filter(|it| self.is_reachable(now) && it.trip_ms <= TRIP_MS_MAX)?;
         let wall_ms = best.ahead_ms.saturating_sub(signed(best.trip_ms / 2));
         Some(Vote {
             wall_ms,
             time_ms: wall_ms.saturating_add(best.time.correction_ms),
             is_confirmed: self.offsets.samples.back()?.time.is_confirmed,
+            epoch: best.time.epoch,
         })
     }
 }

@@ -11,9 +11,11 @@ use std::collections::VecDeque;
 use stdx::Instant;
 
 use crate::change::Space;
+use crate::moment::Moment;
 use crate::region::peer::Peer;
-use crate::region::{Access, Moment, Region, Warning};
-use crate::stamp::Life;
+use crate::region::{Access, Region, Warning};
+use crate::share::Horizon;
+use crate::stamp::Incarnation;
 use crate::vector::Vector;
 
 /// Exceeds the time in which a silent region is noticed, plus [`LAG_MS_MAX`].
@@ -24,24 +26,12 @@ const LAG_MS_MAX: u64 = 5_000;
 
 const SAMPLES_MAX: usize = 64;
 
-/// What a replica may reclaim. Internal.
-#[doc(hidden)]
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Horizon {
-    /// No reachable region can still extend an earlier deadline.
-    pub time_ms: u64,
-    /// It has their writes with earlier stamps. This is later than `time_ms` while stamps are ahead.
-    pub stamps_ms: u64,
-    /// While regions are unreachable: the writes that they may have.
-    pub absent: Option<Vector>,
-}
-
 #[derive(Debug, Default)]
 pub(super) struct Horizons {
     pub(super) current: Option<Horizon>,
     samples: VecDeque<(Instant, Horizon, Vector)>,
     /// The reachable incarnations, and the writes that any had when they became the only ones.
-    group: Option<(Vec<Life>, Vector)>,
+    group: Option<(Vec<Incarnation>, Vector)>,
 }
 
 impl Region {
@@ -66,22 +56,29 @@ impl Region {
 
     /// Returns `None` if replication is not healthy.
     fn sample_horizon(&mut self, moment: Moment) -> Option<()> {
-        let heard = || self.peers.iter().filter(|(_, peer)| peer.is_heard(moment.now));
-        let lives: Vec<Life> = heard().filter_map(|(_, peer)| peer.life).collect();
+        let reachable = || self.peers.iter().filter(|(_, peer)| peer.is_reachable(moment.now));
+        let incarnations: Vec<Incarnation> =
+            reachable().filter_map(|(_, peer)| peer.incarnation).collect();
         let group = self.horizons.group.take();
         // A region that only a peer hears would get writes without this one knowing.
-        let is_closed = |peer: &Peer| peer.hears.iter().all(|life| lives.contains(life));
-        heard().all(|(_, peer)| is_closed(peer)).then_some(())?;
-        let shared = group.filter(|(before, _)| *before == lives).map(|(_, shared)| shared);
+        let is_closed =
+            |peer: &Peer| peer.hears.iter().all(|incarnation| incarnations.contains(incarnation));
+        reachable().all(|(_, peer)| is_closed(peer)).then_some(())?;
+        let shared = group.filter(|(before, _)| *before == incarnations).map(|(_, shared)| shared);
         let shared = shared.unwrap_or_else(|| {
             (self.horizons.samples, self.horizons.current) = Default::default();
-            let vectors = heard().map(|(_, peer)| &peer.known).chain([&self.known]);
+            let vectors = reachable().map(|(_, peer)| &peer.known).chain([&self.known]);
             vectors.flat_map(Vector::iter).collect()
         });
-        self.horizons.group = Some((lives, shared.clone()));
+        self.horizons.group = Some((incarnations, shared.clone()));
 
-        let lags = heard().map(|(name, peer)| peer.lacks.1.max(self.behind(name, moment.now).1));
+        let lags =
+            reachable().map(|(name, peer)| peer.lacks.1.max(self.behind(name, moment.now).1));
         (self.access() == Access::Full && lags.max() <= Some(LAG_MS_MAX)).then_some(())?;
+        // These changes are acknowledged, but have not taken effect.
+        let mut held = reachable().filter_map(|(name, _)| self.transfers.get(name));
+        held.all(|it| moment.now.since(it.since) <= Duration::from_millis(LAG_MS_MAX))
+            .then_some(())?;
         // Any other warning is about a region whose writes may be missing.
         let is_harmless =
             |it: &Warning| matches!(it, Warning::OtherStore(_) | Warning::ClockOff(_));
@@ -99,7 +96,7 @@ impl Region {
         (is_valid && samples.len() < SAMPLES_MAX).then_some(())?;
         samples.push_back((moment.now, sample, self.known.clone()));
         while let Some((_, horizon, _)) = samples.pop_front_if(|(at, _, known)| {
-            moment.now.since(*at) >= DELAY && heard().all(|(_, it)| it.known.dominates(known))
+            moment.now.since(*at) >= DELAY && reachable().all(|(_, it)| it.known.dominates(known))
         }) {
             self.horizons.current = Some(horizon);
         }

@@ -4,10 +4,13 @@ use core::time::Duration;
 
 use stdx::Instant;
 
+use crate::change::Key;
 use crate::codec::Record;
+use crate::moment::Moment;
 use crate::planted::planted;
+use crate::region::Region;
 use crate::region::peer::{Peer, Seed};
-use crate::region::{Moment, Region};
+use crate::share::BACKLOG_DIVISOR;
 use crate::stamp::Stamp;
 use crate::vector::Vector;
 
@@ -48,7 +51,7 @@ impl Region {
         if (is_due || self.is_collection_behind)
             && (moment.now >= self.membership.keeps_until || !self.is_solitary())
         {
-            self.collect();
+            self.collect(moment.now);
             // A backlog is collected at every tick, or fast deletions would outrun the rounds.
             self.is_collection_behind = self.tombstones.len() > COLLECTED_MAX;
         }
@@ -102,15 +105,14 @@ impl Region {
     ///
     /// Packets are ordered, so everything that a peer sent before it reported the tombstone has
     /// been merged. No older write can arrive, and the key cannot return.
-    fn collect(&mut self) {
+    fn collect(&mut self, now: Instant) {
         // Records that are not yet durable have arrived but are not merged. And a region that was
         // never contacted may have older writes.
         if !self.pending_records.is_empty() || !self.seeds.iter().all(|seed| self.is_tracked(seed))
         {
             return;
         }
-        let mut collected = Vector::default();
-        let (mut dropped, mut orphans) = (Vec::new(), Vec::new());
+        let (mut dropped, mut orphans) = (self.collect_evictions(now), Vec::new());
         while dropped.len() + orphans.len() < COLLECTED_MAX
             && let Some(tombstone) = self.tombstones.front()
         {
@@ -119,8 +121,9 @@ impl Region {
             if row.is_some_and(|row| row.stamp == stamp)
                 && let Some(position) = self.table.position_of(key)
             {
-                if self.is_everywhere(stamp, position) {
-                    collected.raise(stamp.origin, stamp.time);
+                let is_unsent = row.is_some_and(|it| it.is_eviction())
+                    && self.peers.values().any(|it| it.out.confirmed < position);
+                if !is_unsent && self.is_everywhere(stamp, position) {
                     dropped.push((key.clone(), stamp));
                 } else if self.known.covers(stamp) || self.is_running(stamp.origin.life()) {
                     break;
@@ -138,14 +141,62 @@ impl Region {
         }
         for (key, stamp) in &dropped {
             self.table.drop_deleted(key, *stamp);
+            for held in self.transfers.values_mut().map(|it| &mut it.changes) {
+                if held.get(key).is_some_and(|it| it.entry.stamp <= *stamp) {
+                    held.remove(key);
+                }
+            }
         }
         for actor in &mut self.actors {
             actor.drops.extend(dropped.iter().cloned());
         }
+        let collected: Vector = dropped.iter().map(|(_, it)| (it.origin, it.time)).collect();
         self.collected.join(&collected);
         self.tickets += 1;
         let record = Record { collected, ..Record::default() };
         self.records.push_back((self.tickets, record));
+    }
+
+    /// The evictions to collect without the unreachable regions. Those then need a full resync, so
+    /// this starts only once the evictions are a good part of the table.
+    fn collect_evictions(&mut self, now: Instant) -> Vec<(Key, Stamp)> {
+        let mut dropped = Vec::new();
+        if self.peers.values().all(|it| it.is_reachable(now)) {
+            self.tombstones.append(&mut self.evictions);
+        }
+        let absent = self.horizons.current.as_ref().and_then(|it| it.absent.as_ref());
+        let is_due = self.evictions.len() > self.table.len() / BACKLOG_DIVISOR;
+        let Some(absent) = absent.filter(|_| is_due) else {
+            return dropped;
+        };
+        while dropped.len() < COLLECTED_MAX
+            && let Some(eviction) = self.evictions.front()
+        {
+            let (key, stamp) = (&eviction.key, eviction.entry.stamp);
+            if absent.covers(stamp) || !self.known.covers(stamp) {
+                self.tombstones.push_back(eviction.clone());
+            } else if self.table.row(key.space, &key.name).is_some_and(|it| it.stamp == stamp)
+                && let Some(position) = self.table.position_of(key)
+            {
+                let is_settled = |peer: &Peer| {
+                    if peer.known.covers(stamp) {
+                        peer.out.confirmed >= position
+                    } else {
+                        !peer.is_reachable(now)
+                    }
+                };
+                if !self.is_at_actors(stamp, position) || !self.peers.values().all(is_settled) {
+                    break;
+                }
+                dropped.push((key.clone(), stamp));
+            }
+            self.evictions.pop_front();
+        }
+        // Only a new session can be a full resync.
+        for peer in self.peers.values_mut().filter(|it| !it.is_reachable(now)) {
+            peer.out.restart_from(peer.out.confirmed);
+        }
+        dropped
     }
 
     /// Whether collection already waits for the region at a `--join` address.
@@ -155,11 +206,15 @@ impl Region {
     }
 
     fn is_everywhere(&self, stamp: Stamp, position: u64) -> bool {
-        let has = |peer: &Peer| peer.life.is_some() && peer.known.covers(stamp);
-        let here = self.actors.iter().all(|actor| {
+        let has = |peer: &Peer| peer.incarnation.is_some() && peer.known.covers(stamp);
+        self.is_at_actors(stamp, position)
+            && (planted!(self.config, EarlyCollection) || self.peers.values().all(has))
+    }
+
+    fn is_at_actors(&self, stamp: Stamp, position: u64) -> bool {
+        self.actors.iter().all(|actor| {
             actor.has_joined && actor.taken_through >= position && actor.clear >= stamp.time
-        });
-        here && (planted!(self.config, EarlyCollection) || self.peers.values().all(has))
+        })
     }
 
     /// The index of the first sample of the feed that a peer has not acknowledged.
@@ -185,11 +240,11 @@ mod tests {
     use super::*;
     use crate::change::{Key, Space};
     use crate::region::Config;
-    use crate::{Life, State};
+    use crate::{Incarnation, State};
 
     #[test]
     fn deleting_one_key_again_and_again_takes_bounded_memory_while_a_region_is_silent() {
-        let mut config = Config::new("eu", "eu", Life::new(1));
+        let mut config = Config::new("eu", "eu", Incarnation::new(1));
         config.joins = vec!["us".into()];
         let (now, wall_ms) = (Instant::EPOCH, 1_800_000_000_000);
         let moment = Moment { now, wall_ms };

@@ -11,10 +11,11 @@ use bytes::Bytes;
 
 use crate::change::{Key, Space};
 use crate::meta::{self, Meta};
+use crate::moment::Moment;
+use crate::region::Region;
 use crate::region::barrier::Barrier;
 use crate::region::peer::Seed;
 use crate::region::standing::Standing;
-use crate::region::{Moment, Region};
 use crate::replica::{Parts, account_of};
 
 /// Accounts that the heir takes over in one log record.
@@ -92,7 +93,7 @@ impl Region {
             (Some(address), false) => {
                 let peer = self.peers.entry(region.into()).or_default();
                 // The address in a greeting is more recent.
-                if peer.life.is_none()
+                if peer.incarnation.is_none()
                     && let Ok(address) = str::from_utf8(&address)
                 {
                     peer.address = Some(address.into());
@@ -122,7 +123,7 @@ impl Region {
         let table = &self.table;
         // A late packet can bring back the peer of a forgotten region.
         self.peers.retain(|name, peer| {
-            peer.is_heard(moment.now) || !meta::is_forgotten_region(table, name.as_bytes())
+            peer.is_reachable(moment.now) || !meta::is_forgotten_region(table, name.as_bytes())
         });
         if !self.confirmed || !self.pending_records.is_empty() {
             return;

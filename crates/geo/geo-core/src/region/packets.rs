@@ -10,6 +10,9 @@
 //! writer gets the superseding write from us. A region that forwards may never have seen the
 //! superseded write, so forwarded vector entries count only once the changes that it left out have
 //! arrived directly.
+//!
+//! In a store with transactions, peers forward all that the receiver has not reported: a selection
+//! could contain a part of a third region's transaction.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,10 +23,12 @@ use crate::change::{Change, Key};
 use crate::codec::Malformed;
 use crate::marks::{Marks, StoreTime, addressee};
 use crate::message::{Data, Hello, Packet};
+use crate::meta::has_transactions;
+use crate::moment::Moment;
 use crate::planted::planted;
 use crate::region::peer::{Arrival, End, Flight, Peer};
-use crate::region::{GAP, Moment, Region};
-use crate::stamp::{Life, Origin, Time};
+use crate::region::{GAP, Region};
+use crate::stamp::{Incarnation, Origin, Time};
 use crate::table::{Row, Table};
 use crate::vector::Vector;
 
@@ -46,7 +51,7 @@ impl Region {
             return Ok(());
         }
         // The peer gets this region's writes directly.
-        packet.hears.retain(|life| *life != self.config.life);
+        packet.hears.retain(|incarnation| *incarnation != self.config.life);
         let peer = self.peers.entry(packet.from.clone()).or_default();
         peer.on_admitted(moment.now, &packet, marks);
         if let Some(hello) = &packet.hello {
@@ -69,13 +74,22 @@ impl Region {
         }
         peer.on_receipt(moment.now, packet.ack);
         if let Some(data) = packet.data {
-            self.arrive(packet.from, packet.life, data);
+            let is_atomic =
+                marks.is_some_and(|it| it.has_transactions) || has_transactions(&self.table);
+            self.arrive(moment.now, packet.from, packet.life, data, is_atomic);
         }
         Ok(())
     }
 
     /// Logs the payload of a packet, if it is the next in its session.
-    fn arrive(&mut self, from: Box<str>, life: Life, mut data: Data) {
+    fn arrive(
+        &mut self,
+        now: Instant,
+        from: Box<str>,
+        incarnation: Incarnation,
+        mut data: Data,
+        is_atomic: bool,
+    ) {
         let Some(peer) = self.peers.get_mut(&from) else {
             return;
         };
@@ -90,17 +104,23 @@ impl Region {
             return;
         }
         peer.coming.next += 1;
-        peer.coming.told.join(&data.knows);
+        peer.coming.announced.join(&data.knows);
         let known = match &data.gives {
-            Some(except) => peer.coming.on_end_of_feed(life, except, &self.known),
+            Some(except) => peer.coming.on_end_of_feed(incarnation, except, &self.known),
             None => Vector::default(),
         };
         let is_resync = data.full || peer.coming.missing.is_some();
         if is_resync {
             let ends = data.gives.is_some();
-            let told = peer.coming.told.clone();
-            let gone = self.deleted_at_sender(&from, &data.changes, ends, &told);
-            data.changes.extend(self.log_all_but_last_part(gone));
+            let announced = peer.coming.announced.clone();
+            let gone = self.deleted_at_sender(&from, &data.changes, ends, &announced);
+            let bytes_max = if is_atomic { usize::MAX } else { self.config.packet_bytes };
+            data.changes.extend(self.log_all_but_last_part(gone, bytes_max));
+        }
+        if is_atomic {
+            self.assemble(now, &from, incarnation, &mut data);
+        } else {
+            self.transfers.remove(&from);
         }
         self.refuse_claims(&mut data.changes);
         self.refuse_claims(&mut data.repairs);
@@ -111,8 +131,8 @@ impl Region {
         if !is_resync {
             self.compare(&from, &data.leaves, &data.listings);
         }
-        let (session, number, is_last) = (data.session, data.number, data.gives.is_some());
-        let arrival = Arrival { from, life, session, number, knows: data.knows, is_last };
+        let (session, number) = (data.session, data.number);
+        let arrival = Arrival { from, incarnation, session, number, knows: data.knows };
         if planted!(self.config, EarlyReceipt)
             && let Some(peer) = self.peers.get_mut(&arrival.from)
         {
@@ -123,18 +143,22 @@ impl Region {
         self.log_record(data.changes, data.repairs, known, Some(arrival));
     }
 
-    /// Logs tombstones in records of a packet's size, because a record's size is limited and their
+    /// Logs changes in records of about `bytes_max`, because a record's size is limited and their
     /// number is not. Returns those that are left for the packet's own record.
-    fn log_all_but_last_part(&mut self, mut tombstones: Vec<Change>) -> Vec<Change> {
-        self.refuse_claims(&mut tombstones);
+    pub(super) fn log_all_but_last_part(
+        &mut self,
+        mut changes: Vec<Change>,
+        bytes_max: usize,
+    ) -> Vec<Change> {
+        self.refuse_claims(&mut changes);
         let (mut part, mut bytes) = (Vec::new(), 0);
-        for tombstone in tombstones {
-            if bytes >= self.config.packet_bytes {
+        for change in changes {
+            if bytes >= bytes_max {
                 self.log_changes(core::mem::take(&mut part), Some(Vector::default()));
                 bytes = 0;
             }
-            bytes += tombstone.bytes();
-            part.push(tombstone);
+            bytes += change.bytes();
+            part.push(change);
         }
         part
     }
@@ -157,7 +181,7 @@ impl Region {
         from: &str,
         changes: &[Change],
         ends: bool,
-        told: &Vector,
+        announced: &Vector,
     ) -> Vec<Change> {
         let Some(peer) = self.peers.get_mut(from) else {
             return Vec::new();
@@ -176,7 +200,7 @@ impl Region {
         let missing = peer.coming.missing.take().unwrap_or_default();
         let gone = missing.into_iter().filter_map(|key| {
             let mut entry = self.table.row(key.space, &key.name)?.to_entry();
-            if !told.covers(entry.stamp) {
+            if !announced.covers(entry.stamp) {
                 return None;
             }
             // A tombstone with the write's own stamp beats that write, and no newer one.
@@ -190,11 +214,10 @@ impl Region {
         let Some(peer) = self.peers.get_mut(&arrival.from) else {
             return;
         };
-        if peer.life != Some(arrival.life) {
+        if peer.incarnation != Some(arrival.incarnation) {
             return;
         }
         peer.known.join(&arrival.knows);
-        peer.is_torn = !arrival.is_last;
         if peer.coming.session == arrival.session {
             peer.coming.durable = arrival.number;
             peer.owes = true;
@@ -204,13 +227,13 @@ impl Region {
     /// Sends every peer the packet that is due.
     pub(super) fn send_packets(&mut self, moment: Moment) {
         self.dial(moment);
-        let heard = self.peers.values().filter(|peer| peer.is_heard(moment.now));
-        let hears: Vec<Life> = heard.filter_map(|peer| peer.life).collect();
+        let reachable = self.peers.values().filter(|peer| peer.is_reachable(moment.now));
+        let hears: Vec<Incarnation> = reachable.filter_map(|peer| peer.incarnation).collect();
         for name in self.peers.keys().cloned().collect::<Vec<_>>() {
             if let Some((address, packet)) = self.compose(&name, moment, &hears) {
                 let peer = &self.peers[&name];
                 // A silent peer may have been replaced by an earlier release.
-                let reads_time = peer.reads_time && peer.is_heard(moment.now);
+                let reads_time = peer.reads_time && peer.is_reachable(moment.now);
                 let marks = Marks {
                     is_contested: peer.is_contested(moment.now),
                     time: reads_time.then(|| self.clocks.store_time(moment)),
@@ -218,7 +241,7 @@ impl Region {
                     ..self.marks(moment)
                 };
                 let packet = packet.encode_marked(Some(marks));
-                self.told_bytes.1 += packet.len() as u64;
+                self.sent_bytes.1 += packet.len() as u64;
                 self.packets_sent += 1;
                 self.packets.push_back((address, packet));
             }
@@ -253,6 +276,7 @@ impl Region {
             stage: self.membership.stage,
             is_clock_suspect: self.clocks.is_behind(moment.wall_ms),
             reads_time: true,
+            has_transactions: has_transactions(&self.table),
             ..Marks::default()
         }
     }
@@ -266,9 +290,9 @@ impl Region {
         &mut self,
         name: &str,
         moment: Moment,
-        hears: &[Life],
+        hears: &[Incarnation],
     ) -> Option<(Box<str>, Packet)> {
-        let data = self.fill(name, moment);
+        let data = if self.is_torn() { None } else { self.fill(name, moment) };
         let peer = self.peers.get(name)?;
         let address = peer.address.clone()?;
         let is_quiet = |at| moment.now.since(at) >= HEARTBEAT;
@@ -277,13 +301,13 @@ impl Region {
             return None;
         }
         // A silent peer may have lost its data, and with it this region's address.
-        let asks = peer.life.is_none() || peer.is_stale;
-        let greets = peer.greet || asks || !peer.knows_us || !peer.is_heard(moment.now);
+        let asks = peer.incarnation.is_none() || peer.is_stale;
+        let greets = peer.greet || asks || !peer.knows_us || !peer.is_reachable(moment.now);
         let held = |at: Instant| u64::try_from(moment.now.since(at).as_millis()).unwrap_or(0);
         let packet = Packet {
             from: self.config.region.clone(),
             life: self.config.life,
-            to: peer.life.unwrap_or_default(),
+            to: peer.incarnation.unwrap_or_default(),
             wall_ms: moment.wall_ms,
             echo: peer.echo.map(|(clock, at)| (clock, held(at))),
             ack: (peer.coming.session, peer.coming.durable),
@@ -303,8 +327,8 @@ impl Region {
     /// The next payload for a peer, if one is due.
     fn fill(&mut self, name: &str, moment: Moment) -> Option<Data> {
         let peer = self.peers.get_mut(name)?;
-        let life = peer.life?;
-        if !peer.is_heard(moment.now) || is_early(peer, moment.now) {
+        let incarnation = peer.incarnation?;
+        if !peer.is_reachable(moment.now) || is_early(peer, moment.now) {
             return None;
         }
         if peer.has_lost(moment.now) {
@@ -321,7 +345,7 @@ impl Region {
             peer.out.open(moment.now, full);
         }
         let (changes, at_head) =
-            read_feed(peer, life, (&self.table, &self.hidden), self.config.packet_bytes);
+            read_feed(peer, incarnation, (&self.table, &self.hidden), self.config.packet_bytes);
         let out = &mut peer.out;
         // A full resync omits nothing.
         let except = || {
@@ -339,7 +363,7 @@ impl Region {
             notes: out.notes.drain(..).collect(),
             leaves: leaves.to_vec(),
             listings: core::mem::take(&mut out.listings),
-            knows: self.known.beyond(&out.told),
+            knows: self.known.beyond(&out.announced),
         };
         if data.says_nothing() && !(at_head && (out.full || out.end == End::Owed)) {
             if out.flights.is_empty() {
@@ -348,9 +372,9 @@ impl Region {
             return None;
         }
         out.full &= !at_head;
-        out.end = if at_head { End::Told } else { End::Owed };
+        out.end = if at_head { End::Announced } else { End::Owed };
         out.number += 1;
-        out.told.join(&data.knows);
+        out.announced.join(&data.knows);
         out.flights.push_back(Flight {
             number: out.number,
             through: out.cursor,
@@ -365,20 +389,21 @@ impl Region {
 /// ended.
 fn read_feed(
     peer: &mut Peer,
-    life: Life,
+    incarnation: Incarnation,
     (table, hidden): (&Table, &BTreeMap<Key, Vector>),
     bytes_max: usize,
 ) -> (Vec<Change>, bool) {
+    let direct = if has_transactions(table) { &[] } else { &peer.hears[..] };
     let skips = |position, row: &Row<'_>| {
         let stamp = row.stamp;
-        if peer.known.covers(stamp) || stamp.origin.life() == life {
+        if peer.known.covers(stamp) || stamp.origin.life() == incarnation {
             return true;
         }
         // With this session, the peer must be able to count writes that it does not get directly as
         // known.
         let lacks = |(origin, time): (Origin, Time)| {
             let writer = origin.life();
-            !peer.hears.contains(&writer)
+            !direct.contains(&writer)
                 && peer.known.time(origin) < time
                 && !peer.out.has_had(position, writer)
         };
@@ -392,7 +417,7 @@ fn read_feed(
             cursor = position - 1;
             break;
         }
-        if peer.out.full || !skips(position, &row) {
+        if peer.out.full || row.is_eviction() || !skips(position, &row) {
             bytes += row.bytes();
             changes.push(row.to_change());
         }

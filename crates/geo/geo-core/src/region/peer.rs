@@ -10,7 +10,7 @@ use crate::marks::{Marks, Stage};
 use crate::message::{Data, Hello, Listing, Note, Packet};
 use crate::region::admission::Rival;
 use crate::region::clocks::OffsetSamples;
-use crate::stamp::Life;
+use crate::stamp::Incarnation;
 use crate::vector::Vector;
 
 /// After this much silence, a peer counts as unreachable.
@@ -54,7 +54,7 @@ pub(super) struct Peer {
     /// Its address, once it is known.
     pub(super) address: Option<Box<str>>,
     /// Its current incarnation; `None` before its first packet.
-    pub(super) life: Option<Life>,
+    pub(super) incarnation: Option<Incarnation>,
     /// Its durable version vector, as it last reported it.
     pub(super) known: Vector,
     /// Its version vector in its greeting.
@@ -70,11 +70,9 @@ pub(super) struct Peer {
     pub(super) rival: Option<Rival>,
     /// Its release is later than `cbb5205`.
     pub(super) reads_time: bool,
-    /// Its last durable packet ended before its feed did, perhaps within a transaction.
-    pub(super) is_torn: bool,
     /// The incarnations from which it receives directly.
-    pub(super) hears: Vec<Life>,
-    pub(super) heard_at: Option<Instant>,
+    pub(super) hears: Vec<Incarnation>,
+    pub(super) last_packet_at: Option<Instant>,
     pub(super) offsets: OffsetSamples,
     /// Its wall clock in its last packet, and when that arrived.
     pub(super) echo: Option<(u64, Instant)>,
@@ -104,7 +102,7 @@ pub(super) struct Outgoing {
     pub(super) confirmed: u64,
     pub(super) flights: VecDeque<Flight>,
     /// The version vector sent in this session so far.
-    pub(super) told: Vector,
+    pub(super) announced: Vector,
     /// The session is a full resync.
     pub(super) full: bool,
     pub(super) end: End,
@@ -121,7 +119,7 @@ pub(super) struct Outgoing {
     /// It has acknowledged everything up to this position, except the writes of these incarnations,
     /// from which it no longer receives directly.
     settled: u64,
-    left_out: BTreeSet<Life>,
+    left_out: BTreeSet<Incarnation>,
     pub(super) repairs: BTreeSet<Key>,
     pub(super) notes: VecDeque<Note>,
     pub(super) leaves: bool,
@@ -132,7 +130,7 @@ pub(super) struct Outgoing {
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) enum End {
     #[default]
-    Told,
+    Announced,
     /// It has a part, and must be told when it has the rest, even in an otherwise empty packet.
     Owed,
 }
@@ -156,7 +154,7 @@ pub(super) struct Incoming {
     /// The last one that is durable.
     pub(super) durable: u64,
     /// The peer's version vector, as sent in this session.
-    pub(super) told: Vector,
+    pub(super) announced: Vector,
     /// The local keys that a full resync has not sent yet.
     pub(super) missing: Option<BTreeSet<Key>>,
     /// The oldest and the newest pending entries. Under load, the newest alone might wait forever.
@@ -172,22 +170,27 @@ struct Forwarded {
 }
 
 impl Incoming {
-    /// The stream has had all changes of the peer with this `life`, but those of `except`. Returns
+    /// The stream has had all changes of this `incarnation`, but those of `except`. Returns
     /// the entries to add to `known` once they are durable.
-    pub(super) fn on_end_of_feed(&mut self, life: Life, except: &[Life], known: &Vector) -> Vector {
-        let new = self.told.beyond(known);
-        let part = |is_in: &dyn Fn(Life) -> bool| -> Vector {
+    pub(super) fn on_end_of_feed(
+        &mut self,
+        incarnation: Incarnation,
+        except: &[Incarnation],
+        known: &Vector,
+    ) -> Vector {
+        let new = self.announced.beyond(known);
+        let part = |is_in: &dyn Fn(Incarnation) -> bool| -> Vector {
             let entries = new.iter().filter(|(origin, _)| is_in(origin.life()));
             entries.collect()
         };
-        let entries = part(&|it| it != life && !except.contains(&it));
+        let entries = part(&|it| it != incarnation && !except.contains(&it));
         if !entries.is_empty() {
-            let left_out = part(&|it| it != life && except.contains(&it));
+            let left_out = part(&|it| it != incarnation && except.contains(&it));
             self.forwarded.truncate(1);
             self.forwarded.push(Forwarded { entries, left_out });
         }
         let mut given = self.take_forwarded(known);
-        given.join(&part(&|it| it == life && !except.contains(&it)));
+        given.join(&part(&|it| it == incarnation && !except.contains(&it)));
         given
     }
 
@@ -206,17 +209,15 @@ impl Incoming {
 #[derive(Debug)]
 pub(super) struct Arrival {
     pub(super) from: Box<str>,
-    pub(super) life: Life,
+    pub(super) incarnation: Incarnation,
     pub(super) session: u64,
     pub(super) number: u64,
     pub(super) knows: Vector,
-    /// It reaches the end of the sender's feed.
-    pub(super) is_last: bool,
 }
 
 impl Peer {
-    pub(super) fn is_heard(&self, now: Instant) -> bool {
-        self.heard_at.is_some_and(|at| now.since(at) < SILENCE)
+    pub(super) fn is_reachable(&self, now: Instant) -> bool {
+        self.last_packet_at.is_some_and(|at| now.since(at) < SILENCE)
     }
 
     /// Requests a new greeting.
@@ -237,7 +238,7 @@ impl Peer {
         let Some(hello) = &packet.hello else {
             return;
         };
-        if self.life == Some(packet.life) {
+        if self.incarnation == Some(packet.life) {
             self.known.join(&hello.known);
         } else {
             self.replace(now, &hello.address);
@@ -254,8 +255,8 @@ impl Peer {
     }
 
     /// Resets the state for a new incarnation: after a restart, or on the peer's first packet.
-    fn begin(&mut self, life: Life, known: &Vector) {
-        self.life = Some(life);
+    fn begin(&mut self, incarnation: Incarnation, known: &Vector) {
+        self.incarnation = Some(incarnation);
         // This is less than before if it was restored from an old copy.
         self.known = known.clone();
         self.knew = known.clone();
@@ -311,18 +312,19 @@ impl Peer {
     /// Records the sender's state from a packet.
     pub(super) fn observe(&mut self, now: Instant, packet: &Packet) {
         // A peer that is back need not wait out the backoff of its absence.
-        if !self.is_heard(now) {
+        if !self.is_reachable(now) {
             self.out.losses = 0;
             self.out.outage = Some((now, ACK_TIMEOUT_MIN.max(self.out.trip * 2)));
         }
-        self.heard_at = Some(now);
+        self.last_packet_at = Some(now);
         self.echo = Some((packet.wall_ms, now));
         self.lacks = packet.behind;
         self.root = packet.root;
         self.greet |= packet.asks;
         // Writes that it no longer receives directly must be forwarded.
-        let heard = self.hears.iter().copied();
-        let lost: Vec<Life> = heard.filter(|life| !packet.hears.contains(life)).collect();
+        let direct = self.hears.iter().copied();
+        let lost: Vec<Incarnation> =
+            direct.filter(|incarnation| !packet.hears.contains(incarnation)).collect();
         if !lost.is_empty() {
             self.out.resend_writes_of(lost);
         }
@@ -334,7 +336,7 @@ impl Outgoing {
     /// Begins a session. A full resync starts at the beginning of the feed.
     pub(super) fn open(&mut self, now: Instant, full: bool) {
         (self.is_open, self.number, self.full) = (true, 0, full);
-        self.end = End::Told;
+        self.end = End::Announced;
         // Unique, because time has advanced since the last session.
         self.session = now.as_nanos() + 1;
         if full {
@@ -348,7 +350,7 @@ impl Outgoing {
         self.is_open = false;
         self.flights.clear();
         self.former = (0, VecDeque::new());
-        self.told = Vector::default();
+        self.announced = Vector::default();
         self.confirmed = position;
         self.cursor = position;
     }
@@ -373,17 +375,17 @@ impl Outgoing {
     }
 
     /// Resends the writes that were left to these incarnations to send.
-    fn resend_writes_of(&mut self, lives: Vec<Life>) {
+    fn resend_writes_of(&mut self, incarnations: Vec<Incarnation>) {
         if self.confirmed >= self.settled {
             (self.settled, self.left_out) = (self.confirmed, BTreeSet::new());
         }
-        self.left_out.extend(lives);
+        self.left_out.extend(incarnations);
         self.restart_from(0);
     }
 
     /// Whether it has acknowledged an incarnation's write at a position in the feed.
-    pub(super) fn has_had(&self, position: u64, life: Life) -> bool {
-        position <= self.settled && !self.left_out.contains(&life)
+    pub(super) fn has_had(&self, position: u64, incarnation: Incarnation) -> bool {
+        position <= self.settled && !self.left_out.contains(&incarnation)
     }
 }
 
@@ -403,7 +405,9 @@ mod tests {
     /// we do not.
     fn vector(times: [u64; 3]) -> Vector {
         let entries = (1..).zip(times).filter(|(_, ms)| *ms > 0);
-        let entry = |(life, ms)| (Origin::new(Life::new(life), 1), Time::of_millis(ms));
+        let entry = |(incarnation, ms)| {
+            (Origin::new(Incarnation::new(incarnation), 1), Time::of_millis(ms))
+        };
         entries.map(entry).collect()
     }
 
@@ -432,8 +436,8 @@ mod tests {
     fn forwarded_entries_wait_for_the_changes_that_were_left_out() {
         let (mut coming, known) = (Incoming::default(), vector([1, 1, 1]));
         for ms in 2..=4 {
-            coming.told = vector([ms; 3]);
-            let given = coming.on_end_of_feed(Life::new(1), &[Life::new(2)], &known);
+            coming.announced = vector([ms; 3]);
+            let given = coming.on_end_of_feed(Incarnation::new(1), &[Incarnation::new(2)], &known);
             assert_eq!(given, vector([ms, 0, 0]));
         }
         assert!(coming.take_forwarded(&known).is_empty());

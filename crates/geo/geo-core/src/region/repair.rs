@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 
 use crate::change::Key;
 use crate::message::Listing;
-use crate::region::{Moment, Region};
+use crate::moment::Moment;
+use crate::region::Region;
 use crate::stamp::Stamp;
 use crate::tree::{hash_of, leaf_of};
 
@@ -31,7 +32,7 @@ impl Region {
         let is_at_rest =
             self.marks.back().is_none_or(|(at, _)| moment.now.since(*at) >= PAUSE_AT_REST);
         let pause = if is_at_rest { PAUSE_AT_REST } else { PAUSE };
-        for peer in self.peers.values_mut().filter(|peer| peer.is_heard(moment.now)) {
+        for peer in self.peers.values_mut().filter(|peer| peer.is_reachable(moment.now)) {
             let compared = *peer.compared_at.get_or_insert(moment.now);
             let is_sent = peer.out.is_open && peer.out.flights.is_empty();
             if peer.root != root && is_sent && moment.now.since(compared) >= pause {

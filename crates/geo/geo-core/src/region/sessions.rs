@@ -4,22 +4,12 @@
 //! barrier that began after the session was presented. Sessions then stop waiting for it. The
 //! version vector is left alone, so the write is still accepted if its region returns after all.
 
+use crate::moment::Moment;
+use crate::region::Region;
 use crate::region::barrier::Barrier;
-use crate::region::{Moment, Region};
-use crate::stamp::Life;
+use crate::share::{LOST_WRITERS_MAX, LostWrites};
+use crate::stamp::Incarnation;
 use crate::vector::Vector;
-
-/// The limit on recorded writers with lost writes. Beyond it, losses are detected again.
-pub(crate) const LOST_WRITERS_MAX: usize = 4_096;
-
-/// Writes that sessions need not wait for.
-#[derive(Clone, Debug, Default)]
-pub struct LostWrites {
-    /// The writes that sessions have seen.
-    pub(crate) seen: Vector,
-    /// The writes of the same writers that survived. A replica needs these first.
-    pub(crate) survived: Vector,
-}
 
 #[derive(Debug, Default)]
 pub(super) struct Inquiry {
@@ -85,7 +75,8 @@ impl Region {
         }
     }
 
-    pub(super) fn is_running(&self, life: Life) -> bool {
-        life == self.config.life || self.peers.values().any(|peer| peer.life == Some(life))
+    pub(super) fn is_running(&self, incarnation: Incarnation) -> bool {
+        incarnation == self.config.life
+            || self.peers.values().any(|peer| peer.incarnation == Some(incarnation))
     }
 }

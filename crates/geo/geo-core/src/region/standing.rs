@@ -9,10 +9,11 @@ use stdx::Instant;
 use crate::change::Space;
 use crate::marks::Stage;
 use crate::meta::{self, Meta};
+use crate::moment::Moment;
+use crate::region::Region;
 use crate::region::admission::Ignored;
 use crate::region::barrier::Barrier;
 use crate::region::peer::Peer;
-use crate::region::{Moment, Region};
 
 /// How long a copied directory that knows no other region waits for one to contact it before it
 /// spends: a connection attempt that times out (3 s), the pause after it, and one heartbeat.
@@ -188,8 +189,8 @@ impl Region {
             self.membership.standing = Standing::Member;
         }
         self.record_standing(moment);
-        let mut heard = self.peers.values().filter(|peer| peer.is_heard(moment.now));
-        self.confirmed = self.membership.standing == Standing::Member && !heard.any(contests);
+        let mut reachable = self.peers.values().filter(|peer| peer.is_reachable(moment.now));
+        self.confirmed = self.membership.standing == Standing::Member && !reachable.any(contests);
         let is_catching_up = self.is_catching_up(moment.now);
         let access = match self.membership.standing {
             _ if is_rejected => Access::NameTaken,
@@ -208,7 +209,7 @@ impl Region {
             return false;
         }
         let waited = now.since(*self.membership.first_tick.get_or_insert(now));
-        let is_away = |peer: &Peer| waited >= CONTACT_WAIT && peer.heard_at.is_none();
+        let is_away = |peer: &Peer| waited >= CONTACT_WAIT && peer.last_packet_at.is_none();
         // Its clock may be wrong, too.
         let is_met = |peer: &Peer| self.has_met(peer) && peer.offsets.ahead_ms().is_some();
         let mut peers = self.peers.values();
@@ -243,7 +244,7 @@ impl Region {
 
     /// Whether this region holds everything that a peer held when it last sent a greeting.
     fn has_met(&self, peer: &Peer) -> bool {
-        peer.life.is_some() && !peer.is_stale && self.known.dominates(&peer.knew)
+        peer.incarnation.is_some() && !peer.is_stale && self.known.dominates(&peer.knew)
     }
 
     fn has_met_all(&self, moment: Moment) -> bool {

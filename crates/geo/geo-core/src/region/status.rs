@@ -3,9 +3,10 @@
 use core::fmt;
 
 use crate::change::Space;
+use crate::moment::Moment;
+use crate::region::Region;
 use crate::region::admission::Ignored;
 use crate::region::standing::Standing;
-use crate::region::{Moment, Region};
 
 /// The status of a region and its peers.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -119,7 +120,8 @@ impl fmt::Display for Warning {
             Self::ClockAhead(name) | Self::ClockOff(name) => write!(
                 f,
                 "the clock of region {name} is more than 10 s from the store's time, and is ignored \
-                 unless a majority of the regions agrees with it: check the clocks"
+                 unless a majority of the regions agrees with it: check the clocks. If that one is \
+                 right, run `kontiki geo confirm-clock` there"
             ),
             Self::Silent(address) => write!(
                 f,
@@ -146,7 +148,7 @@ impl Region {
             Ignored::Unintroduced => Warning::Unintroduced(name.clone()),
         }));
         for (name, peer) in &self.peers {
-            if !peer.is_heard(moment.now) {
+            if !peer.is_reachable(moment.now) {
                 warnings.push(Warning::Away(name.clone()));
             } else if peer.offsets.ahead_ms().is_some_and(|it| self.clocks.is_wrong(it)) {
                 warnings.push(Warning::ClockOff(name.clone()));
@@ -168,8 +170,8 @@ impl Region {
             PeerStatus {
                 region: name.clone(),
                 address: peer.address.clone().unwrap_or_default(),
-                heard_ms: peer.heard_at.map(since),
-                is_heard: peer.is_heard(moment.now),
+                heard_ms: peer.last_packet_at.map(since),
+                is_heard: peer.is_reachable(moment.now),
                 lacks: self.behind(name, moment.now),
                 has: peer.lacks,
                 ahead_ms: peer.offsets.ahead_ms(),
@@ -189,7 +191,7 @@ impl Region {
                     .membership
                     .ignored
                     .contains_key(&(self.config.region.clone(), Ignored::Namesake)),
-            told_bytes: self.told_bytes,
+            told_bytes: self.sent_bytes,
             packets: self.packets_sent,
             is_confirmed: self.confirmed,
             peers: peers.collect(),

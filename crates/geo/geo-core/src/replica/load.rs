@@ -34,7 +34,9 @@ impl Replica {
         };
         // Every other row has come from the hub, whose table has it or a later one.
         let is_own = |row: &Row<'_>| {
-            row.stamp.origin == self.identity.origin || self.formers.contains(&row.stamp.origin)
+            row.stamp.origin == self.identity.origin
+                || self.formers.contains(&row.stamp.origin)
+                || row.is_eviction()
         };
         for space in replaced {
             self.table.take_space(&mut table, *space, is_own);

@@ -122,7 +122,7 @@ impl Replica {
 mod tests {
     use crate::change::Entry;
     use crate::message::Down;
-    use crate::stamp::{Life, Origin, Stamp};
+    use crate::stamp::{Incarnation, Origin, Stamp};
 
     use super::*;
 
@@ -139,14 +139,15 @@ mod tests {
 
     /// Another region's copy of a write, with a separately corrected timestamp.
     fn copied(change: &Change, ms: u64) -> Change {
-        let stamp = Stamp { time: Time::of_millis(ms), origin: Origin::new(Life::new(2), 1) };
+        let stamp =
+            Stamp { time: Time::of_millis(ms), origin: Origin::new(Incarnation::new(2), 1) };
         let entry = Entry { stamp, ..change.entry.clone() };
         Change::new(change.key.clone(), entry)
     }
 
     #[test]
     fn a_stale_copy_does_not_replace_a_single_writers_key() {
-        let origin = Origin::new(Life::new(1), 1);
+        let origin = Origin::new(Incarnation::new(1), 1);
         let mut replica = Replica::new(Identity::new("eu", origin, 7, 0));
         take(&mut replica, 1, Vec::new());
         let (old, _) = replica.add(10, b"visits", 5).unwrap();
@@ -184,7 +185,7 @@ mod tests {
     #[test]
     fn accounts_are_written_again_by_the_actor_that_has_them() {
         for has_accounts in [true, false] {
-            let mut identity = Identity::new("eu", Origin::new(Life::new(1), 1), 7, 0);
+            let mut identity = Identity::new("eu", Origin::new(Incarnation::new(1), 1), 7, 0);
             identity.has_accounts = has_accounts;
             let mut replica = Replica::new(identity);
             take(&mut replica, 1, Vec::new());

@@ -1,7 +1,8 @@
 //! A replica's view of store time, and the pace of its hybrid logical clock.
 
-use crate::region::{AHEAD_MAX_MS, Horizon, Moment};
+use crate::moment::{AHEAD_MAX_MS, Moment};
 use crate::replica::Replica;
+use crate::share::Horizon;
 use crate::stamp::{Stamp, Time};
 
 /// Store time stands still rather than going back by up to this much. A clock that is further
@@ -38,6 +39,14 @@ impl Replica {
     #[must_use]
     pub const fn reference_ms(&self, wall_ms: u64) -> u64 {
         wall_ms.saturating_add_signed(self.correction_ms)
+    }
+
+    /// How much of the store time since a write may not really have passed. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unverified_ms(&self, since: Time) -> i64 {
+        let later = self.gaps.iter().filter(|gap| since <= gap.after);
+        later.map(|gap| gap.ms).fold(0, i64::saturating_add).max(0)
     }
 
     /// Whether a write can be stamped after a session's time. If that is far ahead of every known

@@ -129,6 +129,12 @@ impl<'a> Row<'a> {
         }
     }
 
+    /// Whether it is a tombstone with the stamp of the expired write that it has replaced. Version
+    /// vectors do not tell the two apart.
+    pub(crate) fn is_eviction(&self) -> bool {
+        self.value.is_none() && self.seen == self.stamp.time && self.space != Space::Region
+    }
+
     /// Whether it is not the store's metadata. A hub stamps that before it has compared its clock
     /// with any other, so those stamps must not advance the clocks that stamp data.
     #[inline]

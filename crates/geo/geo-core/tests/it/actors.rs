@@ -3,8 +3,8 @@
 use core::time::Duration;
 
 use geo_core::{
-    Change, Config, Down, Entry, Identity, Key, Life, Moment, Origin, Region, Replica, Space,
-    Stamp, State, Time, Up,
+    Change, Config, Down, Entry, Identity, Incarnation, Key, Moment, Origin, Region, Replica,
+    Space, Stamp, State, Time, Up,
 };
 use stdx::Instant;
 
@@ -18,7 +18,7 @@ fn moment(ms: u64) -> Moment {
 fn report(actor: u16, taken: u64, changes: Vec<Change>) -> Up {
     Up {
         start: 1,
-        origin: Origin::new(Life::new(1), actor),
+        origin: Origin::new(Incarnation::new(1), actor),
         joins: taken == 0,
         changes,
         clear: Time::of_millis(START_MS + 10_000),
@@ -44,7 +44,7 @@ fn delete(name: String) -> Change {
     let entry = Entry {
         stamp: Stamp {
             time: Time::of_millis(START_MS + 150),
-            origin: Origin::new(Life::new(1), 1),
+            origin: Origin::new(Incarnation::new(1), 1),
         },
         seen: Time::ZERO,
         value: None,
@@ -59,7 +59,7 @@ fn deletion() -> Change {
 
 /// A region with two joined actors; the second has received a deletion by the first.
 fn region() -> Region {
-    let mut config = Config::new("a", "a", Life::new(1));
+    let mut config = Config::new("a", "a", Incarnation::new(1));
     config.actors = 2;
     config.proven = true;
     let mut region = Region::new(config, State::new(0), moment(0));
@@ -98,8 +98,8 @@ fn a_tombstone_is_collected_when_every_actor_has_it() {
     downs.extend(tick(&mut region, 4_110));
     let change = deletion();
     let drop = (change.key.clone(), change.entry.stamp);
-    let told = downs.iter().filter(|(_, down)| down.drops == [drop.clone()]);
-    assert_eq!(told.map(|(at, _)| *at).collect::<Vec<_>>(), [0, 1]);
+    let announced = downs.iter().filter(|(_, down)| down.drops == [drop.clone()]);
+    assert_eq!(announced.map(|(at, _)| *at).collect::<Vec<_>>(), [0, 1]);
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn a_large_update_comes_in_parts_and_the_last_has_the_vector() {
 #[test]
 fn an_actor_that_is_far_behind_gets_the_table_and_keeps_its_own_writes() {
     let mut region = region();
-    let origin = Origin::new(Life::new(1), 2);
+    let origin = Origin::new(Incarnation::new(1), 2);
     let mut replica = Replica::new(Identity::new("a", origin, 2, 0));
     let update = |region: &mut Region, replica: &mut Replica, ms| {
         region.on_tick(moment(ms));

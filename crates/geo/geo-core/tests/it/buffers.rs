@@ -1,7 +1,7 @@
 //! Changes that share a block behave like separately allocated ones.
 
 use geo_core::{
-    Change, Entry, Identity, Key, Life, Origin, Record, Replica, Space, Stamp, Table, Time,
+    Change, Entry, Identity, Incarnation, Key, Origin, Record, Replica, Space, Stamp, Table, Time,
     WriteBuffer,
 };
 use stdx::Prng;
@@ -62,7 +62,7 @@ fn buffered_changes_are_read_encoded_and_merged_like_their_originals() {
 
 #[test]
 fn a_run_of_small_rows_is_contiguous_and_a_copy_does_not_keep_it() {
-    let identity = Identity::new("eu", Origin::new(Life::new(1), 1), 1, 0);
+    let identity = Identity::new("eu", Origin::new(Incarnation::new(1), 1), 1, 0);
     let (mut replica, mut twin) = (Replica::new(identity.clone()), Replica::new(identity));
     let (mut buffer, mut expected) = (WriteBuffer::new(), Vec::new());
     for name in ["a", "b", "c", "a", "d"] {

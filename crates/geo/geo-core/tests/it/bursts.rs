@@ -1,8 +1,8 @@
 //! Many actors share a burst of writes with their hub instead of copying it.
 
 use geo_core::{
-    Change, Config, GAP, Identity, Key, Life, Moment, Origin, Region, Replica, Space, State, Table,
-    Time, Up,
+    Change, Config, GAP, Identity, Incarnation, Key, Moment, Origin, Region, Replica, Space, State,
+    Table, Time, Up,
 };
 use stdx::{Instant, Prng};
 
@@ -27,11 +27,11 @@ struct Process {
 
 impl Process {
     fn new() -> Self {
-        let (life, now, wall_ms) = (Life::new(1), Instant::EPOCH, 1_800_000_000_000);
-        let mut config = Config::new("a", "a", life);
+        let (incarnation, now, wall_ms) = (Incarnation::new(1), Instant::EPOCH, 1_800_000_000_000);
+        let mut config = Config::new("a", "a", incarnation);
         (config.actors, config.proven, config.packet_bytes) = (ACTORS.into(), true, PACKET_BYTES);
         let actor = |at: u16| {
-            let identity = Identity::new("a", Origin::new(life, at + 1), at.into(), 0);
+            let identity = Identity::new("a", Origin::new(incarnation, at + 1), at.into(), 0);
             let mut replica = Replica::new(identity);
             replica.set_watched(at == 1);
             let (unsent, shown) = (Vec::new(), 0);

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use geo_core::{GAP, Status};
+use geo_core::{Change, Entry, GAP, Incarnation, Origin, Space, Stamp, Status, Time};
 
 use crate::regions::World;
 
@@ -155,6 +155,18 @@ fn writes_keep_their_order_when_a_clock_is_set_back_too_far() {
     assert!((first..first + 200).contains(&second), "{first}, {second}");
 }
 
+/// Gives a region's copies of counters and accounts later stamps, as earlier releases could.
+fn restamp_parts(world: &mut World, region: &str) {
+    let time = Time::of_millis(world.moment().wall_ms + 5_000);
+    let stamp = Stamp { time, origin: Origin::new(Incarnation::new(2), 1 << 15) };
+    let pair = world.pairs.get_mut(region).unwrap();
+    let copies = [Space::Count, Space::Account].map(|space| {
+        let part = pair.region.table().rows(space, b"", None).next().unwrap();
+        Change::new(part.to_key(), Entry { stamp, ..part.to_entry() })
+    });
+    copies.into_iter().for_each(|copy| pair.submit(copy));
+}
+
 /// Both clocks are wrong, and are set in a partition. The owner of a counter's part may crash this
 /// many ticks after that heals.
 fn claim(crash_after: u32) -> World {
@@ -173,6 +185,7 @@ fn claim(crash_after: u32) -> World {
         world.is_cut = true;
     }
     set(&mut world, [0, 5_000]);
+    restamp_parts(&mut world, "b");
     world.run(5 * SECOND);
     world.is_cut = false;
     if crash_after > 0 {

@@ -1,6 +1,6 @@
 //! Merging is commutative, associative and idempotent, for every small case.
 
-use geo_core::{Change, Entry, Key, Life, Origin, Space, Stamp, State, Table, Time, Vector};
+use geo_core::{Change, Entry, Incarnation, Key, Origin, Space, Stamp, State, Table, Time, Vector};
 
 /// Every write over a few times, writers and values.
 ///
@@ -115,7 +115,7 @@ fn vectors_form_a_lattice() {
 
 #[test]
 fn a_vector_yields_differences_and_incarnations() {
-    let origin = |life, number| Origin::new(Life::new(life), number);
+    let origin = |incarnation, number| Origin::new(Incarnation::new(incarnation), number);
     let [one, two] = [1, 2].map(Time::of_millis);
     let mut vector = Vector::default();
     assert!(vector.is_empty() && !vector.raise(origin(1, 1), Time::ZERO));
@@ -127,10 +127,10 @@ fn a_vector_yields_differences_and_incarnations() {
     let others: Vector = others.into_iter().collect();
     assert!(vector.join(&others) && !vector.join(&others));
     assert!(!vector.is_empty());
-    let of_life = vector.of_life(Life::new(2));
+    let of_life = vector.of_life(Incarnation::new(2));
     let expected = [(origin(2, 0), one), (origin(2, 9), two)];
     assert!(of_life.iter().eq(expected));
-    assert!(vector.of_life(Life::new(4)).is_empty());
+    assert!(vector.of_life(Incarnation::new(4)).is_empty());
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Packets and session tokens survive encoding unchanged.
 
 use geo_core::{
-    Change, Data, Entry, Hello, Key, Life, Listing, Note, Origin, Packet, Session, Space, Stamp,
-    Time, Vector,
+    Change, Data, Entry, Hello, Incarnation, Key, Listing, Note, Origin, Packet, Session, Space,
+    Stamp, Time, Vector,
 };
 
 fn stamp(ms: u64, origin: u64) -> Stamp {
@@ -27,7 +27,7 @@ fn vector(origins: u64) -> Vector {
     known.collect()
 }
 
-fn data(gives: Option<Vec<Life>>) -> Data {
+fn data(gives: Option<Vec<Incarnation>>) -> Data {
     Data {
         session: 300,
         number: 4,
@@ -61,17 +61,17 @@ fn a_packet_comes_back_and_every_damage_is_noticed() {
         let has = |part: u32| parts & 1 << part != 0;
         let packet = Packet {
             from: "eu".into(),
-            life: Life::new(1 << 40),
-            to: Life::new(2),
+            life: Incarnation::new(1 << 40),
+            to: Incarnation::new(2),
             wall_ms: 1_800_000_000_000,
             echo: has(0).then_some((5, 6)),
             ack: (7, 8),
             asks: has(0),
             hello: has(1).then(|| hello.clone()),
-            hears: vec![Life::new(3), Life::new(4)],
+            hears: vec![Incarnation::new(3), Incarnation::new(4)],
             behind: (9, 10),
             root: 11,
-            data: has(2).then(|| data(has(0).then(|| vec![Life::new(12)]))),
+            data: has(2).then(|| data(has(0).then(|| vec![Incarnation::new(12)]))),
         };
         let bytes = packet.encode();
         assert_eq!(Packet::decode(&bytes), Ok(packet));

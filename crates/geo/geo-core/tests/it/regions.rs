@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use geo_core::{
-    Change, Config, Entry, GAP, Identity, Key, Life, Moment, Origin, Record, Region, Replica,
-    Session, Space, State, Time, Up,
+    Change, Config, Entry, GAP, Identity, Incarnation, Key, Moment, Origin, Record, Region,
+    Replica, Session, Space, State, Time, Up,
 };
 use stdx::Instant;
 
@@ -15,7 +15,7 @@ pub(crate) struct Pair {
     pub(crate) region: Region,
     pub(crate) replica: Replica,
     wrote: Vec<Change>,
-    told: u64,
+    reported_taken: u64,
     joins: bool,
     /// The actor's reports are delayed.
     pub(crate) is_silent: bool,
@@ -27,30 +27,35 @@ pub(crate) struct Pair {
 }
 
 impl Pair {
-    fn new(name: &str, joins: &[&str], life: u64, bytes: usize, moment: Moment) -> Self {
-        let life = Life::new(life);
-        let mut config = Config::new(name, name, life);
+    fn new(name: &str, joins: &[&str], incarnation: u64, bytes: usize, moment: Moment) -> Self {
+        let incarnation = Incarnation::new(incarnation);
+        let mut config = Config::new(name, name, incarnation);
         config.packet_bytes = bytes;
-        config.writers = vec![life.raw()];
+        config.writers = vec![incarnation.raw()];
         config.joins = joins.iter().map(|name| (*name).into()).collect();
         Self {
             region: Region::new(config, State::new(0), moment),
-            replica: Replica::new(Identity::new(name, Origin::new(life, 1), life.raw(), 0)),
+            replica: Replica::new(Identity::new(
+                name,
+                Origin::new(incarnation, 1),
+                incarnation.raw(),
+                0,
+            )),
             wrote: Vec::new(),
-            told: 0,
+            reported_taken: 0,
             joins: true,
             is_silent: false,
             sent: Vec::new(),
             log: Vec::new(),
-            writer: life.raw(),
+            writer: incarnation.raw(),
         }
     }
 
     /// Restarts from the durable state alone. An old copy gets a new counter part.
     fn restart(&mut self, mut config: Config, moment: Moment) {
-        let life = config.life;
+        let incarnation = config.life;
         if !config.proven {
-            self.writer = life.raw();
+            self.writer = incarnation.raw();
         }
         config.writers = vec![self.writer];
         let name = config.region.clone();
@@ -59,9 +64,9 @@ impl Pair {
             state.apply(record.clone());
         }
         self.region = Region::new(config, state, moment);
-        let identity = Identity::new(&name, Origin::new(life, 1), self.writer, 0);
+        let identity = Identity::new(&name, Origin::new(incarnation, 1), self.writer, 0);
         self.replica = Replica::new(identity);
-        (self.told, self.joins) = (0, true);
+        (self.reported_taken, self.joins) = (0, true);
         self.wrote.clear();
     }
 
@@ -93,8 +98,8 @@ impl Pair {
             clear: self.replica.clear(),
             taken: self.replica.taken(),
         };
-        if up.joins || !up.changes.is_empty() || up.taken != self.told {
-            self.told = up.taken;
+        if up.joins || !up.changes.is_empty() || up.taken != self.reported_taken {
+            self.reported_taken = up.taken;
             self.region.on_up(0, up);
         }
     }
@@ -178,17 +183,17 @@ impl World {
 
     /// Adds a joining region.
     pub(crate) fn add(&mut self, name: &str, joins: &[&str]) {
-        let life = self.pairs.len() as u64 + 1;
-        let pair = Pair::new(name, joins, life, self.packet_bytes, self.moment_of(name));
+        let incarnation = self.pairs.len() as u64 + 1;
+        let pair = Pair::new(name, joins, incarnation, self.packet_bytes, self.moment_of(name));
         self.pairs.insert(name.into(), pair);
     }
 
     /// Starts a region with an empty disk at an address, replacing any region that was there.
     pub(crate) fn add_at(&mut self, address: &str, name: &str, joins: &[&str]) {
         self.restarts += 1;
-        let (life, moment) = (1_000 + self.restarts, self.moment_of(address));
-        let mut pair = Pair::new(name, joins, life, self.packet_bytes, moment);
-        let mut config = Config::new(name, address, Life::new(life));
+        let (incarnation, moment) = (1_000 + self.restarts, self.moment_of(address));
+        let mut pair = Pair::new(name, joins, incarnation, self.packet_bytes, moment);
+        let mut config = Config::new(name, address, Incarnation::new(incarnation));
         config.joins = joins.iter().map(|address| (*address).into()).collect();
         pair.restart(config, moment);
         self.pairs.insert(address.into(), pair);
@@ -217,7 +222,7 @@ impl World {
 
     fn start_again(&mut self, name: &str, proven: bool, joins: &[&str]) {
         self.restarts += 1;
-        let mut config = Config::new(name, name, Life::new(1_000 + self.restarts));
+        let mut config = Config::new(name, name, Incarnation::new(1_000 + self.restarts));
         (config.packet_bytes, config.proven) = (self.packet_bytes, proven);
         config.joins = joins.iter().map(|address| (*address).into()).collect();
         let moment = self.moment_of(name);
@@ -468,5 +473,30 @@ fn keys_deleted_before_regions_met_stay_deleted() {
     for pair in world.pairs.values() {
         let status = pair.region.status(moment);
         assert_eq!((status.keys, status.deleted), (0, 0), "{status:?}");
+    }
+}
+
+#[test]
+fn evictions_replicate_and_are_collected_during_an_outage() {
+    let mut world = World::new(&["a", "b", "c"]);
+    world.put("a", "0", Some("old"));
+    world.run(Duration::from_secs(5));
+    let absent = world.pairs.remove("c").unwrap();
+    world.run(Duration::from_secs(10));
+    (0..100).for_each(|it| world.put("a", &it.to_string(), Some("v")));
+    world.run(Duration::from_secs(20));
+    for (name, Entry { stamp, .. }) in world.pairs["b"].contents() {
+        let entry = Entry { stamp, seen: stamp.time, value: None };
+        world.act("b", |_, _| Change::new(Key { space: Space::Value, name }, entry));
+    }
+    world.run(Duration::from_secs(5));
+    for table in world.pairs.values().flat_map(|it| [it.region.table(), it.replica.table()]) {
+        assert_eq!(table.rows(Space::Value, b"", None).count(), 0);
+    }
+    world.pairs.insert("c".into(), absent);
+    world.put("c", "concurrent", Some("v"));
+    world.run(Duration::from_secs(15));
+    for pair in world.pairs.values() {
+        assert_eq!(pair.contents().into_iter().map(|it| it.0).collect::<Vec<_>>(), ["concurrent"]);
     }
 }

@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use bytes::Bytes;
-use geo_core::{Change, Entry, Key, Life, Origin, Record, Space, Stamp, Time};
+use geo_core::{Change, Entry, Incarnation, Key, Origin, Record, Space, Stamp, Time};
 
 use crate::regions::World;
 
@@ -14,7 +14,7 @@ struct Disk(Vec<(String, u64, Option<Bytes>)>);
 
 impl Disk {
     fn record(self) -> Record {
-        let origin = Origin::new(Life::new(500), 1);
+        let origin = Origin::new(Incarnation::new(500), 1);
         let change = |(name, time, value): (String, u64, Option<Bytes>)| {
             let time = Time::of_millis(time);
             let entry = Entry { stamp: Stamp { time, origin }, seen: Time::ZERO, value };

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use geo_core::{
-    AHEAD_MAX_MS, AccountError, Applied, Balance, Change, Down, Entry, Identity, Key, Life, Origin,
-    Overflow, Replica, Session, Shift, Space, Stamp, Time, Vector, member, set_of,
+    AHEAD_MAX_MS, AccountError, Applied, Balance, Change, Down, Entry, Identity, Incarnation, Key,
+    Origin, Overflow, Replica, Session, Shift, Space, Stamp, Time, Vector, member, set_of,
 };
 
 const NOW: u64 = 1_800_000_000_000;
 
 /// A replica that has received its region's first update.
 fn replica(region: &str, number: u64, confirmed: bool) -> Replica {
-    let origin = Origin::new(Life::new(number), 1);
+    let origin = Origin::new(Incarnation::new(number), 1);
     let mut replica = Replica::new(Identity::new(region, origin, number, 0));
     assert!(!replica.is_ready());
     replica.take(Down {
@@ -205,7 +205,7 @@ fn requests_for_coins_are_answered_after_a_correction() {
     let given = eu.grant(NOW, &early.key.name).unwrap();
     eu.commit(given);
     let writers = [early.entry.stamp.origin, eu.origin()];
-    let next = |number| Origin::new(Life::new(1), number);
+    let next = |number| Origin::new(Incarnation::new(1), number);
     let shift = Shift {
         from: Time::of_millis(NOW + AHEAD_MAX_MS),
         by_ms: HOUR_MS,
@@ -278,7 +278,7 @@ fn a_session_continues_at_a_replica_that_covers_it() {
     let seen = |origin, time| Session { seen: [(origin, time)].into_iter().collect() };
     let Stamp { time, origin } = write.entry.stamp;
     assert!(eu.covers(&seen(origin, time)) && !eu.covers(&seen(origin, time.next())));
-    let other = Origin::new(Life::new(9), 1);
+    let other = Origin::new(Incarnation::new(9), 1);
     assert!(!eu.covers(&seen(other, time)));
     let known: Vector = [(other, time)].into_iter().collect();
     let entry = Entry { stamp: Stamp { time, origin: other }, ..write.entry.clone() };
@@ -318,8 +318,9 @@ fn a_replica_reports_its_low_water_mark() {
 
 #[test]
 fn marks_of_writes_can_be_read() {
-    let stamp = Stamp { time: Time::of_millis(5).next(), origin: Origin::new(Life::new(0xab), 3) };
+    let stamp =
+        Stamp { time: Time::of_millis(5).next(), origin: Origin::new(Incarnation::new(0xab), 3) };
     assert_eq!(format!("{stamp:?}"), "5.1@ab/3");
     assert_eq!((stamp.time.millis(), stamp.origin.life().raw()), (5, 0xab));
-    assert_eq!(Life::new(u64::MAX).raw(), (1 << 48) - 1);
+    assert_eq!(Incarnation::new(u64::MAX).raw(), (1 << 48) - 1);
 }

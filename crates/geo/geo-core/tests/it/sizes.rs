@@ -80,7 +80,7 @@ fn sent_until(world: &mut World, count: usize) -> usize {
 }
 
 #[test]
-fn a_region_that_joins_while_much_changes_is_told_of_it_once() {
+fn a_region_that_joins_while_much_changes_receives_it_once() {
     let mut world = World::with_packets_of(16 << 10, &["a", "b"]);
     world.run(Duration::from_secs(3));
     let changed = put_many(&mut world, 5_000);
@@ -121,13 +121,13 @@ fn retransmissions_back_off() {
     world.put("a", "k", Some(&"v".repeat(100_000)));
     let mut sent = Vec::new();
     for _ in 0..3 {
-        let told = |world: &World| {
+        let sent_so_far = |world: &World| {
             let status = world.pairs["a"].region.status(world.moment());
             status.told_bytes.1 / 100_000
         };
-        let before = told(&world);
+        let before = sent_so_far(&world);
         world.run(Duration::from_secs(60));
-        sent.push(told(&world) - before);
+        sent.push(sent_so_far(&world) - before);
     }
     assert_eq!(sent, [5, 2, 2]);
     world.deaf = None;

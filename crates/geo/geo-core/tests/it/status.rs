@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use geo_core::{Config, Life, Moment, PeerStatus, Region, State, Status};
+use geo_core::{Config, Incarnation, Moment, PeerStatus, Region, State, Status};
 use stdx::Instant;
 
 use crate::regions::World;
@@ -69,14 +69,14 @@ fn regions_that_reach_each_other_meet_within_half_a_second() {
 fn a_peer_is_down_after_three_silent_seconds() {
     let mut world = World::new(&["a", "b"]);
     world.run(5 * SECOND);
-    let heard = Duration::from_millis(peer(&world, "a").heard_ms.unwrap());
-    let silent_at = world.now.after(3 * SECOND - heard);
-    for (now, is_heard) in
+    let silence = Duration::from_millis(peer(&world, "a").heard_ms.unwrap());
+    let silent_at = world.now.after(3 * SECOND - silence);
+    for (now, is_reachable) in
         [(Instant::from_nanos(silent_at.as_nanos() - 1), true), (silent_at, false)]
     {
         let moment = Moment { now, ..world.moment() };
         let status = world.pairs["a"].region.status(moment);
-        assert_eq!(status.peers[0].is_heard, is_heard);
+        assert_eq!(status.peers[0].is_heard, is_reachable);
     }
 }
 
@@ -185,8 +185,8 @@ fn moment(ms: u64) -> Moment {
 }
 
 /// A region without actors, with these seed addresses.
-fn alone(name: &str, life: u64, joins: &[&str]) -> Region {
-    let mut config = Config::new(name, name, Life::new(life));
+fn alone(name: &str, incarnation: u64, joins: &[&str]) -> Region {
+    let mut config = Config::new(name, name, Incarnation::new(incarnation));
     config.actors = 0;
     config.joins = joins.iter().map(|address| (*address).into()).collect();
     Region::new(config, State::new(0), moment(0))

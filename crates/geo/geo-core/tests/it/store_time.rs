@@ -3,7 +3,8 @@
 use core::time::Duration;
 
 use geo_core::{
-    Change, Entry, GAP, Key, Life, Origin, Record, Shift, Space, Stamp, Time, Vector, Warning,
+    Change, Entry, GAP, Incarnation, Key, Origin, Record, Shift, Space, Stamp, Time, Vector,
+    Warning,
 };
 
 use crate::regions::World;
@@ -76,6 +77,49 @@ fn a_majority_of_clocks_steps_store_time_after_half_a_minute() {
     }
 }
 
+fn confirm(world: &mut World, region: &str) -> Result<i64, &'static str> {
+    let moment = world.moment_of(region);
+    world.pairs.get_mut(region).unwrap().region.confirm_clock(moment)
+}
+
+#[test]
+fn the_latest_confirmed_clock_sets_the_time_of_all_regions_and_outlasts_a_restart() {
+    for names in [&["a", "b"][..], &["a", "b", "c"]] {
+        for (off_ms, is_cut) in
+            [(HOUR_MS, false), (-HOUR_MS, false), (HOUR_MS, true), (-HOUR_MS, true)]
+        {
+            let mut world = store(names);
+            set_clock(&mut world, "a", off_ms);
+            set_clock(&mut world, "c", -off_ms);
+            for (region, step_ms, time_ms) in [("a", off_ms, off_ms), ("b", -off_ms, 0)] {
+                world.is_cut = is_cut;
+                world.run(5 * SECOND);
+                assert!(confirm(&mut world, region).unwrap().abs_diff(step_ms) <= 300);
+                assert_eq!(confirm(&mut world, region), Ok(0));
+                world.is_cut = false;
+                for _ in 0..2 {
+                    world.run(4 * SECOND);
+                    assert_time(&mut world, 35, time_ms);
+                    world.restart(region);
+                }
+                world.run(4 * SECOND);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_clock_is_not_confirmed_against_a_majority_or_while_joining() {
+    let mut world = store(&["a", "b", "c"]);
+    set_clock(&mut world, "a", HOUR_MS);
+    for reason in ["still comparing", "a majority"] {
+        assert!(confirm(&mut world, "a").unwrap_err().contains(reason));
+        assert_time(&mut world, 5, 0);
+    }
+    world.add("d", &["a"]);
+    assert!(confirm(&mut world, "d").unwrap_err().contains("joining"));
+}
+
 #[test]
 fn a_region_that_joins_or_restarts_with_a_wrong_clock_adopts_store_time() {
     for off_ms in [HOUR_MS, -HOUR_MS] {
@@ -125,7 +169,7 @@ fn a_correction_that_an_earlier_release_has_logged_is_applied_and_replicated() {
     let mut world = World::new(&["a", "b"]);
     world.run(5 * SECOND);
     let now_ms = world.moment().wall_ms;
-    let [old, new] = [7, 1 << 15].map(|number| Origin::new(Life::new(1), number));
+    let [old, new] = [7, 1 << 15].map(|number| Origin::new(Incarnation::new(1), number));
     let time = Time::of_millis(now_ms + HOUR_MS.unsigned_abs());
     let write = |name: &'static str, value| {
         let entry = Entry { stamp: Stamp { time, origin: old }, seen: Time::ZERO, value };
@@ -151,5 +195,27 @@ fn a_correction_that_an_earlier_release_has_logged_is_applied_and_replicated() {
         let stamp = pair.replica.get(b"k").unwrap().stamp;
         assert_eq!(stamp, Stamp { time: Time::of_millis(now_ms), origin: new });
         assert_eq!(pair.region.status(world.moment()).deleted, 0);
+    }
+}
+
+#[test]
+fn downtime_counts_in_a_lone_region_and_once_a_peer_or_an_operator_verifies_it() {
+    for (names, is_healed) in [(&["a"][..], false), (&["a", "b"], false), (&["a", "b"], true)] {
+        let mut world = store(names);
+        let key = Key { space: Space::Wish, name: geo_core::EXPIRY_PREFIX.into() };
+        world.act("a", |a, now| a.write(now, key, Some("deadline".into()), Time::ZERO));
+        let written = world.pairs["a"].replica.clear();
+        let unverified_ms = |world: &World| world.pairs["a"].replica.unverified_ms(written);
+        (world.is_cut, world.now) = (true, world.now.after(3_600 * SECOND));
+        world.restart("a");
+        world.run(6 * SECOND);
+        assert_eq!(unverified_ms(&world), if names.len() == 1 { 0 } else { HOUR_MS });
+        if is_healed {
+            world.is_cut = false;
+        } else {
+            assert_eq!(confirm(&mut world, "a"), Ok(0));
+        }
+        world.run(4 * SECOND);
+        assert_eq!(unverified_ms(&world), 0);
     }
 }

@@ -14,18 +14,39 @@ fn counts(has_transactions: bool) -> Vec<usize> {
     if has_transactions {
         world.act("a", |a, now| a.write(now, transactions_key(), Some(Bytes::new()), Time::ZERO));
     }
-    (0..100).for_each(|it| world.put("a", &format!("key{it}"), Some("value")));
+    (0..3_000).for_each(|it| world.put("a", &format!("key{it}"), Some("value")));
     let step = |_| {
         world.run(GAP);
         world.pairs["b"].contents().len()
     };
-    let mut counts: Vec<_> = (0..20).map(step).collect();
+    let mut counts: Vec<_> = (0..250).map(step).collect();
     counts.dedup();
     counts
 }
 
 #[test]
 fn a_backlog_of_several_packets_becomes_visible_at_once() {
-    assert_eq!(counts(true), [0, 100]);
-    assert!(counts(false).len() > 2);
+    assert_eq!(counts(true), [0, 3_000]);
+    assert!(counts(false).len() > 40, "the transfer takes seconds");
+}
+
+#[test]
+fn a_long_transfer_stays_invisible_through_a_partition_and_a_restart() {
+    for restarts in [None, Some("a"), Some("b")] {
+        let mut world = World::with_packets_of(1, &["a", "b"]);
+        world.run(Duration::from_secs(5));
+        world.act("a", |a, now| a.write(now, transactions_key(), Some(Bytes::new()), Time::ZERO));
+        (0..400).for_each(|it| world.put("a", &format!("key{it}"), Some("value")));
+        let step = |second| {
+            world.is_cut = (35..45).contains(&second);
+            if let Some(name) = restarts.filter(|_| second == 40) {
+                world.restart(name);
+            }
+            world.run(Duration::from_secs(1));
+            world.pairs["b"].contents().len()
+        };
+        let mut counts: Vec<_> = (0..100).map(step).collect();
+        counts.dedup();
+        assert_eq!(counts, [0, 400], "{restarts:?}");
+    }
 }

@@ -3,18 +3,42 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use resp::parse_i64;
+use resp::{Encoder, parse_i64};
 
 use super::keys::{Scan, scan_reply};
 use super::sets::check_size;
 use super::strings::{OVERFLOW, check_reply};
-use super::{Outcome, Stop, WRONG_TYPE, integer, wrong_arity};
-use crate::pipeline::{Arguments, Call};
+use super::{Call, Outcome, Stop, WRONG_TYPE, integer, wrong_arity};
+use crate::queue::Arguments;
 use crate::scan::Position;
 use crate::view::{Content, View};
 
-/// `HSET`, `HMSET` and `HSETNX`.
+/// What is listed of each field.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Fields {
+    Pairs,
+    Names,
+    Values,
+}
+
 pub(super) fn hset(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    set_fields(call, arguments, true).map(|added| call.out.count(added))
+}
+
+pub(super) fn hmset(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    set_fields(call, arguments, true).map(|_| call.out.ok())
+}
+
+pub(super) fn hsetnx(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    set_fields(call, arguments, false).map(|added| call.out.count(added))
+}
+
+/// Returns the number of new fields.
+fn set_fields(
+    call: &mut Call<'_, '_>,
+    arguments: Arguments<'_>,
+    replaces: bool,
+) -> Result<usize, Stop> {
     let (key, name) = (&arguments[0], call.command.spec().name);
     if arguments.len().is_multiple_of(2) {
         return Err(wrong_arity(name).into());
@@ -24,16 +48,12 @@ pub(super) fn hset(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome
     let mut added = 0;
     for (field, value) in arguments.rest(1).step_by(2).zip(arguments.rest(2).step_by(2)) {
         let is_new = call.keys.view().field(key, field).is_none();
-        if is_new || name != "hsetnx" {
+        if is_new || replaces {
             call.keys.set_field(key, field, Some(value));
         }
         added += usize::from(is_new);
     }
-    match name {
-        "hmset" => call.out.ok(),
-        _ => call.out.count(added),
-    }
-    Ok(())
+    Ok(added)
 }
 
 pub(super) fn hincrby(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
@@ -61,43 +81,58 @@ pub(super) fn hdel(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome
     Ok(())
 }
 
-/// `HGET`, `HMGET`, `HEXISTS` and `HSTRLEN`.
 pub(super) fn hget(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
-    let (key, name, view) = (&arguments[0], call.command.spec().name, call.keys.view());
+    read_fields(call, arguments, |text, out| out.optional_bulk(text))
+}
+
+pub(super) fn hmget(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    call.out.array(arguments.len() - 1);
+    hget(call, arguments)
+}
+
+pub(super) fn hexists(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    read_fields(call, arguments, |text, out| out.integer(text.is_some().into()))
+}
+
+pub(super) fn hstrlen(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    read_fields(call, arguments, |text, out| out.count(text.unwrap_or_default().len()))
+}
+
+fn read_fields(
+    call: &mut Call<'_, '_>,
+    arguments: Arguments<'_>,
+    reply: impl Fn(Option<&[u8]>, &mut Encoder<'_>),
+) -> Outcome {
+    let (key, view) = (&arguments[0], call.keys.view());
     let exists = exists(view, key)?;
-    if name == "hmget" {
-        call.out.array(arguments.len() - 1);
-    }
     for field in arguments.rest(1) {
-        let text = view.field(key, field).filter(|_| exists);
-        match name {
-            "hexists" => call.out.integer(text.is_some().into()),
-            "hstrlen" => call.out.count(text.map_or(0, |text| text.len())),
-            _ => call.out.optional_bulk(text.as_deref()),
-        }
+        reply(view.field(key, field).filter(|_| exists).as_deref(), &mut call.out);
         check_reply(&call.out)?;
     }
     Ok(())
 }
 
-/// `HGETALL`, `HKEYS`, `HVALS` and `HLEN`.
-pub(super) fn hgetall(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
-    let name = call.command.spec().name;
-    let fields = fields(call.keys.view(), &arguments[0], None)?;
-    if name == "hlen" {
-        call.out.count(fields.count());
-        return Ok(());
-    }
-    let fields: Vec<_> = fields.collect();
-    match name {
-        "hgetall" => call.out.map(fields.len()),
-        _ => call.out.array(fields.len()),
+pub(super) fn hlen(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    call.out.count(fields(call.keys.view(), &arguments[0], None)?.count());
+    Ok(())
+}
+
+/// `HGETALL`, `HKEYS` and `HVALS`.
+pub(super) fn hgetall(
+    call: &mut Call<'_, '_>,
+    arguments: Arguments<'_>,
+    listed: Fields,
+) -> Outcome {
+    let fields: Vec<_> = fields(call.keys.view(), &arguments[0], None)?.collect();
+    match listed {
+        Fields::Pairs => call.out.map(fields.len()),
+        Fields::Names | Fields::Values => call.out.array(fields.len()),
     }
     for (field, text) in fields {
-        if name != "hvals" {
+        if listed != Fields::Values {
             call.out.bulk(field);
         }
-        if name != "hkeys" {
+        if listed != Fields::Names {
             call.out.bulk(&text);
         }
     }
@@ -119,7 +154,10 @@ pub(super) fn hscan(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcom
 
 /// Prepares to write a field.
 fn prepare(call: &mut Call<'_, '_>, key: &[u8]) -> Outcome {
-    if !exists(call.keys.view(), key)? {
+    let view = call.keys.view();
+    let emptiness_matters =
+        view.get_expiry(key).is_some() || view.is_deleted(key) || view.replica.has_old_peer();
+    if !exists(view, key)? || emptiness_matters && !call.keys.exists(key) {
         // Its reclaimer would delete an expired hash's expiry, and leave the fields.
         if call.keys.replica.has_old_peer() {
             return Err(
@@ -131,8 +169,11 @@ fn prepare(call: &mut Call<'_, '_>, key: &[u8]) -> Outcome {
     Ok(())
 }
 
+/// An empty hash counts unless it has expired: finding a field means passing all removed ones.
 fn exists(view: View<'_>, key: &[u8]) -> Result<bool, Stop> {
-    match view.content(key) {
+    let has_members = view.members(key, None).next().is_some();
+    match (View { has_hashes: has_members, ..view }).content_or_set(key) {
+        Content::Set if !has_members => Ok(true),
         Content::Missing => Ok(false),
         Content::Hash => Ok(true),
         Content::Text(_) | Content::Number(_) | Content::Set => Err(WRONG_TYPE.into()),

@@ -1,11 +1,11 @@
 //! Commands on keys of any type, and on the whole keyspace.
 
-use kv_core::glob_match;
-use resp::Encoder;
+use kv_commands::write_list;
+use stdx::glob::glob_match;
 
-use super::{Outcome, SYNTAX, Stop, integer, invalid_expiry, is, quoted};
+use super::{Call, Outcome, SYNTAX, Stop, integer, invalid_expiry, is, quoted};
 use crate::is_reserved;
-use crate::pipeline::{Arguments, Call};
+use crate::queue::Arguments;
 use crate::scan::Position;
 use crate::view::Content;
 
@@ -14,6 +14,13 @@ const SCAN_COUNT_MAX: usize = 100_000;
 
 /// Names that `FLUSHALL` examines in one batch.
 const FLUSH_COUNT: usize = 10_000;
+
+/// What a time is counted from.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Base {
+    Now,
+    Epoch,
+}
 
 /// The arguments of `SCAN`, `SSCAN` and `HSCAN`.
 pub(super) struct Scan<'a> {
@@ -46,7 +53,12 @@ pub(super) fn type_of(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outc
 }
 
 /// `EXPIRE`, `PEXPIRE`, `EXPIREAT` and `PEXPIREAT`.
-pub(super) fn expire(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn expire(
+    call: &mut Call<'_, '_>,
+    arguments: Arguments<'_>,
+    unit_ms: i64,
+    base: Base,
+) -> Outcome {
     let options = ["NX", "XX", "GT", "LT"];
     let is_unknown = |word: &&[u8]| !options.iter().any(|option| is(word, option));
     if let Some(word) = arguments.rest(2).find(is_unknown) {
@@ -59,15 +71,13 @@ pub(super) fn expire(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outco
     if gt && lt {
         return Err("ERR GT and LT options at the same time are not compatible".into());
     }
-    let (key, name, now_ms) = (&arguments[0], call.command.spec().name, call.keys.now_ms());
-    let unit_ms = if name.starts_with('p') { 1 } else { 1_000 };
-    let base_ms = if name.ends_with("at") { 0 } else { now_ms };
+    let (key, now_ms) = (&arguments[0], call.keys.now_ms());
+    let base_ms = if base == Base::Epoch { 0 } else { now_ms };
     let deadline = integer(&arguments[1])?.checked_mul(unit_ms);
     let deadline = deadline.and_then(|it| it.checked_add(base_ms));
     let deadline = deadline.ok_or_else(|| invalid_expiry(call))?;
-    let view = call.keys.view();
-    let applies = view.exists(key)
-        && match view.deadline(key) {
+    let applies = call.keys.exists(key)
+        && match call.keys.view().deadline(key) {
             None => !xx && !gt,
             Some(old) => !(nx || gt && deadline <= old || lt && deadline >= old),
         };
@@ -91,14 +101,18 @@ pub(super) fn persist(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outc
 }
 
 /// `TTL`, `PTTL`, `EXPIRETIME` and `PEXPIRETIME`.
-pub(super) fn ttl(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
-    let (key, name, view) = (&arguments[0], call.command.spec().name, call.keys.view());
-    let base_ms = if name.ends_with("ttl") { view.now_ms } else { 0 };
+pub(super) fn ttl(
+    call: &mut Call<'_, '_>,
+    arguments: Arguments<'_>,
+    unit_ms: i64,
+    base: Base,
+) -> Outcome {
+    let (key, view) = (&arguments[0], call.keys.view());
+    let base_ms = if base == Base::Now { view.now_ms } else { 0 };
     call.out.integer(match view.deadline(key) {
         _ if !view.exists(key) => -2,
         None => -1,
-        Some(deadline) if name.starts_with('p') => deadline - base_ms,
-        Some(deadline) => (deadline - base_ms).saturating_add(500) / 1_000,
+        Some(deadline) => (deadline - base_ms).saturating_add(unit_ms / 2) / unit_ms,
     });
     Ok(())
 }
@@ -119,7 +133,7 @@ pub(super) fn keys(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome
         kind: None,
     };
     let (names, _) = list(call, Position::default(), &scan);
-    write_names(&mut call.out, &names);
+    write_list(names, &mut call.out);
     Ok(())
 }
 
@@ -131,7 +145,7 @@ pub(super) fn dbsize(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Outcome {
 pub(super) fn time(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Outcome {
     let now_ms = call.keys.now_ms();
     let parts = [now_ms / 1_000, now_ms % 1_000 * 1_000];
-    write_names(&mut call.out, &parts.map(|it| it.to_string().into_bytes()));
+    write_list(parts.map(|it| it.to_string().into_bytes()), &mut call.out);
     Ok(())
 }
 
@@ -202,7 +216,7 @@ pub(super) fn scan_reply(call: &mut Call<'_, '_>, names: &[Vec<u8>], next: Optio
     let cursor = next.map_or(0, |next| call.keys.cursors.issue(next, now_ms));
     call.out.array(2);
     call.out.bulk(cursor.to_string().as_bytes());
-    write_names(&mut call.out, names);
+    write_list(names, &mut call.out);
 }
 
 /// The matching keys that the user may see.
@@ -222,11 +236,6 @@ fn list(
         }
     });
     (names, next)
-}
-
-fn write_names(out: &mut Encoder<'_>, names: &[Vec<u8>]) {
-    out.array(names.len());
-    names.iter().for_each(|name| out.bulk(name));
 }
 
 const fn type_name(content: Content<'_>) -> &'static str {

@@ -6,13 +6,20 @@ use bytes::Bytes;
 use geo_core::KEY_BYTES_MAX;
 
 use super::keys::{Scan, scan_reply};
-use super::{Outcome, Stop, WRONG_TYPE};
-use crate::pipeline::{Arguments, Call};
+use super::{Call, Outcome, Stop, WRONG_TYPE};
+use crate::queue::Arguments;
 use crate::scan::Position;
 use crate::view::{Content, View};
 
 /// The bytes of registers that one command writes. Each repeats the collection's name.
 const WRITE_BYTES_MAX: usize = 128 << 20;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Combination {
+    Union,
+    Intersection,
+    Difference,
+}
 
 pub(super) fn sadd(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
     change(call, arguments, true)
@@ -46,15 +53,21 @@ pub(super) fn scard(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcom
 }
 
 /// `SMEMBERS`, `SUNION`, `SINTER` and `SDIFF`.
-pub(super) fn combine(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
-    let (name, view) = (call.command.spec().name, call.keys.view());
+pub(super) fn combine(
+    call: &mut Call<'_, '_>,
+    arguments: Arguments<'_>,
+    how: Combination,
+) -> Outcome {
+    let view = call.keys.view();
     let mut result: BTreeSet<&[u8]> = members(view, &arguments[0], None)?.collect();
     for key in arguments.rest(1) {
-        if name == "sunion" {
+        if how == Combination::Union {
             result.extend(members(view, key, None)?);
         } else {
             let exists = may_exist(view, key)?;
-            result.retain(|it| (exists && view.is_member(key, it)) == (name == "sinter"));
+            result.retain(|it| {
+                (exists && view.is_member(key, it)) == (how == Combination::Intersection)
+            });
         }
     }
     call.out.set(result.len());
@@ -83,7 +96,7 @@ fn change(call: &mut Call<'_, '_>, arguments: Arguments<'_>, is_in: bool) -> Out
     check_size(key, arguments.rest(1), "member")?;
     let view = call.keys.view();
     let has_history = || view.head(key).expiry.is_some() || view.is_deleted(key);
-    let is_missing = !may_exist(view, key)? || has_history() && !view.exists(key);
+    let is_missing = !may_exist(view, key)? || has_history() && !call.keys.exists(key);
     if is_missing && is_in {
         call.keys.try_vacate(key)?;
     }

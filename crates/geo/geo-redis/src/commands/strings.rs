@@ -5,9 +5,10 @@ use std::borrow::Cow;
 use resp::{Encoder, parse_i64};
 
 use super::{
-    NOT_AN_INTEGER, Outcome, SYNTAX, Stop, WRONG_TYPE, integer, invalid_expiry, is, wrong_arity,
+    Call, NOT_AN_INTEGER, Outcome, SYNTAX, Stop, WRONG_TYPE, integer, invalid_expiry, is,
+    wrong_arity,
 };
-use crate::pipeline::{Arguments, Call};
+use crate::queue::Arguments;
 use crate::view::{Content, Counter};
 
 /// The longest reply to `MGET`, which may name one large value many times.
@@ -112,11 +113,14 @@ pub(super) fn take(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome
 }
 
 /// `RENAME` and `RENAMENX`.
-pub(super) fn rename(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn rename(
+    call: &mut Call<'_, '_>,
+    arguments: Arguments<'_>,
+    is_conditional: bool,
+) -> Outcome {
     let (source, target, view) = (&arguments[0], &arguments[1], call.keys.view());
     let value = text(view.content(source)).map_err(|_| "ERR the geo store renames only strings")?;
     let (value, deadline) = (value.ok_or("ERR no such key")?.into_owned(), view.deadline(source));
-    let is_conditional = call.command.spec().name == "renamenx";
     let applies = source != target && !(is_conditional && view.exists(target));
     if applies {
         call.keys.set(target, &value, deadline)?;
@@ -131,19 +135,21 @@ pub(super) fn rename(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outco
 }
 
 /// `SETEX` and `PSETEX`.
-pub(super) fn setex(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
-    let is_seconds = call.command.spec().name == "setex";
-    let deadline = deadline(call, if is_seconds { b"EX" } else { b"PX" }, &arguments[1])?;
+pub(super) fn setex(call: &mut Call<'_, '_>, arguments: Arguments<'_>, option: &[u8]) -> Outcome {
+    let deadline = deadline(call, option, &arguments[1])?;
     store(call, &arguments[0], &arguments[2], Some(deadline))
 }
 
 /// `MSET`, `MSETNX` and `SETNX`.
-pub(super) fn mset(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
-    let name = call.command.spec().name;
+pub(super) fn mset(
+    call: &mut Call<'_, '_>,
+    arguments: Arguments<'_>,
+    is_conditional: bool,
+) -> Outcome {
     if !arguments.len().is_multiple_of(2) {
-        return Err(wrong_arity(name).into());
+        return Err(wrong_arity(call.command.spec().name).into());
     }
-    if name != "mset" && arguments.rest(0).step_by(2).any(|key| call.keys.view().exists(key)) {
+    if is_conditional && arguments.rest(0).step_by(2).any(|key| call.keys.view().exists(key)) {
         call.out.integer(0);
         return Ok(());
     }
@@ -152,9 +158,9 @@ pub(super) fn mset(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome
         call.keys.set(&arguments[at], &arguments[at + 1], None)?;
         call.carry.next += 2;
     }
-    match name {
-        "mset" => call.out.ok(),
-        _ => call.out.integer(1),
+    match is_conditional {
+        true => call.out.integer(1),
+        false => call.out.ok(),
     }
     Ok(())
 }
@@ -178,11 +184,13 @@ pub(super) fn getex(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcom
 }
 
 /// `INCR`, `DECR`, `INCRBY` and `DECRBY`.
-pub(super) fn incr(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn incr(call: &mut Call<'_, '_>, arguments: Arguments<'_>, sign: i64) -> Outcome {
     let key = &arguments[0];
-    let mut by = arguments.get(1).map_or(Ok(1), integer)?;
-    if call.command.spec().name.starts_with("decr") {
-        by = by.checked_neg().ok_or("ERR decrement would overflow")?;
+    let by = arguments.get(1).map_or(Ok(1), integer)?;
+    let by = by.checked_mul(sign).ok_or("ERR decrement would overflow")?;
+    if let Some(after) = call.keys.add_again(key, by) {
+        call.out.integer(after);
+        return Ok(());
     }
     let before = match call.keys.view().content(key) {
         Content::Set | Content::Hash => return Err(WRONG_TYPE.into()),

@@ -54,3 +54,26 @@ fn a_large_hash_is_scanned_deleted_and_reclaimed_whole() {
         assert_eq!(eu.live_registers(), left, "{then}");
     }
 }
+
+/// In quadratic time, this exceeds the runner's limit.
+#[test]
+fn a_hash_of_pending_jobs_does_not_slow_down_with_its_removed_fields() {
+    let mut eu = Region::new(0);
+    eu.run(0, "HSET k 0 v");
+    for (old, new) in (0..15_000).zip(1..) {
+        let commands = format!("HSET k {new} v; HGET k {old}; HDEL k {old}");
+        assert_eq!(eu.run(0, &commands), "1; v; 1");
+    }
+    assert_eq!(eu.run(0, "HKEYS k"), "[15000]");
+}
+
+/// In quadratic time, this exceeds the runner's limit.
+#[test]
+fn a_hash_with_an_expiry_does_not_slow_down_with_its_removed_fields() {
+    let mut eu = Region::new(0);
+    eu.run(0, "HSET k 0 v");
+    for (old, new) in (0..8_000).zip(1..) {
+        assert_eq!(eu.run(0, &format!("HSET k {new} v; HDEL k {old}; EXPIRE k 9")), "1; 1; 1");
+    }
+    assert_eq!(eu.run(0, "TTL k; HDEL k 8000; HSET k 1 v; TTL k"), "9; 1; 1; -1");
+}

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use geo_core::{Change, Identity, Life, Origin, Replica, Space};
+use geo_core::{Change, Identity, Incarnation, Origin, Replica, Space};
 use geo_redis::{
     Cursors, DEFAULT_USER, Keyspace, Login, Pipeline, Proof, Reclaimer, Route, Session, Staged,
 };
@@ -23,13 +23,13 @@ pub(crate) struct Region {
 
 impl Region {
     pub(crate) fn new(number: u64) -> Self {
-        let life = Life::new(number + 1);
+        let incarnation = Incarnation::new(number + 1);
         let login = Login { name: DEFAULT_USER.into(), proof: Proof::Trusted };
         Self {
-            replica: Replica::new(Identity::new("r", Origin::new(life, 1), number + 1, 0)),
+            replica: Replica::new(Identity::new("r", Origin::new(incarnation, 1), number + 1, 0)),
             log: Vec::new(),
             cursors: Cursors::default(),
-            reclaimer: Reclaimer::new(life),
+            reclaimer: Reclaimer::new(incarnation),
             is_catching_up: false,
             session: Session::new(1, String::new(), login, Arc::default()),
         }

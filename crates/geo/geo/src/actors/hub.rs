@@ -71,6 +71,9 @@ pub enum HubMessage {
     Missing(usize, Vector),
     /// Requests a snapshot with every write that the region has acknowledged.
     Snapshot(Reply<Snapshot>),
+    /// Steps store time to this region's wall clock. Internal.
+    #[doc(hidden)]
+    ConfirmClock(Reply<Result<i64, &'static str>>),
 }
 
 /// Only packets are sent between processes.
@@ -385,6 +388,7 @@ impl Actor for Hub {
                 self.snapshots.push(reply);
                 self.region.ask_actors();
             }
+            HubMessage::ConfirmClock(reply) => reply.send(self.region.confirm_clock(moment)),
             HubMessage::Notes(reply) => reply.send(self.region.notes().cloned().collect()),
             HubMessage::Forget(region, reply) => reply.send(self.region.forget(moment, &region)),
         }

@@ -94,9 +94,9 @@ pub struct Query {
     unsent: Unsent,
     joins: bool,
     /// The last merged update, as reported to the hub.
-    told_taken: u64,
+    reported_taken: u64,
     /// The low-water mark, as reported to the hub.
-    told_clear: Time,
+    reported_clear: Time,
     /// The batches for the next record.
     queued: Vec<Pending>,
     queued_bytes: usize,
@@ -170,8 +170,8 @@ impl Query {
             wall,
             unsent,
             joins: true,
-            told_taken: 0,
-            told_clear: Time::ZERO,
+            reported_taken: 0,
+            reported_clear: Time::ZERO,
             queued: Vec::new(),
             queued_bytes: 0,
             writing: VecDeque::new(),
@@ -420,8 +420,8 @@ impl Query {
             return;
         };
         let ticket = self.tickets + 1;
-        let told = move |outcome| place.tell(QueryMessage::Written(ticket, outcome));
-        if journal.append_in(&self.sequence, record.encode(), Box::new(told)).is_ok() {
+        let receipt = move |outcome| place.tell(QueryMessage::Written(ticket, outcome));
+        if journal.append_in(&self.sequence, record.encode(), Box::new(receipt)).is_ok() {
             self.tickets = ticket;
             self.queued_bytes = 0;
             let batches = core::mem::take(&mut self.queued);
@@ -468,8 +468,8 @@ impl Query {
         let clear = self.replica.clear_before(waiting.flat_map(Step::changes));
         // Failed writes are reported too, so that the hub stops waiting for them.
         let is_at_rest = self.writing.is_empty() && self.queued.is_empty();
-        let is_clear = is_at_rest && clear != self.told_clear;
-        let has_news = !unsent.is_empty() || taken != self.told_taken || is_clear;
+        let is_clear = is_at_rest && clear != self.reported_clear;
+        let has_news = !unsent.is_empty() || taken != self.reported_taken || is_clear;
         if !self.joins && !has_news {
             return;
         }
@@ -486,7 +486,7 @@ impl Query {
         match context.tell(hub, HubMessage::Up(self.at, up)) {
             Ok(()) => {
                 self.joins = false;
-                (self.told_taken, self.told_clear) = (taken, clear);
+                (self.reported_taken, self.reported_clear) = (taken, clear);
             }
             Err(
                 TellError::Full(HubMessage::Up(_, up)) | TellError::Ended(HubMessage::Up(_, up)),

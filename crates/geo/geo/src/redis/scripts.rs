@@ -11,7 +11,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 
 use bytes::BytesMut;
-use geo_redis::{ScriptCall, Scripting};
+use geo_redis::{ScriptAction, ScriptCall, Scripting};
 use kv_script::{Abort, Call, Flags, Host, Interpreter, KillSwitch, Limits, STACK_BYTES, Script};
 use parking_lot::Mutex;
 use resp::{Encoder, Protocol, parse_i64};
@@ -77,19 +77,19 @@ pub(crate) fn scripting() -> Scripting {
 impl Scripts {
     fn answer(&mut self, call: &mut ScriptCall<'_, '_, '_>) -> Result<(), String> {
         let words = core::mem::take(&mut call.arguments);
-        match call.name {
-            "script|load" => {
+        match call.action {
+            ScriptAction::Load => {
                 let script = Script::new(words[1]);
                 self.load(call, &script)?;
                 call.out().bulk(script.sha().as_bytes());
             }
-            "script|exists" => {
+            ScriptAction::Exists => {
                 call.out().array(words.len() - 1);
                 words[1..]
                     .iter()
                     .for_each(|sha| call.out().integer(self.find(sha).is_some().into()));
             }
-            "script|flush" => {
+            ScriptAction::Flush => {
                 let is_mode = |it: &[u8]| {
                     it.eq_ignore_ascii_case(b"SYNC") || it.eq_ignore_ascii_case(b"ASYNC")
                 };
@@ -99,7 +99,7 @@ impl Scripts {
                 *self = Self::default();
                 call.out().ok();
             }
-            _ => self.eval(call, &words)?,
+            ScriptAction::Eval | ScriptAction::EvalSha => self.eval(call, &words)?,
         }
         Ok(())
     }
@@ -110,7 +110,7 @@ impl Scripts {
         if count > words.len() - 2 {
             return Err("ERR Number of keys can't be greater than number of args".to_owned());
         }
-        let found = if call.name.starts_with("evalsha") {
+        let found = if call.action == ScriptAction::EvalSha {
             self.find(words[0])
         } else {
             let script = Script::new(words[0]);

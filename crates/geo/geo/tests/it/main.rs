@@ -9,6 +9,7 @@ mod relay;
 mod accounts;
 mod backups;
 mod clients;
+mod clocks;
 mod durable;
 mod hub_thread;
 mod local_sync;

@@ -7,26 +7,20 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use geo::{Options, StartError, proto as pb};
-use resp::{Value, ValueDecoder, encode_request};
+use resp::{Value, encode_request};
+use testkit::AsyncClient;
 use testkit::clock::{go_virtual, within};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, sleep};
 
 use crate::regions::{REMOTE, Region, eventually, everything};
 
 /// A Redis connection.
-pub(crate) struct Redis {
-    pub(crate) stream: TcpStream,
-    input: BytesMut,
-    decoder: ValueDecoder,
-}
+pub(crate) struct Redis(pub(crate) AsyncClient);
 
 impl Redis {
     pub(crate) async fn at(address: SocketAddr) -> Self {
-        let stream = TcpStream::connect(address).await.unwrap();
-        stream.set_nodelay(true).unwrap();
-        Self { stream, input: BytesMut::new(), decoder: ValueDecoder::new() }
+        Self(AsyncClient::connect(address).await)
     }
 
     pub(crate) async fn of(region: &Region) -> Self {
@@ -35,22 +29,13 @@ impl Redis {
 
     /// The next reply, or `None` once the connection is closed.
     pub(crate) async fn next(&mut self) -> Option<Value> {
-        loop {
-            if let Some(value) = self.decoder.decode(&mut self.input).unwrap() {
-                return Some(value);
-            }
-            let read = within("a reply", self.stream.read_buf(&mut self.input)).await;
-            read.ok().filter(|count| *count > 0)?;
-        }
+        self.0.next().await
     }
 
     /// Sends commands, separated by `;`, in one write.
     pub(crate) async fn replies(&mut self, commands: &str) -> Vec<Value> {
-        let mut output = BytesMut::new();
-        for command in commands.split(';') {
-            encode_request(&mut output, &command.split_whitespace().collect::<Vec<_>>());
-        }
-        self.stream.write_all(&output).await.unwrap();
+        let requests = commands.split(';').map(|it| it.split_whitespace().collect());
+        self.0.send_all(requests.collect()).await;
         let mut replies = Vec::new();
         for _ in commands.split(';') {
             replies.push(self.next().await.unwrap());
@@ -154,6 +139,19 @@ async fn concurrent_increments_are_distinct_and_survive_a_restart() {
     let mut redis = Redis::of(&region).await;
     let replies = redis.ask("INCR n; PEXPIRETIME k; SMEMBERS s; INCR d").await;
     assert_eq!(replies, "241; 4000000000000; [b]; 1");
+}
+
+#[tokio::test]
+async fn a_region_that_restarts_in_isolation_answers_once_it_has_settled_its_time() {
+    let dir = tempfile::tempdir().unwrap();
+    let eu = start("eu", &[], None).await;
+    let us = start("us", &[&eu], Some(dir.path())).await;
+    Redis::of(&us).await.await_replies("SET n 0 PX 1", "OK").await;
+    eu.relay.block(true);
+    drop(us);
+    let us = start("us", &[], Some(dir.path())).await;
+    // Before that, the reply would be `LOADING`.
+    assert_eq!(Redis::of(&us).await.ask("INCR n").await, "1");
 }
 
 #[tokio::test]
@@ -270,7 +268,9 @@ async fn a_partition_keeps_only_the_expired_values_that_the_other_side_has() {
     assert_eq!(at_us.ask("SET d kept").await, "OK");
     sleep(Duration::from_secs(40)).await;
     assert_eq!((&*at_eu.ask("DBSIZE").await, eu.status().await.keys), ("0", 2));
+    assert_eq!(eu.status().await.deleted, 0);
     partition(&regions, false);
+    at_eu.await_replies("GET d", "kept").await;
     for region in &regions {
         eventually(Duration::from_secs(90), "it is reclaimed", async || {
             sleep(Duration::from_secs(1)).await;
@@ -310,7 +310,7 @@ async fn limits_are_refused_and_the_connection_goes_on() {
     assert_eq!(redis.ask(&commands).await, "OK; ERR; ERR; ERR");
     let replies = redis.ask(&format!("SET k {value}; GET k; GET k; GET k; INCR n")).await;
     assert!(replies == format!("OK; {value}; {value}; {value}; 1"));
-    redis.stream.write_all(b"POST / HTTP/1.1\r\nDEL k\r\n").await.unwrap();
+    redis.0.stream.write_all(b"POST / HTTP/1.1\r\nDEL k\r\n").await.unwrap();
     assert_eq!(redis.next().await, None);
 }
 
@@ -335,7 +335,7 @@ async fn a_client_may_send_a_long_pipeline_before_it_reads() {
     let (value, mut echo) = (vec![b'v'; 1 << 20], BytesMut::new());
     encode_request(&mut echo, &[&b"ECHO"[..], &value[..]]);
     for _ in 0..120 {
-        within("the pipeline", redis.stream.write_all(&echo)).await.unwrap();
+        within("the pipeline", redis.0.stream.write_all(&echo)).await.unwrap();
     }
     let expected = Some(Value::Bulk(value.into()));
     for _ in 0..120 {
@@ -358,6 +358,8 @@ async fn beyond_the_memory_limit_clients_only_read_and_delete() {
     let replies = redis.ask("SET c 1; MULTI; DEL b; INCR n; EXEC; DEL a; KEYS *").await;
     assert_eq!(replies, "OOM; OK; QUEUED; QUEUED; OOM; 1; [b]");
     assert_eq!(redis.ask("EVAL return(redis.call('incr','n')) 0").await, "OOM");
+    let script = "redis.call('del','b')redis.call('set','b',3)";
+    assert_eq!(redis.ask(&format!("EVAL {script} 0; GET b")).await, "OOM; 2");
     let refusal = us.client(0).put("c", "1").await.unwrap_err();
     assert_eq!(refusal.code(), tonic::Code::ResourceExhausted);
     let info = redis.ask("INFO memory").await;
@@ -376,7 +378,7 @@ async fn client_quotas_apply() {
     assert_eq!(first.ask("PING").await, "PONG");
     assert_eq!(Redis::of(&region).await.next().await, None);
     let request = format!("*2\r\n$4\r\nECHO\r\n$99999\r\n{}", "v".repeat(20_000));
-    first.stream.write_all(request.as_bytes()).await.unwrap();
+    first.0.stream.write_all(request.as_bytes()).await.unwrap();
     // The close may overtake the error.
     while let Some(reply) = first.next().await {
         assert!(format!("{reply:?}").contains("--client-memory"), "{reply:?}");

@@ -1,17 +1,12 @@
 //! Scripts and transactions: in one region, and as another one sees them.
 
-use bytes::BytesMut;
-use resp::encode_request;
 use testkit::clock::go_virtual;
-use tokio::io::AsyncWriteExt as _;
 
 use crate::redis::{Redis, pair, pair_with, partition, show, start};
 
 /// Runs a script on the key `k`.
 async fn eval(redis: &mut Redis, script: &str) -> String {
-    let mut output = BytesMut::new();
-    encode_request(&mut output, &["EVAL", script, "1", "k"]);
-    redis.stream.write_all(&output).await.unwrap();
+    redis.0.send_words(&["EVAL", script, "1", "k"]).await;
     show(&redis.next().await.unwrap())
 }
 

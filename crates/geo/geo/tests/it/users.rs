@@ -1,5 +1,6 @@
 //! Users on both protocols: permissions, revocation, partitions, and unauthenticated clients.
 
+use geo::proto::store_time_client::StoreTimeClient;
 use geo::{Client, Signature, proto as pb};
 use resp::Value;
 use testkit::clock::within;
@@ -103,7 +104,9 @@ async fn administration_needs_permission_and_a_watch_ends_with_its_user() {
     let mut ann = Redis::of(&region).await;
     ann.ask(SETUP).await;
     let mut stub = signed(&region, "bob", "b").signed_stub().unwrap();
+    let mut time = StoreTimeClient::new(signed(&region, "bob", "b").signed_channel().unwrap());
     let codes = [
+        code(time.confirm_clock(pb::ConfirmClockRequest {}).await),
         code(stub.watch(pb::WatchRequest::default()).await),
         code(stub.list_names(pb::ListNamesRequest::default()).await),
         code(stub.conflicts(pb::ConflictsRequest {}).await),
@@ -111,7 +114,7 @@ async fn administration_needs_permission_and_a_watch_ends_with_its_user() {
         code(stub.backup(pb::BackupRequest {}).await),
         code(stub.forget(pb::ForgetRequest::default()).await),
     ];
-    assert_eq!(codes, [Code::PermissionDenied; 6]);
+    assert_eq!(codes, [Code::PermissionDenied; 7]);
     let request = pb::WatchRequest { prefix: "bob:".into(), only_changes: true };
     let mut watch = stub.watch(request).await.unwrap().into_inner();
     ann.ask("ACL DELUSER bob").await;
@@ -151,7 +154,7 @@ async fn users_survive_a_restart_and_unauthenticated_requests_are_small() {
     let mut redis = Redis::of(&region).await;
     assert_eq!(redis.ask("PING").await, "NOAUTH");
     let request = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1000000\r\n{}", "v".repeat(20_000));
-    redis.stream.write_all(request.as_bytes()).await.unwrap();
+    redis.0.stream.write_all(request.as_bytes()).await.unwrap();
     // The close may overtake the error.
     while let Some(reply) = redis.next().await {
         assert!(format!("{reply:?}").contains("too large"), "{reply:?}");

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use actors::Context;
-use geo_core::Life;
+use geo_core::Incarnation;
 use geo_redis::{Keyspace, Reclaimer};
 
 use super::transaction::Transactions;
@@ -22,8 +22,8 @@ pub(super) struct Sweep {
 }
 
 impl Sweep {
-    pub(super) fn new(life: Life, start: u64) -> Self {
-        let reclaimer = Reclaimer::after_restarts(life, start.saturating_sub(1));
+    pub(super) fn new(incarnation: Incarnation, start: u64) -> Self {
+        let reclaimer = Reclaimer::after_restarts(incarnation, start.saturating_sub(1));
         Self { reclaimer, is_due: false, is_behind: false }
     }
 }

@@ -1,0 +1,51 @@
+//! Readings of the clocks, and their offset from store time.
+
+use core::time::Duration;
+
+use stdx::Instant;
+
+/// A wall clock that is further from store time is wrong, and is not followed.
+pub const AHEAD_MAX_MS: u64 = 10_000;
+
+/// A larger change of the wall clock is a step.
+pub(crate) const STEP_MS: i64 = 1_000;
+
+/// A reading of the monotonic clock and the wall clock.
+#[derive(Clone, Copy, Debug)]
+pub struct Moment {
+    /// The monotonic clock.
+    pub now: Instant,
+    /// The wall clock, in milliseconds since 1970. It may be wrong.
+    pub wall_ms: u64,
+}
+
+/// The offset that turns the wall clock into store time.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Correction {
+    pub(crate) ms: i64,
+    /// The wall clock's [base](base_of) for which the offset holds, if known.
+    pub(crate) base_ms: Option<i64>,
+}
+
+impl Correction {
+    /// The offset at a moment, which cancels any step of the wall clock since.
+    pub(crate) fn at(self, moment: Moment) -> i64 {
+        match self.base_ms.map(|base| base_of(moment) - base) {
+            Some(step) if step.abs() > STEP_MS => self.ms.saturating_sub(step),
+            _ => self.ms,
+        }
+    }
+}
+
+/// The wall clock less the monotonic clock. It changes when the wall clock steps.
+pub(crate) fn base_of(moment: Moment) -> i64 {
+    signed(moment.wall_ms) - millis(moment.now.since(Instant::EPOCH))
+}
+
+pub(crate) fn signed(millis: u64) -> i64 {
+    i64::try_from(millis).unwrap_or(i64::MAX)
+}
+
+pub(crate) fn millis(duration: Duration) -> i64 {
+    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
+}
