@@ -15,11 +15,12 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from numbers import Integral, Real
 from pathlib import Path
-from typing import Any, BinaryIO, ClassVar, Literal
+from typing import Any, BinaryIO, ClassVar, Literal, NamedTuple, TypeAlias, get_args
 
 import joblib
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
+from scipy.sparse import csr_array, issparse, sparray, spmatrix
 from scipy.spatial.distance import cdist
 from sklearn.base import (
     BaseEstimator,
@@ -32,15 +33,22 @@ from sklearn.utils import Tags, assert_all_finite, check_array, check_random_sta
 from sklearn.utils._param_validation import Interval, StrOptions
 from sklearn.utils.validation import check_is_fitted, validate_data
 
+from . import _sparse
 from ._program import KontikiError, program
+from ._sparse import CHUNK_VALUES, Floats
 
-# Values that are converted or compared at a time, to bound temporary arrays.
-_CHUNK_VALUES = 1 << 20
 # Writes to one file are serialized, so large inputs go to several, of at least this many values.
 _FILE_VALUES_MIN = 1 << 22
 
-Floats = NDArray[np.floating[Any]]
+Points: TypeAlias = Floats | csr_array
+Input: TypeAlias = ArrayLike | sparray | spmatrix
 Seeding = Literal["k-means||", "k-means++", "random"]
+
+
+class _Fit(NamedTuple):
+    summary: dict[str, Any]
+    centers: Floats
+    labels: NDArray[np.int32]
 
 
 class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, BaseEstimator):
@@ -89,7 +97,7 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
 
     _parameter_constraints: ClassVar[dict[str, list[Any]]] = {
         "n_clusters": [Interval(Integral, 1, None, closed="left")],
-        "init": [StrOptions({"k-means||", "k-means++", "random"}), callable, "array-like"],
+        "init": [StrOptions(set(get_args(Seeding))), callable, "array-like", "sparse matrix"],
         "n_init": [StrOptions({"auto"}), Interval(Integral, 1, None, closed="left")],
         "max_iter": [Interval(Integral, 1, None, closed="left")],
         "tol": [Interval(Real, 0, None, closed="left")],
@@ -110,7 +118,7 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
         self,
         n_clusters: int = 8,
         *,
-        init: Seeding | Callable[..., ArrayLike] | ArrayLike = "k-means||",
+        init: Seeding | Callable[..., Input] | Input = "k-means||",
         n_init: Literal["auto"] | int = "auto",
         max_iter: int = 300,
         tol: float = 1e-4,
@@ -133,23 +141,19 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
         self.copy_x = copy_x
         self.algorithm = algorithm
 
-    def fit(
-        self, X: ArrayLike, y: object = None, sample_weight: ArrayLike | None = None
-    ) -> "KMeans":
-        """Clusters the rows of `X`, a dense array or a data frame. `y` is ignored."""
+    def fit(self, X: Input, y: object = None, sample_weight: ArrayLike | None = None) -> "KMeans":
+        """Clusters the rows of `X`, an array, a sparse matrix or a data frame. `y` is ignored."""
         self._validate_params()
         # The program checks every value as it reads it, which saves a pass here.
-        points = validate_data(self, X, dtype=[np.float64, np.float32], ensure_all_finite=False)
-        rows, columns = points.shape
+        points = self._points(X, ensure_all_finite=False)
+        rows = points.shape[0]
         if rows < self.n_clusters:
             raise ValueError(f"n_samples={rows} should be >= n_clusters={self.n_clusters}.")
         fits = self._fits(points, _weights(sample_weight, rows))
-        summary, output = min(fits, key=lambda fit: fit[0]["inertia"])
+        summary, centers, labels = min(fits, key=lambda fit: fit.summary["inertia"])
 
-        end = output.index(b"\n") + 1
-        centers = np.frombuffer(output, "<f8", self.n_clusters * columns, end)
-        self.cluster_centers_: Floats = centers.reshape(-1, columns).astype(points.dtype)
-        self.labels_ = np.frombuffer(output, "<i4", rows, end + centers.nbytes).astype(np.int32)
+        self.cluster_centers_: Floats = centers
+        self.labels_ = labels
         self.inertia_: float = summary["inertia"]
         self.n_iter_: int = summary["iterations"]
         self._n_features_out = self.n_clusters
@@ -160,38 +164,55 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
             warnings.warn(summary["warning"], RuntimeWarning, stacklevel=2)
         return self
 
-    def predict(self, X: ArrayLike) -> NDArray[np.int32]:
+    def predict(self, X: Input) -> NDArray[np.int32]:
         """Returns the index of the nearest centroid of each row."""
-        return np.concatenate([labels for _, labels in self._nearest(self._validate(X))])
+        points = self._validate(X)
+        if issparse(points):
+            chunks = _sparse.squared_distances(points, self.cluster_centers_)
+            return np.concatenate([it.argmin(axis=1).astype(np.int32) for it in chunks])
+        return np.concatenate([labels for _, labels in self._nearest(points)])
 
-    def transform(self, X: ArrayLike) -> Floats:
+    def transform(self, X: Input) -> Floats:
         """Returns the Euclidean distance of each row from each centroid."""
         points = self._validate(X)
+        if issparse(points):
+            chunks = _sparse.squared_distances(points, self.cluster_centers_)
+            return np.concatenate([np.sqrt(it).astype(points.dtype) for it in chunks])
         distances: Floats = cdist(points, self.cluster_centers_).astype(points.dtype, copy=False)
         return distances
 
-    def score(
-        self, X: ArrayLike, y: object = None, sample_weight: ArrayLike | None = None
-    ) -> float:
+    def score(self, X: Input, y: object = None, sample_weight: ArrayLike | None = None) -> float:
         """Returns the negated inertia of `X`, so that higher is better. `y` is ignored."""
         points = self._validate(X)
-        squares = [
-            np.square(chunk - self.cluster_centers_[labels]).sum(axis=1)
-            for chunk, labels in self._nearest(points)
-        ]
-        weights = _weights(sample_weight, len(points))
+        if issparse(points):
+            chunks = _sparse.squared_distances(points, self.cluster_centers_)
+            squares = [it.min(axis=1) for it in chunks]
+        else:
+            squares = [
+                np.square(chunk - self.cluster_centers_[labels]).sum(axis=1)
+                for chunk, labels in self._nearest(points)
+            ]
+        weights = _weights(sample_weight, points.shape[0])
         return -float(np.sum(np.concatenate(squares) * (1 if weights is None else weights)))
 
     def __sklearn_tags__(self) -> Tags:
         tags = super().__sklearn_tags__()
         tags.transformer_tags.preserves_dtype = ["float64", "float32"]
+        tags.input_tags.sparse = True
         return tags
 
-    def _validate(self, X: ArrayLike) -> Floats:
+    def _points(self, X: Input, **checks: bool) -> Points:
+        types = [np.float64, np.float32]
+        points = validate_data(self, X, dtype=types, accept_sparse="csr", **checks)
+        return _sparse.canonical(points) if issparse(points) else points
+
+    def _validate(self, X: Input) -> Points:
         check_is_fitted(self, "cluster_centers_")
-        points: Floats = validate_data(self, X, dtype=[np.float64, np.float32], reset=False)
+        points = self._points(X, reset=False)
         if self.metric != "cosine":
             return points
+        if issparse(points):
+            return _sparse.normalized(points)
         # scikit-learn's `normalize` skips short vectors.
         norms = np.sqrt(np.einsum("ij,ij->i", points, points, dtype=np.float64))
         unit: Floats = (points / np.where(norms > 0, norms, 1)[:, None]).astype(points.dtype)
@@ -202,28 +223,45 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
         origin = np.median(self.cluster_centers_.astype(np.float64), axis=0)
         centers = self.cluster_centers_ - origin
         halves = np.square(centers).sum(axis=1) / 2
-        step = max(1, _CHUNK_VALUES // max(centers.shape))
+        step = max(1, CHUNK_VALUES // max(centers.shape))
         for start in range(0, len(points), step):
             chunk = points[start : start + step].astype(np.float64, copy=False)
             yield chunk, (halves - (chunk - origin) @ centers.T).argmin(axis=1).astype(np.int32)
 
-    def _fits(self, points: Floats, weights: Floats | None) -> Iterator[tuple[Any, bytes]]:
-        """Yields the summary and the output of each run of the program."""
+    def _fits(self, points: Points, weights: Floats | None) -> Iterator[_Fit]:
+        """Yields the result of each run of the program."""
         state = check_random_state(self.random_state)
         starts: Iterable[Any] = [self.init]
         if callable(init := self.init):
             count = 10 if self.n_init == "auto" else self.n_init
             starts = (init(points, self.n_clusters, random_state=state) for _ in range(count))
+        run = self._fit_sparse if issparse(points) else self._fit_dense
         for start in starts:
-            output = self._run(points, weights, start, state.randint(2**31 - 1))
-            summary = json.loads(output[: output.index(b"\n")])
+            centers = None if isinstance(start, str) else self._centers(start, points.shape[1])
+            fit = run(points, weights, centers, self._options(state.randint(2**31 - 1)))
             if self.verbose:
-                print(f"{summary['iterations']} iterations, inertia {summary['inertia']}.")
-            yield summary, output
+                print(f"{fit.summary['iterations']} iterations, inertia {fit.summary['inertia']}.")
+            yield fit
 
-    def _run(self, points: Floats, weights: Floats | None, start: Any, seed: int) -> bytes:
-        threads = joblib.effective_n_jobs(-1 if self.n_jobs is None else self.n_jobs)
-        count = max(1, min(threads, len(points), points.size // _FILE_VALUES_MIN))
+    def _fit_sparse(
+        self, points: csr_array, weights: Floats | None, start: Points | None, options: list[str]
+    ) -> _Fit:
+        columns = points.shape[1]
+        start = _sparse.canonical(csr_array((0, columns) if start is None else start))
+        used, matrices = _sparse.compact(points, start)
+        # The unused columns count in the mean variance.
+        options += ["--sparse", f"--tolerance={float(self.tol) * len(used) / columns!r}"]
+        with open(_memory_file("X"), "wb") as file:
+            _sparse.write(file, matrices, weights)
+            path = f"/proc/self/fd/{file.fileno()}"
+            summary, encoded, labels = _run(points, [path, *options], [file])
+        centers = _sparse.read(encoded, used, columns).astype(points.dtype)
+        return _Fit(summary, centers.toarray(), labels)
+
+    def _fit_dense(
+        self, points: Floats, weights: Floats | None, start: Any, options: list[str]
+    ) -> _Fit:
+        count = max(1, min(self._threads(), len(points), points.size // _FILE_VALUES_MIN))
         starts = [len(points) * part // count for part in range(count + 1)]
         with ExitStack() as stack:
             directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="kontiki-"))
@@ -240,55 +278,67 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
 
             pool = stack.enter_context(ThreadPoolExecutor(count))
             names = list(pool.map(write, range(count)))
-            # Not a pipe, through which the labels would pass in small pieces.
-            output = stack.enter_context(open(_memory_file("output"), "rb"))
-            options = self._options(Path(directory), points.shape[1], start)
-            options += [f"--seed={seed}", f"--threads={threads}"]
+            options.append(f"--tolerance={float(self.tol)!r}")
+            if start is not None:
+                np.save(Path(directory, "init.npy"), start.toarray() if issparse(start) else start)
             if weights is not None:
                 options.append(f"--weight-column={points.shape[1] + 1}")
-            done = subprocess.run(
-                [program().absolute(), "kmeans", "in-process", *names, *options],
-                cwd=directory,
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=subprocess.PIPE,
-                pass_fds=[file.fileno() for file in files],
-                check=False,
-            )
+            summary, encoded, labels = _run(points, [*names, *options], files, directory)
             # Freeing the pages takes a quarter as long as writing them.
-            closing = [pool.submit(file.close) for file in files]
-            output.seek(0)
-            result = output.read()
-            for closed in closing:
-                closed.result()
-        message = done.stderr.decode(errors="replace").strip().removeprefix("error: ")
-        if done.returncode == 2:
-            assert_all_finite(points, estimator_name="KMeans", input_name="X")
-            raise ValueError(message)
-        if done.returncode != 0:
-            raise KontikiError(f"kontiki ended with status {done.returncode}: {message}")
-        return result
+            list(pool.map(lambda file: file.close(), files))
+        centers = np.frombuffer(encoded, "<f8").reshape(self.n_clusters, -1)
+        return _Fit(summary, centers.astype(points.dtype), labels)
 
-    def _options(self, directory: Path, columns: int, start: Any) -> list[str]:
-        if isinstance(start, str):
-            init = start
-            automatic = 10 if init == "random" else 1
+    def _centers(self, start: Input, columns: int) -> Points:
+        centers = check_array(start, accept_sparse="csr", dtype=np.float64, input_name="init")
+        if centers.shape != (expected := (self.n_clusters, columns)):
+            raise ValueError(f"init has the shape {centers.shape}; expected {expected}.")
+        return centers
+
+    def _threads(self) -> int:
+        return int(joblib.effective_n_jobs(-1 if self.n_jobs is None else self.n_jobs))
+
+    def _options(self, seed: int) -> list[str]:
+        init, n_init = "init.npy", 1
+        if isinstance(self.init, str):
+            init, automatic = self.init, 10 if self.init == "random" else 1
             n_init = automatic if self.n_init == "auto" else self.n_init
-        else:
-            centers = check_array(start, dtype=np.float64, input_name="init")
-            if centers.shape != (self.n_clusters, columns):
-                expected = (self.n_clusters, columns)
-                raise ValueError(f"init has the shape {centers.shape}; expected {expected}.")
-            init, n_init = "init.npy", 1
-            np.save(directory / init, centers)
         return [
             f"--k={self.n_clusters}",
             f"--init={init}",
             f"--n-init={n_init}",
             f"--max-iterations={self.max_iter}",
-            f"--tolerance={float(self.tol)!r}",
+            f"--seed={seed}",
+            f"--threads={self._threads()}",
             *(["--cosine"] if self.metric == "cosine" else []),
         ]
+
+
+def _run(
+    points: Points, arguments: list[str], files: Iterable[BinaryIO], directory: str | None = None
+) -> tuple[dict[str, Any], memoryview, NDArray[np.int32]]:
+    """Runs the program, and returns its summary, the encoded centroids and the labels."""
+    # Not a pipe, through which the labels would pass in small pieces.
+    with open(_memory_file("output"), "rb") as file:
+        done = subprocess.run(
+            [program().absolute(), "kmeans", "in-process", *arguments],
+            cwd=directory,
+            stdin=subprocess.DEVNULL,
+            stdout=file,
+            stderr=subprocess.PIPE,
+            pass_fds=[it.fileno() for it in files],
+            check=False,
+        )
+        file.seek(0)
+        summary, output = file.readline(), memoryview(file.read())
+    message = done.stderr.decode(errors="replace").strip().removeprefix("error: ")
+    if done.returncode == 2:
+        assert_all_finite(points, estimator_name="KMeans", input_name="X")
+        raise ValueError(message)
+    if done.returncode != 0:
+        raise KontikiError(f"kontiki ended with status {done.returncode}: {message}")
+    end = len(output) - 4 * points.shape[0]
+    return json.loads(summary), output[:end], np.frombuffer(output[end:], "<i4").astype(np.int32)
 
 
 def _memory_file(name: str) -> int:
@@ -331,7 +381,7 @@ def _write_npy(file: BinaryIO, points: Floats, weights: Floats | None) -> None:
         for column in points.T:
             file.write(column.data)
         return
-    step = max(1, _CHUNK_VALUES // columns)
+    step = max(1, CHUNK_VALUES // columns)
     for start in range(0, rows, step):
         chunk = points[start : start + step]
         if weights is not None:

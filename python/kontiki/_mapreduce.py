@@ -20,8 +20,10 @@ from ._program import KontikiError, program
 from ._task import BATCH_BYTES, hashable, row_decoder
 
 Location = str | os.PathLike[str]
-Mapper = Callable[..., Iterable[Any] | None]
 Reducer = Callable[[Any, Iterator[Any]], Iterable[Any] | None]
+# In a batch job, a list is a command that reads and writes Arrow IPC streams.
+Function = Callable[..., Any] | list[str]
+Columns = str | Sequence[str]
 
 _TASK = "kontiki_task.py"
 _JOB = "kontiki_job.pickle"
@@ -39,7 +41,7 @@ class Frame(Protocol):
 
 
 class Result:
-    """A finished job's output: JSON Lines files in a directory or an object store."""
+    """A finished job's output: JSON Lines or Parquet files in a directory or an object store."""
 
     def __init__(self, location: Location) -> None:
         self.location = os.fspath(location)
@@ -54,6 +56,14 @@ class Result:
 
     def rows(self) -> Iterator[dict[str, Any]]:
         """Yields each row. A pair is `{"key": key, "value": value}`."""
+        if paths := self._parquet_files():
+            import pyarrow.parquet
+
+            for path in paths:
+                with pyarrow.parquet.ParquetFile(path) as parquet:
+                    for rows in parquet.iter_batches():
+                        yield from rows.to_pylist()
+            return
         manifest = self._metadata("manifest.json")
         decode = row_decoder(manifest.get("columns", []), typed=True)
         for file in manifest["files"]:
@@ -70,19 +80,31 @@ class Result:
         """Returns the rows as a `pandas.DataFrame`."""
         import pandas
 
+        if self._parquet_files():
+            return self.to_arrow().to_pandas()
         return pandas.DataFrame(self._columns())
 
     def to_polars(self) -> Any:
         """Returns the rows as a `polars.DataFrame`."""
         import polars
 
+        if self._parquet_files():
+            return polars.from_arrow(self.to_arrow())
         return polars.DataFrame(self._columns(), strict=False)
 
     def to_arrow(self) -> Any:
         """Returns the rows as a `pyarrow.Table`."""
-        import pyarrow
+        import pyarrow.parquet
 
+        if paths := self._parquet_files():
+            from ._batches import concat
+
+            return concat([pyarrow.parquet.ParquetFile(path).read() for path in paths])
         return pyarrow.table(self._columns())
+
+    def _parquet_files(self) -> list[Path]:
+        names = [file["name"] for file in self._metadata("manifest.json")["files"]]
+        return [Path(self.location, name) for name in names if name.endswith(".parquet")]
 
     def _columns(self) -> dict[str, list[Any]]:
         rows = list(self.rows())
@@ -100,15 +122,22 @@ class Result:
         return json.loads(Path(self.location, "_kontiki", name).read_bytes())
 
 
+Input = Location | Result | Frame
+
+
 def mapreduce(
-    mapper: Mapper,
-    reducer: Reducer | None = None,
+    mapper: Function | Mapping[str, Function] | None,
+    reducer: Function | None = None,
     *,
-    input: Location | Result | Frame | Sequence[Location | Result | Frame],
+    input: Input | Sequence[Input] | Mapping[str, Input],
     output: Location | None = None,
     combiner: Reducer | None = None,
     sort_by: Callable[[Any], Any] | None = None,
     rows: bool | None = None,
+    batches: bool | Literal["duckdb"] = False,
+    columns: Columns | Mapping[str, Columns] | None = None,
+    partition_by: Columns | Mapping[str, Columns] | None = None,
+    batch_bytes: int = 64 << 20,
     schema: Mapping[str, str] | None = None,
     output_schema: Mapping[str, str] | None = None,
     typed: bool | None = None,
@@ -138,6 +167,15 @@ def mapreduce(
         sort_by: Secondary sort: each key's values are ordered by `sort_by(value)`.
         rows: Whether a record is a table row as a dict (CSV, JSON Lines, Parquet) instead of a
             line. By default, only with `schema`, or if an input is a `Result` or a data frame.
+        batches: The functions take a `pyarrow.Table` and return a table of PyArrow, DuckDB, Polars
+            or pandas, a dict of arrays, or None. The output is Parquet. Implied by `columns`,
+            `partition_by`, or a dict of named tables as `input`. The reducer gets those by name,
+            and `mapper`, `columns` and `partition_by` may then be dicts too. With `"duckdb"`, the
+            functions take DuckDB relations, which scan Parquet faster.
+        columns: The input columns to read; by default all.
+        partition_by: Columns of the mapper's result. Rows that are equal in them reach the same
+            call of the reducer, along with other keys. By default, one call gets all rows.
+        batch_bytes: The approximate limit on the tables of one call.
         schema: The types of some input columns, such as `{"code": "text", "day": "date"}`.
         output_schema: The same for the output. Its readers get values of these types.
         typed: Whether dates, times, bytes and NaN in rows are Python's instead of strings. By
@@ -162,7 +200,19 @@ def mapreduce(
         raise ValueError("sort_by cannot be used with a combiner")
     if on and output is None:
         raise ValueError("on= needs an output that the workers can reach")
-    given: Any = input
+    tables = list(input) if isinstance(input, Mapping) else []
+    batches = batches or bool(tables) or columns is not None or partition_by is not None
+    if batches and (combiner or sort_by or rows or output_schema or with_path):
+        raise ValueError("combiner, sort_by, rows, output_schema and with_path are not for batches")
+    if not batches and not callable(mapper):
+        raise ValueError("the mapper must be a function, except with batches=True")
+    if reducer is None and (partition_by or len(tables) > 1):
+        raise ValueError("partition_by and several named inputs need a reducer")
+    if batches and reducer and not partition_by:
+        if reduces not in (None, 1):
+            raise ValueError("several reduce tasks need partition_by")
+        reduces = 1
+    given: Any = input.values() if isinstance(input, Mapping) else input
     is_one = isinstance(given, str | os.PathLike | Result) or _is_frame(given)
     inputs: list[Any] = [given] if is_one else list(given)
     has_frames = any(map(_is_frame, inputs))
@@ -172,7 +222,7 @@ def mapreduce(
     is_chained = any(isinstance(one, Result) for one in inputs)
     is_table = is_chained or has_frames or bool(schema)
     if rows is None:
-        rows = is_table
+        rows = is_table and not batches
     if output is None:
         temporary = tempfile.TemporaryDirectory(prefix="kontiki-")
         result = Result(Path(temporary.name, "output"))
@@ -180,8 +230,11 @@ def mapreduce(
     else:
         result = Result(output)
 
+    functions = (
+        (_by_table(mapper, tables), reducer) if batches else (mapper, reducer, combiner, sort_by)
+    )
     job = {
-        "functions": cloudpickle.dumps((mapper, reducer, combiner, sort_by)),
+        "functions": cloudpickle.dumps(functions),
         "version": sys.version_info[:2],
         "path": [os.path.abspath(entry) for entry in sys.path],
         "same_python": python == sys.executable,
@@ -191,7 +244,21 @@ def mapreduce(
         "with_path": with_path,
     }
     task = shlex.join([python, _TASK, _JOB])
-    arguments = [f"--map={task} map", f"--reduce={task} reduce" if reducer else "--reduces=0"]
+    arguments = [f"--map={task} map"]
+    arguments.append(f"--reduce={task} reduce" if reducer or batches else "--reduces=0")
+    if batches:
+        keys = _names_by_table(partition_by, tables)
+        if len(set(map(len, keys))) > 1:
+            raise ValueError("partition_by must name equally many columns of each input")
+        job |= {
+            "batches": batches,
+            "tables": tables,
+            "partition_by": keys,
+            "batch_bytes": batch_bytes,
+        }
+        for names in _names_by_table(columns, tables):
+            arguments.append(f"--batches={','.join(map(_quoted, names)) or '*'}")
+        arguments += ["--env=OMP_NUM_THREADS=1", "--env=POLARS_MAX_THREADS=1"]
     if output_schema:
         convert = ["convert", "--arg=output=jsonl", f"--schema={_declarations(output_schema)}"]
         arguments.append(f"--then={shlex.join(convert)}")
@@ -211,20 +278,41 @@ def mapreduce(
         if value is not None:
             arguments.append(f"{flag}={value}")
     arguments += ["--overwrite"] * overwrite + ["--reuse-mapper"] * (not with_path)
-    arguments += ["--count-keys"] * (reducer is not None and sort_by is None)
+    arguments += ["--count-keys"] * (reducer is not None and sort_by is None and not batches)
     with tempfile.TemporaryDirectory(prefix="kontiki-") as directory:
         for number, one in enumerate(inputs):
             location = _location(one, Path(directory, f"frame-{number}.parquet"))
             arguments.append(f"--input={location}")
-        shutil.copyfile(Path(__file__).with_name("_task.py"), Path(directory, _TASK))
+        modules = [_TASK, "kontiki_batches.py"] if batches else [_TASK]
+        for name in modules:
+            source = Path(__file__).with_name(name.removeprefix("kontiki"))
+            shutil.copyfile(source, Path(directory, name))
         Path(directory, _JOB).write_bytes(pickle.dumps(job, protocol=4))
-        arguments += [f"--file={Path(directory, name)}" for name in (_TASK, _JOB)]
+        arguments += [f"--file={Path(directory, name)}" for name in (*modules, _JOB)]
         _run([*arguments, *options], verbose, keeps_output=output is not None)
     return result
 
 
+def _by_table(value: Any, tables: list[str]) -> list[Any]:
+    """An argument for each table of a batch job, given one for all or a dict."""
+    if not isinstance(value, Mapping):
+        return [value] * max(len(tables), 1)
+    if not tables or value.keys() - tables:
+        raise ValueError(f"{list(value)} must be among the names of the inputs, {tables}")
+    return [value.get(name) for name in tables]
+
+
+def _names_by_table(value: Any, tables: list[str]) -> list[list[str]]:
+    each = (() if names is None else names for names in _by_table(value, tables))
+    return [[names] if isinstance(names, str) else list(names) for names in each]
+
+
+def _quoted(name: str) -> str:
+    return '"{}"'.format(name.replace('"', '""'))
+
+
 def _declarations(schema: Mapping[str, str]) -> str:
-    return ",".join('"{}":{}'.format(name.replace('"', '""'), schema[name]) for name in schema)
+    return ",".join(f"{_quoted(name)}:{schema[name]}" for name in schema)
 
 
 def _is_frame(one: Any) -> bool:

@@ -9,6 +9,7 @@ While all pairs are a string and the integer 1, it only lists their keys, and th
 
 import datetime
 import gc
+import importlib
 import itertools
 import json
 import numbers
@@ -468,10 +469,13 @@ def main() -> None:
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
         # Whatever the functions print goes to the job's logs, not into its data.
         os.dup2(2, 1)
-        task = Task(job, out)
         # At the default of 700 new objects, the collector keeps traversing the buffered values.
         gc.set_threshold(50_000)
-        threading.Thread(target=task.report, daemon=True).start()
+        if "partition_by" in job:
+            task = importlib.import_module("kontiki_batches").Task(job, out)
+        else:
+            task = Task(job, out)
+            threading.Thread(target=task.report, daemon=True).start()
         try:
             (task.map if stage == "map" else task.reduce)(source)
         except SystemExit as error:

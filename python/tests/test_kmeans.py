@@ -6,15 +6,19 @@ import subprocess
 import sys
 import unittest
 from contextlib import redirect_stdout
+from itertools import product
 from typing import Any
 from unittest import mock
 
 import numpy as np
 import pandas as pd
 from numpy.testing import assert_allclose, assert_array_equal
+from scipy import sparse
 from sklearn import cluster
 from sklearn.base import clone
 from sklearn.datasets import make_blobs
+from sklearn.exceptions import ConvergenceWarning
+from sklearn.preprocessing import normalize
 from sklearn.utils import estimator_checks
 
 from kontiki import KMeans
@@ -24,8 +28,9 @@ POINTS = make_blobs(600, 5, centers=4, cluster_std=3, random_state=1)[0]
 
 class Conventions(unittest.TestCase):
     def test_check_estimator(self) -> None:
-        # scikit-learn's own KMeans is excused from the same check.
-        excused = {"check_sample_weight_equivalence_on_dense_data": "seeding is random by row"}
+        # scikit-learn's own KMeans is excused from the same checks.
+        checks = [f"check_sample_weight_equivalence_on_{it}_data" for it in ["dense", "sparse"]]
+        excused = dict.fromkeys(checks, "seeding is random by row")
         estimator = KMeans(3, n_jobs=1)
         estimator_checks.check_estimator(estimator, expected_failed_checks=excused, on_skip=None)
         estimator_checks.check_dataframe_column_names_consistency("KMeans", estimator)
@@ -102,3 +107,78 @@ class Results(unittest.TestCase):
         for value, words in [(np.nan, "contains NaN"), (np.inf, "infinity"), (1e20, "too large")]:
             with self.assertRaisesRegex(ValueError, words):
                 KMeans(1).fit([[1.0], [value]])
+            with self.assertRaisesRegex(ValueError, words):
+                KMeans(1).fit(sparse.csr_array([[1.0], [value]]))
+
+
+def documents(rows: int, columns: int) -> Any:
+    """Rows of 40 words, unsorted and with repetitions. Low columns are frequent."""
+    random = np.random.default_rng(0)
+    words = (columns ** random.random(rows * 40)).astype(np.int32)
+    ends = np.arange(rows + 1, dtype=np.int32) * 40
+    return sparse.csr_array((random.random(rows * 40), words, ends), (rows, columns))
+
+
+class Sparse(unittest.TestCase):
+    def test_it_agrees_with_scikit_learn(self) -> None:
+        points = documents(500, 100_000)
+        points.sum_duplicates()
+        start = points[:11].toarray()
+        start[3, 0] = 100  # This cluster begins empty.
+        for weights, tol in [(None, 0), (1 + np.arange(500) % 7 / 3, 0), (None, 2000)]:
+            ours, theirs = (
+                kind(11, init=start, tol=tol).fit(points, sample_weight=weights)
+                for kind in [KMeans, cluster.KMeans]
+            )
+            self.assertEqual(ours.n_iter_, theirs.n_iter_)
+            assert_array_equal(ours.labels_, theirs.labels_)
+            assert_array_equal(ours.predict(points), theirs.labels_)
+            assert_allclose(ours.cluster_centers_, theirs.cluster_centers_, atol=1e-10)
+            assert_allclose(ours.transform(points), theirs.transform(points), atol=1e-6)
+            assert_allclose(ours.inertia_, theirs.inertia_)
+            assert_allclose(ours.score(points, sample_weight=weights), -theirs.inertia_)
+
+    def test_the_same_seed_gives_the_clusters_of_dense_input(self) -> None:
+        points = documents(300, 50)
+        inits: list[Any] = ["k-means++", "random", lambda X, k, **_: X[:k]]
+        metrics: list[Any] = ["euclidean", "cosine"]
+        for init, metric, weights in product(inits, metrics, [None, np.arange(300) % 7 / 3]):
+            model = KMeans(9, init=init, metric=metric, n_init=2, random_state=1)
+            dense = clone(model).fit(points.toarray(), sample_weight=weights)
+            model.fit(points, sample_weight=weights)
+            assert_array_equal(model.labels_, dense.labels_)
+            assert_allclose(model.inertia_, dense.inertia_, rtol=1e-6)
+            assert_allclose(model.transform(points), dense.transform(points.toarray()), atol=1e-5)
+        assert_array_equal(points.indices, documents(300, 50).indices)
+
+    def test_the_default_seeding_spreads_documents_over_the_clusters(self) -> None:
+        points = normalize(documents(1000, 100_000).tocoo().tocsr())
+        for weights in [None, np.arange(1000) % 3]:
+            ours, theirs = (
+                kind(8, random_state=0).fit(points, sample_weight=weights)
+                for kind in [KMeans, cluster.KMeans]
+            )
+            self.assertLess(np.bincount(ours.labels_).max(), 500)
+            self.assertLess(ours.inertia_, 1.01 * theirs.inertia_)
+
+    def test_threads_do_not_matter_for_a_matrix_too_large_to_be_dense(self) -> None:
+        points = documents(5000, 1 << 21)
+        one, five = (KMeans(9, max_iter=5, random_state=0, n_jobs=n).fit(points) for n in [1, 5])
+        self.assertTrue(np.array_equal(one.cluster_centers_, five.cluster_centers_))
+        self.assertEqual(one.inertia_, five.inertia_)
+        assert_array_equal(one.labels_, five.labels_)
+        assert_array_equal(one.predict(points), five.labels_)
+
+    def test_a_column_far_from_zero_keeps_its_digits(self) -> None:
+        points = sparse.csr_array([[1e12, 0], [1e12, 1], [1e12 + 9, 0], [1e12 + 9, 1]])
+        model = KMeans(2, init=points[[0, 2]]).fit(points)
+        assert_array_equal([model.labels_, model.predict(points)], [[0, 0, 1, 1]] * 2)
+        self.assertEqual((model.inertia_, model.score(points)), (1, -1))
+
+    def test_equal_rows_leave_clusters_empty(self) -> None:
+        for value in [0, 0.1]:
+            points = sparse.csr_array(np.full((7, 3), value))
+            with self.assertWarnsRegex(ConvergenceWarning, "2 clusters are empty"):
+                model = KMeans(3, tol=0).fit(points)
+            self.assertLess(model.n_iter_, 5)
+            self.assertAlmostEqual(model.score(points), 0)

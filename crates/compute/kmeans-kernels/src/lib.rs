@@ -36,6 +36,8 @@ mod points;
 mod quantized;
 mod rounding;
 mod simd;
+#[doc(hidden)]
+pub mod sparse;
 mod state;
 
 pub use block::{Block, for_each_block};

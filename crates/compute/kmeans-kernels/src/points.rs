@@ -7,15 +7,9 @@ use std::sync::OnceLock;
 use crate::number::{above, narrow, short};
 #[cfg(target_arch = "x86_64")]
 use crate::quantized::{BATCH, Rounded};
-use crate::simd::{self, flat};
+use crate::simd;
+use crate::simd::flat::{self, LINE, Line};
 use crate::{BLOCK, MAGNITUDE_MAX};
-
-/// A cache line.
-#[repr(C, align(64))]
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Line(pub(crate) [f32; 16]);
-
-const LINE: usize = 16;
 
 /// Points in row-major order.
 ///

@@ -5,6 +5,7 @@ use std::thread;
 
 use crate::input::{self, Dataset, npy, numbers};
 use crate::remote::fuzz_message;
+use crate::{Distance, Options, sparse};
 
 pub use crate::remote::fuzz_message_samples as message_samples;
 
@@ -56,6 +57,10 @@ pub fn file(bytes: &[u8]) {
     if let Some((rows, columns, data)) = npy::understand(contents) {
         assert!(columns > 0 && data >= 10, "{rows} x {columns} at {data}");
     }
+    let options = Options { k: 2, max_iterations: 3, ..Options::default() };
+    if let Ok(fit) = sparse::fit(contents.to_vec(), &options, Distance::Euclidean) {
+        assert!(fit.inertia >= 0.0 && fit.centers.rows() == 2, "{fit:?}");
+    }
     let kind = ["csv", "npy"][usize::from(what % 2)];
     let path = Temporary::write(kind, contents);
     let name = path.0.display().to_string();
@@ -93,6 +98,10 @@ pub fn file_samples() -> Vec<Vec<u8>> {
         npy.extend((0..numbers).map(|n| u8::from(n % 4 == 0)));
         samples.push(npy);
     }
+    // Three sparse rows, no initial centroids, and weights.
+    let numbers = [1.5, -2.0, 3.0, 0.0, 1.0, 0.0, 2.0].map(f64::to_le_bytes).concat();
+    let (ends, columns) = ([3, 2, 2, 3].map(u64::to_le_bytes), [0, 1, 1].map(u32::to_le_bytes));
+    samples.push([vec![1], ends.concat(), columns.concat(), numbers].concat());
     samples
 }
 

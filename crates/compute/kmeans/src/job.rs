@@ -551,7 +551,7 @@ impl<C: Cluster> Job<'_, C> {
 
     /// A distinct seed for each run.
     pub(crate) fn seed_of(&self, run: u32) -> u64 {
-        crate::chance::bits(self.options.seed, 0, u64::from(run))
+        crate::chance::seed_of(self.options.seed, run)
     }
 
     async fn seed(&mut self, run: u32) -> Result<Vec<f64>, JobError> {

@@ -21,6 +21,9 @@ pub mod output;
 mod part;
 mod predict;
 pub mod remote;
+#[doc(hidden)]
+pub mod sparse;
+mod threads;
 
 pub use kmeans_kernels::Isa;
 

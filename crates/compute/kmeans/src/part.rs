@@ -3,19 +3,16 @@
 //! Every result depends only on the points and the query. State kept between queries is a
 //! cache.
 
-use std::collections::BinaryHeap;
-use std::thread;
-
 use kmeans_kernels::{
     BLOCK, Centroids, Exact, Isa, Points, Scale, State, Work, add_rows, distances_squared,
     for_each_block,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::SKIPPED;
 use crate::chance::Draws;
 use crate::input::transform::Transform;
 use crate::input::{self, InputError, Rows, Segment};
+use crate::{SKIPPED, threads};
 
 mod near;
 mod weights;
@@ -194,15 +191,7 @@ impl Part {
     ) -> Result<Self, InputError> {
         let dimension = transform.dimension();
         let shares = input::share(segments, threads.max(1));
-        let read = |share: &Vec<Segment>| input::read(share, transform);
-        let points: Vec<Result<Rows, InputError>> = thread::scope(|scope| {
-            let handles: Vec<_> =
-                shares.iter().map(|share| scope.spawn(move || read(share))).collect();
-            let joined = handles.into_iter().map(thread::ScopedJoinHandle::join);
-            joined
-                .map(|result| result.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-                .collect()
-        });
+        let points = threads::map(&shares, |share| input::read(share, transform));
         let mut before = 0;
         let mut shards = Vec::with_capacity(points.len());
         for rows in points {
@@ -357,25 +346,9 @@ impl Part {
 
     /// Runs on every shard, each on its own thread; `work` gets the shard's first row number.
     fn each<T: Send>(&mut self, work: impl Fn(&mut Shard, u64) -> T + Sync) -> Vec<T> {
-        let first_row = self.first_row;
-        if let [shard] = self.shards.as_mut_slice() {
-            let first = first_row + shard.before;
-            return vec![work(shard, first)];
-        }
-        thread::scope(|scope| {
-            let work = &work;
-            let spawn = |shard| {
-                scope.spawn(move || {
-                    let shard: &mut Shard = shard;
-                    let first = first_row + shard.before;
-                    work(shard, first)
-                })
-            };
-            let handles: Vec<_> = self.shards.iter_mut().map(spawn).collect();
-            let joined = handles.into_iter().map(thread::ScopedJoinHandle::join);
-            joined
-                .map(|result| result.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-                .collect()
+        threads::map(&mut self.shards, |shard| {
+            let first = self.first_row + shard.before;
+            work(shard, first)
         })
     }
 }
@@ -402,24 +375,10 @@ impl View<'_> {
 
     /// A sample without replacement, in proportion to the weights: the rows with the smallest keys.
     fn smallest(self, seed: u64, count: usize) -> Answer {
-        let draws = Draws::new(seed, 0, self.first);
-        let mut heap = BinaryHeap::with_capacity(count + 1);
-        for row in 0..self.points.rows() {
-            let key = if self.weights.is_uniform() {
-                (draws.bits(row) >> 11) as f64
-            } else {
-                (1.0 - draws.unit(row)).ln().abs() / self.weights.share(row)
-            };
-            // Non-negative floats sort like their bit patterns.
-            let entry = (key.to_bits(), row);
-            if heap.len() < count {
-                heap.push(entry);
-            } else if heap.peek().is_some_and(|largest| entry < *largest) {
-                heap.pop();
-                heap.push(entry);
-            }
-        }
-        Answer::of(heap.into_iter().map(|(key, row)| self.row(row, f64::from_bits(key), 0)))
+        let weight = |row| (!self.weights.is_uniform()).then(|| self.weights.share(row));
+        let sample =
+            Draws::new(seed, 0, self.first).sample((0..self.points.rows()).map(weight), count);
+        Answer::of(sample.map(|(key, row)| self.row(row, key, 0)))
     }
 
     /// The rows whose number is a multiple of `stride`.

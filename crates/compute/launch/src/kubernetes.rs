@@ -2,6 +2,8 @@
 //!
 //! The Job owns the Secret with the key. If this process is killed, the workers fail for lack of a
 //! coordinator until the backoff limit is reached, and then the cluster deletes both.
+//!
+//! `--pod-spec` or an admission webhook may add sidecars, so a pod's phase is not its worker's state.
 
 use serde_json::{Map, Value, json};
 
@@ -9,6 +11,8 @@ use crate::fleet::{Census, FAILURES_PER_WORKER_MAX, LOG_LINES, Submission};
 use crate::{LaunchArgs, LaunchError, PREEMPTED_EXIT_CODE, tool};
 
 const TLS_DIRECTORY: &str = "/var/run/kontiki-tls";
+/// The name of the worker's container.
+const WORKER: &str = "worker";
 /// The label on everything that a job creates; its value is the job's name.
 const LABEL: &str = "app.kubernetes.io/instance";
 /// How long the cluster keeps a Job that has failed.
@@ -25,6 +29,8 @@ pub(crate) struct Kubernetes {
     pod: Map<String, Value>,
     /// The volume and the mount for each `--volume`.
     volumes: Vec<(Value, Value)>,
+    /// The post-mortem of the last failed pod that this process deleted, and with it its log.
+    last_failure: String,
 }
 
 impl Kubernetes {
@@ -43,6 +49,7 @@ impl Kubernetes {
             name: name.to_owned(),
             args: args.clone(),
             pod,
+            last_failure: String::new(),
             volumes: args.volumes.iter().enumerate().map(volume).collect::<Result<_, _>>()?,
         })
     }
@@ -70,7 +77,7 @@ impl Kubernetes {
     }
 
     /// The state of the pods. `None` if the API server does not answer.
-    pub(crate) async fn check(&self, count: u32) -> Result<Option<Census>, LaunchError> {
+    pub(crate) async fn check(&mut self, count: u32) -> Result<Option<Census>, LaunchError> {
         let selector = format!("--selector={LABEL}={}", self.name);
         let listing = self.kubectl(&["get", "jobs,pods", &selector, "--output=json"], "").await;
         let Ok(listing) = listing.inspect_err(|error| tracing::warn!("{error}")) else {
@@ -89,21 +96,29 @@ impl Kubernetes {
             let pod = of_kind("Pod")
                 .filter(|pod| pod["status"]["phase"] == "Failed")
                 .max_by_key(|pod| !was_preempted(&pod["status"]));
-            let (reason, log) = (text(&condition["message"]), self.post_mortem(pod).await);
+            let log = match pod {
+                Some(pod) if self.last_failure.is_empty() => self.post_mortem(pod).await,
+                _ => self.last_failure.clone(),
+            };
+            let reason = text(&condition["message"]);
             return Err(LaunchError(format!("the workers failed on Kubernetes: {reason}{log}")));
         }
         let mut census = Census::default();
-        for status in of_kind("Pod").map(|pod| &pod["status"]) {
-            if status["phase"] == "Running" {
-                census.running += 1;
-            } else if status["phase"] == "Pending" {
-                census.waiting += 1;
-                let container = &status["containerStatuses"][0]["state"]["waiting"]["reason"];
-                let mut conditions = items(&status["conditions"]);
-                let reason =
-                    container.as_str().or_else(|| conditions.find_map(|it| it["message"].as_str()));
-                census.reason = census.reason.or_else(|| reason.map(str::to_owned));
+        for pod in of_kind("Pod") {
+            let (phase, worker) = (&pod["status"]["phase"], worker_state(&pod["status"]));
+            if phase != "Running" && phase != "Pending" {
+                continue;
             }
+            let reason = if worker["terminated"].is_object() {
+                self.replace(pod).await
+            } else if worker["running"].is_object() || worker.is_null() && phase == "Running" {
+                census.running += 1;
+                continue;
+            } else {
+                waiting_reason(&pod["status"])
+            };
+            census.waiting += 1;
+            census.reason = census.reason.or(reason);
         }
         let missing = count.saturating_sub(census.running + census.waiting);
         if missing > 0 {
@@ -116,22 +131,41 @@ impl Kubernetes {
             census.waiting += missing;
             census.reason.get_or_insert(reason);
         }
-        if let Some(reason) = census.reason.as_deref().filter(|it| *it == BAD_IMAGE) {
+        if let Some(reason) = census.reason.as_deref().filter(|it| it.starts_with(BAD_IMAGE)) {
+            let option = if reason == BAD_IMAGE { "--image" } else { "--pod-spec" };
             return Err(LaunchError(format!(
-                "Kubernetes cannot start the workers: {reason}; check --image"
+                "Kubernetes cannot start the workers: {reason}; check {option}"
             )));
         }
         Ok(Some(census))
     }
 
-    /// How a pod ended, and the end of its log.
-    async fn post_mortem(&self, pod: Option<&Value>) -> String {
-        let Some(pod) = pod else {
-            return String::new();
-        };
+    /// Deletes a pod that a sidecar keeps running after its worker has failed: only then does the
+    /// Job count the failure and start another. Returns the reason if it cannot.
+    async fn replace(&mut self, pod: &Value) -> Option<String> {
+        let has_sidecar = items(&pod["status"]["containerStatuses"]).count() > 1;
+        let has_failed = worker_state(&pod["status"])["terminated"]["exitCode"] != 0;
+        if !has_sidecar || !has_failed || pod["metadata"]["deletionTimestamp"].is_string() {
+            return None;
+        }
+        if !was_preempted(&pod["status"]) {
+            self.last_failure = self.post_mortem(pod).await;
+        }
         let name = text(&pod["metadata"]["name"]);
-        let end = &pod["status"]["containerStatuses"][0]["state"]["terminated"];
-        let log = self.kubectl(&["logs", name, &format!("--tail={LOG_LINES}")], "").await;
+        let delete = ["delete", "pod", name, "--ignore-not-found", "--wait=false"];
+        let error = self.kubectl(&delete, "").await.err()?;
+        Some(format!(
+            "a sidecar keeps pod {name} from being replaced: {error}{}",
+            self.last_failure
+        ))
+    }
+
+    /// How a pod's worker ended, and the end of its log.
+    async fn post_mortem(&self, pod: &Value) -> String {
+        let name = text(&pod["metadata"]["name"]);
+        let end = &worker_state(&pod["status"])["terminated"];
+        let logs = ["logs", name, "--container", WORKER, &format!("--tail={LOG_LINES}")];
+        let log = self.kubectl(&logs, "").await;
         let log = log.unwrap_or_else(|error| format!("its log is unavailable: {error}"));
         let (code, reason, message) =
             (&end["exitCode"], text(&end["reason"]), text(&end["message"]));
@@ -165,7 +199,7 @@ impl Kubernetes {
                 "ttlSecondsAfterFinished": TTL_SECONDS,
                 "podFailurePolicy": {"rules": [
                     {"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget", "status": "True"}]},
-                    {"action": "Ignore", "onExitCodes": {"operator": "In", "values": [PREEMPTED_EXIT_CODE]}},
+                    {"action": "Ignore", "onExitCodes": {"containerName": WORKER, "operator": "In", "values": [PREEMPTED_EXIT_CODE]}},
                 ]},
                 "template": {"metadata": {"labels": self.labels()}, "spec": self.pod_spec(submission)},
             },
@@ -190,7 +224,7 @@ impl Kubernetes {
             "restartPolicy": "Never",
             "automountServiceAccountToken": false,
             "containers": [{
-                "name": "worker",
+                "name": WORKER,
                 "image": self.args.image,
                 "command": command.collect::<Value>(),
                 "env": self.args.worker_env.iter().map(variable).collect::<Value>(),
@@ -209,9 +243,26 @@ fn is_scope(argument: &str) -> bool {
     ["--namespace=", "--context="].iter().any(|it| argument.starts_with(it))
 }
 
+/// The state of the worker's container in a pod's status; null if it has none yet.
+fn worker_state(status: &Value) -> &Value {
+    let worker = items(&status["containerStatuses"]).find(|it| it["name"] == WORKER);
+    worker.map_or(&Value::Null, |it| &it["state"])
+}
+
+/// Why a worker has not started. Init containers, which include native sidecars, start before it.
+fn waiting_reason(status: &Value) -> Option<String> {
+    let earlier = items(&status["initContainerStatuses"]).find_map(|it| {
+        let reason = it["state"]["waiting"]["reason"].as_str()?;
+        Some(format!("{reason} in container {}", text(&it["name"])))
+    });
+    let own = worker_state(status)["waiting"]["reason"].as_str();
+    let condition = || items(&status["conditions"]).find_map(|it| it["message"].as_str());
+    earlier.or_else(|| own.or_else(condition).map(str::to_owned))
+}
+
 /// Whether a failed pod is one that the Job's failure policy ignores.
 fn was_preempted(status: &Value) -> bool {
-    let end = &status["containerStatuses"][0]["state"]["terminated"];
+    let end = &worker_state(status)["terminated"];
     let is_disruption = |it: &Value| it["type"] == "DisruptionTarget" && it["status"] == "True";
     end["exitCode"] == PREEMPTED_EXIT_CODE || items(&status["conditions"]).any(is_disruption)
 }

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use crate::error::{SpecError, UserError};
+use crate::error::SpecError;
 use crate::function::Job;
 use crate::settings;
 use crate::spec::Args;
 
+mod arguments;
 mod convert;
 mod distinct;
 mod grep;
@@ -20,6 +21,8 @@ mod top;
 mod wordcount;
 mod words;
 
+use arguments::Arguments;
+pub(crate) use tables::list;
 pub(crate) use words::{WordTable, Words};
 
 /// Creates a job from its arguments.
@@ -49,7 +52,7 @@ pub(crate) fn resolve(name: &str, args: &Args) -> Result<Arc<dyn Job>, SpecError
         let known: Vec<&str> = JOBS.iter().map(|(name, ..)| *name).collect();
         return Err(SpecError::Unknown { name: name.to_owned(), known: known.join(", ") });
     };
-    let settings = [settings::HEADER, settings::PLAN, settings::MAP_ONLY];
+    let settings = [settings::HEADER, settings::PLAN, settings::MAP_ONLY, settings::NEXT_GROUPBY];
     let of_tables = [settings::SCHEMA, settings::DECIMAL];
     if !known.contains(&"null") && of_tables.iter().any(|name| args.contains_key(*name)) {
         let text = format!("`{job}` reads lines, and --schema and --decimal are for tables");
@@ -61,26 +64,4 @@ pub(crate) fn resolve(name: &str, args: &Args) -> Result<Arc<dyn Job>, SpecError
         return Err(SpecError::argument(job, unknown, &reason));
     }
     factory(&Arguments { job, args })
-}
-
-/// The arguments of a job, and its name for errors.
-struct Arguments<'a> {
-    job: &'a str,
-    args: &'a Args,
-}
-
-impl Arguments<'_> {
-    fn value(&self, name: &str) -> Option<&str> {
-        self.args.get(name).map(String::as_str)
-    }
-
-    fn error(&self, name: &str, reason: &str) -> SpecError {
-        SpecError::argument(self.job, name, reason)
-    }
-}
-
-/// Decodes a count: 8 bytes, little-endian.
-fn count_of(value: &[u8]) -> Result<u64, UserError> {
-    let bytes = value.try_into().map_err(|_| UserError::new("a count must have 8 bytes"))?;
-    Ok(u64::from_le_bytes(bytes))
 }

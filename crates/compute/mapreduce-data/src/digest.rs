@@ -3,6 +3,10 @@
 //! Both are built on 128-bit XXH3, which is fixed by its specification, so that digests from
 //! different builds can be compared. They detect accidents (lost, repeated or altered records), not
 //! forgeries.
+//!
+//! The *digest* of pairs is the sum modulo 2^128 of XXH3-128 over key and value, seeded with the
+//! key's length. It is independent of order and detects duplicates. The digest of a split's input
+//! is XXH3-128 of its records' bytes.
 
 use core::fmt;
 

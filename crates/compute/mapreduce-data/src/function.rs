@@ -5,15 +5,16 @@
 
 use core::fmt::Debug;
 use core::ops::Range;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use crate::digest::key_hash;
-use crate::error::{InputError, SpecError, Stopped, TaskError, UserError};
+use crate::error::{SpecError, Stopped, TaskError, UserError};
 use crate::progress::Cancel;
 use crate::sniff::Decimal;
 use crate::spec::Args;
 use crate::split::{Format, Split};
-use crate::table::{self, Batch, Header, ScanOptions, Type};
+use crate::table::{self, Batch, Header, Type};
 
 /// One record of an input.
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +59,34 @@ pub trait Mapper {
     #[doc(hidden)]
     fn batch_columns(&self) -> Option<&[String]> {
         None
+    }
+
+    /// The positions of the only batches that can change the result. Others may be left out.
+    #[doc(hidden)]
+    fn needed_batches(&self) -> Option<BTreeSet<u64>> {
+        None
+    }
+
+    /// The columns to pass to [`Mapper::map_row_group`], if the mapper decodes Parquet itself.
+    #[doc(hidden)]
+    fn row_group_columns(&self) -> Option<Vec<String>> {
+        None
+    }
+
+    /// Maps a Parquet file of one row group, which is not empty.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Mapper::map`].
+    #[doc(hidden)]
+    fn map_row_group(
+        &mut self,
+        rows: u64,
+        file: &[u8],
+        out: &mut dyn Emit,
+    ) -> Result<(), UserError> {
+        let _ = (rows, file, out);
+        Err(UserError::new("the mapper does not take row groups"))
     }
 
     /// Maps some rows of a batch. After an error, `rows` starts after the row that failed.
@@ -280,36 +309,6 @@ pub struct InputPlan<'a> {
     pub(crate) types: &'a [(String, Type)],
     /// The user's decimal separator.
     pub(crate) decimal: Option<Decimal>,
-}
-
-impl InputPlan<'_> {
-    /// The splits for a job that reads lines, without headers if the user has declared any.
-    ///
-    /// # Errors
-    ///
-    /// When an input can't be read.
-    pub fn lines(&self) -> Result<Vec<Split>, InputError> {
-        let splits = match self.is_format_chosen {
-            true => self.splits.to_vec(),
-            false => table::keep_rows_whole(self.splits)?,
-        };
-        match self.header {
-            Header::Auto | Header::None => Ok(splits),
-            Header::Skip | Header::Repeat => table::skip_headers(&splits),
-        }
-    }
-
-    /// The options for a job that reads a table.
-    #[must_use]
-    pub fn scan_options(&self) -> ScanOptions {
-        ScanOptions {
-            header: self.header,
-            is_format_chosen: self.is_format_chosen,
-            types: self.types.to_vec(),
-            decimal: self.decimal,
-            ..ScanOptions::default()
-        }
-    }
 }
 
 /// A job: the factory of its tasks' functions.

@@ -70,12 +70,12 @@ pub fn extent_samples() -> Vec<Vec<u8>> {
 }
 
 #[derive(Debug, Default, Eq, PartialEq)]
-struct Heard {
+struct Received {
     lines: Vec<Vec<u8>>,
     reports: Vec<String>,
 }
 
-impl Sink for Heard {
+impl Sink for Received {
     fn line(&mut self, line: &[u8]) -> Result<(), Stopped> {
         let (key, value) = streaming::split_pair(line);
         assert!(key.len() + value.len() <= line.len());
@@ -102,17 +102,26 @@ pub fn streaming(bytes: &[u8]) {
     let Some((cut, text)) = bytes.split_first() else {
         return;
     };
-    let hear = |piece: usize| {
-        let (mut heard, mut partial, mut errors) =
-            (Heard::default(), Vec::new(), Errors::default());
+    let receive = |piece: usize| {
+        let (mut received, mut partial, mut errors) =
+            (Received::default(), Vec::new(), Errors::default());
         for piece in text.chunks(piece) {
-            streaming::lines(&mut partial, piece, &mut heard).expect("no line is too long");
-            errors.push(piece, &mut |report| streaming::pass_on(report, &mut heard));
+            streaming::lines(&mut partial, piece, &mut received).expect("no line is too long");
+            errors.push(piece, &mut |report| streaming::pass_on(report, &mut received));
         }
-        errors.finish(&mut |report| streaming::pass_on(report, &mut heard));
-        (heard.lines, heard.reports, partial, errors.tail())
+        errors.finish(&mut |report| streaming::pass_on(report, &mut received));
+        (received.lines, received.reports, partial, errors.tail())
     };
-    assert_eq!(hear(usize::from(*cut) + 1), hear(text.len().max(1)));
+    assert_eq!(receive(usize::from(*cut) + 1), receive(text.len().max(1)));
+    let frames = |piece: usize| {
+        let (mut received, mut partial) = (Received::default(), Vec::new());
+        let is_valid = text
+            .chunks(piece)
+            .all(|it| streaming::frames::cut(&mut partial, it, &mut received).is_ok());
+        assert!(!is_valid || [received.lines.concat(), partial].concat() == text);
+        (is_valid, received.lines)
+    };
+    assert_eq!(frames(usize::from(*cut) + 1), frames(text.len().max(1)));
     let words = core::str::from_utf8(text).map(streaming::split_command);
     if let Ok(Ok(words)) = words {
         assert!(!words[0].is_empty());
@@ -151,6 +160,7 @@ fn casts(text: &[u8]) {
 #[must_use]
 pub fn streaming_samples() -> Vec<Vec<u8>> {
     [
+        "\x04\x07\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0abc\x01\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0rest",
         "\x02key\tvalue\nkey\t1\nno tab\n\npartial",
         "\x05reporter:counter:group,name,5\nreporter:status:half way\na traceback\n",
         "\x03a:timestamptz,b:decimal(9,2),c:int,d:time\n2024-02-29T23:59:59.5-01:30\n-1.5e1\n9:30",

@@ -21,13 +21,13 @@ pub use encoding::{CodePage, Encoding, UnknownEncoding, decode};
 pub(crate) use hive::partitions;
 pub use numbers::{NextList, NumberGroup, NumberTable, Table, TableColumn, VisitTexts};
 pub(crate) use packing::unpack;
+pub(crate) use plan::cut_text;
 pub use plan::{Found, absolute_input, find_inputs, len_now};
-pub(crate) use plan::{cut_text, plan, plan_in_waves};
 pub(crate) use records::start as record_start;
 pub(crate) use small_files::position_of;
 pub use small_files::{
-    Contents, Place, find_record, group_splits, input_digest, read_columns_like, read_contents,
-    read_contents_like,
+    Contents, Place, find_record, group_splits, group_splits_into, input_digest, read_columns_like,
+    read_contents, read_contents_like,
 };
 pub use source::open_range;
 pub(crate) use source::parquet_columns;
@@ -37,8 +37,8 @@ pub(crate) use parquet::{
     Batches, fuzz as fuzz_parquet, fuzz_samples as fuzz_parquet_samples, subdivide,
 };
 
-use crate::error::UserError;
-use crate::split::Format;
+use crate::error::{InputError, UserError};
+use crate::split::{Format, InputOptions, Split};
 
 /// Checks that a record is valid in its format.
 #[inline]
@@ -48,4 +48,28 @@ pub(crate) fn check_record(format: &Format, bytes: &[u8]) -> Result<(), UserErro
         value.map_err(|error| UserError::Failed(format!("the line is not JSON: {error}")))?;
     }
     Ok(())
+}
+
+/// Finds the files and objects that `inputs` name and divides them into splits, in the order of
+/// `inputs` and of names.
+///
+/// An input is a path of a file or a directory (then all files under it whose names do not start
+/// with `.` or `_`), a pattern (`logs/*.gz`, `**` for any depth), or a URL of an object store.
+///
+/// # Errors
+///
+/// When an input names nothing, or is inaccessible.
+pub fn plan_splits(inputs: &[String], options: &InputOptions) -> Result<Vec<Split>, InputError> {
+    plan::plan(inputs, options)
+}
+
+/// Like [`plan_splits`], for a job with `options.splits_min` slots. Splits of 32 MiB or more are
+/// resized, to at most a tenth above `options.split_bytes`, so that the last wave of tasks fills
+/// every slot.
+///
+/// # Errors
+///
+/// As for [`plan_splits`].
+pub fn plan_waves(inputs: &[String], options: &InputOptions) -> Result<Vec<Split>, InputError> {
+    plan::plan_in_waves(inputs, options)
 }

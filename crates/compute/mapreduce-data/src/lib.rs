@@ -33,6 +33,7 @@ mod input;
 pub mod limits;
 pub mod local;
 mod map;
+mod planning;
 mod prefetch;
 mod reduce;
 mod run;
@@ -60,15 +61,17 @@ pub use function::{
 pub use input::{
     Block, CodePage, Contents, Encoding, Found, NextList, NumberGroup, NumberTable, Place, Reader,
     Table, TableColumn, UnknownEncoding, VisitTexts, absolute_input, decode, find_inputs,
-    find_record, group_splits, input_digest, len_now, open_range, read_columns_like, read_contents,
-    read_contents_like,
+    find_record, group_splits, group_splits_into, input_digest, len_now, open_range, plan_splits,
+    plan_waves, read_columns_like, read_contents, read_contents_like,
 };
+pub use map::{run_map, run_map_of};
+pub use planning::{plan_job, prepare};
 pub use progress::{Cancel, Progress, ProgressSnapshot};
-pub use spec::{Args, FunctionSpec, JobFactory, Registry, StreamingSpec, plan_job, prepare};
-pub use split::{Compression, CsvOptions, Format, InputOptions, Split, plan_splits, plan_waves};
+pub use reduce::run_reduce;
+pub use spec::{Args, FunctionSpec, JobFactory, Registry, StreamingSpec};
+pub use split::{Compression, CsvOptions, Format, InputOptions, Split};
 pub use streaming::split_command;
 pub use task::{
     Body, Consumed, Durability, Extent, Fetched, Located, MAP_OUTPUT_FILE, MapOutput, MapTask,
-    OutputOptions, ReduceOutput, ReduceTask, ShuffleCompression, ShuffleSource, run_map,
-    run_map_of, run_reduce,
+    OutputOptions, ReduceOutput, ReduceTask, ShuffleCompression, ShuffleSource,
 };

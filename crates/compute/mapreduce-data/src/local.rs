@@ -13,12 +13,15 @@ use std::thread;
 
 use crate::error::{SourceError, TaskError};
 use crate::function::Job;
+use crate::map::run_map;
+use crate::planning::plan_job;
 use crate::progress::{Cancel, Progress};
-use crate::spec::{FunctionSpec, Registry, plan_job};
+use crate::reduce::run_reduce;
+use crate::spec::{FunctionSpec, Registry};
 use crate::split::{InputOptions, Split};
 use crate::task::{
     Body, Fetched, MapOutput, MapTask, OutputOptions, ReduceOutput, ReduceTask, ShuffleCompression,
-    ShuffleSource, run_map, run_reduce,
+    ShuffleSource,
 };
 
 /// How a job is run in this process.

@@ -25,7 +25,28 @@ use crate::map::collector::Collector;
 /// The records that a mapper gets at once. They stay in the CPU's first-level cache.
 const BATCH_RECORDS: usize = 256;
 
-pub(crate) fn run(
+/// Runs a map task on this thread.
+///
+/// # Errors
+///
+/// See [`TaskError`]. The attempt's directory may then hold incomplete files.
+pub fn run_map(
+    task: &MapTask,
+    progress: &Progress,
+    cancel: &Cancel,
+) -> Result<MapOutput, TaskError> {
+    run_map_of(task, &[], progress, cancel)
+}
+
+/// Runs a map task that reads more splits after its own, on this thread: see
+/// [`group_splits`](crate::group_splits).
+///
+/// Every file has a mapper of its own, so functions see no difference.
+///
+/// # Errors
+///
+/// As [`run_map`].
+pub fn run_map_of(
     task: &MapTask,
     more: &[Split],
     progress: &Progress,
@@ -154,6 +175,13 @@ impl State {
         progress.split.store(self.digests.len(), Ordering::Relaxed);
     }
 
+    /// Counts what was read of a Parquet split, given the records and bytes before it.
+    #[cfg(feature = "parquet")]
+    fn catch_up(&mut self, before: (u64, u64), batches: &input::Batches, progress: &Progress) {
+        let (records, bytes) = batches.totals();
+        self.after(before.0 + records - self.records, before.1 + bytes - self.bytes, progress);
+    }
+
     fn after(&mut self, records: u64, bytes: u64, progress: &Progress) {
         self.records += records;
         self.bytes += bytes;
@@ -208,7 +236,35 @@ impl Reading<'_> {
         {
             return self.by_batches(batches, mapper, collector, state);
         }
+        #[cfg(feature = "parquet")]
+        if self.split.format == Format::Parquet
+            && let Some(names) = mapper.row_group_columns()
+        {
+            return self.by_row_groups(&names, mapper, collector, state);
+        }
         self.by_records(mapper, collector, state)
+    }
+
+    #[cfg(feature = "parquet")]
+    fn by_row_groups(
+        self,
+        names: &[String],
+        mapper: &mut dyn Mapper,
+        collector: &mut Collector<'_>,
+        state: &mut State,
+    ) -> Result<(), TaskError> {
+        let hashed = self.task.job.columns_read();
+        let mut groups = input::Batches::undecoded(self.split, hashed.as_deref())?;
+        let before = (state.records, state.bytes);
+        while let Some((rows, file)) = groups.next_row_group(names)? {
+            self.context.cancel.check()?;
+            guard::call(|| mapper.map_row_group(rows, &file, collector))
+                .map_err(TaskError::user)?;
+            state.catch_up(before, &groups, self.progress);
+        }
+        state.catch_up(before, &groups, self.progress);
+        state.digests.push(groups.contents().digest);
+        Ok(())
     }
 
     #[cfg(feature = "parquet")]
@@ -219,7 +275,8 @@ impl Reading<'_> {
         collector: &mut Collector<'_>,
         state: &mut State,
     ) -> Result<(), TaskError> {
-        let (number, before) = (state.digests.len(), state.bytes);
+        let (number, before) = (state.digests.len(), (state.records, state.bytes));
+        batches.needed = mapper.needed_batches();
         while let Some(batch) = batches.next()? {
             self.context.cancel.check()?;
             let (first, emitted) = (input::position_of(number, batch.position), collector.emitted);
@@ -234,11 +291,10 @@ impl Reading<'_> {
                 state.skipped.extend((stop < end).then_some(stop));
                 start = row(stop) + 1;
             }
-            state.after(end - first, 0, self.progress);
-            state.after(0, before + batches.bytes() - state.bytes, self.progress);
+            state.catch_up(before, &batches, self.progress);
             Progress::add(&self.progress.output_records, collector.emitted - emitted);
         }
-        state.after(0, before + batches.bytes() - state.bytes, self.progress);
+        state.catch_up(before, &batches, self.progress);
         state.position = None;
         state.digests.push(batches.contents().digest);
         Ok(())

@@ -15,7 +15,12 @@ use crate::task::{Consumed, ReduceOutput, ReduceTask, ShuffleSource};
 mod fetch;
 mod output;
 
-pub(crate) fn run(
+/// Runs a reduce task on this thread.
+///
+/// # Errors
+///
+/// See [`TaskError`]. The attempt may then leave incomplete files.
+pub fn run_reduce(
     task: &ReduceTask,
     source: &mut dyn ShuffleSource,
     progress: &Progress,

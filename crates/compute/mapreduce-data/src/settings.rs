@@ -20,11 +20,21 @@ pub const COUNT_KEYS: &str = "mapreduce_job_count_keys";
 pub const SCHEMA: &str = "mapreduce_input_schema";
 /// The decimal separator of numbers in CSV tables: `point` or `comma`.
 pub const DECIMAL: &str = "mapreduce_input_decimal";
+/// Makes a streaming job exchange batches. Each line lists the columns of one table, or is `*`.
+#[doc(hidden)]
+pub const BATCHES: &str = "mapreduce_job_batches";
+/// The number of map tasks, in a job with [`BATCHES`].
+#[doc(hidden)]
+pub const MAPS: &str = "mapreduce_job_maps";
+/// For a join, the arguments of the `groupby` that alone reads its output, as JSON.
+pub(crate) const NEXT_GROUPBY: &str = "mapreduce_job_next_groupby";
 /// The schema and other decisions of a table job, as JSON. Set by [`crate::plan_job`].
 pub(crate) const PLAN: &str = "mapreduce_input_plan";
 
 /// Every setting.
-pub(crate) const ALL: [&str; 10] = [
+pub(crate) const ALL: [&str; 12] = [
+    BATCHES,
+    NEXT_GROUPBY,
     HEADER,
     ROWS,
     FILES,

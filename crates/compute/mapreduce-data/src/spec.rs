@@ -7,13 +7,9 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::error::{SpecError, TaskError};
-use crate::function::{InputPlan, Job};
-use crate::progress::Cancel;
+use crate::error::SpecError;
+use crate::function::Job;
 use crate::settings;
-use crate::sniff::Decimal;
-use crate::split::{InputOptions, Split};
-use crate::table::parse_declarations;
 
 /// Arguments of a job by name.
 pub type Args = BTreeMap<String, String>;
@@ -66,7 +62,7 @@ pub type JobFactory = Arc<dyn Fn(&Args) -> Result<Arc<dyn Job>, SpecError> + Sen
 /// The native jobs of a binary, by name.
 #[derive(Clone, Default)]
 pub struct Registry {
-    factories: BTreeMap<String, JobFactory>,
+    pub(crate) factories: BTreeMap<String, JobFactory>,
 }
 
 impl fmt::Debug for Registry {
@@ -100,28 +96,6 @@ impl Registry {
 }
 
 impl FunctionSpec {
-    /// Resolves the specification to a job.
-    ///
-    /// # Errors
-    ///
-    /// If the job is unknown, or its arguments are invalid.
-    pub fn resolve(&self, registry: &Registry) -> Result<Arc<dyn Job>, SpecError> {
-        match self {
-            Self::Builtin { name, args } => crate::builtin::resolve(name, args),
-            Self::Streaming(spec) => crate::streaming::resolve(spec),
-            Self::Native { name, args } => {
-                let factory = registry.factories.get(name).ok_or_else(|| {
-                    let known: Vec<&str> = registry.names().collect();
-                    SpecError::Unknown {
-                        name: name.clone(),
-                        known: format!("the native jobs [{}]", known.join(", ")),
-                    }
-                })?;
-                factory(args)
-            }
-        }
-    }
-
     /// A short display name.
     #[must_use]
     pub fn label(&self) -> String {
@@ -140,7 +114,14 @@ impl FunctionSpec {
     /// Whether the job's output files are Parquet instead of lines.
     #[must_use]
     pub fn writes_parquet(&self) -> bool {
-        self.is_convert() && self.setting("output") == Some("parquet")
+        self.has_batches() || (self.is_convert() && self.setting("output") == Some("parquet"))
+    }
+
+    /// Whether this is a streaming job whose programs exchange batches. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_batches(&self) -> bool {
+        matches!(self, Self::Streaming(spec) if spec.env.contains_key(settings::BATCHES))
     }
 
     /// The value of one of the [`settings`].
@@ -162,7 +143,13 @@ impl FunctionSpec {
     #[doc(hidden)]
     #[must_use]
     pub fn has_schema(&self) -> bool {
-        let names = [settings::PLAN, settings::SCHEMA, settings::DECIMAL];
+        let names = [
+            settings::PLAN,
+            settings::SCHEMA,
+            settings::DECIMAL,
+            settings::BATCHES,
+            settings::NEXT_GROUPBY,
+        ];
         names.iter().any(|name| self.setting(name).is_some())
     }
 
@@ -172,7 +159,7 @@ impl FunctionSpec {
         self.with_args(Args::from([(name.to_owned(), value.to_owned())]))
     }
 
-    fn with_args(&self, more: Args) -> Self {
+    pub(crate) fn with_args(&self, more: Args) -> Self {
         let mut spec = self.clone();
         let (Self::Builtin { args, .. }
         | Self::Native { args, .. }
@@ -180,42 +167,6 @@ impl FunctionSpec {
         args.extend(more);
         spec
     }
-}
-
-/// Plans a job: lets it settle how its inputs are read ([`Job::plan_inputs`]), then calls
-/// [`prepare`]. Returns the job and the splits that the tasks must be given.
-///
-/// # Errors
-///
-/// When there is no such job, or its inputs can't be read or do not suit it.
-pub fn plan_job(
-    spec: &FunctionSpec,
-    registry: &Registry,
-    splits: &[Split],
-    options: &InputOptions,
-    partitions: u32,
-    cancel: &Cancel,
-) -> Result<(FunctionSpec, Vec<Split>), TaskError> {
-    let types = spec.setting(settings::SCHEMA).map(parse_declarations).transpose();
-    let types = types.map_err(|reason| SpecError::Task(format!("--schema: {reason}")))?;
-    let decimal = spec.setting(settings::DECIMAL).map(|text| match text {
-        "point" => Ok(Decimal::Point),
-        "comma" => Ok(Decimal::Comma),
-        _ => {
-            Err(SpecError::Task(format!("unknown decimal separator `{text}`: use point or comma")))
-        }
-    });
-    let plan = InputPlan {
-        splits,
-        types: types.as_deref().unwrap_or_default(),
-        decimal: decimal.transpose()?,
-        header: spec.setting(settings::HEADER).unwrap_or("auto").parse()?,
-        is_format_chosen: options.format.is_some(),
-        cancel,
-    };
-    let (splits, more) = spec.resolve(registry)?.plan_inputs(&plan)?;
-    let spec = prepare(&spec.with_args(more), registry, &splits, partitions, cancel)?;
-    Ok((spec, splits))
 }
 
 /// The arguments that carry a table job's plan to its tasks.
@@ -229,24 +180,4 @@ pub(crate) fn read_plan<T: DeserializeOwned>(args: &Args) -> Result<Option<T>, S
     let plan = args.get(settings::PLAN).map(|json| serde_json::from_str(json));
     let invalid = |error| SpecError::Task(format!("the job's plan is invalid: {error}"));
     plan.transpose().map_err(invalid)
-}
-
-/// Lets a job inspect its inputs before its first task.
-///
-/// The result is what the tasks must be given; for most jobs it is unchanged. The coordinator calls
-/// this once for each job and keeps the result with the job.
-///
-/// # Errors
-///
-/// When there is no such job, or its inputs can't be read.
-pub fn prepare(
-    spec: &FunctionSpec,
-    registry: &Registry,
-    splits: &[Split],
-    partitions: u32,
-    cancel: &Cancel,
-) -> Result<FunctionSpec, TaskError> {
-    let job = spec.resolve(registry)?;
-    let more = job.prepare(splits, partitions, cancel)?;
-    Ok(spec.with_args(more))
 }

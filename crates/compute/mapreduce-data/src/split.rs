@@ -3,7 +3,6 @@
 pub use io_formats::compression::Compression;
 use serde::{Deserialize, Serialize};
 
-use crate::error::InputError;
 use crate::input::Encoding;
 
 /// The input range of a map task. Splits of one file together cover every record exactly once.
@@ -114,30 +113,6 @@ impl Default for InputOptions {
     fn default() -> Self {
         Self { format: None, split_bytes: 64 << 20, splits_min: 1, encoding: Encoding::Auto }
     }
-}
-
-/// Finds the files and objects that `inputs` name and divides them into splits, in the order of
-/// `inputs` and of names.
-///
-/// An input is a path of a file or a directory (then all files under it whose names do not start
-/// with `.` or `_`), a pattern (`logs/*.gz`, `**` for any depth), or a URL of an object store.
-///
-/// # Errors
-///
-/// When an input names nothing, or is inaccessible.
-pub fn plan_splits(inputs: &[String], options: &InputOptions) -> Result<Vec<Split>, InputError> {
-    crate::input::plan(inputs, options)
-}
-
-/// Like [`plan_splits`], for a job with `options.splits_min` slots. Splits of 32 MiB or more are
-/// resized, to at most a tenth above `options.split_bytes`, so that the last wave of tasks fills
-/// every slot.
-///
-/// # Errors
-///
-/// As for [`plan_splits`].
-pub fn plan_waves(inputs: &[String], options: &InputOptions) -> Result<Vec<Split>, InputError> {
-    crate::input::plan_in_waves(inputs, options)
 }
 
 #[cfg(test)]

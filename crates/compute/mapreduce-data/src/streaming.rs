@@ -25,8 +25,10 @@ use crate::settings;
 use crate::spec::{Args, StreamingSpec};
 use crate::split::Split;
 
+mod batches;
 mod command_line;
 mod counting;
+pub(crate) mod frames;
 mod input;
 mod map_only;
 mod program;
@@ -52,6 +54,9 @@ const COLUMNS_BYTES_MAX: usize = 64 << 10;
 const INPUT_FILE: &str = "mapreduce_map_input_file";
 
 pub(crate) fn resolve(spec: &StreamingSpec) -> Result<Arc<dyn Job>, SpecError> {
+    if let Some(tables) = spec.env.get(settings::BATCHES) {
+        return batches::resolve(spec, tables);
+    }
     let words = |command: &Option<String>| command.as_deref().map(command_line::split).transpose();
     let maps = map_tasks(&spec.env)?;
     if maps.is_some() && (spec.reduce.is_some() || spec.combine.is_some()) {

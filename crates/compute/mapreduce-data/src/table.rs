@@ -20,6 +20,7 @@ pub(crate) mod formatted;
 pub(crate) mod json;
 mod keys;
 mod layout;
+mod manifest;
 mod mapper;
 pub(crate) mod number;
 mod sample;
@@ -49,7 +50,7 @@ pub(crate) use json::cell as json_cell;
 pub(crate) use json::suggested_kind;
 pub(crate) use keys::KeyCheck;
 pub use layout::Layout;
-pub(crate) use layout::keep_rows_whole;
+pub(crate) use manifest::keep_rows_whole;
 pub(crate) use mapper::{RowMapper, RowOf, RowView, Rows, SingleRow, TableMapper};
 pub(crate) use sample::{
     first_part, first_record, keep_headers_whole, may_have_header, skip_headers,

@@ -11,9 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::counters::Counters;
 use crate::digest::Digest;
-use crate::error::{SourceError, TaskError};
+use crate::error::SourceError;
 use crate::function::Job;
-use crate::progress::{Cancel, Progress};
 use crate::split::Split;
 
 /// The name of a map task's output in its directory.
@@ -265,48 +264,4 @@ pub struct Consumed {
     pub bytes: u64,
     /// The digest of the pairs.
     pub digest: Digest,
-}
-
-/// Runs a map task on this thread.
-///
-/// # Errors
-///
-/// See [`TaskError`]. The attempt's directory may then hold incomplete files.
-pub fn run_map(
-    task: &MapTask,
-    progress: &Progress,
-    cancel: &Cancel,
-) -> Result<MapOutput, TaskError> {
-    run_map_of(task, &[], progress, cancel)
-}
-
-/// Runs a map task that reads more splits after its own, on this thread: see
-/// [`group_splits`](crate::group_splits).
-///
-/// Every file has a mapper of its own, so functions see no difference.
-///
-/// # Errors
-///
-/// As [`run_map`].
-pub fn run_map_of(
-    task: &MapTask,
-    more: &[Split],
-    progress: &Progress,
-    cancel: &Cancel,
-) -> Result<MapOutput, TaskError> {
-    crate::map::run(task, more, progress, cancel)
-}
-
-/// Runs a reduce task on this thread.
-///
-/// # Errors
-///
-/// See [`TaskError`]. The attempt may then leave incomplete files.
-pub fn run_reduce(
-    task: &ReduceTask,
-    source: &mut dyn ShuffleSource,
-    progress: &Progress,
-    cancel: &Cancel,
-) -> Result<ReduceOutput, TaskError> {
-    crate::reduce::run(task, source, progress, cancel)
 }

@@ -15,6 +15,7 @@ mod message;
 mod narration;
 mod node;
 mod run;
+mod sandbox;
 mod scenario;
 mod store;
 mod swarm;

@@ -18,7 +18,7 @@ use crate::scenario::{COORDINATORS, DEADLINE, FAULTS_END, STORE, Scenario, worke
 
 /// A scheduled action of the harness.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Task {
+pub(crate) enum Task {
     Crash(NodeId),
     Pause(NodeId),
     Start(NodeId),
@@ -136,7 +136,7 @@ fn drive(
     conclude(scenario, world, outcome.as_ref())
 }
 
-fn build(scenario: &Scenario) -> World<Node, Task> {
+pub(crate) fn build(scenario: &Scenario) -> World<Node, Task> {
     let network = NetworkOptions {
         delay: Delay::Tail { min: Duration::from_micros(200), mean: Duration::from_millis(3) },
         loss_per_mille: scenario.loss_per_mille,

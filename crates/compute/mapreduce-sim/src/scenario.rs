@@ -73,9 +73,13 @@ impl Scenario {
     /// The scenario of a seed.
     #[must_use]
     pub fn draw(seed: u64) -> Self {
+        Self::draw_sized(seed, None)
+    }
+
+    pub(crate) fn draw_sized(seed: u64, workers: Option<u32>) -> Self {
         let mut prng = Prng::from_seed(seed);
         let input = draw_input(&mut prng);
-        let workers = small(&mut prng, 2, 5);
+        let workers = workers.unwrap_or_else(|| small(&mut prng, 2, 5));
         let mut scenario = Self {
             seed,
             input,

@@ -1,8 +1,11 @@
 //! Views a buffer of aligned cache lines as floats.
 
-use crate::points::Line;
+/// A cache line.
+#[repr(C, align(64))]
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Line(pub(crate) [f32; 16]);
 
-const LINE: usize = 16;
+pub(crate) const LINE: usize = 16;
 
 /// All floats of the lines.
 #[inline]

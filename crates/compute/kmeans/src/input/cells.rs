@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 pub use mapreduce_data::sniff::Decimal;
+pub(crate) use mapreduce_data::sniff::{is_any_number as is_number, is_missing};
 use mapreduce_data::{fields, sniff};
 
 use crate::input::{comments, numbers, objection};
@@ -31,15 +32,6 @@ pub(crate) fn is_error(text: &[u8]) -> bool {
         let rest = text.strip_prefix(*error);
         rest.is_some_and(|rest| rest.first().is_none_or(|byte| b",;\t| \"".contains(byte)))
     })
-}
-
-/// How pandas, R, spreadsheets and databases write a missing value, in any case.
-const MISSING: [&[u8]; 11] =
-    [b"", b"NA", b"N/A", b"#N/A", b"<NA>", b"NaN", b"-NaN", b"null", b"None", b"\\N", b"?"];
-
-/// Whether a cell stands for a missing value.
-pub(crate) fn is_missing(text: &[u8]) -> bool {
-    MISSING.iter().any(|mark| mark.eq_ignore_ascii_case(text))
 }
 
 /// The cells of a line, as they are written.
@@ -80,12 +72,6 @@ pub(crate) fn number(text: &[u8], decimal: Decimal) -> Option<f64> {
         return Some(value);
     }
     sniff::plain_number(text, decimal)?.parse().ok()
-}
-
-/// Whether a cell is a number in any supported notation.
-pub(crate) fn is_number(text: &[u8]) -> bool {
-    let is = |decimal| number(text, decimal).is_some();
-    is(Decimal::Point) || is(Decimal::Comma)
 }
 
 pub(crate) fn integer(text: &[u8]) -> Option<i64> {

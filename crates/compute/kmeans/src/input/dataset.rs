@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tempfile::TempDir;
 
 use crate::input::columns::Columns;
-use crate::input::transform::{Statistics, Transform, Weighting};
+use crate::input::transform::{Statistics, Transform, WEIGHT_MIN, Weighting};
 use crate::input::version::Version;
 use crate::input::{
     Distance, Facts, Format, Header, InputError, Missing, Preprocessing, Reading, Scaling, Segment,
@@ -16,8 +16,6 @@ use crate::model::Model;
 
 /// A column whose standard deviation is this many times the typical one dominates all distances.
 const DOMINANT: f64 = 100.0;
-/// The largest weight must be at least this, or its mass would overflow.
-const WEIGHT_MIN: f64 = 1e-200;
 
 /// The files of a job, their columns, and how their rows are preprocessed.
 #[derive(Clone, Debug)]

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use mapreduce_data::{fields, sniff};
 
-use crate::input::cells::{self, Cells, Decimal, integer, is_missing, is_number};
+use crate::input::cells::{self, Cells, Decimal, integer, is_number};
 use crate::input::columns::{Columns, Header, Reading, aside, check_column, doubt_about_column};
 use crate::input::{comments, numbers};
 
@@ -130,9 +130,36 @@ pub(crate) fn detect(lines: &[Line], reading: &Reading) -> Result<Option<Detecte
 
 /// The same for lines without comments.
 fn detect_in(lines: &[Line], reading: &Reading) -> Result<Option<Detected>, RecordError> {
-    let Some(table) = Table::of(lines, reading) else {
+    let Some(mut table) = Table::of(lines, reading) else {
         return Ok(None);
     };
+    let has_more = lines.len() >= SAMPLE_LINES;
+    let found = detect_table(&table, has_more, reading);
+    if found.is_ok() || reading.header == Header::No {
+        return found;
+    }
+    // A title with several cells, such as `Exported,2024-05-01`, has been taken for a row.
+    let names = [&reading.columns[..], &reading.drop, &reading.like].concat();
+    let Some(at) = sniff::header_below_titles(&table.rows, &names) else {
+        return found;
+    };
+    if table.rows[..at].iter().any(|row| is_number(&row[0])) {
+        return found;
+    }
+    table.rows.drain(..at);
+    table.lines.drain(..at);
+    let mut found = detect_table(&table, has_more, reading)?;
+    if let Some(detected) = &mut found {
+        detected.notes.push(format!("has title rows above its header ({at}); they are skipped"));
+    }
+    Ok(found)
+}
+
+fn detect_table(
+    table: &Table<'_>,
+    has_more: bool,
+    reading: &Reading,
+) -> Result<Option<Detected>, RecordError> {
     let Some(first) = table.first_point(reading)? else {
         return Ok(None);
     };
@@ -154,7 +181,6 @@ fn detect_in(lines: &[Line], reading: &Reading) -> Result<Option<Detected>, Reco
     }
     let aside = aside(&columns, points, is_index_unnamed, &mut notes);
     let take = columns.choose(reading, &aside)?;
-    let has_more = lines.len() >= SAMPLE_LINES;
     for &at in &take {
         check_column(&columns, (points, has_more), at, take.len())
             .map_err(|what| RecordError { offset: Some(table.lines[first].offset), what })?;
@@ -172,7 +198,7 @@ fn detect_in(lines: &[Line], reading: &Reading) -> Result<Option<Detected>, Reco
     if reading.decimal.is_none() && decimal == Decimal::Point && table.delimiter == Some(b';') {
         notes.extend(sniff::doubt_about_point(taken));
     }
-    warn(&columns, &table, first, &take, reading, &mut notes);
+    warn(&columns, table, first, &take, reading, &mut notes);
     let cells = Cells { delimiter: table.delimiter, decimal, width, take };
     if decimal == Decimal::Comma {
         let between = table.delimiter.map_or_else(|| "blanks".to_owned(), shown);
@@ -198,10 +224,6 @@ fn shown(delimiter: u8) -> String {
     }
 }
 
-fn is_title(row: &[Cow<'_, [u8]>]) -> bool {
-    row.iter().filter(|cell| !cell.is_empty()).count() == 1
-}
-
 impl<'a> Table<'a> {
     fn of(lines: &'a [Line], reading: &Reading) -> Option<Self> {
         let mut lines: Vec<&Line> = lines.iter().collect();
@@ -211,7 +233,7 @@ impl<'a> Table<'a> {
             lines.remove(0);
         }
         let texts = lines.iter().map(|line| &line.text[..]);
-        let delimiter = delimiter.or_else(|| sniff::delimiter_below_titles(&texts));
+        let delimiter = delimiter.or_else(|| sniff::delimiter(&texts, |_| true));
         // Other lines may be truncated: fall back to any line that splits into numbers.
         let delimiter = delimiter.or_else(|| {
             lines.iter().find_map(|line| {
@@ -241,54 +263,20 @@ impl<'a> Table<'a> {
 
     /// The first row that is a point; the one before it names the columns.
     fn first_point(&self, reading: &Reading) -> Result<Option<usize>, RecordError> {
-        let width = self.rows.iter().map(Vec::len).max().unwrap_or(0);
-        let is_title = |row: &Vec<Cow<'_, [u8]>>| width > 1 && is_title(row);
-        let has_number = |row: &Vec<Cow<'_, [u8]>>| row.iter().any(|cell| is_number(cell));
-        // pandas names only the second of two columns: `,value` is a title only above other names.
-        let is_name = |cell: &Cow<'_, [u8]>| !is_number(cell) && !is_missing(cell);
-        let is_series = |at: usize| {
-            let below = self.rows.get(at + 1);
-            width == 2
-                && self.rows[at][0].is_empty()
-                && below.is_some_and(|it| !it.iter().all(is_name))
-        };
-        let titles =
-            (0..self.rows.len()).take_while(|&at| is_title(&self.rows[at]) && !is_series(at));
-        let titles = titles.count();
         let first = match reading.header {
             Header::No => 0,
-            Header::Yes => 1 + titles,
+            Header::Yes => 1 + sniff::lone_titles(&self.rows),
             Header::Auto | Header::Text => {
-                // A year above a line of names is a title, too.
-                let names = self.rows.get(titles).filter(|row| !has_number(row));
-                let from = if names.is_some() { titles } else { 0 };
-                let found = self.rows[from..].iter().position(has_number);
-                match found.map(|found| from + found) {
-                    Some(0) if self.is_header(reading) => 1,
-                    first => self.include_missing(titles, first.unwrap_or(self.rows.len())),
-                }
+                sniff::first_numbers(&self.rows, || self.is_header(reading))
             }
         };
+        let has_columns = self.rows.iter().any(|row| row.len() > 1);
         for at in 1..first.min(self.rows.len()) {
-            if !is_title(&self.rows[at - 1]) {
+            if !has_columns || !sniff::is_lone(&self.rows[at - 1]) {
                 return Err(self.wrong_text(at));
             }
         }
         Ok((first < self.rows.len()).then_some(first))
-    }
-
-    /// Moves the first point up to rows that have no number because their values are missing.
-    fn include_missing(&self, titles: usize, first: usize) -> usize {
-        let missing = |at: usize| self.rows[at].iter().map(|cell| is_missing(cell));
-        // The first cell may be an id. In two columns, `region,NA` is more likely a header.
-        let ids = |at: usize| usize::from(self.rows[at].len() > 2 && !is_title(&self.rows[at]));
-        if titles < first && missing(titles).skip(ids(titles)).all(|is| is) {
-            titles
-        } else if titles + 1 < first && missing(titles + 1).any(|is| is) {
-            titles + 1
-        } else {
-            first
-        }
     }
 
     fn wrong_text(&self, at: usize) -> RecordError {
@@ -472,7 +460,7 @@ fn warn(
     let points = &table.rows[first..];
     let names = table.counted_names();
     let top = &table.rows[0];
-    let is_bare_id = top.len() > 1 && is_title(top) && !top[0].is_empty();
+    let is_bare_id = top.len() > 1 && sniff::is_lone(top) && !top[0].is_empty();
     // As in `sample,400,410,420`.
     let numbers: Option<Vec<i64>> = top.iter().skip(1).map(|cell| integer(cell)).collect();
     let is_axis = numbers.is_some_and(|it| it.len() >= 3 && it.is_sorted_by(|a, b| a < b))

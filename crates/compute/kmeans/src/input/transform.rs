@@ -8,6 +8,9 @@
 use kmeans_kernels::MAGNITUDE_MAX;
 use serde::{Deserialize, Serialize};
 
+/// The largest weight must be at least this, or its mass would overflow.
+pub(crate) const WEIGHT_MIN: f64 = 1e-200;
+
 /// What to do with a row that has a missing value.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Missing {

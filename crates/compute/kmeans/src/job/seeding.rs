@@ -9,9 +9,9 @@
 use std::path::Path;
 
 use kmeans_kernels::{Centroids, Isa, Points, distance_squared, for_each_block};
-use stdx::Prng;
 
 use super::{Cluster, Job};
+use crate::chance;
 use crate::input::columns::Columns;
 use crate::input::read_named;
 use crate::job::JobError;
@@ -73,7 +73,7 @@ impl<C: Cluster> Job<'_, C> {
 
     /// Greedy k-means++: each centre is the one of several samples that lowers the potential most.
     pub(super) async fn seed_plus_plus(&mut self, run: u32) -> Result<Vec<f64>, JobError> {
-        self.seed_by_trials(run, 2 + u64::from(self.options.k.ilog2())).await
+        self.seed_by_trials(run, chance::trials(self.options.k)).await
     }
 
     async fn seed_by_trials(&mut self, run: u32, trials: u64) -> Result<Vec<f64>, JobError> {
@@ -148,35 +148,15 @@ struct Candidates {
 impl Candidates {
     /// Greedy weighted k-means++, followed by a few Lloyd iterations.
     fn choose(&self, k: usize, seed: u64) -> Vec<f64> {
-        let mut prng = Prng::from_seed(seed);
-        let trials = 2 + k.ilog2() as usize;
-        let count = self.weights.len();
         let points = Points::from_f64(self.dimension, &self.values);
-        let total = self.weights.iter().map(|&weight| weight as f64).sum::<f64>();
         let weights: Vec<f64> = self.weights.iter().map(|&weight| weight as f64).collect();
-        let first = pick(&weights, total, &mut prng);
-        let mut centers = self.row(first).to_vec();
-        let squares = |center: &[f64]| -> Vec<f64> {
-            (0..count).map(|at| distance_squared(points.row(at), center)).collect()
+        let squares = |&center: &usize| -> Vec<f64> {
+            (0..points.rows())
+                .map(|at| distance_squared(points.row(at), self.row(center)))
+                .collect()
         };
-        let mut nearest = squares(&centers);
-        for _ in 1..k {
-            let shares: Vec<f64> = nearest.iter().zip(&weights).map(|(n, w)| n * w).collect();
-            let total = shares.iter().sum::<f64>();
-            let mut best: Option<(f64, usize, Vec<f64>)> = None;
-            for _ in 0..trials {
-                let at = pick(&shares, total, &mut prng);
-                let mut closer = squares(self.row(at));
-                closer.iter_mut().zip(&nearest).for_each(|(new, old)| *new = new.min(*old));
-                let potential: f64 = closer.iter().zip(&weights).map(|(n, w)| n * w).sum();
-                if best.as_ref().is_none_or(|(least, ..)| potential < *least) {
-                    best = Some((potential, at, closer));
-                }
-            }
-            let (_, at, closer) = best.expect("there is at least one trial");
-            centers.extend_from_slice(self.row(at));
-            nearest = closer;
-        }
+        let chosen = chance::choose(&weights, k, seed, |rows| rows.iter().map(squares).collect());
+        let mut centers: Vec<f64> = chosen.iter().flat_map(|&at| self.row(at)).copied().collect();
         for _ in 0..POLISH_ITERATIONS {
             self.polish(&points, &mut centers);
         }
@@ -207,16 +187,4 @@ impl Candidates {
     fn row(&self, at: usize) -> &[f64] {
         &self.values[at * self.dimension..(at + 1) * self.dimension]
     }
-}
-
-/// An index with a probability proportional to its share.
-fn pick(shares: &[f64], total: f64, prng: &mut Prng) -> usize {
-    let mut left = (prng.next_u64() >> 11) as f64 / (1u64 << 53) as f64 * total;
-    for (at, share) in shares.iter().enumerate() {
-        left -= share;
-        if left < 0.0 {
-            return at;
-        }
-    }
-    shares.len() - 1
 }

@@ -108,24 +108,10 @@ impl Near {
         });
     }
 
-    /// Samples one row by an exponential race with keys `-ln(draw) / square`. A row wins with a
-    /// probability proportional to `square`, however the rows are partitioned.
+    /// One row, with a probability proportional to its weighted squared distance.
     pub(super) fn race(&self, view: View<'_>, draws: Draws) -> Answer {
-        let mut best = (f64::INFINITY, 0);
-        for row in 0..self.squares.len() {
-            let square = self.weighted_square(view, row);
-            // A draw is below 1 and has 53 bits, so `1 - draw` is exact and never 0; and as
-            // `-ln(u) >= 1 - u`, the draw alone rules most rows out without a logarithm.
-            let draw = draws.unit(row);
-            if square > 0.0 && draw < best.0 * square {
-                let time = -(1.0 - draw).ln() / square;
-                if time < best.0 {
-                    best = (time, row);
-                }
-            }
-        }
-        let (key, row) = best;
-        let winner = key.is_finite().then(|| view.row(row, key, self.nearest[row]));
+        let shares = (0..self.squares.len()).map(|row| self.weighted_square(view, row));
+        let winner = draws.race(shares).map(|(key, row)| view.row(row, key, self.nearest[row]));
         Answer::of(winner.into_iter())
     }
 

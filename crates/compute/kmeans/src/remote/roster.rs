@@ -191,10 +191,10 @@ async fn register(stream: Stream, seats: watch::Sender<Seats>) -> io::Result<()>
 /// Registers the worker that serves on `port` with the master at `master`, and again whenever the
 /// connection ends. Returns the last error once the master has been unreachable for a minute.
 pub async fn join(master: &str, tls: &Tls, port: u16) -> io::Error {
-    let mut heard = Instant::now();
+    let mut last_contact = Instant::now();
     loop {
-        let Err(error) = stay_registered(master, tls, port, &mut heard).await;
-        if heard.elapsed() >= MASTER_TIMEOUT {
+        let Err(error) = stay_registered(master, tls, port, &mut last_contact).await;
+        if last_contact.elapsed() >= MASTER_TIMEOUT {
             return error;
         }
         sleep(RECONNECT_PAUSE).await;
@@ -205,7 +205,7 @@ async fn stay_registered(
     master: &str,
     tls: &Tls,
     port: u16,
-    heard: &mut Instant,
+    last_contact: &mut Instant,
 ) -> io::Result<Infallible> {
     let socket = timeout(CONNECT_TIMEOUT, TcpStream::connect(master)).await??;
     let address = SocketAddr::new(socket.local_addr()?.ip(), port);
@@ -214,7 +214,7 @@ async fn stay_registered(
     stream.write_all(format!("{address}\n").as_bytes()).await?;
     stream.flush().await?;
     loop {
-        *heard = Instant::now();
+        *last_contact = Instant::now();
         timeout(MASTER_TIMEOUT, stream.read_u8()).await??;
     }
 }

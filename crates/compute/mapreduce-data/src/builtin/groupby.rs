@@ -5,19 +5,23 @@
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::builtin::Arguments;
 use crate::builtin::tables::{self, HeaderLine, TableArgs, TablePlan, unplanned};
 use crate::error::{SpecError, TaskError, UserError};
 use crate::function::{InputPlan, Job, Mapper, Output, Reducer, TaskContext, Values};
 use crate::spec::Args;
-use crate::split::Split;
+use crate::split::{Format, Split};
 use crate::table::{Decoder, Dialect, Field, KeyCheck, Kind, Layout, Schema, TableMapper, Type};
 
 mod ids;
 mod mapper;
+mod partial;
 mod state;
 
-use mapper::GroupMapper;
+pub(super) use mapper::GroupMapper;
+pub(super) use partial::Grouping;
 use state::State;
 
 /// Appended to the name of an aggregate's column if it is taken.
@@ -35,7 +39,7 @@ pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError>
     }))
 }
 
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 enum Function {
     Count,
     Sum,
@@ -44,7 +48,7 @@ enum Function {
     Max,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
 struct Aggregate {
     /// As the user wrote it; the name of the output column.
     label: String,
@@ -140,11 +144,16 @@ impl Job for GroupBy {
         // A table without columns has no rows.
         let bound = |at: &usize| Some((*at, plan.schema.columns().get(*at)?.clone()));
         let sources = columns.iter().map(|at| at.as_ref().and_then(bound));
-        let mapper = GroupMapper::new(
+        let mut mapper = GroupMapper::new(
             Arc::clone(&plan),
             (!keys.is_empty()).then(|| keys.iter().filter_map(bound).collect()),
             self.aggregates.iter().cloned().zip(sources).collect(),
         );
+        if split.format == Format::JsonLines {
+            // Such a row has all its columns, whichever are asked for.
+            let name = partial::column_name(&self.aggregates);
+            mapper.partials = plan.schema.names().position(|own| own == name);
+        }
         let is_used = |at| keys.contains(&at) || columns.contains(&Some(at));
         Ok(Box::new(TableMapper::new(mapper, decoder, is_used)))
     }

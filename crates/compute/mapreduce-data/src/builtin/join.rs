@@ -11,10 +11,12 @@ use core::ops::Range;
 use std::sync::Arc;
 
 use crate::builtin::Arguments;
+use crate::builtin::groupby::Grouping;
 use crate::builtin::tables::{HeaderLine, unplanned};
 use crate::error::{SpecError, TaskError, UserError};
 use crate::function::{Emit, InputPlan, Job, Mapper, Output, Record, Reducer, TaskContext, Values};
 use crate::progress::Cancel;
+use crate::settings;
 use crate::spec::{Args, plan_args, read_plan};
 use crate::split::{Format, Split};
 use crate::table::{
@@ -25,10 +27,12 @@ use crate::table::{
 mod buffer;
 mod columns;
 mod plan;
+mod pushdown;
 
 use buffer::{Block, Buffer};
 use columns::{Fragments, Rendered};
 use plan::{JoinArgs, JoinPlan};
+use pushdown::EagerMapper;
 
 /// The first byte of a shuffled value: a row of the first or of the second input.
 const TAGS: [u8; 2] = [b'L', b'R'];
@@ -43,13 +47,16 @@ pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError>
     let args = JoinArgs::parse(arguments)?;
     let plan = read_plan(arguments.args)?.or_else(|| args.positional_plan());
     let plan = plan.map(Arc::new);
-    Ok(Arc::new(Join { args, plan }))
+    let next = arguments.value(settings::NEXT_GROUPBY).and_then(Grouping::parse);
+    Ok(Arc::new(Join { args, plan, next }))
 }
 
 #[derive(Debug)]
 struct Join {
     args: JoinArgs,
     plan: Option<Arc<JoinPlan>>,
+    /// The only reader of the output, if that is a `groupby`.
+    next: Option<Grouping>,
 }
 
 impl Join {
@@ -79,7 +86,16 @@ impl Job for Join {
         let mapper = match (side, &split.format) {
             (Some((plan, Some(schema))), _) => {
                 let decoder = Decoder::open(Arc::new(schema.clone()), split)?;
-                let mapper = TableMapper::new(JoinMapper::new(plan, at), decoder, |_| true);
+                // The receipt has one list of columns for both inputs.
+                let read = plan.columns_read();
+                let is_used = |column: usize| {
+                    read.as_ref().is_none_or(|read| read.contains(&schema.columns()[column].name))
+                };
+                if let Some(next) = plan.grouping(at) {
+                    let mapper = EagerMapper::new(plan, at, schema, next);
+                    return Ok(Box::new(TableMapper::new(mapper, decoder, is_used)));
+                }
+                let mapper = TableMapper::new(JoinMapper::new(plan, at), decoder, is_used);
                 return Ok(Box::new(mapper));
             }
             (Some((_, None)), Format::Csv(csv)) => self.line_mapper([csv.delimiter; 2]),
@@ -104,6 +120,10 @@ impl Job for Join {
         }))
     }
 
+    fn columns_read(&self) -> Option<Vec<String>> {
+        self.plan.as_ref()?.columns_read()
+    }
+
     fn output_layout(&self) -> Option<Layout> {
         let plan = self.plan.as_ref()?;
         Some(Layout::new(plan.dialect, plan.header().is_some()))
@@ -114,9 +134,13 @@ impl Job for Join {
     }
 
     fn plan_inputs(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {
-        let (splits, plan) = self.args.plan(plan)?;
+        let (splits, mut plan) = self.args.plan(plan)?;
+        if let Some(next) = &self.next {
+            plan.push_down(next, &splits);
+        }
         #[cfg(feature = "parquet")]
-        let splits = crate::input::subdivide(splits)?;
+        let splits =
+            if plan.aggregated.is_some() { splits } else { crate::input::subdivide(splits)? };
         Ok((splits, plan_args(&plan)))
     }
 
@@ -236,13 +260,12 @@ impl JoinMapper {
         let keys = own.keys.iter().zip(&plan.keys).enumerate();
         let keys =
             keys.map(|(number, (at, key))| (output(*at, &key.name), Comparison::of(plan, number)));
-        let others = (0..).filter(|at| !own.keys.contains(at)).zip(&own.names);
         Self {
             plan: Arc::clone(plan),
             side,
             keys: keys.collect(),
             checks: checks.collect(),
-            others: others.map(|(at, name)| output(at, name)).collect(),
+            others: own.others().map(|(at, name)| output(at, name)).collect(),
             key_prefix_len: plan.key_prefix().len(),
             key: Vec::new(),
             value: Vec::new(),
@@ -413,13 +436,17 @@ impl RowMapper for JoinMapper {
     }
 
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
-        let side = SIDES[self.side];
-        for (count, what) in [(self.rows, ""), (self.null_keys, " with an empty key")] {
-            if count > 0 {
-                out.count("join", &format!("rows of the {side} input{what}"), count);
-            }
-        }
+        count_rows(self.side, self.rows, self.null_keys, out);
         Ok(self.checks.iter().flatten().try_for_each(|check| check.emit(out))?)
+    }
+}
+
+fn count_rows(side: usize, rows: i64, null_keys: i64, out: &mut dyn Emit) {
+    let side = SIDES[side];
+    for (count, what) in [(rows, ""), (null_keys, " with an empty key")] {
+        if count > 0 {
+            out.count("join", &format!("rows of the {side} input{what}"), count);
+        }
     }
 }
 
@@ -463,7 +490,9 @@ impl JoinReducer {
             self.right.push(right);
             return if self.right.is_full() { self.join_block(out) } else { Ok(()) };
         };
-        self.unmatched[1] += usize::from(rows.is_empty());
+        if rows.is_empty() {
+            self.unmatched[1] += self.plan.rows_in(1, right)?;
+        }
         if rows.is_empty() && self.plan.sides[1].is_kept {
             dialect.write_line([key, &self.nulls[0], right], out)?;
         }
@@ -510,11 +539,13 @@ impl Reducer for JoinReducer {
             self.keys_not_utf8 += i64::from(str::from_utf8(key).is_err());
         }
         if !has_right {
-            self.unmatched[0] += self.left.len();
-            if self.plan.sides[0].is_kept {
-                let nulls = &self.nulls[1];
-                self.left.for_each(|left| Ok(dialect.write_line([key, left, nulls], out)?))?;
-            }
+            self.left.for_each(|left| {
+                self.unmatched[0] += self.plan.rows_in(0, left)?;
+                if self.plan.sides[0].is_kept {
+                    dialect.write_line([key, left, &self.nulls[1]], out)?;
+                }
+                Ok(())
+            })?;
         }
         self.left.clear()
     }

@@ -133,7 +133,7 @@ pub(super) fn not_a_number(what: &str, cell: &Cell<'_>) -> UserError {
 }
 
 /// A comma-separated list. An item that contains a comma is quoted as in CSV.
-pub(super) fn list(text: &str) -> Vec<String> {
+pub(crate) fn list(text: &str) -> Vec<String> {
     let items = fields::split(text.as_bytes(), b',').into_iter();
     let items = items.map(|item| String::from_utf8_lossy(&fields::unquote(item)).trim().to_owned());
     items.collect()

@@ -1,7 +1,8 @@
 //! `top`: the rows with the largest or smallest values of a column, in order, in the first output
 //! file. Nulls come last, and ties are ordered by the text of the row.
 
-use std::collections::BinaryHeap;
+use core::ops::Range;
+use std::collections::{BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
 use crate::builtin::Arguments;
@@ -11,8 +12,12 @@ use crate::function::{
     Emit, InputPlan, Job, Mapper, Output, Partitioner, Record, Reducer, TaskContext, Values,
 };
 use crate::spec::Args;
-use crate::split::Split;
-use crate::table::{Decoder, Field, Kind, Layout, Schema};
+use crate::split::{Format, Split};
+use crate::table::{Batch, Cell, Decoder, Field, Kind, Layout, Row, Schema};
+
+mod cutoff;
+
+use cutoff::Cutoff;
 
 /// The largest `n`. Each mapper holds that many rows in memory.
 const ROWS_MAX: usize = 100_000;
@@ -60,16 +65,36 @@ impl Job for Top {
         Err(unplanned())
     }
 
-    fn split_mapper(&self, split: &Split, _: &TaskContext) -> Result<Box<dyn Mapper>, TaskError> {
+    fn split_mapper(
+        &self,
+        split: &Split,
+        context: &TaskContext,
+    ) -> Result<Box<dyn Mapper>, TaskError> {
         let plan = self.plan.clone().ok_or_else(|| TaskError::user(unplanned()))?;
+        let (schema, count, is_descending) = (&plan.schema, self.count, self.is_descending);
+        let column = self.bind(schema)?;
+        let decoder = Decoder::open(Arc::new(schema.clone()), split)?;
+        let is_columnar = split.format == Format::Parquet && !schema.has_casts();
+        let cutoff = match (schema.columns().get(column), &context.cancel) {
+            #[cfg(feature = "parquet")]
+            (Some(column), cancel) if is_columnar => {
+                Cutoff::find(split, column, count, is_descending, cancel)?
+            }
+            _ => None,
+        };
         Ok(Box::new(TopMapper {
-            column: self.bind(&plan.schema)?,
-            decoder: Decoder::open(Arc::new(plan.schema.clone()), split)?,
-            plan,
-            count: self.count,
-            is_descending: self.is_descending,
-            has_text: false,
-            best: BinaryHeap::new(),
+            names: is_columnar.then(|| schema.names().map(str::to_owned).collect()),
+            defaults: decoder.defaults(),
+            decoder,
+            cutoff,
+            ranking: Ranking {
+                plan,
+                column,
+                count,
+                is_descending,
+                has_text: false,
+                best: BinaryHeap::new(),
+            },
         }))
     }
 
@@ -113,8 +138,18 @@ impl Partitioner for First {
 }
 
 struct TopMapper {
-    plan: Arc<TablePlan>,
     decoder: Decoder,
+    /// All columns, if the split is read in batches.
+    names: Option<Vec<String>>,
+    /// The values of the columns that the file lacks.
+    defaults: Vec<Cell<'static>>,
+    cutoff: Option<Cutoff>,
+    ranking: Ranking,
+}
+
+/// The best rows so far.
+struct Ranking {
+    plan: Arc<TablePlan>,
     column: usize,
     count: usize,
     is_descending: bool,
@@ -124,12 +159,8 @@ struct TopMapper {
     best: BinaryHeap<(Vec<u8>, Vec<u8>)>,
 }
 
-impl Mapper for TopMapper {
-    fn map(&mut self, record: &Record<'_>, _: &mut dyn Emit) -> Result<(), UserError> {
-        let row = self.decoder.decode(record.position, record.bytes);
-        let Some(row) = row.map_err(UserError::Failed)? else {
-            return Ok(());
-        };
+impl Ranking {
+    fn offer(&mut self, row: &Row<'_>) -> Result<(), UserError> {
         let columns = self.plan.schema.columns();
         let Some((column, cell)) = columns.get(self.column).zip(row.cells.get(self.column)) else {
             return Ok(());
@@ -140,18 +171,61 @@ impl Mapper for TopMapper {
         if self.best.len() == self.count && self.best.peek().is_some_and(|worst| worst.0 < rank) {
             return Ok(());
         }
-        let line = self.plan.dialect.row(self.plan.schema.names(), &row);
+        let line = self.plan.dialect.row(self.plan.schema.names(), row);
         self.best.push((rank, line.map_err(UserError::Input)?));
         if self.best.len() > self.count {
             self.best.pop();
         }
         Ok(())
     }
+}
+
+impl Mapper for TopMapper {
+    fn map(&mut self, record: &Record<'_>, _: &mut dyn Emit) -> Result<(), UserError> {
+        let row = self.decoder.decode(record.position, record.bytes);
+        let Some(row) = row.map_err(UserError::Failed)? else {
+            return Ok(());
+        };
+        self.ranking.offer(&row)
+    }
+
+    fn batch_columns(&self) -> Option<&[String]> {
+        self.names.as_deref()
+    }
+
+    fn needed_batches(&self) -> Option<BTreeSet<u64>> {
+        Some(self.cutoff.as_ref()?.batches.clone())
+    }
+
+    fn map_batch(
+        &mut self,
+        batch: &Batch,
+        rows: &mut Range<usize>,
+        _: &mut dyn Emit,
+    ) -> Result<(), UserError> {
+        let (plan, by) = (Arc::clone(&self.ranking.plan), self.ranking.column);
+        let (columns, is_descending) = (plan.schema.columns(), self.ranking.is_descending);
+        for row in rows {
+            if let (Some(cutoff), Some(Some(vector))) = (&self.cutoff, batch.columns.get(by))
+                && cutoff::score(vector.get(row), columns[by].kind, is_descending) < cutoff.least
+            {
+                continue;
+            }
+            let cell = |at: usize| match &batch.columns[at] {
+                Some(vector) => vector.get(row).cell(columns[at].kind),
+                None => self.defaults[at].clone(),
+            };
+            let cells = (0..columns.len()).map(cell).collect();
+            self.ranking.offer(&Row { cells, extra: Vec::new() })?;
+        }
+        Ok(())
+    }
 
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
         self.decoder.count_notes(out);
-        tables::note_text_order(&self.plan.schema, self.column, self.has_text, out);
-        for (mut key, line) in self.best.drain() {
+        let Ranking { plan, column, has_text, best, .. } = &mut self.ranking;
+        tables::note_text_order(&plan.schema, *column, *has_text, out);
+        for (mut key, line) in best.drain() {
             key.extend_from_slice(&line);
             out.emit(&key, &line)?;
         }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use crate::builtin::Arguments;
 use crate::builtin::words::{WordTable, Words};
-use crate::builtin::{Arguments, count_of};
 use crate::error::{SpecError, UserError};
 use crate::function::{
     BlockMapper, Combiner, Emit, Job, Mapper, Output, Record, Reducer, TaskContext, Values,
@@ -78,4 +78,10 @@ impl Reducer for Sum {
         out.write(key, sum.to_string().as_bytes())?;
         Ok(())
     }
+}
+
+/// Decodes a count: 8 bytes, little-endian.
+fn count_of(value: &[u8]) -> Result<u64, UserError> {
+    let bytes = value.try_into().map_err(|_| UserError::new("a count must have 8 bytes"))?;
+    Ok(u64::from_le_bytes(bytes))
 }

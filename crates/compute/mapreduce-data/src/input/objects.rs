@@ -1,4 +1,8 @@
 //! Inputs in object stores: `s3://bucket/key`, `gs://bucket/key`, `az://container/key`.
+//!
+//! Objects are fetched in 8 MiB ranges, with one range of read-ahead. Parquet objects are read
+//! through a cache of 64 windows of 1 MiB, so files with more columns than that fetch windows
+//! repeatedly.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};

@@ -22,7 +22,18 @@ pub(super) const ROW_POSITIONS: u64 = 1 << (limits::POSITION_BITS - 1);
 #[must_use]
 pub fn group_splits(splits: Vec<Split>, options: &InputOptions) -> Vec<Vec<Split>> {
     let tasks = limits::TASKS_MIN.max(options.splits_min.saturating_mul(4));
-    let files_max = splits.len().div_ceil(tasks).clamp(1, limits::FILES_MAX);
+    group_splits_into(splits, options, tasks)
+}
+
+/// As [`group_splits`], wherever there are more splits than `tasks`. Internal.
+#[doc(hidden)]
+#[must_use]
+pub fn group_splits_into(
+    splits: Vec<Split>,
+    options: &InputOptions,
+    tasks: usize,
+) -> Vec<Vec<Split>> {
+    let files_max = splits.len().div_ceil(tasks.max(1)).clamp(1, limits::FILES_MAX);
     let mut groups: Vec<Vec<Split>> = Vec::new();
     // The remaining capacity of the last group, if more splits may join it.
     let mut room = None;
@@ -108,7 +119,7 @@ pub fn read_columns_like(
         // A join reads all columns, and an older worker hashes them all.
         for names in columns.map(Some).into_iter().chain([None]) {
             let contents = crate::input::Batches::stored_contents(split, names)?;
-            if let Some(contents) = contents.filter(is_expected) {
+            if is_expected(&contents) {
                 return Ok(contents);
             }
         }

@@ -1,4 +1,7 @@
 //! The combiner's hash table of keys and merged values.
+//!
+//! If a combiner table fills up before it has merged a quarter of its input, the task stops using
+//! it. Pairs are then sorted and combined as they are written.
 
 use hashbrown::HashTable;
 use xxhash_rust::xxh3::xxh3_64;

@@ -28,7 +28,7 @@ pub(crate) struct Lines<'a> {
     /// The digest of binary output, which has no lines.
     binary: Option<StreamDigest>,
     /// The records already reported as progress.
-    told: u64,
+    reported: u64,
     /// The bytes written since the last background sync began.
     unsynced: u64,
     syncer: Option<Syncer>,
@@ -55,7 +55,7 @@ impl<'a> Lines<'a> {
             buffer: Vec::with_capacity(WRITE_BYTES + 4_096),
             written: Written::default(),
             binary: None,
-            told: 0,
+            reported: 0,
             unsynced: 0,
             syncer: None,
             failure: None,
@@ -106,8 +106,8 @@ impl<'a> Lines<'a> {
         let len = self.buffer.len() as u64;
         self.written.bytes += len;
         Progress::add(&self.progress.output_bytes, len);
-        Progress::add(&self.progress.output_records, self.written.records - self.told);
-        self.told = self.written.records;
+        Progress::add(&self.progress.output_records, self.written.records - self.reported);
+        self.reported = self.written.records;
         self.buffer.clear();
         self.unsynced += len;
         if self.unsynced >= SYNC_BYTES && self.task.options.durability == Durability::Synced {

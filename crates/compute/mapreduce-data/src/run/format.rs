@@ -1,4 +1,29 @@
 //! The layout of blocks and pairs.
+//!
+//! All numbers are little-endian. A *pair* is the key length and value length (LEB128), the key and
+//! the value. A *block* is a 24-byte header followed by its pairs:
+//!
+//! | bytes | content |
+//! | --- | --- |
+//! | 0 | `K` |
+//! | 1 | version: 1 |
+//! | 2 | 0: uncompressed; 1: LZ4; 2: end block |
+//! | 3 | 0 |
+//! | 4-7 | the block's number in its extent, from 0 |
+//! | 8-11 | stored length |
+//! | 12-15 | uncompressed length |
+//! | 16-19 | number of pairs |
+//! | 20-23 | CRC32C of bytes 0-19 and of the stored block |
+//!
+//! An *extent* is the blocks of one partition of one map task, followed by an end block of 32
+//! bytes: the number of pairs, the bytes of keys and values, and the digest. A run file is its
+//! extents in partition order; an empty partition takes no space. Blocks hold 64 KiB before
+//! compression, and a longer pair gets its own block.
+//!
+//! Each of these is a typed error: a flipped bit (CRC), a missing, repeated or misplaced block (its
+//! number), a truncated extent (no end block), data after the end block, and a pair count or digest
+//! that differs from the map task's report. The error names the map task for fetched data, and the
+//! file for a task's own spills.
 
 use std::io;
 

@@ -1,4 +1,7 @@
 //! Writing run files.
+//!
+//! By default (`Auto`), a block is compressed if that shrinks it to a third or less; otherwise LZ4
+//! costs more than it saves. After a block that fails this test, the next 63 are not tried.
 
 use std::fs::File;
 use std::io::{self, Write};

@@ -37,6 +37,11 @@ const STATUS_PERIOD: Duration = Duration::from_millis(500);
 
 /// Receives a program's output.
 pub(crate) trait Sink {
+    /// Cuts a chunk of output into records for [`Self::line`]. `partial` holds an incomplete line.
+    fn output(&mut self, partial: &mut Vec<u8>, bytes: &[u8]) -> Result<(), UserError> {
+        lines(partial, bytes, self)
+    }
+
     fn line(&mut self, line: &[u8]) -> Result<(), Stopped>;
     fn count(&mut self, group: &str, name: &str, amount: i64);
     fn status(&mut self, text: &str);
@@ -265,7 +270,7 @@ impl Program {
             };
             match read(stdout, &mut self.buffer).map_err(|error| self.broken(&error))? {
                 Got::Bytes(count) => {
-                    lines(&mut self.partial, &self.buffer[..count], sink)?;
+                    sink.output(&mut self.partial, &self.buffer[..count])?;
                     self.output_bytes += count;
                     self.show_progress(sink);
                 }
@@ -344,7 +349,7 @@ impl Drop for Program {
 pub(crate) fn lines(
     partial: &mut Vec<u8>,
     bytes: &[u8],
-    sink: &mut dyn Sink,
+    sink: &mut (impl Sink + ?Sized),
 ) -> Result<(), UserError> {
     let mut rest = bytes;
     if !partial.is_empty() {

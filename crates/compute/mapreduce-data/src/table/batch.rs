@@ -42,6 +42,8 @@ pub(crate) struct Dictionary {
 pub(crate) enum Entries {
     Integers(Vec<i64>),
     Floats(Vec<f64>),
+    /// Unscaled values, and their scale.
+    Decimals(Vec<i64>, u32),
     Texts(Texts),
     Cells(Vec<Cell<'static>>),
 }
@@ -68,6 +70,9 @@ impl Vector {
             Entries::Texts(Texts { bytes, ranges }) => {
                 ranges.get(at).map(|(start, end)| Value::Text(&bytes[*start..*end]))
             }
+            Entries::Decimals(values, scale) => {
+                values.get(at).map(|it| Value::Decimal(*it, *scale))
+            }
             Entries::Cells(cells) => cells.get(at).map(Value::Stored),
         };
         value.unwrap_or(Value::Null)
@@ -83,7 +88,7 @@ impl Vector {
 impl Entries {
     pub(crate) const fn len(&self) -> usize {
         match self {
-            Self::Integers(values) => values.len(),
+            Self::Integers(values) | Self::Decimals(values, _) => values.len(),
             Self::Floats(values) => values.len(),
             Self::Texts(texts) => texts.ranges.len(),
             Self::Cells(cells) => cells.len(),
@@ -92,7 +97,7 @@ impl Entries {
 
     pub(crate) fn truncate(&mut self, len: usize) {
         match self {
-            Self::Integers(values) => values.truncate(len),
+            Self::Integers(values) | Self::Decimals(values, _) => values.truncate(len),
             Self::Floats(values) => values.truncate(len),
             Self::Texts(texts) => texts.truncate(len),
             Self::Cells(cells) => cells.truncate(len),
@@ -109,6 +114,9 @@ impl Entries {
             }
             Self::Floats(values) => {
                 results.extend(values[first..].iter().map(|it| map(Value::Float(*it))));
+            }
+            Self::Decimals(values, scale) => {
+                results.extend(values[first..].iter().map(|it| map(Value::Decimal(*it, *scale))));
             }
             Self::Texts(Texts { bytes, ranges }) => {
                 let text = |(start, end): &(usize, usize)| map(Value::Text(&bytes[*start..*end]));

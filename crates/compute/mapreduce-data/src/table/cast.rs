@@ -9,7 +9,10 @@ use crate::error::UserError;
 use crate::function::Emit;
 use crate::sniff::{self, Decimal};
 use crate::table::batch::Texts;
-use crate::table::{Cell, Dictionary, Entries, Kind, RowMapper, Rows, Type, Value, Vector};
+use crate::table::field::Notation;
+use crate::table::{
+    Cell, Dictionary, Entries, Field, Kind, RowMapper, Rows, Schema, Type, Value, Vector,
+};
 
 /// The conversion of one column of one file.
 #[derive(Clone, Debug)]
@@ -19,6 +22,26 @@ pub(super) struct Cast {
     pub(super) target: Type,
     /// The decimal separator, if the file's numbers are formatted for display.
     pub(super) decimal: Option<Decimal>,
+}
+
+impl Schema {
+    /// The casts for a CSV file with this delimiter, or for a file of another format.
+    pub(super) fn casts_for(&self, delimiter: Option<u8>) -> Vec<Cast> {
+        let cast = |&column: &usize| {
+            let Field { name, kind, data_type: target } = self.field(column);
+            let is_own = |it: &&Notation| (it.column, Some(it.delimiter)) == (column, delimiter);
+            let notation = self.notations.iter().find(is_own).filter(|_| kind == Kind::Number);
+            let decimal = notation
+                .map(|it| if it.has_decimal_comma { Decimal::Comma } else { Decimal::Point });
+            let is_needed = match target {
+                Type::Text => delimiter.is_none(),
+                Type::Number => decimal.is_some(),
+                _ => true,
+            };
+            is_needed.then_some(Cast { column, name, target, decimal })
+        };
+        self.casts.iter().filter_map(cast).collect()
+    }
 }
 
 impl Cast {

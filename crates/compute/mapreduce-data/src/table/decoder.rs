@@ -12,7 +12,7 @@ use crate::sniff::Decimal;
 use crate::split::{Format, Split};
 use crate::table::cast::Cast;
 use crate::table::cell::check_utf8;
-use crate::table::{Cell, Kind, Row, Schema, json, sample};
+use crate::table::{Cell, Dialect, Kind, Row, Schema, json, sample};
 
 /// Turns the records of one split into rows.
 #[derive(Debug)]
@@ -114,6 +114,15 @@ impl Decoder {
         }
     }
 
+    /// In JSON Lines whose values need no cast, what precedes the value of each column.
+    pub(super) fn json_keys(&self) -> Option<Vec<Vec<u8>>> {
+        let is_plain =
+            matches!(self.layout, Layout::Json { is_parquet: false, .. }) && self.casts.is_empty();
+        is_plain.then(|| {
+            self.schema.names().map(|it| Dialect::Json.separator(it).split_off(1)).collect()
+        })
+    }
+
     /// Whether the record at this position is the header, or precedes it.
     #[inline]
     pub(crate) fn is_header(&self, position: u64) -> bool {
@@ -121,7 +130,7 @@ impl Decoder {
     }
 
     /// The row of a file that has none of the columns: nulls and partition values.
-    pub(super) fn defaults(&self) -> Vec<Cell<'static>> {
+    pub(crate) fn defaults(&self) -> Vec<Cell<'static>> {
         let columns = self.schema.columns();
         let mut cells = vec![Cell::NULL; columns.len()];
         for (at, value) in &self.partitions {

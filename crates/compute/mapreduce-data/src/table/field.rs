@@ -3,8 +3,6 @@
 use serde::{Deserialize, Serialize};
 
 use crate::error::SpecError;
-use crate::sniff::Decimal;
-use crate::table::cast::Cast;
 use crate::table::{Kind, Schema, Type};
 
 /// A column with its type, as a job's manifest records it. Internal: not part of the API.
@@ -112,23 +110,5 @@ impl Schema {
             }
         }
         Ok(())
-    }
-
-    /// The casts for a CSV file with this delimiter, or for a file of another format.
-    pub(super) fn casts_for(&self, delimiter: Option<u8>) -> Vec<Cast> {
-        let cast = |&column: &usize| {
-            let Field { name, kind, data_type: target } = self.field(column);
-            let is_own = |it: &&Notation| (it.column, Some(it.delimiter)) == (column, delimiter);
-            let notation = self.notations.iter().find(is_own).filter(|_| kind == Kind::Number);
-            let decimal = notation
-                .map(|it| if it.has_decimal_comma { Decimal::Comma } else { Decimal::Point });
-            let is_needed = match target {
-                Type::Text => delimiter.is_none(),
-                Type::Number => decimal.is_some(),
-                _ => true,
-            };
-            is_needed.then_some(Cast { column, name, target, decimal })
-        };
-        self.casts.iter().filter_map(cast).collect()
     }
 }

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 
 use serde::de::IgnoredAny;
 
+use crate::table::cell::check_utf8;
 use crate::table::number::Number;
 use crate::table::{Cell, Kind};
 
@@ -20,6 +21,41 @@ pub(crate) fn members(text: &[u8]) -> Option<Vec<(Cow<'_, str>, Cell<'_>)>> {
         rest = if after.is_empty() { after } else { after.strip_prefix(b",")? };
     }
     Some(members)
+}
+
+/// Reads valid JSON into `cells` if it is an object whose keys are some of `keys` (each as
+/// `"name":`) in their order, and whose values are scalars without escapes. Most JSON Lines are.
+pub(super) fn flat_members<'a>(
+    text: &'a [u8],
+    keys: &[Vec<u8>],
+    cells: &mut [Cell<'a>],
+) -> Option<()> {
+    let mut rest = text.strip_prefix(b"{")?;
+    for (key, slot) in keys.iter().zip(cells) {
+        let Some(value) = rest.trim_ascii_start().strip_prefix(&key[..]) else {
+            continue;
+        };
+        let value = value.trim_ascii_start();
+        let len = match value {
+            [b'[' | b'{', ..] => return None,
+            [b'"', inner @ ..] => {
+                let len = memchr::memchr2(b'"', b'\\', inner).filter(|at| inner[*at] == b'"')?;
+                check_utf8(&inner[..len]).ok()?;
+                *slot = Cell::new(Kind::Text, &inner[..len]);
+                len + 2
+            }
+            _ => {
+                let len = value.iter().position(|byte| matches!(byte, b',' | b'}' | ..=b' '))?;
+                *slot = cell(&value[..len])?;
+                len
+            }
+        };
+        match &value[len..] {
+            b"}" => return Some(()),
+            after => rest = after.strip_prefix(b",")?,
+        }
+    }
+    None
 }
 
 /// The elements of an array; `None` if the text is anything else.
@@ -84,6 +120,29 @@ pub(super) fn is_ambiguous(cell: &Cell<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_shortcut_for_flat_objects_agrees_with_the_parser() {
+        let mut prng = stdx::Prng::from_seed(1);
+        let names = ["a", "ab", "c", "late"];
+        let keys: Vec<_> = names[..3].iter().map(|it| format!("\"{it}\":").into_bytes()).collect();
+        let values = ["1", " -2.5e3", "7 ", "null", "true", r#""""#, r#""x,}""#, r#""\"""#, "[1]"];
+        let mut taken = 0;
+        for _ in 0..5_000 {
+            let count = prng.index(4);
+            let member = |_| format!(" \"{}\":{}", names[prng.index(4)], values[prng.index(9)]);
+            let text = format!("{{{}}}", (0..count).map(member).collect::<Vec<_>>().join(","));
+            let (mut found, mut expected) = ([Cell::NULL; 3], [Cell::NULL; 3]);
+            if flat_members(text.as_bytes(), &keys, &mut found).is_some() {
+                for (name, cell) in members(text.as_bytes()).unwrap() {
+                    expected[names.iter().position(|it| *it == name).unwrap()] = cell;
+                }
+                assert_eq!(format!("{found:?}"), format!("{expected:?}"), "{text}");
+                taken += 1;
+            }
+        }
+        assert!(taken > 500, "{taken}");
+    }
 
     #[test]
     fn members_keep_their_order_and_text() {

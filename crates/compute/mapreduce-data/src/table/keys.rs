@@ -3,6 +3,7 @@
 //! Numbers are compared by value, so `1E3` is `1000`. That is wrong if the column turns out to hold
 //! codes. Planning reads a small table whole to find out. In a large one, the mappers report what
 //! they see to one reducer, which fails the job if a column has both text and respelled numbers.
+//! The client then runs it again with the column as text.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -162,6 +163,11 @@ impl KeyCheck {
     #[inline]
     pub(crate) fn is_report(key: &[u8]) -> bool {
         key.starts_with(REPORT)
+    }
+
+    /// The column that an error of [`Self::reduce`] names. Only its text reaches the client.
+    pub(crate) fn refused_key(message: &str) -> Option<&str> {
+        Some(message.split_once("the key `")?.1.split_once("` starts with numbers, so `")?.0)
     }
 
     /// Judges the reports of all mappers on one column.

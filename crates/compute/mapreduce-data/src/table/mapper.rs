@@ -8,7 +8,7 @@ use crate::fields;
 use crate::function::{Emit, Mapper, Record};
 use crate::table::batch::{Batch, Vector};
 use crate::table::cast::{self, Cast};
-use crate::table::{Cell, Decoder, Row, Value, delimiters};
+use crate::table::{Cell, Decoder, Row, Value, delimiters, json};
 
 /// A row of a table, in whatever form its file gave it.
 pub(crate) trait RowView {
@@ -62,8 +62,10 @@ pub(crate) trait RowMapper {
 
 /// Runs a [`RowMapper`] on the records or batches of one split.
 pub(crate) struct TableMapper<M> {
-    mapper: M,
+    pub(crate) mapper: M,
     decoder: Decoder,
+    /// See [`Decoder::json_keys`].
+    json_keys: Option<Vec<Vec<u8>>>,
     /// The names of the columns that the mapper uses.
     names: Vec<String>,
     /// For each column of the schema, its index among a record's fields or a batch's columns.
@@ -92,6 +94,7 @@ impl<M: RowMapper> TableMapper<M> {
         }
         Self {
             mapper,
+            json_keys: decoder.json_keys(),
             decoder,
             names,
             sources,
@@ -114,6 +117,31 @@ impl<M: RowMapper> TableMapper<M> {
         if let Some(is_total) = records.iter().rev().find_map(is_total) {
             self.ends_with_total = is_total;
         }
+    }
+
+    /// Maps the JSON Lines at the front of `rows` that [`json::flat_members`] can read.
+    fn map_flat(
+        &mut self,
+        records: &[Record<'_>],
+        rows: &mut Range<usize>,
+        out: &mut dyn Emit,
+    ) -> Result<(), UserError> {
+        let Some(keys) = &self.json_keys else {
+            return Ok(());
+        };
+        let (records, mut cells, mut flat) = (&records[rows.clone()], Vec::new(), 0..0);
+        for record in records {
+            let first = cells.len();
+            cells.extend(self.defaults.iter().map(Cell::borrowed));
+            if json::flat_members(record.bytes, keys, &mut cells[first..]).is_none() {
+                break;
+            }
+            flat.end += 1;
+        }
+        let objects = Objects { records, cells: &cells, width: keys.len() };
+        let mapped = self.mapper.map_rows(&objects, &mut flat, out);
+        rows.start += flat.start;
+        mapped
     }
 
     /// Maps the CSV records at the front of `rows` that have the expected number of fields.
@@ -168,6 +196,7 @@ impl<M: RowMapper> Mapper for TableMapper<M> {
         self.check_last_row(&records[rows.clone()]);
         loop {
             self.map_regular(records, rows, out)?;
+            self.map_flat(records, rows, out)?;
             // Anything unusual, and every error, is left to the decoder.
             let Some(record) = rows.next().map(|at| &records[at]) else {
                 return Ok(());
@@ -240,6 +269,24 @@ impl Rows for Fields<'_> {
         let at = row * (self.width + 1) + field;
         let text = &self.records[row].bytes[self.starts[at]..self.starts[at + 1] - 1];
         Value::of_field(text, self.delimiter, self.null)
+    }
+}
+
+/// JSON objects, each as `width` cells.
+struct Objects<'a> {
+    records: &'a [Record<'a>],
+    cells: &'a [Cell<'a>],
+    width: usize,
+}
+
+impl Rows for Objects<'_> {
+    fn position(&self, row: usize) -> u64 {
+        self.records[row].position
+    }
+
+    #[inline(always)]
+    fn get(&self, row: usize, column: usize) -> Value<'_> {
+        Value::Cell(&self.cells[row * self.width + column])
     }
 }
 

@@ -197,8 +197,13 @@ fn fixed_of_long_float(number: f64) -> Option<i128> {
     fixed_of_text(&text.get_ref()[..usize::try_from(text.position()).ok()?])
 }
 
+/// The fixed-point form of `number` times 10^-`scale`, for a scale up to 18.
+#[inline(always)]
+pub(crate) fn fixed_of_scaled(number: i64, scale: u32) -> i128 {
+    i128::from(number).wrapping_mul(POWERS_OF_TEN[18 - scale as usize].into())
+}
+
 /// Writes `number` times 10^-`scale` with all its decimals, of which there are 1 to 18.
-#[cfg(feature = "parquet")]
 pub(crate) fn write_scaled(number: i64, scale: u32, out: &mut Vec<u8>) {
     let (unit, magnitude) = (POWERS_OF_TEN[scale as usize], number.unsigned_abs());
     out.extend((number < 0).then_some(b'-'));

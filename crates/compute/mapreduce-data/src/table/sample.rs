@@ -7,13 +7,12 @@ use crate::fields;
 use crate::input::{self, Reader};
 use crate::progress::Cancel;
 use crate::sniff;
+pub(super) use crate::sniff::{Evidence, evidence, split_fields};
 use crate::split::{CsvOptions, Format, Split};
 use crate::table::{Cell, Column, Kind, json, positional_name};
 
 /// The most records sampled from one file.
 pub(super) const ROWS_MAX: usize = 1_000;
-/// The most rows above a header that are recognized as titles or comments.
-const TITLE_ROWS_MAX: usize = 20;
 /// Sampling stops after this many bytes, once it has two records.
 const BYTES_MAX: usize = 256 << 10;
 /// How much of a table's JSON Lines is searched for a key that the samples lack.
@@ -67,12 +66,15 @@ const fn is_preamble(record: &[u8]) -> bool {
     sniff::stated_delimiter(record).is_some()
 }
 
+fn first_line(split: &Split) -> Result<Option<Vec<u8>>, InputError> {
+    let mut reader = Reader::open(&whole(split, Format::Text))?;
+    Ok(reader.next_block()?.and_then(|it| it.records().next()).map(|(_, line)| line.to_vec()))
+}
+
 /// Refuses a file whose header is not its first line, which is all that a reader drops.
 fn check_header_is_first(split: &Split) -> Result<(), InputError> {
-    let mut reader = Reader::open(&whole(split, Format::Text))?;
-    let first = reader.next_block()?.and_then(|it| it.records().next());
     let is_blank = |line: &[u8]| split.format != Format::Text && line.trim_ascii().is_empty();
-    let is_above = first.is_some_and(|(_, line)| is_preamble(line) || is_blank(line));
+    let is_above = first_line(split)?.is_some_and(|line| is_preamble(&line) || is_blank(&line));
     if !is_above || first_record(split)?.is_none() {
         return Ok(());
     }
@@ -115,18 +117,6 @@ pub(super) fn find_key(
     Ok(None)
 }
 
-/// The fields of a record. A quote that is never closed is an ordinary character.
-pub(super) fn split_fields(record: &[u8], delimiter: u8) -> Vec<&[u8]> {
-    let mut found = fields::split(record, delimiter);
-    let is_unclosed = |last: &mut &[u8]| {
-        last.first() == Some(&b'"') && memchr::memchr_iter(b'"', last).count() % 2 == 1
-    };
-    if let Some(rest) = found.pop_if(is_unclosed) {
-        found.extend(rest.split(|byte| *byte == delimiter));
-    }
-    found
-}
-
 pub(super) fn cells<'a>(record: &'a [u8], delimiter: u8, null: Option<&str>) -> Vec<Cell<'a>> {
     let fields = split_fields(record, delimiter).into_iter();
     fields.map(|field| Cell::of_field(field, delimiter, null)).collect()
@@ -157,109 +147,44 @@ pub(super) fn suggested_kind(cell: &Cell<'_>) -> Kind {
     if is_missing(cell) { Kind::Null } else { cell.inferred() }
 }
 
-/// The evidence in a file's rows on whether the first one is a header.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Evidence {
-    /// It has text above a column of numbers or dates, or consecutive years above other values.
-    Header,
-    /// It has a number or date that names no column, or else text that occurs again in its column.
-    Data,
-    /// Every column is text.
-    None,
-}
-
-pub(super) fn evidence(rows: &[Vec<Cell<'_>>]) -> Evidence {
-    let Some((first, rest)) = rows.split_first() else {
-        return Evidence::None;
-    };
-    let is_value = |cell: &Cell<'_>| {
-        let is_numeric = |byte: &u8| byte.is_ascii_digit() || b"+-.,:/ TZ%$".contains(byte);
-        let text = cell.text();
-        cell.inferred() != Kind::Text
-            || (text.iter().any(u8::is_ascii_digit)
-                && text.iter().all(is_numeric)
-                && !text[0].is_ascii_alphabetic())
-    };
-    let years = year_headings(first, rest);
-    let (mut has_name, mut may_be_data) = (false, false);
-    for (at, top) in first.iter().enumerate().filter(|(_, top)| !is_missing(top)) {
-        let below = rest.iter().filter_map(|row| row.get(at));
-        let mut below = below.filter(|cell| !is_missing(cell)).peekable();
-        let is_empty = below.peek().is_none();
-        if below.clone().any(|cell| cell.text() == top.text()) {
-            if is_value(top) {
-                return Evidence::Data;
-            }
-            // A list of words under the heading `word` may well contain that word.
-            may_be_data = true;
-        } else if years.contains(&at) {
-            has_name = true;
-        } else if !is_value(top) {
-            has_name |= !is_empty && below.all(is_value);
-        } else if is_date(top) && below.all(|cell| cell.inferred() == Kind::Number) {
-            // Wide tables name columns after dates, but only another name confirms the header.
-            may_be_data = true;
-        } else {
-            return Evidence::Data;
-        }
+impl sniff::Cell for Cell<'_> {
+    fn text(&self) -> &[u8] {
+        Self::text(self)
     }
-    match (has_name, may_be_data) {
-        (true, _) => Evidence::Header,
-        (false, true) => Evidence::Data,
-        (false, false) => Evidence::None,
+
+    fn is_missing(&self) -> bool {
+        is_missing(self)
+    }
+
+    fn is_number(&self) -> bool {
+        self.inferred() == Kind::Number
     }
 }
 
-/// The index of a header that follows comments or mostly empty rows, as in an exported report.
-/// `names` are columns that the job refers to.
+/// [`sniff::header_below_titles`] for records.
 pub(super) fn header_below_titles(
     records: &[Record],
     delimiter: u8,
     names: &[String],
 ) -> Option<usize> {
     let rows = records.iter().map(|(_, text)| cells(text, delimiter, None));
-    let rows: Vec<Vec<Cell<'_>>> = rows.collect();
-    // The last row may be a footer.
-    let width = rows.iter().rev().take(2).map(Vec::len).max()?;
-    let is_title = |row: &&Vec<Cell<'_>>| {
-        let filled = row.iter().filter(|cell| cell.kind() != Kind::Null);
-        row[0].text().starts_with(b"#") || filled.count() * 2 <= width
-    };
-    let at = rows.iter().take_while(is_title).count();
-    let is_wanted = |cell: &Cell<'_>| {
-        let is_own = |name: &String| cell.text().trim_ascii().eq_ignore_ascii_case(name.as_bytes());
-        cell.inferred() == Kind::Text && names.iter().any(is_own)
-    };
-    let is_header = (1..=TITLE_ROWS_MAX).contains(&at)
-        && (rows.get(at)?.iter().any(is_wanted) || evidence(&rows[at..]) == Evidence::Header);
-    is_header.then_some(at)
+    sniff::header_below_titles(&rows.collect::<Vec<_>>(), names)
 }
 
-/// Whether a cell is three numbers joined by one separator, such as `2024-01-31` or `1/31/24`.
-fn is_date(cell: &Cell<'_>) -> bool {
-    b"-/.".iter().any(|separator| {
-        let mut parts = cell.text().split(|byte| byte == separator);
-        parts.clone().count() == 3
-            && parts.all(|part| !part.is_empty() && part.iter().all(u8::is_ascii_digit))
-    })
-}
-
-/// The columns that are named after consecutive years, as in `country,2022,2023`. Rows of data
-/// such as `season,2022,2023` differ in that other rows have years in the same columns.
-fn year_headings(first: &[Cell<'_>], rest: &[Vec<Cell<'_>>]) -> BTreeSet<usize> {
-    let year = |row: &[Cell<'_>], at: usize| {
-        let year: u16 = str::from_utf8(row.get(at)?.text()).ok()?.parse().ok()?;
-        (1900..=2100).contains(&year).then_some(year)
+/// The delimiter in a `sep=` line above `records`, if only it finds one of the columns in `names`.
+pub(super) fn stated_delimiter(
+    split: &Split,
+    records: &[Record],
+    names: &[String],
+) -> Result<Option<u8>, InputError> {
+    let Some((1.., header)) = records.first() else {
+        return Ok(None);
     };
-    let is_pair = |at: &usize| {
-        let pair = |row: &[Cell<'_>]| (year(row, at - 1), year(row, *at));
-        // Amounts may look like years by chance, but not in a tenth of the rows.
-        let alike = rest.iter().filter(|row| pair(row) != (None, None));
-        matches!(pair(first), (Some(left), Some(right)) if left.abs_diff(right) == 1)
-            && alike.count() * 10 < rest.len()
-    };
-    let pairs = (1..first.len()).filter(is_pair);
-    pairs.flat_map(|at| [at - 1, at]).collect()
+    let has_name = |it: &u8| sniff::has_name(&cells(header, *it, None), names);
+    if names.is_empty() || sniff::DELIMITERS.iter().any(has_name) {
+        return Ok(None);
+    }
+    Ok(first_line(split)?.and_then(|line| sniff::stated_delimiter(&line)).filter(has_name))
 }
 
 /// Gives a file's splits another format, and cuts it again if that moves record boundaries.

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::error::{InputError, SpecError, TaskError};
-use crate::fields;
 use crate::input;
 use crate::progress::Cancel;
 use crate::sniff::{self, Decimal};
 use crate::split::{CsvOptions, Format, Split};
-use crate::table::layout::{Layout, Manifest, Manifests};
+use crate::table::layout::Layout;
+use crate::table::manifest::{Manifest, Manifests};
 use crate::table::sample::{self, Evidence, Record};
 use crate::table::{
     Cell, Column, Dialect, Header, Kind, Schema, Type, formatted, json, positional_name,
@@ -555,23 +555,16 @@ fn layout(
     lead: Option<(u8, usize)>,
 ) -> Result<(CsvOptions, Vec<Record>), InputError> {
     let width = |records: &[Record], delimiter: u8| {
-        let mut widths =
-            records.iter().map(|(_, text)| sample::split_fields(text, delimiter).len());
-        let first = widths.next()?;
-        (first > 1 && widths.all(|width| width == first)).then_some(first)
+        sniff::uniform_width(records.iter().map(|(_, text)| text.as_slice()), delimiter)
     };
+    let stated = sample::stated_delimiter(split, &records, &options.names)?;
     let detect = |records: &[Record]| {
         let like_lead = lead.filter(|(delimiter, len)| width(records, *delimiter) == Some(*len));
         let lines = records.iter().map(|(_, text)| text.as_slice());
         let known = options.delimiter.or_else(|| like_lead.map(|(delimiter, _)| delimiter));
         let has_titles =
             |it: &u8| sample::header_below_titles(records, *it, &options.names).is_some();
-        known
-            .or_else(|| width(records, b'\t').map(|_| b'\t'))
-            .or_else(|| fields::delimiter(lines.clone()))
-            // After a stray quote, only `width` sees the rest of the line.
-            .or_else(|| (*b";,|").into_iter().find(|it| width(records, *it).is_some()))
-            .or_else(|| sniff::delimiter_below_titles(&lines).filter(has_titles))
+        known.or(stated).or_else(|| sniff::delimiter(&lines, has_titles))
     };
     if let Format::Csv(csv) = split.format {
         let is_usual = matches!(csv.delimiter, b',' | b'\t') || options.delimiter.is_some();

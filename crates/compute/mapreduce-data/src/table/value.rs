@@ -7,7 +7,9 @@ use crate::fields;
 use crate::table::cell::check_utf8;
 use crate::table::cell::is_spelled;
 use crate::table::digits::{write_float, write_integer};
-use crate::table::number::{FIXED_ONE, Number, fixed_of_float, fixed_of_text};
+use crate::table::number::{
+    FIXED_ONE, Number, fixed_of_float, fixed_of_scaled, fixed_of_text, write_scaled,
+};
 use crate::table::{Cell, Dialect, Kind};
 
 /// One value of a row.
@@ -24,6 +26,8 @@ pub(crate) enum Value<'a> {
     Stored(&'a Cell<'a>),
     Integer(i64),
     Float(f64),
+    /// An unscaled value, and its scale from 1 to 18.
+    Decimal(i64, u32),
     /// A value that already has the type of its column.
     Cell(&'a Cell<'a>),
 }
@@ -52,6 +56,10 @@ impl<'a> Value<'a> {
             Self::Stored(cell) => return cell.borrowed().typed(column),
             Self::Cell(cell) => return cell.borrowed(),
             Self::Integer(number) => write_integer(number, &mut text),
+            Self::Decimal(number, scale) => {
+                write_scaled(number, scale, &mut text);
+                return Cell::new(Kind::Text, text).typed(column);
+            }
             Self::Float(number) if number.is_finite() => write_float(number, &mut text),
             Self::Float(number) => {
                 Number::Special(number).write(&mut text);
@@ -66,7 +74,11 @@ impl<'a> Value<'a> {
         match self {
             Self::Null | Self::Missing(..) => true,
             Self::Stored(cell) | Self::Cell(cell) => cell.kind() == Kind::Null,
-            Self::Field(..) | Self::Text(_) | Self::Integer(_) | Self::Float(_) => false,
+            Self::Field(..)
+            | Self::Text(_)
+            | Self::Integer(_)
+            | Self::Float(_)
+            | Self::Decimal(..) => false,
         }
     }
 
@@ -87,6 +99,7 @@ impl<'a> Value<'a> {
             Self::Field(text, _) | Self::Text(text) => fixed_of_text(text),
             Self::Integer(number) => Some(i128::from(number).wrapping_mul(FIXED_ONE)),
             Self::Float(number) => fixed_of_float(number),
+            Self::Decimal(number, scale) => Some(fixed_of_scaled(number, scale)),
             Self::Stored(cell) | Self::Cell(cell) => fixed_of_text(cell.text()),
             Self::Null | Self::Missing(..) => None,
         }
@@ -107,6 +120,11 @@ impl<'a> Value<'a> {
             (Self::Integer(number), _) if has_bare_numbers(dialect) => write_integer(number, out),
             (Self::Float(number), _) if number.is_finite() && has_bare_numbers(dialect) => {
                 write_float(number, out);
+            }
+            (Self::Decimal(number, scale), _)
+                if column == Kind::Number && has_bare_numbers(dialect) =>
+            {
+                write_scaled(number, scale, out);
             }
             _ => dialect.write(&self.cell(column), out),
         }

@@ -11,14 +11,16 @@ use mapreduce_data::{
 };
 use parquet::basic::Compression;
 use parquet::data_type::{
-    BoolType, ByteArray, ByteArrayType, DataType, DoubleType, FloatType, Int32Type, Int64Type,
+    BoolType, ByteArray, ByteArrayType, DataType, DoubleType, FixedLenByteArrayType, FloatType,
+    Int32Type, Int64Type,
 };
 use parquet::file::properties::{WriterProperties, WriterVersion};
 use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
 use parquet::schema::parser::parse_message_type;
 use stdx::Prng;
 
-use crate::tables::check;
+use crate::parquet_schemas::step;
+use crate::tables::{check, total};
 use crate::world::{World, builtin};
 
 const ROWS: usize = 1_300;
@@ -27,6 +29,7 @@ const SCHEMA: &str = "message m {
     optional int32 day (DATE); optional int64 cents (DECIMAL(18, 2)); optional double x;
     optional float y; optional boolean flag; optional int64 at (TIMESTAMP_MICROS);
     optional int32 count (UINT_32); optional binary never (UTF8);
+    optional fixed_len_byte_array(7) price (DECIMAL(15, 3));
 }";
 
 /// Writes a column in which `nulls` of ten rows are null; `None` for a required column.
@@ -76,6 +79,9 @@ fn write(world: &World, properties: WriterProperties) -> String {
         column::<Int64Type>(&mut group, prng, Some(1), integer);
         column::<Int32Type>(&mut group, prng, Some(1), small);
         column::<ByteArrayType>(&mut group, prng, Some(10), text);
+        column::<FixedLenByteArrayType>(&mut group, prng, Some(1), |prng| {
+            (integer(prng) >> 5).to_be_bytes()[1..].to_vec().into()
+        });
         group.close().unwrap();
     }
     writer.close().unwrap();
@@ -117,6 +123,64 @@ fn aggregates_are_those_of_the_same_rows_as_json() {
     for by in ["flag", "day,flag", "y", "name,code,flag"] {
         let job = builtin("groupby", &[("by", by), ("agg", agg), ("output", "csv")]);
         assert!(world.lines(&job, &parquet) == world.lines(&job, &json), "{by}");
+    }
+}
+
+#[test]
+fn top_finds_the_same_rows_by_columns_as_row_by_row() {
+    let mut world = World::new();
+    (world.split_bytes, world.partitions) = (1 << 30, 1);
+    let input = [write(&world, WriterProperties::default())];
+    let columns = ["id", "name", "day", "cents", "x", "y", "flag", "at", "count", "never", "price"];
+    for (at, by) in columns.into_iter().enumerate() {
+        for (order, n) in [("desc", ["1", "70", "2000"][at % 3]), ("asc", ["3", "1"][at % 2])] {
+            let job = builtin("top", &[("by", by), ("order", order), ("n", n)]);
+            // A cast makes the job decode every row.
+            let by_rows = job.with_setting(mapreduce_data::settings::SCHEMA, "code:text");
+            assert!(world.run(&job, &input) == world.run(&by_rows, &input), "{by} {order} {n}");
+        }
+    }
+}
+
+#[test]
+fn a_join_writes_less_for_a_groupby_and_changes_no_result_or_counter() {
+    let world = &mut World::new();
+    let facts = write(world, WriterProperties::default());
+    let text = "name,code,weight,count\na,p,1,0\na,q,2,1\n12,p,3,1\n\",\",,4,\n,r,5,2\nzz,s,6,3\n";
+    let csv = [world.write("b.csv", text)];
+    world.partitions = 1;
+    let bytes = world.run(&builtin("convert", &[("output", "parquet")]), &csv).concat();
+    let mut inputs = [facts, world.write("b.parquet", bytes)];
+    let many = "count,count(y),sum(price),mean(y),sum(x),min(cents),max(day),max(x)";
+    for (on, how, by, agg, is_eager) in [
+        ("name", "inner", "weight", many, true),
+        ("count", "inner", "code,flag,code_right,count", many, true),
+        ("name", "inner", "y,never", "count,max(y)", true),
+        ("name", "inner", "name", "count", true),
+        ("name", "inner", "flag", "sum(weight)", true),
+        ("name", "inner", "flag", "sum(weight),sum(price)", false),
+        ("name", "full", "weight", many, false),
+        ("name,count", "inner", "weight", many, false),
+    ] {
+        for _ in 0..2 {
+            inputs.reverse();
+            let join = builtin("join", &[("on", on), ("how", how)]);
+            let groupby = builtin("groupby", &[("by", by), ("agg", agg)]);
+            let [narrow, whole] = [join.narrowed_for(&groupby).unwrap(), join].map(|join| {
+                let counters = ["first", "second"].map(|side| {
+                    ["", " with an empty key", " whose key has no match"]
+                        .map(|what| format!("join:rows of the {side} input{what}"))
+                });
+                let made = world.try_run(&join, &inputs).unwrap();
+                let counts: Vec<i64> =
+                    counters.as_flattened().iter().map(|name| total(&made, name)).collect();
+                let rows = step(world, &join, &inputs);
+                (std::fs::read_to_string(&rows).unwrap(), world.lines(&groupby, &[rows]), counts)
+            });
+            assert_eq!((narrow.1, narrow.2), (whole.1, whole.2), "{on} {how} {by} {agg}");
+            assert!(narrow.0.len() < whole.0.len());
+            assert_eq!(narrow.0.contains("_kontiki("), is_eager, "{on} {how} {by} {agg}");
+        }
     }
 }
 

@@ -18,8 +18,13 @@ fn convert(world: &mut World, job: &FunctionSpec, inputs: &[String], name: &str)
     world.write(name, bytes)
 }
 
-/// Runs a job and then `convert`, with the manifest that the coordinator puts between them.
 fn to_parquet(world: &mut World, job: &FunctionSpec, inputs: &[String]) -> String {
+    let rows = step(world, job, inputs);
+    convert(world, &builtin("convert", &[PARQUET]), &[rows], "result.parquet")
+}
+
+/// Runs a job, and writes the manifest that the coordinator leaves for the next one.
+pub(crate) fn step(world: &mut World, job: &FunctionSpec, inputs: &[String]) -> String {
     let (splits, options) = (world.splits(inputs), InputOptions::default());
     let planned = plan_job(job, &world.registry, &splits, &options, 1, &Cancel::new()).unwrap().0;
     let planned = planned.resolve(&world.registry).unwrap();
@@ -31,7 +36,7 @@ fn to_parquet(world: &mut World, job: &FunctionSpec, inputs: &[String]) -> Strin
     });
     world.write("step/_SUCCESS", "");
     world.write("step/_kontiki/manifest.json", manifest.to_string());
-    convert(world, &builtin("convert", &[PARQUET]), &[rows], "result.parquet")
+    rows
 }
 
 /// The path and the type of each leaf column.

@@ -53,7 +53,10 @@ pub(crate) fn streaming(map: &str, settings: &[(&str, &str)]) -> FunctionSpec {
 
 /// The sum of a counter over all tasks of a job.
 pub(crate) fn counter(world: &World, job: &FunctionSpec, inputs: &[String], name: &str) -> i64 {
-    let made = world.try_run(job, inputs).unwrap();
+    total(&world.try_run(job, inputs).unwrap(), name)
+}
+
+pub(crate) fn total(made: &mapreduce_data::local::LocalOutput, name: &str) -> i64 {
     let maps = made.maps.iter().map(|map| &map.counters);
     let all = maps.chain(made.reduces.iter().map(|reduce| &reduce.counters));
     all.filter_map(|counters| counters.value(name)).sum()

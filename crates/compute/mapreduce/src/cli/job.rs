@@ -21,7 +21,8 @@ use crate::wire::v1::SideFile;
 
 /// A `groupby` task emits each of its groups once, so larger splits shrink the shuffle: from ten
 /// million pairs to two for 1 GB with a million groups. Such a task still takes about a second.
-const GROUPBY_SPLIT_BYTES: u64 = 512 << 20;
+/// Tasks of `top` and of batch jobs have a fixed cost too: their best rows, and a query engine.
+const LARGE_SPLIT_BYTES: u64 = 512 << 20;
 
 /// What to run, on what, with which limits.
 #[derive(Args, Clone, Debug)]
@@ -49,7 +50,7 @@ pub(crate) struct JobArgs {
     /// detected]
     #[arg(long, default_value = "auto", hide_default_value = true, value_name = "NAME")]
     encoding: Encoding,
-    /// Input size of one map task [default: 64 MiB; 512 MiB for groupby]
+    /// Input size of one map task [default: 64 MiB; 512 MiB for groupby, top and --batches]
     #[arg(long, value_name = "SIZE")]
     split_size: Option<ByteSize>,
     /// Memory limit of one task; more data spills to disk
@@ -140,9 +141,10 @@ impl JobArgs {
         let mut jobs: Vec<Step> = Vec::new();
         for (number, step) in (1..).zip(&steps) {
             let mut request = self.request(step, registry, slots)?;
-            if let Some(previous) = jobs.last() {
+            if let Some(previous) = jobs.last_mut() {
                 let resolved = request.function.resolve(registry);
                 resolved.context(format!("cannot run step {number} (`{}`)", request.name))?;
+                self.narrow(&mut previous.request, &request.function);
                 request.inputs = vec![previous.request.output.clone()];
                 (request.input.format, request.input.encoding) = (None, Encoding::Bytes);
             }
@@ -165,13 +167,22 @@ impl JobArgs {
         self.limits.no_worker_timeout.get_or_insert_with(|| launch::QUEUE_SECONDS.into());
     }
 
+    /// Lets a step write only what the next one needs.
+    fn narrow(&self, request: &mut JobRequest, next: &FunctionSpec) {
+        let Some(function) = request.function.narrowed_for(next) else { return };
+        request.function = function;
+        if request.inputs.iter().all(|input| input.ends_with(".parquet")) {
+            request.input.split_bytes = self.split_bytes(next);
+        }
+    }
+
     fn split_bytes(&self, function: &FunctionSpec) -> u64 {
-        let is_groupby =
-            matches!(function, FunctionSpec::Builtin { name, .. } if name == "groupby");
+        let is_large = function.has_batches()
+            || matches!(function, FunctionSpec::Builtin { name, .. } if name == "groupby" || name == "top");
         match self.split_size {
             Some(size) => size.get(),
             // Each skipped record restarts its task twice, so those tasks stay short.
-            None if is_groupby && self.limits.skip_bad_records == 0 => GROUPBY_SPLIT_BYTES,
+            None if is_large && self.limits.skip_bad_records == 0 => LARGE_SPLIT_BYTES,
             None => InputOptions::default().split_bytes,
         }
     }
@@ -326,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn only_groupby_steps_get_large_splits_and_only_by_default() {
+    fn groupby_gets_larger_splits_than_sort_and_only_by_default() {
         let directory = tempfile::tempdir().unwrap();
         let output = directory.path().join("out").display().to_string();
         let split_mib = |flags: &[&str]| {

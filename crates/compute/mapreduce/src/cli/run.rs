@@ -24,6 +24,9 @@ use crate::coordinator::publish;
 use crate::error::{Context as _, Error};
 use crate::spec::{JobRequest, State, Status, new_id};
 
+/// In the ID of a job that is run again, what follows the first ID.
+const RERUN: &str = "r";
+
 /// Arguments of `run`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RunArgs {
@@ -148,6 +151,9 @@ type Claim = (Arc<dyn storage::Storage>, String);
 
 /// Removes the files of a step that has failed, or says that its output is only partly written.
 fn abandon((storage, id): &Claim) {
+    // If the claim cannot be read, `abandon` reports that.
+    let claimant = publish::claimant(&**storage).unwrap_or_default();
+    let id = claimant.as_ref().filter(|it| it.starts_with(&format!("{id}{RERUN}"))).unwrap_or(id);
     let abandoned = publish::abandon(&**storage, id);
     match abandoned.and_then(|()| publish::is_unfinished(&**storage, id)) {
         Ok(false) => {}
@@ -289,7 +295,22 @@ async fn run_steps<'s>(
         let Step { request, files } = steps.next().expect("there is a step");
         let job = client.submit_with(request, files.clone()).await?;
         on_accepted();
-        let status = follow(client, &job).await?;
+        let mut status = follow(client, &job).await?;
+        let mut again = request.clone();
+        // Each rerun declares one more key column, so there are no more reruns than keys.
+        for rerun in 1_u32.. {
+            let error = status.summary.error.as_deref();
+            let Some((key, function)) = error.and_then(|it| again.function.with_text_key(it))
+            else {
+                break;
+            };
+            note!(
+                "note: `{key}` has text after its first rows: running the job again with --schema '{key}:text'"
+            );
+            (again.function, again.id) = (function, Some(format!("{job}{RERUN}{rerun}")));
+            let job = client.submit_with(&again, files.clone()).await?;
+            status = follow(client, &job).await?;
+        }
         if steps.peek().is_none() || status.summary.state != State::Ended(Outcome::Succeeded) {
             return Ok((status, request));
         }

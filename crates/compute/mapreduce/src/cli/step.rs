@@ -64,6 +64,11 @@ pub(super) struct StepArgs {
     /// receives `key<TAB>count` lines for them
     #[arg(long, requires = "map", conflicts_with = "secondary_sort")]
     count_keys: bool,
+    /// Exchange batches with the programs instead of lines: the mapper reads these columns (`*` for
+    /// all) and writes Arrow IPC, and the reducer writes Parquet. Give it once, or once for each
+    /// --input if they are different tables
+    #[arg(long, value_name = "COLUMN,..", requires = "reduce", conflicts_with_all = ["combine", "rows", "secondary_sort", "count_keys"])]
+    batches: Vec<String>,
 }
 
 /// The value of `--then`.
@@ -124,6 +129,9 @@ impl StepArgs {
             if let Some(value) = value {
                 function = function.with_setting(name, value);
             }
+        }
+        if !self.batches.is_empty() {
+            function = function.with_setting(settings::BATCHES, &self.batches.join("\n"));
         }
         Ok(function)
     }

@@ -6,8 +6,8 @@ use std::path::Path;
 use mapreduce_core::Plan;
 use mapreduce_data::storage::{self, Storage};
 use mapreduce_data::{
-    Cancel, FunctionSpec, Registry, Split, group_splits, limits as data_limits, plan_job,
-    plan_waves, settings,
+    Cancel, FunctionSpec, Registry, Split, group_splits, group_splits_into, limits as data_limits,
+    plan_job, plan_waves, settings,
 };
 
 use crate::coordinator::publish;
@@ -41,10 +41,17 @@ pub(crate) fn plan(
     let planned =
         plan_job(&request.function, registry, &splits, &request.input, partitions, &cancel);
     let (mut function, splits) = planned.context("cannot plan the job")?;
-    let groups = group_splits(splits, &request.input).into_iter();
-    let splits: Result<Vec<MapInput>, _> = groups.map(MapInput::try_from).collect();
+    // A query engine takes up to a second to start, so the files of a batch job share few tasks.
+    let groups = match function.has_batches() {
+        true => group_splits_into(splits, &request.input, request.input.splits_min),
+        false => group_splits(splits, &request.input),
+    };
+    let splits: Result<Vec<MapInput>, _> = groups.into_iter().map(MapInput::try_from).collect();
     let splits = splits.context("cannot assign the inputs to map tasks")?;
     let maps = u32::try_from(splits.len()).context("too many splits")?;
+    if function.has_batches() {
+        function = function.with_setting(settings::MAPS, &maps.to_string());
+    }
     if request.reduces == 0 || function.is_convert() {
         function = function.with_setting(settings::MAP_ONLY, &maps.to_string());
         let slots = u32::try_from(request.input.splits_min).unwrap_or(u32::MAX);

@@ -5,6 +5,18 @@
 //! The steps after it (renaming the files, the receipt, the list of inputs, `_SUCCESS`) are
 //! idempotent, so any coordinator can finish them. With `--overwrite`, the earlier output is not
 //! touched before the commit point.
+//!
+//! To replace an earlier output, a coordinator:
+//!
+//! 1. conditionally creates the new manifest in `_kontiki/attempts`, so that all coordinators of
+//!    the job agree on one;
+//! 2. checks its claim again, removes `_SUCCESS` and replaces the manifest;
+//! 3. removes output files that the manifest does not name, and renames the new files over the
+//!    rest;
+//! 4. writes the receipt and `_SUCCESS`.
+//!
+//! Files with the new job's names are replaced but never removed, so a deposed coordinator cannot
+//! delete its successor's output.
 
 use std::collections::BTreeSet;
 use std::io::Read as _;

@@ -67,3 +67,42 @@ fn lost_partial_aggregates_are_computed_again() {
     assert_eq!(read_lines(&lab.output()), expected);
     succeeded(&lab.program().args(["verify", &output]).output().unwrap());
 }
+
+#[test]
+fn jobs_that_decode_only_part_of_a_table_have_valid_receipts() {
+    let lab = Lab::new(0);
+    let expected = write_table(&lab);
+    let verify = |output: &std::path::Path| {
+        succeeded(&lab.program().arg("verify").arg(output).output().unwrap());
+    };
+    succeeded(&lab.run("top", &["--arg=by=key", "--arg=n=1", "--arg=output=csv", "--workers=1"]));
+    assert_eq!(lab.lines(), ["999,2,an unused note", "key,amount,note"]);
+    verify(&lab.output());
+    let (input, then) =
+        (lab.input().display().to_string(), format!("groupby {}", GROUPBY.join(" ")));
+    succeeded(
+        &lab.run("join", &["--input", &input, "--then", &then, "--overwrite", "--workers=1"]),
+    );
+    let tripled: Vec<String> = expected.iter().map(|line| line.replace(",6", ",18")).collect();
+    assert_eq!(lab.lines(), tripled);
+    let output = lab.output();
+    verify(&output.with_file_name(format!("_{}.steps/1", output.file_name().unwrap().display())));
+}
+
+#[test]
+fn late_codes_in_a_large_table_are_read_as_text() {
+    let lab = Lab::new(0);
+    let rows = format!("1000,1,{}\n", "x".repeat(200)).repeat(3_000);
+    let table = format!("code,part,note\n{rows}1E3,1,x\n1000,1.0,x\n{rows}AB12,b,x\n");
+    fs::write(lab.input().join("a.csv"), table).unwrap();
+    succeeded(&lab.run("groupby", &["--arg=by=code,part", "--workers=2"]));
+    assert_eq!(
+        lab.lines(),
+        ["1000,1,6000", "1000,1.0,1", "1E3,1,1", "AB12,b,1", "code,part,count"]
+    );
+    let other = lab.input().with_file_name("b.csv");
+    fs::write(&other, "id,name\n1E3,odd\n7,plain\n").unwrap();
+    let input = other.display().to_string();
+    succeeded(&lab.run("join", &["--input", &input, "--workers=1", "--overwrite"]));
+    assert_eq!(lab.lines(), ["1E3,1,x,odd", "code,part,note,name"]);
+}

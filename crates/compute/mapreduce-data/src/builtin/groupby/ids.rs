@@ -57,6 +57,9 @@ impl Ids {
             Value::Null | Value::Missing(..) => return [0, NULL << 60],
             Value::Integer(number) => return [number.cast_unsigned(), INTEGER << 60],
             Value::Float(number) => return [number.to_bits(), FLOAT << 60],
+            Value::Decimal(number, scale) => {
+                return [number.cast_unsigned(), INTEGER << 60 | u64::from(scale)];
+            }
             Value::Field(text, _) => (FIELD, text),
             Value::Text(text) => (TEXT, text),
             Value::Stored(cell) | Value::Cell(cell) => (CELL + cell.kind() as u64, cell.text()),

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::builtin::groupby::ids::{Code, Ids};
-use crate::builtin::groupby::state::{State, Term};
+use crate::builtin::groupby::state::{State, Term, read_varint};
 use crate::builtin::groupby::{Aggregate, Function};
 use crate::builtin::tables::{self, TablePlan};
 use crate::error::UserError;
@@ -51,7 +51,9 @@ struct EntryTerms {
 
 /// Groups are numbered by the ids of their keys, and the key is rendered once for each group. Two
 /// spellings of one key are two groups until the reducer merges them.
-pub(super) struct GroupMapper {
+pub(crate) struct GroupMapper {
+    /// The column of [partial aggregates](super::partial), which replaces the aggregated ones.
+    pub(super) partials: Option<usize>,
     plan: Arc<TablePlan>,
     dialect: Dialect,
     is_grouped: bool,
@@ -104,6 +106,7 @@ impl GroupMapper {
         Self {
             dialect,
             is_grouped: keys.is_some(),
+            partials: None,
             keys: keys.into_iter().flatten().map(key).collect(),
             entry_terms: order.iter().map(|_| EntryTerms::default()).collect(),
             aggregates,
@@ -175,6 +178,9 @@ impl GroupMapper {
         batch: &impl Rows,
         rows: Range<usize>,
     ) -> Result<(), (usize, UserError)> {
+        if let Some(column) = self.partials {
+            return self.merge(batch, rows, column);
+        }
         let (count, mut terms_column) = (self.aggregates.len(), None);
         for at in &self.order {
             let states = &mut self.states[*at..];
@@ -224,6 +230,31 @@ impl GroupMapper {
                 };
                 add(rows.start + next, &mut states[*group as usize * count])?;
                 next += 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// Merges the rows' partial aggregates into their groups. An error comes with its row.
+    fn merge(
+        &mut self,
+        batch: &impl Rows,
+        rows: Range<usize>,
+        column: usize,
+    ) -> Result<(), (usize, UserError)> {
+        let mut bytes = Vec::new();
+        for (row, group) in rows.zip(&self.groups) {
+            let invalid = || (row, UserError::new("invalid partial aggregate"));
+            let cell = batch.get(row, column).cell(Kind::Text);
+            bytes.resize(cell.text().len() / 2, 0);
+            hex::decode_to_slice(cell.text(), &mut bytes).map_err(|_| invalid())?;
+            let mut rest = &bytes[..];
+            read_varint(&mut rest).ok_or_else(invalid)?;
+            let states = &mut self.states[*group as usize * self.aggregates.len()..];
+            for (state, (aggregate, _)) in states.iter_mut().zip(&self.aggregates) {
+                let before = state.heap_bytes();
+                state.merge(aggregate.function, &mut rest).ok_or_else(invalid)?;
+                self.heap_bytes += state.heap_bytes() - before;
             }
         }
         Ok(())

@@ -119,8 +119,13 @@ impl State {
         cell: &Cell<'_>,
         fixed: Option<i128>,
     ) -> Result<usize, UserError> {
-        let is_same = |rest: &Rest| rest.kind == cell.kind() && rest.text == cell.text();
-        if self.rest.as_deref().is_some_and(is_same) {
+        let is_text = column.kind == Kind::Text && cell.kind() == Kind::Text;
+        let is_no_better = |rest: &Rest| {
+            let order = cell.text().cmp(&rest.text[..]);
+            let is_worse = is_text && order.is_gt() == (function == Function::Min);
+            rest.kind == cell.kind() && (order.is_eq() || is_worse)
+        };
+        if self.rest.as_deref().is_some_and(is_no_better) {
             return Ok(0);
         }
         tables::check_order(column, cell)?;
@@ -154,7 +159,7 @@ impl State {
         true
     }
 
-    fn heap_bytes(&self) -> usize {
+    pub(super) fn heap_bytes(&self) -> usize {
         self.rest.as_ref().map_or(0, |rest| {
             size_of::<Rest>() + rest.sum.heap_bytes() + rest.key.capacity() + rest.text.capacity()
         })
@@ -295,7 +300,7 @@ fn write_varint(mut number: u128, out: &mut Vec<u8>) {
 }
 
 #[inline(always)]
-fn read_varint(bytes: &mut &[u8]) -> Option<u128> {
+pub(super) fn read_varint(bytes: &mut &[u8]) -> Option<u128> {
     let (mut number, mut shift) = (0, 0);
     if let Some((word, rest)) = bytes.split_first_chunk()
         && let bits = u64::from_le_bytes(*word)

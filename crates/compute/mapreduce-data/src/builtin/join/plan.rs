@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::builtin::Arguments;
+use crate::builtin::groupby::Grouping;
 use crate::builtin::tables::{self, TableArgs};
 use crate::error::{SpecError, TaskError};
 use crate::function::InputPlan;
@@ -42,6 +43,9 @@ pub(super) struct JoinPlan {
     pub(super) widths: BTreeMap<usize, usize>,
     /// The delimiters, for a job whose splits do not record their layout.
     pub(super) delimiters: Option<[u8; 2]>,
+    /// The input that is [aggregated](super::pushdown) before the shuffle, and how.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) aggregated: Option<(usize, Grouping)>,
 }
 
 #[derive(Debug, Default, Deserialize, Serialize)]
@@ -52,6 +56,20 @@ pub(super) struct Side {
     /// The output names of the other columns.
     pub(super) names: Vec<String>,
     pub(super) is_kept: bool,
+    /// The columns that are left out of the output.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) unused: BTreeSet<usize>,
+}
+
+impl Side {
+    /// The index and the output name of each column besides the keys.
+    pub(super) fn others(&self) -> impl Iterator<Item = (usize, &String)> {
+        (0..).filter(|at| self.is_other(*at)).zip(&self.names)
+    }
+
+    fn is_other(&self, column: usize) -> bool {
+        !self.keys.contains(&column) && !self.unused.contains(&column)
+    }
 }
 
 impl JoinArgs {
@@ -104,6 +122,7 @@ impl JoinArgs {
             mixed_keys: Vec::new(),
             widths: BTreeMap::new(),
             delimiters: Some(delimiters),
+            aggregated: None,
         })
     }
 
@@ -227,7 +246,7 @@ impl JoinArgs {
             let names = names.collect();
             let schema =
                 (schema.is_named() || schema.has_partitions() || needs_columns).then_some(schema);
-            Side { schema, keys, names, is_kept }
+            Side { schema, keys, names, is_kept, unused: BTreeSet::new() }
         };
         let [left, right] = schemas;
         JoinPlan {
@@ -238,6 +257,7 @@ impl JoinArgs {
             mixed_keys,
             widths,
             delimiters: None,
+            aggregated: None,
         }
     }
 }
@@ -295,10 +315,16 @@ impl JoinPlan {
         };
         let keys = self.keys.iter().zip(left.keys.iter().zip(&right.keys));
         let mut fields: Vec<Field> = keys.map(key).collect();
-        for (side, schema) in self.sides.iter().zip(schemas) {
-            let others = (0..).filter(|at| !side.keys.contains(at)).zip(&side.names);
+        for (side, schema) in schemas.into_iter().enumerate() {
+            let others = self.sides[side].others();
             fields
                 .extend(others.map(|(at, name)| Field { name: name.clone(), ..schema.field(at) }));
+            let partials = self.grouping(side).map(Grouping::column_name);
+            fields.extend(partials.map(|name| Field {
+                name,
+                kind: Kind::Text,
+                data_type: Type::Text,
+            }));
         }
         Some(fields)
     }
@@ -328,7 +354,7 @@ impl JoinPlan {
     ) -> Result<(), String> {
         let side = &self.sides[at];
         let cells = row.cells.iter().enumerate();
-        let cells = cells.filter(|(index, _)| !side.keys.contains(index));
+        let cells = cells.filter(|(index, _)| side.is_other(*index));
         // Lines without a schema may be longer than the first; they are written as CSV.
         let names = side.names.iter().map(String::as_str).chain(core::iter::repeat(""));
         for (name, (_, cell)) in names.zip(cells) {
@@ -344,7 +370,7 @@ impl JoinPlan {
         Ok(())
     }
 
-    fn names(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         let others = self.sides.iter().flat_map(|side| &side.names);
         self.keys.iter().map(|key| &key.name).chain(others).map(String::as_str)
     }

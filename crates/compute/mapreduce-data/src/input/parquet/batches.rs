@@ -1,5 +1,6 @@
 //! Reading chosen columns of a Parquet split in batches.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use parquet::basic::Repetition;
@@ -33,6 +34,8 @@ pub(crate) struct Batches {
     next_group: usize,
     /// The rows left in the current row group.
     left: usize,
+    /// See [`crate::Mapper::needed_batches`].
+    pub(crate) needed: Option<BTreeSet<u64>>,
     readers: Vec<Option<Reader>>,
     batch: Batch,
     digest: StreamDigest,
@@ -47,20 +50,25 @@ impl Batches {
         opened.map_err(|error| InputError::io(&split.location, error))
     }
 
-    /// The [`Self::contents`] of a split after reading these columns, or all, without decoding them.
+    /// Opens a split to hash these columns, or all, without decoding them.
+    pub(crate) fn undecoded(split: &Split, names: Option<&[String]>) -> Result<Self, InputError> {
+        let mut batches = Self::open(split, &[])?.expect("no column is chosen, so none is nested");
+        let schema = batches.file.metadata().file_metadata().schema_descr();
+        for (leaf, is_hashed) in batches.hashed.iter_mut().enumerate() {
+            let root = schema.get_column_root(leaf).name();
+            *is_hashed = names.is_none_or(|names| names.iter().any(|name| name == root));
+        }
+        Ok(batches)
+    }
+
+    /// The [`Self::contents`] of a split after reading these columns, or all.
     pub(crate) fn stored_contents(
         split: &Split,
         names: Option<&[String]>,
-    ) -> Result<Option<Contents>, InputError> {
-        let Some(mut batches) = Self::open(split, names.unwrap_or_default())? else {
-            return Ok(None);
-        };
-        if names.is_none() {
-            batches.hashed.fill(true);
-        }
-        batches.leaves.clear();
+    ) -> Result<Contents, InputError> {
+        let mut batches = Self::undecoded(split, names)?;
         while batches.next()?.is_some() {}
-        Ok(Some(batches.contents()))
+        Ok(batches.contents())
     }
 
     pub(super) fn over(
@@ -90,8 +98,9 @@ impl Batches {
             hashed,
             next_group: 0,
             left: 0,
+            needed: None,
             readers: Vec::new(),
-            batch: Batch { position: ROW_POSITIONS, ..Batch::default() },
+            batch: Batch::default(),
             digest: StreamDigest::new(),
             contents: Contents::default(),
         }))
@@ -104,9 +113,28 @@ impl Batches {
         Ok(has_rows.then_some(&self.batch))
     }
 
-    /// The stored bytes of the row groups so far.
-    pub(crate) const fn bytes(&self) -> u64 {
-        self.contents.bytes
+    /// The number of rows in the next row group, and these of its columns as a Parquet file.
+    pub(crate) fn next_row_group(
+        &mut self,
+        names: &[String],
+    ) -> Result<Option<(u64, Vec<u8>)>, InputError> {
+        let next = guarded(|| {
+            while self.left == 0 {
+                if self.next_group == self.file.num_row_groups() {
+                    return Ok(None);
+                }
+                self.open_group()?;
+            }
+            let rows = self.left as u64;
+            self.skip_rest();
+            Ok(Some((rows, self.file.extract(self.next_group - 1, names)?)))
+        });
+        next.map_err(|error| InputError::io(&self.location, error))
+    }
+
+    /// The rows so far, and the stored bytes of their row groups.
+    pub(crate) const fn totals(&self) -> (u64, u64) {
+        (self.contents.records, self.contents.bytes)
     }
 
     /// The rows so far, the size of their row groups, and the digest of the chosen columns in them.
@@ -114,15 +142,28 @@ impl Batches {
         Contents { digest: self.digest.finish(), ..self.contents }
     }
 
+    /// Whether a needed batch is in the rest of the current row group.
+    fn is_rest_needed(&self) -> bool {
+        let first = ROW_POSITIONS + self.contents.records;
+        self.needed
+            .as_ref()
+            .is_none_or(|needed| needed.range(first..first + self.left as u64).next().is_some())
+    }
+
+    fn skip_rest(&mut self) {
+        self.contents.records += core::mem::take(&mut self.left) as u64;
+    }
+
     fn advance(&mut self) -> Result<bool> {
-        while self.left == 0 {
+        while self.left == 0 || !self.is_rest_needed() {
+            self.skip_rest();
             if self.next_group == self.file.num_row_groups() {
                 return Ok(false);
             }
             self.open_group()?;
         }
         let batch = &mut self.batch;
-        batch.position += batch.rows as u64;
+        batch.position = ROW_POSITIONS + self.contents.records;
         batch.rows = self.left.min(BATCH_ROWS);
         self.left -= batch.rows;
         self.contents.records += batch.rows as u64;

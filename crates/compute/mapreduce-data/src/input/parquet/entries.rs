@@ -7,11 +7,10 @@ use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
 use parquet::data_type::{DataType, Int96};
 use parquet::errors::Result;
 use parquet::record::Field;
-use parquet::schema::types::ColumnDescPtr;
+use parquet::schema::types::{ColumnDescPtr, ColumnDescriptor};
 
 use crate::input::parquet::json;
 use crate::input::parquet::pages::damaged;
-use crate::table::number::write_scaled;
 use crate::table::time::write_date;
 use crate::table::{Cell, Entries, Kind, Texts, Vector, json_cell};
 
@@ -21,10 +20,8 @@ pub(super) fn for_column(column: &ColumnDescPtr) -> Entries {
         (Physical::BYTE_ARRAY, ConvertedType::UTF8) | (Physical::INT32, ConvertedType::DATE) => {
             Entries::Texts(Texts::default())
         }
-        (Physical::INT32 | Physical::INT64, ConvertedType::DECIMAL)
-            if (1..=18).contains(&column.type_scale()) =>
-        {
-            Entries::Texts(Texts::default())
+        _ if is_short_decimal(column) => {
+            Entries::Decimals(Vec::new(), column.type_scale().unsigned_abs())
         }
         (
             Physical::INT32 | Physical::INT64,
@@ -39,6 +36,25 @@ pub(super) fn for_column(column: &ColumnDescPtr) -> Entries {
     }
 }
 
+/// Whether a column has decimals with a fraction that are stored in at most 64 bits.
+pub(super) fn is_short_decimal(column: &ColumnDescriptor) -> bool {
+    let is_short = match column.physical_type() {
+        Physical::INT32 | Physical::INT64 => true,
+        Physical::FIXED_LEN_BYTE_ARRAY => (1..=8).contains(&column.type_length()),
+        _ => false,
+    };
+    is_short
+        && column.converted_type() == ConvertedType::DECIMAL
+        && (1..=18).contains(&column.type_scale())
+}
+
+/// The integer in up to eight bytes of big-endian two's complement.
+#[inline]
+pub(super) fn unscaled(bytes: &[u8]) -> i64 {
+    let sign = bytes.first().map_or(0, |first| i64::from(first.cast_signed() >> 7));
+    bytes.iter().fold(sign, |number, byte| number << 8 | i64::from(*byte))
+}
+
 /// Appends values of an `INT32` or `INT64` column.
 pub(super) fn push_integers(
     values: impl Iterator<Item = i64>,
@@ -46,13 +62,9 @@ pub(super) fn push_integers(
     out: &mut Entries,
 ) -> Result<()> {
     match out {
-        Entries::Integers(out) => out.extend(values),
-        Entries::Texts(out) if column.converted_type() == ConvertedType::DATE => {
-            values.for_each(|day| out.push(|out| write_date(day, out)));
-        }
+        Entries::Integers(out) | Entries::Decimals(out, _) => out.extend(values),
         Entries::Texts(out) => {
-            let scale = column.type_scale().unsigned_abs();
-            values.for_each(|number| out.push(|out| write_scaled(number, scale, out)));
+            values.for_each(|day| out.push(|out| write_date(day, out)));
         }
         _ => {
             let field = |value| match column.physical_type() {
@@ -144,6 +156,9 @@ pub(super) fn read_with_library(
         (ColumnReader::ByteArrayColumnReader(reader), out) => {
             let field = |value| Field::convert_byte_array(column, value);
             push_fields(read(reader, count, wanted)?.map(field), column, out)?;
+        }
+        (ColumnReader::FixedLenByteArrayColumnReader(reader), Entries::Decimals(out, _)) => {
+            out.extend(read(reader, count, wanted)?.map(|value| unscaled(value.data())));
         }
         (ColumnReader::FixedLenByteArrayColumnReader(reader), out) => {
             let values = read(reader, count, wanted)?;

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use parquet::column::writer::ColumnCloseResult;
 use parquet::errors::ParquetError;
 use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader, RowGroupMetaData};
-use parquet::file::properties::{ReaderProperties, ReaderPropertiesPtr};
+use parquet::file::properties::{ReaderProperties, ReaderPropertiesPtr, WriterProperties};
 use parquet::file::reader::{ChunkReader as _, FileReader, Length as _, RowGroupReader};
 use parquet::file::serialized_reader::SerializedRowGroupReader;
+use parquet::file::writer::SerializedFileWriter;
 use parquet::record::reader::RowIter;
 use parquet::schema::types::Type;
 
@@ -47,6 +49,36 @@ impl TableFile {
     pub(super) fn with_int96_as_bytes(self) -> Result<Self, ParquetError> {
         let metadata = int96::as_bytes(&self.metadata)?.unwrap_or(self.metadata);
         Ok(Self { metadata, ..self })
+    }
+
+    /// A file with some top-level columns of one row group. Their pages are copied as they are.
+    pub(super) fn extract(&self, group: usize, names: &[String]) -> Result<Vec<u8>, ParquetError> {
+        let (file, group) = (self.metadata.file_metadata(), self.metadata.row_group(group));
+        let is_chosen = |node: &Type| names.iter().any(|name| name == node.name());
+        let fields = file.schema().get_fields().iter().filter(|node| is_chosen(node)).cloned();
+        let root = Type::group_type_builder("schema").with_fields(fields.collect()).build()?;
+        // Readers work around the defects of known writers, and find time zones in the metadata.
+        let properties = WriterProperties::builder()
+            .set_created_by(file.created_by().unwrap_or_default().to_owned())
+            .set_key_value_metadata(file.key_value_metadata().cloned());
+        let mut writer =
+            SerializedFileWriter::new(Vec::new(), Arc::new(root), Arc::new(properties.build()))?;
+        let mut copy = writer.next_row_group()?;
+        for (leaf, chunk) in group.columns().iter().enumerate() {
+            if is_chosen(file.schema_descr().get_column_root(leaf)) {
+                let column = ColumnCloseResult {
+                    bytes_written: chunk.compressed_size().try_into()?,
+                    rows_written: group.num_rows().try_into()?,
+                    metadata: chunk.clone(),
+                    bloom_filter: None,
+                    column_index: None,
+                    offset_index: None,
+                };
+                copy.append_column(self.chunks(), column)?;
+            }
+        }
+        copy.close()?;
+        writer.into_inner()
     }
 
     pub(super) fn chunks(&self) -> &Chunks {

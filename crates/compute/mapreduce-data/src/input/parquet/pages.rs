@@ -44,7 +44,8 @@ impl Pages {
         let is_known = match chunk.column_type() {
             Physical::INT32 | Physical::INT64 | Physical::FLOAT | Physical::DOUBLE => true,
             Physical::BYTE_ARRAY => chunk.column_descr().converted_type() == ConvertedType::UTF8,
-            Physical::BOOLEAN | Physical::INT96 | Physical::FIXED_LEN_BYTE_ARRAY => false,
+            Physical::BOOLEAN | Physical::INT96 => false,
+            Physical::FIXED_LEN_BYTE_ARRAY => entries::is_short_decimal(chunk.column_descr()),
         };
         is_known
             && chunk.encodings().next().is_some()
@@ -184,6 +185,11 @@ fn read_plain(
             let bytes = take(page, 8 * count)?;
             let values = bytes.as_chunks().0.iter().copied().map(i64::from_le_bytes);
             entries::push_integers(values, column, out)
+        }
+        (Physical::FIXED_LEN_BYTE_ARRAY, Entries::Decimals(out, _)) => {
+            let width = usize::try_from(column.type_length())?;
+            out.extend(take(page, width * count)?.chunks_exact(width).map(entries::unscaled));
+            Ok(())
         }
         (Physical::FLOAT, Entries::Floats(out)) => {
             let bytes = take(page, 4 * count)?;

@@ -75,7 +75,8 @@ mod tests {
     use parquet::schema::parser::parse_message_type;
 
     use super::*;
-    use crate::split::{InputOptions, plan_splits};
+    use crate::input::plan_splits;
+    use crate::split::InputOptions;
 
     #[test]
     fn parts_cover_every_row_group_once() {

@@ -1,0 +1,97 @@
+//! Late materialization: a first pass over one Parquet column finds the batches that hold the best
+//! rows, so that the other columns are decoded only there.
+
+use std::collections::BTreeSet;
+
+use crate::table::{Kind, Value};
+#[cfg(feature = "parquet")]
+use crate::{error::TaskError, input::Batches, progress::Cancel, split::Split, table::Column};
+
+/// The score of a null, which comes last in either order.
+const NULL: i128 = i128::MIN;
+/// The score of a value that has no place in the order of scores.
+const UNKNOWN: i128 = i128::MAX;
+
+/// A bound on the best rows of a split.
+pub(super) struct Cutoff {
+    /// None of them has a lower [`score`].
+    pub(super) least: i128,
+    /// The positions of the batches that reach it.
+    pub(super) batches: BTreeSet<u64>,
+}
+
+#[cfg(feature = "parquet")]
+impl Cutoff {
+    /// For the best `count` rows; `None` if the file lacks the column or a value has no score.
+    pub(super) fn find(
+        split: &Split,
+        column: &Column,
+        count: usize,
+        is_descending: bool,
+        cancel: &Cancel,
+    ) -> Result<Option<Self>, TaskError> {
+        let Some(mut batches) = Batches::open(split, core::slice::from_ref(&column.name))? else {
+            return Ok(None);
+        };
+        let (mut by_entry, mut dictionary) = (Vec::new(), crate::table::Dictionary::default());
+        let (mut least, mut best, mut by_batch) = (NULL, Vec::<i128>::new(), Vec::new());
+        while let Some(batch) = batches.next()? {
+            cancel.check()?;
+            let Some(vector) = &batch.columns[0] else {
+                return Ok(None);
+            };
+            by_entry.truncate(vector.reuse(&mut dictionary));
+            vector.entries.map_into(&mut by_entry, |it| score(it, column.kind, is_descending));
+            let scores =
+                vector.indexes.iter().map(|at| *by_entry.get(*at as usize).unwrap_or(&NULL));
+            let known = best.len();
+            best.extend(scores.filter(|score| *score >= least));
+            match best[known..].iter().max() {
+                Some(&UNKNOWN) => return Ok(None),
+                most => by_batch.extend(most.map(|most| (batch.position, *most))),
+            }
+            if best.len() >= 2 * count {
+                least = keep_highest(&mut best, count);
+            }
+        }
+        if best.len() >= count {
+            least = keep_highest(&mut best, count);
+        }
+        let reaching = by_batch.into_iter().filter(|(_, most)| *most >= least);
+        Ok(Some(Self { least, batches: reaching.map(|(position, _)| position).collect() }))
+    }
+}
+
+/// A better value in a file's column never has a lower score, but may have the same.
+#[inline(always)]
+pub(super) fn score(value: Value<'_>, column: Kind, is_descending: bool) -> i128 {
+    let prefix = |text: &[u8]| {
+        let (mut bytes, len) = ([0; 16], text.len().min(15));
+        bytes[1..=len].copy_from_slice(&text[..len]);
+        i128::from_be_bytes(bytes)
+    };
+    let score = match (value, column) {
+        (Value::Null, _) => return NULL,
+        (Value::Integer(number) | Value::Decimal(number, _), Kind::Number) => {
+            Some(i128::from(number))
+        }
+        (Value::Float(number), Kind::Number) => {
+            // NaN has the largest magnitude, and both zeros have the same.
+            let magnitude = i128::from(number.abs().to_bits().min(f64::INFINITY.to_bits() + 1));
+            Some(if number < 0.0 { -magnitude } else { magnitude })
+        }
+        (Value::Stored(_), Kind::Number) => value.fixed(),
+        (Value::Text(text), Kind::Text) => Some(prefix(text)),
+        (Value::Stored(cell), Kind::Text) if cell.kind() == Kind::Text => Some(prefix(cell.text())),
+        _ => None,
+    };
+    score.map_or(UNKNOWN, |score| if is_descending { score } else { !score })
+}
+
+/// Keeps the `count` highest scores, and returns the lowest of those.
+#[cfg(feature = "parquet")]
+fn keep_highest(scores: &mut Vec<i128>, count: usize) -> i128 {
+    scores.select_nth_unstable_by(count - 1, |one, other| other.cmp(one));
+    scores.truncate(count);
+    scores[count - 1]
+}

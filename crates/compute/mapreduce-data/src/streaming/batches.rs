@@ -1,0 +1,334 @@
+//! Streaming jobs whose programs exchange batches of rows, in [frames](super::frames).
+//!
+//! The programs' own Arrow library decodes Parquet and partitions rows. Doing that here would send
+//! several times as many bytes through the pipe, and add six crates of arrow-rs to every build.
+//! `docs/internals/mapreduce-data.md` has the protocol.
+
+use core::ops::Range;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::builtin::list;
+use crate::error::{SpecError, TaskError, UserError};
+use crate::function::{
+    Emit, InputPlan, Job, Mapper, Output, Partitioner, Record, Reducer, TaskContext, Values,
+};
+use crate::spec::{Args, StreamingSpec, plan_args, read_plan};
+use crate::split::{Format, Split};
+use crate::streaming::command_line;
+use crate::streaming::frames::{Framed, Target};
+use crate::streaming::program::Program;
+use crate::table::{
+    Decoder, Field, Kind, RowMapper, RowOf, RowView, Rows, Scan, ScanOptions, Schema, TableMapper,
+};
+use crate::{input, settings};
+
+/// The size at which rows of CSV are sent.
+const TEXT_BYTES: usize = 4 << 20;
+
+pub(super) fn resolve(spec: &StreamingSpec, tables: &str) -> Result<Arc<dyn Job>, SpecError> {
+    let (Some(reduce), None) = (&spec.reduce, &spec.combine) else {
+        return Err(SpecError::Task("a batch job has a reducer and no combiner".to_owned()));
+    };
+    let mut env = spec.env.clone();
+    env.remove(settings::PLAN);
+    Ok(Arc::new(BatchJob {
+        map: command_line::split(&spec.map)?,
+        reduce: command_line::split(reduce)?,
+        env,
+        names: tables.split('\n').map(|it| if it == "*" { Vec::new() } else { list(it) }).collect(),
+        tables: read_plan::<Vec<Table>>(&spec.env)?.unwrap_or_default().into(),
+    }))
+}
+
+#[derive(Debug)]
+struct BatchJob {
+    map: Vec<String>,
+    reduce: Vec<String>,
+    env: Args,
+    /// The columns that the user chose of each table; none for all.
+    names: Vec<Vec<String>>,
+    /// One for all inputs, or one for each. Empty until the job is planned.
+    tables: Arc<[Table]>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+struct Table {
+    schema: Schema,
+    /// The indexes of the chosen columns; `None` for all.
+    chosen: Option<Vec<usize>>,
+}
+
+impl Table {
+    fn columns(&self) -> Vec<usize> {
+        self.chosen.clone().unwrap_or_else(|| (0..self.schema.columns().len()).collect())
+    }
+
+    fn fields(&self) -> Vec<Field> {
+        self.columns().into_iter().map(|at| self.schema.field(at)).collect()
+    }
+}
+
+impl BatchJob {
+    fn start(&self, command: &[String], context: &TaskContext) -> Result<Framed, UserError> {
+        let mut env = self.env.clone();
+        env.insert("mapreduce_task_partition".to_owned(), context.task.to_string());
+        env.insert("mapreduce_job_reduces".to_owned(), context.partitions.to_string());
+        Program::start(command, &env, context).map(Framed::new)
+    }
+}
+
+impl Job for BatchJob {
+    fn mapper(&self, _: &TaskContext) -> Result<Box<dyn Mapper>, UserError> {
+        Err(unplanned())
+    }
+
+    fn split_mapper(
+        &self,
+        split: &Split,
+        context: &TaskContext,
+    ) -> Result<Box<dyn Mapper>, TaskError> {
+        let mut mapper = BatchMapper {
+            program: Running(Some(self.start(&self.map, context).map_err(TaskError::user)?)),
+            tables: Arc::clone(&self.tables),
+            names: Vec::new(),
+            texts: Vec::new(),
+        };
+        mapper.continue_with(split)?;
+        Ok(Box::new(mapper))
+    }
+
+    fn reducer(&self, context: &TaskContext) -> Result<Box<dyn Reducer>, UserError> {
+        Ok(Box::new(Running(Some(self.start(&self.reduce, context)?))))
+    }
+
+    fn partitioner(&self) -> Box<dyn Partitioner> {
+        Box::new(ByNumber)
+    }
+
+    fn columns_read(&self) -> Option<Vec<String>> {
+        Some(self.tables.iter().flat_map(Table::fields).map(|field| field.name).collect())
+    }
+
+    fn plan_inputs(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {
+        let inputs: Vec<&[Split]> = match self.names.len() {
+            1 => vec![plan.splits],
+            _ => plan.splits.chunk_by(|one, other| one.input == other.input).collect(),
+        };
+        if inputs.len() != self.names.len() {
+            let (tables, inputs) = (self.names.len(), inputs.len());
+            let text = format!("the job has {tables} tables, but {inputs} inputs with files");
+            return Err(SpecError::Task(text).into());
+        }
+        let (mut tables, mut all) = (Vec::new(), Vec::new());
+        for (splits, names) in inputs.into_iter().zip(&self.names) {
+            let options = ScanOptions {
+                names: names.clone(),
+                are_names_required: true,
+                ..plan.scan_options()
+            };
+            let mut scan = Scan::read(splits, options, plan.cancel)?;
+            scan.assume_header();
+            let (schema, splits) = scan.finish()?;
+            let chosen: Result<Vec<usize>, _> =
+                names.iter().map(|name| schema.find(name)).collect();
+            let chosen = Some(chosen.map_err(SpecError::Task)?).filter(|it| !it.is_empty());
+            tables.push(Table { schema, chosen });
+            all.extend(splits);
+        }
+        let schemas: Vec<&Schema> = tables.iter().map(|table| &table.schema).collect();
+        Schema::check_declared(&schemas, plan.types)?;
+        Ok((all, plan_args(&tables)))
+    }
+}
+
+fn unplanned() -> UserError {
+    UserError::new("the input was not planned as a table of this job")
+}
+
+/// The number of the frame that a key was made from.
+fn number_of(key: &[u8]) -> u64 {
+    key.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
+}
+
+struct ByNumber;
+
+impl Partitioner for ByNumber {
+    fn partition(&self, key: &[u8], partitions: u32) -> u32 {
+        u32::try_from(number_of(key) % u64::from(partitions)).expect("it is below `partitions`")
+    }
+}
+
+/// A program, until it is finished.
+struct Running(Option<Framed>);
+
+impl Running {
+    const fn get(&mut self) -> &mut Framed {
+        self.0.as_mut().expect("nothing is sent after the end")
+    }
+
+    fn end(&mut self, target: Target<'_>) -> Result<(), UserError> {
+        self.0.take().map_or(Ok(()), |program| program.finish(target))
+    }
+}
+
+impl Reducer for Running {
+    fn reduce(
+        &mut self,
+        key: &[u8],
+        values: &mut dyn Values,
+        out: &mut dyn Output,
+    ) -> Result<(), UserError> {
+        while let Some(value) = values.next()? {
+            self.get().push(number_of(key), value);
+            self.get().send(Target::File(out))?;
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self, out: &mut dyn Output) -> Result<(), UserError> {
+        // Even an empty file has the digest of a binary one.
+        out.write_binary(&[], 0)?;
+        self.end(Target::File(out))
+    }
+}
+
+struct BatchMapper {
+    program: Running,
+    tables: Arc<[Table]>,
+    /// The chosen columns of the current split.
+    names: Vec<String>,
+    /// One for each split of text so far. Their notes are counted at the end.
+    texts: Vec<TableMapper<QuotedRows>>,
+}
+
+impl BatchMapper {
+    /// Makes a frame of the buffered rows, if they have at least so many bytes.
+    fn push_text(&mut self, bytes_min: usize) {
+        let rows = self.texts.last_mut().map(|text| &mut text.mapper);
+        if let Some(rows) = rows.filter(|rows| rows.bytes.len() >= bytes_min) {
+            self.program
+                .get()
+                .push(core::mem::take(&mut rows.count), &core::mem::take(&mut rows.bytes));
+        }
+    }
+}
+
+impl Mapper for BatchMapper {
+    fn map(&mut self, record: &Record<'_>, out: &mut dyn Emit) -> Result<(), UserError> {
+        self.map_records(core::slice::from_ref(record), &mut (0..1), out)
+    }
+
+    fn map_records(
+        &mut self,
+        records: &[Record<'_>],
+        rows: &mut Range<usize>,
+        out: &mut dyn Emit,
+    ) -> Result<(), UserError> {
+        self.push_text(TEXT_BYTES);
+        self.program.get().send(Target::Shuffle(out))?;
+        let mapped = self.texts.last_mut().ok_or_else(unplanned)?.map_records(records, rows, out);
+        // The program has not seen the row, so another attempt would fail too.
+        mapped.map_err(|error| match error {
+            UserError::Failed(reason) => UserError::Input(reason),
+            other => other,
+        })
+    }
+
+    fn row_group_columns(&self) -> Option<Vec<String>> {
+        Some(self.names.clone())
+    }
+
+    fn map_row_group(
+        &mut self,
+        rows: u64,
+        file: &[u8],
+        out: &mut dyn Emit,
+    ) -> Result<(), UserError> {
+        self.program.get().push(rows, file);
+        self.program.get().send(Target::Shuffle(out))
+    }
+
+    fn continue_with(&mut self, split: &Split) -> Result<bool, TaskError> {
+        self.push_text(1);
+        let number = if self.tables.len() == 1 { 0 } else { split.input as usize };
+        let table = self.tables.get(number).ok_or_else(|| TaskError::user(unplanned()))?;
+        let is_parquet = split.format == Format::Parquet;
+        let stored = is_parquet.then(|| input::parquet_columns(split)).transpose()?;
+        let description = serde_json::json!({
+            "table": number,
+            "location": split.location,
+            "columns": table.fields(),
+            "parquet": stored,
+            "partitions": input::partitions(&split.location),
+        });
+        self.program.get().push(0, description.to_string().as_bytes());
+        self.names = table.fields().into_iter().map(|field| field.name).collect();
+        if !is_parquet {
+            let (columns, is_whole) = (table.columns(), table.chosen.is_none());
+            let rows =
+                QuotedRows { columns: columns.clone(), is_whole, bytes: Vec::new(), count: 0 };
+            let decoder = Decoder::open(Arc::new(table.schema.clone()), split)?;
+            self.texts.push(TableMapper::new(rows, decoder, |at| columns.contains(&at)));
+        }
+        Ok(true)
+    }
+
+    fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
+        self.push_text(1);
+        self.texts.iter_mut().try_for_each(|text| text.finish(out))?;
+        self.program.end(Target::Shuffle(out))
+    }
+}
+
+/// Rows as CSV in which every value is quoted, and a null is an empty field.
+struct QuotedRows {
+    columns: Vec<usize>,
+    /// Whether the program expects every value of a row.
+    is_whole: bool,
+    bytes: Vec<u8>,
+    count: u64,
+}
+
+impl RowMapper for QuotedRows {
+    fn map_row(&mut self, _: u64, row: &impl RowView, _: &mut dyn Emit) -> Result<(), UserError> {
+        if self.is_whole
+            && let Some((name, _)) = row.decoded().and_then(|row| row.extra.first())
+        {
+            return Err(UserError::Input(format!(
+                "the key `{name}` is not in the first rows of any file: name the columns to read"
+            )));
+        }
+        for (at, column) in self.columns.iter().enumerate() {
+            self.bytes.extend((at > 0).then_some(b','));
+            let cell = row.get(*column).cell(Kind::Text);
+            if cell.kind() == Kind::Null {
+                continue;
+            }
+            cell.check_utf8().map_err(UserError::Input)?;
+            // Quoting each run between quotes doubles those.
+            for run in cell.text().split(|byte| *byte == b'"') {
+                self.bytes.push(b'"');
+                self.bytes.extend_from_slice(run);
+                self.bytes.push(b'"');
+            }
+        }
+        self.bytes.push(b'\n');
+        self.count += 1;
+        Ok(())
+    }
+
+    fn map_rows<R: Rows>(
+        &mut self,
+        batch: &R,
+        rows: &mut Range<usize>,
+        out: &mut dyn Emit,
+    ) -> Result<(), UserError> {
+        rows.try_for_each(|at| self.map_row(batch.position(at), &RowOf(batch, at), out))
+    }
+
+    fn finish(&mut self, _: &mut dyn Emit) -> Result<(), UserError> {
+        Ok(())
+    }
+}
