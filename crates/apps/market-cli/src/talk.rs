@@ -7,7 +7,7 @@ use anyhow::Result;
 use cli_base::process::Signals;
 use cli_base::{note, say};
 use listen::Reach;
-use market::client::Ear;
+use market::client::CallbackListener;
 use market::show::{self, View};
 use market_proto::classic::v1 as pb;
 use tokio::sync::mpsc;
@@ -19,10 +19,10 @@ use super::words::{ask, split};
 const INPUT_MAX: usize = 64;
 
 /// Binds the callback address. With a certificate, remote callers must use TLS.
-fn listen(end: &EndArgs, address: &str) -> Result<Ear> {
+fn listen(end: &EndArgs, address: &str) -> Result<CallbackListener> {
     let tls = end.place.tls()?.filter(|tls| tls.ends_at().is_some());
     let reach = Reach::of_flags(end.insecure_listen, tls.is_some());
-    Ok(Ear::open(address, reach, tls)?)
+    Ok(CallbackListener::open(address, reach, tls)?)
 }
 
 pub(super) async fn hear(end: &EndArgs, address: &str, view: View) -> Result<ExitCode> {

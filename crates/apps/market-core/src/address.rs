@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 use unicode_normalization::UnicodeNormalization as _;
 use unicode_normalization::char::is_combining_mark;
 
-use crate::draft::Entity;
 use crate::key::Key;
 use crate::limits::ADDRESS_FIELD_CHARS_MAX;
+use crate::transaction::Entity;
 use crate::{Party, Refusal, text};
 
 /// One `CODE Name` per line, sorted by name, after comments that start with `#`.

@@ -8,7 +8,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::coupon::{Coupon, CouponUse};
-use crate::draft::decode;
 use crate::goods::{Catalogue, Item, Rating, Shelf};
 use crate::journal::{Entry, What};
 use crate::key::{Key, parts};
@@ -17,6 +16,7 @@ use crate::notice::{Inbox, News, Notice};
 use crate::order::{Line, Order, OrderId, PartState, Pay};
 use crate::snapshot::{KINDS, View};
 use crate::stock::{is_counted, units};
+use crate::transaction::decode;
 use crate::wish::{Rated, Wish, WishPage, Wishers};
 use crate::{Moment, Party, Refusal};
 

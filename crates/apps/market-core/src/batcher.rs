@@ -1,11 +1,11 @@
 //! Batches requests into transactions, executing each request exactly once.
 //!
-//! With one transaction per purchase, buyers of the same item would conflict. A [`Desk`] instead
+//! With one transaction per purchase, buyers of the same item would conflict. A [`Batcher`] instead
 //! runs the queued requests in order against cached records and commits all their changes in one
 //! optimistic transaction, which compares the version of every record that was read. On a conflict
 //! it reloads those records and runs the batch again.
 //!
-//! The desk does no I/O. A shell calls [`Desk::next`], performs the action and reports the result.
+//! The desk does no I/O. A shell calls [`Batcher::next`], performs the action and reports the result.
 //!
 //! # Unknown outcomes
 //!
@@ -17,16 +17,16 @@ use core::cmp::Ordering;
 use core::fmt;
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::draft::{Book, Draft, Halt, Loaded, Round, Written};
 use crate::key::Key;
 use crate::limits::{ROUND_RECORDS_AIM, ROUND_REQUESTS_MAX, SNAPSHOT_ROUND_REQUESTS_MAX};
 use crate::notice::Notice;
+use crate::transaction::{Book, Halt, Loaded, Round, Transaction, Written};
 use crate::{Moment, Party, Refusal, journal};
 
 /// A request being processed by a desk; see [`request`].
 pub trait Request: Send {
     /// Evaluates the request. May be called more than once.
-    fn decide(&mut self, draft: &mut Draft<'_>) -> Decided;
+    fn decide(&mut self, txn: &mut Transaction<'_>) -> Decided;
     /// Completes the request, once its changes are written or certainly never will be.
     fn settle(self: Box<Self>, trouble: Option<Refusal>);
 }
@@ -52,7 +52,7 @@ struct Typed<T, R, A> {
 pub fn request<T, R, A>(rule: R, answer: A) -> Box<dyn Request>
 where
     T: Send + 'static,
-    R: FnMut(&mut Draft<'_>) -> Result<T, Halt> + Send + 'static,
+    R: FnMut(&mut Transaction<'_>) -> Result<T, Halt> + Send + 'static,
     A: FnOnce(Result<T, Refusal>) + Send + 'static,
 {
     Box::new(Typed { rule, outcome: None, answer })
@@ -61,11 +61,11 @@ where
 impl<T, R, A> Request for Typed<T, R, A>
 where
     T: Send,
-    R: FnMut(&mut Draft<'_>) -> Result<T, Halt> + Send,
+    R: FnMut(&mut Transaction<'_>) -> Result<T, Halt> + Send,
     A: FnOnce(Result<T, Refusal>) + Send,
 {
-    fn decide(&mut self, draft: &mut Draft<'_>) -> Decided {
-        match (self.rule)(draft) {
+    fn decide(&mut self, txn: &mut Transaction<'_>) -> Decided {
+        match (self.rule)(txn) {
             Ok(done) => {
                 self.outcome = Some(Ok(done));
                 Decided::Done
@@ -105,9 +105,9 @@ pub struct Commit {
 /// The next action for the shell, which must report its result.
 #[derive(Clone, Debug)]
 pub enum Action {
-    /// Read these records; then [`Desk::on_loaded`].
+    /// Read these records; then [`Batcher::on_loaded`].
     Load(Vec<Key>),
-    /// Run this; then [`Desk::on_written`], [`Desk::on_conflict`], [`Desk::on_unknown`].
+    /// Run this; then [`Batcher::on_written`], [`Batcher::on_conflict`], [`Batcher::on_unknown`].
     Commit(Commit),
 }
 
@@ -130,7 +130,7 @@ struct InDoubt {
 }
 
 /// Evaluates requests in batches, and produces the transactions that commit them.
-pub struct Desk {
+pub struct Batcher {
     name: Box<str>,
     marker: Key,
     /// Transactions so far, and the marker's version.
@@ -149,7 +149,7 @@ pub struct Desk {
     noted: Option<Key>,
 }
 
-impl fmt::Debug for Desk {
+impl fmt::Debug for Batcher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Desk")
             .field("marker", &self.marker)
@@ -159,7 +159,7 @@ impl fmt::Debug for Desk {
     }
 }
 
-impl Desk {
+impl Batcher {
     /// A desk with a unique name, which is never reused.
     #[must_use]
     pub fn new(name: &str) -> Self {
@@ -236,9 +236,9 @@ impl Desk {
                 }
                 break;
             }
-            let mut draft = Draft::new(now, &mut self.book, &mut round);
-            let outcome = self.batch[decided].decide(&mut draft);
-            missing.extend(draft.finish(outcome == Decided::Done));
+            let mut txn = Transaction::new(now, &mut self.book, &mut round);
+            let outcome = self.batch[decided].decide(&mut txn);
+            missing.extend(txn.finish(outcome == Decided::Done));
             decided += 1;
         }
         if !missing.is_empty() {

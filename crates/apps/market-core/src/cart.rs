@@ -7,12 +7,12 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::classic::check_web;
-use crate::draft::{Draft, Entity, Halt};
 use crate::goods::{Hold, Item, ReserveFailure, check_quantity, item_on_sale, shelf};
 use crate::key::Key;
 use crate::limits::LINES_MAX;
 use crate::order::{Amend, Method, Order, OrderId, Purchase, Wanted, buy_with};
 use crate::reserved::put_shelf;
+use crate::transaction::{Entity, Halt, Transaction};
 use crate::{Moment, Party, Refusal, settings};
 
 /// A cart line.
@@ -106,17 +106,17 @@ impl FromStr for Shown {
 ///
 /// As [`set`].
 pub fn add(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     buyer: &Party,
     item: u64,
     quantity: i64,
     hold_for: Duration,
 ) -> Result<(), Halt> {
     check_quantity(quantity, 1)?;
-    let cart = draft.get::<Cart>(buyer)?.unwrap_or_default();
+    let cart = txn.get::<Cart>(buyer)?.unwrap_or_default();
     let line = cart.lines.iter().find(|line| line.item == item);
     let total = quantity + line.map_or(0, |line| line.quantity);
-    set(draft, buyer, item, total, hold_for)
+    set(txn, buyer, item, total, hold_for)
 }
 
 /// Sets the quantity of an item in a cart, and reserves the units. A quantity of 0 removes the
@@ -126,28 +126,28 @@ pub fn add(
 ///
 /// When too few units are available, or the web shop does not sell the item.
 pub fn set(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     buyer: &Party,
     item: u64,
     quantity: i64,
     hold_for: Duration,
 ) -> Result<(), Halt> {
     check_quantity(quantity, 0)?;
-    let mut cart = Cart::clone(&*draft.get::<Cart>(buyer)?.unwrap_or_default());
+    let mut cart = Cart::clone(&*txn.get::<Cart>(buyer)?.unwrap_or_default());
     if quantity == 0 && !cart.lines.iter().any(|line| line.item == item) {
         // There is no hold to release, and the item may not exist.
         return Ok(());
     }
-    let now = draft.now();
+    let now = txn.now();
     let until = now.after(hold_for);
-    let mut shelf = shelf(draft, item)?;
+    let mut shelf = shelf(txn, item)?;
     let hold = Hold { by: buyer.id().into(), quantity, until };
     let kept = shelf.hold(hold, now);
     cart.lines.retain(|line| line.item != item || quantity > 0);
     if quantity > 0 {
-        let found = item_on_sale(draft, item)?;
+        let found = item_on_sale(txn, item)?;
         check_web(&found.seller, &found.name, item)?;
-        settings::current(draft)?.check_seller(&found.seller)?;
+        settings::current(txn)?.check_seller(&found.seller)?;
         let name = found.name.clone();
         match kept {
             Ok(()) => {}
@@ -177,8 +177,8 @@ pub fn set(
         }
         cart.ordered = None;
     }
-    put_shelf(draft, item, shelf);
-    draft.put(buyer, cart);
+    put_shelf(txn, item, shelf);
+    txn.put(buyer, cart);
     Ok(())
 }
 
@@ -187,15 +187,15 @@ pub fn set(
 /// # Errors
 ///
 /// Only [`Halt::Missing`], and when a record is damaged.
-pub fn agree(draft: &mut Draft<'_>, buyer: &Party) -> Result<(), Halt> {
-    let mut cart = Cart::clone(&*draft.get::<Cart>(buyer)?.unwrap_or_default());
-    draft.need(cart.lines.iter().map(|line| Item::key(&line.item)))?;
+pub fn agree(txn: &mut Transaction<'_>, buyer: &Party) -> Result<(), Halt> {
+    let mut cart = Cart::clone(&*txn.get::<Cart>(buyer)?.unwrap_or_default());
+    txn.need(cart.lines.iter().map(|line| Item::key(&line.item)))?;
     for line in &mut cart.lines {
-        if let Some(item) = draft.get::<Item>(&line.item)? {
+        if let Some(item) = txn.get::<Item>(&line.item)? {
             line.seen = item.price.minor;
         }
     }
-    draft.put(buyer, cart);
+    txn.put(buyer, cart);
     Ok(())
 }
 
@@ -206,18 +206,18 @@ pub fn agree(draft: &mut Draft<'_>, buyer: &Party) -> Result<(), Halt> {
 ///
 /// When a line is unavailable, or costs more than the buyer saw.
 pub fn check_out(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     buyer: &Party,
     request: &str,
     coupon: Option<&str>,
     method: &Method,
 ) -> Result<Order, Halt> {
-    order_cart(draft, buyer, request, coupon, method, &|_, _| Ok(()))
+    order_cart(txn, buyer, request, coupon, method, &|_, _| Ok(()))
 }
 
 /// As [`check_out`], with an amendment of the new order.
 pub(crate) fn order_cart(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     buyer: &Party,
     request: &str,
     coupon: Option<&str>,
@@ -225,10 +225,10 @@ pub(crate) fn order_cart(
     amend: Amend<'_>,
 ) -> Result<Order, Halt> {
     let id = (buyer.clone(), OrderId::of(buyer, request));
-    if let Some(order) = draft.get_new::<Order>(&id)? {
+    if let Some(order) = txn.get_new::<Order>(&id)? {
         return Ok(Order::clone(&order));
     }
-    let cart = draft.get::<Cart>(buyer)?.unwrap_or_default();
+    let cart = txn.get::<Cart>(buyer)?.unwrap_or_default();
     if cart.lines.is_empty() {
         let why = match &cart.ordered {
             Some(order) => format!("this cart has already been ordered: order {order}"),
@@ -248,14 +248,14 @@ pub(crate) fn order_cart(
         coupon: coupon.map(str::to_owned),
         method: method.clone(),
     };
-    let order = buy_with(draft, &purchase, amend)?;
-    let settings = settings::current(draft)?;
+    let order = buy_with(txn, &purchase, amend)?;
+    let settings = settings::current(txn)?;
     // A cart that an earlier version stored may contain classic items.
     for line in &order.lines {
         check_web(&line.seller, &line.name, line.item)?;
         settings.check_seller(&line.seller)?;
     }
     let ordered = Cart { lines: Vec::new(), ordered: Some(order.id.clone()) };
-    draft.put(buyer, ordered);
+    txn.put(buyer, ordered);
     Ok(order)
 }

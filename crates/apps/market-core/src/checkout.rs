@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use crate::address::Address;
 use crate::cart::{Shown, order_cart};
-use crate::draft::{Draft, Entity as _, Halt};
 use crate::limits::TOTAL_MAX;
 use crate::listing::Listing;
 use crate::mail::check_address;
 use crate::order::{Method, Order};
 use crate::settings::seller_name;
 use crate::shipping::{Charge, Rates};
+use crate::transaction::{Entity as _, Halt, Transaction};
 use crate::words::{Home, send_to};
 use crate::{Money, Party, Refusal};
 
@@ -48,8 +48,8 @@ pub struct Checkout {
 ///
 /// When the cart, a price or a shipping charge is not what the page showed, the address is invalid,
 /// or a seller does not ship there; and as [`cart::check_out`](crate::cart::check_out).
-pub fn place(draft: &mut Draft<'_>, checkout: &Checkout) -> Result<Order, Halt> {
-    place_with_email(draft, checkout, None, "")
+pub fn place(txn: &mut Transaction<'_>, checkout: &Checkout) -> Result<Order, Halt> {
+    place_with_email(txn, checkout, None, "")
 }
 
 /// As [`place`], with the buyer's e-mail address, which a guest must give. `token` is random, and
@@ -60,7 +60,7 @@ pub fn place(draft: &mut Draft<'_>, checkout: &Checkout) -> Result<Order, Halt> 
 /// As [`place`], and when the e-mail address is invalid or missing.
 #[doc(hidden)]
 pub fn place_with_email(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     checkout: &Checkout,
     email: Option<&str>,
     token: &str,
@@ -70,34 +70,34 @@ pub fn place_with_email(
     let email = email.map(check_address).transpose()?.unwrap_or_default();
     let token = if buyer.is_guest() { token } else { "" };
     let (coupon, method) = (checkout.coupon.as_deref(), &checkout.method);
-    let complete = |draft: &mut Draft<'_>, order: &mut Order| {
+    let complete = |txn: &mut Transaction<'_>, order: &mut Order| {
         (order.details.email, order.details.token) = (email.into(), token.into());
-        complete(draft, order, checkout)
+        complete(txn, order, checkout)
     };
-    let order = order_cart(draft, buyer, request, coupon, method, &complete)?;
+    let order = order_cart(txn, buyer, request, coupon, method, &complete)?;
     if let Some(shown) = &checkout.shown {
         shown.check(&order)?;
     }
     if let Destination::Text(text) = &checkout.destination {
-        send_to(draft, &(buyer.clone(), order.id.clone()), text)?;
+        send_to(txn, &(buyer.clone(), order.id.clone()), text)?;
     }
     Ok(order)
 }
 
 /// Adds the address, the SKUs and the shipping charges to a new order, before it is paid.
-fn complete(draft: &mut Draft<'_>, order: &mut Order, checkout: &Checkout) -> Result<(), Halt> {
+fn complete(txn: &mut Transaction<'_>, order: &mut Order, checkout: &Checkout) -> Result<(), Halt> {
     let lines = order.lines.iter();
-    draft.need(lines.flat_map(|line| [Listing::key(&line.item), Rates::key(&line.seller)]))?;
+    txn.need(lines.flat_map(|line| [Listing::key(&line.item), Rates::key(&line.seller)]))?;
     if let Destination::Address(address) = &checkout.destination {
         let address = address.checked()?;
         order.address = address.to_string().into();
         order.details.destination = Some(Box::new(address.clone()));
         // The last order wins, so neither record needs to be read.
-        draft.put_counted(&checkout.buyer, address);
-        draft.remove::<Home>(&checkout.buyer);
+        txn.put_counted(&checkout.buyer, address);
+        txn.remove::<Home>(&checkout.buyer);
     }
     for line in &order.lines {
-        let listing = draft.get::<Listing>(&line.item)?;
+        let listing = txn.get::<Listing>(&line.item)?;
         if let Some(listing) = listing.filter(|it| !it.sku.is_empty()) {
             order.details.skus.insert(line.item, listing.sku.clone());
         }
@@ -105,9 +105,9 @@ fn complete(draft: &mut Draft<'_>, order: &mut Order, checkout: &Checkout) -> Re
     let sellers: Vec<Party> = order.sellers().iter().map(|it| it.0.clone()).collect();
     let mut total = order.total().minor;
     for seller in sellers {
-        let rates = draft.get::<Rates>(&seller)?.unwrap_or_default();
+        let rates = txn.get::<Rates>(&seller)?.unwrap_or_default();
         if !rates.list.is_empty() {
-            let name = seller_name(draft, &seller)?;
+            let name = seller_name(txn, &seller)?;
             let charge = charge(order, (&seller, &name), &rates, checkout.rates.get(&seller))?;
             total = total.saturating_add(charge.price);
             order.details.shipping.insert(seller, charge);

@@ -5,9 +5,9 @@
 //! buyer has no payment method, delivery address or proof of purchase, which the shop requires. A
 //! classic seller cannot read a delivery address, ship or refund.
 
-use crate::draft::{Draft, Halt};
 use crate::goods::Item;
 use crate::order::{self, Order, Purchase};
+use crate::transaction::{Halt, Transaction};
 use crate::{Party, Refusal, wish};
 
 /// Buys for a classic buyer.
@@ -15,9 +15,9 @@ use crate::{Party, Refusal, wish};
 /// # Errors
 ///
 /// When an item belongs to the web shop, and as [`order::buy`].
-pub fn buy(draft: &mut Draft<'_>, purchase: &Purchase) -> Result<Order, Halt> {
+pub fn buy(txn: &mut Transaction<'_>, purchase: &Purchase) -> Result<Order, Halt> {
     // A refusal discards the order. Checking afterwards saves a round of loading.
-    let order = order::buy(draft, purchase)?;
+    let order = order::buy(txn, purchase)?;
     for line in &order.lines {
         check_classic(&line.seller, &line.name, line.item)?;
     }
@@ -29,11 +29,11 @@ pub fn buy(draft: &mut Draft<'_>, purchase: &Purchase) -> Result<Order, Halt> {
 /// # Errors
 ///
 /// When the item belongs to the web shop, and as [`wish::rate`].
-pub fn rate(draft: &mut Draft<'_>, buyer: &Party, item: u64, stars: i64) -> Result<(), Halt> {
-    if let Some(found) = draft.get::<Item>(&item)? {
+pub fn rate(txn: &mut Transaction<'_>, buyer: &Party, item: u64, stars: i64) -> Result<(), Halt> {
+    if let Some(found) = txn.get::<Item>(&item)? {
         check_classic(&found.seller, &found.name, item)?;
     }
-    wish::rate(draft, buyer, item, stars, None)
+    wish::rate(txn, buyer, item, stars, None)
 }
 
 fn check_classic(seller: &Party, name: &str, item: u64) -> Result<(), Refusal> {

@@ -4,10 +4,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::draft::{Draft, Entity, Halt};
 use crate::key::Key;
 use crate::limits::{COUPONS_MAX, HOLDS_MAX, WORD_BYTES_MAX};
 use crate::order::{Order, OrderId};
+use crate::transaction::{Entity, Halt, Transaction};
 use crate::{Moment, Money, Party, Refusal};
 
 /// A coupon's discount.
@@ -127,7 +127,7 @@ impl Entity for Issued {
 /// # Errors
 ///
 /// When the code exists, or a value is invalid.
-pub fn issue(draft: &mut Draft<'_>, code: &str, coupon: &Coupon) -> Result<(), Halt> {
+pub fn issue(txn: &mut Transaction<'_>, code: &str, coupon: &Coupon) -> Result<(), Halt> {
     let is_plain = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_');
     let code = code.trim();
     if code.is_empty() || code.len() > WORD_BYTES_MAX || !code.chars().all(is_plain) {
@@ -140,18 +140,18 @@ pub fn issue(draft: &mut Draft<'_>, code: &str, coupon: &Coupon) -> Result<(), H
     if !makes_sense || coupon.uses_max == 0 || coupon.buyer_uses_max == 0 || coupon.least < 0 {
         return Err(Refusal::invalid("a coupon needs a discount and at least one use").into());
     }
-    if draft.get::<Coupon>(code)?.is_some() {
+    if txn.get::<Coupon>(code)?.is_some() {
         return Err(Refusal::Exists(format!("coupon {code} already exists").into()).into());
     }
-    let issued = draft.get::<Issued>(&coupon.seller)?.unwrap_or_default();
+    let issued = txn.get::<Issued>(&coupon.seller)?.unwrap_or_default();
     let mut issued = Issued::clone(&issued);
     if issued.codes.len() == COUPONS_MAX {
         let why = format!("a seller has at most {COUPONS_MAX} coupons");
         return Err(Refusal::Limit(why.into()).into());
     }
     issued.codes.push(code.to_uppercase().into());
-    draft.put(&coupon.seller, issued);
-    draft.put(code, coupon.clone());
+    txn.put(&coupon.seller, issued);
+    txn.put(code, coupon.clone());
     Ok(())
 }
 
@@ -160,22 +160,22 @@ pub fn issue(draft: &mut Draft<'_>, code: &str, coupon: &Coupon) -> Result<(), H
 /// # Errors
 ///
 /// When the seller has no such coupon.
-pub fn end(draft: &mut Draft<'_>, seller: &Party, code: &str) -> Result<(), Halt> {
-    let found = draft.get::<Coupon>(code)?;
+pub fn end(txn: &mut Transaction<'_>, seller: &Party, code: &str) -> Result<(), Halt> {
+    let found = txn.get::<Coupon>(code)?;
     let found = found.filter(|coupon| coupon.seller == *seller);
     let found = found.ok_or_else(|| Refusal::Unknown(format!("coupon {code} of yours").into()))?;
-    let now = draft.now();
+    let now = txn.now();
     let ended = Coupon {
         until: Some(found.until.map_or(now, |until| until.min(now))),
         ..Coupon::clone(&found)
     };
-    draft.put(code, ended);
+    txn.put(code, ended);
     Ok(())
 }
 
 /// Applies a coupon's discount to an order. The use expires at `until` unless the order is paid.
 pub(crate) fn redeem(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     buyer: &Party,
     order: &mut Order,
     code: &str,
@@ -183,13 +183,13 @@ pub(crate) fn redeem(
 ) -> Result<(), Halt> {
     let code = code.trim().to_uppercase();
     let user = (code.as_str().into(), buyer.clone());
-    draft.need([Coupon::key(&code), CouponUse::key(&user)])?;
-    let coupon = draft.get::<Coupon>(&code)?;
+    txn.need([Coupon::key(&code), CouponUse::key(&user)])?;
+    let coupon = txn.get::<Coupon>(&code)?;
     let coupon = coupon.ok_or_else(|| Refusal::Unknown(format!("coupon {code}").into()))?;
     let lines = order.lines.iter_mut();
     let mut lines: Vec<_> = lines.filter(|line| line.seller == coupon.seller).collect();
     let sum: i64 = lines.iter().map(|line| line.total()).sum();
-    let off = coupon.discount(&code, Money::new(sum, order.currency), draft.now())?;
+    let off = coupon.discount(&code, Money::new(sum, order.currency), txn.now())?;
     // The last line absorbs the rounding remainder.
     let (mut left, mut rest) = (off, sum);
     for line in &mut lines {
@@ -198,7 +198,7 @@ pub(crate) fn redeem(
         line.off += part;
         (left, rest) = (left - part, rest - total);
     }
-    claim(draft, &user, &order.id, until)?;
+    claim(txn, &user, &order.id, until)?;
     order.coupon = Some(code.into());
     Ok(())
 }
@@ -214,19 +214,19 @@ fn share(of: i64, part: i64, whole: i64) -> i64 {
 
 /// Counts a use, if there is one left.
 pub(crate) fn claim(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     user: &(Box<str>, Party),
     order: &OrderId,
     until: Option<Moment>,
 ) -> Result<(), Halt> {
-    draft.need([Coupon::key(&user.0), CouponUse::key(user)])?;
-    let Some(found) = draft.get::<Coupon>(&user.0)? else {
+    txn.need([Coupon::key(&user.0), CouponUse::key(user)])?;
+    let Some(found) = txn.get::<Coupon>(&user.0)? else {
         return Ok(());
     };
     let mut coupon = Coupon::clone(&found);
-    let now = draft.now();
+    let now = txn.now();
     coupon.pending.retain(|pending| pending.until > now && pending.order != *order);
-    let mut used = CouponUse::clone(&*draft.get::<CouponUse>(user)?.unwrap_or_default());
+    let mut used = CouponUse::clone(&*txn.get::<CouponUse>(user)?.unwrap_or_default());
     let mine = coupon.pending.iter().filter(|it| it.buyer == user.1).count();
     if coupon.used + coupon.pending.len() as u64 >= coupon.uses_max {
         let why = format!("coupon {}: it was used up", user.0);
@@ -249,28 +249,32 @@ pub(crate) fn claim(
             used.used += 1;
         }
     }
-    draft.put::<Coupon>(&*user.0, coupon);
-    draft.put(user, used);
+    txn.put::<Coupon>(&*user.0, coupon);
+    txn.put(user, used);
     Ok(())
 }
 
 /// Releases the coupon use of an order that is cancelled before payment.
-pub(crate) fn give_back(draft: &mut Draft<'_>, buyer: &Party, order: &Order) -> Result<(), Halt> {
+pub(crate) fn give_back(
+    txn: &mut Transaction<'_>,
+    buyer: &Party,
+    order: &Order,
+) -> Result<(), Halt> {
     let Some(code) = &order.coupon else {
         return Ok(());
     };
     let user = (code.clone(), buyer.clone());
-    if let Some(found) = draft.get::<Coupon>(&user.0)? {
+    if let Some(found) = txn.get::<Coupon>(&user.0)? {
         let mut coupon = Coupon::clone(&found);
         coupon.pending.retain(|pending| pending.order != order.id);
-        draft.put::<Coupon>(&*user.0, coupon);
+        txn.put::<Coupon>(&*user.0, coupon);
     }
     Ok(())
 }
 
 /// Returns the coupon use of a settled order if the coupon's seller is among the `cancelled`.
 pub(crate) fn return_use(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     buyer: &Party,
     order: &mut Order,
     cancelled: &[Party],
@@ -279,17 +283,17 @@ pub(crate) fn return_use(
         return Ok(());
     };
     let user = (code.clone(), buyer.clone());
-    draft.need([Coupon::key(code), CouponUse::key(&user)])?;
-    let found = draft.get::<Coupon>(code)?;
+    txn.need([Coupon::key(code), CouponUse::key(&user)])?;
+    let found = txn.get::<Coupon>(code)?;
     let Some(found) = found.filter(|coupon| cancelled.contains(&coupon.seller)) else {
         return Ok(());
     };
     let mut coupon = Coupon::clone(&found);
     coupon.used = coupon.used.saturating_sub(1);
-    draft.put::<Coupon>(code, coupon);
-    let used = draft.get::<CouponUse>(&user)?.map_or(0, |it| it.used);
+    txn.put::<Coupon>(code, coupon);
+    let used = txn.get::<CouponUse>(&user)?.map_or(0, |it| it.used);
     let used = used.saturating_sub(1);
-    draft.put(&user, CouponUse { used });
+    txn.put(&user, CouponUse { used });
     // The audit counts one use for each settled order that names a coupon.
     order.coupon = None;
     Ok(())

@@ -1,7 +1,6 @@
 //! Shipping and cancelling orders, per seller.
 
 use crate::coupon;
-use crate::draft::{Draft, Entity as _, Halt};
 use crate::goods::{Item, Shelf, announce_back, shelf};
 use crate::journal::What;
 use crate::notice::News;
@@ -10,22 +9,23 @@ use crate::payment;
 use crate::reserved::put_shelf;
 use crate::settings::seller_name;
 use crate::shipping::Tracking;
+use crate::transaction::{Entity as _, Halt, Transaction};
 use crate::wish::{FanId, Rated, retract_rating};
 use crate::{Money, Party, Refusal, sale};
 
-fn existing(draft: &mut Draft<'_>, id: &(Party, OrderId)) -> Result<Order, Halt> {
-    let order = draft.get::<Order>(id)?;
+fn existing(txn: &mut Transaction<'_>, id: &(Party, OrderId)) -> Result<Order, Halt> {
+    let order = txn.get::<Order>(id)?;
     let order = order.ok_or_else(|| Refusal::Unknown(format!("order {}", id.1).into()))?;
     Ok(Order::clone(&order))
 }
 
 /// Reads an order in which the seller has a part.
 pub(crate) fn existing_part(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     seller: &Party,
     id: &(Party, OrderId),
 ) -> Result<Order, Halt> {
-    let order = existing(draft, id)?;
+    let order = existing(txn, id)?;
     if order.lines_of(seller).next().is_none() {
         return Err(Refusal::Unknown(format!("order {}", id.1).into()).into());
     }
@@ -37,26 +37,29 @@ pub(crate) fn existing_part(
 /// # Errors
 ///
 /// If there is no such part, or it is unpaid or cancelled.
-pub fn ship(draft: &mut Draft<'_>, seller: &Party, id: &(Party, OrderId)) -> Result<(), Halt> {
-    let mut order = existing_part(draft, seller, id)?;
+pub fn ship(txn: &mut Transaction<'_>, seller: &Party, id: &(Party, OrderId)) -> Result<(), Halt> {
+    let mut order = existing_part(txn, seller, id)?;
     if !order.is_settled() {
         return Err(Refusal::State("it has not been paid yet".into()).into());
     }
     match order.part(seller) {
         PartState::Shipped => return Ok(()),
         PartState::Cancelled => return Err(Refusal::State("it was cancelled".into()).into()),
+        PartState::Open if order.details.reversals.is_disputed() => {
+            return Err(Refusal::State("its payment is disputed".into()).into());
+        }
         PartState::Open => {}
     }
-    sale::end(draft, seller, &id.0, &order)?;
+    sale::end(txn, seller, &id.0, &order)?;
     order.parts.insert(seller.clone(), PartState::Shipped);
     let label = order.details.tracking.get(seller).map(Tracking::label);
-    let seller = seller_name(draft, seller)?;
+    let seller = seller_name(txn, seller)?;
     let what = match label.filter(|label| !label.is_empty()) {
         Some(label) => format!("{seller} has sent it, tracking: {label}"),
         None => format!("{seller} has sent it"),
     };
-    tell_buyer(draft, id, &what)?;
-    draft.put(id, order);
+    tell_buyer(txn, id, &what)?;
+    txn.put(id, order);
     Ok(())
 }
 
@@ -67,11 +70,11 @@ pub fn ship(draft: &mut Draft<'_>, seller: &Party, id: &(Party, OrderId)) -> Res
 ///
 /// When it was already sent, or belongs to another user.
 pub fn cancel(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     who: &Party,
     id: &(Party, OrderId),
 ) -> Result<Vec<FanId>, Halt> {
-    cancel_parts(draft, who, (*who != id.0).then_some(who), id, None)
+    cancel_parts(txn, who, (*who != id.0).then_some(who), id, None)
 }
 
 /// Like [`cancel`], for one seller's part only, also if that seller is the buyer. `by` is the seller
@@ -81,34 +84,34 @@ pub fn cancel(
 ///
 /// As [`cancel`].
 pub fn cancel_part(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     by: &Party,
     seller: &Party,
     id: &(Party, OrderId),
 ) -> Result<Vec<FanId>, Halt> {
-    cancel_parts(draft, by, Some(seller), id, None)
+    cancel_parts(txn, by, Some(seller), id, None)
 }
 
 /// Cancels a seller's part, or the whole order, for a cause that the buyer is told. The servers find
 /// the tasks that notify wishers by polling.
 pub(crate) fn cancel_because(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     only: Option<&Party>,
     id: &(Party, OrderId),
     cause: &str,
 ) -> Result<(), Halt> {
-    cancel_parts(draft, &id.0, only, id, Some(cause)).map(drop)
+    cancel_parts(txn, &id.0, only, id, Some(cause)).map(drop)
 }
 
 /// Cancels the part of the seller `only`, or else all parts.
 fn cancel_parts(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     by: &Party,
     only: Option<&Party>,
     id: &(Party, OrderId),
     cause: Option<&str>,
 ) -> Result<Vec<FanId>, Halt> {
-    let mut order = existing(draft, id)?;
+    let mut order = existing(txn, id)?;
     let mine: Vec<(Party, PartState)> = order
         .sellers()
         .into_iter()
@@ -129,72 +132,72 @@ fn cancel_parts(
     }
     if order.is_settled() {
         let items = order.lines.iter().map(|line| line.item);
-        draft.need(items.flat_map(|item| {
+        txn.need(items.flat_map(|item| {
             let rating = (item, id.0.clone());
             [Item::key(&item), Shelf::key(&item), Rated::key(&rating)]
         }))?;
         for line in order.lines.iter().filter(|line| open.contains(&line.seller)) {
-            retract_rating(draft, &id.0, line.item, &order.id)?;
-            fans.extend(restock(draft, &id.0, &order, line, line.quantity)?);
+            retract_rating(txn, &id.0, line.item, &order.id)?;
+            fans.extend(restock(txn, &id.0, &order, line, line.quantity)?);
         }
         let back = open.iter().map(|seller| order.part_total(seller).minor);
         let back = Money::new(back.sum(), order.currency);
-        payment::give_back(draft, &id.0, &mut order, back)?;
-        coupon::return_use(draft, &id.0, &mut order, &open)?;
+        payment::give_back(txn, &id.0, &mut order, back)?;
+        coupon::return_use(txn, &id.0, &mut order, &open)?;
     } else {
         // An order is never paid in part.
-        release(draft, &order)?;
+        release(txn, &order)?;
         order.pay = Pay::Off;
-        coupon::give_back(draft, &id.0, &order)?;
+        coupon::give_back(txn, &id.0, &order)?;
     }
     for seller in &open {
-        sale::end(draft, seller, &id.0, &order)?;
+        sale::end(txn, seller, &id.0, &order)?;
         order.parts.insert(seller.clone(), PartState::Cancelled);
         if only != Some(by) && order.is_settled() {
             let news = News::Returned { buyer: id.0.clone(), order: id.1.clone() };
-            draft.notify(seller, news)?;
+            txn.notify(seller, news)?;
         }
         if order.details.received.contains_key(seller) {
-            let (name, amount) = (seller_name(draft, seller)?, order.part_total(seller));
-            tell_buyer(draft, id, &format!("{name} refunds {amount} directly"))?;
+            let (name, amount) = (seller_name(txn, seller)?, order.part_total(seller));
+            tell_buyer(txn, id, &format!("{name} refunds {amount} directly"))?;
         }
     }
     if let Some(cause) = cause {
-        tell_buyer(draft, id, cause)?;
+        tell_buyer(txn, id, cause)?;
     } else if let Some(seller) = only {
-        let seller = seller_name(draft, seller)?;
-        tell_buyer(draft, id, &format!("{seller} can't deliver it"))?;
+        let seller = seller_name(txn, seller)?;
+        tell_buyer(txn, id, &format!("{seller} can't deliver it"))?;
     }
-    draft.put(id, order);
+    txn.put(id, order);
     Ok(fans)
 }
 
 /// Returns units of a line to stock. Returns the task that notifies wishers.
 pub(crate) fn restock(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     buyer: &Party,
     order: &Order,
     line: &Line,
     units: i64,
 ) -> Result<Option<FanId>, Halt> {
-    let mut shelf = shelf(draft, line.item)?;
-    let was_empty = shelf.free(draft.now()) == 0;
+    let mut shelf = shelf(txn, line.item)?;
+    let was_empty = shelf.free(txn.now()) == 0;
     shelf.stock = crate::stock::moved(shelf.stock, units);
-    let left = shelf.free(draft.now());
+    let left = shelf.free(txn.now());
     let moved = (units, shelf.stock);
-    note(draft, What::Returned, line, moved, buyer, order);
-    put_shelf(draft, line.item, shelf);
+    note(txn, What::Returned, line, moved, buyer, order);
+    put_shelf(txn, line.item, shelf);
     if !was_empty {
         return Ok(None);
     }
-    announce_back(draft, line.item, left)
+    announce_back(txn, line.item, left)
 }
 
 pub(crate) fn tell_buyer(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     id: &(Party, OrderId),
     what: &str,
 ) -> Result<(), Halt> {
     let news = News::Order { order: id.1.clone(), what: what.into() };
-    draft.notify(&id.0, news)
+    txn.notify(&id.0, news)
 }

@@ -9,8 +9,8 @@ use core::str::FromStr;
 
 use sha2::{Digest as _, Sha256};
 
-use crate::draft::{Draft, Halt};
 use crate::goods::{Change, Goods, Item, check_stock, own_item, shelf, update};
+use crate::transaction::{Halt, Transaction};
 use crate::wish::FanId;
 use crate::{Party, Refusal};
 
@@ -90,16 +90,16 @@ pub fn fields_of(item: &Item, stock: i64) -> Goods {
 ///
 /// When the item is another seller's or withdrawn, or a value is invalid.
 pub fn save(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     seller: &Party,
     id: u64,
     baseline: Baseline,
     typed: &Goods,
 ) -> Result<Outcome, Halt> {
-    let item = own_item(draft, seller, id)?;
-    let current = fields_of(&item, shelf(draft, id)?.stock);
+    let item = own_item(txn, seller, id)?;
+    let current = fields_of(&item, shelf(txn, id)?.stock);
     match merge(baseline, typed, &current)? {
-        (change, None) => Ok(Outcome::Saved(update(draft, seller, id, &change)?)),
+        (change, None) => Ok(Outcome::Saved(update(txn, seller, id, &change)?)),
         (change, Some(reason)) => Ok(Outcome::Conflict {
             reason,
             baseline: Baseline::of(&current),

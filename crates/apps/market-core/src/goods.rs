@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::draft::{Draft, Entity, Halt};
 use crate::edit::{checked_or_sold_out, fields_of};
 use crate::journal::{Entry, What};
 use crate::key::{Key, digits};
@@ -12,7 +11,8 @@ use crate::limits::{
 use crate::reserved::{Reserved, put_shelf};
 use crate::stock::{UNCOUNTED, is_counted, moved, units};
 pub(crate) use crate::text::normal_name;
-use crate::wish::{Fan, FanId, Wishers};
+use crate::transaction::{Entity, Halt, Transaction};
+use crate::wish::{FanId, FanOut, Wishers};
 use crate::{Moment, Money, Party, Refusal};
 
 /// A category of the classic service.
@@ -241,20 +241,20 @@ impl Entity for Edit {
 }
 
 /// Writes an item and logs the change. Returns the change's number.
-pub(crate) fn save(draft: &mut Draft<'_>, item: Item) -> Result<u64, Halt> {
-    let edit = log_edit(draft, item.id)?;
+pub(crate) fn save(txn: &mut Transaction<'_>, item: Item) -> Result<u64, Halt> {
+    let edit = log_edit(txn, item.id)?;
     // The catalogue's counter guards the record against concurrent writers.
-    draft.put_counted(&item.id.clone(), item);
+    txn.put_counted(&item.id.clone(), item);
     Ok(edit)
 }
 
 /// Appends an item to the change log that every server's cache follows.
-pub(crate) fn log_edit(draft: &mut Draft<'_>, item: u64) -> Result<u64, Halt> {
-    let mut catalogue = Catalogue::clone(&*draft.get::<Catalogue>(&())?.unwrap_or_default());
+pub(crate) fn log_edit(txn: &mut Transaction<'_>, item: u64) -> Result<u64, Halt> {
+    let mut catalogue = Catalogue::clone(&*txn.get::<Catalogue>(&())?.unwrap_or_default());
     catalogue.edits += 1;
     let edit = catalogue.edits;
-    draft.put_counted(&edit, Edit { edit, item });
-    draft.put(&(), catalogue);
+    txn.put_counted(&edit, Edit { edit, item });
+    txn.put(&(), catalogue);
     Ok(edit)
 }
 
@@ -337,18 +337,18 @@ pub(crate) fn check_quantity(quantity: i64, least: i64) -> Result<(), Refusal> {
 /// # Errors
 ///
 /// When the goods are not valid.
-pub fn sell(draft: &mut Draft<'_>, seller: &Party, goods: &Goods) -> Result<u64, Halt> {
-    list(draft, seller, goods.clone().checked()?)
+pub fn sell(txn: &mut Transaction<'_>, seller: &Party, goods: &Goods) -> Result<u64, Halt> {
+    list(txn, seller, goods.clone().checked()?)
 }
 
 /// Lists checked goods. It reads nothing by the new id, which would take a round trip for each item.
-fn list(draft: &mut Draft<'_>, seller: &Party, goods: Goods) -> Result<u64, Halt> {
-    let mut catalogue = Catalogue::clone(&*draft.get::<Catalogue>(&())?.unwrap_or_default());
+fn list(txn: &mut Transaction<'_>, seller: &Party, goods: Goods) -> Result<u64, Halt> {
+    let mut catalogue = Catalogue::clone(&*txn.get::<Catalogue>(&())?.unwrap_or_default());
     catalogue.items += 1;
     let id = catalogue.items;
-    draft.put(&(), catalogue);
+    txn.put(&(), catalogue);
     let shelf = Shelf { stock: goods.quantity, ..Shelf::default() };
-    draft.put_counted(&id, shelf);
+    txn.put_counted(&id, shelf);
     let item = Item {
         id,
         seller: seller.clone(),
@@ -357,11 +357,11 @@ fn list(draft: &mut Draft<'_>, seller: &Party, goods: Goods) -> Result<u64, Halt
         description: goods.description.into(),
         price: goods.price,
         rating: Rating::default(),
-        added: draft.now(),
+        added: txn.now(),
         gone: false,
     };
-    note(draft, What::Listed, &item, units(goods.quantity), goods.quantity);
-    save(draft, item)?;
+    note(txn, What::Listed, &item, units(goods.quantity), goods.quantity);
+    save(txn, item)?;
     Ok(id)
 }
 
@@ -370,12 +370,12 @@ fn list(draft: &mut Draft<'_>, seller: &Party, goods: Goods) -> Result<u64, Halt
 /// # Errors
 ///
 /// When the goods are not valid.
-pub fn announce(draft: &mut Draft<'_>, seller: &Party, goods: &Goods) -> Result<u64, Halt> {
+pub fn announce(txn: &mut Transaction<'_>, seller: &Party, goods: &Goods) -> Result<u64, Halt> {
     let goods = match goods.quantity {
         0 => checked_or_sold_out(goods)?,
         _ => goods.clone().checked()?,
     };
-    list(draft, seller, goods)
+    list(txn, seller, goods)
 }
 
 /// A partial update of an item; `None` keeps a field.
@@ -413,27 +413,27 @@ impl Change {
 ///
 /// When it isn't this seller's, or the change is not valid.
 pub fn update(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     seller: &Party,
     id: u64,
     change: &Change,
 ) -> Result<Option<FanId>, Halt> {
-    let mut item = own_item(draft, seller, id)?;
-    let mut shelf = shelf(draft, id)?;
-    let (was, free_before) = (item.price, shelf.free(draft.now()));
+    let mut item = own_item(txn, seller, id)?;
+    let mut shelf = shelf(txn, id)?;
+    let (was, free_before) = (item.price, shelf.free(txn.now()));
     let goods = checked_or_sold_out(&change.applied_to(fields_of(&item, shelf.stock)))?;
     let quantity = goods.quantity;
     let (by, is_changed) = (units(quantity) - units(shelf.stock), quantity != shelf.stock);
-    shelf.set(quantity, draft.now());
+    shelf.set(quantity, txn.now());
     item.name = goods.name.into();
     item.category = goods.category;
     item.description = goods.description.into();
     item.price = goods.price;
     if is_changed || item.price != was {
-        note(draft, What::Updated, &item, by, quantity);
+        note(txn, What::Updated, &item, by, quantity);
     }
-    let free = shelf.free(draft.now());
-    let fan = Fan {
+    let free = shelf.free(txn.now());
+    let fan = FanOut {
         was,
         price: item.price,
         left: free,
@@ -441,9 +441,9 @@ pub fn update(
         gone: false,
         page: 0,
     };
-    put_shelf(draft, id, shelf);
-    let edit = save(draft, item)?;
-    tell_wishers(draft, id, edit, fan)
+    put_shelf(txn, id, shelf);
+    let edit = save(txn, item)?;
+    tell_wishers(txn, id, edit, fan)
 }
 
 /// Withdraws an item from sale. Orders and wishes keep its name.
@@ -451,58 +451,62 @@ pub fn update(
 /// # Errors
 ///
 /// When it isn't this seller's.
-pub fn withdraw(draft: &mut Draft<'_>, seller: &Party, id: u64) -> Result<Option<FanId>, Halt> {
-    let mut item = own_item(draft, seller, id)?;
-    let stock = shelf(draft, id)?.stock;
+pub fn withdraw(txn: &mut Transaction<'_>, seller: &Party, id: u64) -> Result<Option<FanId>, Halt> {
+    let mut item = own_item(txn, seller, id)?;
+    let stock = shelf(txn, id)?.stock;
     item.gone = true;
     if seller.address().is_none() {
-        crate::picture::clear(draft, id)?;
+        crate::picture::clear(txn, id)?;
     }
-    note(draft, What::Withdrawn, &item, -units(stock), 0);
-    let fan = Fan { was: item.price, price: item.price, left: 0, back: false, gone: true, page: 0 };
-    draft.put(&id, Shelf::default());
-    let edit = save(draft, item)?;
-    tell_wishers(draft, id, edit, fan)
+    note(txn, What::Withdrawn, &item, -units(stock), 0);
+    let fan =
+        FanOut { was: item.price, price: item.price, left: 0, back: false, gone: true, page: 0 };
+    txn.put(&id, Shelf::default());
+    let edit = save(txn, item)?;
+    tell_wishers(txn, id, edit, fan)
 }
 
 /// Returns the task that tells wishers that `left` units are available again.
 pub(crate) fn announce_back(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     id: u64,
     left: i64,
 ) -> Result<Option<FanId>, Halt> {
-    draft.need([Item::key(&id), Wishers::key(&id)])?;
-    let Some(item) = draft.get::<Item>(&id)?.filter(|item| !item.gone) else {
+    txn.need([Item::key(&id), Wishers::key(&id)])?;
+    let Some(item) = txn.get::<Item>(&id)?.filter(|item| !item.gone) else {
         return Ok(None);
     };
-    let fan = Fan { was: item.price, price: item.price, left, back: true, gone: false, page: 0 };
+    let fan = FanOut { was: item.price, price: item.price, left, back: true, gone: false, page: 0 };
     // The edit's number identifies the task.
-    let edit = save(draft, Item::clone(&item))?;
-    tell_wishers(draft, id, edit, fan)
+    let edit = save(txn, Item::clone(&item))?;
+    tell_wishers(txn, id, edit, fan)
 }
 
 fn tell_wishers(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     item: u64,
     edit: u64,
-    fan: Fan,
+    fan: FanOut,
 ) -> Result<Option<FanId>, Halt> {
     let id = FanId { item, edit };
     if fan.back {
         // Otherwise the marker would announce the same units again.
-        draft.remove::<Reserved>(&item);
+        txn.remove::<Reserved>(&item);
     }
-    if draft.get::<Wishers>(&item)?.is_none() {
+    if txn.get::<Wishers>(&item)?.is_none() {
         return Ok(None);
     }
-    draft.put_counted(&id, fan);
+    txn.put_counted(&id, fan);
     Ok(Some(id))
 }
 
 /// An item that is on sale.
-pub(crate) fn item_on_sale(draft: &mut Draft<'_>, id: u64) -> Result<std::sync::Arc<Item>, Halt> {
-    draft.need([Item::key(&id), Shelf::key(&id)])?;
-    let item = draft.get::<Item>(&id)?;
+pub(crate) fn item_on_sale(
+    txn: &mut Transaction<'_>,
+    id: u64,
+) -> Result<std::sync::Arc<Item>, Halt> {
+    txn.need([Item::key(&id), Shelf::key(&id)])?;
+    let item = txn.get::<Item>(&id)?;
     let item = item.ok_or_else(|| Refusal::no_item(id))?;
     if item.gone {
         let name = item.name.clone();
@@ -511,13 +515,13 @@ pub(crate) fn item_on_sale(draft: &mut Draft<'_>, id: u64) -> Result<std::sync::
     Ok(item)
 }
 
-pub(crate) fn shelf(draft: &mut Draft<'_>, id: u64) -> Result<Shelf, Halt> {
-    let shelf = draft.get::<Shelf>(&id)?;
+pub(crate) fn shelf(txn: &mut Transaction<'_>, id: u64) -> Result<Shelf, Halt> {
+    let shelf = txn.get::<Shelf>(&id)?;
     Ok(shelf.map(|shelf| Shelf::clone(&shelf)).unwrap_or_default())
 }
 
-pub(crate) fn own_item(draft: &mut Draft<'_>, seller: &Party, id: u64) -> Result<Item, Halt> {
-    let item = item_on_sale(draft, id)?;
+pub(crate) fn own_item(txn: &mut Transaction<'_>, seller: &Party, id: u64) -> Result<Item, Halt> {
+    let item = item_on_sale(txn, id)?;
     if item.seller != *seller {
         let why = format!("item {id} belongs to another seller");
         return Err(Refusal::Forbidden(why.into()).into());
@@ -526,9 +530,9 @@ pub(crate) fn own_item(draft: &mut Draft<'_>, seller: &Party, id: u64) -> Result
 }
 
 /// Records a seller's stock movement in the ledger.
-fn note(draft: &mut Draft<'_>, what: What, item: &Item, by: i64, left: i64) {
-    draft.note(Entry {
-        at: draft.now(),
+fn note(txn: &mut Transaction<'_>, what: What, item: &Item, by: i64, left: i64) {
+    txn.note(Entry {
+        at: txn.now(),
         what,
         item: item.id,
         name: item.name.clone(),

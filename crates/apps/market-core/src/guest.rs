@@ -9,10 +9,10 @@ use sha2::{Digest as _, Sha256};
 
 use crate::Party;
 use crate::cart::{Cart, add, set};
-use crate::draft::{Draft, Halt};
 use crate::key::{Key, kind};
 use crate::order::Order;
 use crate::party::GUEST;
+use crate::transaction::{Halt, Transaction};
 
 /// How long a guest's cookie, cart and saved address are kept.
 pub const LIFE: Duration = Duration::from_hours(30 * 24);
@@ -64,14 +64,14 @@ pub fn opens(key: &str, order: &Order) -> bool {
 ///
 /// When a record is damaged.
 pub fn merge_cart(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     guest: &Party,
     account: &Party,
     hold_for: Duration,
 ) -> Result<(), Halt> {
-    for line in &draft.get::<Cart>(guest)?.unwrap_or_default().lines {
-        set(draft, guest, line.item, 0, hold_for)?;
-        if let Err(Halt::Missing) = add(draft, account, line.item, line.quantity, hold_for) {
+    for line in &txn.get::<Cart>(guest)?.unwrap_or_default().lines {
+        set(txn, guest, line.item, 0, hold_for)?;
+        if let Err(Halt::Missing) = add(txn, account, line.item, line.quantity, hold_for) {
             return Err(Halt::Missing);
         }
     }

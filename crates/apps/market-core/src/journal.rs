@@ -7,9 +7,9 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::draft::read_lines;
 use crate::key::Key;
 use crate::order::OrderId;
+use crate::transaction::read_lines;
 use crate::{Moment, Money, Party, Refusal, stock};
 
 /// The key prefix of the markers for the hours that have ledger entries.

@@ -1,13 +1,13 @@
 //! The marketplace's rules, as pure functions over records.
 //!
 //! ```text
-//! request -> rule(draft) -> cached records -> one transaction per batch -> replies
+//! request -> rule(txn) -> cached records -> one transaction per batch -> replies
 //! ```
 //!
 //! * [`goods`], [`edit`], [`order`], [`delivery`], [`cart`], [`coupon`], [`payment`], [`wish`],
 //!   [`reserved`], [`member`], [`seller`] and [`classic`] are the rules. Each reads and writes
-//!   through a [`Draft`], and either applies all its changes or refuses.
-//! * [`Desk`] batches requests, runs their rules in order, and commits them together.
+//!   through a [`Transaction`], and either applies all its changes or refuses.
+//! * [`Batcher`] batches requests, runs their rules in order, and commits them together.
 //! * [`listing`], [`category`], [`checkout`], [`address`], [`shipping`], [`refund`], [`words`] and
 //!   [`settings`] add what only the web shop has.
 //! * [`journal`] is the ledger. [`audit`](audit::Audit) recomputes the market from it, using a
@@ -33,9 +33,9 @@ pub mod cart;
 pub mod category;
 pub mod checkout;
 pub mod classic;
+mod compat;
 pub mod coupon;
 pub mod delivery;
-mod draft;
 pub mod edit;
 pub mod format;
 pub mod goods;
@@ -71,13 +71,17 @@ pub mod snapshot;
 pub mod stock;
 pub mod stripe;
 mod text;
+mod transaction;
 pub mod wish;
 pub mod words;
 
-pub use batcher::{Action, Commit, Decided, Desk, Request, request};
-pub use draft::{Draft, Entity, Halt, Loaded, decode, read_lines};
+pub use batcher::{Action, Batcher, Commit, Decided, Request, request};
+#[expect(deprecated, reason = "former names")]
+#[doc(hidden)]
+pub use compat::{Desk, Draft};
 pub use key::Key;
 pub use moment::Moment;
 pub use money::{Currency, Money};
 pub use party::Party;
 pub use refusal::Refusal;
+pub use transaction::{Entity, Halt, Loaded, Transaction, decode, read_lines};

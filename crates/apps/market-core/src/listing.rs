@@ -13,11 +13,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::category::CategoryId;
-use crate::draft::{Draft, Entity, Halt};
 use crate::edit::{self, Baseline, fields_of};
 use crate::goods::{self, Category, Change, Goods, Item, own_item, shelf};
 use crate::key::{Key, digits};
 use crate::limits::{LABEL_CHARS_MAX, VARIANTS_MAX};
+use crate::transaction::{Entity, Halt, Transaction};
 use crate::wish::FanId;
 use crate::{Party, Refusal, settings, text};
 
@@ -120,54 +120,54 @@ impl Entity for Variants {
 pub type Listed = (Arc<Item>, Arc<Listing>);
 
 /// Reads an item that is on sale.
-pub(crate) fn listed(draft: &mut Draft<'_>, id: u64) -> Result<Option<Listed>, Halt> {
-    draft.need([Item::key(&id), Listing::key(&id)])?;
-    let listing = draft.get::<Listing>(&id)?.unwrap_or_default();
-    let item = draft.get::<Item>(&id)?.filter(|item| !item.gone);
+pub(crate) fn listed(txn: &mut Transaction<'_>, id: u64) -> Result<Option<Listed>, Halt> {
+    txn.need([Item::key(&id), Listing::key(&id)])?;
+    let listing = txn.get::<Listing>(&id)?.unwrap_or_default();
+    let item = txn.get::<Item>(&id)?.filter(|item| !item.gone);
     Ok(item.map(|item| (item, listing)))
 }
 
 /// Finds the seller's item that has a SKU.
 pub(crate) fn with_sku(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     seller: &Party,
     sku: &str,
 ) -> Result<Option<Listed>, Halt> {
     if sku.is_empty() {
         return Ok(None);
     }
-    let Some(owner) = draft.get::<SkuOwner>(&(seller.clone(), sku.into()))? else {
+    let Some(owner) = txn.get::<SkuOwner>(&(seller.clone(), sku.into()))? else {
         return Ok(None);
     };
-    Ok(listed(draft, owner.0)?.filter(|(_, it)| text::is_same(&it.sku, sku)))
+    Ok(listed(txn, owner.0)?.filter(|(_, it)| text::is_same(&it.sku, sku)))
 }
 
-fn variants(draft: &mut Draft<'_>, id: &(Party, Box<str>)) -> Result<Vec<Listed>, Halt> {
-    let ids = draft.get::<Variants>(id)?.unwrap_or_default();
-    draft.need(ids.0.iter().flat_map(|id| [Item::key(id), Listing::key(id)]))?;
+fn variants(txn: &mut Transaction<'_>, id: &(Party, Box<str>)) -> Result<Vec<Listed>, Halt> {
+    let ids = txn.get::<Variants>(id)?.unwrap_or_default();
+    txn.need(ids.0.iter().flat_map(|id| [Item::key(id), Listing::key(id)]))?;
     let mut variants = Vec::new();
     for item in &ids.0 {
-        let found = listed(draft, *item)?;
+        let found = listed(txn, *item)?;
         variants.extend(found.filter(|(item, it)| it.product(&item.name) == Some(&id.1)));
     }
     Ok(variants)
 }
 
 /// Stores the listing of an item that already has its final name, and indexes it.
-pub(crate) fn store(draft: &mut Draft<'_>, id: u64, listing: &Listing) -> Result<(), Halt> {
-    let (item, old) = listed(draft, id)?.ok_or_else(|| Refusal::no_item(id))?;
+pub(crate) fn store(txn: &mut Transaction<'_>, id: u64, listing: &Listing) -> Result<(), Halt> {
+    let (item, old) = listed(txn, id)?.ok_or_else(|| Refusal::no_item(id))?;
     let seller = &item.seller;
-    if let Some((other, _)) = with_sku(draft, seller, &listing.sku)? {
+    if let Some((other, _)) = with_sku(txn, seller, &listing.sku)? {
         if other.id != id {
             let why = format!("{} already has the SKU {}", other.name, listing.sku);
             return Err(Refusal::Exists(why.into()).into());
         }
     } else if !listing.sku.is_empty() {
-        draft.put(&(seller.clone(), listing.sku.clone()), SkuOwner(id));
+        txn.put(&(seller.clone(), listing.sku.clone()), SkuOwner(id));
     }
     if let Some(product) = listing.product(&item.name) {
         let key = (seller.clone(), product.into());
-        let mut others = variants(draft, &key)?;
+        let mut others = variants(txn, &key)?;
         others.retain(|(other, _)| other.id != id);
         if others.iter().any(|it| it.1.option == listing.option) {
             let why = format!("{product} already has the variant {}", listing.option);
@@ -178,14 +178,14 @@ pub(crate) fn store(draft: &mut Draft<'_>, id: u64, listing: &Listing) -> Result
             return Err(Refusal::Limit(why.into()).into());
         }
         let ids = others.iter().map(|(other, _)| other.id).chain([id]);
-        draft.put(&key, Variants(ids.collect()));
+        txn.put(&key, Variants(ids.collect()));
     }
     if *old != *listing {
         if let Some(category) = listing.category.filter(|_| old.category != listing.category) {
-            settings::current(draft)?.categories.existing(category)?;
+            settings::current(txn)?.categories.existing(category)?;
         }
-        draft.put(&id, listing.clone());
-        goods::log_edit(draft, id)?;
+        txn.put(&id, listing.clone());
+        goods::log_edit(txn, id)?;
     }
     Ok(())
 }
@@ -197,20 +197,20 @@ pub(crate) fn store(draft: &mut Draft<'_>, id: u64, listing: &Listing) -> Result
 ///
 /// When a value is invalid, the SKU or the variant exists, or the shop has another owner.
 pub fn create(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     seller: &Party,
     goods: &Goods,
     listing: &Listing,
 ) -> Result<u64, Halt> {
-    settings::current(draft)?.check_seller(seller)?;
+    settings::current(txn)?.check_seller(seller)?;
     let mut listing = listing.checked()?;
     listing.set_category(listing.category.unwrap_or_else(|| goods.category.into()));
-    let id = goods::announce(draft, seller, goods)?;
+    let id = goods::announce(txn, seller, goods)?;
     if listing != Listing::default() {
         // The catalogue's counter guarantees that the id is new. Loading it would take one round
         // trip for each item of a batch.
-        draft.put_counted(&id, Listing::default());
-        store(draft, id, &listing)?;
+        txn.put_counted(&id, Listing::default());
+        store(txn, id, &listing)?;
     }
     Ok(id)
 }
@@ -237,20 +237,20 @@ impl Entity for Submitted {
 ///
 /// As [`create`].
 pub fn create_once(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     seller: &Party,
     digest: &str,
     goods: &Goods,
     listing: &Listing,
 ) -> Result<u64, Halt> {
-    if let Some(last) = draft.get::<Submitted>(seller)?
+    if let Some(last) = txn.get::<Submitted>(seller)?
         && *last.digest == *digest
-        && listed(draft, last.item)?.is_some()
+        && listed(txn, last.item)?.is_some()
     {
         return Ok(last.item);
     }
-    let (digest, item) = (digest.into(), create(draft, seller, goods, listing)?);
-    draft.put(seller, Submitted { digest, item });
+    let (digest, item) = (digest.into(), create(txn, seller, goods, listing)?);
+    txn.put(seller, Submitted { digest, item });
     Ok(item)
 }
 
@@ -275,23 +275,23 @@ pub struct NewVariant {
 ///
 /// When the item is another seller's, and as [`create`].
 pub fn add_variant(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     seller: &Party,
     id: u64,
     new: &NewVariant,
 ) -> Result<u64, Halt> {
-    let item = own_item(draft, seller, id)?;
-    let mut first = Listing::clone(&*draft.get::<Listing>(&id)?.unwrap_or_default());
+    let item = own_item(txn, seller, id)?;
+    let mut first = Listing::clone(&*txn.get::<Listing>(&id)?.unwrap_or_default());
     let product = first.product(&item.name);
     if product.is_none() {
         let what = "the existing item's variant";
         first.option = text::required(&new.first_option, what, LABEL_CHARS_MAX)?;
         let renamed = Item { name: first.name(&item.name).into(), ..item.clone() };
         fields_of(&renamed, 1).checked()?;
-        goods::save(draft, renamed)?;
-        store(draft, id, &first)?;
+        goods::save(txn, renamed)?;
+        store(txn, id, &first)?;
     }
-    let categories = &settings::current(draft)?.categories;
+    let categories = &settings::current(txn)?.categories;
     let listing = Listing {
         option: text::required(&new.option, "the new variant", LABEL_CHARS_MAX)?,
         sku: new.sku.as_str().into(),
@@ -300,7 +300,7 @@ pub fn add_variant(
     let mut goods = fields_of(&item, new.quantity);
     goods.name = listing.name(product.unwrap_or(&item.name));
     goods.price.minor = new.price;
-    create(draft, seller, &goods, &listing)
+    create(txn, seller, &goods, &listing)
 }
 
 /// A submitted edit form.
@@ -329,17 +329,22 @@ pub enum Outcome {
 /// # Errors
 ///
 /// When the item is another seller's, a value is invalid, or the SKU or the variant exists.
-pub fn save(draft: &mut Draft<'_>, seller: &Party, id: u64, form: &Form) -> Result<Outcome, Halt> {
-    let before = own_item(draft, seller, id)?;
-    let current = draft.get::<Listing>(&id)?.unwrap_or_default();
+pub fn save(
+    txn: &mut Transaction<'_>,
+    seller: &Party,
+    id: u64,
+    form: &Form,
+) -> Result<Outcome, Halt> {
+    let before = own_item(txn, seller, id)?;
+    let current = txn.get::<Listing>(&id)?.unwrap_or_default();
     let current = current.explicit(before.category);
-    let now = fields_of(&before, shelf(draft, id)?.stock);
+    let now = fields_of(&before, shelf(txn, id)?.stock);
     let fresh = (Baseline::of(&now), current.clone());
     let (baseline, shown) = form.shown.clone().unwrap_or_else(|| fresh.clone());
     let typed = form.listing.checked()?.explicit(form.goods.category);
     let (mut listing, conflict) = merge(&shown, &typed, &current);
     let siblings = match current.product(&before.name) {
-        Some(product) => variants(draft, &(seller.clone(), product.into()))?,
+        Some(product) => variants(txn, &(seller.clone(), product.into()))?,
         None => Vec::new(),
     };
     let (mut change, item_conflict) = edit::merge(baseline, &form.goods, &now)?;
@@ -355,9 +360,9 @@ pub fn save(draft: &mut Draft<'_>, seller: &Party, id: u64, form: &Form) -> Resu
     let category = listing.category_of(&before);
     listing.set_category(category);
     change.category = Some(category.classic());
-    let mut fans = Vec::from_iter(goods::update(draft, seller, id, &change)?);
-    store(draft, id, &listing)?;
-    let after = own_item(draft, seller, id)?;
+    let mut fans = Vec::from_iter(goods::update(txn, seller, id, &change)?);
+    store(txn, id, &listing)?;
+    let after = own_item(txn, seller, id)?;
     // An item that loses its option leaves the product.
     let Some(product) = listing.product(&after.name) else {
         return Ok(Outcome::Saved(fans));
@@ -375,8 +380,8 @@ pub fn save(draft: &mut Draft<'_>, seller: &Party, id: u64, form: &Form) -> Resu
             if let Some(category) = category {
                 listing.set_category(category);
             }
-            fans.extend(goods::update(draft, seller, sibling.id, &shared)?);
-            store(draft, sibling.id, &listing)?;
+            fans.extend(goods::update(txn, seller, sibling.id, &shared)?);
+            store(txn, sibling.id, &listing)?;
         }
     }
     Ok(Outcome::Saved(fans))

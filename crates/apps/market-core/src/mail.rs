@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::compose::queue_notices;
 pub(crate) use self::compose::{queue_failed_refund, queue_reversal};
-use crate::draft::{Draft, Entity, Halt};
 use crate::key::{Key, digits};
+use crate::transaction::{Entity, Halt, Transaction};
 use crate::{Moment, Party, Refusal};
 
 /// The key prefix of all [`Mail`] records.
@@ -166,57 +166,57 @@ pub fn check_address(text: &str) -> Result<&str, Refusal> {
 /// # Errors
 ///
 /// When the address is invalid.
-pub fn set_address(draft: &mut Draft<'_>, party: &Party, address: &str) -> Result<(), Halt> {
+pub fn set_address(txn: &mut Transaction<'_>, party: &Party, address: &str) -> Result<(), Halt> {
     let address = match address.trim() {
         "" => "",
         address => check_address(address)?,
     };
-    let mut contact = Contact::clone(&*draft.get(party)?.unwrap_or_default());
+    let mut contact = Contact::clone(&*txn.get(party)?.unwrap_or_default());
     if *contact.address == *address {
         return Ok(());
     }
     if !contact.address.is_empty() {
-        edit_mailbox(draft, &contact.address, |all| all.retain(|it| it != party))?;
+        edit_mailbox(txn, &contact.address, |all| all.retain(|it| it != party))?;
     }
     if !address.is_empty() {
-        edit_mailbox(draft, address, |all| all.push(party.clone()))?;
+        edit_mailbox(txn, address, |all| all.push(party.clone()))?;
     }
     contact.address = address.into();
     contact.revoke_links();
-    draft.put(party, contact);
+    txn.put(party, contact);
     Ok(())
 }
 
 fn edit_mailbox(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     address: &str,
     edit: impl FnOnce(&mut Vec<Party>),
 ) -> Result<(), Halt> {
-    let mut mailbox = Mailbox::clone(&*draft.get(address)?.unwrap_or_default());
+    let mut mailbox = Mailbox::clone(&*txn.get(address)?.unwrap_or_default());
     edit(&mut mailbox.accounts);
     if mailbox.accounts.len() > SHARING_MAX {
         mailbox.accounts.remove(0);
     }
     if mailbox.accounts.is_empty() {
-        draft.remove::<Mailbox>(address);
+        txn.remove::<Mailbox>(address);
     } else {
-        draft.put(address, mailbox);
+        txn.put(address, mailbox);
     }
     Ok(())
 }
 
 /// Returns an account's contact if a message to it can be queued.
-fn reachable(draft: &mut Draft<'_>, party: &Party) -> Result<Option<Contact>, Halt> {
-    let contact = draft.get::<Contact>(party)?;
+fn reachable(txn: &mut Transaction<'_>, party: &Party) -> Result<Option<Contact>, Halt> {
+    let contact = txn.get::<Contact>(party)?;
     let contact = contact.filter(|it| !it.address.is_empty() && it.queued < QUEUED_MAX);
     Ok(contact.map(|contact| Contact::clone(&contact)))
 }
 
 /// Queues a message for a [`reachable`] contact.
-fn queue(draft: &mut Draft<'_>, party: &Party, mut contact: Contact, content: Content) {
+fn queue(txn: &mut Transaction<'_>, party: &Party, mut contact: Contact, content: Content) {
     contact.count += 1;
     contact.queued += 1;
-    let now = draft.now();
+    let now = txn.now();
     let mail = Mail {
         party: party.clone(),
         number: contact.count,
@@ -230,8 +230,8 @@ fn queue(draft: &mut Draft<'_>, party: &Party, mut contact: Contact, content: Co
         failures: 0,
         error: "".into(),
     };
-    draft.put_counted(&mail.id(), mail);
-    draft.put(party, contact);
+    txn.put_counted(&mail.id(), mail);
+    txn.put(party, contact);
 }
 
 /// Hides a message from other servers for `lease`. Returns it as it is stored now, or `None` if
@@ -240,14 +240,18 @@ fn queue(draft: &mut Draft<'_>, party: &Party, mut contact: Contact, content: Co
 /// # Errors
 ///
 /// When a record is damaged.
-pub fn claim(draft: &mut Draft<'_>, mail: &Mail, lease: Duration) -> Result<Option<Mail>, Halt> {
-    if draft.get::<Mail>(&mail.id())?.is_none() {
+pub fn claim(
+    txn: &mut Transaction<'_>,
+    mail: &Mail,
+    lease: Duration,
+) -> Result<Option<Mail>, Halt> {
+    if txn.get::<Mail>(&mail.id())?.is_none() {
         return Ok(None);
     }
-    draft.remove::<Mail>(&mail.id());
+    txn.remove::<Mail>(&mail.id());
     let mut mail = mail.clone();
-    mail.due = draft.now().after(lease);
-    draft.put_counted(&mail.id(), mail.clone());
+    mail.due = txn.now().after(lease);
+    txn.put_counted(&mail.id(), mail.clone());
     Ok(Some(mail))
 }
 
@@ -256,13 +260,13 @@ pub fn claim(draft: &mut Draft<'_>, mail: &Mail, lease: Duration) -> Result<Opti
 /// # Errors
 ///
 /// When a record is damaged.
-pub fn defer(draft: &mut Draft<'_>, mail: &Mail, error: &str) -> Result<(), Halt> {
+pub fn defer(txn: &mut Transaction<'_>, mail: &Mail, error: &str) -> Result<(), Halt> {
     let mut failed = mail.clone();
     failed.failures += 1;
     failed.error = error.chars().take(ERROR_CHARS_MAX).collect();
-    if let Some(next) = claim(draft, mail, backoff(mail.failures))? {
+    if let Some(next) = claim(txn, mail, backoff(mail.failures))? {
         failed.due = next.due;
-        draft.put(&next.id(), failed);
+        txn.put(&next.id(), failed);
     }
     Ok(())
 }
@@ -279,13 +283,13 @@ pub fn backoff(retries: u32) -> Duration {
 /// # Errors
 ///
 /// When a record is damaged.
-pub fn finish(draft: &mut Draft<'_>, mail: &Mail) -> Result<(), Halt> {
-    draft.need([Mail::key(&mail.id()), Contact::key(&mail.party)])?;
-    if draft.get::<Mail>(&mail.id())?.is_some() {
-        draft.remove::<Mail>(&mail.id());
-        let mut contact = Contact::clone(&*draft.get(&mail.party)?.unwrap_or_default());
+pub fn finish(txn: &mut Transaction<'_>, mail: &Mail) -> Result<(), Halt> {
+    txn.need([Mail::key(&mail.id()), Contact::key(&mail.party)])?;
+    if txn.get::<Mail>(&mail.id())?.is_some() {
+        txn.remove::<Mail>(&mail.id());
+        let mut contact = Contact::clone(&*txn.get(&mail.party)?.unwrap_or_default());
         contact.queued = contact.queued.saturating_sub(1);
-        draft.put(&mail.party, contact);
+        txn.put(&mail.party, contact);
     }
     Ok(())
 }

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::address::Address;
 use crate::cart::{Cart, set};
-use crate::draft::{Draft, Entity, Halt};
 use crate::key::Key;
 use crate::listing::Submitted;
 use crate::shipping::Rates;
+use crate::transaction::{Entity, Halt, Transaction};
 use crate::words::{Home, Terms};
 use crate::{Party, Refusal, settings};
 
@@ -35,9 +35,9 @@ impl Entity for Lives {
 /// # Errors
 ///
 /// Only [`Halt::Missing`], and when a record is damaged.
-pub fn join(draft: &mut Draft<'_>, name: &str) -> Result<u64, Halt> {
-    let count = draft.get::<Lives>(name)?.map_or(0, |lives| lives.count) + 1;
-    draft.put(name, Lives { count });
+pub fn join(txn: &mut Transaction<'_>, name: &str) -> Result<u64, Halt> {
+    let count = txn.get::<Lives>(name)?.map_or(0, |lives| lives.count) + 1;
+    txn.put(name, Lives { count });
     Ok(count)
 }
 
@@ -47,25 +47,25 @@ pub fn join(draft: &mut Draft<'_>, name: &str) -> Result<u64, Halt> {
 /// # Errors
 ///
 /// As [`check_may_leave`], and when a record is damaged.
-pub fn leave(draft: &mut Draft<'_>, party: &Party) -> Result<(), Halt> {
+pub fn leave(txn: &mut Transaction<'_>, party: &Party) -> Result<(), Halt> {
     if party.address().is_some() {
         return Err(Refusal::invalid("a classic client has no account").into());
     }
-    check_may_leave(&*settings::current(draft)?, party)?;
-    draft.remove::<Address>(party);
-    draft.remove::<Rates>(party);
-    draft.remove::<Submitted>(party);
-    draft.need([Cart::key(party), Home::key(party), Terms::key(party)])?;
-    let cart = draft.get::<Cart>(party)?.unwrap_or_default();
+    check_may_leave(&*settings::current(txn)?, party)?;
+    txn.remove::<Address>(party);
+    txn.remove::<Rates>(party);
+    txn.remove::<Submitted>(party);
+    txn.need([Cart::key(party), Home::key(party), Terms::key(party)])?;
+    let cart = txn.get::<Cart>(party)?.unwrap_or_default();
     for line in &cart.lines {
-        set(draft, party, line.item, 0, Duration::ZERO)?;
+        set(txn, party, line.item, 0, Duration::ZERO)?;
     }
-    crate::mail::set_address(draft, party, "")?;
-    if draft.get::<Home>(party)?.is_some() {
-        draft.remove::<Home>(party);
+    crate::mail::set_address(txn, party, "")?;
+    if txn.get::<Home>(party)?.is_some() {
+        txn.remove::<Home>(party);
     }
-    if draft.get::<Terms>(party)?.is_some() {
-        draft.remove::<Terms>(party);
+    if txn.get::<Terms>(party)?.is_some() {
+        txn.remove::<Terms>(party);
     }
     Ok(())
 }

@@ -2,9 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::draft::{Entity, read_lines};
+#[expect(deprecated, reason = "former names")]
+#[doc(hidden)]
+pub use crate::compat::Heard;
 use crate::key::{Key, digits, parts};
 use crate::order::OrderId;
+use crate::transaction::{Entity, read_lines};
 use crate::{Moment, Money, Party, Refusal};
 
 /// A recipient's notification counter.
@@ -35,12 +38,12 @@ pub fn whose(key: &str) -> Option<Party> {
 
 /// A recipient's acknowledged position.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Heard {
+pub struct AckPosition {
     /// The last acknowledged sequence number.
     pub last: u64,
 }
 
-impl Entity for Heard {
+impl Entity for AckPosition {
     type Id = Party;
 
     fn key(party: &Party) -> Key {

@@ -14,7 +14,6 @@ pub use self::id::OrderId;
 pub(crate) use self::id::{HOLDER_PREFIX, holder};
 use crate::address::Address;
 use crate::coupon;
-use crate::draft::{Draft, Entity, Halt};
 use crate::goods::{Hold, Item, ReserveFailure, Shelf, check_quantity, item_on_sale, shelf};
 use crate::journal::{Entry, What};
 use crate::key::Key;
@@ -26,6 +25,7 @@ use crate::reserved::put_shelf;
 use crate::reversal::Reversals;
 use crate::shipping::{Charge, Tracking};
 use crate::stripe::smallest_charge;
+use crate::transaction::{Entity, Halt, Transaction};
 use crate::{Currency, Moment, Money, Party, Refusal, sale};
 
 /// An order line, with the name and price at checkout.
@@ -328,16 +328,16 @@ pub struct Purchase {
 /// # Errors
 ///
 /// When any line is unavailable; then nothing is bought.
-pub fn buy(draft: &mut Draft<'_>, purchase: &Purchase) -> Result<Order, Halt> {
-    buy_with(draft, purchase, &|_, _| Ok(()))
+pub fn buy(txn: &mut Transaction<'_>, purchase: &Purchase) -> Result<Order, Halt> {
+    buy_with(txn, purchase, &|_, _| Ok(()))
 }
 
 /// Amends a new order after its lines are priced and before it is paid.
-pub(crate) type Amend<'a> = &'a dyn Fn(&mut Draft<'_>, &mut Order) -> Result<(), Halt>;
+pub(crate) type Amend<'a> = &'a dyn Fn(&mut Transaction<'_>, &mut Order) -> Result<(), Halt>;
 
 /// As [`buy`], with an amendment.
 pub(crate) fn buy_with(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     purchase: &Purchase,
     amend: Amend<'_>,
 ) -> Result<Order, Halt> {
@@ -348,7 +348,7 @@ pub(crate) fn buy_with(
     }
     let wanted = merged(&purchase.wanted)?;
     let id = (buyer.clone(), OrderId::of(buyer, request));
-    if let Some(order) = draft.get_new::<Order>(&id)? {
+    if let Some(order) = txn.get_new::<Order>(&id)? {
         let found = order.lines.iter().map(|line| (line.item, line.quantity));
         let asked = wanted.iter().map(|(item, it)| (*item, it.quantity));
         if *order.request != **request || !found.eq(asked) {
@@ -357,11 +357,11 @@ pub(crate) fn buy_with(
         }
         return Ok(Order::clone(&order));
     }
-    let (lines, currency) = agreed(draft, &wanted)?;
+    let (lines, currency) = agreed(txn, &wanted)?;
     let mut order = Order {
         id: id.1.clone(),
         request: request.as_str().into(),
-        at: draft.now(),
+        at: txn.now(),
         lines,
         parts: BTreeMap::new(),
         currency,
@@ -373,25 +373,25 @@ pub(crate) fn buy_with(
         details: Details::default(),
     };
     let until = match &purchase.method {
-        Method::Later { patience: hold, .. } => Some(draft.now().after(*hold)),
+        Method::Later { patience: hold, .. } => Some(txn.now().after(*hold)),
         Method::Direct | Method::Taken { .. } => None,
     };
     check_total(&order)?;
-    amend(draft, &mut order)?;
+    amend(txn, &mut order)?;
     if let Some(code) = &purchase.coupon {
-        coupon::redeem(draft, buyer, &mut order, code, until)?;
+        coupon::redeem(txn, buyer, &mut order, code, until)?;
     }
     if let Method::Later { provider, .. } = &purchase.method {
         round_down(smallest_charge(provider, currency), &mut order);
     }
-    settle(draft, buyer, &mut order, &purchase.method)?;
+    settle(txn, buyer, &mut order, &purchase.method)?;
     if buyer.address().is_none() {
-        let latest = draft.get::<Latest>(buyer)?;
+        let latest = txn.get::<Latest>(buyer)?;
         order.before = latest.map(|latest| latest.order.clone());
         let order = id.1.clone();
-        draft.put(buyer, Latest { order });
+        txn.put(buyer, Latest { order });
     }
-    draft.put(&id, order.clone());
+    txn.put(&id, order.clone());
     Ok(order)
 }
 
@@ -412,35 +412,35 @@ fn round_down(step: i64, order: &mut Order) {
 
 /// Takes the goods, or holds them until they are paid.
 fn settle(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     buyer: &Party,
     order: &mut Order,
     method: &Method,
 ) -> Result<(), Halt> {
     match method {
-        Method::Direct => fulfil(draft, buyer, order, buyer.id()),
+        Method::Direct => fulfil(txn, buyer, order, buyer.id()),
         Method::Taken { provider, reference, amount } => {
             if *amount != order.total() {
                 let why = format!("{amount} were paid, but {} are due", order.total());
                 return Err(Refusal::State(why.into()).into());
             }
             order.pay = Pay::Paid;
-            let paid = Payment::new(provider, reference, *amount, draft.now());
-            payment::note(draft, What::Paid, buyer, &order.id, *amount);
+            let paid = Payment::new(provider, reference, *amount, txn.now());
+            payment::note(txn, What::Paid, buyer, &order.id, *amount);
             order.payments.push(paid);
-            fulfil(draft, buyer, order, buyer.id())
+            fulfil(txn, buyer, order, buyer.id())
         }
         // A payment provider would refuse a zero amount.
         Method::Later { .. } if order.total().minor == 0 => {
-            payment::has_coupon(draft, buyer, order)?;
+            payment::has_coupon(txn, buyer, order)?;
             order.pay = Pay::Paid;
-            fulfil(draft, buyer, order, buyer.id())
+            fulfil(txn, buyer, order, buyer.id())
         }
         Method::Later { provider, patience: hold } => {
-            let until = draft.now().after(*hold);
+            let until = txn.now().after(*hold);
             order.pay = Pay::Due { provider: provider.clone(), until };
-            hold_all(draft, buyer.id(), order, until)?;
-            payment::take_early(draft, buyer, order)
+            hold_all(txn, buyer.id(), order, until)?;
+            payment::take_early(txn, buyer, order)
         }
     }
 }
@@ -466,15 +466,15 @@ fn merged(wanted: &[Wanted]) -> Result<BTreeMap<u64, Wanted>, Refusal> {
 
 /// Returns the order's lines at current prices, and their currency.
 fn agreed(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     wanted: &BTreeMap<u64, Wanted>,
 ) -> Result<(Vec<Line>, Currency), Halt> {
     let keys = wanted.keys();
-    draft.need(keys.flat_map(|id| [Item::key(id), Shelf::key(id)]))?;
+    txn.need(keys.flat_map(|id| [Item::key(id), Shelf::key(id)]))?;
     let mut lines = Vec::with_capacity(wanted.len());
     let mut currencies = BTreeSet::new();
     for (item, wanted) in wanted {
-        let (line, price) = line(draft, *item, wanted)?;
+        let (line, price) = line(txn, *item, wanted)?;
         currencies.insert(price.currency);
         lines.push(line);
     }
@@ -485,8 +485,8 @@ fn agreed(
     Ok((lines, currency))
 }
 
-fn line(draft: &mut Draft<'_>, id: u64, wanted: &Wanted) -> Result<(Line, Money), Halt> {
-    let item = item_on_sale(draft, id)?;
+fn line(txn: &mut Transaction<'_>, id: u64, wanted: &Wanted) -> Result<(Line, Money), Halt> {
+    let item = item_on_sale(txn, id)?;
     if let Some(seen) = wanted.seen.filter(|&seen| seen < item.price.minor) {
         return Err(Refusal::Dearer {
             item: id,
@@ -525,21 +525,21 @@ fn check_total(order: &Order) -> Result<(), Refusal> {
 /// Removes an order's goods from stock, using `holder`'s reservation first, and notifies the
 /// sellers.
 pub(crate) fn fulfil(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     buyer: &Party,
     order: &Order,
     holder: &str,
 ) -> Result<(), Halt> {
-    draft.need(order.lines.iter().map(|line| Inbox::key(&line.seller)))?;
+    txn.need(order.lines.iter().map(|line| Inbox::key(&line.seller)))?;
     for line in &order.lines {
-        let mut shelf = shelf(draft, line.item)?;
-        if let Err(left) = shelf.take(holder, line.quantity, draft.now()) {
+        let mut shelf = shelf(txn, line.item)?;
+        if let Err(left) = shelf.take(holder, line.quantity, txn.now()) {
             return Err(too_few(line, left).into());
         }
         let price = Money::new(line.price, order.currency);
         let left = shelf.stock;
-        note(draft, What::Sold, line, (-line.quantity, left), buyer, order);
-        put_shelf(draft, line.item, shelf);
+        note(txn, What::Sold, line, (-line.quantity, left), buyer, order);
+        put_shelf(txn, line.item, shelf);
         let news = News::Sold {
             item: line.item,
             quantity: line.quantity,
@@ -548,9 +548,9 @@ pub(crate) fn fulfil(
             buyer: buyer.clone(),
             order: order.id.clone(),
         };
-        draft.notify(&line.seller, news)?;
+        txn.notify(&line.seller, news)?;
     }
-    sale::begin(draft, buyer, order);
+    sale::begin(txn, buyer, order);
     Ok(())
 }
 
@@ -559,16 +559,16 @@ pub(crate) fn fulfil(
 /// # Errors
 ///
 /// When a record is damaged.
-pub fn can_be_had(draft: &mut Draft<'_>, order: &Order) -> Result<bool, Halt> {
+pub fn can_be_had(txn: &mut Transaction<'_>, order: &Order) -> Result<bool, Halt> {
     let keys = order.lines.iter();
-    draft.need(keys.flat_map(|line| {
+    txn.need(keys.flat_map(|line| {
         [Item::key(&line.item), Shelf::key(&line.item), Inbox::key(&line.seller)]
     }))?;
     let holder = holder(&order.id);
     for line in &order.lines {
         // A cancellation returns units to the stock of a withdrawn item too.
-        if draft.get::<Item>(&line.item)?.is_none_or(|item| item.gone)
-            || shelf(draft, line.item)?.free_for(&holder, draft.now()) < line.quantity
+        if txn.get::<Item>(&line.item)?.is_none_or(|item| item.gone)
+            || shelf(txn, line.item)?.free_for(&holder, txn.now()) < line.quantity
         {
             return Ok(false);
         }
@@ -578,29 +578,29 @@ pub fn can_be_had(draft: &mut Draft<'_>, order: &Order) -> Result<bool, Halt> {
 
 /// Reserves the order's goods until it is paid, in place of the holder `previous`.
 pub(crate) fn hold_all(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     previous: &str,
     order: &Order,
     until: Moment,
 ) -> Result<(), Halt> {
-    let now = draft.now();
+    let now = txn.now();
     for line in &order.lines {
-        let mut shelf = shelf(draft, line.item)?;
+        let mut shelf = shelf(txn, line.item)?;
         shelf.holds.retain(|hold| *hold.by != *previous);
         let hold = Hold { by: holder(&order.id).into(), quantity: line.quantity, until };
         shelf.hold(hold, now).map_err(|kept| not_kept(line, kept))?;
-        put_shelf(draft, line.item, shelf);
+        put_shelf(txn, line.item, shelf);
     }
     Ok(())
 }
 
 /// Releases an unpaid order's reservation.
-pub(crate) fn release(draft: &mut Draft<'_>, order: &Order) -> Result<(), Halt> {
+pub(crate) fn release(txn: &mut Transaction<'_>, order: &Order) -> Result<(), Halt> {
     let holder = holder(&order.id);
     for line in &order.lines {
-        let mut shelf = shelf(draft, line.item)?;
+        let mut shelf = shelf(txn, line.item)?;
         shelf.holds.retain(|hold| *hold.by != *holder);
-        put_shelf(draft, line.item, shelf);
+        put_shelf(txn, line.item, shelf);
     }
     Ok(())
 }
@@ -619,15 +619,15 @@ fn not_kept(line: &Line, kept: ReserveFailure) -> Refusal {
 }
 
 pub(crate) fn note(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     what: What,
     line: &Line,
     (by, left): (i64, i64),
     buyer: &Party,
     order: &Order,
 ) {
-    draft.note(Entry {
-        at: draft.now(),
+    txn.note(Entry {
+        at: txn.now(),
         what,
         item: line.item,
         name: line.name.clone(),

@@ -20,13 +20,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::coupon::{self, Coupon};
 use crate::delivery::{cancel_because, tell_buyer};
-use crate::draft::{Draft, Entity, Halt};
 use crate::goods::Item;
 use crate::journal::{Entry, What};
 use crate::key::Key;
 use crate::order::{Order, OrderId, Pay, can_be_had, fulfil, hold_all, holder, release};
 use crate::shipping::Rates;
 use crate::stripe::PROVIDER;
+use crate::transaction::{Entity, Halt, Transaction};
 use crate::{Moment, Money, Party, Refusal};
 
 /// The key prefix of all refunds.
@@ -152,9 +152,15 @@ impl Entity for Refund {
     }
 }
 
-pub(crate) fn note(draft: &mut Draft<'_>, what: What, who: &Party, order: &OrderId, amount: Money) {
-    draft.note(Entry {
-        at: draft.now(),
+pub(crate) fn note(
+    txn: &mut Transaction<'_>,
+    what: What,
+    who: &Party,
+    order: &OrderId,
+    amount: Money,
+) {
+    txn.note(Entry {
+        at: txn.now(),
         what,
         item: 0,
         name: "".into(),
@@ -172,48 +178,48 @@ pub(crate) fn note(draft: &mut Draft<'_>, what: What, who: &Party, order: &Order
 /// # Errors
 ///
 /// When a payment would be refunded.
-pub fn renew(draft: &mut Draft<'_>, id: &(Party, OrderId), hold: Duration) -> Result<(), Halt> {
-    let Some(found) = draft.get::<Order>(id)? else {
+pub fn renew(txn: &mut Transaction<'_>, id: &(Party, OrderId), hold: Duration) -> Result<(), Halt> {
+    let Some(found) = txn.get::<Order>(id)? else {
         return Ok(());
     };
     let (Pay::Due { until, .. }, false) = (&found.pay, found.details.is_processing) else {
         return Ok(());
     };
-    if !price_holds(draft, &found)? {
+    if !price_holds(txn, &found)? {
         let cause = "it has lapsed, as its prices or its coupon have changed; please order again";
         let mut order = Order::clone(&found);
         order.details.has_lapsed = true;
-        draft.put(id, order);
-        return cancel_because(draft, None, id, cause);
+        txn.put(id, order);
+        return cancel_because(txn, None, id, cause);
     }
-    let (mut order, until) = (Order::clone(&found), draft.now().after(hold).max(*until));
-    if let Some(cause) = reserve(draft, &id.0, &mut order, until)? {
+    let (mut order, until) = (Order::clone(&found), txn.now().after(hold).max(*until));
+    if let Some(cause) = reserve(txn, &id.0, &mut order, until)? {
         let advice = "a payment would be refunded: cancel the order, or try again later";
         return Err(Refusal::State(format!("{cause}, so {advice}").into()).into());
     }
-    draft.put(id, order);
+    txn.put(id, order);
     Ok(())
 }
 
 /// Reserves an unpaid order's goods and coupon, or changes nothing and returns the obstacle.
 fn reserve(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     buyer: &Party,
     order: &mut Order,
     until: Moment,
 ) -> Result<Option<&'static str>, Halt> {
-    if !can_be_had(draft, order)? {
+    if !can_be_had(txn, order)? {
         return Ok(Some("an item of this order is no longer available"));
     }
     if let Some(code) = &order.coupon {
-        match coupon::claim(draft, &(code.clone(), buyer.clone()), &order.id, Some(until)) {
+        match coupon::claim(txn, &(code.clone(), buyer.clone()), &order.id, Some(until)) {
             Err(Halt::Refused(Refusal::State(_))) => {
                 return Ok(Some("the coupon of this order is no longer available"));
             }
             claimed => claimed?,
         }
     }
-    hold_all(draft, &holder(&order.id), order, until)?;
+    hold_all(txn, &holder(&order.id), order, until)?;
     if let Pay::Due { until: end, .. } = &mut order.pay {
         *end = until;
     }
@@ -221,23 +227,23 @@ fn reserve(
 }
 
 /// Returns whether an unpaid order is younger than [`PRICE_LIFE`], or would cost no more today.
-fn price_holds(draft: &mut Draft<'_>, order: &Order) -> Result<bool, Halt> {
-    let now = draft.now();
+fn price_holds(txn: &mut Transaction<'_>, order: &Order) -> Result<bool, Halt> {
+    let now = txn.now();
     if now < order.at.after(PRICE_LIFE) {
         return Ok(true);
     }
     let lines = order.lines.iter();
-    draft.need(lines.flat_map(|line| [Item::key(&line.item), Rates::key(&line.seller)]))?;
+    txn.need(lines.flat_map(|line| [Item::key(&line.item), Rates::key(&line.seller)]))?;
     let mut holds = true;
     for line in &order.lines {
-        holds &= draft.get::<Item>(&line.item)?.is_some_and(|it| it.price.minor <= line.price);
+        holds &= txn.get::<Item>(&line.item)?.is_some_and(|it| it.price.minor <= line.price);
     }
     if let Some(code) = &order.coupon {
-        let coupon = draft.get::<Coupon>(code)?;
+        let coupon = txn.get::<Coupon>(code)?;
         holds &= coupon.is_some_and(|it| it.until.is_none_or(|end| now < end));
     }
     for (seller, _) in order.sellers() {
-        let rates = draft.get::<Rates>(seller)?.unwrap_or_default();
+        let rates = txn.get::<Rates>(seller)?.unwrap_or_default();
         let units = order.lines_of(seller).map(|line| line.quantity).sum();
         let subtotal = order.lines_of(seller).map(|line| line.price * line.quantity).sum();
         let charged = order.details.shipping.get(seller).zip(order.details.destination.as_ref());
@@ -257,13 +263,13 @@ fn price_holds(draft: &mut Draft<'_>, order: &Order) -> Result<bool, Halt> {
 ///
 /// When too many messages have arrived for an order that does not exist.
 pub fn on_message(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     id: &(Party, OrderId),
     message: &Message,
 ) -> Result<(), Halt> {
-    draft.need([Order::key(id), Early::key(id)])?;
-    let Some(order) = draft.get::<Order>(id)? else {
-        let mut early = Early::clone(&*draft.get::<Early>(id)?.unwrap_or_default());
+    txn.need([Order::key(id), Early::key(id)])?;
+    let Some(order) = txn.get::<Order>(id)? else {
+        let mut early = Early::clone(&*txn.get::<Early>(id)?.unwrap_or_default());
         if early.messages.contains(message) {
             return Ok(());
         }
@@ -271,34 +277,34 @@ pub fn on_message(
             return Err(Refusal::Limit("too many webhooks for an unknown order".into()).into());
         }
         early.messages.push(message.clone());
-        draft.put(id, early);
+        txn.put(id, early);
         return Ok(());
     };
     let mut order = Order::clone(&order);
-    apply(draft, &id.0, &mut order, message)?;
-    draft.put(id, order);
+    apply(txn, &id.0, &mut order, message)?;
+    txn.put(id, order);
     Ok(())
 }
 
 /// Takes the messages that arrived before their order.
 pub(crate) fn take_early(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     buyer: &Party,
     order: &mut Order,
 ) -> Result<(), Halt> {
     let id = (buyer.clone(), order.id.clone());
-    let Some(early) = draft.get_new::<Early>(&id)? else {
+    let Some(early) = txn.get_new::<Early>(&id)? else {
         return Ok(());
     };
     for message in &early.messages {
-        apply(draft, buyer, order, message)?;
+        apply(txn, buyer, order, message)?;
     }
-    draft.remove::<Early>(&id);
+    txn.remove::<Early>(&id);
     Ok(())
 }
 
 fn apply(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     buyer: &Party,
     order: &mut Order,
     message: &Message,
@@ -314,56 +320,56 @@ fn apply(
         let reference = message.reference.clone();
         let declined = Declined { reference };
         if matches!(order.pay, Pay::Due { .. })
-            && draft.get::<Declined>(&id)?.as_deref() != Some(&declined)
+            && txn.get::<Declined>(&id)?.as_deref() != Some(&declined)
         {
-            draft.put(&id, declined);
-            tell_buyer(draft, &id, "the payment was declined, you can try again")?;
+            txn.put(&id, declined);
+            tell_buyer(txn, &id, "the payment was declined, you can try again")?;
         }
         return Ok(());
     }
     let amount = message.amount;
     let (provider, reference) = (&message.provider, &message.reference);
-    let payment = Payment::new(provider, reference, amount, draft.now());
+    let payment = Payment::new(provider, reference, amount, txn.now());
     order.payments.push(payment);
-    note(draft, What::Paid, buyer, &order.id, amount);
+    note(txn, What::Paid, buyer, &order.id, amount);
     // Stripe takes a payment only in a session, which began while the price held.
-    let is_agreed = **provider == *PROVIDER
-        || matches!(order.pay, Pay::Due { until, .. } if draft.now() < until);
+    let is_agreed =
+        **provider == *PROVIDER || matches!(order.pay, Pay::Due { until, .. } if txn.now() < until);
     if matches!(order.pay, Pay::Due { .. })
         && amount == order.total()
-        && (is_agreed || price_holds(draft, order)?)
-        && can_be_had(draft, order)?
-        && has_coupon(draft, buyer, order)?
+        && (is_agreed || price_holds(txn, order)?)
+        && can_be_had(txn, order)?
+        && has_coupon(txn, buyer, order)?
     {
         order.pay = Pay::Paid;
-        fulfil(draft, buyer, order, &holder(&order.id))?;
-        return tell_buyer(draft, &id, "it is paid");
+        fulfil(txn, buyer, order, &holder(&order.id))?;
+        return tell_buyer(txn, &id, "it is paid");
     }
     if matches!(order.pay, Pay::Due { .. }) && amount == order.total() {
-        release(draft, order)?;
-        coupon::give_back(draft, buyer, order)?;
+        release(txn, order)?;
+        coupon::give_back(txn, buyer, order)?;
         order.pay = Pay::Off;
     }
     let what = match order.is_cancelled() {
         true => format!("it can no longer be delivered: {amount} will be refunded"),
         false => format!("an unexpected payment of {amount} will be refunded"),
     };
-    tell_buyer(draft, &id, &what)?;
+    tell_buyer(txn, &id, &what)?;
     let last = order.payments.len() - 1;
-    refund(draft, buyer, order, last, amount.minor);
+    refund(txn, buyer, order, last, amount.minor);
     Ok(())
 }
 
 /// Confirms the order's pending coupon use. Returns false if the coupon is no longer available.
 pub(crate) fn has_coupon(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     buyer: &Party,
     order: &Order,
 ) -> Result<bool, Halt> {
     let Some(code) = &order.coupon else {
         return Ok(true);
     };
-    match coupon::claim(draft, &(code.clone(), buyer.clone()), &order.id, None) {
+    match coupon::claim(txn, &(code.clone(), buyer.clone()), &order.id, None) {
         Ok(()) => Ok(true),
         Err(Halt::Refused(_)) => Ok(false),
         Err(Halt::Missing) => Err(Halt::Missing),
@@ -372,7 +378,7 @@ pub(crate) fn has_coupon(
 
 /// Requests refunds of an order's payments. A direct order has none.
 pub(crate) fn give_back(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     buyer: &Party,
     order: &mut Order,
     amount: Money,
@@ -382,29 +388,35 @@ pub(crate) fn give_back(
         let payment = &order.payments[at];
         let part = left.min(payment.amount.minor - payment.back);
         if part > 0 {
-            back += refund(draft, buyer, order, at, part);
+            back += refund(txn, buyer, order, at, part);
             left -= part;
         }
     }
     let back = Money::new(back, amount.currency);
     if back.minor > 0 {
         let id = (buyer.clone(), order.id.clone());
-        tell_buyer(draft, &id, &format!("you get {back} back"))?;
+        tell_buyer(txn, &id, &format!("you get {back} back"))?;
     }
     Ok(())
 }
 
 /// Writes a refund task. Returns how much the buyer gets that reversals have not returned already.
-fn refund(draft: &mut Draft<'_>, buyer: &Party, order: &mut Order, at: usize, minor: i64) -> i64 {
+fn refund(
+    txn: &mut Transaction<'_>,
+    buyer: &Party,
+    order: &mut Order,
+    at: usize,
+    minor: i64,
+) -> i64 {
     let payment = &order.payments[at];
     let (before, currency) = (order.repaid(payment), payment.amount.currency);
     // The key includes the order's refunded total, so the record is new.
     let id = (order.id.clone(), payment.reference.clone(), payment.back);
-    draft.put_counted(&id, payment.refund(&(buyer.clone(), order.id.clone()), minor));
+    txn.put_counted(&id, payment.refund(&(buyer.clone(), order.id.clone()), minor));
     order.payments[at].back += minor;
     let more = order.repaid(&order.payments[at]) - before;
     if more > 0 {
-        note(draft, What::Refunded, buyer, &order.id, Money::new(more, currency));
+        note(txn, What::Refunded, buyer, &order.id, Money::new(more, currency));
     }
     more
 }
@@ -414,7 +426,7 @@ fn refund(draft: &mut Draft<'_>, buyer: &Party, order: &mut Order, at: usize, mi
 /// # Errors
 ///
 /// Only [`Halt::Missing`], and when the record is damaged.
-pub fn refunded(draft: &mut Draft<'_>, key: &Key) -> Result<(), Halt> {
-    draft.remove_at(key);
+pub fn refunded(txn: &mut Transaction<'_>, key: &Key) -> Result<(), Halt> {
+    txn.remove_at(key);
     Ok(())
 }

@@ -8,10 +8,10 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::draft::{Draft, Entity, Halt};
 use crate::goods::{log_edit, own_item};
 use crate::key::{Key, digits};
 use crate::settings::SETTINGS_EDIT;
+use crate::transaction::{Entity, Halt, Transaction};
 use crate::{Moment, Party, Refusal};
 
 /// Pictures of one item.
@@ -116,14 +116,14 @@ impl Entity for Unused {
 ///
 /// When the item is not the seller's, or has [`PICTURES_MAX`] pictures.
 pub fn prepare(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     seller: &Party,
     item: u64,
     picture: &Picture,
 ) -> Result<bool, Halt> {
-    let is_new = with_room(draft, seller, item, picture)?.is_some();
+    let is_new = with_room(txn, seller, item, picture)?.is_some();
     if is_new {
-        discard(draft, picture.clone());
+        discard(txn, picture.clone());
     }
     Ok(is_new)
 }
@@ -134,28 +134,28 @@ pub fn prepare(
 ///
 /// As [`prepare`], and when the files may have been deleted meanwhile.
 pub fn attach(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     seller: &Party,
     item: u64,
     picture: &Picture,
 ) -> Result<(), Halt> {
-    let Some(mut gallery) = with_room(draft, seller, item, picture)? else {
+    let Some(mut gallery) = with_room(txn, seller, item, picture)? else {
         return Ok(());
     };
-    claim(draft, picture)?;
+    claim(txn, picture)?;
     gallery.pictures.push(picture.clone());
-    draft.put(&item, gallery);
+    txn.put(&item, gallery);
     Ok(())
 }
 
 /// Keeps a prepared picture's files from being deleted.
-fn claim(draft: &mut Draft<'_>, picture: &Picture) -> Result<(), Halt> {
-    let unused = draft.get::<Unused>(&picture.id)?;
+fn claim(txn: &mut Transaction<'_>, picture: &Picture) -> Result<(), Halt> {
+    let unused = txn.get::<Unused>(&picture.id)?;
     // Half the grace period is left as a margin for the clocks of other servers.
-    if unused.is_none_or(|unused| unused.due < draft.now().after(GRACE / 2)) {
+    if unused.is_none_or(|unused| unused.due < txn.now().after(GRACE / 2)) {
         return Err(Refusal::State("the upload took too long: try again".into()).into());
     }
-    draft.remove::<Unused>(&picture.id);
+    txn.remove::<Unused>(&picture.id);
     Ok(())
 }
 
@@ -165,8 +165,8 @@ pub const LOGO: u64 = SETTINGS_EDIT;
 
 /// Announces a logo whose files are about to be stored.
 #[doc(hidden)]
-pub fn prepare_logo(draft: &mut Draft<'_>, picture: &Picture) {
-    discard(draft, picture.clone());
+pub fn prepare_logo(txn: &mut Transaction<'_>, picture: &Picture) {
+    discard(txn, picture.clone());
 }
 
 /// Replaces the shop's logo with a [prepared](prepare_logo) one, or removes it.
@@ -175,13 +175,13 @@ pub fn prepare_logo(draft: &mut Draft<'_>, picture: &Picture) {
 ///
 /// When the files may have been deleted meanwhile.
 #[doc(hidden)]
-pub fn set_logo(draft: &mut Draft<'_>, picture: Option<&Picture>) -> Result<(), Halt> {
-    clear(draft, LOGO)?;
+pub fn set_logo(txn: &mut Transaction<'_>, picture: Option<&Picture>) -> Result<(), Halt> {
+    clear(txn, LOGO)?;
     if let Some(picture) = picture {
-        claim(draft, picture)?;
-        draft.put(&LOGO, Gallery { pictures: vec![picture.clone()] });
+        claim(txn, picture)?;
+        txn.put(&LOGO, Gallery { pictures: vec![picture.clone()] });
     }
-    log_edit(draft, SETTINGS_EDIT).map(drop)
+    log_edit(txn, SETTINGS_EDIT).map(drop)
 }
 
 /// Removes a picture, if the item still has it.
@@ -189,11 +189,11 @@ pub fn set_logo(draft: &mut Draft<'_>, picture: Option<&Picture>) -> Result<(), 
 /// # Errors
 ///
 /// When the item is not the seller's.
-pub fn detach(draft: &mut Draft<'_>, seller: &Party, item: u64, id: &str) -> Result<(), Halt> {
-    let mut gallery = own_gallery(draft, seller, item)?;
+pub fn detach(txn: &mut Transaction<'_>, seller: &Party, item: u64, id: &str) -> Result<(), Halt> {
+    let mut gallery = own_gallery(txn, seller, item)?;
     if let Some(at) = gallery.pictures.iter().position(|it| *it.id == *id) {
-        discard(draft, gallery.pictures.remove(at));
-        draft.put(&item, gallery);
+        discard(txn, gallery.pictures.remove(at));
+        txn.put(&item, gallery);
     }
     Ok(())
 }
@@ -203,12 +203,12 @@ pub fn detach(draft: &mut Draft<'_>, seller: &Party, item: u64, id: &str) -> Res
 /// # Errors
 ///
 /// When the item is not the seller's, or no longer has the picture.
-pub fn promote(draft: &mut Draft<'_>, seller: &Party, item: u64, id: &str) -> Result<(), Halt> {
-    let mut gallery = own_gallery(draft, seller, item)?;
+pub fn promote(txn: &mut Transaction<'_>, seller: &Party, item: u64, id: &str) -> Result<(), Halt> {
+    let mut gallery = own_gallery(txn, seller, item)?;
     let at = gallery.pictures.iter().position(|it| *it.id == *id);
     let at = at.ok_or_else(|| Refusal::State("this picture was removed meanwhile".into()))?;
     gallery.pictures[..=at].rotate_right(1);
-    draft.put(&item, gallery);
+    txn.put(&item, gallery);
     Ok(())
 }
 
@@ -219,20 +219,20 @@ pub fn promote(draft: &mut Draft<'_>, seller: &Party, item: u64, id: &str) -> Re
 ///
 /// When the item is not the seller's.
 pub fn pass_on(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     seller: &Party,
     item: u64,
     variants: &[u64],
 ) -> Result<(), Halt> {
-    let gallery = own_gallery(draft, seller, item)?;
+    let gallery = own_gallery(txn, seller, item)?;
     if gallery.pictures.is_empty() {
         return Ok(());
     }
     for variant in variants.iter().filter(|variant| **variant != item) {
-        match own_gallery(draft, seller, *variant) {
+        match own_gallery(txn, seller, *variant) {
             Ok(own) if own.pictures.is_empty() => {
-                draft.put(variant, gallery);
-                draft.remove::<Gallery>(&item);
+                txn.put(variant, gallery);
+                txn.remove::<Gallery>(&item);
                 break;
             }
             // It has pictures of its own, or was withdrawn meanwhile.
@@ -244,35 +244,35 @@ pub fn pass_on(
 }
 
 /// Removes all pictures of an item that is withdrawn.
-pub(crate) fn clear(draft: &mut Draft<'_>, item: u64) -> Result<(), Halt> {
-    if let Some(gallery) = draft.get::<Gallery>(&item)? {
+pub(crate) fn clear(txn: &mut Transaction<'_>, item: u64) -> Result<(), Halt> {
+    if let Some(gallery) = txn.get::<Gallery>(&item)? {
         for picture in &gallery.pictures {
-            discard(draft, picture.clone());
+            discard(txn, picture.clone());
         }
-        draft.remove::<Gallery>(&item);
+        txn.remove::<Gallery>(&item);
     }
     Ok(())
 }
 
-fn discard(draft: &mut Draft<'_>, picture: Picture) {
-    let (id, due) = (picture.id.clone(), draft.now().after(GRACE));
+fn discard(txn: &mut Transaction<'_>, picture: Picture) {
+    let (id, due) = (picture.id.clone(), txn.now().after(GRACE));
     // The id is new, or the gallery that was read lists it.
-    draft.put_counted(&*id, Unused { picture, due });
+    txn.put_counted(&*id, Unused { picture, due });
 }
 
-fn own_gallery(draft: &mut Draft<'_>, seller: &Party, item: u64) -> Result<Gallery, Halt> {
-    own_item(draft, seller, item)?;
-    Ok(Gallery::clone(&*draft.get(&item)?.unwrap_or_default()))
+fn own_gallery(txn: &mut Transaction<'_>, seller: &Party, item: u64) -> Result<Gallery, Halt> {
+    own_item(txn, seller, item)?;
+    Ok(Gallery::clone(&*txn.get(&item)?.unwrap_or_default()))
 }
 
 /// Returns the gallery if the picture can be added, or `None` if it has the same upload.
 fn with_room(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     seller: &Party,
     item: u64,
     picture: &Picture,
 ) -> Result<Option<Gallery>, Halt> {
-    let gallery = own_gallery(draft, seller, item)?;
+    let gallery = own_gallery(txn, seller, item)?;
     if gallery.pictures.iter().any(|it| it.source == picture.source) {
         return Ok(None);
     }

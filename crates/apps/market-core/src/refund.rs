@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::delivery::{existing_part, restock, tell_buyer};
-use crate::draft::{Draft, Halt};
 use crate::limits::{NOTE_CHARS_MAX, REFUNDS_PER_PART_MAX};
 use crate::order::{Order, OrderId, PartState, Pay};
 use crate::payment::Payment;
 use crate::reversal::State;
 use crate::settings::seller_name;
 use crate::stripe::smallest_charge;
+use crate::transaction::{Halt, Transaction};
 use crate::wish::FanId;
 use crate::{Moment, Money, Party, Refusal, payment, text};
 
@@ -116,12 +116,12 @@ impl Order {
 /// When the part is not shipped, the amount or the units exceed what is left, or another refund
 /// was granted after the form was shown.
 pub fn grant(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     seller: &Party,
     id: &(Party, OrderId),
     request: &Request,
 ) -> Result<Vec<FanId>, Halt> {
-    let mut order = existing_part(draft, seller, id)?;
+    let mut order = existing_part(txn, seller, id)?;
     let mut returned = request.returned.clone();
     returned.retain(|_, units| *units != 0);
     let credit = Credit {
@@ -130,7 +130,7 @@ pub fn grant(
         amount: request.amount,
         returned,
         reason: text::line(&request.reason, "the reason", NOTE_CHARS_MAX)?,
-        at: draft.now(),
+        at: txn.now(),
     };
     let is_repeated = order.refunds_of(seller).nth(request.shown).is_some_and(|it| {
         (it.amount, &it.returned, &it.reason) == (credit.amount, &credit.returned, &credit.reason)
@@ -142,18 +142,18 @@ pub fn grant(
     let mut fans = Vec::new();
     for line in &order.lines {
         if let Some(units) = credit.returned.get(&line.item) {
-            fans.extend(restock(draft, &id.0, &order, line, *units)?);
+            fans.extend(restock(txn, &id.0, &order, line, *units)?);
         }
     }
     let amount = Money::new(credit.amount, order.currency);
     if order.pay == Pay::Paid {
-        payment::give_back(draft, &id.0, &mut order, amount)?;
+        payment::give_back(txn, &id.0, &mut order, amount)?;
     } else if amount.minor > 0 {
-        let seller = seller_name(draft, seller)?;
-        tell_buyer(draft, id, &format!("{seller} refunds {amount} directly"))?;
+        let seller = seller_name(txn, seller)?;
+        tell_buyer(txn, id, &format!("{seller} refunds {amount} directly"))?;
     }
     order.details.refunds.push(credit);
-    draft.put(id, order);
+    txn.put(id, order);
     Ok(fans)
 }
 

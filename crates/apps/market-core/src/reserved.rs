@@ -7,9 +7,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::Moment;
-use crate::draft::{Draft, Entity, Halt};
 use crate::goods::{Item, Shelf, announce_back, shelf};
 use crate::key::{Key, digits};
+use crate::transaction::{Entity, Halt, Transaction};
 use crate::wish::FanId;
 
 /// The key prefix of all markers.
@@ -37,12 +37,12 @@ pub fn is_over(shelf: &Shelf, now: Moment) -> bool {
 }
 
 /// Writes a shelf that was read before, with a marker if it is fully reserved.
-pub(crate) fn put_shelf(draft: &mut Draft<'_>, item: u64, shelf: Shelf) {
-    if !is_over(&shelf, draft.now()) {
+pub(crate) fn put_shelf(txn: &mut Transaction<'_>, item: u64, shelf: Shelf) {
+    if !is_over(&shelf, txn.now()) {
         // The shelf's version guards the marker.
-        draft.put_counted(&item, Reserved { item });
+        txn.put_counted(&item, Reserved { item });
     }
-    draft.put(&item, shelf);
+    txn.put(&item, shelf);
 }
 
 /// Removes an item's marker if its reservation is over. Returns the task that notifies wishers, if
@@ -51,15 +51,15 @@ pub(crate) fn put_shelf(draft: &mut Draft<'_>, item: u64, shelf: Shelf) {
 /// # Errors
 ///
 /// Only [`Halt::Missing`], and when a record is damaged.
-pub fn resolve(draft: &mut Draft<'_>, item: u64) -> Result<Option<FanId>, Halt> {
-    draft.need([Reserved::key(&item), Shelf::key(&item), Item::key(&item)])?;
-    let shelf = shelf(draft, item)?;
-    if draft.get::<Reserved>(&item)?.is_none() || !is_over(&shelf, draft.now()) {
+pub fn resolve(txn: &mut Transaction<'_>, item: u64) -> Result<Option<FanId>, Halt> {
+    txn.need([Reserved::key(&item), Shelf::key(&item), Item::key(&item)])?;
+    let shelf = shelf(txn, item)?;
+    if txn.get::<Reserved>(&item)?.is_none() || !is_over(&shelf, txn.now()) {
         return Ok(None);
     }
-    draft.remove::<Reserved>(&item);
-    match shelf.free(draft.now()) {
+    txn.remove::<Reserved>(&item);
+    match shelf.free(txn.now()) {
         0 => Ok(None),
-        left => announce_back(draft, item, left),
+        left => announce_back(txn, item, left),
     }
 }

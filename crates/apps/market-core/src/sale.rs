@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::draft::{Draft, Entity, Halt};
 use crate::key::{Key, digits};
 use crate::order::{Order, OrderId};
+use crate::transaction::{Entity, Halt, Transaction};
 use crate::{Moment, Party};
 
 /// Selects one of a seller's two lists.
@@ -56,20 +56,20 @@ fn has_desk(seller: &Party) -> bool {
 }
 
 /// Adds an order to its sellers' open lists.
-pub(crate) fn begin(draft: &mut Draft<'_>, buyer: &Party, order: &Order) {
+pub(crate) fn begin(txn: &mut Transaction<'_>, buyer: &Party, order: &Order) {
     for (seller, _) in order.sellers() {
         if has_desk(seller) {
             let id = (seller.clone(), Todo::Open, order.at, order.id.clone());
             let sale = Sale { buyer: buyer.clone(), order: order.id.clone() };
             // The order is written in the same transaction, and guards this record.
-            draft.put_counted(&id, sale);
+            txn.put_counted(&id, sale);
         }
     }
 }
 
 /// Moves an order to a seller's completed list.
 pub(crate) fn end(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     seller: &Party,
     buyer: &Party,
     order: &Order,
@@ -79,11 +79,11 @@ pub(crate) fn end(
         return Ok(());
     }
     let mut id = (seller.clone(), Todo::Open, order.at, order.id.clone());
-    if draft.get::<Sale>(&id)?.is_some() {
-        draft.remove::<Sale>(&id);
+    if txn.get::<Sale>(&id)?.is_some() {
+        txn.remove::<Sale>(&id);
         id.1 = Todo::Done;
         let sale = Sale { buyer: buyer.clone(), order: order.id.clone() };
-        draft.put_counted(&id, sale);
+        txn.put_counted(&id, sale);
     }
     Ok(())
 }

@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::draft::{Draft, Entity, Halt};
 use crate::key::Key;
 use crate::limits::WORD_BYTES_MAX;
+use crate::transaction::{Entity, Halt, Transaction};
 use crate::{Party, Refusal};
 
 /// A registered seller. The credential itself isn't kept.
@@ -40,17 +40,17 @@ fn digest(uuid: &str) -> Box<str> {
 /// # Errors
 ///
 /// When the address is already registered.
-pub fn register(draft: &mut Draft<'_>, party: &Party, uuid: &str) -> Result<(), Halt> {
+pub fn register(txn: &mut Transaction<'_>, party: &Party, uuid: &str) -> Result<(), Halt> {
     if uuid.trim().is_empty() || uuid.len() > WORD_BYTES_MAX {
         let why = format!("a uuid has 1 to {WORD_BYTES_MAX} bytes");
         return Err(Refusal::invalid(why).into());
     }
-    if draft.get::<Seller>(party)?.is_some() {
+    if txn.get::<Seller>(party)?.is_some() {
         let why = format!("{party} is registered already");
         return Err(Refusal::Exists(why.into()).into());
     }
     let credential = digest(uuid);
-    draft.put(party, Seller { credential });
+    txn.put(party, Seller { credential });
     Ok(())
 }
 
@@ -59,8 +59,8 @@ pub fn register(draft: &mut Draft<'_>, party: &Party, uuid: &str) -> Result<(), 
 /// # Errors
 ///
 /// When the seller is unknown or the UUID is wrong.
-pub fn prove(draft: &mut Draft<'_>, party: &Party, uuid: &str) -> Result<(), Halt> {
-    match draft.get::<Seller>(party)? {
+pub fn prove(txn: &mut Transaction<'_>, party: &Party, uuid: &str) -> Result<(), Halt> {
+    match txn.get::<Seller>(party)? {
         None => Err(Refusal::Forbidden(format!("{party} is not registered").into()).into()),
         Some(seller) if seller.is_proven_by(uuid) => Ok(()),
         Some(_) => {

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::category::Categories;
-use crate::draft::{Draft, Entity, Halt};
 use crate::goods::{Item, log_edit};
 use crate::key::Key;
 use crate::limits::{LABEL_CHARS_MAX, LEGAL_PAGE_BYTES_MAX, NOTE_CHARS_MAX};
+use crate::transaction::{Entity, Halt, Transaction};
 use crate::{Currency, Party, Refusal, text};
 
 /// The item id under which a change of the [`Settings`] appears in the catalogue's change log.
@@ -105,13 +105,13 @@ impl Settings {
 /// # Errors
 ///
 /// Only [`Halt::Missing`], and when the record is damaged.
-pub fn current(draft: &mut Draft<'_>) -> Result<Arc<Settings>, Halt> {
-    Ok(draft.get::<Settings>(&())?.unwrap_or_default())
+pub fn current(txn: &mut Transaction<'_>) -> Result<Arc<Settings>, Halt> {
+    Ok(txn.get::<Settings>(&())?.unwrap_or_default())
 }
 
 /// A seller's display name: the account's name, or the shop's if the seller is its single owner.
-pub(crate) fn seller_name(draft: &mut Draft<'_>, seller: &Party) -> Result<String, Halt> {
-    let settings = current(draft)?;
+pub(crate) fn seller_name(txn: &mut Transaction<'_>, seller: &Party) -> Result<String, Halt> {
+    let settings = current(txn)?;
     if settings.owner.as_ref() == Some(seller) {
         return Ok(settings.name.to_string());
     }
@@ -124,15 +124,15 @@ pub(crate) fn seller_name(draft: &mut Draft<'_>, seller: &Party) -> Result<Strin
 ///
 /// When `change` refuses.
 pub fn change<T>(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     change: impl FnOnce(&mut Settings) -> Result<T, Refusal>,
 ) -> Result<T, Halt> {
-    let before = current(draft)?;
+    let before = current(txn)?;
     let mut settings = Settings::clone(&before);
     let result = change(&mut settings)?;
     if settings != *before {
-        draft.put(&(), settings);
-        log_edit(draft, SETTINGS_EDIT)?;
+        txn.put(&(), settings);
+        log_edit(txn, SETTINGS_EDIT)?;
     }
     Ok(result)
 }
@@ -201,20 +201,25 @@ impl Entity for LegalPage {
 /// # Errors
 ///
 /// When the text is too long, or another one was saved in the meantime.
-pub fn save_page(draft: &mut Draft<'_>, kind: Legal, shown: u64, text: &str) -> Result<(), Halt> {
+pub fn save_page(
+    txn: &mut Transaction<'_>,
+    kind: Legal,
+    shown: u64,
+    text: &str,
+) -> Result<(), Halt> {
     let text: Box<str> = text.trim().replace("\r\n", "\n").into();
     if text.len() > LEGAL_PAGE_BYTES_MAX {
         let why = format!("a page has at most {LEGAL_PAGE_BYTES_MAX} bytes");
         return Err(Refusal::invalid(why).into());
     }
-    let page = draft.get::<LegalPage>(&kind)?.unwrap_or_default();
+    let page = txn.get::<LegalPage>(&kind)?.unwrap_or_default();
     if page.text == text {
         return Ok(());
     }
     if page.revision != shown {
         return Err(text::conflict("this page").into());
     }
-    change(draft, |settings| {
+    change(txn, |settings| {
         if text.is_empty() {
             settings.pages.remove(&kind);
         } else {
@@ -223,7 +228,7 @@ pub fn save_page(draft: &mut Draft<'_>, kind: Legal, shown: u64, text: &str) -> 
         Ok(())
     })?;
     let revision = page.revision + 1;
-    draft.put(&kind, LegalPage { text, revision });
+    txn.put(&kind, LegalPage { text, revision });
     Ok(())
 }
 

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::address::Country;
 use crate::delivery::{self, existing_part, tell_buyer};
-use crate::draft::{Draft, Entity, Halt};
 use crate::key::Key;
 use crate::limits::{LABEL_CHARS_MAX, PRICE_MAX, RATES_MAX, URL_CHARS_MAX};
 use crate::order::{OrderId, PartState};
+use crate::transaction::{Entity, Halt, Transaction};
 use crate::{Currency, Money, Party, Refusal, text};
 
 /// A shipping method and its price.
@@ -77,7 +77,7 @@ impl Rates {
 ///
 /// When the rate is invalid, there are too many, or the replaced one has changed.
 pub fn put_rate(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     seller: &Party,
     replaced: Option<u64>,
     rate: &Rate,
@@ -92,7 +92,7 @@ pub fn put_rate(
         let most = Money::new(PRICE_MAX, rate.price.currency);
         return Err(Refusal::invalid(format!("an amount must be from 0 to {most}")).into());
     }
-    let mut rates = Rates::clone(&*draft.get::<Rates>(seller)?.unwrap_or_default());
+    let mut rates = Rates::clone(&*txn.get::<Rates>(seller)?.unwrap_or_default());
     if rates.list.iter().any(|(_, other)| *other == rate) {
         return Ok(());
     }
@@ -108,7 +108,7 @@ pub fn put_rate(
     } else {
         rates.list.push(entry);
     }
-    draft.put(seller, rates);
+    txn.put(seller, rates);
     Ok(())
 }
 
@@ -117,12 +117,12 @@ pub fn put_rate(
 /// # Errors
 ///
 /// When the rate was changed or removed in the meantime.
-pub fn remove_rate(draft: &mut Draft<'_>, seller: &Party, id: u64) -> Result<(), Halt> {
-    let mut rates = Rates::clone(&*draft.get::<Rates>(seller)?.unwrap_or_default());
+pub fn remove_rate(txn: &mut Transaction<'_>, seller: &Party, id: u64) -> Result<(), Halt> {
+    let mut rates = Rates::clone(&*txn.get::<Rates>(seller)?.unwrap_or_default());
     let at = rates.list.iter().position(|(other, _)| *other == id);
     let why = "this rate has already been changed or removed";
     rates.list.remove(at.ok_or_else(|| Refusal::State(why.into()))?);
-    draft.put(seller, rates);
+    txn.put(seller, rates);
     Ok(())
 }
 
@@ -175,13 +175,13 @@ impl Tracking {
 ///
 /// As [`delivery::ship`], and when the data is invalid or was changed in the meantime.
 pub fn ship_tracked(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     seller: &Party,
     id: &(Party, OrderId),
     shown: &Tracking,
     typed: &Tracking,
 ) -> Result<(), Halt> {
-    let mut order = existing_part(draft, seller, id)?;
+    let mut order = existing_part(txn, seller, id)?;
     let current = order.details.tracking.remove(seller).unwrap_or_default();
     let tracking = text::merge("the tracking number", shown, &typed.checked()?, &current)?;
     if tracking != current {
@@ -190,10 +190,10 @@ pub fn ship_tracked(
             order.details.tracking.insert(seller.clone(), tracking);
         }
         let is_correction = order.part(seller) == PartState::Shipped;
-        draft.put(id, order);
+        txn.put(id, order);
         if is_correction && !label.is_empty() {
-            tell_buyer(draft, id, &format!("the tracking number is now {label}"))?;
+            tell_buyer(txn, id, &format!("the tracking number is now {label}"))?;
         }
     }
-    delivery::ship(draft, seller, id)
+    delivery::ship(txn, seller, id)
 }

@@ -18,8 +18,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::Refusal;
-use crate::draft::{Entity, decode};
 use crate::key::{Key, kind, parts};
+use crate::transaction::{Entity, decode};
 
 /// The key prefix of the before-images of all snapshots. The shell stores them with an expiry.
 pub const IMAGES: &str = "market/{image.";

@@ -16,12 +16,12 @@ use sha2::{Digest as _, Sha256};
 pub(crate) use self::amount::smallest_charge;
 pub use self::amount::{PROVIDER, from_amount, to_amount};
 use crate::delivery::tell_buyer;
-use crate::draft::{Draft, Entity, Halt};
 use crate::key::Key;
 use crate::mail::queue_failed_refund;
 use crate::order::{Order, OrderId, Pay};
 use crate::payment::machine::{Fact, OrderRef, observe};
 use crate::payment::{Event, Message, Refund};
+use crate::transaction::{Entity, Halt, Transaction};
 use crate::{Moment, Party, Refusal};
 
 /// The key prefix of all [`FailedRefund`] records.
@@ -95,15 +95,15 @@ impl Checkout {
 ///
 /// When a record is damaged.
 pub fn begin(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     id: &(Party, OrderId),
 ) -> Result<Option<(Order, Checkout)>, Halt> {
-    draft.need([Order::key(id), Checkout::key(id)])?;
-    let order = draft.get::<Order>(id)?;
+    txn.need([Order::key(id), Checkout::key(id)])?;
+    let order = txn.get::<Order>(id)?;
     let Some(order) = order.filter(|order| matches!(order.pay, Pay::Due { .. })) else {
         return Ok(None);
     };
-    let (now, last) = (draft.now(), draft.get::<Checkout>(id)?);
+    let (now, last) = (txn.now(), txn.get::<Checkout>(id)?);
     let current = last.as_deref().filter(|last| match last.state {
         State::Creating => now < last.at.after(CREATION_TIME_MAX),
         State::Created(_) => true,
@@ -117,7 +117,7 @@ pub fn begin(
         at: now,
         state: State::Creating,
     };
-    draft.put(id, checkout.clone());
+    txn.put(id, checkout.clone());
     Ok(Some((Order::clone(&order), checkout)))
 }
 
@@ -127,21 +127,21 @@ pub fn begin(
 ///
 /// When a record is damaged.
 pub fn advance(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     id: &(Party, OrderId),
     seen: &Checkout,
     state: &State,
 ) -> Result<bool, Halt> {
     let next = Checkout { state: state.clone(), ..seen.clone() };
-    let current = draft.get::<Checkout>(id)?;
+    let current = txn.get::<Checkout>(id)?;
     if current.as_deref() != Some(seen) {
         return Ok(current.as_deref() == Some(&next));
     }
     match state {
-        State::Created(_) => draft.put_counted(&session_key(id), OrderRef(id.clone())),
-        State::Creating | State::Closed => draft.remove_at(&session_key(id)),
+        State::Created(_) => txn.put_counted(&session_key(id), OrderRef(id.clone())),
+        State::Creating | State::Closed => txn.remove_at(&session_key(id)),
     }
-    draft.put(id, next);
+    txn.put(id, next);
     Ok(true)
 }
 
@@ -201,19 +201,19 @@ pub enum Progress {
 ///
 /// When a paid session lacks its amount or `PaymentIntent`.
 pub fn on_session(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     id: &(Party, OrderId),
     session: &Session,
     has_failed: bool,
 ) -> Result<Progress, Halt> {
-    let Some(checkout) = draft.get::<Checkout>(id)? else {
+    let Some(checkout) = txn.get::<Checkout>(id)? else {
         return Ok(Progress::Foreign);
     };
     let payable = Fact::Payable { until: checkout.at.after(SESSION_LIFE + RESERVATION_MARGIN) };
     let (progress, fact) = match (session.status.as_deref(), &session.url) {
         _ if &*session.payment_status == "paid" => {
             let message = message(session, Event::Paid)?;
-            draft.put_counted(&payment_key(&message.reference), OrderRef(id.clone()));
+            txn.put_counted(&payment_key(&message.reference), OrderRef(id.clone()));
             (Progress::Paid, Fact::Message(message))
         }
         _ if has_failed => (Progress::Closed, Fact::Message(message(session, Event::Declined)?)),
@@ -225,10 +225,10 @@ pub fn on_session(
     // Of an earlier session, only money still matters.
     let is_current = checkout.state == State::Created(session.id.clone());
     if is_current || progress == Progress::Paid {
-        observe(draft, id, &fact)?;
+        observe(txn, id, &fact)?;
     }
     if is_current && matches!(progress, Progress::Paid | Progress::Closed) {
-        advance(draft, id, &checkout, &State::Closed)?;
+        advance(txn, id, &checkout, &State::Closed)?;
     }
     Ok(progress)
 }
@@ -284,22 +284,22 @@ impl Entity for FailedRefund {
 ///
 /// When a record is damaged.
 pub fn refund_failed(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     id: &str,
     refund: &Refund,
     reason: &str,
 ) -> Result<(), Halt> {
     let order = (refund.buyer.clone(), refund.order.clone());
-    draft.need([FailedRefund::key(id), Order::key(&order)])?;
-    if draft.get::<FailedRefund>(id)?.is_some() || draft.get::<Order>(&order)?.is_none() {
+    txn.need([FailedRefund::key(id), Order::key(&order)])?;
+    if txn.get::<FailedRefund>(id)?.is_some() || txn.get::<Order>(&order)?.is_none() {
         return Ok(());
     }
     let failed = FailedRefund { refund: refund.clone(), reason: reason.into(), is_settled: false };
-    draft.put(id, failed);
-    queue_failed_refund(draft, refund, reason)?;
+    txn.put(id, failed);
+    queue_failed_refund(txn, refund, reason)?;
     let amount = refund.amount;
     let what = format!("the refund of {amount} failed; the shop will settle it with you");
-    tell_buyer(draft, &order, &what)
+    tell_buyer(txn, &order, &what)
 }
 
 /// Marks a failed refund as settled by hand.
@@ -307,10 +307,10 @@ pub fn refund_failed(
 /// # Errors
 ///
 /// When there is no such refund.
-pub fn settle(draft: &mut Draft<'_>, id: &str) -> Result<(), Halt> {
-    let failed = draft.get::<FailedRefund>(id)?;
+pub fn settle(txn: &mut Transaction<'_>, id: &str) -> Result<(), Halt> {
+    let failed = txn.get::<FailedRefund>(id)?;
     let failed = failed.ok_or_else(|| Refusal::Unknown("such refund".into()))?;
     let settled = FailedRefund { is_settled: true, ..FailedRefund::clone(&failed) };
-    draft.put(id, settled);
+    txn.put(id, settled);
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Wish lists, ratings, and the fan-out of notifications to wishers.
 //!
 //! An item can have more wishers than one transaction can notify. A change to the item therefore
-//! writes a [`Fan`] task in the same transaction, and the task notifies one page of wishers at a
+//! writes a [`FanOut`] task in the same transaction, and the task notifies one page of wishers at a
 //! time. Each step advances the task in the transaction that writes its notifications, so every
 //! wisher is notified exactly once.
 
@@ -11,11 +11,14 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::rating::retract_rating;
 pub use self::rating::{Rated, rate};
-use crate::draft::{Draft, Entity, Halt};
+#[expect(deprecated, reason = "former names")]
+#[doc(hidden)]
+pub use crate::compat::Fan;
 use crate::goods::{Item, item_on_sale};
 use crate::key::{Key, digits};
 use crate::limits::WISHES_TOGETHER;
 use crate::notice::{Inbox, News};
+use crate::transaction::{Entity, Halt, Transaction};
 use crate::{Moment, Money, Party};
 
 /// The key prefix of all fan-out tasks.
@@ -86,21 +89,21 @@ impl Wish {
 /// # Errors
 ///
 /// When there is no such item.
-pub fn wish(draft: &mut Draft<'_>, buyer: &Party, item: u64) -> Result<(), Halt> {
+pub fn wish(txn: &mut Transaction<'_>, buyer: &Party, item: u64) -> Result<(), Halt> {
     let id = (buyer.clone(), item);
-    let found = item_on_sale(draft, item)?;
-    draft.need([Wish::key(&id), Wishers::key(&item)])?;
-    if draft.get::<Wish>(&id)?.is_some() {
+    let found = item_on_sale(txn, item)?;
+    txn.need([Wish::key(&id), Wishers::key(&item)])?;
+    if txn.get::<Wish>(&id)?.is_some() {
         return Ok(());
     }
-    let noted = draft.get::<Wishers>(&item)?.map_or(0, |all| all.noted);
+    let noted = txn.get::<Wishers>(&item)?.map_or(0, |all| all.noted);
     let page = noted / WISHES_TOGETHER as u64;
-    let mut list = WishPage::clone(&*draft.get::<WishPage>(&(item, page))?.unwrap_or_default());
+    let mut list = WishPage::clone(&*txn.get::<WishPage>(&(item, page))?.unwrap_or_default());
     list.parties.push(buyer.clone());
-    draft.put(&(item, page), list);
-    draft.put(&item, Wishers { noted: noted + 1 });
-    let wish = Wish { page, at: draft.now(), price: found.price };
-    draft.put(&id, wish);
+    txn.put(&(item, page), list);
+    txn.put(&item, Wishers { noted: noted + 1 });
+    let wish = Wish { page, at: txn.now(), price: found.price };
+    txn.put(&id, wish);
     Ok(())
 }
 
@@ -109,16 +112,16 @@ pub fn wish(draft: &mut Draft<'_>, buyer: &Party, item: u64) -> Result<(), Halt>
 /// # Errors
 ///
 /// Only [`Halt::Missing`], and when a record is damaged.
-pub fn unwish(draft: &mut Draft<'_>, buyer: &Party, item: u64) -> Result<(), Halt> {
+pub fn unwish(txn: &mut Transaction<'_>, buyer: &Party, item: u64) -> Result<(), Halt> {
     let id = (buyer.clone(), item);
-    let Some(wish) = draft.get::<Wish>(&id)? else {
+    let Some(wish) = txn.get::<Wish>(&id)? else {
         return Ok(());
     };
     let place = (item, wish.page);
-    let mut list = WishPage::clone(&*draft.get::<WishPage>(&place)?.unwrap_or_default());
+    let mut list = WishPage::clone(&*txn.get::<WishPage>(&place)?.unwrap_or_default());
     list.parties.retain(|party| party != buyer);
-    draft.put(&place, list);
-    draft.remove::<Wish>(&id);
+    txn.put(&place, list);
+    txn.remove::<Wish>(&id);
     Ok(())
 }
 
@@ -142,7 +145,7 @@ impl FanId {
 
 /// The task that notifies an item's wishers of a change.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Fan {
+pub struct FanOut {
     /// The price before the change.
     pub was: Money,
     /// The price after it.
@@ -157,7 +160,7 @@ pub struct Fan {
     pub page: u64,
 }
 
-impl Entity for Fan {
+impl Entity for FanOut {
     type Id = FanId;
 
     fn key(id: &FanId) -> Key {
@@ -165,7 +168,7 @@ impl Entity for Fan {
     }
 }
 
-impl Fan {
+impl FanOut {
     /// The notification for one wisher. Classic clients get every update and no withdrawal;
     /// accounts get price drops, restocks and withdrawals.
     fn news(&self, party: &Party, item: u64) -> Option<News> {
@@ -190,35 +193,35 @@ impl Fan {
 /// # Errors
 ///
 /// Only [`Halt::Missing`], and when a record is damaged.
-pub fn tell(draft: &mut Draft<'_>, id: FanId) -> Result<bool, Halt> {
-    draft.need([Fan::key(&id), Wishers::key(&id.item)])?;
-    let Some(fan) = draft.get::<Fan>(&id)? else {
+pub fn tell(txn: &mut Transaction<'_>, id: FanId) -> Result<bool, Halt> {
+    txn.need([FanOut::key(&id), Wishers::key(&id.item)])?;
+    let Some(fan) = txn.get::<FanOut>(&id)? else {
         return Ok(false);
     };
-    let noted = draft.get::<Wishers>(&id.item)?.map_or(0, |all| all.noted);
-    let mut next = Fan::clone(&fan);
+    let noted = txn.get::<Wishers>(&id.item)?.map_or(0, |all| all.noted);
+    let mut next = FanOut::clone(&fan);
     if next.page * WISHES_TOGETHER as u64 >= noted {
-        draft.remove::<Fan>(&id);
+        txn.remove::<FanOut>(&id);
         return Ok(false);
     }
-    let page = draft.get::<WishPage>(&(id.item, next.page))?;
+    let page = txn.get::<WishPage>(&(id.item, next.page))?;
     let parties = &page.unwrap_or_default().parties;
-    draft.need(parties.iter().map(Inbox::key))?;
+    txn.need(parties.iter().map(Inbox::key))?;
     let is_account = |party: &Party| party.address().is_none();
-    let is_hidden = !fan.gone && parties.iter().any(is_account) && is_hidden(draft, id.item)?;
+    let is_hidden = !fan.gone && parties.iter().any(is_account) && is_hidden(txn, id.item)?;
     for party in parties.iter().filter(|it| !(is_hidden && is_account(it))) {
         if let Some(news) = fan.news(party, id.item) {
-            draft.notify(party, news)?;
+            txn.notify(party, news)?;
         }
     }
     next.page += 1;
-    draft.put(&id, next);
+    txn.put(&id, next);
     Ok(true)
 }
 
 /// Whether the web shop hides an item, because it has another owner.
-fn is_hidden(draft: &mut Draft<'_>, item: u64) -> Result<bool, Halt> {
-    let settings = crate::settings::current(draft)?;
-    let item = draft.get::<Item>(&item)?;
+fn is_hidden(txn: &mut Transaction<'_>, item: u64) -> Result<bool, Halt> {
+    let settings = crate::settings::current(txn)?;
+    let item = txn.get::<Item>(&item)?;
     Ok(item.is_some_and(|item| !settings.admits(&item.seller)))
 }

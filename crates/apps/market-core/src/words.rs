@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::draft::{Draft, Entity, Halt};
 use crate::key::Key;
 use crate::limits::LETTER_BYTES_MAX;
 use crate::order::{Order, OrderId};
+use crate::transaction::{Entity, Halt, Transaction};
 use crate::{Party, Refusal};
 
 /// The address of a buyer's last order.
@@ -56,8 +56,12 @@ fn letter(text: &str) -> Result<Box<str>, Refusal> {
 /// # Errors
 ///
 /// When there is no address, or no order.
-pub fn send_to(draft: &mut Draft<'_>, id: &(Party, OrderId), address: &str) -> Result<(), Halt> {
-    let order = draft.get::<Order>(id)?;
+pub fn send_to(
+    txn: &mut Transaction<'_>,
+    id: &(Party, OrderId),
+    address: &str,
+) -> Result<(), Halt> {
+    let order = txn.get::<Order>(id)?;
     let order = order.ok_or_else(|| Refusal::Unknown(format!("order {}", id.1).into()))?;
     if !order.address.is_empty() {
         return Ok(());
@@ -68,9 +72,9 @@ pub fn send_to(draft: &mut Draft<'_>, id: &(Party, OrderId), address: &str) -> R
     }
     let mut order = Order::clone(&order);
     order.address = address.clone();
-    draft.put(id, order);
-    draft.get::<Home>(&id.0)?;
-    draft.put(&id.0, Home { address });
+    txn.put(id, order);
+    txn.get::<Home>(&id.0)?;
+    txn.put(&id.0, Home { address });
     Ok(())
 }
 
@@ -79,10 +83,10 @@ pub fn send_to(draft: &mut Draft<'_>, id: &(Party, OrderId), address: &str) -> R
 /// # Errors
 ///
 /// When it is too long.
-pub fn set_terms(draft: &mut Draft<'_>, seller: &Party, text: &str) -> Result<(), Halt> {
+pub fn set_terms(txn: &mut Transaction<'_>, seller: &Party, text: &str) -> Result<(), Halt> {
     let text = letter(text)?;
-    draft.get::<Terms>(seller)?;
-    draft.put(seller, Terms { text });
+    txn.get::<Terms>(seller)?;
+    txn.put(seller, Terms { text });
     Ok(())
 }
 
@@ -92,7 +96,7 @@ pub fn set_terms(draft: &mut Draft<'_>, seller: &Party, text: &str) -> Result<()
 ///
 /// When the text is too long, or another one was saved after the form was shown.
 pub fn edit_terms(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     seller: &Party,
     shown: &str,
     text: &str,
@@ -101,7 +105,7 @@ pub fn edit_terms(
     if typed == shown {
         return Ok(());
     }
-    let current = draft.get::<Terms>(seller)?.unwrap_or_default();
+    let current = txn.get::<Terms>(seller)?.unwrap_or_default();
     if current.text != shown && current.text != typed {
         let why = format!(
             "not saved: the text was changed to {:?} while you were editing. Save again to \
@@ -110,5 +114,5 @@ pub fn edit_terms(
         );
         return Err(Refusal::State(why.into()).into());
     }
-    set_terms(draft, seller, text)
+    set_terms(txn, seller, text)
 }

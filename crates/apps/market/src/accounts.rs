@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use kv::accounts::{People, PeopleError, Person, Session};
+use kv::accounts::{AccountStore, PeopleError, Person, Session};
 use kv::store::{Store, StoreError};
 use market_core::member::join;
 use market_core::{Party, Refusal};
@@ -25,7 +25,7 @@ const TOGETHER: Duration = Duration::from_secs(30);
 /// The market's accounts and browser sessions.
 #[derive(Debug)]
 pub(crate) struct Visitors {
-    pub(crate) people: People,
+    pub(crate) people: AccountStore,
     renewed: Mutex<HashMap<String, (Instant, Session)>>,
     role_change: Mutex<()>,
 }
@@ -33,7 +33,7 @@ pub(crate) struct Visitors {
 impl Visitors {
     pub(crate) fn new(store: &Store) -> Result<Self, PeopleError> {
         Ok(Self {
-            people: People::open(store, KIND)?,
+            people: AccountStore::open(store, KIND)?,
             renewed: Mutex::default(),
             role_change: Mutex::default(),
         })
@@ -52,7 +52,7 @@ impl Visitors {
             return Err(PeopleError::Taken);
         }
         let known = name.to_owned();
-        let life = counter.run(move |draft| join(draft, &known));
+        let life = counter.run(move |txn| join(txn, &known));
         let life = life
             .await
             .map_err(|refusal| StoreError::Unavailable { what: refusal.to_string().into() })?;

@@ -15,7 +15,7 @@ use market_core::limits::NOTE_CHARS_MAX;
 use market_core::listing::Listing;
 use market_core::report::{Filter, HEADER};
 use market_core::settings::Settings;
-use market_core::{Draft, Entity as _, Party, Refusal};
+use market_core::{Entity as _, Party, Refusal, Transaction};
 use market_proto::v1 as pb;
 use pb::office_server::Office as Service;
 use tokio::sync::{Mutex, mpsc};
@@ -192,16 +192,16 @@ impl AdminService {
             creates_category,
             is_dry_run,
         };
-        let rule = move |draft: &mut Draft<'_>| {
+        let rule = move |txn: &mut Transaction<'_>| {
             let outcome = match ambiguity == Ambiguity::Refuse && !is_identified {
-                true => import::apply_checked(draft, &entry, &target, has_variants)?,
-                false => import::apply(draft, &entry, &target)?,
+                true => import::apply_checked(txn, &entry, &target, has_variants)?,
+                false => import::apply(txn, &entry, &target)?,
             };
             if let Ok(done) = &outcome
                 && !is_dry_run
                 && !handle.0.is_empty()
             {
-                handle.clone().store(draft, done.id, done.is_new)?;
+                handle.clone().store(txn, done.id, done.is_new)?;
             }
             Ok(outcome)
         };

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use kv::store::Txn;
 use listen::{Reach, Tls, grpc};
-use market_core::notice::{Heard, Inbox, whose};
+use market_core::notice::{AckPosition, Inbox, whose};
 use market_core::{Entity, Key, Party, Refusal, decode};
 use market_proto::classic::v1 as pb;
 use market_proto::classic::v1::client_client::ClientClient;
@@ -190,7 +190,7 @@ impl CallbackSender {
 
     /// The parties with unacknowledged notices.
     async fn waiting(&self) -> Result<Vec<Party>, Refusal> {
-        let heard = self.all("heard", |heard: Heard| heard.last).await?;
+        let heard = self.all("heard", |heard: AckPosition| heard.last).await?;
         let inboxes = self.all("inbox", |inbox: Inbox| inbox.last).await?;
         let is_waiting = |(party, last): &(Party, u64)| {
             party.address().is_some() && heard.get(party).is_none_or(|heard| heard < last)
@@ -254,7 +254,7 @@ impl CallbackSender {
         if !self.may_be_here(party.address().unwrap_or_default()) {
             return Err(Undelivered::Nowhere);
         }
-        let mut heard = self.records.get::<Heard>(party).await?.unwrap_or_default();
+        let mut heard = self.records.get::<AckPosition>(party).await?.unwrap_or_default();
         loop {
             let inbox = self.records.get::<Inbox>(party).await?.unwrap_or_default();
             if inbox.last <= heard.last {
@@ -285,8 +285,8 @@ impl CallbackSender {
     }
 
     /// Records how far a party's notices are delivered.
-    async fn note(&self, party: &Party, heard: Heard) -> Result<(), Undelivered> {
-        let key = Heard::key(party);
+    async fn note(&self, party: &Party, heard: AckPosition) -> Result<(), Undelivered> {
+        let key = AckPosition::key(party);
         let value = format!("{{\"last\":{}}}", heard.last);
         let noted = self.records.store.put(key.as_str().as_bytes(), value.as_bytes()).await;
         noted.map_err(|error| unreadable(&error))?;

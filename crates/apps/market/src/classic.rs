@@ -8,7 +8,7 @@ use market_core::goods::{self, Category, Change, Goods};
 use market_core::notice::Notice;
 use market_core::order::{Method, Purchase, Wanted};
 use market_core::seller::{self, Seller};
-use market_core::{Currency, Draft, Money, Party, Refusal, classic, wish};
+use market_core::{Currency, Money, Party, Refusal, Transaction, classic, wish};
 use market_proto::classic::v1 as pb;
 use pb::market_server::Market;
 use tokio::sync::mpsc;
@@ -139,7 +139,7 @@ impl Market for Classic {
         self.shop.console.say(line);
         let done = async {
             let party = Party::at(&asked.seller_address)?;
-            let rule = move |draft: &mut Draft<'_>| seller::register(draft, &party, &asked.uuid);
+            let rule = move |txn: &mut Transaction<'_>| seller::register(txn, &party, &asked.uuid);
             self.shop.counter.run(rule).await
         };
         let (status, reason, ()) = told(done.await)?;
@@ -163,9 +163,9 @@ impl Market for Classic {
                 quantity: asked.quantity,
                 price: Money::new(asked.price_cents, Currency::USD),
             };
-            let rule = move |draft: &mut Draft<'_>| {
-                seller::prove(draft, &party, &asked.uuid)?;
-                goods::sell(draft, &party, &goods)
+            let rule = move |txn: &mut Transaction<'_>| {
+                seller::prove(txn, &party, &asked.uuid)?;
+                goods::sell(txn, &party, &goods)
             };
             self.shop.counter.run(rule).await
         };
@@ -187,9 +187,9 @@ impl Market for Classic {
                 quantity: Some(asked.quantity),
                 ..Change::default()
             };
-            let rule = move |draft: &mut Draft<'_>| {
-                seller::prove(draft, &party, &asked.uuid)?;
-                goods::update(draft, &party, id, &change)
+            let rule = move |txn: &mut Transaction<'_>| {
+                seller::prove(txn, &party, &asked.uuid)?;
+                goods::update(txn, &party, id, &change)
             };
             let fan = self.shop.counter.run(rule).await?;
             self.shop.tell(fan);
@@ -208,9 +208,9 @@ impl Market for Classic {
         self.shop.console.say(|| format!("Delete Item {id} request from {address}"));
         let done = async {
             let party = Party::at(&asked.seller_address)?;
-            let rule = move |draft: &mut Draft<'_>| {
-                seller::prove(draft, &party, &asked.uuid)?;
-                goods::withdraw(draft, &party, id)
+            let rule = move |txn: &mut Transaction<'_>| {
+                seller::prove(txn, &party, &asked.uuid)?;
+                goods::withdraw(txn, &party, id)
             };
             let fan = self.shop.counter.run(rule).await?;
             self.shop.tell(fan);
@@ -281,7 +281,7 @@ impl Market for Classic {
                 coupon: None,
                 method: Method::Direct,
             };
-            let rule = move |draft: &mut Draft<'_>| classic::buy(draft, &purchase).map(drop);
+            let rule = move |txn: &mut Transaction<'_>| classic::buy(txn, &purchase).map(drop);
             self.shop.counter.run(rule).await
         };
         let (status, reason, ()) = told(done.await)?;
@@ -297,7 +297,7 @@ impl Market for Classic {
         self.shop.console.say(|| format!("Wishlist request of item {id}, from {buyer}"));
         let done = async {
             let buyer = Party::at(&asked.buyer_address)?;
-            let rule = move |draft: &mut Draft<'_>| wish::wish(draft, &buyer, id);
+            let rule = move |txn: &mut Transaction<'_>| wish::wish(txn, &buyer, id);
             self.shop.counter.run(rule).await
         };
         let (status, reason, ()) = told(done.await)?;
@@ -311,7 +311,7 @@ impl Market for Classic {
         self.shop.console.say(|| format!("{buyer} rated item {id} with {stars} stars."));
         let done = async {
             let buyer = Party::at(&asked.buyer_address)?;
-            let rule = move |draft: &mut Draft<'_>| classic::rate(draft, &buyer, id, stars);
+            let rule = move |txn: &mut Transaction<'_>| classic::rate(txn, &buyer, id, stars);
             self.shop.counter.run(rule).await
         };
         let (status, reason, ()) = told(done.await)?;

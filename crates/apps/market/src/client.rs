@@ -4,7 +4,7 @@ use core::future::Future;
 use core::net::SocketAddr;
 use std::sync::Arc;
 
-use listen::{Reach, Speech, Tls};
+use listen::{Alpn, Reach, Tls};
 use market_proto::classic::v1 as pb;
 use pb::client_server::{Client as Service, ClientServer};
 use tonic::service::Routes;
@@ -15,6 +15,9 @@ use crate::connections::arrivals;
 
 pub use crate::admin_service::COLUMN;
 pub use crate::classic::REQUEST_KEY;
+#[expect(deprecated, reason = "former names")]
+#[doc(hidden)]
+pub use crate::compat::Ear;
 pub use crate::connections::channel;
 pub use market_proto::v1::office_client::OfficeClient;
 pub use pb::market_client::MarketClient;
@@ -39,7 +42,7 @@ pub fn office(address: &str) -> Result<OfficeClient<Channel>, tonic::transport::
 
 /// The listener for a market's callbacks.
 #[derive(Debug)]
-pub struct Ear {
+pub struct CallbackListener {
     listener: listen::Listener,
     reach: Reach,
     tls: Option<Tls>,
@@ -63,7 +66,7 @@ impl<F: Fn(&pb::Item) + Send + Sync + 'static> Service for Heard<F> {
     }
 }
 
-impl Ear {
+impl CallbackListener {
     /// Binds the address. With certificates, only local clients may use plaintext.
     ///
     /// # Errors
@@ -90,7 +93,7 @@ impl Ear {
         on_item: impl Fn(&pb::Item) + Send + Sync + 'static,
         shutdown: impl Future<Output = ()>,
     ) -> Result<(), tonic::transport::Error> {
-        let arrivals = arrivals(self.listener, self.reach, self.tls, Speech::Http2);
+        let arrivals = arrivals(self.listener, self.reach, self.tls, Alpn::Http2);
         let routes = Routes::new(ClientServer::new(Heard(Arc::new(on_item))));
         let serve = |stop| listen::grpc::serve(Server::builder(), &(), routes, arrivals, stop);
         listen::serve_until(shutdown, serve).await

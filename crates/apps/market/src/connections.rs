@@ -1,6 +1,6 @@
 //! Incoming and outgoing connections, with or without TLS.
 
-use listen::{Arrivals, Entrance, HTTP_REFUSAL, Listener, Reach, Speech, Tls, grpc};
+use listen::{Alpn, Arrivals, HTTP_REFUSAL, Listener, ListenerPolicy, Reach, Tls, grpc};
 use tonic::transport::Channel;
 
 /// The admitted connections of a listener.
@@ -8,9 +8,9 @@ pub(crate) fn arrivals(
     listener: Listener,
     reach: Reach,
     tls: Option<Tls>,
-    speech: Speech,
+    speech: Alpn,
 ) -> Arrivals {
-    let entrance = Entrance { reach, tls, speech, refusal: HTTP_REFUSAL, guests: None };
+    let entrance = ListenerPolicy { reach, tls, speech, refusal: HTTP_REFUSAL, guests: None };
     Arrivals::new(listener, entrance)
 }
 

@@ -10,7 +10,8 @@ use market_core::mail::{OUTBOX, queue_notices};
 use market_core::payment::REFUNDS;
 use market_core::snapshot::IMAGES;
 use market_core::{
-    Action, Commit, Desk, Draft, Halt, Key, Loaded, Moment, Refusal, Request, guest, request,
+    Action, Batcher, Commit, Halt, Key, Loaded, Moment, Refusal, Request, Transaction, guest,
+    request,
 };
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::sleep;
@@ -43,7 +44,7 @@ pub(crate) struct Counter(mpsc::Sender<Box<dyn Request>>, Arc<Tasks>);
 /// The task that batches and commits the requests.
 #[derive(Debug)]
 pub(crate) struct Committer {
-    desk: Desk,
+    desk: Batcher,
     records: Records,
     requests: mpsc::Receiver<Box<dyn Request>>,
     notifier: Notifier,
@@ -57,7 +58,7 @@ pub(crate) fn open(
     tasks: Arc<Tasks>,
 ) -> (Counter, Committer) {
     let (sender, requests) = mpsc::channel(WAITING_MAX);
-    let committer = Committer { desk: Desk::new(name), records, requests, notifier };
+    let committer = Committer { desk: Batcher::new(name), records, requests, notifier };
     (Counter(sender, tasks), committer)
 }
 
@@ -67,11 +68,11 @@ impl Counter {
     pub(crate) async fn run<T, R>(&self, mut rule: R) -> Result<T, Refusal>
     where
         T: Send + 'static,
-        R: FnMut(&mut Draft<'_>) -> Result<T, Halt> + Send + 'static,
+        R: FnMut(&mut Transaction<'_>) -> Result<T, Halt> + Send + 'static,
     {
         let (sender, answer) = oneshot::channel();
         let (tasks, woken) = (Arc::clone(&self.1), Arc::clone(&self.1));
-        let rule = move |draft: &mut Draft<'_>| Ok((rule(draft)?, tasks.complete(draft)?));
+        let rule = move |txn: &mut Transaction<'_>| Ok((rule(txn)?, tasks.complete(txn)?));
         let request = request(rule, move |outcome: Result<_, Refusal>| {
             let outcome = outcome.map(|(value, work)| {
                 woken.wake(work);
@@ -106,13 +107,13 @@ struct Work {
 
 impl Tasks {
     /// Runs after a rule has succeeded, as part of the same request.
-    fn complete(&self, draft: &mut Draft<'_>) -> Result<Work, Halt> {
+    fn complete(&self, txn: &mut Transaction<'_>) -> Result<Work, Halt> {
         if self.mail.is_some() {
-            queue_notices(draft)?;
+            queue_notices(txn)?;
         }
         Ok(Work {
-            mail: self.mail.is_some() && draft.has_put(OUTBOX),
-            refunds: self.refunds.is_some() && draft.has_put(REFUNDS),
+            mail: self.mail.is_some() && txn.has_put(OUTBOX),
+            refunds: self.refunds.is_some() && txn.has_put(REFUNDS),
         })
     }
 

@@ -9,7 +9,7 @@ use kv::accounts::PeopleError;
 use market_core::goods::{self, Catalogue, Category, Goods};
 use market_core::wish::rate;
 use market_core::words::set_terms;
-use market_core::{Draft, Money, Party, Refusal};
+use market_core::{Money, Party, Refusal, Transaction};
 
 use crate::accounts::party_of;
 use crate::site::Site;
@@ -177,7 +177,7 @@ pub(crate) async fn fill(site: &Arc<Site>) -> Result<(), DemoError> {
         let seller = join(site, name, &["seller"]).await?;
         let text = "Pay by bank transfer within a week: the account is on the bill in the parcel.";
         let terms = seller.clone();
-        let tell = move |draft: &mut Draft<'_>| set_terms(draft, &terms, text);
+        let tell = move |txn: &mut Transaction<'_>| set_terms(txn, &terms, text);
         shop.counter.run(tell).await?;
         for (name, description, price, quantity) in *samples {
             let goods = Goods {
@@ -188,7 +188,7 @@ pub(crate) async fn fill(site: &Arc<Site>) -> Result<(), DemoError> {
                 price: Money::new(*price, shop.currency),
             };
             let owner = seller.clone();
-            let rule = move |draft: &mut Draft<'_>| goods::announce(draft, &owner, &goods);
+            let rule = move |txn: &mut Transaction<'_>| goods::announce(txn, &owner, &goods);
             let id = shop.counter.run(rule).await?;
             if let Some(drawing) = artwork::of(name) {
                 site.add_artwork(&seller, id, drawing).await?;
@@ -196,7 +196,7 @@ pub(crate) async fn fill(site: &Arc<Site>) -> Result<(), DemoError> {
             let given = STARS[usize::try_from(id).unwrap_or(0) % STARS.len()];
             for (port, stars) in (1..).zip(given) {
                 let party = Party::at(&format!("demo:{port}"))?;
-                let give = move |draft: &mut Draft<'_>| rate(draft, &party, id, *stars, None);
+                let give = move |txn: &mut Transaction<'_>| rate(txn, &party, id, *stars, None);
                 shop.counter.run(give).await?;
             }
         }

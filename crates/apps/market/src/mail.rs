@@ -17,7 +17,7 @@ use lettre::transport::smtp::client::{Certificate, CertificateStore, Tls, TlsPar
 use lettre::transport::smtp::extension::ClientId;
 use lettre::{Message, SmtpTransport, Transport as _};
 use market_core::mail::{self, Contact, Mail, OUTBOX};
-use market_core::{Draft, Refusal};
+use market_core::{Refusal, Transaction};
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::oneshot;
@@ -280,7 +280,7 @@ async fn deliver_due(site: &Site, mailer: &Mailer) -> Result<Duration, Refusal> 
 async fn attempt(site: &Site, mailer: &Mailer, mut mail: Mail) -> Result<(), Refusal> {
     let shop = &site.shop;
     if shop.records.cluster.is_some() {
-        let rule = move |draft: &mut Draft<'_>| mail::claim(draft, &mail, LEASE);
+        let rule = move |txn: &mut Transaction<'_>| mail::claim(txn, &mail, LEASE);
         let Some(claimed) = shop.counter.run(rule).await? else {
             return Ok(());
         };
@@ -299,12 +299,12 @@ async fn attempt(site: &Site, mailer: &Mailer, mut mail: Mail) -> Result<(), Ref
         let (account, subject) = (mail.party.name(), &*mail.subject);
         if !is_final {
             warn!(account, subject, reason, "cannot send an e-mail; retrying");
-            let rule = move |draft: &mut Draft<'_>| mail::defer(draft, &mail, &reason);
+            let rule = move |txn: &mut Transaction<'_>| mail::defer(txn, &mail, &reason);
             return shop.counter.run(rule).await;
         }
         warn!(account, subject, reason, "giving up on an e-mail");
     }
-    let rule = move |draft: &mut Draft<'_>| mail::finish(draft, &mail);
+    let rule = move |txn: &mut Transaction<'_>| mail::finish(txn, &mail);
     shop.counter.run(rule).await
 }
 

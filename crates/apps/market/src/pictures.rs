@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kv::store::Store;
 use market_core::picture::{Format, Picture, UNUSED, Unused, attach, prepare};
-use market_core::{Draft, Entity as _, Key, Party, Refusal, decode};
+use market_core::{Entity as _, Key, Party, Refusal, Transaction, decode};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
@@ -187,7 +187,7 @@ impl Site {
         files: Vec<Vec<u8>>,
     ) -> Result<(), Refusal> {
         let (counter, owner, new) = (&self.shop.counter, seller.clone(), picture.clone());
-        let rule = move |draft: &mut Draft<'_>| prepare(draft, &owner, item, &new);
+        let rule = move |txn: &mut Transaction<'_>| prepare(txn, &owner, item, &new);
         if !counter.run(rule).await? {
             return Ok(());
         }
@@ -195,7 +195,7 @@ impl Site {
             self.services.pictures.put(&self.shop.records.store, name, content).await?;
         }
         let seller = seller.clone();
-        let rule = move |draft: &mut Draft<'_>| attach(draft, &seller, item, &picture);
+        let rule = move |txn: &mut Transaction<'_>| attach(txn, &seller, item, &picture);
         counter.run(rule).await
     }
 }
@@ -230,8 +230,8 @@ async fn sweep_due(site: &Site) -> Result<(), Refusal> {
                 site.services.pictures.delete(&site.shop.records.store, name).await?;
             }
             let key = Unused::key(&picture.id);
-            let rule = move |draft: &mut Draft<'_>| {
-                draft.remove_at(&key);
+            let rule = move |txn: &mut Transaction<'_>| {
+                txn.remove_at(&key);
                 Ok(())
             };
             site.shop.counter.run(rule).await?;

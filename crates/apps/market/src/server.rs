@@ -9,7 +9,7 @@ use std::sync::Arc;
 use kv::accounts::PeopleError;
 use kv::client::Client;
 use kv::store::{Location, Store, StoreError};
-use listen::{Arrivals, Boxed, Listener, Reach, Speech, Tls};
+use listen::{Alpn, Arrivals, Boxed, Listener, Reach, Tls};
 use market_core::notice::{Inbox, whose};
 use market_core::{Currency, Refusal, decode};
 use market_proto::classic::v1::market_server::MarketServer;
@@ -337,9 +337,9 @@ impl Server {
             };
             let arrive =
                 |listener, speech| arrivals(listener, self.reach, self.tls.clone(), speech);
-            let web = self.web.map(|listener| arrive(listener, Speech::Http1));
+            let web = self.web.map(|listener| arrive(listener, Alpn::Http1));
             let web = serve_web(web, &self.site, &mut helpers);
-            let grpc = arrive(self.listener, Speech::Http2);
+            let grpc = arrive(self.listener, Alpn::Http2);
             let grpc = serve_grpc(grpc, &self.site, shutdown);
             let served = async { tokio::try_join!(grpc, web).map(drop) };
             let shop = Arc::clone(&self.shop);
@@ -522,7 +522,7 @@ mod tests {
         let server = open(1).await.unwrap();
         let (counter, store) = (server.shop.counter.clone(), server.store.clone());
         let as_an_earlier_version = async move {
-            let sold = counter.run(move |draft| sell(draft, &Party::account("ann"), &goods));
+            let sold = counter.run(move |txn| sell(txn, &Party::account("ann"), &goods));
             sold.await.unwrap();
             let key = ShopCurrency::key(&());
             assert!(store.delete(key.as_str().as_bytes()).await.unwrap());

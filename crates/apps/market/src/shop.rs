@@ -5,10 +5,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use market_core::goods::Shelf;
-use market_core::notice::{Heard, Inbox, Notice};
+use market_core::notice::{AckPosition, Inbox, Notice};
 use market_core::reserved::{RESERVED, Reserved, is_over, resolve};
 use market_core::wish::{FANS, FanId, tell};
-use market_core::{Currency, Draft, Entity as _, Party, Refusal, decode};
+use market_core::{Currency, Entity as _, Party, Refusal, Transaction, decode};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Duration, MissedTickBehavior, interval, sleep, timeout};
 use tracing::{debug, warn};
@@ -64,16 +64,16 @@ impl Shop {
 
     /// Acknowledges a party's notices up to a number, so that they need no callback.
     pub(crate) async fn has_heard(&self, party: &Party, last: u64) -> Result<(), Refusal> {
-        let known = self.records.get::<Heard>(party).await?.unwrap_or_default();
+        let known = self.records.get::<AckPosition>(party).await?.unwrap_or_default();
         if last > known.last {
             let party = party.clone();
-            let rule = move |draft: &mut Draft<'_>| {
-                let known = draft.get::<Heard>(&party)?.map_or(0, |known| known.last);
+            let rule = move |txn: &mut Transaction<'_>| {
+                let known = txn.get::<AckPosition>(&party)?.map_or(0, |known| known.last);
                 // A notice that does not exist yet cannot be acknowledged.
-                let said = draft.get::<Inbox>(&party)?.map_or(0, |inbox| inbox.last);
+                let said = txn.get::<Inbox>(&party)?.map_or(0, |inbox| inbox.last);
                 let last = last.min(said);
                 if last > known {
-                    draft.put(&party, Heard { last });
+                    txn.put(&party, AckPosition { last });
                 }
                 Ok(())
             };
@@ -147,7 +147,7 @@ impl Shop {
             for (key, shelf) in shelves.await? {
                 if is_over(&shelf, now()) {
                     let item = items[&key];
-                    self.tell(self.counter.run(move |draft| resolve(draft, item)).await?);
+                    self.tell(self.counter.run(move |txn| resolve(txn, item)).await?);
                 }
             }
         }
@@ -169,7 +169,7 @@ impl Shop {
 
     async fn tell_all(&self, fan: FanId) {
         loop {
-            match self.counter.run(move |draft| tell(draft, fan)).await {
+            match self.counter.run(move |txn| tell(txn, fan)).await {
                 Ok(true) => {}
                 Ok(false) => return,
                 Err(refusal) => {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use market_core::mail::reset;
 use market_core::payment::{REFUNDS, Refund};
-use market_core::{Draft, Key, Party, Refusal, decode};
+use market_core::{Key, Party, Refusal, Transaction, decode};
 use tracing::warn;
 
 use crate::accounts::Visitors;
@@ -37,7 +37,7 @@ impl Site {
         if !self.has_mail() {
             return Ok(());
         }
-        let rule = move |draft: &mut Draft<'_>| reset::password_changed(draft, &party);
+        let rule = move |txn: &mut Transaction<'_>| reset::password_changed(txn, &party);
         self.shop.counter.run(rule).await.map_err(|refusal| {
             warn!(%refusal, "cannot revoke the reset links of an account");
             let text =

@@ -2,11 +2,11 @@
 
 use super::{Column, Entry, Fault, resolve};
 use crate::category::CategoryId;
-use crate::draft::{Draft, Halt};
 use crate::edit::{checked_or_sold_out, fields_of};
 use crate::goods::{self, Category, Goods, shelf};
 use crate::listing::{self, Listed, Listing};
 use crate::text::is_same;
+use crate::transaction::{Halt, Transaction};
 use crate::wish::FanId;
 use crate::{Currency, Party, Refusal, settings};
 
@@ -70,13 +70,13 @@ impl<F: Into<Fault>> From<F> for Stop {
 ///
 /// Only [`Halt::Missing`].
 pub fn apply(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     entry: &Entry,
     target: &Target,
 ) -> Result<Result<Applied, Fault>, Halt> {
-    match attempt(draft, entry, target) {
+    match attempt(txn, entry, target) {
         Ok(applied) if target.is_dry_run => {
-            draft.discard();
+            txn.discard();
             Ok(Ok(Applied {
                 id: if applied.is_new { 0 } else { applied.id },
                 fan: None,
@@ -86,7 +86,7 @@ pub fn apply(
         Ok(applied) => Ok(Ok(applied)),
         Err(Stop::Missing) => Err(Halt::Missing),
         Err(Stop::Fault(fault)) => {
-            draft.discard();
+            txn.discard();
             Ok(Err(fault))
         }
     }
@@ -99,16 +99,16 @@ pub fn apply(
 ///
 /// Only [`Halt::Missing`].
 pub fn apply_checked(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     entry: &Entry,
     target: &Target,
     has_variants: bool,
 ) -> Result<Result<Applied, Fault>, Halt> {
     let named = match target.named[..] {
-        [id] => listing::listed(draft, id)?,
+        [id] => listing::listed(txn, id)?,
         _ => None,
     };
-    Ok(apply(draft, entry, target)?.and_then(|applied| {
+    Ok(apply(txn, entry, target)?.and_then(|applied| {
         let (name, sku) = (&entry.name, &applied.listing.sku);
         let why = match named {
             Some((_, old)) if !old.sku.is_empty() && !is_same(&old.sku, sku) => format!(
@@ -122,12 +122,12 @@ pub fn apply_checked(
             ),
             _ => return Ok(applied),
         };
-        draft.discard();
+        txn.discard();
         Err(Fault::invalid(Column::Sku, why))
     }))
 }
 
-fn attempt(draft: &mut Draft<'_>, entry: &Entry, target: &Target) -> Result<Applied, Stop> {
+fn attempt(txn: &mut Transaction<'_>, entry: &Entry, target: &Target) -> Result<Applied, Stop> {
     let seller = &target.seller;
     let given = Listing {
         option: entry.option.as_deref().unwrap_or_default().into(),
@@ -135,11 +135,11 @@ fn attempt(draft: &mut Draft<'_>, entry: &Entry, target: &Target) -> Result<Appl
         category: None,
     };
     let given = given.checked()?;
-    let existing = find(draft, entry, &given, target)?;
+    let existing = find(txn, entry, &given, target)?;
     let (mut listing, mut fields) = (Listing::default(), None);
     if let Some((item, old)) = &existing {
         listing = Listing::clone(old);
-        fields = Some(fields_of(item, shelf(draft, item.id)?.stock));
+        fields = Some(fields_of(item, shelf(txn, item.id)?.stock));
     }
     let (mut goods, mut change) = resolve(entry, fields, target.currency)?;
     // A row that is matched by its SKU renames the item, unless it lacks the variant's option.
@@ -154,23 +154,23 @@ fn attempt(draft: &mut Draft<'_>, entry: &Entry, target: &Target) -> Result<Appl
     if !given.sku.is_empty() {
         listing.sku = given.sku;
     }
-    if let Some(id) = category(draft, entry, target)? {
+    if let Some(id) = category(txn, entry, target)? {
         listing.set_category(id);
         change.category = Some(id.classic());
     }
     goods = checked_or_sold_out(&change.applied_to(goods))?;
     let (id, fan) = if let Some((item, _)) = &existing {
-        let fan = goods::update(draft, seller, item.id, &change)?;
-        listing::store(draft, item.id, &listing)?;
+        let fan = goods::update(txn, seller, item.id, &change)?;
+        listing::store(txn, item.id, &listing)?;
         (item.id, fan)
     } else {
-        (listing::create(draft, seller, &goods, &listing)?, None)
+        (listing::create(txn, seller, &goods, &listing)?, None)
     };
     let category = listing.category.unwrap_or_else(|| goods.category.into());
     Ok(Applied {
         id,
         is_new: existing.is_none(),
-        category: settings::current(draft)?.categories.name(category).into(),
+        category: settings::current(txn)?.categories.name(category).into(),
         goods,
         listing,
         fan,
@@ -178,13 +178,13 @@ fn attempt(draft: &mut Draft<'_>, entry: &Entry, target: &Target) -> Result<Appl
 }
 
 fn find(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     entry: &Entry,
     given: &Listing,
     target: &Target,
 ) -> Result<Option<Listed>, Stop> {
     let (sku, named) = (&given.sku, &target.named);
-    if let Some(found) = listing::with_sku(draft, &target.seller, sku)? {
+    if let Some(found) = listing::with_sku(txn, &target.seller, sku)? {
         if !named.is_empty() && !named.contains(&found.0.id) {
             let why = format!("{} already has the SKU {sku}", found.0.name);
             return Err(Fault::invalid(Column::Sku, why).into());
@@ -197,7 +197,7 @@ fn find(
             Err(Fault::invalid(Column::Sku, why).into())
         }
         [] => Ok(None),
-        [id] => Ok(listing::listed(draft, id)?),
+        [id] => Ok(listing::listed(txn, id)?),
         _ => {
             let why = format!("items {named:?} all have this name: rename them first");
             Err(Fault::invalid(Column::Name, why).into())
@@ -206,7 +206,7 @@ fn find(
 }
 
 fn category(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     entry: &Entry,
     target: &Target,
 ) -> Result<Option<CategoryId>, Stop> {
@@ -214,9 +214,9 @@ fn category(
         return Ok(entry.category.map(CategoryId::from));
     };
     if target.creates_category {
-        return Ok(Some(settings::change(draft, |it| it.categories.add(name))?));
+        return Ok(Some(settings::change(txn, |it| it.categories.add(name))?));
     }
-    let categories = &settings::current(draft)?.categories;
+    let categories = &settings::current(txn)?.categories;
     let found = categories.named(name);
     let found = found.or_else(|| Category::named(name).map(CategoryId::from));
     found.map(Some).ok_or_else(|| {

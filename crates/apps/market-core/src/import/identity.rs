@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use super::Entry;
 use super::table::Row;
-use crate::draft::{Draft, Entity, Halt};
 use crate::goods::normal_name;
 use crate::key::{Key, digits};
 use crate::listing::Listing;
+use crate::transaction::{Entity, Halt, Transaction};
 
 /// The handle of the product that an item was imported from.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -30,15 +30,15 @@ impl Entity for Handle {
 }
 
 impl Handle {
-    /// Stores the handle of an item that the same draft has imported.
+    /// Stores the handle of an item that the same transaction has imported.
     ///
     /// # Errors
     ///
     /// Only [`Halt::Missing`], and when the record is damaged.
-    pub fn store(self, draft: &mut Draft<'_>, item: u64, is_new: bool) -> Result<(), Halt> {
+    pub fn store(self, txn: &mut Transaction<'_>, item: u64, is_new: bool) -> Result<(), Halt> {
         // The catalogue's counter guarantees that a new id is new.
-        if is_new || draft.get::<Self>(&item)?.as_deref() != Some(&self) {
-            draft.put_counted(&item, self);
+        if is_new || txn.get::<Self>(&item)?.as_deref() != Some(&self) {
+            txn.put_counted(&item, self);
         }
         Ok(())
     }

@@ -2,16 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use delimited::sniff;
 use serde_json::Value;
 
 use super::TableError;
 use super::columns::{Column, Mapping, check, continuations, locate};
 use super::export::{HEADINGS, unescape_formula};
-
-const DELIMITERS: [char; 4] = [',', ';', '\t', '|'];
-
-/// Lines that are searched for the headings: a title or a date may precede them.
-const TITLE_LINES_MAX: usize = 20;
 
 /// A row of a table.
 #[derive(Debug)]
@@ -233,27 +229,38 @@ fn records(
     Ok(records)
 }
 
+/// The first records that are not blank, each on one line and with the index of its first line.
+fn first_records(text: &str) -> (Vec<usize>, Vec<String>) {
+    const LINES_MAX: usize = 100;
+    let filled = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
+    let (places, lines): (Vec<_>, Vec<_>) = filled.take(LINES_MAX).unzip();
+    let (mut found, mut at) = (Vec::new(), 0);
+    while at < lines.len() {
+        let is_whole = |last, with| records(&lines[at..=last].join("\n"), 1, with).is_ok();
+        let closing =
+            |with| (at + 1..lines.len()).find(|it| lines[*it].contains('"') && is_whole(*it, with));
+        let open = sniff::DELIMITERS.map(char::from).into_iter().filter(|it| !is_whole(at, *it));
+        // A quote that is never closed may be part of a title.
+        let last = open.filter_map(closing).min().unwrap_or(at);
+        found.push((places[at], lines[at..=last].join(" ")));
+        at = last + 1;
+    }
+    found.into_iter().unzip()
+}
+
 /// Finds the line with the headings, and the delimiter.
 fn find_headings(text: &str, mappings: &[Mapping]) -> Result<(usize, char), TableError> {
-    let mut best = None;
-    for (at, line) in text.lines().take(TITLE_LINES_MAX).enumerate() {
-        for delimiter in DELIMITERS {
-            // A line that does not parse with this delimiter is not a candidate.
-            let Some((_, headings)) = records(line, 1, delimiter).ok().and_then(|mut it| it.pop())
-            else {
-                continue;
-            };
-            let found = locate(&headings, mappings);
-            let main = [Column::Name, Column::Price, Column::Quantity];
-            let main = main.iter().filter(|it| found.contains_key(it)).count();
-            // Without any known heading, the error shows the first line that has several cells.
-            let score = (main, found.len(), headings.len() > 1);
-            if best.is_none_or(|(best, _)| score > best) {
-                best = Some((score, (at, delimiter)));
-            }
-        }
-    }
-    best.map(|(_, found)| found).ok_or_else(empty)
+    let (places, lines) = first_records(text);
+    let best = sniff::best_header(&lines.join("\n"), |line, delimiter| {
+        // A line that does not parse with this delimiter is not a candidate.
+        let (_, headings) = records(line, 1, delimiter).ok()?.pop()?;
+        let found = locate(&headings, mappings);
+        let main = [Column::Name, Column::Price, Column::Quantity];
+        let main = main.iter().filter(|it| found.contains_key(it)).count();
+        // Without any known heading, the error shows the first line that has several cells.
+        Some((main, found.len(), headings.len() > 1))
+    });
+    best.map(|(at, delimiter)| (places[at], delimiter)).ok_or_else(empty)
 }
 
 fn empty() -> TableError {

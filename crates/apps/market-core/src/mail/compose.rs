@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::{Contact, Content, DELIVERY_TIME_MAX, queue, reachable};
-use crate::draft::{Draft, Entity as _, Halt};
 use crate::notice::News;
 use crate::order::{Line, Order, OrderId, Pay};
 use crate::payment::Refund;
 use crate::reversal::State;
+use crate::transaction::{Entity as _, Halt, Transaction};
 use crate::words::Terms;
 use crate::{Money, Party, guest, settings};
 
@@ -33,28 +33,28 @@ type Topics = BTreeMap<(Party, (Party, OrderId)), Topic>;
 /// # Errors
 ///
 /// When a record is damaged.
-pub fn queue_notices(draft: &mut Draft<'_>) -> Result<(), Halt> {
-    let mut topics = topics(draft);
+pub fn queue_notices(txn: &mut Transaction<'_>) -> Result<(), Halt> {
+    let mut topics = topics(txn);
     // Classic clients have no e-mail, and their requests load nothing extra.
     topics.retain(|(recipient, _), _| recipient.address().is_none());
-    draft.need(topics.keys().map(|(recipient, _)| Contact::key(recipient)))?;
+    txn.need(topics.keys().map(|(recipient, _)| Contact::key(recipient)))?;
     for ((recipient, id), topic) in topics {
-        let Some(order) = draft.get::<Order>(&id)? else {
+        let Some(order) = txn.get::<Order>(&id)? else {
             continue;
         };
         let (buyer, number) = id;
         let addressee = if recipient == buyer {
-            buyer_contact(draft, &buyer, &order)?
+            buyer_contact(txn, &buyer, &order)?
         } else {
             recipient.clone()
         };
-        let Some(contact) = reachable(draft, &addressee)? else {
+        let Some(contact) = reachable(txn, &addressee)? else {
             continue;
         };
         let own_page = guest::link(&buyer, &order, "");
         let (subject, text, page) = match topic {
             Topic::Confirmed => {
-                let text = confirmation(draft, &order)?;
+                let text = confirmation(txn, &order)?;
                 (format!("Order {number} is confirmed"), text, own_page)
             }
             Topic::Updated(changes) => {
@@ -71,7 +71,7 @@ pub fn queue_notices(draft: &mut Draft<'_>) -> Result<(), Halt> {
             }
         };
         let content = Content { subject, text, page, life: DELIVERY_TIME_MAX };
-        queue(draft, &addressee, contact, content);
+        queue(txn, &addressee, contact, content);
     }
     Ok(())
 }
@@ -91,21 +91,21 @@ fn cancellation(order: &Order, buyer: &Party, seller: &Party) -> String {
 ///
 /// An address from the checkout gets a contact of its own. It must not become the account's, which
 /// can reset the password.
-fn buyer_contact(draft: &mut Draft<'_>, buyer: &Party, order: &Order) -> Result<Party, Halt> {
+fn buyer_contact(txn: &mut Transaction<'_>, buyer: &Party, order: &Order) -> Result<Party, Halt> {
     let email = &order.details.email;
-    if email.is_empty() || draft.get::<Contact>(buyer)?.is_some_and(|it| it.address == *email) {
+    if email.is_empty() || txn.get::<Contact>(buyer)?.is_some_and(|it| it.address == *email) {
         return Ok(buyer.clone());
     }
     let party = guest::party(&format!("contact of {}", order.id));
-    if draft.get::<Contact>(&party)?.is_none() {
-        draft.put(&party, Contact { address: email.clone(), ..Contact::default() });
+    if txn.get::<Contact>(&party)?.is_none() {
+        txn.put(&party, Contact { address: email.clone(), ..Contact::default() });
     }
     Ok(party)
 }
 
 /// Tells an order's sellers of a dispute, or of a refund that failed at the provider.
 pub(crate) fn queue_reversal(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     order: &Order,
     amount: Money,
     state: State,
@@ -122,14 +122,14 @@ pub(crate) fn queue_reversal(
         }
     };
     for (seller, _) in order.sellers() {
-        if let Some(contact) = reachable(draft, seller)? {
+        if let Some(contact) = reachable(txn, seller)? {
             let content = Content {
                 subject: format!("The payment for order {number} {subject}"),
                 text: format!("Order {number}: {amount} {what}.\n\n{advice}\n\nThe order:"),
                 page: format!("/desk/orders?q={number}"),
                 life: DELIVERY_TIME_MAX,
             };
-            queue(draft, seller, contact, content);
+            queue(txn, seller, contact, content);
         }
     }
     Ok(())
@@ -137,14 +137,14 @@ pub(crate) fn queue_reversal(
 
 /// Tells the shop's single owner, if it has one, that a refund has to be settled by hand.
 pub(crate) fn queue_failed_refund(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     refund: &Refund,
     reason: &str,
 ) -> Result<(), Halt> {
-    let Some(owner) = settings::current(draft)?.owner.clone() else {
+    let Some(owner) = settings::current(txn)?.owner.clone() else {
         return Ok(());
     };
-    let Some(contact) = reachable(draft, &owner)? else {
+    let Some(contact) = reachable(txn, &owner)? else {
         return Ok(());
     };
     let (amount, buyer, order) = (refund.amount, &refund.buyer, &refund.order);
@@ -157,13 +157,13 @@ pub(crate) fn queue_failed_refund(
         page: "/admin/queues".to_owned(),
         life: DELIVERY_TIME_MAX,
     };
-    queue(draft, &owner, contact, content);
+    queue(txn, &owner, contact, content);
     Ok(())
 }
 
-fn topics(draft: &Draft<'_>) -> Topics {
+fn topics(txn: &Transaction<'_>) -> Topics {
     let mut topics = Topics::new();
-    for (party, news) in draft.own_news() {
+    for (party, news) in txn.own_news() {
         match news {
             News::Sold { buyer, order, .. } => {
                 let id = (buyer.clone(), order.clone());
@@ -188,10 +188,10 @@ fn topics(draft: &Draft<'_>) -> Topics {
     topics
 }
 
-fn confirmation(draft: &mut Draft<'_>, order: &Order) -> Result<String, Halt> {
+fn confirmation(txn: &mut Transaction<'_>, order: &Order) -> Result<String, Halt> {
     let (lines, total) = (lines(order, None), order.total());
     let mut text = format!("Thank you for your order.\n\n{lines}\nTotal: {total}\n");
-    let note = settings::current(draft)?.price_note.clone();
+    let note = settings::current(txn)?.price_note.clone();
     if !note.is_empty() {
         text.push_str(&format!("{note}\n"));
     }
@@ -200,11 +200,11 @@ fn confirmation(draft: &mut Draft<'_>, order: &Order) -> Result<String, Halt> {
         Pay::Due { .. } | Pay::Paid | Pay::Off => "We have received your payment.\n",
     });
     let sellers = order.sellers();
-    draft.need(sellers.iter().map(|(seller, _)| Terms::key(seller)))?;
+    txn.need(sellers.iter().map(|(seller, _)| Terms::key(seller)))?;
     for (seller, _) in sellers {
-        let terms = draft.get::<Terms>(seller)?.unwrap_or_default();
+        let terms = txn.get::<Terms>(seller)?.unwrap_or_default();
         if !terms.text.is_empty() {
-            let seller = settings::seller_name(draft, seller)?;
+            let seller = settings::seller_name(txn, seller)?;
             text.push_str(&format!("\nFrom {seller}:\n{}\n", terms.text));
         }
     }

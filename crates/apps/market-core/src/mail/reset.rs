@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::{Contact, Content, DELIVERY_TIME_MAX, queue, reachable};
-use crate::draft::{Draft, Halt};
+use crate::transaction::{Halt, Transaction};
 use crate::{Moment, Party, Refusal};
 
 /// How long a link works.
@@ -45,11 +45,16 @@ impl Contact {
 /// # Errors
 ///
 /// When a record is damaged.
-pub fn request(draft: &mut Draft<'_>, party: &Party, token: &str, page: &str) -> Result<(), Halt> {
-    let Some(mut contact) = reachable(draft, party)? else {
+pub fn request(
+    txn: &mut Transaction<'_>,
+    party: &Party,
+    token: &str,
+    page: &str,
+) -> Result<(), Halt> {
+    let Some(mut contact) = reachable(txn, party)? else {
         return Ok(());
     };
-    let now = draft.now();
+    let now = txn.now();
     contact.resets.retain(|link| now < link.until);
     if contact.resets.len() >= LINKS_MAX {
         return Ok(());
@@ -64,7 +69,7 @@ pub fn request(draft: &mut Draft<'_>, party: &Party, token: &str, page: &str) ->
         page: page.to_owned(),
         life: LINK_LIFE,
     };
-    queue(draft, party, contact, content);
+    queue(txn, party, contact, content);
     Ok(())
 }
 
@@ -73,12 +78,12 @@ pub fn request(draft: &mut Draft<'_>, party: &Party, token: &str, page: &str) ->
 /// # Errors
 ///
 /// [`invalid`], when the token is unknown, used or expired.
-pub fn redeem(draft: &mut Draft<'_>, party: &Party, token: &str) -> Result<(), Halt> {
-    let contact = draft.get::<Contact>(party)?;
-    if !contact.is_some_and(|contact| contact.accepts(token, draft.now())) {
+pub fn redeem(txn: &mut Transaction<'_>, party: &Party, token: &str) -> Result<(), Halt> {
+    let contact = txn.get::<Contact>(party)?;
+    if !contact.is_some_and(|contact| contact.accepts(token, txn.now())) {
         return Err(invalid().into());
     }
-    revoke(draft, party)
+    revoke(txn, party)
 }
 
 /// Revokes an account's links and notifies its owner that the password has changed.
@@ -86,9 +91,9 @@ pub fn redeem(draft: &mut Draft<'_>, party: &Party, token: &str) -> Result<(), H
 /// # Errors
 ///
 /// When a record is damaged.
-pub fn password_changed(draft: &mut Draft<'_>, party: &Party) -> Result<(), Halt> {
-    revoke(draft, party)?;
-    if let Some(contact) = reachable(draft, party)? {
+pub fn password_changed(txn: &mut Transaction<'_>, party: &Party) -> Result<(), Halt> {
+    revoke(txn, party)?;
+    if let Some(contact) = reachable(txn, party)? {
         let content = Content {
             subject: "Your password was changed".to_owned(),
             text: format!(
@@ -98,7 +103,7 @@ pub fn password_changed(draft: &mut Draft<'_>, party: &Party) -> Result<(), Halt
             page: "/forgot".to_owned(),
             life: DELIVERY_TIME_MAX,
         };
-        queue(draft, party, contact, content);
+        queue(txn, party, contact, content);
     }
     Ok(())
 }
@@ -109,11 +114,11 @@ pub fn invalid() -> Refusal {
     Refusal::Forbidden("this link has expired or was already used: ask for a new one".into())
 }
 
-fn revoke(draft: &mut Draft<'_>, party: &Party) -> Result<(), Halt> {
-    if let Some(contact) = draft.get::<Contact>(party)? {
+fn revoke(txn: &mut Transaction<'_>, party: &Party) -> Result<(), Halt> {
+    if let Some(contact) = txn.get::<Contact>(party)? {
         let mut contact = Contact::clone(&contact);
         contact.revoke_links();
-        draft.put(party, contact);
+        txn.put(party, contact);
     }
     Ok(())
 }

@@ -24,13 +24,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{Event, Message, Payment, Refund, note, on_message, reserve};
 use crate::delivery::{cancel_because, existing_part, tell_buyer};
-use crate::draft::{Draft, Entity, Halt};
 use crate::journal::What;
 use crate::key::Key;
 use crate::mail::queue_reversal;
 use crate::order::{Order, OrderId, PartState, Pay, release};
 use crate::reversal::{Reversal, State};
 use crate::settings::seller_name;
+use crate::transaction::{Entity, Halt, Transaction};
 use crate::{Moment, Money, Party, Refusal, coupon};
 
 /// The key prefix of the [`OrderRef`] records of orders with an undecided dispute.
@@ -112,39 +112,39 @@ pub enum Fact {
 /// # Errors
 ///
 /// When a record is damaged, or an item has too many reservations.
-pub fn observe(draft: &mut Draft<'_>, id: &Id, fact: &Fact) -> Result<(), Halt> {
-    let Some(found) = draft.get::<Order>(id)? else {
+pub fn observe(txn: &mut Transaction<'_>, id: &Id, fact: &Fact) -> Result<(), Halt> {
+    let Some(found) = txn.get::<Order>(id)? else {
         return Ok(());
     };
-    let (mut order, now) = (Order::clone(&found), draft.now());
+    let (mut order, now) = (Order::clone(&found), txn.now());
     match (Phase::of(&order), fact) {
-        (Phase::Unpaid, Fact::Payable { until }) => extend(draft, id, &mut order, *until, *until)?,
+        (Phase::Unpaid, Fact::Payable { until }) => extend(txn, id, &mut order, *until, *until)?,
         (Phase::Unpaid | Phase::Processing, Fact::Processing) => {
             order.details.is_processing = true;
             let (least, until) = (now.after(PROCESSING_HOLD / 2), now.after(PROCESSING_HOLD));
-            extend(draft, id, &mut order, least, until)?;
+            extend(txn, id, &mut order, least, until)?;
         }
         (Phase::Unpaid | Phase::Processing, Fact::Abandoned) => {
             order.details.is_processing = false;
-            unreserve(draft, id, &mut order)?;
+            unreserve(txn, id, &mut order)?;
         }
         (Phase::Processing, Fact::Message(message)) => {
             order.details.is_processing = false;
             if message.event == Event::Declined {
-                unreserve(draft, id, &mut order)?;
+                unreserve(txn, id, &mut order)?;
                 let until = now.after(RETRY_HOLD);
-                extend(draft, id, &mut order, until, until)?;
+                extend(txn, id, &mut order, until, until)?;
             }
         }
-        (_, Fact::Reversal(reversal)) => reverse(draft, id, &mut order, reversal)?,
+        (_, Fact::Reversal(reversal)) => reverse(txn, id, &mut order, reversal)?,
         (_, Fact::Payable { .. } | Fact::Processing | Fact::Abandoned | Fact::Message(_)) => {}
     }
     if order != *found {
-        draft.put(id, order);
+        txn.put(id, order);
     }
     match fact {
-        Fact::Message(message) => on_message(draft, id, message),
-        Fact::Reversal(_) => balance(draft, id),
+        Fact::Message(message) => on_message(txn, id, message),
+        Fact::Reversal(_) => balance(txn, id),
         Fact::Payable { .. } | Fact::Processing | Fact::Abandoned => Ok(()),
     }
 }
@@ -152,29 +152,34 @@ pub fn observe(draft: &mut Draft<'_>, id: &Id, fact: &Fact) -> Result<(), Halt> 
 /// Reserves an unpaid order's goods up to `until`, unless they are reserved up to `least`. If they
 /// are gone, a payment will be refunded.
 fn extend(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     id: &Id,
     order: &mut Order,
     least: Moment,
     until: Moment,
 ) -> Result<(), Halt> {
-    if until > draft.now() && matches!(order.pay, Pay::Due { until: end, .. } if end < least) {
-        let _obstacle = reserve(draft, &id.0, order, until)?;
+    if until > txn.now() && matches!(order.pay, Pay::Due { until: end, .. } if end < least) {
+        let _obstacle = reserve(txn, &id.0, order, until)?;
     }
     Ok(())
 }
 
 /// Ends an unpaid order's reservation.
-fn unreserve(draft: &mut Draft<'_>, id: &Id, order: &mut Order) -> Result<(), Halt> {
+fn unreserve(txn: &mut Transaction<'_>, id: &Id, order: &mut Order) -> Result<(), Halt> {
     if let Pay::Due { until, .. } = &mut order.pay {
-        *until = draft.now();
+        *until = txn.now();
     }
-    release(draft, order)?;
-    coupon::give_back(draft, &id.0, order)
+    release(txn, order)?;
+    coupon::give_back(txn, &id.0, order)
 }
 
 /// Records a reversal in the order and the ledger, and tells those whom it concerns.
-fn reverse(draft: &mut Draft<'_>, id: &Id, order: &mut Order, new: &Reversal) -> Result<(), Halt> {
+fn reverse(
+    txn: &mut Transaction<'_>,
+    id: &Id,
+    order: &mut Order,
+    new: &Reversal,
+) -> Result<(), Halt> {
     let Some(payment) = payment_of(order, &new.payment).cloned() else {
         return Ok(());
     };
@@ -184,27 +189,27 @@ fn reverse(draft: &mut Draft<'_>, id: &Id, order: &mut Order, new: &Reversal) ->
     let change = order.repaid(&payment) - before;
     if change != 0 {
         let what = if change > 0 { What::Refunded } else { What::Paid };
-        note(draft, what, &id.0, &id.1, money(change.abs()));
+        note(txn, what, &id.0, &id.1, money(change.abs()));
     }
     if !is_news {
         return Ok(());
     }
     let key = Key::among("dispute", &[id.0.id(), id.1.as_str()]);
     if order.details.reversals.is_disputed() {
-        draft.put_counted(&key, OrderRef(id.clone()));
+        txn.put_counted(&key, OrderRef(id.clone()));
     } else {
-        draft.remove_at(&key);
+        txn.remove_at(&key);
     }
     match new.state {
         State::Refunded if change == 0 => Ok(()),
-        State::Refunded => tell_buyer(draft, id, &format!("you get {} back", money(change))),
-        state => queue_reversal(draft, order, money(amount), state),
+        State::Refunded => tell_buyer(txn, id, &format!("you get {} back", money(change))),
+        state => queue_reversal(txn, order, money(amount), state),
     }
 }
 
 /// Restores the invariant after a change of the reversals or of the withheld amounts.
-fn balance(draft: &mut Draft<'_>, id: &Id) -> Result<(), Halt> {
-    let Some(found) = draft.get::<Order>(id)? else {
+fn balance(txn: &mut Transaction<'_>, id: &Id) -> Result<(), Halt> {
+    let Some(found) = txn.get::<Order>(id)? else {
         return Ok(());
     };
     let mut order = Order::clone(&found);
@@ -216,11 +221,11 @@ fn balance(draft: &mut Draft<'_>, id: &Id) -> Result<(), Halt> {
             reversals.reissues += 1;
             // Ordinary tasks end in an amount, so a negative number makes the key new.
             let task = (id.1.clone(), payment.reference.clone(), -reversals.reissues);
-            draft.put_counted(&task, payment.refund(id, minor));
+            txn.put_counted(&task, payment.refund(id, minor));
         }
     }
     if order != *found {
-        draft.put(id, order);
+        txn.put(id, order);
     }
     let is_final = |state| matches!(state, State::Refunded | State::Lost);
     let reversed = |it: &Payment| found.details.reversals.sum(&it.reference, is_final);
@@ -228,7 +233,7 @@ fn balance(draft: &mut Draft<'_>, id: &Id) -> Result<(), Halt> {
     let is_reversed = found.payments.iter().any(|it| reversed(it) > 0);
     if found.pay == Pay::Paid && is_reversed && found.payments.iter().all(is_gone) {
         for (seller, _) in found.sellers().into_iter().filter(|it| it.1 == PartState::Open) {
-            cancel_because(draft, Some(seller), id, "it is cancelled, as its payment went back")?;
+            cancel_because(txn, Some(seller), id, "it is cancelled, as its payment went back")?;
         }
     }
     Ok(())
@@ -258,14 +263,14 @@ pub(crate) fn payable(order: &Order, task: &Refund) -> i64 {
 }
 
 /// Records that `minor` of a refund task was not paid out, because a reversal covers it.
-pub(crate) fn withhold(draft: &mut Draft<'_>, task: &Refund, minor: i64) -> Result<(), Halt> {
+pub(crate) fn withhold(txn: &mut Transaction<'_>, task: &Refund, minor: i64) -> Result<(), Halt> {
     let id = (task.buyer.clone(), task.order.clone());
-    if let Some(found) = draft.get::<Order>(&id)?.filter(|_| minor > 0) {
+    if let Some(found) = txn.get::<Order>(&id)?.filter(|_| minor > 0) {
         let mut order = Order::clone(&found);
         *order.details.reversals.withheld.entry(task.reference.clone()).or_default() += minor;
-        draft.put(&id, order);
+        txn.put(&id, order);
     }
-    balance(draft, &id)
+    balance(txn, &id)
 }
 
 /// Records that a seller has received the direct payment for their part, or takes that back.
@@ -274,12 +279,12 @@ pub(crate) fn withhold(draft: &mut Draft<'_>, task: &Refund, minor: i64) -> Resu
 ///
 /// When there is no such part, it is cancelled, or a provider takes the payment.
 pub fn mark_received(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     seller: &Party,
     id: &Id,
     is_received: bool,
 ) -> Result<(), Halt> {
-    let mut order = existing_part(draft, seller, id)?;
+    let mut order = existing_part(txn, seller, id)?;
     if order.details.received.contains_key(seller) == is_received {
         return Ok(());
     }
@@ -289,14 +294,14 @@ pub fn mark_received(
     if order.part(seller) == PartState::Cancelled {
         return Err(Refusal::State("it was cancelled".into()).into());
     }
-    let (name, amount) = (seller_name(draft, seller)?, order.refundable(seller));
+    let (name, amount) = (seller_name(txn, seller)?, order.refundable(seller));
     let what = if is_received {
-        order.details.received.insert(seller.clone(), draft.now());
+        order.details.received.insert(seller.clone(), txn.now());
         format!("{name} has received your payment of {amount}")
     } else {
         order.details.received.remove(seller);
         format!("{name} has not received your payment of {amount} after all")
     };
-    draft.put(id, order);
-    tell_buyer(draft, id, &what)
+    txn.put(id, order);
+    tell_buyer(txn, id, &what)
 }

@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use super::{FailedRefund, PROVIDER, from_amount, refund_failed, refund_id, to_amount};
-use crate::draft::{Draft, Halt};
 use crate::key::{Key, parts};
 use crate::order::{Order, OrderId};
 use crate::payment::Refund;
 use crate::payment::machine::{Fact, observe, payable, withhold};
 use crate::reversal::{Reversal, State};
+use crate::transaction::{Halt, Transaction};
 use crate::{Moment, Money, Party, Refusal};
 
 /// The error codes and the failure reason that say that the payment is disputed.
@@ -69,7 +69,7 @@ pub struct RemoteDispute {
 /// # Errors
 ///
 /// When its amount is invalid, or a record is damaged.
-pub fn on_refund(draft: &mut Draft<'_>, id: &Id, remote: &RemoteRefund) -> Result<(), Halt> {
+pub fn on_refund(txn: &mut Transaction<'_>, id: &Id, remote: &RemoteRefund) -> Result<(), Halt> {
     let amount = from_amount(remote.amount, &remote.currency)?;
     let payment = remote.payment_intent.clone().unwrap_or_default();
     let Some(task) = remote.task() else {
@@ -79,21 +79,21 @@ pub fn on_refund(draft: &mut Draft<'_>, id: &Id, remote: &RemoteRefund) -> Resul
             amount: amount.minor,
             state: remote.failure().map_or(State::Refunded, |_| State::RefundFailed),
             reported: Moment::default(),
-            at: draft.now(),
+            at: txn.now(),
         };
-        return observe(draft, id, &Fact::Reversal(reversal));
+        return observe(txn, id, &Fact::Reversal(reversal));
     };
     let (provider, (buyer, order)) = (PROVIDER.into(), id.clone());
     let refund = Refund { provider, reference: payment, amount, buyer, order };
     match remote.failure() {
         None => Ok(()),
-        Some(reason) if !DISPUTED.contains(&reason) => refund_failed(draft, task, &refund, reason),
-        Some(_) if draft.get::<FailedRefund>(task)?.is_some() => Ok(()),
+        Some(reason) if !DISPUTED.contains(&reason) => refund_failed(txn, task, &refund, reason),
+        Some(_) if txn.get::<FailedRefund>(task)?.is_some() => Ok(()),
         Some(reason) => {
-            presume_dispute(draft, id, &refund)?;
-            withhold(draft, &refund, amount.minor)?;
+            presume_dispute(txn, id, &refund)?;
+            withhold(txn, &refund, amount.minor)?;
             // The record only marks the event as handled: the dispute pays the buyer.
-            draft.put(task, FailedRefund { refund, reason: reason.into(), is_settled: true });
+            txn.put(task, FailedRefund { refund, reason: reason.into(), is_settled: true });
             Ok(())
         }
     }
@@ -105,7 +105,7 @@ pub fn on_refund(draft: &mut Draft<'_>, id: &Id, remote: &RemoteRefund) -> Resul
 ///
 /// When a record is damaged.
 pub fn on_dispute(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     id: &Id,
     remote: &RemoteDispute,
     reported: Moment,
@@ -121,15 +121,15 @@ pub fn on_dispute(
     // Exchange rates can give an amount that the shop cannot represent. It stands for all.
     let amount = from_amount(remote.amount, &remote.currency).map_or(i64::MAX, |it| it.minor);
     let payment = remote.payment_intent.clone().unwrap_or_default();
-    let at = draft.now();
+    let at = txn.now();
     let reversal = Reversal { id: remote.id.clone(), payment, amount, state, reported, at };
-    observe(draft, id, &Fact::Reversal(reversal))
+    observe(txn, id, &Fact::Reversal(reversal))
 }
 
 /// Records a dispute that no event has reported yet. Returns whether none was known.
-fn presume_dispute(draft: &mut Draft<'_>, id: &Id, refund: &Refund) -> Result<bool, Halt> {
+fn presume_dispute(txn: &mut Transaction<'_>, id: &Id, refund: &Refund) -> Result<bool, Halt> {
     let is_dispute = |state| state >= State::Disputed;
-    let order = draft.get::<Order>(id)?;
+    let order = txn.get::<Order>(id)?;
     if order.is_some_and(|it| it.details.reversals.sum(&refund.reference, is_dispute) > 0) {
         return Ok(false);
     }
@@ -139,9 +139,9 @@ fn presume_dispute(draft: &mut Draft<'_>, id: &Id, refund: &Refund) -> Result<bo
         amount: i64::MAX,
         state: State::Disputed,
         reported: Moment::default(),
-        at: draft.now(),
+        at: txn.now(),
     };
-    observe(draft, id, &Fact::Reversal(reversal))?;
+    observe(txn, id, &Fact::Reversal(reversal))?;
     Ok(true)
 }
 
@@ -174,38 +174,38 @@ pub struct Rejection {
 ///
 /// When the task has to be retried later.
 pub fn step(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     key: &Key,
     listed: &[RemoteRefund],
     rejection: Option<&Rejection>,
 ) -> Result<Option<Request>, Halt> {
-    let Some(task) = draft.get::<Refund>(&task_id(key)?)? else {
+    let Some(task) = txn.get::<Refund>(&task_id(key)?)? else {
         return Ok(None);
     };
     let (id, name) = ((task.buyer.clone(), task.order.clone()), refund_id(key, &task));
     for remote in listed {
-        on_refund(draft, &id, remote)?;
+        on_refund(txn, &id, remote)?;
     }
-    let finish = |draft: &mut Draft<'_>, paid: i64| {
-        draft.remove_at(key);
-        withhold(draft, &task, task.amount.minor - paid).map(|()| None)
+    let finish = |txn: &mut Transaction<'_>, paid: i64| {
+        txn.remove_at(key);
+        withhold(txn, &task, task.amount.minor - paid).map(|()| None)
     };
     if let Some(made) = listed.iter().find(|it| it.task() == Some(&*name)) {
-        return finish(draft, from_amount(made.amount, &made.currency)?.minor);
+        return finish(txn, from_amount(made.amount, &made.currency)?.minor);
     }
-    let order = draft.get::<Order>(&id)?;
+    let order = txn.get::<Order>(&id)?;
     let order = order.ok_or_else(|| Refusal::Damaged(key.as_str().into()))?;
     let due = Money::new(payable(&order, &task), task.amount.currency);
     if due.minor == 0 {
-        return finish(draft, 0);
+        return finish(txn, 0);
     }
-    let fail = |draft: &mut Draft<'_>, reason: &str| {
-        refund_failed(draft, &name, &Refund { amount: due, ..Refund::clone(&task) }, reason)?;
-        finish(draft, due.minor)
+    let fail = |txn: &mut Transaction<'_>, reason: &str| {
+        refund_failed(txn, &name, &Refund { amount: due, ..Refund::clone(&task) }, reason)?;
+        finish(txn, due.minor)
     };
     let amount = match to_amount(due) {
         Ok(amount) => amount,
-        Err(refusal) => return fail(draft, &refusal.to_string()),
+        Err(refusal) => return fail(txn, &refusal.to_string()),
     };
     let idempotency_key =
         if due == task.amount { name.clone() } else { format!("{name}-{amount}") };
@@ -217,11 +217,11 @@ pub fn step(
     let is_lost = order.details.reversals.sum(&task.reference, |it| it == State::Lost) > 0;
     if code == "charge_already_refunded" {
         // By refunds that a restored market does not remember.
-        finish(draft, due.minor)
+        finish(txn, due.minor)
     } else if !is_disputed || is_lost {
-        fail(draft, message)
-    } else if presume_dispute(draft, &id, &task)? {
-        finish(draft, 0)
+        fail(txn, message)
+    } else if presume_dispute(txn, &id, &task)? {
+        finish(txn, 0)
     } else {
         // The dispute was won after Stripe's reply, or has been reopened.
         Err(Refusal::State(message.as_str().into()).into())

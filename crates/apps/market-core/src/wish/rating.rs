@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::draft::{Draft, Entity, Halt};
 use crate::goods::{Item, save};
 use crate::key::{Key, digits};
 use crate::order::{Order, OrderId};
+use crate::transaction::{Entity, Halt, Transaction};
 use crate::{Party, Refusal};
 
 /// One buyer's rating of an item.
@@ -43,27 +43,27 @@ impl Entity for RatedOrder {
 /// Ratings from earlier versions name no order, so any cancellation of the item removes them. The
 /// buyer can then rate it again from another order.
 pub(crate) fn retract_rating(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     buyer: &Party,
     item: u64,
     cancelled: &OrderId,
 ) -> Result<(), Halt> {
     let id = (item, buyer.clone());
     // Classic ratings need no purchase.
-    let Some(rated) = draft.get::<Rated>(&id)?.filter(|_| buyer.address().is_none()) else {
+    let Some(rated) = txn.get::<Rated>(&id)?.filter(|_| buyer.address().is_none()) else {
         return Ok(());
     };
-    let basis = draft.get::<RatedOrder>(&id)?;
+    let basis = txn.get::<RatedOrder>(&id)?;
     if basis.is_some_and(|basis| basis.order != *cancelled) {
         return Ok(());
     }
-    let found = draft.get::<Item>(&item)?;
+    let found = txn.get::<Item>(&item)?;
     let mut item = Item::clone(&*found.ok_or_else(|| Refusal::no_item(item))?);
     item.rating.stars = item.rating.stars.saturating_sub(rated.stars);
     item.rating.count = item.rating.count.saturating_sub(1);
-    draft.remove::<Rated>(&id);
-    draft.remove::<RatedOrder>(&id);
-    save(draft, item)?;
+    txn.remove::<Rated>(&id);
+    txn.remove::<RatedOrder>(&id);
+    save(txn, item)?;
     Ok(())
 }
 
@@ -74,7 +74,7 @@ pub(crate) fn retract_rating(
 ///
 /// When there is no such item, the stars are not 1 to 5, it was rated before, or not bought.
 pub fn rate(
-    draft: &mut Draft<'_>,
+    txn: &mut Transaction<'_>,
     buyer: &Party,
     item: u64,
     stars: i64,
@@ -83,14 +83,14 @@ pub fn rate(
     let stars = u64::try_from(stars).ok().filter(|stars| (1..=5).contains(stars));
     let stars = stars.ok_or_else(|| Refusal::invalid("a rating is 1 to 5 stars"))?;
     let id = (item, buyer.clone());
-    draft.need([Item::key(&item), Rated::key(&id)])?;
-    let found = draft.get::<Item>(&item)?;
+    txn.need([Item::key(&item), Rated::key(&id)])?;
+    let found = txn.get::<Item>(&item)?;
     let mut rated = Item::clone(&*found.ok_or_else(|| Refusal::no_item(item))?);
     if rated.seller == *buyer && buyer.address().is_none() {
         return Err(Refusal::Forbidden("you cannot rate your own items".into()).into());
     }
     if let Some(order) = bought {
-        let order = draft.get::<Order>(&(buyer.clone(), order.clone()))?;
+        let order = txn.get::<Order>(&(buyer.clone(), order.clone()))?;
         if !order.is_some_and(|order| order.has_delivered(item)) {
             let why = format!("{} can be rated only by its buyers", rated.name);
             return Err(Refusal::Forbidden(why.into()).into());
@@ -99,16 +99,16 @@ pub fn rate(
         let name = rated.name;
         return Err(Refusal::Gone { item, name }.into());
     }
-    if draft.get::<Rated>(&id)?.is_some() {
+    if txn.get::<Rated>(&id)?.is_some() {
         let why = format!("{buyer} has rated item {item} before");
         return Err(Refusal::Exists(why.into()).into());
     }
-    draft.put(&id, Rated { stars });
+    txn.put(&id, Rated { stars });
     if let Some(order) = bought.cloned() {
-        draft.put_counted(&id, RatedOrder { order });
+        txn.put_counted(&id, RatedOrder { order });
     }
     rated.rating.stars += stars;
     rated.rating.count += 1;
-    save(draft, rated)?;
+    save(txn, rated)?;
     Ok(())
 }

@@ -26,19 +26,19 @@ fn market() -> Market {
         used: 0,
         pending: Vec::new(),
     };
-    market.run(move |draft| issue(draft, "TEN", &coupon)).unwrap();
+    market.run(move |txn| issue(txn, "TEN", &coupon)).unwrap();
     let anna = Party::account("anna");
     let hold = Duration::from_secs(60);
     let buyer = anna.clone();
-    market.run(move |draft| set(draft, &buyer, item, 2, hold)).unwrap();
+    market.run(move |txn| set(txn, &buyer, item, 2, hold)).unwrap();
     let taken = Method::Taken {
         provider: "demo".into(),
         reference: "p".into(),
         amount: Money::new(1_800, Currency::USD),
     };
-    market.run(move |draft| check_out(draft, &anna, "a", Some("TEN"), &taken)).unwrap();
-    market.run(move |draft| rate(draft, &party(1), item, 4, None)).unwrap();
-    market.run(move |draft| wish(draft, &party(1), item)).unwrap();
+    market.run(move |txn| check_out(txn, &anna, "a", Some("TEN"), &taken)).unwrap();
+    market.run(move |txn| rate(txn, &party(1), item, 4, None)).unwrap();
+    market.run(move |txn| wish(txn, &party(1), item)).unwrap();
     market.assert_sound();
     market
 }

@@ -30,7 +30,7 @@ fn purchase(buyer: Party, items: impl IntoIterator<Item = u64>) -> Purchase {
 
 fn ask(market: &mut Market, purchase: &Purchase) -> Result<Order, Refusal> {
     let purchase = purchase.clone();
-    market.run(move |draft| buy(draft, &purchase))
+    market.run(move |txn| buy(txn, &purchase))
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn the_highest_price_and_the_largest_stock_can_be_sold() {
         [(QUANTITY_MAX, PRICE_MAX, true), (QUANTITY_MAX + 1, 1, false), (1, PRICE_MAX + 1, false)]
     {
         let goods = goods("Lamp", quantity, cents);
-        let outcome = market.run(move |draft| sell(draft, &shop(), &goods));
+        let outcome = market.run(move |txn| sell(txn, &shop(), &goods));
         assert_eq!(outcome.is_ok(), is_fine, "{quantity} at {cents}");
     }
     for (quantity, is_fine) in [(1_000, true), (1_001, false)] {
@@ -59,10 +59,10 @@ fn fill(market: &mut Market, item: u64, until: Moment) {
         until,
     });
     let holds: Vec<Hold> = holds.collect();
-    let rule = move |draft: &mut market_core::Draft<'_>| {
-        let mut shelf = Shelf::clone(&*draft.get::<Shelf>(&item)?.unwrap());
+    let rule = move |txn: &mut market_core::Transaction<'_>| {
+        let mut shelf = Shelf::clone(&*txn.get::<Shelf>(&item)?.unwrap());
         shelf.holds.clone_from(&holds);
-        draft.put(&item, shelf);
+        txn.put(&item, shelf);
         Ok(())
     };
     market.run(rule).unwrap();
@@ -75,7 +75,7 @@ fn an_item_waits_in_so_many_carts_and_payments_until_they_end() {
     let until = market.now.after(HOLD);
     fill(&mut market, item, until);
     let cart = |market: &mut Market| {
-        market.run(move |draft| set(draft, &Party::account("anna"), item, 1, HOLD))
+        market.run(move |txn| set(txn, &Party::account("anna"), item, 1, HOLD))
     };
     let later = Purchase {
         method: Method::Later { provider: "demo".into(), patience: HOLD },
@@ -117,7 +117,7 @@ fn so_many_pay_with_a_coupon_at_once() {
         used: 0,
         pending: pending.collect(),
     };
-    market.run(move |draft| issue(draft, "half", &coupon)).unwrap();
+    market.run(move |txn| issue(txn, "half", &coupon)).unwrap();
     let mut wanted = purchase(Party::account("anna"), [item]);
     wanted.coupon = Some("half".to_owned());
     wanted.method = Method::Later { provider: "demo".into(), patience: HOLD };
@@ -141,12 +141,12 @@ fn who_came_last_loses_what_is_held_when_there_are_fewer() {
         [("dora", 1, HOLD / 2), ("anna", 2, HOLD), ("ben", 2, HOLD), ("cara", 1, HOLD)]
     {
         let buyer = Party::account(name);
-        market.run(move |draft| set(draft, &buyer, item, quantity, hold)).unwrap();
+        market.run(move |txn| set(txn, &buyer, item, quantity, hold)).unwrap();
     }
     // For Dora it is too late.
     market.now = market.now.after(HOLD / 2);
     let fewer = Change { quantity: Some(3), ..Change::default() };
-    market.run(move |draft| update(draft, &shop(), item, &fewer)).unwrap();
+    market.run(move |txn| update(txn, &shop(), item, &fewer)).unwrap();
     let shelf: Shelf = market.database.get(&item).unwrap();
     let holds = shelf.holds.iter().map(|hold| (&*hold.by, hold.quantity));
     assert_eq!(holds.collect::<Vec<_>>(), [("u:anna", 2), ("u:ben", 1)]);
@@ -165,7 +165,7 @@ fn large_orders_are_written_a_few_at_a_time() {
     for number in 2..202 {
         let purchase = purchase(party(number), items.clone());
         let answer = |order: Result<Order, Refusal>| assert!(order.is_ok());
-        let rule = move |draft: &mut market_core::Draft<'_>| buy(draft, &purchase);
+        let rule = move |txn: &mut market_core::Transaction<'_>| buy(txn, &purchase);
         market.desk.push(request(rule, answer));
     }
     assert!(matches!(market.desk.next(market.now), Some(Action::Commit(_))));

@@ -26,12 +26,12 @@ fn an_address_is_registered_once_and_proven_by_its_uuid() {
     let seller = party(1);
     let again = seller.clone();
     let other = seller.clone();
-    market.run(move |draft| register(draft, &seller, "a-b")).unwrap();
-    let error = market.run(move |draft| register(draft, &again, "c-d"));
+    market.run(move |txn| register(txn, &seller, "a-b")).unwrap();
+    let error = market.run(move |txn| register(txn, &again, "c-d"));
     assert!(matches!(error, Err(Refusal::Exists(_))), "{error:?}");
     let proof = other.clone();
-    market.run(move |draft| prove(draft, &proof, "a-b")).unwrap();
-    let error = market.run(move |draft| prove(draft, &other, "c-d"));
+    market.run(move |txn| prove(txn, &proof, "a-b")).unwrap();
+    let error = market.run(move |txn| prove(txn, &other, "c-d"));
     assert!(matches!(error, Err(Refusal::Forbidden(_))), "{error:?}");
 }
 
@@ -51,7 +51,7 @@ fn bad_goods_are_refused_with_a_reason() {
         ("a", 1, i64::MAX, "at most"),
     ] {
         let goods = goods(name, quantity, cents);
-        let error = market.run(move |draft| sell(draft, &party(1), &goods)).unwrap_err();
+        let error = market.run(move |txn| sell(txn, &party(1), &goods)).unwrap_err();
         assert!(error.to_string().contains(reason), "{error}");
     }
     assert_eq!(market.assert_sound().items, 0);
@@ -65,7 +65,7 @@ fn texts_are_bounded_to_the_last_byte() {
     for (length, is_fine) in [(0, false), (1, true), (200, true), (201, false)] {
         let uuid = text(length);
         let seller = party(1 + u16::try_from(length).unwrap());
-        let outcome = market.run(move |draft| register(draft, &seller, &uuid));
+        let outcome = market.run(move |txn| register(txn, &seller, &uuid));
         assert_eq!(outcome.is_ok(), is_fine, "uuid of {length}");
     }
     for (length, is_fine) in [(200, true), (201, false)] {
@@ -75,29 +75,29 @@ fn texts_are_bounded_to_the_last_byte() {
     for (length, is_fine) in [(10_000, true), (10_001, false)] {
         let mut goods = goods("Lamp", 1, 1);
         goods.description = text(length);
-        let outcome = market.run(move |draft| sell(draft, &party(1), &goods));
+        let outcome = market.run(move |txn| sell(txn, &party(1), &goods));
         assert_eq!(outcome.is_ok(), is_fine, "description of {length}");
     }
     for (length, is_fine) in [(200, true), (201, false)] {
         let goods = goods(&text(length), 1, 1);
-        let outcome = market.run(move |draft| sell(draft, &party(1), &goods));
+        let outcome = market.run(move |txn| sell(txn, &party(1), &goods));
         assert_eq!(outcome.is_ok(), is_fine, "name of {length}");
     }
     for (length, is_fine) in [(2_000, true), (2_001, false)] {
         let terms = text(length);
-        let outcome = market.run(move |draft| set_terms(draft, &party(1), &terms));
+        let outcome = market.run(move |txn| set_terms(txn, &party(1), &terms));
         assert_eq!(outcome.is_ok(), is_fine, "terms of {length}");
     }
     let item = market.sell(&party(1), "Lamp", 1_000);
     for (length, is_fine) in [(200, true), (201, false)] {
         let wanted = purchase(&party(2), &text(length), item, 1);
-        let outcome = market.run(move |draft| buy(draft, &wanted));
+        let outcome = market.run(move |txn| buy(txn, &wanted));
         assert_eq!(outcome.is_ok(), is_fine, "request key of {length}");
     }
     for (lines, is_fine) in [(100, true), (101, false)] {
         let mut wanted = purchase(&party(2), "lines", item, 1);
         wanted.wanted = vec![wanted.wanted[0]; lines];
-        let outcome = market.run(move |draft| buy(draft, &wanted));
+        let outcome = market.run(move |txn| buy(txn, &wanted));
         assert_eq!(outcome.is_ok(), is_fine, "{lines} lines");
     }
 }
@@ -108,13 +108,13 @@ fn only_the_owner_changes_and_removes() {
     let id = market.sell(&party(1), "iPhone", 5);
     let change = Change { price: Some(1), quantity: Some(1), ..Change::default() };
     let mine = change.clone();
-    let error = market.run(move |draft| update(draft, &party(2), id, &change));
+    let error = market.run(move |txn| update(txn, &party(2), id, &change));
     assert!(matches!(error, Err(Refusal::Forbidden(_))), "{error:?}");
-    let error = market.run(move |draft| withdraw(draft, &party(2), id));
+    let error = market.run(move |txn| withdraw(txn, &party(2), id));
     assert!(matches!(error, Err(Refusal::Forbidden(_))), "{error:?}");
-    market.run(move |draft| update(draft, &party(1), id, &mine)).unwrap();
-    market.run(move |draft| withdraw(draft, &party(1), id)).unwrap();
-    let error = market.run(move |draft| withdraw(draft, &party(1), id));
+    market.run(move |txn| update(txn, &party(1), id, &mine)).unwrap();
+    market.run(move |txn| withdraw(txn, &party(1), id)).unwrap();
+    let error = market.run(move |txn| withdraw(txn, &party(1), id));
     assert!(matches!(error, Err(Refusal::Gone { .. })), "{error:?}");
     assert!(market.database.get::<Item>(&id).unwrap().gone);
     market.assert_sound();
@@ -127,7 +127,7 @@ fn the_last_unit_has_one_buyer_though_twenty_want_it_at_once() {
     let answers: Vec<_> = (0..20)
         .map(|number| {
             let wanted = purchase(&party(100 + number), "k", id, 1);
-            market.ask(move |draft| buy(draft, &wanted))
+            market.ask(move |txn| buy(txn, &wanted))
         })
         .collect();
     market.settle();
@@ -144,11 +144,11 @@ fn a_request_key_is_for_one_order() {
     let items = ["iPhone", "Lamp"].map(|name| market.sell(&party(1), name, 5));
     let first = purchase(&party(2), "k", items[0], 1);
     let again = first.clone();
-    let order = market.run(move |draft| buy(draft, &first)).unwrap();
-    assert_eq!(market.run(move |draft| buy(draft, &again)), Ok(order));
+    let order = market.run(move |txn| buy(txn, &first)).unwrap();
+    assert_eq!(market.run(move |txn| buy(txn, &again)), Ok(order));
     for (item, quantity) in [(items[0], 2), (items[1], 1)] {
         let other = purchase(&party(2), "k", item, quantity);
-        let error = market.run(move |draft| buy(draft, &other));
+        let error = market.run(move |txn| buy(txn, &other));
         assert!(matches!(error, Err(Refusal::Exists(_))), "{error:?}");
     }
     let inboxes = market.database.begin_with(Inbox::PREFIX);
@@ -168,7 +168,7 @@ fn bad_purchases_change_nothing() {
         (id + 1, 1, "there is no item"),
     ] {
         let wanted = purchase(&party(2), "k", item, quantity);
-        let error = market.run(move |draft| buy(draft, &wanted)).unwrap_err();
+        let error = market.run(move |txn| buy(txn, &wanted)).unwrap_err();
         assert!(error.to_string().contains(reason), "{error}");
     }
     assert_eq!(market.assert_sound().stock, 5);
@@ -181,14 +181,14 @@ fn an_update_is_told_to_all_who_wished_once_each() {
     for number in 0..450 {
         // Wishing twice is idempotent.
         for _ in 0..2 {
-            market.run(move |draft| wish(draft, &party(1_000 + number), id)).unwrap();
+            market.run(move |txn| wish(txn, &party(1_000 + number), id)).unwrap();
         }
     }
     let change = Change { quantity: Some(0), ..Change::default() };
-    let fan = market.run(move |draft| update(draft, &party(1), id, &change));
+    let fan = market.run(move |txn| update(txn, &party(1), id, &change));
     let fan = fan.unwrap().unwrap();
-    while market.run(move |draft| tell(draft, fan)).unwrap() {}
-    assert!(!market.run(move |draft| tell(draft, fan)).unwrap());
+    while market.run(move |txn| tell(txn, fan)).unwrap() {}
+    assert!(!market.run(move |txn| tell(txn, fan)).unwrap());
     for number in 0..450 {
         let notices = market.database.notices(&party(1_000 + number));
         assert_eq!(notices.len(), 1);
@@ -204,13 +204,13 @@ fn stars_are_one_to_five_and_once() {
     let mut market = Market::new();
     let id = market.sell(&party(1), "iPhone", 5);
     for stars in [0, 6, -1] {
-        let error = market.run(move |draft| rate(draft, &party(2), id, stars, None));
+        let error = market.run(move |txn| rate(txn, &party(2), id, stars, None));
         assert!(matches!(error, Err(Refusal::Invalid(_))), "{error:?}");
     }
     for (buyer, stars) in [(2, 5), (3, 4), (4, 4)] {
-        market.run(move |draft| rate(draft, &party(buyer), id, stars, None)).unwrap();
+        market.run(move |txn| rate(txn, &party(buyer), id, stars, None)).unwrap();
     }
-    let error = market.run(move |draft| rate(draft, &party(2), id, 1, None));
+    let error = market.run(move |txn| rate(txn, &party(2), id, 1, None));
     assert!(matches!(error, Err(Refusal::Exists(_))), "{error:?}");
     let rating = market.database.get::<Item>(&id).unwrap().rating;
     assert_eq!((rating.stars, rating.count), (13, 3));

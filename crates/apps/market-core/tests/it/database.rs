@@ -7,8 +7,8 @@ use market_core::audit::{Audit, Report};
 use market_core::goods::{Category, Goods};
 use market_core::notice::Notice;
 use market_core::{
-    Action, Commit, Currency, Desk, Draft, Entity, Halt, Key, Loaded, Moment, Money, Party,
-    Refusal, decode, request,
+    Action, Batcher, Commit, Currency, Entity, Halt, Key, Loaded, Moment, Money, Party, Refusal,
+    Transaction, decode, request,
 };
 
 /// Records whose versions are never reused.
@@ -81,7 +81,7 @@ impl Database {
 #[derive(Debug)]
 pub(crate) struct Market {
     pub(crate) database: Database,
-    pub(crate) desk: Desk,
+    pub(crate) desk: Batcher,
     pub(crate) now: Moment,
     /// The round trips that [`Self::settle`] has spent on reading.
     pub(crate) loads: usize,
@@ -91,7 +91,7 @@ impl Market {
     pub(crate) fn new() -> Self {
         Self {
             database: Database::default(),
-            desk: Desk::new("one"),
+            desk: Batcher::new("one"),
             loads: 0,
             now: Moment::from_millis(1_766_000_000_000),
         }
@@ -100,7 +100,7 @@ impl Market {
     /// Submits a request, which [`Self::settle`] answers.
     pub(crate) fn ask<T: Send + 'static>(
         &mut self,
-        rule: impl FnMut(&mut Draft<'_>) -> Result<T, Halt> + Send + 'static,
+        rule: impl FnMut(&mut Transaction<'_>) -> Result<T, Halt> + Send + 'static,
     ) -> Receiver<Result<T, Refusal>> {
         let (sender, receiver) = sync_channel(1);
         self.desk.push(request(rule, move |answer| sender.send(answer).unwrap()));
@@ -134,7 +134,7 @@ impl Market {
 
     pub(crate) fn run<T: Send + 'static>(
         &mut self,
-        rule: impl FnMut(&mut Draft<'_>) -> Result<T, Halt> + Send + 'static,
+        rule: impl FnMut(&mut Transaction<'_>) -> Result<T, Halt> + Send + 'static,
     ) -> Result<T, Refusal> {
         let answer = self.ask(rule);
         self.settle();
@@ -144,7 +144,7 @@ impl Market {
     /// Lists an item for 10.00.
     pub(crate) fn sell(&mut self, seller: &Party, name: &str, quantity: i64) -> u64 {
         let (seller, goods) = (seller.clone(), goods(name, quantity, 1_000));
-        self.run(move |draft| market_core::goods::sell(draft, &seller, &goods)).unwrap()
+        self.run(move |txn| market_core::goods::sell(txn, &seller, &goods)).unwrap()
     }
 
     pub(crate) fn assert_sound(&self) -> Report {

@@ -1,30 +1,30 @@
-//! Request batching (`Desk`), one action at a time.
+//! Request batching (`Batcher`), one action at a time.
 
 use std::sync::mpsc::{Receiver, sync_channel};
 
 use market_core::goods::Item;
-use market_core::{Action, Desk, Draft, Entity as _, Moment, Refusal, member, request};
+use market_core::{Action, Batcher, Entity as _, Moment, Refusal, Transaction, member, request};
 
 use crate::database::{Database, Market, goods, party};
 
 const NOW: Moment = Moment::from_millis(1_766_000_000_000);
 
 /// Requests a new account.
-fn ask(desk: &mut Desk) -> Receiver<Result<u64, Refusal>> {
+fn ask(desk: &mut Batcher) -> Receiver<Result<u64, Refusal>> {
     let (sender, receiver) = sync_channel(1);
     let answer = move |answer| sender.send(answer).unwrap();
-    desk.push(request(|draft| member::join(draft, "anna"), answer));
+    desk.push(request(|txn| member::join(txn, "anna"), answer));
     receiver
 }
 
 /// Submits `count` requests that read `each` items, with no overlap.
-fn ask_for_items(desk: &mut Desk, count: u64, each: u64) {
+fn ask_for_items(desk: &mut Batcher, count: u64, each: u64) {
     for number in 0..count {
-        let rule = move |draft: &mut Draft<'_>| {
+        let rule = move |txn: &mut Transaction<'_>| {
             let items = 1_000 * number..1_000 * number + each;
-            draft.need(items.clone().map(|id| Item::key(&id)))?;
+            txn.need(items.clone().map(|id| Item::key(&id)))?;
             for id in items {
-                assert_eq!(draft.get::<Item>(&id)?, None);
+                assert_eq!(txn.get::<Item>(&id)?, None);
             }
             Ok(())
         };
@@ -36,7 +36,7 @@ fn ask_for_items(desk: &mut Desk, count: u64, each: u64) {
 fn trouble_is_told_unless_a_transaction_may_have_been_executed() {
     let trouble = Refusal::State("no database".into());
     let mut database = Database::default();
-    let mut desk = Desk::new("one");
+    let mut desk = Batcher::new("one");
     let (one, other) = (ask(&mut desk), ask(&mut desk));
     assert_eq!(desk.waiting(), 2);
     assert!(matches!(desk.next(NOW), Some(Action::Load(_))));
@@ -73,7 +73,7 @@ fn trouble_is_told_unless_a_transaction_may_have_been_executed() {
 
 #[test]
 fn a_round_has_a_bounded_number_of_requests_and_records() {
-    let mut desk = Desk::new("one");
+    let mut desk = Batcher::new("one");
     ask_for_items(&mut desk, 701, 1);
     let Some(Action::Load(keys)) = desk.next(NOW) else {
         panic!("it has no records yet");
@@ -81,7 +81,7 @@ fn a_round_has_a_bounded_number_of_requests_and_records() {
     assert_eq!((keys.len(), desk.waiting()), (700, 1));
 
     // The batch ends with the request that exceeds 4,000 records.
-    let mut desk = Desk::new("two");
+    let mut desk = Batcher::new("two");
     ask_for_items(&mut desk, 100, 100);
     let Some(Action::Load(keys)) = desk.next(NOW) else {
         panic!("it has no records yet");
@@ -100,7 +100,7 @@ fn a_batch_of_sold_out_items_takes_no_round_trip_for_each() {
     let mut market = Market::new();
     let ask = |number| {
         let (seller, goods) = (party(1), goods(&format!("Mug {number}"), 0, 1_000));
-        market.ask(move |draft| market_core::goods::announce(draft, &seller, &goods))
+        market.ask(move |txn| market_core::goods::announce(txn, &seller, &goods))
     };
     let answers: Vec<_> = (0..50).map(ask).collect();
     market.settle();

@@ -16,7 +16,7 @@ use market_core::snapshot::{Snapshot, View};
 use market_core::wish::{FanId, rate, tell, unwish, wish};
 use market_core::words::{send_to, set_terms};
 use market_core::{
-    Commit, Currency, Desk, Draft, Entity as _, Halt, Key, Money, Party, Refusal, member,
+    Batcher, Commit, Currency, Entity as _, Halt, Key, Money, Party, Refusal, Transaction, member,
 };
 use stdx::{Fingerprint, Prng};
 
@@ -82,7 +82,7 @@ impl Life {
     /// Runs a rule, and adds its outcome to the fingerprint.
     fn run<T: Debug + Send + 'static>(
         &mut self,
-        rule: impl FnMut(&mut Draft<'_>) -> Result<T, Halt> + Send + 'static,
+        rule: impl FnMut(&mut Transaction<'_>) -> Result<T, Halt> + Send + 'static,
     ) -> Result<T, Refusal> {
         let outcome = self.market.run(rule);
         self.counts[usize::from(outcome.is_err())] += 1;
@@ -118,7 +118,7 @@ impl Life {
             quantity: self.number(9) - 1,
             price: Money::new(self.number(3_000), currency),
         };
-        if self.run(move |draft| announce(draft, &seller, &goods)).is_ok() {
+        if self.run(move |txn| announce(txn, &seller, &goods)).is_ok() {
             self.items += 1;
         }
     }
@@ -126,7 +126,7 @@ impl Life {
     fn change(&mut self) {
         let (seller, item) = (self.seller(), self.item());
         if self.prng.chance(1, 6) {
-            let _refused_or_not = self.run(move |draft| withdraw(draft, &seller, item));
+            let _refused_or_not = self.run(move |txn| withdraw(txn, &seller, item));
             return;
         }
         let change = Change {
@@ -134,20 +134,19 @@ impl Life {
             quantity: self.prng.chance(1, 2).then(|| self.number(12)),
             ..Change::default()
         };
-        let _refused_or_not = self.run(move |draft| update(draft, &seller, item, &change));
+        let _refused_or_not = self.run(move |txn| update(txn, &seller, item, &change));
     }
 
     fn fill_cart(&mut self) {
         let (buyer, item, quantity) = (self.buyer(), self.item(), self.number(5));
-        let _refused_or_not =
-            self.run(move |draft| set(draft, &buyer, item, quantity, HOLD_TIMEOUT));
+        let _refused_or_not = self.run(move |txn| set(txn, &buyer, item, quantity, HOLD_TIMEOUT));
     }
 
     fn check_out(&mut self) {
         let buyer = self.buyer();
         if self.prng.chance(1, 3) {
             let buyer = buyer.clone();
-            self.run(move |draft| agree(draft, &buyer)).unwrap();
+            self.run(move |txn| agree(txn, &buyer)).unwrap();
         }
         // Occasionally repeat an earlier request.
         if !self.prng.chance(1, 6) {
@@ -166,7 +165,7 @@ impl Life {
         };
         self.orders.push((buyer.clone(), OrderId::of(&buyer, &request)));
         let _refused_or_not =
-            self.run(move |draft| check_out(draft, &buyer, &request, coupon.copied(), &method));
+            self.run(move |txn| check_out(txn, &buyer, &request, coupon.copied(), &method));
     }
 
     /// A provider reports a payment for an existing, future or unknown order.
@@ -184,17 +183,17 @@ impl Life {
             event: if self.prng.chance(1, 5) { Event::Declined } else { Event::Paid },
             amount: Money::new(due.minor + i64::from(self.prng.chance(1, 6)), due.currency),
         };
-        let _refused_or_not = self.run(move |draft| on_message(draft, &id, &message));
+        let _refused_or_not = self.run(move |txn| on_message(txn, &id, &message));
     }
 
     fn deliver(&mut self) {
         let id = self.order();
         let seller = self.seller();
         if self.prng.chance(1, 2) {
-            let _refused_or_not = self.run(move |draft| ship(draft, &seller, &id));
+            let _refused_or_not = self.run(move |txn| ship(txn, &seller, &id));
         } else {
             let who = if self.prng.chance(1, 2) { seller } else { id.0.clone() };
-            let _refused_or_not = self.run(move |draft| cancel(draft, &who, &id));
+            let _refused_or_not = self.run(move |txn| cancel(txn, &who, &id));
         }
     }
 
@@ -202,9 +201,9 @@ impl Life {
         let (buyer, item, stars) = (self.buyer(), self.item(), self.number(7));
         let order = self.prng.chance(2, 3).then(|| self.order().1);
         let _refused_or_not = match self.prng.below(4) {
-            0 => self.run(move |draft| unwish(draft, &buyer, item)),
-            1 => self.run(move |draft| rate(draft, &buyer, item, stars, order.as_ref())),
-            _ => self.run(move |draft| wish(draft, &buyer, item)),
+            0 => self.run(move |txn| unwish(txn, &buyer, item)),
+            1 => self.run(move |txn| rate(txn, &buyer, item, stars, order.as_ref())),
+            _ => self.run(move |txn| wish(txn, &buyer, item)),
         };
     }
 
@@ -226,15 +225,15 @@ impl Life {
             pending: Vec::new(),
         };
         let code = *self.prng.choose(&CODES).unwrap();
-        let _refused_or_not = self.run(move |draft| issue(draft, code, &coupon));
+        let _refused_or_not = self.run(move |txn| issue(txn, code, &coupon));
     }
 
     fn write(&mut self) {
         let (id, seller, buyer) = (self.order(), self.seller(), self.buyer());
         let _refused_or_not = match self.prng.below(3) {
-            0 => self.run(move |draft| set_terms(draft, &seller, "by\r\ncheque ")),
-            1 => self.run(move |draft| send_to(draft, &id, "here\tor there")),
-            _ => self.run(move |draft| member::leave(draft, &buyer)),
+            0 => self.run(move |txn| set_terms(txn, &seller, "by\r\ncheque ")),
+            1 => self.run(move |txn| send_to(txn, &id, "here\tor there")),
+            _ => self.run(move |txn| member::leave(txn, &buyer)),
         };
     }
 
@@ -242,13 +241,13 @@ impl Life {
         let keys = self.market.database.records.keys();
         let tasks: Vec<FanId> = keys.filter_map(|key| FanId::of_key(key)).collect();
         for id in tasks {
-            while self.run(move |draft| tell(draft, id)).unwrap() {}
+            while self.run(move |txn| tell(txn, id)).unwrap() {}
         }
         // The oldest refund is paid.
         let mut keys = self.market.database.records.keys();
         if let Some(refund) = keys.find(|key| key.starts_with(REFUNDS)).cloned() {
             let key = Key::from(&*refund);
-            self.run(move |draft| refunded(draft, &key)).unwrap();
+            self.run(move |txn| refunded(txn, &key)).unwrap();
             assert!(!self.market.database.records.contains_key(&refund));
         }
     }
@@ -281,7 +280,7 @@ fn an_audit_sees_the_moment_of_its_snapshot_while_the_market_goes_on() {
     let mut torn = 0;
     for seed in 0..12 {
         let mut life = Life::new(seed);
-        let mut other = Desk::new("two");
+        let mut other = Batcher::new("two");
         for round in 0..2 {
             (0..150).for_each(|_| life.step());
             let (expected, begun) = (life.market.assert_sound(), life.market.now);

@@ -18,13 +18,13 @@ fn form(market: &Market, item: u64) -> Goods {
 fn submit(market: &mut Market, item: u64, baseline: Baseline, typed: &Goods) -> Outcome {
     // Round-trip through the form's encoding.
     let (baseline, typed) = (baseline.to_string().parse().unwrap(), typed.clone());
-    let outcome = market.run(move |draft| save(draft, &shop(), item, baseline, &typed));
+    let outcome = market.run(move |txn| save(txn, &shop(), item, baseline, &typed));
     outcome.unwrap()
 }
 
 fn reprice(market: &mut Market, item: u64, cents: i64) {
     let change = Change { price: Some(cents), ..Change::default() };
-    let outcome = market.run(move |draft| update(draft, &shop(), item, &change));
+    let outcome = market.run(move |txn| update(txn, &shop(), item, &change));
     outcome.unwrap();
 }
 
@@ -76,8 +76,8 @@ fn an_order_is_what_the_page_showed_or_cheaper() {
     let shown: Shown = Shown::new([(lamp, 2, 1_000)]).to_string().parse().unwrap();
     let order = |market: &mut Market| -> Result<Order, Refusal> {
         let shown = shown.clone();
-        market.run(move |draft| {
-            let order = check_out(draft, &anna(), "k", None, &Method::Direct)?;
+        market.run(move |txn| {
+            let order = check_out(txn, &anna(), "k", None, &Method::Direct)?;
             shown.check(&order)?;
             Ok(order)
         })
@@ -87,7 +87,7 @@ fn an_order_is_what_the_page_showed_or_cheaper() {
         put(&mut market, anna(), book, books).unwrap();
         reprice(&mut market, lamp, price);
         // In another tab.
-        market.run(|draft| agree(draft, &anna())).unwrap();
+        market.run(|txn| agree(txn, &anna())).unwrap();
         let error = order(&mut market).unwrap_err();
         assert!(error.to_string().contains("your cart changed"), "{error}");
         assert_eq!(market.assert_sound().orders, 0);
@@ -103,7 +103,7 @@ fn an_order_is_what_the_page_showed_or_cheaper() {
 fn terms_from_another_tab_are_not_overwritten_unseen() {
     let mut market = Market::new();
     let mut edit = |shown: &'static str, text: &'static str| {
-        let outcome = market.run(move |draft| edit_terms(draft, &shop(), shown, text));
+        let outcome = market.run(move |txn| edit_terms(txn, &shop(), shown, text));
         let saved = market.database.get::<Terms>(&shop()).unwrap().text;
         (outcome.is_ok(), saved.into_string())
     };

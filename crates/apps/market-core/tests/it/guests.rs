@@ -29,7 +29,7 @@ fn a_guests_order_has_an_address_and_a_link_and_outlives_the_cart() {
             destination: Destination::Address(Box::new(address("DE"))),
             rates: BTreeMap::new(),
         };
-        market.run(move |draft| place_with_email(draft, &checkout, email, token))
+        market.run(move |txn| place_with_email(txn, &checkout, email, token))
     };
     place(None, "first").unwrap_err();
     let order = place(Some("gil@example.com"), "first").unwrap();
@@ -53,9 +53,9 @@ fn signing_in_adds_what_is_still_on_sale_to_the_accounts_cart() {
     put(&mut market, guest.clone(), gone, 1).unwrap();
     put(&mut market, guest, lamp, 2).unwrap();
     put(&mut market, anna(), lamp, 1).unwrap();
-    market.run(move |draft| withdraw(draft, &shop(), gone)).unwrap();
+    market.run(move |txn| withdraw(txn, &shop(), gone)).unwrap();
     for _ in 0..2 {
-        market.run(|draft| merge_cart(draft, &party("secret"), &anna(), HOLD)).unwrap();
+        market.run(|txn| merge_cart(txn, &party("secret"), &anna(), HOLD)).unwrap();
         let lines = market.database.get::<Cart>(&anna()).unwrap().lines;
         assert_eq!(Vec::from_iter(lines.iter().map(|it| (it.item, it.quantity))), [(lamp, 3)]);
     }

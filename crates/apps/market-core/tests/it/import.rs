@@ -57,6 +57,20 @@ fn import(tables: &[&str]) -> String {
 }
 
 #[test]
+fn the_headings_are_found_among_records_rather_than_lines() {
+    for table in [
+        "name,\"Notes\n(internal)\",price\nA,x,1",
+        "name;price;\"Weight\n(kg)\"\nA;1;2",
+        "name;price;description\nA;1;\"x\nname,price,stock\ny\"",
+        "\"Spring list\nname,price\n\"A\",1",
+        &format!("{}name,price\nA,1", "\n".repeat(40)),
+    ] {
+        let items = describe(&read(table, &[], Some(3)).unwrap());
+        assert!(items.starts_with("A | Others | $1"), "{table}: {items}");
+    }
+}
+
+#[test]
 fn spreadsheet_layouts_give_the_same_item() {
     for text in [
         "Title;Qty;Price;Colour\r\nLamp;2,00;1.299,50;red\r\n;;;\r\n",
@@ -65,6 +79,7 @@ fn spreadsheet_layouts_give_the_same_item() {
         "Stock\rname|price|quantity\rLamp|1299.5|2\r",
         "[Export 2026]\nname;price;quantity\nLamp;1299,5;2",
         "[2026]\nname;price;quantity\nLamp;1299,5;2",
+        "sep=:\nname:price:quantity\nLamp:1299,5:2\n",
         "sep=;\nname;price;quantity\nLamp;1299,5;2;\n",
         "Product,Cost,Retail Price,Qty\nLamp,2.10,\"1,299.50\",2",
         "Product,Cost,Sale Price,Qty\nLamp,2.10,1299.50,2",

@@ -125,7 +125,7 @@ fn hidden_goods_and_drafts_stay_out() {
             include_str!("../testdata/import/wix-hidden.csv"),
             include_str!("../testdata/import/woo-saved-with-points.csv"),
             "ID;Name;Published;Visibility in catalog;Stock;Price\n\
-             1;Shown;1,0;search;1;1\n2;Secret;1,0;hidden;1;1\n3;Draft;-1,0;visible;1;1",
+             1;Shown;1,0;search;1;1\n2;Secret;1,0;hidden;1;1\n3;Transaction;-1,0;visible;1;1",
             "Handle;Title;Published;Qty;Price\na;Da;WAHR;1;1\nb;Weg;FALSCH;1;1",
             "name,price,qty,hidden\nOpen,1,1,no\nClosed,1,1,yes",
         ],

@@ -34,7 +34,7 @@ fn later() -> Method {
 }
 
 pub(crate) fn put(market: &mut Market, buyer: Party, item: u64, count: i64) -> Result<(), Refusal> {
-    market.run(move |draft| set(draft, &buyer, item, count, HOLD))
+    market.run(move |txn| set(txn, &buyer, item, count, HOLD))
 }
 
 /// Anna adds one unit to her cart and orders the cart.
@@ -46,13 +46,13 @@ pub(crate) fn buy(
     method: Method,
 ) -> Order {
     put(market, anna(), item, 1).unwrap();
-    let order = market.run(move |draft| check_out(draft, &anna(), request, coupon, &method));
+    let order = market.run(move |txn| check_out(txn, &anna(), request, coupon, &method));
     order.unwrap()
 }
 
 fn cancel_as(market: &mut Market, who: Party, order: &OrderId) -> Order {
     let id = (anna(), order.clone());
-    market.run(move |draft| cancel(draft, &who, &id)).unwrap();
+    market.run(move |txn| cancel(txn, &who, &id)).unwrap();
     market.assert_sound();
     market.database.get(&(anna(), order.clone())).unwrap()
 }
@@ -61,7 +61,7 @@ fn report(market: &mut Market, order: &Order, event: Event) {
     let id = (anna(), order.id.clone());
     let message =
         Message { provider: "demo".into(), reference: "p".into(), event, amount: order.total() };
-    market.run(move |draft| on_message(draft, &id, &message)).unwrap();
+    market.run(move |txn| on_message(txn, &id, &message)).unwrap();
 }
 
 fn issue_half(market: &mut Market) {
@@ -75,7 +75,7 @@ fn issue_half(market: &mut Market) {
         used: 0,
         pending: Vec::new(),
     };
-    market.run(move |draft| issue(draft, "half", &coupon)).unwrap();
+    market.run(move |txn| issue(txn, "half", &coupon)).unwrap();
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn a_declined_order_keeps_its_goods_and_coupon_and_can_be_paid() {
 
 fn press_pay(market: &mut Market, order: &Order) -> Result<(), Refusal> {
     let id = (anna(), order.id.clone());
-    market.run(move |draft| renew(draft, &id, HOLD))
+    market.run(move |txn| renew(txn, &id, HOLD))
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn beginning_a_late_payment_reserves_the_goods_and_the_coupon_again() {
     market.assert_sound();
     put(&mut market, ben(), vase, 1).unwrap_err();
     put(&mut market, ben(), lamp, 1).unwrap();
-    let refused = market.run(|draft| check_out(draft, &ben(), "b", Some("half"), &Method::Direct));
+    let refused = market.run(|txn| check_out(txn, &ben(), "b", Some("half"), &Method::Direct));
     assert!(refused.unwrap_err().to_string().contains("used up"));
     report(&mut market, &order, Event::Paid);
     assert_eq!(market.database.begin_with(REFUNDS).count(), 0);
@@ -164,7 +164,7 @@ fn cancelling_removes_the_rating_of_that_order_only() {
     let [first, second] =
         ["a", "b"].map(|key| buy(&mut market, item, key, None, Method::Direct).id);
     let basis = first.clone();
-    market.run(move |draft| rate(draft, &anna(), item, 2, Some(&basis))).unwrap();
+    market.run(move |txn| rate(txn, &anna(), item, 2, Some(&basis))).unwrap();
     let rating = |market: &Market| market.database.get::<Item>(&item).unwrap().rating;
     cancel_as(&mut market, anna(), &second);
     assert_eq!(rating(&market), Rating { stars: 2, count: 1 });
@@ -177,11 +177,11 @@ fn only_its_seller_ends_a_coupon_and_open_orders_keep_it() {
     let mut market = Market::new();
     let item = market.sell(&shop(), "Lamp", 5);
     issue_half(&mut market);
-    market.run(|draft| end(draft, &ben(), "half")).unwrap_err();
+    market.run(|txn| end(txn, &ben(), "half")).unwrap_err();
     let order = buy(&mut market, item, "a", Some("half"), later());
-    market.run(|draft| end(draft, &shop(), "half")).unwrap();
+    market.run(|txn| end(txn, &shop(), "half")).unwrap();
     put(&mut market, ben(), item, 1).unwrap();
-    let refused = market.run(|draft| check_out(draft, &ben(), "a", Some("half"), &Method::Direct));
+    let refused = market.run(|txn| check_out(txn, &ben(), "a", Some("half"), &Method::Direct));
     assert!(refused.unwrap_err().to_string().contains("it has expired"));
     report(&mut market, &order, Event::Paid);
     assert_eq!(market.assert_sound().sold, 1);
@@ -193,9 +193,9 @@ fn changing_a_quantity_does_not_accept_a_higher_price() {
     let item = market.sell(&shop(), "Lamp", 5);
     put(&mut market, anna(), item, 1).unwrap();
     let dearer = Change { price: Some(2_000), ..Change::default() };
-    market.run(move |draft| update(draft, &shop(), item, &dearer)).unwrap();
+    market.run(move |txn| update(txn, &shop(), item, &dearer)).unwrap();
     put(&mut market, anna(), item, 2).unwrap();
-    let refused = market.run(|draft| check_out(draft, &anna(), "a", None, &Method::Direct));
+    let refused = market.run(|txn| check_out(txn, &anna(), "a", None, &Method::Direct));
     assert!(matches!(refused, Err(Refusal::Dearer { .. })), "{refused:?}");
 }
 
@@ -204,7 +204,7 @@ fn adding_to_a_cart_adds() {
     let mut market = Market::new();
     let item = market.sell(&shop(), "Lamp", 5);
     for (quantity, is_added) in [(4, true), (1, true), (1, false), (-1, false), (i64::MAX, false)] {
-        let outcome = market.run(move |draft| add(draft, &anna(), item, quantity, HOLD));
+        let outcome = market.run(move |txn| add(txn, &anna(), item, quantity, HOLD));
         assert_eq!(outcome.is_ok(), is_added, "{quantity}");
     }
     assert_eq!(market.database.get::<Cart>(&anna()).unwrap().lines[0].quantity, 5);
@@ -212,10 +212,10 @@ fn adding_to_a_cart_adds() {
 
 /// Does a server's background work; returns how often Ben has been told that the item is back.
 fn told_back(market: &mut Market, item: u64) -> usize {
-    market.run(move |draft| resolve(draft, item)).unwrap();
+    market.run(move |txn| resolve(txn, item)).unwrap();
     let keys = market.database.records.keys();
     for id in keys.filter_map(|key| FanId::of_key(key)).collect::<Vec<_>>() {
-        while market.run(move |draft| tell(draft, id)).unwrap() {}
+        while market.run(move |txn| tell(txn, id)).unwrap() {}
     }
     let notices = market.database.notices(&ben()).into_iter();
     notices.filter(|notice| matches!(notice.news, News::Back { .. })).count()
@@ -245,7 +245,7 @@ fn wishers_are_told_once_however_a_hold_ends() {
         (
             |market, item| {
                 let change = Change { quantity: Some(3), ..Change::default() };
-                market.run(move |draft| update(draft, &shop(), item, &change)).unwrap();
+                market.run(move |txn| update(txn, &shop(), item, &change)).unwrap();
             },
             1,
         ),
@@ -255,7 +255,7 @@ fn wishers_are_told_once_however_a_hold_ends() {
         let mut market = Market::new();
         let item = market.sell(&shop(), "Vase", 1);
         put(&mut market, anna(), item, 1).unwrap();
-        market.run(move |draft| wish(draft, &ben(), item)).unwrap();
+        market.run(move |txn| wish(txn, &ben(), item)).unwrap();
         assert_eq!(told_back(&mut market, item), 0, "case {case}");
         end(&mut market, item);
         for _ in 0..2 {
@@ -277,8 +277,8 @@ fn an_item_is_bought_and_rated_only_where_it_was_listed() {
             coupon: None,
             method: Method::Direct,
         };
-        let bought = market.run(move |draft| classic::buy(draft, &purchase));
-        let rated = market.run(move |draft| classic::rate(draft, &party(3), item, 1));
+        let bought = market.run(move |txn| classic::buy(txn, &purchase));
+        let rated = market.run(move |txn| classic::rate(txn, &party(3), item, 1));
         assert_eq!((bought.is_ok(), rated.is_ok()), (is_allowed, is_allowed));
         assert_eq!(put(&mut market, anna(), item, 1).is_ok(), !is_allowed);
     }
@@ -293,7 +293,7 @@ fn a_payment_for_a_withdrawn_item_is_refunded_although_units_have_come_back() {
     let paid = buy(&mut market, item, "a", None, later());
     report(&mut market, &paid, Event::Paid);
     let due = buy(&mut market, item, "b", None, later());
-    market.run(move |draft| market_core::goods::withdraw(draft, &shop(), item)).unwrap();
+    market.run(move |txn| market_core::goods::withdraw(txn, &shop(), item)).unwrap();
     cancel_as(&mut market, shop(), &paid.id);
     report(&mut market, &due, Event::Paid);
     let order: Order = market.database.get(&(anna(), due.id)).unwrap();
@@ -310,9 +310,7 @@ fn an_administrator_cancels_only_the_part_that_the_buyer_sells_and_she_is_told()
     let order = buy(&mut market, other, "a", None, later());
     report(&mut market, &order, Event::Paid);
     let id = (anna(), order.id.clone());
-    market
-        .run(move |draft| market_core::delivery::cancel_part(draft, &ben(), &anna(), &id))
-        .unwrap();
+    market.run(move |txn| market_core::delivery::cancel_part(txn, &ben(), &anna(), &id)).unwrap();
     let order: Order = market.database.get(&(anna(), order.id)).unwrap();
     assert_eq!(order.remaining(), order.part_total(&shop()));
     let notices = format!("{:?}", market.database.notices(&anna()));

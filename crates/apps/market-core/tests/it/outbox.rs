@@ -28,7 +28,7 @@ fn market_with_addresses() -> Market {
     let mut market = Market::new();
     for party in [anna(), shop()] {
         let address = format!("{party}@example.com");
-        let set = market.run(move |draft| mail::set_address(draft, &party, &address));
+        let set = market.run(move |txn| mail::set_address(txn, &party, &address));
         set.unwrap();
     }
     market
@@ -41,12 +41,12 @@ fn outbox(market: &Market) -> Vec<Mail> {
 
 fn request(market: &mut Market, token: &str) {
     let token = token.to_owned();
-    let requested = market.run(move |draft| reset::request(draft, &anna(), &token, "/reset"));
+    let requested = market.run(move |txn| reset::request(txn, &anna(), &token, "/reset"));
     requested.unwrap();
 }
 
 fn redeem(market: &mut Market, party: Party, token: &'static str) -> Result<(), Refusal> {
-    market.run(move |draft| reset::redeem(draft, &party, token))
+    market.run(move |txn| reset::redeem(txn, &party, token))
 }
 
 #[test]
@@ -54,13 +54,13 @@ fn an_order_and_its_mail_are_committed_together_and_once() {
     let mut market = market_with_addresses();
     for name in ["Lamp", "Desk"] {
         let item = market.sell(&shop(), name, 3);
-        let put = market.run(move |draft| set(draft, &anna(), item, 2, LINK_LIFE));
+        let put = market.run(move |txn| set(txn, &anna(), item, 2, LINK_LIFE));
         put.unwrap();
     }
     let order = |market: &mut Market, is_refused: bool| {
-        market.run(move |draft| {
-            check_out(draft, &anna(), "key", None, &Method::Direct)?;
-            queue_notices(draft)?;
+        market.run(move |txn| {
+            check_out(txn, &anna(), "key", None, &Method::Direct)?;
+            queue_notices(txn)?;
             if is_refused {
                 return Err(Refusal::invalid("a later check").into());
             }
@@ -86,15 +86,15 @@ fn a_seller_is_asked_to_return_a_cancelled_orders_transfer_only_if_it_has_arrive
     for is_received in [false, true] {
         let mut market = market_with_addresses();
         let item = market.sell(&shop(), "Lamp", 3);
-        let order = market.run(move |draft| {
-            set(draft, &anna(), item, 1, LINK_LIFE)?;
-            check_out(draft, &anna(), "key", None, &Method::Direct)
+        let order = market.run(move |txn| {
+            set(txn, &anna(), item, 1, LINK_LIFE)?;
+            check_out(txn, &anna(), "key", None, &Method::Direct)
         });
         let id = (anna(), order.unwrap().id);
-        let cancelled = market.run(move |draft| {
-            mark_received(draft, &shop(), &id, is_received)?;
-            cancel(draft, &anna(), &id)?;
-            queue_notices(draft)
+        let cancelled = market.run(move |txn| {
+            mark_received(txn, &shop(), &id, is_received)?;
+            cancel(txn, &anna(), &id)?;
+            queue_notices(txn)
         });
         cancelled.unwrap();
         let mail = outbox(&market).into_iter().find(|it| &*it.to == "shop@example.com").unwrap();
@@ -106,19 +106,19 @@ fn a_seller_is_asked_to_return_a_cancelled_orders_transfer_only_if_it_has_arrive
 fn a_single_owner_writes_as_the_shop_and_hears_of_a_failed_refund() {
     let mut market = market_with_addresses();
     let item = market.sell(&shop(), "Lamp", 3);
-    let order = market.run(move |draft| {
-        settings::change(draft, |settings| {
+    let order = market.run(move |txn| {
+        settings::change(txn, |settings| {
             (settings.name, settings.owner) = ("Lighthouse".into(), Some(shop()));
             Ok(())
         })?;
-        set(draft, &anna(), item, 1, LINK_LIFE)?;
-        check_out(draft, &anna(), "key", None, &Method::Direct)
+        set(txn, &anna(), item, 1, LINK_LIFE)?;
+        check_out(txn, &anna(), "key", None, &Method::Direct)
     });
     let order = order.unwrap();
     let id = (anna(), order.id.clone());
-    let shipped = market.run(move |draft| {
-        ship(draft, &shop(), &id)?;
-        queue_notices(draft)
+    let shipped = market.run(move |txn| {
+        ship(txn, &shop(), &id)?;
+        queue_notices(txn)
     });
     shipped.unwrap();
     let update = outbox(&market).remove(0);
@@ -133,7 +133,7 @@ fn a_single_owner_writes_as_the_shop_and_hears_of_a_failed_refund() {
     };
     for _ in 0..2 {
         let refund = refund.clone();
-        let failed = market.run(move |draft| refund_failed(draft, "id", &refund, "card closed"));
+        let failed = market.run(move |txn| refund_failed(txn, "id", &refund, "card closed"));
         failed.unwrap();
     }
     let mut mails = outbox(&market);
@@ -152,16 +152,16 @@ fn a_failed_message_backs_off_and_only_one_server_claims_it() {
     for _ in 0..13 {
         let mail = outbox(&market).remove(0);
         market.now = mail.due;
-        market.run(move |draft| mail::defer(draft, &mail, "busy")).unwrap();
+        market.run(move |txn| mail::defer(txn, &mail, "busy")).unwrap();
         pauses.push((outbox(&market)[0].due.as_millis() - market.now.as_millis()) / 1_000);
     }
     assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024, 1_800, 1_800]);
     let seen = outbox(&market).remove(0);
-    let mut claim = |mail: Mail| market.run(move |draft| mail::claim(draft, &mail, LINK_LIFE));
+    let mut claim = |mail: Mail| market.run(move |txn| mail::claim(txn, &mail, LINK_LIFE));
     let claimed = claim(seen.clone()).unwrap().unwrap();
     assert_eq!(claim(seen), Ok(None));
     assert_eq!((claimed.failures, &*claimed.error), (13, "busy"));
-    market.run(move |draft| mail::finish(draft, &claimed)).unwrap();
+    market.run(move |txn| mail::finish(txn, &claimed)).unwrap();
     assert_eq!(outbox(&market), []);
 }
 
@@ -169,14 +169,14 @@ fn a_failed_message_backs_off_and_only_one_server_claims_it() {
 fn an_accounts_queue_is_bounded() {
     let mut market = market_with_addresses();
     let notify = |market: &mut Market| {
-        market.run(|draft| reset::password_changed(draft, &anna())).unwrap();
+        market.run(|txn| reset::password_changed(txn, &anna())).unwrap();
     };
     for _ in 0..=QUEUED_MAX {
         notify(&mut market);
     }
     assert_eq!(outbox(&market).len(), QUEUED_MAX as usize);
     let first = outbox(&market).remove(0);
-    market.run(move |draft| mail::finish(draft, &first)).unwrap();
+    market.run(move |txn| mail::finish(txn, &first)).unwrap();
     notify(&mut market);
     assert_eq!(outbox(&market).len(), QUEUED_MAX as usize);
 }
@@ -203,7 +203,7 @@ fn reset_links_are_single_use_expiring_and_rate_limited() {
     redeem(&mut market, anna(), "lasts").unwrap();
 
     request(&mut market, "deleted");
-    market.run(|draft| member::leave(draft, &anna())).unwrap();
+    market.run(|txn| member::leave(txn, &anna())).unwrap();
     redeem(&mut market, anna(), "deleted").unwrap_err();
     assert_eq!(market.database.get::<Mailbox>("Anna@example.com"), None);
 }
@@ -227,9 +227,9 @@ fn every_picture_is_either_listed_or_marked_for_deletion() {
             format: Format::Jpeg,
         };
         let prepared = new.clone();
-        market.run(move |draft| picture::prepare(draft, &shop(), item, &prepared))?;
+        market.run(move |txn| picture::prepare(txn, &shop(), item, &prepared))?;
         market.now = market.now.after(delay);
-        market.run(move |draft| picture::attach(draft, &shop(), item, &new))
+        market.run(move |txn| picture::attach(txn, &shop(), item, &new))
     };
     let counts = |market: &Market| {
         let gallery = market.database.get::<Gallery>(&item).unwrap_or_default();
@@ -242,10 +242,10 @@ fn every_picture_is_either_listed_or_marked_for_deletion() {
     }
     add(&mut market, PICTURES_MAX, Duration::ZERO).unwrap_err();
     assert_eq!(counts(&market), (PICTURES_MAX, 1));
-    market.run(move |draft| picture::detach(draft, &anna(), item, "0")).unwrap_err();
-    market.run(move |draft| picture::detach(draft, &shop(), item, "0")).unwrap();
+    market.run(move |txn| picture::detach(txn, &anna(), item, "0")).unwrap_err();
+    market.run(move |txn| picture::detach(txn, &shop(), item, "0")).unwrap();
     assert_eq!(counts(&market), (PICTURES_MAX - 1, 2));
-    market.run(move |draft| withdraw(draft, &shop(), item)).unwrap();
+    market.run(move |txn| withdraw(txn, &shop(), item)).unwrap();
     assert_eq!(counts(&market), (0, PICTURES_MAX + 1));
 }
 
@@ -255,14 +255,14 @@ fn a_withdrawn_variant_leaves_its_pictures_to_another() {
     let items = ["Lamp - S", "Lamp - M", "Lamp - L"].map(|name| market.sell(&shop(), name, 1));
     let photo = Picture { id: "1".into(), source: "1".into(), format: Format::Jpeg };
     let prepared = photo.clone();
-    let prepared = market.run(move |draft| picture::prepare(draft, &shop(), items[0], &prepared));
+    let prepared = market.run(move |txn| picture::prepare(txn, &shop(), items[0], &prepared));
     prepared.unwrap();
-    let attached = market.run(move |draft| picture::attach(draft, &shop(), items[0], &photo));
+    let attached = market.run(move |txn| picture::attach(txn, &shop(), items[0], &photo));
     attached.unwrap();
     for item in [items[1], items[0]] {
-        let withdrawn = market.run(move |draft| {
-            picture::pass_on(draft, &shop(), item, &items)?;
-            withdraw(draft, &shop(), item)
+        let withdrawn = market.run(move |txn| {
+            picture::pass_on(txn, &shop(), item, &items)?;
+            withdraw(txn, &shop(), item)
         });
         withdrawn.unwrap();
     }

@@ -24,7 +24,7 @@ const DAY: Duration = Duration::from_hours(24);
 fn world(stock: i64) -> World {
     let mut world = World::new(0);
     world.market.sell(&shop(), "Lamp", stock);
-    world.market.run(|draft| set_address(draft, &shop(), "shop@example.com")).unwrap();
+    world.market.run(|txn| set_address(txn, &shop(), "shop@example.com")).unwrap();
     world
 }
 
@@ -45,13 +45,13 @@ fn paid_order(world: &mut World) -> Id {
 
 fn cancel_order(world: &mut World, id: &Id) {
     let id = id.clone();
-    world.market.run(move |draft| cancel(draft, &shop(), &id)).unwrap();
+    world.market.run(move |txn| cancel(txn, &shop(), &id)).unwrap();
     world.work();
 }
 
 fn reprice(world: &mut World, price: i64) {
     let change = Change { price: Some(price), ..Change::default() };
-    world.market.run(move |draft| update(draft, &shop(), 1, &change)).unwrap();
+    world.market.run(move |txn| update(txn, &shop(), 1, &change)).unwrap();
 }
 
 fn add_shipping(world: &mut World) {
@@ -62,7 +62,7 @@ fn add_shipping(world: &mut World) {
         per_extra_unit: 0,
         free_from: None,
     };
-    world.market.run(move |draft| put_rate(draft, &shop(), None, &rate)).unwrap();
+    world.market.run(move |txn| put_rate(txn, &shop(), None, &rate)).unwrap();
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn an_unpaid_order_lapses_after_a_day_if_it_would_cost_more() {
             used: 0,
             pending: Vec::new(),
         };
-        world.market.run(move |draft| issue(draft, "half", &half)).unwrap();
+        world.market.run(move |txn| issue(txn, "half", &half)).unwrap();
         let id = world.order(&[(1, 3)], coupon).unwrap();
         edit(&mut world);
         world.wait(age);
@@ -109,7 +109,7 @@ fn an_old_link_of_another_provider_does_not_buy_at_the_old_price() {
     let (id, amount) = ((anna(), order.id.clone()), order.total());
     let paid =
         Message { provider: "bank".into(), reference: "p".into(), event: Event::Paid, amount };
-    world.market.run(move |draft| on_message(draft, &id, &paid)).unwrap();
+    world.market.run(move |txn| on_message(txn, &id, &paid)).unwrap();
     let order = world.get(&(anna(), order.id));
     assert_eq!((order.pay, order.payments[0].back), (Pay::Off, 1_000));
     assert_eq!(world.market.assert_sound().sold, 0);
@@ -220,7 +220,7 @@ fn each_part_is_rounded_down_to_what_stripe_can_charge_and_refund() {
         for seller in [shop(), anna()] {
             let mut goods = goods("Lamp", 1, 1);
             goods.price = price;
-            world.market.run(move |draft| sell(draft, &seller, &goods)).unwrap();
+            world.market.run(move |txn| sell(txn, &seller, &goods)).unwrap();
         }
         let id = world.order(&[(1, 1), (2, 1)], None).unwrap();
         let amount = world.get(&id).total();
@@ -232,10 +232,10 @@ fn each_part_is_rounded_down_to_what_stripe_can_charge_and_refund() {
             event: Event::Paid,
             amount,
         };
-        let refunded = world.market.run(move |draft| {
-            on_message(draft, &id, &paid)?;
-            ship(draft, &shop(), &id)?;
-            grant(draft, &shop(), &id, &Request { amount: 5, ..Request::default() })
+        let refunded = world.market.run(move |txn| {
+            on_message(txn, &id, &paid)?;
+            ship(txn, &shop(), &id)?;
+            grant(txn, &shop(), &id, &Request { amount: 5, ..Request::default() })
         });
         assert_eq!(matches!(refunded, Err(Refusal::Invalid(_))), code != "USD", "{refunded:?}");
         world.market.assert_sound();

@@ -116,12 +116,12 @@ impl World {
         coupon: Option<&'static str>,
     ) -> Result<Id, Refusal> {
         let (buyer, lines) = (Party::account(&format!("b{}", self.orders.len())), lines.to_vec());
-        let id = self.market.run(move |draft| {
+        let id = self.market.run(move |txn| {
             for (item, quantity) in &lines {
-                set(draft, &buyer, *item, *quantity, HOLD)?;
+                set(txn, &buyer, *item, *quantity, HOLD)?;
             }
             let method = Method::Later { provider: "stripe".into(), patience: HOLD };
-            Ok((buyer.clone(), check_out(draft, &buyer, "key", coupon, &method)?.id))
+            Ok((buyer.clone(), check_out(txn, &buyer, "key", coupon, &method)?.id))
         })?;
         self.orders.push(id.clone());
         Ok(id)
@@ -229,7 +229,7 @@ impl World {
             url: Some("page".into()),
         };
         let (id, has_failed) = (it.order.clone(), it.has_failed);
-        self.market.run(move |draft| on_session(draft, &id, &session, has_failed)).unwrap()
+        self.market.run(move |txn| on_session(txn, &id, &session, has_failed)).unwrap()
     }
 
     fn apply(&mut self, at: usize, event: Event) {
@@ -245,11 +245,15 @@ impl World {
             Event::Session(then) => drop(self.apply_session(at, &then)),
             Event::Refund(refund) => {
                 let refund = RemoteRefund::deserialize(refund).unwrap();
-                self.market.run(move |draft| on_refund(draft, &id, &refund)).unwrap();
+                self.market.run(move |txn| on_refund(txn, &id, &refund)).unwrap();
             }
             Event::Dispute(dispute, then) => {
                 let dispute = serde_json::from_value(dispute).unwrap();
-                self.market.run(move |draft| on_dispute(draft, &id, &dispute, then)).unwrap();
+                let apply = move |txn: &mut market_core::Transaction<'_>| {
+                    on_dispute(txn, &id, &dispute, then).map(|()| txn.has_writes())
+                };
+                self.market.run(apply.clone()).unwrap();
+                assert!(!self.market.run(apply).unwrap(), "a repeated event changes nothing");
             }
         }
     }
@@ -283,9 +287,9 @@ impl World {
         if matches!(found, Some((_, Progress::Processing))) {
             return None;
         }
-        let begun = self.market.run(move |draft| {
-            renew(draft, &key, HOLD)?;
-            begin(draft, &key)
+        let begun = self.market.run(move |txn| {
+            renew(txn, &key, HOLD)?;
+            begin(txn, &key)
         });
         let (order, checkout) = begun.ok()??;
         if let Some((at, Progress::Open(_))) = found {
@@ -303,7 +307,7 @@ impl World {
             dispute: None,
         });
         let state = State::Created(at.to_string().into());
-        assert!(self.market.run(move |draft| advance(draft, &key, &checkout, &state)).unwrap());
+        assert!(self.market.run(move |txn| advance(txn, &key, &checkout, &state)).unwrap());
         self.sync(id).map(|it| it.0)
     }
 
@@ -319,8 +323,7 @@ impl World {
                 let listed =
                     Vec::<RemoteRefund>::deserialize(json!(self.sessions[at].refunds)).unwrap();
                 let (key, rejected) = (key.clone(), rejection.take());
-                let next =
-                    self.market.run(move |draft| step(draft, &key, &listed, rejected.as_ref()));
+                let next = self.market.run(move |txn| step(txn, &key, &listed, rejected.as_ref()));
                 let Some(request) = next.unwrap() else {
                     break;
                 };
@@ -367,11 +370,11 @@ impl World {
             self.press_pay(&id);
             return;
         }
-        let done = self.market.run(move |draft| match action {
-            5 => cancel(draft, &key.0, &key).map(drop),
-            6 => cancel_part(draft, &seller, &seller, &key).map(drop),
-            7 => ship(draft, &seller, &key),
-            _ => grant(draft, &seller, &key, &request).map(drop),
+        let done = self.market.run(move |txn| match action {
+            5 => cancel(txn, &key.0, &key).map(drop),
+            6 => cancel_part(txn, &seller, &seller, &key).map(drop),
+            7 => ship(txn, &seller, &key),
+            _ => grant(txn, &seller, &key, &request).map(drop),
         });
         if done.is_ok() && !order.is_settled() {
             self.abandoned.insert(id);
@@ -432,7 +435,7 @@ impl World {
                 let price = self.prng.choose(&[900, 1_000, 1_200]).copied();
                 let change = Change { price, quantity: Some(shelf.stock + 2), ..Change::default() };
                 let seller = Party::account(&format!("s{item}"));
-                self.market.run(move |draft| update(draft, &seller, item, &change)).unwrap();
+                self.market.run(move |txn| update(txn, &seller, item, &change)).unwrap();
             }
             _ => {}
         }

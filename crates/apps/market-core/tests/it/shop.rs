@@ -10,7 +10,7 @@ use market_core::order::{Method, Order, OrderId, Pay};
 use market_core::payment::{Event, Message, REFUNDS, on_message};
 use market_core::sale::{Sale, Todo};
 use market_core::wish::{Wish, rate, unwish, wish};
-use market_core::{Currency, Draft, Money, Party, Refusal, decode};
+use market_core::{Currency, Money, Party, Refusal, Transaction, decode};
 
 use crate::database::Market;
 
@@ -33,7 +33,7 @@ fn later() -> Method {
 }
 
 fn put(market: &mut Market, buyer: Party, item: u64, quantity: i64) -> Result<(), Refusal> {
-    market.run(move |draft| set(draft, &buyer, item, quantity, HOLD))
+    market.run(move |txn| set(txn, &buyer, item, quantity, HOLD))
 }
 
 fn order(
@@ -43,7 +43,7 @@ fn order(
     coupon: Option<&'static str>,
     method: Method,
 ) -> Result<Order, Refusal> {
-    market.run(move |draft| check_out(draft, &buyer, request, coupon, &method))
+    market.run(move |txn| check_out(txn, &buyer, request, coupon, &method))
 }
 
 fn paid(market: &mut Market, buyer: &Party, order: &OrderId, reference: &str, cents: i64) {
@@ -54,7 +54,7 @@ fn paid(market: &mut Market, buyer: &Party, order: &OrderId, reference: &str, ce
         event: Event::Paid,
         amount: Money::new(cents, Currency::USD),
     };
-    market.run(move |draft| on_message(draft, &id, &message)).unwrap();
+    market.run(move |txn| on_message(txn, &id, &message)).unwrap();
 }
 
 fn stock(market: &Market, item: u64) -> i64 {
@@ -84,11 +84,11 @@ fn a_cart_is_ordered_once_whatever_the_keys() {
     let item = market.sell(&shop(), "Lamp", 10);
     put(&mut market, anna(), item, 2).unwrap();
     let same: Vec<_> = (0..5)
-        .map(|_| market.ask(|draft| check_out(draft, &anna(), "same", None, &Method::Direct)))
+        .map(|_| market.ask(|txn| check_out(txn, &anna(), "same", None, &Method::Direct)))
         .collect();
     let others: Vec<_> = ["a", "b", "c", "d"]
         .into_iter()
-        .map(|key| market.ask(move |draft| check_out(draft, &anna(), key, None, &Method::Direct)))
+        .map(|key| market.ask(move |txn| check_out(txn, &anna(), key, None, &Method::Direct)))
         .collect();
     market.settle();
     let ids: Vec<OrderId> = same.iter().map(|it| it.recv().unwrap().unwrap().id).collect();
@@ -107,13 +107,13 @@ fn a_higher_price_is_confirmed_and_a_lower_one_taken() {
     let item = market.sell(&shop(), "Lamp", 10);
     let reprice = |market: &mut Market, cents| {
         let change = Change { price: Some(cents), ..Change::default() };
-        market.run(move |draft| update(draft, &shop(), item, &change)).unwrap();
+        market.run(move |txn| update(txn, &shop(), item, &change)).unwrap();
     };
     put(&mut market, anna(), item, 1).unwrap();
     reprice(&mut market, 1_500);
     let error = order(&mut market, anna(), "a", None, Method::Direct).unwrap_err();
     assert!(error.to_string().contains("$10 is now $15, confirm"), "{error}");
-    market.run(|draft| agree(draft, &anna())).unwrap();
+    market.run(|txn| agree(txn, &anna())).unwrap();
     let first = order(&mut market, anna(), "a", None, Method::Direct).unwrap();
     assert_eq!(first.total().minor, 1_500);
     put(&mut market, anna(), item, 1).unwrap();
@@ -134,7 +134,7 @@ fn a_removed_item_is_told_of_and_old_orders_keep_it() {
     put(&mut market, ben(), item, 1).unwrap();
     let old = order(&mut market, ben(), "a", None, Method::Direct).unwrap();
     put(&mut market, anna(), item, 1).unwrap();
-    market.run(move |draft| withdraw(draft, &shop(), item)).unwrap();
+    market.run(move |txn| withdraw(txn, &shop(), item)).unwrap();
     let error = order(&mut market, anna(), "a", None, Method::Direct).unwrap_err();
     assert!(error.to_string().contains("Lamp (item 1) is no longer sold"), "{error}");
     let old: Order = market.database.get(&(ben(), old.id)).unwrap();
@@ -157,7 +157,7 @@ fn messages_about_payments_come_early_late_twice_or_never() {
     assert_eq!(stock(&market, item), 0);
     // No payment arrives: the goods are released, and sold to another buyer.
     let id = (anna(), early);
-    market.run(move |draft| cancel(draft, &anna(), &id)).unwrap();
+    market.run(move |txn| cancel(txn, &anna(), &id)).unwrap();
     put(&mut market, anna(), item, 1).unwrap();
     let never = order(&mut market, anna(), "never", None, later()).unwrap();
     put(&mut market, ben(), item, 1).unwrap_err();
@@ -188,9 +188,9 @@ fn a_part_of_an_order_is_cancelled_and_its_money_goes_back() {
     let order = order(&mut market, anna(), "a", None, taken).unwrap();
     let id = (anna(), order.id);
     let (sent, off, both) = (id.clone(), id.clone(), id.clone());
-    market.run(move |draft| ship(draft, &shop(), &sent)).unwrap();
-    market.run(move |draft| cancel(draft, &Party::account("books"), &off)).unwrap();
-    let error = market.run(move |draft| cancel(draft, &anna(), &both)).unwrap_err();
+    market.run(move |txn| ship(txn, &shop(), &sent)).unwrap();
+    market.run(move |txn| cancel(txn, &Party::account("books"), &off)).unwrap();
+    let error = market.run(move |txn| cancel(txn, &anna(), &both)).unwrap_err();
     assert!(error.to_string().contains("already been shipped"), "{error}");
     let order: Order = market.database.get(&id).unwrap();
     assert_eq!(order.payments[0].back, 1_000);
@@ -210,7 +210,7 @@ fn a_seller_sees_what_is_to_be_sent_first_and_what_was_sent_last() {
     });
     for order in &orders[..2] {
         let id = (anna(), order.clone());
-        market.run(move |draft| ship(draft, &shop(), &id)).unwrap();
+        market.run(move |txn| ship(txn, &shop(), &id)).unwrap();
     }
     let listed = |todo| -> Vec<OrderId> {
         let prefix = Sale::prefix(&shop(), todo);
@@ -229,10 +229,10 @@ fn wishes_are_listed_by_who_made_them() {
     for item in 1..=3 {
         market.sell(&shop(), "Lamp", 5);
         for buyer in [anna(), ben()] {
-            market.run(move |draft| wish(draft, &buyer, item)).unwrap();
+            market.run(move |txn| wish(txn, &buyer, item)).unwrap();
         }
     }
-    market.run(|draft| unwish(draft, &anna(), 2)).unwrap();
+    market.run(|txn| unwish(txn, &anna(), 2)).unwrap();
     for (buyer, items) in [(anna(), &[1, 3][..]), (ben(), &[1, 2, 3])] {
         let prefix = Wish::prefix(&buyer);
         let records = market.database.begin_with(&prefix);
@@ -256,7 +256,7 @@ fn coupons_are_used_so_often_and_no_more() {
         used: 0,
         pending: Vec::new(),
     };
-    market.run(move |draft| issue(draft, "summer", &coupon)).unwrap();
+    market.run(move |txn| issue(txn, "summer", &coupon)).unwrap();
     let buyers: Vec<Party> = (0..10).map(|n| Party::account(&format!("b{n}"))).collect();
     for buyer in &buyers {
         put(&mut market, buyer.clone(), item, 1).unwrap();
@@ -265,8 +265,8 @@ fn coupons_are_used_so_often_and_no_more() {
         .iter()
         .map(|buyer| {
             let buyer = buyer.clone();
-            let rule = move |draft: &mut Draft<'_>| {
-                check_out(draft, &buyer, "a", Some("Summer"), &Method::Direct)
+            let rule = move |txn: &mut Transaction<'_>| {
+                check_out(txn, &buyer, "a", Some("Summer"), &Method::Direct)
             };
             market.ask(rule)
         })
@@ -304,7 +304,7 @@ fn a_coupon_takes_something_off_at_least_once_and_has_a_plain_code() {
         coupon.off = off.unwrap_or(coupon.off);
         change(&mut coupon);
         let code = code.to_owned();
-        market.run(move |draft| issue(draft, &code, &coupon))
+        market.run(move |txn| issue(txn, &code, &coupon))
     };
     let as_it_is: Change = |_| {};
     let long = "x".repeat(200);
@@ -340,7 +340,7 @@ fn a_coupon_takes_something_off_at_least_once_and_has_a_plain_code() {
 fn a_coupon_counts_as_used_while_a_payment_is_awaited() {
     let mut market = Market::new();
     let item = market.sell(&shop(), "Lamp", 50);
-    market.run(|draft| issue(draft, "half", &half())).unwrap();
+    market.run(|txn| issue(txn, "half", &half())).unwrap();
     let use_it = |market: &mut Market, buyer: Party, request| {
         put(market, buyer.clone(), item, 1).unwrap();
         order(market, buyer, request, Some("half"), later())
@@ -349,7 +349,7 @@ fn a_coupon_counts_as_used_while_a_payment_is_awaited() {
     let id = (anna(), use_it(&mut market, anna(), "a").unwrap().id);
     let error = use_it(&mut market, ben(), "a").unwrap_err();
     assert!(error.to_string().contains("it was used up"), "{error}");
-    market.run(move |draft| cancel(draft, &anna(), &id)).unwrap();
+    market.run(move |txn| cancel(txn, &anna(), &id)).unwrap();
     // The same holds for an unpaid order, to the second.
     use_it(&mut market, ben(), "b").unwrap();
     market.now = market.now.after(HOLD - Duration::from_millis(1));
@@ -377,8 +377,8 @@ fn a_coupon_is_for_its_sellers_goods_in_its_currency_until_it_ends() {
         ..half()
     };
     let yen = Coupon { off: Off::Amount(Money::new(500, "JPY".parse().unwrap())), ..half() };
-    market.run(move |draft| issue(draft, "off", &coupon)).unwrap();
-    market.run(move |draft| issue(draft, "yen", &yen)).unwrap();
+    market.run(move |txn| issue(txn, "off", &coupon)).unwrap();
+    market.run(move |txn| issue(txn, "yen", &yen)).unwrap();
     put(&mut market, anna(), lamp, 1).unwrap();
     put(&mut market, anna(), book, 3).unwrap();
     let ask = |market: &mut Market, code| order(market, anna(), code, Some(code), Method::Direct);
@@ -406,9 +406,9 @@ fn who_bought_rates_once() {
     put(&mut market, anna(), item, 1).unwrap();
     let bought = order(&mut market, anna(), "a", None, Method::Direct).unwrap().id;
     let (first, second, third) = (bought.clone(), bought.clone(), bought);
-    market.run(move |draft| rate(draft, &anna(), item, 4, Some(&first))).unwrap();
-    market.run(move |draft| rate(draft, &anna(), item, 1, Some(&second))).unwrap_err();
-    let by_other_buyer = market.run(move |draft| rate(draft, &ben(), item, 1, Some(&third)));
+    market.run(move |txn| rate(txn, &anna(), item, 4, Some(&first))).unwrap();
+    market.run(move |txn| rate(txn, &anna(), item, 1, Some(&second))).unwrap_err();
+    let by_other_buyer = market.run(move |txn| rate(txn, &ben(), item, 1, Some(&third)));
     assert!(matches!(by_other_buyer, Err(Refusal::Forbidden(_))), "{by_other_buyer:?}");
     market.assert_sound();
 }

@@ -11,7 +11,7 @@ use expect_test::expect_file;
 use market_core::delivery::cancel;
 use market_core::order::{Method, Order, OrderId, Purchase, Wanted, buy};
 use market_core::payment::{Event, Message, on_message};
-use market_core::{Action, Desk, Loaded, Moment, Party, Refusal, request};
+use market_core::{Action, Batcher, Loaded, Moment, Party, Refusal, request};
 use sim::EventQueue;
 use stdx::{Fingerprint, Instant, Prng};
 
@@ -53,7 +53,7 @@ struct World {
     now: Instant,
     events: EventQueue<Happening>,
     database: Database,
-    desks: Vec<(Desk, u64, bool)>,
+    desks: Vec<(Batcher, u64, bool)>,
     lives: u64,
     answers: Answers,
 }
@@ -76,9 +76,9 @@ impl World {
         world
     }
 
-    fn desk(&mut self) -> (Desk, u64, bool) {
+    fn desk(&mut self) -> (Batcher, u64, bool) {
         self.lives += 1;
-        (Desk::new(&format!("life-{}", self.lives)), self.lives, false)
+        (Batcher::new(&format!("life-{}", self.lives)), self.lives, false)
     }
 
     fn date(&self) -> Moment {
@@ -107,10 +107,10 @@ impl World {
             },
         };
         let answers = Arc::clone(&self.answers);
-        let rule = move |draft: &mut market_core::Draft<'_>| {
-            let order = buy(draft, &purchase)?;
+        let rule = move |txn: &mut market_core::Transaction<'_>| {
+            let order = buy(txn, &purchase)?;
             if buyer.is_multiple_of(7) {
-                cancel(draft, &party, &(party.clone(), order.id.clone()))?;
+                cancel(txn, &party, &(party.clone(), order.id.clone()))?;
             } else if buyer.is_multiple_of(3) {
                 let message = Message {
                     provider: "demo".into(),
@@ -118,7 +118,7 @@ impl World {
                     event: Event::Paid,
                     amount: order.total(),
                 };
-                on_message(draft, &(party.clone(), order.id.clone()), &message)?;
+                on_message(txn, &(party.clone(), order.id.clone()), &message)?;
             }
             Ok(order)
         };

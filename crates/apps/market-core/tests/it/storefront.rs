@@ -18,7 +18,7 @@ use market_core::payment::{Event, Message, REFUNDS, Refund, on_message, refunded
 use market_core::refund::{Request, grant};
 use market_core::report::rows;
 use market_core::shipping::{Rate, Rates, Tracking, put_rate, ship_tracked};
-use market_core::{Currency, Desk, Key, Money, Party, decode, settings};
+use market_core::{Batcher, Currency, Key, Money, Party, decode, settings};
 use stdx::Prng;
 
 use crate::database::{Market, goods};
@@ -42,7 +42,7 @@ struct Part {
 struct World {
     prng: Prng,
     market: Market,
-    other_server: Desk,
+    other_server: Batcher,
     stock: BTreeMap<u64, i64>,
     parts: Vec<Part>,
     /// What the provider has taken and not yet returned.
@@ -321,7 +321,7 @@ fn money_and_stock_are_conserved_through_variants_shipping_and_refunds() {
         let mut world = World {
             prng: Prng::from_seed(seed),
             market: Market::new(),
-            other_server: Desk::new("two"),
+            other_server: Batcher::new("two"),
             stock: BTreeMap::new(),
             parts: Vec::new(),
             held: 0,

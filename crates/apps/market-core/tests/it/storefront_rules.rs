@@ -42,7 +42,7 @@ fn list(market: &mut Market, product: &str, option: &str, sku: &str) -> Result<u
     let (option, sku, category) = (option.into(), sku.into(), None);
     let listing = Listing { option, sku, category };
     let goods = goods(&listing.name(product), 5, 1_000);
-    market.run(move |draft| create(draft, &ann(), &goods, &listing))
+    market.run(move |txn| create(txn, &ann(), &goods, &listing))
 }
 
 fn form(market: &Market, id: u64) -> Form {
@@ -55,7 +55,7 @@ fn form(market: &Market, id: u64) -> Form {
 }
 
 fn submit(market: &mut Market, id: u64, form: Form) -> Outcome {
-    market.run(move |draft| save(draft, &ann(), id, &form)).unwrap()
+    market.run(move |txn| save(txn, &ann(), id, &form)).unwrap()
 }
 
 /// Orders two units of item 1, and ships them.
@@ -75,11 +75,11 @@ fn order(market: &mut Market, address: Address) -> Order {
         reason: "-1".to_owned(),
         ..Request::default()
     };
-    let id = market.run(move |draft| {
-        set(draft, &checkout.buyer, 1, 2, Duration::from_secs(9))?;
-        let id = (checkout.buyer.clone(), place(draft, &checkout)?.id);
-        ship(draft, &ann(), &id)?;
-        grant(draft, &ann(), &id, &request).map(|_| id)
+    let id = market.run(move |txn| {
+        set(txn, &checkout.buyer, 1, 2, Duration::from_secs(9))?;
+        let id = (checkout.buyer.clone(), place(txn, &checkout)?.id);
+        ship(txn, &ann(), &id)?;
+        grant(txn, &ann(), &id, &request).map(|_| id)
     });
     market.database.get(&id.unwrap()).unwrap()
 }
@@ -94,7 +94,7 @@ fn skus_and_options_are_unique_until_their_item_is_withdrawn() {
     ] {
         assert_eq!(list(&mut market, "Shirt", option, sku).unwrap_err().to_string(), why);
     }
-    market.run(|draft| withdraw(draft, &ann(), 1)).unwrap();
+    market.run(|txn| withdraw(txn, &ann(), 1)).unwrap();
     assert_eq!(list(&mut market, "Shirt", "M", "sh-m"), Ok(2));
     for size in 1..100 {
         list(&mut market, "Shirt", &size.to_string(), "").unwrap();
@@ -109,7 +109,7 @@ fn an_edit_reaches_all_variants_and_a_stale_form_undoes_nothing() {
     for size in ["S", "M"] {
         list(&mut market, "Shirt", size, size).unwrap();
     }
-    let added = market.run(|draft| settings::change(draft, |it| it.categories.add("Tops")));
+    let added = market.run(|txn| settings::change(txn, |it| it.categories.add("Tops")));
     let (mut stale, mut first) = (form(&market, 2), form(&market, 1));
     first.goods.name = "Blouse - S".to_owned();
     first.goods.description = "Linen.".to_owned();
@@ -210,7 +210,7 @@ fn settings_and_legal_pages_merge_or_refuse_concurrent_edits() {
     for (shown, text, is_saved, pages) in
         [(0, "a", true, 1), (0, "a", true, 1), (0, "b", false, 1), (1, "", true, 0)]
     {
-        let saved = market.run(move |draft| save_page(draft, Legal::Terms, shown, text));
+        let saved = market.run(move |txn| save_page(txn, Legal::Terms, shown, text));
         let settings: Settings = market.database.get(&()).unwrap();
         assert_eq!((saved.is_ok(), settings.pages.len()), (is_saved, pages));
     }
@@ -278,7 +278,7 @@ fn import(market: &mut Market, text: &str, creates_category: bool) -> String {
         let named = items.filter(|it| *it.name == entry.stored_name()).map(|it| it.id).collect();
         let (seller, currency) = (ann(), Currency::USD);
         let target = Target { seller, named, currency, creates_category, is_dry_run: false };
-        lines.push(match market.run(move |draft| apply(draft, &entry, &target)).unwrap() {
+        lines.push(match market.run(move |txn| apply(txn, &entry, &target)).unwrap() {
             Ok(it) => format!(
                 "{}: {} | {} | {} | {} | {}",
                 it.id,

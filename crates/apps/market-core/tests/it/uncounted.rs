@@ -24,11 +24,11 @@ fn they_never_sell_out_and_the_ledger_balances_when_counting_starts_or_ends() {
                     stock = (units > 2).then_some(units);
                     let quantity = Some(stock.unwrap_or(UNCOUNTED));
                     let change = Change { quantity, ..Change::default() };
-                    market.run(move |draft| update(draft, &shop(), item, &change)).unwrap();
+                    market.run(move |txn| update(txn, &shop(), item, &change)).unwrap();
                 }
                 1 if !orders.is_empty() => {
                     let (id, units) = orders.swap_remove(prng.index(orders.len()));
-                    market.run(move |draft| cancel(draft, &shop(), &id)).unwrap();
+                    market.run(move |txn| cancel(txn, &shop(), &id)).unwrap();
                     stock = stock.map(|stock| stock + units);
                 }
                 _ => {
@@ -36,9 +36,8 @@ fn they_never_sell_out_and_the_ledger_balances_when_counting_starts_or_ends() {
                     assert_eq!(is_put, stock.is_none_or(|stock| stock >= units), "seed {seed}");
                     if is_put {
                         let key = step.to_string();
-                        let order = market.run(move |draft| {
-                            check_out(draft, &anna(), &key, None, &Method::Direct)
-                        });
+                        let order = market
+                            .run(move |txn| check_out(txn, &anna(), &key, None, &Method::Direct));
                         orders.push(((anna(), order.unwrap().id), units));
                         stock = stock.map(|stock| stock - units);
                     }
@@ -48,7 +47,7 @@ fn they_never_sell_out_and_the_ledger_balances_when_counting_starts_or_ends() {
             assert_eq!(shelf.stock, stock.unwrap_or(UNCOUNTED), "seed {seed}");
             assert_eq!(market.assert_sound().stock, stock.unwrap_or(0), "seed {seed}");
         }
-        market.run(move |draft| withdraw(draft, &shop(), item)).unwrap();
+        market.run(move |txn| withdraw(txn, &shop(), item)).unwrap();
         let report = market.assert_sound();
         assert_eq!((report.listed, report.stock), (report.sold, 0));
     }

@@ -6,7 +6,7 @@ use market_core::edit::fields_of;
 use market_core::listing::{self, Form, Listing, NewVariant};
 use market_core::settings::{self, Legal};
 use market_core::shipping::{Rate, put_rate};
-use market_core::{Draft, Money, Party, Refusal};
+use market_core::{Money, Party, Refusal, Transaction};
 
 use super::{ADMINISTRATOR, DemoError, SELLERS, join};
 use crate::accounts::ADMIN;
@@ -52,11 +52,11 @@ const PAGES: [(Legal, &str); 2] = [
 pub(super) async fn furnish(site: &Site) -> Result<(), DemoError> {
     let shop = &site.shop;
     join(site, ADMINISTRATOR, &[ADMIN]).await?;
-    let rule = |draft: &mut Draft<'_>| {
+    let rule = |txn: &mut Transaction<'_>| {
         for (kind, text) in PAGES {
-            settings::save_page(draft, kind, 0, text)?;
+            settings::save_page(txn, kind, 0, text)?;
         }
-        settings::change(draft, |settings| {
+        settings::change(txn, |settings| {
             settings.name = "Harbour Market".into();
             settings.tagline = "Useful things from four small shops. Pay with play money.".into();
             settings.price_note = "Prices include tax.".into();
@@ -81,7 +81,7 @@ pub(super) async fn furnish(site: &Site) -> Result<(), DemoError> {
         used: 0,
         pending: Vec::new(),
     };
-    let rule = move |draft: &mut Draft<'_>| coupon::issue(draft, "LOOM10", &coupon);
+    let rule = move |txn: &mut Transaction<'_>| coupon::issue(txn, "LOOM10", &coupon);
     shop.counter.run(rule).await?;
     Ok(shop.catalogue.follow().await?)
 }
@@ -96,7 +96,7 @@ async fn add_rates(shop: &Shop, seller: &Party) -> Result<(), Refusal> {
             free_from,
         };
         let seller = seller.clone();
-        let rule = move |draft: &mut Draft<'_>| put_rate(draft, &seller, None, &rate);
+        let rule = move |txn: &mut Transaction<'_>| put_rate(txn, &seller, None, &rate);
         shop.counter.run(rule).await?;
     }
     Ok(())
@@ -132,10 +132,10 @@ async fn describe(shop: &Shop, offer: &Offer) -> Result<(), Refusal> {
     let shown = None;
     let form = Form { shown, goods, listing };
     let (seller, id) = (item.seller.clone(), item.id);
-    let rule = move |draft: &mut Draft<'_>| {
-        listing::save(draft, &seller, id, &form)?;
+    let rule = move |txn: &mut Transaction<'_>| {
+        listing::save(txn, &seller, id, &form)?;
         for new in variants.iter().skip(1) {
-            listing::add_variant(draft, &seller, id, new)?;
+            listing::add_variant(txn, &seller, id, new)?;
         }
         Ok(())
     };

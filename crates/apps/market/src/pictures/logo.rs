@@ -1,7 +1,7 @@
 //! Stores the shop's logo, like a picture of an item.
 
 use market_core::picture::{Format, prepare_logo, set_logo};
-use market_core::{Draft, Refusal};
+use market_core::{Refusal, Transaction};
 
 use super::{blocking, convert, new_picture};
 use crate::site::Site;
@@ -16,8 +16,8 @@ impl Site {
             let converted = blocking(&pictures.conversions, work).await;
             let (picture, files) = converted.map_err(|_| convert::damaged())?;
             let (files, new) = (files?, picture.clone());
-            let rule = move |draft: &mut Draft<'_>| {
-                prepare_logo(draft, &new);
+            let rule = move |txn: &mut Transaction<'_>| {
+                prepare_logo(txn, &new);
                 Ok(())
             };
             shop.counter.run(rule).await?;
@@ -25,7 +25,7 @@ impl Site {
             pictures.put(&shop.records.store, picture.thumbnail(), files.thumbnail).await?;
             logo = Some(picture);
         }
-        shop.counter.run(move |draft| set_logo(draft, logo.as_ref())).await?;
+        shop.counter.run(move |txn| set_logo(txn, logo.as_ref())).await?;
         shop.catalogue.follow().await
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use market_core::order::OrderId;
 use market_core::payment::machine::OrderRef;
 use market_core::stripe::{Checkout, Progress, SESSIONS, Session, State, on_session};
-use market_core::{Draft, Moment, Party, Refusal, decode};
+use market_core::{Moment, Party, Refusal, Transaction, decode};
 use serde_json::Value;
 use tokio::time::sleep;
 use tracing::warn;
@@ -187,7 +187,7 @@ impl Site {
         has_failed: bool,
     ) -> Result<Progress, Refusal> {
         let id = id.clone();
-        let rule = move |draft: &mut Draft<'_>| on_session(draft, &id, &session, has_failed);
+        let rule = move |txn: &mut Transaction<'_>| on_session(txn, &id, &session, has_failed);
         self.shop.counter.run(rule).await
     }
 

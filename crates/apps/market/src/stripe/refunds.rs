@@ -8,7 +8,7 @@ use market_core::mail::backoff;
 use market_core::payment::Refund;
 use market_core::stripe::PROVIDER;
 use market_core::stripe::refunds::{Rejection, RemoteRefund, Request, step};
-use market_core::{Draft, Key, Refusal};
+use market_core::{Key, Refusal, Transaction};
 use tokio::time::{Instant, timeout_at};
 use tracing::warn;
 
@@ -74,7 +74,7 @@ async fn process_one(
     let (mut listed, mut rejection) = (stripe.refunds(&refund.reference).await?, None);
     for _ in 0..STEPS_MAX {
         let (key, known, rejected) = (key.clone(), listed.clone(), rejection.take());
-        let rule = move |draft: &mut Draft<'_>| step(draft, &key, &known, rejected.as_ref());
+        let rule = move |txn: &mut Transaction<'_>| step(txn, &key, &known, rejected.as_ref());
         let Some(request) = site.shop.counter.run(rule).await? else {
             return Ok(());
         };

@@ -8,7 +8,7 @@ use market_core::order::OrderId;
 use market_core::payment::machine::OrderRef;
 use market_core::stripe::refunds::{RemoteDispute, RemoteRefund, on_dispute, on_refund};
 use market_core::stripe::{Progress, Session, on_session, payment_key};
-use market_core::{Draft, Moment, Party, Refusal};
+use market_core::{Moment, Party, Refusal, Transaction};
 use serde::Deserialize;
 use serde_json::Value;
 use sha2::Sha256;
@@ -17,6 +17,9 @@ use tracing::warn;
 use super::Stripe;
 use crate::counter::now;
 use crate::shop::Shop;
+
+/// Every start replays Stripe's events, so an older one is logged only if it changes a record.
+const RECENT: Duration = Duration::from_secs(15 * 60);
 
 /// The header with the timestamp and the signatures.
 const SIGNATURE: &str = "stripe-signature";
@@ -53,24 +56,37 @@ pub(super) async fn apply(shop: &Shop, stripe: &Stripe, event: &Value) -> Result
     let Some(id) = order_of(shop, stripe, payment, object).await? else {
         return Ok(());
     };
+    let order = id.1.clone();
     if is_dispute {
         let dispute = RemoteDispute::deserialize(object).map_err(|error| unreadable(&error))?;
         let at = Moment::from_millis(event["created"].as_u64().unwrap_or(0).saturating_mul(1_000));
-        let status = object["status"].as_str();
-        warn!(order = %id.1, status, "Stripe reports a dispute");
-        return shop.counter.run(move |draft| on_dispute(draft, &id, &dispute, at)).await;
+        let rule = move |txn: &mut Transaction<'_>| {
+            on_dispute(txn, &id, &dispute, at)?;
+            Ok(txn.has_writes())
+        };
+        // An inquiry changes no record.
+        if shop.counter.run(rule).await? || now() < at.after(RECENT) {
+            warn!(%order, status = object["status"].as_str(), "Stripe reports a dispute");
+        }
+        return Ok(());
     }
     let refunds = match kind {
         // Its object is the charge, which does not include its refunds.
         "charge.refunded" => stripe.refunds(payment).await?,
         _ => vec![RemoteRefund::deserialize(object).map_err(|error| unreadable(&error))?],
     };
-    for reason in refunds.iter().filter_map(RemoteRefund::failure) {
-        warn!(order = %id.1, reason, "a Stripe refund failed");
+    let failures: Vec<_> =
+        refunds.iter().filter_map(|it| it.failure().map(str::to_owned)).collect();
+    let rule = move |txn: &mut Transaction<'_>| {
+        refunds.iter().try_for_each(|it| on_refund(txn, &id, it))?;
+        Ok(txn.has_writes())
+    };
+    if shop.counter.run(rule).await? {
+        for reason in failures {
+            warn!(%order, reason, "a Stripe refund failed");
+        }
     }
-    let rule =
-        move |draft: &mut Draft<'_>| refunds.iter().try_for_each(|it| on_refund(draft, &id, it));
-    shop.counter.run(rule).await
+    Ok(())
 }
 
 /// Returns the buyer and the order that the shop has put into an object's metadata.
@@ -89,7 +105,7 @@ async fn apply_session(
         return Ok(None);
     };
     let (session, key) = (Session::deserialize(object).map_err(|it| unreadable(&it))?, id.clone());
-    let rule = move |draft: &mut Draft<'_>| on_session(draft, &key, &session, has_failed);
+    let rule = move |txn: &mut Transaction<'_>| on_session(txn, &key, &session, has_failed);
     if shop.counter.run(rule).await? == Progress::Foreign {
         warn!(order = %id.1, "ignoring a Stripe event for an unknown order");
         return Ok(None);

@@ -11,7 +11,7 @@ use market_core::goods::withdraw;
 use market_core::mail::{Contact, Mailbox, check_address};
 use market_core::sale::Todo;
 use market_core::wish::unwish;
-use market_core::{Draft, Party, Refusal, guest, member};
+use market_core::{Party, Refusal, Transaction, guest, member};
 use maud::{Markup, html};
 
 use super::cart::HOLD;
@@ -96,7 +96,7 @@ async fn resume(site: &Site, session: &Session, guest: Option<Party>, to: &str) 
     let party = party_of(&person);
     if let Some(guest) = guest {
         let party = party.clone();
-        site.shop.counter.run(move |draft| guest::merge_cart(draft, &guest, &party, HOLD)).await?;
+        site.shop.counter.run(move |txn| guest::merge_cart(txn, &guest, &party, HOLD)).await?;
     }
     let choice = to.strip_prefix("/items/").and_then(|it| it.split_once('?'));
     let Some((Ok(item), query)) = choice.map(|(item, query)| (item.parse(), query)) else {
@@ -149,7 +149,7 @@ pub(super) async fn sign_in(
 ) -> Page {
     let (people, source) = (&site.visitors.people, source(&headers, client.origin));
     let mut session = Err(PeopleError::Refused);
-    for name in site.names_for(fields.text("name")).await? {
+    for name in names_for(&site, fields.text("name")).await? {
         match people.sign_in_from(&source, &name, fields.raw("password")).await {
             Err(PeopleError::Refused) => {}
             // Another account with the same address may still accept the password.
@@ -267,24 +267,6 @@ pub(super) async fn leave(
 }
 
 impl Site {
-    /// Returns the names of the accounts that a name or an e-mail address can stand for. Addresses
-    /// are not verified, so several accounts can have one, and the password decides.
-    async fn names_for(&self, typed: &str) -> Result<Vec<String>, Refusal> {
-        let mailbox = match check_address(typed) {
-            Ok(address) => self.shop.records.get::<Mailbox>(address).await?,
-            Err(_) => None,
-        };
-        let accounts = mailbox.unwrap_or_default().accounts;
-        let mut names: Vec<String> = accounts.iter().map(|it| it.name().to_owned()).collect();
-        // A name can look like an address. Trying it needlessly would show, by the time of a second
-        // password check, that the address is known.
-        if names.is_empty() || matches!(self.visitors.people.find(typed).await, Ok(Some(_))) {
-            names.retain(|name| !name.eq_ignore_ascii_case(typed));
-            names.insert(0, typed.to_owned());
-        }
-        Ok(names)
-    }
-
     /// Cancels a party's unpaid orders, withdraws its items, and erases its wish list and address.
     pub(super) async fn clear(&self, party: &Party) -> Result<(), Refusal> {
         self.shop.catalogue.follow().await?;
@@ -298,7 +280,7 @@ impl Site {
         let (offers, _) = self.shop.catalogue.of_seller(party, usize::MAX).await?;
         for offer in offers {
             let (seller, item) = (party.clone(), offer.item.id);
-            let rule = move |draft: &mut Draft<'_>| withdraw(draft, &seller, item);
+            let rule = move |txn: &mut Transaction<'_>| withdraw(txn, &seller, item);
             match counter.run(rule).await {
                 Ok(fan) => self.shop.tell(fan),
                 Err(Refusal::Gone { .. }) => {}
@@ -310,14 +292,32 @@ impl Site {
             let (wishes, next) = self.wished(party, &cursor).await?;
             for (item, _) in wishes {
                 let party = party.clone();
-                let rule = move |draft: &mut Draft<'_>| unwish(draft, &party, item);
+                let rule = move |txn: &mut Transaction<'_>| unwish(txn, &party, item);
                 counter.run(rule).await?;
             }
             after = next;
         }
         let party = party.clone();
-        counter.run(move |draft| member::leave(draft, &party)).await
+        counter.run(move |txn| member::leave(txn, &party)).await
     }
+}
+
+/// Returns the names of the accounts that a name or an e-mail address can stand for. Addresses
+/// are not verified, so several accounts can have one, and the password decides.
+async fn names_for(site: &Site, typed: &str) -> Result<Vec<String>, Refusal> {
+    let mailbox = match check_address(typed) {
+        Ok(address) => site.shop.records.get::<Mailbox>(address).await?,
+        Err(_) => None,
+    };
+    let accounts = mailbox.unwrap_or_default().accounts;
+    let mut names: Vec<String> = accounts.iter().map(|it| it.name().to_owned()).collect();
+    // A name can look like an address. Trying it needlessly would show, by the time of a second
+    // password check, that the address is known.
+    if names.is_empty() || matches!(site.visitors.people.find(typed).await, Ok(Some(_))) {
+        names.retain(|name| !name.eq_ignore_ascii_case(typed));
+        names.insert(0, typed.to_owned());
+    }
+    Ok(names)
 }
 
 /// Changes the password, and signs out every other session.

@@ -14,7 +14,7 @@ use axum::http::request::Parts;
 use axum::response::{IntoResponse as _, Response};
 use market_core::limits::LEGAL_PAGE_BYTES_MAX;
 use market_core::settings::Settings;
-use market_core::{Draft, Refusal};
+use market_core::{Refusal, Transaction};
 use maud::{Markup, html};
 
 use super::page_error::PageError;
@@ -96,7 +96,7 @@ impl Site {
         &self,
         change: impl Fn(&mut Settings) -> Result<(), Refusal> + Send + 'static,
     ) -> Result<(), Refusal> {
-        let rule = move |draft: &mut Draft<'_>| market_core::settings::change(draft, &change);
+        let rule = move |txn: &mut Transaction<'_>| market_core::settings::change(txn, &change);
         self.shop.counter.run(rule).await?;
         self.shop.catalogue.follow().await
     }

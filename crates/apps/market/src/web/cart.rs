@@ -11,7 +11,7 @@ use market_core::cart::{Cart, CartLine, Shown, add, agree, set};
 use market_core::checkout::{Checkout, place_with_email};
 use market_core::goods::{Item, Shelf};
 use market_core::order::Method;
-use market_core::{Currency, Draft, Entity as _, Party, Refusal, guest};
+use market_core::{Currency, Entity as _, Party, Refusal, Transaction, guest};
 use maud::{Markup, html};
 
 use self::delivery::Quote;
@@ -54,7 +54,7 @@ impl Row {
 }
 
 pub(super) async fn show(State(site): State<Arc<Site>>, visitor: Visitor) -> Page {
-    site.cart_page(&visitor, None, &Fields::default()).await
+    cart_page(&site, &visitor, None, &Fields::default()).await
 }
 
 /// Adds units from an item's page, or sets the quantity from the cart's page. A visitor who is not
@@ -77,10 +77,10 @@ pub(super) async fn change(
     let mut response = if !fields.has("in-cart") && quantity != Ok(0) {
         site.add_to_cart(&visitor, party, id, quantity).await?
     } else {
-        let rule = move |draft: &mut Draft<'_>| set(draft, &party, id, quantity.clone()?, HOLD);
+        let rule = move |txn: &mut Transaction<'_>| set(txn, &party, id, quantity.clone()?, HOLD);
         match site.shop.counter.run(rule).await {
             Ok(()) => see("/cart"),
-            Err(refusal) => site.cart_page(&visitor, Some(&refusal), &Fields::default()).await?,
+            Err(refusal) => cart_page(&site, &visitor, Some(&refusal), &Fields::default()).await?,
         }
     };
     response.headers_mut().extend(cookie.map(|cookie| (header::SET_COOKIE, cookie)));
@@ -90,7 +90,7 @@ pub(super) async fn change(
 /// Accepts the current prices.
 pub(super) async fn accept(State(site): State<Arc<Site>>, visitor: Visitor) -> Page {
     if let Some(party) = visitor.buyer() {
-        site.shop.counter.run(move |draft| agree(draft, &party)).await?;
+        site.shop.counter.run(move |txn| agree(txn, &party)).await?;
     }
     Ok(see("/cart"))
 }
@@ -101,7 +101,7 @@ pub(super) async fn review(
     visitor: Visitor,
     fields: Fields,
 ) -> Page {
-    site.cart_page(&visitor, None, &fields).await
+    cart_page(&site, &visitor, None, &fields).await
 }
 
 /// Orders the cart.
@@ -113,7 +113,7 @@ pub(super) async fn order(State(site): State<Arc<Site>>, visitor: Visitor, field
     if provider.is_none() && (fields.has("pay") || site.services.requires_provider) {
         let why = "this payment method is no longer available: choose another one";
         let refusal = Refusal::State(why.into());
-        return site.cart_page(&visitor, Some(&refusal), &fields).await;
+        return cart_page(&site, &visitor, Some(&refusal), &fields).await;
     }
     let shown: Option<Shown> = fields.get("shown").map(str::parse).transpose()?;
     let method = provider.map_or(Method::Direct, |provider| Method::Later {
@@ -133,14 +133,14 @@ pub(super) async fn order(State(site): State<Arc<Site>>, visitor: Visitor, field
         // A script that is signed in need not send the field.
         let email = fields.get("email").map(str::to_owned);
         let token = if buyer.is_guest() { random_id() } else { String::new() };
-        let rule = move |draft: &mut Draft<'_>| {
-            place_with_email(draft, &checkout, email.as_deref(), &token)
+        let rule = move |txn: &mut Transaction<'_>| {
+            place_with_email(txn, &checkout, email.as_deref(), &token)
         };
         site.shop.counter.run(rule).await
     };
     match placed.await {
         Ok(order) => Ok(see(&guest::link(&buyer, &order, ""))),
-        Err(refusal) => site.cart_page(&visitor, Some(&refusal), &fields).await,
+        Err(refusal) => cart_page(&site, &visitor, Some(&refusal), &fields).await,
     }
 }
 
@@ -153,7 +153,7 @@ impl Site {
         id: u64,
         quantity: Result<i64, Refusal>,
     ) -> Page {
-        let rule = move |draft: &mut Draft<'_>| add(draft, &party, id, quantity.clone()?, HOLD);
+        let rule = move |txn: &mut Transaction<'_>| add(txn, &party, id, quantity.clone()?, HOLD);
         match self.shop.counter.run(rule).await {
             Ok(()) => Ok(see("/cart")),
             Err(refusal) => self.item_page(visitor, id, Some(&refusal)).await,
@@ -180,43 +180,6 @@ impl Site {
             });
         }
         Ok(rows)
-    }
-
-    /// Renders the cart, with the refusal and the typed values of a failed checkout.
-    async fn cart_page(
-        &self,
-        visitor: &Visitor,
-        trouble: Option<&Refusal>,
-        typed: &Fields,
-    ) -> Page {
-        let buyer = visitor.buyer();
-        let rows = match &buyer {
-            Some(buyer) => self.rows(buyer).await?,
-            None => Vec::new(),
-        };
-        let is_dearer = rows.iter().any(|row| row.price() > row.line.seen);
-        let mut currencies = rows.iter().filter_map(Row::currency);
-        let is_mixed = currencies.next().is_some_and(|first| currencies.any(|it| it != first));
-        let main = html! {
-            h1 { "Your cart" }
-            @if rows.is_empty() {
-                p.empty { "Your cart is empty. " a href="/" { "Browse items" } }
-            } @else {
-                ul.lines { @for row in &rows { (self.row(row)) } }
-                @if is_mixed {
-                    p.notice { "These items are sold in different currencies: order them one after the other." }
-                } @else if is_dearer {
-                    form.notice.apart method="post" action="/cart/agree" {
-                        p { "A price has increased since you added the item to your cart." }
-                        button.strong { "Accept the new prices" }
-                    }
-                } @else if let Some(buyer) = &buyer {
-                    (self.checkout(&rows, typed, &self.quote(buyer, &rows, typed).await?))
-                }
-            }
-        };
-        let frame = self.frame(visitor).await?;
-        Ok(frame.page_with("Your cart", trouble, &main))
     }
 
     fn row(&self, row: &Row) -> Markup {
@@ -316,4 +279,41 @@ impl Site {
             }
         }
     }
+}
+
+/// Renders the cart, with the refusal and the typed values of a failed checkout.
+async fn cart_page(
+    site: &Site,
+    visitor: &Visitor,
+    trouble: Option<&Refusal>,
+    typed: &Fields,
+) -> Page {
+    let buyer = visitor.buyer();
+    let rows = match &buyer {
+        Some(buyer) => site.rows(buyer).await?,
+        None => Vec::new(),
+    };
+    let is_dearer = rows.iter().any(|row| row.price() > row.line.seen);
+    let mut currencies = rows.iter().filter_map(Row::currency);
+    let is_mixed = currencies.next().is_some_and(|first| currencies.any(|it| it != first));
+    let main = html! {
+        h1 { "Your cart" }
+        @if rows.is_empty() {
+            p.empty { "Your cart is empty. " a href="/" { "Browse items" } }
+        } @else {
+            ul.lines { @for row in &rows { (site.row(row)) } }
+            @if is_mixed {
+                p.notice { "These items are sold in different currencies: order them one after the other." }
+            } @else if is_dearer {
+                form.notice.apart method="post" action="/cart/agree" {
+                    p { "A price has increased since you added the item to your cart." }
+                    button.strong { "Accept the new prices" }
+                }
+            } @else if let Some(buyer) = &buyer {
+                (site.checkout(&rows, typed, &site.quote(buyer, &rows, typed).await?))
+            }
+        }
+    };
+    let frame = site.frame(visitor).await?;
+    Ok(frame.page_with("Your cart", trouble, &main))
 }

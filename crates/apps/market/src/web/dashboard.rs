@@ -15,7 +15,7 @@ use market_core::order::{Order, PartState, Pay};
 use market_core::payment::machine::{DISPUTES, OrderRef};
 use market_core::sale::{Sale, Todo};
 use market_core::words::{Terms, edit_terms, set_terms};
-use market_core::{Draft, Party, Refusal, decode};
+use market_core::{Party, Refusal, Transaction, decode};
 use maud::{Markup, html};
 
 pub(super) use coupons::{end as end_coupon, issue};
@@ -84,9 +84,9 @@ pub(super) async fn tell(
     site.check_seller(&member).await?;
     let (seller, text) = (member.party.clone(), fields.text("terms").to_owned());
     let shown = fields.get("shown").map(str::to_owned);
-    let rule = move |draft: &mut Draft<'_>| match &shown {
-        Some(shown) => edit_terms(draft, &seller, shown, &text),
-        None => set_terms(draft, &seller, &text),
+    let rule = move |txn: &mut Transaction<'_>| match &shown {
+        Some(shown) => edit_terms(txn, &seller, shown, &text),
+        None => set_terms(txn, &seller, &text),
     };
     match site.shop.counter.run(rule).await {
         Ok(()) => Ok(see("/desk")),
@@ -248,9 +248,11 @@ fn to_send(part: &Part, seller: &Party) -> Markup {
             form.inline method="post" action="/desk/orders" {
                 input type="hidden" name="buyer" value=(buyer.id());
                 input type="hidden" name="order" value=(order.id.as_str());
-                input name="carrier" placeholder="Carrier" aria-label="Carrier" maxlength="100" size="10" dir="auto";
-                input name="number" placeholder="Tracking number" aria-label="Tracking number" maxlength="100";
-                button.strong name="do" value="sent" { "Mark as shipped" }
+                @if !order.details.reversals.is_disputed() {
+                    input name="carrier" placeholder="Carrier" aria-label="Carrier" maxlength="100" size="10" dir="auto";
+                    input name="number" placeholder="Tracking number" aria-label="Tracking number" maxlength="100";
+                    button.strong name="do" value="sent" { "Mark as shipped" }
+                }
                 @if order.pay == Pay::Direct { (order::receipt_button(order, seller)) }
                 button name="do" value="cancel" data-confirm="Cancel your part of this order?" { "Cancel your part" }
             }

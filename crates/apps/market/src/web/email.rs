@@ -10,7 +10,7 @@ use axum::http::HeaderMap;
 use kv::accounts::{PASSWORD_BYTES_MAX, PeopleError};
 use listen::http::Client;
 use market_core::mail::{Contact, Mailbox, check_address, reset, set_address};
-use market_core::{Draft, Party, Refusal};
+use market_core::{Party, Refusal, Transaction};
 use maud::{Markup, html};
 use tokio::sync::Semaphore;
 use tracing::warn;
@@ -68,7 +68,7 @@ pub(super) async fn forgot_form(
     State(site): State<Arc<Site>>,
     QueryFields(asked): QueryFields,
 ) -> Page {
-    site.check_mail()?;
+    check_mail(&site)?;
     let main = html! {
         div.narrow-page {
             h1 { "Reset your password" }
@@ -91,14 +91,14 @@ pub(super) async fn forgot_form(
 }
 
 pub(super) async fn forgot(State(site): State<Arc<Site>>, fields: Fields) -> Page {
-    site.check_mail()?;
+    check_mail(&site)?;
     let busy = |_| Refusal::Limit("too many reset requests: try again soon".into());
     let permit = REQUESTS.try_acquire().map_err(busy)?;
     let who = fields.text("who").to_owned();
     if who.len() <= WHO_BYTES_MAX {
         tokio::spawn(async move {
             let _permit = permit;
-            if let Err(refusal) = site.send_reset_links(&who).await {
+            if let Err(refusal) = send_reset_links(&site, &who).await {
                 warn!(%refusal, "cannot queue a password reset link");
             }
         });
@@ -112,7 +112,7 @@ pub(super) async fn reset_form(
     State(site): State<Arc<Site>>,
     QueryFields(asked): QueryFields,
 ) -> Page {
-    site.reset_page(&asked, None).await
+    reset_page(&site, &asked, None).await
 }
 
 /// Sets the new password, ends all sessions of the account and begins a new one.
@@ -126,11 +126,11 @@ pub(super) async fn reset(
         || Refusal::invalid(format!("a password has at most {PASSWORD_BYTES_MAX} bytes"));
     let fits = (password.len() <= PASSWORD_BYTES_MAX).then_some(());
     if let Err(refusal) = fits.ok_or_else(too_long).and_then(|()| check_password(password)) {
-        return site.reset_page(&fields, Some(&refusal)).await;
+        return reset_page(&site, &fields, Some(&refusal)).await;
     }
     let party = Party::of_id(fields.text("account")).ok_or_else(reset::invalid)?;
     let (owner, token) = (party.clone(), fields.text("token").to_owned());
-    let rule = move |draft: &mut Draft<'_>| reset::redeem(draft, &owner, &token);
+    let rule = move |txn: &mut Transaction<'_>| reset::redeem(txn, &owner, &token);
     site.shop.counter.run(rule).await?;
     let people = &site.visitors.people;
     // A later account can have the same name.
@@ -151,13 +151,9 @@ pub(super) async fn reset(
 }
 
 impl Site {
-    fn check_mail(&self) -> Result<(), PageError> {
-        self.has_mail().then_some(()).ok_or_else(PageError::not_found)
-    }
-
     pub(super) async fn set_email(&self, party: Party, address: &str) -> Result<(), Refusal> {
         let address = address.to_owned();
-        let rule = move |draft: &mut Draft<'_>| set_address(draft, &party, &address);
+        let rule = move |txn: &mut Transaction<'_>| set_address(txn, &party, &address);
         self.shop.counter.run(rule).await
     }
 
@@ -173,57 +169,61 @@ impl Site {
             }
         })
     }
+}
 
-    async fn send_reset_links(&self, who: &str) -> Result<(), Refusal> {
-        let mailbox = self.shop.records.get::<Mailbox>(who).await?;
-        let mut accounts = mailbox.unwrap_or_default().accounts;
-        match self.visitors.people.find(who).await {
-            Ok(person) => {
-                let named = person.as_ref().map(party_of);
-                let named = named.filter(|party| !accounts.contains(party));
-                accounts.extend(named);
-            }
-            Err(PeopleError::Store(error)) => {
-                return Err(Refusal::Unavailable(error.to_string().into()));
-            }
-            // The text is not a valid name, so no account has it.
-            Err(_) => {}
+fn check_mail(site: &Site) -> Result<(), PageError> {
+    site.has_mail().then_some(()).ok_or_else(PageError::not_found)
+}
+
+async fn send_reset_links(site: &Site, who: &str) -> Result<(), Refusal> {
+    let mailbox = site.shop.records.get::<Mailbox>(who).await?;
+    let mut accounts = mailbox.unwrap_or_default().accounts;
+    match site.visitors.people.find(who).await {
+        Ok(person) => {
+            let named = person.as_ref().map(party_of);
+            let named = named.filter(|party| !accounts.contains(party));
+            accounts.extend(named);
         }
-        for party in accounts {
-            let token = random_id();
-            let page = format!("/reset?account={}&token={token}", in_address(party.id()));
-            let rule = move |draft: &mut Draft<'_>| reset::request(draft, &party, &token, &page);
-            self.shop.counter.run(rule).await?;
+        Err(PeopleError::Store(error)) => {
+            return Err(Refusal::Unavailable(error.to_string().into()));
         }
-        Ok(())
+        // The text is not a valid name, so no account has it.
+        Err(_) => {}
     }
+    for party in accounts {
+        let token = random_id();
+        let page = format!("/reset?account={}&token={token}", in_address(party.id()));
+        let rule = move |txn: &mut Transaction<'_>| reset::request(txn, &party, &token, &page);
+        site.shop.counter.run(rule).await?;
+    }
+    Ok(())
+}
 
-    async fn reset_page(&self, link: &Fields, trouble: Option<&Refusal>) -> Page {
-        let (account, token) = (link.text("account"), link.text("token"));
-        let party = Party::of_id(account).filter(|_| account.len() <= WHO_BYTES_MAX);
-        let party = party.ok_or_else(reset::invalid)?;
-        let contact = self.shop.records.get::<Contact>(&party).await?;
-        let title = "Choose a new password";
-        if !contact.is_some_and(|contact| contact.accepts(token, now())) {
-            let main = html! { p { a.button href="/forgot" { "Ask for a new link" } } };
-            return Ok(Frame::default().page_with(title, Some(&reset::invalid()), &main));
-        }
-        let main = html! {
-            div.narrow-page {
-                h1 { (title) }
-                form.goods method="post" action="/reset" {
-                    input type="hidden" name="account" value=(account);
-                    input type="hidden" name="token" value=(token);
-                    label { "Name" input name="name" value=(party.name()) readonly autocomplete="username" dir="auto"; }
-                    label {
-                        "New password"
-                        input type="password" name="password" required autocomplete="new-password"
-                            minlength=(PASSWORD_CHARS_MIN) autofocus;
-                    }
-                    button.strong { "Set the password" }
+async fn reset_page(site: &Site, link: &Fields, trouble: Option<&Refusal>) -> Page {
+    let (account, token) = (link.text("account"), link.text("token"));
+    let party = Party::of_id(account).filter(|_| account.len() <= WHO_BYTES_MAX);
+    let party = party.ok_or_else(reset::invalid)?;
+    let contact = site.shop.records.get::<Contact>(&party).await?;
+    let title = "Choose a new password";
+    if !contact.is_some_and(|contact| contact.accepts(token, now())) {
+        let main = html! { p { a.button href="/forgot" { "Ask for a new link" } } };
+        return Ok(Frame::default().page_with(title, Some(&reset::invalid()), &main));
+    }
+    let main = html! {
+        div.narrow-page {
+            h1 { (title) }
+            form.goods method="post" action="/reset" {
+                input type="hidden" name="account" value=(account);
+                input type="hidden" name="token" value=(token);
+                label { "Name" input name="name" value=(party.name()) readonly autocomplete="username" dir="auto"; }
+                label {
+                    "New password"
+                    input type="password" name="password" required autocomplete="new-password"
+                        minlength=(PASSWORD_CHARS_MIN) autofocus;
                 }
+                button.strong { "Set the password" }
             }
-        };
-        Ok(Frame::default().page_with(title, trouble, &main))
-    }
+        }
+    };
+    Ok(Frame::default().page_with(title, trouble, &main))
 }

@@ -11,7 +11,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use market_core::cart::Cart;
 use market_core::goods::Rating;
-use market_core::notice::{Heard, Inbox};
+use market_core::notice::{AckPosition, Inbox};
 use market_core::picture::{LOGO, Picture};
 use market_core::settings::Settings;
 use market_core::{Moment, Refusal};
@@ -134,7 +134,7 @@ impl Site {
         let (cart, inbox, heard) = tokio::try_join!(
             records.get::<Cart>(&party),
             records.get::<Inbox>(&party),
-            records.get::<Heard>(&party),
+            records.get::<AckPosition>(&party),
         )?;
         let last = inbox.unwrap_or_default().last;
         let lines = cart.unwrap_or_default().lines;

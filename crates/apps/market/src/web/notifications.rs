@@ -9,7 +9,7 @@ use axum::response::IntoResponse as _;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use market_core::notice::{Inbox, News, Notice};
 use market_core::wish::{Wish, unwish, wish};
-use market_core::{Draft, Money, Party, Refusal};
+use market_core::{Money, Party, Refusal, Transaction};
 use maud::{Markup, html};
 use serde::Serialize;
 use tokio::sync::mpsc;
@@ -196,7 +196,7 @@ impl Site {
     ) -> Result<(), Refusal> {
         let party = member.party.clone();
         let change = if is_wished { wish } else { unwish };
-        let rule = move |draft: &mut Draft<'_>| change(draft, &party, item);
+        let rule = move |txn: &mut Transaction<'_>| change(txn, &party, item);
         self.shop.counter.run(rule).await
     }
 }

@@ -26,7 +26,7 @@ pub(super) async fn all(
     Admin(member): Admin,
     QueryFields(asked): QueryFields,
 ) -> Page {
-    site.order_list(&member, None, &asked).await
+    order_list(&site, &member, None, &asked).await
 }
 
 pub(super) async fn own(
@@ -35,49 +35,47 @@ pub(super) async fn own(
     QueryFields(asked): QueryFields,
 ) -> Page {
     site.check_seller(&member).await?;
-    site.order_list(&member, Some(&member.party), &asked).await
+    order_list(&site, &member, Some(&member.party), &asked).await
 }
 
-impl Site {
-    async fn order_list(&self, member: &Member, seller: Option<&Party>, asked: &Fields) -> Page {
-        let names = ["from", "to", "status", "q"];
-        let [from, to, status, text] = names.map(|name| asked.text(name));
-        let path = seller.map_or("/admin/orders", |_| "/desk/orders");
-        let tabs = seller.map_or_else(|| admin::tabs(path), |_| dashboard::tabs(path));
-        let head = html! { (tabs) h1 { "Orders" } (filters(path, asked)) };
-        let frame = self.frame(&member.visitor()).await?;
-        let mut filter = match Filter::parse(from, to, status, text) {
-            Ok(filter) => filter,
-            Err(refusal) => return Ok(frame.page_with("Orders", Some(&refusal), &head)),
-        };
-        filter.seller = seller.cloned();
-        let records = &self.shop.records;
-        if asked.has("csv") {
-            let csv = HEADER.to_owned() + &records.export_orders(&filter).await?.concat();
-            let headers = [
-                (header::CONTENT_TYPE, "text/csv; charset=utf-8"),
-                (header::CONTENT_DISPOSITION, "attachment; filename=\"orders.csv\""),
-                (header::CACHE_CONTROL, "no-store"),
-            ];
-            return Ok((headers, csv).into_response());
-        }
-        let before = asked.has("before").then(|| position(asked.text("before")));
-        let before = before.transpose()?;
-        let page = records.orders(&filter, before.as_ref(), SHOWN_MAX).await?;
-        let query = names.map(|name| format!("{name}={}&", in_address(asked.text(name))));
-        let next = page.next.map(|(at, id)| format!("{}.{id}", at.as_millis()));
-        let main = html! {
-            (head)
-            @if page.count == 0 {
-                p.empty { "No orders match." }
-            } @else {
-                p.quiet { (page.count) @if page.count == 1 { " order" } @else { " orders" } }
-            }
-            ul.lines { @for (buyer, order) in &page.orders { (row(buyer, order, &filter)) } }
-            (more(&format!("{path}?{}before=", query.concat()), next, "Earlier orders"))
-        };
-        Ok(frame.page("Orders", &main))
+async fn order_list(site: &Site, member: &Member, seller: Option<&Party>, asked: &Fields) -> Page {
+    let names = ["from", "to", "status", "q"];
+    let [from, to, status, text] = names.map(|name| asked.text(name));
+    let path = seller.map_or("/admin/orders", |_| "/desk/orders");
+    let tabs = seller.map_or_else(|| admin::tabs(path), |_| dashboard::tabs(path));
+    let head = html! { (tabs) h1 { "Orders" } (filters(path, asked)) };
+    let frame = site.frame(&member.visitor()).await?;
+    let mut filter = match Filter::parse(from, to, status, text) {
+        Ok(filter) => filter,
+        Err(refusal) => return Ok(frame.page_with("Orders", Some(&refusal), &head)),
+    };
+    filter.seller = seller.cloned();
+    let records = &site.shop.records;
+    if asked.has("csv") {
+        let csv = HEADER.to_owned() + &records.export_orders(&filter).await?.concat();
+        let headers = [
+            (header::CONTENT_TYPE, "text/csv; charset=utf-8"),
+            (header::CONTENT_DISPOSITION, "attachment; filename=\"orders.csv\""),
+            (header::CACHE_CONTROL, "no-store"),
+        ];
+        return Ok((headers, csv).into_response());
     }
+    let before = asked.has("before").then(|| position(asked.text("before")));
+    let before = before.transpose()?;
+    let page = records.orders(&filter, before.as_ref(), SHOWN_MAX).await?;
+    let query = names.map(|name| format!("{name}={}&", in_address(asked.text(name))));
+    let next = page.next.map(|(at, id)| format!("{}.{id}", at.as_millis()));
+    let main = html! {
+        (head)
+        @if page.count == 0 {
+            p.empty { "No orders match." }
+        } @else {
+            p.quiet { (page.count) @if page.count == 1 { " order" } @else { " orders" } }
+        }
+        ul.lines { @for (buyer, order) in &page.orders { (row(buyer, order, &filter)) } }
+        (more(&format!("{path}?{}before=", query.concat()), next, "Earlier orders"))
+    };
+    Ok(frame.page("Orders", &main))
 }
 
 fn position(text: &str) -> Result<(Moment, OrderId), Refusal> {

@@ -9,7 +9,7 @@ use market_core::payment::Declined;
 use market_core::payment::machine::Phase;
 use market_core::wish::{Rated, rate};
 use market_core::words::Terms;
-use market_core::{Draft, Entity as _, Money, Party, Refusal};
+use market_core::{Entity as _, Money, Party, Refusal, Transaction};
 use maud::{Markup, html};
 
 use super::fields::{Fields, QueryFields, in_address};
@@ -107,14 +107,14 @@ fn state(order: &Order) -> &'static str {
 }
 
 pub(super) async fn show(State(site): State<Arc<Site>>, own: OwnOrder) -> Page {
-    site.order_page(&own, None).await
+    order_page(&site, &own, None).await
 }
 
 /// Cancels an order.
 pub(super) async fn take_back(State(site): State<Arc<Site>>, own: OwnOrder) -> Page {
-    match site.cancel_order(&own.id.0, &own.id.1).await {
+    match cancel_order(&site, &own.id.0, &own.id.1).await {
         Ok(()) => Ok(see(&own.link(""))),
-        Err(refusal) => site.order_page(&own, Some(&refusal)).await,
+        Err(refusal) => order_page(&site, &own, Some(&refusal)).await,
     }
 }
 
@@ -126,11 +126,11 @@ pub(super) async fn give_stars(
 ) -> Page {
     let (item, stars) = (fields.id("item")?, fields.number("stars", "Stars")?);
     let (party, bought) = own.id.clone();
-    let rule = move |draft: &mut Draft<'_>| rate(draft, &party, item, stars, Some(&bought));
+    let rule = move |txn: &mut Transaction<'_>| rate(txn, &party, item, stars, Some(&bought));
     match site.shop.counter.run(rule).await {
         // A repeated click is idempotent.
         Ok(()) | Err(Refusal::Exists(_)) => Ok(see(&own.link(""))),
-        Err(refusal) => site.order_page(&own, Some(&refusal)).await,
+        Err(refusal) => order_page(&site, &own, Some(&refusal)).await,
     }
 }
 
@@ -163,15 +163,6 @@ impl Site {
         Ok((orders, next))
     }
 
-    async fn cancel_order(&self, buyer: &Party, order: &OrderId) -> Result<(), Refusal> {
-        let id = (buyer.clone(), order.clone());
-        let rule = move |draft: &mut Draft<'_>| cancel(draft, &id.0, &id);
-        for fan in self.shop.counter.run(rule).await? {
-            self.shop.tell(Some(fan));
-        }
-        self.expire_checkout(&(buyer.clone(), order.clone())).await
-    }
-
     /// Cancels every order of a buyer that waits for a payment.
     pub(super) async fn cancel_unpaid(&self, buyer: &Party) -> Result<(), Refusal> {
         let mut from = None;
@@ -179,7 +170,7 @@ impl Site {
             let (orders, next) = self.orders(buyer, from).await?;
             for order in orders {
                 if matches!(order.pay, Pay::Due { .. }) {
-                    self.cancel_order(buyer, &order.id).await?;
+                    cancel_order(self, buyer, &order.id).await?;
                 }
             }
             if next.is_none() {
@@ -187,71 +178,6 @@ impl Site {
             }
             from = next;
         }
-    }
-
-    async fn order_page(&self, own: &OwnOrder, trouble: Option<&Refusal>) -> Page {
-        let (records, order, (buyer, id)) = (&self.shop.records, &own.order, &own.id);
-        let rated = order.lines.iter();
-        let rated = rated.map(|line| Rated::key(&(line.item, buyer.clone())));
-        let rated = records.many::<Rated>(rated.collect()).await?;
-        let stars_of = |line: &Line| {
-            let key = Rated::key(&(line.item, buyer.clone()));
-            let found = rated.iter().find(|(rated, _)| *rated == key);
-            found.map(|(_, rated)| rated.stars)
-        };
-        let is_due = Phase::of(order) == Phase::Unpaid;
-        let was_declined = is_due && records.get::<Declined>(&own.id).await?.is_some();
-        let (mut terms, settings) = (Vec::new(), self.shop.catalogue.settings());
-        for (seller, _) in order.sellers() {
-            terms.push(records.get::<Terms>(seller).await?.unwrap_or_default().text);
-        }
-        let failed = self.failed_refunds(order).await?;
-        let pays_each = order.pay == Pay::Direct && order.sellers().len() > 1;
-        let main = html! {
-            h1 { "Order " (id.as_str()) }
-            p.quiet { (date(order.at)) }
-            @if was_declined { p.trouble { "The payment was declined. You can try again." } }
-            (self.payment(own))
-            @if buyer.is_guest() {
-                p.quiet { "Keep " a href=(own.link("")) { "the link to this page" } " to follow your order. Anyone who has it can see and cancel the order." }
-            }
-            (failed)
-            @for ((seller, part), terms) in order.sellers().into_iter().zip(&terms) {
-                section.part {
-                    @if settings.owner.as_ref() != Some(seller) { h2 dir="auto" { (seller.name()) } }
-                    p { (part_state(order, part)) }
-                    ul.lines {
-                        @for line in order.lines.iter().filter(|line| line.seller == *seller) {
-                            (row(own, line, stars_of(line)))
-                        }
-                    }
-                    (part_details(order, seller))
-                    @if pays_each && part != PartState::Cancelled && !order.details.received.contains_key(seller) {
-                        p { "Pay this seller " strong { (order.refundable(seller).to_string()) } "." }
-                    }
-                    @if part == PartState::Cancelled && order.details.received.contains_key(seller) {
-                        p { "The seller refunds " strong { (order.part_total(seller).to_string()) } " directly." }
-                    }
-                    @if !terms.is_empty() && part != PartState::Cancelled {
-                        details open[order.pay == Pay::Direct] {
-                            summary { "The seller's instructions" }
-                            p.text dir="auto" { (terms) }
-                        }
-                    }
-                }
-            }
-            (sums(order))
-            @if !order.address.is_empty() {
-                section { h2 { "Delivery address" } (destination(order)) }
-            }
-            @if can_be_taken_back(order) {
-                form method="post" action=(own.link("/cancel")) {
-                    button { "Cancel the whole order" }
-                }
-            }
-        };
-        let frame = self.frame(&own.visitor).await?;
-        Ok(frame.page_with(&format!("Order {id}"), trouble, &main))
     }
 
     fn payment(&self, own: &OwnOrder) -> Markup {
@@ -297,6 +223,80 @@ impl Site {
             }
         }
     }
+}
+
+async fn cancel_order(site: &Site, buyer: &Party, order: &OrderId) -> Result<(), Refusal> {
+    let id = (buyer.clone(), order.clone());
+    let rule = move |txn: &mut Transaction<'_>| cancel(txn, &id.0, &id);
+    for fan in site.shop.counter.run(rule).await? {
+        site.shop.tell(Some(fan));
+    }
+    site.expire_checkout(&(buyer.clone(), order.clone())).await
+}
+
+async fn order_page(site: &Site, own: &OwnOrder, trouble: Option<&Refusal>) -> Page {
+    let (records, order, (buyer, id)) = (&site.shop.records, &own.order, &own.id);
+    let rated = order.lines.iter();
+    let rated = rated.map(|line| Rated::key(&(line.item, buyer.clone())));
+    let rated = records.many::<Rated>(rated.collect()).await?;
+    let stars_of = |line: &Line| {
+        let key = Rated::key(&(line.item, buyer.clone()));
+        let found = rated.iter().find(|(rated, _)| *rated == key);
+        found.map(|(_, rated)| rated.stars)
+    };
+    let is_due = Phase::of(order) == Phase::Unpaid;
+    let was_declined = is_due && records.get::<Declined>(&own.id).await?.is_some();
+    let (mut terms, settings) = (Vec::new(), site.shop.catalogue.settings());
+    for (seller, _) in order.sellers() {
+        terms.push(records.get::<Terms>(seller).await?.unwrap_or_default().text);
+    }
+    let failed = site.failed_refunds(order).await?;
+    let pays_each = order.pay == Pay::Direct && order.sellers().len() > 1;
+    let main = html! {
+        h1 { "Order " (id.as_str()) }
+        p.quiet { (date(order.at)) }
+        @if was_declined { p.trouble { "The payment was declined. You can try again." } }
+        (site.payment(own))
+        @if buyer.is_guest() {
+            p.quiet { "Keep " a href=(own.link("")) { "the link to this page" } " to follow your order. Anyone who has it can see and cancel the order." }
+        }
+        (failed)
+        @for ((seller, part), terms) in order.sellers().into_iter().zip(&terms) {
+            section.part {
+                @if settings.owner.as_ref() != Some(seller) { h2 dir="auto" { (seller.name()) } }
+                p { (part_state(order, part)) }
+                ul.lines {
+                    @for line in order.lines.iter().filter(|line| line.seller == *seller) {
+                        (row(own, line, stars_of(line)))
+                    }
+                }
+                (part_details(order, seller))
+                @if pays_each && part != PartState::Cancelled && !order.details.received.contains_key(seller) {
+                    p { "Pay this seller " strong { (order.refundable(seller).to_string()) } "." }
+                }
+                @if part == PartState::Cancelled && order.details.received.contains_key(seller) {
+                    p { "The seller refunds " strong { (order.part_total(seller).to_string()) } " directly." }
+                }
+                @if !terms.is_empty() && part != PartState::Cancelled {
+                    details open[order.pay == Pay::Direct] {
+                        summary { "The seller's instructions" }
+                        p.text dir="auto" { (terms) }
+                    }
+                }
+            }
+        }
+        (sums(order))
+        @if !order.address.is_empty() {
+            section { h2 { "Delivery address" } (destination(order)) }
+        }
+        @if can_be_taken_back(order) {
+            form method="post" action=(own.link("/cancel")) {
+                button { "Cancel the whole order" }
+            }
+        }
+    };
+    let frame = site.frame(&own.visitor).await?;
+    Ok(frame.page_with(&format!("Order {id}"), trouble, &main))
 }
 
 fn can_be_taken_back(order: &Order) -> bool {

@@ -15,7 +15,7 @@ use axum::response::{IntoResponse as _, Response};
 use hmac::{Hmac, Mac as _};
 use market_core::order::{Order, OrderId, Pay};
 use market_core::payment::{Event, Message, Refund, on_message, refunded, renew};
-use market_core::{Draft, Key, Money, Party, Refusal};
+use market_core::{Key, Money, Party, Refusal, Transaction};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 use tracing::warn;
@@ -152,9 +152,9 @@ impl Site {
     /// cancelled meanwhile, or has just lapsed.
     pub(super) async fn begin_payment(&self, id: &(Party, OrderId)) -> Result<bool, Refusal> {
         let key = id.clone();
-        let rule = move |draft: &mut Draft<'_>| {
-            renew(draft, &key, PAYMENT_TIMEOUT)?;
-            Ok(draft.get::<Order>(&key)?.is_some_and(|it| matches!(it.pay, Pay::Due { .. })))
+        let rule = move |txn: &mut Transaction<'_>| {
+            renew(txn, &key, PAYMENT_TIMEOUT)?;
+            Ok(txn.get::<Order>(&key)?.is_some_and(|it| matches!(it.pay, Pay::Due { .. })))
         };
         let is_due = self.shop.counter.run(rule).await?;
         if !is_due {
@@ -177,12 +177,12 @@ impl Site {
             event: told.event,
             amount: told.amount,
         };
-        let rule = move |draft: &mut Draft<'_>| on_message(draft, &id, &message);
+        let rule = move |txn: &mut Transaction<'_>| on_message(txn, &id, &message);
         self.shop.counter.run(rule).await
     }
 
     async fn has_refunded(&self, key: Key) -> Result<(), Refusal> {
-        let rule = move |draft: &mut Draft<'_>| refunded(draft, &key);
+        let rule = move |txn: &mut Transaction<'_>| refunded(txn, &key);
         self.shop.counter.run(rule).await
     }
 }

@@ -13,7 +13,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use market_core::goods::{Category, Item};
 use market_core::picture::{Format, Gallery, PICTURES_MAX, Picture, detach, promote};
-use market_core::{Draft, Entity as _, Refusal};
+use market_core::{Entity as _, Refusal, Transaction};
 use maud::{Markup, html};
 use multer::{Constraints, Field, Multipart, SizeLimit};
 use tokio::sync::Semaphore;
@@ -55,14 +55,14 @@ pub(super) fn small(item: &Item) -> Markup {
 async fn thumbnail(State(site): State<Arc<Site>>, Path(id): Path<u64>, asked: HeaderMap) -> Page {
     let item = site.shop.catalogue.item(id).await?;
     let item = item.ok_or_else(PageError::not_found)?;
-    let (_, pictures) = site.pictures_of(&item).await?;
+    let (_, pictures) = pictures_of(&site, &item).await?;
     let first = pictures.first();
     let tag = format!("\"{}\"", first.map_or_else(|| item.category.name(), |it| &it.id));
     let known = asked.get(header::IF_NONE_MATCH).map(|it| it.to_str());
     let response = if known.is_some_and(|known| known.is_ok_and(|it| it.contains(&tag))) {
         StatusCode::NOT_MODIFIED.into_response()
     } else if let Some(picture) = first {
-        site.picture_file(picture, &picture.thumbnail()).await?
+        picture_file(&site, picture, &picture.thumbnail()).await?
     } else {
         ([(header::CONTENT_TYPE, "image/svg+xml")], placeholder(&item)).into_response()
     };
@@ -76,7 +76,7 @@ async fn file(State(site): State<Arc<Site>>, Path((id, name)): Path<(u64, String
     let pictures = gallery.unwrap_or_default().pictures;
     let picture = pictures.iter().find(|it| it.files().contains(&name));
     let picture = picture.ok_or_else(PageError::not_found)?;
-    let response = site.picture_file(picture, &name).await?;
+    let response = picture_file(&site, picture, &name).await?;
     let headers = [(header::CACHE_CONTROL, "max-age=86400, immutable")];
     Ok((headers, response).into_response())
 }
@@ -107,7 +107,7 @@ pub(super) async fn manage(
     Path(id): Path<u64>,
 ) -> Page {
     let item = site.editable(&member, id).await?.item;
-    site.pictures_page(&member, &item, None).await
+    pictures_page(&site, &member, &item, None).await
 }
 
 /// Removes a picture, or makes it the first.
@@ -119,13 +119,13 @@ pub(super) async fn arrange(
 ) -> Page {
     let item = site.editable(&member, id).await?.item;
     let seller = item.seller.clone();
-    let rule = move |draft: &mut Draft<'_>| match fields.get("first") {
-        Some(picture) => promote(draft, &seller, id, picture),
-        None => detach(draft, &seller, id, fields.text("remove")),
+    let rule = move |txn: &mut Transaction<'_>| match fields.get("first") {
+        Some(picture) => promote(txn, &seller, id, picture),
+        None => detach(txn, &seller, id, fields.text("remove")),
     };
     match site.shop.counter.run(rule).await {
         Ok(()) => Ok(see(&format!("/desk/items/{id}/pictures"))),
-        Err(refusal) => site.pictures_page(&member, &item, Some(&refusal)).await,
+        Err(refusal) => pictures_page(&site, &member, &item, Some(&refusal)).await,
     }
 }
 
@@ -143,7 +143,7 @@ pub(super) async fn upload(
     let late = |_| Err(Refusal::invalid("the upload took too long"));
     match outcome.unwrap_or_else(late) {
         Ok(()) => Ok(see(&format!("/desk/items/{id}/pictures"))),
-        Err(refusal) => site.pictures_page(&member, &item, Some(&refusal)).await,
+        Err(refusal) => pictures_page(&site, &member, &item, Some(&refusal)).await,
     }
 }
 
@@ -199,7 +199,7 @@ impl Site {
         &self,
         item: &Arc<Item>,
     ) -> Result<(Markup, Option<String>), Refusal> {
-        let (owner, pictures) = self.pictures_of(item).await?;
+        let (owner, pictures) = pictures_of(self, item).await?;
         let url = |name| format!("/items/{owner}/pictures/{name}");
         let photo = pictures.iter().find(|it| it.format == Format::Jpeg).map(|it| url(it.full()));
         let markup = html! {
@@ -225,39 +225,6 @@ impl Site {
             }
         };
         Ok((markup, photo))
-    }
-
-    /// Returns the pictures to show for an item, and the item that has them: a variant without
-    /// pictures borrows those of the first variant with any.
-    async fn pictures_of(&self, item: &Arc<Item>) -> Result<(u64, Vec<Picture>), Refusal> {
-        let records = &self.shop.records;
-        let own = records.get::<Gallery>(&item.id).await?.unwrap_or_default();
-        if !own.pictures.is_empty() {
-            return Ok((item.id, own.pictures));
-        }
-        let variants = self.shop.catalogue.variants(item).into_iter();
-        let variants: Vec<u64> = variants.map(|it| it.id).filter(|id| *id != item.id).collect();
-        let galleries = records.many::<Gallery>(variants.iter().map(Gallery::key).collect());
-        let mut galleries = galleries.await?.into_iter();
-        let found = galleries.find(|(_, gallery)| !gallery.pictures.is_empty());
-        let found = found.and_then(|(key, gallery)| {
-            let owner = variants.into_iter().find(|id| Gallery::key(id) == key)?;
-            Some((owner, gallery.pictures))
-        });
-        Ok(found.unwrap_or((item.id, Vec::new())))
-    }
-
-    async fn picture_file(&self, picture: &Picture, name: &str) -> Result<Response, PageError> {
-        let content = self.services.pictures.get(&self.shop.records.store, name).await?;
-        let kind = match picture.format {
-            Format::Jpeg => "image/jpeg",
-            Format::Svg => "image/svg+xml",
-        };
-        let Some(content) = content else {
-            tracing::warn!(name, "a picture's file is missing: check --pictures");
-            return Err(PageError::not_found());
-        };
-        Ok(([(header::CONTENT_TYPE, kind)], content).into_response())
     }
 
     async fn receive(&self, item: &Item, request: Request) -> Result<(), Refusal> {
@@ -296,43 +263,81 @@ impl Site {
         }
         Err(Refusal::invalid(problems.join("; ")))
     }
+}
 
-    async fn pictures_page(&self, member: &Member, item: &Item, trouble: Option<&Refusal>) -> Page {
-        let gallery = self.shop.records.get::<Gallery>(&item.id).await?;
-        let (id, pictures) = (item.id, gallery.unwrap_or_default().pictures);
-        let here = format!("/desk/items/{id}/pictures");
-        let main = html! {
-            h1 { "Pictures" }
-            p { a dir="auto" href=(format_args!("/items/{id}")) { (item.name) } }
-            ul.lines {
-                @for (number, picture) in (1..).zip(&pictures) {
-                    li {
-                        img.picture src=(format_args!("/items/{id}/pictures/{}", picture.thumbnail()))
-                            alt=(format_args!("Picture {number}"));
-                        div { @if number == 1 { p.quiet { "Shown in lists." } } }
-                        form method="post" action=(format_args!("{here}/arrange")) {
-                            @if number > 1 { button name="first" value=(picture.id) { "Use as the main picture" } }
-                            button name="remove" value=(picture.id) { "Remove" }
-                        }
-                    }
-                }
-            }
-            section {
-                form.goods method="post" action=(here) enctype="multipart/form-data" {
-                    label {
-                        "Add pictures"
-                        input type="file" name="pictures" accept="image/jpeg,image/png,image/webp" multiple required;
-                    }
-                    p.quiet {
-                        "Up to " (PICTURES_MAX) " JPEG, PNG or WebP files, each with at most "
-                        (FILE_BYTES_MAX >> 20) " MiB and " (PIXELS_MAX / 1_000_000) " megapixels. "
-                        "The location and all other metadata are removed."
-                    }
-                    button.strong { "Upload" }
-                }
-            }
-        };
-        let frame = self.frame(&member.visitor()).await?;
-        Ok(frame.page_with("Pictures", trouble, &main))
+/// Returns the pictures to show for an item, and the item that has them: a variant without
+/// pictures borrows those of the first variant with any.
+async fn pictures_of(site: &Site, item: &Arc<Item>) -> Result<(u64, Vec<Picture>), Refusal> {
+    let records = &site.shop.records;
+    let own = records.get::<Gallery>(&item.id).await?.unwrap_or_default();
+    if !own.pictures.is_empty() {
+        return Ok((item.id, own.pictures));
     }
+    let variants = site.shop.catalogue.variants(item).into_iter();
+    let variants: Vec<u64> = variants.map(|it| it.id).filter(|id| *id != item.id).collect();
+    let galleries = records.many::<Gallery>(variants.iter().map(Gallery::key).collect());
+    let mut galleries = galleries.await?.into_iter();
+    let found = galleries.find(|(_, gallery)| !gallery.pictures.is_empty());
+    let found = found.and_then(|(key, gallery)| {
+        let owner = variants.into_iter().find(|id| Gallery::key(id) == key)?;
+        Some((owner, gallery.pictures))
+    });
+    Ok(found.unwrap_or((item.id, Vec::new())))
+}
+
+async fn picture_file(site: &Site, picture: &Picture, name: &str) -> Result<Response, PageError> {
+    let content = site.services.pictures.get(&site.shop.records.store, name).await?;
+    let kind = match picture.format {
+        Format::Jpeg => "image/jpeg",
+        Format::Svg => "image/svg+xml",
+    };
+    let Some(content) = content else {
+        tracing::warn!(name, "a picture's file is missing: check --pictures");
+        return Err(PageError::not_found());
+    };
+    Ok(([(header::CONTENT_TYPE, kind)], content).into_response())
+}
+
+async fn pictures_page(
+    site: &Site,
+    member: &Member,
+    item: &Item,
+    trouble: Option<&Refusal>,
+) -> Page {
+    let gallery = site.shop.records.get::<Gallery>(&item.id).await?;
+    let (id, pictures) = (item.id, gallery.unwrap_or_default().pictures);
+    let here = format!("/desk/items/{id}/pictures");
+    let main = html! {
+        h1 { "Pictures" }
+        p { a dir="auto" href=(format_args!("/items/{id}")) { (item.name) } }
+        ul.lines {
+            @for (number, picture) in (1..).zip(&pictures) {
+                li {
+                    img.picture src=(format_args!("/items/{id}/pictures/{}", picture.thumbnail()))
+                        alt=(format_args!("Picture {number}"));
+                    div { @if number == 1 { p.quiet { "Shown in lists." } } }
+                    form method="post" action=(format_args!("{here}/arrange")) {
+                        @if number > 1 { button name="first" value=(picture.id) { "Use as the main picture" } }
+                        button name="remove" value=(picture.id) { "Remove" }
+                    }
+                }
+            }
+        }
+        section {
+            form.goods method="post" action=(here) enctype="multipart/form-data" {
+                label {
+                    "Add pictures"
+                    input type="file" name="pictures" accept="image/jpeg,image/png,image/webp" multiple required;
+                }
+                p.quiet {
+                    "Up to " (PICTURES_MAX) " JPEG, PNG or WebP files, each with at most "
+                    (FILE_BYTES_MAX >> 20) " MiB and " (PIXELS_MAX / 1_000_000) " megapixels. "
+                    "The location and all other metadata are removed."
+                }
+                button.strong { "Upload" }
+            }
+        }
+    };
+    let frame = site.frame(&member.visitor()).await?;
+    Ok(frame.page_with("Pictures", trouble, &main))
 }

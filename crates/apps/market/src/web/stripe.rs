@@ -9,7 +9,7 @@ use axum::extract::State as Shared;
 use market_core::mail::Contact;
 use market_core::order::{Order, OrderId};
 use market_core::stripe::{Checkout, PROVIDER, Progress, State, advance, begin, to_amount};
-use market_core::{Draft, Party, Refusal};
+use market_core::{Party, Refusal, Transaction};
 use maud::html;
 use tracing::warn;
 
@@ -39,7 +39,7 @@ pub(super) async fn pay(site: &Site, stripe: &Stripe, own: &OwnOrder) -> Page {
             return Ok(see(&url));
         }
         let key = id.clone();
-        let rule = move |draft: &mut Draft<'_>| begin(draft, &key);
+        let rule = move |txn: &mut Transaction<'_>| begin(txn, &key);
         if let Some((order, checkout)) = site.shop.counter.run(rule).await?
             && checkout.state == State::Creating
             && let Some(Progress::Open(url)) = site.create(stripe, id, &order, &checkout).await?
@@ -112,7 +112,7 @@ impl Site {
 
     async fn advance(&self, id: &Id, seen: &Checkout, state: State) -> Result<bool, Refusal> {
         let (id, seen) = (id.clone(), seen.clone());
-        let rule = move |draft: &mut Draft<'_>| advance(draft, &id, &seen, &state);
+        let rule = move |txn: &mut Transaction<'_>| advance(txn, &id, &seen, &state);
         self.shop.counter.run(rule).await
     }
 }

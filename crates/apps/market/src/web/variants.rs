@@ -25,7 +25,11 @@ pub(super) fn selectors(offers: &[Offer], current: u64) -> Markup {
     let rows = choices(&Vec::from_iter(variants), current);
     html! {
         @for (number, row) in (1..).zip(&rows) {
-            nav.options aria-label=(if rows.len() > 1 { format!("Option {number}") } else { "Variants".to_owned() }) {
+            @let label = if rows.len() > 1 { format!("Option {number}") } else { "Variant".to_owned() };
+            nav.options aria-label=(label) {
+                @if let Some(chosen) = row.iter().find(|it| it.target == current) {
+                    p { (label) ": " strong { bdi { (chosen.value) } } }
+                }
                 @for choice in row {
                     a.sold-out[!choice.is_available] href=(format_args!("/items/{}", offers[choice.target].item.id)) dir="auto"
                         aria-current=[(choice.target == current).then_some("true")]

@@ -35,6 +35,7 @@ async fn a_guest_buys_and_the_link_opens_that_order_only() {
     assert_shows(&phone.get(&page).await, "Order confirmed and paid.");
 
     put(&mut guest, "1", "1").await;
+    assert_shows(&guest.get("/cart").await, "value=\"gil&amp;co@example.com\"");
     let second = order_as(&mut guest, "gil@example.com", "stripe").await.to;
     let ((path, key), (other, _)) =
         (page.split_once('?').unwrap(), second.split_once('?').unwrap());

@@ -65,6 +65,7 @@ async fn a_product_has_a_selector_per_option_and_one_entry_in_the_sitemap() {
     }
     let page = ann.get("/items/2").await;
     assert_eq!(page.text.matches("class=\"options\"").count(), 2);
+    assert!(page.text.contains("Option 2: <strong><bdi>Red"));
     let target = |value| link(&page, value).unwrap().split('"').next().unwrap().to_owned();
     assert_eq!(["L", "Blue"].map(target), ["/items/4", "/items/1"]);
 

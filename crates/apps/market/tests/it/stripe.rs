@@ -336,6 +336,11 @@ async fn the_owner_is_told_of_a_dispute_and_pays_only_after_winning_it() {
     let dispute = |status: &str| json!({"id": "dp_1", "amount": 10_000, "currency": "usd", "payment_intent": "pi_1", "status": status});
     shop.event("charge.dispute.created", &dispute("needs_response")).await;
     assert!(shop.sellers[0].get("/desk").await.text.contains("Do not ship or pay anything back"));
+    assert!(!shop.sellers[0].get("/desk").await.text.contains("Mark as shipped"));
+    let number = shop.page.rsplit('/').next().unwrap();
+    let stale_form = [("buyer", "u:Anna"), ("order", number), ("do", "sent")];
+    let refused = shop.sellers[0].post("/desk/orders", &stale_form).await;
+    assert!(refused.text.contains("payment is disputed"), "{}", refused.status);
     shop.act_as_seller(0, "cancel").await;
     assert_eq!(shop.refunded().await, [0; 0]);
     let mut admin = queues_show(&shop.market, "Anna", NO_FAILED_REFUND).await;

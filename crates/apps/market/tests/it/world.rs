@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kv::store::Location;
 use listen::Reach;
-use market::client::{Ear, MarketClient};
+use market::client::{CallbackListener, MarketClient};
 use market::{Config, Console, Integrations, Provider, Server, Web};
 use market_core::Currency;
 use market_proto::classic::v1 as pb;
@@ -104,7 +104,7 @@ pub(crate) struct End {
 
 impl End {
     pub(crate) fn listen(address: &str) -> Self {
-        let ear = Ear::open(address, Reach::ThisMachine, None).unwrap();
+        let ear = CallbackListener::open(address, Reach::ThisMachine, None).unwrap();
         let address = ear.local_addr().to_string();
         let (sender, heard) = mpsc::channel(10_000);
         let serving = tokio::spawn(async move {

@@ -15,7 +15,7 @@ use crate::web::{Page, Site, see};
 const PATH: &str = "/admin/categories";
 
 pub(super) async fn list(State(site): State<Arc<Site>>, Admin(member): Admin) -> Page {
-    site.categories_page(&member, &Fields::default(), None).await
+    categories_page(&site, &member, &Fields::default(), None).await
 }
 
 pub(super) async fn act(
@@ -27,7 +27,7 @@ pub(super) async fn act(
     let changed = site.change_settings(move |settings| apply(&mut settings.categories, &form));
     match changed.await {
         Ok(()) => Ok(see(PATH)),
-        Err(refusal) => site.categories_page(&member, &fields, Some(&refusal)).await,
+        Err(refusal) => categories_page(&site, &member, &fields, Some(&refusal)).await,
     }
 }
 
@@ -45,45 +45,43 @@ fn apply(categories: &mut Categories, fields: &Fields) -> Result<(), Refusal> {
     }
 }
 
-impl Site {
-    async fn categories_page(
-        &self,
-        member: &Member,
-        typed: &Fields,
-        trouble: Option<&Refusal>,
-    ) -> Page {
-        let settings = self.fresh_settings().await?;
-        let all: Vec<_> = settings.categories.iter().collect();
-        let edited: Option<CategoryId> = typed.text("category").parse().ok();
-        let main = html! {
-            p.quiet {
-                "The shop shows categories that have items, in this order. The items of a removed one move to "
-                bdi { (settings.categories.name(CategoryId::OTHERS)) } "."
-            }
-            ul.lines {
-                @for (at, &(id, name)) in all.iter().enumerate() {
-                    li {
-                        form.inline method="post" action=(PATH) {
-                            input type="hidden" name="category" value=(id);
-                            (shown("name", name))
-                            input name="name" value=(if edited == Some(id) { typed.merged("name", name) } else { name })
-                                required maxlength="100" aria-label="Name" dir="auto";
-                            button { "Rename" }
-                            button name="before" value=(all[at.saturating_sub(1)].0) disabled[at == 0] formnovalidate { "Move up" }
-                            button name="remove" value="yes" disabled[id == CategoryId::OTHERS] formnovalidate
-                                data-confirm=(format_args!("Remove the category {name}?")) { "Remove" }
-                        }
+async fn categories_page(
+    site: &Site,
+    member: &Member,
+    typed: &Fields,
+    trouble: Option<&Refusal>,
+) -> Page {
+    let settings = site.fresh_settings().await?;
+    let all: Vec<_> = settings.categories.iter().collect();
+    let edited: Option<CategoryId> = typed.text("category").parse().ok();
+    let main = html! {
+        p.quiet {
+            "The shop shows categories that have items, in this order. The items of a removed one move to "
+            bdi { (settings.categories.name(CategoryId::OTHERS)) } "."
+        }
+        ul.lines {
+            @for (at, &(id, name)) in all.iter().enumerate() {
+                li {
+                    form.inline method="post" action=(PATH) {
+                        input type="hidden" name="category" value=(id);
+                        (shown("name", name))
+                        input name="name" value=(if edited == Some(id) { typed.merged("name", name) } else { name })
+                            required maxlength="100" aria-label="Name" dir="auto";
+                        button { "Rename" }
+                        button name="before" value=(all[at.saturating_sub(1)].0) disabled[at == 0] formnovalidate { "Move up" }
+                        button name="remove" value="yes" disabled[id == CategoryId::OTHERS] formnovalidate
+                            data-confirm=(format_args!("Remove the category {name}?")) { "Remove" }
                     }
                 }
             }
-            form.filters.apart method="post" action=(PATH) {
-                label.wide {
-                    "New category"
-                    input #new name="name" value=[edited.is_none().then(|| typed.text("name"))] required maxlength="100" dir="auto";
-                }
-                button.strong { "Add" }
+        }
+        form.filters.apart method="post" action=(PATH) {
+            label.wide {
+                "New category"
+                input #new name="name" value=[edited.is_none().then(|| typed.text("name"))] required maxlength="100" dir="auto";
             }
-        };
-        self.admin_page(member, (PATH, "Categories"), trouble, &main).await
-    }
+            button.strong { "Add" }
+        }
+    };
+    site.admin_page(member, (PATH, "Categories"), trouble, &main).await
 }

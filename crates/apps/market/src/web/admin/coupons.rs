@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use market_core::coupon::{self, Coupon};
-use market_core::{Draft, Key, Refusal, decode};
+use market_core::{Key, Refusal, Transaction, decode};
 use maud::html;
 
 use super::Admin;
@@ -26,7 +26,7 @@ pub(super) async fn list(
     Admin(member): Admin,
     QueryFields(asked): QueryFields,
 ) -> Page {
-    site.coupons_page(&member, &asked, None).await
+    coupons_page(&site, &member, &asked, None).await
 }
 
 /// Issues a coupon for a seller, or ends one.
@@ -40,54 +40,52 @@ pub(super) async fn act(
         if fields.get("off").is_some() {
             let seller = party_of(&site.person(fields.text("seller")).await?);
             let coupon = read(&fields, seller, shop.currency)?;
-            let rule = move |draft: &mut Draft<'_>| coupon::issue(draft, &code, &coupon);
+            let rule = move |txn: &mut Transaction<'_>| coupon::issue(txn, &code, &coupon);
             return shop.counter.run(rule).await;
         }
         let found = shop.records.get::<Coupon>(&code).await?;
         let found = found.ok_or_else(|| Refusal::Unknown(format!("coupon {code}").into()))?;
-        let rule = move |draft: &mut Draft<'_>| coupon::end(draft, &found.seller, &code);
+        let rule = move |txn: &mut Transaction<'_>| coupon::end(txn, &found.seller, &code);
         shop.counter.run(rule).await
     };
     match done.await {
         Ok(()) => Ok(see(PATH)),
-        Err(refusal) => site.coupons_page(&member, &fields, Some(&refusal)).await,
+        Err(refusal) => coupons_page(&site, &member, &fields, Some(&refusal)).await,
     }
 }
 
-impl Site {
-    async fn coupons_page(
-        &self,
-        member: &Member,
-        asked: &Fields,
-        trouble: Option<&Refusal>,
-    ) -> Page {
-        let (mut coupons, mut has_more) = (BTreeMap::new(), false);
-        let mut pages = self.shop.records.under(Key::prefixes("coupon"));
-        while let Some(page) = pages.next().await? {
-            for (key, found) in page {
-                let key = Key::from(&*String::from_utf8_lossy(&key));
-                if let Some(code) = key.first_part().filter(|it| **it > *asked.text("after")) {
-                    coupons.insert(code, decode::<Coupon>(key.as_str(), &found.value)?);
-                }
-                if coupons.len() > SHOWN_MAX {
-                    has_more = coupons.pop_last().is_some();
-                }
+async fn coupons_page(
+    site: &Site,
+    member: &Member,
+    asked: &Fields,
+    trouble: Option<&Refusal>,
+) -> Page {
+    let (mut coupons, mut has_more) = (BTreeMap::new(), false);
+    let mut pages = site.shop.records.under(Key::prefixes("coupon"));
+    while let Some(page) = pages.next().await? {
+        for (key, found) in page {
+            let key = Key::from(&*String::from_utf8_lossy(&key));
+            if let Some(code) = key.first_part().filter(|it| **it > *asked.text("after")) {
+                coupons.insert(code, decode::<Coupon>(key.as_str(), &found.value)?);
+            }
+            if coupons.len() > SHOWN_MAX {
+                has_more = coupons.pop_last().is_some();
             }
         }
-        let next = coupons.keys().next_back().filter(|_| has_more);
-        let settings = self.shop.catalogue.settings();
-        let seller = settings.owner.as_ref().map_or("", |owner| owner.name());
-        let seller = html! {
-            label { "For the items of this seller" input name="seller" value=(asked.get("seller").unwrap_or(seller)) required dir="auto"; }
-        };
-        let main = html! {
-            @if coupons.is_empty() { p.empty { "There are no coupons yet." } }
-            ul.lines {
-                @for (code, coupon) in &coupons { (row(code, coupon, self.shop.currency, PATH)) }
-            }
-            (more(&format!("{PATH}?after="), next, "More coupons"))
-            (form(PATH, asked, &seller))
-        };
-        self.admin_page(member, (PATH, "Coupons"), trouble, &main).await
     }
+    let next = coupons.keys().next_back().filter(|_| has_more);
+    let settings = site.shop.catalogue.settings();
+    let seller = settings.owner.as_ref().map_or("", |owner| owner.name());
+    let seller = html! {
+        label { "For the items of this seller" input name="seller" value=(asked.get("seller").unwrap_or(seller)) required dir="auto"; }
+    };
+    let main = html! {
+        @if coupons.is_empty() { p.empty { "There are no coupons yet." } }
+        ul.lines {
+            @for (code, coupon) in &coupons { (row(code, coupon, site.shop.currency, PATH)) }
+        }
+        (more(&format!("{PATH}?after="), next, "More coupons"))
+        (form(PATH, asked, &seller))
+    };
+    site.admin_page(member, (PATH, "Coupons"), trouble, &main).await
 }

@@ -7,7 +7,7 @@ use market_core::mail::{Mail, OUTBOX};
 use market_core::order::Order;
 use market_core::payment::{REFUNDS, Refund};
 use market_core::stripe::{FAILED_REFUNDS, FailedRefund, settle};
-use market_core::{Draft, Refusal, decode};
+use market_core::{Refusal, Transaction, decode};
 use maud::{Markup, html};
 
 use super::Admin;
@@ -72,7 +72,7 @@ pub(super) async fn show(
 /// Marks a failed refund as settled.
 pub(super) async fn mark(State(site): State<Arc<Site>>, _: Admin, fields: Fields) -> Page {
     let id = fields.text("settled").to_owned();
-    let rule = move |draft: &mut Draft<'_>| settle(draft, &id);
+    let rule = move |txn: &mut Transaction<'_>| settle(txn, &id);
     site.shop.counter.run(rule).await?;
     Ok(see("/admin/queues"))
 }

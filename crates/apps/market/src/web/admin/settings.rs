@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::{Path, Request, State};
 use market_core::settings::{self, Legal, LegalPage, Settings};
-use market_core::{Draft, Party, Refusal};
+use market_core::{Party, Refusal, Transaction};
 use maud::{Markup, html};
 
 use super::Admin;
@@ -22,7 +22,7 @@ pub(super) async fn show(
     QueryFields(asked): QueryFields,
 ) -> Page {
     let (typed, is_saved) = (Fields::default(), asked.has("saved"));
-    site.settings_page(&member, &typed, None, is_saved).await
+    settings_page(&site, &member, &typed, None, is_saved).await
 }
 
 pub(super) async fn save(
@@ -30,9 +30,9 @@ pub(super) async fn save(
     Admin(member): Admin,
     fields: Fields,
 ) -> Page {
-    match site.save_settings(&fields).await {
+    match save_settings(&site, &fields).await {
         Ok(()) => Ok(see(&format!("{PATH}?saved=yes"))),
-        Err(refusal) => site.settings_page(&member, &fields, Some(&refusal), false).await,
+        Err(refusal) => settings_page(&site, &member, &fields, Some(&refusal), false).await,
     }
 }
 
@@ -45,7 +45,7 @@ pub(super) async fn upload_logo(
     match saved.await {
         Ok(()) => Ok(see(&format!("{PATH}?saved=yes"))),
         Err(refusal) => {
-            site.settings_page(&member, &Fields::default(), Some(&refusal), false).await
+            settings_page(&site, &member, &Fields::default(), Some(&refusal), false).await
         }
     }
 }
@@ -82,100 +82,98 @@ fn read(fields: &Fields, prefix: &str, owner: Option<Party>) -> Settings {
     }
 }
 
-impl Site {
-    async fn save_settings(&self, fields: &Fields) -> Result<(), Refusal> {
-        let shown = read(fields, "shown-", Party::of_id(fields.text("owner-id")));
-        let owner = match fields.text("owner") {
-            name if name == fields.text("shown-owner") => shown.owner.clone(),
-            "" => None,
-            name => Some(party_of(&self.person(name).await?)),
-        };
-        // An owner sells without the role, and will need it to complete their orders.
-        if let Some(outgoing) = self.fresh_settings().await?.owner.as_ref()
-            && owner.as_ref() != Some(outgoing)
-        {
-            self.visitors.make_seller(outgoing.name()).await.map_err(refusal)?;
-        }
-        let typed = read(fields, "", owner);
-        self.change_settings(move |settings| settings.merge(&shown, &typed)).await
+async fn save_settings(site: &Site, fields: &Fields) -> Result<(), Refusal> {
+    let shown = read(fields, "shown-", Party::of_id(fields.text("owner-id")));
+    let owner = match fields.text("owner") {
+        name if name == fields.text("shown-owner") => shown.owner.clone(),
+        "" => None,
+        name => Some(party_of(&site.person(name).await?)),
+    };
+    // An owner sells without the role, and will need it to complete their orders.
+    if let Some(outgoing) = site.fresh_settings().await?.owner.as_ref()
+        && owner.as_ref() != Some(outgoing)
+    {
+        site.visitors.make_seller(outgoing.name()).await.map_err(refusal)?;
     }
+    let typed = read(fields, "", owner);
+    site.change_settings(move |settings| settings.merge(&shown, &typed)).await
+}
 
-    async fn settings_page(
-        &self,
-        member: &Member,
-        typed: &Fields,
-        trouble: Option<&Refusal>,
-        is_saved: bool,
-    ) -> Page {
-        let settings = self.fresh_settings().await?;
-        let owner = settings.owner.as_ref();
-        let field = |name: &str, label: &str, current: &str, hint: &str| {
-            html! {
-                label {
-                    (label)
-                    input name=(name) value=(typed.merged(name, current)) required[name == "name"] dir="auto";
-                    small { (hint) }
-                }
-                (shown(name, current))
+async fn settings_page(
+    site: &Site,
+    member: &Member,
+    typed: &Fields,
+    trouble: Option<&Refusal>,
+    is_saved: bool,
+) -> Page {
+    let settings = site.fresh_settings().await?;
+    let owner = settings.owner.as_ref();
+    let field = |name: &str, label: &str, current: &str, hint: &str| {
+        html! {
+            label {
+                (label)
+                input name=(name) value=(typed.merged(name, current)) required[name == "name"] dir="auto";
+                small { (hint) }
             }
-        };
-        let main = html! {
-            @if is_saved { p.notice role="status" { "Saved." } }
-            div.columns {
-                form.goods method="post" action=(PATH) {
-                    (field("name", "Shop name", &settings.name, "Shown on every page."))
-                    (field("tagline", "Tagline", &settings.tagline, "Shown with the name on the front page."))
-                    (field("contact", "Contact", &settings.contact, "Shown at the foot of every page."))
-                    (field("price-note", "Price note", &settings.price_note,
-                        "Shown beside prices, such as \u{201c}Prices include VAT\u{201d}. The shop does not calculate tax."))
-                    (field("owner", "Single owner", owner.map_or("", Party::name),
-                        "An account name. Only its items are sold, and administrators manage them with it. \
-                         Leave it empty to let every member sell."))
-                    input type="hidden" name="owner-id" value=[owner.map(Party::id)];
-                    button.strong { "Save" }
-                }
-                aside.part {
-                    (logo_forms(self.shop.catalogue.logo().is_some()))
-                    h2 { "Legal pages" }
-                    ul.lines {
-                        @for kind in Legal::ALL {
-                            li {
-                                a.name href=(format_args!("/admin/legal/{}", kind.slug())) { (kind.title()) }
-                                @if settings.pages.contains(&kind) { span.tag.shipped { "published" } } @else { span.tag { "empty" } }
-                            }
+            (shown(name, current))
+        }
+    };
+    let main = html! {
+        @if is_saved { p.notice role="status" { "Saved." } }
+        div.columns {
+            form.goods method="post" action=(PATH) {
+                (field("name", "Shop name", &settings.name, "Shown on every page."))
+                (field("tagline", "Tagline", &settings.tagline, "Shown with the name on the front page."))
+                (field("contact", "Contact", &settings.contact, "Shown at the foot of every page."))
+                (field("price-note", "Price note", &settings.price_note,
+                    "Shown beside prices, such as \u{201c}Prices include VAT\u{201d}. The shop does not calculate tax."))
+                (field("owner", "Single owner", owner.map_or("", Party::name),
+                    "An account name. Only its items are sold, and administrators manage them with it. \
+                     Leave it empty to let every member sell."))
+                input type="hidden" name="owner-id" value=[owner.map(Party::id)];
+                button.strong { "Save" }
+            }
+            aside.part {
+                (logo_forms(site.shop.catalogue.logo().is_some()))
+                h2 { "Legal pages" }
+                ul.lines {
+                    @for kind in Legal::ALL {
+                        li {
+                            a.name href=(format_args!("/admin/legal/{}", kind.slug())) { (kind.title()) }
+                            @if settings.pages.contains(&kind) { span.tag.shipped { "published" } } @else { span.tag { "empty" } }
                         }
                     }
                 }
             }
-        };
-        self.admin_page(member, (PATH, "Settings"), trouble, &main).await
-    }
+        }
+    };
+    site.admin_page(member, (PATH, "Settings"), trouble, &main).await
+}
 
-    async fn legal_form(
-        &self,
-        member: &Member,
-        kind: Legal,
-        typed: Option<&str>,
-        trouble: Option<&Refusal>,
-    ) -> Page {
-        let page = self.shop.records.get::<LegalPage>(&kind).await?;
-        let page = page.unwrap_or_default();
-        let main = html! {
-            @if !page.text.is_empty() {
-                p { a href=(format_args!("/legal/{}", kind.slug())) target="_blank" { "See the published page" } }
+async fn legal_form(
+    site: &Site,
+    member: &Member,
+    kind: Legal,
+    typed: Option<&str>,
+    trouble: Option<&Refusal>,
+) -> Page {
+    let page = site.shop.records.get::<LegalPage>(&kind).await?;
+    let page = page.unwrap_or_default();
+    let main = html! {
+        @if !page.text.is_empty() {
+            p { a href=(format_args!("/legal/{}", kind.slug())) target="_blank" { "See the published page" } }
+        }
+        form.goods.wide method="post" action=(format_args!("/admin/legal/{}", kind.slug())) {
+            input type="hidden" name="revision" value=(page.revision);
+            label {
+                "Text"
+                textarea name="text" rows="22" dir="auto" { (typed.unwrap_or(&page.text)) }
+                small { "Plain text. A line that starts with # and a space is a heading. An empty page is not published." }
             }
-            form.goods.wide method="post" action=(format_args!("/admin/legal/{}", kind.slug())) {
-                input type="hidden" name="revision" value=(page.revision);
-                label {
-                    "Text"
-                    textarea name="text" rows="22" dir="auto" { (typed.unwrap_or(&page.text)) }
-                    small { "Plain text. A line that starts with # and a space is a heading. An empty page is not published." }
-                }
-                button.strong { "Save" }
-            }
-        };
-        self.admin_page(member, (PATH, kind.title()), trouble, &main).await
-    }
+            button.strong { "Save" }
+        }
+    };
+    site.admin_page(member, (PATH, kind.title()), trouble, &main).await
 }
 
 pub(super) async fn page(
@@ -183,7 +181,7 @@ pub(super) async fn page(
     Admin(member): Admin,
     Path(slug): Path<String>,
 ) -> Page {
-    site.legal_form(&member, legal::kind(&slug)?, None, None).await
+    legal_form(&site, &member, legal::kind(&slug)?, None, None).await
 }
 
 pub(super) async fn save_page(
@@ -194,9 +192,9 @@ pub(super) async fn save_page(
 ) -> Page {
     let (kind, shown) = (legal::kind(&slug)?, fields.id("revision")?);
     let text = fields.text("text").to_owned();
-    let rule = move |draft: &mut Draft<'_>| settings::save_page(draft, kind, shown, &text);
+    let rule = move |txn: &mut Transaction<'_>| settings::save_page(txn, kind, shown, &text);
     if let Err(refusal) = site.shop.counter.run(rule).await {
-        return site.legal_form(&member, kind, fields.get("text"), Some(&refusal)).await;
+        return legal_form(&site, &member, kind, fields.get("text"), Some(&refusal)).await;
     }
     site.shop.catalogue.follow().await?;
     Ok(see(&format!("{PATH}?saved=yes")))

@@ -26,7 +26,7 @@ pub(super) async fn list(
     Admin(member): Admin,
     QueryFields(asked): QueryFields,
 ) -> Page {
-    site.users_page(&member, &asked, None).await
+    users_page(&site, &member, &asked, None).await
 }
 
 pub(super) async fn act(
@@ -34,9 +34,9 @@ pub(super) async fn act(
     Admin(member): Admin,
     fields: Fields,
 ) -> Page {
-    match site.change_user(&member, &fields).await {
+    match change_user(&site, &member, &fields).await {
         Ok(()) => Ok(see(&format!("{PATH}?q={}&saved=yes", in_address(fields.text("q"))))),
-        Err(refusal) => site.users_page(&member, &fields, Some(&refusal)).await,
+        Err(refusal) => users_page(&site, &member, &fields, Some(&refusal)).await,
     }
 }
 
@@ -55,38 +55,6 @@ impl Site {
     pub(super) async fn person(&self, name: &str) -> Result<Person, Refusal> {
         let found = self.visitors.people.find(name).await.map_err(refusal)?;
         found.ok_or_else(|| Refusal::invalid(format!("there is no account {name:?}")))
-    }
-
-    async fn change_user(&self, admin: &Member, fields: &Fields) -> Result<(), Refusal> {
-        let people = &self.visitors.people;
-        let party = Party::of_id(fields.text("user"));
-        let party = party.ok_or_else(|| Refusal::Unknown("such account".into()))?;
-        let name = party.name();
-        let found = people.find(name).await.map_err(refusal)?;
-        // Another account may have taken the name since the page was shown.
-        if found.as_ref().map(party_of).as_ref() != Some(&party) {
-            let why = format!("the account {name} has been deleted");
-            return Err(Refusal::State(why.into()));
-        }
-        if party == admin.party {
-            let why = "another administrator must do this to your own account";
-            return Err(Refusal::State(why.into()));
-        }
-        match fields.text("do") {
-            "promote" => self.visitors.set_role(name, ADMIN, true).await.map_err(refusal),
-            "demote" => self.visitors.set_role(name, ADMIN, false).await.map_err(refusal),
-            "password" => {
-                let password = fields.raw("password");
-                check_password(password)?;
-                people.reset_password(name, password).await.map_err(refusal)?;
-                self.password_changed(party).await
-            }
-            "delete" => {
-                self.clear(&party).await?;
-                people.remove(name).await.map(drop).map_err(refusal)
-            }
-            _ => Err(Refusal::invalid("the form names no action: reload the page")),
-        }
     }
 
     /// Returns the accounts whose names contain `part`, and the cursor of the next page.
@@ -120,37 +88,74 @@ impl Site {
         }
         Ok((people, names.pop_last().filter(|_| has_more)))
     }
+}
 
-    async fn users_page(&self, admin: &Member, asked: &Fields, trouble: Option<&Refusal>) -> Page {
-        let part = asked.text("q");
-        let (people, next) = self.users(part, asked.text("after")).await?;
-        let settings = self.shop.catalogue.settings();
-        let main = html! {
-            @if asked.has("saved") { p.notice role="status" { "Done." } }
-            form.filters action=(PATH) {
-                label.wide { "Name" input type="search" name="q" value=(part) dir="auto"; }
-                button.strong { "Show" }
-            }
-            @if people.is_empty() && next.is_none() { p.empty { "No accounts match." } }
-            ul.lines {
-                @for person in &people {
-                    @let party = party_of(person);
-                    li {
-                        div {
-                            strong { bdi { (person.name) } } " "
-                            @if settings.owner.as_ref() == Some(&party) { span.tag.shipped { "owner" } " " }
-                            @if person.has_role(ADMIN) { span.tag.open { "administrator" } " " }
-                            @if person.has_role(SELLER) { span.tag { "seller" } }
-                        }
-                        a href=(format_args!("/admin/orders?q={}", in_address(&person.name))) { "Orders" }
-                        @if party != admin.party { (actions(person, part)) }
+async fn change_user(site: &Site, admin: &Member, fields: &Fields) -> Result<(), Refusal> {
+    let people = &site.visitors.people;
+    let party = Party::of_id(fields.text("user"));
+    let party = party.ok_or_else(|| Refusal::Unknown("such account".into()))?;
+    let name = party.name();
+    let found = people.find(name).await.map_err(refusal)?;
+    // Another account may have taken the name since the page was shown.
+    if found.as_ref().map(party_of).as_ref() != Some(&party) {
+        let why = format!("the account {name} has been deleted");
+        return Err(Refusal::State(why.into()));
+    }
+    if party == admin.party {
+        let why = "another administrator must do this to your own account";
+        return Err(Refusal::State(why.into()));
+    }
+    match fields.text("do") {
+        "promote" => site.visitors.set_role(name, ADMIN, true).await.map_err(refusal),
+        "demote" => site.visitors.set_role(name, ADMIN, false).await.map_err(refusal),
+        "password" => {
+            let password = fields.raw("password");
+            check_password(password)?;
+            people.reset_password(name, password).await.map_err(refusal)?;
+            site.password_changed(party).await
+        }
+        "delete" => {
+            site.clear(&party).await?;
+            people.remove(name).await.map(drop).map_err(refusal)
+        }
+        _ => Err(Refusal::invalid("the form names no action: reload the page")),
+    }
+}
+
+async fn users_page(
+    site: &Site,
+    admin: &Member,
+    asked: &Fields,
+    trouble: Option<&Refusal>,
+) -> Page {
+    let part = asked.text("q");
+    let (people, next) = site.users(part, asked.text("after")).await?;
+    let settings = site.shop.catalogue.settings();
+    let main = html! {
+        @if asked.has("saved") { p.notice role="status" { "Done." } }
+        form.filters action=(PATH) {
+            label.wide { "Name" input type="search" name="q" value=(part) dir="auto"; }
+            button.strong { "Show" }
+        }
+        @if people.is_empty() && next.is_none() { p.empty { "No accounts match." } }
+        ul.lines {
+            @for person in &people {
+                @let party = party_of(person);
+                li {
+                    div {
+                        strong { bdi { (person.name) } } " "
+                        @if settings.owner.as_ref() == Some(&party) { span.tag.shipped { "owner" } " " }
+                        @if person.has_role(ADMIN) { span.tag.open { "administrator" } " " }
+                        @if person.has_role(SELLER) { span.tag { "seller" } }
                     }
+                    a href=(format_args!("/admin/orders?q={}", in_address(&person.name))) { "Orders" }
+                    @if party != admin.party { (actions(person, part)) }
                 }
             }
-            (more(&format!("{PATH}?q={}&after=", in_address(part)), next, "More users"))
-        };
-        self.admin_page(admin, (PATH, "Users"), trouble, &main).await
-    }
+        }
+        (more(&format!("{PATH}?q={}&after=", in_address(part)), next, "More users"))
+    };
+    site.admin_page(admin, (PATH, "Users"), trouble, &main).await
 }
 
 fn actions(person: &Person, part: &str) -> Markup {

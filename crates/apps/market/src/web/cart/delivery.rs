@@ -6,6 +6,7 @@ use market_core::address::{Address, Country};
 use market_core::checkout::Destination;
 use market_core::coupon::Coupon;
 use market_core::mail::Contact;
+use market_core::order::{Latest, Order};
 use market_core::shipping::Rates;
 use market_core::words::Home;
 use market_core::{Currency, Money, Party, Refusal};
@@ -58,7 +59,7 @@ struct Parcel {
 pub(super) struct Quote<'a> {
     typed: &'a Fields,
     is_guest: bool,
-    /// The account's e-mail address; may be empty.
+    /// The e-mail address of the account, or of a guest's last order; may be empty.
     email: Box<str>,
     last: Option<Address>,
     /// The last address, if it was free text.
@@ -79,7 +80,13 @@ impl Site {
         let records = &self.shop.records;
         let (last, home) = (records.get::<Address>(buyer), records.get::<Home>(buyer));
         let (last, home, contact) = tokio::try_join!(last, home, records.get::<Contact>(buyer))?;
-        let (is_guest, email) = (buyer.is_guest(), contact.unwrap_or_default().address);
+        let (is_guest, mut email) = (buyer.is_guest(), contact.unwrap_or_default().address);
+        if is_guest
+            && let Some(latest) = records.get::<Latest>(buyer).await?
+            && let Some(order) = records.get::<Order>(&(buyer.clone(), latest.order)).await?
+        {
+            email = order.details.email;
+        }
         let mut sums: BTreeMap<&Party, (i64, i64)> = BTreeMap::new();
         for row in rows {
             if let Some(item) = row.item.as_ref().filter(|_| !row.is_gone()) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use market_core::coupon::{self, Coupon, Off};
-use market_core::{Currency, Draft, Money, Party, Refusal};
+use market_core::{Currency, Money, Party, Refusal, Transaction};
 use maud::{Markup, html};
 
 use super::Seller;
@@ -131,7 +131,7 @@ pub(in crate::web) async fn issue(
     let made = async {
         let coupon = read(&fields, member.party.clone(), site.shop.currency)?;
         let code = fields.text("code").to_owned();
-        let rule = move |draft: &mut Draft<'_>| coupon::issue(draft, &code, &coupon);
+        let rule = move |txn: &mut Transaction<'_>| coupon::issue(txn, &code, &coupon);
         site.shop.counter.run(rule).await
     };
     match made.await {
@@ -146,7 +146,7 @@ pub(in crate::web) async fn end(
     fields: Fields,
 ) -> Page {
     let (seller, code) = (member.party.clone(), fields.text("code").to_owned());
-    let rule = move |draft: &mut Draft<'_>| coupon::end(draft, &seller, &code);
+    let rule = move |txn: &mut Transaction<'_>| coupon::end(txn, &seller, &code);
     match site.shop.counter.run(rule).await {
         Ok(()) => Ok(see("/desk")),
         Err(refusal) => site.desk_page(&member, &fields, Some(&refusal)).await,

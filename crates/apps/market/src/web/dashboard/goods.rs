@@ -8,7 +8,7 @@ use market_core::edit::{Baseline, fields_of};
 use market_core::goods::{self, Category, Goods};
 use market_core::listing::{self, Form, Listing, NewVariant, Outcome};
 use market_core::stock::{UNCOUNTED, describe, is_counted};
-use market_core::{Currency, Draft, Refusal, picture};
+use market_core::{Currency, Refusal, Transaction, picture};
 use maud::{Markup, html};
 use sha2::{Digest as _, Sha256};
 
@@ -185,14 +185,6 @@ fn variants(offer: &Offer, all: &[Offer], typed: &Fields) -> Markup {
 }
 
 impl Site {
-    async fn new_page(&self, member: &Member, typed: &Fields, trouble: Option<&Refusal>) -> Page {
-        let settings = self.shop.catalogue.settings();
-        let form = form("/desk/new", typed, &settings.categories, self.shop.currency);
-        let main = html! { h1 { "List an item" } (form) };
-        let frame = self.frame(&member.visitor()).await?;
-        Ok(frame.page_with("List an item", trouble, &main))
-    }
-
     /// Returns an item on sale that the member may edit.
     pub(in crate::web) async fn editable(
         &self,
@@ -210,50 +202,55 @@ impl Site {
         }
         Ok(offer)
     }
+}
 
-    /// `typed` holds the item's form or the new variant's, as it was submitted; or nothing.
-    async fn edit_page(
-        &self,
-        member: &Member,
-        id: u64,
-        typed: &Fields,
-        trouble: Option<&Refusal>,
-    ) -> Page {
-        let (offer, catalogue) = (self.editable(member, id).await?, &self.shop.catalogue);
-        let item = &offer.item;
-        let all = catalogue.product(&offer).await?;
-        let shelf = self.shop.records.get::<goods::Shelf>(&id).await?;
-        let stock = shelf.map_or(0, |shelf| shelf.stock);
-        let (goods, listing) = (fields_of(item, stock), offer.listing().explicit(item.category));
-        let stored = fields_from(&Form {
-            shown: Some((Baseline::of(&goods), listing.clone())),
-            goods,
-            listing,
-        });
-        let values = typed.get("name").map_or(&stored, |_| typed);
-        let action = format!("/desk/items/{id}");
-        let main = html! {
-            h1 { "Edit the listing" }
-            p { a dir="auto" href=(format_args!("/items/{id}")) { "View the listing" } }
-            p { a.button href=(format_args!("{action}/pictures")) { "Pictures" } }
-            @if offer.left < stock {
-                p.quiet { (stock - offer.left) " of " (stock) " are reserved in carts or unpaid orders." }
+async fn new_page(site: &Site, member: &Member, typed: &Fields, trouble: Option<&Refusal>) -> Page {
+    let settings = site.shop.catalogue.settings();
+    let form = form("/desk/new", typed, &settings.categories, site.shop.currency);
+    let main = html! { h1 { "List an item" } (form) };
+    let frame = site.frame(&member.visitor()).await?;
+    Ok(frame.page_with("List an item", trouble, &main))
+}
+
+/// `typed` holds the item's form or the new variant's, as it was submitted; or nothing.
+async fn edit_page(
+    site: &Site,
+    member: &Member,
+    id: u64,
+    typed: &Fields,
+    trouble: Option<&Refusal>,
+) -> Page {
+    let (offer, catalogue) = (site.editable(member, id).await?, &site.shop.catalogue);
+    let item = &offer.item;
+    let all = catalogue.product(&offer).await?;
+    let shelf = site.shop.records.get::<goods::Shelf>(&id).await?;
+    let stock = shelf.map_or(0, |shelf| shelf.stock);
+    let (goods, listing) = (fields_of(item, stock), offer.listing().explicit(item.category));
+    let stored =
+        fields_from(&Form { shown: Some((Baseline::of(&goods), listing.clone())), goods, listing });
+    let values = typed.get("name").map_or(&stored, |_| typed);
+    let action = format!("/desk/items/{id}");
+    let main = html! {
+        h1 { "Edit the listing" }
+        p { a dir="auto" href=(format_args!("/items/{id}")) { "View the listing" } }
+        p { a.button href=(format_args!("{action}/pictures")) { "Pictures" } }
+        @if offer.left < stock {
+            p.quiet { (stock - offer.left) " of " (stock) " are reserved in carts or unpaid orders." }
+        }
+        div.columns {
+            (form(&action, values, &catalogue.settings().categories, item.price.currency))
+            (variants(&offer, &all, typed))
+        }
+        details.apart {
+            summary { @if all.len() > 1 { "Delist this variant" } @else { "Delist this item" } }
+            form method="post" action=(format_args!("{action}/remove")) {
+                p { "It can no longer be bought. This cannot be undone." }
+                button { "Delist permanently" }
             }
-            div.columns {
-                (form(&action, values, &catalogue.settings().categories, item.price.currency))
-                (variants(&offer, &all, typed))
-            }
-            details.apart {
-                summary { @if all.len() > 1 { "Delist this variant" } @else { "Delist this item" } }
-                form method="post" action=(format_args!("{action}/remove")) {
-                    p { "It can no longer be bought. This cannot be undone." }
-                    button { "Delist permanently" }
-                }
-            }
-        };
-        let frame = self.frame(&member.visitor()).await?;
-        Ok(frame.page_with("Edit the listing", trouble, &main))
-    }
+        }
+    };
+    let frame = site.frame(&member.visitor()).await?;
+    Ok(frame.page_with("Edit the listing", trouble, &main))
 }
 
 pub(in crate::web) async fn blank(State(site): State<Arc<Site>>, Seller(member): Seller) -> Page {
@@ -262,7 +259,7 @@ pub(in crate::web) async fn blank(State(site): State<Arc<Site>>, Seller(member):
         return Ok(see("/desk"));
     }
     let fields = Fields::from_iter([("key", site.shop.new_key())]);
-    site.new_page(&member, &fields, None).await
+    new_page(&site, &member, &fields, None).await
 }
 
 pub(in crate::web) async fn sell(
@@ -278,15 +275,15 @@ pub(in crate::web) async fn sell(
         // The digest covers the values too: a seller may go back and list another item.
         let digest = || hex::encode(Sha256::digest(format!("{fields:?}")));
         let digest = fields.has("key").then(digest);
-        let rule = move |draft: &mut Draft<'_>| match &digest {
-            Some(digest) => listing::create_once(draft, &seller, digest, &goods, &listing),
-            None => listing::create(draft, &seller, &goods, &listing),
+        let rule = move |txn: &mut Transaction<'_>| match &digest {
+            Some(digest) => listing::create_once(txn, &seller, digest, &goods, &listing),
+            None => listing::create(txn, &seller, &goods, &listing),
         };
         site.shop.counter.run(rule).await
     };
     match sold.await {
         Ok(id) => Ok(see(&format!("/items/{id}"))),
-        Err(refusal) => site.new_page(&member, &fields, Some(&refusal)).await,
+        Err(refusal) => new_page(&site, &member, &fields, Some(&refusal)).await,
     }
 }
 
@@ -299,7 +296,7 @@ pub(in crate::web) async fn edit(
     member: Member,
     Path(id): Path<String>,
 ) -> Page {
-    site.edit_page(&member, number(&id)?, &Fields::default(), None).await
+    edit_page(&site, &member, number(&id)?, &Fields::default(), None).await
 }
 
 pub(in crate::web) async fn change(
@@ -314,7 +311,7 @@ pub(in crate::web) async fn change(
         let (settings, seller) = (site.shop.catalogue.settings(), offer.item.seller.clone());
         let current = offer.listing().explicit(offer.item.category);
         let form = read(&fields, &current, &settings.categories, offer.price.currency)?;
-        let rule = move |draft: &mut Draft<'_>| listing::save(draft, &seller, id, &form);
+        let rule = move |txn: &mut Transaction<'_>| listing::save(txn, &seller, id, &form);
         site.shop.counter.run(rule).await
     };
     match changed.await {
@@ -325,9 +322,9 @@ pub(in crate::web) async fn change(
             Ok(see(&format!("/items/{id}")))
         }
         Ok(Outcome::Conflict(reason, form)) => {
-            site.edit_page(&member, id, &fields_from(&form), Some(&reason)).await
+            edit_page(&site, &member, id, &fields_from(&form), Some(&reason)).await
         }
-        Err(refusal) => site.edit_page(&member, id, &fields, Some(&refusal)).await,
+        Err(refusal) => edit_page(&site, &member, id, &fields, Some(&refusal)).await,
     }
 }
 
@@ -348,12 +345,12 @@ pub(in crate::web) async fn add_variant(
             quantity: stock(&fields, "new-quantity", "Stock")?,
         };
         let seller = offer.item.seller.clone();
-        let rule = move |draft: &mut Draft<'_>| listing::add_variant(draft, &seller, id, &new);
+        let rule = move |txn: &mut Transaction<'_>| listing::add_variant(txn, &seller, id, &new);
         site.shop.counter.run(rule).await
     };
     match added.await {
         Ok(new) => Ok(see(&format!("/desk/items/{new}"))),
-        Err(refusal) => site.edit_page(&member, id, &fields, Some(&refusal)).await,
+        Err(refusal) => edit_page(&site, &member, id, &fields, Some(&refusal)).await,
     }
 }
 
@@ -367,9 +364,9 @@ pub(in crate::web) async fn remove(
         let item = site.editable(&member, id).await?.item;
         let variants = site.shop.catalogue.variants(&item);
         let variants: Vec<_> = variants.iter().map(|variant| variant.id).collect();
-        let rule = move |draft: &mut Draft<'_>| {
-            picture::pass_on(draft, &item.seller, id, &variants)?;
-            goods::withdraw(draft, &item.seller, id)
+        let rule = move |txn: &mut Transaction<'_>| {
+            picture::pass_on(txn, &item.seller, id, &variants)?;
+            goods::withdraw(txn, &item.seller, id)
         };
         site.shop.counter.run(rule).await
     };

@@ -11,7 +11,7 @@ use market_core::refund::{Request, grant};
 use market_core::report::Status;
 use market_core::shipping::{Tracking, ship_tracked};
 use market_core::wish::FanId;
-use market_core::{Draft, Key, Money, Party, Refusal};
+use market_core::{Key, Money, Party, Refusal, Transaction};
 use maud::{Markup, html};
 
 use super::Seller;
@@ -45,7 +45,7 @@ pub(in crate::web) async fn show(
     QueryFields(asked): QueryFields,
 ) -> Page {
     let (id, none) = (order_id(&asked)?, Fields::default());
-    site.managed_page(&member, &id, &none, None).await
+    managed_page(&site, &member, &id, &none, None).await
 }
 
 /// Ships, cancels or refunds a seller's part of an order, or records its direct payment.
@@ -59,14 +59,14 @@ pub(in crate::web) async fn act(
     let named = Party::of_id(fields.text("seller")).filter(|it| member.may_change(it));
     let back = named.as_ref().map_or_else(|| "/desk".to_owned(), |_| link(&id.0, &id.1));
     let seller = named.unwrap_or_else(|| member.party.clone());
-    match site.act_on(member.party.clone(), seller, id.clone(), &fields).await {
+    match act_on(&site, member.party.clone(), seller, id.clone(), &fields).await {
         Ok(fans) => {
             for fan in fans {
                 site.shop.tell(Some(fan));
             }
             Ok(see(&back))
         }
-        Err(refusal) => site.managed_page(&member, &id, &fields, Some(&refusal)).await,
+        Err(refusal) => managed_page(&site, &member, &id, &fields, Some(&refusal)).await,
     }
 }
 
@@ -75,107 +75,105 @@ fn tracking(fields: &Fields, prefix: &str) -> Tracking {
     Tracking { carrier: text("carrier"), number: text("number"), url: text("url") }
 }
 
-impl Site {
-    async fn act_on(
-        &self,
-        by: Party,
-        seller: Party,
-        id: (Party, OrderId),
-        fields: &Fields,
-    ) -> Result<Vec<FanId>, Refusal> {
-        let counter = &self.shop.counter;
-        match fields.text("do") {
-            "sent" => {
-                let (shown, typed) = (tracking(fields, "shown-"), tracking(fields, ""));
-                let rule =
-                    move |draft: &mut Draft<'_>| ship_tracked(draft, &seller, &id, &shown, &typed);
-                counter.run(rule).await.map(|()| Vec::new())
-            }
-            action @ ("received" | "not-received") => {
-                let is_received = action == "received";
-                let rule =
-                    move |draft: &mut Draft<'_>| mark_received(draft, &seller, &id, is_received);
-                counter.run(rule).await.map(|()| Vec::new())
-            }
-            "cancel" => {
-                let key = id.clone();
-                let rule = move |draft: &mut Draft<'_>| cancel_part(draft, &by, &seller, &key);
-                let fans = counter.run(rule).await?;
-                self.expire_checkout(&id).await?;
-                Ok(fans)
-            }
-            "refund" => {
-                let currency = fields.text("currency").parse()?;
-                let mut request = Request {
-                    shown: usize::try_from(fields.id("refunds")?).unwrap_or(usize::MAX),
-                    amount: fields.optional_money("amount", currency)?.unwrap_or(0),
-                    reason: fields.text("reason").to_owned(),
-                    ..Request::default()
-                };
-                for (item, _) in fields.with_prefix(RESTOCK).filter(|it| !it.1.is_empty()) {
-                    let units = fields.number(&format!("{RESTOCK}{item}"), "Units to restock")?;
-                    let item = item.parse().map_err(|_| Refusal::Unknown("such item".into()))?;
-                    request.returned.insert(item, units);
-                }
-                let rule = move |draft: &mut Draft<'_>| grant(draft, &seller, &id, &request);
-                counter.run(rule).await
-            }
-            _ => Err(Refusal::invalid("the form names no action: reload the page")),
+async fn act_on(
+    site: &Site,
+    by: Party,
+    seller: Party,
+    id: (Party, OrderId),
+    fields: &Fields,
+) -> Result<Vec<FanId>, Refusal> {
+    let counter = &site.shop.counter;
+    match fields.text("do") {
+        "sent" => {
+            let (shown, typed) = (tracking(fields, "shown-"), tracking(fields, ""));
+            let rule =
+                move |txn: &mut Transaction<'_>| ship_tracked(txn, &seller, &id, &shown, &typed);
+            counter.run(rule).await.map(|()| Vec::new())
         }
+        action @ ("received" | "not-received") => {
+            let is_received = action == "received";
+            let rule =
+                move |txn: &mut Transaction<'_>| mark_received(txn, &seller, &id, is_received);
+            counter.run(rule).await.map(|()| Vec::new())
+        }
+        "cancel" => {
+            let key = id.clone();
+            let rule = move |txn: &mut Transaction<'_>| cancel_part(txn, &by, &seller, &key);
+            let fans = counter.run(rule).await?;
+            site.expire_checkout(&id).await?;
+            Ok(fans)
+        }
+        "refund" => {
+            let currency = fields.text("currency").parse()?;
+            let mut request = Request {
+                shown: usize::try_from(fields.id("refunds")?).unwrap_or(usize::MAX),
+                amount: fields.optional_money("amount", currency)?.unwrap_or(0),
+                reason: fields.text("reason").to_owned(),
+                ..Request::default()
+            };
+            for (item, _) in fields.with_prefix(RESTOCK).filter(|it| !it.1.is_empty()) {
+                let units = fields.number(&format!("{RESTOCK}{item}"), "Units to restock")?;
+                let item = item.parse().map_err(|_| Refusal::Unknown("such item".into()))?;
+                request.returned.insert(item, units);
+            }
+            let rule = move |txn: &mut Transaction<'_>| grant(txn, &seller, &id, &request);
+            counter.run(rule).await
+        }
+        _ => Err(Refusal::invalid("the form names no action: reload the page")),
     }
+}
 
-    async fn managed_page(
-        &self,
-        member: &Member,
-        id: &(Party, OrderId),
-        typed: &Fields,
-        trouble: Option<&Refusal>,
-    ) -> Page {
-        let (records, (buyer, number)) = (&self.shop.records, id);
-        let order = records.get::<Order>(id).await?;
-        let order = order.filter(|it| it.lines.iter().any(|line| member.may_change(&line.seller)));
-        let order = order.ok_or_else(|| Refusal::Unknown(format!("order {number}").into()))?;
-        let mut found = [(buyer.clone(), order)];
-        records.add_emails(&mut found).await?;
-        let [(_, order)] = found;
-        let mut sellers = order.sellers();
-        sellers.retain(|(seller, _)| member.may_change(seller));
-        // Payments concern the whole order, so they are shown only with all its parts.
-        let is_whole = sellers.len() == order.sellers().len();
-        let prefix = Key::among("refund", &[number.as_str()]).prefix();
-        let pending = records.page::<Refund>(&prefix, "", PENDING_MAX).await?;
-        let pending: i64 = pending.records.iter().map(|it| it.1.amount.minor).sum();
-        let failed = self.failed_refunds(&order).await?;
-        let (none, edited) = (Fields::default(), Party::of_id(typed.text("seller")));
-        let edited = edited.as_ref().unwrap_or(&member.party);
-        let main = html! {
-            h1 { "Order " (number.as_str()) }
-            p.quiet { "Placed by " bdi { (buyer.name()) } ", " (date(order.at)) }
-            div.columns {
-                div {
-                    @for (seller, _) in &sellers {
-                        (part(buyer, &order, seller, if *seller == edited { typed } else { &none }))
-                    }
+async fn managed_page(
+    site: &Site,
+    member: &Member,
+    id: &(Party, OrderId),
+    typed: &Fields,
+    trouble: Option<&Refusal>,
+) -> Page {
+    let (records, (buyer, number)) = (&site.shop.records, id);
+    let order = records.get::<Order>(id).await?;
+    let order = order.filter(|it| it.lines.iter().any(|line| member.may_change(&line.seller)));
+    let order = order.ok_or_else(|| Refusal::Unknown(format!("order {number}").into()))?;
+    let mut found = [(buyer.clone(), order)];
+    records.add_emails(&mut found).await?;
+    let [(_, order)] = found;
+    let mut sellers = order.sellers();
+    sellers.retain(|(seller, _)| member.may_change(seller));
+    // Payments concern the whole order, so they are shown only with all its parts.
+    let is_whole = sellers.len() == order.sellers().len();
+    let prefix = Key::among("refund", &[number.as_str()]).prefix();
+    let pending = records.page::<Refund>(&prefix, "", PENDING_MAX).await?;
+    let pending: i64 = pending.records.iter().map(|it| it.1.amount.minor).sum();
+    let failed = site.failed_refunds(&order).await?;
+    let (none, edited) = (Fields::default(), Party::of_id(typed.text("seller")));
+    let edited = edited.as_ref().unwrap_or(&member.party);
+    let main = html! {
+        h1 { "Order " (number.as_str()) }
+        p.quiet { "Placed by " bdi { (buyer.name()) } ", " (date(order.at)) }
+        div.columns {
+            div {
+                @for (seller, _) in &sellers {
+                    (part(buyer, &order, seller, if *seller == edited { typed } else { &none }))
                 }
-                aside {
-                    section.part { h2 { "Ship to" } (destination(&order)) }
-                    section.part {
-                        h2 { "Payment" }
-                        (payment(&order, &sellers))
-                        @for payment in order.payments.iter().filter(|_| is_whole) {
-                            p.quiet { (payment.amount.to_string()) " through " (payment.provider) ", reference " bdi { (payment.reference) } }
-                        }
-                        (failed)
-                        @if is_whole && pending > 0 {
-                            p.few { "The provider has yet to confirm " (Money::new(pending, order.currency).to_string()) " of refunds." }
-                        }
+            }
+            aside {
+                section.part { h2 { "Ship to" } (destination(&order)) }
+                section.part {
+                    h2 { "Payment" }
+                    (payment(&order, &sellers))
+                    @for payment in order.payments.iter().filter(|_| is_whole) {
+                        p.quiet { (payment.amount.to_string()) " through " (payment.provider) ", reference " bdi { (payment.reference) } }
+                    }
+                    (failed)
+                    @if is_whole && pending > 0 {
+                        p.few { "The provider has yet to confirm " (Money::new(pending, order.currency).to_string()) " of refunds." }
                     }
                 }
             }
-        };
-        let frame = self.frame(&member.visitor()).await?;
-        Ok(frame.page_with(&format!("Order {number}"), trouble, &main))
-    }
+        }
+    };
+    let frame = site.frame(&member.visitor()).await?;
+    Ok(frame.page_with(&format!("Order {number}"), trouble, &main))
 }
 
 /// The state of the payment for these sellers' parts.
@@ -276,7 +274,7 @@ fn part(buyer: &Party, order: &Order, seller: &Party, typed: &Fields) -> Markup 
             (part_details(order, seller))
             p.total { "Total " strong { (money(order.refundable(seller).minor)) } }
             @if order.pay == Pay::Direct && status != Status::Cancelled { (form(receipt_button(order, seller))) }
-            @if status == Status::Open { (form(parcel(order, seller, typed, "Mark as shipped"))) }
+            @if status == Status::Open && !order.details.reversals.is_disputed() { (form(parcel(order, seller, typed, "Mark as shipped"))) }
             @if matches!(status, Status::Open | Status::Unpaid) {
                 details.apart {
                     summary { "Cancel" }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use market_core::address::Country;
 use market_core::shipping::{Rate, Rates, put_rate, remove_rate};
-use market_core::{Currency, Draft, Money, Refusal};
+use market_core::{Currency, Money, Refusal, Transaction};
 use maud::{Markup, html};
 
 use super::{Seller, tabs};
@@ -20,7 +20,7 @@ const NAMED_MAX: usize = 4;
 
 pub(in crate::web) async fn show(State(site): State<Arc<Site>>, Seller(member): Seller) -> Page {
     site.check_seller(&member).await?;
-    site.rates_page(&member, &Fields::default(), None).await
+    rates_page(&site, &member, &Fields::default(), None).await
 }
 
 /// Adds, replaces or removes a rate.
@@ -33,13 +33,13 @@ pub(in crate::web) async fn change(
     let (seller, id) = (member.party.clone(), fields.id("rate").ok());
     let removed = id.filter(|_| fields.has("remove"));
     let rate = read(&fields, site.shop.currency);
-    let rule = move |draft: &mut Draft<'_>| match removed {
-        Some(id) => remove_rate(draft, &seller, id),
-        None => put_rate(draft, &seller, id, &rate.clone()?),
+    let rule = move |txn: &mut Transaction<'_>| match removed {
+        Some(id) => remove_rate(txn, &seller, id),
+        None => put_rate(txn, &seller, id, &rate.clone()?),
     };
     match site.shop.counter.run(rule).await {
         Ok(()) => Ok(see(PATH)),
-        Err(refusal) => site.rates_page(&member, &fields, Some(&refusal)).await,
+        Err(refusal) => rates_page(&site, &member, &fields, Some(&refusal)).await,
     }
 }
 
@@ -53,35 +53,38 @@ fn read(fields: &Fields, currency: Currency) -> Result<Rate, Refusal> {
     })
 }
 
-impl Site {
-    async fn rates_page(&self, member: &Member, typed: &Fields, trouble: Option<&Refusal>) -> Page {
-        let rates = self.shop.records.get::<Rates>(&member.party).await?;
-        let (rates, currency) = (rates.unwrap_or_default().list, self.shop.currency);
-        let edited = typed.id("rate").ok();
-        let edited = edited.filter(|id| rates.iter().any(|(other, _)| other == id));
-        let none = Fields::default();
-        // The values of a rate that no longer exists are offered as a new one.
-        let is_new = edited.is_none() && trouble.is_some() && !typed.has("remove");
-        let main = html! {
-            (tabs(PATH))
-            h1 { "Shipping rates" }
-            @if rates.is_empty() {
-                p.notice { "You have no rates, so you ship everywhere at no charge." }
-            } @else {
-                p.quiet { "Buyers choose among the rates for their country. You do not ship to countries without one." }
+async fn rates_page(
+    site: &Site,
+    member: &Member,
+    typed: &Fields,
+    trouble: Option<&Refusal>,
+) -> Page {
+    let rates = site.shop.records.get::<Rates>(&member.party).await?;
+    let (rates, currency) = (rates.unwrap_or_default().list, site.shop.currency);
+    let edited = typed.id("rate").ok();
+    let edited = edited.filter(|id| rates.iter().any(|(other, _)| other == id));
+    let none = Fields::default();
+    // The values of a rate that no longer exists are offered as a new one.
+    let is_new = edited.is_none() && trouble.is_some() && !typed.has("remove");
+    let main = html! {
+        (tabs(PATH))
+        h1 { "Shipping rates" }
+        @if rates.is_empty() {
+            p.notice { "You have no rates, so you ship everywhere at no charge." }
+        } @else {
+            p.quiet { "Buyers choose among the rates for their country. You do not ship to countries without one." }
+        }
+        @for (id, rate) in &rates {
+            details.part open[edited == Some(*id)] {
+                summary { (describe(rate, &rates)) }
+                @if rate.price.currency != currency { p.out { "Applies only to items in " (rate.price.currency.code()) "." } }
+                (form(Some((*id, rate)), if edited == Some(*id) { typed } else { &none }, currency))
             }
-            @for (id, rate) in &rates {
-                details.part open[edited == Some(*id)] {
-                    summary { (describe(rate, &rates)) }
-                    @if rate.price.currency != currency { p.out { "Applies only to items in " (rate.price.currency.code()) "." } }
-                    (form(Some((*id, rate)), if edited == Some(*id) { typed } else { &none }, currency))
-                }
-            }
-            section { h2 { "Add a rate" } (form(None, if is_new { typed } else { &none }, currency)) }
-        };
-        let frame = self.frame(&member.visitor()).await?;
-        Ok(frame.page_with("Shipping rates", trouble, &main))
-    }
+        }
+        section { h2 { "Add a rate" } (form(None, if is_new { typed } else { &none }, currency)) }
+    };
+    let frame = site.frame(&member.visitor()).await?;
+    Ok(frame.page_with("Shipping rates", trouble, &main))
 }
 
 fn form(stored: Option<(u64, &Rate)>, typed: &Fields, currency: Currency) -> Markup {

@@ -1,6 +1,6 @@
 //! The read cache and write buffer that rules work on.
 //!
-//! A rule is a function of a [`Draft`]. It reads from an in-memory [`Book`]; a cache miss ends the
+//! A rule is a function of a [`Transaction`]. It reads from an in-memory [`Book`]; a cache miss ends the
 //! attempt with [`Halt::Missing`], and the rule runs again once the record is loaded. Its writes
 //! are visible to later rules in the batch and are committed with theirs, so many purchases of one
 //! item become one write.
@@ -296,7 +296,7 @@ impl From<Refusal> for Halt {
 
 /// One request's reads and pending writes.
 #[derive(Debug)]
-pub struct Draft<'a> {
+pub struct Transaction<'a> {
     now: Moment,
     book: &'a mut Book,
     round: &'a mut Round,
@@ -304,7 +304,7 @@ pub struct Draft<'a> {
     missing: Vec<Key>,
 }
 
-impl<'a> Draft<'a> {
+impl<'a> Transaction<'a> {
     pub(crate) fn new(now: Moment, book: &'a mut Book, round: &'a mut Round) -> Self {
         Self { now, book, round, own: Changes::default(), missing: Vec::new() }
     }
@@ -313,6 +313,13 @@ impl<'a> Draft<'a> {
     #[must_use]
     pub const fn now(&self) -> Moment {
         self.now
+    }
+
+    /// Whether this request has written or removed a record. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_writes(&self) -> bool {
+        !self.own.writes.is_empty()
     }
 
     /// Names records that will be read, so that they are loaded together.
