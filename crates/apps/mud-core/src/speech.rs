@@ -1,5 +1,7 @@
 //! Finds phrases in speech and nouns in descriptions: by whole words, ignoring punctuation.
 
+use core::cell::OnceCell;
+
 use unicode_normalization::char::is_combining_mark;
 
 use crate::words::normalized;
@@ -55,18 +57,22 @@ pub(crate) fn phrase(text: &str) -> String {
 
 /// A text that is prepared for matching many phrases.
 #[derive(Debug)]
-pub(crate) struct Speech([String; 3]);
+pub(crate) struct Speech {
+    text: String,
+    /// Prepared on demand, because most speech is in rooms where nothing listens for a phrase.
+    words: OnceCell<[String; 2]>,
+}
 
 impl Speech {
     pub(crate) fn new(text: &str) -> Self {
-        let text = normalized(text);
-        // An apostrophe is inside a word in "don't", and ends one in "Tobias's".
-        Self([spaced(without_apostrophes(&text)), spaced(text.chars()), text])
+        Self { text: normalized(text), words: OnceCell::new() }
     }
 
     /// Whether it contains the result of [`phrase`].
     pub(crate) fn contains(&self, phrase: &str) -> bool {
-        self.0.iter().any(|form| form.contains(phrase))
+        // An apostrophe is inside a word in "don't", and ends one in "Tobias's".
+        let prepare = || [spaced(without_apostrophes(&self.text)), spaced(self.text.chars())];
+        self.words.get_or_init(prepare).iter().chain([&self.text]).any(|form| form.contains(phrase))
     }
 }
 

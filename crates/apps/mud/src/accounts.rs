@@ -10,7 +10,7 @@ use core::time::Duration;
 use std::fs;
 use std::path::Path;
 
-use kv::accounts::{People, PeopleError};
+use kv::accounts::{AccountStore, PeopleError};
 use kv::store::{Expected, Location, Store, StoreError};
 use mud_core::{Account, Game, NotSigned, PasswordChange};
 use tokio::sync::OnceCell;
@@ -40,13 +40,14 @@ pub(crate) struct Accounts {
 #[derive(Debug)]
 struct Backend {
     store: Store,
-    people: People,
+    people: AccountStore,
 }
 
 impl Backend {
     async fn open(location: &Location) -> Result<Self, StoreError> {
         let store = Store::open(location).await?;
-        let people = People::open(&store, KIND).expect("the kind is three lower-case letters");
+        let people =
+            AccountStore::open(&store, KIND).expect("the kind is three lower-case letters");
         Ok(Self { store, people })
     }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use kv::store::Location;
-use listen::{Arrivals, Boxed, Entrance, Reach, Socket, Speech, Tls};
+use listen::{Alpn, Arrivals, Boxed, ListenerPolicy, Reach, Socket, Tls};
 use mud_core::World;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
@@ -164,10 +164,10 @@ impl Listeners {
         stop: &watch::Sender<bool>,
         tasks: &mut JoinSet<()>,
     ) -> Result<(), listen::Error> {
-        let entrance = Entrance {
+        let entrance = ListenerPolicy {
             reach: options.known(),
             refusal: "This port requires TLS encryption.\r\n",
-            ..Entrance::default()
+            ..ListenerPolicy::default()
         };
         let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let encrypted = self.telnet_tls.as_ref().map(Socket::local_addr);
@@ -178,15 +178,19 @@ impl Listeners {
         });
         for (socket, tls) in [(self.telnet, None), (self.telnet_tls, options.tls.clone())] {
             if let Some(socket) = socket {
-                let entrance = Entrance { tls, ..entrance.clone() };
+                let entrance = ListenerPolicy { tls, ..entrance.clone() };
                 let arrivals = Arrivals::new(socket.listener()?, entrance);
                 let (relay, facts) = (relay.clone(), Arc::clone(&facts));
                 tasks.spawn(terminal::serve(arrivals, relay, facts, stop.subscribe()));
             }
         }
         if let Some(socket) = self.web {
-            let entrance =
-                Entrance { tls: options.tls, speech: Speech::Http1, refusal: ENCRYPT, ..entrance };
+            let entrance = ListenerPolicy {
+                tls: options.tls,
+                speech: Alpn::Http1,
+                refusal: ENCRYPT,
+                ..entrance
+            };
             let arrivals = Arrivals::new(socket.listener()?, entrance);
             tasks.spawn(web::serve(
                 arrivals,

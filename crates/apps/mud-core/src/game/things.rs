@@ -119,21 +119,25 @@ impl Game {
         self.trigger(who, Cause::Handle(Event::Take, id));
     }
 
+    /// The carried things that a player means. Tells the player if there are none.
+    fn named_belongings(&mut self, who: &str, what: &str) -> Vec<String> {
+        let mine = Place::Person(who.to_owned());
+        let (ids, refusal) = match what {
+            "" => (Vec::new(), "What?".to_owned()),
+            _ if is_all(what) => (self.all_at(&mine), "You carry nothing.".to_owned()),
+            _ => {
+                (Vec::from_iter(self.find_thing(what, &mine)), bad(&format!("You have no {what}.")))
+            }
+        };
+        if ids.is_empty() {
+            self.tell(who, refusal);
+        }
+        ids
+    }
+
     /// `drop`
     pub(crate) fn put_down(&mut self, who: &str, rest: &str) {
-        let mine = Place::Person(who.to_owned());
-        let ids = match rest {
-            "" => return self.tell(who, "What?"),
-            _ if is_all(rest) => self.all_at(&mine),
-            _ => self.find_thing(rest, &mine).into_iter().collect(),
-        };
-        if ids.is_empty() && is_all(rest) {
-            return self.tell(who, "You carry nothing.");
-        }
-        if ids.is_empty() {
-            return self.tell(who, bad(&format!("You have no {rest}.")));
-        }
-        for id in ids {
+        for id in self.named_belongings(who, rest) {
             let name = thing(&self.things[&id].name);
             // Dropped personal copies would pile up.
             if id.contains('~') {
@@ -161,30 +165,39 @@ impl Game {
         if let Ok(amount) = amount.replace(',', "").parse::<u64>() {
             return self.pay(who, whom, amount);
         }
-        let Some(id) = self.find_thing(what, &Place::Person(who.to_owned())) else {
-            return self.tell(who, bad(&format!("You have no {what}.")));
-        };
-        let name = thing(&self.things[&id].name);
+        let (mine, room) = (Place::Person(who.to_owned()), self.room_of(who));
+        for id in self.named_belongings(who, what) {
+            // A trigger may have moved the player or taken the thing.
+            let is_at_hand = self.things[&id].place == mine && self.room_of(who) == room;
+            if is_at_hand && let Err(refusal) = self.give_thing(who, &id, whom) {
+                return self.tell(who, refusal);
+            }
+        }
+    }
+
+    /// Fails with the answer to the player if the recipient can take nothing.
+    fn give_thing(&mut self, who: &str, id: &str, whom: &str) -> Result<(), String> {
+        let name = thing(&self.things[id].name);
         let room = self.room_of(who);
         let player = self.find_person(whom, Some(&room));
         // A player never intercepts what an NPC collects, whatever their name.
-        let is_meant = |at: &usize| player.is_none() || self.collects(*at, &id);
+        let is_meant = |at: &usize| player.is_none() || self.collects(*at, id);
         let folk = self.folk_named(whom, &room);
         if let Some(at) = folk.or_else(|| self.find_folk(whom, &room).filter(is_meant)) {
-            return self.bring(who, &id, at);
+            self.bring(who, id, at);
+            return Ok(());
         }
-        let Some(other) = player else {
-            return self.tell(who, bad(&format!("There is no {whom} here.")));
-        };
+        let other = player.ok_or_else(|| bad(&format!("There is no {whom} here.")))?;
         let shown = person(&self.name_of(&other));
         if other == who {
-            self.tell(who, "You have it already.");
+            Err("You have it already.".to_owned())
         } else if self.can_carry(&other, 1) && !self.ignores(&other, who) {
-            self.put(&id, Place::Person(other));
+            self.put(id, Place::Person(other));
             self.tell(who, format!("You give {name} to {shown}."));
             self.act(who, &format!("gives {name} to {shown}."));
+            Ok(())
         } else {
-            self.tell(who, format!("{shown} can't carry more."));
+            Err(format!("{shown} can't carry more."))
         }
     }
 

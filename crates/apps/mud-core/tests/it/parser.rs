@@ -61,6 +61,9 @@ fn things_are_taken_and_put_down_in_the_usual_ways() {
             ("put candle", "What, and where? put .. in .., put on .., put down .."),
             ("drop all", drop),
             ("drop all", "You carry nothing."),
+            ("get all;give all to dragon", "There is no dragon here."),
+            ("give all to bob", "You give a candle to Bob."),
+            ("give all to bob", "You carry nothing."),
         ],
     );
 }
