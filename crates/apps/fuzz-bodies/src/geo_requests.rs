@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use geo_core::{Identity, Key, Life, Origin, Replica, Space, Time};
+use geo_core::{Identity, Incarnation, Key, Origin, Replica, Space, Time};
 use geo_redis::{
     Action, Cursors, DEFAULT_USER, Keyspace, Login, Pipeline, Proof, Reclaimer, Route, Session,
     Staged, Users, View,
@@ -23,7 +23,7 @@ struct Region {
 /// Every request must get exactly one well-formed reply, and reclaiming must not change the number
 /// of keys. The pseudo-command `REGISTER space name value` stands for a write by another region.
 pub(crate) fn run(mut input: &[u8]) {
-    let life = Life::new(1);
+    let life = Incarnation::new(1);
     let login = Login { name: DEFAULT_USER.into(), proof: Proof::Node };
     let mut region = Region {
         replica: Replica::new(Identity::new("eu", Origin::new(life, 1), 1, 0)),

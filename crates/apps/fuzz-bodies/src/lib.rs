@@ -28,8 +28,13 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 35] = [
+pub const TARGETS: [Target; 37] = [
     Target { name: "wal_recover", run: wal::fuzz_recover, samples: wal::fuzz_samples },
+    Target {
+        name: "engine_manifest",
+        run: engine::fuzz_manifest,
+        samples: engine::fuzz_manifest_samples,
+    },
     Target { name: "raft_wire", run: messages::run, samples: messages::samples },
     Target { name: "resp_requests", run: resp::fuzz::requests, samples: resp_requests },
     Target { name: "resp_replies", run: resp::fuzz::replies, samples: resp_replies },
@@ -102,6 +107,7 @@ pub const TARGETS: [Target; 35] = [
         samples: geo::backup::fuzz::samples,
     },
     Target { name: "lab_history", run: lab::fuzz::history, samples: lab::fuzz::history_samples },
+    Target { name: "lab_script", run: lab::fuzz::script, samples: lab::fuzz::script_samples },
     Target {
         name: "miner_codec",
         run: miner_core::fuzz::codec,

@@ -7,20 +7,27 @@ use std::process::ExitCode;
 
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{ArgAction, Args, Subcommand};
-use sim::Seeds;
 use sim::scenario::{parse_seed, report};
+use sim::{Run, Seeds};
 
+use crate::exercises::{EXERCISES, Exercise};
 use crate::gallery::{EXHIBITS, Exhibit};
-use crate::history::{self, FILE_BYTES_MAX, STATES_DEFAULT, Verdict};
+use crate::history::{self, FILE_BYTES_MAX, Malformed, STATES_DEFAULT, Verdict};
 use crate::narration::{narrate, wrap};
 use crate::page::{self, Chapter};
+use crate::player::play;
+use crate::script::Script;
+use crate::server::serve;
 use crate::systems::{SYSTEMS, System};
+
+const PORT_DEFAULT: u16 = 8390;
 
 /// Watch the protocols run in a deterministic simulator.
 ///
 /// The production state machines run on one thread in virtual time, under injected faults, while
 /// checkers test their invariants. The seed determines the cluster, the workload and the faults:
-/// the same seed gives the same run. No port is opened and no data directory is touched.
+/// the same seed gives the same run. With --serve, you choose the faults and requests in a browser.
+/// Nothing else opens a port, and no data directory is touched.
 ///
 /// Exit codes: 0 the invariants hold, 1 one is violated, 2 an error or an undecided check.
 #[derive(Args, Debug)]
@@ -30,6 +37,8 @@ use crate::systems::{SYSTEMS, System};
     arg_required_else_help = true,
     after_help = "Examples:
   kontiki sim raft --seed 2 --html raft.html
+  kontiki sim raft --nodes 5 --serve
+  kontiki sim exercise stale-read --serve
   kontiki sim gallery
   kontiki sim gallery figure-8
   kontiki sim check history.jsonl"
@@ -43,20 +52,55 @@ pub struct SimArgs {
     /// The seed, in decimal or as 0x hexadecimal.
     #[arg(long, default_value = "2", value_parser = parse_seed)]
     seed: u64,
+    /// The number of voters, shards, workers, regions or endpoints [default: drawn from the seed;
+    /// 3 with --serve]
+    #[arg(long, value_name = "N")]
+    nodes: Option<u32>,
     /// Check this many seeds, counted up from --seed, and print only statistics.
     #[arg(
         long,
         value_name = "N",
-        conflicts_with_all = ["html", "verbose"],
+        conflicts_with_all = ["html", "verbose", "nodes", "serve"],
         value_parser = clap::value_parser!(u64).range(1..)
     )]
     seeds: Option<u64>,
     #[command(flatten)]
-    output: OutputArgs,
+    output: PlayArgs,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Replay a saved run: a seed and a list of actions.
+    ///
+    /// For an exercise, exits with 0 if the run solves it.
+    #[command(after_help = "A run, with times in seconds:
+  system raft
+  seed 2
+  nodes 3
+  2.5 request n1 put k1 a
+  2.6 crash n1")]
+    Replay {
+        /// The run, or - for standard input.
+        #[arg(value_name = "RUN")]
+        path: PathBuf,
+        #[command(flatten)]
+        output: PlayArgs,
+    },
+    /// List the exercises, or work on one.
+    Exercise {
+        /// Without other flags, prints its task as a run to which you add actions.
+        #[arg(value_parser = exercises())]
+        name: Option<String>,
+        /// Include the actions of a solution.
+        #[arg(long, requires = "name")]
+        solution: bool,
+        /// Serve a page on which you work on it.
+        #[arg(long, requires = "name")]
+        serve: bool,
+        /// The page's port on 127.0.0.1; 0 picks a free one.
+        #[arg(long, requires = "serve", default_value_t = PORT_DEFAULT)]
+        port: u16,
+    },
     /// Run classic failures, each without and with its safeguard.
     ///
     /// Without a name, runs all of them and prints a summary. Exits with 0 if every invariant is
@@ -113,6 +157,18 @@ struct OutputArgs {
     verbose: u8,
 }
 
+#[derive(Args, Debug)]
+struct PlayArgs {
+    #[command(flatten)]
+    recording: OutputArgs,
+    /// Serve a page on which you crash nodes, cut links, drop messages and send requests.
+    #[arg(long, conflicts_with_all = ["html", "verbose"])]
+    serve: bool,
+    /// The page's port on 127.0.0.1; 0 picks a free one.
+    #[arg(long, requires = "serve", default_value_t = PORT_DEFAULT)]
+    port: u16,
+}
+
 /// The result of a command that ran.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Answer {
@@ -148,6 +204,10 @@ pub enum Error {
     /// The text cannot be written.
     #[error("cannot write the output")]
     Output(#[from] io::Error),
+    /// A flag's value cannot be used.
+    #[doc(hidden)]
+    #[error("cannot use {0}")]
+    Flag(String, #[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
 /// Runs the command, and writes its text to `out`.
@@ -165,14 +225,42 @@ pub fn run(args: SimArgs, out: &mut dyn Write) -> Result<Answer, Error> {
         Some(Command::Check { history, initial, html, max_states }) => {
             (check(&history, initial.as_deref(), html.as_deref(), max_states)?, html)
         }
+        Some(Command::Replay { path, output }) => {
+            if let Some(html) = overwritten(&path, output.recording.html.as_deref()) {
+                let flag = format!("--html {}", html.display());
+                return Err(Error::Flag(flag, "it would overwrite the run".into()));
+            }
+            let bytes = read(&path).map_err(|error| Error::Read(path.clone(), error))?;
+            let malformed = |error: Malformed| Error::Malformed(path.clone(), error.to_string());
+            let script = Script::parse(&bytes).map_err(malformed)?;
+            let run = play(&script).map_err(malformed)?;
+            if output.serve {
+                return open(&script, output.port, out);
+            }
+            (replay(&script, &run, &output.recording), output.recording.html)
+        }
+        Some(Command::Exercise { name, solution, serve, port }) => {
+            let text = exercise(name.as_deref(), solution);
+            if serve {
+                return open(&Script::parse(text.as_bytes()).expect("it is valid"), port, out);
+            }
+            (Report { answer: Answer::Yes, text, page: None }, None)
+        }
         None => {
             let system = args.system.as_deref().and_then(System::find);
             let system = system.expect("the parser requires a known system");
+            let nodes = args.nodes.map(|it| system.check_size(it)).transpose();
+            let nodes = nodes.map_err(|reason| Error::Flag("--nodes".to_owned(), reason.into()))?;
+            if args.output.serve {
+                let mut script = Script::new(system);
+                (script.seed, script.nodes) = (args.seed, nodes.unwrap_or(script.nodes));
+                return open(&script, args.output.port, out);
+            }
             let report = match args.seeds {
                 Some(count) => sweep(system, args.seed, count),
-                None => simulate(system, args.seed, &args.output),
+                None => simulate(system, args.seed, nodes, &args.output.recording),
             };
-            (report, args.output.html)
+            (report, args.output.recording.html)
         }
     };
     let mut text = report.text;
@@ -209,9 +297,52 @@ fn exhibits() -> PossibleValuesParser {
     PossibleValuesParser::new(EXHIBITS.iter().map(value))
 }
 
-fn simulate(system: &System, seed: u64, output: &OutputArgs) -> Report {
-    let run = system.scenario.record(seed);
-    let title = format!("kontiki sim {} --seed {seed}", system.name);
+fn exercises() -> PossibleValuesParser {
+    let value = |it: &Exercise| PossibleValue::new(it.name).help(it.title);
+    PossibleValuesParser::new(EXERCISES.iter().map(value))
+}
+
+/// An exercise as a script, or the list of all.
+fn exercise(name: Option<&str>, with_solution: bool) -> String {
+    let Some(exercise) = EXERCISES.iter().find(|it| Some(it.name) == name) else {
+        let rows = EXERCISES.each_ref().map(|it| format!("{:<20}{}\n", it.name, it.title));
+        return rows.concat() + "\n`kontiki sim exercise NAME --serve` opens one.\n";
+    };
+    let Exercise { name, title, task, solution, .. } = exercise;
+    let task = wrap(task).replace('\n', "\n# ");
+    let actions = if with_solution { solution } else { "" };
+    format!(
+        "# {title}.\n# {task}\n# Use --serve, or add actions and run `kontiki sim replay FILE`.\n\
+         exercise {name}\n{actions}"
+    )
+}
+
+/// Serves the page of a valid script.
+fn open(script: &Script, port: u16, out: &mut dyn Write) -> Result<Answer, Error> {
+    let page = page::script(script, &play(script).expect("it is valid"), true);
+    serve(page, port, out).map_err(|error| Error::Flag(format!("--port {port}"), error))?;
+    Ok(Answer::Yes)
+}
+
+fn replay(script: &Script, run: &Run, output: &OutputArgs) -> Report {
+    // The user's own requests are never left out.
+    let mut text = narrate(run, output.verbose.max(1));
+    let is_yes = script.exercise.map_or_else(|| run.verdict.is_ok(), |it| (it.is_solved)(run));
+    if let Some(Exercise { lesson, task, .. }) = script.exercise {
+        let result =
+            if is_yes { format!("Solved. {lesson}") } else { format!("Not solved. {task}") };
+        text += &format!("\n{}\n", wrap(&result));
+    }
+    let page = output.html.as_ref().map(|_| page::script(script, run, false));
+    Report { answer: answer(is_yes), text, page }
+}
+
+fn simulate(system: &System, seed: u64, nodes: Option<u32>, output: &OutputArgs) -> Report {
+    let (run, size) = match nodes {
+        Some(size) => (system.interactive().record_sized(seed, size), format!(" --nodes {size}")),
+        None => (system.scenario.record(seed), String::new()),
+    };
+    let title = format!("kontiki sim {} --seed {seed}{size}", system.name);
     let text = narrate(&run, output.verbose);
     let text = format!("{}, seed {seed}.\n{text}", system.about);
     let answer = answer(run.verdict.is_ok());
@@ -288,11 +419,7 @@ fn check(
     html: Option<&Path>,
     states_max: u64,
 ) -> Result<Report, Error> {
-    let source = if path == "-" { Path::new("/dev/stdin") } else { path };
-    if let Some(html) = html
-        && let (Ok(page), Ok(history)) = (html.canonicalize(), source.canonicalize())
-        && page == history
-    {
+    if let Some(html) = overwritten(path, html) {
         return Err(Error::SameFile(html.to_owned()));
     }
     let bytes = read(path).map_err(|error| Error::Read(path.to_owned(), error))?;
@@ -312,6 +439,12 @@ fn check(
         text: verdict.text(),
         page: html.map(|_| page::verdict(&verdict)),
     })
+}
+
+/// The page's path, if it names the input.
+fn overwritten<'a>(input: &Path, html: Option<&'a Path>) -> Option<&'a Path> {
+    let input = if input == "-" { Path::new("/dev/stdin") } else { input };
+    html.filter(|it| matches!((it.canonicalize(), input.canonicalize()), (Ok(a), Ok(b)) if a == b))
 }
 
 fn read(path: &Path) -> io::Result<Vec<u8>> {

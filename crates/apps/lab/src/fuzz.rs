@@ -1,7 +1,9 @@
-//! The fuzz target for history files.
+//! The fuzz targets for histories and saved runs.
 
+use crate::exercises::EXERCISES;
 use crate::history::parse;
 use crate::page;
+use crate::script::Script;
 
 /// Small enough that every input is checked quickly.
 const STATES_MAX: u64 = 500;
@@ -48,4 +50,26 @@ pub fn history_samples() -> Vec<Vec<u8>> {
  {:process 0, :type :info, :f :cas, :value :timed-out, :error #{(\] ##Inf 1.5M)}}]"#;
     let log = "INFO jepsen.util - 0\t:invoke\t:read\tnil\nINFO jepsen.util - 0\t:ok\t:read\t3\n";
     [operations, events, edn, log].map(Vec::from).into()
+}
+
+/// Parses any bytes as a saved run.
+///
+/// # Panics
+///
+/// When saving and opening changes a run.
+pub fn script(bytes: &[u8]) {
+    // Saving adds the default settings, which must fit too.
+    if let Ok(script) = Script::parse(&bytes[..bytes.len().min(4_096)]) {
+        let saved = script.to_string();
+        assert_eq!(Script::parse(saved.as_bytes()).map(|it| it.to_string()), Ok(saved));
+    }
+}
+
+/// The solutions of the exercises.
+#[must_use]
+pub fn script_samples() -> Vec<Vec<u8>> {
+    let settings = "seed 0x7\nnodes 4\nuntil 20s";
+    let scripts =
+        EXERCISES.iter().map(|it| format!("system {}\n{settings}\n{}", it.system, it.solution));
+    scripts.map(Vec::from).collect()
 }

@@ -11,7 +11,7 @@ use sim::linear::{Call, Found, Operation, Outcome, search};
 use stdx::Instant;
 
 pub(crate) use drawing::{Drawing, Row};
-pub(crate) use parse::parse;
+pub(crate) use parse::{Malformed, decode, lines, parse};
 
 use crate::narration::wrap;
 

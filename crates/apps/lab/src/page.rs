@@ -12,10 +12,13 @@ use stdx::{Instant, NodeId};
 
 use crate::history::{Drawing, Row, Verdict};
 use crate::narration::sentence;
+use crate::script::{DURATION_MAX, Script};
 
 const STYLE: &str = include_str!("page/style.css");
 const BODY: &str = include_str!("page/replay.html");
 const SCRIPT: &str = include_str!("page/replay.js");
+const CONTROLS: &str = include_str!("page/controls.html");
+const CONTROLS_SCRIPT: &str = include_str!("page/controls.js");
 
 /// One run, or the two runs of an exhibit: without its safeguard, then with it.
 pub(crate) struct Chapter<'a> {
@@ -37,12 +40,40 @@ pub(crate) fn replay(chapters: &[Chapter<'_>]) -> String {
             "runs": Value::from_iter(chapter.runs.iter().map(encode)),
         })
     });
+    player_page(&chapters.collect(), "", "")
+}
+
+/// A page that replays a script's run. With controls, it needs the server.
+pub(crate) fn script(script: &Script, run: &Run, has_controls: bool) -> String {
+    let (controls, code) = if has_controls { (CONTROLS, CONTROLS_SCRIPT) } else { ("", "") };
+    player_page(&vec![played(script, run)].into(), controls, code)
+}
+
+/// A script's run as a chapter, with what the controls need.
+pub(crate) fn played(script: &Script, run: &Run) -> Value {
+    let Script { system, exercise, seed, .. } = script;
+    let title = format!("kontiki sim {}, seed {seed}", system.name);
+    let mut chapter = json!({
+        "name": exercise.map_or(system.name, |it| it.name),
+        "title": exercise.map_or(title.as_str(), |it| it.title),
+        "about": exercise.map_or(run.setup.as_str(), |it| it.task),
+        "goal": exercise.map(|it| json!({"lesson": (it.is_solved)(run).then_some(it.lesson)})),
+        "settings": script.settings(),
+        "actions": Value::from_iter(script.actions.iter().map(ToString::to_string)),
+        "requests": system.interactive().requests(),
+        "secondsMax": DURATION_MAX.as_secs(),
+    });
+    chapter["runs"] = vec![encode(run)].into();
+    chapter
+}
+
+fn player_page(chapters: &Value, controls: &str, code: &str) -> String {
     // `<` occurs only inside JSON strings, where it could otherwise end the script element.
-    let data = Value::from_iter(chapters).to_string();
-    let data = data.replace('<', "\\u003c");
+    let data = chapters.to_string().replace('<', "\\u003c");
     let body = format!(
-        "{BODY}<script type=\"application/json\" id=\"data\">{data}</script>\n\
-         <script>\n{SCRIPT}</script>"
+        "{}<script type=\"application/json\" id=\"data\">{data}</script>\n\
+         <script>\n{SCRIPT}{code}</script>",
+        BODY.replace("{controls}", controls)
     );
     document("Kontiki laboratory", &body)
 }
@@ -68,7 +99,8 @@ fn document(title: &str, body: &str) -> String {
         "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
          <meta http-equiv=\"Content-Security-Policy\" \
-         content=\"default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'\">\n\
+         content=\"default-src 'none'; connect-src 'self'; \
+         style-src 'unsafe-inline'; script-src 'unsafe-inline'\">\n\
          <title>{}</title>\n<style>\n{STYLE}</style>\n{body}\n</html>\n",
         escape(title)
     )

@@ -1,6 +1,7 @@
 //! The registry of simulated systems.
 
 use sim::Scenario;
+use sim::sandbox::Interactive;
 
 /// A system that `kontiki sim` can run.
 #[derive(Debug)]
@@ -78,5 +79,27 @@ impl System {
     #[must_use]
     pub fn find(name: &str) -> Option<&'static Self> {
         (SYSTEMS.iter()).find(|system| system.name == name || system.aliases.contains(&name))
+    }
+
+    pub(crate) fn interactive(&self) -> &'static dyn Interactive {
+        match self.name {
+            "raft" => &raft_sim::Swarm::Raft,
+            "kv" => &raft_sim::Swarm::Database,
+            "shard" => &shard_sim::Swarm,
+            "mapreduce" => &mapreduce_sim::Swarm,
+            "geo" => &geo_sim::Swarm,
+            "lsp" => &lsp_sim::Swarm,
+            "leases" => &raft_sim::Swarm::Leases,
+            "zones" => &raft_sim::Swarm::Zones,
+            "quiesce" => &raft_sim::Swarm::Quiescence,
+            other => unreachable!("{other} is not in the registry"),
+        }
+    }
+
+    pub(crate) fn check_size(&self, size: u32) -> Result<u32, String> {
+        let (name, (sizes, unit)) = (self.name, self.interactive().sizes());
+        let error =
+            || format!("{name} has {} to {} {unit}, not {size}", sizes.start(), sizes.end());
+        sizes.contains(&size).then_some(size).ok_or_else(error)
     }
 }

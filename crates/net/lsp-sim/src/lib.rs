@@ -10,8 +10,10 @@
 
 mod narration;
 pub mod net;
+mod sandbox;
 mod soak;
 mod swarm;
+mod windows;
 pub mod wires;
 
 pub use soak::Soak;

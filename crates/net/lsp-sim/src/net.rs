@@ -14,10 +14,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use lsp_core::{Config, ConnId, Endpoint, Event, Handle, Message, ReadError, SeqNum, wire};
-use sim::replay::Replay;
 use stdx::{Fingerprint, Instant, Prng};
 
-use crate::narration;
+use crate::narration::Narrator;
 use crate::wires::{self, Direction, Link, Wires, World};
 
 /// The server's index among the nodes.
@@ -132,7 +131,7 @@ pub struct Net {
     /// A fingerprint of all sent datagrams and their times.
     pub print: Fingerprint,
     /// Records nothing unless it is switched on.
-    pub(crate) replay: Replay,
+    pub(crate) narrator: Narrator,
     config: Config,
     wires: Wires<Packet>,
     steps: u64,
@@ -154,7 +153,7 @@ impl Net {
             sniffed: None,
             prng: Prng::from_seed(seed),
             print: Fingerprint::default(),
-            replay: Replay::default(),
+            narrator: Narrator::default(),
             config: config.clone(),
             wires: Wires::new(),
             steps: 0,
@@ -314,6 +313,7 @@ impl Net {
         }
         if let Ok(message) = wire::decode(&packet.bytes) {
             here.heard_at = now;
+            self.narrator.received(packet.to, &message);
             if let Some(observer) = &mut self.observer {
                 observer(now, Observed::Arrived(packet.to, packet.from, &message));
             }
@@ -338,7 +338,7 @@ impl Net {
         let here = &mut self.nodes[node];
         while let Some((handle, event)) = here.endpoint.poll_event() {
             here.events.push((now, handle, event));
-            narration::event(&mut self.replay, now, node, event);
+            self.narrator.event(now, node, event);
             if let Some(connection) = here.endpoint.connection(handle) {
                 here.ids.insert(handle, connection.id());
             }
@@ -346,7 +346,7 @@ impl Net {
                 here.reader.push_back(handle);
             }
         }
-        narration::view(&mut self.replay, now, node, &here.endpoint);
+        self.narrator.view(now, node, &here.endpoint);
         self.steps += 1;
         if self.steps.is_multiple_of(8) {
             here.endpoint.check_invariants();
@@ -357,6 +357,7 @@ impl Net {
         let mut message = wire::decode(bytes).expect("a node writes well-formed messages");
         self.print.add(&self.now.as_nanos().to_le_bytes());
         self.print.add(bytes);
+        self.narrator.written(self.now, node, &message);
         if let Some(observer) = &mut self.observer {
             observer(self.now, Observed::Written(node, &message));
         }
@@ -364,7 +365,7 @@ impl Net {
         let drop = if node == SERVER { self.faults.server_drop } else { self.faults.client_drop };
         let receiver = self.nodes.iter().position(|other| other.address == to);
         if self.chance(drop) {
-            narration::datagram(&mut self.replay, self.now, (node, receiver), bytes, None);
+            self.narrator.datagram(self.now, (node, receiver), bytes, None);
             return;
         }
         if let Some(sniffed) = &mut self.sniffed {
@@ -400,7 +401,7 @@ impl Net {
             }
             let packet = Packet { from: node, to, bytes: datagram.clone() };
             let (now, arrives) = (self.now, self.now.after(latency));
-            narration::datagram(&mut self.replay, now, (node, receiver), &datagram, Some(arrives));
+            self.narrator.datagram(now, (node, receiver), &datagram, Some(arrives));
             self.wires.send(arrives, packet);
         }
     }

@@ -152,10 +152,14 @@ impl Soak {
     /// Draws the configurations and faults of a seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
+        Self::sized(seed, None)
+    }
+
+    pub(crate) fn sized(seed: u64, clients: Option<usize>) -> Self {
         let mut prng = Prng::from_seed(seed);
         let base = Config::swarm(&mut prng);
         let mut net = Net::new(base.clone(), prng.next_u64());
-        let clients = 1 + prng.index(3);
+        let clients = clients.unwrap_or_else(|| 1 + prng.index(3));
         let mut configs = vec![base.clone()];
         for _ in 0..clients {
             // Windows and recovery methods may differ between the sides, but the timeout settings
@@ -213,12 +217,12 @@ impl Soak {
     }
 
     fn narrate(&mut self, topic: Topic, text: &str) {
-        self.net.replay.note(self.net.now, topic, None, || text.to_owned());
+        self.net.narrator.replay.note(self.net.now, topic, None, || text.to_owned());
     }
 
     fn record_delivery(&mut self, from: usize, to: usize, number: u64) {
         if let Some(called) = self.written_at.remove(&(from, to, number)) {
-            self.net.replay.operation(self.net.now, || Operation {
+            self.net.narrator.replay.operation(self.net.now, || Operation {
                 client: format!("{} app", narration::name(from)),
                 node: None,
                 called,
@@ -366,7 +370,7 @@ impl Soak {
             let streams = if from_server { &mut self.down } else { &mut self.up };
             let payload = payload(streams[client].written, &mut self.prng);
             if self.net.nodes[node].endpoint.write(handle, payload).is_ok() {
-                if self.net.replay.is_on() {
+                if self.net.narrator.replay.is_on() {
                     let receiver = if from_server { client } else { SERVER };
                     let message = (node, receiver, streams[client].written);
                     self.written_at.insert(message, self.net.now);

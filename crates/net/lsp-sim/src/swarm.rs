@@ -3,7 +3,7 @@
 use sim::scenario::catch;
 use sim::{Failure, Plan, Run, Seeds};
 
-use crate::narration;
+use crate::narration::Narrator;
 use crate::soak::Soak;
 
 /// A server and its clients, whose configurations and faults are drawn from the seed.
@@ -12,16 +12,7 @@ pub struct Swarm;
 
 impl sim::Scenario for Swarm {
     fn record(&self, seed: u64) -> Run {
-        let mut soak = Soak::new(seed);
-        narration::record(&mut soak.net);
-        let setup = soak.describe();
-        let verdict = catch(|| Ok(soak.run())).map(|(read, lost, tried)| {
-            format!(
-                "All {read} delivered messages arrived in order and exactly once, and no sender \
-                 exceeded its window. Connections lost to faults: {lost} of {tried}."
-            )
-        });
-        Run { setup, replay: soak.net.replay, ended: soak.net.now, verdict }
+        record(Soak::new(seed))
     }
 
     fn sweep(&self, seeds: Seeds) -> Result<String, Vec<Failure>> {
@@ -47,4 +38,16 @@ impl sim::Scenario for Swarm {
         let count = seeds.count;
         Ok(format!("{count} seeds pass: {read} messages, {lost} of {tried} connections lost"))
     }
+}
+
+pub(crate) fn record(mut soak: Soak) -> Run {
+    soak.net.narrator = Narrator::on(soak.net.now, soak.net.nodes.iter().map(|it| &it.endpoint));
+    let setup = soak.describe();
+    let verdict = catch(|| Ok(soak.run())).map(|(read, lost, tried)| {
+        format!(
+            "All {read} delivered messages arrived in order and exactly once, and no sender \
+                 exceeded its window. Connections lost to faults: {lost} of {tried}."
+        )
+    });
+    Run { setup, replay: soak.net.narrator.replay, ended: soak.net.now, verdict }
 }

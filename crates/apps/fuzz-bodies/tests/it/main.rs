@@ -70,6 +70,7 @@ macro_rules! targets {
 
 targets! {
     wal_recover
+    engine_manifest
     raft_wire
     resp_requests
     resp_replies
@@ -98,6 +99,7 @@ targets! {
     geo_requests
     geo_backup
     lab_history
+    lab_script
     miner_codec
     miner_header
     miner_pool

@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use geo_sim::{Tombstones, delete_during_partition};
-use shard_sim::{Network, Planted, Settings, Story};
+use shard_sim::{Network, Planted, Settings, ShardScenario};
 use sim::Run;
 
 /// The most seeds that are tried for the interleaving that a sharding bug needs.
@@ -24,7 +24,7 @@ struct Search {
     /// A seed that fails early. The search continues from it, so that a change of the protocol's
     /// timing costs only a few more runs.
     first_seed: u64,
-    script: fn(&mut Story) -> Result<(), String>,
+    script: fn(&mut ShardScenario) -> Result<(), String>,
 }
 
 impl Search {
@@ -33,7 +33,7 @@ impl Search {
         let (property, symptom) = self.property;
         let record = |seed, planted| {
             let settings = Settings { planted, ..self.settings };
-            Story::new(seed, settings).record(property, self.script)
+            ShardScenario::new(seed, settings).record(property, self.script)
         };
         let mut seed = self.first_seed;
         loop {
@@ -49,7 +49,7 @@ impl Search {
 
 const TOTAL: &str = "must total 0";
 
-fn spread(story: &mut Story) -> Result<(), String> {
+fn spread(story: &mut ShardScenario) -> Result<(), String> {
     story.say("Shard 2 joins, and half of the slots migrate to it.");
     story.join([2])?;
     story.run(Duration::from_millis(400))

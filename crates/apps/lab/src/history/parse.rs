@@ -17,12 +17,12 @@ const REGISTER: &str = "register";
 /// Larger floating-point numbers cannot tell neighbouring integers apart.
 const EXACT_FLOAT_MAX: f64 = 9_007_199_254_740_992.0;
 
-/// The reason why a file is not a history.
+/// The reason why a file is not a history, or not a script.
 #[derive(Debug, Eq, PartialEq, thiserror::Error)]
 #[error("line {line}: {reason}")]
 pub(crate) struct Malformed {
     pub(crate) line: usize,
-    reason: String,
+    pub(crate) reason: String,
 }
 
 /// Parses a file in UTF-8, or in UTF-16 with a byte order mark.
@@ -45,11 +45,11 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<History, Malformed> {
 }
 
 /// Lines that end with LF, CRLF or CR.
-fn lines(text: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn lines(text: &str) -> impl Iterator<Item = &str> {
     text.split('\n').flat_map(|line| line.trim_end_matches('\r').split('\r'))
 }
 
-fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Malformed> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Malformed> {
     let fail = |valid: &str, reason: &str| Malformed {
         line: lines(valid).count(),
         reason: reason.to_owned(),

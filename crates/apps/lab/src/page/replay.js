@@ -15,7 +15,11 @@ const INSTANT = 2000; // the drawn duration of a message that takes no time
 const LANE = 24;
 const GUTTER = 92;
 
-const ui = { chapter: 0, variant: 0, run: null, time: 0, span: 1, frame: null, listed: null };
+const ui = {
+  chapter: 0, variant: 0, run: null, time: 0, span: 1, frame: null, listed: null,
+  // Set by the controls: the selected node, the edits in flight, and a function that prolongs the run.
+  selected: null, waits: 0, extend: () => false,
+};
 
 // Helpers
 
@@ -32,6 +36,8 @@ const line = (kind, x1, y1, x2, y2, ...children) =>
   svg("line", { class: kind, x1, y1, x2, y2 }, ...children);
 const label = (kind, x, y, text) => svg("text", { class: kind, x, y }, text);
 const tooltip = (text) => svg("title", {}, text);
+const standingFor = (subject, shape) => Object.assign(shape, { subject });
+const fate = (message) => (message.isLost ? "lost" : message.text.startsWith("Retransmission") ? "resent" : "");
 const clamp = (value, low, high) => Math.max(low, Math.min(high, value));
 const seconds = (time) => (Math.floor(time / 1000) / 1000).toFixed(3);
 
@@ -140,14 +146,17 @@ function drawNetwork(states) {
   places.forEach(([x1, y1], from) => places.forEach(([x2, y2], to) => {
     // Each half of a line stands for the direction that leaves its node.
     const kind = cuts.has(`${from},${to}`) ? "cut" : "link";
-    if (from !== to) shapes.push(line(kind, x1, y1, (x1 + x2) / 2, (y1 + y2) / 2));
+    const half = (kind) => line(kind, x1, y1, (x1 + x2) / 2, (y1 + y2) / 2);
+    const subject = { link: [from, to], isCut: kind === "cut" };
+    if (from !== to) shapes.push(half(kind), standingFor(subject, half("grip")));
   }));
   const width = run.nodes.some((it) => it.name.length > 9) ? 108 : 86;
   states.forEach((state, index) => {
     const [x, y] = places[index];
     const box = { x: x - width / 2, y: y - 21, width, height: 42, rx: 9 };
     shapes.push(
-      svg("rect", { class: `box ${state.role}`, ...box }),
+      standingFor({ node: index },
+        svg("rect", { class: `box ${state.role} ${index === ui.selected ? "selected" : ""}`, ...box })),
       label("name middle", x, y - 3, run.nodes[index].name),
       label("small middle", x, y + 12, state.role),
     );
@@ -167,8 +176,8 @@ function drawNetwork(states) {
     const along = margin + part * (length - 2 * margin);
     const [x, y] = [x1 + dx * along - dy * 6, y1 + dy * along + dx * 6];
     const transform = `translate(${x} ${y}) rotate(${(Math.atan2(dy, dx) * 180) / Math.PI})`;
-    const kind = it.isLost ? "dot lost" : "dot";
-    shapes.push(svg("path", { class: kind, d: "M8 0L-6 6V-6Z", transform }, tooltip(it.text)));
+    const dot = svg("path", { class: `dot ${fate(it)}`, d: "M8 0L-6 6V-6Z", transform }, tooltip(it.text));
+    shapes.push(standingFor({ message: it }, dot));
     // A broadcast gets one label.
     const name = it.text.split(" ")[0];
     if (labelled.size < LABELS_MAX && !labelled.has(`${it.from} ${name}`)) {
@@ -213,7 +222,7 @@ function drawState(states) {
   byId("key").textContent = columns
     ? "Entries show their term. Filled: committed, as far as this node knows."
       + (lastIndex > columns ? " Compacted entries are not shown." : "")
-    : "Filled: stored or finished. Dashed: in progress, or a tombstone.";
+    : "Filled: stored, finished or acknowledged. Dashed: in progress, or a tombstone. \u00d72: sent twice.";
 }
 
 // The timeline's first time, and its pixels per microsecond.
@@ -259,7 +268,7 @@ function drawTimeline() {
     const lane = (at) => it.from + ((it.to - it.from) * (at - it.at)) / (it.until - it.at);
     const [start, stop] = [clamp(it.at, from, to), clamp(end, from, to)];
     if (stop > start) {
-      shapes.push(line(it.isLost ? "arrow lost" : "arrow",
+      shapes.push(line(`arrow ${fate(it)}`,
         x(start), y(lane(start)), x(stop), y(lane(stop)), tooltip(it.text)));
     }
   }
@@ -336,14 +345,14 @@ function pause() {
 
 function togglePlay() {
   if (ui.frame !== null) return pause();
-  if (ui.time >= ui.run.end) seek(0);
+  if (ui.time >= ui.run.end && !ui.extend()) seek(0);
   byId("play").textContent = "Pause";
   let last = null;
   const advance = (now) => {
     // A hidden tab gets no frames, and must not skip ahead when it returns.
-    seek(ui.time + Math.min(100, now - (last ?? now)) * 1000 * byId("speed").value);
+    if (!ui.waits) seek(ui.time + Math.min(100, now - (last ?? now)) * 1000 * byId("speed").value);
     last = now;
-    if (ui.time < ui.run.end) ui.frame = requestAnimationFrame(advance);
+    if (ui.time < ui.run.end || ui.waits || ui.extend()) ui.frame = requestAnimationFrame(advance);
     else pause();
   };
   ui.frame = requestAnimationFrame(advance);
@@ -375,14 +384,12 @@ function toggleTheme() {
   style.colorScheme = isDark ? "light" : "dark";
 }
 
-function show(chapterAt, variant, time = 0) {
-  pause();
-  const chapter = CHAPTERS[chapterAt];
-  ui.chapter = chapterAt;
-  ui.variant = clamp(variant, 0, chapter.runs.length - 1);
+// Decodes the chosen run, and shows what does not depend on the time.
+function load() {
+  const chapter = CHAPTERS[ui.chapter];
   const run = (ui.run = decode(chapter.runs[ui.variant]));
   document.title = byId("title").textContent = chapter.title;
-  byId("chapters").value = chapterAt;
+  byId("chapters").value = ui.chapter;
   byId("about").replaceChildren(chapter.about,
     ...(chapter.safeguard ? [" ", html("b", {}, "Safeguard: "), chapter.safeguard] : []));
   byId("setup").textContent = run.setup + (run.isTruncated ? " The recording is incomplete." : "");
@@ -392,13 +399,28 @@ function show(chapterAt, variant, time = 0) {
   byId("verdict").replaceChildren(...(run.violation
     ? [html("b", {}, `Violated at ${seconds(run.end)} s: ${run.violation[0]}: `), run.violation[1]]
     : [html("b", {}, "The invariants hold. "), run.held]));
+  if (chapter.goal) {
+    const { lesson } = chapter.goal;
+    byId("verdict").className = lesson ? "verdict good" : "verdict";
+    byId("verdict").replaceChildren(html("b", {}, lesson ? "Solved. " : "Not solved yet. "),
+      lesson ?? byId("verdict").textContent);
+  }
   const marks = new Set(run.notes.filter((it) => ["story", "fault", "violation"].includes(it.kind))
     .map((it) => `${it.kind} ${((100 * it.at) / run.end).toFixed(1)}`));
   byId("marks").replaceChildren(...[...marks].map((it) => it.split(" "))
     .map(([kind, left]) => html("i", { class: kind, style: `left:${left}%` })));
   byId("slider").max = run.end;
+}
+
+function show(chapterAt, variant, time = 0) {
+  pause();
+  const chapter = CHAPTERS[chapterAt];
+  ui.chapter = chapterAt;
+  ui.variant = clamp(variant, 0, chapter.runs.length - 1);
+  load();
+  const { run } = ui;
   byId("speed").value = SPEEDS.find((speed) => run.end / speed >= 15e6) ?? SPEEDS.at(-1);
-  byId("details").checked = chapter.runs.length > 1 || run.notes.length <= 100;
+  byId("details").checked = chapter.runs.length > 1 || "actions" in chapter || run.notes.length <= 100;
   ui.span = clamp(Math.round((run.end * 250) / (run.messages.length || 1)), 1, run.end);
   filterEvents();
   seek(time);
@@ -413,7 +435,7 @@ function followLink() {
 
 function onKey(event) {
   const { key, target } = event;
-  const isTaken = target.matches?.("select") || (key === " " && target.matches?.("button, #details"));
+  const isTaken = target.matches?.("select, form input") || (key === " " && target.matches?.("button, #details"));
   if (isTaken || event.ctrlKey || event.metaKey || event.altKey) return;
   const steps = event.shiftKey ? ui.run.messages : ui.notes;
   const action = {
@@ -461,5 +483,5 @@ byId("lanes").onclick = (event) => {
 };
 addEventListener("keydown", onKey);
 addEventListener("resize", drawTimeline);
-addEventListener("hashchange", followLink);
+onhashchange = followLink;
 followLink();

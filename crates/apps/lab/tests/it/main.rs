@@ -7,6 +7,7 @@ mod histories;
 mod isolation;
 mod jepsen;
 mod pages;
+mod scripts;
 mod systems;
 
 use clap::Parser;

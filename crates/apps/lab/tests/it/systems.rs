@@ -78,3 +78,25 @@ fn wrong_arguments_are_explained() {
     assert_has(&error(&["raft", "--seeds", "2", "--html", "a"]), &["cannot be used with"]);
     assert_has(&error(&["gallery", "figure-9"]), &["figure-8"]);
 }
+
+#[test]
+fn the_size_of_a_randomized_run_can_be_chosen() {
+    for (name, size, setup) in [
+        ("zones", "7", "Voters: 7."),
+        ("shard", "2", "2 shards"),
+        ("mapreduce", "6", "Workers: 6."),
+        ("geo", "2", "Regions: 2."),
+        ("lsp", "5", "Clients: 4."),
+    ] {
+        assert_has(&run_sim(&[name, "--nodes", size]).1, &[setup, "OK:"]);
+    }
+    assert_has(&try_sim(&["raft", "--nodes", "10"]).unwrap_err(), &["--nodes"]);
+}
+
+#[test]
+fn the_transport_narrates_windows_losses_and_retransmissions() {
+    let (_, text) = run_sim(&["lsp"]);
+    for part in ["window from seq", "but it is ", "retransmits seq", " lost, "] {
+        assert_has(&text, &[part]);
+    }
+}
