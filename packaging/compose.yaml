@@ -15,6 +15,7 @@ x-node: &node
     KONTIKI_GRPC_LISTEN: 0.0.0.0:7379
     KONTIKI_HTTP_LISTEN: 0.0.0.0:8379
     KONTIKI_INSECURE_LISTEN: "true"
+    KONTIKI_INSECURE_CONSOLE: "true"
 
 services:
   node1:

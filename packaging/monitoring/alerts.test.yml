@@ -32,6 +32,15 @@ tests:
         exp_samples: [{ labels: "{}", value: 1 }]
   - interval: 1m
     input_series:
+      - { series: 'kontiki_replica_diverged{job="kontiki",group="2"}', values: 1x20 }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 0m
+      - expr: count(ALERTS{alertstate="firing", alertname="KontikiReplicaDiverged"})
+        eval_time: 1m
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
       - { series: 'kontiki_zones_missing{job="kontiki"}', values: 1x20 }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
@@ -169,6 +178,7 @@ tests:
       - { series: 'up{job="kontiki"}', values: 1x30 }
       - { series: 'kontiki_slots_unavailable{job="kontiki"}', values: 0x30 }
       - { series: 'kontiki_groups_under_replicated{job="kontiki"}', values: 0x30 }
+      - { series: 'kontiki_replica_diverged{job="kontiki",group="2"}', values: 0x30 }
       - { series: 'kontiki_zones_missing{job="kontiki"}', values: 0x30 }
       - { series: 'kontiki_disk_full{job="kontiki"}', values: 0x30 }
       - { series: 'kontiki_disk_free_bytes{job="kontiki"}', values: 4000-1x30 }

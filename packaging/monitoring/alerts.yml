@@ -30,6 +30,13 @@ groups:
         annotations:
           summary: Writes wait, because a commit must span more zones than are available.
           description: Restore the zone, or lower the number with kontiki cluster zones commit.
+      - alert: KontikiReplicaDiverged
+        expr: kontiki_replica_diverged == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: A replica on this node holds other data than the rest of its group.
+          description: kontiki verify names the slots. Keep the node's directory, and replace the node.
       - alert: KontikiUnderReplicated
         expr: kontiki_groups_under_replicated > 0
         for: 10m

@@ -29,7 +29,7 @@ pub(crate) struct DistArgs {
 enum Format {
     /// A tarball with the program, man pages, completions and the files of packaging/.
     Tar,
-    /// A Debian package with systemd units. Needs dpkg-deb.
+    /// A Debian package with systemd units. Needs dpkg-deb and strip.
     Deb,
     /// A Python wheel with the program and the package in python/. Needs Python 3.11.
     Wheel,

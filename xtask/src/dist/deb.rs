@@ -13,28 +13,41 @@ const CONFIGURATION: &str = "etc/kontiki/kontiki.toml";
 const GEO_CONFIGURATION: &str = "etc/kontiki/geo.toml";
 
 const DESCRIPTION: &str = "durable, linearizable key/value database for Redis clients
- Kontiki replicates with Raft, so a failover loses no acknowledged write. The same
- program runs a geo-replicated store, MapReduce, k-means and other services.";
+ Kontiki replicates with Raft, so a failover loses no acknowledged write. The
+ same program runs a geo-replicated store, MapReduce, k-means and other
+ services.";
+
+/// The format requires an address, and the project has none.
+const MAINTAINER: &str = "The Kontiki developers <maintainers@kontiki.example.org>";
 
 pub(super) fn build(program: &Program, directory: &Path) -> Result<PathBuf> {
     let Program { version, architecture, .. } = program;
     let stage = Stage::new(directory, "deb")?;
     program.install(&stage, "usr")?;
-    let manual = stage.root.join("usr/share/man");
-    output("gzip", &[Path::new("-9nr"), &manual])?;
+    let installed = stage.root.join("usr/bin/kontiki");
+    output("strip", &[Path::new("--remove-section=.comment"), &installed])?;
+    let date = output("date", &["--utc", "--rfc-email", &format!("--date=@{EPOCH}")])?;
+    let changelog = format!(
+        "kontiki ({version}) unstable; urgency=medium\n\n  * See NEWS.gz.\n\n -- {MAINTAINER}  {date}"
+    );
+    let changelog = stage.write("usr/share/doc/kontiki/changelog", changelog)?;
+    stage.copy("CHANGELOG.md", "usr/share/doc/kontiki/NEWS")?;
+    let (manual, news) = (stage.root.join("usr/share/man"), changelog.with_file_name("NEWS"));
+    output("gzip", &[Path::new("-9nr"), &manual, &changelog, &news])?;
     stage.copy("packaging/kontiki.toml", CONFIGURATION)?;
     stage.copy("packaging/geo.toml", GEO_CONFIGURATION)?;
     stage.copy("packaging/systemd", "usr/lib/systemd/system")?;
     stage.copy("packaging/monitoring", "usr/share/doc/kontiki/monitoring")?;
     stage.copy("LICENSE-MIT", "usr/share/doc/kontiki/copyright")?;
+    stage.write("DEBIAN/md5sums", checksums(&stage)?)?;
     stage.copy("packaging/debian", "DEBIAN")?;
     stage.write("DEBIAN/conffiles", format!("/{CONFIGURATION}\n/{GEO_CONFIGURATION}\n"))?;
-    let binary = fs::read(&program.path)?;
+    let binary = fs::read(&installed)?;
     let (size, glibc) = (binary.len() >> 10, glibc_minor(&binary));
     let control = format!(
         "Package: kontiki\nVersion: {version}\nArchitecture: {architecture}\n\
-         Maintainer: The Kontiki developers\nInstalled-Size: {size}\n\
-         Depends: libc6 (>= 2.{glibc}), libgcc-s1, passwd, init-system-helpers\n\
+         Maintainer: {MAINTAINER}\nInstalled-Size: {size}\n\
+         Depends: libc6 (>= 2.{glibc}), libgcc-s1, passwd, init-system-helpers (>= 1.54)\n\
          Recommends: ca-certificates\nSection: database\nPriority: optional\n\
          Description: {DESCRIPTION}\n"
     );
@@ -46,6 +59,12 @@ pub(super) fn build(program: &Program, directory: &Path) -> Result<PathBuf> {
     sh::run("dpkg-deb", &args, &[("SOURCE_DATE_EPOCH", EPOCH)])?;
     fs::rename(&partial, &package).with_context(|| package.display().to_string())?;
     Ok(package)
+}
+
+/// What `dpkg --verify` checks the installed files against.
+fn checksums(stage: &Stage) -> Result<String> {
+    let script = r#"cd "$0" && find usr -type f | LC_ALL=C sort | xargs md5sum"#;
+    output("sh", &[Path::new("-c"), Path::new(script), &stage.root])
 }
 
 /// The highest `N` of the symbol versions `GLIBC_2.N` that a program names.
@@ -61,6 +80,25 @@ fn glibc_minor(binary: &[u8]) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lintian_has_no_error_or_warning() {
+        let Some(lintian) = testkit::peers::program("lintian") else {
+            return;
+        };
+        // A small executable that accepts any arguments stands in for the real one.
+        let program = Program::inspect("/bin/echo".into()).unwrap();
+        let program = Program { version: "1.2.3".to_owned(), ..program };
+        let directory = tempfile::tempdir().unwrap();
+        let package = build(&program, directory.path()).unwrap();
+        let mut lintian = sh::command(lintian);
+        let report = lintian
+            .args(["--profile=debian", "--fail-on=error,warning"])
+            .arg(package)
+            .output()
+            .unwrap();
+        assert!(report.status.success(), "{report:?}");
+    }
 
     #[test]
     fn the_newest_glibc_version_is_required() {
