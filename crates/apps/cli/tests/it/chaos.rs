@@ -1,27 +1,32 @@
 //! Fault injection into real processes: clients use every frontend while nodes are killed, paused,
 //! partitioned and replaced, disks fill and clocks are wrong. The history must be linearizable, no
 //! client may see half of a transaction or write with a stale fencing token, and a watch must
-//! deliver each change once.
+//! deliver each change once. Transactions must be strictly serializable, a queue must lose no job,
+//! and all replicas must hold the same bytes.
 //!
-//! `cargo xtask chaos` runs it for minutes, on emulated machines. Environment:
-//! `KONTIKI_CHAOS_SECONDS`, `KONTIKI_CHAOS_SEED`, `KONTIKI_CHAOS_NODES`, `KONTIKI_CHAOS_GROUPS`,
-//! `KONTIKI_CHAOS_LEASE` (a policy), `KONTIKI_CHAOS_DIRECTORY` (an empty directory for the node
-//! logs, the history and the summary).
+//! `cargo xtask chaos` runs it for minutes, on emulated machines, and adds [`episodes`]. It passes
+//! its flags as variables such as `KONTIKI_CHAOS_SEED`. `KONTIKI_CHAOS_DIRECTORY` is an empty
+//! directory for the node logs, the histories and the summary.
 
+mod appends;
 mod breaker;
 mod clients;
+mod disks;
+mod episodes;
 mod frontends;
 mod history;
 mod holders;
 mod machines;
 mod mover;
 mod pipelines;
+mod queues;
+mod serializable;
 mod watcher;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::BufWriter;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -36,11 +41,15 @@ use self::frontends::{Frontend, Lines, Redis};
 use self::history::Outcome;
 pub(crate) use self::machines::Machines;
 use self::watcher::Watcher;
-use crate::cluster::{Cluster, LINE_ADDRESS};
+use crate::cluster::{Cluster, LINE_ADDRESS, log_of};
 use crate::shards::shard;
 
 /// Time between two faults, on average. An election takes about one second.
 const GAP: Duration = Duration::from_secs(3);
+/// How long overlapping faults are injected before each episode.
+const ROUND: Duration = Duration::from_secs(20);
+/// How long the clients may take to finish once all faults are healed.
+const FINISH_MAX: Duration = Duration::from_secs(180);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_answer_can_be_explained_whatever_breaks() {
@@ -51,44 +60,43 @@ async fn every_answer_can_be_explained_whatever_breaks() {
     let kept = std::env::var_os("KONTIKI_CHAOS_DIRECTORY").map(PathBuf::from);
     let temporary = tempfile::tempdir().unwrap();
     let directory = kept.as_deref().unwrap_or_else(|| temporary.path());
-    let machines = Machines::new(directory, count);
-    let weights = breaker::weights(machines.as_ref());
-    println!("seed {seed}, {seconds} s, {count} nodes, faults: {weights}");
-    let mut prng = Prng::from_seed(seed);
-    let plan = Plan::draw(&mut prng, &weights, Duration::from_secs(seconds), GAP);
-
-    let mut args = vec![format!("--line-listen={LINE_ADDRESS}")];
-    if machines.is_some() {
-        args.push("--insecure-listen".to_owned());
-    }
-    let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let cluster = Cluster::start_on(machines, directory, count, &args);
-    if groups > 1 {
-        shard(&cluster, &["join", "2", "--count", &(groups - 1).to_string()]);
-    }
-    if let Ok(policy) = std::env::var("KONTIKI_CHAOS_LEASE") {
-        crate::leases::choose(&cluster, &policy);
-    }
-    let load = Load::new();
+    println!("seed {seed}, {seconds} s, {count} nodes");
+    let mut prng = Prng::from_seed(!seed);
+    let cluster = start_cluster(directory, count, groups);
+    let load = Load::new(
+        Duration::from_secs(2) / u32::try_from(setting("KONTIKI_CHAOS_RATE", 100)).unwrap(),
+    );
     let addresses: Vec<String> = (0..cluster.len()).map(|at| cluster.grpc(at)).collect();
     let beside =
         tokio::spawn(watch_and_move(Arc::clone(&load), frontends::grpc(&addresses), groups, seed));
-    let mut clients = start_clients(&cluster, &load, &mut prng);
+    let clients = start_clients(&cluster, &load, &mut prng);
+    let mut appenders = JoinSet::new();
+    for number in 0..4 {
+        let redis = Redis::of(&cluster, "append", number);
+        appenders.spawn(appends::append(Arc::clone(&load), redis, number as u64, prng.split()));
+    }
+    let queue = [0, 1, 2].map(|nth| Redis::of(&cluster, "queue", nth));
+    let queue = queues::run(Arc::clone(&load), queue, prng.split());
+    let queue = tokio::spawn(queue);
 
     let mut breaker = Breaker::new(cluster, groups);
-    let began = Instant::now();
-    breaker.run(&plan).await;
-    println!("mended after {:.1} s", began.elapsed().as_secs_f64());
+    let episodes = inject(&mut breaker, &load, directory, seed, Duration::from_secs(seconds)).await;
+    // While the clients still write.
+    episodes::verify(&breaker.cluster);
     load.end();
-    while let Some(ended) = clients.join_next().await {
-        ended.expect("a client goes on whatever happens");
-    }
-    let beside = beside.await.expect("every change was told, once");
+    let ended = async { tokio::join!(clients.join_all(), appenders.join_all(), queue, beside) };
+    let ended = tokio::time::timeout(FINISH_MAX, ended).await;
+    let (_, transactions, queue, beside) = ended.expect("a healed cluster serves every client");
+    let beside = beside.expect("every change was delivered once");
+    let queue = queue.expect("every job was taken once");
     clients::read_all(&load, &frontends::grpc(&addresses)).await;
+    let (redis, file) =
+        (Redis::of(&breaker.cluster, "last", 0), directory.join("transactions.jsonl"));
+    let transactions = appends::check(&load, redis, transactions.concat(), &file).await;
     let done = breaker.stop().await;
     let locks = load.held.check();
     let mut summary = summary(&load, &done, &beside);
-    summary.push_str(&format!("{locks} lock acquisitions.\n"));
+    summary.push_str(&format!("{locks} lock acquisitions. {transactions} {queue}\n{episodes}"));
     println!("\n{summary}");
 
     if let Some(kept) = &kept {
@@ -103,6 +111,74 @@ async fn every_answer_can_be_explained_whatever_breaks() {
     }
     if let Some(kept) = &kept {
         fs::write(kept.join("summary.md"), summary).expect("a file for the summary");
+    }
+}
+
+fn start_cluster(directory: &Path, count: u16, groups: u64) -> Cluster {
+    let machines = Machines::new(directory, count).map(Machines::with_faulty_disks);
+    let mut args = vec![format!("--line-listen={LINE_ADDRESS}")];
+    if machines.is_some() {
+        args.push("--insecure-listen".to_owned());
+        args.push(format!("--checkpoint-dirty={}KiB", episodes::CHECKPOINT_BYTES >> 10));
+    }
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let cluster = Cluster::start_on(machines, directory, count, &args);
+    if groups > 1 {
+        shard(&cluster, &["join", "2", "--count", &(groups - 1).to_string()]);
+    }
+    if let Ok(policy) = std::env::var("KONTIKI_CHAOS_LEASE") {
+        crate::leases::choose(&cluster, &policy);
+    }
+    cluster
+}
+
+/// Alternates between rounds of overlapping faults and episodes, and heals everything. Returns a
+/// summary of the episodes in prose.
+async fn inject(
+    breaker: &mut Breaker,
+    load: &Load,
+    directory: &Path,
+    seed: u64,
+    duration: Duration,
+) -> String {
+    let (mut prng, weights) = (Prng::from_seed(seed), breaker::weights(breaker.cluster.machines()));
+    println!("faults: {weights}");
+    let names =
+        std::env::var("KONTIKI_CHAOS_EPISODES").unwrap_or_else(|_| episodes::ALL.to_owned());
+    if breaker.cluster.machines().is_none() || breaker.cluster.len() < 3 || names == "none" {
+        breaker.run(&Plan::draw(&mut prng, &weights, duration, GAP)).await;
+        check_logs(directory, breaker.cluster.len(), breaker.cluster.len());
+        return String::new();
+    }
+    let (began, mut played) = (Instant::now(), BTreeMap::<_, u32>::new());
+    let mut intact = breaker.cluster.len();
+    for name in names.split(',').cycle().take_while(|_| began.elapsed() < duration) {
+        breaker.run(&Plan::draw(&mut prng, &weights, ROUND.min(duration), GAP)).await;
+        println!("episode {name} after {:.0?}", began.elapsed());
+        // A disk's load must stay in one group.
+        let _no_migrations = match name.ends_with("-disk") {
+            true => Some(load.migrations.lock().await),
+            false => None,
+        };
+        if matches!(name, "bit-flip" | "truncation") {
+            intact = episodes::first_damaged(&breaker.cluster);
+        }
+        episodes::play(name, breaker, &mut prng.split()).await;
+        check_logs(directory, breaker.cluster.len(), intact);
+        *played.entry(name).or_default() += 1;
+    }
+    let played = Vec::from_iter(played.iter().map(|(name, times)| format!("{name} {times}")));
+    format!("Episodes: {}.\n", played.join(", "))
+}
+
+/// No node has panicked, and none of the first `intact` has found damage. Clients would notice
+/// neither, because a node is restarted and repairs itself.
+fn check_logs(directory: &Path, nodes: usize, intact: usize) {
+    for at in 0..nodes {
+        for line in log_of(directory, at).lines() {
+            let is_damaged = at < intact && line.contains("this node can't read its data");
+            assert!(!is_damaged && !line.contains("panicked at"), "node {}: {line}", at + 1);
+        }
     }
 }
 
@@ -134,12 +210,11 @@ fn start_clients(cluster: &Cluster, load: &Arc<Load>, prng: &mut Prng) -> JoinSe
     let all = |frontend| -> Vec<String> {
         (0..cluster.len()).map(|at| cluster.address(at, frontend)).collect()
     };
-    let urls: Vec<String> = (0..cluster.len()).map(|at| cluster.resp_url(at)).collect();
     let mut clients = JoinSet::new();
-    let pipelining = Redis::new("pipeline", urls.clone(), 0);
+    let pipelining = Redis::of(cluster, "pipeline", 0);
     clients.spawn(pipelines::send_pipelines(Arc::clone(load), pipelining));
     for number in 0..2 {
-        let redis = |name: &str| Redis::new(name, urls.clone(), number % cluster.len());
+        let redis = |name: &str| Redis::of(cluster, name, number);
         let name = |frontend: &str| format!("{frontend} {number}");
         let frontends = [
             (name("redis"), Frontend::Redis(redis("redis"))),

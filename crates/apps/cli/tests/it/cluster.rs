@@ -22,7 +22,8 @@ pub(crate) const LINE_ADDRESS: &str = "LINE_ADDRESS";
 
 /// The binary under test, without settings inherited from the environment.
 pub(crate) fn kontiki() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_kontiki"));
+    let other = std::env::var_os("KONTIKI_CHAOS_BINARY");
+    let mut command = Command::new(other.unwrap_or_else(|| env!("CARGO_BIN_EXE_kontiki").into()));
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("KONTIKI_") {
             command.env_remove(name);

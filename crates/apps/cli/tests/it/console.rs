@@ -1,8 +1,6 @@
 //! The web console of a sharded cluster, in Chromium.
 
 use std::collections::BTreeSet;
-use std::io::{self, Read as _, Write as _};
-use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 
@@ -26,15 +24,8 @@ fn start(directory: &Path, port: u16) -> (Process, redis::Connection) {
 
 /// The whole response to a `GET` with these header lines; empty if the port does not answer.
 pub(crate) fn get(port: u16, path: &str, headers: &str) -> String {
-    let exchange = || -> io::Result<String> {
-        let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-        let request = format!("GET {path} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n");
-        stream.write_all(request.as_bytes())?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response)?;
-        Ok(response)
-    };
-    exchange().unwrap_or_default()
+    let request = format!("GET {path} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n");
+    testkit::http::exchange(("127.0.0.1", port), &request).unwrap_or_default()
 }
 
 /// Runs a Redis command whose words are separated by `|`.
@@ -93,6 +84,56 @@ fn browse_collections(browser: &mut Chromium, tab: &Tab, redis: &mut redis::Conn
         browser.see(tab, facts);
         let shown = browser.ask(tab, "document.querySelector('#value table').textContent");
         assert!(shown.as_str().unwrap().contains(HOSTILE), "{key}: {shown}");
+    }
+    let types = "[...document.querySelectorAll('#key-list small')].map((it) => it.textContent)";
+    assert_eq!(browser.ask(tab, types), json!(["hash", "list", "set", "stream", "zset"]));
+
+    send(redis, &format!("XGROUP|CREATE|c:stream|{HOSTILE}|0"));
+    send(redis, &format!("XREADGROUP|GROUP|{HOSTILE}|worker|STREAMS|c:stream|>"));
+    browser.press(tab, "c:stream", 1);
+    browser.see(tab, "Last delivered");
+    let cells = "[...document.querySelectorAll('#consumer-groups td')].map((it) => it.textContent)";
+    assert_eq!(browser.ask(tab, cells), json!([HOSTILE, "1", "1", "0", "1-1"]));
+
+    let stored = r#"{"b":12345678901234567890,"1":["a, \"{",{}]}"#;
+    send(redis, &format!("SET|c:json|{stored}"));
+    browser.fill(tab, &[("prefix", "*:j?[n-p]n")]);
+    browser.press(tab, "List", 1);
+    browser.see(tab, "Keys listed: 1");
+    browser.press(tab, "c:json", 1);
+    browser.see(tab, "Format JSON");
+    let formatted =
+        "{\n  \"b\": 12345678901234567890,\n  \"1\": [\n    \"a, \\\"{\",\n    {}\n  ]\n}";
+    for expected in [formatted, stored] {
+        assert_eq!(browser.ask(tab, "document.querySelector('pre').textContent"), expected);
+        browser.ask(tab, "document.querySelector('#format').click()");
+    }
+}
+
+/// Every node has a history before any page is open, and the charts show it with axes.
+#[test]
+fn the_charts_have_a_history_of_every_node() {
+    let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(9));
+    let (up, _redis) = start(directory.path(), port);
+    let disks = || {
+        let lines = pages(port + 6, "charts?seconds=600")[0]["lines"].as_array().unwrap().clone();
+        Vec::from_iter(lines.into_iter().filter(|it| it["chart"] == "disk"))
+    };
+    wait_until("all nodes are sampled", || disks().len() == 3);
+    kill_process(up.children()[2], Signal::KILL).unwrap();
+    wait_until("a node that is down has a gap", || disks()[2]["values"][0].is_null());
+    let Some(mut browser) = Chromium::start(directory.path()) else {
+        return;
+    };
+    let tab = browser.person(&format!("http://127.0.0.1:{}/", port + 6));
+    browser.fill(&tab, &[("period", "86400")]);
+    for (part, pattern) in [
+        ("legend", "B node 1.*B node 2.* node 3"),
+        ("y-axis", "iB.*0 B"),
+        ("x-axis", "06:00.*12:00|18:00.*00:00"),
+    ] {
+        let text = format!("document.querySelector('#disk .{part}')?.textContent");
+        browser.expect(&tab, &format!("/{pattern}/.test({text})"));
     }
 }
 
@@ -206,6 +247,10 @@ fn keys_are_shown_only_to_clients_that_may_read_them() {
     answers("key?name=6131", ANN, "200", "\"hers\"");
     answers("key?name=6231", ANN, "403", "ann");
     answers("keys?prefix=", ANN, "403", "ann");
+    answers("keys?pattern=a*2", ANN, "200", "\"list\"");
+    answers("keys?pattern=*1", ANN, "403", "ann");
+    answers("consumer-groups?name=6231", ANN, "403", "ann");
+    answers("charts?seconds=600", ANN, "403", "'info'");
     answers("state", ANN, "403", "'info'");
     answers("key?name=zz", ANN, "400", "hexadecimal");
     answers("key?name=6132", ANN, "200", "\"listed\"");
@@ -296,6 +341,11 @@ fn pages_cover_each_database_and_each_type_exactly_once() {
             let texts = BTreeSet::from_iter(keys.iter().filter_map(|it| it["text"].as_str()));
             assert_eq!(keys.len(), COUNT + more, "{groups} {database} {prefix}");
             assert!(names().all(|name| texts.contains(&*format!("{name}/{database}"))));
+        }
+
+        for database in [0, 3] {
+            let keys = items(&format!("keys?database={database}&pattern=%3F*[05]/*"), "keys");
+            assert_eq!(keys.len(), COUNT / 5, "{groups} {database}");
         }
 
         // The last key of the first page is too long for a URL.

@@ -3,8 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
@@ -61,11 +59,7 @@ impl Region {
     }
 
     fn http(&self, path: &str) -> String {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.port + 2)).unwrap();
-        write!(stream, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
-        let mut response = String::new();
-        stream.read_to_string(&mut response).unwrap();
-        response
+        testkit::http::get(self.port + 2, path, "")
     }
 }
 

@@ -1,8 +1,6 @@
 //! A geo store in production: TLS and users on every port, backups, and a full disk.
 
 use std::fs;
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 
@@ -37,11 +35,7 @@ fn run(port: u16, words: &str) -> (bool, String) {
 }
 
 fn exchange(port: u16, request: &str) -> String {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    stream.write_all(request.as_bytes()).unwrap();
-    let mut response = String::new();
-    stream.read_to_string(&mut response).unwrap();
-    response
+    testkit::http::exchange(("127.0.0.1", port), request).unwrap()
 }
 
 #[test]

@@ -71,3 +71,21 @@ fn positions_that_contradict_names_are_refused() {
     let run = "kmeans run -k 1 --input in --drop id,w --init start.csv";
     work.fails(run, "`y` at a different position");
 }
+
+#[test]
+fn kmeans_and_groupby_read_a_report_alike() {
+    let table = "shop;a;b;c\nx;1,5;0;0\nx;2,5;0;0\n";
+    for text in [
+        format!("Sales\nExported;2024-05-01\n\n{table}"),
+        format!("Year;2024;;\n;;;\n{table}"),
+        format!("sep=:\r\n{}", table.replace(';', ":")),
+    ] {
+        let work = Workdir::new();
+        work.write("in.csv", &text);
+        work.succeeds("kmeans run -k 1 --mappers 1 --input in.csv --drop shop");
+        assert_eq!(work.read("kmeans-out/centroids.csv"), "a,b,c\n2,0,0\n", "{text}");
+        work.succeeds("mr run groupby --arg by=shop --arg agg=max(a) -i in.csv -o out -w 1 -r 1");
+        let found = work.read("out/mr-out-0").replace(':', ";");
+        assert!(found.ends_with("\nx;2.5\n"), "{text}: {found}");
+    }
+}

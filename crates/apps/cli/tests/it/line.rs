@@ -19,14 +19,8 @@ fn ask(port: u16, lines: &str) -> String {
     answers
 }
 
-/// Does not half-close the connection, which an HTTP server may treat as a disconnect.
 pub(crate) fn read_metrics(port: u16) -> String {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    let request = "GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-    stream.write_all(request.as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    testkit::http::get(port, "/metrics", "")
 }
 
 fn start(directory: &Path, port: u16) -> Process {

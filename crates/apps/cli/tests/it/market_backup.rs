@@ -1,8 +1,7 @@
 //! `kontiki market backup` and `restore`, and the flags for pictures, e-mail and Stripe.
 
 use std::fs;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::TcpStream;
+use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -56,13 +55,10 @@ fn run(dir: &Path, words: &[&str]) -> (i32, String) {
 }
 
 fn http(address: &str, line: &str, headers: &str, body: &str) -> (u16, String) {
-    let mut stream = TcpStream::connect(address).unwrap();
     let length = body.len();
     let head = format!("host: {address}\r\nconnection: close\r\ncontent-length: {length}");
     let request = format!("{line} HTTP/1.1\r\n{head}\r\n{headers}\r\n{body}");
-    stream.write_all(request.as_bytes()).unwrap();
-    let mut reply = String::new();
-    stream.read_to_string(&mut reply).unwrap();
+    let reply = testkit::http::exchange(address, &request).unwrap();
     let (head, body) = reply.split_once("\r\n\r\n").unwrap();
     (head[9..12].parse().unwrap(), body.to_owned())
 }

@@ -22,7 +22,7 @@ fn a_table_is_put_on_sale_and_what_is_wrong_is_named_with_its_cell() {
     while !run(&["export"]).1.contains("CS-44") {}
 
     let table = "\u{feff}Prices of 2026;;;\r\nArtikel;Title;Price;Stock;Type\r\n\
-                 1;Brass lamp;1.299,50;3;Lighting\r\n2;Desk;12;many;Others\r\n3;Chair;cheap;1;Others\r\n\
+                 1;Brass lamp;1.299,50;3;Lighting\r\n2;Batcher;12;many;Others\r\n3;Chair;cheap;1;Others\r\n\
                  4;Table;0;1;Others\r\n5;Brass lamp;5;1;Others\r\n6;Shelf;20;0;Others\r\n";
     fs::write(dir.path().join("goods.csv"), table).unwrap();
     let import = ["import", "--seller", "harbour books", "goods.csv"];

@@ -52,6 +52,20 @@ fn passes_its_tests(modules: &str, more: impl FnOnce(&Workdir, &dyn Fn() -> Comm
 }
 
 #[test]
+fn batch_jobs_keep_the_types_of_tables() {
+    if testkit::peers::python(&["duckdb", "pyarrow"]).is_some() {
+        passes_its_tests("test_batches.Tables", |_, _| {});
+    }
+}
+
+#[test]
+fn batch_jobs_run_query_engines_and_recompute_lost_output() {
+    if testkit::peers::python(&["duckdb", "polars", "pyarrow"]).is_some() {
+        passes_its_tests("test_batches.Engines", |_, _| {});
+    }
+}
+
+#[test]
 fn the_wheel_has_the_command_and_runs_mapreduce_jobs() {
     passes_its_tests("test_mapreduce test_types", |work, python| {
         let version = expect_code(Command::new(work.path("venv/bin/kontiki")).arg("--version"), 0);
@@ -82,6 +96,7 @@ fn the_sources_pass_ruff_and_mypy() {
             command.arg("--config=pyproject.toml");
         }
         command.args([".", "../xtask/src/schedulers", "../xtask/src/compat"]);
+        command.args(["../docs/guide/tpch.py", "../xtask/bench/src/mapreduce/queries.py"]);
         command.env("RUFF_NO_CACHE", "true").env("MYPY_CACHE_DIR", cache.path());
         expect_code(&mut command, 0);
     }

@@ -1,4 +1,4 @@
-//! `--on slurm` against stand-ins for Slurm's commands, which run the batch script on this machine.
+//! `--on` against stand-ins for `kubectl` and for Slurm's commands, which run the batch script here.
 //!
 //! `cargo xtask schedulers` does the same with the real Slurm and Kubernetes.
 
@@ -8,6 +8,7 @@ use std::process::Command;
 
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process_group};
+use serde_json::{Value, json};
 
 use crate::cluster::wait_until;
 use crate::workdir::{Workdir, expect_code};
@@ -149,4 +150,49 @@ fn the_reason_why_workers_cannot_run_is_reported() {
     work.fails(&format!("{run} --worker-program /no/kontiki"), "/no/kontiki");
     assert_cleaned_up(&work, 3);
     assert!(!work.path("out").exists());
+}
+
+/// Lists the file `listing`, in which the Job has failed once a pod is deleted.
+const KUBECTL: &str = r#"#!/bin/sh
+case $* in
+  create*) cat >>created ;;
+  get*) cat listing ;;
+  "logs crashed --container worker"*) echo "out of memory" ;;
+  "delete pod"*) echo "$3" >>deleted; sed -i s/False/True/ listing ;;
+esac
+"#;
+
+#[test]
+fn a_sidecar_hides_neither_the_state_nor_the_log_of_its_worker() {
+    let work = Workdir::new();
+    work.write("bin/kubectl", KUBECTL);
+    fs::set_permissions(work.path("bin/kubectl"), fs::Permissions::from_mode(0o755)).unwrap();
+    let pod = |name: &str, phase: &str, sidecar: &Value, worker: &Value| {
+        let containers =
+            json!([{"name": "proxy", "state": sidecar}, {"name": "worker", "state": worker}]);
+        let status = json!({"phase": phase, "containerStatuses": containers});
+        json!({"kind": "Pod", "metadata": {"name": name}, "status": status})
+    };
+    let (running, pulling) =
+        (json!({"running": {}}), json!({"waiting": {"reason": "ErrImagePull"}}));
+    let exited = |code: i32| json!({"terminated": {"exitCode": code, "reason": "Error"}});
+    let items = [
+        json!({"kind": "Job", "status": {"conditions": [{"type": "Failed", "status": "False"}]}}),
+        pod("healthy", "Running", &exited(1), &running),
+        pod("early", "Pending", &pulling, &running),
+        pod("late", "Pending", &running, &pulling),
+        pod("crashed", "Running", &running, &exited(3)),
+        pod("preempted", "Running", &running, &exited(143)),
+    ];
+    work.write("listing", &json!({"items": items}).to_string());
+    work.write("in.txt", "a\n");
+    let run =
+        "mr run wordcount --on kubernetes --image x --advertise 127.0.0.1 -i in.txt -o out -w 5";
+    assert_ne!(work.start(run, "log").wait(), Some(0));
+    let log = work.read("log");
+    for part in ["2 running, 3 waiting (ErrImagePull)", "crashed exited with 3", "out of memory"] {
+        assert!(log.contains(part), "{log}");
+    }
+    assert_eq!(work.read("deleted"), "crashed\npreempted\n");
+    assert!(work.read("created").contains(r#""containerName":"worker""#));
 }

@@ -17,6 +17,11 @@ use crate::cluster::{Cluster, DEADLINE};
 
 /// The fault that removes a member and adds it again with an empty disk.
 const REPLACE: &str = "replace";
+/// The second and third of the faults that the simulator does not know.
+const POWER_LOSS: &str = "power-loss";
+const CUT_LINK: &str = "cut-link";
+/// Free space on a full disk: below a node's minimum (128 MiB), but enough to start one.
+const LEFT_MEGABYTES: u32 = 64;
 /// Seconds of clock jump per second of fault duration, which gives jumps of up to hours.
 const LEAP: u32 = 1_200;
 /// How long a member's removal is retried before the next fault.
@@ -25,7 +30,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The faults that this environment supports, and their relative frequencies.
 pub(crate) fn weights(machines: Option<&Machines>) -> Weights {
-    let weights = Weights::none(&[REPLACE])
+    let weights = Weights::none(&[REPLACE, POWER_LOSS, CUT_LINK])
         .with("crash", 6)
         .with("crash-all", 1)
         .with("pause", 4)
@@ -39,6 +44,9 @@ pub(crate) fn weights(machines: Option<&Machines>) -> Weights {
         .with("deafen", 2)
         .with("split", 2)
         .with("bridge", 2)
+        .with(CUT_LINK, 2)
+        .with(POWER_LOSS, 2)
+        .with("disk-stall", 2)
         .with("disk-full", 2);
     if Machines::have_clocks() { weights.with("clock-jump", 3) } else { weights }
 }
@@ -51,12 +59,13 @@ enum End {
     Resume(usize),
     Heal,
     Room(usize),
+    FastDisk(usize),
     RightClock(usize),
 }
 
 /// The cluster and its active faults.
 pub(crate) struct Breaker {
-    cluster: Cluster,
+    pub(super) cluster: Cluster,
     admin: Client,
     groups: u64,
     ends: Vec<(Instant, End)>,
@@ -124,7 +133,6 @@ impl Breaker {
 
     /// Injects a fault. Returns `None` if no node is eligible for it.
     async fn begin(&mut self, step: &PlanStep) -> Option<(&'static str, Option<End>)> {
-        let machines = self.cluster.machines();
         Some(match step.fault {
             Fault::Crash(who) => {
                 let at = self.find(who).await;
@@ -133,10 +141,7 @@ impl Breaker {
                 ("killed", Some(End::Start(at)))
             }
             Fault::CrashAll => {
-                for at in 0..self.cluster.len() {
-                    self.cluster.kill_node(at);
-                }
-                self.paused.clear();
+                self.kill_all();
                 ("all killed", Some(End::StartAll))
             }
             Fault::Pause(who) => {
@@ -148,6 +153,39 @@ impl Breaker {
                 self.paused.insert(at);
                 ("paused", Some(End::Resume(at)))
             }
+            Fault::System(0, _) => {
+                let at = self.find(Who::Nth(step.at.as_secs())).await;
+                self.replace(at).await.then_some(("replaced", None))?
+            }
+            Fault::System(1, _) => {
+                self.lose_power();
+                ("power lost", Some(End::StartAll))
+            }
+            _ => return self.begin_on_machines(step).await,
+        })
+    }
+
+    fn kill_all(&mut self) {
+        // All are signalled before any is awaited, so that none outlives the others.
+        for at in 0..self.cluster.len() {
+            if self.runs(at) {
+                self.cluster.signal(at, Signal::KILL);
+            }
+        }
+        (0..self.cluster.len()).for_each(|at| self.cluster.kill_node(at));
+        self.paused.clear();
+    }
+
+    /// Stops all nodes at once, and discards what they have not synced.
+    pub(super) fn lose_power(&mut self) {
+        self.kill_all();
+        self.cluster.machines().expect("only emulated machines lose power").lose_power();
+    }
+
+    /// Injects a fault of the network, a disk or a clock.
+    async fn begin_on_machines(&self, step: &PlanStep) -> Option<(&'static str, Option<End>)> {
+        let machines = self.cluster.machines()?;
+        Some(match step.fault {
             Fault::Isolate(who) => {
                 self.cut_off(who, [true, true]).await?;
                 ("isolated", Some(End::Heal))
@@ -161,37 +199,36 @@ impl Breaker {
                 ("inbound traffic dropped", Some(End::Heal))
             }
             Fault::Split(sides) => {
-                cut_sides(machines?, self.cluster.len(), sides, None);
+                cut_sides(machines, self.cluster.len(), sides, None);
                 ("partitioned", Some(End::Heal))
             }
             Fault::Bridge { bridge, sides } => {
                 let at = self.find(bridge).await;
-                let machines = self.cluster.machines()?;
                 cut_sides(machines, self.cluster.len(), sides, Some(at));
                 ("partitioned with a bridge", Some(End::Heal))
             }
             Fault::DiskFull(who) => {
                 let at = self.find(who).await;
-                self.cluster.machines()?.fill_disk(at);
+                machines.fill_disk(at, LEFT_MEGABYTES);
                 ("disk full", Some(End::Room(at)))
             }
             Fault::ClockJump(who) => {
                 let at = self.find(who).await;
-                self.cluster.machines()?.set_clock(at, leap(step));
+                machines.set_clock(at, leap(step));
                 ("clock jump", Some(End::RightClock(at)))
             }
-            Fault::System(..) => {
-                let at = self.find(Who::Nth(step.at.as_secs())).await;
-                if !self.replace(at).await {
-                    return None;
-                }
-                ("replaced", None)
+            Fault::DiskStall(who) => {
+                let at = self.find(who).await;
+                machines.delay_syncs(at, step.lasts / 4);
+                ("disk stalled", Some(End::FastDisk(at)))
             }
-            // These have weight zero.
-            Fault::BadWeather
-            | Fault::DiskStall(_)
-            | Fault::SyncFailure(_)
-            | Fault::BitFlip(..) => return None,
+            Fault::System(_, number) => {
+                let from = self.find(Who::Nth(number)).await;
+                let to = self.find(Who::Nth(number >> 32)).await;
+                (from != to).then(|| machines.cut(from, to))?;
+                ("one link cut one way", Some(End::Heal))
+            }
+            other => unreachable!("{other:?} has weight zero"),
         })
     }
 
@@ -223,13 +260,15 @@ impl Breaker {
             (End::Heal, Some(machines)) => machines.heal(),
             (End::Room(at), Some(machines)) => machines.free_disk(at),
             (End::RightClock(at), Some(machines)) => machines.set_clock(at, 0),
-            (End::Heal | End::Room(_) | End::RightClock(_), None) => {}
+            (End::FastDisk(at), Some(machines)) => machines.delay_syncs(at, Duration::ZERO),
+            (End::Heal | End::Room(_) | End::FastDisk(_) | End::RightClock(_), None) => {}
         }
     }
 
     /// Starts a node unless it is running. A node exits by itself when its disk is full.
     fn start(&mut self, at: usize) {
         if self.cluster.has_ended(at) {
+            *self.done.entry("exited by itself").or_default() += 1;
             self.cluster.kill_node(at);
         }
         if !self.cluster.runs(at) {
@@ -341,12 +380,13 @@ impl Breaker {
     }
 
     /// Ends every fault.
-    async fn mend(&mut self) {
+    pub(super) async fn mend(&mut self) {
         self.ends.clear();
         if let Some(machines) = self.cluster.machines() {
             machines.heal();
             for at in 0..self.cluster.len() {
                 machines.free_disk(at);
+                machines.delay_syncs(at, Duration::ZERO);
                 machines.set_clock(at, 0);
             }
         }

@@ -9,33 +9,39 @@ use kv_proto::kv::v1 as pb;
 use stdx::Prng;
 use tokio::time::sleep;
 
-use super::frontends::{Answer, Ask, Frontend, Redis, Told};
+use super::frontends::{Answer, Ask, Frontend, Redis, Reply};
 use super::history::{History, Op, Outcome, Record};
 use super::holders::Held;
 
 /// How long a key is used. A history of a few hundred calls is checked instantly; one of a million
 /// calls is intractable.
-const KEY_LIFE: Duration = Duration::from_secs(2);
+const KEY_PERIOD: Duration = Duration::from_secs(2);
 /// The number of keys in use at a time.
 const KEYS: u64 = 3;
 /// The name prefix of key pairs.
 pub(super) const PAIR: &str = "pair";
-/// The longest pause between two calls.
-const PAUSE_MAX: Duration = Duration::from_millis(20);
+/// The prefix of the keys that the watcher ignores: collections, probes and ballast.
+pub(super) const UNWATCHED: &str = "unwatched/";
 
 /// State shared by all clients.
 #[derive(Debug)]
 pub(crate) struct Load {
     pub(crate) history: History,
     pub(crate) held: Held,
+    /// Held by each request for a slot migration, and while there must be none.
+    pub(super) migrations: tokio::sync::Mutex<()>,
+    /// The longest pause between two calls.
+    pause_max: Duration,
     over: AtomicBool,
 }
 
 impl Load {
-    pub(crate) fn new() -> Arc<Self> {
+    pub(crate) fn new(pause_max: Duration) -> Arc<Self> {
         Arc::new(Self {
             history: History::new(),
             held: Held::default(),
+            migrations: tokio::sync::Mutex::default(),
+            pause_max,
             over: AtomicBool::new(false),
         })
     }
@@ -48,6 +54,11 @@ impl Load {
         self.over.load(Ordering::Acquire)
     }
 
+    /// Waits between two requests, each of which counts as `weight` calls.
+    pub(super) async fn pause(&self, prng: &mut Prng, weight: u32) {
+        sleep(prng.duration(Duration::ZERO..self.pause_max * weight)).await;
+    }
+
     /// Picks one of the keys currently in use.
     fn key(&self, prng: &mut Prng, kind: &str) -> String {
         format!("{}/{}", self.present(kind), prng.below(KEYS))
@@ -55,8 +66,8 @@ impl Load {
 
     /// The prefix of the keys currently in use.
     pub(super) fn present(&self, kind: &str) -> String {
-        let life = u64::try_from(KEY_LIFE.as_nanos()).expect("some seconds");
-        format!("{kind}/{}", self.history.now_ns() / life)
+        let period = u64::try_from(KEY_PERIOD.as_nanos()).expect("some seconds");
+        format!("{kind}/{}", self.history.now_ns() / period)
     }
 }
 
@@ -64,22 +75,22 @@ impl Load {
 /// still be in flight, and a client does one thing at a time.
 pub(super) struct Name {
     base: String,
-    lives: u32,
+    renewals: u32,
 }
 
 impl Name {
     pub(super) const fn new(base: String) -> Self {
-        Self { base, lives: 0 }
+        Self { base, renewals: 0 }
     }
 
     pub(super) const fn renew(&mut self) {
-        self.lives += 1;
+        self.renewals += 1;
     }
 
     pub(super) fn current(&self) -> String {
-        match self.lives {
+        match self.renewals {
             0 => self.base.clone(),
-            lives => format!("{}.{lives}", self.base),
+            renewals => format!("{}.{renewals}", self.base),
         }
     }
 }
@@ -104,14 +115,14 @@ pub(crate) async fn use_keys(
         let start_ns = load.history.now_ns();
         let answer = frontend.ask(&key, &ask).await;
         let record = record(&name, &key, &ask, &answer, start_ns, load.history.now_ns());
-        if let Answer::Done(Told::Found(found)) = answer {
+        if let Answer::Done(Reply::Found(found)) = answer {
             seen = found;
         }
         if record.outcome == Outcome::Unknown {
             name.renew();
         }
         load.history.push(record);
-        sleep(prng.duration(Duration::ZERO..PAUSE_MAX)).await;
+        load.pause(&mut prng, 1).await;
     }
 }
 
@@ -129,7 +140,7 @@ pub(super) fn record(
     name: &Name,
     key: &str,
     ask: &Ask,
-    answer: &Answer<Told>,
+    answer: &Answer<Reply>,
     start_ns: u64,
     end_ns: u64,
 ) -> Record {
@@ -145,12 +156,12 @@ pub(super) fn record(
         _ => None,
     };
     let outcome = match answer {
-        Answer::Done(Told::Found(found)) => {
+        Answer::Done(Reply::Found(found)) => {
             value = found.as_ref();
             Outcome::Ok
         }
-        Answer::Done(Told::Done) => Outcome::Ok,
-        Answer::Done(Told::Refused) => Outcome::Refused,
+        Answer::Done(Reply::Done) => Outcome::Ok,
+        Answer::Done(Reply::Refused) => Outcome::Refused,
         Answer::Failed => Outcome::Failed,
         // An unanswered read has no effect.
         Answer::Unknown if op == Op::Get => Outcome::Failed,
@@ -189,7 +200,7 @@ pub(crate) async fn use_pairs(load: Arc<Load>, name: String, mut pairs: Pairs, m
         let (ask, answer) = if prng.chance(1, 2) {
             let value = format!("{} {count}\n", name.base);
             let answer = pairs.add(&both(&key), &value).await;
-            (Ask::Append(value), answer.map_done(|()| Told::Done))
+            (Ask::Append(value), answer.map_done(|()| Reply::Done))
         } else {
             (Ask::Get, pairs.look(&key).await)
         };
@@ -198,7 +209,7 @@ pub(crate) async fn use_pairs(load: Arc<Load>, name: String, mut pairs: Pairs, m
             name.renew();
         }
         load.history.push(record);
-        sleep(prng.duration(Duration::ZERO..PAUSE_MAX)).await;
+        load.pause(&mut prng, 1).await;
     }
 }
 
@@ -208,10 +219,10 @@ fn both(pair: &str) -> [String; 2] {
 }
 
 impl Pairs {
-    async fn look(&mut self, pair: &str) -> Answer<Told> {
+    async fn look(&mut self, pair: &str) -> Answer<Reply> {
         self.read(&both(pair)).await.map_done(|[a, b]| {
             assert_eq!(a, b, "{pair}: half of a transaction was seen");
-            Told::Found(a)
+            Reply::Found(a)
         })
     }
 

@@ -10,6 +10,9 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::history::Outcome;
+use crate::cluster::Cluster;
+
 /// A client's reply timeout.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// How long a client retries idempotent requests. Longer than any fault lasts.
@@ -36,7 +39,7 @@ pub(crate) enum Ask {
 
 /// The reply to a request.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) enum Told {
+pub(crate) enum Reply {
     Done,
     Found(Option<String>),
     Refused,
@@ -63,7 +66,7 @@ impl Frontend {
         matches!(self, Self::Once(..) | Self::Line(_))
     }
 
-    pub(crate) async fn ask(&mut self, key: &str, ask: &Ask) -> Answer<Told> {
+    pub(crate) async fn ask(&mut self, key: &str, ask: &Ask) -> Answer<Reply> {
         match self {
             Self::Redis(redis) => redis.ask(key, ask, None).await,
             Self::Once(redis, count) => {
@@ -73,7 +76,7 @@ impl Frontend {
                 let mut perhaps = false;
                 loop {
                     match redis.ask(key, ask, Some(&token)).await {
-                        Answer::Done(told) => return Answer::Done(told),
+                        Answer::Done(reply) => return Answer::Done(reply),
                         Answer::Unknown => perhaps = true,
                         Answer::Failed => {}
                     }
@@ -99,7 +102,7 @@ pub(crate) fn grpc(addresses: &[String]) -> Client {
     Client::new(&options).expect("the addresses are fine")
 }
 
-async fn ask_grpc(client: &Client, key: &str, ask: &Ask) -> Answer<Told> {
+async fn ask_grpc(client: &Client, key: &str, ask: &Ask) -> Answer<Reply> {
     use kv::client::Outcome::{Committed, Rejected, Unknown};
     let key = key.to_owned();
     let done = match ask {
@@ -107,7 +110,7 @@ async fn ask_grpc(client: &Client, key: &str, ask: &Ask) -> Answer<Told> {
             return match client.get(key, Consistency::Linearizable).await {
                 Ok(found) => {
                     let text = found.map(|found| text(&found.value));
-                    Answer::Done(Told::Found(text))
+                    Answer::Done(Reply::Found(text))
                 }
                 Err(_) => Answer::Failed,
             };
@@ -119,8 +122,8 @@ async fn ask_grpc(client: &Client, key: &str, ask: &Ask) -> Answer<Told> {
             };
             let swap = client.compare_and_set(key, expected, value.clone());
             return match swap.await {
-                Committed(Swap::Stored(_)) => Answer::Done(Told::Done),
-                Committed(Swap::Refused(_)) => Answer::Done(Told::Refused),
+                Committed(Swap::Stored(_)) => Answer::Done(Reply::Done),
+                Committed(Swap::Refused(_)) => Answer::Done(Reply::Refused),
                 Rejected(_) => Answer::Failed,
                 Unknown(_) => Answer::Unknown,
             };
@@ -130,7 +133,7 @@ async fn ask_grpc(client: &Client, key: &str, ask: &Ask) -> Answer<Told> {
         Ask::Delete => client.delete(vec![key.into()]).await.map(drop),
     };
     match done {
-        Committed(()) => Answer::Done(Told::Done),
+        Committed(()) => Answer::Done(Reply::Done),
         Rejected(_) => Answer::Failed,
         Unknown(_) => Answer::Unknown,
     }
@@ -153,7 +156,13 @@ impl Redis {
         Self { name: name.to_owned(), urls, at, connection: None }
     }
 
-    async fn ask(&mut self, key: &str, ask: &Ask, token: Option<&str>) -> Answer<Told> {
+    /// A client of all nodes, which tries the `nth` first.
+    pub(crate) fn of(cluster: &Cluster, name: &str, nth: usize) -> Self {
+        let urls = (0..cluster.len()).map(|at| cluster.resp_url(at)).collect();
+        Self::new(name, urls, nth % cluster.len())
+    }
+
+    async fn ask(&mut self, key: &str, ask: &Ask, token: Option<&str>) -> Answer<Reply> {
         let mut command = match (token, ask) {
             (Some(token), ask) if !matches!(ask, Ask::Get) => {
                 let mut once = redis::cmd("KONTIKI.ONCE");
@@ -170,10 +179,10 @@ impl Redis {
             Ask::CompareAndSet { .. } => unreachable!("asked of gRPC only"),
         };
         if let Ask::Get = ask {
-            return self.run(&command).await.map_done(Told::Found);
+            return self.run(&command).await.map_done(Reply::Found);
         }
-        let told = self.run::<redis::Value>(&command).await;
-        told.map_done(|_| Told::Done)
+        let reply = self.run::<redis::Value>(&command).await;
+        reply.map_done(|_| Reply::Done)
     }
 
     /// Runs one command.
@@ -224,6 +233,11 @@ impl Redis {
                     self.leave();
                     Answer::Failed
                 }
+                // A node that is catching up refuses to queue a transaction's commands.
+                Some("EXECABORT") if error.to_string().to_uppercase().contains("CLUSTERDOWN") => {
+                    self.leave();
+                    Answer::Failed
+                }
                 Some("UNKNOWN") => Answer::Unknown,
                 Some(code) => panic!("an answer that has no place here, {code}: {error}"),
                 None => {
@@ -241,6 +255,14 @@ impl Redis {
 }
 
 impl<T> Answer<T> {
+    pub(crate) const fn outcome(&self) -> Outcome {
+        match self {
+            Self::Done(_) => Outcome::Ok,
+            Self::Failed => Outcome::Failed,
+            Self::Unknown => Outcome::Unknown,
+        }
+    }
+
     pub(crate) fn map_done<U>(self, change: impl FnOnce(T) -> U) -> Answer<U> {
         match self {
             Self::Done(value) => Answer::Done(change(value)),
@@ -262,7 +284,7 @@ impl Lines {
         Self { addresses, at, stream: None }
     }
 
-    async fn ask(&mut self, key: &str, ask: &Ask) -> Answer<Told> {
+    async fn ask(&mut self, key: &str, ask: &Ask) -> Answer<Reply> {
         let request = match ask {
             Ask::Get => format!("Get:{key}"),
             // Every written value ends with a newline, like those of the line protocol.
@@ -287,20 +309,20 @@ impl Lines {
         }
     }
 
-    fn judge(&mut self, key: &str, ask: &Ask, lines: &[String]) -> Answer<Told> {
+    fn judge(&mut self, key: &str, ask: &Ask, lines: &[String]) -> Answer<Reply> {
         if let Some(error) = lines.iter().find(|line| !line.contains(':')) {
             self.leave();
             return if error.contains("unknown") { Answer::Unknown } else { Answer::Failed };
         }
         if !matches!(ask, Ask::Get) {
-            return Answer::Done(Told::Done);
+            return Answer::Done(Reply::Done);
         }
         let values = lines.iter().map(|line| {
             let value = line.strip_prefix(key).and_then(|rest| rest.strip_prefix(':'));
             value.unwrap_or_else(|| panic!("{line:?} is no value of {key:?}"))
         });
         let text: String = values.flat_map(|value| [value, "\n"]).collect();
-        Answer::Done(Told::Found((!text.is_empty()).then_some(text)))
+        Answer::Done(Reply::Found((!text.is_empty()).then_some(text)))
     }
 
     fn leave(&mut self) {

@@ -16,7 +16,7 @@ use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 
 use super::clients::{Load, Name, record};
-use super::frontends::{self, Answer, Ask, Frontend, Told};
+use super::frontends::{self, Answer, Ask, Frontend, Reply};
 
 /// A lock's time to live. It is never renewed.
 const TTL: Duration = Duration::from_millis(400);
@@ -61,11 +61,13 @@ impl Held {
         let mut grants = self.grants.lock().unwrap().clone();
         let mut asked = grants.clone();
         asked.sort_unstable();
-        grants.sort_unstable_by_key(|(_, told_ns, _)| *told_ns);
-        let mut told = grants.iter().peekable();
+        grants.sort_unstable_by_key(|(_, granted_ns, _)| *granted_ns);
+        let mut granted = grants.iter().peekable();
         let mut highest = 0;
         for (asked_ns, _, token) in asked {
-            while let Some((_, _, earlier)) = told.next_if(|(_, told_ns, _)| *told_ns < asked_ns) {
+            while let Some((_, _, earlier)) =
+                granted.next_if(|(_, granted_ns, _)| *granted_ns < asked_ns)
+            {
                 highest = highest.max(*earlier);
             }
             assert!(token > highest, "token {token} was given after {highest} was");
@@ -161,7 +163,7 @@ async fn count(
     let found = Frontend::Grpc(client.clone()).ask(key, &Ask::Get).await;
     let end_ns = load.history.now_ns();
     load.history.push(record(name, key, &Ask::Get, &found, start_ns, end_ns));
-    let Answer::Done(Told::Found(found)) = found else {
+    let Answer::Done(Reply::Found(found)) = found else {
         return;
     };
     let before = found.map_or(0, |text| {
@@ -178,9 +180,9 @@ async fn count(
     let answer = match put.await {
         Committed::Committed(_) => {
             load.held.count(key, count, token);
-            Answer::Done(Told::Done)
+            Answer::Done(Reply::Done)
         }
-        Committed::Rejected(failed) if failed.is_fenced() => Answer::Done(Told::Refused),
+        Committed::Rejected(failed) if failed.is_fenced() => Answer::Done(Reply::Refused),
         Committed::Rejected(_) => Answer::Failed,
         Committed::Unknown(_) => Answer::Unknown,
     };

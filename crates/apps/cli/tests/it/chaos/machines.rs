@@ -6,9 +6,11 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use rustix::fs::{FallocateFlags, fallocate};
 
+use super::disks::Disk;
 use crate::cluster::kontiki;
 
 /// The variable that marks this process as running in private namespaces.
@@ -17,16 +19,18 @@ const ALONE: &str = "KONTIKI_CHAOS_ALONE";
 const WRONG_CLOCK: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";
 /// Enough for a node: its log retains about 100 MB, and its data is small.
 const DISK_MEGABYTES: u32 = 768;
-/// Free space on a full disk: below a node's minimum (128 MiB), but enough to start one.
-const LEFT_MEGABYTES: u32 = 64;
+/// The library that delays syncs. `/run` is private to the namespaces.
+const SLOW_SYNC: &str = "/run/slow_sync.so";
 /// An unused MAC address: frames sent to it are silently dropped.
 const NOWHERE: &str = "02:00:00:00:00:fe";
 
 /// The machines of a cluster.
 #[derive(Debug)]
 pub(crate) struct Machines {
-    directory: PathBuf,
+    pub(super) directory: PathBuf,
     hosts: Vec<String>,
+    /// Empty unless [`Self::with_faulty_disks`] was called.
+    disks: Vec<Disk>,
 }
 
 impl Machines {
@@ -41,6 +45,7 @@ impl Machines {
         let machines = Self {
             directory: directory.to_path_buf(),
             hosts: (1..=count).map(|at| format!("10.97.0.{at}")).collect(),
+            disks: Vec::new(),
         };
         for (at, host) in machines.hosts.iter().enumerate() {
             let (name, cable) = (name(at), format!("to-{}", name(at)));
@@ -61,6 +66,31 @@ impl Machines {
             machines.set_clock(at, 0);
         }
         Some(machines)
+    }
+
+    /// Replaces the disks by ones that can be slow and lose power.
+    pub(crate) fn with_faulty_disks(mut self) -> Self {
+        fs::write("/run/slow_sync.c", include_str!("slow_sync.c")).expect("a small file");
+        run("cc", &["-shared", "-fPIC", "-o", SLOW_SYNC, "/run/slow_sync.c"]);
+        let create =
+            |at| Disk::create(format!("/run/{}.ext4", name(at)), &self.disk(at), DISK_MEGABYTES);
+        self.disks = (0..self.hosts.len()).map(create).collect();
+        self
+    }
+
+    /// Discards the unsynced writes on all disks. No node may be running.
+    pub(crate) fn lose_power(&self) {
+        self.disks.iter().for_each(Disk::lose_power);
+    }
+
+    /// Delays each further sync on a machine.
+    pub(crate) fn delay_syncs(&self, at: usize, delay: Duration) {
+        let file = File::create(self.sync_delay(at)).expect("a small file");
+        file.set_len(u64::try_from(delay.as_millis()).unwrap()).unwrap();
+    }
+
+    fn sync_delay(&self, at: usize) -> PathBuf {
+        self.directory.join(format!("sync-delay-{}", at + 1))
     }
 
     /// Whether clock faults can be injected.
@@ -84,8 +114,10 @@ impl Machines {
                 None => command.env_remove(variable),
             };
         }
+        let libraries = [SLOW_SYNC, WRONG_CLOCK].into_iter().filter(|it| Path::new(it).exists());
+        command.env("LD_PRELOAD", Vec::from_iter(libraries).join(":"));
+        command.env("SLOW_SYNC_FILE", self.sync_delay(at));
         if Self::have_clocks() {
-            command.env("LD_PRELOAD", WRONG_CLOCK);
             command.env("FAKETIME_TIMESTAMP_FILE", self.clock(at));
             command.env("FAKETIME_CACHE_DURATION", "1");
             // Leave the monotonic clock alone: no administrator can set it.
@@ -114,14 +146,16 @@ impl Machines {
     }
 
     /// Fills a disk almost completely. Does nothing if it is already that full.
-    pub(crate) fn fill_disk(&self, at: usize) {
+    pub(crate) fn fill_disk(&self, at: usize, left_megabytes: u32) {
         let disk = rustix::fs::statvfs(self.disk(at)).expect("a disk of ours");
         let left = disk.f_bavail * disk.f_frsize;
-        let taken = left.saturating_sub(u64::from(LEFT_MEGABYTES) << 20);
+        let taken = left.saturating_sub(u64::from(left_megabytes) << 20);
         if taken > 0 {
-            let file = File::create(self.disk(at).join("filler")).expect("a file on the disk");
+            let file = File::options().create(true).append(true).open(self.disk(at).join("filler"));
+            let file = file.expect("a file on the disk");
+            let end = file.metadata().expect("it is open").len();
             // This may fail with a full disk, because the node keeps writing.
-            let _full = fallocate(file, FallocateFlags::empty(), 0, taken);
+            let _full = fallocate(file, FallocateFlags::empty(), end, taken);
         }
     }
 
@@ -152,9 +186,11 @@ fn ip(args: &[&str]) {
     run("ip", args);
 }
 
-fn run(program: &str, args: &[&str]) {
+/// Runs a program that must succeed, and returns its output.
+pub(super) fn run(program: &str, args: &[&str]) -> Vec<u8> {
     let output = Command::new(program).args(args).output();
     let output = output.unwrap_or_else(|error| panic!("{program}: {error}"));
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{program} {args:?}: {error}");
+    output.stdout
 }

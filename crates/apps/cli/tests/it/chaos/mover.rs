@@ -1,20 +1,19 @@
 //! An administrator that migrates slots between groups continuously.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use kv::client::{Client, Outcome};
 use kv_core::SLOT_COUNT;
 use kv_proto::shard::v1::change_request::Change;
 use kv_proto::shard::v1::{Move, SlotRange};
 use stdx::Prng;
-use tokio::time::sleep;
 
 use super::clients::Load;
 
 /// Each migration moves one of this many equal slot ranges.
 const PARTS: u64 = 8;
-const PAUSE: Duration = Duration::from_millis(300);
+/// By default, 300 ms pass between two migrations on average.
+const PAUSE_WEIGHT: u32 = 30;
 
 /// Starts slot migrations until the load ends, without waiting for earlier ones. Returns how many
 /// were accepted.
@@ -33,9 +32,11 @@ pub(crate) async fn move_slots(
             slots: vec![SlotRange { first, last: end - 1 }],
             group: 1 + prng.below(groups),
         });
+        let turn = load.migrations.lock().await;
         moves +=
             u64::from(matches!(client.change_shards(change, false).await, Outcome::Committed(_)));
-        sleep(PAUSE).await;
+        drop(turn);
+        load.pause(&mut prng, PAUSE_WEIGHT).await;
     }
     moves
 }

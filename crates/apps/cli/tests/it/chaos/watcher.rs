@@ -9,7 +9,7 @@ use kv::client::change::Type;
 use kv::client::{Change, Client, Listing, WatchResponse};
 use tonic::Code;
 
-use super::clients::Load;
+use super::clients::{Load, UNWATCHED};
 use crate::cluster::DEADLINE;
 
 /// The state that a watcher has built from its events.
@@ -34,7 +34,7 @@ impl Watcher {
         let mut watch = client.watch("", Some(1));
         loop {
             match watch.next().await {
-                Ok(told) => self.take(&told),
+                Ok(reply) => self.take(&reply),
                 Err(failed) if failed.code == Code::OutOfRange => {
                     self.resync(&client).await;
                     watch = client.watch("", Some(self.revision + 1));
@@ -54,7 +54,11 @@ impl Watcher {
         let (mut watch, mut over) = (client.watch("", Some(1)), None);
         loop {
             match watch.next().await {
-                Ok(told) => told.changes.iter().for_each(|it| self.follow(it)),
+                Ok(reply) => reply
+                    .changes
+                    .iter()
+                    .filter(|it| is_watched(&it.key))
+                    .for_each(|it| self.follow(it)),
                 Err(failed) if failed.code == Code::OutOfRange => {
                     self.resyncs += 1;
                     self.records.clear();
@@ -97,11 +101,11 @@ impl Watcher {
         format!("A watch reported {changes} changes, and restarted {resyncs} times.")
     }
 
-    fn take(&mut self, told: &WatchResponse) {
-        for change in &told.changes {
+    fn take(&mut self, reply: &WatchResponse) {
+        for change in reply.changes.iter().filter(|it| is_watched(&it.key)) {
             assert!(
                 change.revision > self.revision,
-                "told again, or too late: {change:?} after revision {}",
+                "delivered again, or too late: {change:?} after revision {}",
                 self.revision
             );
             if change.revision > self.settled {
@@ -111,8 +115,8 @@ impl Watcher {
             }
             self.changes += 1;
         }
-        assert!(told.revision >= self.revision, "{told:?}: backwards");
-        self.revision = told.revision;
+        assert!(reply.revision >= self.revision, "{reply:?}: backwards");
+        self.revision = reply.revision;
     }
 
     fn apply(&mut self, change: &Change) {
@@ -175,6 +179,10 @@ impl Watcher {
     }
 }
 
+fn is_watched(key: &[u8]) -> bool {
+    !key.starts_with(UNWATCHED.as_bytes())
+}
+
 /// A listing of all keys.
 struct List {
     records: BTreeMap<Bytes, (Bytes, u64)>,
@@ -194,7 +202,7 @@ impl List {
                 continue;
             };
             let first = *first.get_or_insert(page.revision);
-            for (key, value) in page.entries {
+            for (key, value) in page.entries.into_iter().filter(|(key, _)| is_watched(key)) {
                 let value = value.expect("values are asked for");
                 records.insert(key, (value.value, value.version));
             }
