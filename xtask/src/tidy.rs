@@ -178,6 +178,7 @@ const CHECKS: &[fn(&Tree, &mut Report)] = &[
     sources::check_words,
     sources::check_module_docs,
     sources::check_ascii,
+    sources::check_frontends,
     sources::check_listeners,
     targets::check,
     wording::check,

@@ -38,7 +38,7 @@ struct Check<'h> {
 }
 
 pub(super) fn run(args: &BenchArgs) -> Result<()> {
-    let path = sh::root().join("docs/benchmarks.md");
+    let path = sh::root().join(summary::PATH);
     let shown = || path.display().to_string();
     let read = || fs::read_to_string(&path).with_context(shown);
     let mut headlines = summary::parse(&read()?, &cpu_model()).with_context(shown)?;
@@ -251,7 +251,7 @@ mod tests {
 
     #[test]
     fn every_committed_ratio_has_a_benchmark_and_a_row_in_its_section() {
-        let document = fs::read_to_string(sh::root().join("docs/benchmarks.md")).unwrap();
+        let document = fs::read_to_string(sh::root().join(summary::PATH)).unwrap();
         let headlines = summary::parse(&document, &cpu_model()).unwrap();
         assert!(select(&headlines, &[]).unwrap().len() > 1);
         assert_eq!(select(&headlines, &[Bench::Kmeans]).unwrap().len(), 1);
@@ -260,7 +260,7 @@ mod tests {
         let (here, elsewhere): (Vec<_>, Vec<_>) =
             of_kmeans.partition(|it| kmeans::is_for_this_cpu(&it.what));
         assert_eq!(here.len(), elsewhere.len(), "both kinds of CPU are covered");
-        let pages = crate::report::pages().unwrap();
+        let pages = crate::report::pages(crate::report::RESULTS).unwrap();
         for Headline { what, peer, .. } in headlines {
             let (start, peer) = (format!("| {what} |"), format!("| {peer} |"));
             let is_row = |line: &str| line.starts_with(&start) && line.contains(&peer);

@@ -5,7 +5,7 @@
 //! it runs for minutes, in namespaces that give each node its own network, disk and clock.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
@@ -18,6 +18,16 @@ const TEST: &str = "chaos::every_answer_can_be_explained_whatever_breaks";
 /// however it ends.
 const NAMESPACES: [&str; 6] =
     ["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
+const EPISODES: [&str; 8] = [
+    "power-loss",
+    "broken-link",
+    "isolation",
+    "bit-flip",
+    "truncation",
+    "slow-disk",
+    "full-disk",
+    "none",
+];
 const TITLE: &str = "Fault injection";
 const TITLE_OF_GROUPS: &str = "Fault injection during slot migration";
 const TITLE_OF_READ_LEASES: &str = "Fault injection with read leases";
@@ -25,7 +35,7 @@ const TITLE_OF_READ_LEASES: &str = "Fault injection with read leases";
 /// Arguments of `cargo xtask chaos`.
 #[derive(Args, Debug)]
 pub(crate) struct ChaosArgs {
-    /// How long faults are injected.
+    /// How long faults are injected. The last episode is played to its end.
     #[arg(long, default_value_t = 2.0, value_parser = minutes)]
     minutes: f64,
     /// Seeds the fault schedule and the clients' requests.
@@ -40,7 +50,16 @@ pub(crate) struct ChaosArgs {
     /// The lease policy; the cluster's default if omitted.
     #[arg(long, value_parser = ["promised", "off", "wait-out", "log", "everywhere"])]
     lease: Option<String>,
-    /// Write nothing under docs/.
+    /// The lasting faults to play in turn, or `none`; all if omitted.
+    #[arg(long, value_delimiter = ',', value_parser = EPISODES)]
+    episodes: Vec<String>,
+    /// The most calls per second of one client, on average.
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..))]
+    rate: u16,
+    /// Test this binary, such as an earlier release, instead of the debug build. Implies --dry.
+    #[arg(long)]
+    binary: Option<PathBuf>,
+    /// Write nothing under bench/results/.
     #[arg(long)]
     dry: bool,
 }
@@ -52,8 +71,10 @@ fn minutes(text: &str) -> Result<f64, String> {
     }
 }
 
-/// Runs the test, and writes its results to docs/benchmarks.
+/// Runs the test, and writes its results to bench/results.
 pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
+    let binary = args.binary.as_ref().map(fs::canonicalize).transpose().context("--binary")?;
+    let binary = binary.as_deref().map(Path::to_string_lossy);
     let directory = sh::root().join("target/chaos").join(args.seed.to_string());
     if directory.exists() {
         fs::remove_dir_all(&directory).with_context(|| directory.display().to_string())?;
@@ -62,7 +83,7 @@ pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
     let place = directory.to_str();
     let place = place.with_context(|| format!("{} is not text", directory.display()))?;
     let cargo = sh::cargo();
-    let test = ["test", "--quiet", "--package", "kontiki", "--test", "it"];
+    let test = ["test", "--quiet", "--package", "kontiki", "--package", "features", "--test", "it"];
     sh::run_cargo(&[&test[..], &["--no-run"]].concat(), &[])?;
 
     let alone = sh::have("unshare", &[&NAMESPACES[..], &["true"]].concat());
@@ -73,15 +94,19 @@ pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
     }
     let seconds = format!("{:.0}", args.minutes * 60.0);
     let (seed, nodes) = (args.seed.to_string(), args.nodes.to_string());
-    let groups = args.groups.to_string();
+    let (groups, rate) = (args.groups.to_string(), args.rate.to_string());
+    let episodes = args.episodes.join(",");
     let mut env = vec![
         ("KONTIKI_CHAOS_SECONDS", seconds.as_str()),
         ("KONTIKI_CHAOS_SEED", &seed),
         ("KONTIKI_CHAOS_NODES", &nodes),
         ("KONTIKI_CHAOS_GROUPS", &groups),
+        ("KONTIKI_CHAOS_RATE", &rate),
         ("KONTIKI_CHAOS_DIRECTORY", place),
     ];
     env.extend(args.lease.as_deref().map(|it| ("KONTIKI_CHAOS_LEASE", it)));
+    env.extend(binary.as_deref().map(|it| ("KONTIKI_CHAOS_BINARY", it)));
+    env.extend((!episodes.is_empty()).then_some(("KONTIKI_CHAOS_EPISODES", episodes.as_str())));
     let run = [&test[..], &["--", TEST, "--exact", "--nocapture"]].concat();
     let result = if alone {
         env.push(("KONTIKI_CHAOS_ALONE", "1"));
@@ -92,7 +117,7 @@ pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
     };
     println!("the history and the logs of the nodes: {place}");
     result?;
-    if args.dry {
+    if args.dry || binary.is_some() {
         return Ok(());
     }
     save(args, &directory, alone)
@@ -100,15 +125,16 @@ pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
 
 /// Saves the results. `alone` is true if the nodes ran in separate namespaces.
 fn save(args: &ChaosArgs, directory: &Path, alone: bool) -> Result<()> {
-    let ChaosArgs { seed, nodes, groups, .. } = args;
+    let ChaosArgs { seed, nodes, groups, rate, .. } = args;
     let seconds = (args.minutes * 60.0).round();
     let summary = directory.join("summary.md");
     let summary = fs::read_to_string(&summary).with_context(|| summary.display().to_string())?;
     let lease = args.lease.as_ref().map(|it| format!(" --lease {it}"));
     let command = format!(
-        "cargo xtask chaos --minutes {} --seed {seed} --nodes {nodes} --groups {groups}{}",
+        "cargo xtask chaos --minutes {} --seed {seed} --nodes {nodes} --groups {groups} --rate {rate}{}{}",
         args.minutes,
-        lease.unwrap_or_default()
+        lease.unwrap_or_default(),
+        String::from_iter(args.episodes.iter().map(|it| format!(" --episodes {it}")))
     );
     let machines = if alone { ", each with its own faulty network, disk and clock" } else { "" };
     let title = if args.lease.as_deref() == Some("everywhere") {

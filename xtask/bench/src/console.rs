@@ -161,7 +161,7 @@ fn with_consoles(
 
 fn refresh_all(running: &Running) -> Result<()> {
     for port in running.http_ports() {
-        for name in ["state", "slow", "clients", "log"] {
+        for name in ["state", "charts?seconds=600", "slow", "clients", "log"] {
             let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
             let request = format!(
                 "GET /console/{name} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"

@@ -24,8 +24,15 @@ const PACKAGES: [(&str, &str); 3] =
 /// Sums of squares in `f32` differ by this much between libraries.
 const INERTIA_ERROR_MAX: f64 = 1e-4;
 
-/// For the estimator: its default, and many.
-const FIT_CLUSTERS: [u32; 2] = [8, 100];
+/// For the estimator: the shape, the kind of points, the rows, k, and the speed-up to reach.
+type Fit = (&'static str, &'static str, u32, u32, f64);
+
+const FITS: [Fit; 4] = [
+    ("1 M x 32", "blobs", 1_000_000, 8, 3.0),
+    ("1 M x 32", "blobs", 1_000_000, 100, 3.0),
+    ("50,000 x 200,000", "sparse", 50_000, 8, 1.0),
+    ("50,000 x 200,000", "sparse", 50_000, 50, 1.0),
+];
 
 /// Ends the name of every row on a CPU without AVX-512 VNNI, which runs other kernels.
 const WITHOUT_VNNI: &str = ", without VNNI";
@@ -42,7 +49,8 @@ const METHOD: &str = "\
     results, including process startup or Python and its imports; Kontiki also\n\
     writes assignments and plots. *Fit*: the whole call of each estimator with its\n\
     defaults, seeding included, in one warm process; Kontiki's inertia is at most\n\
-    1 % above scikit-learn's.\n\
+    1 % above scikit-learn's. The sparse points are the TF-IDF vectors of synthetic\n\
+    documents: 150 words each, from Zipf distributions for 50 topics.\n\
     \n\
     The embeddings are synthetic: unit vectors around 5,000 overlapping topics,\n\
     with a power-law spectrum. On them and on uniform points the bounds prune almost\n\
@@ -181,10 +189,10 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
             bench.shape(at, shape, args, &mut rows)?;
         }
     }
-    for k in FIT_CLUSTERS {
-        let what = format!("1 M x 32, k = {k}, blobs: `KMeans().fit`");
+    for fit @ (shape, kind, _, k, _) in FITS {
+        let what = format!("{shape}, k = {k}, {kind}: `KMeans().fit`");
         if is_wanted(&what) {
-            rows.extend(bench.fit(&what, k, args)?);
+            rows.extend(bench.fit(&what, fit, args)?);
         }
     }
     let (title, method) = match has_vnni() {
@@ -281,15 +289,20 @@ impl Bench {
     }
 
     /// Times the Python package's estimator beside scikit-learn's.
-    fn fit(&self, what: &str, k: u32, args: &BenchArgs) -> Result<Option<Row>> {
+    fn fit(
+        &self,
+        what: &str,
+        (_, kind, rows, k, aim): Fit,
+        args: &BenchArgs,
+    ) -> Result<Option<Row>> {
         let Some(python) = python::with(&[PACKAGES[1], ("cloudpickle", "cloudpickle")])? else {
             return Ok(None);
         };
-        let rows = if args.quick { "200000" } else { "1000000" };
+        let rows = (rows / if args.quick { 5 } else { 1 }).to_string();
         let paths = [&self.kontiki, &sh::root().join("python")];
         let [binary, package] = paths.map(|path| path.display().to_string());
         let (k, rounds) = (k.to_string(), args.rounds.to_string());
-        let line = self.peer(&python, &["fit", &binary, &package, rows, &k, &rounds])?;
+        let line = self.peer(&python, &["fit", &binary, &package, kind, &rows, &k, &rounds])?;
         let (ours, theirs) = (&line["kontiki"], &line["sklearn"]);
         ensure!(
             number(ours, "inertia")? <= 1.01 * number(theirs, "inertia")?,
@@ -298,7 +311,7 @@ impl Bench {
         let rates = (rate(&[number(ours, "seconds")?]), rate(&[number(theirs, "seconds")?]));
         Ok(Some(Row {
             unit: "runs/s".to_owned(),
-            ..Row::at_least(what, rates, "scikit-learn", 3.0)
+            ..Row::at_least(what, rates, "scikit-learn", aim)
         }))
     }
 

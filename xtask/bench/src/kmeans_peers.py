@@ -3,7 +3,7 @@
 make POINTS START ROWS DIMENSION K SPREAD csv|-   writes f32 points and K of their rows as .npy
 sklearn|faiss POINTS START ITERATIONS       times fits; sklearn-whole and faiss-whole do one fit
 spark POINTS.csv K ITERATIONS               times Spark's, from starts of its own
-fit BINARY PACKAGE ROWS K ROUNDS            times both estimators, in turns
+fit BINARY PACKAGE blobs|sparse ROWS K ROUNDS   times both estimators, in turns
 exactness BINARY PACKAGE                    compares inertias with scikit-learn's in f64
 """
 
@@ -12,6 +12,7 @@ import os
 import statistics
 import sys
 import time
+from typing import Any
 
 
 def make(points, start, rows, dimension, k, spread, text):
@@ -106,13 +107,33 @@ def spark(points, k, iterations):
     return {"seconds": seconds, "marginal": (seconds - short) / (many - 2)}
 
 
-def estimators(binary: str, package: str, rows: str, k: str, rounds: str) -> dict[str, object]:
+def documents(rows: int) -> Any:
+    import numpy as np
+    from scipy.sparse import csr_matrix
+    from sklearn.feature_extraction.text import TfidfTransformer
+
+    random, columns, length = np.random.RandomState(3), 200_000, 150
+    ranks = (columns ** random.rand(rows, length)).astype(int)
+    # A fifth of the words come from the topic's own ranking.
+    shifts = 1000 * random.randint(1, 51, (rows, 1)) * (random.rand(rows, length) < 0.2)
+    words = random.permutation(columns)[(ranks + shifts) % columns].ravel()
+    places = (np.repeat(np.arange(rows), length), words)
+    counts = csr_matrix((np.ones(len(words)), places), (rows, columns))
+    return TfidfTransformer().fit_transform(counts)
+
+
+def estimators(
+    binary: str, package: str, kind: str, rows: str, k: str, rounds: str
+) -> dict[str, object]:
     os.environ["KONTIKI_PROGRAM"] = binary
     sys.path.insert(0, package)
     import kontiki
     from sklearn import cluster, datasets
 
-    x = datasets.make_blobs(int(rows), 32, centers=int(k), random_state=0)[0].astype("float32")
+    if kind == "sparse":
+        x = documents(int(rows))
+    else:
+        x = datasets.make_blobs(int(rows), 32, centers=int(k), random_state=0)[0].astype("float32")
     runs: dict[str, list[tuple[float, float]]] = {"kontiki": [], "sklearn": []}
     for seed in range(int(rounds)):
         for name, estimator in zip(runs, [kontiki.KMeans, cluster.KMeans]):

@@ -174,7 +174,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
         tables.push((memory, &[Rows::Memory]));
     }
     if args.update {
-        let path = sh::root().join("docs/benchmarks.md");
+        let path = sh::root().join(summary::PATH);
         let old = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
         fs::write(&path, summary::replace(&old, Bench::Kv, &results.headlines(args))?)?;
     }

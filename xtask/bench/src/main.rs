@@ -26,6 +26,7 @@ mod chaos;
 mod console;
 mod cores;
 mod encryption;
+mod excerpt;
 mod geo;
 mod geo_store;
 mod kmeans;
@@ -54,7 +55,7 @@ mod ycsb;
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask")]
 enum Task {
-    /// Benchmark against Valkey, etcd and other systems; writes docs/benchmarks.
+    /// Benchmark against Valkey, etcd and other systems; writes bench/results and docs/benchmarks.
     Bench(Box<BenchArgs>),
     /// Inject faults into a cluster of real processes, and check linearizability.
     Chaos(chaos::ChaosArgs),
@@ -65,7 +66,7 @@ enum Task {
 /// Which benchmark.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 enum Bench {
-    /// Every ratio of the summary in docs/benchmarks.md; fails if one has dropped by over 15 %.
+    /// Every ratio of the summary in bench/results; fails if one has dropped by over 15 %.
     All,
     /// The database beside Valkey and etcd.
     Kv,
@@ -164,7 +165,7 @@ pub(crate) struct BenchArgs {
     /// For `mud`: without Evennia.
     #[arg(long)]
     alone: bool,
-    /// Write nothing under docs/.
+    /// Write nothing under docs/ or bench/results/.
     #[arg(long)]
     dry: bool,
 }

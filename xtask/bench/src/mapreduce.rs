@@ -20,6 +20,7 @@ mod functions;
 mod kontiki;
 mod overhead;
 pub(crate) mod python;
+mod queries;
 mod scaling;
 mod sort;
 mod streaming;
@@ -39,6 +40,10 @@ pub(crate) enum Part {
     Groupby,
     /// `join` on CSV and Parquet.
     Join,
+    /// TPC-H's queries 1, 3 and 6 as batch jobs.
+    Tpch,
+    /// `top`, `join` followed by `groupby`, and `groupby` on large Parquet files.
+    Parquet,
     /// Total-order sort of 100-byte records.
     Sort,
     /// Time and memory at two input sizes.
@@ -113,7 +118,7 @@ struct Section {
 const AS_ABOVE: &str =
     "Systems are timed as for [MapReduce](#mapreduce), and all outputs were compared.";
 
-const SECTIONS: [Section; 6] = [
+const SECTIONS: [Section; 8] = [
     Section {
         name: "mapreduce",
         title: "MapReduce",
@@ -143,6 +148,18 @@ const SECTIONS: [Section; 6] = [
             (Part::Groupby, tables::groupby_rows, tables::GROUPBY_METHOD),
             (Part::Join, tables::join_rows, tables::JOIN_METHOD),
         ],
+    },
+    Section {
+        name: "mapreduce-tpch",
+        title: "MapReduce: TPC-H",
+        method: AS_ABOVE,
+        parts: &[(Part::Tpch, queries::tpch_rows, queries::TPCH_METHOD)],
+    },
+    Section {
+        name: "mapreduce-parquet",
+        title: "MapReduce: Parquet",
+        method: AS_ABOVE,
+        parts: &[(Part::Parquet, queries::parquet_rows, queries::PARQUET_METHOD)],
     },
     Section {
         name: "mapreduce-scaling",

@@ -1,4 +1,4 @@
-//! Tables: to the terminal, to docs/benchmarks, and as JSON under target/bench.
+//! Tables: to the terminal, to bench/results, and as JSON under target/bench.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result};
 use serde::Serialize;
 use xtask::sh;
 
+use crate::excerpt;
 use crate::process::Stolen;
 
 /// A comparison.
@@ -126,7 +127,7 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// The section of docs/benchmarks.
+    /// The section of bench/results.
     pub(crate) fn markdown(&self) -> String {
         let mut text = format!("## {}\n\n{}\n\n", self.title, self.method);
         let columns = self.rows.first().map_or(&[][..], |row| &row.columns);
@@ -164,7 +165,7 @@ impl Table {
         is_complete.then_some(self)
     }
 
-    /// Writes the JSON, and unless `dry` the section in docs/benchmarks.
+    /// Writes the JSON, and unless `dry` the section in bench/results and its excerpt.
     pub(crate) fn save(&self, dry: bool) -> Result<()> {
         let path = crate::directory()?.join(format!("{}.json", self.name));
         fs::write(&path, serde_json::to_string_pretty(&self.rows)? + "\n")?;
@@ -172,14 +173,15 @@ impl Table {
         if dry {
             return Ok(());
         }
-        save_section(self.title, &self.markdown(), self.title)
+        save_section(self.title, &self.markdown(), self.title)?;
+        excerpt::save(self)
     }
 }
 
-/// The path and text of every page of results.
-pub(super) fn pages() -> Result<Vec<(PathBuf, String)>> {
+/// The path and text of every page in a directory.
+pub(super) fn pages(directory: &str) -> Result<Vec<(PathBuf, String)>> {
     let mut pages = Vec::new();
-    for entry in fs::read_dir(sh::root().join(PAGES)).context(PAGES)? {
+    for entry in fs::read_dir(sh::root().join(directory)).with_context(|| directory.to_owned())? {
         let path = entry?.path();
         if path.extension().is_some_and(|it| it == "md") {
             let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
@@ -192,14 +194,15 @@ pub(super) fn pages() -> Result<Vec<(PathBuf, String)>> {
 /// The first page that has a section with this title.
 fn page_with(title: &str) -> Result<(PathBuf, String)> {
     let heading = format!("\n## {title}\n");
-    let page = pages()?.into_iter().find(|(_, text)| text.contains(&heading));
-    page.with_context(|| format!("add the heading `## {title}` to a page in {PAGES}"))
+    let page = pages(RESULTS)?.into_iter().find(|(_, text)| text.contains(&heading));
+    page.with_context(|| format!("add the heading `## {title}` to a page in {RESULTS}"))
 }
 
 /// Puts a section, its heading included, on the page that has the section titled `beside`.
 pub(crate) fn save_section(title: &str, section: &str, beside: &str) -> Result<()> {
     let (path, old) = page_with(beside)?;
-    let new = replace_section(&old, title, section);
+    // A section's links are relative to docs/benchmarks.
+    let new = replace_section(&old, title, &section.replace("](../", "](../../docs/"));
     fs::write(&path, new).with_context(|| path.display().to_string())?;
     println!("written: {}", path.display());
     Ok(())
@@ -209,7 +212,7 @@ pub(crate) fn save_section(title: &str, section: &str, beside: &str) -> Result<(
 pub(super) static STEAL_AT_START: OnceLock<Stolen> = OnceLock::new();
 
 /// The directory of the result pages.
-const PAGES: &str = "docs/benchmarks";
+pub(super) const RESULTS: &str = "bench/results";
 
 /// Puts a section in the place of the one with the same title, or at the end.
 fn replace_section(document: &str, title: &str, section: &str) -> String {
@@ -253,19 +256,28 @@ pub(crate) fn number(value: Option<f64>) -> String {
     text
 }
 
-/// When and where, as far as it matters to the figures.
-pub(crate) fn circumstances() -> String {
-    let output = |program: &str, args: &[&str]| {
-        let output = Command::new(program).args(args).current_dir(sh::root()).output().ok()?;
-        Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
-    };
-    let date = output("date", &["+%Y-%m-%d %H:%M"]).unwrap_or_default();
+/// What a program prints when it runs in the repository.
+fn output(program: &str, args: &[&str]) -> Option<String> {
+    let output = Command::new(program).args(args).current_dir(sh::root()).output().ok()?;
+    Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+/// The commit that is measured.
+pub(super) fn commit() -> String {
     let mut commit = output("git", &["describe", "--always"]).unwrap_or_default();
-    // Earlier benchmarks have written to docs/, which does not affect this one.
-    let changed = output("git", &["diff", "--name-only", "HEAD", "--", ":!docs"]);
+    // Earlier benchmarks have written their results, which does not affect this one.
+    let changed =
+        output("git", &["diff", "--name-only", "HEAD", "--", ":!docs", ":!bench/results"]);
     if changed.is_some_and(|files| !files.is_empty()) {
         commit.push_str("-dirty");
     }
+    commit
+}
+
+/// When and where, as far as it matters to the figures.
+pub(crate) fn circumstances() -> String {
+    let date = output("date", &["+%Y-%m-%d %H:%M"]).unwrap_or_default();
+    let commit = commit();
     let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let load: Vec<&str> = load.split_whitespace().take(3).collect();
     let cores = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
@@ -355,7 +367,7 @@ mod tests {
 
     #[test]
     fn every_section_is_saved_to_its_own_page() {
-        for (path, text) in pages().unwrap() {
+        for (path, text) in pages(RESULTS).unwrap() {
             for title in text.lines().filter_map(|line| line.strip_prefix("## ")) {
                 assert_eq!(page_with(title).unwrap().0, path, "{title}");
             }

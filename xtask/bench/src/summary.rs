@@ -1,4 +1,4 @@
-//! The summary table of docs/benchmarks.md: the committed headline ratios.
+//! The summary table of bench/results/README.md: the committed headline ratios.
 //!
 //! Ratios depend on the CPU, so further columns may follow `Ratio`, each headed by a CPU model. On
 //! such a CPU its column applies, and `Ratio` only where that has no figure.
@@ -8,6 +8,9 @@ use clap::ValueEnum as _;
 
 use crate::Bench;
 use crate::report::Row;
+
+/// The file of the committed ratios.
+pub(super) const PATH: &str = "bench/results/README.md";
 
 const HEADER: &str = "| Benchmark | Measurement | Peer | Ratio |";
 const RATIO_COLUMN: usize = 3;
@@ -56,7 +59,8 @@ impl Headline {
     }
 }
 
-fn cells(line: &str) -> Vec<&str> {
+/// The cells of a row of a Markdown table.
+pub(super) fn cells(line: &str) -> Vec<&str> {
     line.trim().trim_matches('|').split('|').map(str::trim).collect()
 }
 

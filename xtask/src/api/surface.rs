@@ -105,6 +105,8 @@ impl Walk<'_> {
             Item::Static(it) => return self.add(path.to_owned(), &it.ty),
             Item::Type(it) => {
                 self.add(path.to_owned(), &it.ty);
+                // The name of a target within the workspace replaces this one.
+                self.surface.names.insert(path.to_owned(), it.ident.to_string());
                 if let Type::Path(target) = &*it.ty {
                     for target in self.workspace.resolve(module, &target.path) {
                         if let Definition::Item(module, index) = target {
@@ -224,6 +226,17 @@ mod tests {
             ("crates/db/y-z/src/e.rs", "pub enum E { A, B(u8), C }"),
         ];
         assert_eq!(broken(&files), [""; 0]);
+    }
+
+    #[test]
+    fn an_alias_may_be_renamed_but_not_changed() {
+        let of =
+            |text| Surface::of(&Workspace::parse(&[("crates/x/src/lib.rs", text)].into()).unwrap());
+        let released = of("pub type A = u8; pub fn f(a: A) {}");
+        let renamed = of("pub type A = B; pub type B = u8; pub fn f(a: B) {}");
+        assert_eq!(released.broken_in(&renamed), []);
+        let changed = of("pub type A = B; pub type B = i8; pub fn f(a: B) {}");
+        assert_eq!(released.broken_in(&changed).len(), 1);
     }
 
     #[test]

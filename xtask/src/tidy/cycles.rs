@@ -14,15 +14,6 @@ const CYCLE_FILES_MAX: usize = 10;
 /// `raft` is one state machine, spread over its files.
 const EXEMPT: &str = "raft";
 
-/// Crates whose largest cycle is still over the limit, with its size. It may only shrink.
-const LARGER: [(&str, usize); 5] = [
-    ("geo-core", 15),
-    ("geo-redis", 14),
-    ("kmeans-kernels", 11),
-    ("mapreduce-data", 56),
-    ("shard-sim", 21),
-];
-
 type Graph<'w> = BTreeMap<&'w str, BTreeSet<&'w str>>;
 
 pub(crate) fn check(tree: &Tree, report: &mut Report) {
@@ -36,12 +27,10 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
     let reach: Graph<'_> = graph.keys().map(|it| (*it, reachable(&graph, it))).collect();
     for (file, reached) in &reach {
         let cycle: Vec<_> = reached.iter().filter(|it| reach[*it].contains(file)).collect();
-        let larger = LARGER.iter().find(|(name, _)| *name == crate_of(file));
-        let limit = larger.map_or(CYCLE_FILES_MAX, |(_, size)| *size);
-        if cycle.len() > limit && cycle[0] == file {
+        if cycle.len() > CYCLE_FILES_MAX && cycle[0] == file {
             let names = cycle.iter().filter_map(|it| it.split("/src/").nth(1));
             let text = format!(
-                "is in an import cycle of {} files; the limit is {limit}: {}",
+                "is in an import cycle of {} files; the limit is {CYCLE_FILES_MAX}: {}",
                 cycle.len(),
                 names.collect::<Vec<_>>().join(" ")
             );

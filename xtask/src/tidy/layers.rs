@@ -9,9 +9,7 @@ use crate::tidy::{CORES, Report, Tree};
 const LAYERS: [&[&str]; 4] = [&["base"], &["db"], &["compute", "geo", "net"], &["apps"]];
 
 /// Dependencies on a higher layer.
-const UPWARD: [(&str, &str); 3] = [
-    // Redis's key patterns.
-    ("accounts", "kv-core"),
+const UPWARD: [(&str, &str); 2] = [
     // Every service's command line can connect to a cluster.
     ("cli-base", "kv-client"),
     // `geo serve` can host the game.
@@ -20,8 +18,8 @@ const UPWARD: [(&str, &str); 3] = [
 
 /// What a core may use besides other cores. None of these does I/O or reads a clock.
 const PURE: &str = "argon2 base64 bytes chacha20 chacha20poly1305 crc crc32c foldhash futures-util \
-    hex html-escape libm lz4_flex miner-kernels serde serde_json sha2 smallvec snow thiserror toml \
-    unicode-normalization unicode-security xxhash-rust";
+    hex html-escape libm lz4_flex memchr miner-kernels serde serde_json sha2 smallvec snow \
+    thiserror toml unicode-normalization unicode-security xxhash-rust";
 
 /// This simulator runs the actors that a server runs, not only the cores.
 const ACTOR_SIMULATOR: (&str, &str) = ("geo-sim", "actors geo parking_lot tokio");

@@ -7,6 +7,7 @@ const INHERITED: &[&str] = &["version", "edition", "rust-version", "license", "p
 const CORE_LINTS: &str = "crates/clippy-core.toml";
 /// The pure crates, which run in simulations and so must not read a clock.
 pub(crate) const CORES: &[&str] = &[
+    "delimited",
     "geo-core",
     "geo-redis",
     "geo-sim",

@@ -136,6 +136,21 @@ pub(crate) fn check_listeners(tree: &Tree, report: &mut Report) {
     }
 }
 
+/// The database's frontends use the node only through its module `api`.
+pub(crate) fn check_frontends(tree: &Tree, report: &mut Report) {
+    let frontends = rust(tree).filter(|file| {
+        matches!(file.source_of(), Some("kv-resp" | "kv-grpc" | "kv-line" | "kv-http"))
+    });
+    for file in frontends {
+        for (number, line) in file.text().lines().enumerate() {
+            if line.split("kv_node").skip(1).any(|rest| !rest.starts_with("::api")) {
+                let text = "bypasses the node's API: export the item from `kv_node::api`";
+                report.add(&file.path, number + 1, text);
+            }
+        }
+    }
+}
+
 pub(crate) fn check_ascii(tree: &Tree, report: &mut Report) {
     let sources =
         rust(tree).chain(tree.files.iter().filter(|file| file.is("proto") || file.is("toml")));
@@ -204,6 +219,21 @@ mod tests {
         ] {
             let lines = run(check_listeners, path, text);
             assert_eq!(lines.len(), found, "{path}: {lines:?}");
+        }
+    }
+
+    #[test]
+    fn a_frontend_imports_only_the_api_of_the_node() {
+        for (name, text, found) in [
+            ("kv-resp", "use kv_node::api::push::Kind;", 0),
+            ("kv-resp", "use kv_node::node::Handle;", 1),
+            ("kv-line", "use kv_node::{api, node};", 1),
+            ("kv-http", "use kv_node as node;", 1),
+            ("kv-grpc", "f(kv_node::api::A, kv_node::config::B);", 1),
+            ("kv", "pub use kv_node::node;", 0),
+        ] {
+            let lines = run(check_frontends, &format!("crates/db/{name}/src/lib.rs"), text);
+            assert_eq!(lines.len(), found, "{text}: {lines:?}");
         }
     }
 
