@@ -15,6 +15,7 @@ mod change;
 mod codec;
 mod compat;
 mod counter;
+mod family;
 #[doc(hidden)]
 pub mod fuzz;
 mod marks;
@@ -39,6 +40,8 @@ pub use codec::{Malformed, Record};
 #[doc(hidden)]
 pub use compat::Life;
 pub use counter::{CounterPart, Total, split_name};
+#[doc(hidden)]
+pub use family::{CLAIM_PREFIX, HASH_PREFIX, family_of};
 #[doc(hidden)]
 pub use fuzz::fuzz_decode;
 pub use message::{Data, Down, Hello, Listing, NAME_BYTES_MAX, Note, Packet, Session, Up};

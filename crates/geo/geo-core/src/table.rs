@@ -95,7 +95,23 @@ impl Table {
     #[inline]
     pub fn row(&self, space: Space, name: &[u8]) -> Option<Row<'_>> {
         let partition = self.spaces[space.number()].partition(name);
-        partition.row(self.hash(name), name)
+        partition.row(self.hash(space, name), name)
+    }
+
+    /// Visits the rows of a family, in any order, including tombstones. Internal.
+    #[doc(hidden)]
+    #[inline]
+    pub fn visit_family<'a>(&'a self, space: Space, prefix: &[u8], mut visit: impl FnMut(Row<'a>)) {
+        let (keys, hash) = (&self.spaces[space.number()], self.hash(space, prefix));
+        let (first, later) = keys.partitions[keys.locate(prefix)..].split_at(1);
+        let later = later.iter().take_while(|it| it.segment.start.starts_with(prefix));
+        for partition in first.iter().chain(later) {
+            partition.visit(hash, |row| {
+                if row.name.starts_with(prefix) {
+                    visit(row);
+                }
+            });
+        }
     }
 
     /// As [`row`](Self::row), but unpacks the key's segment.
@@ -109,7 +125,8 @@ impl Table {
     pub(crate) fn fetch<'a>(&self, keys: impl Iterator<Item = (Space, &'a [u8])>) {
         let (mut places, mut count) = ([None; TOGETHER], 0);
         for (place, (space, name)) in places.iter_mut().zip(keys) {
-            let (partition, hash) = (self.spaces[space.number()].partition(name), self.hash(name));
+            let (partition, hash) =
+                (self.spaces[space.number()].partition(name), self.hash(space, name));
             partition.prefetch_indexes(hash);
             (*place, count) = (Some((partition, hash)), count + 1);
         }
@@ -151,7 +168,7 @@ impl Table {
         mark: u64,
         inspect: impl FnOnce(Option<Row<'_>>) -> T,
     ) -> Result<T, Stamp> {
-        let hash = self.hash(row.name);
+        let hash = self.hash(row.space, row.name);
         let keys = &mut self.spaces[row.space.number()];
         let at = keys.locate(row.name);
         keys.partitions[at].to_mut().store(hash, row, (mark, false), |before| {
@@ -185,7 +202,7 @@ impl Table {
     /// Stores a change whatever its timestamp, and leaves the counts as they are.
     fn put(&mut self, change: &Change, mark: u64) {
         let row = change.row();
-        let hash = self.hash(row.name);
+        let hash = self.hash(row.space, row.name);
         let keys = &mut self.spaces[row.space.number()];
         let at = keys.locate(row.name);
         let stored = keys.partitions[at].to_mut().store(hash, &row, (mark, true), |_| ());
@@ -198,7 +215,7 @@ impl Table {
         if !row.is_some_and(|row| row.stamp == stamp && row.value.is_none()) {
             return false;
         }
-        let hash = self.hash(&key.name);
+        let hash = self.hash(key.space, &key.name);
         let keys = &mut self.spaces[key.space.number()];
         let at = keys.locate(&key.name);
         keys.partitions[at].to_mut().remove(hash, &key.name);
@@ -299,8 +316,8 @@ impl Table {
     }
 
     #[inline]
-    fn hash(&self, name: &[u8]) -> u32 {
-        index::hash(&self.hasher, name)
+    fn hash(&self, space: Space, name: &[u8]) -> u32 {
+        index::hash(&self.hasher, space, name)
     }
 
     fn partitions(&self) -> impl Iterator<Item = &Partition> {

@@ -6,15 +6,12 @@ use core::iter;
 use std::borrow::Cow;
 
 use bytes::Bytes;
+pub(crate) use geo_core::HASH_PREFIX;
 use geo_core::{CounterPart, Space, Time, member, prefixed_name, split_name};
 use resp::parse_i64;
 
 use crate::keyspace::{BatchFull, Keyspace};
 use crate::view::{Cell, Counter, View, add_up};
-
-/// The prefix of hashes in [`Space::Wish`]. No request for coins has such a name. The key and the
-/// field follow, each after its length, and then the name of a counter's part, if it is one.
-pub(crate) const HASH_PREFIX: &[u8] = &[0, 0xfa];
 
 /// Fields that are deleted between two seeks.
 const PAGE_FIELDS: usize = 1_024;

@@ -6,13 +6,11 @@
 //! extend the record's deadline, so reads look at them only once that has passed.
 
 use bytes::Bytes;
+pub(crate) use geo_core::CLAIM_PREFIX;
 use geo_core::{Space, Time, prefixed_name, split_name};
 
 use crate::keyspace::Keyspace;
 use crate::view::{Cell, View, expiry_name};
-
-/// The prefix of claims in [`Space::Wish`]. No request for coins has such a name.
-pub(crate) const CLAIM_PREFIX: &[u8] = &[0, 0xfb];
 
 /// The deadline in the claim of a writer that has removed the expiry.
 pub(crate) const FOREVER: i64 = i64::MAX;
@@ -58,8 +56,7 @@ impl<'a> Claim<'a> {
 
 impl<'a> View<'a> {
     pub(crate) fn claims(self, key: &[u8]) -> Vec<Claim<'a>> {
-        let cells =
-            self.has_expiries().then(|| self.range(Space::Wish, claim_name(key, b""), None));
+        let cells = self.has_expiries().then(|| self.family(Space::Wish, &claim_name(key, b"")));
         cells.into_iter().flatten().filter_map(Claim::decode).collect()
     }
 

@@ -274,7 +274,7 @@ impl<'a> View<'a> {
     /// The live registers with a counter's prefix, named by what follows that.
     pub(crate) fn cells_of(self, counter: &Counter) -> impl Iterator<Item = Cell<'a>> + use<'a> {
         let length = counter.prefix.len();
-        let cells = self.range(counter.space, counter.prefix.clone(), None);
+        let cells = self.family(counter.space, &counter.prefix).into_iter();
         let live = cells.filter(|cell| cell.value.is_some());
         live.map(move |cell| Cell { name: &cell.name[length..], ..cell })
     }
@@ -344,6 +344,19 @@ impl<'a> View<'a> {
             Some(change) => change.entry.value.is_none(),
             None => self.replica.row(key).is_some_and(|row| row.value.is_none()),
         }
+    }
+
+    /// As [`range`](Self::range), for the prefix of a family, which needs no seek in the table.
+    pub(crate) fn family(self, space: Space, prefix: &[u8]) -> Vec<Cell<'a>> {
+        let staged = &self.staged.by_name[space.number()];
+        let staged = staged.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+        let staged = staged.take_while(|(name, _)| name.starts_with(prefix));
+        let mut cells: Vec<_> = staged.map(|(_, change)| Cell::of(change)).collect();
+        self.replica.table().visit_family(space, prefix, |row| cells.push(Cell::of_row(row)));
+        // The sort is stable, so a staged register hides the durable one.
+        cells.sort_by_key(|cell| cell.name);
+        cells.dedup_by_key(|cell| cell.name);
+        cells
     }
 
     /// The registers with a prefix that follow `after`, in order, including tombstones.

@@ -95,6 +95,17 @@ impl Delta {
         self.index.find(hash, |number| self.slots[number].has(&self.records, name))
     }
 
+    /// Visits the rows that may have this hash.
+    #[inline]
+    pub(super) fn visit<'a>(&'a self, hash: u32, mut visit: impl FnMut(Row<'a>)) {
+        self.index.visit(hash, |number| {
+            let slot = &self.slots[number];
+            if slot.state != State::Vacant {
+                visit(self.row(slot));
+            }
+        });
+    }
+
     /// The slots whose marks are in a range, in order.
     pub(super) fn marked(&self, range: Range<u64>) -> impl Iterator<Item = &Slot> {
         let first = self.slots.partition_point(|it| it.position < range.start);

@@ -22,7 +22,7 @@ impl Table {
     /// A key's position in the feed.
     pub(crate) fn position_of(&self, key: &Key) -> Option<u64> {
         let partition = self.spaces[key.space.number()].partition(&key.name);
-        partition.mark(self.hash(&key.name), &key.name)
+        partition.mark(self.hash(key.space, &key.name), &key.name)
     }
 
     /// At least the number of keys that changed after a position.

@@ -7,6 +7,8 @@ use core::hash::BuildHasher as _;
 
 use foldhash::fast::FixedState;
 
+use crate::change::Space;
+use crate::family::family_of;
 use crate::table::prefetch::prefetch_item;
 
 const GROUP_ENTRIES: usize = 8;
@@ -53,6 +55,15 @@ impl Index {
         self.search(hash, is_wanted).map(|(number, _)| number)
     }
 
+    /// Visits all numbers that may have this hash.
+    #[inline]
+    pub(super) fn visit(&self, hash: u32, mut visit: impl FnMut(usize)) {
+        self.search(hash, |number| {
+            visit(number);
+            false
+        });
+    }
+
     /// Adds a number that it does not have yet.
     #[inline]
     pub(super) fn insert(&mut self, hash: u32, number: usize) {
@@ -81,7 +92,7 @@ impl Index {
     fn search(
         &self,
         hash: u32,
-        is_wanted: impl Fn(usize) -> bool,
+        mut is_wanted: impl FnMut(usize) -> bool,
     ) -> Option<(usize, (usize, usize))> {
         let (tag, mask) = (hash << self.number_bits, !(u32::MAX << self.number_bits));
         // An empty entry, or one with another tag, gives at least `mask`.
@@ -123,10 +134,10 @@ impl Index {
     }
 }
 
-/// The hash of a name.
+/// The hash of a name's family.
 #[inline]
-pub(super) fn hash(hasher: &FixedState, name: &[u8]) -> u32 {
-    (hasher.hash_one(name) >> u32::BITS) as u32
+pub(super) fn hash(hasher: &FixedState, space: Space, name: &[u8]) -> u32 {
+    (hasher.hash_one(family_of(space, name)) >> u32::BITS) as u32
 }
 
 /// Tests all entries without branches.

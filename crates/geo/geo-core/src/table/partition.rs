@@ -69,6 +69,17 @@ impl Partition {
         }
     }
 
+    /// Visits the rows that may have this hash.
+    #[inline]
+    pub(super) fn visit<'a>(&'a self, hash: u32, mut visit: impl FnMut(Row<'a>)) {
+        self.delta.visit(hash, &mut visit);
+        self.segment.visit(hash, |ordinal| {
+            if self.is_current(ordinal) {
+                visit(self.segment.row(ordinal));
+            }
+        });
+    }
+
     pub(super) fn mark(&self, hash: u32, name: &[u8]) -> Option<u64> {
         match self.delta.find(hash, name) {
             Some(number) => Some(self.delta.slot(number).mark()),
@@ -191,7 +202,7 @@ impl Partition {
         for ordinal in patched {
             if self.is_current(ordinal) && next.is_current(ordinal) {
                 let row = self.segment.row(ordinal);
-                next.insert(index::hash(hasher, row.name), &row, Some(ordinal), 0);
+                next.insert(index::hash(hasher, row.space, row.name), &row, Some(ordinal), 0);
                 count += 1;
             }
         }
@@ -220,7 +231,7 @@ impl Partition {
                 }
                 None => added.next()?,
             };
-            let number = self.delta.find(index::hash(hasher, name), name);
+            let number = self.delta.find(index::hash(hasher, self.segment.space, name), name);
             let slot = self.delta.slot(number.expect("the delta has superseding and added rows"));
             Some((self.delta.row(slot), slot.mark()))
         })

@@ -48,7 +48,7 @@ impl Segment {
         let mut large = Vec::new();
         for (ordinal, row) in rows.iter().enumerate() {
             offsets.push(end_of(&records));
-            index.insert(index::hash(hasher, row.name), ordinal);
+            index.insert(index::hash(hasher, space, row.name), ordinal);
             if record::is_inline(row) {
                 record::append(&mut records, row);
             } else {
@@ -132,6 +132,12 @@ impl Segment {
     #[inline]
     pub(super) fn prefetch_index(&self, hash: u32) {
         self.index.prefetch(hash);
+    }
+
+    /// Visits the ordinals that may have this hash.
+    #[inline]
+    pub(super) fn visit(&self, hash: u32, mut visit: impl FnMut(u16)) {
+        self.index.visit(hash, |number| visit(ordinal_of(number)));
     }
 
     /// The ordinal that probably has this hash. Prefetches its offset.

@@ -12,7 +12,21 @@ use crate::stamp::Origin;
 /// Each key's change, and its position in the feed.
 type Model = BTreeMap<Key, (Change, u64)>;
 
+fn draw_family(prng: &mut Prng) -> (Space, &'static [u8]) {
+    let families: [(_, &[u8]); 4] = [
+        (Space::Count, b"\x01a"),
+        (Space::Count, b"\x01b"),
+        (Space::Wish, b"\0\xfb\x01a"),
+        (Space::Wish, b"\0\xfa\x01a\x01f"),
+    ];
+    families[prng.index(4)]
+}
+
 fn draw_key(prng: &mut Prng) -> Key {
+    if prng.chance(1, 6) {
+        let (space, prefix) = draw_family(prng);
+        return Key { space, name: [prefix, &[b'w'; 20][..prng.index(20)]].concat().into() };
+    }
     // Names that differ before, at and after the end of a fence.
     let prefix = ["", "k", "sixteen bytes: ", "a prefix longer than a fence "][prng.index(4)];
     let suffix = prng.below(60).checked_sub(1).map(|it| it.to_string());
@@ -72,6 +86,10 @@ fn check(table: &Table, model: &Model, prng: &mut Prng) {
         it.key.space == key.space && it.key.name.starts_with(prefix) && it.key.name > after
     });
     assert!(table.changes(key.space, prefix, Some(&after)).eq(expected));
+    let ((space, prefix), mut family) = (draw_family(prng), Vec::new());
+    table.visit_family(space, prefix, |row| family.push(row.to_change()));
+    family.sort_by_key(|it| it.key.clone());
+    assert!(table.changes(space, prefix, None).eq(&family));
 }
 
 fn check_feed(table: &Table, model: &Model, prng: &mut Prng) {

@@ -1,0 +1,36 @@
+//! Families: the few registers, about one per writer, that together make one value.
+//!
+//! They share a prefix, and a table hashes only that, so one lookup finds them all.
+
+use crate::change::Space;
+
+/// The prefix of hashes in [`Space::Wish`]. The key and the field follow, each after its length, and
+/// then the name of a counter's part, if it is one. No request for coins has such a name. Internal.
+#[doc(hidden)]
+pub const HASH_PREFIX: &[u8] = &[0, 0xfa];
+
+/// The prefix of the writers' claims to a deadline in [`Space::Wish`]. Internal.
+#[doc(hidden)]
+pub const CLAIM_PREFIX: &[u8] = &[0, 0xfb];
+
+/// The prefix of a counter's parts, a field's registers or a key's claims. Any other name is its
+/// own family. Internal.
+#[doc(hidden)]
+#[must_use]
+#[inline]
+pub fn family_of(space: Space, name: &[u8]) -> &[u8] {
+    let suffix = match (space, name.split_at_checked(HASH_PREFIX.len())) {
+        (Space::Count, _) => skip(name),
+        (Space::Wish, Some((CLAIM_PREFIX, rest))) => skip(rest),
+        (Space::Wish, Some((HASH_PREFIX, rest))) => skip(rest).and_then(skip),
+        _ => None,
+    };
+    &name[..name.len() - suffix.map_or(0, <[u8]>::len)]
+}
+
+/// What follows a string and its length.
+#[inline]
+fn skip(name: &[u8]) -> Option<&[u8]> {
+    let (length, rest) = stdx::leb128::split(name).ok()?;
+    rest.get(usize::try_from(length).ok()?..)
+}
