@@ -27,6 +27,12 @@ const STRIDE: u64 = 611_953;
 /// The pause before memory is measured, for checkpoints and AOF rewrites to end.
 const REST: Duration = Duration::from_secs(10);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// The commands of session stores and rate limiters, by name. Each list runs on a new server.
+const APPLICATIONS: [&[(&str, &str)]; 3] = [
+    &[("SET EX", "SET key:__rand_int__ VALUE EX 3600"), ("GET with a TTL", "GET key:__rand_int__")],
+    &[("INCR", "INCR key:__rand_int__")],
+    &[("HSET", "HSET key:__rand_int__ field VALUE")],
+];
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum System {
@@ -68,6 +74,7 @@ pub(super) fn run(args: &BenchArgs, directory: &Path) -> Result<Table> {
             bench.restart(system)?;
             bench.load(system, true, with_memory)?;
             bench.load(system, false, false)?;
+            bench.applications(system)?;
         }
     }
     for system in [4, 16, 64].map(System::Kontiki) {
@@ -220,6 +227,28 @@ impl Bench {
         Ok(())
     }
 
+    fn applications(&mut self, system: System) -> Result<()> {
+        for commands in APPLICATIONS {
+            let server = self.start_with_keys(system, true, 1)?;
+            exchange(self.port, 1, ("*2\r\n$3\r\nDEL", ""), ":1\r\n")?;
+            for &(command, line) in commands {
+                let load = RedisLoad {
+                    command,
+                    clients: 50,
+                    pipeline: 16,
+                    requests: self.keys,
+                    keys: self.keys / 10,
+                    value_bytes: VALUE_BYTES,
+                };
+                let line = line.replace("VALUE", &"v".repeat(VALUE_BYTES as usize));
+                let sample =
+                    self.tools.redis_benchmark_of(&server.pids(), self.port, &load, &line)?;
+                self.note(system, Figure::Rate(command, true), sample.per_second);
+            }
+        }
+        Ok(())
+    }
+
     fn rows(&self) -> Vec<Row> {
         let pair = |actors, figure| {
             let of = |system| median(self.samples.get(&(system, figure))?.clone());
@@ -254,6 +283,10 @@ impl Bench {
                 let p99 = pair(1, Figure::P99(command, is_durable));
                 rows.push(Row::at_most("p99 latency", p99, "Valkey", "ms").reported());
             }
+        }
+        for (command, _) in APPLICATIONS.concat() {
+            let what = format!("{command}, pipelines of 16, a tenth of the keys, fsync");
+            rows.push(Row::at_least(&what, pair(1, Figure::Rate(command, true)), "Valkey", 1.0));
         }
         rows
     }
