@@ -1,6 +1,6 @@
 //! The runbooks of `docs/operations`, with the settings that the guide, the Debian package and the
 //! Kubernetes manifests ship. Only addresses and paths are replaced, and no step changes a setting.
-//! Each deployment has its nodes return in another order.
+//! Each deployment has its nodes return in another order, or with `KONTIKI_ALL_ORDERS=1` in all six.
 
 use std::fs;
 use std::path::PathBuf;
@@ -19,6 +19,7 @@ const BACKUP_JOB: &str = include_str!("../../../../../packaging/kubernetes/backu
 const RESTORE_JOB: &str = include_str!("../../../../../packaging/kubernetes/restore.yaml");
 
 /// The settings of node 1.
+#[derive(Clone)]
 enum Settings {
     File(String),
     /// `NAME=value`, one on each line.
@@ -187,6 +188,15 @@ const COMMANDS: [&str; 3] = [
     "restore /data/latest.backup",
 ];
 
+fn follow(settings: &Settings, usual: [usize; 3], commands: [&str; 3]) {
+    for order in [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]] {
+        if order == usual || std::env::var_os("KONTIKI_ALL_ORDERS").is_some() {
+            println!("nodes return in the order {order:?}");
+            Deployment::new(settings.clone()).follow_the_runbooks(order, commands);
+        }
+    }
+}
+
 fn between<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
     text.split_once(start).unwrap().1.split_once(end).unwrap().0
 }
@@ -194,7 +204,7 @@ fn between<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
 #[test]
 fn the_runbooks_work_with_the_settings_of_the_guide() {
     let file = between(GUIDE, "```toml\n", "```").to_owned();
-    Deployment::new(Settings::File(file)).follow_the_runbooks([3, 1, 2], COMMANDS);
+    follow(&Settings::File(file), [3, 1, 2], COMMANDS);
 }
 
 #[test]
@@ -202,7 +212,7 @@ fn the_runbooks_work_with_the_settings_of_the_debian_package() {
     let paragraphs = DEBIAN.split("\n\n").filter(|it| !it.starts_with("# To join"));
     let lines = paragraphs.flat_map(str::lines).filter(|it| *it != "#" && !it.starts_with("# "));
     let file: Vec<_> = lines.map(|line| line.trim_start_matches('#')).collect();
-    Deployment::new(Settings::File(file.join("\n"))).follow_the_runbooks([2, 3, 1], COMMANDS);
+    follow(&Settings::File(file.join("\n")), [2, 3, 1], COMMANDS);
 }
 
 #[test]
@@ -214,6 +224,6 @@ fn the_runbooks_work_with_the_settings_of_the_kubernetes_manifests() {
     });
     let jobs = [BACKUP_JOB, RECOVER_JOB, RESTORE_JOB];
     let commands = jobs.map(|job| between(job, "args: [", "]").replace(", ", " "));
-    let deployment = Deployment::new(Settings::Variables(variables.collect()));
-    deployment.follow_the_runbooks([1, 2, 3], commands.each_ref().map(String::as_str));
+    let settings = Settings::Variables(variables.collect());
+    follow(&settings, [1, 2, 3], commands.each_ref().map(String::as_str));
 }
