@@ -48,7 +48,7 @@ impl FunctionSpec {
     }
 
     /// If a job failed with this message because a key that began with numbers has codes: the
-    /// key's name, and the job that reads it as text. Internal.
+    /// key's name, and the unplanned job that reads it as text. Internal.
     #[doc(hidden)]
     #[must_use]
     pub fn with_text_key<'a>(&self, message: &'a str) -> Option<(&'a str, Self)> {
@@ -59,8 +59,12 @@ impl FunctionSpec {
             Some(known) => format!("{declaration},{known}"),
             None => declaration,
         };
-        matches!(self, Self::Builtin { .. })
-            .then(|| (name, self.with_setting(settings::SCHEMA, &schema)))
+        let Self::Builtin { name: job, mut args } = self.with_setting(settings::SCHEMA, &schema)
+        else {
+            return None;
+        };
+        args.remove(settings::PLAN);
+        Some((name, Self::Builtin { name: job, args }))
     }
 }
 

@@ -13,6 +13,7 @@ mod leader;
 mod peer;
 mod plan;
 pub(crate) mod publish;
+mod rerun;
 mod running;
 mod service;
 mod state;

@@ -170,6 +170,11 @@ pub(crate) fn new_id(kind: &str) -> String {
     format!("{kind}{:09x}{:011x}", wall_ms() / 1000, stdx::random_id() >> 20)
 }
 
+/// The ID under which the coordinator runs a job again.
+pub(crate) fn rerun_id(id: &str) -> String {
+    format!("{id}r")
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;

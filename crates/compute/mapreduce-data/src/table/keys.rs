@@ -3,7 +3,7 @@
 //! Numbers are compared by value, so `1E3` is `1000`. That is wrong if the column turns out to hold
 //! codes. Planning reads a small table whole to find out. In a large one, the mappers report what
 //! they see to one reducer, which fails the job if a column has both text and respelled numbers.
-//! The client then runs it again with the column as text.
+//! The coordinator then runs it again with the column as text.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -165,7 +165,7 @@ impl KeyCheck {
         key.starts_with(REPORT)
     }
 
-    /// The column that an error of [`Self::reduce`] names. Only its text reaches the client.
+    /// The column that an error of [`Self::reduce`] names. Only its text reaches the coordinator.
     pub(crate) fn refused_key(message: &str) -> Option<&str> {
         Some(message.split_once("the key `")?.1.split_once("` starts with numbers, so `")?.0)
     }

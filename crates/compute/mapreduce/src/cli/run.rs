@@ -22,10 +22,7 @@ use crate::cli::{Program, To, show};
 use crate::client::Client;
 use crate::coordinator::publish;
 use crate::error::{Context as _, Error};
-use crate::spec::{JobRequest, State, Status, new_id};
-
-/// In the ID of a job that is run again, what follows the first ID.
-const RERUN: &str = "r";
+use crate::spec::{JobRequest, State, Status, new_id, rerun_id};
 
 /// Arguments of `run`.
 #[derive(Args, Clone, Debug)]
@@ -153,7 +150,7 @@ type Claim = (Arc<dyn storage::Storage>, String);
 fn abandon((storage, id): &Claim) {
     // If the claim cannot be read, `abandon` reports that.
     let claimant = publish::claimant(&**storage).unwrap_or_default();
-    let id = claimant.as_ref().filter(|it| it.starts_with(&format!("{id}{RERUN}"))).unwrap_or(id);
+    let id = claimant.as_ref().filter(|it| it.starts_with(&rerun_id(id))).unwrap_or(id);
     let abandoned = publish::abandon(&**storage, id);
     match abandoned.and_then(|()| publish::is_unfinished(&**storage, id)) {
         Ok(false) => {}
@@ -296,19 +293,13 @@ async fn run_steps<'s>(
         let job = client.submit_with(request, files.clone()).await?;
         on_accepted();
         let mut status = follow(client, &job).await?;
-        let mut again = request.clone();
-        // Each rerun declares one more key column, so there are no more reruns than keys.
-        for rerun in 1_u32.. {
-            let error = status.summary.error.as_deref();
-            let Some((key, function)) = error.and_then(|it| again.function.with_text_key(it))
-            else {
-                break;
-            };
+        while let Some(error) = status.summary.error.clone()
+            && let Some((key, _)) = request.function.with_text_key(&error)
+            && client.status(&job).await?.summary.id != status.summary.id
+        {
             note!(
                 "note: `{key}` has text after its first rows: running the job again with --schema '{key}:text'"
             );
-            (again.function, again.id) = (function, Some(format!("{job}{RERUN}{rerun}")));
-            let job = client.submit_with(&again, files.clone()).await?;
             status = follow(client, &job).await?;
         }
         if steps.peek().is_none() || status.summary.state != State::Ended(Outcome::Succeeded) {

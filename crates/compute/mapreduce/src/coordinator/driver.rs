@@ -21,6 +21,7 @@ use crate::coordinator::finalize::{self, Submission, give_back, has_claim};
 use crate::coordinator::history::{EntryContent, History};
 use crate::coordinator::peer::{self, Peer, ToWorkerSender};
 use crate::coordinator::plan;
+use crate::coordinator::rerun::{self, Rerun};
 use crate::coordinator::running::Running;
 use crate::coordinator::state::{State as Persisted, Written, persist_hint};
 use crate::error::Error;
@@ -81,6 +82,7 @@ pub(crate) enum Input {
     Closed {
         job: String,
         outcome: Outcome,
+        rerun: Option<Box<JobSpec>>,
     },
 }
 
@@ -296,6 +298,7 @@ impl Driver {
                 });
             }
             Input::Watch { job, reply } => {
+                let job = rerun::latest(&self.jobs, job);
                 let found = self.jobs.get(&job).map(watch::Sender::subscribe);
                 let _gone = reply.send(found);
             }
@@ -310,7 +313,14 @@ impl Driver {
                     current.job.on_published(now, result);
                 }
             }
-            Input::Closed { job, outcome } => self.on_closed(&job, outcome).await?,
+            Input::Closed { job, outcome, rerun } => {
+                if let Some(spec) = rerun
+                    && let Err(error) = self.accept(*spec).await
+                {
+                    tracing::warn!("cannot run job {job} again: {}", error.line());
+                }
+                self.on_closed(&job, outcome).await?;
+            }
         }
         Ok(())
     }
@@ -511,7 +521,7 @@ impl Driver {
             self.store_end(id, outcome.clone()).await?;
             self.queue.remove(at);
             self.closing.insert(id.to_owned(), spec.request.output.clone());
-            finalize::close(spec, None, outcome, self.inputs.clone());
+            finalize::close(spec, None, outcome, None, self.inputs.clone());
             return Ok(());
         }
         Err(if self.jobs.contains_key(id) {
@@ -567,7 +577,8 @@ impl Driver {
             peer.held.remove(id);
         }
         self.closing.insert(id.to_owned(), spec.request.output.clone());
-        finalize::close(spec, Some(history), outcome, self.inputs.clone());
+        let rerun = Rerun::of(&spec, &outcome, &self.jobs, &self.registry);
+        finalize::close(spec, Some(history), outcome, rerun, self.inputs.clone());
     }
 
     async fn on_closed(&mut self, id: &str, outcome: Outcome) -> Result<(), Error> {

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use crate::coordinator::driver::Input;
 use crate::coordinator::history::History;
 use crate::coordinator::publish;
+use crate::coordinator::rerun::Rerun;
 use crate::error::Error;
 use crate::limits;
 use crate::spec::{JobRequest, JobSpec};
@@ -21,12 +22,13 @@ const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) type Submission = (JobRequest, Vec<SideFile>, oneshot::Sender<Result<String, Error>>);
 
-/// Stores the history of a job that has run, cleans up after a failure, and reports
-/// [`Input::Closed`].
+/// Stores the history of a job that has run, cleans up after a failure, plans its rerun, and
+/// reports [`Input::Closed`].
 pub(super) fn close(
     spec: JobSpec,
     history: Option<History>,
     outcome: Outcome,
+    rerun: Option<Rerun>,
     inputs: mpsc::Sender<Input>,
 ) {
     let words = match &outcome {
@@ -35,6 +37,8 @@ pub(super) fn close(
     };
     let is_failed = matches!(outcome, Outcome::Failed(_));
     tokio::spawn(async move {
+        // A rerun must not take the output back from a later job.
+        let may_rerun = rerun.is_some() && has_claim(&spec).await;
         let last_words = async {
             if let Some(history) = history {
                 history.close(words, !is_failed).await;
@@ -47,8 +51,12 @@ pub(super) fn close(
         if timeout(limits::LAST_WORDS, last_words).await.is_err() {
             tracing::warn!("the output store timed out; temporary files may remain");
         }
+        let rerun = match rerun {
+            Some(rerun) if may_rerun => rerun.plan().await,
+            _ => None,
+        };
         let job = spec.id;
-        let _gone = inputs.send(Input::Closed { job, outcome }).await;
+        let _gone = inputs.send(Input::Closed { job, outcome, rerun }).await;
     });
 }
 

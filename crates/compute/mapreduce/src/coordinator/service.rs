@@ -182,6 +182,8 @@ impl Coordinator for Service {
             // The kill has the better error for an unknown job.
             found => found,
         };
+        // It may have been replaced by a rerun.
+        let job = statuses.as_ref().map_or(job, |it| it.borrow().summary.id.clone());
         let (reply, answer) = oneshot::channel();
         let input = Input::Kill { job, reason, reply };
         let result = self.ask(input, answer).await?;

@@ -105,4 +105,14 @@ fn late_codes_in_a_large_table_are_read_as_text() {
     let input = other.display().to_string();
     succeeded(&lab.run("join", &["--input", &input, "--workers=1", "--overwrite"]));
     assert_eq!(lab.lines(), ["1E3,1,x,odd", "code,part,note,name"]);
+
+    let mut cluster = Cluster::new(&lab);
+    let _worker = cluster.worker();
+    let [input, output] = [lab.input(), lab.output()].map(|path| path.display().to_string());
+    let submit = ["submit", "groupby", "--arg=by=code", "--detach", "--overwrite"];
+    let job = cluster.ask(&[&submit[..], &["--input", &input, "--output", &output]].concat());
+    cluster.wait(job.trim());
+    assert_eq!(lab.lines(), ["1000,6001", "1E3,1", "AB12,1", "code,count"]);
+    cluster.restart();
+    cluster.wait(job.trim());
 }
