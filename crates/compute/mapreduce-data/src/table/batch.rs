@@ -7,6 +7,8 @@
     expect(dead_code, reason = "only Parquet is read in batches")
 )]
 
+use core::ops::Range;
+
 use crate::table::{Cell, Value};
 
 /// Some rows, with the columns that a mapper asked for.
@@ -76,6 +78,13 @@ impl Vector {
             Entries::Cells(cells) => cells.get(at).map(Value::Stored),
         };
         value.unwrap_or(Value::Null)
+    }
+
+    /// The entries of some rows, if every row has its own: none is null or in the dictionary.
+    pub(crate) fn plain_entries(&self, rows: &Range<usize>) -> Option<Range<usize>> {
+        let first = self.dictionary.len;
+        let is_plain = self.entries.len() == first + self.indexes.len();
+        is_plain.then(|| first + rows.start..first + rows.end)
     }
 
     /// For a cache of results by entry that was last filled from `cached`, how many are still valid.

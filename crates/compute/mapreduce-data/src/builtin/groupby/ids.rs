@@ -23,6 +23,9 @@ const CELL: u64 = 6;
 /// A table with more slots than this does not stay in the CPU's cache.
 const CACHED_SLOTS_MAX: usize = 1 << 16;
 const SLOTS_MIN: usize = 64;
+/// Integers are dense, and looked up in an array, while all are below this multiple of the number
+/// of ids.
+const DENSE_FACTOR: usize = 8;
 /// In [`Ids::by_index`], an index that has no id yet.
 const UNSEEN: u32 = u32::MAX;
 
@@ -48,6 +51,8 @@ pub(super) struct Ids {
     hashes: Vec<u64>,
     /// A cache in front of the table, for values that the caller knows by small indexes.
     by_index: Vec<u32>,
+    /// The same for dense integers, by their value.
+    by_integer: Vec<u32>,
 }
 
 impl Ids {
@@ -109,6 +114,22 @@ impl Ids {
         for ((at, index), id) in unseen.into_iter().zip(found) {
             (ids[at], self.by_index[index as usize]) = (id, id);
         }
+    }
+
+    /// Replaces `ids` with the id of each value and returns true, if the values are dense, as
+    /// surrogate keys are. A lookup is then one load instead of a hash and two cache misses.
+    pub(super) fn of_dense_integers(&mut self, values: &[i64], ids: &mut Vec<u32>) -> bool {
+        let bound = u32::try_from(values.iter().fold(0_i64, |all, value| all | value));
+        let len = bound.map_or(usize::MAX, |bound| bound as usize + 1);
+        if len > DENSE_FACTOR * self.len() {
+            return false;
+        }
+        self.by_integer.resize(len.max(self.by_integer.len()), UNSEEN);
+        let indexes = values.iter().map(|value| (value.cast_unsigned() & 0xffff_ffff) as u32);
+        core::mem::swap(&mut self.by_index, &mut self.by_integer);
+        self.of_indexes(indexes, |own: &mut Self, at| own.code(Value::Integer(values[at])), ids);
+        core::mem::swap(&mut self.by_index, &mut self.by_integer);
+        true
     }
 
     /// Replaces `ids` with the id of each code.
@@ -207,12 +228,14 @@ impl Ids {
         self.codes.len() * (size_of::<Code>() + 4 * size_of::<u64>())
             + self.long.len() * 2 * size_of::<(usize, usize)>()
             + self.texts.len()
+            + size_of_val(&self.by_integer[..])
     }
 
     /// Removes all values and keeps the allocations.
     pub(super) fn clear(&mut self) {
         self.slots.fill(0);
         self.by_index.fill(UNSEEN);
+        self.by_integer.clear();
         self.codes.clear();
         self.long.clear();
         self.texts.clear();
@@ -263,6 +286,32 @@ mod tests {
             ids.of_codes(&codes, &mut found);
             assert!(found.iter().map(|id| *id as usize).eq(0..values.len()));
         }
+    }
+
+    #[test]
+    fn dense_integers_get_the_ids_that_hashing_gives() {
+        let mut prng = stdx::Prng::from_seed(3);
+        let (mut direct, mut hashed, mut dense) = (Ids::default(), Ids::default(), 0);
+        for round in 0..400 {
+            let base = [0, 0, 0, -5, 1 << 32][prng.index(5)];
+            let value = |_| base + i64::try_from(prng.index(900)).unwrap();
+            let values: Vec<i64> = (0..30).map(value).collect();
+            let codes: Vec<Code> =
+                values.iter().map(|it| hashed.code(Value::Integer(*it))).collect();
+            let (mut found, mut expected) = (Vec::new(), Vec::new());
+            hashed.of_codes(&codes, &mut expected);
+            if direct.of_dense_integers(&values, &mut found) {
+                dense += 1;
+            } else {
+                direct.of_codes(&codes, &mut found);
+            }
+            assert_eq!(found, expected);
+            if round % 100 == 99 {
+                direct.clear();
+                hashed.clear();
+            }
+        }
+        assert!(dense > 100, "{dense}");
     }
 
     #[test]

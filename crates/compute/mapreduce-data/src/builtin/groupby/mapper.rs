@@ -327,6 +327,11 @@ impl Key {
                 return self.values.of_indexes(indexes.map(|at| at.wrapping_add(1)), code, ids);
             }
             Some((vector, Entries::Integers(values))) => {
+                if let Some(plain) = vector.plain_entries(&rows)
+                    && self.values.of_dense_integers(&values[plain], ids)
+                {
+                    return;
+                }
                 let values = (vector.indexes[rows].iter()).map(|at| values.get(*at as usize));
                 let values = values.map(|it| it.copied().map_or(Value::Null, Value::Integer));
                 codes.extend(values.map(|value| self.values.code(value)));
@@ -373,6 +378,12 @@ impl EntryTerms {
         let Some(vector) = batch.vector(column) else {
             return terms.extend(rows.map(|row| Term::of(batch.get(row, column))));
         };
+        if let Entries::Decimals(values, scale) = &vector.entries
+            && let Some(plain) = vector.plain_entries(&rows)
+            && let Some(Ok(unit)) = Value::Decimal(1, *scale).fixed().map(i64::try_from)
+        {
+            return terms.extend(values[plain].iter().map(|it| Term::product(*it, unit)));
+        }
         self.terms.truncate(vector.reuse(&mut self.dictionary));
         vector.entries.map_into(&mut self.terms, Term::of);
         let by_entry = &self.terms[..];

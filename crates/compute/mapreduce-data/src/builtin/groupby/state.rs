@@ -21,6 +21,12 @@ impl Term {
     /// A value without a fixed-point form.
     const OTHER: Self = Self(i128::MIN + 1);
 
+    /// So many times a unit, which is in multiples of 10^-18. It cannot overflow.
+    #[inline(always)]
+    pub(super) fn product(count: i64, unit: i64) -> Self {
+        Self(i128::from(count).wrapping_mul(i128::from(unit)))
+    }
+
     #[inline(always)]
     pub(super) fn of(value: Value<'_>) -> Self {
         match value.fixed() {

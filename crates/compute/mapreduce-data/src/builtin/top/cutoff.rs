@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 
 use crate::table::{Kind, Value};
 #[cfg(feature = "parquet")]
-use crate::{error::TaskError, input::Batches, progress::Cancel, split::Split, table::Column};
+use crate::{
+    error::TaskError, input::Batches, progress::Cancel, split::Split, table::Column, table::Entries,
+};
 
 /// The score of a null, which comes last in either order.
 const NULL: i128 = i128::MIN;
@@ -40,6 +42,16 @@ impl Cutoff {
             let Some(vector) = &batch.columns[0] else {
                 return Ok(None);
             };
+            if let (Entries::Integers(values) | Entries::Decimals(values, _), Some(plain)) =
+                (&vector.entries, vector.plain_entries(&(0..batch.rows)))
+            {
+                let values = values[plain].iter().copied();
+                let extreme = if is_descending { values.max() } else { values.min() };
+                let extreme = extreme.map_or(Value::Null, Value::Integer);
+                if score(extreme, column.kind, is_descending) < least {
+                    continue;
+                }
+            }
             by_entry.truncate(vector.reuse(&mut dictionary));
             vector.entries.map_into(&mut by_entry, |it| score(it, column.kind, is_descending));
             let scores =
