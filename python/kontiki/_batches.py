@@ -157,12 +157,15 @@ def _from_json(values: list[Any], target: pa.DataType) -> pa.Array:
 
 
 class RowGroup(NamedTuple):
-    """A Parquet file for DuckDB to scan, with the attributes of a table."""
+    """Rows of a Parquet file for DuckDB to scan, with the attributes of a table."""
 
     path: Path
+    # None in a copy, which has only these rows.
+    first_row: int | None
     num_rows: int
     nbytes: int
-    schema: tuple[str, ...]
+    # The columns, and the file unless it is a copy.
+    schema: tuple[tuple[str, ...], Path | None]
 
 
 class Source:
@@ -173,12 +176,26 @@ class Source:
         self.location: str = description["location"]
         self.partitions = dict(description["partitions"])
         self.is_parquet = description["parquet"] is not None
+        self.in_place = iter(description.get("in_place", ()))
+        self.link: Path | None = None
         self.planned = {column["name"]: column for column in description["columns"]}
         self.stored = {column["name"]: column for column in description["parquet"] or ()}
         self.is_as_planned = all(self.stored.get(it["name"]) == it for it in self.planned.values())
         self.schema = pa.schema(
             (it["name"], _arrow_type(it["type"], it["kind"])) for it in description["columns"]
         )
+
+    def row_group(self, rows: int, data: bytes, spare: Path) -> RowGroup:
+        """The next frame for DuckDB, which may take a file at the path `spare`."""
+        first, size = next(self.in_place, (None, len(data)))
+        if first is None:
+            spare.write_bytes(data)
+        elif self.link is None:
+            # DuckDB would find patterns and partitions in the file's own path.
+            self.link = spare
+            spare.symlink_to(self.location)
+        size = max(size, rows * len(self.schema) * VALUE_BYTES)
+        return RowGroup(self.link or spare, first, rows, size, (tuple(self.planned), self.link))
 
     def decode(self, rows: int, data: bytes, batch_bytes: int) -> Iterator[pa.Table]:
         if not self.is_parquet:
@@ -439,9 +456,7 @@ class Task:
                 pieces: Iterable[Any] = file.decode(rows, data, self.batch_bytes)
                 if self.is_duckdb and file.is_as_planned:
                     path = Path(os.path.relpath(directory), f"{serial}.parquet")
-                    path.write_bytes(data)
-                    estimate = max(len(data), rows * len(file.schema) * VALUE_BYTES)
-                    pieces = [RowGroup(path, rows, estimate, tuple(file.planned))]
+                    pieces = [file.row_group(rows, data, path)]
                 for piece in pieces:
                     if held and (
                         size + piece.nbytes > self.batch_bytes or piece.schema != held[0].schema
@@ -463,9 +478,16 @@ class Task:
             return
         import duckdb
 
-        names = ('"{}"'.format(name.replace('"', '""')) for name in pieces[0].schema)
-        paths = [str(piece.path) for piece in pieces]
-        yield duckdb.sql(f"select {', '.join(names)} from read_parquet({paths})")
+        columns, link = pieces[0].schema
+        names = ", ".join('"{}"'.format(name.replace('"', '""')) for name in columns)
+        # A large file's footer is read once. Those of copies would only fill the memory.
+        duckdb.execute(f"set parquet_metadata_cache = {link is not None}")
+        if link:
+            start, end = pieces[0].first_row, pieces[-1].first_row + pieces[-1].num_rows
+            yield duckdb.sql(f"""select {names} from read_parquet('{link}', file_row_number = true)
+                where file_row_number >= {start} and file_row_number < {end}""")
+            return
+        yield duckdb.sql(f"select {names} from read_parquet({[str(it.path) for it in pieces]})")
         for piece in pieces:
             piece.path.unlink()
 

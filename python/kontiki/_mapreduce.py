@@ -259,6 +259,7 @@ def mapreduce(
         for names in _names_by_table(columns, tables):
             arguments.append(f"--batches={','.join(map(_quoted, names)) or '*'}")
         arguments += ["--env=OMP_NUM_THREADS=1", "--env=POLARS_MAX_THREADS=1"]
+        arguments += ["--env=mapreduce_input_row_number=file_row_number"] * (batches == "duckdb")
     if output_schema:
         convert = ["convert", "--arg=output=jsonl", f"--schema={_declarations(output_schema)}"]
         arguments.append(f"--then={shlex.join(convert)}")

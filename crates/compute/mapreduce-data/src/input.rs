@@ -30,7 +30,7 @@ pub use small_files::{
     read_contents, read_contents_like,
 };
 pub use source::open_range;
-pub(crate) use source::parquet_columns;
+pub(crate) use source::{local_row_groups, parquet_columns};
 
 #[cfg(feature = "parquet")]
 pub(crate) use parquet::{

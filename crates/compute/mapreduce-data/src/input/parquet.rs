@@ -50,6 +50,28 @@ pub(super) fn row_groups(location: &str, len: u64) -> Result<Vec<u64>, InputErro
     groups.map_err(|error| InputError::io(location, error))
 }
 
+/// See [`super::local_row_groups`].
+pub(super) fn row_group_starts(
+    split: &Split,
+    names: &[String],
+) -> Result<Vec<[i64; 2]>, InputError> {
+    let chunks = Chunks::open(&split.location, split.file_len)?;
+    let starts = guarded(|| {
+        let reader = TableFile::open(chunks, |_| true)?;
+        let (mut starts, mut first) = (Vec::new(), 0_i64);
+        for (index, group) in reader.metadata().row_groups().iter().enumerate() {
+            if chosen(split)(index) && group.num_rows() > 0 {
+                let columns = group.columns().iter();
+                let read = columns.filter(|it| names.contains(&it.column_path().parts()[0]));
+                starts.push([first, read.fold(0_i64, |sum, it| sum + it.compressed_size())]);
+            }
+            first += group.num_rows();
+        }
+        Ok(starts)
+    });
+    starts.map_err(|error| InputError::io(&split.location, error))
+}
+
 /// The top-level columns of a file.
 pub(super) fn columns(split: &Split) -> Result<Vec<Field>, InputError> {
     let chunks = Chunks::open(&split.location, split.file_len)?;

@@ -82,6 +82,25 @@ pub(crate) fn parquet_columns(split: &Split) -> Result<Vec<Field>, InputError> {
     Err(no_parquet(&split.location))
 }
 
+/// For each row group of a split that has rows, its first row and the stored bytes of these columns.
+/// Empty if the file is in an object store.
+#[cfg(feature = "parquet")]
+pub(crate) fn local_row_groups(
+    split: &Split,
+    names: &[String],
+) -> Result<Vec<[i64; 2]>, InputError> {
+    if is_url(&split.location) {
+        Ok(Vec::new())
+    } else {
+        super::parquet::row_group_starts(split, names)
+    }
+}
+
+#[cfg(not(feature = "parquet"))]
+pub(crate) fn local_row_groups(split: &Split, _: &[String]) -> Result<Vec<[i64; 2]>, InputError> {
+    Err(no_parquet(&split.location))
+}
+
 #[cfg(feature = "objects")]
 fn open_object(
     location: &str,

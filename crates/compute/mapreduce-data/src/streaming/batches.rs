@@ -26,6 +26,9 @@ use crate::{input, settings};
 
 /// The size at which rows of CSV are sent.
 const TEXT_BYTES: usize = 4 << 20;
+/// Set in the environment of a mapper that can scan ranges of rows in a local Parquet file itself.
+/// The value is the name under which it numbers the rows, which the file must not use.
+const ROW_NUMBER: &str = "mapreduce_input_row_number";
 
 pub(super) fn resolve(spec: &StreamingSpec, tables: &str) -> Result<Arc<dyn Job>, SpecError> {
     let (Some(reduce), None) = (&spec.reduce, &spec.combine) else {
@@ -92,6 +95,7 @@ impl Job for BatchJob {
         let mut mapper = BatchMapper {
             program: Running(Some(self.start(&self.map, context).map_err(TaskError::user)?)),
             tables: Arc::clone(&self.tables),
+            row_number: self.env.get(ROW_NUMBER).cloned(),
             names: Vec::new(),
             texts: Vec::new(),
         };
@@ -197,7 +201,9 @@ impl Reducer for Running {
 struct BatchMapper {
     program: Running,
     tables: Arc<[Table]>,
-    /// The chosen columns of the current split.
+    /// See [`ROW_NUMBER`].
+    row_number: Option<String>,
+    /// The columns of the current split that are sent to the program.
     names: Vec<String>,
     /// One for each split of text so far. Their notes are counted at the end.
     texts: Vec<TableMapper<QuotedRows>>,
@@ -256,15 +262,27 @@ impl Mapper for BatchMapper {
         let table = self.tables.get(number).ok_or_else(|| TaskError::user(unplanned()))?;
         let is_parquet = split.format == Format::Parquet;
         let stored = is_parquet.then(|| input::parquet_columns(split)).transpose()?;
+        self.names = table.fields().into_iter().map(|field| field.name).collect();
+        let mut in_place = Vec::new();
+        // Single row groups are copied, so that those of many small files can share a batch.
+        if let (Some(stored), Some(row_number), 2..) = (&stored, &self.row_number, split.len)
+            && table.fields().iter().all(|field| stored.contains(field))
+            && !stored.iter().any(|field| field.name.eq_ignore_ascii_case(row_number))
+        {
+            in_place = input::local_row_groups(split, &self.names)?;
+        }
+        if !in_place.is_empty() {
+            self.names.clear();
+        }
         let description = serde_json::json!({
             "table": number,
             "location": split.location,
             "columns": table.fields(),
             "parquet": stored,
+            "in_place": in_place,
             "partitions": input::partitions(&split.location),
         });
         self.program.get().push(0, description.to_string().as_bytes());
-        self.names = table.fields().into_iter().map(|field| field.name).collect();
         if !is_parquet {
             let (columns, is_whole) = (table.columns(), table.chosen.is_none());
             let rows =
