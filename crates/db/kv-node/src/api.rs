@@ -142,6 +142,8 @@ pub mod push {
 
 #[doc(hidden)]
 pub mod shards {
+    pub use shard_core::is_shareable;
+
     pub use crate::shards::follow::{FollowError, Following, Places};
     pub use crate::shards::topology::{Place, Topology};
     pub use crate::shards::{

@@ -7,6 +7,7 @@
 //!
 //! Nothing of a job is in the log before it has ended, so no script can stall a replica.
 
+mod contention;
 mod functions;
 mod host;
 mod job;
@@ -23,6 +24,7 @@ use kv_core::{Batch, Reply, ReplyError};
 use kv_node::api::{Database, Feature};
 use tokio::sync::{mpsc, oneshot};
 
+pub(crate) use self::contention::Contender;
 use self::job::Job;
 pub(crate) use self::job::{Caller, Executor, Outcome, Work};
 use crate::error::{CommandError, FromNode as _};

@@ -63,8 +63,9 @@ const RESERVATION: Duration = Duration::from_secs(1);
 /// How long a group saves the reply of its part, for the coordinator to collect.
 const KEPT_MS: u64 = 60_000;
 
-/// The most backoffs for a lock in a transaction that several clients share.
-const SHARED_WAITS_MAX: usize = 4;
+/// The most backoffs for a group, or for a migrating slot, in a transaction that several clients
+/// share.
+const SHARED_WAITS_MAX: usize = RESERVED_WAITS_MAX;
 
 /// The backoffs for a lock after which a transaction queues for reservations.
 const UNRESERVED_WAITS_MAX: usize = 4;
@@ -257,7 +258,8 @@ fn reserved_key<'a>(command: &Command<'a>) -> Option<&'a [u8]> {
     found
 }
 
-/// Makes one brief attempt to run the writes of several clients as one transaction.
+/// Briefly tries to run the writes of several clients as one transaction. It queues for contended
+/// keys as a whole: one by one, each client would hold them for several commits.
 pub(crate) async fn run_shared<C: Coordinator>(
     coordinator: &C,
     writes: Vec<Command<'_>>,
@@ -269,7 +271,15 @@ pub(crate) async fn run_shared<C: Coordinator>(
         shape: Shape::Same,
         is_shared: true,
     };
-    commit(coordinator, &request, 0).await
+    let (mut backoff, mut attempt) = (coordinator.patience(), 0);
+    loop {
+        let reply = commit(coordinator, &request, attempt).await?;
+        let may_retry = reply == Reply::Error(ReplyError::Elsewhere) && attempt < SHARED_WAITS_MAX;
+        if !may_retry || !coordinator.wait(&mut backoff).await {
+            return Ok(reply);
+        }
+        attempt += 1;
+    }
 }
 
 /// The transaction of an optimistic executor, and the reply that it computed.
@@ -318,15 +328,15 @@ async fn commit<C: Coordinator>(
         policy.has_priority = !reserved.is_empty();
         policy.lock_waits_max = match policy.has_priority {
             true => may_queue.then_some(RESERVED_WAITS_MAX),
-            false => (may_queue && attempt == 0).then_some(UNRESERVED_WAITS_MAX),
+            false => {
+                (may_queue && (attempt == 0 || request.is_shared)).then_some(UNRESERVED_WAITS_MAX)
+            }
         };
         match next.run(policy).await {
             Ok(outcome) => break outcome,
             Err(Restart::InOrder) => policy.is_ordered = true,
             Err(Restart::WithOneDecider) => may_be_parallel = false,
-            Err(Restart::WithReservations) if policy.has_priority || request.is_shared => {
-                break Ok(RETRY);
-            }
+            Err(Restart::WithReservations) if policy.has_priority => break Ok(RETRY),
             Err(Restart::WithReservations) => {
                 reserved = Reserved::of(coordinator, &reservations::needed_by(transaction));
                 if reserved.is_empty() || reserved.take(coordinator, RESERVATION).await.is_err() {

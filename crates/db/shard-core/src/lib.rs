@@ -57,5 +57,7 @@ pub use migration::{DROPPED_MAX, MigrationHost, Outcome, hand_over};
 pub use places::NodeZones;
 pub use progress::{MigrationCounters, Progress};
 pub use relief::Relief;
-pub use router::{Order, Router, anchor, route, route_shared, safe_to_retry, shareable_groups};
+pub use router::{
+    Order, Router, anchor, is_shareable, route, route_shared, safe_to_retry, shareable_groups,
+};
 pub use sizing::{Autoscaler, Sizing};

@@ -1,4 +1,4 @@
-//! Cross-shard `MSET`s that share transactions, within a pipeline and between clients.
+//! Cross-shard `MSET`s and `MULTI`s that share transactions, within a pipeline and between clients.
 //!
 //! Each one writes keys of its own, so a later read shows whether it took effect. Some also write a
 //! key that all clients contend for.
@@ -38,10 +38,7 @@ pub(crate) async fn write(world: Shared, client: usize) {
             for _ in 0..=prng.index(COMMANDS_MAX) {
                 let mut keys = keys_of(client, nth);
                 keys.extend(CONTENDED.map(str::to_owned).into_iter().filter(|_| prng.chance(1, 8)));
-                batch.push(&Command::MultiPut {
-                    pairs: keys.iter().map(|key| (key.as_bytes(), &b"1"[..])).collect(),
-                    only_if_none_exists: false,
-                });
+                batch.push(&write_of(&keys, nth));
                 nth += 1;
             }
             batches.push(batch);
@@ -52,18 +49,33 @@ pub(crate) async fn write(world: Shared, client: usize) {
     let found = exist(&world, &all).await;
     for (nth, (reply, found)) in replies.iter().zip(found.chunks(KEYS)).enumerate() {
         let is_right = match reply {
-            Reply::Ok => !found.contains(&false),
+            Reply::Ok => nth.is_multiple_of(2) && !found.contains(&false),
+            Reply::Transaction(done) => {
+                let sum = Reply::Integer(i64::try_from(nth).unwrap_or(0));
+                done.replies.starts_with(&vec![sum; KEYS]) && !found.contains(&false)
+            }
             Reply::Error(ReplyError::Undecided) => found.iter().all(|it| *it == found[0]),
             _ => !found.contains(&true),
         };
         let mut world = lock(&world);
-        world.summary.across += u64::from(*reply == Reply::Ok);
+        world.summary.across += u64::from(!matches!(reply, Reply::Error(_)));
         if !is_right {
             let why = format!("MSET {nth} of client {client} got {reply:?}, and wrote {found:?}");
             world.violation = Some(why);
         }
     }
     lock(&world).busy -= 1;
+}
+
+/// Every other write is a transaction, whose replies show that they are its own.
+fn write_of(keys: &[String], nth: usize) -> Command<'_> {
+    let (keys, by) = (keys.iter().map(String::as_bytes), i64::try_from(nth).unwrap_or(0));
+    if nth.is_multiple_of(2) {
+        let pairs = keys.map(|key| (key, &b"1"[..])).collect();
+        return Command::MultiPut { pairs, only_if_none_exists: false };
+    }
+    let then = keys.map(|key| Command::Increment { key, by }).collect();
+    Command::Transaction(Box::new(Transaction { then, ..Transaction::default() }))
 }
 
 fn keys_of(client: usize, nth: usize) -> Vec<String> {

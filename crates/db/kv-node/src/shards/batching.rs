@@ -1,27 +1,27 @@
-//! Group commit for cross-shard `MSET`s: those that arrive during one transaction share the next.
+//! Group commit for cross-shard writes: those that arrive during one transaction share the next.
 //!
 //! A transaction costs two entries and two records in each of its groups, whatever its size. See
 //! [`shard_core::route_shared`].
 //!
-//! All `MSET`s whose groups are *responsive* share one transaction. A distant or failed group must
-//! not delay the clients of other groups, so its `MSET`s share only with those on the same groups.
+//! All writes whose groups are *responsive* share one transaction. A distant or failed group must
+//! not delay the clients of other groups, so its writes share only with those on the same groups.
 
 use core::time::Duration;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::hash::BuildHasher as _;
 
+use foldhash::fast::FixedState;
 use kv_core::{Batch, Reply};
 use shard_core::{route_shared, shareable_groups};
-use stdx::GroupId;
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::queues::{Outcome, Queue, Request};
+use super::queues::{Outcome, Request, SHARED_BYTES_AIM, SHARED_KEYS_AIM, by_groups};
 use crate::error::ExecuteError;
 use crate::shards::router::Router;
 
-/// The most bytes of commands in a shared transaction. A larger one saves nothing more, and
-/// conflicts more often.
-const BYTES_MAX: usize = 256 << 10;
+/// The most bytes of commands that wait. Further requests run by themselves.
+const QUEUED_BYTES_MAX: usize = 64 << 20;
 
 /// A group is responsive if its last shared transaction committed within this time. It is also the
 /// longest wait for the previous transaction.
@@ -38,17 +38,27 @@ impl Router {
     /// Runs a batch in a shared transaction. `None` if it did not run, and must be routed.
     pub(super) async fn execute_shared(&self, batch: &Batch) -> Outcome {
         let shards = &self.node().shards;
+        if batch.bytes().len() > SHARED_BYTES_AIM {
+            return None;
+        }
         let groups = shareable_groups(batch, &shards.known()?.configuration)?;
+        let (mut keys, since) = (Vec::new(), Instant::now());
+        for (command, _) in batch.each() {
+            command.for_each_key(&mut |key| keys.push(FixedState::default().hash_one(key)));
+        }
+        if keys.len() > SHARED_KEYS_AIM {
+            return None;
+        }
         let (caller, outcome) = oneshot::channel();
         let is_first = {
             let mut queue = shards.queues.transactions.lock();
             let bytes = queue.as_ref().map_or(0, |it| it.bytes) + batch.bytes().len();
-            if bytes > BYTES_MAX {
+            if bytes > QUEUED_BYTES_MAX {
                 return None;
             }
             let is_first = queue.is_none();
             let queue = queue.get_or_insert_default();
-            queue.requests.push(Request { batch: batch.clone(), groups, caller });
+            queue.requests.push(Request { batch: batch.clone(), groups, keys, since, caller });
             queue.bytes = bytes;
             let count = queue.requests.len();
             queue.window.take_if(|(expected, _)| count >= *expected);
@@ -74,7 +84,7 @@ impl Drain {
     async fn run(mut self) {
         while let Some(requests) = self.take() {
             let (together, apart) = self.partition(requests);
-            for requests in apart.into_values() {
+            for requests in by_groups(apart) {
                 let started = start(self.router.clone(), requests);
                 self.router.groups().transport.spawn(async move {
                     if let Some(ended) = started.await {
@@ -92,28 +102,21 @@ impl Drain {
         }
     }
 
-    /// Empties the queue, or removes it if it is empty.
+    /// Takes the requests that can start, or removes the queue if it is empty.
     fn take(&mut self) -> Option<Vec<Request>> {
-        let mut queue = self.router.node().shards.queues.transactions.lock();
-        let requests = queue.take_if(|_| self.has_queue)?.requests;
-        self.has_queue = !requests.is_empty();
-        *queue = self.has_queue.then(Queue::default);
-        self.has_queue.then_some(requests)
+        let queues = &self.router.node().shards.queues;
+        let mut queue = queues.transactions.lock();
+        self.has_queue = queue.take_if(|it| it.requests.is_empty()).is_none();
+        let mut busy = queues.busy.lock();
+        let ready = queue.as_mut()?.take_ready(&busy, Instant::now());
+        busy.extend(ready.iter().flat_map(|it| &it.keys));
+        Some(ready)
     }
 
-    /// The requests whose groups are all responsive, and the others by their groups.
-    fn partition(
-        &self,
-        mut requests: Vec<Request>,
-    ) -> (Vec<Request>, BTreeMap<Vec<GroupId>, Vec<Request>>) {
+    /// The requests whose groups are all responsive, and the others.
+    fn partition(&self, requests: Vec<Request>) -> (Vec<Request>, Vec<Request>) {
         let responsive = self.router.node().shards.queues.responsive.lock();
-        let is_slow = |it: &mut Request| !it.groups.iter().all(|it| responsive.contains(it));
-        let mut apart = BTreeMap::<_, Vec<_>>::new();
-        for request in requests.extract_if(.., is_slow) {
-            let others = apart.entry(request.groups.clone()).or_default();
-            others.push(request);
-        }
-        (requests, apart)
+        requests.into_iter().partition(|it| it.groups.iter().all(|it| responsive.contains(it)))
     }
 
     /// Returns a channel that closes once this many more requests are queued.
@@ -129,10 +132,10 @@ impl Drain {
 impl Drop for Drain {
     /// The task is cancelled when the node stops. Its callers must not wait forever.
     fn drop(&mut self) {
-        while let Some(requests) = self.take() {
-            for request in requests {
-                drop(request.caller.send(None));
-            }
+        let queue =
+            self.router.node().shards.queues.transactions.lock().take_if(|_| self.has_queue);
+        for request in queue.unwrap_or_default().requests {
+            drop(request.caller.send(None));
         }
     }
 }
@@ -158,7 +161,9 @@ impl Ended {
 /// task completes it and replies.
 async fn start(router: Router, requests: Vec<Request>) -> Option<Ended> {
     let (mut batches, mut callers, mut groups) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut keys = Vec::new();
     for request in requests {
+        keys.extend(request.keys);
         batches.push(request.batch);
         callers.push(request.caller);
         groups.extend(request.groups);
@@ -166,6 +171,10 @@ async fn start(router: Router, requests: Vec<Request>) -> Option<Ended> {
     let coordinator = router.clone();
     let mut transaction = Box::pin(async move {
         let outcome = route_shared(&coordinator, &batches).await;
+        let mut busy = coordinator.node().shards.queues.busy.lock();
+        for key in &keys {
+            busy.remove(key);
+        }
         Ended { callers, outcome }
     });
     let ended = timeout(RESPONSE_MAX, &mut transaction).await.ok();

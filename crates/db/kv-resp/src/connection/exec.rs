@@ -27,7 +27,7 @@ use super::watched::Watched;
 use super::{Connection, check};
 use crate::databases::{self, selected_by};
 use crate::error::{CommandError, FromNode as _};
-use crate::executor::needs_executor;
+use crate::executor::{Contender, needs_executor};
 use crate::query;
 use crate::random;
 use crate::session::{Frontend, Session};
@@ -81,6 +81,19 @@ impl Plan {
             plan.parts.push(part.unwrap_or_else(Part::Refused));
         });
         plan
+    }
+
+    /// Registers it if it `is_plain`: the executor knows neither of tokens nor of `NOLOOP`.
+    fn contend<'f>(
+        &self,
+        frontend: &'f Frontend,
+        watched: &Watched,
+        is_plain: bool,
+    ) -> Option<Contender<'f>> {
+        let (database, keys) =
+            (frontend.handle.database(), watched.keys.iter().map(|it| &it.0[..]));
+        (is_plain && self.writes)
+            .then(|| frontend.executor.contention.enter(database, &self.commands, keys))?
     }
 
     fn add(&mut self, frontend: &Frontend, request: &Request<'_>) -> Result<Part, CommandError> {
@@ -138,7 +151,9 @@ impl Connection {
         let frontend = Arc::clone(&self.frontend);
         let database = frontend.handle.database();
         let plan = Plan::of(&frontend, self.client.database(), queue);
-        if plan.has_script {
+        let contender =
+            plan.contend(&frontend, watched, terms.is_empty() && !self.mode.is_tracking);
+        if plan.has_script || contender.as_ref().is_some_and(|it| it.is_contended) {
             if !terms.is_empty() {
                 let text = "EXECABORT Transaction discarded: a script cannot have a token";
                 return Err(CommandError::fixed(text));

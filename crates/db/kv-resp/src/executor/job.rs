@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use resp::{Encoder, Protocol};
 use tokio::sync::{mpsc, oneshot};
 
+use super::contention::Contention;
 use super::outages::Outages;
 use crate::clients::Client;
 use crate::error::CommandError;
@@ -24,6 +25,7 @@ pub(crate) struct Executor {
     pub(super) jobs: Mutex<Option<mpsc::Sender<Job>>>,
     pub(crate) switch: KillSwitch,
     pub(super) outages: Outages,
+    pub(crate) contention: Contention,
 }
 
 /// The client on whose behalf requests run.

@@ -110,3 +110,22 @@ async fn a_shutdown_deletes_the_decision_records_that_are_still_queued() {
     let counts = [COMMITTED, DECIDED].map(|prefix| count(&handle, prefix));
     assert_eq!(counts, [1, 0]);
 }
+
+#[tokio::test]
+async fn transactions_on_the_same_keys_share_a_commit_and_get_their_own_replies() {
+    let (_cluster, handle) = two_groups().await;
+    let increment = |_| {
+        let (handle, keys) = (handle.clone(), keys_of(0));
+        spawn(async move {
+            let then = keys.iter().map(|key| Command::Increment { key: key.as_bytes(), by: 1 });
+            let transaction = Transaction { then: then.collect(), ..Transaction::default() };
+            run(&handle, &Command::Transaction(Box::new(transaction))).await
+        })
+    };
+    let clients: Vec<_> = (0..20).map(increment).collect();
+    for (sum, reply) in (1..).zip(clients) {
+        let Reply::Transaction(done) = reply.await.unwrap() else { panic!("client {sum} failed") };
+        assert_eq!(done.replies, [sum, sum].map(Reply::Integer));
+    }
+    assert_eq!(count(&handle, COMMITTED), 1);
+}

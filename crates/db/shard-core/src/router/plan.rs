@@ -130,7 +130,7 @@ pub(super) fn plan<'c, 'a: 'c>(
 }
 
 /// The bytes that an unconditional `MultiPut` adds to a bundle; `None` for other commands.
-pub(super) fn multi_put_bytes(command: &Command<'_>) -> Option<usize> {
+fn multi_put_bytes(command: &Command<'_>) -> Option<usize> {
     let Command::MultiPut { pairs, only_if_none_exists: false } = command else {
         return None;
     };

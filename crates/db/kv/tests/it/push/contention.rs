@@ -29,7 +29,7 @@ async fn scripts_transactions_and_plain_writes_all_progress() {
     let site = Site::sharded().await;
     let keys = site.key_per_group().await;
     let mut clients = JoinSet::new();
-    for nth in 0..15 {
+    for nth in 0..21 {
         let (mut client, [a, b, c]) = (site.connect(n(1 + nth % 3)).await, keys.clone());
         clients.spawn(async move {
             // The first group has no hot key, so a transaction locks it before it meets any.
@@ -37,6 +37,10 @@ async fn scripts_transactions_and_plain_writes_all_progress() {
             let requests = match nth {
                 ..9 => vec![vec!["EVAL", SCRIPT, "2", &c, &b]],
                 9..12 => [&["MULTI"][..], &["INCR", &own], &["INCR", &c], &["EXEC"]]
+                    .map(<[_]>::to_vec)
+                    .into(),
+                // With a read they cannot share a two-phase commit.
+                12..18 => [&["MULTI"][..], &["GET", &b], &["INCR", &c], &["EXEC"]]
                     .map(<[_]>::to_vec)
                     .into(),
                 _ => vec![vec!["INCR", &c]],
