@@ -164,7 +164,7 @@ impl FjallEngine {
             slots += u16::from(end.is_none());
             store.clock_hand = hand.next_table(end).unwrap_or_default();
         }
-        if store.resident_bytes <= self.memory_bytes_max() {
+        if store.memory_bytes() <= self.memory_bytes_max() {
             store.excess_bytes = 0;
         }
         slots
@@ -185,6 +185,8 @@ impl FjallEngine {
     }
 
     fn must_evict(&self, store: &Store) -> bool {
-        store.resident_bytes > self.memory_bytes_max() && store.checkpoint == Checkpoint::Idle
+        store.memory_bytes() > self.memory_bytes_max()
+            && store.resident_keys > 0
+            && store.checkpoint == Checkpoint::Idle
     }
 }

@@ -17,8 +17,8 @@ use stdx::LogIndex;
 
 use crate::copies::Copies;
 use crate::cursor::Position;
-use crate::deadlines::{IndexChanges, write_index};
-use crate::disk::{Disk, Saved, Sink};
+use crate::deadlines::Changes;
+use crate::disk::{Deadline, Disk, Saved, Sink};
 use crate::entry::{ENTRY_OVERHEAD_BYTES, Entry};
 use crate::error::EngineError;
 use crate::fjall_engine::{CheckpointState, FjallEngine};
@@ -44,7 +44,7 @@ pub(crate) struct Cut<C = Vec<Changed>> {
     changed: C,
     saved: Saved,
     summary: Vec<u8>,
-    index_changes: IndexChanges,
+    index_changes: Arc<Changes>,
     /// The disk's contents are obsolete: a new generation begins.
     replaces_disk: bool,
     disk: Arc<Disk>,
@@ -196,11 +196,7 @@ impl FjallEngine {
         for chunk in cut.changed.chunks(CHUNK) {
             self.state.write().store.take_back(chunk);
         }
-        let index_changes = cut.index_changes.clone();
         let mut live = self.state.write();
-        if live.store.checkpoint == Checkpoint::Running {
-            live.store.deadlines.take_back(index_changes);
-        }
         live.store.replaces_disk |= cut.replaces_disk;
         live.store.abandon_checkpoint();
     }
@@ -230,7 +226,7 @@ impl FjallEngine {
         // A new generation has no older records for a tombstone to hide.
         let is_needed = |entry: &Entry| !(cut.replaces_disk && entry.is_tombstone());
         // The copies of a large slot take hundreds of megabytes, and must not grow under the lock.
-        let (mut taken, mut deadlines) = (Copies::default(), Vec::new());
+        let (mut taken, mut deadlines) = (Copies::default(), Vec::<Deadline>::new());
         for changed in cut.changed.chunk_by(|one, two| one.slot() == two.slot()) {
             let slot = changed[0].slot();
             copies.clear();
@@ -262,7 +258,7 @@ impl FjallEngine {
             copies.sort();
             for (key, stored) in copies.iter() {
                 sink.put(slot, key, stored)?;
-                let header = stored.and_then(split_value);
+                let header = stored.filter(|_| cut.replaces_disk).and_then(split_value);
                 if let Some(deadline_ms @ 1..) = header.map(|(meta, _)| meta.expires_ms) {
                     deadlines.push((deadline_ms, Box::from(key)));
                 }
@@ -271,8 +267,12 @@ impl FjallEngine {
                 yielder.yield_if_due();
             }
         }
-        let changes = if cut.replaces_disk { &[][..] } else { &cut.index_changes };
-        write_index(sink, changes, &deadlines)?;
+        if cut.replaces_disk {
+            deadlines.sort_unstable();
+            sink.put_deadlines(deadlines.iter().map(|deadline| (deadline, true)))?;
+        } else {
+            sink.put_deadlines(cut.index_changes.iter())?;
+        }
         sink.put_summary(&cut.summary)?;
         Ok(Some(cut.saved.clone()))
     }
@@ -284,6 +284,7 @@ impl FjallEngine {
         let Some(target) = target else {
             return;
         };
+        live.store.deadlines.end_checkpoint();
         let replaced = std::mem::replace(&mut live.store.disk, target);
         drop(live);
         // This may be the last reference to an old generation, which is slow to close.

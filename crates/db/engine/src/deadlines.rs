@@ -1,99 +1,85 @@
-//! The deadlines of records, in order: in memory, and in an index on disk.
+//! The deadlines of records, in order, in memory that does not grow with their number.
 //!
-//! A checkpoint adds the deadlines of the records that it writes to the index, and deletes those
-//! that were removed since the last one. A lazy open reads the index from its start: in the
-//! background, and whenever an entry's sweep reaches the unread part. So records expire at the
-//! same log position as on every other replica.
+//! They are the index on disk, overridden by the changes that a checkpoint is writing, overridden by
+//! those since its cut. The *window* caches the earliest ones. It is refilled in the background, and
+//! by a sweep that reaches its end, so records expire at the same log position on every replica.
 
+mod rebuild;
+
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use crate::disk::{Disk, Sink};
+pub(crate) use self::rebuild::Rebuild;
+use crate::disk::{Deadline, Disk};
 use crate::error::EngineError;
-use crate::yielder::Yielder;
+use crate::pool::discard;
 
-/// Entries of the index that are read at once: about half a millisecond.
-const CHUNK: usize = 2_048;
+/// A deadline's memory besides its key: its share of a B-tree node, and the allocator's rounding.
+const OVERHEAD_BYTES: u64 = 64;
 
-/// Entries of the index that are written between two reads of the clock.
-const YIELD_PERIOD: usize = 64;
+/// The deadlines that are read at once: about half a millisecond.
+const CHUNK_BYTES: u64 = 128 << 10;
+const WINDOW_BYTES_MAX: u64 = 2 * CHUNK_BYTES;
 
-/// A cluster time, and the key that expires then.
-pub(crate) type Deadline = (u64, Box<[u8]>);
-
-/// Deadlines to add to the index (`true`) or to delete from it. Among duplicates the last wins.
-pub(crate) type IndexChanges = Vec<(Deadline, bool)>;
-
-/// The epoch of deadlines that come from disk.
-const STORED: u32 = 0;
+/// A sweep reads the index only this far ahead. The next live entry may lie behind millions of
+/// deleted ones, which the LSM skips one by one.
+const LOOKAHEAD_MS: u64 = 1_000;
 
 /// The deadlines of a store.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Deadlines {
-    /// Each with the epoch that added it. One that is removed in the same epoch never reaches the
-    /// index.
-    known: BTreeMap<Deadline, u32>,
-    epoch: u32,
-    /// The number of deadlines, loaded or not.
     count: u64,
-    changes: IndexChanges,
-    unread: Option<Unread>,
+    /// Exactly the deadlines below `horizon`; all of them if that is `None`.
+    window: BTreeSet<Deadline>,
+    window_bytes: u64,
+    horizon: Option<Deadline>,
+    changes: Changes,
+    /// The changes before the last cut, until a checkpoint has written them.
+    unwritten: Option<Arc<Changes>>,
+    /// Everything was cleared since the index was written.
+    is_index_obsolete: bool,
 }
 
-/// The part of the index that is not in memory yet.
-#[derive(Debug)]
-struct Unread {
-    from: Deadline,
-    /// Deadlines in this part that were removed since the open. The index may still have them.
-    removed: BTreeSet<Deadline>,
+/// Deadlines to add to the index (`true`) or to delete from it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Changes {
+    entries: BTreeMap<Deadline, bool>,
+    bytes: u64,
 }
 
-/// Consecutive entries of the index.
+/// The entries of the index in a range.
 #[derive(Debug)]
 pub(crate) struct Chunk {
+    from: Deadline,
     deadlines: Vec<Deadline>,
-    next: Option<Deadline>,
+    end: Option<Deadline>,
 }
 
 impl Deadlines {
     /// `count` deadlines that are only in the index, none of them before `earliest_ms`.
     pub(crate) fn unread(count: u64, earliest_ms: u64) -> Self {
-        let unread = (count > 0)
-            .then(|| Unread { from: (earliest_ms, Box::default()), removed: BTreeSet::new() });
-        Self { count, unread, ..Self::default() }
-    }
-
-    /// The deadlines of all records on disk. The next checkpoint makes the index agree with them:
-    /// an installed snapshot has none, and releases without an index do not update it.
-    pub(crate) fn of_records(mut all: Vec<Deadline>, disk: &Disk) -> Result<Self, EngineError> {
-        all.sort_unstable();
-        let (mut changes, mut expected) = (Vec::new(), all.iter().peekable());
-        for indexed in disk.deadlines_from(&Deadline::default())? {
-            let indexed = indexed?;
-            while let Some(missing) = expected.next_if(|it| **it < indexed) {
-                changes.push((missing.clone(), true));
-            }
-            if expected.next_if_eq(&&indexed).is_none() {
-                changes.push((indexed, false));
-            }
-        }
-        changes.extend(expected.map(|missing| (missing.clone(), true)));
-        Ok(Self {
-            count: all.len() as u64,
-            known: all.into_iter().map(|it| (it, STORED)).collect(),
-            changes,
-            ..Self::default()
-        })
+        let horizon = (count > 0).then(|| (earliest_ms, Box::default()));
+        Self { count, horizon, ..Self::default() }
     }
 
     pub(crate) const fn count(&self) -> u64 {
         self.count
     }
 
-    /// A lower bound on all deadlines, which is exact once the index is read.
+    /// The memory of the changes since the last cut.
+    pub(crate) const fn dirty_bytes(&self) -> u64 {
+        self.changes.bytes
+    }
+
+    /// The memory of all changes that are not on disk.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.layers().map(|layer| layer.bytes).sum()
+    }
+
+    /// A lower bound on all deadlines, which is exact unless the window is empty.
     pub(crate) fn earliest_ms(&self) -> Option<u64> {
-        let known = self.known.first_key_value().map(|(it, _)| it);
-        let both = known.into_iter().chain(self.unread_from());
-        both.map(|(deadline_ms, _)| *deadline_ms).min()
+        self.window.first().or(self.horizon.as_ref()).map(|(deadline_ms, _)| *deadline_ms)
     }
 
     /// The first deadline if it is due. Reads as much of the index as it takes to know that.
@@ -102,122 +88,272 @@ impl Deadlines {
         now_ms: u64,
         disk: &Disk,
     ) -> Result<Option<&Deadline>, EngineError> {
-        while let Some(from) = self.unread_from()
-            && from.0 <= now_ms
-            && self.known.first_key_value().is_none_or(|it| it.0 >= from)
+        while self.window.is_empty()
+            && let Some(from) = self.horizon.as_ref().filter(|it| it.0 <= now_ms)
         {
-            self.read_next(disk)?;
+            let chunk = Chunk::read(disk, from.clone(), now_ms.checked_add(LOOKAHEAD_MS))?;
+            self.add(chunk, disk)?;
         }
-        let first = self.known.first_key_value().map(|(first, _)| first);
-        Ok(first.filter(|first| first.0 <= now_ms))
+        Ok(self.window.first().filter(|first| first.0 <= now_ms))
     }
 
-    /// The keys of the loaded deadlines.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
-        self.known.keys().map(|(_, key)| &**key)
+    /// The `wanted` keys that have a deadline. It reads all of the index beyond the window.
+    pub(crate) fn keys(
+        &self,
+        disk: &Disk,
+        wanted: fn(&[u8]) -> bool,
+    ) -> Result<Vec<Box<[u8]>>, EngineError> {
+        let mut found: BTreeSet<_> =
+            self.window.iter().filter(|it| wanted(&it.1)).cloned().collect();
+        if let Some(from) = self.horizon.as_ref().filter(|_| !self.is_index_obsolete) {
+            for deadline in disk.deadlines(from, None)? {
+                found.extend(Some(deadline?).filter(|it| wanted(&it.1)));
+            }
+        }
+        for (deadline, exists) in self.layers().flat_map(Changes::iter) {
+            match exists && wanted(&deadline.1) {
+                true => found.insert(deadline.clone()),
+                false => found.remove(deadline),
+            };
+        }
+        Ok(found.into_iter().map(|(_, key)| key).collect())
     }
 
     pub(crate) fn insert(&mut self, deadline_ms: u64, key: &[u8]) {
+        let deadline = (deadline_ms, Box::from(key));
         self.count += 1;
-        self.known.insert((deadline_ms, key.into()), self.epoch);
+        if is_below(&deadline, self.horizon.as_ref()) {
+            self.window_bytes += bytes_of(&deadline);
+            self.window.insert(deadline.clone());
+            self.trim_window();
+        }
+        self.changes.toggle(deadline, true);
     }
 
     pub(crate) fn remove(&mut self, deadline_ms: u64, key: &[u8]) {
         let deadline = (deadline_ms, Box::from(key));
         self.count -= 1;
-        if let Some(unread) = self.unread.as_mut().filter(|it| it.from <= deadline) {
-            unread.removed.insert(deadline.clone());
+        if is_below(&deadline, self.horizon.as_ref()) && self.window.remove(&deadline) {
+            self.window_bytes -= bytes_of(&deadline);
         }
-        if self.known.remove(&deadline) != Some(self.epoch) {
-            self.changes.push((deadline, false));
+        if self.window.len() as u64 == self.count {
+            self.horizon = None;
         }
+        self.changes.toggle(deadline, false);
     }
 
-    /// Begins a checkpoint, and returns its changes beyond the deadlines of its records.
-    pub(crate) fn cut(&mut self) -> IndexChanges {
-        self.epoch += 1;
-        core::mem::take(&mut self.changes)
+    /// Removes all deadlines. The next checkpoint must begin a new generation.
+    pub(crate) fn clear(&mut self) {
+        let allocations = self.layers().map(|layer| layer.entries.len() as u64).sum();
+        let empty = Self { is_index_obsolete: true, ..Self::default() };
+        discard(core::mem::replace(self, empty), allocations);
     }
 
-    /// Restores the changes of a failed checkpoint.
-    pub(crate) fn take_back(&mut self, mut changes: IndexChanges) {
-        changes.append(&mut self.changes);
-        self.changes = changes;
-    }
-
-    /// The position at which reading the index resumes.
-    pub(crate) fn unread_from(&self) -> Option<&Deadline> {
-        self.unread.as_ref().map(|unread| &unread.from)
-    }
-
-    /// Reads the next chunk of the index, if there is one.
-    pub(crate) fn read_next(&mut self, disk: &Disk) -> Result<(), EngineError> {
-        match self.unread_from() {
-            Some(from) => self.add(Chunk::read(disk, from)?, disk),
-            None => Ok(()),
-        }
-    }
-
-    /// Adds a chunk that was read from [`Self::unread_from`] at any time since the open.
-    pub(crate) fn add(&mut self, chunk: Chunk, disk: &Disk) -> Result<(), EngineError> {
-        let Some(unread) = &mut self.unread else {
-            return Ok(());
-        };
-        for deadline in chunk.deadlines {
-            if deadline >= unread.from && !unread.removed.contains(&deadline) {
-                self.known.entry(deadline).or_insert(STORED);
+    /// Begins a checkpoint, and returns what it must write, including what a failed one did not.
+    pub(crate) fn cut(&mut self) -> Arc<Changes> {
+        let mut changes = core::mem::take(&mut self.changes);
+        if let Some(older) = self.unwritten.take() {
+            let newer = core::mem::replace(&mut changes, Arc::unwrap_or_clone(older));
+            for (deadline, exists) in newer.entries {
+                changes.set(deadline, exists);
             }
         }
-        match chunk.next {
-            Some(next) => unread.from = next.max(core::mem::take(&mut unread.from)),
-            None if self.known.len() as u64 == self.count => self.unread = None,
-            None => return Err(disk.corrupt("the number of deadlines differs from its summary's")),
+        Arc::clone(self.unwritten.insert(Arc::new(changes)))
+    }
+
+    /// Ends a checkpoint that was written.
+    pub(crate) fn end_checkpoint(&mut self) {
+        // There is nothing to take if everything was cleared since the cut.
+        if self.unwritten.take().is_some() {
+            self.is_index_obsolete = false;
         }
+    }
+
+    /// The start of the next chunk, if the window has room for one.
+    pub(crate) fn wanted_from(&self) -> Option<&Deadline> {
+        self.horizon.as_ref().filter(|_| self.window_bytes < CHUNK_BYTES)
+    }
+
+    /// Extends the window by a chunk. No checkpoint may have ended since that was read.
+    pub(crate) fn add(&mut self, chunk: Chunk, disk: &Disk) -> Result<(), EngineError> {
+        let Chunk { from, mut deadlines, mut end } = chunk;
+        if self.horizon.as_ref() != Some(&from) {
+            return Ok(());
+        }
+        if self.is_index_obsolete {
+            (deadlines, end) = (Vec::new(), None);
+        }
+        let ends = self.layers().filter_map(|layer| layer.chunk_end(&from));
+        let end = ends.chain(end.as_ref()).min().cloned();
+        deadlines.retain(|it| is_below(it, end.as_ref()));
+        let mut live = BTreeSet::from_iter(deadlines);
+        for layer in self.layers() {
+            let changes = layer.entries.range::<Deadline, _>(&from..);
+            for (deadline, exists) in changes.take_while(|it| is_below(it.0, end.as_ref())) {
+                match exists {
+                    true => live.insert(deadline.clone()),
+                    false => live.remove(deadline),
+                };
+            }
+        }
+        let is_all = (self.window.len() + live.len()) as u64 == self.count;
+        if end.is_none() && !is_all {
+            return Err(disk.corrupt("the number of deadlines differs from its summary's"));
+        }
+        self.window_bytes += live.iter().map(bytes_of).sum::<u64>();
+        self.window.append(&mut live);
+        self.horizon = end.filter(|_| !is_all);
+        self.trim_window();
         Ok(())
+    }
+
+    /// Oldest first.
+    fn layers(&self) -> impl Iterator<Item = &Changes> {
+        self.unwritten.as_deref().into_iter().chain([&self.changes])
+    }
+
+    fn trim_window(&mut self) {
+        while self.window_bytes > WINDOW_BYTES_MAX
+            && let Some(last) = self.window.pop_last()
+        {
+            self.window_bytes -= bytes_of(&last);
+            self.horizon = Some(last);
+        }
     }
 }
 
-impl Default for Deadlines {
-    fn default() -> Self {
-        Self {
-            known: BTreeMap::new(),
-            epoch: STORED + 1,
-            count: 0,
-            changes: Vec::new(),
-            unread: None,
+impl Changes {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Deadline, bool)> {
+        self.entries.iter().map(|(deadline, exists)| (deadline, *exists))
+    }
+
+    /// A deadline is added and removed in turns, so a change cancels an earlier one.
+    fn toggle(&mut self, deadline: Deadline, exists: bool) {
+        let bytes = bytes_of(&deadline);
+        match self.entries.entry(deadline) {
+            Entry::Occupied(earlier) => {
+                earlier.remove();
+                self.bytes -= bytes;
+            }
+            Entry::Vacant(vacant) => {
+                vacant.insert(exists);
+                self.bytes += bytes;
+            }
         }
+    }
+
+    fn set(&mut self, deadline: Deadline, exists: bool) {
+        let bytes = bytes_of(&deadline);
+        if self.entries.insert(deadline, exists).is_none() {
+            self.bytes += bytes;
+        }
+    }
+
+    /// The first change that does not fit a chunk.
+    fn chunk_end(&self, from: &Deadline) -> Option<&Deadline> {
+        let mut bytes = 0;
+        self.entries.range::<Deadline, _>(from..).map(|(deadline, _)| deadline).find(|deadline| {
+            bytes += bytes_of(deadline);
+            bytes > CHUNK_BYTES
+        })
     }
 }
 
 impl Chunk {
-    pub(crate) fn read(disk: &Disk, from: &Deadline) -> Result<Self, EngineError> {
-        let mut index = disk.deadlines_from(from)?;
-        let deadlines = index.by_ref().take(CHUNK).collect::<Result<Vec<_>, _>>()?;
-        let next = (deadlines.len() == CHUNK).then(|| index.next()).flatten();
-        let next = next.transpose()?;
-        Ok(Self { deadlines, next })
+    pub(crate) fn read(
+        disk: &Disk,
+        from: Deadline,
+        before_ms: Option<u64>,
+    ) -> Result<Self, EngineError> {
+        let (mut deadlines, mut bytes) = (Vec::new(), 0);
+        for deadline in disk.deadlines(&from, before_ms)? {
+            let deadline = deadline?;
+            if bytes >= CHUNK_BYTES {
+                return Ok(Self { from, deadlines, end: Some(deadline) });
+            }
+            bytes += bytes_of(&deadline);
+            deadlines.push(deadline);
+        }
+        Ok(Self { from, deadlines, end: before_ms.map(|it| (it, Box::default())) })
     }
 }
 
-/// Writes a checkpoint's part of the index: `changes`, overridden by the deadlines of its records.
-pub(crate) fn write_index(
-    sink: &mut Sink<'_>,
-    changes: &[(Deadline, bool)],
-    of_records: &[Deadline],
-) -> Result<(), EngineError> {
-    let changes = changes.iter().map(|(deadline, exists)| (deadline, *exists));
-    let all = changes.chain(of_records.iter().map(|deadline| (deadline, true)));
-    // With the time inline, most comparisons follow no pointer.
-    let mut all: Vec<_> = all.map(|(it, exists)| (it.0, &*it.1, exists)).collect();
-    all.sort_by_key(|&(deadline_ms, key, _)| (deadline_ms, key));
-    let (groups, mut yielder) =
-        (all.chunk_by(|one, two| (one.0, one.1) == (two.0, two.1)), Yielder::default());
-    for (nth, equal) in groups.enumerate() {
-        let (deadline_ms, key, exists) = equal[equal.len() - 1];
-        sink.put_deadline(deadline_ms, key, exists)?;
-        if nth % YIELD_PERIOD == 0 && !sink.hurries {
-            yielder.yield_if_due();
+fn bytes_of((_, key): &Deadline) -> u64 {
+    OVERHEAD_BYTES + key.len() as u64
+}
+
+fn is_below(deadline: &Deadline, end: Option<&Deadline>) -> bool {
+    end.is_none_or(|end| deadline < end)
+}
+
+#[cfg(test)]
+mod tests {
+    use stdx::Prng;
+
+    use super::*;
+    use crate::disk::Saved;
+    use crate::options::Options;
+
+    /// Takes each step of a checkpoint and of a refill at random. Long keys make the window short.
+    #[test]
+    fn deadlines_equal_a_sorted_set_in_bounded_memory() {
+        let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+        let disk = Disk::open(dir.path(), &Options::default()).unwrap();
+        let (mut real, mut model) = (Deadlines::default(), BTreeSet::<Deadline>::new());
+        let (mut prng, mut now_ms, mut beyond_window) = (Prng::from_seed(1), 0, 0);
+        let (mut cut, mut is_written, mut chunk) = (None::<Arc<Changes>>, false, None);
+        for _ in 0..4_000 {
+            match prng.below(100) {
+                0..75 => {
+                    let key = vec![*prng.choose(b"abcd").unwrap(); 16_000];
+                    let deadline = (now_ms + 100 * prng.below(50), Box::from(&key[..]));
+                    if model.remove(&deadline) {
+                        real.remove(deadline.0, &key);
+                    } else {
+                        real.insert(deadline.0, &key);
+                        model.insert(deadline);
+                    }
+                }
+                75..77 => {
+                    now_ms += 100 * prng.below(20);
+                    while let Some(due) = real.first_due(now_ms, &disk).unwrap().cloned() {
+                        real.remove(due.0, &due.1);
+                        assert!(model.pop_first() == Some(due));
+                    }
+                    assert!(model.first().is_none_or(|it| it.0 > now_ms));
+                }
+                77..82 => match (&cut, is_written) {
+                    (None, _) => cut = Some(real.cut()),
+                    (Some(changes), false) if prng.chance(3, 4) => {
+                        let saved = Some(Saved::default());
+                        disk.change(|it| it.put_deadlines(changes.iter()).map(|()| saved)).unwrap();
+                        is_written = true;
+                    }
+                    _ => {
+                        if is_written {
+                            real.end_checkpoint();
+                            assert_eq!(real.memory_bytes(), real.dirty_bytes());
+                        }
+                        (cut, is_written, chunk) = (None, false, None);
+                    }
+                },
+                82 => {
+                    let keys = real.keys(&disk, |key| key[0] < b'c').unwrap();
+                    assert!(keys.iter().eq(model.iter().map(|it| &it.1).filter(|it| it[0] < b'c')));
+                }
+                _ => {
+                    if let Some(chunk) = chunk.take() {
+                        real.add(chunk, &disk).unwrap();
+                    }
+                    let from = real.wanted_from().cloned();
+                    chunk = from.map(|from| Chunk::read(&disk, from, None).unwrap());
+                }
+            }
+            assert!(real.window.iter().eq(model.iter().take(real.window.len())));
+            assert!(real.window.iter().map(bytes_of).sum::<u64>() <= WINDOW_BYTES_MAX);
+            assert!(real.earliest_ms() <= model.first().map(|it| it.0));
+            beyond_window += usize::from(real.horizon.is_some());
         }
+        assert!(beyond_window > 2_000, "{beyond_window}");
     }
-    Ok(())
 }

@@ -38,7 +38,6 @@ pub(crate) use self::runs::{Merge, RUNS_MAX};
 pub(crate) use self::sink::{STORABLE_KEY_BYTES_MAX, Sink};
 use crate::compactor::Compactor;
 use crate::damage::Damage;
-use crate::deadlines::Deadline;
 use crate::error::{EngineError, says_disk_full};
 use crate::options::Options;
 use crate::paced_sync::lengths;
@@ -55,6 +54,9 @@ const REOPEN_PAUSE: Duration = Duration::from_millis(10);
 /// The version byte of the group's state. In version 1 the third of five numbers was the
 /// replicated time, and nothing followed them.
 const STATE_VERSION: u8 = 2;
+
+/// An entry of the deadline index: a cluster time, and the key that expires then.
+pub(crate) type Deadline = (u64, Box<[u8]>);
 
 /// The group's own state as of a checkpoint.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -317,14 +319,18 @@ impl Disk {
         }))
     }
 
-    /// The deadline index from one entry on.
-    pub(crate) fn deadlines_from<'d>(
+    /// The deadline index from one entry on, up to a time or to its end.
+    pub(crate) fn deadlines<'d>(
         &'d self,
         (deadline_ms, key): &Deadline,
+        before_ms: Option<u64>,
     ) -> Result<impl Iterator<Item = Result<Deadline, EngineError>> + use<'d>, EngineError> {
         let from = [&self.own_key(KIND_DEADLINE)[..], &deadline_ms.to_be_bytes(), key].concat();
-        let range = from..self.own_key(KIND_DEADLINE + 1).to_vec();
-        Ok(self.keyspace()?.range(range).map(|pair| {
+        let end = match before_ms {
+            Some(end_ms) => [&self.own_key(KIND_DEADLINE)[..], &end_ms.to_be_bytes()].concat(),
+            None => self.own_key(KIND_DEADLINE + 1).to_vec(),
+        };
+        Ok(self.keyspace()?.range(from..end).map(|pair| {
             let stored = pair.key().map_err(self.failed("read the deadlines"))?;
             let split = split_key(&stored).and_then(|(.., key)| key.split_first_chunk());
             let (deadline_ms, key) = split.ok_or_else(|| self.corrupt("a deadline"))?;

@@ -105,8 +105,8 @@ pub trait Engine: Send + Sync {
     /// into memory beside the old ones.
     fn warm_up(self: Arc<Self>) {}
 
-    /// Starts to load the evicted records if all fit into memory again. Cheap otherwise, so it may
-    /// be called periodically.
+    /// Reads the next deadlines ahead, and starts to load the evicted records if all fit into memory
+    /// again. Call it periodically from a background thread.
     fn reload(self: Arc<Self>) {}
 
     /// The latest changes.
@@ -180,7 +180,7 @@ pub struct EngineStats {
     pub data_bytes: u64,
     /// Keys held in memory.
     pub resident_keys: u64,
-    /// Bytes of memory for them, allocator overhead not counted.
+    /// Bytes of memory for them and for the indexes, which is what the budget limits.
     pub resident_bytes: u64,
     /// Bytes of the latest changes, for watches.
     pub history_bytes: u64,

@@ -524,7 +524,7 @@ impl Engine for FjallEngine {
         let target = Arc::new(old.next_generation(&self.dir, &self.options)?);
         let header = receive(source, &target)?;
         // The old records are served until the new ones replace them.
-        let resident_bytes = self.state.read().store.resident_bytes;
+        let resident_bytes = self.state.read().store.memory_bytes();
         let free = self.memory_bytes_max().saturating_sub(resident_bytes);
         let (store, saved) = load_within(Arc::clone(&target), &self.options, free)?;
         self.poison_on_error(target.promote(&self.dir, &old))?;
@@ -547,6 +547,7 @@ impl Engine for FjallEngine {
     }
 
     fn reload(self: Arc<Self>) {
+        self.refill_deadlines();
         if self.restart_warm_up() {
             self.warm_up_in_background();
         }
@@ -600,7 +601,7 @@ impl Engine for FjallEngine {
         let bytes_max = budget.memory_bytes_max.get();
         let before = self.memory_bytes_max.swap(bytes_max, Ordering::Relaxed);
         // Evict now, or an idle group would stay above its budget.
-        if bytes_max < before && self.state.read().store.resident_bytes > bytes_max {
+        if bytes_max < before && self.state.read().store.memory_bytes() > bytes_max {
             self.evict_to_limit();
         }
     }
@@ -615,7 +616,7 @@ impl Engine for FjallEngine {
             expired_keys: self.expired.load(Ordering::Relaxed),
             data_bytes: store.data_bytes + store.recent_replies.bytes(),
             resident_keys: store.resident_keys,
-            resident_bytes: store.resident_bytes,
+            resident_bytes: store.memory_bytes(),
             history_bytes,
             dirty_bytes: store.dirty_bytes,
             cleared: store.replaces_disk,

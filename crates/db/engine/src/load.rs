@@ -2,7 +2,7 @@
 //!
 //! In the second case the slots, which are key ranges of the LSM, are divided among threads; each
 //! builds its slots' tables at their final size. Records beyond the memory limit stay on disk, but
-//! are counted, and their deadlines are loaded.
+//! are counted.
 
 use std::num::NonZeroUsize;
 use std::ops::Range;
@@ -12,10 +12,11 @@ use std::thread;
 
 use kv_core::SLOT_COUNT;
 use kv_core::layout::{PREFIX_BYTES, split_key, split_value};
+use parking_lot::Mutex;
 use stdx::ByteSize;
 
-use crate::deadlines::{Deadline, Deadlines};
-use crate::disk::{Disk, Saved};
+use crate::deadlines::{Chunk, Deadlines, Rebuild};
+use crate::disk::{Deadline, Disk, Saved};
 use crate::entry::{ENTRY_OVERHEAD_BYTES, Entry, ON_DISK};
 use crate::error::EngineError;
 use crate::key_counts::KeyCounts;
@@ -29,6 +30,9 @@ const THREADS_MAX: usize = 4;
 
 /// The most memory that a thread takes in advance.
 const GRANT_BYTES_MAX: u64 = 64 << 10;
+
+/// A rebuild of the deadline index buffers this fraction of the limit on dirty bytes.
+const REBUILD_PART: u64 = 8;
 
 /// The memory for records. The threads share it, because all data may be in the slots of one.
 struct Budget {
@@ -50,7 +54,7 @@ impl Budget {
 struct Loaded {
     slots: Vec<(u16, Slot)>,
     counts: KeyCounts,
-    deadlines: Vec<Deadline>,
+    deadlines: u64,
     keys: u64,
     data_bytes: u64,
     answers: Answers,
@@ -65,16 +69,19 @@ pub(crate) fn load(
     eager_bytes_max: u64,
 ) -> Result<(Store, Saved), EngineError> {
     let saved = disk.saved()?;
-    let summary = Summary::read(&disk, &saved)?;
+    let mut summary = Summary::read(&disk, &saved)?;
     let lacks_summary = summary.is_none() && saved.keys > 0;
     let is_large = saved.data_bytes + saved.keys * ENTRY_OVERHEAD_BYTES as u64 > eager_bytes_max;
-    if let Some(summary) = summary.filter(|_| is_large && !disk.is_suspect()) {
+    if let Some(summary) = summary.take_if(|_| is_large && !disk.is_suspect()) {
         let first = disk.slot_prefix(0).to_vec();
         let mut store = Store::new(disk, Slots::default(), &saved, summary, false);
         store.unloaded_from = Some(first);
         return Ok((store, saved));
     }
-    let mut store = read_all(disk, &saved, options)?;
+    let mut store = read_all(disk, &saved, options, summary.is_some())?;
+    while let Some(from) = store.deadlines.wanted_from().cloned() {
+        store.deadlines.add(Chunk::read(&store.disk, from, None)?, &store.disk)?;
+    }
     if store.disk.is_suspect() {
         store.disk.verify_tables()?;
         store.disk.clear_suspicion()?;
@@ -96,15 +103,24 @@ pub(crate) fn load_within(
     Ok((store, saved))
 }
 
-/// Reads all records of a disk, and checks their number against the saved state.
-fn read_all(disk: Arc<Disk>, saved: &Saved, options: &Options) -> Result<Store, EngineError> {
+/// Reads all records of a disk, and checks their number against the saved state. Checks the
+/// deadline index in the same way if the last checkpoint has updated it, and rebuilds it otherwise.
+fn read_all(
+    disk: Arc<Disk>,
+    saved: &Saved,
+    options: &Options,
+    is_indexed: bool,
+) -> Result<Store, EngineError> {
+    let batch_bytes_max = options.dirty_bytes_max.get() / REBUILD_PART;
+    let rebuild = (!is_indexed).then(|| Rebuild::begin(&disk, batch_bytes_max));
+    let rebuild = rebuild.transpose()?.map(Mutex::new);
     let threads = thread::available_parallelism().map_or(1, NonZeroUsize::get).min(THREADS_MAX);
     let budget = &Budget { bytes_max: options.memory_bytes_max.get(), taken: AtomicU64::new(0) };
     let parts: Result<Vec<Loaded>, EngineError> = thread::scope(|scope| {
         let handles: Vec<_> = slot_ranges(threads)
             .map(|range| {
-                let disk = &disk;
-                scope.spawn(move || load_range(disk, range, budget))
+                let (disk, rebuild) = (&disk, rebuild.as_ref());
+                scope.spawn(move || load_range(disk, range, budget, rebuild))
             })
             .collect();
         let joined = handles.into_iter().map(thread::ScopedJoinHandle::join);
@@ -117,20 +133,31 @@ fn read_all(disk: Arc<Disk>, saved: &Saved, options: &Options) -> Result<Store, 
         return Err(disk.corrupt("the number of records differs from its state's"));
     }
     let complete = !parts.iter().any(|part| part.is_partial);
-    let (mut slots, mut summary, mut deadlines) =
-        (Slots::default(), Summary::default(), Vec::new());
+    let (mut slots, mut summary, mut deadlines) = (Slots::default(), Summary::default(), 0);
     for part in parts {
         summary.answers.count += part.answers.count;
         summary.answers.bytes += part.answers.bytes;
         summary.answers.pages += part.answers.pages;
         summary.counts.add(&part.counts);
-        deadlines.extend(part.deadlines);
+        deadlines += part.deadlines;
         for (slot, entries) in part.slots {
             *slots.slot_mut(slot) = entries;
         }
     }
-    summary.deadlines = Deadlines::of_records(deadlines, &disk)?;
+    summary.deadlines = match rebuild {
+        Some(rebuild) => rebuild.into_inner().finish()?,
+        None => check_index(&disk, deadlines)?,
+    };
     Ok(Store::new(disk, slots, saved, summary, complete))
+}
+
+/// Reads the whole deadline index, which must have `count` entries.
+fn check_index(disk: &Disk, count: u64) -> Result<Deadlines, EngineError> {
+    let mut index = disk.deadlines(&Deadline::default(), None)?;
+    if index.try_fold(0_u64, |seen, deadline| deadline.map(|_| seen + 1))? != count {
+        return Err(disk.corrupt("the number of deadlines differs from its records'"));
+    }
+    Ok(Deadlines::unread(count, 0))
 }
 
 /// Splits all slots into `count` consecutive ranges.
@@ -141,7 +168,12 @@ fn slot_ranges(count: usize) -> impl Iterator<Item = Range<u16>> {
     (0..count).map(move |part| bound(part)..bound(part + 1))
 }
 
-fn load_range(disk: &Disk, range: Range<u16>, budget: &Budget) -> Result<Loaded, EngineError> {
+fn load_range(
+    disk: &Disk,
+    range: Range<u16>,
+    budget: &Budget,
+    rebuild: Option<&Mutex<Rebuild<'_>>>,
+) -> Result<Loaded, EngineError> {
     let mut loaded = Loaded::default();
     let (from, to) = (disk.slot_prefix(range.start), disk.slot_prefix(range.end));
     let (mut last_slot, mut entries) = (range.start, Vec::new());
@@ -165,7 +197,10 @@ fn load_range(disk: &Disk, range: Range<u16>, budget: &Budget) -> Result<Loaded,
         loaded.answers.add(meta, key.len() + value.len());
         if meta.expires_ms != 0 {
             loaded.counts.expiring.record(key, meta, true);
-            loaded.deadlines.push((meta.expires_ms, Box::from(key)));
+            loaded.deadlines += 1;
+            if let Some(rebuild) = rebuild {
+                rebuild.lock().add(meta.expires_ms, key)?;
+            }
         }
         if resident_bytes >= granted && !loaded.is_partial {
             granted += budget.take(resident_bytes - granted);

@@ -8,7 +8,7 @@ pub struct Options {
     /// The Raft group whose state this is: the first part of every stored key. Must be
     /// the same at every start. Default 0.
     pub group: u32,
-    /// Memory for records, overhead included. Beyond it, records that are on disk are evicted and
+    /// Memory for records and their indexes. Beyond it, records that are on disk are evicted and
     /// read back when needed, at about a tenth of the speed. Dirty records are never evicted.
     /// Default 2 GiB.
     pub memory_bytes_max: ByteSize,

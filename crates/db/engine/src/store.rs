@@ -19,6 +19,7 @@ use std::sync::Arc;
 use kv_core::collections::is_reserved;
 use kv_core::database::Counts;
 use kv_core::layout::split_value;
+use kv_core::once::may_be_answer;
 use kv_core::{Kind, ListPage, ListQuery, Meta, Patch, Record, SlotSet, Splice, Table};
 use parking_lot::Mutex;
 
@@ -38,6 +39,9 @@ use crate::slot_removal::SlotRemoval;
 use crate::slots::{Located, Slots};
 use crate::snapshot_images::SnapshotImages;
 use crate::summary::Summary;
+
+/// Reading a deadline from disk takes about as long as visiting this many entries in memory.
+const INDEX_READ_COST: u64 = 16;
 
 /// Counts of the saved replies to idempotent requests, which are hidden records.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -171,6 +175,11 @@ impl Store {
             excess_bytes: 0,
             clock_hand: Position::default(),
         }
+    }
+
+    /// The memory that counts against the budget. Only that of the records can be evicted.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.resident_bytes + self.deadlines.memory_bytes()
     }
 
     /// Turns the recent replies into ordinary records.
@@ -429,12 +438,14 @@ impl Store {
     }
 
     fn move_deadline(&mut self, key: &[u8], old_ms: u64, new_ms: u64) {
+        let before = self.deadlines.dirty_bytes();
         if old_ms != 0 {
             self.deadlines.remove(old_ms, key);
         }
         if new_ms != 0 {
             self.deadlines.insert(new_ms, key);
         }
+        self.dirty_bytes = (self.dirty_bytes + self.deadlines.dirty_bytes()).saturating_sub(before);
     }
 }
 
@@ -500,15 +511,18 @@ impl Table for Store {
         Ok(self.counts.of_databases(self.count(), excluded))
     }
 
-    /// Every saved reply has a deadline, so no disk scan is needed to find them.
+    /// Every saved reply has a deadline, so the records on disk need not be scanned.
     fn answer_keys(&mut self) -> Result<Vec<Box<[u8]>>, EngineError> {
-        while self.deadlines.unread_from().is_some() {
-            self.deadlines.read_next(&self.disk)?;
-        }
-        let settled = self.deadlines.keys();
-        let keys = settled.chain(self.recent_replies.iter().map(|(key, ..)| key));
-        let answers = keys.filter(|key| kv_core::once::may_be_answer(key));
-        Ok(answers.map(Box::from).collect())
+        let mut keys: Vec<Box<[u8]>> = if self.answers.count == 0 {
+            Vec::new()
+        } else if self.complete && self.resident_keys < INDEX_READ_COST * self.deadlines.count() {
+            let entries = self.slots.iter().flat_map(crate::slots::Slot::iter);
+            entries.map(Entry::key).filter(|key| may_be_answer(key)).map(Box::from).collect()
+        } else {
+            self.deadlines.keys(&self.disk, may_be_answer)?
+        };
+        keys.extend(self.recent_replies.iter().map(|(key, ..)| Box::from(key)));
+        Ok(keys)
     }
 
     fn put(&mut self, key: Located<'_>, meta: Meta, value: &[u8]) -> Result<(), EngineError> {
@@ -619,8 +633,8 @@ impl Table for Store {
 
     fn clear(&mut self) -> Result<(), EngineError> {
         self.snapshot_images = self.last_snapshot_images();
-        let count = self.resident_keys + self.deadlines.count();
-        discard((std::mem::take(&mut self.slots), std::mem::take(&mut self.deadlines)), count);
+        discard(std::mem::take(&mut self.slots), self.resident_keys);
+        self.deadlines.clear();
         (self.complete, self.unloaded_from) = (true, None);
         self.replaces_disk = true;
         self.admissions = Mutex::default();

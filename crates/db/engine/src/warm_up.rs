@@ -1,4 +1,4 @@
-//! Loading the deadlines and records of a lazily opened engine while it serves.
+//! Loading the earliest deadlines, and the records of a lazily opened engine, while it serves.
 //!
 //! A step reads without the lock, and then adds the records for which memory has no entry. Such a
 //! record is still current unless a checkpoint has ended meanwhile, since a change stays in memory
@@ -22,6 +22,9 @@ use crate::yielder::Yielder;
 /// A step ends at either limit. Adding its records holds the lock for about 0.1 ms.
 const STEP_RECORDS: usize = 2_048;
 const STEP_BYTES: u64 = 4 << 20;
+
+/// The chunks of deadlines that one refill reads. A sweep may consume them as fast as they arrive.
+const REFILL_CHUNKS_MAX: usize = 64;
 
 static POOL: Pool = Pool::new("engine-warm-up", 2);
 
@@ -66,7 +69,8 @@ impl FjallEngine {
             let needed = store.data_bytes + store.keys * ENTRY_OVERHEAD_BYTES as u64;
             store.has_evicted()
                 && !store.disk.is_damaged()
-                && needed.max(store.resident_bytes) < self.memory_bytes_max() / 2
+                && needed.saturating_sub(store.resident_bytes) + store.memory_bytes()
+                    < self.memory_bytes_max() / 2
         };
         if !fits(&self.state.read().store) {
             return false;
@@ -87,15 +91,12 @@ impl FjallEngine {
     ///
     /// When storage cannot be read.
     pub fn warm_up_step(&self) -> Result<bool, EngineError> {
+        if self.load_deadlines()? {
+            return Ok(true);
+        }
         let state = self.state.read();
         let store = &state.store;
         let disk = Arc::clone(&store.disk);
-        if let Some(from) = store.deadlines.unread_from().cloned() {
-            drop(state);
-            let chunk = Chunk::read(&disk, &from)?;
-            self.state.write().store.deadlines.add(chunk, &disk)?;
-            return Ok(true);
-        }
         let (Some(from), ended) = (store.unloaded_from.clone(), store.checkpoints_ended) else {
             return Ok(false);
         };
@@ -108,6 +109,30 @@ impl FjallEngine {
             store.add_loaded(records, self.memory_bytes_max())?;
         }
         Ok(store.is_warming_up())
+    }
+
+    /// Reads the next deadlines before a sweep needs them.
+    pub(crate) fn refill_deadlines(&self) {
+        let mut chunks = (0..REFILL_CHUNKS_MAX).map(|_| self.load_deadlines());
+        if let Some(Err(error)) = chunks.find(|it| !matches!(it, Ok(true))) {
+            tracing::warn!(path = %self.dir.display(), %error, "cannot read the next deadlines");
+        }
+    }
+
+    /// Reads a chunk of deadlines without the lock. Returns false if none is wanted.
+    fn load_deadlines(&self) -> Result<bool, EngineError> {
+        let state = self.state.read();
+        let Some(from) = state.store.deadlines.wanted_from().cloned() else {
+            return Ok(false);
+        };
+        let (disk, ended) = (Arc::clone(&state.store.disk), state.store.checkpoints_ended);
+        drop(state);
+        let chunk = Chunk::read(&disk, from, None)?;
+        let store = &mut self.state.write().store;
+        if Arc::ptr_eq(&store.disk, &disk) && store.checkpoints_ended == ended {
+            store.deadlines.add(chunk, &disk)?;
+        }
+        Ok(true)
     }
 }
 
@@ -135,7 +160,7 @@ impl Records {
 
 impl Store {
     pub(crate) fn is_warming_up(&self) -> bool {
-        self.unloaded_from.is_some() || self.deadlines.unread_from().is_some()
+        self.unloaded_from.is_some() || self.deadlines.wanted_from().is_some()
     }
 
     /// Whether some records are only on disk for lack of memory.
@@ -145,6 +170,8 @@ impl Store {
     }
 
     fn add_loaded(&mut self, records: Records, memory_bytes_max: u64) -> Result<(), EngineError> {
+        let records_bytes_max =
+            memory_bytes_max.saturating_sub(self.memory_bytes() - self.resident_bytes);
         let mut last_slot = None;
         for (slot, hash, entry) in records.entries {
             let entries = self.slots.slot_mut(slot);
@@ -153,7 +180,7 @@ impl Store {
             }
             let is_same = |it: &Entry| it.key() == entry.key();
             if entries.table(hash).find(hash, is_same).is_none() {
-                if self.resident_bytes + entry.memory_bytes() > memory_bytes_max {
+                if self.resident_bytes + entry.memory_bytes() > records_bytes_max {
                     self.unloaded_from = None;
                     return Ok(());
                 }

@@ -5,9 +5,13 @@ use std::sync::atomic::Ordering;
 use kv_core::layout::{KIND_DEADLINE, KIND_STATE, KIND_SUMMARY, PREFIX_BYTES};
 use kv_core::limits::KEY_BYTES_MAX;
 
-use super::{Disk, Saved};
+use super::{Deadline, Disk, Saved};
 use crate::error::EngineError;
 use crate::paced_sync::PacedSync;
+use crate::yielder::Yielder;
+
+/// Deadlines that are written between two reads of the clock.
+const YIELD_PERIOD: usize = 64;
 
 /// lsm-tree panics on a stored key of 64 KiB. Those of the deadline index are the longest.
 pub(crate) const STORABLE_KEY_BYTES_MAX: usize =
@@ -39,15 +43,19 @@ impl Sink<'_> {
         self.put_stored(&[&self.disk.slot_prefix(slot), key], stored)
     }
 
-    /// Adds an entry to the deadline index or deletes it, after all records.
-    pub(crate) fn put_deadline(
+    /// Adds entries to the deadline index (`true`) or deletes them, in order and after all records.
+    pub(crate) fn put_deadlines<'d>(
         &mut self,
-        deadline_ms: u64,
-        key: &[u8],
-        exists: bool,
+        changes: impl Iterator<Item = (&'d Deadline, bool)>,
     ) -> Result<(), EngineError> {
-        let parts = [&self.disk.own_key(KIND_DEADLINE)[..], &deadline_ms.to_be_bytes(), key];
-        self.put_stored(&parts, exists.then_some(&[]))
+        let (prefix, mut yielder) = (self.disk.own_key(KIND_DEADLINE), Yielder::default());
+        for (nth, ((deadline_ms, key), exists)) in changes.enumerate() {
+            self.put_stored(&[&prefix, &deadline_ms.to_be_bytes(), key], exists.then_some(&[]))?;
+            if nth % YIELD_PERIOD == 0 && !self.hurries {
+                yielder.yield_if_due();
+            }
+        }
+        Ok(())
     }
 
     /// Writes the summary, which must come last.

@@ -112,3 +112,33 @@ fn replicas_remove_the_same_records_whatever_is_on_disk() {
         assert_eq!(entries, 6);
     }
 }
+
+#[test]
+fn deadlines_count_against_the_budget_until_they_are_on_disk() {
+    let (dir, budget) = (temporary(), ByteSize::kib(64));
+    let dirty_bytes_max = ByteSize::mib(2);
+    let options = Options { memory_bytes_max: budget, dirty_bytes_max, ..Options::default() };
+    let (real, model) = (FjallEngine::open(dir.path(), options).unwrap(), MemoryEngine::new());
+    let both = |now_ms: u64, batch: &Batch| {
+        assert_eq!(apply(&real, now_ms, batch), apply(&model, now_ms, batch));
+        assert_eq!(real.stats().expiring_keys, model.stats().expiring_keys);
+    };
+    both(0, &expiring_keys());
+    assert!(real.stats().resident_bytes.min(real.stats().dirty_bytes) > 100 * KEYS as u64);
+    real.checkpoint().unwrap();
+    assert!(real.stats().resident_bytes <= budget.get());
+    // The index is rebuilt in several batches.
+    real.install(&mut model.snapshot().unwrap()).unwrap();
+    assert!(real.stats().resident_bytes <= 2 * budget.get());
+    (0..3).for_each(|_| both(DEADLINE_MS, &Batch::new()));
+    // The index on disk is obsolete until the next checkpoint.
+    let mut batch = Batch::new();
+    batch.push(&Command::Clear);
+    batch.append(&expiring_keys());
+    both(DEADLINE_MS, &batch);
+    (0..3).for_each(|_| both(2 * DEADLINE_MS, &Batch::new()));
+    real.checkpoint().unwrap();
+    assert!(bytes_of(&real) == bytes_of(&model));
+    (0..3).for_each(|_| both(2 * DEADLINE_MS, &Batch::new()));
+    assert_eq!(real.next_deadline(), None);
+}

@@ -181,10 +181,9 @@ fn a_checkpoint_of_an_earlier_release_costs_one_full_read() {
         let [source, target] = databases.each_ref().map(records);
         let mut ingestion = target.start_ingestion().unwrap();
         for (key, value) in source.iter().map(|it| it.into_inner().unwrap()) {
-            assert!(
-                *key < prefix(0, STATE_SLOT, 0)[..] || *key == prefix(0, STATE_SLOT, KIND_STATE)
-            );
-            ingestion.write(key, value).unwrap();
+            if *key < prefix(0, STATE_SLOT, 0)[..] || *key == prefix(0, STATE_SLOT, KIND_STATE) {
+                ingestion.write(key, value).unwrap();
+            }
         }
         ingestion.finish().unwrap();
     }
