@@ -1,9 +1,10 @@
-//! Replies whose `KEYS` results are computed after the view is dropped.
+//! Replies whose `KEYS` and `SCAN` results are computed after the view is dropped.
 //!
 //! Matching a pattern takes seconds on a large database. So the view only yields a snapshot of the
 //! key index, which belongs to the same instant as the batch's other replies.
 
 use core::cell::RefCell;
+use core::fmt;
 
 use bytes::{Bytes, BytesMut};
 use kv_core::database::Counts;
@@ -15,8 +16,10 @@ use kv_core::{
     StateMachine, View,
 };
 
+use crate::cold_scan::ColdScan;
 use crate::error::EngineError;
 use crate::key_index::KeySnapshot;
+use crate::scan_request::ScanRequest;
 
 /// The most bytes of keys that a pattern returns from one group.
 const MATCHING_BYTES_MAX: usize = 512 << 20;
@@ -31,7 +34,24 @@ pub struct DeferredReplies {
     /// The commands whose replies are incomplete, and for each its position and patterns.
     deferred: Batch,
     patterns: Vec<(usize, Vec<KeyPattern>)>,
-    keys: Option<KeySnapshot>,
+    keys: Option<Keys>,
+    scans: Vec<DeferredScan>,
+}
+
+/// All keys, and the state machine if it hides some of them as expired.
+type Keys = (KeySnapshot, Option<Box<StateMachine>>);
+
+/// A step of `SCAN` that has yet to read the disk.
+struct DeferredScan {
+    position: usize,
+    /// A trait object, so that the futures that hold it need not prove that fjall's types are `Send`.
+    finish: Box<dyn FnOnce() -> Result<Reply, EngineError> + Send + Sync>,
+}
+
+impl fmt::Debug for DeferredScan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DeferredScan").finish_non_exhaustive()
+    }
 }
 
 /// A view that matches no key, and records the patterns instead.
@@ -47,6 +67,7 @@ impl DeferredReplies {
             deferred: Batch::new(),
             patterns: Vec::new(),
             keys: None,
+            scans: Vec::new(),
         }
     }
 
@@ -59,7 +80,7 @@ impl DeferredReplies {
         &mut self,
         view: &V,
         command: &Command<'_>,
-        keys: KeySnapshot,
+        keys: Keys,
     ) -> Result<(), V::Error> {
         let patterns = RefCell::default();
         let view = Deferring { view, patterns };
@@ -72,10 +93,26 @@ impl DeferredReplies {
         Ok(())
     }
 
+    pub(crate) fn defer_scan(
+        &mut self,
+        request: ScanRequest,
+        scan: ColdScan,
+        machine: Option<Box<StateMachine>>,
+    ) {
+        let finish = move || {
+            let page = scan.finish(&|key, meta| {
+                request.matches(key) && machine.as_ref().is_none_or(|it| !it.hides(key, meta))
+            });
+            page.map(|page| request.reply(page))
+        };
+        self.scans.push(DeferredScan { position: self.replies.len(), finish: Box::new(finish) });
+        self.replies.push(Reply::Nil);
+    }
+
     /// Whether [`Self::finish`] returns at once. Otherwise call it on a thread that may block.
     #[must_use]
     pub const fn is_finished(&self) -> bool {
-        self.keys.is_none()
+        self.keys.is_none() && self.scans.is_empty()
     }
 
     /// Matches the patterns, and returns one reply per command.
@@ -84,6 +121,9 @@ impl DeferredReplies {
     ///
     /// When storage cannot be read.
     pub fn finish(mut self) -> Result<Vec<Reply>, EngineError> {
+        for DeferredScan { position, finish } in self.scans {
+            self.replies[position] = finish()?;
+        }
         let Some(keys) = &self.keys else {
             return Ok(self.replies);
         };
@@ -103,14 +143,14 @@ impl DeferredReplies {
 
 /// `None` if the keys, with the `count` and `bytes` of earlier patterns, exceed a limit.
 fn matching(
-    keys: &KeySnapshot,
+    (keys, machine): &Keys,
     pattern: &KeyPattern,
     (count, bytes): &mut (usize, usize),
 ) -> Result<Option<Vec<ListItem>>, EngineError> {
     let (mut items, mut chunk) = (Vec::new(), BytesMut::new());
     let (mut fits, matches) = (true, pattern.compile());
     let range = ListQuery::new(pattern.prefix(), None, usize::MAX);
-    keys.for_each(&range, &mut |key| {
+    keys.for_each(&range, machine.as_deref(), &mut |key| {
         if matches(key) {
             if chunk.capacity() < key.len() {
                 chunk = BytesMut::with_capacity(CHUNK_BYTES);

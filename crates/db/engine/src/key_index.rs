@@ -7,7 +7,8 @@
 //! immutable [`Tree`]; a listing that finds it behind does that itself, without the engine's lock.
 //!
 //! The tree and the backlog together are the exact set of keys. Both are shared, so a
-//! [`KeySnapshot`] takes microseconds and can be read while entries are applied.
+//! [`KeySnapshot`] takes microseconds and can be read while entries are applied. Each key has its
+//! deadline, so that a snapshot can leave out the expired ones without reading their records.
 
 mod build;
 mod leaf;
@@ -21,11 +22,11 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use kv_core::ListQuery;
+use kv_core::{Kind, ListQuery, Meta, StateMachine};
 use parking_lot::Mutex;
 
 pub(crate) use self::build::Build;
-use self::log::KeyLog;
+use self::log::{Change, KeyLog};
 use self::tree::Tree;
 use crate::error::EngineError;
 use crate::pool::Pool;
@@ -78,6 +79,8 @@ pub(crate) struct SharedIndex {
     spill: Arc<Spill>,
     /// Segments that the merger has not handled. The pool has a task while there are any.
     sealed: AtomicUsize,
+    /// [`Tree::memory_bytes`], which writers read without a lock.
+    tree_bytes: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
@@ -97,16 +100,23 @@ pub(crate) struct KeySnapshot {
 }
 
 impl KeyIndex {
-    /// Records that a key was created or deleted.
+    /// Records a key's new deadline, which is 0 for never, or else that it was deleted.
     #[inline]
-    pub(crate) fn record(&mut self, key: &[u8], exists: bool) {
+    pub(crate) fn record(&mut self, key: &[u8], expires_ms: Option<u64>) {
         if let Some(active) = self.0.get_mut() {
-            active.tail.push(key, exists);
+            active.tail.push(key, expires_ms);
             if active.tail.bytes() >= SEGMENT_BYTES && !active.seal() {
                 tracing::warn!("the key index fell behind; the next listing rebuilds it");
                 self.0.take();
             }
         }
+    }
+
+    /// The memory of the tree. The backlog has its own limit.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.0.get().map_or(0, |Active { shared, .. }| {
+            shared.spill.resident_bytes() + shared.tree_bytes.load(Ordering::Relaxed) as u64
+        })
     }
 
     /// Starts recording changes, unless already active.
@@ -140,6 +150,7 @@ impl Active {
             published: Mutex::default(),
             spill: Spill::new(options.dir.clone(), options.memory_bytes_max / 8),
             sealed: AtomicUsize::new(0),
+            tree_bytes: AtomicUsize::new(0),
         });
         Self {
             tail: KeyLog::default(),
@@ -181,6 +192,7 @@ impl SharedIndex {
     /// Follows a step of `build`, and publishes the tree after the last one.
     pub(crate) fn advance(&self, build: &mut Build) -> Result<(), EngineError> {
         if let Some(tree) = build.advance(&self.spill)? {
+            self.tree_bytes.store(tree.memory_bytes(), Ordering::Relaxed);
             self.published.lock().tree = Some(Arc::new(tree));
         }
         Ok(())
@@ -195,6 +207,7 @@ impl SharedIndex {
             return Ok(());
         };
         let merged = Arc::new(base.tree.with(base.changes(), &self.spill)?);
+        self.tree_bytes.store(merged.memory_bytes(), Ordering::Relaxed);
         let mut published = self.published.lock();
         if let Some(tree) = &mut published.tree
             && Arc::ptr_eq(tree, &base.tree)
@@ -218,27 +231,35 @@ impl SharedIndex {
 
 impl KeySnapshot {
     /// Visits the keys that `query` wants, in order and ignoring its limit, until `visit` returns
-    /// false.
+    /// false. Skips those that `machine` hides as expired.
     pub(crate) fn for_each(
         &self,
         query: &ListQuery<'_>,
+        machine: Option<&StateMachine>,
         visit: &mut dyn FnMut(&[u8]) -> bool,
     ) -> Result<(), EngineError> {
         let newer = self.changes().filter(|(key, _)| query.wants(key));
-        self.tree.for_each(query, newer.collect(), visit)
+        self.tree.for_each(query, newer.collect(), &mut |key, expires_ms| {
+            let meta = Meta { kind: Kind::String, version: 0, expires_ms };
+            machine.is_some_and(|it| it.hides(key, meta)) || visit(key)
+        })
     }
 
     /// The first `query.limit + 1` keys of a listing.
-    pub(crate) fn first_keys(&self, query: &ListQuery<'_>) -> Result<Vec<Vec<u8>>, EngineError> {
+    pub(crate) fn first_keys(
+        &self,
+        query: &ListQuery<'_>,
+        machine: Option<&StateMachine>,
+    ) -> Result<Vec<Vec<u8>>, EngineError> {
         let mut keys = Vec::new();
-        self.for_each(query, &mut |key| {
+        self.for_each(query, machine, &mut |key| {
             keys.push(key.to_vec());
             keys.len() <= query.limit
         })?;
         Ok(keys)
     }
 
-    fn changes(&self) -> impl Iterator<Item = (&[u8], bool)> {
+    fn changes(&self) -> impl Iterator<Item = Change<'_>> {
         self.backlog.iter().flat_map(|segment| segment.iter())
     }
 }
@@ -312,7 +333,7 @@ mod tests {
             let query = ListQuery::new(prefix, after, limit);
             let wanted = model.iter().filter(|key| query.wants(key));
             let expected: Vec<_> = wanted.take(limit.saturating_add(1)).cloned().collect();
-            assert!(snapshot.first_keys(&query).unwrap() == expected, "{prefix:?}");
+            assert!(snapshot.first_keys(&query, None).unwrap() == expected, "{prefix:?}");
         }
     }
 
@@ -328,7 +349,7 @@ mod tests {
                     // The index grows, then shrinks.
                     let exists = (prng.below(8) == 0) == (round >= 12);
                     let key = key(prng.below(15_000));
-                    index.record(&key, exists);
+                    index.record(&key, exists.then_some(prng.next_u64()));
                     match exists {
                         true => model.insert(key),
                         false => model.remove(&key),
@@ -351,11 +372,11 @@ mod tests {
         let (_index, shared) = empty_index(&dir, 1 << 30);
         let mut keys: Vec<_> = (0..30_000).map(|it| key(it * 500 + 3)).collect();
         keys.sort();
-        let changes = |count, exists| keys.iter().take(count).map(move |it| (&**it, exists));
-        let full = Tree::default().with(changes(30_000, true), &shared.spill);
+        let changes = |count, state| keys.iter().take(count).map(move |it| (&**it, state));
+        let full = Tree::default().with(changes(30_000, Some(0)), &shared.spill);
         let full = full.unwrap();
         assert!(full.leaf_count() > 10);
-        let rest = full.with(changes(29_999, false), &shared.spill).unwrap();
+        let rest = full.with(changes(29_999, None), &shared.spill).unwrap();
         assert_eq!(rest.leaf_count(), 1);
     }
 
@@ -366,12 +387,12 @@ mod tests {
         index.activate(&IndexOptions { dir: dir.path().to_owned(), memory_bytes_max: 0 });
         let key = vec![0; 60_000];
         for _ in 0..BACKLOG_LIMIT_BYTES_MIN / 60_000 - 1 {
-            index.record(&key, true);
+            index.record(&key, Some(0));
         }
         assert!(index.0.get().is_some());
         // Sealing is skipped while the merger reads the backlog.
         while index.0.get().is_some() {
-            index.record(&key, true);
+            index.record(&key, Some(0));
             thread::yield_now();
         }
     }

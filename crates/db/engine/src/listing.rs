@@ -10,7 +10,7 @@ use fjall::Slice;
 use kv_core::layout::{split_key, split_value};
 use kv_core::limits::LIST_BYTES_AIM;
 use kv_core::value::may_be_hidden;
-use kv_core::{ListItem, ListPage, ListQuery, Meta, SLOT_COUNT};
+use kv_core::{ListItem, ListPage, ListQuery, Meta, SLOT_COUNT, StateMachine};
 
 use crate::error::EngineError;
 use crate::found::Found;
@@ -71,11 +71,16 @@ impl Store {
         Ok(smallest.into_sorted_vec())
     }
 
-    /// The first records of a listing.
-    pub(crate) fn page(&self, query: &ListQuery<'_>) -> Result<ListPage, EngineError> {
+    /// The first records of a listing. The key index, if it is used, skips those that `machine`
+    /// hides as expired.
+    pub(crate) fn page(
+        &self,
+        query: &ListQuery<'_>,
+        machine: Option<&StateMachine>,
+    ) -> Result<ListPage, EngineError> {
         let index = self.needs_index(query.slot()).then_some(&self.index);
         let keys = match index.and_then(KeyIndex::snapshot) {
-            Some(snapshot) => snapshot.first_keys(query)?,
+            Some(snapshot) => snapshot.first_keys(query, machine)?,
             None => self.scan_first_keys(query)?,
         };
         let prefetched = self.prefetches.current();

@@ -405,13 +405,12 @@ impl MemoryView<'_> {
         self.state.records.deadlines.first().map(|it| it.0)
     }
 
-    #[expect(clippy::unnecessary_wraps, reason = "the same signature as the other engine's")]
     pub(crate) fn scan(
         &self,
         cursor: u64,
         count: usize,
         filter: &dyn Fn(&[u8]) -> bool,
-    ) -> Result<ScanPage, EngineError> {
+    ) -> ScanPage {
         let mut page = ScanPage::default();
         let mut at = Position::from_cursor(cursor);
         let mut left = count.max(1);
@@ -434,7 +433,7 @@ impl MemoryView<'_> {
             }
         }
         page.cursor = at.map_or(0, Position::cursor);
-        Ok(page)
+        page
     }
 
     /// Some records of some slots, from a cursor on.

@@ -11,6 +11,7 @@ use kv_core::limits::{ANSWER_BYTES_MAX, LIST_BYTES_AIM};
 use kv_core::{Command, ListQuery};
 use parking_lot::{Mutex, RwLock};
 
+use crate::disk_keys::DiskKeys;
 use crate::error::EngineError;
 use crate::key_index::{IndexOptions, SharedIndex};
 use crate::prefetch::{Prefetched, Records};
@@ -133,15 +134,15 @@ impl Preparation {
     }
 
     fn prefetch(&mut self, state: &RwLock<State>, page: &OwnedQuery) -> Result<(), EngineError> {
-        let snapshot = {
-            let store = &state.read().store;
-            (!store.complete).then(|| store.index.snapshot())
+        let (snapshot, machine) = {
+            let state = state.read();
+            ((!state.store.complete).then(|| state.store.index.snapshot()), state.hiding_machine())
         };
         let Some(snapshot) = snapshot.flatten() else {
             return Ok(());
         };
         let query = ListQuery::new(&page.prefix, page.after.as_deref(), page.limit);
-        let mut keys = snapshot.first_keys(&query)?;
+        let mut keys = snapshot.first_keys(&query, machine.as_deref())?;
         keys.truncate(page.limit);
         let (disk, prefetched) = {
             let store = &state.read().store;
@@ -177,11 +178,18 @@ fn build_step(state: &RwLock<State>, index: &SharedIndex) -> Result<(), EngineEr
         return Ok(());
     }
     if build.is_on_disk() {
-        let disk = Arc::clone(&state.read().store.disk);
-        build.scan_disk(&disk)?;
+        let (disk, ended) = {
+            let store = &state.read().store;
+            (DiskKeys::new(&store.disk)?, store.checkpoints_ended)
+        };
+        let stored = build.read_disk(&disk)?;
+        let store = &state.read().store;
+        if store.checkpoints_ended == ended {
+            build.add_stored(stored, &store.slots);
+        }
     } else {
         let store = &state.read().store;
-        build.scan_memory(&store.slots, &store.disk, store.complete);
+        build.scan_memory(&store.slots, &store.counts, store.complete);
     }
     index.advance(&mut build)
 }

@@ -61,6 +61,10 @@ impl Spill {
         })
     }
 
+    pub(crate) fn resident_bytes(&self) -> u64 {
+        self.resident_bytes.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn store(self: &Arc<Self>, bytes: &[u8]) -> Block {
         assert!(bytes.len() <= EXTENT_BYTES);
         let spill = Arc::clone(self);

@@ -27,4 +27,10 @@ impl State {
             store,
         }
     }
+
+    /// A copy of the state machine if it may hide keys as expired, for a read without the lock.
+    pub(crate) fn hiding_machine(&self) -> Option<Box<StateMachine>> {
+        let earliest_ms = self.store.deadlines.earliest_ms()?;
+        (earliest_ms <= self.machine.now_ms()).then(|| Box::new(self.machine.clone()))
+    }
 }

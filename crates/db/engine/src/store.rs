@@ -179,7 +179,7 @@ impl Store {
 
     /// The memory that counts against the budget. Only that of the records can be evicted.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        self.resident_bytes + self.deadlines.memory_bytes()
+        self.resident_bytes + self.deadlines.memory_bytes() + self.index.memory_bytes()
     }
 
     /// Turns the recent replies into ordinary records.
@@ -405,7 +405,9 @@ impl Store {
                 self.answers.remove(old, key.bytes.len() + old_len);
                 self.answers.add(meta, key.bytes.len() + value.len());
                 if old.kind.is_hidden() != meta.kind.is_hidden() {
-                    self.record_key(key, !meta.kind.is_hidden());
+                    self.record_key(key, (!meta.kind.is_hidden()).then_some(meta.expires_ms));
+                } else if old.expires_ms != meta.expires_ms && !meta.kind.is_hidden() {
+                    self.index.record(key.bytes, Some(meta.expires_ms));
                 }
                 self.counts.expiring.record(key.bytes, old, false);
                 self.counts.expiring.record(key.bytes, meta, true);
@@ -418,17 +420,17 @@ impl Store {
         meta
     }
 
-    /// Records that a user key was created or deleted.
+    /// Records that a user key was created with a deadline, or else deleted.
     #[inline]
-    fn record_key(&mut self, key: Located<'_>, exists: bool) {
-        self.counts.record(key.slot, key.bytes, exists);
-        self.index.record(key.bytes, exists);
+    fn record_key(&mut self, key: Located<'_>, expires_ms: Option<u64>) {
+        self.counts.record(key.slot, key.bytes, expires_ms.is_some());
+        self.index.record(key.bytes, expires_ms);
     }
 
     fn account_new(&mut self, key: Located<'_>, meta: Meta, value: &[u8]) {
         self.slot_removal.forget(key.slot);
         if !meta.kind.is_hidden() {
-            self.record_key(key, true);
+            self.record_key(key, Some(meta.expires_ms));
         }
         self.keys += 1;
         self.data_bytes += (key.bytes.len() + value.len()) as u64;
@@ -485,7 +487,7 @@ impl Table for Store {
 
     fn list(&mut self, query: &ListQuery<'_>) -> Result<ListPage, EngineError> {
         self.lacks_index |= self.needs_index(query.slot()) && !self.index.is_built();
-        self.page(query)
+        self.page(query, None)
     }
 
     fn count(&self) -> u64 {
@@ -613,7 +615,7 @@ impl Table for Store {
             }
         }
         if !meta.kind.is_hidden() {
-            self.record_key(key, false);
+            self.record_key(key, None);
         }
         self.keys -= 1;
         self.data_bytes -= (key.bytes.len() + value_len) as u64;

@@ -6,13 +6,12 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use kv_core::database::{self, Counts};
-use kv_core::glob::Glob;
 use kv_core::limits::{BATCH_REPLY_BYTES_MAX, MATCHING_KEYS_MAX};
 use kv_core::shards::{HeldPart, Underway};
 use kv_core::types::databases::{DatabaseCommand, count_reply};
 use kv_core::{
     Batch, ClusterTime, Command, HeldLock, ListItem, ListPage, ListQuery, Meta, Reply, ReplyError,
-    SLOT_COUNT, SlotSet, StateMachine, SystemRecords, TransactionReply, Turn, View, view,
+    SLOT_COUNT, SlotSet, StateMachine, SystemRecords, Turn, View, view,
 };
 use stdx::LogIndex;
 
@@ -24,6 +23,7 @@ use crate::fjall_view::FjallView;
 use crate::found::{Found, ScanPage};
 use crate::memory::MemoryView;
 use crate::preparation::Preparation;
+use crate::scan_request::ScanRequest;
 use crate::slots::KeyHash;
 
 /// A view of an engine that stays the same while it is held.
@@ -200,10 +200,14 @@ impl ReadView<'_> {
         if self.is_restoring() {
             return Ok(ScanPage::default());
         }
-        self.unexpired(
-            filter,
-            |filter| delegate!(self, source => source.scan(cursor, count, filter)),
-        )
+        if let Source::Fjall(source) = &self.0
+            && let Some(scan) = source.cold_scan(cursor, count)?
+        {
+            return scan.finish(&|key, meta| filter(key) && !self.machine().hides(key, meta));
+        }
+        self.unexpired(filter, |filter| {
+            Ok(delegate!(self, source => source.scan(cursor, count, filter)))
+        })
     }
 
     /// Whether keys may have expired that are still stored: see [`kv_core::machine::Sweep`].
@@ -302,9 +306,6 @@ impl ReadView<'_> {
     pub fn answer(&self, command: &Command<'_>) -> Result<Option<Reply>, EngineError> {
         let time = self.time();
         Ok(Some(match command {
-            Command::Scan { .. } if self.sealed_restore().is_some() => {
-                Reply::Error(ReplyError::Elsewhere)
-            }
             // These cover all slots, and no group would report the keys of migrating slots.
             Command::List(_) | Command::Count | Command::Database(DatabaseCommand::Count(_))
                 if self.machine().is_handing_over() =>
@@ -322,31 +323,12 @@ impl ReadView<'_> {
                 let count = self.count_outside(&self.migrating())?;
                 Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX))
             }
-            Command::Scan { cursor, count, pattern } => {
-                let glob = Glob::for_keys(pattern);
-                let count = usize::try_from(glob.texts_max().min(*count)).unwrap_or(usize::MAX);
-                let matches = |key: &[u8]| pattern.is_empty() || glob.matches(key);
-                match self.scan_served(*cursor, count, &matches)? {
-                    Some(ScanPage { cursor, keys }) => {
-                        let page = ListPage {
-                            items: keys.into_iter().map(view::key_only).collect(),
-                            time,
-                            more: cursor != 0,
-                        };
-                        Reply::Transaction(Box::new(TransactionReply {
-                            succeeded: true,
-                            replies: vec![Reply::Version(cursor), Reply::Listing(Box::new(page))],
-                        }))
-                    }
-                    None => Reply::Error(ReplyError::Elsewhere),
-                }
-            }
+            Command::Scan { .. } => match ScanRequest::of(command, self.machine()) {
+                Some(it) => it.reply(self.scan(it.cursor, it.count, &|key| it.matches(key))?),
+                None => Reply::Error(ReplyError::Elsewhere),
+            },
             _ => return view::answer(self, command),
         }))
-    }
-
-    fn is_served(&self, slot: u16) -> bool {
-        self.slots().is_none_or(|slots| slots.contains(slot))
     }
 
     /// The slots that have records here and are not served.
@@ -354,33 +336,6 @@ impl ReadView<'_> {
         let mut slots = SlotSet::default();
         self.shifts().iter().for_each(|it| slots.add(&it.slots));
         slots
-    }
-
-    /// As [`Self::scan`], up to the first slot that the group doesn't serve; `None` if the cursor
-    /// is in such a slot.
-    fn scan_served(
-        &self,
-        cursor: u64,
-        count: usize,
-        filter: &dyn Fn(&[u8]) -> bool,
-    ) -> Result<Option<ScanPage>, EngineError> {
-        let Some(from) = Position::from_cursor(cursor) else {
-            return Ok(Some(ScanPage::default()));
-        };
-        if !self.is_served(from.slot) {
-            return Ok(None);
-        }
-        let end = (from.slot..SLOT_COUNT).find(|&slot| !self.is_served(slot));
-        let before = |key: &[u8]| end.is_none_or(|end| kv_core::hash_slot(key) < end);
-        let mut page = self.scan(cursor, count, &|key| before(key) && filter(key))?;
-        if let Some(end) = end {
-            let end = Position { slot: end, order: 0 };
-            // A cursor of 0 is the end of all slots.
-            if page.cursor == 0 || page.cursor > end.cursor() {
-                page.cursor = end.cursor();
-            }
-        }
-        Ok(Some(page))
     }
 
     /// Up to `count_max` keys that pass the filter, in no particular order. This scans all keys
@@ -417,8 +372,8 @@ impl ReadView<'_> {
         preparation
     }
 
-    /// Answers a batch of read-only commands as of this view. `KEYS` is matched later, by
-    /// [`DeferredReplies::finish`], which needs no view. See also [`Self::prepare`].
+    /// Answers a batch of read-only commands as of this view. `KEYS` and `SCAN` may be completed
+    /// later, by [`DeferredReplies::finish`], which needs no view. See also [`Self::prepare`].
     ///
     /// # Errors
     ///
@@ -440,11 +395,16 @@ impl ReadView<'_> {
                 replies.push(Reply::Error(ReplyError::AnswerTooLarge));
             } else if has_pattern
                 && !self.is_restoring()
-                && !self.has_backlog()
                 && let Source::Fjall(source) = &self.0
                 && let Some(keys) = source.key_snapshot()
             {
-                replies.defer(self, &command, keys)?;
+                replies.defer(self, &command, (keys, source.hiding_machine()))?;
+            } else if let Some(request) = ScanRequest::of(&command, self.machine())
+                && !self.is_restoring()
+                && let Source::Fjall(source) = &self.0
+                && let Some(scan) = source.cold_scan(request.cursor, request.count)?
+            {
+                replies.defer_scan(request, scan, source.hiding_machine());
             } else {
                 // `Tick` is the only such command that a view does not answer.
                 let reply = self.answer(&command)?.unwrap_or(Reply::Ok);

@@ -1,21 +1,22 @@
 //! The initial scan of a store's keys, in short steps between which entries are applied.
 //!
-//! The backlog records every creation and deletion since before the first step and is merged after
-//! the last, so the scan only has to be right about the other keys. It reads memory first and then
-//! the disk: a record or tombstone leaves memory only when the disk has it, so none is missed. The
-//! tombstones that it found in memory then cancel the keys that the disk still has.
+//! The backlog records every change since before the first step and is merged after the last, so
+//! the scan only has to be right about the other keys. It reads memory first, and then the disk for
+//! the slots that memory did not have in full: a record leaves memory only when the disk has it, so
+//! none is missed. Memory overrides what is read from disk.
 
 use std::sync::Arc;
 
-use kv_core::SLOT_COUNT;
-use kv_core::layout::{split_key, split_value};
+use kv_core::{SLOT_COUNT, SlotSet};
 
 use super::log::KeyLog;
 use super::tree::Tree;
 use crate::cursor::Position;
-use crate::disk::Disk;
+use crate::disk_keys::DiskKeys;
+use crate::entry::Entry;
 use crate::error::EngineError;
-use crate::slots::Slots;
+use crate::key_counts::KeyCounts;
+use crate::slots::{Located, Slots};
 use crate::spill::Spill;
 
 /// A step ends after this many entries: at most a millisecond under the engine's read lock.
@@ -31,17 +32,18 @@ pub(crate) struct Build {
     tree: Tree,
     /// Keys not yet merged into the tree.
     batch: KeyLog,
-    /// Keys for which memory has a tombstone or a saved reply.
-    absent: KeyLog,
-    /// A step found the store incomplete. A warm-up may complete it behind the scan.
-    needs_disk: bool,
+    /// The slots that may have had keys only on disk. A warm-up may load those behind the scan.
+    cold: SlotSet,
 }
+
+/// Keys that were read from disk, and the phase after them.
+pub(crate) struct Stored(KeyLog, Phase);
 
 #[derive(Debug)]
 enum Phase {
     Memory(Position),
-    /// The stored key at which to continue.
-    Disk(Vec<u8>),
+    /// The slot and key at which to continue.
+    Disk(u16, Vec<u8>),
     Scanned,
 }
 
@@ -52,75 +54,82 @@ impl Default for Phase {
 }
 
 impl Build {
-    /// Whether the next step is [`Self::scan_disk`] rather than [`Self::scan_memory`].
+    /// Whether the next step is [`Self::read_disk`] rather than [`Self::scan_memory`].
     pub(crate) const fn is_on_disk(&self) -> bool {
-        matches!(self.phase, Phase::Disk(_))
+        matches!(self.phase, Phase::Disk(..))
     }
 
     /// Reads some entries in memory.
-    pub(crate) fn scan_memory(&mut self, slots: &Slots, disk: &Disk, is_complete: bool) {
-        self.needs_disk |= !is_complete;
-        let disk = self.needs_disk.then_some(disk);
+    pub(crate) fn scan_memory(&mut self, slots: &Slots, counts: &KeyCounts, is_complete: bool) {
         let mut seen = 0;
         while let Phase::Memory(position) = self.phase
             && seen < STEP_ENTRIES
         {
-            let slot = slots.slot(position.slot);
+            let (slot, before) = (slots.slot(position.slot), self.batch.len());
             slot.warm();
             let (table, end) = slot.range(position.order);
             for entry in table {
-                match entry.value() {
-                    Some((meta, _)) if !meta.kind.is_hidden() => {
-                        self.batch.push(entry.key(), true);
-                    }
-                    _ => self.absent.push(entry.key(), false),
-                }
+                self.add(entry);
+            }
+            if !is_complete && counts.of_slot(position.slot) != (self.batch.len() - before) as u64 {
+                self.cold.insert(position.slot);
             }
             seen += table.len();
-            self.phase = match (position.next_table(end), disk) {
-                (Some(next), _) => Phase::Memory(next),
-                (None, Some(disk)) => Phase::Disk(disk.slot_prefix(0).to_vec()),
-                (None, None) => Phase::Scanned,
-            };
+            self.phase =
+                position.next_table(end).map_or_else(|| self.disk_from(0, &[]), Phase::Memory);
         }
     }
 
     /// Reads some keys on disk, which needs no lock.
-    pub(crate) fn scan_disk(&mut self, disk: &Disk) -> Result<(), EngineError> {
-        let Phase::Disk(from) = &self.phase else {
-            return Ok(());
-        };
-        let range = from.clone()..disk.slot_prefix(SLOT_COUNT).to_vec();
-        for (seen, pair) in disk.keyspace()?.range(range).enumerate() {
-            let pair = pair.into_inner();
-            let (stored_key, stored) = pair.map_err(|error| disk.failed("read all keys")(error))?;
-            if seen == STEP_ENTRIES {
-                self.phase = Phase::Disk(stored_key.to_vec());
-                return Ok(());
-            }
-            let (.., key) = split_key(&stored_key).ok_or_else(|| disk.corrupt("a key"))?;
-            let (meta, _) =
-                split_value(&stored).ok_or_else(|| disk.corrupt("a record's header"))?;
-            if !meta.kind.is_hidden() {
-                self.batch.push(key, true);
+    pub(crate) fn read_disk(&self, disk: &DiskKeys) -> Result<Stored, EngineError> {
+        let (mut keys, mut next, mut seen) = (KeyLog::default(), Phase::Scanned, 0);
+        if let Phase::Disk(slot, key) = &self.phase {
+            disk.for_each((*slot, key.as_slice()), SLOT_COUNT, |slot, key, meta| {
+                seen += 1;
+                if seen > STEP_ENTRIES {
+                    next = self.disk_from(slot, key);
+                } else if self.cold.contains(slot) {
+                    keys.push(key, Some(meta.expires_ms));
+                }
+                seen <= STEP_ENTRIES
+            })?;
+        }
+        Ok(Stored(keys, next))
+    }
+
+    /// Completes [`Self::read_disk`]. No checkpoint may have ended since its snapshot was taken.
+    pub(crate) fn add_stored(&mut self, Stored(keys, next): Stored, slots: &Slots) {
+        for (key, expires_ms) in keys.iter() {
+            match slots.find(Located::new(key)) {
+                Some(entry) => self.add(entry),
+                None => self.batch.push(key, expires_ms),
             }
         }
-        self.phase = Phase::Scanned;
-        Ok(())
+        self.phase = next;
     }
 
     /// Merges a full batch. Returns the tree once everything is scanned.
     pub(super) fn advance(&mut self, spill: &Arc<Spill>) -> Result<Option<Tree>, EngineError> {
-        if matches!(self.phase, Phase::Scanned) {
-            let changes = self.batch.iter().chain(self.absent.iter());
-            let tree = self.tree.with(changes, spill)?;
-            *self = Self::default();
-            return Ok(Some(tree));
-        }
-        if self.batch.bytes() >= BATCH_BYTES {
+        let is_scanned = matches!(self.phase, Phase::Scanned);
+        if is_scanned || self.batch.bytes() >= BATCH_BYTES {
             self.tree = self.tree.with(self.batch.iter(), spill)?;
             self.batch = KeyLog::default();
         }
-        Ok(None)
+        Ok(is_scanned.then(|| core::mem::take(self).tree))
+    }
+
+    fn add(&mut self, entry: &Entry) {
+        if let Some((meta, _)) = entry.value().filter(|(meta, _)| !meta.kind.is_hidden()) {
+            self.batch.push(entry.key(), Some(meta.expires_ms));
+        }
+    }
+
+    /// The phase that continues at a key, or else at the next cold slot.
+    fn disk_from(&self, slot: u16, key: &[u8]) -> Phase {
+        match (slot..SLOT_COUNT).find(|it| self.cold.contains(*it)) {
+            Some(next) if next == slot => Phase::Disk(slot, key.to_vec()),
+            Some(next) => Phase::Disk(next, Vec::new()),
+            None => Phase::Scanned,
+        }
     }
 }

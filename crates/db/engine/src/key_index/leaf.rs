@@ -6,9 +6,10 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use kv_core::layout::{put_varint, split_varint};
 use kv_core::limits::KEY_BYTES_MAX;
 
-use super::log::KeyLog;
+use super::log::{Change, KeyLog};
 use crate::error::EngineError;
 use crate::spill::{Block, EXTENT_BYTES, Spill};
 
@@ -20,25 +21,30 @@ const BUFFER_SHARE: usize = 8;
 /// Escape value: the length follows in two bytes.
 const LONG: u8 = u8::MAX;
 
-const _: () = assert!(LEAF_BYTES + KEY_BYTES_MAX + 6 <= EXTENT_BYTES);
+const _: () = assert!(LEAF_BYTES + KEY_BYTES_MAX + 16 <= EXTENT_BYTES);
 
 /// The keys from `start` up to the next leaf's.
 #[derive(Debug, Default)]
 pub(super) struct Leaf {
     pub(super) start: Box<[u8]>,
-    /// Entries of `bytes shared with the previous key | length of the rest | rest`. The first key
-    /// is coded against `start`.
+    /// Entries of `bytes shared with the previous key | length of the rest | rest | deadline`. The
+    /// first key is coded against `start`.
     block: Option<Arc<Block>>,
     block_keys: usize,
     buffer: KeyLog,
 }
 
 impl Leaf {
+    /// Its memory without the bytes of its block.
+    pub(super) fn memory_bytes(&self) -> usize {
+        size_of::<Self>() + size_of::<Block>() + self.start.len() + self.buffer.bytes()
+    }
+
     /// Visits the keys in order, with `newer` changes applied. Returns false if `visit` did.
     pub(super) fn for_each<'a>(
         &'a self,
-        newer: impl Iterator<Item = (&'a [u8], bool)>,
-        visit: &mut dyn FnMut(&[u8]) -> bool,
+        newer: impl Iterator<Item = Change<'a>>,
+        visit: &mut dyn FnMut(&[u8], u64) -> bool,
     ) -> Result<bool, EngineError> {
         let mut changes: Vec<_> = self.buffer.iter().chain(newer).collect();
         // Stable, so that the last change of a key comes last.
@@ -50,19 +56,19 @@ impl Leaf {
             None => Cow::default(),
         };
         let mut keys = Decoder::new(&self.start, &block);
-        while let Some(key) = keys.next_key() {
+        while let Some((key, expires_ms)) = keys.next_key() {
             let mut is_superseded = false;
-            while let Some((changed, exists)) = changes.next_if(|&(changed, _)| changed <= key) {
+            while let Some((changed, state)) = changes.next_if(|&(changed, _)| changed <= key) {
                 is_superseded = changed == key;
-                if exists && !visit(changed) {
+                if state.is_some_and(|expires_ms| !visit(changed, expires_ms)) {
                     return Ok(false);
                 }
             }
-            if !is_superseded && !visit(key) {
+            if !is_superseded && !visit(key, expires_ms) {
                 return Ok(false);
             }
         }
-        Ok(changes.all(|(changed, exists)| !exists || visit(changed)))
+        Ok(changes.all(|(changed, state)| state.is_none_or(|it| visit(changed, it))))
     }
 
     /// Appends the leaves that replace this one after `newer` changes: none if no key is left.
@@ -84,8 +90,8 @@ impl Leaf {
             return Ok(());
         }
         let mut all = Encoder::new(&self.start);
-        self.for_each(newer.iter(), &mut |key| {
-            all.push(key);
+        self.for_each(newer.iter(), &mut |key, expires_ms| {
+            all.push(key, expires_ms);
             true
         })?;
         match all.bytes.len().div_ceil(LEAF_BYTES) {
@@ -114,7 +120,7 @@ impl Encoder {
         pairs.take_while(|(one, other)| one == other).count()
     }
 
-    fn push(&mut self, key: &[u8]) {
+    fn push(&mut self, key: &[u8], expires_ms: u64) {
         let shared = self.shared_with(key);
         for length in [shared, key.len() - shared] {
             match u8::try_from(length) {
@@ -127,6 +133,7 @@ impl Encoder {
             }
         }
         self.bytes.extend_from_slice(&key[shared..]);
+        put_varint(&mut self.bytes, expires_ms);
         self.last.truncate(shared);
         self.last.extend_from_slice(&key[shared..]);
         self.keys += 1;
@@ -146,13 +153,13 @@ impl Encoder {
         let piece_bytes = self.bytes.len().div_ceil(pieces);
         let mut keys = Decoder::new(&self.start, &self.bytes);
         let mut piece = Self::new(&self.start);
-        while let Some(key) = keys.next_key() {
+        while let Some((key, expires_ms)) = keys.next_key() {
             if piece.bytes.len() >= piece_bytes {
                 // The shortest prefix of the key that is above the previous one.
                 let next = Self::new(&key[..=piece.shared_with(key)]);
                 leaves.push(core::mem::replace(&mut piece, next).finish(spill));
             }
-            piece.push(key);
+            piece.push(key, expires_ms);
         }
         leaves.push(piece.finish(spill));
     }
@@ -168,11 +175,13 @@ impl<'b> Decoder<'b> {
         Self { key: start.to_vec(), rest: block }
     }
 
-    fn next_key(&mut self) -> Option<&[u8]> {
+    fn next_key(&mut self) -> Option<(&[u8], u64)> {
         let (shared, length) = (self.length()?, self.length()?);
         self.key.truncate(shared);
         self.key.extend_from_slice(self.rest.split_off(..length)?);
-        Some(&self.key)
+        let expires_ms;
+        (expires_ms, self.rest) = split_varint(self.rest)?;
+        Some((self.key.as_slice(), expires_ms))
     }
 
     fn length(&mut self) -> Option<usize> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kv_core::ListQuery;
 
 use super::leaf::Leaf;
-use super::log::KeyLog;
+use super::log::{Change, KeyLog};
 use crate::error::EngineError;
 use crate::spill::Spill;
 
@@ -25,12 +25,12 @@ impl Tree {
     /// The set after some changes, oldest first.
     pub(super) fn with<'k>(
         &self,
-        changes: impl Iterator<Item = (&'k [u8], bool)>,
+        changes: impl Iterator<Item = Change<'k>>,
         spill: &Arc<Spill>,
     ) -> Result<Self, EngineError> {
         let mut by_leaf = vec![KeyLog::default(); self.leaves.len()];
-        for (key, exists) in changes {
-            by_leaf[self.position(key)].push(key, exists);
+        for (key, expires_ms) in changes {
+            by_leaf[self.position(key)].push(key, expires_ms);
         }
         let mut leaves = Vec::with_capacity(self.leaves.len());
         for (leaf, newer) in self.leaves.iter().zip(by_leaf) {
@@ -48,14 +48,14 @@ impl Tree {
     pub(super) fn for_each(
         &self,
         query: &ListQuery<'_>,
-        mut newer: Vec<(&[u8], bool)>,
-        visit: &mut dyn FnMut(&[u8]) -> bool,
+        mut newer: Vec<Change<'_>>,
+        visit: &mut dyn FnMut(&[u8], u64) -> bool,
     ) -> Result<(), EngineError> {
         newer.sort_by_key(|&(key, _)| key);
         let mut newer = &newer[..];
         let start = query.after.unwrap_or_default().max(query.prefix);
-        let mut filter = |key: &[u8]| match query.wants(key) {
-            true => visit(key),
+        let mut filter = |key: &[u8], expires_ms: u64| match query.wants(key) {
+            true => visit(key, expires_ms),
             false => key <= start,
         };
         for at in self.position(start)..self.leaves.len() {
@@ -70,6 +70,11 @@ impl Tree {
             }
         }
         Ok(())
+    }
+
+    /// Its memory without the bytes of the leaves' blocks.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.leaves.iter().map(|leaf| leaf.memory_bytes()).sum()
     }
 
     /// The leaf whose range contains a key.

@@ -14,7 +14,7 @@ use crate::workload::temporary;
 const KEYS: usize = 5 * SWEEP_RECORDS_MIN;
 const DEADLINE_MS: u64 = 1_000;
 
-fn apply(engine: &dyn Engine, now_ms: u64, batch: &Batch) -> Vec<Reply> {
+pub(crate) fn apply(engine: &dyn Engine, now_ms: u64, batch: &Batch) -> Vec<Reply> {
     let stamp = Stamp { now_ms, calendar_ahead_ms: None };
     let (rules, mut payload, mut replies) = (Rules::BoundedExpiry, BytesMut::new(), Vec::new());
     PayloadHeader { rules, stamp }.encode(&mut payload);

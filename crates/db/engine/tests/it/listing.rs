@@ -1,16 +1,18 @@
 //! Listings through the key index equal those of the model, also when keys are created and deleted
 //! during the index build, and when most records are only on disk.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use bytes::BytesMut;
 use engine::{Engine, FjallEngine, MemoryEngine, Options, Preparation};
 use kv_core::{
-    Batch, Command, ListQuery, Put, Reply, RequestName, ShardRead, SlotSet, Transaction, View,
-    begin_payload, hash_slot,
+    Batch, Command, Deadline, Expiry, ListQuery, Put, Reply, RequestName, ShardRead, SlotSet,
+    Transaction, View, begin_payload, hash_slot,
 };
 use stdx::{ByteSize, Prng, Term};
 
+use crate::expiry;
 use crate::workload::temporary;
 
 const KEYS: u64 = 12_000;
@@ -220,4 +222,63 @@ fn counts_and_the_stamp_follow_creations_and_deletions_only() {
     let reopened = FjallEngine::open(dir.path(), Options::default()).unwrap();
     assert_eq!(reopened.view().count_outside(&excluded).unwrap(), expected);
     assert_ne!(reopened.view().key_set_stamp(), stamp);
+}
+
+/// Writes random keys, most of which expire at 1 s, and deletes others.
+fn retime(prng: &mut Prng, count: u64) -> Batch {
+    let mut batch = churn(prng);
+    for _ in 0..count {
+        let (key, after_ms) = (key(prng.below(KEYS)), if prng.chance(1, 8) { 9_000 } else { 999 });
+        let expiry = Expiry::Set(Deadline::After(after_ms));
+        batch.push(&Command::Put(Put { expiry, ..Put::new(&key, b"") }));
+    }
+    batch
+}
+
+#[test]
+fn expired_keys_are_left_out_without_reading_records_under_the_view() {
+    for memory in [ByteSize::mib(64), SMALL] {
+        let (dir, mut prng) = (temporary(), Prng::from_seed(memory.get()));
+        let (real, model) = loaded(dir.path(), memory);
+        apply([&real, &model], &retime(&mut prng, KEYS));
+        real.checkpoint().unwrap();
+        // The disk has older deadlines for these.
+        apply([&real, &model], &retime(&mut prng, 1_000));
+        let keys = Command::Keys { pattern: b"*" };
+        let mut preparation = real.view().prepare([&keys]).unwrap();
+        while !preparation.step().unwrap() {
+            apply([&real, &model], &retime(&mut prng, 50));
+            if prng.chance(1, 8) {
+                real.checkpoint().unwrap();
+            }
+        }
+        expiry::apply(&real, 1_000, &Batch::new());
+        expiry::apply(&model, 1_000, &Batch::new());
+        let live = BTreeSet::from_iter(model.view().keys(usize::MAX, &|_| true).unwrap());
+        assert!(real.view().len() > live.len() as u64 + 2_000);
+
+        let query = ListQuery::new(b"key:5", None, 100);
+        let _prefetched = prepared(&real, &Command::List(query));
+        let reads = real.stats().disk_reads;
+        assert_eq!(real.view().list(&query).unwrap(), model.view().list(&query).unwrap());
+        let scan = Command::Scan { cursor: 0, count: 2 * KEYS, pattern: b"" };
+        let deferred = [keys, scan].map(|it| real.view().answer_batch(&batch_of(&it)).unwrap());
+        assert_eq!(
+            [deferred[0].is_finished(), deferred[1].is_finished()],
+            [false, memory != SMALL]
+        );
+        assert_eq!(real.stats().disk_reads, reads);
+
+        expiry::apply(&real, 1_000, &churn(&mut prng));
+        real.checkpoint().unwrap();
+        for replies in deferred {
+            let reply = match replies.finish().unwrap().remove(0) {
+                Reply::Transaction(mut done) => done.replies.remove(1),
+                reply => reply,
+            };
+            let Reply::Listing(page) = reply else { panic!("{reply:?}") };
+            assert_eq!(page.items.len(), live.len());
+            assert!(page.items.into_iter().map(|it| it.key).collect::<BTreeSet<_>>() == live);
+        }
+    }
 }
