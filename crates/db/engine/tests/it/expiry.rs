@@ -5,7 +5,10 @@ use engine::{Engine, FjallEngine, MemoryEngine, Options};
 use kv_core::batch::{PayloadHeader, Rules};
 use kv_core::collections::{Call, Op};
 use kv_core::machine::SWEEP_RECORDS_MIN;
-use kv_core::{Batch, Command, Deadline, Expiry, ListQuery, Once, Put, Reply, RequestName, Stamp};
+use kv_core::{
+    Batch, Command, DatabaseCommand, Deadline, Expiry, ListQuery, Once, Put, Reply, RequestName,
+    Stamp,
+};
 use stdx::{ByteSize, Prng, Term};
 
 use crate::snapshots::bytes_of;
@@ -15,8 +18,12 @@ const KEYS: usize = 5 * SWEEP_RECORDS_MIN;
 const DEADLINE_MS: u64 = 1_000;
 
 pub(crate) fn apply(engine: &dyn Engine, now_ms: u64, batch: &Batch) -> Vec<Reply> {
+    apply_under(Rules::BoundedExpiry, engine, now_ms, batch)
+}
+
+fn apply_under(rules: Rules, engine: &dyn Engine, now_ms: u64, batch: &Batch) -> Vec<Reply> {
     let stamp = Stamp { now_ms, calendar_ahead_ms: None };
-    let (rules, mut payload, mut replies) = (Rules::BoundedExpiry, BytesMut::new(), Vec::new());
+    let (mut payload, mut replies) = (BytesMut::new(), Vec::new());
     PayloadHeader { rules, stamp }.encode(&mut payload);
     payload.extend_from_slice(batch.bytes());
     let index = engine.applied().next();
@@ -141,4 +148,18 @@ fn deadlines_count_against_the_budget_until_they_are_on_disk() {
     assert!(bytes_of(&real) == bytes_of(&model));
     (0..3).for_each(|_| both(2 * DEADLINE_MS, &Batch::new()));
     assert_eq!(real.next_deadline(), None);
+}
+
+#[test]
+fn a_flush_leaves_the_expired_keys_of_other_databases_to_later_entries() {
+    for (rules, leaves_some) in [(Rules::LazyIndex, false), (Rules::RecentRemovals, true)] {
+        let (dir, mut batch, mut flush) = (temporary(), expiring_keys(), Batch::new());
+        let (real, other) = (open(dir.path()), kv_core::database::qualify(1, b"key"));
+        batch.put(&other, b"");
+        apply_under(rules, &real, 0, &batch);
+        flush.push(&Command::Database(DatabaseCommand::Flush(1)));
+        assert_eq!(apply_under(rules, &real, DEADLINE_MS, &flush), [Reply::Ok]);
+        assert!(!real.view().exists(&other).unwrap());
+        assert_eq!(real.stats().keys > KEYS as u64 / 2, leaves_some, "{rules:?}");
+    }
 }

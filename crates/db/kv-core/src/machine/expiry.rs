@@ -17,6 +17,7 @@ use crate::limits::KEY_BYTES_MAX;
 use crate::shards::{Decision, PartStep, ShiftStep};
 use crate::table::Table;
 use crate::transaction::Transaction;
+use crate::types::databases::DatabaseCommand;
 use crate::value::{Kind, Meta};
 
 /// The records dropped between two checks for threads that wait for the table.
@@ -141,7 +142,7 @@ impl StateMachine {
         // A prepare evaluates only the compares, and a cross-shard read goes no further.
         let prepares = matches!(command, Command::Part(it) if is_prepare(&it.step));
         let command = part.as_ref().unwrap_or(command);
-        if !prepares && needs_all(command) {
+        if !prepares && needs_all(command, self.allowance.rules) {
             return Ok(self.expire_in_order(table, EXPIRE_CHUNK, true, false)?.0);
         }
         let (mut keys, mut count) = (Vec::new(), 0);
@@ -281,15 +282,19 @@ fn is_kept(shards: Option<&Shards>, key: &[u8], due: Meta) -> bool {
 }
 
 /// Returns true if a command could see keys of the backlog that it does not name.
-fn needs_all(command: &Command<'_>) -> bool {
+fn needs_all(command: &Command<'_>, rules: Rules) -> bool {
     match command {
-        Command::Transaction(transaction) => transaction.commands().any(needs_all),
-        Command::Once(once) => needs_all(&once.command),
-        Command::Fenced(fenced) => needs_all(&fenced.command),
+        Command::Transaction(transaction) => transaction.commands().any(|it| needs_all(it, rules)),
+        Command::Once(once) => needs_all(&once.command, rules),
+        Command::Fenced(fenced) => needs_all(&fenced.command, rules),
         // A migrated record gets at least a millisecond to live.
         Command::Shift(shift) => matches!(shift.step, ShiftStep::Freeze { .. }),
         Command::Restore(_) => true,
         Command::Clear => false,
+        // A flush deletes its part of the backlog with the other keys. Only a view answers `Keys`.
+        Command::Database(DatabaseCommand::Flush(_)) | Command::Keys { .. } => {
+            rules < Rules::RecentRemovals
+        }
         other => !other.is_count() && other.is_keyspace_wide() || other.reads_unnamed_keys(),
     }
 }
