@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use clap::Args;
 use cli_base::note;
-use kv::client::{Consistency, Expected, Expiry, Listing, Swap};
+use kv::client::{Consistency, Expected, Expiry, Listing, Options, Swap};
 
 use crate::client::{ClientArgs, committed, unanswered};
 use crate::error::Hint;
@@ -156,7 +156,8 @@ pub(crate) struct ListArgs {
 
 /// Prints one key per line; its value follows after a tab.
 pub(crate) async fn list(args: ListArgs) -> Result<ExitCode> {
-    let client = args.client.connect()?;
+    // The first listing builds the node's key index. A retry at another node would start over.
+    let client = args.client.connect_with(|it| Options { attempt_timeout: it.timeout, ..it })?;
     let mut left = args.limit.unwrap_or(u64::MAX);
     let mut listing = Listing {
         prefix: args.prefix.into(),
