@@ -90,9 +90,10 @@ impl StateMachine {
         Self { time: ClusterTime::new(now_ms, 0), ..Self::default() }
     }
 
-    /// An empty state machine at a given time, for commands that run outside the log.
-    pub(crate) fn at(time: ClusterTime) -> Self {
-        Self { time, allowance: Allowance::new(Rules::OUTSIDE_LOG), ..Self::default() }
+    /// Prepares an empty state machine for a command that runs outside the log.
+    pub(crate) fn at(&mut self, time: ClusterTime) -> &mut Self {
+        (self.time, self.allowance) = (time, Allowance::new(Rules::OUTSIDE_LOG));
+        self
     }
 
     /// Appends the binary form: version u8, count, calendar minus count i64, whether there are key

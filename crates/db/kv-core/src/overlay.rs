@@ -13,12 +13,14 @@
 //! which is compared again whenever a page is fetched, so a command never sees a torn tree.
 
 mod commit;
+mod index;
 mod space;
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
+use hashbrown::HashTable;
 use stdx::Prng;
 
 pub use self::commit::Commit;
@@ -36,8 +38,12 @@ use crate::transaction::{Compare, Operand};
 pub use crate::types::optimistic::{OptimisticCommand, Stored};
 use crate::value::{Kind, Meta};
 
-/// The bytes of all records that an overlay holds.
+/// The bytes of all records that an overlay holds, if its commits must fit a log entry.
 pub const OVERLAY_BYTES_MAX: usize = 256 << 20;
+
+/// The limits if commits can be staged. Some steps are left for the release of reservations.
+const STAGED_SIZE_MAX: Size = Size { bytes: 1 << 30, steps: 16_000_000 };
+const STAGED_HELD_BYTES_MAX: usize = 2 << 30;
 
 /// The reply to a cross-shard transaction that met changed or reserved keys. Nothing was written.
 pub const CONFLICT: Reply = Reply::Error(ReplyError::VersionMismatch { current: 0 });
@@ -58,7 +64,7 @@ pub enum Interrupt {
     Conflict,
     /// The source failed.
     Unavailable,
-    /// The commit would not fit a log entry, or the records exceed [`OVERLAY_BYTES_MAX`].
+    /// The commit, or the records that were read, exceed their limit.
     TooLarge,
     /// The command needs more than the records of its keys: a lock, or the whole keyspace.
     Unsupported,
@@ -68,7 +74,13 @@ pub enum Interrupt {
 #[derive(Debug)]
 pub struct Overlay {
     entries: Vec<Entry>,
-    positions: BTreeMap<Bytes, usize>,
+    /// Indexes `entries` by key, hashed with `seed`. It is never iterated.
+    positions: HashTable<usize>,
+    seed: u64,
+    /// See [`Self::absent_keys`].
+    absent: BytesMut,
+    /// An empty state machine, which commands reuse.
+    machine: Option<Box<StateMachine>>,
     /// The date at which all commands run.
     date_ms: u64,
     /// That date by the clock of each slot's group.
@@ -83,7 +95,9 @@ pub struct Overlay {
     /// Keyspace events: the position of the key, the class and the name.
     events: Vec<(usize, u8, Box<str>)>,
     size: Size,
+    size_max: Size,
     held_bytes: usize,
+    held_bytes_max: usize,
     /// The running request has not changed a record yet.
     awaits_first_write: bool,
     /// The units with a request whose first write added data, in order.
@@ -95,6 +109,8 @@ pub struct Overlay {
 struct Entry {
     key: Bytes,
     slot: u16,
+    /// The clock of its slot.
+    clock: ClusterTime,
     /// The number of the last savepoint that has its earlier state.
     saved_in: Option<u64>,
     /// For a page, the position of a user's key in the same slot.
@@ -125,6 +141,7 @@ struct Savepoint {
     number: u64,
     /// The positions and the earlier state of the entries that have changed since.
     entries: Vec<(usize, Entry)>,
+    absent: usize,
     links: usize,
     events: usize,
     adding_units: usize,
@@ -137,7 +154,10 @@ impl Overlay {
     pub fn new(date_ms: u64, seed: u64) -> Self {
         Self {
             entries: Vec::new(),
-            positions: BTreeMap::new(),
+            positions: HashTable::new(),
+            seed,
+            absent: BytesMut::new(),
+            machine: None,
             date_ms,
             clocks: BTreeMap::new(),
             sends_clocks: false,
@@ -147,7 +167,9 @@ impl Overlay {
             filter: EventFilter::default(),
             events: Vec::new(),
             size: Size::default(),
+            size_max: Size { bytes: BATCH_BYTES_MAX, steps: BATCH_COMMANDS_MAX },
             held_bytes: 0,
+            held_bytes_max: OVERLAY_BYTES_MAX,
             awaits_first_write: true,
             adding_units: Vec::new(),
             savepoint: Savepoint::default(),
@@ -165,6 +187,12 @@ impl Overlay {
         self.sends_clocks = is_supported;
     }
 
+    /// Lets a commit exceed a log entry. Needs feature level 11. Internal.
+    #[doc(hidden)]
+    pub const fn allow_staging(&mut self) {
+        (self.size_max, self.held_bytes_max) = (STAGED_SIZE_MAX, STAGED_HELD_BYTES_MAX);
+    }
+
     /// Begins a unit, with a savepoint. Units are numbered from 0.
     pub fn begin_unit(&mut self) -> usize {
         self.units += 1;
@@ -179,6 +207,7 @@ impl Overlay {
         self.savepoint = Savepoint {
             number: self.savepoint.number + 1,
             entries: core::mem::take(&mut self.savepoint.entries),
+            absent: self.absent.len(),
             links: self.links.len(),
             events: self.events.len(),
             adding_units: self.adding_units.len(),
@@ -191,10 +220,11 @@ impl Overlay {
         for (at, entry) in core::mem::take(&mut self.savepoint.entries) {
             // A page may have been written without being read.
             if entry.anchor.is_some() && !entry.is_dirty {
-                self.positions.remove(&entry.key);
+                self.unlink(at);
             }
             self.entries[at] = entry;
         }
+        self.absent.truncate(self.savepoint.absent);
         self.links.truncate(self.savepoint.links);
         self.events.truncate(self.savepoint.events);
         self.adding_units.truncate(self.savepoint.adding_units);
@@ -217,7 +247,7 @@ impl Overlay {
     /// Returns true if a key, as it was read, expires or has an alarm by this date.
     #[must_use]
     pub fn expires_by(&self, key: &[u8], date_ms: u64) -> bool {
-        let changes_ms = self.positions.get(key).and_then(|at| self.entries[*at].changes_ms);
+        let changes_ms = self.position(key).and_then(|at| self.entries[at].changes_ms);
         changes_ms.is_some_and(|it| it <= date_ms)
     }
 
@@ -244,7 +274,7 @@ impl Overlay {
     /// The item of [`Self::written_keys`] for one key, if it has one.
     #[must_use]
     pub fn written_key(&self, key: &[u8]) -> Option<(Option<Kind>, bool)> {
-        let entry = &self.entries[*self.positions.get(key)?];
+        let entry = &self.entries[self.position(key)?];
         let kind = entry.record.as_ref().map(|(meta, _)| meta.kind);
         (entry.is_dirty && entry.anchor.is_none()).then_some((kind, entry.read_version != 0))
     }
@@ -259,7 +289,7 @@ impl Overlay {
     pub fn preload(&mut self, key: &[u8], reply: Reply) {
         if let Reply::Seen(seen) = reply
             && is_user_key(key)
-            && !self.positions.contains_key(key)
+            && self.position(key).is_none()
             && self.held_bytes < OVERLAY_BYTES_MAX / 2
         {
             self.insert(key, None, *seen);
@@ -310,7 +340,8 @@ impl Overlay {
         let holds = source.read(&compare.read()).and_then(|it| compare.holds_for(&it));
         let holds = holds.ok_or(Interrupt::Unavailable)?;
         if holds {
-            let entry = self.change(self.positions[key]);
+            let at = OverlayTable::new(self, source).open(key)?;
+            let entry = self.change(at);
             entry.missing_since = Some(entry.missing_since.map_or(since, |it| it.min(since)));
         }
         Ok(holds)
@@ -334,15 +365,17 @@ impl Overlay {
         if command.is_keyspace_wide() || has_lock {
             return Err(Interrupt::Unsupported);
         }
+        let mut machine = self.machine.take().unwrap_or_default();
         let mut table = OverlayTable::new(self, source);
         let time = table.begin(command.first_key(), has_duration(command))?;
-        let reply = StateMachine::at(time).execute(&mut table, command, true)?;
+        let reply = machine.at(time).execute(&mut table, command, true)?;
+        let pinned = table.pinned;
         if table.has_written {
             self.wrote(command);
         }
-        let is_too_large =
-            self.size.bytes > BATCH_BYTES_MAX || self.size.steps > BATCH_COMMANDS_MAX;
-        if is_too_large {
+        self.machine = Some(machine);
+        self.compact_absent(pinned);
+        if self.size.bytes > self.size_max.bytes || self.size.steps > self.size_max.steps {
             return Err(Interrupt::TooLarge);
         }
         Ok(reply)
@@ -366,10 +399,10 @@ impl Overlay {
         });
         let key = Bytes::copy_from_slice(key);
         self.held_bytes += key.len() + value_bytes(record.as_ref()) + size_of::<Entry>();
-        self.positions.insert(key.clone(), self.entries.len());
-        self.entries.push(Entry {
+        self.push_entry(Entry {
             key,
             slot,
+            clock,
             saved_in: None,
             anchor,
             read_version,
@@ -379,8 +412,7 @@ impl Overlay {
             unit: None,
             is_dirty: false,
             is_relative: false,
-        });
-        self.entries.len() - 1
+        })
     }
 
     /// An entry that is about to change.

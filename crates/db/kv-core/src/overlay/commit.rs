@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::{Entry, OptimisticCommand, Overlay, Stored};
+use super::{Entry, FRAMING_BYTES, OptimisticCommand, Overlay, Stored};
 use crate::batch::Batch;
 use crate::command::Command;
 use crate::reply::Reply;
-use crate::slot::hash_slot;
 use crate::transaction::{Compare, Operand, Transaction};
 
 /// The transaction of some units that share keys.
@@ -16,7 +15,7 @@ use crate::transaction::{Compare, Operand, Transaction};
 pub struct Commit {
     /// The units, in order.
     pub units: Vec<usize>,
-    /// The keys that they used.
+    /// The keys that they used. Beyond 65,536, absent ones may be left out.
     pub keys: Vec<Bytes>,
     /// One transaction, which succeeds unless there was a conflict. Empty if no key was used.
     pub batch: Batch,
@@ -76,6 +75,9 @@ impl Overlay {
                 transaction.then.push(self.store(key, entry));
             }
         }
+        for (unit, key) in self.absent_keys() {
+            parts.entry(roots[unit]).or_default().2.compares.push(Compare::version(key, 0));
+        }
         for (at, class, name) in &self.events {
             let (Entry { key, unit, .. }, class) = (&self.entries[*at], *class);
             if let Some((.., transaction)) = unit.and_then(|it| parts.get_mut(&roots[it])) {
@@ -84,8 +86,8 @@ impl Overlay {
             }
         }
         let commits = parts.into_values().map(|(units, keys, transaction)| {
-            let mut batch = Batch::new();
-            if !keys.is_empty() {
+            let mut batch = Batch::with_capacity(2 * FRAMING_BYTES * transaction.then.len());
+            if !transaction.compares.is_empty() {
                 batch.push(&Command::Transaction(Box::new(transaction)));
             }
             Commit { units, keys, batch }
@@ -94,7 +96,7 @@ impl Overlay {
     }
 
     fn store<'a>(&self, key: &'a [u8], entry: &'a Entry) -> Command<'a> {
-        let clock = self.clocks[&hash_slot(key)];
+        let clock = entry.clock;
         let record = entry.record.as_ref().map(|(meta, value)| Stored {
             kind: meta.kind,
             expires_ms: meta.expires_ms,

@@ -4,9 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
 
-use super::{
-    FRAMING_BYTES, Interrupt, OVERLAY_BYTES_MAX, OptimisticCommand, Overlay, Source, value_bytes,
-};
+use super::{FRAMING_BYTES, Interrupt, OptimisticCommand, Overlay, Source, value_bytes};
 use crate::collections::is_reserved;
 use crate::command::Command;
 use crate::effects::Effect;
@@ -32,6 +30,8 @@ pub(super) struct OverlayTable<'o> {
     has_duration: bool,
     salt: u64,
     pub(super) has_written: bool,
+    /// The entries from this position on are new, and no page or event refers to them.
+    pub(super) pinned: usize,
 }
 
 impl<'o> OverlayTable<'o> {
@@ -39,6 +39,7 @@ impl<'o> OverlayTable<'o> {
         Self {
             time: ClusterTime::new(overlay.date_ms, 0),
             salt: overlay.prng.next_u64(),
+            pinned: overlay.entries.len(),
             overlay,
             source,
             first: None,
@@ -57,7 +58,7 @@ impl<'o> OverlayTable<'o> {
         self.has_duration = has_duration;
         if let Some(key) = first_key.filter(|key| is_user_key(key)) {
             let at = self.open(key)?;
-            self.time = self.overlay.clocks[&self.overlay.entries[at].slot];
+            self.time = self.overlay.entries[at].clock;
         }
         Ok(self.time)
     }
@@ -67,8 +68,8 @@ impl<'o> OverlayTable<'o> {
         if let Some(at) = self.first.filter(|at| self.overlay.entries[*at].key == key) {
             return Ok(at);
         }
-        let at = if let Some(at) = self.overlay.positions.get(key) {
-            *at
+        let at = if let Some(at) = self.overlay.position(key) {
+            at
         } else {
             let reply = self.read(&Overlay::fetch(key))?;
             self.overlay.insert(key, None, seen(reply)?)
@@ -100,7 +101,8 @@ impl<'o> OverlayTable<'o> {
         let owners = first.into_iter().chain(others.map(|(_, at)| *at));
         // The lowest position. The others ascend.
         let anchor = owners.clone().take(2).min().ok_or(Interrupt::Unsupported)?;
-        if let Some(&at) = self.overlay.positions.get(page) {
+        self.pinned = self.pinned.max(anchor + 1);
+        if let Some(at) = self.overlay.position(page) {
             // The unit that fetched it may have been rolled back.
             if !self.overlay.entries[at].is_dirty {
                 self.overlay.entries[at].anchor = Some(anchor);
@@ -127,16 +129,16 @@ impl<'o> OverlayTable<'o> {
     }
 
     fn read(&mut self, command: &Command<'_>) -> Result<Reply, Interrupt> {
-        if self.overlay.held_bytes > OVERLAY_BYTES_MAX {
+        if self.overlay.held_bytes > self.overlay.held_bytes_max {
             return Err(Interrupt::TooLarge);
         }
         self.source.read(command).ok_or(Interrupt::Unavailable)
     }
 
     /// Converts a deadline from the clock of a key's group to the command's (1) or back (-1).
-    fn convert(&self, key: &[u8], mut meta: Meta, direction: i64) -> Meta {
+    fn convert(&self, at: usize, mut meta: Meta, direction: i64) -> Meta {
         if meta.expires_ms != 0 {
-            let ahead_ms = self.overlay.clocks[&hash_slot(key)].calendar_ahead_ms();
+            let ahead_ms = self.overlay.entries[at].clock.calendar_ahead_ms();
             let shift_ms = ahead_ms.saturating_sub(self.time.calendar_ahead_ms());
             let shift_ms = shift_ms.saturating_mul(direction);
             meta.expires_ms = meta.expires_ms.saturating_add_signed(shift_ms).max(1);
@@ -202,7 +204,7 @@ impl Table for OverlayTable<'_> {
             false => self.open(key)?,
         };
         let record = self.overlay.entries[at].record.as_ref();
-        Ok(record.map(|(meta, value)| Record { meta: self.convert(key, *meta, 1), value }))
+        Ok(record.map(|(meta, value)| Record { meta: self.convert(at, *meta, 1), value }))
     }
 
     fn put(&mut self, key: &[u8], meta: Meta, value: &[u8]) -> Result<(), Interrupt> {
@@ -210,13 +212,14 @@ impl Table for OverlayTable<'_> {
             true => self.open_page(key, false)?,
             false => self.open(key)?,
         };
-        let meta = self.convert(key, meta, -1);
+        let meta = self.convert(at, meta, -1);
         self.write(at, Some((meta, Bytes::copy_from_slice(value))));
         Ok(())
     }
 
     fn patch(&mut self, key: &[u8], meta: Meta, patch: Patch<'_>) -> Result<(), Interrupt> {
-        let (at, meta) = (self.open(key)?, self.convert(key, meta, -1));
+        let at = self.open(key)?;
+        let meta = self.convert(at, meta, -1);
         let entry = self.overlay.change(at);
         let old = entry.record.as_mut().map(|it| core::mem::take(&mut it.1));
         // It is copied only while the savepoint shares it.
@@ -249,7 +252,8 @@ impl Table for OverlayTable<'_> {
         }
         let version = self.get(key)?.map(|it| it.meta.version);
         if version.is_some() {
-            self.write(self.overlay.positions[key], None);
+            let at = self.open(key)?;
+            self.write(at, None);
         }
         Ok(version)
     }
@@ -258,8 +262,9 @@ impl Table for OverlayTable<'_> {
         let overlay = &mut *self.overlay;
         if let Effect::Keyspace { class, name, key } = effect
             && overlay.filter.passes(class)
-            && let Some(&at) = overlay.positions.get(key)
+            && let Some(at) = overlay.position(key)
         {
+            self.pinned = self.pinned.max(at + 1);
             overlay.events.push((at, class, name.into()));
             overlay.size.bytes += key.len() + FRAMING_BYTES;
             overlay.size.steps += 1;

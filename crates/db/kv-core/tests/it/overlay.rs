@@ -266,3 +266,28 @@ fn a_deadline_keeps_its_date_between_groups() {
     let date_ms = seen.time.expiry_date_ms(seen.record.unwrap().0);
     assert_eq!(date_ms, DATE_MS + 100);
 }
+
+#[test]
+fn only_a_staged_commit_exceeds_an_entry_and_it_compares_every_absent_key() {
+    let names: Vec<_> = (0..66_000).map(|it| it.to_string()).collect();
+    let many = Command::Delete { keys: names.iter().map(String::as_bytes).collect() };
+    let (mut group, mut overlay) = (Group::default(), Overlay::new(DATE_MS, 1));
+    overlay.begin_unit();
+    assert_eq!(overlay.execute(&mut group, &many), Err(Interrupt::TooLarge));
+    overlay.roll_back();
+    overlay.allow_staging();
+    overlay.begin_unit();
+    assert_eq!(overlay.execute(&mut group, &many), Ok(Reply::Integer(0)));
+    overlay.roll_back();
+    for key in [&b"contended"[..], b"created"] {
+        overlay.begin_unit();
+        assert_eq!(overlay.execute(&mut group, &Command::Get { key }), Ok(Reply::Value(None)));
+    }
+    overlay.execute(&mut group, &increment(b"created")).unwrap();
+    for key in [&b"contended"[..], b"65999"] {
+        group.run(&increment(key));
+    }
+    let verdicts: Vec<_> = group.commit(DATE_MS, &overlay).into_iter().map(|it| it.1).collect();
+    assert_eq!(verdicts, [true, true, false, true]);
+    assert_eq!(group.run(&increment(b"created")), Reply::Integer(2));
+}

@@ -1,0 +1,61 @@
+//! Finds an overlay's entries by key, and keeps the absent keys of a large one compactly.
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::{Entry, Overlay};
+use crate::wire::{put_number, put_string, take_key, take_number};
+
+/// Up to this many entries, an absent key keeps its own.
+const ENTRIES_KEPT: usize = 1 << 16;
+
+impl Overlay {
+    pub(super) fn position(&self, key: &[u8]) -> Option<usize> {
+        let hash = xxh3_64_with_seed(key, self.seed);
+        self.positions.find(hash, |at| self.entries[*at].key == key).copied()
+    }
+
+    pub(super) fn push_entry(&mut self, entry: Entry) -> usize {
+        let (at, seed) = (self.entries.len(), self.seed);
+        self.entries.push(entry);
+        let hash = |at: &usize| xxh3_64_with_seed(&self.entries[*at].key, seed);
+        self.positions.insert_unique(hash(&at), at, hash);
+        at
+    }
+
+    /// Makes the next use of an entry's key fetch it again.
+    pub(super) fn unlink(&mut self, at: usize) {
+        let hash = xxh3_64_with_seed(&self.entries[at].key, self.seed);
+        if let Ok(found) = self.positions.find_entry(hash, |it| *it == at) {
+            found.remove();
+        }
+    }
+
+    /// Reduces the last entries, from `first` on, to their keys if those are absent and unchanged.
+    /// A job queue deletes about five such keys for each job. One that is used again is fetched
+    /// again, and the commit compares it twice.
+    pub(super) fn compact_absent(&mut self, first: usize) {
+        while self.entries.len() > first.max(ENTRIES_KEPT)
+            && let Some(entry) = self.entries.last()
+            && let Entry { read_version: 0, is_dirty: false, unit: Some(unit), .. } = *entry
+        {
+            put_number(&mut self.absent, unit as u64);
+            put_string(&mut self.absent, &entry.key);
+            let (at, saved) = (self.entries.len() - 1, &mut self.savepoint.entries);
+            if let Some(nth) = saved.iter().rposition(|it| it.0 == at) {
+                saved.swap_remove(nth);
+            }
+            self.unlink(at);
+            self.entries.pop();
+            self.held_bytes -= size_of::<Entry>();
+        }
+    }
+
+    /// The keys of [`Self::compact_absent`], each with its unit.
+    pub(super) fn absent_keys(&self) -> impl Iterator<Item = (usize, &[u8])> {
+        let mut rest = &self.absent[..];
+        core::iter::from_fn(move || {
+            let unit = usize::try_from(take_number(&mut rest, "a unit").ok()?).ok()?;
+            Some((unit, take_key(&mut rest).expect("only keys of a valid length are opened")))
+        })
+    }
+}
