@@ -1,5 +1,6 @@
 //! A node's settings. [`cli_base::settings`] adds the file.
 
+pub(crate) mod scripts;
 pub(crate) mod variables;
 
 use std::path::{Path, PathBuf};

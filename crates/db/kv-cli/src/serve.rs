@@ -16,6 +16,7 @@ use kv::node::Node;
 use stdx::{ByteSize, NodeId};
 use tokio::sync::oneshot;
 
+use crate::config::scripts::ScriptSettings;
 use crate::config::{self, Settings};
 use crate::error::Hint;
 use crate::up::SHAPE_FILE;
@@ -43,6 +44,8 @@ const INVALID: &str = "the configuration is invalid";
 pub(crate) struct ServeArgs {
     #[command(flatten)]
     settings: Settings,
+    #[command(flatten)]
+    scripts: ScriptSettings,
     /// Stop when standard input closes; log with the node's name
     #[arg(long, hide = true)]
     as_child: bool,
@@ -52,6 +55,7 @@ pub(crate) struct ServeArgs {
 #[derive(Clone, Debug)]
 pub(crate) struct ServeConfig {
     node: config::Node,
+    scripts: ScriptSettings,
     as_child: bool,
 }
 
@@ -75,7 +79,7 @@ impl ServeArgs {
                 "start that cluster with `kontiki up`, or choose another --data-dir"
             )
         );
-        Ok(ServeConfig { node, as_child: self.as_child })
+        Ok(ServeConfig { node, scripts: self.scripts, as_child: self.as_child })
     }
 }
 
@@ -112,6 +116,7 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
     if let Some(listen) = sentinel_listen {
         frontends.open_sentinel(&node, &kv::resp_server::Options { listen, ..resp })?;
     }
+    frontends.resp_servers().for_each(|server| serve.scripts.apply(server));
     say!("listening: {}", frontends.addresses());
     let mut failed = node.failed();
     let handle = node.handle();

@@ -20,6 +20,8 @@ use std::sync::Arc;
 use crate::node::handle::ReplicaHandle;
 pub use crate::shards::supply::SupplyError;
 #[doc(hidden)]
+pub use crate::transport::reply::{ReplyBatch, ReplySender};
+#[doc(hidden)]
 pub use crate::verify::Comparison;
 pub use admin::Admin;
 pub use admission::Admission;

@@ -1,39 +1,53 @@
-//! The optimistic executor: a thread that runs scripts, and commands that cannot be split by group.
+//! The optimistic executor: threads that run scripts, and commands that cannot be split by group.
 //!
-//! It works in *rounds*. A round runs the waiting jobs one after the other on one
-//! [`kv_core::overlay::Overlay`], commits their effects, and only then answers. Jobs on the same
-//! node therefore never conflict with each other, and a hot key costs one commit per round. A job
-//! that loses a conflict to another writer runs again with its keys reserved at their leaders.
+//! Each works in *rounds*. A round runs some jobs one after the other on one
+//! [`kv_core::overlay::Overlay`], commits their effects, and only then answers, so a hot key costs
+//! one commit per round. Rounds on different keys overlap: see [`schedule`]. A job that loses a
+//! conflict to another writer runs again with its keys reserved at their leaders.
 //!
 //! Nothing of a job is in the log before it has ended, so no script can stall a replica.
 
+mod cache;
+mod commit;
 mod contention;
+mod declared;
 mod functions;
 mod host;
 mod job;
 mod listing;
 mod outages;
+mod pool;
 mod registry;
 mod round;
+mod schedule;
 mod scripts;
+mod timer;
 
+use std::num::NonZeroUsize;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use kv_core::{Batch, Reply, ReplyError};
-use kv_node::api::{Database, Feature};
-use tokio::sync::{mpsc, oneshot};
+use kv_node::api::{Database, Feature, ReplySender};
+use parking_lot::Mutex;
 
 pub(crate) use self::contention::Contender;
+use self::contention::{Contention, hash};
 use self::job::Job;
 pub(crate) use self::job::{Caller, Executor, Outcome, Work};
+use self::outages::Outages;
+use self::pool::Pool;
+use self::schedule::{Needs, UNDECLARED};
 use crate::error::{CommandError, FromNode as _};
 use crate::session::Frontend;
 
-/// Jobs that wait for the thread. Further connections wait for room, and each has one job at most.
-const JOBS_MAX: usize = 1_024;
+/// The default CPU time of a script, in milliseconds.
+const TIME_LIMIT_MS: u64 = 60_000;
 
-const STOPPED: CommandError = CommandError::fixed("TRYAGAIN the script thread is not running");
+/// The bounds on the default number of concurrent rounds. With two, one runs while the other commits.
+const ROUNDS_MIN: usize = 2;
+const ROUNDS_MAX: usize = 16;
 
 /// Returns true if the router refused a command that the executor can run.
 pub(crate) fn needs_executor(database: &Database, reply: &Reply) -> bool {
@@ -48,21 +62,43 @@ fn is_starved(database: &Database, batch: &Batch, reply: &Reply) -> bool {
         && batch.each().all(|(mut it, _)| matches!(it.unwrapped(), kv_core::Command::Rename { .. }))
 }
 
-impl Executor {
-    fn sender(&self) -> Result<mpsc::Sender<Job>, CommandError> {
-        let mut jobs = self.jobs.lock();
-        if let Some(sender) = jobs.as_ref().filter(|it| !it.is_closed()) {
-            return Ok(sender.clone());
+impl Default for Executor {
+    fn default() -> Self {
+        let cpus = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        Self {
+            pool: Arc::new(Pool::new(cpus.clamp(ROUNDS_MIN, ROUNDS_MAX), round::serve)),
+            cache: Mutex::default(),
+            time_limit_ms: AtomicU64::new(TIME_LIMIT_MS),
+            outages: Outages::default(),
+            contention: Contention::default(),
         }
-        let failed = |error| CommandError::new(format!("TRYAGAIN no thread for scripts: {error}"));
-        let (sender, receiver) = mpsc::channel(JOBS_MAX);
-        let switch = self.switch.clone();
-        std::thread::Builder::new()
-            .name("scripts".to_owned())
-            .stack_size(kv_script::STACK_BYTES)
-            .spawn(move || round::serve(receiver, switch))
-            .map_err(failed)?;
-        Ok(jobs.insert(sender).clone())
+    }
+}
+
+impl Executor {
+    /// The CPU time that a script may use.
+    pub(crate) fn time_limit(&self) -> Duration {
+        Duration::from_millis(self.time_limit_ms.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn set_time_limit(&self, limit: Duration) {
+        self.time_limit_ms
+            .store(limit.as_millis().try_into().unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_threads(&self, count: NonZeroUsize) {
+        self.pool.set_rounds_max(count.get());
+    }
+
+    /// See [`Pool::kill`].
+    pub(crate) fn kill(&self) -> bool {
+        self.pool.kill()
+    }
+}
+
+impl Drop for Executor {
+    fn drop(&mut self) {
+        self.pool.close();
     }
 }
 
@@ -90,20 +126,27 @@ impl Frontend {
     }
 
     async fn submit(self: &Arc<Self>, work: Work) -> Result<Outcome, CommandError> {
-        let (done, outcome) = oneshot::channel();
+        let ((done, outcome), mut keys) = (ReplySender::channel(), Vec::new());
+        declared::for_each_key(self, &work, &mut |key| keys.push(hash(key)));
+        if keys.is_empty() {
+            keys.push(UNDECLARED);
+        }
         let job = Job {
             frontend: Arc::clone(self),
             work,
             done,
             contended: Vec::new(),
-            conflicts: 0,
+            needs: Needs { keys, ..Needs::default() },
             expiry_conflicts: 0,
             retried_since: None,
             took: Duration::ZERO,
             scripts_max: usize::MAX,
         };
-        let sender = self.executor.sender()?;
-        sender.send(job).await.map_err(|_| STOPPED)?;
+        if let Some(wake) = self.executor.pool.push(job) {
+            // The other connections that are ready on this thread can join the round.
+            tokio::task::yield_now().await;
+            drop(wake);
+        }
         outcome.await.map_err(|_| CommandError::UNKNOWN)?
     }
 

@@ -44,6 +44,9 @@ use super::{limits, random};
 /// The reply to a plaintext client on a TLS port.
 const NOT_ENCRYPTED: &str = "-ERR this port speaks TLS only: pass --tls to redis-cli\r\n";
 
+/// The CPU time that a script may use during a shutdown.
+const SCRIPT_GRACE: Duration = Duration::from_secs(5);
+
 /// The frontend's settings.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -214,6 +217,17 @@ impl RespServer {
         Ok(())
     }
 
+    /// Overrides the number of script threads, or the CPU time that a script may use. Internal.
+    #[doc(hidden)]
+    pub fn configure_scripts(&self, threads: Option<NonZeroUsize>, time_limit: Option<Duration>) {
+        if let Some(count) = threads {
+            self.frontend.executor.set_threads(count);
+        }
+        if let Some(limit) = time_limit {
+            self.frontend.executor.set_time_limit(limit);
+        }
+    }
+
     /// The listening address, with the port that the system chose.
     #[must_use]
     pub const fn local_addr(&self) -> SocketAddr {
@@ -223,6 +237,10 @@ impl RespServer {
     /// Stops accepting, answers the pipelines in flight, and then closes every connection.
     pub async fn shutdown(self) {
         self.frontend.clients.close();
+        // A slow script would delay the shutdown by up to its time limit.
+        self.frontend
+            .executor
+            .set_time_limit(self.frontend.executor.time_limit().min(SCRIPT_GRACE));
         self.frontend.clients.stop_all().await;
         self.stop.send_replace(true);
         for thread in self.threads {

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use mlua::{Result, Table, Value};
@@ -36,6 +37,16 @@ pub trait Host {
 
     /// Returns true if the caller may run a request; `None` if the command is unknown.
     fn allows(&mut self, request: &[u8]) -> Option<bool>;
+
+    /// Grants more time to a script that has used up [`crate::Limits::time`], or its last extension.
+    ///
+    /// # Errors
+    ///
+    /// When the script must stop, which is the default.
+    #[doc(hidden)]
+    fn extend_time(&mut self) -> core::result::Result<Duration, Abort> {
+        Err(Abort::Time)
+    }
 }
 
 /// The state that native functions share.
@@ -77,6 +88,7 @@ pub(crate) fn register(module: &Module<'_>, session: &Rc<Session>) -> Result<()>
         let session = Rc::clone(session);
         module.add(name, move |args| match call(&session, args)? {
             (resp::Value::Error(text), _) if raises => Err(raise(error_text(&text))),
+            (resp::Value::Integer(integer), _) => Ok(Value::Number(integer as f64)),
             (reply, bytes) => {
                 let build = || to_lua(args, &reply, session.protocol.get());
                 args.budget.decode(args.lua, bytes, build)

@@ -59,21 +59,28 @@ impl KillSwitch {
     }
 }
 
+/// Asks for more time.
+pub(crate) type Extend = Box<dyn Fn() -> Result<Duration, Abort>>;
+
 /// The remaining time of the current run. Once it is aborted, every check fails.
-#[derive(Debug)]
 pub(crate) struct Budget {
     pub(crate) limits: Limits,
     switch: KillSwitch,
+    extend: Extend,
+    /// A script is running, as opposed to being loaded.
+    pub(crate) may_extend: Cell<bool>,
     deadline: Cell<Option<Instant>>,
     steps: Cell<usize>,
     aborted: Cell<Option<Abort>>,
 }
 
 impl Budget {
-    pub(crate) const fn new(limits: Limits, switch: KillSwitch) -> Self {
+    pub(crate) const fn new(limits: Limits, switch: KillSwitch, extend: Extend) -> Self {
         Self {
             limits,
             switch,
+            extend,
+            may_extend: Cell::new(false),
             deadline: Cell::new(None),
             steps: Cell::new(0),
             aborted: Cell::new(None),
@@ -103,7 +110,12 @@ impl Budget {
         let reason = match (self.aborted.get(), self.deadline.get()) {
             (Some(reason), _) => reason,
             (_, Some(_)) if self.switch.0.is_killed.load(Ordering::Relaxed) => Abort::Killed,
-            (_, Some(deadline)) if Instant::now() >= deadline => Abort::Time,
+            (_, Some(deadline)) if Instant::now() >= deadline => {
+                let more = if self.may_extend.get() { (self.extend)() } else { Err(Abort::Time) };
+                let more = more.map_err(|reason| self.abort(reason))?;
+                self.deadline.set(Instant::now().checked_add(more).or(Some(deadline)));
+                return Ok(());
+            }
             _ => return Ok(()),
         };
         Err(self.abort(reason))

@@ -113,16 +113,18 @@ struct State {
 impl core::fmt::Debug for Interpreter {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         let mut fields = f.debug_struct("Interpreter");
-        fields.field("budget", &self.budget).finish_non_exhaustive()
+        fields.field("limits", &self.budget.limits).finish_non_exhaustive()
     }
 }
 
 impl Interpreter {
-    /// An interpreter that borrows the host only during a `redis.call`.
+    /// An interpreter that borrows the host only while it calls it.
     #[must_use]
     pub fn new(host: Rc<RefCell<dyn Host>>, limits: Limits, switch: KillSwitch) -> Self {
+        let asked = Rc::clone(&host);
+        let extend = Box::new(move || asked.borrow_mut().extend_time());
         Self {
-            budget: Rc::new(Budget::new(limits, switch)),
+            budget: Rc::new(Budget::new(limits, switch, extend)),
             session: Rc::new(Session::new(host)),
             state: None,
         }
@@ -137,7 +139,9 @@ impl Interpreter {
     pub fn run(&mut self, call: &Call<'_>, out: &mut Encoder<'_>) -> Result<(), Abort> {
         let start = out.len();
         self.session.reset(call.seed);
+        self.budget.may_extend.set(true);
         let outcome = self.guarded(self.budget.limits.time, |state| state.run(call, out));
+        self.budget.may_extend.set(false);
         if !matches!(outcome, Ok(Ok(()))) {
             out.truncate(start);
         }

@@ -84,6 +84,10 @@ impl Frontends {
         Ok(())
     }
 
+    pub(crate) fn resp_servers(&self) -> impl Iterator<Item = &RespServer> {
+        core::iter::once(&self.resp).chain(&self.sentinel)
+    }
+
     pub(crate) fn addresses(&self) -> String {
         let line = self
             .line

@@ -9,14 +9,16 @@ use tokio::sync::oneshot;
 
 /// The sending end of a reply channel.
 #[derive(Debug)]
-pub(crate) struct ReplySender<T> {
+pub struct ReplySender<T> {
     sender: oneshot::Sender<T>,
     /// The runtime that made the channel, and presumably polls the receiver.
     runtime: Option<Handle>,
 }
 
 impl<T> ReplySender<T> {
-    pub(crate) fn channel() -> (Self, oneshot::Receiver<T>) {
+    /// Makes a channel for the current runtime.
+    #[must_use]
+    pub fn channel() -> (Self, oneshot::Receiver<T>) {
         let (sender, receiver) = oneshot::channel();
         let runtime = Handle::try_current().ok();
         (Self { sender, runtime }, receiver)
@@ -28,18 +30,24 @@ impl<T> ReplySender<T> {
     }
 
     /// Sends the reply at once. The requester may have given up.
-    pub(crate) fn send(self, reply: T) {
+    pub fn send(self, reply: T) {
         drop(self.sender.send(reply));
     }
 }
 
 /// Replies that wait for [`Self::flush`].
 #[derive(Debug)]
-pub(crate) struct ReplyBatch<T> {
+pub struct ReplyBatch<T> {
     by_runtime: Vec<(Handle, Replies<T>)>,
 }
 
 type Replies<T> = Vec<(oneshot::Sender<T>, T)>;
+
+impl<T: Send + 'static> Default for ReplyBatch<T> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
 
 impl<T: Send + 'static> ReplyBatch<T> {
     pub(crate) const fn new() -> Self {
@@ -47,7 +55,8 @@ impl<T: Send + 'static> ReplyBatch<T> {
         Self { by_runtime }
     }
 
-    pub(crate) fn push(&mut self, to: ReplySender<T>, reply: T) {
+    /// Adds a reply.
+    pub fn push(&mut self, to: ReplySender<T>, reply: T) {
         let Some(runtime) = to.runtime else {
             return to.send(reply);
         };
@@ -59,7 +68,7 @@ impl<T: Send + 'static> ReplyBatch<T> {
     }
 
     /// Sends all replies, with one wake-up per runtime.
-    pub(crate) fn flush(&mut self) {
+    pub fn flush(&mut self) {
         for (runtime, replies) in self.by_runtime.drain(..) {
             if replies.len() == 1 {
                 send_all(replies);

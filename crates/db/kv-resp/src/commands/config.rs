@@ -1,6 +1,7 @@
 //! `CONFIG`: the parameters that clients and tools read and set.
 
 use core::ops::RangeInclusive;
+use core::time::Duration;
 
 use kv_commands::arguments::{from, is, text};
 use kv_core::limits::VALUE_BYTES_MAX;
@@ -73,6 +74,7 @@ enum Setting {
     Clients(usize),
     SlowerThan(i64),
     SlowCount(usize),
+    ScriptTime(u64),
     LatencyThreshold(u64),
     Events(EventFilter),
     Hint(&'static str, String),
@@ -99,6 +101,7 @@ impl Setting {
                 Self::Clients(size(limit))
             }
             "slowlog-log-slower-than" => Self::SlowerThan(number(-1..=i64::MAX)?),
+            "script-time-limit" => Self::ScriptTime(number(1..=i64::MAX)?.cast_unsigned()),
             "slowlog-max-len" => Self::SlowCount(size(number(0..=SLOW_COMMANDS_MAX)?)),
             "latency-monitor-threshold" => {
                 Self::LatencyThreshold(number(0..=i64::MAX)?.cast_unsigned())
@@ -136,6 +139,7 @@ fn parameters(frontend: &Frontend, local_port: u16) -> Vec<(&'static str, String
         ("latency-monitor-threshold", records.latency_threshold_ms.to_string()),
         ("maxclients", frontend.clients.limit().to_string()),
         ("notify-keyspace-events", events.to_string()),
+        ("script-time-limit", frontend.executor.time_limit().as_millis().to_string()),
         ("slowlog-log-slower-than", records.slower_than_us.to_string()),
         ("slowlog-max-len", records.slow_count_max.to_string()),
     ]);
@@ -188,6 +192,7 @@ fn set(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
         match setting {
             Setting::Clients(limit) => frontend.clients.set_limit(limit),
             Setting::SlowerThan(micros) => timings.configure(|it| it.slower_than_us = micros),
+            Setting::ScriptTime(ms) => frontend.executor.set_time_limit(Duration::from_millis(ms)),
             Setting::SlowCount(count) => timings.configure(|it| it.slow_count_max = count),
             Setting::LatencyThreshold(ms) => timings.configure(|it| it.latency_threshold_ms = ms),
             Setting::Events(filter) => events = Some(filter),

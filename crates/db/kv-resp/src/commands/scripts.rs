@@ -9,7 +9,7 @@ use crate::session::{Flow, Handlers, Session};
 type Done = Result<Flow, CommandError>;
 
 fn kill(session: &mut Session<'_>, _: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    if !session.frontend.executor.switch.kill() {
+    if !session.frontend.executor.kill() {
         return Err(CommandError::fixed("NOTBUSY No scripts in execution right now."));
     }
     out.ok();

@@ -12,8 +12,9 @@ use kv_core::{SystemChange, glob_match};
 use kv_script::{FunctionInfo, Interpreter, Library, LibraryHeader, Script};
 use resp::{Encoder, Request};
 
+use super::cache::version;
 use super::host::Node;
-use super::registry::{LIBRARIES, LIBRARY, check_size, version};
+use super::registry::{LIBRARIES, LIBRARY, check_size};
 use super::scripts::is_flush_mode;
 use crate::error::CommandError;
 
@@ -211,7 +212,7 @@ impl Libraries {
         Ok(())
     }
 
-    /// No script is running: this command runs on the same thread.
+    /// It does not show the scripts of other threads.
     fn write_stats(&self, out: &mut Encoder<'_>) {
         out.map(2);
         out.bulk(b"running_script");

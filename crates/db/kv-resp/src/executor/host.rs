@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use kv_commands::databases::{number, qualify};
@@ -11,8 +12,8 @@ use kv_commands::{
 };
 use kv_core::overlay::{Interrupt, OVERLAY_BYTES_MAX, Overlay, Source};
 use kv_core::{Batch, Reply, ReplyError, SlotSet};
-use kv_node::api::LocalReads;
 use kv_node::api::push::{Kind, Message};
+use kv_node::api::{Feature, LocalReads};
 use kv_script::Abort;
 use push_core::{BlockingCommand, Wanted};
 use resp::{Decoder, Encoder, Request, encode_request};
@@ -20,6 +21,7 @@ use tokio::runtime::Runtime;
 
 use super::Caller;
 use super::listing::add_writes;
+use super::timer::{TICK, Timer};
 use crate::commands::check_channel;
 use crate::connection::{allows, explain};
 use crate::denials::Origin;
@@ -41,6 +43,8 @@ const IN_A_ROUND: &str = "requests run only during a round";
 pub(super) enum Stop {
     /// It must run again.
     Conflict,
+    /// It must run again, in a round of its own.
+    Preempted,
     /// It must run again once the group of this key has a leader, or else all groups.
     Postponed(Option<Bytes>),
     /// It is answered with this error.
@@ -131,6 +135,12 @@ impl Node {
                 Some(stop) => return stop,
                 None => CommandError::NO_REPLY,
             },
+            Interrupt::TooLarge if self.frontend.handle.database().supports(Feature::Level11) => {
+                CommandError::fixed(
+                    "ERR a script or cross-shard command may write 1 GiB, read 2 GiB, and use \
+                     16 million keys and pages; nothing was written",
+                )
+            }
             Interrupt::TooLarge => CommandError::fixed(
                 "ERR a script or cross-shard command may write 16 MiB, read 256 MiB, and use \
                  65,536 keys and pages; nothing was written",
@@ -175,6 +185,7 @@ pub(super) struct Host {
     pub(super) is_read_only: bool,
     /// Why the running script was aborted with [`Abort::Host`].
     pub(super) stop: Option<Stop>,
+    pub(super) timer: Timer,
     /// Buffers that the commands of a round reuse. The decoder is between requests.
     batch: Batch,
     decoder: Option<Decoder>,
@@ -191,6 +202,7 @@ impl Host {
             published_bytes: 0,
             is_read_only: false,
             stop: None,
+            timer: Timer::default(),
             batch: Batch::new(),
             decoder: None,
         }
@@ -233,7 +245,8 @@ impl Host {
             let reply = if first == at { self.execute(read)? } else { replies[first].clone() };
             bytes += reply.payload_bytes();
             if bytes > OVERLAY_BYTES_MAX {
-                return Err(self.node.as_mut().expect(IN_A_ROUND).stop(Interrupt::TooLarge));
+                let text = "ERR one command of a script may read 256 MiB; nothing was written";
+                return Err(CommandError::fixed(text).into());
             }
             replies.push(reply);
         }
@@ -420,6 +433,20 @@ impl kv_script::Host for Host {
             }
         }
         Ok(())
+    }
+
+    fn extend_time(&mut self) -> Result<Duration, Abort> {
+        let limit = self.node().frontend.executor.time_limit();
+        self.stop = Some(match self.timer.tick() {
+            // One tick at a time, because the limit may change.
+            Some(used) if used < limit => return Ok(TICK),
+            Some(_) => Stop::Failed(CommandError::generic(format!(
+                "the script exceeded its time limit of {limit:?} of CPU time (script-time-limit); \
+                 nothing was written"
+            ))),
+            None => Stop::Preempted,
+        });
+        Err(Abort::Host)
     }
 
     fn allows(&mut self, request: &[u8]) -> Option<bool> {

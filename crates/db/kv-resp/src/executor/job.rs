@@ -1,29 +1,32 @@
-//! The executor's queue, its jobs and their results.
+//! The executor's state, its jobs and their results.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use kv_core::{Batch, Command, Reply};
+use kv_node::api::ReplySender;
 use kv_node::api::accounts::Known;
 use kv_node::api::push::Message;
-use kv_script::KillSwitch;
 use parking_lot::Mutex;
 use resp::{Encoder, Protocol};
-use tokio::sync::{mpsc, oneshot};
 
+use super::cache::Cache;
 use super::contention::Contention;
 use super::outages::Outages;
+use super::pool::Pool;
+use super::schedule::Needs;
 use crate::clients::Client;
 use crate::error::CommandError;
 use crate::session::Frontend;
 
-/// The handle to the thread, which starts with the first job and ends with the frontend.
-#[derive(Default)]
+/// The handle to the threads, which end with the frontend.
 pub(crate) struct Executor {
-    pub(super) jobs: Mutex<Option<mpsc::Sender<Job>>>,
-    pub(crate) switch: KillSwitch,
+    pub(super) pool: Arc<Pool>,
+    pub(super) cache: Mutex<Cache>,
+    pub(super) time_limit_ms: AtomicU64,
     pub(super) outages: Outages,
     pub(crate) contention: Contention,
 }
@@ -74,10 +77,10 @@ impl Outcome {
 pub(super) struct Job {
     pub(super) frontend: Arc<Frontend>,
     pub(super) work: Work,
-    pub(super) done: oneshot::Sender<Result<Outcome, CommandError>>,
+    pub(super) done: ReplySender<Result<Outcome, CommandError>>,
     /// The keys of the attempts that lost a conflict.
     pub(super) contended: Vec<Bytes>,
-    pub(super) conflicts: u32,
+    pub(super) needs: Needs,
     /// Those of its conflicts in which one of its keys had expired, or a part of one.
     pub(super) expiry_conflicts: u32,
     /// The time of its first conflict.
@@ -86,6 +89,12 @@ pub(super) struct Job {
     pub(super) took: Duration,
     /// The most scripts of a pipeline that the next attempt runs.
     pub(super) scripts_max: usize,
+}
+
+impl AsRef<Needs> for Job {
+    fn as_ref(&self) -> &Needs {
+        &self.needs
+    }
 }
 
 impl Job {

@@ -1,5 +1,5 @@
 //! The groups that have no leader, and the keys that stay locked by a cross-shard write, so that
-//! the executor's only thread does not wait for them.
+//! the executor's threads do not wait for them.
 //!
 //! After one failed read, a job that needs such a group or key is handed back to its connection,
 //! which waits for it and then submits the job again.

@@ -1,4 +1,4 @@
-//! The executor's loop: reserve, run, commit, answer or retry.
+//! A thread's loop: reserve, run, commit, answer or retry.
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
@@ -7,30 +7,33 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use futures_util::future::{join_all, join3};
-use kv_commands::{Control, Handler, Lookup};
-use kv_core::database::qualify;
+use futures_util::future::join3;
+use kv_commands::{Control, Handler};
+use kv_core::Batch;
 use kv_core::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
-use kv_core::overlay::{Commit, Overlay};
-use kv_core::{Batch, Reply, ReplyError};
+use kv_core::overlay::Overlay;
 use kv_node::api::push::Message;
-use kv_node::api::{Database, ExecuteError, Feature};
-use kv_script::KillSwitch;
-use resp::{Decoder, Encoder, Request};
-use tokio::runtime::{Builder, Runtime};
-use tokio::sync::mpsc;
+use kv_node::api::{Database, Feature, ReplyBatch};
+use resp::{Encoder, Request};
 
+use super::commit::commit_all;
+use super::contention::hash;
+use super::declared::{KEYS_MAX, for_each_key, for_each_request};
 use super::host::{Host, Node, Stop};
+use super::pool::Worker;
+use super::schedule::Needs;
 use super::scripts::Scripts;
-use super::{Caller, JOBS_MAX, Job, Outcome, Work};
+use super::timer::{Others, TIME_SLICE};
+use super::{Caller, Job, Outcome, Work};
 use crate::databases::selected_by;
 use crate::error::{CommandError, FromNode as _};
-use crate::query::read;
 use crate::session::Frontend;
 use crate::{limits, random};
 
-/// A round takes no further job or pipelined script after this time, or this many bytes of writes.
-const ROUND_TIME_AIM: Duration = Duration::from_millis(20);
+/// The initial capacity of a reply.
+const REPLY_BYTES: usize = 64;
+
+/// A round takes no further job or pipelined script after this many bytes of writes.
 const ROUND_BYTES_AIM: usize = 256 << 10;
 
 /// A job with more bytes of messages is left to its connection, which sends them in pieces.
@@ -69,9 +72,10 @@ const CONTENDED: CommandError = CommandError::fixed(
 type Attempt = (Job, Result<Outcome, Stop>);
 
 struct Rounds {
-    runtime: Rc<Runtime>,
+    worker: Rc<Worker>,
     host: Rc<RefCell<Host>>,
     scripts: Scripts,
+    /// The jobs of the round that have not run.
     jobs: VecDeque<Job>,
     /// The start of the current round's jobs.
     began: Instant,
@@ -80,32 +84,18 @@ struct Rounds {
 }
 
 /// Runs jobs until the frontend is dropped.
-pub(super) fn serve(mut receiver: mpsc::Receiver<Job>, switch: KillSwitch) {
-    let runtime = match Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => Rc::new(runtime),
-        Err(error) => return tracing::error!("scripts cannot run: {error}"),
-    };
+pub(super) fn serve(worker: &Rc<Worker>) {
     let host = Rc::new(RefCell::new(Host::new()));
     let mut rounds = Rounds {
-        runtime,
-        scripts: Scripts::new(Rc::clone(&host), switch),
+        worker: Rc::clone(worker),
+        scripts: Scripts::new(Rc::clone(&host), worker.switch()),
         host,
         jobs: VecDeque::new(),
         began: Instant::now(),
         isolated_until: Instant::now(),
     };
-    loop {
-        if rounds.jobs.is_empty() {
-            match rounds.runtime.block_on(receiver.recv()) {
-                Some(job) => rounds.jobs.push_back(job),
-                None => return,
-            }
-        }
-        while rounds.jobs.len() < JOBS_MAX
-            && let Ok(job) = receiver.try_recv()
-        {
-            rounds.jobs.push_back(job);
-        }
+    while let Some(jobs) = worker.next_round() {
+        rounds.jobs = jobs;
         let frontend = Arc::clone(&rounds.jobs[0].frontend);
         rounds.round(&frontend);
     }
@@ -115,67 +105,106 @@ impl Rounds {
     fn round(&mut self, frontend: &Arc<Frontend>) {
         let database = frontend.handle.database();
         let mut reserved = self.reserve(database);
-        if let Err(error) = self.runtime.block_on(database.read_barrier()) {
+        if let Err(error) = self.worker.runtime.block_on(database.read_barrier()) {
             for job in self.jobs.drain(..) {
-                drop(job.done.send(Err(CommandError::of_read(error))));
+                job.done.send(Err(CommandError::of_read(error)));
             }
-            return;
+            return self.worker.end_round(VecDeque::new(), Vec::new());
         }
         let mut overlay = Overlay::new(date_ms(database), random::number());
         overlay.select_events(database.event_filter());
         overlay.send_clocks(database.supports(Feature::CommitClocks));
+        if database.supports(Feature::Level11) {
+            overlay.allow_staging();
+        }
         if database.complete_view().is_none() {
             self.preload(frontend, &mut overlay);
         }
-        let node = Node::new(Arc::clone(frontend), Rc::clone(&self.runtime));
+        let node = Node::new(Arc::clone(frontend), Rc::clone(&self.worker.runtime));
         self.host.borrow_mut().begin(node, overlay);
+        self.scripts.begin_round();
+        let mut ran = self.run_jobs(frontend);
+        if !self.jobs.is_empty() {
+            let kept: Vec<_> = ran.iter().map(|it| &it.0.needs).collect();
+            self.worker.keep_only(&kept, &mut self.jobs);
+        }
+        let publishes = ran.iter().flat_map(|it| &it.1).any(|it| !it.messages.is_empty());
+        let ticket = publishes.then(|| self.worker.ticket());
+        self.commit(database, &mut ran, &mut reserved);
+        if let Some(ticket) = ticket {
+            ticket.wait();
+            publish(database, &mut ran);
+        }
+        self.finish(ran);
+    }
+
+    fn run_jobs(&mut self, frontend: &Frontend) -> Vec<Attempt> {
         self.began = Instant::now();
-        let mut ran = Vec::new();
+        let mut ran = Vec::with_capacity(self.jobs.len());
         // A token must cover its job's writes, and no others.
         let is_alone = self.jobs[0].with_tokens().is_some();
         // A new job brings unreserved keys, and a conflict on them aborts every job in the same
         // transaction. That must not happen to a job repeatedly.
-        let excludes_new = self.jobs[0].conflicts > 1;
+        let excludes_new = self.jobs[0].needs.conflicts > 1;
         let may_join = |next: &Job| {
             let fits = match excludes_new {
-                true => next.conflicts > 0,
-                false => next.conflicts <= CONFLICTS_AT_FRONT_MAX,
+                true => next.needs.conflicts > 0,
+                false => next.needs.conflicts <= CONFLICTS_AT_FRONT_MAX,
             };
-            // The reservations of the others would end while a slow job runs.
-            !is_alone && next.with_tokens().is_none() && fits && next.took <= ROUND_TIME_AIM
+            // The reservations of the others would end while a long job runs.
+            !is_alone && next.with_tokens().is_none() && fits && next.took <= TIME_SLICE
         };
         while let Some(next) = self.jobs.front()
             && (ran.is_empty() || may_join(next) && !self.is_full())
             && let Some(mut job) = self.jobs.pop_front()
         {
             let began = Instant::now();
+            let others = self.others(&job, ran.is_empty());
+            self.host.borrow_mut().timer.others = others;
             let result = self.run(frontend, &mut job);
+            let others = core::mem::take(&mut self.host.borrow_mut().timer.others);
+            job.needs.is_slow = matches!(others, Others::Absent);
+            if let Others::Waiting(.., rest) = others {
+                self.jobs = rest;
+            }
             job.took = began.elapsed();
-            if let (Ok(outcome), true) = (&result, job.took > ROUND_TIME_AIM) {
+            if let (Ok(outcome), true) = (&result, job.took > TIME_SLICE) {
                 // A slow script ends its pipeline's turn. A retry leaves it to the next job.
                 job.scripts_max = outcome.encoded.len().saturating_sub(1).max(1);
             }
             ran.push((job, result));
         }
-        self.commit(database, &mut ran, &mut reserved);
-        self.finish(database, ran);
+        ran
+    }
+
+    /// Lends the other jobs to the timer, unless they have run or hold reservations.
+    fn others(&mut self, job: &Job, is_first: bool) -> Others {
+        if job.needs.is_slow {
+            Others::Absent
+        } else if is_first && self.jobs.iter().all(|it| it.contended.is_empty()) {
+            let needs = Needs { is_slow: true, ..job.needs.clone() };
+            Others::Waiting(Rc::clone(&self.worker), needs, core::mem::take(&mut self.jobs))
+        } else {
+            Others::Bound
+        }
     }
 
     /// Commits the round, and corrects the results of the jobs whose transaction failed.
     fn commit(&mut self, database: &Database, ran: &mut [Attempt], reserved: &mut BTreeSet<Bytes>) {
         let overlay = self.host.borrow_mut().end();
+        let may_batch = reserved.is_empty();
         let mut commits = overlay.commits(reserved);
         if let (job, Ok(outcome)) = &ran[0]
             && let Some(original) = job.with_tokens()
         {
             commits[0].wrap(original, &outcome.replies[0]);
         }
-        let committing = commits.into_iter().map(|it| commit(database, &overlay, it));
+        let committing = commit_all(database, &overlay, commits, may_batch);
         let unused: Vec<_> = reserved.iter().map(|key| &key[..]).collect();
         // It is polled last, so it runs while the transactions are being replicated.
         let collecting = async { self.scripts.collect_garbage() };
-        let all = join3(join_all(committing), database.release(&unused), collecting);
-        let (committed, (), ()) = self.runtime.block_on(all);
+        let all = join3(committing, database.release(&unused), collecting);
+        let (committed, (), ()) = self.worker.runtime.block_on(all);
         for (commit, verdict) in committed {
             let mut stop = match (verdict, &mut ran[0].1) {
                 (Ok(Some(reply)), Ok(outcome)) => {
@@ -198,7 +227,7 @@ impl Rounds {
                 ran[unit].1 = Err(stop.clone());
             }
         }
-        for (job, _) in ran.iter_mut().filter(|it| it.1.is_err()) {
+        for (job, _) in ran.iter_mut().filter(|it| matches!(it.1, Err(Stop::Conflict))) {
             let date_ms = date_ms(database);
             let has_expired = |key: &Bytes| overlay.expires_by(key, date_ms);
             job.expiry_conflicts += u32::from(job.contended.iter().any(has_expired));
@@ -207,22 +236,16 @@ impl Rounds {
 
     fn is_full(&self) -> bool {
         let host = self.host.borrow();
-        self.began.elapsed() > ROUND_TIME_AIM
+        self.began.elapsed() > TIME_SLICE
             || self.began < self.isolated_until
             || host.overlay.commit_bytes() + host.published_bytes > ROUND_BYTES_AIM
     }
 
     /// Answers jobs, or queues them again.
-    fn finish(&mut self, database: &Database, mut ran: Vec<Attempt>) {
-        // Here, because the connections would publish them in any order.
-        for outcome in ran.iter_mut().flat_map(|it| &mut it.1) {
-            let bytes = |it: &Message| size_of::<Message>() + it.channel.len() + it.payload.len();
-            if (1..=ORDERED_BYTES_MAX).contains(&outcome.messages.iter().map(bytes).sum()) {
-                let messages = core::mem::take(&mut outcome.messages);
-                outcome.publishing = Some(Box::pin(database.publish_now(messages)));
-            }
-        }
-        for (mut job, result) in ran.into_iter().rev() {
+    fn finish(&self, ran: Vec<Attempt>) {
+        let (mut front, mut back, mut replies) =
+            (VecDeque::new(), Vec::new(), ReplyBatch::default());
+        for (mut job, result) in ran {
             let result = match result {
                 Ok(outcome) => Ok(outcome),
                 // Only the first script was refused. The connection submits the others again.
@@ -237,24 +260,44 @@ impl Rounds {
                 Err(Stop::Postponed(key)) => {
                     Ok(Outcome { postponed: Some((job.work, key)), ..Outcome::default() })
                 }
+                Err(Stop::Preempted) => {
+                    job.needs.is_slow = true;
+                    front.push_back(job);
+                    continue;
+                }
                 Err(Stop::Conflict) => {
                     let since = job.retried_since.get_or_insert_with(Instant::now);
                     if since.elapsed() < RETRY_TIME_MAX {
-                        job.conflicts += 1;
-                        job.contended.sort_unstable();
-                        job.contended.dedup();
-                        match job.conflicts > CONFLICTS_AT_FRONT_MAX {
-                            true => self.jobs.push_back(job),
-                            false => self.jobs.push_front(job),
+                        self.note_conflict(&mut job);
+                        match job.needs.conflicts > CONFLICTS_AT_FRONT_MAX {
+                            true => back.push(job),
+                            false => front.push_back(job),
                         }
                         continue;
                     }
                     Err(CONTENDED)
                 }
             };
-            // The connection may be gone.
-            drop(job.done.send(result));
+            replies.push(job.done, result);
         }
+        self.worker.end_round(front, back);
+        replies.flush();
+    }
+
+    /// Makes a job claim the keys that it has used.
+    fn note_conflict(&self, job: &mut Job) {
+        job.needs.conflicts += 1;
+        job.contended.sort_unstable();
+        job.contended.dedup();
+        let mut keys: BTreeSet<_> = job.needs.keys.iter().copied().collect();
+        let declared = keys.len();
+        keys.extend(
+            job.contended.iter().take(KEYS_MAX.saturating_sub(declared)).map(|key| hash(key)),
+        );
+        if keys.len() > declared {
+            self.worker.serialize();
+        }
+        job.needs.keys = keys.into_iter().collect();
     }
 
     /// Reserves the keys of the jobs that have lost a conflict.
@@ -265,7 +308,7 @@ impl Rounds {
             let took: Duration = self.jobs.iter().map(|job| job.took).sum();
             let names: Vec<_> = keys.iter().map(|key| &key[..]).collect();
             let reserving = database.reserve(&names, RESERVATION_MARGIN + 2 * took);
-            if let Err(error) = self.runtime.block_on(reserving) {
+            if let Err(error) = self.worker.runtime.block_on(reserving) {
                 tracing::debug!("keys could not be reserved: {error}");
             }
             self.postpone_expiry(database);
@@ -282,7 +325,7 @@ impl Rounds {
             let duration = (margin + 2 * job.took).min(POSTPONEMENT_MAX);
             let keys = bounded(job.contended.iter().cloned(), RESERVED_MAX);
             let keys: Vec<_> = keys.iter().map(|key| &key[..]).collect();
-            self.runtime.block_on(database.postpone_expiry(&keys, duration));
+            self.worker.runtime.block_on(database.postpone_expiry(&keys, duration));
         }
     }
 
@@ -291,20 +334,7 @@ impl Rounds {
         let mut keys = Vec::new();
         for job in &self.jobs {
             keys.extend(job.contended.iter().cloned());
-            let mut add = |key: &[u8]| keys.push(Bytes::copy_from_slice(key));
-            match &job.work {
-                Work::Commands(batch) => batch.each().for_each(|it| it.0.for_each_key(&mut add)),
-                Work::Pipeline(caller, requests) | Work::Transaction(caller, requests, _) => {
-                    let mut database = caller.database;
-                    for_each_request(frontend, requests, |command, request| {
-                        database = selected_by(frontend.handle.database(), command.spec, request)
-                            .unwrap_or(database);
-                        let keys = command.spec.keys_of(request);
-                        keys.for_each(|key| add(&qualify(database, key)));
-                        true
-                    });
-                }
-            }
+            for_each_key(frontend, &job.work, &mut |key| keys.push(Bytes::copy_from_slice(key)));
         }
         let (outages, database) = (&frontend.executor.outages, frontend.handle.database());
         keys.retain(|key| kv_commands::arguments::is_key(key) && !outages.covers(database, key));
@@ -312,7 +342,7 @@ impl Rounds {
         keys.iter().for_each(|key| batch.push(&Overlay::fetch(key)));
         let fetching = frontend.handle.database().execute(batch);
         // A key that is missing here is asked for again, and its error reported then.
-        let replies = self.runtime.block_on(fetching).unwrap_or_default();
+        let replies = self.worker.runtime.block_on(fetching).unwrap_or_default();
         for (key, reply) in keys.iter().zip(replies) {
             overlay.preload(key, reply);
         }
@@ -337,7 +367,9 @@ impl Rounds {
         };
         let mut host = self.host.borrow_mut();
         if let Err(stop) = result {
-            job.contended.extend(host.overlay.recent_keys());
+            if matches!(stop, Stop::Conflict) {
+                job.contended.extend(host.overlay.recent_keys());
+            }
             host.overlay.roll_back();
             host.messages.clear();
             // The connection submits the rest of a pipeline again, but only after a conflict.
@@ -345,7 +377,7 @@ impl Rounds {
                 _ if !matches!(job.work, Work::Pipeline(..)) => return Err(stop),
                 Stop::Failed(error) => outcome.push_error(&error),
                 _ if outcome.encoded.is_empty() => return Err(stop),
-                Stop::Conflict | Stop::Postponed(_) => {}
+                Stop::Conflict | Stop::Preempted | Stop::Postponed(_) => {}
             }
         }
         outcome.messages.append(&mut host.messages);
@@ -419,7 +451,7 @@ impl Rounds {
         command: kv_commands::Command,
         request: &Request<'_>,
     ) -> Result<BytesMut, Stop> {
-        let mut reply = BytesMut::new();
+        let mut reply = BytesMut::with_capacity(REPLY_BYTES);
         let out = &mut Encoder::new(&mut reply, caller.protocol);
         self.host.borrow_mut().set_caller(caller);
         self.host.borrow_mut().overlay.begin_request(false);
@@ -432,23 +464,19 @@ impl Rounds {
     }
 }
 
-fn has_several_scripts((job, result): &Attempt) -> bool {
-    matches!(job.work, Work::Pipeline(..)) && result.as_ref().is_ok_and(|it| it.encoded.len() > 1)
+/// Publishes the messages of a round here, because the connections would do so in any order.
+fn publish(database: &Database, ran: &mut [Attempt]) {
+    for outcome in ran.iter_mut().flat_map(|it| &mut it.1) {
+        let bytes = |it: &Message| size_of::<Message>() + it.channel.len() + it.payload.len();
+        if (1..=ORDERED_BYTES_MAX).contains(&outcome.messages.iter().map(bytes).sum()) {
+            let messages = core::mem::take(&mut outcome.messages);
+            outcome.publishing = Some(Box::pin(database.publish_now(messages)));
+        }
+    }
 }
 
-/// Visits encoded requests until `visit` returns false.
-fn for_each_request(
-    frontend: &Frontend,
-    mut requests: &[u8],
-    mut visit: impl FnMut(kv_commands::Command, &Request<'_>) -> bool,
-) {
-    let mut decoder = Decoder::new(limits::REQUEST);
-    while let Ok(Some(request)) = decoder.decode(requests)
-        && let Lookup::Known(command) = frontend.commands.lookup(&request)
-        && visit(command, &request)
-    {
-        requests = &requests[request.consumed()..];
-    }
+fn has_several_scripts((job, result): &Attempt) -> bool {
+    matches!(job.work, Work::Pipeline(..)) && result.as_ref().is_ok_and(|it| it.encoded.len() > 1)
 }
 
 /// The current date by the cluster's clock.
@@ -471,46 +499,4 @@ fn bounded(
         bytes += if set.insert(key) { length } else { 0 };
     }
     set
-}
-
-/// Runs a transaction. One that only compares needs no log entry. One with tokens gives its reply.
-async fn commit(
-    database: &Database,
-    overlay: &Overlay,
-    mut commit: Commit,
-) -> (Commit, Result<Option<Reply>, Stop>) {
-    let batch = core::mem::take(&mut commit.batch);
-    let Some((command, _)) = batch.each().next() else {
-        let verdict = match batch.is_empty() {
-            true => Ok(None),
-            // It has a field that no node would decode.
-            false => Err(CommandError::COMMAND_TOO_LARGE.into()),
-        };
-        return (commit, verdict);
-    };
-    let has_tokens = command.foreseen().is_some();
-    let reply = if command.is_read_only() {
-        read(database, &command).await
-    } else {
-        let mut replies = database.execute(batch.clone()).await;
-        // Only now, so that ordinary commits are no larger.
-        if let Ok([Reply::Error(ReplyError::DiskFull)]) | Err(ExecuteError::DiskFull) =
-            replies.as_deref()
-            && overlay.adds_nothing(&commit.units)
-        {
-            replies = database.execute(Overlay::waive_space(&batch)).await;
-        }
-        let replies = replies.map_err(CommandError::of_execute);
-        replies.and_then(|mut it| it.pop().ok_or(CommandError::UNKNOWN))
-    };
-    let verdict = match reply {
-        Ok(Reply::Error(ReplyError::VersionMismatch { .. })) => Err(Stop::Conflict),
-        Ok(reply) if has_tokens => Ok(Some(reply)),
-        Ok(Reply::Transaction(done)) if done.succeeded => Ok(None),
-        Ok(Reply::Transaction(_)) => Err(Stop::Conflict),
-        Ok(Reply::Error(error)) => Err(CommandError::of_reply(error, "eval").into()),
-        Ok(_) => Err(CommandError::UNKNOWN.into()),
-        Err(error) => Err(error.into()),
-    };
-    (commit, verdict)
 }

@@ -2,26 +2,32 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::time::Duration;
 
 use kv_commands::arguments::{from, integer, is};
 use kv_commands::{Command, Flags, Role, ScriptAction};
 use kv_script::{Abort, Call, Interpreter, KillSwitch, Limits, Script};
+use parking_lot::MutexGuard;
 use resp::{Encoder, Request};
 
+use super::cache::{BODY, Cache, FLUSHED};
 use super::functions::Libraries;
 use super::host::{Host, Node, Ran, Stop};
-use super::registry::{BODY, Cache, FLUSHED, check_size};
+use super::registry::check_size;
+use super::timer::TICK;
 use crate::error::CommandError;
 use crate::random;
 
-/// The time is Redis's default for `BUSY`.
-const LIMITS: Limits = Limits { time: Duration::from_secs(5), memory_bytes: 256 << 20 };
+/// The host extends the time.
+const LIMITS: Limits = Limits { time: TICK, memory_bytes: 256 << 20 };
+
+/// The scripts that a round finds again without the node's cache.
+const RECENT_MAX: usize = 16;
 
 pub(super) struct Scripts {
     host: Rc<RefCell<Host>>,
     interpreter: Interpreter,
-    cache: Cache,
+    /// Scripts that this round has run.
+    recent: Vec<Script>,
     libraries: Libraries,
 }
 
@@ -39,9 +45,18 @@ impl Scripts {
         Self {
             interpreter: Interpreter::new(Rc::<RefCell<Host>>::clone(&host), LIMITS, switch),
             host,
-            cache: Cache::default(),
+            recent: Vec::new(),
             libraries: Libraries::default(),
         }
+    }
+
+    /// Its jobs may follow a `SCRIPT FLUSH` of another thread or node.
+    pub(super) fn begin_round(&mut self) {
+        self.recent.clear();
+    }
+
+    fn node(&self) -> Node {
+        self.host.borrow().node().clone()
     }
 
     /// See [`Interpreter::collect_garbage`].
@@ -56,12 +71,12 @@ impl Scripts {
         request: &Request<'_>,
         out: &mut Encoder<'_>,
     ) -> Ran {
-        let (node, role) = (self.host.borrow().node().clone(), command.spec.role);
-        self.cache.refresh(&node.system());
+        let role = command.spec.role;
         if !command.spec.runs_script() {
-            return Ok(self.manage(&node, role, request, out));
+            self.recent.clear();
+            return Ok(self.manage(&self.node(), role, request, out));
         }
-        let code = match self.code(&node, role, request) {
+        let code = match self.code(role, request) {
             Ok(code) => code,
             Err(error) => return Ok(Err(error)),
         };
@@ -74,6 +89,7 @@ impl Scripts {
         self.host.borrow_mut().is_read_only = is_read_only || no_writes == Some(true);
         let allows_oom = code.flags.is_some_and(kv_script::Flags::allows_oom);
         self.host.borrow_mut().overlay.begin_request(allows_oom);
+        self.host.borrow_mut().timer.begin_script();
         let inputs: Vec<_> = from(request, 3).collect();
         let (keys, arguments) = inputs.split_at(code.key_count);
         let call = Call {
@@ -88,9 +104,7 @@ impl Scripts {
         ran.map(Ok).map_err(|reason| {
             stop.unwrap_or_else(|| {
                 Stop::Failed(CommandError::fixed(match reason {
-                    Abort::Time => {
-                        "ERR the script exceeded its time limit of 5 s; nothing was written"
-                    }
+                    Abort::Time => "ERR the script exceeded its time limit; nothing was written",
                     Abort::Memory => {
                         "ERR the script exceeded its memory limit of 256 MiB; nothing was written"
                     }
@@ -100,14 +114,10 @@ impl Scripts {
         })
     }
 
-    fn code(
-        &mut self,
-        node: &Node,
-        role: Role,
-        request: &Request<'_>,
-    ) -> Result<Code, CommandError> {
+    fn code(&mut self, role: Role, request: &Request<'_>) -> Result<Code, CommandError> {
         if role == Role::CallFunction {
-            self.libraries.refresh(node, &mut self.interpreter)?;
+            let node = self.node();
+            self.libraries.refresh(&node, &mut self.interpreter)?;
             let (script, info) = self.libraries.find(&request[1])?;
             let bad = |_| CommandError::fixed("ERR Bad number of keys provided");
             return Ok(Code {
@@ -118,13 +128,7 @@ impl Scripts {
             });
         }
         let key_count = key_count(integer(&request[2])?, request)?;
-        let script = if role == Role::Script(ScriptAction::EvalSha) {
-            let script = self.cache.find(&node.system(), &request[1]);
-            let missing = "NOSCRIPT No matching script. Please use EVAL.";
-            script.ok_or_else(|| CommandError::fixed(missing))?
-        } else {
-            self.compile(&request[1])?
-        };
+        let script = self.script(&request[1], role == Role::Script(ScriptAction::EvalSha))?;
         Ok(Code {
             flags: script.flags().map_err(CommandError::new)?,
             script,
@@ -133,11 +137,31 @@ impl Scripts {
         })
     }
 
+    /// The script with this digest or source.
+    fn script(&mut self, text: &[u8], is_digest: bool) -> Result<Script, CommandError> {
+        let is_it = |it: &&Script| match is_digest {
+            true => it.sha().as_bytes().eq_ignore_ascii_case(text),
+            false => it.source() == text,
+        };
+        if let Some(script) = self.recent.iter().find(is_it) {
+            return Ok(script.clone());
+        }
+        let script = if is_digest {
+            let missing = "NOSCRIPT No matching script. Please use EVAL.";
+            find(&self.node(), text).ok_or_else(|| CommandError::fixed(missing))?
+        } else {
+            self.compile(text)?
+        };
+        self.recent.truncate(RECENT_MAX - 1);
+        self.recent.push(script.clone());
+        Ok(script)
+    }
+
     /// Compiles a script, and caches it on this node.
     fn compile(&mut self, source: &[u8]) -> Result<Script, CommandError> {
         let script = Script::new(source);
         self.interpreter.check(&script).map_err(CommandError::new)?;
-        self.cache.insert(&script);
+        cache(&self.node()).insert(&script);
         Ok(script)
     }
 
@@ -157,9 +181,8 @@ impl Scripts {
             }
             Role::Script(ScriptAction::Exists) => {
                 out.array(request.len() - 2);
-                let system = node.system();
                 for sha in from(request, 2) {
-                    out.integer(self.cache.find(&system, sha).is_some().into());
+                    out.integer(find(node, sha).is_some().into());
                 }
             }
             Role::Script(ScriptAction::Flush) if !is_flush_mode(request) => {
@@ -178,6 +201,17 @@ impl Scripts {
         }
         Ok(())
     }
+}
+
+/// The node's cache, as of the last `SCRIPT FLUSH`.
+fn cache(node: &Node) -> MutexGuard<'_, Cache> {
+    let mut cache = node.frontend.executor.cache.lock();
+    cache.refresh(&node.system());
+    cache
+}
+
+fn find(node: &Node, sha: &[u8]) -> Option<Script> {
+    cache(node).find(&node.system(), sha)
 }
 
 /// Returns true if the arguments of a `FLUSH` are valid.

@@ -120,7 +120,7 @@ async fn the_scripts_of_one_node_publish_in_the_order_of_their_commits() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_read_beyond_a_limit_is_not_reported_as_an_outage() {
+async fn a_cross_shard_read_uses_more_keys_than_an_entry_has_room_for() {
     let site = Site::sharded().await;
     let mut client = site.connect(n(2)).await;
     let numbers: Vec<_> = (0..66_000).map(|it: u32| it.to_string()).collect();
@@ -128,5 +128,5 @@ async fn a_read_beyond_a_limit_is_not_reported_as_an_outage() {
         client.write(&format!("RPUSH a {}", part.join(" "))).await;
     }
     let reply = client.retry("SORT_RO a BY w* LIMIT 0 2").await;
-    assert!(reply.contains("65,536 keys"), "{reply}");
+    assert_eq!(reply, "[0 1]");
 }

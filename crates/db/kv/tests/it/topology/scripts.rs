@@ -262,10 +262,81 @@ async fn an_endless_script_delays_no_command_and_writes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn endless_scripts_hold_up_no_script_on_other_keys() {
+    let deployment = Deployment::start(Shape::OneNode, Transport::Plain).await;
+    let mut control = connect(&deployment, 0).await;
+    assert_eq!(ask(&mut control, &["CONFIG SET script-time-limit 1000000000"]).await, "+OK");
+    let (mut endless, mut short) = (JoinSet::new(), JoinSet::new());
+    // They arrive together, so both kinds meet in a round.
+    for client in 0..12 {
+        let mut connection = connect(&deployment, 0).await;
+        if client % 4 == 1 {
+            let script = format!("EVAL|redis.call('incr', 'n') while true do end|1|{client}");
+            endless.spawn(async move { ask(&mut connection, &[&script]).await });
+            continue;
+        }
+        short.spawn(async move {
+            let script = format!("EVAL|return redis.call('incr', KEYS[1])|1|{client}");
+            for count in 1..=20 {
+                assert_eq!(ask(&mut connection, &[&script]).await, format!(":{count}"));
+            }
+        });
+    }
+    short.join_all().await;
+    assert!(endless.try_join_next().is_none());
+    ask(&mut control, &["CONFIG SET script-time-limit 50"]).await;
+    for reply in endless.join_all().await {
+        assert!(reply.contains("time limit of 50ms"), "{reply}");
+    }
+    assert_eq!(ask(&mut control, &["EXISTS n"]).await, ":0");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scripts_of_different_threads_commit_and_publish_an_undeclared_counter_in_order() {
+    let deployment = Deployment::start(Shape::OneNode, Transport::Plain).await;
+    let mut listener = Client::connect(deployment.frontends[0].resp.local_addr());
+    tokio::task::block_in_place(|| listener.call(&["SUBSCRIBE", "counts"]));
+    let mut clients = JoinSet::new();
+    for client in 0..10 {
+        let mut connection = connect(&deployment, 0).await;
+        let script =
+            format!("EVAL|redis.call('publish', 'counts', redis.call('incr', 'n'))|1|{client}");
+        clients.spawn(async move {
+            for _ in 0..20 {
+                ask(&mut connection, &[&script]).await;
+            }
+        });
+    }
+    clients.join_all().await;
+    for count in 1..=200 {
+        let message = show(&tokio::task::block_in_place(|| listener.receive()));
+        assert!(message.ends_with(&format!(" {count}")), "{message} instead of {count}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_script_drains_more_jobs_than_an_entry_has_room_for() {
+    let fill = "EVAL|for n = 1, 1000 do redis.call('hset', 'job:' .. n, 'data', n)
+        redis.call('rpush', 'wait', n) end|0";
+    let drain = "EVAL|for _, n in ipairs(redis.call('lrange', 'wait', 0, -1)) do
+          local keys = {'job:' .. n}
+          for part = 2, 67 do keys[part] = n .. ':' .. part end
+          redis.call('del', unpack(keys))
+        end
+        redis.call('del', 'wait') return 'done'|0";
+    let deployment = Deployment::start(Shape::OneNode, Transport::Plain).await;
+    let client = &mut connect(&deployment, 0).await;
+    assert_eq!(ask(client, &[fill, "DBSIZE"]).await, ":1001");
+    assert_eq!(ask(client, &[drain]).await, "$4 done");
+    assert_eq!(ask(client, &["DBSIZE"]).await, ":0");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn errors_limits_watches_and_permissions() {
     let deployment = Deployment::start(Shape::OneNode, Transport::Plain).await;
     let client = &mut connect(&deployment, 0).await;
-    let huge = "EVAL|for i = 1, 3 do redis.call('set', 'big' .. i, ('x'):rep(6e6)) end|0";
+    let huge = "EVAL|local text = ('x'):rep(6e6) redis.call('set', 'big1', text)
+        for i = 1, 6 do redis.call('publish', 'news', text) end|0";
     let set = "EVAL|return redis.call('set', ARGV[1], 1)|0|";
     let (mine, theirs) = (format!("{set}mine"), format!("{set}theirs"));
     let elsewhere = "EVAL|redis.call('select', 2) return redis.call('incr', 'db')|0";

@@ -1,0 +1,110 @@
+//! Sends the transactions of a round, in one batch per group where that is possible.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+use kv_core::overlay::{Commit, Overlay};
+use kv_core::{Batch, Reply, ReplyError};
+use kv_node::api::{Database, ExecuteError};
+
+use super::host::Stop;
+use crate::error::{CommandError, FromNode as _};
+use crate::query::read;
+
+/// A larger transaction is sent by itself.
+const BATCHED_BYTES_MAX: usize = 64 << 10;
+
+/// A transaction with tokens gives its reply.
+type Verdict = Result<Option<Reply>, Stop>;
+
+/// Runs transactions concurrently. They must not be batched if any has tokens, or releases a
+/// reservation: a leader would give priority to its whole batch.
+pub(super) async fn commit_all(
+    database: &Database,
+    overlay: &Overlay,
+    commits: Vec<Commit>,
+    may_batch: bool,
+) -> Vec<(Commit, Verdict)> {
+    let (mut alone, mut by_group) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    let may_batch = may_batch && commits.len() > 1;
+    for commit in commits {
+        let group = commit.keys.first().and_then(|key| database.group_of(key));
+        let is_batched = may_batch
+            && commit.batch.bytes().len() <= BATCHED_BYTES_MAX
+            && !commit.batch.is_read_only()
+            && (group.is_none()
+                || commit.keys[1..].iter().all(|key| database.group_of(key) == group));
+        match is_batched {
+            true => by_group.entry(group).or_default().push(commit),
+            false => alone.push(vec![commit]),
+        }
+    }
+    let sent = by_group.into_values().chain(alone).map(|it| commit_batch(database, overlay, it));
+    join_all(sent).await.into_iter().flatten().collect()
+}
+
+async fn commit_batch(
+    database: &Database,
+    overlay: &Overlay,
+    commits: Vec<Commit>,
+) -> Vec<(Commit, Verdict)> {
+    let mut replies = vec![None; commits.len()];
+    if commits.len() > 1 {
+        let mut batch = Batch::with_capacity(commits.iter().map(|it| it.batch.bytes().len()).sum());
+        commits.iter().for_each(|it| batch.append(&it.batch));
+        let mut outcome = database.execute(batch).await.map(Vec::into_iter);
+        replies.fill_with(|| match outcome.as_mut().map(Iterator::next) {
+            // Some may be admitted by themselves.
+            Ok(Some(Reply::Error(ReplyError::DiskFull))) | Err(ExecuteError::DiskFull) => None,
+            Ok(reply) => Some(reply.ok_or(CommandError::UNKNOWN)),
+            Err(error) => Some(Err(CommandError::of_execute(*error))),
+        });
+    }
+    let mut verdicts = Vec::with_capacity(commits.len());
+    for (commit, reply) in commits.into_iter().zip(replies) {
+        let verdict = match reply {
+            Some(reply) => verdict(reply, false),
+            None => commit_alone(database, overlay, &commit).await,
+        };
+        verdicts.push((commit, verdict));
+    }
+    verdicts
+}
+
+/// Runs a transaction. One that only compares needs no log entry.
+async fn commit_alone(database: &Database, overlay: &Overlay, commit: &Commit) -> Verdict {
+    let batch = &commit.batch;
+    let Some((command, _)) = batch.each().next() else {
+        return match batch.is_empty() {
+            true => Ok(None),
+            // It has a field that no node would decode.
+            false => Err(CommandError::COMMAND_TOO_LARGE.into()),
+        };
+    };
+    let has_tokens = command.foreseen().is_some();
+    if command.is_read_only() {
+        return verdict(read(database, &command).await, has_tokens);
+    }
+    drop(command);
+    let mut replies = database.execute(batch.clone()).await;
+    // Only now, so that ordinary commits are no larger.
+    if let Ok([Reply::Error(ReplyError::DiskFull)]) | Err(ExecuteError::DiskFull) =
+        replies.as_deref()
+        && overlay.adds_nothing(&commit.units)
+    {
+        replies = database.execute(Overlay::waive_space(batch)).await;
+    }
+    let replies = replies.map_err(CommandError::of_execute);
+    verdict(replies.and_then(|mut it| it.pop().ok_or(CommandError::UNKNOWN)), has_tokens)
+}
+
+fn verdict(reply: Result<Reply, CommandError>, has_tokens: bool) -> Verdict {
+    match reply? {
+        Reply::Error(ReplyError::VersionMismatch { .. }) => Err(Stop::Conflict),
+        reply if has_tokens => Ok(Some(reply)),
+        Reply::Transaction(done) if done.succeeded => Ok(None),
+        Reply::Transaction(_) => Err(Stop::Conflict),
+        Reply::Error(error) => Err(CommandError::of_reply(error, "eval").into()),
+        _ => Err(CommandError::UNKNOWN.into()),
+    }
+}
