@@ -88,7 +88,9 @@ async fn measure(args: Args) -> Result<()> {
     let duration = Duration::try_from_secs_f64(args.seconds)?;
     let schedule = Arc::new(Schedule::new(args.rate, warmup, duration));
     let mut tasks = JoinSet::new();
-    for (seed, client) in (0..).zip(clients) {
+    // A run that repeated the keys of the last one would find them all cached.
+    let first_seed = u64::from(std::process::id()) << 32;
+    for (seed, client) in (first_seed..).zip(clients) {
         tasks.spawn(work(client, args.clone(), Arc::clone(&schedule), seed));
     }
     schedule.pace().await?;

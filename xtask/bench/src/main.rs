@@ -120,7 +120,7 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_enum, value_delimiter = ',')]
     benches: Vec<Bench>,
     /// For `all`: write the measured ratios into the summary instead of failing on a drop. For `kv`
-    /// with the rows `resp` and `puts`: write its ratios there too.
+    /// with the rows `copies` and `puts`: write its ratios there too.
     #[arg(long, conflicts_with = "dry")]
     update: bool,
     /// For `kv`: also measure this other `kontiki` binary in every round, and compare the two.
@@ -129,6 +129,12 @@ pub(crate) struct BenchArgs {
     /// For `listing` and `kv --rows scale`: the number of keys.
     #[arg(long, default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(10_000..=100_000_000))]
     keys: u64,
+    /// For `kv --rows large`: the size of the data. All rows need 4.5 times as much disk space.
+    #[arg(long, default_value_t = 30_000, value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
+    data_mb: u64,
+    /// For `kv --rows large`: the memory budget.
+    #[arg(long, default_value_t = 1_024)]
+    memory_mib: u64,
     /// For `kv`, `shard` and `geo`: only these rows. Only complete sections are written.
     #[arg(long, value_enum, value_delimiter = ',')]
     rows: Vec<rows::Rows>,
@@ -159,7 +165,7 @@ pub(crate) struct BenchArgs {
     /// For `mud`: the number of players.
     #[arg(long, default_value_t = 5_000)]
     players: u64,
-    /// The duration of each load of `kv` (3), `ycsb` (3), `mud` (20) and `shard` (40).
+    /// The duration of each load of `kv` (3; `large` 30), `ycsb` (3), `mud` (20) and `shard` (40).
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: Option<u64>,
     /// For `mud`: without Evennia.

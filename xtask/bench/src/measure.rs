@@ -132,18 +132,19 @@ impl Tools {
         seconds: u64,
         authority: Option<&Path>,
     ) -> Result<Sample> {
-        let words = format!("{words} --duration {seconds} --csv");
-        let mut words: Vec<String> = words.split(' ').map(str::to_owned).collect();
+        let mut options = vec!["--duration".to_owned(), seconds.to_string(), "--csv".to_owned()];
         let mut loaded_seconds = seconds as f64;
         if let Some(authority) = authority {
             // The handshakes would otherwise dominate the tail of a short run.
-            words.extend(["--warmup".to_owned(), WARMUP_SECONDS.to_string()]);
+            options.extend(["--warmup".to_owned(), WARMUP_SECONDS.to_string()]);
             loaded_seconds += WARMUP_SECONDS;
             let authority = authority.display().to_string();
-            words.extend(["--tls".to_owned(), "--cacert".to_owned(), authority]);
+            options.extend(["--tls".to_owned(), "--cacert".to_owned(), authority]);
         }
+        // These come last, because they may end with a command.
+        options.extend(words.split(' ').map(str::to_owned));
         let before = cpu_time(pids);
-        let mut measured = self.counted(pids, Path::new("valkey-benchmark"), &words)?;
+        let mut measured = self.counted(pids, Path::new("valkey-benchmark"), &options)?;
         wait_until_idle(pids);
         measured.cpu_us = cpu_time(pids).saturating_sub(before).as_secs_f64() * 1e6;
         let (per_second, p50_us, p99_us) = parse_redis_benchmark(&measured.output)?;

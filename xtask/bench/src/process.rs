@@ -173,6 +173,11 @@ pub(crate) fn resident_bytes(pids: &[u32]) -> u64 {
     status_sum(pids, "VmRSS:") * 1024
 }
 
+/// The sum of the most memory that each of these processes has held, in bytes.
+pub(crate) fn peak_resident_bytes(pids: &[u32]) -> u64 {
+    status_sum(pids, "VmHWM:") * 1024
+}
+
 /// The number of threads of these processes.
 pub(crate) fn threads(pids: &[u32]) -> u64 {
     status_sum(pids, "Threads:")

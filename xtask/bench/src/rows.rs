@@ -8,6 +8,10 @@ use crate::{Bench, BenchArgs};
 /// Rows that are measured together.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Rows {
+    /// `kv`: one node, three nodes and three groups beside Valkey with the same number of copies.
+    Copies,
+    /// `kv`: data beyond the memory budget, beside Kvrocks. Runs only if it is named.
+    Large,
     /// `kv`: SET, GET and MSET beside Valkey: at the leader, at a follower, sharded, over TLS.
     #[value(alias = "redis")]
     Resp,
@@ -44,7 +48,9 @@ pub(crate) enum Rows {
 impl Rows {
     const fn bench(self) -> Bench {
         match self {
-            Self::Resp
+            Self::Copies
+            | Self::Large
+            | Self::Resp
             | Self::Puts
             | Self::Scale
             | Self::Transactions
@@ -71,7 +77,7 @@ impl BenchArgs {
     }
 
     pub(super) fn wants(&self, rows: Rows) -> bool {
-        self.rows.is_empty() || self.rows.contains(&rows)
+        self.rows.is_empty() && rows != Rows::Large || self.rows.contains(&rows)
     }
 
     /// The command that measures the wanted ones of `rows` once, at the same size.

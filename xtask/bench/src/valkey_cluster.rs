@@ -1,4 +1,4 @@
-//! Valkey Cluster as a peer: how fast it migrates slots to an empty node.
+//! Several Valkey servers as a peer: replicas, shards, and the speed of slot migration.
 
 use std::process::Command;
 use std::time::Instant;
@@ -10,6 +10,48 @@ use crate::systems::{self, Programs, System, clean, free_ports};
 
 /// As the loader names keys.
 const KEY_BYTES: u64 = 16;
+
+/// The distance from a server's port to that of its cluster bus.
+const BUS_OFFSET: u16 = 10;
+
+/// Starts shards of a primary and its replicas. Returns all servers, and the primaries' ports.
+pub(crate) fn start_replicated(
+    programs: &Programs,
+    shards: u16,
+    copies: u16,
+) -> Result<(Vec<Server>, Vec<u16>)> {
+    let base = free_ports()?;
+    let ports: Vec<u16> = (base..base + shards * copies).collect();
+    let servers = ports.iter().map(|port| start(programs, *port, shards > 1));
+    let servers = servers.collect::<Result<Vec<_>>>()?;
+    let (primaries, replicas) = ports.split_at(shards.into());
+    if shards > 1 {
+        let mut create = Command::new("valkey-cli");
+        create.args(["--cluster", "create"]).args(ports.iter().map(|it| format!("127.0.0.1:{it}")));
+        create.args(["--cluster-yes", "--cluster-replicas", &(copies - 1).to_string()]);
+        let output = create.output().context("cannot run valkey-cli")?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+        for port in &ports {
+            wait_until("Valkey Cluster", || Ok(ask(*port, "cluster info")?.contains("state:ok")))?;
+        }
+    } else {
+        for port in replicas {
+            ask(*port, &format!("replicaof 127.0.0.1 {base}"))?;
+        }
+    }
+    wait_until("Valkey's replicas", || Ok(check_replicas(primaries, copies).is_ok()))?;
+    Ok((servers, primaries.to_vec()))
+}
+
+/// Fails unless every primary streams to all of its replicas.
+pub(crate) fn check_replicas(primaries: &[u16], copies: u16) -> Result<()> {
+    for port in primaries {
+        let info = ask(*port, "info replication")?;
+        let online = info.matches("state=online").count();
+        ensure!(online + 1 == usize::from(copies), "a replica of Valkey is missing: {info}");
+    }
+    Ok(())
+}
 
 /// Fills one of two nodes and migrates a range of slots, such as `0-99`, to the other.
 ///
@@ -26,9 +68,9 @@ pub(crate) fn migrate(
     }
     let source = free_ports()?;
     let target = source + 1;
-    let _servers = [start(programs, source)?, start(programs, target)?];
+    let _servers = [start(programs, source, true)?, start(programs, target, true)?];
     ask(source, "cluster addslotsrange 0 16383")?;
-    ask(source, &format!("cluster meet 127.0.0.1 {target} {}", target + 2))?;
+    ask(source, &format!("cluster meet 127.0.0.1 {target} {}", target + BUS_OFFSET))?;
     wait_until("Valkey Cluster", || {
         let knows_all = |port| -> Result<bool> {
             let info = ask(port, "cluster info")?;
@@ -54,8 +96,7 @@ pub(crate) fn migrate(
     Ok(Some((moved * (value_bytes + KEY_BYTES)) as f64 / 1e6 / seconds))
 }
 
-/// Starts a node, whose cluster bus is two ports higher.
-fn start(programs: &Programs, port: u16) -> Result<Server> {
+fn start(programs: &Programs, port: u16, is_cluster: bool) -> Result<Server> {
     let directory = programs.directory.join(format!("valkey-cluster-{port}"));
     // Otherwise it is a member of the last round's cluster.
     clean(&directory)?;
@@ -64,8 +105,9 @@ fn start(programs: &Programs, port: u16) -> Result<Server> {
     command
         .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--dir"])
         .arg(&directory)
-        .args(["--cluster-enabled", "yes", "--save", ""])
-        .args(["--cluster-port", &(port + 2).to_string()])
+        .args(["--cluster-enabled", if is_cluster { "yes" } else { "no" }, "--save", ""])
+        .args(["--repl-diskless-sync-delay", "0"])
+        .args(["--cluster-port", &(port + BUS_OFFSET).to_string()])
         .args(["--appendonly", "yes", "--appendfsync", "always"])
         .args(["--auto-aof-rewrite-percentage", "0"]);
     let server = Server::start(&mut command, &directory.join("log"))?;

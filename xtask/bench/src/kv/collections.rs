@@ -27,7 +27,7 @@ const REPLY_ELEMENTS: usize = 100;
 const STORED_ELEMENTS: usize = 1_000;
 
 /// A fixed-window rate limiter.
-const SCRIPT: &str = "local count = redis.call('incr', KEYS[1]) \
+pub(super) const SCRIPT: &str = "local count = redis.call('incr', KEYS[1]) \
     redis.call('pexpire', KEYS[1], 60000) \
     return {count, redis.call('pttl', KEYS[1])}";
 

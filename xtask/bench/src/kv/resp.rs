@@ -233,18 +233,13 @@ fn matrix(rows: &[Row]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kv::HEADLINES;
 
     #[test]
-    fn every_row_has_a_load_on_both_sides_and_every_resp_headline_a_row() {
+    fn every_row_has_a_load_on_both_sides() {
         let cases = Case::all();
         for case in &cases {
             assert!(Load::of(case.system).contains(&case.load), "{case:?}");
             assert!(Load::of(Valkey).contains(&case.peer_load()), "{case:?}");
-        }
-        let headlines = HEADLINES.into_iter().map(|(_, headline)| headline);
-        for (system, load) in headlines.filter(|it| it.1.rows() == Rows::Resp) {
-            assert!(cases.iter().any(|it| (it.system, it.load) == (system, load)));
         }
     }
 
