@@ -46,6 +46,8 @@ mod changes;
 pub mod codec;
 pub mod collections;
 pub mod command;
+#[doc(hidden)]
+pub mod cost;
 pub mod database;
 mod edits;
 pub mod effects;

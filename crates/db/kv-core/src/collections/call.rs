@@ -159,6 +159,16 @@ impl<'a> Call<'a> {
         Ok(self.evaluate(records, true)?.0)
     }
 
+    /// Runs the command only for its look-ups, without writes or a reply. Internal.
+    ///
+    /// # Errors
+    ///
+    /// The first error of `records`.
+    #[doc(hidden)]
+    pub fn dry_run<R: Records>(&self, records: &mut R) -> Result<(), R::Error> {
+        self.evaluate(records, false).map(drop)
+    }
+
     pub(crate) fn execute<T: Table>(
         &self,
         execution: &mut Execution<'_, T>,
