@@ -46,6 +46,8 @@ pub(crate) struct Cache {
     missed: Marks,
     /// The store's [`Admissions`] are due.
     is_due: AtomicBool,
+    /// Some records were only on disk after the last entry or eviction.
+    is_partial: AtomicBool,
     evictions: AtomicU64,
 }
 
@@ -58,7 +60,11 @@ impl Cache {
         self.evictions.load(Ordering::Relaxed)
     }
 
-    fn reference(&self, hash: u64) {
+    pub(crate) fn is_partial(&self) -> bool {
+        self.is_partial.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn reference(&self, hash: u64) {
         let mark = self.referenced.of(hash);
         if mark.load(Ordering::Relaxed) == 0 {
             mark.store(1, Ordering::Relaxed);
@@ -166,6 +172,9 @@ impl FjallEngine {
         }
         if store.memory_bytes() <= self.memory_bytes_max() {
             store.excess_bytes = 0;
+        }
+        if self.cache.is_partial() == store.complete {
+            self.cache.is_partial.store(!store.complete, Ordering::Relaxed);
         }
         slots
     }

@@ -70,6 +70,7 @@ impl FjallEngine {
         if !has_failed && !resumes && !state.has_leftovers {
             return Ok(());
         }
+        let _no_fetches = self.fetches.write();
         let _between_entries = self.apply_lock.lock();
         let mut live = self.state.write();
         // A snapshot that is streaming from the LSM must finish first.
@@ -141,8 +142,11 @@ impl FjallEngine {
     fn merge_runs(&self, state: &mut CheckpointState) -> Result<Option<Merge>, EngineError> {
         let disk = self.disk();
         // Any further user, such as a snapshot, would keep the LSM from being reopened.
-        let is_shared = Arc::strong_count(&disk) > 2;
-        if disk.resume_at_free_bytes.is_none() || disk.runs() < RUNS_MERGED_MIN || is_shared {
+        let is_shared = || {
+            let _no_fetches = self.fetches.write();
+            Arc::strong_count(&disk) > 2
+        };
+        if disk.resume_at_free_bytes.is_none() || disk.runs() < RUNS_MERGED_MIN || is_shared() {
             return Ok(None);
         }
         let merged = disk.merge_runs(|bytes| {
@@ -162,6 +166,7 @@ impl FjallEngine {
 
     /// Switches the LSM to merged runs. Returns whether it has fewer runs now.
     fn commit_merge(&self, merge: Merge, state: &mut CheckpointState) -> Result<bool, EngineError> {
+        let _no_fetches = self.fetches.write();
         let _between_entries = self.apply_lock.lock();
         let mut live = self.state.write();
         let Some(disk) = Arc::get_mut(&mut live.store.disk) else {

@@ -23,7 +23,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, BytesMut};
 use fjall::{AbstractTree as _, Database, Keyspace, Slice};
@@ -298,7 +298,19 @@ impl Disk {
     /// The stored value of a key.
     pub(crate) fn get(&self, slot: u16, key: &[u8]) -> Result<Option<Slice>, EngineError> {
         self.reads.fetch_add(1, Ordering::Relaxed);
-        self.keyspace()?.get(self.record_key(slot, key)).map_err(self.failed("read a record"))
+        self.get_uncounted(slot, key)
+    }
+
+    /// As [`Self::get`], for a look-up that is going to be repeated.
+    pub(crate) fn get_uncounted(
+        &self,
+        slot: u16,
+        key: &[u8],
+    ) -> Result<Option<Slice>, EngineError> {
+        let began = Instant::now();
+        let stored = self.keyspace()?.get(self.record_key(slot, key));
+        crate::read_latency::record(began.elapsed());
+        stored.map_err(self.failed("read a record"))
     }
 
     /// A slot's keys in order from a start key on, with their stored values, whose headers are

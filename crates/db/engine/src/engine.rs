@@ -6,6 +6,7 @@ use std::sync::Arc;
 use kv_core::{Effect, Effects, Reply, SlotSet, Touched};
 use stdx::{LogIndex, Term};
 
+use crate::cold::ColdRecords;
 use crate::compat::LockCallback as LockBell;
 use crate::error::EngineError;
 use crate::history::{History, Subscriber};
@@ -159,6 +160,12 @@ pub trait Engine: Send + Sync {
     /// Whether an apply or a checkpoint is waiting for a [view](Self::view) to end. Never blocks.
     fn waits_for_readers(&self) -> bool {
         false
+    }
+
+    /// `None` if all records were in memory after the last entry or eviction. Never blocks. Internal.
+    #[doc(hidden)]
+    fn cold_records(&self) -> Option<ColdRecords<'_>> {
+        None
     }
 
     /// Changes the memory budget. An engine with a disk evicts records to meet it.

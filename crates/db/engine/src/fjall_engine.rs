@@ -14,6 +14,7 @@ use stdx::{ByteSize, LogIndex, Term};
 
 use crate::cache::Cache;
 use crate::checkpoint::Cut;
+use crate::cold::ColdRecords;
 use crate::cursor::hash_key;
 use crate::disk::Disk;
 use crate::disk_snapshot::{DiskSnapshot, receive};
@@ -51,8 +52,10 @@ pub struct FjallEngine {
     pub(crate) dir: PathBuf,
     pub(crate) options: Options,
     /// Held while an entry is applied. Locks are taken in the order of these fields:
-    /// `checkpoint`, `apply_lock`, `state`.
+    /// `checkpoint`, `fetches`, `apply_lock`, `state`.
     pub(crate) checkpoint: Mutex<CheckpointState>,
+    /// Read-locked while a fetch holds the disk, which only its sole owner can reopen.
+    pub(crate) fetches: RwLock<()>,
     pub(crate) apply_lock: Mutex<Applier>,
     /// Shared with the snapshot that is read from it.
     pub(crate) state: Arc<RwLock<State>>,
@@ -124,6 +127,7 @@ impl FjallEngine {
             dir: dir.to_owned(),
             options,
             checkpoint: Mutex::new(CheckpointState { index: checkpointed, has_leftovers: false }),
+            fetches: RwLock::default(),
             apply_lock: Mutex::new(applier),
             state: Arc::new(RwLock::new(State::new(store, saved))),
             poisoned: AtomicBool::new(false),
@@ -144,13 +148,18 @@ impl FjallEngine {
     /// that blocks would repeatedly wake too late, so it first spins for the duration of a few
     /// chunks.
     pub(crate) fn read_state(&self) -> RwLockReadGuard<'_, State> {
+        self.spin_for_state().unwrap_or_else(|| self.state.read())
+    }
+
+    #[inline]
+    pub(crate) fn spin_for_state(&self) -> Option<RwLockReadGuard<'_, State>> {
         for _ in 0..READ_SPINS {
             if let Some(state) = self.state.try_read() {
-                return state;
+                return Some(state);
             }
             std::hint::spin_loop();
         }
-        self.state.read()
+        None
     }
 
     /// For tests: checkpoints find the disk full after writing this many more bytes.
@@ -594,6 +603,10 @@ impl Engine for FjallEngine {
     fn waits_for_readers(&self) -> bool {
         // A waiting writer counts as the owner. A recursive read passes it while others are reading.
         self.state.is_locked_exclusive() && self.state.try_read_recursive().is_some()
+    }
+
+    fn cold_records(&self) -> Option<ColdRecords<'_>> {
+        self.cache.is_partial().then_some(ColdRecords(self))
     }
 
     fn set_budget(&self, budget: Budget) {

@@ -67,6 +67,13 @@ impl<'a> FjallView<'a> {
         Ok(found.filter(|it| it.is_visible(key.bytes, self.machine())))
     }
 
+    pub(crate) fn is_in_memory(&self, key: &[u8]) -> bool {
+        let is_whole =
+            |(meta, value): (kv_core::Meta, _)| kv_core::collections::is_whole(meta.kind, value);
+        let entry = self.store().slots.find(Located::new(key));
+        self.store().complete || entry.is_some_and(|it| it.value().is_none_or(is_whole))
+    }
+
     #[inline]
     fn note_read(&self, key: Located<'_>, found: Option<&Found<'_>>) {
         if let Some(found) = found.filter(|_| self.store().has_evicted()) {

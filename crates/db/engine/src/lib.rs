@@ -35,6 +35,7 @@
 mod admissions;
 mod cache;
 mod checkpoint;
+mod cold;
 mod cold_scan;
 mod compaction;
 mod compactor;
@@ -70,6 +71,7 @@ mod per_slot;
 mod pool;
 mod prefetch;
 mod preparation;
+mod read_latency;
 mod recent_replies;
 mod rendezvous;
 mod reply_limit;
@@ -88,6 +90,8 @@ mod view;
 mod warm_up;
 mod yielder;
 
+#[doc(hidden)]
+pub use cold::{ColdRecords, Fetch};
 #[expect(deprecated, reason = "former names stay importable")]
 pub use compat::{Courtesy, LockBell};
 pub use deferred::DeferredReplies;
@@ -108,6 +112,8 @@ pub use marker::marker;
 pub use memory::MemoryEngine;
 pub use options::{Budget, Options};
 pub use preparation::Preparation;
+#[doc(hidden)]
+pub use read_latency::is_disk_slow;
 pub use rendezvous::Waiting;
 pub use slots::KeyHash;
 pub use snapshot::{SnapshotReader, SnapshotSource};

@@ -165,6 +165,16 @@ impl ReadView<'_> {
         }
     }
 
+    /// Whether a read of a key is certain not to reach the disk. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_in_memory(&self, key: &[u8]) -> bool {
+        match &self.0 {
+            Source::Memory(_) => true,
+            Source::Fjall(view) => view.is_in_memory(key),
+        }
+    }
+
     /// A key's version, type and deadline.
     ///
     /// # Errors

@@ -7,6 +7,7 @@
 
 mod answers;
 mod cache;
+mod cold;
 mod compaction;
 mod crash;
 mod damage;

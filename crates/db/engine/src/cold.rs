@@ -1,0 +1,317 @@
+//! Reads evicted records ahead of the commands that need them, without the engine's lock.
+//!
+//! A fetch keeps nothing: it leaves the record's blocks in the block cache and the page cache, where
+//! the command finds them. So no result can depend on a fetch, and one that is skipped or outdated
+//! only costs time. The pages that a collection command needs are found by a dry run of it.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kv_core::collections::{Call, is_whole};
+use kv_core::cost::is_bounded;
+use kv_core::layout::split_value;
+use kv_core::once::answer_key;
+use kv_core::opcode::{Found, Records};
+use kv_core::overlay::OptimisticCommand;
+use kv_core::shards::PartStep;
+use kv_core::{Batch, ClusterTime, Command, Meta, Transaction, hash_slot};
+use parking_lot::RwLockReadGuard;
+
+use crate::entry::Entry;
+use crate::error::EngineError;
+use crate::fjall_engine::FjallEngine;
+use crate::slots::Located;
+use crate::state::State;
+
+/// The most fetches for one batch.
+const FETCHES_MAX: usize = 1 << 16;
+
+/// A dry run ends after this many consecutive records were in memory, after it has seen this many
+/// bytes, or at this many large collections.
+const HITS_MAX: usize = 64;
+const BYTES_MAX: usize = 4 << 20;
+const HEADS_MAX: usize = 16;
+
+/// A dry run starts again if its collection changes, and then finds its earlier pages cached.
+const ATTEMPTS_MAX: usize = 16;
+
+/// A fetch gives up on a lock that a long command holds, and frees its thread for other engines.
+const LOCK_TIMEOUT: Duration = Duration::from_millis(20);
+
+/// The records of an engine that may be only on disk.
+#[derive(Clone, Copy, Debug)]
+pub struct ColdRecords<'e>(pub(crate) &'e FjallEngine);
+
+/// Disk reads that depend on each other, and on no other fetch.
+#[derive(Debug)]
+pub struct Fetch(Target);
+
+#[derive(Debug)]
+enum Target {
+    Record(Box<[u8]>),
+    /// The records of one collection command.
+    Call(Batch),
+}
+
+impl ColdRecords<'_> {
+    /// The fetches for some encoded commands. Never blocks.
+    #[must_use]
+    pub fn plan(self, mut commands: &[u8]) -> Vec<Fetch> {
+        let mut plan = Plan::new(self.0);
+        while let Ok(command) = Command::decode(&mut commands) {
+            plan.add(&command);
+        }
+        plan.fetches
+    }
+
+    /// The fetches for some keys. Never blocks.
+    #[must_use]
+    pub fn plan_keys(self, keys: &[&[u8]]) -> Vec<Fetch> {
+        let mut plan = Plan::new(self.0);
+        keys.iter().for_each(|key| plan.add_key(key));
+        plan.fetches
+    }
+
+    /// Runs a fetch, and returns the number of its look-ups on disk.
+    ///
+    /// # Errors
+    ///
+    /// When storage cannot be read.
+    pub fn fetch(self, fetch: &Fetch) -> Result<u64, EngineError> {
+        let mut run = DryRun::new(self.0, Wait::Block);
+        for _ in 0..ATTEMPTS_MAX {
+            let outcome = match &fetch.0 {
+                Target::Record(key) => run.key(key),
+                Target::Call(batch) => match batch.each().next() {
+                    Some((Command::Call(call), _)) => run.call(&call, true),
+                    _ => Ok(()),
+                },
+            };
+            match outcome {
+                Err(Stop::Changed) => {}
+                Err(Stop::Failed(error)) => return Err(error),
+                Ok(()) | Err(Stop::Enough | Stop::WouldBlock) => break,
+            }
+        }
+        Ok(run.disk_reads)
+    }
+}
+
+struct Plan<'e> {
+    run: DryRun<'e>,
+    fetches: Vec<Fetch>,
+}
+
+impl<'e> Plan<'e> {
+    fn new(engine: &'e FjallEngine) -> Self {
+        Self { run: DryRun::new(engine, Wait::Spin), fetches: Vec::new() }
+    }
+
+    fn add(&mut self, command: &Command<'_>) {
+        match command {
+            Command::Call(call) => {
+                if self.needs(|run| run.call(call, is_bounded(command))) {
+                    let mut batch = Batch::new();
+                    batch.push(command);
+                    self.fetches.push(Fetch(Target::Call(batch)));
+                }
+            }
+            Command::Transaction(transaction) => self.add_transaction(transaction),
+            Command::Part(step) => {
+                if let PartStep::Hold { part, .. } | PartStep::Prepare { part, .. } = &step.step {
+                    self.add_transaction(part);
+                }
+            }
+            Command::Read(read) => read.reads.iter().for_each(|read| self.add(read)),
+            Command::Fenced(fenced) => self.add(&fenced.command),
+            Command::Once(once) => {
+                if let Some(key) = command.first_key() {
+                    self.add_key(&answer_key(hash_slot(key), once.name.bytes));
+                }
+                self.add(&once.command);
+            }
+            Command::Optimistic(
+                OptimisticCommand::Fetch { page, .. } | OptimisticCommand::Store { page, .. },
+            ) if !page.is_empty() => self.add_key(page),
+            other => other.for_each_key(&mut |key| self.add_key(key)),
+        }
+    }
+
+    fn add_transaction(&mut self, transaction: &Transaction<'_>) {
+        transaction.compares.iter().for_each(|compare| self.add_key(compare.key));
+        transaction.commands().for_each(|command| self.add(command));
+    }
+
+    fn add_key(&mut self, key: &[u8]) {
+        if self.needs(|run| run.key(key)) {
+            self.fetches.push(Fetch(Target::Record(key.into())));
+        }
+    }
+
+    fn needs(&mut self, attempt: impl FnOnce(&mut DryRun<'e>) -> Result<(), Stop>) -> bool {
+        self.fetches.len() < FETCHES_MAX
+            && matches!(attempt(&mut self.run), Err(Stop::WouldBlock | Stop::Changed))
+    }
+}
+
+/// How long a dry run may wait.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Wait {
+    /// For the lock and for the disk.
+    Block,
+    /// For the lock, while a few commands are applied.
+    Spin,
+    /// Spinning has failed once.
+    Never,
+}
+
+/// Why a dry run ended early.
+enum Stop {
+    WouldBlock,
+    /// The records that it has seen may not fit the next one.
+    Changed,
+    /// It has reached a limit, or all records are in memory.
+    Enough,
+    Failed(EngineError),
+}
+
+/// Looks up records, and takes the lock for one at a time.
+///
+/// Pages change only together with the version of their collection's head, and a changed head stays
+/// in memory until a checkpoint ends. Every look-up checks both, so a command never sees a torn tree.
+struct DryRun<'e> {
+    engine: &'e FjallEngine,
+    wait: Wait,
+    disk_reads: u64,
+    seen: Seen,
+}
+
+#[derive(Default)]
+struct Seen {
+    time: ClusterTime,
+    /// The generation on disk and the number of checkpoints.
+    epoch: Option<(u64, u64)>,
+    heads: Vec<Head>,
+    hits: usize,
+    bytes: usize,
+}
+
+struct Head {
+    key: Box<[u8]>,
+    version: u64,
+    was_resident: bool,
+}
+
+impl<'e> DryRun<'e> {
+    fn new(engine: &'e FjallEngine, wait: Wait) -> Self {
+        Self { engine, wait, disk_reads: 0, seen: Seen::default() }
+    }
+
+    fn key(&mut self, key: &[u8]) -> Result<(), Stop> {
+        self.seen = Seen::default();
+        self.look_up(key, |_, _| ()).map(drop)
+    }
+
+    fn call(&mut self, call: &Call<'_>, may_run: bool) -> Result<(), Stop> {
+        self.seen = Seen::default();
+        for key in call.keys() {
+            self.look_up(key, |_, _| ())?;
+        }
+        match (self.seen.heads.is_empty(), may_run) {
+            (true, _) => Ok(()),
+            (false, true) => call.dry_run(self),
+            (false, false) => Err(Stop::WouldBlock),
+        }
+    }
+
+    fn look_up<T>(&mut self, key: &[u8], take: fn(Meta, &[u8]) -> T) -> Result<Option<T>, Stop> {
+        let (engine, located) = (self.engine, Located::new(key));
+        let _open = (self.wait == Wait::Block).then(|| engine.fetches.read());
+        let state = self.lock()?;
+        if let Some(entry) = state.store.slots.find(located) {
+            engine.cache.reference(located.hash);
+            self.seen.add(key, entry.value(), true);
+            return Ok(entry.value().map(|(meta, value)| take(meta, value)));
+        }
+        if key.len() > kv_core::limits::KEY_BYTES_MAX {
+            return Err(Stop::Enough);
+        }
+        if self.wait != Wait::Block {
+            return Err(Stop::WouldBlock);
+        }
+        let disk = Arc::clone(&state.store.disk);
+        drop(state);
+        self.disk_reads += 1;
+        let stored = disk.get_uncounted(located.slot, key).map_err(Stop::Failed)?;
+        if !self.seen.heads.is_empty() {
+            drop(self.lock()?);
+        }
+        let record = stored.as_deref().and_then(split_value);
+        self.seen.add(key, record, false);
+        Ok(record.map(|(meta, value)| take(meta, value)))
+    }
+
+    fn lock(&mut self) -> Result<RwLockReadGuard<'e, State>, Stop> {
+        let state = match self.wait {
+            Wait::Block => self.engine.state.try_read_for(LOCK_TIMEOUT),
+            Wait::Spin => self.engine.spin_for_state(),
+            Wait::Never => self.engine.state.try_read(),
+        };
+        let Some(state) = state else {
+            self.wait = Wait::Never;
+            return Err(Stop::WouldBlock);
+        };
+        self.seen.check(&state)?;
+        Ok(state)
+    }
+}
+
+impl Seen {
+    fn add(&mut self, key: &[u8], record: Option<(Meta, &[u8])>, was_resident: bool) {
+        self.hits = if was_resident { self.hits + 1 } else { 0 };
+        let Some((meta, value)) = record else { return };
+        self.bytes += value.len();
+        if !is_whole(meta.kind, value) && self.heads.iter().all(|head| *head.key != *key) {
+            self.heads.push(Head { key: key.into(), version: meta.version, was_resident });
+        }
+    }
+
+    fn check(&mut self, State { store, machine, .. }: &State) -> Result<(), Stop> {
+        let is_long = self.hits > HITS_MAX || self.bytes > BYTES_MAX;
+        if store.complete || is_long || self.heads.len() > HEADS_MAX {
+            return Err(Stop::Enough);
+        }
+        let epoch = (store.disk.generation, store.checkpoints_ended);
+        if self.epoch.is_none() {
+            (self.epoch, self.time) = (Some(epoch), machine.time());
+        }
+        let holds = |head: &Head| match store.slots.find(Located::new(&head.key)).map(Entry::value)
+        {
+            Some(record) => record.is_some_and(|(meta, _)| meta.version == head.version),
+            None => !head.was_resident,
+        };
+        let is_current = self.epoch == Some(epoch) && self.heads.iter().all(holds);
+        if is_current { Ok(()) } else { Err(Stop::Changed) }
+    }
+}
+
+impl Records for DryRun<'_> {
+    type Error = Stop;
+
+    fn time(&self) -> ClusterTime {
+        self.seen.time
+    }
+
+    fn get(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, Stop> {
+        Ok(self.page(key)?.filter(|(meta, _)| !meta.kind.is_hidden()))
+    }
+
+    fn page(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, Stop> {
+        self.look_up(key, |meta, value| (meta, Cow::Owned(value.to_vec())))
+    }
+
+    fn allowance(&self) -> usize {
+        BYTES_MAX
+    }
+}

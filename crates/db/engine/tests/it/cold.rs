@@ -1,0 +1,87 @@
+//! Fetches of evicted records ahead of their commands.
+
+use std::thread;
+
+use engine::{Engine, FjallEngine, MemoryEngine, Options};
+use kv_core::batch::take_payload_header;
+use kv_core::collections::{Call, Op};
+use kv_core::{Batch, Command};
+use stdx::{ByteSize, LogIndex, Term};
+
+use crate::full::apply;
+use crate::workload::{Workload, temporary};
+
+/// Every checkpoint evicts all records.
+fn without_memory() -> Options {
+    Options { memory_bytes_max: ByteSize::bytes(1), ..Options::default() }
+}
+
+fn call(line: &str) -> Batch {
+    let (mut batch, mut words) = (Batch::new(), line.split(' '));
+    let op = Op::named(words.next().unwrap());
+    batch.push(&Command::Call(Call::new(op, words.map(str::as_bytes), 0)));
+    batch
+}
+
+/// Returns the number of look-ups on disk.
+fn fetch(engine: &FjallEngine, commands: &[u8]) -> u64 {
+    let Some(cold) = engine.cold_records() else { return 0 };
+    cold.plan(commands).iter().map(|it| cold.fetch(it).unwrap()).sum()
+}
+
+#[test]
+fn a_fetch_reads_as_many_records_as_its_command_and_none_that_are_in_memory() {
+    let dir = temporary();
+    let engine = FjallEngine::open(dir.path(), without_memory()).unwrap();
+    let pairs: Vec<_> = (0..5_000).map(|it| format!("{it} {it}")).collect();
+    for start in ["hset hash", "rpush list"] {
+        apply(&engine, &call(&format!("{start} {}", pairs.join(" "))));
+    }
+    assert!(engine.cold_records().is_none());
+    for line in ["hget hash 77", "hset hash 4000 4001", "hgetall hash", "lset list 5000 2501"] {
+        engine.checkpoint().unwrap();
+        let (batch, before) = (call(line), engine.stats().disk_reads);
+        let fetched = fetch(&engine, batch.bytes());
+        match batch.is_read() {
+            true => drop(engine.view().answer_batch(&batch).unwrap()),
+            false => apply(&engine, &batch),
+        }
+        let needed = engine.stats().disk_reads - before;
+        // A fetch reads the head twice.
+        assert!(needed > 1 && fetched > needed, "{line}: {fetched} of {needed}");
+    }
+    let mut put = Batch::new();
+    put.put(b"key", b"value");
+    assert_eq!(fetch(&engine, put.bytes()), 1);
+    apply(&engine, &put);
+    assert!(engine.cold_records().unwrap().plan(put.bytes()).is_empty());
+}
+
+#[test]
+fn fetches_that_race_with_entries_and_checkpoints_change_no_reply() {
+    let (dir, model, mut workload) = (temporary(), MemoryEngine::new(), Workload::new(7, 30));
+    let engine = FjallEngine::open(dir.path(), without_memory()).unwrap();
+    let mut fetched = 0;
+    for number in 1..=200 {
+        let payload = if number % 3 == 0 { workload.insertions() } else { workload.payload() };
+        let mut commands = &payload[..];
+        take_payload_header(&mut commands).unwrap();
+        let replies = |engine: &dyn Engine| {
+            let mut replies = Vec::new();
+            let index = LogIndex::new(number);
+            engine.apply(index, Term::new(1), &payload, Some(&mut replies)).map(|()| replies)
+        };
+        let (found, checkpointed) = thread::scope(|scope| {
+            let applier =
+                scope.spawn(|| (replies(&engine), (number % 10 == 0).then(|| engine.checkpoint())));
+            fetched += fetch(&engine, commands);
+            while !applier.is_finished() {
+                fetched += fetch(&engine, commands);
+            }
+            applier.join().unwrap()
+        });
+        checkpointed.transpose().unwrap();
+        assert_eq!(found.unwrap(), replies(&model).unwrap(), "entry {number}");
+    }
+    assert!(fetched > 0);
+}
