@@ -8,9 +8,11 @@ mod propose;
 pub(crate) mod publish;
 mod read;
 mod saturation;
+pub(crate) mod task;
 mod time;
 mod zones;
 
+use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
 
 use raft::{Event, LeaseClock, LeasePolicy, NodeHeartbeats, Proposals, Raft, RoleKind};
@@ -28,6 +30,10 @@ use crate::config::Config;
 use crate::error::ReadError;
 use crate::host::Host;
 use crate::reservations::Reservations;
+
+/// No command below the limits takes this long. Until then, writers wait for an apply task as they
+/// do for an entry that is applied inline.
+const TASK_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// One replica of a Raft group. The crate documentation gives the order of calls.
 pub struct Group<H: Host> {
@@ -71,6 +77,8 @@ pub struct Group<H: Host> {
     resyncing: BTreeMap<NodeId, Instant>,
     /// When the log cache was last aged, and the applied bytes then.
     cache_aged: (Instant, u64),
+    /// When the unfinished apply task began, if there is one.
+    task_began: Option<Instant>,
     saturation: Option<Saturation>,
     disk_watch: DiskWatch,
     zone_transfer: ZoneTransfer,
@@ -107,6 +115,7 @@ impl<H: Host> Group<H> {
             resyncing: BTreeMap::new(),
             marks: VecDeque::from([(applied, 0)]),
             cache_aged: (Instant::EPOCH, 0),
+            task_began: None,
             saturation: None,
             disk_watch: DiskWatch::default(),
             zone_transfer: ZoneTransfer::default(),
@@ -118,9 +127,9 @@ impl<H: Host> Group<H> {
         if self.raft.poll_timeout().is_some_and(|due| due <= now) {
             self.raft.on_timeout(now);
         }
-        self.proposals.give_up_while(|it| it.deadline <= now);
+        self.proposals.give_up_while(|it| it.expires(self.task_began) <= now);
         self.check_zones(now);
-        if self.saturation.is_some_and(|it| it.look_at <= now) {
+        if self.task_began.is_none() && self.saturation.is_some_and(|it| it.look_at <= now) {
             self.check_room(|| now);
         }
     }
@@ -192,10 +201,10 @@ impl<H: Host> Group<H> {
     pub fn next_look(&self, now: Instant) -> Option<Instant> {
         let deadlines = [
             self.raft.poll_timeout(),
-            self.proposals.oldest().map(|proposal| proposal.deadline),
+            self.proposals.oldest().map(|proposal| proposal.expires(self.task_began)),
             self.held.due,
             self.reservations.due(),
-            self.saturation.map(|saturation| saturation.look_at),
+            self.saturation.filter(|_| self.task_began.is_none()).map(|it| it.look_at),
             self.window.map(|window| window.next_check()),
             self.next_tick(now),
             self.next_calendar_check(),

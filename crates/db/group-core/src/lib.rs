@@ -44,6 +44,8 @@ pub use contact::Contact;
 pub use error::{AdminError, ExecuteError, ReadError};
 pub use group::Group;
 pub use group::publish::{Leadership, Publication};
+#[doc(hidden)]
+pub use group::task::ApplyTask;
 pub use host::{Host, Notice, Outcome};
 pub use in_flight::InFlight;
 #[doc(hidden)]

@@ -96,6 +96,7 @@ impl Cluster {
                 bootstrap,
                 snapshot_every: options.snapshot_every,
                 lag_max: options.lag_max,
+                has_apply_pool: options.has_apply_pool,
                 true_time: options.true_time,
                 watched_drift_ppm: options.drift_ppm_max,
                 planted: options.planted,

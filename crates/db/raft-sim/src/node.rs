@@ -4,6 +4,7 @@
 //! a real machine (applying, reading from disk, transferring snapshots) may be delayed at random,
 //! so that the group also sees late completions.
 
+mod apply_pool;
 mod disk_space;
 mod heartbeat;
 mod host;
@@ -18,7 +19,7 @@ use core::time::Duration;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use group_core::{Group, InFlight, Inheritance, Keepalives, Publication};
+use group_core::{ApplyTask, Group, InFlight, Inheritance, Keepalives, Publication};
 use kv_core::Planted;
 use kv_core::rollout::Rollout;
 use raft::{
@@ -65,6 +66,9 @@ pub struct NodeConfig {
     /// The rules of the entries that it proposes. Internal.
     #[doc(hidden)]
     pub rollout: Rollout,
+    /// Whether most entries are applied on another thread. Internal.
+    #[doc(hidden)]
+    pub has_apply_pool: bool,
 }
 
 /// Work that the core requested and that may be delayed.
@@ -101,6 +105,8 @@ pub struct RaftNode {
     syncing: VecDeque<Batch>,
     work: VecDeque<Work>,
     work_at: Option<Instant>,
+    /// The apply task, for which all other work waits, and the time of its next step.
+    task: Option<(ApplyTask, Instant)>,
     /// Readers that wait for the next turn, and the deadline of that turn.
     readers: Vec<u64>,
     readers_at: Option<Instant>,
@@ -227,9 +233,7 @@ impl RaftNode {
         }
     }
 
-    fn apply(&mut self, context: &mut NodeContext<'_>, committed: Committed) {
-        self.group.host.term = self.group.raft.term();
-        let Ok(()) = self.group.apply(committed, || context.now);
+    fn after_apply(&mut self, context: &mut NodeContext<'_>) {
         let index = self.group.host.machine.base.index;
         let term = self.group.host.machine.base.term;
         context.trace("apply", &[index.get(), term.get(), self.group.host.machine.chain], || {
@@ -391,6 +395,7 @@ impl Process for RaftNode {
             syncing: VecDeque::new(),
             work: VecDeque::new(),
             work_at: None,
+            task: None,
             readers: Vec::new(),
             readers_at: None,
             timer_at: None,
@@ -449,6 +454,7 @@ impl Process for RaftNode {
             return Some(turn.timeout());
         }
         let work = self.work_at.filter(|_| !self.work.is_empty() && !self.installing);
+        let work = self.task.as_ref().map(|(_, due)| *due).or(work);
         let heartbeat = self.heartbeats.as_ref().map(NodeHeartbeats::poll_timeout);
         [self.timer_at, self.readers_at, work, heartbeat].into_iter().flatten().min()
     }

@@ -41,6 +41,7 @@ pub(crate) const GROUP: group_core::Config = group_core::Config {
 
 /// All parameters of a run besides its seed. They are drawn from it; targeted tests override them.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is chosen by itself")]
 pub struct Options {
     /// Voters at the start.
     pub voters: u64,
@@ -82,6 +83,9 @@ pub struct Options {
     pub snapshot_every: Option<u64>,
     /// The longest delay of applying entries and of reading them back.
     pub lag_max: Duration,
+    /// Whether most entries are applied on another thread. Internal.
+    #[doc(hidden)]
+    pub has_apply_pool: bool,
     /// The relative frequency of each fault.
     pub weights: Weights,
     /// Mean time between faults.
@@ -163,6 +167,7 @@ impl Options {
             heal_quorum_only: !changes_members && prng.chance(1, 2),
             core_checks: true,
             dozes: false,
+            has_apply_pool: false,
             steps_max: None,
             raft,
         };

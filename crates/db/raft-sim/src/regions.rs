@@ -145,6 +145,7 @@ impl Regions {
                 bootstrap: base.clone(),
                 snapshot_every: None,
                 lag_max: Duration::ZERO,
+                has_apply_pool: false,
                 true_time: None,
                 watched_drift_ppm: 500,
                 planted: Planted::default(),

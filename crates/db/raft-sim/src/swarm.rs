@@ -10,6 +10,9 @@ use crate::options::Options;
 use crate::run::{draw_plan, drive_plan, run_and_shrink};
 use crate::users::Outcomes;
 
+/// Seeds with this bit have an apply pool. It is not drawn, so that recorded seeds keep their runs.
+const APPLY_POOL_BIT: u64 = 0x100;
+
 /// A family of runs whose options are drawn from the seed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Swarm {
@@ -30,14 +33,15 @@ pub enum Swarm {
 impl Swarm {
     /// Its name in `cargo xtask sim`, and the options of a seed.
     pub(crate) fn draw(self, seed: u64) -> (&'static str, Options) {
-        match self {
+        let (name, options) = match self {
             Self::Raft => ("raft", Options::draw(seed)),
             Self::Leases => ("leases", Options::draw_leases(seed)),
             Self::Everywhere => ("everywhere", Options::draw_everywhere(seed)),
             Self::Zones => ("zones", Options::draw_zones(seed)),
             Self::Quiescence => ("doze", Options::draw_dozing(seed)),
             Self::Database => ("database", Options::draw_database(seed)),
-        }
+        };
+        (name, Options { has_apply_pool: seed & APPLY_POOL_BIT != 0, ..options })
     }
 
     pub(crate) fn record_with(self, seed: u64, options: &Options) -> Run {

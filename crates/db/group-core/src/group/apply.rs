@@ -1,13 +1,18 @@
 //! Applies committed entries and delivers their replies.
 
+use core::time::Duration;
+
 use kv_core::Reply;
 use raft::{Committed, Entry, Fate, SnapshotId};
 use stdx::{Instant, LogIndex};
 
-use super::Group;
+use super::{Group, TASK_TIME_MAX};
 use crate::batch_window::BatchWindow;
 use crate::error::ExecuteError;
 use crate::host::Host;
+
+/// An entry's replies, and the time that the state machine took for it.
+pub(super) type Executed = (Vec<Reply>, Duration);
 
 /// An entry of this node that isn't applied yet.
 pub(super) struct Proposal<W> {
@@ -18,6 +23,11 @@ pub(super) struct Proposal<W> {
 }
 
 impl<W> Proposal<W> {
+    /// When its outcome is reported as unknown. A running apply task postpones that.
+    pub(super) fn expires(&self, task_began: Option<Instant>) -> Instant {
+        task_began.map_or(self.deadline, |began| self.deadline.max(began.after(TASK_TIME_MAX)))
+    }
+
     fn answer(mut self, replies: Vec<Reply>, host: &mut impl Host<Writer = W>) {
         if self.parts.len() == 1
             && let Some((writer, _)) = self.parts.pop()
@@ -63,36 +73,21 @@ impl<H: Host> Group<H> {
         &mut self,
         committed: Committed,
         now: impl Fn() -> Instant,
-        mut between: impl FnMut(&mut Self),
+        between: impl FnMut(&mut Self),
     ) -> Result<(), H::Error> {
-        let mut last = LogIndex::ZERO;
-        let mut answered = 0;
-        // What `between` adds comes from the answered clients, which the window counts already.
-        let held = self.held.submissions.len();
-        for entry in committed.entries {
-            if answered > 0 {
-                between(self);
-            }
-            last = entry.index;
-            self.applied_bytes += entry.encoded_len() as u64;
-            answered += self.apply_entry(&entry, &now)?;
-        }
-        self.raft.on_applied(last);
-        // Closed-loop clients send their next requests all at once.
-        if answered > 1 && self.proposals.oldest().is_none() {
-            self.window = Some(BatchWindow::new(now(), answered, held, self.timing.pause()));
-        }
-        self.mark(last);
-        self.check_room(now);
-        self.expiry = self.host.next_deadline();
-        if !self.keeps_time {
-            self.catch_up_time();
-        }
-        Ok(())
+        let execute = |host: &mut H, entry: &Entry, count: Option<usize>| {
+            let Some(mut replies) = count.map(Vec::with_capacity) else {
+                return host.apply(entry, None).map(|()| Executed::default());
+            };
+            let began = now();
+            host.apply(entry, Some(&mut replies)).map(|()| (replies, now().since(began)))
+        };
+        deliver(self, committed, &now, between, execute)
     }
 
     /// Reports that a snapshot has replaced the state machine and the log before it.
     pub fn installed(&mut self, now: Instant, snapshot: SnapshotId, index: LogIndex) {
+        debug_assert!(self.task_began.is_none(), "a snapshot waits for the apply task");
         self.raft.on_snapshot_installed(now, snapshot);
         self.marks.clear();
         self.marks.push_back((index, self.applied_bytes));
@@ -108,32 +103,59 @@ impl<H: Host> Group<H> {
         }
     }
 
-    /// Returns the number of submissions that were answered.
-    fn apply_entry(&mut self, entry: &Entry, now: impl Fn() -> Instant) -> Result<usize, H::Error> {
-        let proposal = match self.proposals.on_committed(entry) {
-            Some(Fate::Committed(proposal)) => proposal,
-            Some(Fate::Displaced(proposal)) => {
-                let leader = self.other_leader();
-                proposal.answer_all(ExecuteError::NoLeader { leader }, &mut self.host);
-                return self.host.apply(entry, None).map(|()| 0);
-            }
-            None => return self.host.apply(entry, None).map(|()| 0),
-        };
-        let count = proposal.parts.iter().map(|(_, count)| count).sum();
-        let mut replies = Vec::with_capacity(count);
-        let began = now();
-        self.host.apply(entry, Some(&mut replies))?;
-        assert_eq!(replies.len(), count, "the state machine answers every command");
-        let answered = proposal.parts.len();
-        let ended = now();
-        self.timing.executed(count, ended.since(began));
-        self.timing.applied(ended.since(proposal.since));
-        proposal.answer(replies, &mut self.host);
-        Ok(answered)
-    }
-
     fn catch_up_time(&mut self) {
         let applied = self.host.applied_time();
         self.host.catch_up_time(applied);
     }
+}
+
+/// Gets each entry's result from `execute`, which is told how many replies are wanted, and answers
+/// its writers.
+pub(super) fn deliver<H: Host, E>(
+    group: &mut Group<H>,
+    committed: Committed,
+    now: impl Fn() -> Instant,
+    mut between: impl FnMut(&mut Group<H>),
+    mut execute: impl FnMut(&mut H, &Entry, Option<usize>) -> Result<Executed, E>,
+) -> Result<(), E> {
+    let mut last = LogIndex::ZERO;
+    let mut answered = 0;
+    // What `between` adds comes from the answered clients, which the window counts already.
+    let held = group.held.submissions.len();
+    for entry in committed.entries {
+        if answered > 0 {
+            between(group);
+        }
+        last = entry.index;
+        group.applied_bytes += entry.encoded_len() as u64;
+        let proposal = match group.proposals.on_committed(&entry) {
+            Some(Fate::Committed(proposal)) => Some(proposal),
+            Some(Fate::Displaced(proposal)) => {
+                let leader = group.other_leader();
+                proposal.answer_all(ExecuteError::NoLeader { leader }, &mut group.host);
+                None
+            }
+            None => None,
+        };
+        let count = proposal.as_ref().map(|it| it.parts.iter().map(|(_, count)| count).sum());
+        let (replies, took) = execute(&mut group.host, &entry, count)?;
+        let Some(proposal) = proposal else { continue };
+        assert_eq!(Some(replies.len()), count, "the state machine answers every command");
+        answered += proposal.parts.len();
+        group.timing.executed(replies.len(), took);
+        group.timing.applied(now().since(proposal.since));
+        proposal.answer(replies, &mut group.host);
+    }
+    group.raft.on_applied(last);
+    // Closed-loop clients send their next requests all at once.
+    if answered > 1 && group.proposals.oldest().is_none() {
+        group.window = Some(BatchWindow::new(now(), answered, held, group.timing.pause()));
+    }
+    group.mark(last);
+    group.check_room(now);
+    group.expiry = group.host.next_deadline();
+    if !group.keeps_time {
+        group.catch_up_time();
+    }
+    Ok(())
 }

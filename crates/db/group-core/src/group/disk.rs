@@ -38,7 +38,10 @@ impl<H: Host> Group<H> {
     /// the others', or if the node is partitioned.
     pub(super) fn watch_disk(&mut self, now: Instant) -> bool {
         let (full, is_cut_off) = (self.host.is_disk_full(), self.disk_watch.is_cut_off);
-        let keeps_up = self.saturation.is_none() && self.disk_watch.slow.is_fit(now);
+        let task_age = self.task_began.map_or(Duration::ZERO, |began| now.since(began));
+        let stall = self.raft.config().disk_stall_timeout;
+        let keeps_up =
+            self.saturation.is_none() && task_age < stall && self.disk_watch.slow.is_fit(now);
         self.raft.set_disk_fit(!full && !is_cut_off && keeps_up);
         if !self.is_leader() {
             // The next term as leader starts without a pause.
@@ -59,6 +62,12 @@ impl<H: Host> Group<H> {
         self.host.set_alone(false);
         if is_cut_off && let Some(to) = self.raft.better_disk() {
             return self.yield_leadership(now, to, Notice::CutOff { to });
+        }
+        // By now, the followers for which the same entries are just as long have reported that.
+        if task_age / 2 >= stall
+            && let Some(to) = self.raft.better_disk()
+        {
+            return self.yield_leadership(now, to, Notice::SlowDisk);
         }
         let log = LogProgress {
             last: self.raft.last_index(),

@@ -1,17 +1,23 @@
 //! Turns submissions into entries: queueing, batching and rejection.
 
+use core::time::Duration;
+
 use bytes::BytesMut;
 use kv_core::batch::{PAYLOAD_HEADER_BYTES, PayloadHeader};
 use kv_core::{Batch, Stamp};
 use raft::{LeasePolicy, ProposeError};
 use stdx::Instant;
 
-use super::Group;
 use super::apply::Proposal;
+use super::{Group, TASK_TIME_MAX};
 use crate::batch_window::{ENTRY_COMMANDS_TARGET, GATHERED_BYTES_MAX};
 use crate::config::Config;
 use crate::error::ExecuteError;
 use crate::host::{Host, Notice};
+
+/// Nothing is proposed behind an apply task that is older. This bounds the unapplied log, and keeps
+/// the timeouts of later writes from starting.
+const TASK_AGE_MAX: Duration = Duration::from_millis(20);
 
 /// Submissions that are queued until the previous entry is applied.
 pub(super) struct Queued<W> {
@@ -59,7 +65,8 @@ impl<H: Host> Group<H> {
             // A quiesced leader has not checked its calendar meanwhile.
             self.keep_time(now);
         }
-        let waits = self.lease_wait(now).is_some() || !self.keeps_time || self.saturation.is_some();
+        let waits =
+            self.lease_wait(now).is_some() || !self.keeps_time || backpressure(self, now).is_some();
         for (writer, batch) in submissions {
             if waits && self.held.is_full(&self.config) {
                 self.host.answer(writer, Err(ExecuteError::Overloaded));
@@ -116,10 +123,10 @@ impl<H: Host> Group<H> {
             // This ends soon, unless another node takes over; no timer is involved.
             self.held.due = None;
             return false;
-        } else if let Some(saturation) = self.saturation.filter(|_| !refuse) {
+        } else if let Some(until) = backpressure(self, now).filter(|_| !refuse) {
             self.held.due = None;
             // Clients time out by now, and would not learn the outcome.
-            let is_long = now.since(saturation.since) >= self.config.execute_timeout;
+            let is_long = now >= until;
             if is_long {
                 for (writer, _) in self.held.take().submissions {
                     self.host.answer(writer, Err(ExecuteError::Overloaded));
@@ -241,4 +248,11 @@ impl<H: Host> Group<H> {
             }
         }
     }
+}
+
+/// If the state machine does not keep up, the time until which submissions wait for it.
+fn backpressure<H: Host>(group: &Group<H>, now: Instant) -> Option<Instant> {
+    let long_task = group.task_began.filter(|began| now.since(*began) > TASK_AGE_MAX);
+    let saturated = group.saturation.map(|it| it.since.after(group.config.execute_timeout));
+    saturated.or_else(|| long_task.map(|began| began.after(TASK_TIME_MAX)))
 }

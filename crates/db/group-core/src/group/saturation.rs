@@ -26,7 +26,7 @@ impl<H: Host> Group<H> {
     /// Entries to [apply](Self::apply) now.
     pub fn poll_committed(&mut self) -> Option<Committed> {
         // A leader keeps applying: it has proposed little, and clients are waiting for it.
-        if self.saturation.is_some() && !self.is_leader() {
+        if self.task_began.is_some() || self.saturation.is_some() && !self.is_leader() {
             return None;
         }
         self.raft.poll_committed()

@@ -2,5 +2,6 @@
 
 mod leaders;
 mod saturation;
+mod tasks;
 mod trio;
 mod writes;

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use group_core::{
-    AdminError, Config, ExecuteError, Group, Host, Notice, Outcome, Publication, ReadError,
+    AdminError, ApplyTask, Config, ExecuteError, Group, Host, Notice, Outcome, Publication,
+    ReadError,
 };
 use kv_core::{Batch, ClusterTime, Command, MapTable, Reply, StateMachine};
 use raft::{Entry, HardState, LeasePolicy, LogBase, Membership, Payload, Raft, Restored};
@@ -158,6 +159,9 @@ pub(crate) struct Trio {
     pub(crate) arriving: Option<(u8, usize)>,
     /// How long an entry takes to apply.
     pub(crate) apply_time: Duration,
+    /// The nodes that leave their entries to the test, and those entries.
+    pub(crate) offloads: [bool; 3],
+    pub(crate) tasks: Vec<(usize, ApplyTask)>,
 }
 
 pub(crate) const fn id(at: usize) -> NodeId {
@@ -208,6 +212,8 @@ impl Trio {
             away: None,
             arriving: None,
             apply_time: Duration::ZERO,
+            offloads: [false; 3],
+            tasks: Vec::new(),
         }
     }
 
@@ -262,6 +268,10 @@ impl Trio {
             group.raft.on_persisted(now, persist.into_durable());
         }
         while let Some(committed) = group.poll_committed() {
+            if self.offloads[at] {
+                self.tasks.push((at, ApplyTask::begin(group, committed, now)));
+                continue;
+            }
             let between = |group: &mut Group<Notebook>| {
                 let arrived = self.arriving.take();
                 group.propose(now, arrived.map(|(writer, n)| (writer, increments(n))));

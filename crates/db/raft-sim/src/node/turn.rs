@@ -14,6 +14,7 @@ impl RaftNode {
     /// Runs after every input.
     pub(super) fn turn(&mut self, context: &mut NodeContext<'_>) {
         let now = context.now;
+        self.step_task(context);
         self.pump_heartbeats(context);
         self.watch_disk(context);
         let raft = &mut self.group.raft;
@@ -110,11 +111,12 @@ impl RaftNode {
     /// Runs the work that is due. Returns whether there was any.
     fn do_work(&mut self, context: &mut NodeContext<'_>) -> bool {
         let due = self.work_at.is_none_or(|at| at <= context.now);
-        if !due || self.work.is_empty() || self.installing {
+        if !due || self.work.is_empty() || self.installing || self.task.is_some() {
             return false;
         }
         self.work_at = None;
         while !self.installing
+            && self.task.is_none()
             && let Some(work) = self.work.pop_front()
         {
             self.perform(context, work);

@@ -1,6 +1,7 @@
 //! The Raft core in simulation: the original courses' scenarios by name, randomized faults, and
 //! planted bugs that must be found.
 
+mod apply_pool;
 mod database;
 mod determinism;
 mod explore;

@@ -1,0 +1,70 @@
+//! Entries that another thread applies, however long it takes.
+
+use group_core::{ApplyTask, ExecuteError, Host as _};
+use kv_core::Reply;
+
+use crate::trio::{CONFIG, MS, Trio};
+
+/// A trio in which some nodes have begun to apply a write, which writer 1 waits for.
+fn applying(offloads: [bool; 3]) -> Trio {
+    let mut trio = Trio::new(CONFIG);
+    pass_seconds(&mut trio, 1);
+    trio.offloads = offloads;
+    trio.submit(0, 1, 1);
+    pass_seconds(&mut trio, 1);
+    assert_eq!(trio.groups.each_ref().map(ApplyTask::is_running), offloads);
+    trio
+}
+
+fn pass_seconds(trio: &mut Trio, seconds: u32) {
+    (0..seconds * 100).for_each(|_| trio.pass(MS * 10));
+}
+
+fn finish(trio: &mut Trio) {
+    trio.offloads = [false; 3];
+    for (at, mut task) in trio.tasks.drain(..) {
+        let group = &mut trio.groups[at];
+        while task.step(|| trio.now, |entry, replies| group.host.apply(entry, replies)) == Ok(true)
+        {
+        }
+        task.finish(group, trio.now);
+    }
+    pass_seconds(trio, 1);
+}
+
+#[test]
+fn an_entry_that_is_long_everywhere_costs_no_election_and_no_reply() {
+    let mut trio = applying([true; 3]);
+    let (term, last) = (trio.groups[0].raft.term(), trio.groups[0].raft.last_index());
+    (2..=4).for_each(|writer| trio.submit(0, writer, 1));
+    trio.groups[0].read(trio.now, [9]);
+    pass_seconds(&mut trio, 30);
+    let leader = &trio.groups[0];
+    assert_eq!((leader.raft.term(), leader.raft.last_index()), (term, last));
+    assert_eq!(leader.host.writes, [(4, Err(ExecuteError::Overloaded))]);
+    assert!(leader.host.reads.is_empty() && leader.next_look(trio.now) > Some(trio.now));
+
+    finish(&mut trio);
+    let done = [1, 2, 3].map(|writer| (writer, Ok(vec![Reply::Integer(writer.into())])));
+    assert_eq!(trio.groups[0].host.writes[1..], done);
+    assert_eq!(trio.groups[0].host.reads, [(9, Ok(()))]);
+}
+
+#[test]
+fn a_leader_that_is_stuck_alone_transfers_leadership_and_answers_later() {
+    let mut trio = applying([true, false, false]);
+    trio.until_another_leads(Some(0));
+    finish(&mut trio);
+    assert_eq!(trio.groups[0].host.writes, [(1, Ok(vec![Reply::Integer(1)]))]);
+}
+
+#[test]
+fn no_writer_waits_forever_for_a_stuck_task() {
+    let mut trio = applying([true; 3]);
+    trio.submit(0, 2, 1);
+    pass_seconds(&mut trio, 60);
+    finish(&mut trio);
+    let writes = &mut trio.groups[0].host.writes;
+    writes.sort_by_key(|(writer, _)| *writer);
+    assert_eq!(*writes, [(1, Err(ExecuteError::Unknown)), (2, Err(ExecuteError::Overloaded))]);
+}
