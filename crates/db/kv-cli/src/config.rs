@@ -1,6 +1,7 @@
 //! A node's settings. [`cli_base::settings`] adds the file.
 
 pub(crate) mod scripts;
+mod threads;
 pub(crate) mod variables;
 
 use std::path::{Path, PathBuf};
@@ -158,6 +159,8 @@ pub(crate) struct Settings {
     /// Log retained per group, so that lagging nodes need no snapshot [default: 64 MiB]
     #[arg(long, env = "KONTIKI_LOG_KEEP", value_name = "SIZE")]
     log_keep: Option<ByteSize>,
+    #[command(flatten)]
+    threads: threads::ThreadCounts,
 }
 
 /// A member: its id and its gRPC address.
@@ -278,6 +281,11 @@ pub(crate) struct Http {
 impl Settings {
     /// Fills in the defaults.
     pub(crate) fn into_node(self) -> Result<Node> {
+        let threads = self.threads;
+        Ok(threads.apply_to(self.with_default_threads()?))
+    }
+
+    fn with_default_threads(self) -> Result<Node> {
         let default = Config::default();
         let resp_listen = listener(self.resp_listen, 6379);
         let http_listen = listener(self.http_listen, 8379);
@@ -524,6 +532,14 @@ mod tests {
         assert_eq!(timeout("--bootstrap-timeout 0s"), Some(Duration::ZERO));
         assert_eq!(timeout("--bootstrap-timeout never"), None);
         assert!(Typed::try_parse_from(["serve", "--bootstrap-timeout", "soon"]).is_err());
+    }
+
+    #[test]
+    fn only_the_pools_can_do_without_threads() {
+        let settings = with_file("--apply-threads 0 --resp-threads 3", "io-threads = 7");
+        let Node { config, resp, .. } = settings.unwrap().into_node().unwrap();
+        assert_eq!((config.threads.apply, config.threads.io, resp.threads.get()), (0, 7, 3));
+        assert!(with_file("--resp-threads 0", "").is_err());
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! A node's configuration: one plain struct, validated once.
 
+mod threads;
+
 use core::ops::Deref;
 use core::sync::atomic::AtomicI64;
 use core::time::Duration;
@@ -17,6 +19,8 @@ use crate::features::level::Feature;
 use crate::node::{BoundedClock, KernelClock};
 pub use listen::{Allowance, Demand, Reach, Tls, TlsError};
 pub use raft::Zone;
+#[doc(hidden)]
+pub use threads::Threads;
 
 /// A node's configuration.
 #[derive(Clone, Debug)]
@@ -77,6 +81,9 @@ pub struct Config {
     /// The most log that is written between checkpoints, each of which compacts the log; a small
     /// data set is checkpointed sooner. It bounds what a restart replays. Default 256 MiB.
     pub checkpoint_log: ByteSize,
+    /// The sizes of the thread pools. Internal.
+    #[doc(hidden)]
+    pub threads: Threads,
     /// The configuration of the consensus core.
     pub raft: raft::Config,
     /// The target size of a batched log entry. A larger submission gets an entry of its own.
@@ -225,6 +232,7 @@ impl Default for Config {
             watch_history: ByteSize::mib(64),
             checkpoint_dirty: ByteSize::mib(64),
             checkpoint_log: ByteSize::mib(256),
+            threads: Threads::default(),
             raft: raft::Config {
                 // Under load the next entries carry the commit index, which saves every node a few
                 // wake-ups per entry.

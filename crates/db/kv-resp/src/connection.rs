@@ -13,6 +13,7 @@ mod auth;
 mod backlog;
 mod batch;
 mod blocking;
+mod cold;
 mod database;
 mod exec;
 mod listing;
@@ -73,6 +74,8 @@ enum Next {
     Yield,
     /// The batch must run before anything else can.
     Execute,
+    /// The next reads may need records from disk.
+    Fetch,
     /// Reads must wait for a read barrier.
     Barrier,
     /// A read of the whole keyspace must run.
@@ -208,6 +211,7 @@ impl Connection {
                 Next::Flush => self.flush().await?,
                 Next::Yield => self.yield_thread().await,
                 Next::Execute => self.execute().await,
+                Next::Fetch => cold::fetch_upcoming(self).await,
                 Next::Barrier => self.wait_to_read().await,
                 Next::Listing(command, parse) => self.list(command, parse).await,
                 Next::Transaction => {
@@ -251,6 +255,7 @@ impl Connection {
         if let Some(next) = self.check_permissions() {
             return next;
         }
+        let are_reads_cold = self.frontend.handle.database().reads(self.freshness()).are_cold();
         loop {
             self.mark();
             if self.output.len() >= limits::OUTPUT_BYTES_MAX {
@@ -258,6 +263,9 @@ impl Connection {
             }
             if self.read_time >= limits::READ_TURN_TIME && self.done < self.input.len() {
                 return Next::Yield;
+            }
+            if are_reads_cold && cold::is_due(self) {
+                return Next::Fetch;
             }
             if let Some(next) = self.step() {
                 return next;

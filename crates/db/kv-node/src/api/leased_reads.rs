@@ -8,6 +8,7 @@ use kv_core::hash_slot;
 use shard_core::Known;
 
 use crate::api::Database;
+use crate::node::cold::is_cold;
 use crate::node::replica::Replica;
 
 /// A batch of local reads, each under a lease of its key's group.
@@ -47,8 +48,8 @@ impl LeasedReads<'_> {
         }
     }
 
-    /// Reads one key from a view. `None` if that needs another node, or if the key is locked or
-    /// migrating: use [`Database::execute`].
+    /// Reads one key from a view. `None` if that needs another node or a slow disk, or if the key is
+    /// locked or migrating: use [`Database::execute`].
     #[inline]
     pub fn read<T>(&mut self, key: &[u8], read: impl FnOnce(&ReadView<'_>) -> T) -> Option<T> {
         let (slot, database) = (hash_slot(key), self.database);
@@ -56,6 +57,9 @@ impl LeasedReads<'_> {
         let (replica, Some(basis)) = &self.replicas[at] else { return None };
         // One view at a time: holding those of several groups could deadlock with their writers.
         let view = replica.engine.view();
+        if is_cold(replica) && !view.is_in_memory(key) {
+            return None;
+        }
         // The view knows the applied steps of migrations and transactions. While one is undecided,
         // neither an inherited lease nor a read lease covers any key.
         if !view.machine().serves(slot, key) || !replica.covers(basis, &view, || ReadSet::Key(key))
@@ -82,7 +86,7 @@ impl LeasedReads<'_> {
             return Some(at);
         }
         let replica = self.database.home.node().replicas.get(group)?;
-        let basis = replica.basis(Freshness::Linearizable);
+        let basis = replica.basis(Freshness::Linearizable).filter(|_| !replica.is_applying_long());
         self.replicas.push((replica, basis));
         Some(self.replicas.len() - 1)
     }

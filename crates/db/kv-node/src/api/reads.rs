@@ -11,6 +11,7 @@ use thiserror::Error;
 
 use crate::api::{Database, LeasedReads};
 use crate::error::{ExecuteError, ReadError};
+use crate::node::cold::{Fetching, is_cold};
 use crate::node::replica::Replica;
 
 /// Reads of one freshness. In a sharded cluster all of them are linearizable.
@@ -69,6 +70,23 @@ impl<'a> Reads<'a> {
         Ok(PipelineGuard(Source::Home { replica, basis, view }))
     }
 
+    /// Whether local reads should call [`Self::fetch`] first. Routed ones fetch their own records.
+    #[inline]
+    #[must_use]
+    pub fn are_cold(self) -> bool {
+        is_cold(&self.database.home.replica) && !self.database.is_sharded()
+    }
+
+    /// Waits until a local view can answer these commands without waiting for the disk.
+    pub async fn fetch(self, batch: &Batch) {
+        if self.are_cold()
+            && let Some(fetching) =
+                Fetching::of_commands(&self.database.home.replica, batch.bytes())
+        {
+            fetching.wait().await;
+        }
+    }
+
     /// Waits for a read barrier. [`Freshness::Any`] then suffices for the reads that had arrived.
     ///
     /// # Errors
@@ -103,7 +121,20 @@ impl<'a> Reads<'a> {
         self,
         reads: impl FnOnce() -> ReadSet<'k>,
     ) -> Result<ReadView<'a>, ReadError> {
-        self.database.home.fresh_view(self.freshness, reads).await
+        let home = &self.database.home;
+        if !is_cold(&home.replica) {
+            return home.fresh_view(self.freshness, reads).await;
+        }
+        let reads = reads();
+        let fetching = match &reads {
+            ReadSet::Key(key) => Fetching::of_keys(&home.replica, &[*key]),
+            ReadSet::Keys(keys) => Fetching::of_keys(&home.replica, keys),
+            ReadSet::Prefix(_) | ReadSet::Everything => None,
+        };
+        if let Some(fetching) = fetching {
+            fetching.wait().await;
+        }
+        home.fresh_view(self.freshness, move || reads).await
     }
 
     /// Runs read-only commands outside the log, wherever their keys are. Returns their replies, and

@@ -1,4 +1,4 @@
-//! Limits on the blocking threads that listings, `KEYS` and lagging watches occupy.
+//! Limits on the blocking threads that listings, `KEYS`, delayed reads and lagging watches occupy.
 
 use std::sync::Arc;
 
@@ -14,6 +14,9 @@ const BULK_READS_MAX: usize = 4;
 /// Watches of one replica that read the history file at the same time.
 const HISTORY_READS_MAX: usize = 2;
 
+/// Reads of one replica that wait on a thread for a long command.
+const DELAYED_READS_MAX: usize = 8;
+
 /// A replica's share of the blocking threads. A bulk read waits for preparations and matches,
 /// so they cannot share permits.
 #[derive(Debug)]
@@ -21,6 +24,7 @@ pub(crate) struct BlockingPermits {
     pub(crate) preparations: Arc<Semaphore>,
     pub(crate) matches: Arc<Semaphore>,
     pub(crate) bulk_reads: Arc<Semaphore>,
+    pub(crate) delayed_reads: Arc<Semaphore>,
     pub(crate) history_reads: Arc<Semaphore>,
 }
 
@@ -30,6 +34,7 @@ impl Default for BlockingPermits {
             preparations: Arc::new(Semaphore::new(PREPARATIONS_MAX)),
             matches: Arc::new(Semaphore::new(BULK_READS_MAX)),
             bulk_reads: Arc::new(Semaphore::new(BULK_READS_MAX)),
+            delayed_reads: Arc::new(Semaphore::new(DELAYED_READS_MAX)),
             history_reads: Arc::new(Semaphore::new(HISTORY_READS_MAX)),
         }
     }

@@ -1,11 +1,11 @@
 //! One Raft group of a node: [`group_core::Group`] on a replica, with its engine, its clocks and its metrics.
 
+use core::time::Duration;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use engine::EngineError;
-use group_core::{Host, InFlight, Leadership, Notice, Outcome};
+use group_core::{ApplyTask, Host, InFlight, Leadership, Notice, Outcome};
 use kv_core::batch::Rules;
 use kv_core::{Batch, ClusterTime, Reply};
 use raft::{Committed, Entry, Membership, Payload, Raft};
@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use crate::clock;
 use crate::config::LogFormat;
-use crate::error::{AdminError, ExecuteError, ReadError};
+use crate::error::{AdminError, ExecuteError, ReadError, describe};
 use crate::features::level::Feature;
 use crate::ids::HOME_GROUP;
 use crate::node::replica::Replica;
@@ -39,24 +39,27 @@ pub(crate) struct Shell {
     pub(crate) commit_shown: LogIndex,
     /// Flushed between entries, and in every iteration of the worker.
     pub(crate) replies: ReplyBatch<LocalOutcome>,
+    /// The apply pool has the engine, so this thread must not wait for its lock.
+    pub(super) is_offloaded: bool,
 }
 
 impl Shell {
-    /// Publishes the system records, which may have changed. Only the home group and group 0 have
-    /// any.
+    /// Publishes the time and the system records, which may have changed. Only the home group and
+    /// group 0 have such records.
     pub(crate) fn tell_system(&self) {
         let replica = &self.replica;
+        let view = replica.engine.view();
+        replica.time.publish(view.time());
         match replica.group {
             HOME_GROUP => {
-                let view = replica.engine.view();
-                replica.time.publish(view.time());
                 replica.node.permissions.applied(view.system());
                 replica.node.push.settings_applied(view.system());
                 replica.node.roster_applied(view.system());
                 replica.node.shards.home_applied(&view);
             }
             CONTROLLER => {
-                let system = replica.engine.view().system().clone();
+                let system = view.system().clone();
+                drop(view);
                 replica.node.shards.controller_applied(&system);
             }
             _ => {}
@@ -69,7 +72,7 @@ impl Host for Shell {
     type Reader = oneshot::Sender<Result<(), ReadError>>;
     type Changer = oneshot::Sender<Result<(), AdminError>>;
     type Mover = oneshot::Sender<Result<NodeId, AdminError>>;
-    type Error = EngineError;
+    type Error = String;
 
     fn answer(&mut self, writer: Responder, outcome: Outcome) {
         match writer {
@@ -96,17 +99,9 @@ impl Host for Shell {
         send(mover, result);
     }
 
-    fn apply(
-        &mut self,
-        entry: &Entry,
-        replies: Option<&mut Vec<Reply>>,
-    ) -> Result<(), EngineError> {
+    fn apply(&mut self, entry: &Entry, replies: Option<&mut Vec<Reply>>) -> Result<(), String> {
         self.replies.flush();
-        let payload: &[u8] = match &entry.payload {
-            Payload::Data(data) => data,
-            Payload::Noop | Payload::Membership(_) => &[],
-        };
-        self.replica.engine.apply(entry.index, entry.term, payload, replies)
+        apply_entry(&self.replica, entry, replies)
     }
 
     fn rules(&self) -> Rules {
@@ -131,6 +126,9 @@ impl Host for Shell {
     }
 
     fn applied_time(&self) -> ClusterTime {
+        if self.is_offloaded {
+            return self.replica.time.published();
+        }
         self.replica.engine.view().time()
     }
 
@@ -240,6 +238,7 @@ pub(crate) fn on_replica(raft: Raft, replica: Arc<Replica>) -> Group {
         notes: Vec::new(),
         commit_shown: LogIndex::ZERO,
         replies: ReplyBatch::new(),
+        is_offloaded: false,
     };
     Group::new(shell.replica.group, raft, config, shell)
 }
@@ -249,15 +248,50 @@ pub(crate) fn apply(
     group: &mut Group,
     committed: Committed,
     between: impl FnMut(&mut Group),
-) -> Result<(), EngineError> {
+) -> Result<(), String> {
     let began = std::time::Instant::now();
     let count = committed.entries.len();
+    trace_apply(group, &committed);
+    group.apply_interleaved(committed, clock::now, between)?;
+    after_apply(group, count, began.elapsed());
+    Ok(())
+}
+
+/// Ends a task of the apply pool, with the same effects.
+pub(super) fn finish(group: &mut Group, task: ApplyTask, now: Instant) {
+    group.host.is_offloaded = false;
+    group.host.replica.is_applying_long.store(false, Ordering::Release);
+    let count = task.committed().entries.len();
+    trace_apply(group, task.committed());
+    let took = task.finish(group, now);
+    after_apply(group, count, took);
+}
+
+/// Applies one entry to the engine, on any thread.
+pub(super) fn apply_entry(
+    replica: &Replica,
+    entry: &Entry,
+    replies: Option<&mut Vec<Reply>>,
+) -> Result<(), String> {
+    let payload: &[u8] = match &entry.payload {
+        Payload::Data(data) => data,
+        Payload::Noop | Payload::Membership(_) => &[],
+    };
+    replica.engine.apply(entry.index, entry.term, payload, replies).map_err(|error| {
+        replica.node.damaged.fetch_or(error.is_damage(), Ordering::AcqRel);
+        describe(&error)
+    })
+}
+
+fn trace_apply(group: &mut Group, committed: &Committed) {
     let leading = group.is_leader();
     group.host.note(|| {
         let entries = committed.entries.clone();
         Some(Record::Applied { leading, entries })
     });
-    group.apply_interleaved(committed, clock::now, between)?;
+}
+
+fn after_apply(group: &Group, count: usize, took: Duration) {
     let replica = &group.host.replica;
     let total = group.applied_bytes();
     let bytes = total - replica.applied_bytes.swap(total, Ordering::Relaxed);
@@ -267,8 +301,7 @@ pub(crate) fn apply(
     group.host.tell_system();
     let metrics = &replica.node.metrics;
     metrics.applied.increment(count as u64);
-    metrics.apply_seconds.record(began.elapsed().as_secs_f64());
-    Ok(())
+    metrics.apply_seconds.record(took.as_secs_f64());
 }
 
 /// Stops the group at this node, and fails its waiting requests and readers.

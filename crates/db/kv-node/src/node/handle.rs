@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::clock;
 use crate::error::{AdminError, ExecuteError, ReadError};
+use crate::node::cold::Fetching;
 use crate::node::full_disk::{self, Finder};
 use crate::node::inbox::{Admin, Control, Reader, Refusal};
 use crate::node::publish::LeaseEpoch;
@@ -133,6 +134,9 @@ impl ReplicaHandle {
                     None => None,
                     needed => Box::pin(self.prepare_entry(needed)).await,
                 };
+                if let Some(fetching) = Fetching::of_commands(&self.replica, batch.bytes()) {
+                    fetching.wait().await;
+                }
                 match self.execute_here(mem::take(batch)).await {
                     Ok(outcome) => return outcome,
                     Err((error, unused)) => {

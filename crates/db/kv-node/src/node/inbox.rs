@@ -8,7 +8,7 @@ use core::mem;
 use core::task::{Context, Poll, Waker};
 use std::collections::BTreeMap;
 
-use group_core::GATHERED_BYTES_MAX;
+use group_core::{ApplyTask, GATHERED_BYTES_MAX};
 use parking_lot::{Mutex, MutexGuard};
 use raft::{ChunkRead, Durable, Fetched, MembershipChange, SnapshotFailure, SnapshotId};
 use stdx::{GroupId, LogIndex, NodeId};
@@ -50,6 +50,8 @@ pub(crate) enum Admin {
 pub(crate) enum Control {
     /// The log thread made these writes durable, in order.
     Persisted(Vec<(GroupId, Durable)>),
+    /// The apply pool has run a task. An error is fatal.
+    Applied(GroupId, Result<ApplyTask, String>),
     Admin(GroupId, Admin),
     Fetched(GroupId, Fetched),
     ChunkRead(GroupId, ChunkRead),

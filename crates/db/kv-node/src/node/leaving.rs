@@ -34,6 +34,7 @@ impl Worker {
             Step::Rest(answer) => {
                 if let Some(mut group) = self.groups.remove(id) {
                     self.heartbeats.forget(id);
+                    self.offload.forget(id);
                     self.keepalive.sent.lock().forget(id);
                     end(&mut group);
                     // The requester may be gone if the node is shutting down.

@@ -15,9 +15,7 @@ use crate::node::handle::ReplicaHandle;
 impl ReplicaHandle {
     /// What the listings of a batch need before they run, if anything. See [`Self::run_preparation`].
     pub(crate) fn preparation(&self, batch: &Batch) -> Option<Preparation> {
-        let commands = batch.each_except_calls();
-        let lists = |it: &Command<'_>| it.is_keyspace_wide() || matches!(it, Command::Part(_));
-        let listings: Vec<_> = commands.filter(lists).collect();
+        let listings: Vec<_> = batch.each_except_calls().filter(has_listing).collect();
         (!listings.is_empty()).then(|| self.view().prepare(listings))?
     }
 
@@ -77,6 +75,13 @@ impl ReplicaHandle {
         let output = run_blocking(threads, move || runtime.block_on(read)).await;
         output.expect("only dropping this future cancels the read")
     }
+}
+
+/// Whether a command may need a preparation.
+pub(super) fn has_listing(command: &Command<'_>) -> bool {
+    let mut is_found = matches!(command, Command::Scan { .. });
+    kv_core::view::for_each_listing(command, &mut |_| is_found = true);
+    is_found
 }
 
 /// Runs `work` on a blocking thread, once `threads` has a permit.

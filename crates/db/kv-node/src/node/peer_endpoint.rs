@@ -14,9 +14,11 @@ use crate::clock;
 use crate::error::{AdminError, ExecuteError};
 use crate::features::Features;
 use crate::ids::HOME_GROUP;
+use crate::node::cold::Fetching;
 use crate::node::full_disk;
 use crate::node::handle::ReplicaHandle;
 use crate::node::inbox::Refusal;
+use crate::node::listings::has_listing;
 use crate::node::replica::Replica;
 use crate::push::bus;
 use crate::shards::controller_sync::replace;
@@ -58,17 +60,25 @@ impl PeerEndpoint {
     }
 }
 
-/// Proposes a forwarded batch, after building the key index if its listings need that.
+/// Proposes a forwarded batch, after fetching its records and building the key index for its
+/// listings. This runs on the Raft thread, and so takes no view.
 fn propose_prepared(handle: &ReplicaHandle, submission: Submission) {
-    let needed = handle.preparation(&submission.batch);
-    if needed.is_none() {
+    let fetching = Fetching::of_commands(&handle.replica, submission.batch.bytes());
+    if fetching.is_none() && !submission.batch.each_except_calls().any(|it| has_listing(&it)) {
         return propose(&handle.replica, submission);
     }
     let leader = handle.clone();
     handle.transport.spawn(async move {
         // A write must not be proposed long after its sender has given up on it.
         let limit = leader.node().config.execute_timeout / 2;
-        match tokio::time::timeout(limit, leader.prepare_entry(needed)).await {
+        let prepare = async {
+            if let Some(fetching) = fetching {
+                fetching.wait().await;
+            }
+            leader.prepare_entry(leader.preparation(&submission.batch)).await
+        };
+        let prepared = tokio::time::timeout(limit, prepare).await;
+        match prepared {
             Ok(_prepared) => propose(&leader.replica, submission),
             Err(_) => submission.responder.answer(Err(ExecuteError::Overloaded)),
         }

@@ -4,13 +4,15 @@ use core::ops::Deref;
 use core::time::Duration;
 use std::sync::Arc;
 
-use engine::{EngineError, ReadView};
+use engine::{DeferredReplies, EngineError, ReadView};
 use group_core::{Basis, Evidence, Freshness, InFlight, Inheritance, ReadSet};
-use kv_core::View;
+use kv_core::{Batch, View};
 
 use crate::clock;
 use crate::error::ReadError;
+use crate::node::cold::Fetching;
 use crate::node::handle::ReplicaHandle;
+use crate::node::listings::run_blocking;
 use crate::node::publish::LeaseEpoch;
 use crate::node::replica::Replica;
 
@@ -106,4 +108,28 @@ impl ReplicaHandle {
             Freshness::Linearizable | Freshness::Any => self.read_barrier().await,
         }
     }
+}
+
+/// Answers read-only commands linearizably. The calling thread waits neither for the disk nor for a
+/// long command.
+pub(crate) async fn answer_batch(
+    handle: &ReplicaHandle,
+    batch: &Batch,
+) -> Result<Result<DeferredReplies, EngineError>, ReadError> {
+    let replica = &handle.replica;
+    if let Some(fetching) = Fetching::of_commands(replica, batch.bytes()) {
+        fetching.wait().await;
+    }
+    if !replica.is_applying_long()
+        && let Some(view) = replica.fresh_view_now(Freshness::Linearizable, || ReadSet::of(batch))
+    {
+        return Ok(view.answer_batch(batch));
+    }
+    handle.read_barrier().await?;
+    if !replica.is_applying_long() {
+        return Ok(handle.view().answer_batch(batch));
+    }
+    let (owned, batch) = (Arc::clone(replica), batch.clone());
+    let read = move || owned.engine.view().answer_batch(&batch);
+    Ok(run_blocking(&replica.blocking_permits.delayed_reads, read).await)
 }

@@ -8,7 +8,9 @@ use engine::Engine;
 use kv_core::Batch;
 use parking_lot::RwLock;
 use stdx::GroupId;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::watch;
+use tokio::task::block_in_place;
 
 use crate::node::blocking_permits::BlockingPermits;
 use crate::node::full_disk::Refusal;
@@ -34,6 +36,7 @@ pub(crate) struct Replica {
     pub(crate) applied_bytes: AtomicU64,
     /// A snapshot is being installed, which holds the engine's checkpoint lock.
     pub(crate) is_installing: AtomicBool,
+    pub(super) is_applying_long: AtomicBool,
     /// The group has moved to other nodes: this replica must get no requests.
     is_retired: AtomicBool,
     pub(super) needs_full_peer: AtomicBool,
@@ -71,6 +74,7 @@ impl Replica {
             verification: Verification::default(),
             applied_bytes: AtomicU64::new(0),
             is_installing: AtomicBool::new(false),
+            is_applying_long: AtomicBool::new(false),
             is_retired: AtomicBool::new(false),
             needs_full_peer: AtomicBool::new(false),
             used: watch::Sender::new(()),
@@ -82,7 +86,23 @@ impl Replica {
     pub(crate) fn date_ms(&self) -> u64 {
         // Not the time of the last entry, which may be old.
         let now_ms = self.time.now_ms();
-        self.engine.view().time().date_of(now_ms)
+        self.time.published().date_of(now_ms)
+    }
+
+    /// Whether the apply pool has a command that may keep views waiting for seconds. Threads that
+    /// also serve other groups should take none.
+    pub(crate) fn is_applying_long(&self) -> bool {
+        self.is_applying_long.load(Ordering::Acquire)
+    }
+
+    /// Reads the engine for a spawned task of the node. If that may wait, the thread's other tasks
+    /// move to another one first.
+    pub(crate) fn read_in_task<'a, T>(&'a self, read: impl FnOnce(&'a dyn Engine) -> T) -> T {
+        let has_threads = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
+        if self.is_applying_long() && Handle::try_current().is_ok_and(has_threads) {
+            return block_in_place(|| read(&*self.engine));
+        }
+        read(&*self.engine)
     }
 
     /// Whether the group has moved to other nodes.

@@ -167,6 +167,7 @@ impl Runner {
             running;
         // Proposals in flight need the log and the peers until the worker is done.
         let _disconnected = working.recv();
+        self.home.node.apply_pool.close();
         self.queues.log.close(true);
         join(writer);
         self.queues.checkpointer.close(true);
@@ -179,6 +180,7 @@ impl Runner {
         let Running { worker, working, writer, checkpointer, fetcher, snapshots, tasks, data } =
             running;
         let _disconnected = working.recv();
+        self.home.node.apply_pool.close();
         join(writer);
         join(checkpointer);
         self.finish(worker, fetcher, snapshots, &tasks);
@@ -192,6 +194,7 @@ impl Runner {
         snapshots: JoinHandle<()>,
         tasks: &[AbortHandle],
     ) {
+        self.home.node.io_pool.close();
         self.queues.fetches.close();
         self.queues.snapshots.close();
         join(fetcher);

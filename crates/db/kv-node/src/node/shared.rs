@@ -16,6 +16,7 @@ use crate::node::disk_watch::DiskCalls;
 use crate::node::full_disk::FullDisk;
 use crate::node::grpc_queue::OtherGrpc;
 use crate::node::inbox::Inbox;
+use crate::node::pool::Pool;
 use crate::node::replica::Replicas;
 use crate::node::reports::Reports;
 use crate::node::roster::Roster;
@@ -35,6 +36,8 @@ pub(crate) struct Shared {
     pub(crate) enrolment: Enrolment,
     pub(crate) features: Features,
     pub(crate) inbox: Arc<Inbox>,
+    pub(super) apply_pool: Arc<Pool>,
+    pub(super) io_pool: Arc<Pool>,
     /// All local replicas, until the node stops.
     pub(crate) replicas: Replicas,
     /// The shard configuration.

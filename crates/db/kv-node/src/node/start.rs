@@ -38,6 +38,7 @@ use crate::node::join::{JOIN_PAUSE, ask_in_turn};
 use crate::node::links_thread;
 use crate::node::log_writer::{LogQueue, LogWriter, Room};
 use crate::node::peer_endpoint::PeerEndpoint;
+use crate::node::pool::Pool;
 use crate::node::recovery::{Recovery, recover};
 use crate::node::repair::identity_of;
 use crate::node::replica::Replicas;
@@ -397,7 +398,10 @@ fn share(
     trace: Option<Trace>,
 ) -> Shared {
     let quotas = ClientQuotas::new(config.client_allowance);
+    let pool = |name, threads| Pool::new(format!("n{}-{name}", identity.node.get()), threads);
     Shared {
+        apply_pool: pool("apply", config.threads.apply),
+        io_pool: pool("io", config.threads.io),
         roster: super::roster::Roster::default(),
         inbox: Arc::new(Inbox::new(Limits {
             submissions_max: config.submissions_max,

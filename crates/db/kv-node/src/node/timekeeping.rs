@@ -21,8 +21,8 @@ use crate::clock;
 pub(crate) struct Timekeeping {
     pub(crate) node: NodeId,
     timekeeper: Mutex<Timekeeper>,
-    /// A copy of the engine's time, for [`Self::errors`]. Its callers may hold a view, and a second
-    /// view deadlocks behind a waiting writer.
+    /// A copy of the engine's time, for callers that must not wait for an entry, or that hold a view:
+    /// a second one deadlocks behind a waiting writer.
     published: Mutex<ClusterTime>,
     /// See [`crate::config::Config::clock_error_ms`].
     pub(crate) error_ms: Arc<AtomicI64>,
@@ -121,9 +121,13 @@ impl Timekeeping {
         *self.published.lock() = applied;
     }
 
+    pub(crate) fn published(&self) -> ClusterTime {
+        *self.published.lock()
+    }
+
     /// The known offset of each node's wall clock from the cluster's, in milliseconds.
     pub(crate) fn errors(&self, voters: &BTreeSet<NodeId>) -> BTreeMap<NodeId, i64> {
-        let applied = *self.published.lock();
+        let applied = self.published();
         let Some(Reading { now, date_ms }) = self.read() else {
             return BTreeMap::new();
         };

@@ -6,7 +6,7 @@
 //!     step the cores: completions, messages, timeouts, reads, proposals
 //!     until nothing is left to do {
 //!         pass all writes to the log thread     one write, one fdatasync, in parallel with the rest
-//!         apply committed entries, send their replies
+//!         apply committed entries, and reply    or pass them to the apply pool
 //!         publish the lease and the commit index
 //!         send all messages                     those that need durable state come out later
 //!         handle fetches, snapshots, events
@@ -18,6 +18,7 @@
 //! The thread never blocks on a disk, a socket or a long-held lock. It owns all groups of the node;
 //! another worker would own others.
 
+mod apply;
 mod events;
 mod keepalive;
 mod send;
@@ -33,7 +34,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use group_core::Contact;
+use group_core::{ApplyTask, Contact};
 use raft::{NodeHeartbeats, RoleKind, SnapshotAction};
 use shard_core::CONTROLLER;
 use stdx::{GroupId, Instant, NodeId};
@@ -42,7 +43,7 @@ use wal::Spares;
 
 use self::keepalive::Keepalive;
 use self::timer::Timer;
-use crate::error::{ExecuteError, describe};
+use crate::error::ExecuteError;
 use crate::ids::HOME_GROUP;
 use crate::node::checkpointer::Checkpointer;
 use crate::node::clocks::Clocks;
@@ -52,6 +53,7 @@ use crate::node::group::{self, Group};
 use crate::node::groups::Groups;
 use crate::node::inbox::{Admin, Control, Drained, Inbox};
 use crate::node::log_writer::{Job, LogQueue};
+use crate::node::offload::Offload;
 use crate::node::publish::Snapshot;
 use crate::node::shared::Shared;
 use crate::node::status::Role;
@@ -65,9 +67,6 @@ const STATUS_PERIOD: Duration = Duration::from_millis(20);
 /// The time for which a graceful shutdown waits for proposals in flight.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A turn that has taken longer accepts no submissions: their timeouts would count from its start.
-const TURN_AGE_MAX: Duration = Duration::from_millis(20);
-
 /// The Raft thread.
 pub(crate) struct Worker {
     pub(crate) shared: Arc<Shared>,
@@ -79,6 +78,7 @@ pub(crate) struct Worker {
     pub(super) groups: Groups,
     /// Suspended groups that this node is about to leave: they get no input.
     pub(super) resting: Vec<Group>,
+    pub(super) offload: Offload,
     pub(super) writes: Vec<Job>,
     pub(super) heartbeats: NodeHeartbeats,
     /// The disk was full in the last iteration.
@@ -125,6 +125,7 @@ impl Worker {
             checkpointer,
             groups: Groups::new(groups),
             resting: Vec::new(),
+            offload: Offload::default(),
             writes: Vec::new(),
             frames: BTreeMap::new(),
             keepalive: Arc::default(),
@@ -164,6 +165,7 @@ impl Worker {
             let now = self.look_at_clocks(now, timeout);
             self.check_disk_calls(now)?;
             self.keepalive.set_turn(Some(now));
+            drained.controls.drain(..).try_for_each(|control| self.control(now, control))?;
             self.step(now, &mut drained);
             self.settle(now)?;
             self.keepalive.set_turn(None);
@@ -241,11 +243,8 @@ impl Worker {
         resting.or_else(|| self.groups.wake(id))
     }
 
-    /// Feeds all input to the cores.
+    /// Feeds messages, timeouts and requests to the cores.
     fn step(&mut self, now: Instant, drained: &mut Drained) {
-        for control in drained.controls.drain(..) {
-            self.control(now, control);
-        }
         for received in drained.messages.drain(..) {
             if let Some(heartbeat) = &received.heartbeat {
                 self.heartbeats.on_heartbeat(now, received.from, heartbeat);
@@ -336,7 +335,11 @@ impl Worker {
         is_news
     }
 
-    fn control(&mut self, now: Instant, control: Control) {
+    fn control(&mut self, now: Instant, control: Control) -> Result<(), String> {
+        if let Some(id) = self.awaited_task(&control) {
+            self.offload.defer(id, control);
+            return Ok(());
+        }
         let raft = |worker: &mut Self, id, input: &mut dyn FnMut(&mut Group)| {
             if let Some(group) = worker.group(id) {
                 input(group);
@@ -350,6 +353,7 @@ impl Worker {
                     }
                 }
             }
+            Control::Applied(id, task) => self.finish_task(now, id, task?)?,
             Control::Admin(id, admin) => self.administrate(now, id, admin),
             Control::Fetched(id, fetched) => {
                 if let Some(group) = self.group(id) {
@@ -389,6 +393,7 @@ impl Worker {
                 self.stopping.get_or_insert_with(|| now.after(DRAIN_TIMEOUT));
             }
         }
+        Ok(())
     }
 
     /// Handles an administrative request.
@@ -423,6 +428,7 @@ impl Worker {
             // Writes start first: they take longest.
             for group in groups.awake() {
                 while let Some(persist) = group.raft.poll_persist() {
+                    self.offload.on_appended(group, persist.entries());
                     self.writes.push(Job::Persist(group.id, persist));
                 }
                 let commit = group.raft.committed();
@@ -487,44 +493,6 @@ impl Worker {
         if is_long { later } else { now }
     }
 
-    fn apply(&mut self, now: Instant, group: &mut Group) -> Result<bool, String> {
-        let before = group.applied_bytes();
-        let mut busy = false;
-        while let Some(committed) = group.poll_committed() {
-            let between = |group: &mut Group| self.propose_arrivals(now, group);
-            group::apply(group, committed, between).map_err(|error| {
-                let damaged = &group.host.replica.node.damaged;
-                damaged.fetch_or(error.is_damage(), Ordering::AcqRel);
-                describe(&error)
-            })?;
-            busy = true;
-        }
-        if busy {
-            self.applied_bytes += group.applied_bytes() - before;
-            self.checkpointer.applied(self.applied_bytes);
-        }
-        Ok(busy)
-    }
-
-    /// Passes a group the submissions that arrived while it applied an entry, and starts the log
-    /// write if they fill the next.
-    fn propose_arrivals(&mut self, now: Instant, group: &mut Group) {
-        if clock::now().since(now) > TURN_AGE_MAX {
-            return;
-        }
-        let arrived = self.shared.inbox.take_submissions(group.id);
-        if arrived.is_empty() {
-            return;
-        }
-        group.propose(now, arrived.into_iter().map(|it| (it.responder, it.batch)));
-        while let Some(persist) = group.raft.poll_persist() {
-            self.writes.push(Job::Persist(group.id, persist));
-        }
-        if !self.writes.is_empty() {
-            self.log.push(&mut self.writes);
-        }
-    }
-
     /// Dispatches the work that needs a disk.
     fn storage(&self, group: &mut Group) -> bool {
         let mut busy = false;
@@ -532,7 +500,9 @@ impl Worker {
             self.fetches.push((group.id, fetch));
             busy = true;
         }
-        while let Some(action) = group.raft.poll_snapshot() {
+        while !ApplyTask::is_running(group)
+            && let Some(action) = group.raft.poll_snapshot()
+        {
             let id = group.id;
             let floor = group.raft.base().index;
             self.snapshots.push(match action {

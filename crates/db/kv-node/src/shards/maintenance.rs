@@ -4,6 +4,7 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
+use engine::Engine;
 use kv_core::shards::ShiftStep;
 use kv_core::{SLOT_COUNT, SlotSet};
 use shard_core::{Leader as _, lead};
@@ -147,7 +148,7 @@ async fn tend(handle: ReplicaHandle, home: ReplicaHandle) {
             adopt_rules_to_serve(&handle, &home).await;
         }
         if group == HOME_GROUP {
-            handle.node().shards.come_together(&handle.view());
+            handle.node().shards.come_together(&handle.replica.read_in_task(Engine::view));
             if handle.is_sharded()
                 && let Err(error) = Box::pin(declare_resp_address(&handle)).await
             {
@@ -182,7 +183,7 @@ fn is_at_rest(handle: &ReplicaHandle) -> bool {
         let group = known.configuration.groups.get(&handle.replica.group);
         group.is_none_or(|it| it.before.is_empty())
     });
-    is_placed && !handle.view().is_restoring()
+    is_placed && !handle.replica.read_in_task(Engine::view).is_restoring()
 }
 
 /// Runs the next step of slot migration. Returns whether there may be more.
@@ -191,13 +192,14 @@ async fn tend_once(handle: &ReplicaHandle) -> Result<bool, ShardError> {
     let Some(known) = handle.node().shards.known() else {
         return Ok(false);
     };
-    if group != HOME_GROUP && handle.view().slots().is_none() {
+    if group != HOME_GROUP && handle.replica.read_in_task(Engine::view).slots().is_none() {
         Migrations::new(handle).shift(0, ShiftStep::Found).await?;
     }
-    let slots = handle.view().slots().map(SlotSet::len);
+    let slots = handle.replica.read_in_task(Engine::view).slots().map(SlotSet::len);
     count_slots(group, slots.unwrap_or_else(|| SLOT_COUNT.into()));
     // A restore would take the target for one of its groups, and abort.
-    let gives = known.givers.contains(&group) && !handle.view().is_restoring();
+    let gives =
+        known.givers.contains(&group) && !handle.replica.read_in_task(Engine::view).is_restoring();
     lead(&Migrations::new(handle), &known.configuration, gives).await
 }
 

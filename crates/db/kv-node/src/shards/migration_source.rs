@@ -3,6 +3,7 @@
 use core::time::Duration;
 use std::sync::Arc;
 
+use engine::Engine;
 use kv_core::shards::{ShiftStep, Underway};
 use kv_core::{Reply, SlotSet};
 use shard_core::{Configuration, Configurer, Leader, Outcome, SlotMigration, hand_over};
@@ -96,7 +97,7 @@ impl Leader for Migrations<'_> {
     }
 
     fn shifts(&self) -> Vec<Underway> {
-        self.source.view().shifts()
+        self.source.replica.read_in_task(Engine::view).shifts()
     }
 
     async fn shift(&self, id: u64, step: ShiftStep<'_>) -> Result<Reply, ShardError> {

@@ -4,6 +4,7 @@ use core::time::Duration;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use engine::Engine;
 use kv_core::shards::HeldPart;
 use kv_core::{Batch, Command, Reply};
 use shard_core::{Coordinator, HELD_MAX, Known, ask_slot, end_part, release_part};
@@ -117,7 +118,7 @@ pub(super) async fn end_abandoned(handle: ReplicaHandle) {
         let role = *leadership.borrow_and_update();
         let leads = role.serves && handle.was_sharded();
         let parts = match leads {
-            true => handle.view().parts_older_than(0),
+            true => handle.replica.read_in_task(Engine::view).parts_older_than(0),
             false => Vec::new(),
         };
         // A former leader resets the gauge once; the next leader reports it from then on.

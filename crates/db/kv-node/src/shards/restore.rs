@@ -9,6 +9,7 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 
 use bytes::BytesMut;
+use engine::Engine;
 use kv_core::layout::take_record;
 use kv_core::restore::{RESTORED, decision_record};
 use kv_core::system::RESTORES;
@@ -294,7 +295,7 @@ pub(super) struct Sealed(Option<(u64, Instant)>);
 impl Sealed {
     /// Resolves a restore that its coordinator left undecided.
     pub(super) async fn tick(&mut self, handle: &ReplicaHandle) -> Result<(), ExecuteError> {
-        let sealed = handle.view().sealed_restore();
+        let sealed = handle.replica.read_in_task(Engine::view).sealed_restore();
         let Some(id) = sealed else {
             self.0 = None;
             return Ok(());

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use engine::{EngineError, slot_of_cursor};
-use group_core::{Freshness, Outcome, ReadSet};
+use group_core::Outcome;
 use kv_core::{Batch, Command, Reply, ReplyError};
 use listen::Boxed;
 use shard_core::{Order, Router as _, merge, route, safe_to_retry};
@@ -14,6 +14,7 @@ use stdx::GroupId;
 
 use crate::error::{ExecuteError, ReadError};
 use crate::node::handle::{ReplicaHandle, execute_error};
+use crate::node::reads::answer_batch;
 use crate::node::replica::Replica;
 use crate::node::shared::Shared;
 use crate::shards::client::GroupClient;
@@ -181,8 +182,7 @@ impl ReplicaHandle {
             };
             let prepared = self.run_preparation(self.preparation(batch)).await;
             let _prepared = prepared.map_err(failed)?;
-            let view = self.fresh_view(Freshness::Linearizable, || ReadSet::of(batch));
-            let replies = view.await.map_err(execute_error)?.answer_batch(batch);
+            let replies = answer_batch(self, batch).await.map_err(execute_error)?;
             let replies = replies.map_err(failed)?;
             if !replies.is_finished() {
                 self.release_read_locks(batch);

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use bytes::Bytes;
+use engine::Engine;
 use kv_core::{Batch, Command, SlotSet, SystemChange, SystemRecord};
 use listen::host_of;
 use shard_core::NodeZones;
@@ -109,7 +110,7 @@ pub(super) async fn declare_resp_address(home: &ReplicaHandle) -> Result<(), Sha
         None => (client_host(home, listener.ip()), listener.port()),
     };
     let (name, address) = (name_of(own), format!("{host}:{port}"));
-    let known = home.view().system().get(&name).cloned();
+    let known = home.replica.read_in_task(Engine::view).system().get(&name).cloned();
     if known.is_some_and(|known| known.value == address.as_bytes()) {
         return Ok(());
     }

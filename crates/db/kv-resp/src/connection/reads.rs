@@ -138,10 +138,14 @@ impl Connection {
         ) -> Option<Result<(), CommandError>>,
     ) -> bool {
         // Requests that arrived during a wait have no qualified keys yet.
-        let end = match self.database() {
+        let mut end = match self.database() {
             0 => usize::MAX,
             _ => self.qualified,
         };
+        if self.frontend.handle.database().reads(Freshness::Any).are_cold() {
+            // The records of later reads are not fetched yet.
+            end = end.min(self.prefetched.max(self.done + 1));
+        }
         let stats = self.frontend.stats.thread(self.thread);
         let mut encoder = Encoder::new(&mut self.output, self.protocol);
         let now_ms = || self.frontend.handle.database().now_ms();

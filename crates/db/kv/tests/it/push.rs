@@ -14,6 +14,7 @@ mod long_commands;
 mod outage;
 mod partitions;
 mod permissions;
+mod pools;
 mod pubsub;
 mod replicas;
 mod restored_code;

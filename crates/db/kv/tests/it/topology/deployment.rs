@@ -68,6 +68,8 @@ impl Deployment {
         for id in (1..=size).map(n) {
             let mut config = cluster.config(id);
             config.tls = open("node");
+            // The runs with TLS also cover the apply pool, which needs no runs of its own then.
+            config.threads.offloads_everything = transport == Transport::Tls;
             // No request may time out because the machine is busy.
             (config.leader_wait, config.execute_timeout) = (testkit::DEADLINE, testkit::DEADLINE);
             let node = cluster.try_start_with(config).await.unwrap();
