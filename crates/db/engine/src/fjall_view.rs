@@ -55,6 +55,10 @@ impl<'a> FjallView<'a> {
         kv_core::Table::count(self.store())
     }
 
+    pub(crate) fn user_bytes(&self) -> u64 {
+        self.store().data_bytes.saturating_sub(self.store().answers.bytes)
+    }
+
     pub(crate) fn warm(&self, keys: impl Iterator<Item = KeyHash>) {
         self.store().slots.warm(keys.map(|key| key.0));
     }

@@ -379,6 +379,11 @@ impl MemoryView<'_> {
         self.state.machine.is_restoring()
     }
 
+    pub(crate) fn user_bytes(&self) -> u64 {
+        let records = self.state.records.by_key.iter().filter(|it| it.1.0.kind != Kind::Answer);
+        records.map(|((_, key), (_, value))| (key.len() + value.len()) as u64).sum()
+    }
+
     pub(crate) fn count_expiring(&self) -> kv_core::database::Counts {
         let records = self.state.records.by_key.iter();
         let expiring = records.filter(|(_, (it, _))| it.expires_ms != 0 && !it.kind.is_hidden());

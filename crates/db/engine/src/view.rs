@@ -124,6 +124,13 @@ impl ReadView<'_> {
         delegate!(self, source => source.len())
     }
 
+    /// The bytes of all keys, values and pages, without saved replies. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn user_bytes(&self) -> u64 {
+        delegate!(self, source => source.user_bytes())
+    }
+
     /// Whether there are no keys.
     #[must_use]
     pub fn is_empty(&self) -> bool {

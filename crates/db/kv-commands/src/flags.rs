@@ -52,6 +52,9 @@ impl Flags {
     pub const SECRET: Self = Self(1 << 21);
     /// It runs in the log, and its reply has stored values: see [`crate::ReplyWindow`].
     pub const FETCHES: Self = Self(1 << 22);
+    /// It reads only metadata, which does not protect a key from eviction.
+    #[doc(hidden)]
+    pub const NO_TOUCH: Self = Self(1 << 28);
 
     const NAMES: [(Self, &'static str); 12] = [
         (Self::WRITE, "write"),

@@ -52,6 +52,8 @@ pub mod database;
 mod edits;
 pub mod effects;
 mod events;
+#[doc(hidden)]
+pub mod eviction;
 mod execution;
 mod extended;
 mod hidden;

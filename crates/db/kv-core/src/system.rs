@@ -22,6 +22,9 @@ pub const SHARDS: &[u8] = b"shards";
 pub const DOORS: &[u8] = b"doors/";
 /// The cluster-specific record with the value of `notify-keyspace-events`.
 pub const KEYSPACE_EVENTS: &[u8] = b"doors/notify-keyspace-events";
+/// The cluster-specific records with the values of `maxmemory` and `maxmemory-policy`.
+#[doc(hidden)]
+pub const MAXMEMORY: [&[u8]; 2] = [b"doors/maxmemory", b"doors/maxmemory-policy"];
 /// The cluster-specific prefix of the roster of nodes that hold read leases.
 pub const LEASES: &[u8] = b"leases/";
 /// The cluster-specific prefix of the outcomes of restores.
@@ -108,7 +111,10 @@ impl SystemRecords {
             self.portable().0.by_name.keys().all(is_script)
         } else {
             let is_neutral = |name: &Bytes| {
-                is_script(name) || name.starts_with(LEASES) || name == KEYSPACE_EVENTS
+                is_script(name)
+                    || name.starts_with(LEASES)
+                    || name == KEYSPACE_EVENTS
+                    || MAXMEMORY.contains(&&name[..])
             };
             !self.0.by_name.is_empty() && self.0.by_name.keys().all(is_neutral)
         };

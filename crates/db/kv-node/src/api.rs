@@ -138,8 +138,9 @@ pub mod process {
 
 #[doc(hidden)]
 pub mod push {
+    pub use crate::eviction::state::Eviction;
     pub use crate::node::push::{PushLimits, PushQueue};
-    pub use crate::push::{Awaited, Kind, Mailbox, Message, Notice, Waiting};
+    pub use crate::push::{Awaited, Cluster, Kind, Mailbox, Message, Notice, Waiting};
 }
 
 #[doc(hidden)]

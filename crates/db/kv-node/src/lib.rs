@@ -11,6 +11,7 @@ mod compat;
 pub mod config;
 mod disk;
 mod error;
+mod eviction;
 mod features;
 mod ids;
 mod log_entry;

@@ -24,6 +24,8 @@ pub(crate) mod outage;
 mod waiting;
 
 pub use crate::node::push::Notice;
+#[doc(hidden)]
+pub use api::Cluster;
 pub use broker::Broker;
 pub use mailbox::Mailbox;
 #[doc(hidden)]

@@ -49,6 +49,7 @@ use self::batch::Budget;
 use super::clients::Client;
 use super::denials::Origin;
 use super::error::{CommandError, not_upgraded};
+use super::eviction::OUT_OF_MEMORY;
 use super::limits;
 use super::session::{Flow, Frontend, Session};
 
@@ -100,6 +101,8 @@ enum Next {
     Slots(Control),
     /// Commands wait for other nodes.
     Deferred,
+    /// A write must wait for eviction.
+    Throttle,
     /// The client requested a pause.
     Sleep(Duration),
     /// The connection closes after this output.
@@ -224,6 +227,7 @@ impl Connection {
                     self.took(spent);
                     self.update_mode();
                 }
+                Next::Throttle => Box::pin(self.frontend.eviction().wait()).await,
                 Next::Deferred => self.complete_deferred().await,
                 Next::Scripts(command) => Box::pin(self.run_scripts(command)).await,
                 Next::Watch => self.watch().await,
@@ -306,7 +310,8 @@ impl Connection {
         let command = match admitted.and_then(|it| self.mode.admit(parties, it, &request)) {
             Ok(None) => return Some(Next::Deferred),
             Ok(Some(command)) => command,
-            Err(Rejected::Hangup) if waiting => return Some(Next::Execute),
+            Err(Rejected::Hangup | Rejected::Throttled) if waiting => return Some(Next::Execute),
+            Err(Rejected::Throttled) => return Some(Next::Throttle),
             Err(Rejected::Hangup) => return Some(Next::Close),
             Err(rejected) => {
                 self.done += request.consumed();
@@ -428,6 +433,7 @@ impl Connection {
         let error = match rejected {
             Rejected::Error(error) => error,
             Rejected::Denied(denial) => self.log_denial(*denial, origin),
+            Rejected::Throttled => OUT_OF_MEMORY,
             Rejected::Hangup => CommandError::fixed("ERR unknown command"),
         };
         if is_exec {
@@ -462,6 +468,8 @@ enum Rejected {
     Error(CommandError),
     /// The client may not run it.
     Denied(Box<Denial>),
+    /// It must wait for eviction, and is then decoded again.
+    Throttled,
     /// An HTTP request, perhaps from a browser in a cross-protocol attack.
     Hangup,
 }

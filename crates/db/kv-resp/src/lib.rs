@@ -14,6 +14,7 @@ mod databases;
 mod denials;
 mod diagnostics;
 mod error;
+mod eviction;
 mod executor;
 mod fuzz;
 mod limits;

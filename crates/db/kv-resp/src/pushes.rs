@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_core::EventFilter;
 use kv_node::api::push::{Kind, Message};
 use kv_node::api::shards::Places;
 use resp::{Encoder, Protocol};
@@ -77,7 +76,8 @@ pub(super) enum Job {
     SubscriberCounts(Kind, Vec<Bytes>),
     /// Hides the events of earlier writes from new subscriptions. It has no reply.
     SkipOldEvents(Kind, Vec<Bytes>),
-    SetEventFilter(EventFilter),
+    /// Writes the system records of cluster-wide settings.
+    Configure(Vec<(&'static [u8], String)>),
     /// Confirms `CLIENT TRACKING ON` once no change can be missed.
     AwaitTracking,
 }

@@ -9,6 +9,9 @@
 //! wake       6 | ticket
 //! ping       7
 //! sync       8
+//! sizes      9 | step u64
+//! usage     10 | hash u64 ..
+//! pressure  11 | version u64 | pressure u64 | used bytes u64 | evicted keys u64
 //! response   number of counts u32 | count u64 .. | name ..
 //! ticket     stamp u64 | node u64
 //! ```
@@ -40,6 +43,16 @@ pub enum Request {
     Ping,
     /// The replicated settings have changed. The receiver responds once it has applied them.
     Sync,
+    /// Response: the sizes of the groups that the receiver leads, with random cursors for scans of
+    /// this many keys.
+    #[doc(hidden)]
+    Sizes(u64),
+    /// Response: the idle time and the access count of each hashed key.
+    #[doc(hidden)]
+    Usage(Vec<u64>),
+    /// The evicting node's decision on writes.
+    #[doc(hidden)]
+    Pressure([u64; 4]),
 }
 
 /// A peer's response.
@@ -85,6 +98,9 @@ impl Request {
             Self::Wake(ticket) => put_ticket(out, 6, *ticket),
             Self::Ping => out.put_u8(7),
             Self::Sync => out.put_u8(8),
+            Self::Sizes(step) => put_numbers(out, 9, &[*step]),
+            Self::Usage(hashes) => put_numbers(out, 10, hashes),
+            Self::Pressure(numbers) => put_numbers(out, 11, numbers),
         }
     }
 
@@ -111,6 +127,9 @@ impl Request {
             6 => Self::Wake(take_ticket(input)?),
             7 => Self::Ping,
             8 => Self::Sync,
+            9 => Self::Sizes(take_number(input)?),
+            10 => Self::Usage(take_all(input, take_number)?),
+            11 => Self::Pressure(take_all(input, take_number)?.try_into().ok()?),
             _ => return None,
         };
         input.is_empty().then_some(request)
@@ -148,9 +167,16 @@ fn put_strings<'a>(out: &mut BytesMut, strings: impl IntoIterator<Item = &'a Byt
 }
 
 fn put_ticket(out: &mut BytesMut, tag: u8, ticket: Ticket) {
+    put_numbers(out, tag, &[ticket.stamp, ticket.node.get()]);
+}
+
+fn put_numbers(out: &mut BytesMut, tag: u8, numbers: &[u64]) {
     out.put_u8(tag);
-    out.put_u64_le(ticket.stamp);
-    out.put_u64_le(ticket.node.get());
+    numbers.iter().for_each(|number| out.put_u64_le(*number));
+}
+
+fn take_number(input: &mut &[u8]) -> Option<u64> {
+    input.try_get_u64_le().ok()
 }
 
 fn take_all<T>(input: &mut &[u8], take: fn(&mut &[u8]) -> Option<T>) -> Option<Vec<T>> {

@@ -87,7 +87,7 @@ const CLIENT: &[Spec] = &[
     Spec::local("client|no-touch", 3).flags(QUIET).docs(
         "connection",
         "7.2.0",
-        "Accepted: access times are not tracked.",
+        "Hides the connection's accesses from eviction.",
     ),
     Spec::local("client|reply", 3).flags(QUIET).docs("connection", "3.2.0", "Accepts ON."),
     Spec::local("client|tracking", -3).flags(QUIET).role(Role::Tracking).docs(

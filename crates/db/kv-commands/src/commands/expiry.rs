@@ -161,24 +161,24 @@ pub(crate) const SPECS: &[Spec] = &[
         "2.2.0",
         "Removes a key's expiry.",
     ),
-    Spec::read("ttl", 2, meta, ttl).flags(Flags::FAST).keys(Keys::ONE).docs(
+    Spec::read("ttl", 2, meta, ttl).flags(Flags::NO_TOUCH).flags(Flags::FAST).keys(Keys::ONE).docs(
         "generic",
         "1.0.0",
         "A key's TTL in seconds.",
     ),
-    Spec::read("pttl", 2, meta, pttl).flags(Flags::FAST).keys(Keys::ONE).docs(
-        "generic",
-        "2.6.0",
-        "A key's TTL in milliseconds.",
-    ),
-    Spec::read("expiretime", 2, meta, expiretime).flags(Flags::FAST).keys(Keys::ONE).docs(
-        "generic",
-        "7.0.0",
-        "When a key expires, in seconds.",
-    ),
-    Spec::read("pexpiretime", 2, meta, pexpiretime).flags(Flags::FAST).keys(Keys::ONE).docs(
-        "generic",
-        "7.0.0",
-        "When a key expires, in milliseconds.",
-    ),
+    Spec::read("pttl", 2, meta, pttl)
+        .flags(Flags::NO_TOUCH)
+        .flags(Flags::FAST)
+        .keys(Keys::ONE)
+        .docs("generic", "2.6.0", "A key's TTL in milliseconds."),
+    Spec::read("expiretime", 2, meta, expiretime)
+        .flags(Flags::NO_TOUCH)
+        .flags(Flags::FAST)
+        .keys(Keys::ONE)
+        .docs("generic", "7.0.0", "When a key expires, in seconds."),
+    Spec::read("pexpiretime", 2, meta, pexpiretime)
+        .flags(Flags::NO_TOUCH)
+        .flags(Flags::FAST)
+        .keys(Keys::ONE)
+        .docs("generic", "7.0.0", "When a key expires, in milliseconds."),
 ];

@@ -129,21 +129,21 @@ pub(crate) const SPECS: &[Spec] = &[
         "4.0.0",
         "Deletes keys; here the same as DEL.",
     ),
-    Spec::read("exists", -2, meta, exists).flags(Flags::FAST).keys(Keys::ALL).docs(
-        "generic",
-        "1.0.0",
-        "How many of the keys exist.",
-    ),
+    Spec::read("exists", -2, meta, exists)
+        .flags(Flags::NO_TOUCH)
+        .flags(Flags::FAST)
+        .keys(Keys::ALL)
+        .docs("generic", "1.0.0", "How many of the keys exist."),
     Spec::read("touch", -2, meta, exists).flags(Flags::FAST).keys(Keys::ALL).docs(
         "generic",
         "3.2.1",
         "How many of the keys exist; nothing else is touched.",
     ),
-    Spec::read("type", 2, meta, type_of).flags(Flags::FAST).keys(Keys::ONE).docs(
-        "generic",
-        "1.0.0",
-        "The type of a value.",
-    ),
+    Spec::read("type", 2, meta, type_of)
+        .flags(Flags::NO_TOUCH)
+        .flags(Flags::FAST)
+        .keys(Keys::ONE)
+        .docs("generic", "1.0.0", "The type of a value."),
     call!("dump").fetching().docs("generic", "2.6.0", "Serializes a value in Redis's format."),
     call!("restore").docs("generic", "2.6.0", "Creates a key from the result of DUMP."),
     Spec::listing("keys", 2, keys).docs(

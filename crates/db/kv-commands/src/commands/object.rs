@@ -41,22 +41,20 @@ fn freq(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
 
 /// Below feature level 4, `OBJECT ENCODING` and `MEMORY USAGE` are computed from the fetched record.
 const OBJECT: &[Spec] = &[
-    call!("object|encoding").level(1).docs(
+    call!("object|encoding").flags(Flags::NO_TOUCH).level(1).docs(
         "generic",
         "2.2.3",
         "The encoding that Redis would use for the value.",
     ),
-    Spec::read("object|refcount", 3, meta, refcount).keys(Keys::SECOND).docs(
-        "generic",
-        "2.2.3",
-        "How many keys share the value: one.",
-    ),
-    Spec::read("object|idletime", 3, meta, idletime).keys(Keys::SECOND).docs(
-        "generic",
-        "2.2.3",
-        "Not tracked.",
-    ),
-    Spec::read("object|freq", 3, meta, freq).keys(Keys::SECOND).docs(
+    Spec::read("object|refcount", 3, meta, refcount)
+        .flags(Flags::NO_TOUCH)
+        .keys(Keys::SECOND)
+        .docs("generic", "2.2.3", "How many keys share the value: one."),
+    Spec::read("object|idletime", 3, meta, idletime)
+        .flags(Flags::NO_TOUCH)
+        .keys(Keys::SECOND)
+        .docs("generic", "2.2.3", "Not tracked."),
+    Spec::read("object|freq", 3, meta, freq).flags(Flags::NO_TOUCH).keys(Keys::SECOND).docs(
         "generic",
         "4.0.0",
         "Not tracked.",
@@ -65,7 +63,7 @@ const OBJECT: &[Spec] = &[
 ];
 
 const MEMORY: &[Spec] = &[
-    call!("memory|usage").level(1).docs(
+    call!("memory|usage").flags(Flags::NO_TOUCH).level(1).docs(
         "server",
         "4.0.0",
         "An estimate of the memory that a key takes.",

@@ -6,6 +6,7 @@ use super::{
     Args, Collection, Direction, Done, Failure, KeySpec, Keyspace, MAPS_MAX, Op, Output, integer,
     is, sets,
 };
+use crate::eviction::RECORD_BYTES;
 use crate::limits::COMPACT_ELEMENTS_MAX;
 use crate::types::strings;
 use crate::value::Kind;
@@ -15,16 +16,26 @@ pub(super) const OPS: &[Op] = &[
     Op::read(1, "object|encoding", 3, object_encoding).keys(KeySpec::Range(2, 2)),
     Op::read(2, "memory|usage", -3, memory_usage).keys(KeySpec::Range(2, 2)),
     Op::write(3, "move", 3, move_key).keys(KeySpec::Range(1, 2)).across_databases(),
+    Op::free(90, "key.evict", 2, evict),
 ];
 
-/// The estimated overhead in bytes of a record, and of an element.
-const RECORD_BYTES: u64 = 56;
+/// The estimated overhead in bytes of an element.
 const ELEMENT_BYTES: u64 = 4;
 
 /// The elements of each map from which its size is estimated.
 const SAMPLES: u64 = 64;
 
 const SAME: Failure = Failure::fixed("ERR source and destination objects are the same");
+
+/// Deletes a key that the eviction policy has chosen.
+fn evict(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
+    let existed = keyspace.delete(args[1])?;
+    if existed {
+        keyspace.notify(b'e', "evicted", args[1]);
+    }
+    out.integer(existed.into());
+    Ok(())
+}
 
 /// The frontend has replaced the number of the database by the target key.
 fn move_key(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {

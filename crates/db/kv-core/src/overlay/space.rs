@@ -24,6 +24,13 @@ impl Overlay {
         self.awaits_first_write = !allows_oom;
     }
 
+    /// Whether the running request is refused if its next write adds data while space is short.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn awaits_first_write(&self) -> bool {
+        self.awaits_first_write
+    }
+
     /// Returns true if none of these units has a request whose first write added data.
     #[doc(hidden)]
     #[must_use]

@@ -22,6 +22,7 @@ use crate::clock;
 use crate::config::{Cluster, Config, Valid};
 use crate::disk::{self, DataDir};
 use crate::error::{StartError, describe};
+use crate::eviction::evictor;
 use crate::features::level::Feature;
 use crate::features::{Features, Levels};
 use crate::ids::HOME_GROUP;
@@ -534,6 +535,7 @@ fn spawn_tasks(
     tasks.push(tokio::spawn(tend_groups(handle.clone())).abort_handle());
     tasks.push(tokio::spawn(bus::maintain_links(handle.clone())).abort_handle());
     tasks.push(tokio::spawn(feed::run(handle.clone())).abort_handle());
+    tasks.push(tokio::spawn(evictor::run(handle.clone())).abort_handle());
     tasks.push(tokio::spawn(outage::run(handle.clone())).abort_handle());
     if !matches!(handle.node().config.cluster, Cluster::Embedded) {
         let task = watch_identity(handle.clone(), found.voters.clone());

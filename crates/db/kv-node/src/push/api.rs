@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 
 use crate::api::database::Database;
 use crate::error::{ExecuteError, ReadError};
+use crate::eviction::state::Eviction;
 use crate::features::level::Feature;
 use crate::node::handle::execute_error;
 use crate::push::broker::Broker;
@@ -24,6 +25,39 @@ use crate::shards::follow::{FollowError, Places};
 
 /// Messages are sent to a peer in pieces of about this size.
 const PUBLISH_BYTES_AIM: usize = 1 << 20;
+
+/// The state that Redis has once per server, and that all nodes therefore share.
+#[derive(Clone, Copy, Debug)]
+pub struct Cluster<'a>(pub &'a Database);
+
+impl<'a> Cluster<'a> {
+    /// This node's part in eviction.
+    #[inline]
+    #[must_use]
+    pub fn eviction(self) -> &'a Eviction {
+        &self.0.home.node().push.eviction
+    }
+
+    /// Writes the system records of settings, and waits until the nodes have applied them.
+    ///
+    /// # Errors
+    ///
+    /// As [`Database::execute`].
+    pub async fn configure(self, records: &[(&'static [u8], String)]) -> Result<(), ExecuteError> {
+        let mut batch = Batch::new();
+        batch.push(&Command::System(Box::new(SystemChange {
+            expected: Vec::new(),
+            writes: records.iter().map(|(name, text)| (*name, Some(text.as_bytes()))).collect(),
+        })));
+        let Some(Reply::Version(_)) = self.0.execute(batch).await?.pop() else {
+            return Err(ExecuteError::Overloaded);
+        };
+        let responses = self.0.ask_peers(&Request::Sync);
+        feed::sync(&self.0.home).await.map_err(execute_error)?;
+        sum(Vec::new(), responses).await;
+        Ok(())
+    }
+}
 
 impl Database {
     /// This node's subscriptions and tracked keys.
@@ -89,18 +123,7 @@ impl Database {
     ///
     /// As [`Self::execute`].
     pub async fn set_event_filter(&self, filter: EventFilter) -> Result<(), ExecuteError> {
-        let (text, mut batch) = (filter.to_string(), Batch::new());
-        batch.push(&Command::System(Box::new(SystemChange {
-            expected: Vec::new(),
-            writes: vec![(KEYSPACE_EVENTS, Some(text.as_bytes()))],
-        })));
-        let Some(Reply::Version(_)) = self.execute(batch).await?.pop() else {
-            return Err(ExecuteError::Overloaded);
-        };
-        let responses = self.ask_peers(&Request::Sync);
-        feed::sync(&self.home).await.map_err(execute_error)?;
-        sum(Vec::new(), responses).await;
-        Ok(())
+        Cluster(self).configure(&[(KEYSPACE_EVENTS, filter.to_string())]).await
     }
 
     /// The next revision of each group. Events of earlier ones precede a new subscription.

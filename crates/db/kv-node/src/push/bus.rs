@@ -25,6 +25,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::clock;
+use crate::eviction::sizes;
 use crate::features::level::Feature;
 use crate::node::handle::ReplicaHandle;
 use crate::push::feed;
@@ -259,6 +260,9 @@ async fn respond(
         Request::Leave(ticket) => drop(hub.leave(ticket)),
         Request::Wake(ticket) => hub.wake_one(ticket),
         Request::Ping => {}
+        Request::Sizes(step) => response.counts = sizes::report(home.node(), step),
+        Request::Usage(hashes) => response.counts = hub.eviction.usage(&hashes),
+        Request::Pressure(decision) => hub.eviction.decide(decision),
         // A node that is too slow applies the settings once it has caught up.
         Request::Sync => drop(timeout(home.node().config.leader_wait / 2, feed::sync(home)).await),
     }

@@ -58,6 +58,7 @@ pub(super) async fn sync(home: &ReplicaHandle) -> Result<(), ReadError> {
     home.read_barrier().await?;
     let hub = &home.node().push;
     hub.settings_applied(home.view().system());
+    hub.eviction.fit_table();
     if hub.events.borrow().is_on() {
         until_following(home).await?;
     }

@@ -1,11 +1,12 @@
 //! The node-wide push state: the broker, the mirror of all wait queues, the links to peers, and the
-//! setting that selects keyspace events.
+//! settings of keyspace events and eviction.
 
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kv_core::eviction::Limit;
 use kv_core::system::KEYSPACE_EVENTS;
 use kv_core::{Effect, Effects, EventFilter, SystemRecords};
 use parking_lot::{Mutex, RwLock};
@@ -15,6 +16,7 @@ use stdx::NodeId;
 use tokio::sync::{Notify, oneshot, watch};
 
 use crate::clock;
+use crate::eviction::state::Eviction;
 use crate::push::broker::Broker;
 use crate::push::link::{Link, encode};
 
@@ -23,6 +25,7 @@ use crate::push::link::{Link, encode};
 pub(crate) struct Hub {
     node: NodeId,
     pub(super) broker: Broker,
+    pub(crate) eviction: Eviction,
     pub(super) links: RwLock<BTreeMap<NodeId, Arc<Link>>>,
     blocked: Mutex<Blocked>,
     /// Whether `blocked` has any waiter, so that apply takes no lock otherwise.
@@ -54,6 +57,7 @@ impl Hub {
         Arc::new(Self {
             node,
             broker: Broker::new(),
+            eviction: Eviction::default(),
             links: RwLock::default(),
             blocked: Mutex::new(Blocked {
                 queues: WaitQueues::new(node),
@@ -92,7 +96,7 @@ impl Hub {
         self.wake(&blocked, woken);
     }
 
-    /// Takes the event filter from the home group's records, unless newer ones were seen.
+    /// Takes the settings from the home group's records, unless newer ones were seen.
     #[inline]
     pub(crate) fn settings_applied(&self, records: &SystemRecords) {
         if records.revision() == self.revision.load(Ordering::Acquire) {
@@ -102,6 +106,7 @@ impl Hub {
             if records.revision() < self.revision.load(Ordering::Acquire) {
                 return false;
             }
+            self.eviction.configure(Limit::of(records));
             let record = records.get(KEYSPACE_EVENTS);
             let filter = record.and_then(|record| EventFilter::parse(&record.value));
             let filter = filter.unwrap_or_default();
@@ -119,7 +124,7 @@ impl Hub {
     }
 
     /// Sends a request to every peer. A channel closes if its peer fails.
-    pub(super) fn broadcast(&self, request: &Request) -> Vec<oneshot::Receiver<Response>> {
+    pub(crate) fn broadcast(&self, request: &Request) -> Vec<oneshot::Receiver<Response>> {
         let (links, mut item) = (self.links.read(), None);
         let is_publish = matches!(request, Request::Publish(_));
         let send = |link: &Arc<Link>| {

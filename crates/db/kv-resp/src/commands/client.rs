@@ -290,7 +290,6 @@ fn kill(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
     Ok(if own { Flow::Close } else { Flow::Continue })
 }
 
-/// Sets a connection flag that has no effect here.
 fn set_flag(flag: &AtomicBool, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     let on = is(&request[2], "ON");
     if !on && !is(&request[2], "OFF") {
@@ -362,7 +361,7 @@ fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
         "NO-EVICT (ON|OFF)",
         "    Accepted without effect: clients are never evicted.",
         "NO-TOUCH (ON|OFF)",
-        "    Accepted without effect: access times are not tracked.",
+        "    Hide this connection's accesses from eviction.",
         "REPLY ON",
         "    Accepted without effect.",
         "SETINFO <option> <value>",

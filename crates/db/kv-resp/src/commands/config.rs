@@ -2,9 +2,12 @@
 
 use core::ops::RangeInclusive;
 use core::time::Duration;
+use std::collections::BTreeMap;
 
 use kv_commands::arguments::{from, is, text};
+use kv_core::eviction::Policy;
 use kv_core::limits::VALUE_BYTES_MAX;
+use kv_core::system::{KEYSPACE_EVENTS, MAXMEMORY};
 use kv_core::{EventFilter, glob_match};
 use kv_node::api::Feature;
 use listen::KEEPALIVE;
@@ -28,8 +31,6 @@ const FIXED: &[(&str, &str)] = &[
     ("cluster-require-full-coverage", "yes"),
     ("databases", "16"),
     ("enable-debug-command", "no"),
-    ("maxmemory", "0"),
-    ("maxmemory-policy", "noeviction"),
     ("requirepass", ""),
     ("save", ""),
     ("timeout", "0"),
@@ -52,10 +53,13 @@ const HINTS: &[(&str, &str)] = &[
     ("lazyfree-lazy-server-del", "no"),
     ("lazyfree-lazy-user-del", "no"),
     ("lazyfree-lazy-user-flush", "no"),
+    ("lfu-decay-time", "1"),
+    ("lfu-log-factor", "10"),
     ("list-compress-depth", "0"),
     ("list-max-listpack-size", "-2"),
     ("list-max-ziplist-size", "-2"),
     ("lua-time-limit", "5000"),
+    ("maxmemory-samples", "5"),
     ("rdbcompression", "yes"),
     ("set-max-intset-entries", "512"),
     ("set-max-listpack-entries", "128"),
@@ -77,6 +81,8 @@ enum Setting {
     ScriptTime(u64),
     LatencyThreshold(u64),
     Events(EventFilter),
+    /// A system record of eviction, and its value.
+    Eviction(&'static [u8], String),
     Hint(&'static str, String),
     Unchanged,
 }
@@ -106,6 +112,15 @@ impl Setting {
             "latency-monitor-threshold" => {
                 Self::LatencyThreshold(number(0..=i64::MAX)?.cast_unsigned())
             }
+            "maxmemory" => {
+                let bytes = parse_memory(value).ok_or("argument must be a memory value")?;
+                Self::Eviction(MAXMEMORY[0], bytes.to_string())
+            }
+            "maxmemory-policy" => {
+                let names = Policy::ALL.map(Policy::name).join(", ");
+                let unknown = format!("argument(s) must be one of the following: {names}");
+                Self::Eviction(MAXMEMORY[1], Policy::parse(value).ok_or(unknown)?.name().to_owned())
+            }
             "notify-keyspace-events" => Self::Events(
                 EventFilter::parse(value)
                     .ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")?,
@@ -124,6 +139,23 @@ impl Setting {
     }
 }
 
+/// A size in Redis's units: `1k` is 1,000 bytes, and `1kb` is 1,024.
+fn parse_memory(value: &[u8]) -> Option<u64> {
+    let value = str::from_utf8(value).ok()?.to_ascii_lowercase();
+    let unit = value.trim_start_matches(|it: char| it.is_ascii_digit());
+    let factor = match unit {
+        "" | "b" => 1,
+        "k" => 1_000,
+        "m" => 1_000_000,
+        "g" => 1_000_000_000,
+        "kb" => 1 << 10,
+        "mb" => 1 << 20,
+        "gb" => 1 << 30,
+        _ => return None,
+    };
+    value.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(factor)
+}
+
 fn parameters(frontend: &Frontend, local_port: u16) -> Vec<(&'static str, String)> {
     let mut parameters: Vec<(&str, String)> = FIXED
         .iter()
@@ -134,10 +166,13 @@ fn parameters(frontend: &Frontend, local_port: u16) -> Vec<(&'static str, String
         })
         .collect();
     let events = frontend.handle.database().event_filter();
+    let limit = frontend.eviction().limit();
     let records = frontend.timings.records.lock();
     parameters.extend([
         ("latency-monitor-threshold", records.latency_threshold_ms.to_string()),
         ("maxclients", frontend.clients.limit().to_string()),
+        ("maxmemory", limit.bytes.to_string()),
+        ("maxmemory-policy", limit.policy.name().to_owned()),
         ("notify-keyspace-events", events.to_string()),
         ("script-time-limit", frontend.executor.time_limit().as_millis().to_string()),
         ("slowlog-log-slower-than", records.slower_than_us.to_string()),
@@ -185,9 +220,17 @@ fn set(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
         {
             return Err(refused(name, "not every node of the cluster is upgraded"));
         }
+        if let Setting::Eviction(_, new) = &setting
+            && !frontend.handle.database().supports(Feature::Level11)
+        {
+            if new == now {
+                continue;
+            }
+            return Err(refused(name, "not every node of the cluster is upgraded"));
+        }
         settings.push(setting);
     }
-    let (timings, mut events) = (&frontend.timings, None);
+    let (timings, mut records) = (&frontend.timings, BTreeMap::new());
     for setting in settings {
         match setting {
             Setting::Clients(limit) => frontend.clients.set_limit(limit),
@@ -195,14 +238,16 @@ fn set(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
             Setting::ScriptTime(ms) => frontend.executor.set_time_limit(Duration::from_millis(ms)),
             Setting::SlowCount(count) => timings.configure(|it| it.slow_count_max = count),
             Setting::LatencyThreshold(ms) => timings.configure(|it| it.latency_threshold_ms = ms),
-            Setting::Events(filter) => events = Some(filter),
+            Setting::Events(filter) => drop(records.insert(KEYSPACE_EVENTS, filter.to_string())),
+            Setting::Eviction(name, value) => drop(records.insert(name, value)),
             Setting::Hint(name, value) => drop(frontend.hints.lock().insert(name, value)),
             Setting::Unchanged => {}
         }
     }
-    match events {
-        Some(filter) => session.client.pushes.lock().defer(out, Job::SetEventFilter(filter)),
-        None => out.ok(),
+    if records.is_empty() {
+        out.ok();
+    } else {
+        session.client.pushes.lock().defer(out, Job::Configure(records.into_iter().collect()));
     }
     Ok(Flow::Continue)
 }

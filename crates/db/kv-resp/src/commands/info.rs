@@ -92,7 +92,7 @@ fn write_section(name: &str, session: &Session<'_>, status: &NodeStatus, text: &
     match name {
         "server" => server(frontend, session.client.local.port(), text),
         "clients" => clients(frontend, text),
-        "memory" => memory(status, text),
+        "memory" => memory(frontend, status, text),
         "persistence" => {
             text.section("Persistence");
             text.line("loading", 0);
@@ -179,21 +179,24 @@ fn keyspace(frontend: &Frontend, text: &mut Text) {
     }
 }
 
-fn memory(status: &NodeStatus, text: &mut Text) {
+fn memory(frontend: &Frontend, status: &NodeStatus, text: &mut Text) {
     text.section("Memory");
     // Allocator statistics are unavailable, so report the process's RSS.
     if let Some(Memory { now, peak }) = Memory::read() {
-        text.line("used_memory", now);
-        text.line("used_memory_human", human(now));
+        // Dashboards compare it with `maxmemory`.
+        let used = frontend.eviction().used_bytes().unwrap_or(now);
+        text.line("used_memory", used);
+        text.line("used_memory_human", human(used));
         text.line("used_memory_rss", now);
         text.line("used_memory_rss_human", human(now));
         text.line("used_memory_peak", peak);
         text.line("used_memory_peak_human", human(peak));
     }
     text.line("used_memory_dataset", status.data.memory_bytes);
-    text.line("maxmemory", 0);
-    text.line("maxmemory_human", "0B");
-    text.line("maxmemory_policy", "noeviction");
+    let limit = frontend.eviction().limit();
+    text.line("maxmemory", limit.bytes);
+    text.line("maxmemory_human", human(limit.bytes));
+    text.line("maxmemory_policy", limit.policy.name());
 }
 
 /// A human-readable size, in Redis's format.
@@ -230,7 +233,7 @@ fn stats(frontend: &Frontend, status: &NodeStatus, text: &mut Text) {
     text.line("total_net_output_bytes", totals.bytes_out);
     text.line("rejected_connections", frontend.clients.refused());
     text.line("expired_keys", status.data.expired_keys);
-    text.line("evicted_keys", 0);
+    text.line("evicted_keys", frontend.eviction().evicted_keys());
     text.line("keyspace_hits", totals.key_hits);
     text.line("keyspace_misses", totals.key_misses);
     let broker = frontend.handle.database().broker();

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use kv_commands::{Command, Flags, Role, Spec};
 use kv_core::{Batch, Reply};
-use kv_node::api::push::{Kind, Message, Notice};
+use kv_node::api::push::{Cluster, Kind, Message, Notice};
 use resp::{Encoder, Protocol, Request};
 
 use super::{Connection, Rejected};
@@ -254,8 +254,8 @@ async fn run(
                 subscriptions.entry(name).and_modify(|since| since.clone_from(&first));
             }
         }
-        Job::SetEventFilter(filter) => {
-            let set = database.set_event_filter(filter).await;
+        Job::Configure(records) => {
+            let set = Cluster(database).configure(&records).await;
             set.map_err(CommandError::of_execute)?;
             out.ok();
         }

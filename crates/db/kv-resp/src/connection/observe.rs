@@ -1,12 +1,12 @@
-//! Feeds `MONITOR`, `SLOWLOG` and `LATENCY`.
+//! Feeds `MONITOR`, `SLOWLOG`, `LATENCY` and eviction.
 //!
 //! Requests stay in the input buffer until the next read, so they are decoded again from there, and
-//! only if a monitor is connected or they were slow.
+//! only if one of these needs them.
 
 use core::time::Duration;
 
 use kv_commands::arguments::is;
-use kv_commands::{CommandTable, Flags, Role, Spec};
+use kv_commands::{CommandTable, Flags, Lookup, Role, Spec};
 use resp::{Decoder, Request};
 
 use super::{Connection, admit};
@@ -31,6 +31,9 @@ impl Connection {
         }
         if self.mode.is_tracking {
             self.end_caching();
+        }
+        if self.frontend.eviction().is_recording() {
+            note_accesses(self);
         }
         self.marks.shown = self.done;
         if self.pending.is_empty() {
@@ -111,6 +114,31 @@ impl Connection {
             }
         }
     }
+}
+
+#[cold]
+fn note_accesses(connection: &Connection) {
+    let Connection { frontend, client, marks, .. } = connection;
+    connection.for_each_since(marks.shown, |spec, request| {
+        let (spec, request) = without_tokens(&frontend.commands, spec, request);
+        frontend.touch(client, spec, &request);
+    });
+}
+
+/// The command inside `KONTIKI.ONCE` and `KONTIKI.FENCE`, if it is valid.
+fn without_tokens<'s, 'r>(
+    table: &CommandTable,
+    mut spec: &'s Spec,
+    request: &Request<'r>,
+) -> (&'s Spec, Request<'r>) {
+    let mut request = *request;
+    while let Some(len) = spec.prefix_len().filter(|len| *len < request.len())
+        && let Lookup::Known(inner) = table.lookup(&request.skip(len))
+        && inner.spec.accepts(request.len() - len)
+    {
+        (spec, request) = (inner.spec, request.skip(len));
+    }
+    (spec, request)
 }
 
 fn is_secret(table: &CommandTable, spec: &Spec, request: &Request<'_>) -> bool {

@@ -5,6 +5,7 @@
 use core::sync::atomic::Ordering;
 
 use kv_commands::Command;
+use kv_core::eviction::Pressure;
 use kv_core::hash_slot;
 use resp::Request;
 
@@ -13,9 +14,10 @@ use super::auth::{Auth, admit};
 use super::transaction::is_exec;
 use crate::clients::Client;
 use crate::error::CommandError;
+use crate::eviction::OUT_OF_MEMORY;
 use crate::session::Frontend;
 
-/// As [`admit`], unless the client must be redirected.
+/// As [`admit`], unless `maxmemory` is reached or the client must be redirected.
 #[inline]
 pub(super) fn admit_here(
     frontend: &Frontend,
@@ -24,6 +26,11 @@ pub(super) fn admit_here(
     request: &Request<'_>,
 ) -> Result<Command, Rejected> {
     let command = admit(frontend, auth, request)?;
+    match frontend.pressure_on(command.spec, request) {
+        Pressure::Admit => {}
+        Pressure::Wait => return Err(Rejected::Throttled),
+        Pressure::Refuse => return Err(OUT_OF_MEMORY.into()),
+    }
     // The queued commands are here, wherever the lock of a fenced `EXEC` is.
     if !frontend.redirects
         || command.spec.prefix_len().is_some() && is_exec(&frontend.commands, request)

@@ -10,6 +10,7 @@ use kv_commands::databases::{number, qualify};
 use kv_commands::{
     Command, Context, Flags, Handler, Listing, Lookup, Method, Placement, Role, write_reply,
 };
+use kv_core::eviction::Pressure;
 use kv_core::overlay::{Interrupt, OVERLAY_BYTES_MAX, Overlay, Source};
 use kv_core::{Batch, Reply, ReplyError, SlotSet};
 use kv_node::api::push::{Kind, Message};
@@ -26,6 +27,7 @@ use crate::commands::check_channel;
 use crate::connection::{allows, explain};
 use crate::denials::Origin;
 use crate::error::CommandError;
+use crate::eviction::OUT_OF_MEMORY;
 use crate::query::read;
 use crate::session::{Frontend, Session};
 use crate::{limits, random};
@@ -406,6 +408,13 @@ impl Host {
             let text = "ERR Write commands are not allowed from read-only scripts.";
             return Err(CommandError::fixed(text));
         }
+        if spec.flags.has(Flags::DENYOOM)
+            && self.overlay.awaits_first_write()
+            && frontend.eviction().pressure() == Pressure::Refuse
+        {
+            return Err(OUT_OF_MEMORY);
+        }
+        frontend.touch(&caller.client, spec, request);
         Ok(command)
     }
 }

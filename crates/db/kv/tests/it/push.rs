@@ -9,6 +9,7 @@ mod databases;
 mod diagnostics;
 mod discovery;
 mod events;
+mod eviction;
 #[cfg(target_os = "linux")]
 mod long_commands;
 mod outage;

@@ -19,6 +19,9 @@ fn requests() -> Vec<Request> {
         Request::Wake(ticket),
         Request::Ping,
         Request::Sync,
+        Request::Sizes(32),
+        Request::Usage(vec![1, u64::MAX]),
+        Request::Pressure([1, 2, 3, 4]),
     ];
     joins.into_iter().chain(others).collect()
 }

@@ -1,0 +1,87 @@
+//! A leader's report of its groups' sizes, with cursors at which their keys can be sampled.
+//!
+//! ```text
+//! for each group   id | applied index | bytes | keys | keys with a deadline | 8 cursors
+//! ```
+
+use engine::{Engine, EngineError, ReadView, cursor_of_slot};
+use kv_core::SLOT_COUNT;
+use kv_core::eviction::RECORD_BYTES;
+use kv_core::slot::CURSOR_ORDER_BITS;
+use stdx::{GroupId, Prng};
+
+use crate::node::shared::Shared;
+
+pub(super) const CURSORS: usize = 8;
+
+/// One group's part of a report.
+pub(super) struct GroupSize {
+    pub(super) group: GroupId,
+    pub(super) applied: u64,
+    pub(super) bytes: u64,
+    pub(super) keys: u64,
+    pub(super) expiring: u64,
+    pub(super) cursors: [u64; CURSORS],
+}
+
+/// Reports the groups that a node leads. The cursors are for scans of `step` keys; 0 asks for none.
+pub(crate) fn report(node: &Shared, step: u64) -> Vec<u64> {
+    let mut numbers = Vec::new();
+    for replica in node.led_groups().into_iter().filter_map(|it| node.replicas.get(it)) {
+        match measure(replica.group, &*replica.engine, step) {
+            Ok(GroupSize { group, applied, bytes, keys, expiring, cursors }) => {
+                numbers.extend([group.get(), applied, bytes, keys, expiring]);
+                numbers.extend(cursors);
+            }
+            Err(error) => tracing::debug!("cannot measure {}: {error}", replica.group),
+        }
+    }
+    numbers
+}
+
+/// Reads a report.
+pub(super) fn parse(numbers: &[u64]) -> impl Iterator<Item = GroupSize> {
+    numbers.as_chunks::<{ 5 + CURSORS }>().0.iter().map(|numbers| {
+        let [group, applied, bytes, keys, expiring, cursors @ ..] = *numbers;
+        GroupSize { group: GroupId::new(group), applied, bytes, keys, expiring, cursors }
+    })
+}
+
+fn measure(group: GroupId, engine: &dyn Engine, step: u64) -> Result<GroupSize, EngineError> {
+    let view = engine.view();
+    // A large flush or staged change holds records that are about to go, and must evict nothing.
+    let is_in_flux = view.machine().remap().is_some() || view.machine().is_staging();
+    let data_bytes = if is_in_flux { 0 } else { view.user_bytes() };
+    let [keys, expiring] = view.database_sizes()?.map(|counts| counts.iter().sum::<u64>());
+    // Migrating keys are stored in two groups, and count in the one that serves them.
+    let served = u128::from(data_bytes) * u128::from(keys) / u128::from(view.len().max(1));
+    Ok(GroupSize {
+        group,
+        applied: view.applied().get(),
+        bytes: u64::try_from(served).unwrap_or(data_bytes) + keys * RECORD_BYTES,
+        keys,
+        expiring,
+        cursors: if step == 0 { [0; CURSORS] } else { random_cursors(&view, step)? },
+    })
+}
+
+/// Cursors whose scans reach every key about equally often. Random numbers would not do: a hash
+/// tag can put most keys into one slot.
+fn random_cursors(view: &ReadView<'_>, step: u64) -> Result<[u64; CURSORS], EngineError> {
+    let mut prng = Prng::from_seed(stdx::random_id());
+    let mut ranks =
+        [0; CURSORS].map(|_| prng.below(view.len().saturating_add(step)).saturating_sub(step));
+    ranks.sort_unstable();
+    let (mut cursors, mut next, mut before) = ([0; CURSORS], 0, 0);
+    for slot in 0..SLOT_COUNT {
+        let count = view.count_in_slot(slot)?;
+        while next < CURSORS && ranks[next] < before + count {
+            let order = (1 << CURSOR_ORDER_BITS) / count * (ranks[next] - before);
+            cursors[next] = cursor_of_slot(slot) + order;
+            next += 1;
+        }
+        before += count;
+    }
+    prng.shuffle(&mut cursors);
+    Ok(cursors)
+}

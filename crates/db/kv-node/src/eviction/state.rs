@@ -1,0 +1,120 @@
+//! What one node knows of `maxmemory`: the settings, its clients' accesses, and the last decision.
+
+use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use core::time::Duration;
+
+use kv_core::eviction::{AccessTable, Limit, Pressure, Usage, hash_key};
+use parking_lot::RwLock;
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
+
+use crate::clock;
+
+/// A decision that writes must wait lapses unless it is repeated within this time.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+/// A node's part in eviction.
+#[derive(Debug, Default)]
+pub struct Eviction {
+    pub(super) limit: watch::Sender<Limit>,
+    accesses: RwLock<Option<AccessTable>>,
+    /// Whether there is a table, so that a request takes no lock otherwise.
+    is_recording: AtomicBool,
+    pressure: AtomicU64,
+    decided: Notify,
+    used_bytes: AtomicU64,
+    pub(super) evicted_keys: AtomicU64,
+}
+
+impl Eviction {
+    /// The cluster's settings.
+    pub fn limit(&self) -> Limit {
+        *self.limit.borrow()
+    }
+
+    /// The size that is compared with the limit; `None` if there is no limit.
+    pub fn used_bytes(&self) -> Option<u64> {
+        (self.limit().bytes > 0).then(|| self.used_bytes.load(Ordering::Relaxed))
+    }
+
+    /// The keys that were evicted in the whole cluster.
+    pub fn evicted_keys(&self) -> u64 {
+        self.evicted_keys.load(Ordering::Relaxed)
+    }
+
+    /// What happens to a command that adds data.
+    #[inline]
+    pub fn pressure(&self) -> Pressure {
+        Pressure::from_number(self.pressure.load(Ordering::Acquire))
+    }
+
+    /// Waits for the next decision, if the current one is [`Pressure::Wait`].
+    pub async fn wait(&self) {
+        let decided = self.decided.notified();
+        if self.pressure() == Pressure::Wait && timeout(SILENCE_MAX, decided).await.is_err() {
+            self.set_pressure(Pressure::Admit);
+        }
+    }
+
+    /// Whether [`Self::touch`] has an effect.
+    #[inline]
+    pub fn is_recording(&self) -> bool {
+        self.is_recording.load(Ordering::Relaxed)
+    }
+
+    /// Records an access to each key.
+    pub fn touch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        let (accesses, now_ms) = (self.accesses.read(), now_ms());
+        if let Some(table) = accesses.as_ref() {
+            keys.for_each(|key| table.touch(hash_key(key), now_ms));
+        }
+    }
+
+    /// The idle time and the count of each hashed key.
+    pub(crate) fn usage(&self, hashes: &[u64]) -> Vec<u64> {
+        let (accesses, now_ms) = (self.accesses.read(), now_ms());
+        let of = |hash: &u64| accesses.as_ref().map_or(Usage::NEVER, |it| it.usage(*hash, now_ms));
+        hashes.iter().map(of).flat_map(|it| [it.idle_ms, it.count]).collect()
+    }
+
+    /// Takes the settings. New ones void the last decision.
+    pub(crate) fn configure(&self, new: Limit) {
+        self.limit.send_if_modified(|limit| {
+            let has_changed = core::mem::replace(limit, new) != new;
+            if has_changed {
+                self.set_pressure(Pressure::Admit);
+            }
+            has_changed
+        });
+    }
+
+    /// Allocates or frees the access table as the settings need. Too slow for the Raft thread.
+    pub(crate) fn fit_table(&self) {
+        let mut accesses = self.accesses.write();
+        let limit = self.limit();
+        if !limit.needs_usage() || !accesses.as_ref().is_some_and(|it| it.covers(limit.bytes)) {
+            *accesses = limit.needs_usage().then(|| AccessTable::new(limit.bytes));
+        }
+        self.is_recording.store(accesses.is_some(), Ordering::Relaxed);
+    }
+
+    /// Takes the evicting node's decision, unless that was made under other settings.
+    pub(crate) fn decide(&self, [version, pressure, used_bytes, evicted_keys]: [u64; 4]) {
+        self.used_bytes.store(used_bytes, Ordering::Relaxed);
+        self.evicted_keys.fetch_max(evicted_keys, Ordering::Relaxed);
+        // The borrow excludes `configure`.
+        let limit = self.limit.borrow();
+        if limit.version == version {
+            self.set_pressure(Pressure::from_number(pressure));
+        }
+    }
+
+    fn set_pressure(&self, pressure: Pressure) {
+        self.pressure.store(pressure as u64, Ordering::Release);
+        self.decided.notify_waiters();
+    }
+}
+
+fn now_ms() -> u64 {
+    clock::now().as_nanos() / 1_000_000
+}

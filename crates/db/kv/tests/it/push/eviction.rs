@@ -1,0 +1,120 @@
+//! `maxmemory` and its policies.
+
+use kv_core::eviction::Policy;
+use testkit::DEADLINE;
+use testkit::clock::eventually;
+
+use super::{Client, Site, compare_with_redis};
+use crate::cluster::n;
+
+fn keys(prefix: &str, count: usize) -> Vec<String> {
+    (0..count).map(|number| format!("{prefix}{number}")).collect()
+}
+
+/// Writes values of 1,000 bytes.
+async fn fill(client: &mut Client, keys: &[String], options: &str) {
+    let value = "v".repeat(1_000);
+    let lines: Vec<_> = keys.iter().map(|key| format!("SET {key} {value} {options}")).collect();
+    client.send(&lines.join("\n")).await;
+    let mut failed = Vec::new();
+    for line in &lines {
+        failed.extend((client.next().await != "OK").then_some(line));
+    }
+    for line in failed {
+        assert_eq!(client.retry(line).await, "OK");
+    }
+}
+
+async fn existing(client: &mut Client, keys: &[String]) -> usize {
+    client.retry(&format!("EXISTS {}", keys.join(" "))).await.parse().unwrap()
+}
+
+async fn until_at_most(client: &mut Client, keys: usize) {
+    let fits = async || client.retry("DBSIZE").await.parse::<usize>().unwrap() <= keys;
+    eventually(DEADLINE, "eviction", fits).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn redis_gives_the_same_replies() {
+    compare_with_redis(
+        "CONFIG SET maxmemory 1gb \n CONFIG GET maxmemory \n CONFIG SET maxmemory 70M
+        CONFIG GET maxmemory \n CONFIG SET maxmemory -1 \n CONFIG SET maxmemory 1tb
+        CONFIG SET maxmemory-policy other \n CONFIG SET maxmemory 0 maxmemory-policy ALLKEYS-lfu
+        CONFIG GET maxmemory-policy \n CONFIG GET maxmemory",
+    )
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_policy_spares_the_keys_that_it_should_in_all_groups() {
+    let site = Site::sharded().await;
+    let [leader, follower, _] = site.roles().await;
+    let (mut writer, mut reader) = (site.connect(leader).await, site.connect(follower).await);
+    for policy in Policy::ALL.map(Policy::name).into_iter().filter(|it| *it != "noeviction") {
+        let [durable, hot, cold] = [("durable", 20), ("hot", 20), ("cold", 260)]
+            .map(|(name, count)| keys(&format!("{policy}:{name}"), count));
+        writer.retry(&format!("CONFIG SET maxmemory 1mb maxmemory-policy {policy}")).await;
+        writer.retry("FLUSHALL").await;
+        fill(&mut writer, &durable, "").await;
+        fill(&mut writer, &hot, "EX 9000").await;
+        fill(&mut writer, &cold, "EX 5000").await;
+        // Only another node knows of these accesses. The first ones make the last one later.
+        for _ in 0..10 {
+            reader.retry(&format!("MGET {}", hot.join(" "))).await;
+        }
+        writer.retry("CONFIG SET maxmemory 200k").await;
+        until_at_most(&mut writer, 190).await;
+        assert!(existing(&mut writer, &cold).await > 100, "{policy} evicts too much");
+        assert!(policy.ends_with("random") || existing(&mut writer, &hot).await == 20, "{policy}");
+        let kept = existing(&mut writer, &durable).await;
+        assert!(policy.starts_with("allkeys") || kept == 20, "{policy}");
+        assert!(!policy.starts_with("allkeys-l") || kept < 20, "{policy}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_an_eligible_key_only_commands_that_add_data_are_refused() {
+    let site = Site::of(1).await;
+    let mut client = site.connect(n(1)).await;
+    for policy in ["noeviction", "volatile-lru"] {
+        fill(&mut client, &keys("key", 20), "").await;
+        client.call(&format!("CONFIG SET maxmemory 5k maxmemory-policy {policy}")).await;
+        client.until("SET small v", "-OOM").await;
+        for (line, reply) in [
+            ("KONTIKI.ONCE token RPUSH list x", "-OOM"),
+            ("EVAL redis.call('set','a',1) 0", "-OOM"),
+            ("EVAL redis.call('del','key1')redis.call('set','a',1) 0", "nil"),
+            ("STRLEN key0", "1000"),
+            ("DEL key0", "1"),
+            ("MULTI", "OK"),
+            ("INCR counter", "-OOM"),
+            ("EXEC", "-EXECABORT"),
+            ("CONFIG SET maxmemory 0", "OK"),
+            ("SET small v", "OK"),
+        ] {
+            assert!(client.call(line).await.starts_with(reply), "{policy}: {line}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_leader_evicts_a_large_collection_and_no_other_key() {
+    let mut site = Site::of(3).await;
+    let [leader, follower, _] = site.roles().await;
+    let mut client = site.connect(follower).await;
+    client.retry("CONFIG SET maxmemory 1m maxmemory-policy volatile-ttl").await;
+    client.retry("CONFIG SET notify-keyspace-events Ee").await;
+    client.retry("SELECT 2").await;
+    client.write(&format!("RPUSH list {}", keys(&"x".repeat(40), 15_000).join(" "))).await;
+    client.write("EXPIRE list 1000").await;
+    site.kill(leader);
+    client.write("SET elected 1").await;
+    let mut subscriber = site.connect(follower).await;
+    subscriber.call("SUBSCRIBE __keyevent@2__:evicted").await;
+    let small = keys("key", 250);
+    fill(&mut client, &small, "EX 5000").await;
+    client.write("SETRANGE large 200000 x").await;
+    assert_eq!(subscriber.next().await, "[message __keyevent@2__:evicted list]");
+    client.until("INFO stats", "evicted_keys:1\r").await;
+    assert_eq!(existing(&mut client, &small).await, small.len());
+}
