@@ -20,6 +20,8 @@ mod about;
 mod contents;
 mod copy;
 mod error;
+#[doc(hidden)]
+pub mod export;
 mod format;
 pub mod fuzz;
 mod reader;

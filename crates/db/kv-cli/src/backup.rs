@@ -3,6 +3,7 @@
 //! A node streams its snapshot, which is verified, compressed and written here. The backup gets its
 //! name only once it is complete and synced.
 
+pub(crate) mod export;
 mod inspect;
 mod place;
 pub(crate) mod restore;

@@ -88,6 +88,7 @@ enum DatabaseCommand {
     Recover(recover::RecoverArgs),
     Verify(verify::VerifyArgs),
     Import(import::ImportArgs),
+    Export(backup::export::ExportArgs),
     /// Change the membership, or transfer leadership.
     Member(member::MemberArgs),
     Shard(shard::ShardArgs),
@@ -206,6 +207,7 @@ async fn client(command: DatabaseCommand) -> Result<ExitCode> {
         DatabaseCommand::Restore(args) => backup::restore::run(args).await,
         DatabaseCommand::Verify(args) => verify::run(args).await,
         DatabaseCommand::Import(args) => import::run(args).await,
+        DatabaseCommand::Export(args) => backup::export::run(args).await,
         DatabaseCommand::Member(args) => member::run(args).await,
         DatabaseCommand::Shard(args) => shard::run(args).await,
         DatabaseCommand::User(args) => user::run(args).await,

@@ -54,6 +54,8 @@ mod streams;
 pub use self::blocking::parse_timeout;
 pub use self::call::Call;
 pub(crate) use self::call::transact;
+#[doc(hidden)]
+pub use self::dump::for_each_element;
 pub use self::failure::{Done, Failure, integer, is};
 pub use self::head::{alarm_date_ms, is_whole};
 pub use self::keyspace::{Collection, Direction, Keyspace, MAPS_MAX, Map};

@@ -32,6 +32,9 @@ pub const RESTORES: &[u8] = b"restores/";
 
 /// The prefix of loaded scripts and function libraries, which backups include.
 pub const SCRIPTS: &[u8] = b"scripts/";
+/// The prefix of the function libraries among those.
+#[doc(hidden)]
+pub const LIBRARY: &[u8] = b"scripts/library/";
 
 /// An atomic change of several system records.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]

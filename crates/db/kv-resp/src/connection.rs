@@ -15,6 +15,7 @@ mod batch;
 mod blocking;
 mod cold;
 mod database;
+mod dump;
 mod exec;
 mod listing;
 mod lock;
@@ -103,6 +104,8 @@ enum Next {
     Deferred,
     /// A write must wait for eviction.
     Throttle,
+    /// The client requested a dump.
+    Dump,
     /// The client requested a pause.
     Sleep(Duration),
     /// The connection closes after this output.
@@ -249,6 +252,7 @@ impl Connection {
                     tokio::time::sleep(pause).await;
                     self.took(pause);
                 }
+                Next::Dump => return Box::pin(send_dump(self)).await,
                 Next::Close => return self.flush().await,
             }
         }
@@ -407,6 +411,7 @@ impl Connection {
                 self.end_pushes();
                 None
             }
+            Ok(Flow::Dump) => Some(Next::Dump),
             Ok(Flow::Close) => Some(Next::Close),
             Ok(Flow::Sleep(pause)) => Some(Next::Sleep(pause)),
             Err(error) => {
@@ -461,6 +466,21 @@ impl Drop for Connection {
         self.end_pushes();
         self.frontend.clients.leave(self.client.id);
     }
+}
+
+/// Answers `SYNC`, which is a connection's last request.
+async fn send_dump(connection: &mut Connection) -> io::Result<()> {
+    let mut dump = match dump::begin(&connection.frontend, &mut connection.output).await {
+        Ok(dump) => dump,
+        Err(error) => {
+            connection.refuse(error);
+            return connection.flush().await;
+        }
+    };
+    while !connection.client.is_stopped() && dump.append_to(&mut connection.output).await? {
+        tokio::time::timeout(dump::CHUNK_TIME_MAX, connection.flush()).await??;
+    }
+    Ok(())
 }
 
 /// Why a request is rejected.

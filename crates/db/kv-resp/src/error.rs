@@ -3,6 +3,10 @@
 pub(super) use kv_commands::CommandError;
 use kv_node::api::{ExecuteError, LockError, QueryError, ReadError};
 
+/// The error of a command that can be neither queued nor run while a transaction is open.
+pub(super) const NOT_IN_TRANSACTION: CommandError =
+    CommandError::fixed("ERR Command not allowed inside a transaction");
+
 /// Error replies for failures of the node. A trait, because [`CommandError`] is of another crate.
 pub(super) trait FromNode {
     /// A failed write. Clients retry on the code (`CLUSTERDOWN`, `TRYAGAIN`) if it was not

@@ -116,3 +116,6 @@ pub(super) const REQUEST: Limits = Limits {
     // Redis's maximum value size, so that its clients get an error instead of a disconnect.
     refused_bytes_max: 512 << 20,
 };
+
+/// Dumps that a node sends at once. Each pins old data on its disk.
+pub(super) const DUMPS_MAX: usize = 2;

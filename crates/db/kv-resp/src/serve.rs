@@ -26,7 +26,7 @@ use thiserror::Error;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::runtime;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::clients::{Client, Clients};
 use super::commands::local_handlers;
@@ -160,6 +160,7 @@ impl RespServer {
             order: options.pipeline_order,
             sentinel: Sentinel::new(is_sentinel),
             scans: Scans::default(),
+            dumps: Arc::new(Semaphore::new(limits::DUMPS_MAX)),
             timings: Timings::default(),
             monitors: Monitors::default(),
             hints: Mutex::default(),

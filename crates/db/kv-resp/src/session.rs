@@ -11,10 +11,12 @@ use kv_node::api::shards::Order;
 use listen::ListenerPolicy;
 use parking_lot::Mutex;
 use resp::{Encoder, Protocol, Request};
+use tokio::sync::Semaphore;
 
 use super::clients::{Client, Clients};
 use super::denials::Denials;
 use super::diagnostics::{Monitors, Timings};
+use super::error::NOT_IN_TRANSACTION;
 use super::executor::Executor;
 use super::scans::Scans;
 use super::sentinel::Sentinel;
@@ -47,6 +49,8 @@ pub(crate) struct Frontend {
     pub(super) order: Order,
     pub(super) sentinel: Sentinel,
     pub(super) scans: Scans,
+    /// Limits the dumps that are being sent.
+    pub(super) dumps: Arc<Semaphore>,
     pub(super) timings: Timings,
     pub(super) monitors: Monitors,
     /// The values that clients gave to parameters without effect.
@@ -92,7 +96,9 @@ impl Session<'_> {
         end: usize,
     ) -> Result<(), CommandError> {
         let before = out.len();
-        self.run(command, request, out)?;
+        if matches!(self.run(command, request, out)?, Flow::Dump) {
+            return Err(NOT_IN_TRANSACTION);
+        }
         if before > end && out.len() - before > CommandError::REPLY_TOO_LARGE.text().len() {
             out.truncate(before);
             return Err(CommandError::REPLY_TOO_LARGE);
@@ -110,6 +116,8 @@ pub(super) enum Flow {
     Close,
     /// The connection drops its transaction, its watched keys and its user.
     Reset,
+    /// The connection sends a dump, and closes.
+    Dump,
     /// The connection pauses first.
     Sleep(Duration),
 }

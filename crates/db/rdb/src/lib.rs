@@ -5,7 +5,7 @@
 //! exception is the pending entries of one consumer group, which the format stores apart from
 //! their owners. No count in the input is trusted, and no input causes a panic.
 //!
-//! A [`Writer`] turns elements into a payload.
+//! A [`Writer`] turns elements into a payload, and a `FileWriter` into a dump file.
 //!
 //! `RESTORE` runs [`read_payload`] in the replicated log, so the set of payloads that it accepts is
 //! part of the log's format. Accepting more of them needs a feature level.
@@ -30,3 +30,5 @@ pub use event::{Element, Event, Id, Pending, StreamState, Unsupported, Visit};
 pub use file::read_file;
 pub use payload::{read_functions, read_payload, write_functions};
 pub use writer::Writer;
+#[doc(hidden)]
+pub use writer::file::{FileWriter, Shape};

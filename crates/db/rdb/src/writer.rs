@@ -1,10 +1,11 @@
 //! Writes the payload of `DUMP`.
 
 pub(crate) mod encoding;
+pub(crate) mod file;
 mod stream;
 
 use self::encoding::{put_number, put_string, seal};
-use self::stream::{Consumer, Group, StreamWriter};
+use self::stream::StreamWriter;
 use crate::codes;
 use crate::event::Element;
 
@@ -50,7 +51,7 @@ impl Writer {
                 codes::HASH
             }
             _ => {
-                self.push_to_stream(element);
+                self.stream.push(element);
                 codes::STREAM
             }
         };
@@ -89,27 +90,5 @@ impl Writer {
     fn plain(&mut self, bytes: &[u8], code: u8) -> u8 {
         put_string(&mut self.body, bytes);
         code
-    }
-
-    fn push_to_stream(&mut self, element: Element<'_>) {
-        let stream = &mut self.stream;
-        match (element, stream.groups.last_mut()) {
-            (Element::Entry(id, fields), _) => stream.add_entry(id, fields),
-            (Element::Stream(state), _) => stream.state = Some(state),
-            (Element::Group { name, delivered_id, entries_read }, _) => stream.groups.push(Group {
-                name: name.to_vec(),
-                delivered_id,
-                entries_read,
-                consumers: Vec::new(),
-            }),
-            (Element::Consumer { name, seen_ms, active_ms }, Some(group)) => group
-                .consumers
-                .push(Consumer { name: name.to_vec(), seen_ms, active_ms, pending: Vec::new() }),
-            (Element::Pending(pending), Some(group)) => {
-                let consumer = group.consumers.last_mut();
-                consumer.expect("a pending entry follows its consumer").pending.push(pending);
-            }
-            _ => unreachable!("a consumer follows its group"),
-        }
     }
 }

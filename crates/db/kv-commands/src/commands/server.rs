@@ -82,6 +82,12 @@ pub(crate) const SPECS: &[Spec] =
         Spec::local("save", 1).only_flags(OPERATOR).docs("server", "1.0.0", ALREADY_SAVED),
         Spec::local("bgsave", -1).only_flags(OPERATOR).docs("server", "1.0.0", ALREADY_SAVED),
         Spec::local("bgrewriteaof", 1).only_flags(OPERATOR).docs("server", "1.0.0", ALREADY_SAVED),
+        Spec::local("replconf", -1).flags(OPERATOR).docs("server", "3.0.0", "Prepares SYNC."),
+        Spec::local("sync", 1).only_flags(OPERATOR).docs(
+            "server",
+            "1.0.0",
+            "Sends a dump, for redis-cli --rdb.",
+        ),
         Spec::local("lastsave", 1).flags(Flags::FAST).docs(
             "server",
             "1.0.0",

@@ -9,6 +9,7 @@ use super::sorted_set::SortedSet;
 use super::streams::payload::{self, Owner};
 use super::{Args, Direction, Done, Failure, Keyspace, Op, Output, integer, is, sets};
 use crate::limits::OUTPUT_BYTES_MAX;
+use crate::opcode::Records;
 use crate::reply::ReplyError;
 use crate::value::Kind;
 
@@ -44,42 +45,73 @@ impl Dump {
 }
 
 fn dump(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
-    let (key, mut dump) = (args[1], Dump::default());
-    match keyspace.kind(key)? {
-        None => {}
-        Some(Kind::String) => {
-            let value = keyspace.string(key)?.unwrap_or_default();
-            dump.push(Element::String(&value))?;
-        }
-        Some(Kind::Stream) => payload::save(keyspace, key, &mut |it| dump.push(it))?,
-        Some(kind) => save(keyspace, key, kind, &mut dump)?,
-    }
-    dump.check()?;
+    let mut dump = Dump::default();
+    elements(keyspace, args[1], &mut |it| dump.push(it))?;
     out.optional_bulk(dump.writer.take().as_deref());
     Ok(())
 }
 
-/// Writes a list, set, sorted set or hash. It stops at a limit, which [`Dump::check`] reports.
-fn save(keyspace: &mut Keyspace<'_>, key: &[u8], kind: Kind, dump: &mut Dump) -> Done {
+/// Passes the elements of a stored key to `push`, however many there are.
+///
+/// # Errors
+///
+/// When the records or `push` fail, or the value is corrupt.
+pub fn for_each_element(
+    records: &mut dyn Records<Error = Failure>,
+    key: &[u8],
+    push: &mut dyn FnMut(Element<'_>) -> Done,
+) -> Done {
+    elements(&mut Keyspace::new(records), key, push)
+}
+
+fn elements(
+    keyspace: &mut Keyspace<'_>,
+    key: &[u8],
+    push: &mut dyn FnMut(Element<'_>) -> Done,
+) -> Done {
+    match keyspace.kind(key)? {
+        None => Ok(()),
+        Some(Kind::String) => {
+            keyspace.with_string(key, |it| push(Element::String(it.unwrap_or_default())))?
+        }
+        Some(Kind::Stream) => payload::save(keyspace, key, push),
+        Some(kind) => {
+            let mut pushed = Ok(());
+            save(keyspace, key, kind, &mut |element| {
+                pushed = push(element);
+                pushed.is_ok()
+            })?;
+            pushed
+        }
+    }
+}
+
+/// Visits a list, set, sorted set or hash, until `visit` returns false.
+fn save(
+    keyspace: &mut Keyspace<'_>,
+    key: &[u8],
+    kind: Kind,
+    visit: &mut dyn FnMut(Element<'_>) -> bool,
+) -> Done {
     let collection = keyspace.open(key, kind)?.ok_or(Failure::NO_SUCH_KEY)?;
     let all = 0..u64::MAX;
     match kind {
-        Kind::List => keyspace.scan(collection.map(0), all, Direction::Forward, |_, item| {
-            dump.push(Element::Item(item)).is_ok()
-        }),
-        Kind::Set => Dictionary(collection)
-            .scan(keyspace, all, |member, _| dump.push(Element::Member(member)).is_ok()),
+        Kind::List => keyspace
+            .scan(collection.map(0), all, Direction::Forward, |_, item| visit(Element::Item(item))),
+        Kind::Set => {
+            Dictionary(collection).scan(keyspace, all, |member, _| visit(Element::Member(member)))
+        }
         Kind::SortedSet => {
             SortedSet(collection).scan(keyspace, all, Direction::Forward, |it, score| {
-                dump.push(Element::Scored(it, score)).is_ok()
+                visit(Element::Scored(it, score))
             })
         }
         _ => {
             let (hash, now_ms) = (Hash::new(key, collection), date_ms(keyspace));
             if !hash.has_deadlines(keyspace) {
-                return hash.fields.scan(keyspace, all, |name, value| {
-                    dump.push(Element::Field(name, value, None)).is_ok()
-                });
+                return hash
+                    .fields
+                    .scan(keyspace, all, |name, value| visit(Element::Field(name, value, None)));
             }
             // A scan borrows the keyspace, so the deadlines are looked up between its steps.
             for rank in 0..hash.fields.len(keyspace) {
@@ -90,8 +122,10 @@ fn save(keyspace: &mut Keyspace<'_>, key: &[u8], kind: Kind, dump: &mut Dump) ->
                 })?;
                 let (name, value): (Vec<u8>, Vec<u8>) = field;
                 let deadline = hash.deadline(keyspace, &name)?;
-                if deadline.is_none_or(|it| it > now_ms) {
-                    dump.push(Element::Field(&name, &value, deadline))?;
+                if deadline.is_none_or(|it| it > now_ms)
+                    && !visit(Element::Field(&name, &value, deadline))
+                {
+                    break;
                 }
             }
             Ok(())

@@ -162,6 +162,13 @@ impl Admin {
         Controller::new(&self.home).change_shards(change).await
     }
 
+    /// The node's directory, which also takes large temporary files. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn data_dir(&self) -> &std::path::Path {
+        &self.home.node().config.data_dir
+    }
+
     /// The data for a backup: of all groups at one instant, if the cluster is sharded.
     ///
     /// # Errors

@@ -1,9 +1,12 @@
 //! Redis's commands about persistence and memory, which scripts and health checks call.
 //!
-//! A write is on the disks of a majority before it is acknowledged, so none of them has anything to
-//! do or to wait for.
+//! A write is on the disks of a majority before it is acknowledged, so none but `SYNC` has anything
+//! to do or to wait for.
 
-use kv_commands::arguments::{integer, is};
+use core::sync::atomic::Ordering;
+
+use accounts::rules::Asked;
+use kv_commands::arguments::{integer, is, text};
 use kv_node::api::process::Memory;
 use resp::{Encoder, Request};
 
@@ -72,7 +75,42 @@ fn memory_stats(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Enc
     Ok(Flow::Continue)
 }
 
+/// Takes the options of `redis-cli --rdb`.
+fn replconf(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    let [takes_delimiter, is_dump_only] = &session.client.dump_options;
+    for at in (1..request.len()).step_by(2) {
+        let (option, value) = (&request[at], request.get(at + 1).ok_or(CommandError::SYNTAX)?);
+        if is(option, "CAPA") {
+            takes_delimiter.fetch_or(is(value, "EOF"), Ordering::Relaxed);
+        } else if is(option, "RDB-ONLY") {
+            is_dump_only.store(integer(value)? == 1, Ordering::Relaxed);
+        } else {
+            let option = text(option);
+            return Err(CommandError::new(format!("ERR Unrecognized REPLCONF option: {option}")));
+        }
+    }
+    out.ok();
+    Ok(Flow::Continue)
+}
+
+/// A replica is refused: it would load the dump, and then wait for changes that never come.
+fn sync(session: &mut Session<'_>, _request: &Request<'_>, _out: &mut Encoder<'_>) -> Done {
+    if !session.client.dump_options.iter().all(|it| it.load(Ordering::Relaxed)) {
+        return Err(CommandError::fixed(
+            "ERR replicas are not supported; for a dump, use redis-cli --rdb (6.2 or later)",
+        ));
+    }
+    let command = session.frontend.commands.find(b"sync").ok_or(CommandError::NO_REPLY)?;
+    let asked = Asked { command: command.index.into(), first_argument: None, keys: &[] };
+    if !session.client.caller.lock().who().is_some_and(|it| it.user.may_read_any_key(&asked)) {
+        return Err(CommandError::fixed("NOPERM a dump needs permission to read all keys"));
+    }
+    Ok(Flow::Dump)
+}
+
 pub(super) const HANDLERS: Handlers = &[
+    ("replconf", replconf),
+    ("sync", sync),
     ("waitaof", waitaof),
     ("save", save),
     ("bgsave", bgsave),

@@ -11,11 +11,8 @@ use super::{Connection, Next, Rejected, admit};
 use crate::databases::selected_by;
 use crate::denials::Origin;
 use crate::error::CommandError;
+pub(super) use crate::error::NOT_IN_TRANSACTION;
 use crate::limits;
-
-/// The error of a command that can be neither queued nor run while a transaction is open.
-pub(super) const NOT_IN_TRANSACTION: CommandError =
-    CommandError::fixed("ERR Command not allowed inside a transaction");
 
 /// Commands between `MULTI` and `EXEC`.
 #[derive(Debug, Default)]

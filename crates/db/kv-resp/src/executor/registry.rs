@@ -8,6 +8,7 @@
 //! ```
 
 use kv_core::limits::SYSTEM_VALUE_BYTES_MAX;
+pub(super) use kv_core::system::LIBRARY;
 use kv_core::{Batch, Command, Reply, ReplyError, SystemChange, SystemRecords};
 use kv_script::Script;
 
@@ -15,7 +16,6 @@ use super::cache::BODY;
 use super::host::Node;
 use crate::error::{CommandError, FromNode as _};
 
-pub(super) const LIBRARY: &[u8] = b"scripts/library/";
 pub(super) const LIBRARIES: &[u8] = b"scripts/libraries";
 
 /// The loaded scripts, and their bytes. The oldest is evicted; clients load it again on `NOSCRIPT`.

@@ -10,6 +10,7 @@ mod diagnostics;
 mod discovery;
 mod events;
 mod eviction;
+mod export;
 #[cfg(target_os = "linux")]
 mod long_commands;
 mod outage;

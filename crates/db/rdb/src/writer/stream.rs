@@ -2,7 +2,7 @@
 
 use super::encoding::{Listpack, put_number, put_string};
 use crate::codes::{REDIS_7_0, REDIS_7_2, SAME_FIELDS, STREAM_2, STREAM_3};
-use crate::event::{Id, Pending, StreamState};
+use crate::event::{Element, Id, Pending, StreamState};
 
 /// A node ends at this many entries or bytes, which are Redis's defaults.
 const NODE_ENTRIES_MAX: usize = 100;
@@ -12,8 +12,8 @@ const NODE_BYTES_AIM: usize = 4_096;
 pub(super) struct StreamWriter {
     entries: Entries,
     /// `None` until all entries have been added.
-    pub(super) state: Option<StreamState>,
-    pub(super) groups: Vec<Group>,
+    state: Option<StreamState>,
+    groups: Vec<Group>,
 }
 
 #[derive(Debug, Default)]
@@ -36,23 +36,44 @@ struct Node {
 }
 
 #[derive(Debug)]
-pub(super) struct Group {
-    pub(super) name: Vec<u8>,
-    pub(super) delivered_id: Id,
-    pub(super) entries_read: Option<u64>,
-    pub(super) consumers: Vec<Consumer>,
+struct Group {
+    name: Vec<u8>,
+    delivered_id: Id,
+    entries_read: Option<u64>,
+    consumers: Vec<Consumer>,
 }
 
 #[derive(Debug)]
-pub(super) struct Consumer {
-    pub(super) name: Vec<u8>,
-    pub(super) seen_ms: u64,
-    pub(super) active_ms: Option<u64>,
-    pub(super) pending: Vec<Pending>,
+struct Consumer {
+    name: Vec<u8>,
+    seen_ms: u64,
+    active_ms: Option<u64>,
+    pending: Vec<Pending>,
 }
 
 impl StreamWriter {
-    pub(super) fn add_entry(&mut self, id: Id, fields: &[&[u8]]) {
+    pub(super) fn push(&mut self, element: Element<'_>) {
+        match (element, self.groups.last_mut()) {
+            (Element::Entry(id, fields), _) => self.add_entry(id, fields),
+            (Element::Stream(state), _) => self.state = Some(state),
+            (Element::Group { name, delivered_id, entries_read }, _) => self.groups.push(Group {
+                name: name.to_vec(),
+                delivered_id,
+                entries_read,
+                consumers: Vec::new(),
+            }),
+            (Element::Consumer { name, seen_ms, active_ms }, Some(group)) => group
+                .consumers
+                .push(Consumer { name: name.to_vec(), seen_ms, active_ms, pending: Vec::new() }),
+            (Element::Pending(pending), Some(group)) => {
+                let consumer = group.consumers.last_mut();
+                consumer.expect("a pending entry follows its consumer").pending.push(pending);
+            }
+            _ => unreachable!("a consumer follows its group"),
+        }
+    }
+
+    fn add_entry(&mut self, id: Id, fields: &[&[u8]]) {
         let entries = &mut self.entries;
         entries.first_id.get_or_insert(id);
         (entries.count, entries.last_id) = (entries.count + 1, id);
@@ -71,6 +92,29 @@ impl StreamWriter {
     /// Writes what was added, and returns the version that it needs. Keeps the state, the last
     /// group and its last consumer, to which further elements belong.
     pub(super) fn take(&mut self, out: &mut Vec<u8>) -> u16 {
+        let (code, nodes) = self.head();
+        out.push(code);
+        put_number(out, nodes);
+        self.finish(out);
+        if code == STREAM_3 { REDIS_7_2 } else { REDIS_7_0 }
+    }
+
+    /// The type and the number of nodes, which precede the nodes.
+    pub(super) fn head(&self) -> (u8, u64) {
+        let mut consumers = self.groups.iter().flat_map(|it| &it.consumers);
+        let has_active_times = consumers.any(|it| it.active_ms != Some(it.seen_ms));
+        let nodes = self.entries.nodes + u64::from(self.entries.open.is_some());
+        (if has_active_times { STREAM_3 } else { STREAM_2 }, nodes)
+    }
+
+    /// The finished nodes. The caller may remove them.
+    pub(super) const fn nodes(&mut self) -> &mut Vec<u8> {
+        &mut self.entries.bytes
+    }
+
+    /// Writes the remaining nodes, and all that follows them.
+    pub(super) fn finish(&mut self, out: &mut Vec<u8>) {
+        let has_active_times = self.head().0 == STREAM_3;
         let mut entries = core::mem::take(&mut self.entries);
         entries.close_node();
         let state = self.state.unwrap_or_else(|| StreamState {
@@ -78,10 +122,6 @@ impl StreamWriter {
             deleted_id_max: Id::default(),
             entries_added: entries.count,
         });
-        let mut consumers = self.groups.iter().flat_map(|it| &it.consumers);
-        let has_active_times = consumers.any(|it| it.active_ms != Some(it.seen_ms));
-        out.push(if has_active_times { STREAM_3 } else { STREAM_2 });
-        put_number(out, entries.nodes);
         out.extend_from_slice(&entries.bytes);
         put_number(out, entries.count);
         let first_id = entries.first_id.unwrap_or_default();
@@ -98,7 +138,6 @@ impl StreamWriter {
             consumers.drain(..consumers.len().saturating_sub(1));
             consumers.iter_mut().for_each(|it| it.pending.clear());
         }
-        if has_active_times { REDIS_7_2 } else { REDIS_7_0 }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Dumps of real servers read as the data that was put into them. Bad input gets an error.
 
 mod bad_input;
+mod files;
 mod servers;
 
 use rdb::{Element, Event, FileError, read_file};

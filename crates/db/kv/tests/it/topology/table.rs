@@ -43,10 +43,10 @@ pub(super) const SERVER: &str = "PING|ECHO x|SELECT 0|TIME|WAIT 0 0|LOLWUT|INFO 
     |ACL WHOAMI|ACL HELP|ROLE|LATENCY DOCTOR|PUBLISH c x|SPUBLISH c x|PUBSUB CHANNELS|PUBSUB NUMPAT\
     |PUBSUB NUMSUB c|PUBSUB SHARDCHANNELS|PUBSUB SHARDNUMSUB c|PUBSUB HELP|SENTINEL MASTERS\
     |SENTINEL GET-MASTER-ADDR-BY-NAME m|SENTINEL MASTER m|SENTINEL REPLICAS m|SENTINEL SLAVES m\
-    |SENTINEL SENTINELS m|SENTINEL MYID|SENTINEL HELP";
+    |SENTINEL SENTINELS m|SENTINEL MYID|SENTINEL HELP|REPLCONF capa eof";
 
 /// Commands about the node that fail when they run.
-pub(super) const FAILING: &str = "CONFIG REWRITE|ACL LOAD|ACL SAVE|CLIENT CACHING yes";
+pub(super) const FAILING: &str = "CONFIG REWRITE|ACL LOAD|ACL SAVE|CLIENT CACHING yes|SYNC";
 
 /// Commands that cannot be queued. Slots migrate concurrently with the generator, so the two
 /// commands that would interfere get invalid arguments. Scripts have their own generator, in
