@@ -20,6 +20,13 @@ pub trait Reporter: Send + Sync {
         Vec::new()
     }
 
+    /// Runs a peer's `CLIENT LIST` or `CLIENT KILL`. Returns the number of closed connections, and
+    /// the listed lines. Internal.
+    #[doc(hidden)]
+    fn select_clients(&self, _request: &[u8]) -> (u64, String) {
+        (0, String::new())
+    }
+
     /// Its latest slow commands, the latest first.
     fn slow_commands(&self, _count_max: usize) -> Vec<SlowCommand> {
         Vec::new()
@@ -106,7 +113,7 @@ impl Activity {
         commands.collect()
     }
 
-    fn reporters(&self) -> Vec<Arc<dyn Reporter>> {
+    pub(crate) fn reporters(&self) -> Vec<Arc<dyn Reporter>> {
         self.0.lock().iter().filter_map(Weak::upgrade).collect()
     }
 }

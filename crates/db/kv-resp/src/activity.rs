@@ -6,6 +6,7 @@ use core::time::Duration;
 use kv_node::api::activity::{ClientDetails, Reporter, SlowCommand, Traffic};
 
 use crate::clients::Client;
+use crate::commands::select_for_peer;
 use crate::session::Frontend;
 use crate::stats::{BUCKETS, HistogramTotals};
 
@@ -20,6 +21,10 @@ impl Reporter for Frontend {
     fn clients(&self, ids: &[u64]) -> Vec<(u64, ClientDetails)> {
         let clients = ids.iter().filter_map(|id| self.clients.get(*id));
         clients.map(|it| (it.id, details(self, &it))).collect()
+    }
+
+    fn select_clients(&self, request: &[u8]) -> (u64, String) {
+        select_for_peer(self, request).unwrap_or_default()
     }
 
     fn slow_commands(&self, count_max: usize) -> Vec<SlowCommand> {

@@ -21,7 +21,7 @@ mod tracking;
 use kv_commands::CommandTable;
 
 use crate::session::{Handlers, LocalHandler};
-pub(super) use client::describe as describe_client;
+pub(super) use client::{describe as describe_client, select_for_peer, write_killed};
 pub(super) use connection::{hello, hello_words};
 pub(super) use info::version;
 pub(super) use pubsub::check_name as check_channel;

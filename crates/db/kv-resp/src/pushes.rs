@@ -78,6 +78,13 @@ pub(super) enum Job {
     SkipOldEvents(Kind, Vec<Bytes>),
     /// Writes the system records of cluster-wide settings.
     Configure(Vec<(&'static [u8], String)>),
+    /// Adds the other nodes' lines for this request to those of this node.
+    ListClients(Bytes, String),
+    /// Sends `CLIENT KILL` to the other nodes.
+    KillClient {
+        request: Bytes,
+        is_old_form: bool,
+    },
     /// Confirms `CLIENT TRACKING ON` once no change can be missed.
     AwaitTracking,
 }

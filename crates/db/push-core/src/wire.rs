@@ -12,6 +12,7 @@
 //! sizes      9 | step u64
 //! usage     10 | hash u64 ..
 //! pressure  11 | version u64 | pressure u64 | used bytes u64 | evicted keys u64
+//! clients   12 | encoded request
 //! response   number of counts u32 | count u64 .. | name ..
 //! ticket     stamp u64 | node u64
 //! ```
@@ -53,6 +54,9 @@ pub enum Request {
     /// The evicting node's decision on writes.
     #[doc(hidden)]
     Pressure([u64; 4]),
+    /// A `CLIENT LIST` or `CLIENT KILL`. Response: the number of matches, and their lines.
+    #[doc(hidden)]
+    Clients(Bytes),
 }
 
 /// A peer's response.
@@ -98,6 +102,10 @@ impl Request {
             Self::Wake(ticket) => put_ticket(out, 6, *ticket),
             Self::Ping => out.put_u8(7),
             Self::Sync => out.put_u8(8),
+            Self::Clients(request) => {
+                out.put_u8(12);
+                put_strings(out, [request]);
+            }
             Self::Sizes(step) => put_numbers(out, 9, &[*step]),
             Self::Usage(hashes) => put_numbers(out, 10, hashes),
             Self::Pressure(numbers) => put_numbers(out, 11, numbers),
@@ -130,6 +138,7 @@ impl Request {
             9 => Self::Sizes(take_number(input)?),
             10 => Self::Usage(take_all(input, take_number)?),
             11 => Self::Pressure(take_all(input, take_number)?.try_into().ok()?),
+            12 => Self::Clients(take_string(input)?),
             _ => return None,
         };
         input.is_empty().then_some(request)

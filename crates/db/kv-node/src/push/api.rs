@@ -38,6 +38,20 @@ impl<'a> Cluster<'a> {
         &self.0.home.node().push.eviction
     }
 
+    /// Runs an encoded `CLIENT LIST` or `CLIENT KILL` at the other nodes. Returns the number of
+    /// closed connections, and the listed lines.
+    pub async fn select_clients(self, request: Bytes) -> (u64, Vec<u8>) {
+        let (mut count, mut lines) = (0, Vec::new());
+        if self.0.supports(Feature::Level11) {
+            for response in self.0.ask_peers(&Request::Clients(request)) {
+                let response = response.await.unwrap_or_default();
+                count += response.counts.iter().sum::<u64>();
+                lines.extend(response.names.concat());
+            }
+        }
+        (count, lines)
+    }
+
     /// Writes the system records of settings, and waits until the nodes have applied them.
     ///
     /// # Errors

@@ -260,6 +260,13 @@ async fn respond(
         Request::Leave(ticket) => drop(hub.leave(ticket)),
         Request::Wake(ticket) => hub.wake_one(ticket),
         Request::Ping => {}
+        Request::Clients(request) => {
+            for reporter in home.node().activity.reporters() {
+                let (count, lines) = reporter.select_clients(&request);
+                response.counts.push(count);
+                response.names.push(lines.into());
+            }
+        }
         Request::Sizes(step) => response.counts = sizes::report(home.node(), step),
         Request::Usage(hashes) => response.counts = hub.eviction.usage(&hashes),
         Request::Pressure(decision) => hub.eviction.decide(decision),

@@ -6,19 +6,23 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Instant;
 
+use bytes::{Bytes, BytesMut};
 use kv_commands::arguments::{from, integer, is, text};
 use kv_node::api::visitors::{self, Entry};
-use resp::{Encoder, Request, parse_i64};
+use resp::{Decoder, Encoder, Request, encode_request, parse_i64};
 
 use super::help::write_help;
 use super::tracking::redirect_of;
 use crate::clients::Client;
 use crate::error::CommandError;
-use crate::limits::LABEL_BYTES_MAX;
-use crate::pushes::Unblock;
+use crate::limits::{LABEL_BYTES_MAX, REQUEST};
+use crate::pushes::{Job, Unblock};
 use crate::session::{Flow, Frontend, Handlers, Session};
 
 type Done = Result<Flow, CommandError>;
+
+/// The most bytes of a request to the other nodes, and of the lines from each.
+const PEER_BYTES_MAX: usize = 16 << 20;
 
 /// Names appear in `CLIENT LIST`, where a space or a line break would be misread.
 pub(super) fn check_label(label: &[u8], what: &str) -> Result<(), CommandError> {
@@ -160,6 +164,12 @@ struct Filter {
 }
 
 impl Filter {
+    /// Whether it names a single connection. Only such a `CLIENT KILL` reaches other nodes, so that
+    /// an operator can still drain one node.
+    const fn names_one(&self) -> bool {
+        self.ids.is_some() || self.peer.is_some()
+    }
+
     fn takes(&self, client: &Client) -> bool {
         !self.matches_none
             && self.is_subscribed.is_none_or(|it| it == client.pushes.lock().is_subscribed())
@@ -201,6 +211,38 @@ fn parse_id(argument: &[u8]) -> Result<u64, CommandError> {
 }
 
 fn list(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    let job = Job::ListClients(encoded(request)?, list_here(session.frontend, request)?);
+    session.client.pushes.lock().defer(out, job);
+    Ok(Flow::Continue)
+}
+
+fn encoded(request: &Request<'_>) -> Result<Bytes, CommandError> {
+    if request.consumed() > PEER_BYTES_MAX {
+        return Err(CommandError::COMMAND_TOO_LARGE);
+    }
+    let mut bytes = BytesMut::new();
+    encode_request(&mut bytes, &request.iter().collect::<Vec<_>>());
+    Ok(bytes.freeze())
+}
+
+/// Runs the `CLIENT LIST` or `CLIENT KILL` that another node has admitted.
+pub(crate) fn select_for_peer(frontend: &Frontend, request: &[u8]) -> Option<(u64, String)> {
+    let mut decoder = Decoder::new(REQUEST);
+    let request = decoder.decode(request).ok()??;
+    if is(request.get(1)?, "LIST") {
+        let mut lines = list_here(frontend, &request).ok()?;
+        while lines.len() > PEER_BYTES_MAX {
+            lines.truncate(lines.trim_end().rfind('\n')? + 1);
+        }
+        return Some((0, lines));
+    }
+    let filter = parse_kill(frontend, &request).ok().filter(Filter::names_one)?;
+    let client = frontend.clients.list().into_iter().find(|it| filter.takes(it))?;
+    client.stop();
+    Some((1, String::new()))
+}
+
+fn list_here(frontend: &Frontend, request: &Request<'_>) -> Result<String, CommandError> {
     let mut filter = Filter::default();
     match request.get(2) {
         None => {}
@@ -210,24 +252,27 @@ fn list(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
         }
         Some(_) => return Err(CommandError::SYNTAX),
     }
-    let clients = session.frontend.clients.list();
+    let clients = frontend.clients.list();
     let mut lines: String = clients
         .iter()
         .filter(|client| filter.takes(client))
-        .map(|client| describe(session.frontend, client))
+        .map(|client| describe(frontend, client))
         .collect();
-    let others = session.frontend.handle.admission().connections().list();
+    let others = frontend.handle.admission().connections().list();
     lines.extend(
         others
             .iter()
             .filter(|entry| entry.door != visitors::Frontend::Redis && filter.takes_other(entry.id))
             .map(describe_other),
     );
-    out.verbatim(*b"txt", lines.as_bytes());
-    Ok(Flow::Continue)
+    Ok(lines)
 }
 
 fn parse_kill(frontend: &Frontend, request: &Request<'_>) -> Result<Filter, CommandError> {
+    // The old form takes an address, and may kill the caller's own connection.
+    if request.len() == 3 {
+        return Ok(Filter { peer: Some(text(&request[2])), ..Filter::default() });
+    }
     let mut filter = Filter { skip_me: true, ..Filter::default() };
     let mut words = from(request, 2);
     while let Some(word) = words.next() {
@@ -262,13 +307,7 @@ fn parse_kill(frontend: &Frontend, request: &Request<'_>) -> Result<Filter, Comm
 }
 
 fn kill(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    // The old form takes an address, and may kill the caller's own connection.
-    let old = request.len() == 3;
-    let filter = if old {
-        Filter { peer: Some(text(&request[2])), ..Filter::default() }
-    } else {
-        parse_kill(session.frontend, request)?
-    };
+    let (filter, is_old_form) = (parse_kill(session.frontend, request)?, request.len() == 3);
     let (mut count, mut own) = (0, false);
     for client in session.frontend.clients.list() {
         let is_own = client.id == session.client.id;
@@ -282,12 +321,26 @@ fn kill(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
             client.stop();
         }
     }
-    match (old, count) {
-        (true, 0) => return Err(CommandError::fixed("ERR No such client")),
-        (true, _) => out.ok(),
-        (false, _) => out.count(count),
+    if count == 0 && filter.names_one() {
+        let job = Job::KillClient { request: encoded(request)?, is_old_form };
+        session.client.pushes.lock().defer(out, job);
+    } else {
+        write_killed(count, is_old_form, out)?;
     }
     Ok(if own { Flow::Close } else { Flow::Continue })
+}
+
+pub(crate) fn write_killed(
+    count: u64,
+    is_old_form: bool,
+    out: &mut Encoder<'_>,
+) -> Result<(), CommandError> {
+    match (is_old_form, count) {
+        (true, 0) => return Err(CommandError::fixed("ERR No such client")),
+        (true, _) => out.ok(),
+        (false, _) => out.integer(count.cast_signed()),
+    }
+    Ok(())
 }
 
 fn set_flag(flag: &AtomicBool, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
@@ -357,7 +410,7 @@ fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
         "KILL <option> <value> [<option> <value> [...]]",
         "    Kill connections: ADDR, LADDR, TYPE, USER, SKIPME, ID, MAXAGE.",
         "LIST [TYPE <type> | ID <id> [...]]",
-        "    Return information about client connections, other frontends' included.",
+        "    Return information about the connections of all nodes and frontends.",
         "NO-EVICT (ON|OFF)",
         "    Accepted without effect: clients are never evicted.",
         "NO-TOUCH (ON|OFF)",

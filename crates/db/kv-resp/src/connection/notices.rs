@@ -15,6 +15,7 @@ use resp::{Encoder, Protocol, Request};
 
 use super::{Connection, Rejected};
 use crate::clients::Client;
+use crate::commands::write_killed;
 use crate::error::{CommandError, FromNode as _};
 use crate::limits;
 use crate::pushes::{Deferred, Job, Pushes, Tracking};
@@ -258,6 +259,13 @@ async fn run(
             let set = Cluster(database).configure(&records).await;
             set.map_err(CommandError::of_execute)?;
             out.ok();
+        }
+        Job::ListClients(request, own) => {
+            let (_, others) = Cluster(database).select_clients(request).await;
+            out.verbatim(*b"txt", &[own.as_bytes(), &others].concat());
+        }
+        Job::KillClient { request, is_old_form } => {
+            write_killed(Cluster(database).select_clients(request).await.0, is_old_form, out)?;
         }
         Job::AwaitTracking => {
             if let Err(error) = database.until_following().await {

@@ -19,6 +19,7 @@ fn requests() -> Vec<Request> {
         Request::Wake(ticket),
         Request::Ping,
         Request::Sync,
+        Request::Clients("CLIENT LIST\r\n".into()),
         Request::Sizes(32),
         Request::Usage(vec![1, u64::MAX]),
         Request::Pressure([1, 2, 3, 4]),

@@ -109,3 +109,16 @@ async fn parameters_are_validated_as_in_redis_and_set_all_or_none() {
     )
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_of_another_node_is_listed_and_can_be_killed_by_its_id() {
+    let site = Site::of(3).await;
+    let (mut operator, mut worker) = (site.connect(n(1)).await, site.connect(n(2)).await);
+    worker.call("CLIENT SETNAME worker").await;
+    operator.until("CLIENT LIST", "name=worker").await;
+    assert_eq!(operator.call("CLIENT LIST TYPE pubsub").await, "");
+    assert_eq!(operator.call("CLIENT KILL TYPE normal").await, "0");
+    let id = worker.call("CLIENT ID").await;
+    assert_eq!(operator.call(&format!("CLIENT KILL ID {id}")).await, "1");
+    assert_eq!(worker.try_next().await, None);
+}
