@@ -19,6 +19,7 @@ mod dump;
 mod exec;
 mod listing;
 mod lock;
+mod mute;
 mod notices;
 mod observe;
 mod once;
@@ -30,6 +31,7 @@ pub(super) mod slots;
 mod traffic;
 mod transaction;
 mod watched;
+mod written;
 
 use core::sync::atomic::Ordering;
 use core::time::Duration;
@@ -55,6 +57,7 @@ use super::limits;
 use super::session::{Flow, Frontend, Session};
 
 pub(super) use self::auth::{allows, explain};
+pub(super) use self::notices::track;
 
 /// The reply that a command of the current batch will get.
 enum Pending {
@@ -154,6 +157,8 @@ pub(super) struct Connection {
     pop_session: PopSession,
     mode: notices::Mode,
     marks: observe::Marks,
+    mute: mute::Mute,
+    written: written::Written,
 }
 
 impl Connection {
@@ -195,6 +200,8 @@ impl Connection {
             pop_session: PopSession::default(),
             mode: notices::Mode::default(),
             marks: observe::Marks::default(),
+            mute: mute::Mute::default(),
+            written: written::Written::default(),
         }
     }
 
@@ -209,6 +216,9 @@ impl Connection {
         loop {
             match self.process() {
                 Next::Read => {
+                    if !self.written.is_empty() && self.transaction.is_none() {
+                        Box::pin(notices::add_invalidations(self)).await;
+                    }
                     self.flush().await?;
                     if self.receive().await? == 0 {
                         return Ok(());
@@ -266,6 +276,13 @@ impl Connection {
         let are_reads_cold = self.frontend.handle.database().reads(self.freshness()).are_cold();
         loop {
             self.mark();
+            if self.mute.has_skipped() {
+                match (self.pending.len(), self.mode.deferred) {
+                    (0, 0) => self.mute.end(&mut self.output),
+                    (0, _) => return Next::Deferred,
+                    _ => return Next::Execute,
+                }
+            }
             if self.output.len() >= limits::OUTPUT_BYTES_MAX {
                 return Next::Flush;
             }
@@ -403,7 +420,12 @@ impl Connection {
         self.update_mode();
         match result {
             Ok(Flow::Continue) => None,
+            Ok(Flow::Reply(replies)) => {
+                self.mute.set(replies, &mut self.output);
+                None
+            }
             Ok(Flow::Reset) => {
+                self.mute.resume(b"+RESET\r\n", &mut self.output);
                 self.transaction = None;
                 self.watched = watched::Watched::default();
                 self.client.select(0);
@@ -465,6 +487,8 @@ impl Drop for Connection {
     fn drop(&mut self) {
         self.end_pushes();
         self.frontend.clients.leave(self.client.id);
+        // Clients that redirect their invalidations here are told with the next one.
+        self.client.mailbox.get().inspect(|it| it.close());
     }
 }
 

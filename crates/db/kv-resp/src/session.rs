@@ -96,7 +96,10 @@ impl Session<'_> {
         end: usize,
     ) -> Result<(), CommandError> {
         let before = out.len();
-        if matches!(self.run(command, request, out)?, Flow::Dump) {
+        if matches!(
+            self.run(command, request, out)?,
+            Flow::Dump | Flow::Reply(Replies::Off | Replies::Skip)
+        ) {
             return Err(NOT_IN_TRANSACTION);
         }
         if before > end && out.len() - before > CommandError::REPLY_TOO_LARGE.text().len() {
@@ -118,6 +121,16 @@ pub(super) enum Flow {
     Reset,
     /// The connection sends a dump, and closes.
     Dump,
+    /// The connection sends or drops the following replies.
+    Reply(Replies),
     /// The connection pauses first.
     Sleep(Duration),
+}
+
+/// The argument of `CLIENT REPLY`.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Replies {
+    On,
+    Off,
+    Skip,
 }

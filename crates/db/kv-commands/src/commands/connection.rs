@@ -89,7 +89,11 @@ const CLIENT: &[Spec] = &[
         "7.2.0",
         "Hides the connection's accesses from eviction.",
     ),
-    Spec::local("client|reply", 3).flags(QUIET).docs("connection", "3.2.0", "Accepts ON."),
+    Spec::local("client|reply", 3).flags(QUIET).docs(
+        "connection",
+        "3.2.0",
+        "Turns replies on or off.",
+    ),
     Spec::local("client|tracking", -3).flags(QUIET).role(Role::Tracking).docs(
         "connection",
         "6.0.0",

@@ -43,6 +43,12 @@ pub enum Notice {
     Invalidate(Option<Bytes>),
     /// A line of `MONITOR`.
     Command(Bytes),
+    /// One entry has changed these keys of a broadcast prefix.
+    #[doc(hidden)]
+    InvalidateMany(Vec<Bytes>),
+    /// The client that should have received an invalidation has gone.
+    #[doc(hidden)]
+    RedirectBroken,
 }
 
 /// The capacity of a [`PushQueue`].
@@ -78,7 +84,10 @@ impl Push {
         match self {
             Self::Revision(revision) => revision.changes.len(),
             Self::LockGranted(grant) => grant.name.len() + grant.owner.len(),
-            Self::Reset | Self::Notice(Notice::Invalidate(None)) => 0,
+            Self::Reset | Self::Notice(Notice::Invalidate(None) | Notice::RedirectBroken) => 0,
+            Self::Notice(Notice::InvalidateMany(keys)) => {
+                keys.iter().map(|key| size_of::<Bytes>() + key.len()).sum()
+            }
             Self::Notice(Notice::Message { message, pattern, .. }) => {
                 let pattern = pattern.as_ref().map_or(0, Bytes::len);
                 message.channel.len() + message.payload.len() + pattern

@@ -107,7 +107,7 @@ impl Waiters {
     }
 
     /// Returns whether more changes may be waiting.
-    fn deliver_revisions(&self, history: &History) -> bool {
+    pub(crate) fn deliver_revisions(&self, history: &History) -> bool {
         let mut prefixes = self.prefixes.lock();
         if prefixes.queues.is_empty() {
             return false;

@@ -3,6 +3,7 @@
 //! Requests go to every member, and need feature level 4. A member that is down is skipped. One
 //! that does not respond delays a request by at most `leader_wait`, and is skipped until it does.
 
+use core::time::Duration;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -11,7 +12,9 @@ use kv_core::system::KEYSPACE_EVENTS;
 use kv_core::{Batch, Command, EventFilter, Reply, SystemChange};
 use push_core::wire::{Request, Response};
 use push_core::{Kind, Message, Wanted};
+use stdx::GroupId;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use crate::api::database::Database;
 use crate::error::{ExecuteError, ReadError};
@@ -25,6 +28,9 @@ use crate::shards::follow::{FollowError, Places};
 
 /// Messages are sent to a peer in pieces of about this size.
 const PUBLISH_BYTES_AIM: usize = 1 << 20;
+
+/// The longest time for which invalidations delay the reply to a write.
+const INVALIDATION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The state that Redis has once per server, and that all nodes therefore share.
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +56,24 @@ impl<'a> Cluster<'a> {
             }
         }
         (count, lines)
+    }
+
+    /// Waits until this node's clients have been sent the invalidations of the acknowledged writes
+    /// to some groups, or to all. Those of remote or slow groups follow later.
+    pub async fn until_invalidated(self, groups: Option<BTreeSet<GroupId>>) {
+        let home = &self.0.home;
+        let all = || home.node().replicas.all().iter().map(|it| it.group).collect();
+        let groups = groups.unwrap_or_else(all);
+        let caught_up = async {
+            for group in groups {
+                if let Some(handle) = home.of_group(group) {
+                    feed::catch_up(&handle).await;
+                }
+            }
+        };
+        if timeout(INVALIDATION_WAIT_MAX, caught_up).await.is_err() {
+            tracing::debug!("a write is acknowledged before its invalidations are sent");
+        }
     }
 
     /// Writes the system records of settings, and waits until the nodes have applied them.

@@ -1,5 +1,6 @@
 //! Delivers messages and invalidations to this node's clients.
 
+use core::sync::atomic::{AtomicBool, Ordering};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -31,6 +32,8 @@ pub struct Broker {
     caches: Mutex<Caches>,
     /// Whether any client tracks keys.
     pub(super) is_tracking: watch::Sender<bool>,
+    /// The same without a lock, for every request.
+    has_caches: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -42,7 +45,12 @@ struct Caches {
     redirected: BTreeMap<u64, Arc<Mailbox>>,
     /// The recent writes of clients with `NOLOOP`.
     own_writes: BTreeMap<u64, OwnWrites>,
+    /// The prefixes of the clients in broadcast mode.
+    prefixes: BTreeMap<u64, Vec<Bytes>>,
 }
+
+/// The changed keys of one entry, by client and by the position of its prefix.
+type Broadcasts = BTreeMap<(u64, usize), BTreeSet<Bytes>>;
 
 impl Broker {
     pub(super) fn new() -> Self {
@@ -53,8 +61,10 @@ impl Broker {
                 clients: BTreeMap::new(),
                 redirected: BTreeMap::new(),
                 own_writes: BTreeMap::new(),
+                prefixes: BTreeMap::new(),
             }),
             is_tracking: watch::Sender::new(false),
+            has_caches: AtomicBool::new(false),
         }
     }
 
@@ -151,10 +161,12 @@ impl Broker {
     pub fn start_tracking(&self, client: u64, mailbox: Arc<Mailbox>, prefixes: &[Bytes]) {
         let mut caches = self.caches.lock();
         caches.clients.insert(client, mailbox);
+        caches.prefixes.insert(client, prefixes.to_vec());
         for prefix in prefixes {
             caches.table.follow(client, prefix.clone());
         }
         self.is_tracking.send_replace(true);
+        self.has_caches.store(true, Ordering::Relaxed);
     }
 
     /// Ends a client's tracking.
@@ -164,9 +176,11 @@ impl Broker {
         caches.redirected.remove(&client);
         caches.own_writes.remove(&client);
         caches.table.unfollow(client);
+        caches.prefixes.remove(&client);
         if caches.clients.is_empty() {
             caches.table.clear();
             self.is_tracking.send_replace(false);
+            self.has_caches.store(false, Ordering::Relaxed);
         }
     }
 
@@ -208,18 +222,44 @@ impl Broker {
         (caches.clients.len(), caches.table.key_count())
     }
 
+    /// Whether any client of this node tracks keys. Internal.
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_caches(&self) -> bool {
+        self.has_caches.load(Ordering::Relaxed)
+    }
+
+    /// The most tracked keys, the sum of their readers, and the number of prefixes. Internal.
+    #[doc(hidden)]
+    pub fn tracking_sizes(&self) -> [usize; 3] {
+        self.caches.lock().table.sizes()
+    }
+
+    /// Sets the most tracked keys, and invalidates those beyond it. Internal.
+    #[doc(hidden)]
+    pub fn limit_tracked_keys(&self, keys_max: usize) {
+        let mut caches = self.caches.lock();
+        for (evicted, readers) in caches.table.limit_keys(keys_max) {
+            caches.invalidate(&evicted, &readers);
+        }
+    }
+
     /// Invalidates the keys that an entry changed.
     pub(super) fn invalidate(&self, changes: &[u8]) {
         let mut caches = self.caches.lock();
         if caches.clients.is_empty() {
             return;
         }
+        let mut broadcasts = Broadcasts::new();
         for change in Change::all(changes) {
             if let Some(key) = change.key() {
-                caches.changed(key);
+                caches.changed(key, &mut broadcasts);
             } else if change == Change::Cleared {
                 caches.invalidate_all();
             }
+        }
+        for ((client, _), keys) in broadcasts {
+            caches.send(client, Notice::InvalidateMany(keys.into_iter().collect()));
         }
     }
 
@@ -236,7 +276,7 @@ impl Caches {
         }
     }
 
-    fn changed(&mut self, stored_key: &[u8]) {
+    fn changed(&mut self, stored_key: &[u8], broadcasts: &mut Broadcasts) {
         let (key, mut spared) = (split(stored_key).1, Vec::new());
         let mut clients = self.table.changed(key);
         self.own_writes.retain(|client, own| {
@@ -245,6 +285,14 @@ impl Caches {
             }
             !own.is_empty()
         });
+        let mut copy = None;
+        clients.retain(|client| {
+            let mut prefixes = self.prefixes.get(client).into_iter().flatten();
+            let Some(nth) = prefixes.position(|it| key.starts_with(it)) else { return true };
+            let key = copy.get_or_insert_with(|| Bytes::copy_from_slice(key));
+            broadcasts.entry((*client, nth)).or_default().insert(key.clone());
+            false
+        });
         self.invalidate(key, &clients);
         // They still cache the key.
         spared.into_iter().for_each(|it| self.track(it, key));
@@ -252,17 +300,25 @@ impl Caches {
 
     fn invalidate(&self, key: &[u8], clients: &BTreeSet<u64>) {
         let mut copy = None;
-        for mailbox in clients.iter().filter_map(|id| self.clients.get(id)) {
+        for client in clients {
             let key = copy.get_or_insert_with(|| Bytes::copy_from_slice(key));
-            mailbox.send(Notice::Invalidate(Some(key.clone())));
+            self.send(*client, Notice::Invalidate(Some(key.clone())));
+        }
+    }
+
+    fn send(&self, client: u64, notice: Notice) {
+        match (self.clients.get(&client), self.redirected.get(&client)) {
+            (Some(target), Some(own)) if target.is_closed() => own.send(Notice::RedirectBroken),
+            (Some(target), _) => target.send(notice),
+            (None, _) => {}
         }
     }
 
     fn invalidate_all(&mut self) {
         self.table.clear();
         self.own_writes.clear();
-        for mailbox in self.clients.values() {
-            mailbox.send(Notice::Invalidate(None));
+        for client in self.clients.keys() {
+            self.send(*client, Notice::Invalidate(None));
         }
     }
 }

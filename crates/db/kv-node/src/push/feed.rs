@@ -72,6 +72,29 @@ pub(super) async fn until_following(home: &ReplicaHandle) -> Result<(), ReadErro
     started.map(drop).map_err(|_| ReadError::TimedOut)
 }
 
+/// Waits until the feed has delivered the acknowledged changes of a local replica, if it can.
+pub(super) async fn catch_up(handle: &ReplicaHandle) {
+    let (hub, group) = (&handle.node().push, handle.replica.group);
+    let mut undelivered = hub.undelivered.subscribe();
+    let is_followed = *hub.is_following.borrow() && undelivered.borrow().contains_key(&group);
+    if !is_followed || handle.read_barrier().await.is_err() {
+        return;
+    }
+    let applied = handle.view().applied();
+    loop {
+        let next = undelivered.borrow_and_update().get(&group).copied();
+        let Some(next) = next.filter(|next| *next <= applied) else { return };
+        // Otherwise changes are batched for some milliseconds.
+        handle.replica.waiters.deliver_revisions(handle.replica.engine.history());
+        // The feed does not see entries that change nothing.
+        let rest = handle.read_history(next, 1, Subject::Keys).await;
+        let is_done = rest.is_ok_and(|it| it.revisions.first().is_none_or(|it| it.index > applied));
+        if is_done || undelivered.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
 /// Starts following all groups, after everything that has been acknowledged.
 pub(super) async fn begin(home: &ReplicaHandle) -> Result<Following, FollowError> {
     Following::begin(home.clone(), Subject::Keys, None).await
@@ -119,6 +142,7 @@ async fn follow_forever(home: &ReplicaHandle) {
                 if core::mem::replace(&mut has_gap, true) {
                     hub.broker.invalidate_all();
                 }
+                hub.undelivered.send_replace(following.places());
                 hub.is_following.send_replace(true);
                 let error = follow(home, &mut following).await;
                 tracing::warn!(
@@ -147,6 +171,9 @@ async fn follow(home: &ReplicaHandle, following: &mut Following) -> FollowError 
             Ok((group, piece)) => {
                 failing_since = None;
                 piece.revisions.iter().for_each(|it| deliver(hub, group, it));
+                hub.undelivered.send_modify(|next| {
+                    next.insert(group, piece.through.next());
+                });
             }
             Err(error) => {
                 let since = *failing_since.get_or_insert_with(Instant::now);

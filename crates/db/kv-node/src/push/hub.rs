@@ -12,7 +12,7 @@ use kv_core::{Effect, Effects, EventFilter, SystemRecords};
 use parking_lot::{Mutex, RwLock};
 use push_core::wire::{Request, Response};
 use push_core::{Outage, Prospect, Ticket, WaitQueues, Waiter, Wanted};
-use stdx::NodeId;
+use stdx::{GroupId, LogIndex, NodeId};
 use tokio::sync::{Notify, oneshot, watch};
 
 use crate::clock;
@@ -38,6 +38,8 @@ pub(crate) struct Hub {
     revision: AtomicU64,
     /// Whether the feed is running.
     pub(super) is_following: watch::Sender<bool>,
+    /// The first revision of each group that the feed has not delivered.
+    pub(super) undelivered: watch::Sender<BTreeMap<GroupId, LogIndex>>,
     pub(super) outage: watch::Sender<Outage>,
 }
 
@@ -70,6 +72,7 @@ impl Hub {
             events: watch::Sender::default(),
             revision: AtomicU64::new(0),
             is_following: watch::Sender::new(false),
+            undelivered: watch::Sender::default(),
             outage: watch::Sender::default(),
         })
     }

@@ -17,7 +17,7 @@ use crate::clients::Client;
 use crate::error::CommandError;
 use crate::limits::{LABEL_BYTES_MAX, REQUEST};
 use crate::pushes::{Job, Unblock};
-use crate::session::{Flow, Frontend, Handlers, Session};
+use crate::session::{Flow, Frontend, Handlers, Replies, Session};
 
 type Done = Result<Flow, CommandError>;
 
@@ -362,14 +362,15 @@ fn no_touch(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<
 }
 
 fn reply(_session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    if is(&request[2], "ON") {
-        out.ok();
-        return Ok(Flow::Continue);
-    }
-    if is(&request[2], "OFF") || is(&request[2], "SKIP") {
-        return Err(CommandError::fixed("ERR CLIENT REPLY OFF and SKIP are not supported"));
-    }
-    Err(CommandError::SYNTAX)
+    Ok(Flow::Reply(match &request[2] {
+        word if is(word, "ON") => {
+            out.ok();
+            Replies::On
+        }
+        word if is(word, "OFF") => Replies::Off,
+        word if is(word, "SKIP") => Replies::Skip,
+        _ => return Err(CommandError::SYNTAX),
+    }))
 }
 
 fn unblock(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
@@ -415,8 +416,8 @@ fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
         "    Accepted without effect: clients are never evicted.",
         "NO-TOUCH (ON|OFF)",
         "    Hide this connection's accesses from eviction.",
-        "REPLY ON",
-        "    Accepted without effect.",
+        "REPLY (ON|OFF|SKIP)",
+        "    Send all replies, none, or all but the next. Errors are dropped too.",
         "SETINFO <option> <value>",
         "    Set LIB-NAME or LIB-VER.",
         "SETNAME <name>",

@@ -78,6 +78,7 @@ enum Setting {
     Clients(usize),
     SlowerThan(i64),
     SlowCount(usize),
+    TrackedKeys(usize),
     ScriptTime(u64),
     LatencyThreshold(u64),
     Events(EventFilter),
@@ -108,6 +109,7 @@ impl Setting {
             }
             "slowlog-log-slower-than" => Self::SlowerThan(number(-1..=i64::MAX)?),
             "script-time-limit" => Self::ScriptTime(number(1..=i64::MAX)?.cast_unsigned()),
+            "tracking-table-max-keys" => Self::TrackedKeys(size(number(0..=i64::MAX)?)),
             "slowlog-max-len" => Self::SlowCount(size(number(0..=SLOW_COMMANDS_MAX)?)),
             "latency-monitor-threshold" => {
                 Self::LatencyThreshold(number(0..=i64::MAX)?.cast_unsigned())
@@ -167,6 +169,7 @@ fn parameters(frontend: &Frontend, local_port: u16) -> Vec<(&'static str, String
         .collect();
     let events = frontend.handle.database().event_filter();
     let limit = frontend.eviction().limit();
+    let [tracked_keys_max, ..] = frontend.handle.database().broker().tracking_sizes();
     let records = frontend.timings.records.lock();
     parameters.extend([
         ("latency-monitor-threshold", records.latency_threshold_ms.to_string()),
@@ -177,6 +180,7 @@ fn parameters(frontend: &Frontend, local_port: u16) -> Vec<(&'static str, String
         ("script-time-limit", frontend.executor.time_limit().as_millis().to_string()),
         ("slowlog-log-slower-than", records.slower_than_us.to_string()),
         ("slowlog-max-len", records.slow_count_max.to_string()),
+        ("tracking-table-max-keys", tracked_keys_max.to_string()),
     ]);
     parameters.push(("port", local_port.to_string()));
     parameters.push(("proto-max-bulk-len", VALUE_BYTES_MAX.to_string()));
@@ -241,6 +245,9 @@ fn set(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
             Setting::Events(filter) => drop(records.insert(KEYSPACE_EVENTS, filter.to_string())),
             Setting::Eviction(name, value) => drop(records.insert(name, value)),
             Setting::Hint(name, value) => drop(frontend.hints.lock().insert(name, value)),
+            Setting::TrackedKeys(count) => {
+                frontend.handle.database().broker().limit_tracked_keys(count);
+            }
             Setting::Unchanged => {}
         }
     }

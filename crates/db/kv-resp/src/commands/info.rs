@@ -162,6 +162,7 @@ fn clients(frontend: &Frontend, text: &mut Text) {
     text.line("maxclients", frontend.clients.limit());
     text.line("blocked_clients", blocked.count());
     text.line("tracking_clients", tracking);
+    text.line("pubsub_clients", all.iter().filter(|it| it.pushes.lock().is_subscribed()).count());
 }
 
 fn keyspace(frontend: &Frontend, text: &mut Text) {
@@ -241,6 +242,9 @@ fn stats(frontend: &Frontend, status: &NodeStatus, text: &mut Text) {
     text.line("pubsub_patterns", broker.name_count(Kind::Pattern));
     text.line("pubsubshard_channels", broker.name_count(Kind::Shard));
     text.line("tracking_total_keys", broker.tracking_counts().1);
+    let [_, items, prefixes] = broker.tracking_sizes();
+    text.line("tracking_total_items", items);
+    text.line("tracking_total_prefixes", prefixes);
     text.line("total_error_replies", totals.errors);
 }
 

@@ -63,10 +63,10 @@ impl Mode {
     }
 }
 
-/// Registers the keys of a read, before it runs.
-pub(super) fn track(frontend: &Frontend, client: &Client, spec: &Spec, request: &Request<'_>) {
+/// Registers the keys of a read, before it runs. A script registers those of its calls.
+pub(crate) fn track(frontend: &Frontend, client: &Client, spec: &Spec, request: &Request<'_>) {
     let tracks = |pushes: &Pushes| pushes.tracking.as_ref().is_some_and(Tracking::tracks_reads);
-    if spec.flags.has(Flags::READONLY) && tracks(&client.pushes.lock()) {
+    if spec.flags.has(Flags::READONLY) && !spec.runs_script() && tracks(&client.pushes.lock()) {
         let broker = frontend.handle.database().broker();
         for key in spec.keys_of(request) {
             broker.track(client.id, key);
@@ -162,12 +162,17 @@ impl Connection {
         }
         let may_see = |key: &[u8]| caller.who().is_some_and(|it| it.user.may_see(key));
         let pushes = self.client.pushes.lock();
+        self.mute.cut(&mut self.output);
         let mut out = Encoder::new(&mut self.output, self.protocol);
-        for notice in mailbox.take() {
+        for mut notice in mailbox.take() {
+            if let Notice::InvalidateMany(keys) = &mut notice {
+                keys.retain(|key| may_see(key));
+            }
             if revealed_key(&notice).is_none_or(may_see) {
                 write_notice(&notice, &pushes, &mut out);
             }
         }
+        self.mute.keep(self.output.len());
     }
 
     /// Runs the deferred jobs in order, and inserts their replies into the output.
@@ -205,6 +210,16 @@ impl Connection {
         copy_through(written.len(), &mut self.output);
         self.update_mode();
     }
+}
+
+/// Waits for the invalidations of a connection's writes, and puts its own behind their replies.
+pub(super) async fn add_invalidations(connection: &mut Connection) {
+    if connection.mode.deferred > 0 {
+        connection.complete_deferred().await;
+    }
+    let written = core::mem::take(&mut connection.written);
+    written.until_invalidated(connection.frontend.handle.database()).await;
+    connection.write_notices();
 }
 
 fn consecutive_messages(first: Message, rest: &[Deferred]) -> Vec<Message> {
@@ -289,7 +304,10 @@ fn revealed_key(notice: &Notice) -> Option<&[u8]> {
                 None => Some(&message.payload),
             }
         }
-        Notice::Message { .. } | Notice::Command(_) => None,
+        Notice::Message { .. }
+        | Notice::Command(_)
+        | Notice::InvalidateMany(_)
+        | Notice::RedirectBroken => None,
     }
 }
 
@@ -316,26 +334,37 @@ fn write_notice(notice: &Notice, pushes: &Pushes, out: &mut Encoder<'_>) {
             out.bulk(&message.channel);
             out.bulk(&message.payload);
         }
-        Notice::Invalidate(key) => {
-            if out.protocol() == Protocol::Resp3 {
+        Notice::Invalidate(key) => write_invalidation(key.as_slice(), pushes, out),
+        Notice::InvalidateMany(keys) if keys.is_empty() => {}
+        Notice::InvalidateMany(keys) => write_invalidation(keys, pushes, out),
+        Notice::RedirectBroken => {
+            let target = pushes.tracking.as_ref().and_then(|it| it.redirect);
+            if let Some(target) = target.filter(|_| out.protocol() == Protocol::Resp3) {
                 out.push(2);
-                out.bulk(b"invalidate");
-            } else if pushes.is_subscribed() {
-                out.push(3);
-                out.bulk(b"message");
-                out.bulk(b"__redis__:invalidate");
-            } else {
-                return;
-            }
-            match key {
-                Some(key) => {
-                    out.array(1);
-                    out.bulk(key);
-                }
-                None => out.null(),
+                out.bulk(b"tracking-redir-broken");
+                out.integer(target.cast_signed());
             }
         }
         Notice::Command(line) if pushes.is_monitor => out.raw(line),
         Notice::Command(_) => {}
     }
+}
+
+/// Without keys, it invalidates all.
+fn write_invalidation(keys: &[Bytes], pushes: &Pushes, out: &mut Encoder<'_>) {
+    if out.protocol() == Protocol::Resp3 {
+        out.push(2);
+        out.bulk(b"invalidate");
+    } else if pushes.is_subscribed() {
+        out.push(3);
+        out.bulk(b"message");
+        out.bulk(b"__redis__:invalidate");
+    } else {
+        return;
+    }
+    if keys.is_empty() {
+        return out.null();
+    }
+    out.array(keys.len());
+    keys.iter().for_each(|key| out.bulk(key));
 }

@@ -1,4 +1,4 @@
-//! Feeds `MONITOR`, `SLOWLOG`, `LATENCY` and eviction.
+//! Feeds `MONITOR`, `SLOWLOG`, `LATENCY`, eviction and [`super::written`].
 //!
 //! Requests stay in the input buffer until the next read, so they are decoded again from there, and
 //! only if one of these needs them.
@@ -32,7 +32,12 @@ impl Connection {
         if self.mode.is_tracking {
             self.end_caching();
         }
-        if self.frontend.eviction().is_recording() {
+        if self.mute.is_skipping() && self.marks.shown < self.done {
+            self.mute.count_request();
+        }
+        if self.frontend.eviction().is_recording()
+            || self.frontend.handle.database().broker().has_caches()
+        {
             note_accesses(self);
         }
         self.marks.shown = self.done;
@@ -117,12 +122,18 @@ impl Connection {
 }
 
 #[cold]
-fn note_accesses(connection: &Connection) {
-    let Connection { frontend, client, marks, .. } = connection;
+fn note_accesses(connection: &mut Connection) {
+    let mut written = core::mem::take(&mut connection.written);
+    let Connection { frontend, client, marks, .. } = &*connection;
+    let database = frontend.handle.database();
     connection.for_each_since(marks.shown, |spec, request| {
         let (spec, request) = without_tokens(&frontend.commands, spec, request);
         frontend.touch(client, spec, &request);
+        if database.broker().has_caches() {
+            written.add(database, spec, &request);
+        }
     });
+    connection.written = written;
 }
 
 /// The command inside `KONTIKI.ONCE` and `KONTIKI.FENCE`, if it is valid.

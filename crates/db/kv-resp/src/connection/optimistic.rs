@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use kv_commands::{Command, Control, Flags, Handler};
+use kv_commands::{Command, Control, Handler};
 use resp::{Decoder, Encoder};
 
 use super::redirect::admit_here;
@@ -45,8 +45,8 @@ impl Connection {
             && !request.is_empty()
             && let Ok(command) = admit_here(&self.frontend, &self.client, &self.auth, &request)
             && command.spec.runs_script()
-            // The keys of a read are tracked when the connection reaches it.
-            && !(self.mode.is_tracking && command.spec.flags.has(Flags::READONLY))
+            // `CLIENT CACHING` and `CLIENT REPLY SKIP` apply to one request.
+            && !(self.mode.is_tracking || self.mute.is_skipping())
         {
             end += request.consumed();
             ends.push((command, end));

@@ -174,7 +174,9 @@ impl Connection {
                 break;
             };
             // These need `step`, which has seen only the first read.
-            let is_special = self.mode.is_tracking || command.spec.flags.has(Flags::BLOCKING);
+            let is_special = self.mode.is_tracking
+                || self.mute.is_skipping()
+                || command.spec.flags.has(Flags::BLOCKING);
             let may_wait = last.is_some() && !is_special && !command.spec.flags.has(Flags::FAST);
             is_late = may_wait && began.elapsed() >= VIEW_TIME_MAX;
             if is_late || is_special && last.is_some() {

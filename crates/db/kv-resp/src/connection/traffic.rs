@@ -25,6 +25,7 @@ impl Connection {
         if self.mode.deferred > 0 {
             self.complete_deferred().await;
         }
+        self.mute.cut(&mut self.output);
         if self.output.is_empty() {
             return Ok(());
         }
@@ -61,7 +62,10 @@ impl Connection {
         while !self.output.is_empty() {
             match Pin::new(&mut self.stream).poll_write(context, &self.output)? {
                 Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                Poll::Ready(sent) => self.output.advance(sent),
+                Poll::Ready(sent) => {
+                    self.output.advance(sent);
+                    self.mute.keep(self.output.len());
+                }
                 Poll::Pending => return self.poll_stalled(context, stall).map(Err),
             }
             *stall = None;

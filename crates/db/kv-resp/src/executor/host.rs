@@ -24,7 +24,7 @@ use super::Caller;
 use super::listing::add_writes;
 use super::timer::{TICK, Timer};
 use crate::commands::check_channel;
-use crate::connection::{allows, explain};
+use crate::connection::{allows, explain, track};
 use crate::denials::Origin;
 use crate::error::CommandError;
 use crate::eviction::OUT_OF_MEMORY;
@@ -415,6 +415,10 @@ impl Host {
             return Err(OUT_OF_MEMORY);
         }
         frontend.touch(&caller.client, spec, request);
+        if frontend.handle.database().broker().has_caches() {
+            // The overlay may have read the key already, but the commit checks that it is unchanged.
+            track(frontend, &caller.client, spec, request);
+        }
         Ok(command)
     }
 }

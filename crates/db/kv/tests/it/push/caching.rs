@@ -56,8 +56,9 @@ async fn reads_in_pipelined_scripts_in_transactions_and_after_blocking_are_inval
     let site = Site::sharded().await;
     let mut writer = site.connect(n(3)).await;
     let mut reader = tracking(&site, "").await;
-    reader.send("EVAL_RO return 1 first\r\nEVAL_RO return 1 second").await;
+    reader.send("EVAL_RO return 1 first\r\nEVAL redis.call('get','second') 0").await;
     assert_eq!([reader.next().await, reader.next().await], ["nil", "nil"]);
+    writer.write("SET first v").await;
     writer.write("SET second v").await;
     assert_eq!(reader.next().await, ">[invalidate [second]]");
 
@@ -160,4 +161,47 @@ async fn invalidations_do_not_wait_for_a_remote_replica_that_cannot_write_its_lo
     // It exceeds the space that the log has preallocated.
     writer.write(&format!("SET {key} {}", "v".repeat(3 << 20))).await;
     assert!(reader.next().await.starts_with(">[invalidate "));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replies_are_dropped_as_in_redis() {
+    compare_with_redis(
+        "PING \n CLIENT REPLY OFF \n SET a 1 \n NOSUCH \n CLIENT REPLY SKIP \n INCR a \n GET a
+        CLIENT REPLY ON \n CLIENT REPLY SKIP \n GET a \n GET a \n CLIENT REPLY SKIP \n INCR a
+        INCR a \n CLIENT REPLY SKIP \n PUBLISH c x \n PUBLISH c x \n CLIENT REPLY SKIP
+        EVAL return(1) 0 \n EVAL return(2) 0 \n CLIENT REPLY SKIP \n CLIENT REPLY SKIP \n ECHO a
+        ECHO b \n CLIENT REPLY SKIP \n CLIENT REPLY ON \n CLIENT REPLY OFF \n RESET \n GET a",
+    )
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_invalidation_is_queued_before_a_write_at_the_same_node_is_acknowledged() {
+    let site = Site::of(1).await;
+    let (mut reader, mut writer) = (tracking(&site, "").await, site.connect(n(1)).await);
+    writer.call("SET key 0").await;
+    for count in 0..50 {
+        assert_eq!(reader.call("GET key").await, count.to_string());
+        writer.call("INCR key").await;
+        reader.send("PING").await;
+        reader.expect(&[">[invalidate [key]]", "PONG"]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn broadcasts_a_smaller_table_and_a_broken_redirect_are_pushed() {
+    let site = Site::of(1).await;
+    let (mut writer, mut target) = (site.connect(n(1)).await, tracking(&site, "BCAST").await);
+    let id = target.call("CLIENT ID").await;
+    target.send("CLIENT REPLY OFF").await;
+    writer.call("MSET b 1 a 1").await;
+    assert_eq!(target.next().await, ">[invalidate [a b]]");
+    let mut reader = tracking(&site, &format!("REDIRECT {id}")).await;
+    reader.call("MGET a b").await;
+    writer.call("CONFIG SET tracking-table-max-keys 1").await;
+    assert_eq!(target.next().await, ">[invalidate [a]]");
+    drop(target);
+    writer.until("INFO clients", "connected_clients:2").await;
+    writer.call("DEL b").await;
+    assert_eq!(reader.next().await, format!(">[tracking-redir-broken {id}]"));
 }
