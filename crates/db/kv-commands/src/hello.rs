@@ -5,7 +5,7 @@ use resp::{Encoder, Protocol, parse_i64};
 use crate::arguments::{is, quoted};
 use crate::error::CommandError;
 
-/// The version of Redis that servers report.
+/// The version of Redis that the geo store reports. The database has more, and reports its own.
 pub const REDIS_VERSION: &str = "7.2.0";
 
 /// The reply to wrong credentials.
@@ -74,10 +74,10 @@ impl<'a, Name> Hello<'a, Name> {
 }
 
 /// Switches to a protocol, and answers the `HELLO` of a client.
-pub fn write_greeting(protocol: Protocol, client_id: u64, out: &mut Encoder<'_>) {
+pub fn write_greeting(protocol: Protocol, version: &str, client_id: u64, out: &mut Encoder<'_>) {
     out.switch(protocol);
     out.map(7);
-    for text in ["server", "redis", "version", REDIS_VERSION, "proto"] {
+    for text in ["server", "redis", "version", version, "proto"] {
         out.bulk(text.as_bytes());
     }
     out.integer(if protocol == Protocol::Resp3 { 3 } else { 2 });

@@ -18,7 +18,7 @@ use crate::native::{Args, Module, as_number, raise};
 use crate::number::{shortest, truncate};
 
 /// The version of Redis whose behaviour scripts get.
-const VERSION: (&str, u32) = ("7.2.0", 0x00_07_02_00);
+const VERSION: (&str, u32) = ("7.4.0", 0x00_07_04_00);
 
 /// The longest line that `redis.log` writes.
 const LOG_BYTES_MAX: usize = 1_024;

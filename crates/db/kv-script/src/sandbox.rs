@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::time::Instant;
 
 use mlua::chunk::ChunkMode;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, Result, StdLib, Table, Value, VmState};
@@ -71,6 +72,9 @@ impl Sandbox {
         msgpack::register(&module("cmsgpack")?)?;
         packing::register(&module("struct")?)?;
         bit::register(&module("bit")?)?;
+        // Scripts subtract two readings, so the origin does not matter.
+        let began = Instant::now();
+        module("os")?.add("clock", move |_| Ok(began.elapsed().as_secs_f64()))?;
         let position = Rc::default();
         let native = natives(&lua, &budget, &position)?;
         let source = lua.load(include_str!("sandbox.lua")).set_name(SANDBOX);

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use kv_core::collections::{Call, Op, Token, is, parse_timeout, tokens};
 use kv_core::limits::{BATCH_COMMANDS_MAX, KEY_BYTES_MAX};
 use kv_core::number::parse_i64;
-use kv_core::{Command, MapTable, Reply, ReplyError, StateMachine};
+use kv_core::{ClusterTime, Command, MapTable, Reply, ReplyError, Seen, StateMachine};
 
 use crate::waiters::Wanted;
 
@@ -55,13 +55,15 @@ impl BlockingCommand {
             timeout,
             has_waited: false,
         };
-        // A consumer group's first attempt is the command itself, which validates it.
-        let is_valid = matches!(command.wanted, Wanted::Group(_)) || {
-            let mut empty = MapTable::default();
-            let Ok(reply) = StateMachine::default().execute(&mut empty, &command.whole(), true);
-            is_null(&reply)
+        let Ok(reply) = match command.wanted {
+            // A consumer group's first attempt is the command itself, which validates it.
+            Wanted::Group(_) => return Some(command),
+            Wanted::Entries => {
+                command.whole().read(&mut &Seen { time: ClusterTime::default(), record: None })?
+            }
+            _ => StateMachine::default().execute(&mut MapTable::default(), &command.whole(), true),
         };
-        is_valid.then_some(command)
+        is_null(&reply).then_some(command)
     }
 
     /// Returns true if the keys fit in one batch and none exceeds the key size limit.

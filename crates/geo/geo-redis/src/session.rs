@@ -5,7 +5,9 @@ use std::sync::Arc;
 use accounts::rules::Denied;
 use bytes::BytesMut;
 use kv_commands::arguments::{is, quoted};
-use kv_commands::hello::{Hello, NO_PASSWORD, UNAUTHENTICATED, WRONG_PASSWORD, write_greeting};
+use kv_commands::hello::{
+    Hello, NO_PASSWORD, REDIS_VERSION, UNAUTHENTICATED, WRONG_PASSWORD, write_greeting,
+};
 use kv_commands::{CommandError, Flags, acl, write_list};
 use resp::{Encoder, Protocol, Request, parse_i64};
 
@@ -376,7 +378,7 @@ impl Session {
         if let Some(name) = name {
             self.labels[0] = name;
         }
-        write_greeting(protocol, self.id, out);
+        write_greeting(protocol, REDIS_VERSION, self.id, out);
     }
 
     fn acl<'a>(

@@ -74,7 +74,7 @@ pub(crate) const SPECS: &[Spec] =
             "3.0.0",
             "How many other nodes have every acknowledged write.",
         ),
-        Spec::local("waitaof", 4).only_flags(Flags::NOSCRIPT).docs(
+        Spec::local("waitaof", 4).only_flags(Flags::REPEATABLE).docs(
             "generic",
             "7.2.0",
             "How many nodes have every acknowledged write on disk.",

@@ -81,7 +81,7 @@ pub(crate) fn hello(session: &mut Session<'_>, words: Hello<'_, Vec<u8>>, out: &
     }
     *session.protocol = protocol;
     session.client.resp3.store(protocol == Protocol::Resp3, Ordering::Relaxed);
-    write_greeting(protocol, session.client.id, out);
+    write_greeting(protocol, super::info::version::REDIS, session.client.id, out);
 }
 
 pub(super) const HANDLERS: Handlers =

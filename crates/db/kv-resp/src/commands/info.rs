@@ -15,7 +15,8 @@ use crate::session::{Flow, Frontend, Handlers, Session};
 
 /// The versions reported to clients.
 pub(crate) mod version {
-    pub(crate) use kv_commands::hello::REDIS_VERSION as REDIS;
+    /// The release of Redis whose commands the database has.
+    pub(crate) const REDIS: &str = "7.4.0";
 
     /// Kontiki's own version.
     pub(crate) const KONTIKI: &str = env!("CARGO_PKG_VERSION");

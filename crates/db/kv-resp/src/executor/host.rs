@@ -16,7 +16,6 @@ use kv_core::{Batch, Reply, ReplyError, SlotSet};
 use kv_node::api::push::{Kind, Message};
 use kv_node::api::{Feature, LocalReads};
 use kv_script::Abort;
-use push_core::{BlockingCommand, Wanted};
 use resp::{Decoder, Encoder, Request, encode_request};
 use tokio::runtime::Runtime;
 
@@ -394,15 +393,6 @@ impl Host {
             return Err(CommandError::generic(format!("ACL failure in script: {text}")));
         }
         let spec = command.spec;
-        if let Some(op) = spec.op.filter(|_| spec.flags.has(Flags::BLOCKING))
-            && let Some(blocking) = BlockingCommand::parse(op, &request.iter().collect::<Vec<_>>())
-            && matches!(blocking.wanted(), Wanted::Entries | Wanted::Group(_))
-        {
-            return Err(CommandError::generic(format!(
-                "{} command is not allowed with BLOCK option from scripts",
-                op.name
-            )));
-        }
         let writes = spec.flags.has(Flags::WRITE) || matches!(spec.role, Role::Publish { .. });
         if self.is_read_only && writes {
             let text = "ERR Write commands are not allowed from read-only scripts.";

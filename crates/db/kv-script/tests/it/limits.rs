@@ -104,7 +104,9 @@ fn a_script_can_be_killed() {
 #[test]
 fn scripts_reach_neither_the_system_nor_each_other() {
     let mut interpreter = interpreter(GENEROUS);
-    let names = "os io debug package require dofile loadfile print getfenv setfenv newproxy module";
+    let os = "return type(os.clock()) .. type(os.execute) .. type(os.getenv)";
+    assert!(eval(&mut interpreter, os).unwrap().contains("numbernilnil"));
+    let names = "io debug package require dofile loadfile print getfenv setfenv newproxy module";
     for name in names.split(' ') {
         let reply = eval(&mut interpreter, &format!("return {name}")).unwrap();
         assert!(reply.contains("nonexistent global variable"), "{reply}");

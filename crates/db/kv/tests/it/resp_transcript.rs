@@ -331,7 +331,7 @@ async fn connections_and_operators() {
         MEMORY USAGE nosuch => _
         OBJECT => -ERR wrong number of arguments for 'object' command
         DEBUG SLEEP 0.001 => +OK
-        HELLO 3 => %7 $6 server $5 redis $7 version $5 7.2.0 $5 proto :3 $2 id :1 $4 mode $10 standalone $4 role $6 master $7 modules *0
+        HELLO 3 => %7 $6 server $5 redis $7 version $5 7.4.0 $5 proto :3 $2 id :1 $4 mode $10 standalone $4 role $6 master $7 modules *0
         CONFIG GET appendonly => %1 $10 appendonly $3 yes
         GET nosuch => _
         "#,

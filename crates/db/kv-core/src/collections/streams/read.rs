@@ -5,6 +5,7 @@ use std::ops::Range;
 use super::id::Id;
 use super::no_key_or_group;
 use super::stored::{Consumer, ENTRIES, Group, Pending, Stream, write_entry};
+use crate::batch::Rules;
 use crate::collections::{self, Args, Direction, Done, Failure, Keyspace, Output, integer, is};
 use crate::limits::{STREAM_DELIVERY_BYTES_AIM, STREAM_DELIVERY_ENTRIES_MAX};
 use crate::number::parse_i64;
@@ -119,20 +120,27 @@ impl Sections {
 pub(super) fn xread(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
     let request = Request::parse(args)?;
     let mut sections = Sections::default();
+    // Saved replies must be equal on the replicas of an older release.
+    let knows_last =
+        keyspace.rules() == Rules::OUTSIDE_LOG || keyspace.rules() >= Rules::RecentRemovals;
     for (key, id) in request.streams(args) {
         let stream = Stream::open(keyspace, key)?;
         let id = match id {
             b"$" => continue,
+            b"+" if knows_last => None,
             b">" => {
                 return Err(Failure::fixed(
                     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP \
                      <group> <consumer> option.",
                 ));
             }
-            _ => Id::parse(id)?,
+            _ => Some(Id::parse(id)?),
         };
         let Some(mut stream) = stream else { continue };
-        let ranks = stream.ranks_after(id)?;
+        let ranks = match id {
+            Some(id) => stream.ranks_after(id)?,
+            None => stream.len().saturating_sub(1)..stream.len(),
+        };
         if !ranks.is_empty() {
             sections.begin(key, out);
             stream.write_entries(ranks, Direction::Forward, request.count, out)?;

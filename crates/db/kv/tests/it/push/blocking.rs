@@ -381,3 +381,17 @@ async fn a_waiter_can_be_unblocked_lose_its_permission_or_be_shut_down() {
     within("the shutdown", site.servers.remove(&n(1)).unwrap().shutdown()).await;
     assert_eq!(last.try_next().await, None);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_id_plus_reads_the_last_entry_or_waits_for_one() {
+    let site = Site::of(1).await;
+    let (mut reader, mut writer) = (site.connect(n(1)).await, site.connect(n(1)).await);
+    reader.send("XREAD BLOCK 0 STREAMS s +").await;
+    writer.until("CLIENT LIST", "flags=b").await;
+    writer.call("XADD s 1-0 f a").await;
+    assert_eq!(reader.next().await, "[[s [[1-0 [f a]]]]]");
+    for line in ["XADD s 2-0 f b", "XADD s 3-0 f c", "XDEL s 3-0"] {
+        writer.call(line).await;
+    }
+    assert_eq!(reader.call("XREAD COUNT 5 STREAMS s absent + +").await, "[[s [[2-0 [f b]]]]]");
+}

@@ -354,8 +354,8 @@ async fn errors_limits_watches_and_permissions() {
         (&["EVAL|return redis.call('flushall')|0"], "nothing was written"),
         (&["EVAL|redis.call('set', 'n', 1) return #redis.call('keys', '?')|0"], ":2"),
         (
-            &["EVAL|return redis.call('xread', 'block', 0, 'streams', 's', '$')|0"],
-            "not allowed with BLOCK option",
+            &["EVAL|return tostring(redis.call('xread', 'block', 0, 'streams', 's', '$'))|0"],
+            "false",
         ),
         (&["EVAL|return 1|2|k"], "greater than number of args"),
         (&["WATCH k", "INCR k", "MULTI", &mine, "EXEC", "EXISTS mine"], ":0"),
