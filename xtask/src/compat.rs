@@ -10,6 +10,9 @@ use crate::sh;
 
 const REQUIREMENTS: &str = "xtask/src/compat/requirements.txt";
 const VENV: &str = "target/compat/python";
+/// arq needs an older redis-py than Celery does.
+const ARQ_VENV: &str = "target/compat/arq";
+const ARQ: &str = "arq>=0.26,<1";
 const NODE_PREFIX: &str = "target/compat/node";
 
 const NODE_PACKAGES: [&str; 5] =
@@ -21,6 +24,7 @@ const NODE_PACKAGES: [&str; 5] =
 pub enum Application {
     Celery,
     Rq,
+    Arq,
     Dramatiq,
     DjangoRedis,
     Bullmq,
@@ -42,6 +46,9 @@ pub struct CompatArgs {
     /// The number of jobs for each application.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(10..))]
     jobs: u32,
+    /// The number of waiting jobs that are then removed with one call, where that exists.
+    #[arg(long, default_value_t = 50_000)]
+    drain: u32,
 }
 
 /// Installs and runs the selected applications.
@@ -55,8 +62,10 @@ pub fn run(args: &CompatArgs) -> Result<()> {
         "xtask/src/compat/harness.py".to_owned(),
         format!("--binary={}", std::path::absolute(sh::build_kontiki()?)?.display()),
         format!("--python={VENV}/bin/python"),
+        format!("--arq-python={ARQ_VENV}/bin/python"),
         format!("--groups={}", args.groups),
         format!("--jobs={}", args.jobs),
+        format!("--drain={}", args.drain),
     ];
     let names = applications.iter().filter_map(ValueEnum::to_possible_value);
     words.extend(names.map(|it| it.get_name().to_owned()));
@@ -71,17 +80,13 @@ pub fn node_modules() -> PathBuf {
 
 /// Installs an application, unless it is installed.
 pub fn install(application: Application) -> Result<()> {
-    use Application::{Bullmq, Celery, DjangoRedis, Dramatiq, Laravel, Rq, Sidekiq, SocketIo};
+    use Application::{Arq, Bullmq, Celery, DjangoRedis, Dramatiq, Laravel, Rq, Sidekiq, SocketIo};
     match application {
         Celery | Rq | Dramatiq | DjangoRedis => {
             let wanted = fs::read_to_string(sh::root().join(REQUIREMENTS))?;
-            install_once(VENV, &wanted, || {
-                sh::run("python3", &["-m", "venv", "--clear", VENV], &[])?;
-                let python = sh::root().join(VENV).join("bin/python");
-                let pip = ["-m", "pip", "install", "--quiet", "-r", REQUIREMENTS];
-                sh::run(&python.to_string_lossy(), &pip, &[])
-            })
+            install_once(VENV, &wanted, || install_python(VENV, &["-r", REQUIREMENTS]))
         }
+        Arq => install_once(ARQ_VENV, ARQ, || install_python(ARQ_VENV, &[ARQ])),
         Bullmq | SocketIo => install_once(NODE_PREFIX, &NODE_PACKAGES.join(" "), || {
             let npm = ["install", "--prefix", NODE_PREFIX, "--ignore-scripts"];
             let quiet = ["--no-audit", "--no-fund", "--loglevel=error"];
@@ -90,6 +95,13 @@ pub fn install(application: Application) -> Result<()> {
         Sidekiq => install_debian(&["ruby-sidekiq"]),
         Laravel => install_debian(&["php-cli", "php-redis", "php-illuminate-redis"]),
     }
+}
+
+fn install_python(venv: &str, packages: &[&str]) -> Result<()> {
+    sh::run("python3", &["-m", "venv", "--clear", venv], &[])?;
+    let python = sh::root().join(venv).join("bin/python");
+    let pip = [&["-m", "pip", "install", "--quiet"], packages].concat();
+    sh::run(&python.to_string_lossy(), &pip, &[])
 }
 
 /// Installs into a directory, unless that already has exactly the wanted packages.

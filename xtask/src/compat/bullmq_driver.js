@@ -1,6 +1,7 @@
 // BullMQ with priorities, delays and retries. The queue's name has no hash tag.
 "use strict";
 
+const assert = require("node:assert");
 const { Queue, Worker } = require("bullmq");
 const Redis = require("ioredis");
 const driver = require("./driver.js");
@@ -14,7 +15,21 @@ async function perform({ data: { job }, attemptsStarted }) {
   driver.report(`done ${job}`);
 }
 
-if (driver.isWorker) {
+async function drain() {
+  const [queue, jobs] = [new Queue("large", { connection }), Number(process.env.COMPAT_JOBS)];
+  for (let left = jobs; left > 0; left -= 1000) {
+    await queue.addBulk(Array(Math.min(left, 1000)).fill({ name: "perform", data: {} }));
+  }
+  assert.equal(await queue.getWaitingCount(), jobs);
+  await queue.drain();
+  assert.equal(await queue.getWaitingCount(), 0);
+  assert.equal(await queue.getJob(String(jobs)), undefined);
+  process.exit(0);
+}
+
+if (process.argv[2] === "drain") {
+  drain();
+} else if (driver.isWorker) {
   const recovery = { lockDuration: 10000, stalledInterval: 5000, maxStalledCount: 5 };
   const worker = new Worker("jobs", perform, { connection, concurrency: 20, ...recovery });
   worker.on("error", console.error);

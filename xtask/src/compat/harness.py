@@ -2,7 +2,8 @@
 
 Each application has a driver with two roles. `produce` submits the jobs one by one, and repeats a
 submission that fails. `work` runs them, in two processes that are restarted if they exit, as a
-supervisor would. They connect to the two nodes that survive, and get these variables:
+supervisor would. The producer and one worker use the node that is killed, through a load balancer.
+A third role, `drain`, fills a queue and empties it with one call. All get these variables:
 
     COMPAT_URL      the address of their node
     COMPAT_JOBS     the number of jobs
@@ -28,6 +29,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from balancer import balancer
+
 HERE = Path(__file__).resolve().parent
 
 # Frameworks take up to about two minutes to reclaim the job of a worker that has failed.
@@ -36,6 +39,7 @@ STALL_SECONDS = 180
 DRIVERS = {
     "celery": "celery_driver.py",
     "rq": "rq_driver.py",
+    "arq": "arq_driver.py",
     "dramatiq": "dramatiq_driver.py",
     "django-redis": "django_driver.py",
     "bullmq": "bullmq_driver.js",
@@ -43,6 +47,11 @@ DRIVERS = {
     "sidekiq": "sidekiq_driver.rb",
     "laravel": "laravel_driver.php",
 }
+
+DRAINING = {"bullmq", "rq"}
+
+# Their workers use the surviving nodes: as with Redis, a job whose delivery is cut off is lost.
+AT_MOST_ONCE = {"celery", "sidekiq", "socket-io"}
 
 Process = subprocess.Popen[bytes]
 
@@ -67,6 +76,7 @@ class Tally:
     errors: int = 0
     restarts: int = 0
     seconds: float = 0
+    has_drained: bool | None = None
 
     def add(self, event: str) -> None:
         match event.split():
@@ -87,7 +97,7 @@ class Tally:
         return self.acknowledged - self.done.keys()
 
     def passes(self, jobs: int) -> bool:
-        return len(self.acknowledged) == jobs and not self.lost()
+        return len(self.acknowledged) == jobs and not self.lost() and self.has_drained is not False
 
 
 def stop(process: Process) -> None:
@@ -133,9 +143,12 @@ class Run:
 
     def __init__(self, options: argparse.Namespace, name: str, directory: Path) -> None:
         driver = HERE / DRIVERS[name]
-        interpreters = {".py": options.python, ".js": "node", ".rb": "ruby", ".php": "php"}
+        python = options.arq_python if name == "arq" else options.python
+        interpreters = {".py": python, ".js": "node", ".rb": "ruby", ".php": "php"}
         self.command = [interpreters[driver.suffix], str(driver)]
+        self.name = name
         self.jobs: int = options.jobs
+        self.drained_jobs: int = options.drain
         self.has_backlog: bool = options.backlog
         self.directory = directory
         self.tally = Tally()
@@ -144,10 +157,10 @@ class Run:
         # Also open for writing, so that it has no end while no driver has it open.
         self.events = os.open(directory / "events", os.O_RDWR)
 
-    def start(self, role: str, node: Node, worker: int) -> Process:
+    def start(self, role: str, port: int, worker: int, jobs: int = 0) -> Process:
         variables = {
-            "COMPAT_URL": f"redis://127.0.0.1:{node.port}/1",
-            "COMPAT_JOBS": str(self.jobs),
+            "COMPAT_URL": f"redis://127.0.0.1:{port}/1",
+            "COMPAT_JOBS": str(jobs or self.jobs),
             "COMPAT_WORKER": str(worker),
             "COMPAT_EVENTS": str(self.directory / "events"),
             "PYTHONPYCACHEPREFIX": sys.pycache_prefix or str(self.directory / "pycache"),
@@ -170,8 +183,26 @@ class Run:
                 self.tally.add(line.decode())
 
     def run(self, nodes: list[Node]) -> Tally:
-        tally, victim = self.tally, next((node for node in nodes if node.leads()), nodes[0])
-        survivors = [node for node in nodes if node is not victim]
+        victim = next((node for node in nodes if node.leads()), nodes[0])
+        survivors = [node.port for node in nodes if node is not victim]
+        with balancer([victim.port, *survivors]) as balanced:
+            ports = survivors if self.name in AT_MOST_ONCE else [balanced, survivors[1]]
+            self.run_jobs(victim, balanced, ports)
+        if self.drained_jobs and self.name in DRAINING:
+            self.tally.has_drained = self.drain(survivors[0])
+        return self.tally
+
+    def drain(self, port: int) -> bool:
+        process = self.start("drain", port, 0, self.drained_jobs)
+        try:
+            return process.wait(STALL_SECONDS + self.drained_jobs / 100) == 0
+        except subprocess.TimeoutExpired:
+            return False
+        finally:
+            stop(process)
+
+    def run_jobs(self, victim: Node, producer_port: int, ports: list[int]) -> None:
+        tally = self.tally
         workers: list[Process] = []
         producer, is_killed = None, False
         progress, began = (0, 0), time.monotonic()
@@ -179,9 +210,9 @@ class Run:
         try:
             while not tally.passes(self.jobs) and time.monotonic() < progressed + STALL_SECONDS:
                 if not workers and (not self.has_backlog or len(tally.acknowledged) == self.jobs):
-                    workers = [self.start("work", node, nth) for nth, node in enumerate(survivors)]
+                    workers = [self.start("work", port, nth) for nth, port in enumerate(ports)]
                 if not producer and (self.has_backlog or tally.ready >= len(workers)):
-                    producer, began = self.start("produce", survivors[0], 0), time.monotonic()
+                    producer, began = self.start("produce", producer_port, 0), time.monotonic()
                 self.read_events()
                 if progress != (now := (len(tally.acknowledged), len(tally.done))):
                     progress, progressed = now, time.monotonic()
@@ -191,7 +222,7 @@ class Run:
                 for nth, worker in enumerate(workers):
                     if worker.poll() is not None:
                         stop(worker)
-                        workers[nth] = self.start("work", survivors[nth], nth)
+                        workers[nth] = self.start("work", ports[nth], nth)
                         tally.restarts += 1
                 if producer and producer.poll():
                     break
@@ -202,15 +233,16 @@ class Run:
                 stop(process)
             os.close(self.events)
         tally.seconds = time.monotonic() - began
-        return tally
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--binary", required=True)
     parser.add_argument("--python", default=sys.executable)
+    parser.add_argument("--arq-python", default=sys.executable)
     parser.add_argument("--groups", type=int, default=1)
     parser.add_argument("--jobs", type=int, default=1000)
+    parser.add_argument("--drain", type=int, default=0, help="the jobs of the role `drain`")
     parser.add_argument(
         "--backlog",
         action="store_true",
@@ -219,7 +251,7 @@ def main() -> int:
     parser.add_argument("applications", nargs="+", choices=DRIVERS)
     options = parser.parse_args()
     titles = ["application", "version", "acknowledged", "lost", "ran twice"]
-    titles += ["failed submissions", "worker restarts", "seconds"]
+    titles += ["failed submissions", "worker restarts", "seconds", "drained"]
     print(f"| {' | '.join(titles)} |\n|{' --- |' * len(titles)}", flush=True)
     failures = []
     for name in options.applications:
@@ -229,6 +261,7 @@ def main() -> int:
         repeated = sum(count > 1 for count in tally.done.values())
         cells = [name, tally.version, len(tally.acknowledged), len(tally.lost()), repeated]
         cells += [tally.errors, tally.restarts, f"{tally.seconds:.1f}"]
+        cells += [{None: "", True: options.drain, False: "failed"}[tally.has_drained]]
         print(f"| {' | '.join(map(str, cells))} |", flush=True)
         if tally.passes(options.jobs):
             shutil.rmtree(directory)

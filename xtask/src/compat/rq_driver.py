@@ -1,5 +1,7 @@
 """RQ, with jobs that are retried if their worker fails."""
 
+import sys
+
 import driver
 from redis import Redis
 from rq import Queue, Retry, SimpleWorker
@@ -18,5 +20,15 @@ def work() -> None:
     worker.work(logging_level="WARNING")
 
 
+def drain() -> None:
+    large, keys = Queue("large", connection=connection), connection.dbsize()
+    large.enqueue_many([Queue.prepare_data(driver.perform, (job,)) for job in range(driver.JOBS)])
+    assert large.empty() == driver.JOBS
+    assert large.count == 0 and connection.dbsize() <= keys
+
+
 if __name__ == "__main__":
-    driver.main("rq", submit, work)
+    if sys.argv[1] == "drain":
+        drain()
+    else:
+        driver.main("rq", submit, work)
