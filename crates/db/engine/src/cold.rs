@@ -14,7 +14,7 @@ use kv_core::layout::split_value;
 use kv_core::once::answer_key;
 use kv_core::opcode::{Found, Records};
 use kv_core::overlay::OptimisticCommand;
-use kv_core::shards::PartStep;
+use kv_core::shards::{PartStep, StagedStep};
 use kv_core::{Batch, ClusterTime, Command, Meta, Transaction, hash_slot};
 use parking_lot::RwLockReadGuard;
 
@@ -119,7 +119,10 @@ impl<'e> Plan<'e> {
             }
             Command::Transaction(transaction) => self.add_transaction(transaction),
             Command::Part(step) => {
-                if let PartStep::Hold { part, .. } | PartStep::Prepare { part, .. } = &step.step {
+                if let PartStep::Hold { part, .. }
+                | PartStep::Prepare { part, .. }
+                | PartStep::Staged(StagedStep::Add { chunk: part, .. }) = &step.step
+                {
                     self.add_transaction(part);
                 }
             }

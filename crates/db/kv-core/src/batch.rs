@@ -24,7 +24,7 @@ use crate::codec::once::put_name;
 use crate::codec::transaction::put_compares;
 use crate::collections::{Call, Op};
 use crate::command::Command;
-use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
+use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, STAGED_COMMANDS_MAX};
 use crate::lock::Fence;
 use crate::once::RequestName;
 use crate::opcode::{CALL, TRANSACTION};
@@ -132,12 +132,12 @@ impl Batch {
         self.count += 1;
     }
 
-    /// The commands, each with its encoded form.
+    /// The commands, each with its encoded form. A transaction may exceed a log entry.
     pub fn each(&self) -> impl Iterator<Item = (Command<'_>, &[u8])> {
         let mut rest = &self.bytes[..];
         core::iter::from_fn(move || {
             let before = rest;
-            let command = Command::decode(&mut rest).ok()?;
+            let command = Command::decode_up_to(&mut rest, STAGED_COMMANDS_MAX).ok()?;
             Some((command, &before[..before.len() - rest.len()]))
         })
     }
@@ -150,7 +150,7 @@ impl Batch {
                 rest = tail;
                 Call::skip(&mut rest).ok()?;
             }
-            Command::decode(&mut rest).ok()
+            Command::decode_up_to(&mut rest, STAGED_COMMANDS_MAX).ok()
         })
     }
 

@@ -20,6 +20,7 @@ mod lookahead;
 mod node;
 mod op;
 mod output;
+mod page_copy;
 mod pages;
 mod reclaim;
 mod run;
@@ -62,6 +63,8 @@ pub use self::keyspace::{Collection, Direction, Keyspace, MAPS_MAX, Map};
 pub use self::op::{Args, KeySpec, Op, Run};
 pub(crate) use self::output::refusal;
 pub use self::output::{Group, Output, Token, take_short_bulk, take_token, tokens};
+#[doc(hidden)]
+pub use self::page_copy::{CopiedRecord, PageCopy};
 pub use self::pages::is_reserved;
 pub(crate) use self::pages::{alarm_key, is_alarm};
 pub(crate) use self::run::run_length;

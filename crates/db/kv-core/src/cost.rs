@@ -49,7 +49,8 @@ pub fn count_if_bounded(mut payload: &[u8]) -> Option<usize> {
 #[must_use]
 pub fn is_bounded(command: &Command<'_>) -> bool {
     match command {
-        Command::Put(_) | Command::Part(_) | Command::System(_) => true,
+        Command::Put(_) | Command::System(_) => true,
+        Command::Part(part) => !crate::shards::is_staged(part.id),
         Command::Call(call) => admits(call.op().number.into(), call.args().len() as u64 - 1),
         Command::Transaction(transaction) => transaction.commands().all(is_bounded),
         Command::Once(once) => is_bounded(&once.command),

@@ -81,6 +81,8 @@ mod rules;
 pub mod shards;
 pub mod slot;
 mod slot_set;
+#[doc(hidden)]
+pub mod staging;
 pub mod system;
 pub mod table;
 pub mod time;

@@ -18,6 +18,14 @@ pub const BATCH_BYTES_MAX: usize = 16 << 20;
 /// The most commands in one batch.
 pub const BATCH_COMMANDS_MAX: usize = 1 << 16;
 
+/// The most comparisons, and commands of a branch, in a transaction that is staged.
+#[doc(hidden)]
+pub const STAGED_COMMANDS_MAX: usize = 1 << 24;
+
+/// The most keys of a staged transaction in one group. Every checkpoint writes their hashes.
+#[doc(hidden)]
+pub const STAGED_KEYS_MAX: usize = 1 << 23;
+
 /// The most keys that one `Delete` or `MultiPut` names.
 pub const COMMAND_KEYS_MAX: usize = 1 << 20;
 
@@ -37,8 +45,8 @@ pub const BATCH_REPLY_BYTES_MAX: usize = 256 << 20;
 /// The longest element of a collection, in bytes: its key and value together.
 pub const ELEMENT_BYTES_MAX: usize = VALUE_BYTES_MAX - 64;
 
-/// The largest collection that is copied, or renamed to another hash slot. The copy is made in one
-/// step, during which the group serves nothing else.
+/// The largest collection that a transaction or script copies, or renames to another hash slot. The
+/// copy is made in one step, during which the group serves nothing else.
 pub const COPY_BYTES_MAX: usize = 128 << 20;
 
 /// The most bytes that the commands of one log entry create by padding strings, copying values and

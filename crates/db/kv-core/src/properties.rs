@@ -6,7 +6,7 @@
 use crate::command::{Changes, Command};
 use crate::opcode::{Description, Effect, Keys};
 use crate::restore::RestoreStep;
-use crate::shards::{PartStep, ShiftStep};
+use crate::shards::{PartStep, ShiftStep, StagedStep};
 use crate::system::{RESTORES, SHARDS};
 use crate::types::databases::DatabaseCommand;
 
@@ -106,6 +106,7 @@ impl<'a> Command<'a> {
             }
             Self::Part(part) => match &part.step {
                 PartStep::Hold { part, .. } | PartStep::Prepare { part, .. } => part.adds_nothing(),
+                PartStep::Staged(StagedStep::Add { chunk, .. }) => chunk.adds_nothing(),
                 _ => true,
             },
             Self::System(change) => change

@@ -49,6 +49,9 @@ const UNIQUE_BYTES: usize = 16;
 /// Follows them in the id of a parallel commit.
 const PARALLEL: u8 = 0xff;
 
+/// Follows them in the id of a staged transaction.
+const STAGED: u8 = 0xfe;
+
 /// The most parts of a parallel commit: its id has two bytes for each.
 pub const PARALLEL_PARTS_MAX: usize = (PART_NAME_BYTES_MAX - UNIQUE_BYTES - 1) / 2;
 
@@ -174,7 +177,8 @@ pub enum PartStep<'a> {
     /// Commits or aborts the part as decided, and releases its locks. Reply: `Transaction` with the
     /// replies of its commands, also if they ran earlier; `Nil` if none ran.
     ///
-    /// With a `keep_ms` of 0, it frees the saved reply of a part that ran earlier.
+    /// With a `keep_ms` of 0, it frees the saved reply of a part that ran earlier. A staged part
+    /// replies `Integer`, the number of chunks left, until the step was repeated often enough.
     Finish {
         /// The slot of the part's first key, where its reply is saved for a while.
         slot: u16,
@@ -233,6 +237,55 @@ pub enum PartStep<'a> {
         /// As the `answer` of `Claim`, for [`Decision::Then`] and [`Decision::Otherwise`].
         answers: [&'a [u8]; 2],
     },
+    /// A step of a part that exceeds one entry. Needs feature level 11. Internal.
+    #[doc(hidden)]
+    Staged(StagedStep<'a>),
+}
+
+/// A step of a staged part, which also restarts its timeout. Steps are idempotent. The reply is
+/// `Nil` if the part has ended, or the step is out of turn. Internal.
+#[doc(hidden)]
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum StagedStep<'a> {
+    /// Prepares an empty part. Reply: `Ok`; `Held` while its slot lock is queued; `Elsewhere` if the
+    /// group cannot begin one now.
+    Open {
+        /// The slot that records the decision.
+        decider: u16,
+        /// The slots of its keys. The first one stores its chunks.
+        slots: SlotSet,
+        /// It has keyspace-wide commands, which cover those slots.
+        locks_slots: bool,
+        /// The transaction's idempotency key, whose saved reply survives a `Clear`; may be empty.
+        request: &'a [u8],
+    },
+    /// Locks the keys of a chunk, and stores its `then`, unless that is empty. Reply: `Integer` 1 if
+    /// its compares hold, else 0; `Held` while another transaction has one of the keys.
+    Add {
+        /// The number of chunks that were stored before it.
+        number: u64,
+        /// The chunk.
+        chunk: Box<Transaction<'a>>,
+    },
+    /// Runs a chunk, once the commit is recorded. Reply: `Transaction`.
+    Run {
+        /// The number of chunks before it.
+        number: u64,
+    },
+}
+
+/// The id of a staged transaction. Internal.
+#[doc(hidden)]
+#[must_use]
+pub fn staged_id(unique: [u8; UNIQUE_BYTES]) -> Vec<u8> {
+    unique.into_iter().chain([STAGED]).collect()
+}
+
+/// Whether an id is that of a staged transaction. Internal.
+#[doc(hidden)]
+#[must_use]
+pub fn is_staged(id: &[u8]) -> bool {
+    matches!(id.get(UNIQUE_BYTES..), Some([STAGED]))
 }
 
 /// The id of a parallel commit whose parts have these slots, [`PARALLEL_PARTS_MAX`] at most.

@@ -133,10 +133,19 @@ pub(crate) fn take_bool(input: &mut &[u8]) -> Result<bool, DecodeError> {
 /// more than the input's length.
 #[inline]
 pub(crate) fn take_count(input: &mut &[u8], what: &'static str) -> Result<usize, DecodeError> {
+    take_count_up_to(input, what, COMMAND_KEYS_MAX)
+}
+
+#[inline]
+pub(crate) fn take_count_up_to(
+    input: &mut &[u8],
+    what: &'static str,
+    length_max: usize,
+) -> Result<usize, DecodeError> {
     let count = take_number(input, what)?;
     match usize::try_from(count) {
-        Ok(_) if count > COMMAND_KEYS_MAX as u64 => {
-            Err(DecodeError::TooLong { what, length: count, length_max: COMMAND_KEYS_MAX })
+        Ok(items) if items > length_max => {
+            Err(DecodeError::TooLong { what, length: count, length_max })
         }
         Ok(items) if items <= input.len() => Ok(items),
         _ => Err(DecodeError::Truncated { what }),

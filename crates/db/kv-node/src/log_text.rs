@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 use kv_core::batch::take_payload_header;
 use kv_core::opcode::{Description, Keys, Shown};
-use kv_core::shards::{PartStep, ShiftStep};
+use kv_core::shards::{PartStep, ShiftStep, StagedStep};
 use kv_core::{Claimant, Command, LockCommand, Part, Restore, RestoreStep, Shift, Transaction};
 use wal::{EntryText, PayloadText};
 
@@ -226,6 +226,13 @@ pub(crate) fn describe_part(part: &Part<'_>) -> String {
             let commands = part.commands().count();
             format!("prepare {commands} commands, lock {} slots", slots.len())
         }
+        PartStep::Staged(StagedStep::Open { slots, .. }) => {
+            format!("begin staging in {} slots", slots.len())
+        }
+        PartStep::Staged(StagedStep::Add { chunk, .. }) => {
+            format!("stage {} comparisons, {} commands", chunk.compares.len(), chunk.then.len())
+        }
+        PartStep::Staged(StagedStep::Run { number }) => format!("run chunk {number}"),
         PartStep::Answer { .. } => "save the reply".to_owned(),
         PartStep::Decide { decision, .. } | PartStep::Claim { decision, .. } => {
             format!("decide {decision:?}")

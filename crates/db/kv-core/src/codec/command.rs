@@ -7,9 +7,10 @@ use super::once::{put_name, take_once};
 use super::read::{put_read, take_read};
 use super::restore::{put_restore, take_restore};
 use super::shards::{put_migration, put_part, take_migration, take_part};
-use super::transaction::{put_transaction, take_transaction};
+use super::transaction::{put_transaction, take_transaction_up_to};
 use crate::collections::Call;
 use crate::command::{Command, Put};
+use crate::limits::BATCH_COMMANDS_MAX;
 use crate::opcode::{CALL, FENCED, MIGRATION, ONCE, PART, READ, RESTORE, SYSTEM, TRANSACTION};
 use crate::system::{put_change, take_change};
 use crate::types;
@@ -55,6 +56,15 @@ impl<'a> Command<'a> {
     /// When the bytes are not a command within the limits; `input` is then undefined.
     #[inline]
     pub fn decode(input: &mut &'a [u8]) -> Result<Self, DecodeError> {
+        Self::decode_up_to(input, BATCH_COMMANDS_MAX)
+    }
+
+    /// The same with another limit on the commands of a transaction.
+    #[inline]
+    pub(crate) fn decode_up_to(
+        input: &mut &'a [u8],
+        commands_max: usize,
+    ) -> Result<Self, DecodeError> {
         let opcode = take_u8(input, "a command")?;
         if opcode == SET {
             let key = take_key(input)?;
@@ -64,14 +74,20 @@ impl<'a> Command<'a> {
         if opcode == CALL {
             return Call::decode(input).map(Self::Call);
         }
-        Self::decode_other(opcode, input)
+        Self::decode_other(opcode, input, commands_max)
     }
 
-    fn decode_other(opcode: u8, input: &mut &'a [u8]) -> Result<Self, DecodeError> {
+    fn decode_other(
+        opcode: u8,
+        input: &mut &'a [u8],
+        commands_max: usize,
+    ) -> Result<Self, DecodeError> {
         Ok(match opcode {
-            TRANSACTION => Self::Transaction(Box::new(take_transaction(input)?)),
-            ONCE => Self::Once(Box::new(take_once(input)?)),
-            FENCED => Self::Fenced(Box::new(take_fenced(input)?)),
+            TRANSACTION => {
+                Self::Transaction(Box::new(take_transaction_up_to(input, commands_max)?))
+            }
+            ONCE => Self::Once(Box::new(take_once(input, commands_max)?)),
+            FENCED => Self::Fenced(Box::new(take_fenced(input, commands_max)?)),
             SYSTEM => Self::System(Box::new(take_change(input)?)),
             MIGRATION => Self::Shift(Box::new(take_migration(input)?)),
             PART => Self::Part(Box::new(take_part(input)?)),

@@ -15,7 +15,10 @@ pub(crate) fn put_fence(buf: &mut BytesMut, fence: Fence<'_>) {
     put_number(buf, fence.token);
 }
 
-pub(super) fn take_fenced<'a>(input: &mut &'a [u8]) -> Result<Fenced<'a>, DecodeError> {
+pub(super) fn take_fenced<'a>(
+    input: &mut &'a [u8],
+    commands_max: usize,
+) -> Result<Fenced<'a>, DecodeError> {
     let fence = Fence { name: NAME.take(input)?, token: TOKEN.take(input)? };
     // No nesting: untrusted input must not control the recursion depth. Also, a retry gets its
     // saved reply even if the lock was lost, so the idempotency key precedes the fence.
@@ -23,6 +26,6 @@ pub(super) fn take_fenced<'a>(input: &mut &'a [u8]) -> Result<Fenced<'a>, Decode
         let (what, value) = ("opcode behind a fence", u64::from(opcode));
         return Err(DecodeError::Unknown { what, value });
     }
-    let command = Command::decode(input)?;
+    let command = Command::decode_up_to(input, commands_max)?;
     Ok(Fenced { fence, command })
 }

@@ -40,13 +40,16 @@ pub(super) fn take_request<'a>(input: &mut &'a [u8]) -> Result<RequestName<'a>, 
     Ok(RequestName { bytes, sequence, previous, keep_ms })
 }
 
-pub(super) fn take_once<'a>(input: &mut &'a [u8]) -> Result<Once<'a>, DecodeError> {
+pub(super) fn take_once<'a>(
+    input: &mut &'a [u8],
+    commands_max: usize,
+) -> Result<Once<'a>, DecodeError> {
     let name = take_request(input)?;
     // No nesting: untrusted input must not control the recursion depth.
     if let Some(&opcode @ (ONCE | RESTORE | SYSTEM)) = input.first() {
         let (what, value) = ("opcode of an idempotent request", u64::from(opcode));
         return Err(DecodeError::Unknown { what, value });
     }
-    let command = Command::decode(input)?;
+    let command = Command::decode_up_to(input, commands_max)?;
     Ok(Once { name, command })
 }

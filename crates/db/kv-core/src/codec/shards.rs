@@ -11,11 +11,11 @@ use crate::once::RequestName;
 use crate::opcode::{MIGRATION, PART};
 use crate::reply::Reply;
 use crate::restore::NUMBER_MAX;
-use crate::shards::{Decision, Part, PartStep, Shift, ShiftStep, SlotRemovals};
+use crate::shards::{Decision, Part, PartStep, Shift, ShiftStep, SlotRemovals, StagedStep};
 use crate::slot_set::SlotSet;
 use crate::wire::{
-    DecodeError, put_number, put_string, take_key, take_number, take_slot, take_string, take_u8,
-    unknown,
+    DecodeError, put_bool, put_number, put_string, take_bool, take_key, take_number, take_slot,
+    take_string, take_u8, unknown,
 };
 
 pub(super) fn put_migration(buf: &mut BytesMut, migration: &Shift<'_>) {
@@ -124,7 +124,46 @@ pub(super) fn put_part(buf: &mut BytesMut, part: &Part<'_>) {
             put_string(buf, answer);
         }
         PartStep::Intend { name, answers } => put_intent(buf, *name, *answers),
+        PartStep::Staged(step) => put_staged(buf, step),
     }
+}
+
+fn put_staged(buf: &mut BytesMut, step: &StagedStep<'_>) {
+    match step {
+        StagedStep::Open { decider, slots, locks_slots, request } => {
+            buf.put_u8(1);
+            buf.put_u16_le(*decider);
+            slots.encode(buf);
+            put_bool(buf, *locks_slots);
+            put_string(buf, request);
+        }
+        StagedStep::Add { number, chunk } => {
+            buf.put_u8(2);
+            put_number(buf, *number);
+            put_transaction(buf, chunk);
+        }
+        StagedStep::Run { number } => {
+            buf.put_u8(3);
+            put_number(buf, *number);
+        }
+    }
+}
+
+fn take_staged<'a>(input: &mut &'a [u8]) -> Result<StagedStep<'a>, DecodeError> {
+    Ok(match take_u8(input, "a step")? {
+        1 => StagedStep::Open {
+            decider: take_slot(input)?,
+            slots: SlotSet::decode(input)?,
+            locks_slots: take_bool(input)?,
+            request: take_string(input, "an idempotency key", REQUEST_NAME_BYTES_MAX)?,
+        },
+        2 => StagedStep::Add {
+            number: take_number(input, "a chunk")?,
+            chunk: Box::new(take_transaction(input)?),
+        },
+        3 => StagedStep::Run { number: take_number(input, "a chunk")? },
+        value => return Err(unknown("step of a staged transaction", value)),
+    })
 }
 
 const fn tag_of(step: &PartStep<'_>) -> u8 {
@@ -141,6 +180,7 @@ const fn tag_of(step: &PartStep<'_>) -> u8 {
         PartStep::Prepare { .. } => 10,
         PartStep::Commit { .. } => 11,
         PartStep::Intend { .. } => 12,
+        PartStep::Staged(_) => 20,
     }
 }
 
@@ -210,6 +250,7 @@ pub(super) fn take_part<'a>(input: &mut &'a [u8]) -> Result<Part<'a>, DecodeErro
             let (name, answers) = take_intent(input)?;
             PartStep::Intend { name, answers }
         }
+        20 => PartStep::Staged(take_staged(input)?),
         value => return Err(unknown("step of a cross-shard transaction", value)),
     };
     Ok(Part { id, step })

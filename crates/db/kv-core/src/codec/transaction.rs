@@ -3,12 +3,12 @@
 use bytes::{BufMut, BytesMut};
 
 use crate::command::Command;
-use crate::limits::BATCH_COMMANDS_MAX;
+use crate::limits::{BATCH_COMMANDS_MAX, COMMAND_KEYS_MAX};
 use crate::opcode::{FENCED, MIGRATION, ONCE, PART, READ, RESTORE, SYSTEM, TRANSACTION};
 use crate::transaction::{Compare, Operand, Relation, Transaction};
 use crate::wire::{
-    DecodeError, put_number, put_string, take_count, take_key, take_number, take_u8, take_value,
-    unknown,
+    DecodeError, put_number, put_string, take_count_up_to, take_key, take_number, take_u8,
+    take_value, unknown,
 };
 
 /// Encodes a transaction's comparisons.
@@ -50,9 +50,17 @@ pub(crate) fn put_transaction(buf: &mut BytesMut, transaction: &Transaction<'_>)
 }
 
 pub(crate) fn take_transaction<'a>(input: &mut &'a [u8]) -> Result<Transaction<'a>, DecodeError> {
-    let count = take_count(input, "compares")?;
+    take_transaction_up_to(input, BATCH_COMMANDS_MAX)
+}
+
+pub(super) fn take_transaction_up_to<'a>(
+    input: &mut &'a [u8],
+    commands_max: usize,
+) -> Result<Transaction<'a>, DecodeError> {
+    let count = take_count_up_to(input, "compares", commands_max.max(COMMAND_KEYS_MAX))?;
     let compares = (0..count).map(|_| take_compare(input)).collect::<Result<_, _>>()?;
-    Ok(Transaction { compares, then: take_commands(input)?, otherwise: take_commands(input)? })
+    let then = take_commands(input, commands_max)?;
+    Ok(Transaction { compares, then, otherwise: take_commands(input, commands_max)? })
 }
 
 fn take_compare<'a>(input: &mut &'a [u8]) -> Result<Compare<'a>, DecodeError> {
@@ -73,15 +81,11 @@ fn take_compare<'a>(input: &mut &'a [u8]) -> Result<Compare<'a>, DecodeError> {
     Ok(Compare { key, relation, with })
 }
 
-fn take_commands<'a>(input: &mut &'a [u8]) -> Result<Vec<Command<'a>>, DecodeError> {
-    let count = take_count(input, "commands")?;
-    if count > BATCH_COMMANDS_MAX {
-        return Err(DecodeError::TooLong {
-            what: "a transaction",
-            length: count as u64,
-            length_max: BATCH_COMMANDS_MAX,
-        });
-    }
+fn take_commands<'a>(
+    input: &mut &'a [u8],
+    count_max: usize,
+) -> Result<Vec<Command<'a>>, DecodeError> {
+    let count = take_count_up_to(input, "a transaction", count_max)?;
     (0..count)
         .map(|_| {
             // No nesting: untrusted input must not control the recursion depth.

@@ -60,7 +60,7 @@ pub fn is_reserved(key: &[u8]) -> bool {
     key.first() == Some(&0) && matches!(key.strip_prefix(MAGIC), Some([0, ..]))
 }
 
-fn id_of(key: &[u8], hash: u128) -> Id {
+pub(super) fn id_of(key: &[u8], hash: u128) -> Id {
     let mut id = [0; 18];
     id[..2].copy_from_slice(&tag_of(hash_slot(key)));
     id[2..].copy_from_slice(&hash.to_le_bytes());
@@ -319,8 +319,8 @@ impl<'k> Pages<'k> {
             bytes += node.view().0.len();
             if bytes > COPY_BYTES_MAX {
                 return Err(Failure::fixed(
-                    "ERR a collection above 128 MiB cannot be copied, and can only be renamed \
-                     within its hash slot",
+                    "ERR a collection above 128 MiB cannot be copied, or renamed to another hash \
+                     slot, in a transaction or script",
                 ));
             }
             left.extend(below(node.view()));

@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use super::{Shards, StateMachine};
 use crate::batch::{Rules, take_payload_header};
-use crate::collections::alarm_key;
+use crate::collections::{alarm_key, is_reserved};
 use crate::command::Command;
 use crate::effects::Effect;
 use crate::execution::Execution;
 use crate::limits::KEY_BYTES_MAX;
-use crate::shards::{Decision, PartStep, ShiftStep};
+use crate::shards::{Decision, PartStep, ShiftStep, StagedStep};
 use crate::table::Table;
 use crate::transaction::Transaction;
 use crate::types::databases::DatabaseCommand;
@@ -210,6 +210,7 @@ impl StateMachine {
         let (shards, is_restoring) = (self.shards.as_deref(), self.restoring.is_some());
         let is_settled = |key: &[u8], due: Meta| match is_bounded && due.kind != Kind::Page {
             _ if is_restoring => false,
+            _ if is_reserved(key) && shards.is_some_and(|it| it.may_stage_below(key)) => false,
             // To postpone a key that views hide would bring it back.
             true => !is_kept(shards, key, due),
             false => shards.is_none_or(|it| it.refusal_of(key).is_none()),
@@ -263,6 +264,7 @@ fn transaction_of<'a>(
     };
     match &step.step {
         PartStep::Hold { part, .. } | PartStep::Prepare { part, .. } => Some((**part).clone()),
+        PartStep::Staged(StagedStep::Add { chunk, .. }) => Some((**chunk).clone()),
         PartStep::Finish { decision, .. } | PartStep::Commit { decision, .. } => {
             (*decision != Decision::Forget).then_some(shards?)?.prepared(step.id)
         }

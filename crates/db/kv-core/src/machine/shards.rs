@@ -4,6 +4,8 @@ mod barrier;
 mod last_migrations;
 mod parts;
 mod slot_lock;
+mod stage;
+mod staged;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +15,9 @@ use bytes::{BufMut, BytesMut};
 use self::barrier::Barrier;
 use self::last_migrations::LastMigrations;
 use self::slot_lock::SlotLock;
+use self::stage::{Outcome, Stage};
 use super::StateMachine;
+use crate::batch::Rules;
 use crate::changes::Change;
 use crate::codec::transaction::take_transaction;
 use crate::command::{Command, Put};
@@ -22,7 +26,7 @@ use crate::layout::{split_value, take_record};
 use crate::limits::{BATCH_BYTES_MAX, PART_NAME_BYTES_MAX};
 use crate::reply::{Reply, ReplyError};
 use crate::shards::{
-    EXPIRED_WHILE_FROZEN, HeldPart, Phase, Shift, ShiftStep, SlotRemovals, Underway,
+    EXPIRED_WHILE_FROZEN, HeldPart, Phase, Shift, ShiftStep, SlotRemovals, Underway, is_staged,
 };
 use crate::slot::{SLOT_COUNT, hash_slot};
 use crate::slot_set::SlotSet;
@@ -55,7 +59,9 @@ pub(super) struct Shards {
     keys: BTreeSet<Box<[u8]>>,
     /// Their slot locks, by transaction id. No two overlap.
     slot_locks: BTreeMap<Box<[u8]>, SlotLock>,
-    /// Their bytes.
+    /// The further state of the one part whose id [`is_staged`], if there is one.
+    stage: Option<Box<Stage>>,
+    /// The bytes of the parts.
     bytes: usize,
     /// The latest write barrier, unless it was released.
     barrier: Option<Barrier>,
@@ -107,6 +113,7 @@ impl Shards {
             parts: BTreeMap::new(),
             keys: BTreeSet::new(),
             slot_locks: BTreeMap::new(),
+            stage: None,
             bytes: 0,
             barrier: None,
         }
@@ -121,10 +128,35 @@ impl Shards {
         !self.parts.is_empty()
     }
 
-    /// Whether a prepared transaction depends on a comparison of this key.
+    /// Whether this state means the same as none: the group has always had all slots.
+    fn is_initial(&self) -> bool {
+        self.is_quiet()
+            && self.here.len() == usize::from(SLOT_COUNT)
+            && *self == Self::new(SlotSet::all())
+    }
+
+    #[inline]
+    fn is_staged_key(&self, key: &[u8]) -> bool {
+        self.stage.as_ref().is_some_and(|it| it.is_locked(key))
+    }
+
+    fn is_staging_in(&self, slots: &SlotSet) -> bool {
+        self.stage.as_ref().is_some_and(|it| !it.slots.is_disjoint(slots))
+    }
+
+    /// Whether a later chunk may store the children of a page, which must not be freed before.
+    pub(super) fn may_stage_below(&self, page: &[u8]) -> bool {
+        self.stage.as_ref().is_some_and(|it| {
+            matches!(it.outcome, Outcome::Committed(_)) && it.slots.contains(hash_slot(page))
+        })
+    }
+
+    /// Whether a prepared transaction depends on a comparison of this key. A staged one depends on
+    /// all of its keys, which must not expire between two chunks.
     pub(super) fn is_compared(&self, key: &[u8]) -> bool {
-        self.refusal_of(key) == Some(ReplyError::Held)
-            && self.parts.values().any(|it| it.compared.contains(key))
+        self.is_staged_key(key)
+            || self.refusal_of(key) == Some(ReplyError::Held)
+                && self.parts.values().any(|it| it.compared.contains(key))
     }
 
     /// The prepared part of a transaction.
@@ -137,7 +169,7 @@ impl Shards {
         if let Command::Put(Put { key, .. }) | Command::Get { key } = command {
             return self.refusal_of(key);
         }
-        if self.has_slot_locks() && command.is_keyspace_wide() {
+        if (self.has_slot_locks() || self.stage.is_some()) && command.is_keyspace_wide() {
             return Some(ReplyError::Held);
         }
         if matches!(command, Command::List(_) | Command::Count | Command::Database(_)) {
@@ -146,6 +178,9 @@ impl Shards {
         }
         if command.reads_unnamed_keys() && self.here.len() < usize::from(SLOT_COUNT) {
             return Some(ReplyError::AcrossGroups);
+        }
+        if self.stage.is_some() && command.reads_unnamed_keys() {
+            return Some(ReplyError::Held);
         }
         let mut refusal = None;
         command.for_each_key(&mut |key| {
@@ -162,7 +197,7 @@ impl Shards {
     fn refusal_in(&self, slot: u16, key: &[u8]) -> Option<ReplyError> {
         if !self.here.contains(slot) {
             Some(ReplyError::Elsewhere)
-        } else if self.keys.contains(key) || self.is_locked(slot) {
+        } else if self.keys.contains(key) || self.is_locked(slot) || self.is_staged_key(key) {
             Some(ReplyError::Held)
         } else {
             None
@@ -202,7 +237,7 @@ impl Shards {
         if !slots.is_subset(&self.here) || !self.is_due(id, slots) {
             return Reply::Nil;
         }
-        if self.has_key_lock(slots, b"") || self.is_any_locked(slots) {
+        if self.has_key_lock(slots, b"") || self.is_any_locked(slots) || self.is_staging_in(slots) {
             return Reply::Integer(0);
         }
         self.here.remove(slots);
@@ -239,6 +274,9 @@ impl Shards {
             buf.put_u16_le(held.slot);
             put_number(buf, held.since_ms);
             put_string(buf, &held.part);
+            if let Some(stage) = self.stage.as_ref().filter(|it| it.id == *id) {
+                stage.encode(buf);
+            }
         }
     }
 
@@ -273,6 +311,9 @@ impl Shards {
             };
             let decoded = take_transaction(&mut &*part)?;
             shards.keep(id, held, &decoded, None);
+            if is_staged(id) {
+                shards.stage = Some(Box::new(Stage::decode(id, input)?));
+            }
         }
         Ok(shards)
     }
@@ -388,6 +429,13 @@ impl StateMachine {
             || migrations.any(|it| matches!(it.phase, Phase::Frozen | Phase::Sealed))
     }
 
+    /// Whether a staged transaction is in progress. The records may then hold half of it. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_staging(&self) -> bool {
+        self.shards.as_ref().is_some_and(|it| it.stage.is_some())
+    }
+
     /// The migrations that are in flight in this group.
     #[must_use]
     pub fn shifts(&self) -> Vec<Underway> {
@@ -468,7 +516,14 @@ impl StateMachine {
         }
         match command {
             Command::Shift(migration) => self.migration_step(table, migration).map(Some),
-            Command::Part(part) => self.part(table, part).map(Some),
+            Command::Part(part) => {
+                let reply = self.part(table, part)?;
+                if self.allowance.rules >= Rules::RecentRemovals {
+                    // An unsharded cluster gets its fast paths back.
+                    self.shards.take_if(|it| it.is_initial());
+                }
+                Ok(Some(reply))
+            }
             Command::Clear => self.clear_here(table),
             _ => {
                 let refusal = self.refusal(command);
@@ -483,7 +538,7 @@ impl StateMachine {
         let Some(shards) = &self.shards else {
             return Ok(None);
         };
-        if !shards.keys.is_empty() || shards.has_slot_locks() {
+        if !shards.keys.is_empty() || shards.has_slot_locks() || shards.stage.is_some() {
             return Ok(Some(Reply::Error(ReplyError::Held)));
         }
         if shards.in_flight.is_empty() {

@@ -11,7 +11,7 @@ pub use self::command::{OptimisticCommand, Stored};
 use crate::collections::alarm_key;
 use crate::command::Command;
 use crate::execution::{Execution, NewDeadline};
-use crate::opcode::{Description, Keys, Records, opcodes};
+use crate::opcode::{Description, FENCED, Keys, ONCE, Records, opcodes};
 use crate::reply::{Reply, Seen};
 use crate::table::Table;
 use crate::time::ClusterTime;
@@ -54,6 +54,10 @@ opcodes! {
             }
             .key(key),
             store(execution, key, page, record.as_deref());
+
+        94 => [Command::Optimistic(OptimisticCommand::Discard { key })] (key: KEY),
+            Description::frees("DEL", "discard").key(key),
+            execution.remove(execution.table.key(key)).map(|_| Reply::Ok);
 
         85 => [Command::Optimistic(OptimisticCommand::Foreseen { reply })] (reply: REPLY),
             Description::frees("FORESEEN", "foreseen"),
@@ -123,6 +127,17 @@ impl crate::batch::Batch {
     #[must_use]
     pub fn is_reservation(&self) -> bool {
         self.bytes().first() == Some(&82)
+    }
+
+    /// Returns true if the batch is one wrapped transaction with a [foreseen](Command::foreseen)
+    /// reply, which only the router can run. Internal.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn is_foreseen(&self) -> bool {
+        self.len() == 1
+            && matches!(self.bytes(), [ONCE | FENCED, ..])
+            && self.each().any(|(command, _)| command.foreseen().is_some())
     }
 }
 

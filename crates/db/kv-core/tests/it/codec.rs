@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use kv_core::limits::{BATCH_COMMANDS_MAX, COMMAND_KEYS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use kv_core::restore::NUMBER_MAX;
-use kv_core::shards::{Decision, PartStep, ShiftStep};
+use kv_core::shards::{Decision, PartStep, ShiftStep, StagedStep};
 use kv_core::{
     AppendReturning, Batch, Claimant, ClusterTime, Command, Compare, Condition, Deadline,
     DecodeError, ExpireCondition, Expiry, Fence, Fenced, Kind, ListItem, ListPage, ListQuery,
@@ -278,6 +278,14 @@ fn parallel_commit_steps() -> [Command<'static>; 2] {
     steps.map(|step| Command::Part(Box::new(Part { id: b"id", step })))
 }
 
+fn staged_steps() -> [Command<'static>; 3] {
+    let chunk = Box::new(Transaction { then: vec![Command::Count], ..Transaction::default() });
+    let slots = [3, 300].into_iter().collect();
+    let open = StagedStep::Open { decider: 300, slots, locks_slots: true, request: b"token" };
+    let steps = [open, StagedStep::Add { number: 300, chunk }, StagedStep::Run { number: 300 }];
+    steps.map(|step| part(PartStep::Staged(step)))
+}
+
 fn encode(command: &Command<'_>) -> BytesMut {
     let mut bytes = BytesMut::new();
     command.encode(&mut bytes);
@@ -286,7 +294,7 @@ fn encode(command: &Command<'_>) -> BytesMut {
 
 #[test]
 fn commands_round_trip_and_no_part_of_one_is_one() {
-    let steps = steps().into_iter().chain(parallel_commit_steps());
+    let steps = steps().into_iter().chain(parallel_commit_steps()).chain(staged_steps());
     for command in commands().into_iter().chain(steps) {
         let bytes = encode(&command);
         let mut rest = &bytes[..];

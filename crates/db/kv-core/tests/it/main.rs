@@ -25,6 +25,7 @@ mod semantics;
 mod several;
 mod shards;
 mod slot_locks;
+mod staging;
 mod state;
 mod table;
 mod timekeeper;

@@ -45,6 +45,7 @@ const OPCODES: &[(Effect, &str, &[u8], &str)] = &[
     (Effect::Reads, "k", b"\x32\x01k", "Digest"),
     (Effect::Reads, "k", b"\x33\x01k", "Encoding"),
     (Effect::Frees, "ab", b"\x56\x02\x01a\x01b\x05", "Postpone { keys: [[97], [98]], for_ms: 5"),
+    (Effect::Frees, "k", b"\x5e\x01k", "Discard"),
     (Effect::Reads, "k", b"\x57\x01k\x05", "Watch { key: [107], since: 5"),
 ];
 

@@ -87,7 +87,9 @@ impl StateMachine {
     pub(super) fn settle(&mut self, id: &[u8], for_ms: u64) -> Reply {
         let now_ms = self.time.now_ms();
         let shards = self.shards_mut();
-        if shards.barrier_at(now_ms).is_some_and(|other| *other.id != *id) {
+        // A barrier would stop all cross-shard transactions for as long as a staged one takes.
+        if shards.stage.is_some() || shards.barrier_at(now_ms).is_some_and(|other| *other.id != *id)
+        {
             return Reply::Error(ReplyError::Held);
         }
         shards.barrier = Some(Barrier {

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use bytes::{Bytes, BytesMut};
 
 use super::slot_lock::{Scoped, SlotLock};
+use super::stage::{STAGED, Stage};
+use super::staged::StagedPart;
 use super::{PREFETCHED_MAX, PreparedPart, Shards, for_each_key, for_each_unlocked_key};
 use crate::batch::Rules;
 use crate::codec::shards::{put_intent, take_intent};
@@ -15,7 +17,7 @@ use crate::limits::PARTS_BYTES_MAX;
 use crate::machine::StateMachine;
 use crate::once::{AnswerKey, RequestName, answer_key};
 use crate::reply::{Reply, ReplyError, TransactionReply};
-use crate::shards::{Decision, Part, PartStep, reply_slot};
+use crate::shards::{Decision, Part, PartStep, is_staged, reply_slot};
 use crate::table::Table;
 use crate::transaction::Transaction;
 
@@ -31,6 +33,8 @@ impl StateMachine {
     ) -> Result<Reply, T::Error> {
         let id = part.id;
         match &part.step {
+            PartStep::Staged(step) => StagedPart { machine: self, table, id }.step(step),
+            PartStep::Hold { .. } | PartStep::Prepare { .. } if is_staged(id) => Ok(Reply::Nil),
             PartStep::Hold { decider, part } => self.hold(table, id, *decider, part, None),
             PartStep::Prepare { decider, slots, request, part } => {
                 let lock = (!slots.is_empty())
@@ -124,7 +128,7 @@ impl StateMachine {
     }
 
     /// The slot of a prepared part. Its locks keep that slot in this group.
-    fn slot_of_part(&self, id: &[u8]) -> Option<u16> {
+    pub(super) fn slot_of_part(&self, id: &[u8]) -> Option<u16> {
         Some(self.shards.as_ref()?.parts.get(id)?.slot)
     }
 
@@ -163,6 +167,10 @@ impl StateMachine {
             let known = self.execution(table).known(&key, 0)?;
             return Ok(known.unwrap_or(Reply::Nil));
         }
+        let staged = StagedPart { machine: self, table: &mut *table, id };
+        if let Some(left) = staged.finish(decision)? {
+            return Ok(left);
+        }
         let (held, lock) = self.shards_mut().let_go(id).expect("it was just seen");
         // The intent is removed first and fulfilled last, because the part may clear its slot.
         let intent = self.execution(table).remove_intent(id, held.slot)?;
@@ -199,7 +207,7 @@ impl StateMachine {
     }
 
     /// Runs a transaction whose keyspace-wide commands cover the locked slots.
-    fn run_scoped<T: Table>(
+    pub(super) fn run_scoped<T: Table>(
         &mut self,
         table: &mut T,
         transaction: &Transaction<'_>,
@@ -216,7 +224,7 @@ impl StateMachine {
         self.execution(&mut scoped).transaction(transaction)
     }
 
-    fn execution<'t, T: Table>(&'t mut self, table: &'t mut T) -> Execution<'t, T> {
+    pub(super) fn execution<'t, T: Table>(&'t mut self, table: &'t mut T) -> Execution<'t, T> {
         Execution {
             table,
             time: self.time,
@@ -229,7 +237,8 @@ impl StateMachine {
 }
 
 impl Shards {
-    /// Why a part cannot take its locks now.
+    /// Why a part cannot take its locks now. The locks of a staged part last long, so they give
+    /// `Elsewhere`: the coordinator then releases its locks in other groups before it retries.
     fn refusal_of_part(
         &self,
         part: &Transaction<'_>,
@@ -237,11 +246,15 @@ impl Shards {
     ) -> Option<ReplyError> {
         let mut refusal = match lock {
             Some(lock) if !lock.slots.is_subset(&self.here) => Some(ReplyError::Elsewhere),
+            Some(lock) if self.is_staging_in(&lock.slots) => Some(ReplyError::Elsewhere),
             Some(lock) if self.is_any_locked(&lock.slots) => Some(ReplyError::Held),
             _ => None,
         };
         for_each_unlocked_key(part, lock, |key| {
-            refusal = refusal.or_else(|| self.refusal_of(key));
+            let is_waiting = |it: &Stage| it.is_locked(key) || self.slot_locks.contains_key(&it.id);
+            let staged =
+                self.stage.as_deref().is_some_and(is_waiting).then_some(ReplyError::Elsewhere);
+            refusal = staged.or(refusal).or_else(|| self.refusal_of(key));
         });
         refusal
     }
@@ -367,11 +380,11 @@ fn intent_key(slot: u16, id: &[u8]) -> AnswerKey {
     answer_key(slot, &[INTENDED, id].concat())
 }
 
-fn finished_key(slot: u16, id: &[u8]) -> AnswerKey {
+pub(super) fn finished_key(slot: u16, id: &[u8]) -> AnswerKey {
     answer_key(slot, &[FINISHED, id].concat())
 }
 
-/// Whether the saved reply with this name is a decision or the reply of a finished part.
+/// Whether the saved reply with this name is a decision, a chunk or the reply of a finished part.
 pub(super) fn is_protocol_record(name: &[u8]) -> bool {
-    name.starts_with(DECIDED) || name.starts_with(FINISHED)
+    name.starts_with(DECIDED) || name.starts_with(FINISHED) || name.starts_with(STAGED)
 }

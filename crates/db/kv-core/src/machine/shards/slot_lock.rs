@@ -45,7 +45,9 @@ impl Shards {
         let slot = hash_slot(key);
         let lock = self.slot_locks.iter().find(|it| it.1.slots.contains(slot));
         let part = lock.and_then(|(id, _)| self.parts.get(id));
-        !self.keys.contains(key) && part.is_some_and(|it| it.since_ms >= time_ms)
+        !self.keys.contains(key)
+            && !self.is_staged_key(key)
+            && part.is_some_and(|it| it.since_ms >= time_ms)
     }
 
     pub(super) fn is_any_locked(&self, slots: &SlotSet) -> bool {
@@ -119,7 +121,8 @@ impl StateMachine {
         let Some(shards) = shards else {
             return Ok(None);
         };
-        if !read.slots.is_subset(&shards.here) {
+        // After `Held`, the reader would lock all other groups while it waits for a staged part.
+        if !read.slots.is_subset(&shards.here) || shards.is_staging_in(&read.slots) {
             return Err(ReplyError::Elsewhere);
         }
         if shards.is_any_locked(&read.slots) {

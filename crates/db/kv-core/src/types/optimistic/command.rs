@@ -32,6 +32,13 @@ pub enum OptimisticCommand<'a> {
         /// `None` removes the record.
         record: Option<Box<Stored<'a>>>,
     },
+    /// Removes a key and frees its pages, without a keyspace event. Reply: `Ok`. Needs feature
+    /// level 11. Internal.
+    #[doc(hidden)]
+    Discard {
+        /// The key.
+        key: &'a [u8],
+    },
     /// As the only command of a transaction's `otherwise`, makes the router run it by two-phase
     /// commit, and reply with `reply` if it commits. A conflict is `VersionMismatch`, and is not
     /// saved under an idempotency key. It never reaches a log.

@@ -1,0 +1,66 @@
+//! Staged transactions: two-phase commit for a change that exceeds one log entry. Internal.
+//!
+//! ```text
+//! Open    Add ..                     Decide    Run ..               Finish
+//! pins    locks keys, compares,      in one    executes and frees   unlocks, which makes
+//! slots   stores a chunk             slot      one chunk            the change visible
+//! ```
+//!
+//! A staged part is a prepared part, so recovery, slot migration and the write barrier treat it like
+//! any other. Its chunks are hidden records, which checkpoints and snapshots include, and which
+//! leave memory as other records do. If the coordinator fails, each `Finish` runs or drops the next
+//! chunks. A group has one staged part at a time.
+
+use crate::batch::Batch;
+use crate::command::Command;
+use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
+
+/// The longest command of a chunk. It leaves room for the step around it, and admits any put.
+pub const COMMAND_BYTES_MAX: usize = BATCH_BYTES_MAX - 768;
+
+/// Which changes are staged, and in what steps. Only the coordinator uses them, so nodes may differ.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct StagingLimits {
+    /// A longer command is staged.
+    pub bytes_max: usize,
+    /// So is a transaction with more comparisons, or more commands in a branch.
+    pub steps_max: usize,
+    /// So is the copy of a collection with more bytes of pages.
+    pub copy_bytes_max: usize,
+    /// The bytes of a chunk, unless it has a single command.
+    pub chunk_bytes: usize,
+    /// The comparisons, commands, keys or elements of a chunk, likewise.
+    pub chunk_steps: usize,
+}
+
+impl StagingLimits {
+    /// A node's limits.
+    pub const DEFAULT: Self = Self {
+        bytes_max: COMMAND_BYTES_MAX,
+        steps_max: BATCH_COMMANDS_MAX,
+        copy_bytes_max: 4 << 20,
+        chunk_bytes: 1 << 20,
+        chunk_steps: 4_096,
+    };
+
+    /// Limits with which tests stage most transactions.
+    pub const SCALED_DOWN: Self =
+        Self { bytes_max: 64, steps_max: 1, copy_bytes_max: 0, chunk_bytes: 2_048, chunk_steps: 3 };
+
+    /// Whether a batch is a single command that should be staged.
+    #[inline]
+    #[must_use]
+    pub fn is_exceeded_by(&self, batch: &Batch) -> bool {
+        // A step takes at least a byte, so most batches need no decoding.
+        let bytes = batch.bytes().len();
+        batch.len() == 1
+            && (bytes > self.bytes_max || bytes > self.steps_max && steps(batch) > self.steps_max)
+    }
+}
+
+fn steps(batch: &Batch) -> usize {
+    batch.each().next().map_or(0, |(mut command, _)| match command.unwrapped() {
+        Command::Transaction(it) => it.compares.len().max(it.then.len()).max(it.otherwise.len()),
+        _ => 1,
+    })
+}
