@@ -29,6 +29,7 @@ use bytes::Bytes;
 use kv_core::collections::is_reserved;
 use kv_core::limits::BATCH_COMMANDS_MAX;
 use kv_core::shards::{Decision, HeldPart, Part, PartStep};
+use kv_core::staging::StagingLimits;
 use kv_core::{
     Batch, Command, Compare, Fence, Fenced, Put, Reply, ReplyError, RequestName, Seen, Transaction,
     TransactionReply, hash_slot,
@@ -46,7 +47,7 @@ use crate::join::join_all;
 use crate::known::Known;
 
 /// Nothing ran, and another attempt may succeed.
-const RETRY: Reply = Reply::Error(ReplyError::Held);
+pub(crate) const RETRY: Reply = Reply::Error(ReplyError::Held);
 
 /// The command cannot be split by group, or some node does not support that yet. Nothing ran.
 const UNSUPPORTED: Reply = Reply::Error(ReplyError::AcrossGroups);
@@ -57,11 +58,14 @@ const RESERVED_KEY: Reply = Reply::Error(ReplyError::WrongType);
 /// A prepared part that has held its locks this long is resolved by its group.
 pub const HELD_MAX: Duration = Duration::from_secs(2);
 
+/// The same for a staged part, since its last step. It outlasts an election, and backpressure.
+pub const STAGED_IDLE_MAX: Duration = Duration::from_secs(10);
+
 /// The longest time for which a refused transaction reserves its keys.
 const RESERVATION: Duration = Duration::from_secs(1);
 
 /// How long a group saves the reply of its part, for the coordinator to collect.
-const KEPT_MS: u64 = 60_000;
+pub(crate) const KEPT_MS: u64 = 60_000;
 
 /// The most backoffs for a group, or for a migrating slot, in a transaction that several clients
 /// share.
@@ -107,6 +111,19 @@ pub trait Coordinator: Sync {
 
     /// Backs off. Returns false once the deadline has passed.
     fn wait(&self, backoff: &mut Self::Patience) -> impl Future<Output = bool> + Send;
+
+    /// The same after a refusal. A staged transaction may have the keys for longer than the usual
+    /// deadline. Internal.
+    #[doc(hidden)]
+    fn wait_for_keys(&self, backoff: &mut Self::Patience) -> impl Future<Output = bool> + Send {
+        self.wait(backoff)
+    }
+
+    /// Which changes are staged, if every node supports that. Internal.
+    #[doc(hidden)]
+    fn staging_limits(&self) -> Option<StagingLimits> {
+        None
+    }
 
     /// A globally unique id.
     fn unique(&self) -> [u8; 16];
@@ -252,7 +269,7 @@ pub async fn run_across<C: Coordinator>(
 }
 
 /// A key of the command that is reserved for the pages of collections. It fails the whole command.
-fn reserved_key<'a>(command: &Command<'a>) -> Option<&'a [u8]> {
+pub(crate) fn reserved_key<'a>(command: &Command<'a>) -> Option<&'a [u8]> {
     let mut found = None;
     command.for_each_key(&mut |key| found = found.or_else(|| is_reserved(key).then_some(key)));
     found
@@ -374,7 +391,10 @@ async fn read<C: Coordinator>(
 }
 
 /// Asks the home group whether a lock is held with a fencing token.
-async fn check_fence<C: Coordinator>(coordinator: &C, fence: Fence<'_>) -> Result<(), Abort<C>> {
+pub(crate) async fn check_fence<C: Coordinator>(
+    coordinator: &C,
+    fence: Fence<'_>,
+) -> Result<(), Abort<C>> {
     let mut batch = Batch::new();
     let command = Command::Transaction(Box::default());
     batch.push(&Command::Fenced(Box::new(Fenced { fence, command })));
@@ -420,7 +440,9 @@ async fn finish_part<C: Coordinator>(
     decision: Decision,
 ) -> Result<(), C::Error> {
     let step = PartStep::Finish { slot: part.slot, decision, keep_ms: KEPT_MS };
-    coordinator.ask(group, batch_of(&part.id, step)).await?;
+    let batch = batch_of(&part.id, step);
+    // A staged part takes several steps.
+    while let [Reply::Integer(_)] = coordinator.ask(group, batch.clone()).await?[..] {}
     Ok(())
 }
 
@@ -451,7 +473,7 @@ pub async fn ask_slot<C: Coordinator>(
 }
 
 /// Retries until a reply is acceptable. Returns it with the number of failed attempts.
-async fn ask_until<C: Coordinator>(
+pub(crate) async fn ask_until<C: Coordinator>(
     coordinator: &C,
     group: impl Fn(usize) -> GroupId,
     commands: &Batch,
@@ -518,7 +540,7 @@ const fn only_if<'a>(compares: Vec<Compare<'a>>, then: Vec<Command<'a>>) -> Tran
     Transaction { compares, then, otherwise: Vec::new() }
 }
 
-fn batch_of(id: &[u8], step: PartStep<'_>) -> Batch {
+pub(crate) fn batch_of(id: &[u8], step: PartStep<'_>) -> Batch {
     let mut batch = Batch::new();
     batch.push(&Command::Part(Box::new(Part { id, step })));
     batch

@@ -38,11 +38,14 @@ mod records;
 mod relief;
 mod router;
 mod sizing;
+mod staging;
 
 #[expect(deprecated, reason = "former names")]
 #[doc(hidden)]
 pub use compat::{Handover, Hands, Homes, Journey, Trend};
 pub use configuration::{CONTROLLER, Configuration, Ending, Group, SlotMigration};
+#[doc(hidden)]
+pub use cross_shard::STAGED_IDLE_MAX;
 pub use cross_shard::{
     Coordinator, HELD_MAX, ask_slot, end_part, is_moving, merge, postpone_keys, release_keys,
     release_part, reserve_keys, run_across,
@@ -61,3 +64,5 @@ pub use router::{
     Order, Router, anchor, is_shareable, route, route_shared, safe_to_retry, shareable_groups,
 };
 pub use sizing::{Autoscaler, Sizing};
+#[doc(hidden)]
+pub use staging::copy_if_large;

@@ -24,6 +24,7 @@ pub use self::shared::{is_shareable, route_shared, shareable_groups};
 use self::split::Split;
 use crate::cross_shard::{Coordinator, is_moving, run_across};
 use crate::join::join_all;
+use crate::staging::run_staged;
 
 const NOT_RUN: Reply = Reply::Error(ReplyError::NotReached);
 
@@ -68,6 +69,11 @@ pub async fn route<R: Router>(
     batch: &Batch,
     order: Order,
 ) -> Result<Vec<Reply>, R::Error> {
+    if let Some(limits) = router.staging_limits().filter(|it| it.is_exceeded_by(batch))
+        && let Some(outcome) = Box::pin(run_staged(router, batch, limits)).await
+    {
+        return outcome.map(|reply| vec![reply]);
+    }
     let backoff = router.patience();
     let answers = match Split::new(router, batch, order) {
         Some(split) => match split.run(router).await {
@@ -188,7 +194,7 @@ impl<R: Router> Routing<'_, '_, R> {
             let (mut attempt, mut was_refused) = (0, true);
             while !pending.is_empty() {
                 if was_refused {
-                    if self.is_degraded || !self.router.wait(&mut backoff).await {
+                    if self.is_degraded || !self.router.wait_for_keys(&mut backoff).await {
                         self.is_degraded = true;
                         break;
                     }

@@ -1,5 +1,6 @@
 //! The invariants: those that always hold, and those that hold once the cluster has settled.
 
+use kv_core::once::name_in;
 use kv_core::{SLOT_COUNT, SlotSet, hash_slot};
 use sim::linear::Verdict;
 use stdx::GroupId;
@@ -98,6 +99,10 @@ impl World {
         if let Some(key) = keys.find(|key| !held.contains(hash_slot(key))) {
             let key = String::from_utf8_lossy(key);
             return Err(format!("{id} has {key:?}, which is another group's"));
+        }
+        if led.table.0.keys().filter_map(|key| name_in(key)).any(|it| it.starts_with(b"\0staged "))
+        {
+            return Err(format!("{id} has kept a chunk of a staged transaction"));
         }
         for (name, sum) in &self.sums {
             if !held.contains(hash_slot(name.as_bytes())) {

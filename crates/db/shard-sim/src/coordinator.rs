@@ -5,7 +5,8 @@ use core::time::Duration;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kv_core::shards::{Part, PartStep};
+use kv_core::shards::{Part, PartStep, StagedStep};
+use kv_core::staging::StagingLimits;
 use kv_core::{Batch, Command, Reply, ReplyError, hash_slot};
 use shard_core::{Coordinator, Known, Order, ask_slot, is_moving, merge, route};
 use stdx::{GroupId, Instant};
@@ -67,7 +68,12 @@ impl Router {
     fn delay(&self, commands: &Batch) -> Duration {
         let is_concurrent = commands.each().any(|(command, _)| match command {
             Command::Part(part) => {
-                matches!(part.step, PartStep::Finish { .. } | PartStep::Commit { .. })
+                matches!(
+                    part.step,
+                    PartStep::Finish { .. }
+                        | PartStep::Commit { .. }
+                        | PartStep::Staged(StagedStep::Run { .. })
+                )
             }
             other => matches!(other, Command::Read(_)),
         });
@@ -122,6 +128,11 @@ impl Coordinator for Router {
         {
             return Ok(vec![Reply::Ok]);
         }
+        if let Some((Command::Part(part), _)) = commands.each().next()
+            && matches!(part.step, PartStep::Staged(StagedStep::Run { .. }))
+        {
+            *lock(&self.world).staged_chunks.get_or_insert(0) += 1;
+        }
         let (commands, before) = (self.distort(commands), self.sequential_commits());
         rest(&self.world, self.delay(&commands)).await;
         let replies = if commands.is_read_only() {
@@ -159,6 +170,12 @@ impl Coordinator for Router {
 
     fn known(&self) -> Option<Arc<Known>> {
         Some(Arc::clone(lock(&self.world).heard(self.server)))
+    }
+
+    /// Some servers do not stage, so that both kinds of transaction meet.
+    fn staging_limits(&self) -> Option<StagingLimits> {
+        let stages = lock(&self.world).staged_chunks.is_some() && self.server.replica != 1;
+        stages.then_some(StagingLimits::SCALED_DOWN)
     }
 
     fn supports_slot_locks(&self) -> bool {

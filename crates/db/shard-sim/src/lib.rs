@@ -18,6 +18,7 @@
 //! | [`run_keyspace`] | clear, count and list the keyspace while keys are renamed |
 //! | [`run_model`] | send every data command in every way, and check each reply and each error |
 //! | [`run_queues`] | pass jobs between collections with scripts and blocking pops, and account for each |
+//! | `run_staged` | stage their transactions, scripts and copies over several entries |
 //! | `run_watches` | watch missing keys, which come and go or stay missing |
 //!
 //! A [`ShardScenario`] runs a scripted scenario: `tests/SCENARIOS.md` has a list.
@@ -43,6 +44,7 @@ mod runs;
 mod sandbox;
 mod scale;
 mod settings;
+mod staging;
 mod story;
 mod swarm;
 mod watches;
@@ -65,6 +67,8 @@ pub use runs::run_watches;
 pub use runs::{run, run_bank, run_keyspace, run_model, run_multi_puts, run_pipelines};
 pub use scale::Scale;
 pub use settings::{Network, Settings};
+#[doc(hidden)]
+pub use staging::run_staged;
 pub use story::ShardScenario;
 pub use swarm::Swarm;
 

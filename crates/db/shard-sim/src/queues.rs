@@ -7,7 +7,7 @@
 
 mod bugs;
 mod checks;
-mod containers;
+pub(crate) mod containers;
 mod executor;
 mod ledger;
 mod scripts;
@@ -26,7 +26,7 @@ use self::containers::command;
 use self::ledger::Ledger;
 use crate::coordinator::Router;
 use crate::runs::{TRANSACTION_FAULT_DURATION, without_counters};
-use crate::{Shared, Summary, lock, rest, turn};
+use crate::{ShardScenario, Shared, Summary, lock, rest, turn};
 
 const WORKERS: usize = 4;
 const SCRIPT_NODES: usize = 2;
@@ -62,7 +62,13 @@ pub struct QueueSummary {
 /// The first job that is lost or delivered twice, replicas that differ, or another violated
 /// invariant.
 pub fn run_queues(seed: u64, bug: Option<QueueBug>) -> Result<QueueSummary, String> {
-    let mut story = without_counters(seed, None);
+    run_in(without_counters(seed, None), bug)
+}
+
+pub(crate) fn run_in(
+    mut story: ShardScenario,
+    bug: Option<QueueBug>,
+) -> Result<QueueSummary, String> {
     let queues = Queues { world: story.shared(), ledger: Arc::new(Mutex::new(Ledger::new())), bug };
     queues.set_up();
     story.add_client(|_| queues.clone().monitor());

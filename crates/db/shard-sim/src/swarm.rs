@@ -7,7 +7,7 @@ use stdx::Instant;
 use crate::runs::{TRANSACTION_FAULT_DURATION, bank_settings};
 use crate::{
     ShardScenario, Summary, run, run_bank, run_keyspace, run_model, run_multi_puts, run_pipelines,
-    run_queues, run_watches,
+    run_queues, run_staged, run_watches,
 };
 
 /// The property of every violation. The detail names the invariant.
@@ -32,7 +32,7 @@ impl sim::Scenario for Swarm {
             let queues = run_queues(seed, None).map(|it| it.cluster);
             let others = [run_model(seed, None), queues, run_watches(seed)];
             let runs: Result<Vec<_>, _> = runs.chain(others).collect();
-            match runs {
+            match runs.and_then(|all| run_staged(seed, None).map(|_| all)) {
                 Ok(all) => all.into_iter().for_each(|summary| sum += summary),
                 Err(detail) => failures.push(failure(seed, detail)),
             }

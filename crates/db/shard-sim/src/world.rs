@@ -66,6 +66,8 @@ pub(crate) struct World {
     pub(crate) resolves_early: bool,
     /// Entries map their group's clock to [`Self::date_ms`].
     pub(crate) has_calendar: bool,
+    /// If coordinators stage small transactions, the chunks that they have asked to run.
+    pub(crate) staged_chunks: Option<u64>,
     /// The expected value of each counter.
     pub(crate) sums: BTreeMap<String, i64>,
     /// Writes that [`crate::ShardScenario::write`] began.
@@ -103,6 +105,7 @@ impl World {
             is_calm: false,
             resolves_early: false,
             has_calendar: false,
+            staged_chunks: None,
             sums: BTreeMap::new(),
             written: 0,
             history: History::new(),

@@ -15,7 +15,7 @@ pub(super) const STREAM: &str = "stream:ready";
 pub(super) const LEASES: &str = "leases";
 
 /// Parses a command whose words are separated by spaces.
-pub(super) fn command(line: &str, seed: u64) -> Command<'_> {
+pub(crate) fn command(line: &str, seed: u64) -> Command<'_> {
     let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
     match words[..] {
         [b"del", key] => Command::Delete { keys: vec![key] },
@@ -28,7 +28,7 @@ pub(super) fn op(line: &str) -> &'static Op {
     Op::named(line.split(' ').next().unwrap_or_default())
 }
 
-pub(super) fn batch_of(command: &Command<'_>) -> Batch {
+pub(crate) fn batch_of(command: &Command<'_>) -> Batch {
     let mut batch = Batch::new();
     batch.push(command);
     batch
@@ -39,7 +39,7 @@ fn type_of(key: &str) -> &str {
 }
 
 /// The command that adds jobs to a key.
-pub(super) fn add(key: &str, jobs: &[String]) -> String {
+pub(crate) fn add(key: &str, jobs: &[String]) -> String {
     match type_of(key) {
         "list" => format!("rpush {key} {}", jobs.join(" ")),
         "set" => format!("sadd {key} {}", jobs.join(" ")),
@@ -61,7 +61,7 @@ pub(super) fn take(key: &str, count: usize) -> String {
 }
 
 /// The command that returns all jobs of a backlog.
-pub(super) fn read(key: &str) -> String {
+pub(crate) fn read(key: &str) -> String {
     match type_of(key) {
         "list" => format!("lrange {key} 0 -1"),
         "set" => format!("smembers {key}"),
@@ -71,7 +71,7 @@ pub(super) fn read(key: &str) -> String {
 }
 
 /// The jobs or leases in a reply.
-pub(super) fn elements(reply: &Reply) -> Vec<String> {
+pub(crate) fn elements(reply: &Reply) -> Vec<String> {
     let Reply::Output(output) = reply else {
         return Vec::new();
     };
@@ -83,7 +83,7 @@ pub(super) fn elements(reply: &Reply) -> Vec<String> {
 }
 
 /// An element's name, padded so that ten fill a page.
-pub(super) fn element(kind: &str, number: usize) -> String {
+pub(crate) fn element(kind: &str, number: usize) -> String {
     format!("{:.<100}", format!("{kind}-{number}"))
 }
 
@@ -92,7 +92,7 @@ pub(super) fn short(element: &str) -> &str {
 }
 
 /// No command of the workload may fail, as it would on a collection that lacks a page.
-pub(super) fn require_success(line: &str, reply: &Reply) -> Result<(), String> {
+pub(crate) fn require_success(line: &str, reply: &Reply) -> Result<(), String> {
     let has_failed = match reply {
         Reply::Output(output) => matches!(tokens(output).next(), Some(Token::Error(_))),
         other => matches!(other, Reply::Error(_)),

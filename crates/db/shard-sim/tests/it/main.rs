@@ -11,6 +11,7 @@ mod groups;
 mod model;
 mod queues;
 mod routing;
+mod staging;
 mod watches;
 mod wild;
 

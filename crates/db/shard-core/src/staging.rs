@@ -1,0 +1,151 @@
+//! The coordinator of staged transactions, which exceed one log entry: see [`kv_core::staging`].
+//!
+//! It opens a part in each group, in ascending order, and then uploads the transaction, locking keys
+//! as it goes (two-phase locking). That cannot deadlock: a group has one staged part at a time, and
+//! other transactions give up their locks instead of waiting for it.
+
+mod copy;
+mod footprint;
+mod session;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use kv_core::limits::BATCH_BYTES_MAX;
+use kv_core::overlay::CONFLICT;
+use kv_core::staging::StagingLimits;
+use kv_core::{Batch, Command, Compare, Put, Reply, ReplyError, TransactionReply};
+use stdx::GroupId;
+
+pub use self::copy::copy_if_large;
+use self::footprint::Footprint;
+use self::session::{Abort, NOT_KEPT, Session, Terms};
+use crate::cross_shard::{Coordinator, is_moving, merge, reserved_key};
+
+/// For each group, the position in the branch of every command that it was sent.
+type Origins = BTreeMap<GroupId, Vec<usize>>;
+
+/// Runs a batch of one command in stages. `None` if it cannot be divided, but fits an entry.
+pub(crate) async fn run_staged<C: Coordinator>(
+    coordinator: &C,
+    batch: &Batch,
+    limits: StagingLimits,
+) -> Option<Result<Reply, C::Error>> {
+    let (command, _) = batch.each().next()?;
+    if let Some(outcome) = retry(coordinator, &command, limits).await {
+        return Some(outcome);
+    }
+    // An executor can turn it into a transaction of single records.
+    let fits = batch.bytes().len() <= BATCH_BYTES_MAX && batch.validate().is_ok();
+    (!fits).then_some(Ok(Reply::Error(ReplyError::AcrossGroups)))
+}
+
+async fn retry<C: Coordinator>(
+    coordinator: &C,
+    command: &Command<'_>,
+    limits: StagingLimits,
+) -> Option<Result<Reply, C::Error>> {
+    let (terms, command) = Terms::of(command);
+    let footprint = Footprint::of(command)?;
+    let (mut backoff, mut attempts) = (coordinator.patience(), 0);
+    loop {
+        let session = Session::new(coordinator, limits, terms, &footprint, attempts)?;
+        let outcome = attempt(session, command).await.or_else(|abort| abort);
+        if !outcome.as_ref().is_ok_and(is_moving) || !coordinator.wait_for_keys(&mut backoff).await
+        {
+            return Some(outcome);
+        }
+        attempts += 1;
+    }
+}
+
+async fn attempt<C: Coordinator>(
+    mut session: Session<'_, C>,
+    command: &Command<'_>,
+) -> Result<Reply, Abort<C>> {
+    let (succeeded, origins) = match upload(&mut session, command).await {
+        Ok(uploaded) => uploaded,
+        Err(abort) => return Err(session.abort(abort).await),
+    };
+    if let Some(reply) = command.foreseen() {
+        let reply = Reply::decode(&mut Bytes::copy_from_slice(reply));
+        let reply = reply.unwrap_or(Reply::Error(ReplyError::AnswerTooLarge));
+        session.commit(&reply).await?;
+        return Ok(reply);
+    }
+    let mut results = session.commit(&NOT_KEPT).await?;
+    let commands = branch(command, succeeded);
+    let mut replies = vec![None; commands.len()];
+    for (group, positions) in origins {
+        let partials = results.remove(&group).filter(|it| it.len() == positions.len());
+        for (nth, partial) in positions.into_iter().zip(partials.ok_or(Err(C::UNKNOWN))?) {
+            replies[nth] = Some(match replies[nth].take() {
+                Some(earlier) => merge(&commands[nth], vec![earlier, partial]),
+                None => partial,
+            });
+        }
+    }
+    let mut replies: Vec<_> = replies.into_iter().flatten().collect();
+    let reply = match command {
+        Command::Transaction(_) => {
+            Reply::Transaction(Box::new(TransactionReply { succeeded, replies }))
+        }
+        _ => replies.pop().unwrap_or(Reply::Nil),
+    };
+    session.save(&reply).await;
+    Ok(reply)
+}
+
+/// Evaluates the comparisons, and stages only the branch that they select.
+async fn upload<C: Coordinator>(
+    session: &mut Session<'_, C>,
+    command: &Command<'_>,
+) -> Result<(bool, Origins), Abort<C>> {
+    session.open().await?;
+    let succeeded = match command {
+        Command::Transaction(it) if !it.compares.is_empty() => {
+            session.compare(&it.compares).await?
+        }
+        // A retry must not find the saved reply, in this key's slot, before the change is visible.
+        _ => session.compare(command.first_key().map(Compare::anchor).as_slice()).await?,
+    };
+    if !succeeded && command.foreseen().is_some() {
+        return Err(Ok(CONFLICT));
+    }
+    let mut origins = Origins::new();
+    for (nth, command) in branch(command, succeeded).iter().enumerate() {
+        let pieces = by_key(command);
+        for piece in pieces.as_deref().unwrap_or_else(|| core::slice::from_ref(command)) {
+            for group in session.groups_of(piece) {
+                origins.entry(group).or_default().push(nth);
+                session.push(group, piece).await?;
+            }
+        }
+    }
+    session.flush().await?;
+    Ok((succeeded, origins))
+}
+
+fn branch<'c, 'a>(command: &'c Command<'a>, succeeded: bool) -> &'c [Command<'a>] {
+    match command {
+        Command::Transaction(transaction) => transaction.branch(succeeded),
+        other => core::slice::from_ref(other),
+    }
+}
+
+/// One command for each key, if that has the same effect.
+fn by_key<'a>(command: &Command<'a>) -> Option<Vec<Command<'a>>> {
+    if !footprint::is_divisible(command) {
+        return None;
+    }
+    let delete = |key| Command::Delete { keys: vec![key] };
+    Some(match (command, reserved_key(command)) {
+        // It fails as the whole command would.
+        (_, Some(key)) => vec![delete(key)],
+        (Command::Delete { keys }, _) => keys.iter().copied().map(delete).collect(),
+        (Command::MultiPut { pairs, .. }, _) => {
+            pairs.iter().map(|&(key, value)| Command::Put(Put::new(key, value))).collect()
+        }
+        _ => return None,
+    })
+}

@@ -1,0 +1,93 @@
+//! The slots that a staged transaction needs. They are computed once, for all of its attempts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::BytesMut;
+use kv_core::staging::COMMAND_BYTES_MAX;
+use kv_core::{Command, SlotSet, hash_slot};
+use stdx::GroupId;
+
+use crate::configuration::{Configuration, HOME};
+
+#[derive(Default)]
+pub(super) struct Footprint {
+    slots: SlotSet,
+    /// Pairs of slots that must be in one group, because an indivisible command uses both.
+    ties: BTreeSet<(u16, u16)>,
+    /// It has a command without keys, which runs in the home group.
+    needs_home: bool,
+    pub(super) is_keyspace_wide: bool,
+}
+
+impl Footprint {
+    pub(super) fn of_keys(keys: &[&[u8]]) -> Self {
+        Self { slots: keys.iter().map(|key| hash_slot(key)).collect(), ..Self::default() }
+    }
+
+    /// `None` if the command cannot be cut into chunks.
+    pub(super) fn of(command: &Command<'_>) -> Option<Self> {
+        let (mut footprint, scratch) = (Self::default(), &mut BytesMut::new());
+        match command {
+            Command::Transaction(it) => {
+                footprint.slots = it.compares.iter().map(|it| hash_slot(it.key)).collect();
+                let otherwise = it.otherwise.iter().filter(|_| command.foreseen().is_none());
+                it.then.iter().chain(otherwise).try_for_each(|it| footprint.add(it, scratch))?;
+            }
+            _ if is_divisible(command) => footprint.add(command, scratch)?,
+            _ => return None,
+        }
+        Some(footprint)
+    }
+
+    fn add(&mut self, command: &Command<'_>, scratch: &mut BytesMut) -> Option<()> {
+        if is_divisible(command) {
+            command.for_each_key(&mut |key| self.slots.insert(hash_slot(key)));
+            return Some(());
+        }
+        scratch.clear();
+        command.encode(scratch);
+        let lists =
+            matches!(command, Command::List(_) | Command::Keys { .. } | Command::Scan { .. });
+        if lists || command.reads_unnamed_keys() || scratch.len() > COMMAND_BYTES_MAX {
+            return None;
+        }
+        let mut first = None;
+        command.for_each_key(&mut |key| {
+            let slot = hash_slot(key);
+            let first = *first.get_or_insert(slot);
+            self.slots.insert(slot);
+            self.ties.extend((first != slot).then_some((first, slot)));
+        });
+        if command.is_keyspace_wide() {
+            (self.slots, self.is_keyspace_wide) = (SlotSet::all(), true);
+        } else {
+            self.needs_home |= first.is_none();
+        }
+        Some(())
+    }
+
+    /// The slots by group. `None` if some command would have no part that can run it.
+    pub(super) fn place(
+        &self,
+        configuration: &Configuration,
+    ) -> Option<BTreeMap<GroupId, SlotSet>> {
+        let mut groups = BTreeMap::<_, SlotSet>::new();
+        for slot in self.slots.iter() {
+            groups.entry(configuration.holder(slot)).or_default().insert(slot);
+        }
+        let is_tied = |&(a, b): &(u16, u16)| configuration.holder(a) == configuration.holder(b);
+        let is_placed = !groups.is_empty()
+            && self.ties.iter().all(is_tied)
+            && (!self.needs_home || groups.contains_key(&HOME));
+        is_placed.then_some(groups)
+    }
+}
+
+/// Whether a command has several keys, and treats each independently.
+pub(super) const fn is_divisible(command: &Command<'_>) -> bool {
+    match command {
+        Command::Delete { keys } => keys.len() > 1,
+        Command::MultiPut { pairs, only_if_none_exists: false } => pairs.len() > 1,
+        _ => false,
+    }
+}
