@@ -14,6 +14,7 @@ mod pipeline;
 mod reads;
 mod reserve;
 mod resources;
+mod staging;
 
 use std::sync::Arc;
 
@@ -34,6 +35,8 @@ pub use local_reads::LocalReads;
 pub use monitor::{GroupStatus, Monitor, NodeReport};
 #[doc(hidden)]
 pub use reads::{Fallback, PipelineGuard, QueryError, Reads};
+#[doc(hidden)]
+pub use staging::Staging;
 
 /// A cloneable handle to a running node.
 #[derive(Clone, Debug)]

@@ -24,7 +24,7 @@ mod join;
 mod leaving;
 mod left;
 mod links_thread;
-mod listings;
+pub(crate) mod listings;
 pub mod locks;
 mod log_keep;
 pub(crate) mod log_writer;

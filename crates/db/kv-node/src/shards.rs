@@ -1,7 +1,7 @@
 //! Sharding: the drivers of routing, two-phase commit, slot migration and rebalancing.
 //!
-//! The slot configuration is a record of the controller, group 0 (see `shard_core`). Nothing here
-//! runs while the cluster has one group.
+//! The slot configuration is a record of the controller, group 0 (see `shard_core`). With one
+//! group, requests are routed only while a staged transaction has locked keys.
 //!
 //! Four types act on the whole cluster: [`client::GroupClient`] reaches any one group,
 //! [`controller::Controller`] reads and changes the configuration through it, and

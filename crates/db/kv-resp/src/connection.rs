@@ -354,11 +354,7 @@ impl Connection {
                 if is_batch_full(&self.pending, &self.batch, bytes) {
                     return Some(Next::Execute);
                 }
-                let result = if bytes > limits::WRITE_REQUEST_BYTES_MAX {
-                    Err(CommandError::COMMAND_TOO_LARGE)
-                } else {
-                    write(&request, &mut self.batch)
-                };
+                let result = write(&request, &mut self.batch);
                 self.done += bytes;
                 self.count(command);
                 match result {

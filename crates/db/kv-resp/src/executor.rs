@@ -29,7 +29,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use kv_core::{Batch, Reply, ReplyError};
-use kv_node::api::{Database, Feature, ReplySender};
+use kv_node::api::{Database, Feature, ReplySender, Staging};
 use parking_lot::Mutex;
 
 pub(crate) use self::contention::Contender;
@@ -159,7 +159,10 @@ impl Frontend {
         if let Some(reply) = crate::databases::bulk::run_if_large(database, &batch).await? {
             return Ok(vec![reply]);
         }
-        let replies = database.execute(batch.clone()).await;
+        let replies = match Staging(database).copy_if_large(&batch).await {
+            Some(replies) => replies,
+            None => database.execute(batch.clone()).await,
+        };
         let replies = replies.map_err(CommandError::of_execute)?;
         if !matches!(&replies[..], [reply] if needs_executor(database, reply) || is_starved(database, &batch, reply))
         {

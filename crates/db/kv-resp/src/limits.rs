@@ -46,8 +46,16 @@ pub(super) const BATCH_BYTES_AIM: usize = 512 << 10;
 /// free memory, and no other client is served, until its entry is applied.
 pub(super) const CREATED_BYTES_MAX: usize = 24 << 20;
 
-/// The largest request whose command enters the log. Its encoded form is never larger.
-pub(super) const WRITE_REQUEST_BYTES_MAX: usize = BATCH_BYTES_MAX;
+/// A larger request gets a batch of its own, because its command may have to be staged.
+pub(super) const BATCHED_REQUEST_BYTES_MAX: usize = BATCH_BYTES_MAX / 2;
+
+/// The most commands between `MULTI` and `EXEC`, and their bytes: 512 MiB, and 64 for the framing of
+/// each.
+pub(super) const QUEUED_COMMANDS_MAX: usize = 1 << 20;
+pub(super) const QUEUED_BYTES_MAX: usize = (512 << 20) + 64 * QUEUED_COMMANDS_MAX;
+
+/// A larger transaction is encoded on a blocking thread.
+pub(super) const INLINE_QUEUE_BYTES_MAX: usize = 4 << 20;
 
 /// The most reads of one pipeline that share a view, because a view blocks writes.
 pub(super) const READS_PER_VIEW_MAX: usize = 256;
@@ -112,7 +120,7 @@ pub(super) const REQUEST: Limits = Limits {
     bulk_bytes_max: VALUE_BYTES_MAX,
     arguments_max: 1 << 20,
     line_bytes_max: 64 << 10,
-    request_bytes_max: 64 << 20,
+    request_bytes_max: QUEUED_BYTES_MAX,
     // Redis's maximum value size, so that its clients get an error instead of a disconnect.
     refused_bytes_max: 512 << 20,
 };

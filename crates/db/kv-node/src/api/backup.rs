@@ -1,5 +1,7 @@
 //! The data that a backup is made from.
 
+mod settled;
+
 use core::fmt;
 use std::io;
 
@@ -45,7 +47,7 @@ impl BackupSource {
         let supplies = match self.0 {
             Data::Groups(supplies) => supplies,
             Data::Home(home, runtime) => {
-                if let Some(snapshot) = whole_snapshot(&home)? {
+                if let Some(snapshot) = whole_snapshot(&home, &runtime)? {
                     return Ok(snapshot);
                 }
                 let supplies = runtime.block_on(Router::new(&home).supplies());
@@ -57,8 +59,11 @@ impl BackupSource {
 }
 
 /// The home group's snapshot, unless slots have left the group while it waited for a checkpoint.
-fn whole_snapshot(home: &ReplicaHandle) -> Result<Option<Box<dyn SnapshotSource>>, EngineError> {
-    let snapshot = home.replica.engine.snapshot()?;
+fn whole_snapshot(
+    home: &ReplicaHandle,
+    runtime: &Handle,
+) -> Result<Option<Box<dyn SnapshotSource>>, EngineError> {
+    let snapshot = settled::snapshot(home, runtime)?;
     let has_all = home.view().slots().map(|slots| *slots == SlotSet::all());
     Ok(match has_all {
         Some(false) => None,

@@ -10,6 +10,7 @@ use kv_core::timekeeper::ASTRAY_MS;
 use kv_core::{Batch, Command, ListQuery, Reply};
 use stdx::{GroupId, LogIndex};
 
+use super::staging::Staging;
 use crate::clock;
 use crate::config::LogFormat;
 use crate::error::{ExecuteError, ReadError};
@@ -59,21 +60,24 @@ impl Database {
         batch: Batch,
         order: Order,
     ) -> Result<Vec<Reply>, ExecuteError> {
-        if self.is_sharded() {
+        if Staging(self).is_needed_by(&batch) {
+            return Staging(self).execute(batch).await;
+        }
+        if self.home.node().shards.is_routed() || batch.is_foreseen() {
             return self.router.execute_anywhere(batch, order).await;
         }
         // Only a leader with a lease knows for certain that the cluster is not sharded.
-        let kept = self.try_read().is_none().then(|| batch.clone());
-        if kept.is_some() && !self.home.is_all_at_home(&batch).await.map_err(execute_error)? {
+        if self.try_read().is_none()
+            && !self.home.is_all_at_home(&batch).await.map_err(execute_error)?
+        {
             return self.router.execute_anywhere(batch, order).await;
         }
-        let replies = self.home.execute_in_group(batch).await?;
-        match kept {
-            Some(batch) if replies.iter().any(is_moving) => {
-                self.router.execute_moved(&batch, replies, order).await
-            }
-            _ => Ok(replies),
+        // Even there, a staged transaction may lock some keys before the batch is applied.
+        let replies = self.home.execute_in_group(batch.clone()).await?;
+        if replies.iter().any(is_moving) {
+            return self.router.execute_moved(&batch, replies, order).await;
         }
+        Ok(replies)
     }
 
     /// Whether reads may go into the log. False for the text format, which they would clutter.
@@ -201,7 +205,8 @@ impl Database {
         self.home.wait_for_proof(bound).await
     }
 
-    /// The home group's applied state: linearizable right after [`Self::read_barrier`].
+    /// The home group's applied state: linearizable right after [`Self::read_barrier`]. It ignores
+    /// key locks, so it may show a part of a transaction that exceeds a log entry.
     #[inline]
     #[must_use]
     pub fn view(&self) -> ReadView<'_> {

@@ -30,7 +30,7 @@ impl Database {
     pub fn leased_reads(&self) -> Option<LeasedReads<'_>> {
         Some(LeasedReads {
             database: self,
-            known: self.home.node().shards.known()?,
+            known: self.home.node().shards.routing()?,
             replicas: Vec::new(),
         })
     }

@@ -7,6 +7,7 @@ use kv_core::{Command, Reply};
 use stdx::GroupId;
 
 use crate::api::Database;
+use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
 
 /// Reads that see at least every write that was acknowledged before the first read of their group.
@@ -30,7 +31,8 @@ impl LocalReads {
         database: &Database,
         command: &Command<'_>,
     ) -> Result<Option<Reply>, EngineError> {
-        let Some(group) = command.first_key().and_then(|key| database.group_of(key)) else {
+        let group_of = |key| database.group_of(key).unwrap_or(HOME_GROUP);
+        let Some(group) = command.first_key().map(group_of) else {
             return Ok(None);
         };
         let replica = match self.replicas.entry(group) {

@@ -7,9 +7,10 @@
 use engine::{EngineError, KeyHash, ReadView};
 use group_core::{Basis, Freshness, ReadSet};
 use kv_core::{Batch, Reply};
+use shard_core::Order;
 use thiserror::Error;
 
-use crate::api::{Database, LeasedReads};
+use crate::api::{Database, LeasedReads, Staging};
 use crate::error::{ExecuteError, ReadError};
 use crate::node::cold::{Fetching, is_cold};
 use crate::node::replica::Replica;
@@ -47,7 +48,7 @@ impl Database {
         view.slots().is_none() || {
             // The Raft thread may have given up slots, and not have published that yet.
             self.home.node().shards.home_applied(view);
-            !self.is_sharded()
+            !self.home.node().shards.is_routed()
         }
     }
 }
@@ -60,7 +61,7 @@ impl<'a> Reads<'a> {
     /// When none of them can be served that way.
     pub fn guard(self) -> Result<PipelineGuard<'a>, Fallback> {
         let Self { database, freshness } = self;
-        if database.is_sharded() {
+        if database.home.node().shards.is_routed() {
             let groups = database.leased_reads().ok_or(Fallback::Route)?;
             return Ok(PipelineGuard(Source::Groups(groups)));
         }
@@ -144,11 +145,16 @@ impl<'a> Reads<'a> {
     ///
     /// See [`QueryError`].
     pub async fn query(self, batch: Batch) -> Result<(Vec<Reply>, bool), QueryError> {
+        if Staging(self.database).is_needed_by(&batch) {
+            // Its view would block all writes for long.
+            return Ok((self.database.execute(batch).await?, false));
+        }
         let is_local = self.view(|| ReadSet::of(&batch)).await?.is_some();
         if is_local && let Some(replies) = self.database.answer_batch(&batch).await? {
             return Ok((replies, true));
         }
-        Ok((self.database.execute(batch).await?, false))
+        // Routing may be needed no longer, but the log cannot answer every read.
+        Ok((self.database.router.execute_anywhere(batch, Order::PerKey).await?, false))
     }
 }
 

@@ -1,4 +1,5 @@
-//! Limits on the blocking threads that listings, `KEYS`, delayed reads and lagging watches occupy.
+//! Limits on the blocking threads that listings, `KEYS`, delayed reads, lagging watches and large
+//! changes occupy.
 
 use std::sync::Arc;
 
@@ -17,6 +18,9 @@ const HISTORY_READS_MAX: usize = 2;
 /// Reads of one replica that wait on a thread for a long command.
 const DELAYED_READS_MAX: usize = 8;
 
+/// Staged transactions that one node coordinates at the same time. A group admits only one.
+const STAGED_CHANGES_MAX: usize = 4;
+
 /// A replica's share of the blocking threads. A bulk read waits for preparations and matches,
 /// so they cannot share permits.
 #[derive(Debug)]
@@ -25,6 +29,7 @@ pub(crate) struct BlockingPermits {
     pub(crate) matches: Arc<Semaphore>,
     pub(crate) bulk_reads: Arc<Semaphore>,
     pub(crate) delayed_reads: Arc<Semaphore>,
+    pub(crate) staged_changes: Arc<Semaphore>,
     pub(crate) history_reads: Arc<Semaphore>,
 }
 
@@ -35,6 +40,7 @@ impl Default for BlockingPermits {
             matches: Arc::new(Semaphore::new(BULK_READS_MAX)),
             bulk_reads: Arc::new(Semaphore::new(BULK_READS_MAX)),
             delayed_reads: Arc::new(Semaphore::new(DELAYED_READS_MAX)),
+            staged_changes: Arc::new(Semaphore::new(STAGED_CHANGES_MAX)),
             history_reads: Arc::new(Semaphore::new(HISTORY_READS_MAX)),
         }
     }

@@ -85,7 +85,7 @@ pub(super) fn has_listing(command: &Command<'_>) -> bool {
 }
 
 /// Runs `work` on a blocking thread, once `threads` has a permit.
-pub(super) async fn run_blocking<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     threads: &Arc<Semaphore>,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {

@@ -9,15 +9,32 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 const PAUSE_MAX: Duration = Duration::from_millis(16);
 
+/// The most by which a deadline is prolonged.
+const PROLONGED_MAX: Duration = Duration::from_secs(120);
+
 /// Delays between retries, until a deadline.
 pub(crate) struct Backoff {
     delays: stdx::Backoff,
     until: Instant,
+    prolonged: Duration,
 }
 
 impl Backoff {
     pub(crate) fn new(timeout: Duration) -> Self {
-        Self { delays: stdx::Backoff::new(PAUSE_MIN, PAUSE_MAX), until: Instant::now() + timeout }
+        Self {
+            delays: stdx::Backoff::new(PAUSE_MIN, PAUSE_MAX),
+            until: Instant::now() + timeout,
+            prolonged: Duration::ZERO,
+        }
+    }
+
+    /// Moves a deadline that is near, if the cause of the retries is known to be temporary.
+    pub(crate) fn prolong_if(&mut self, is_temporary: impl FnOnce() -> bool) {
+        let now = Instant::now();
+        if self.until < now + PERIOD && self.prolonged < PROLONGED_MAX && is_temporary() {
+            let until = self.until.max(now) + PERIOD;
+            (self.prolonged, self.until) = (self.prolonged + (until - self.until), until);
+        }
     }
 
     /// Waits before a retry; false once the deadline has passed.

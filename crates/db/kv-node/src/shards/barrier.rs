@@ -69,7 +69,12 @@ impl GroupClient {
     }
 
     /// Drains cross-shard transactions, and keeps new ones from starting.
-    pub(super) async fn settle(&self, id: &[u8], groups: &[GroupId]) -> Result<(), ExecuteError> {
+    pub(crate) async fn settle(&self, id: &[u8], groups: &[GroupId]) -> Result<(), ExecuteError> {
+        // The groups before that of a staged transaction would refuse others until it has ended.
+        let mut backoff = Backoff::new(self.node.config.leader_wait);
+        while self.is_staging() && backoff.wait().await {
+            backoff.prolong_if(|| true);
+        }
         for group in groups {
             let mut backoff = Backoff::new(self.node.config.leader_wait);
             loop {
@@ -78,6 +83,7 @@ impl GroupClient {
                 let for_ms = millis(SETTLED_MAX);
                 push(&mut batch, id, PartStep::Settle { for_ms });
                 let asked = self.ask(*group, batch).await;
+                backoff.prolong_if(|| self.is_staging());
                 match asked.map(|mut replies| replies.pop()) {
                     // No transaction can be in flight during a restore.
                     Ok(Some(Reply::Integer(0) | Reply::Error(ReplyError::Restoring))) => break,
@@ -91,7 +97,7 @@ impl GroupClient {
     }
 
     /// Ends a barrier. Returns true if it held in all groups until then.
-    pub(super) async fn resume(&self, id: &[u8], groups: &[GroupId]) -> Result<bool, ExecuteError> {
+    pub(crate) async fn resume(&self, id: &[u8], groups: &[GroupId]) -> Result<bool, ExecuteError> {
         self.all_do(id, groups, PartStep::Resume).await
     }
 

@@ -49,6 +49,11 @@ impl GroupClient {
         Ok(members.members().into_iter().collect())
     }
 
+    /// Whether a replica on this node has a staged transaction.
+    pub(super) fn is_staging(&self) -> bool {
+        self.node.replicas.all().iter().any(|it| it.engine.view().machine().is_staging())
+    }
+
     pub(super) fn known_shards(&self) -> Result<Arc<Known>, ExecuteError> {
         let no_leader = ExecuteError::NoLeader { leader: None };
         self.node.shards.known().ok_or(no_leader)

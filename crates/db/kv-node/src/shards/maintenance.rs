@@ -40,6 +40,9 @@ pub(crate) async fn tend_groups(handle: ReplicaHandle) {
     let (mut leaving, mut left) = (BTreeSet::new(), JoinSet::new());
     let mut news = handle.node().shards.watch();
     let (controller, mut syncing) = (Controller::new(&handle), JoinSet::new());
+    // The home group can have a staged transaction without any configuration.
+    let mut recovery = JoinSet::new();
+    recovery.spawn(end_abandoned(handle.clone()));
     loop {
         let mut has_failed = false;
         if handle.was_sharded() && syncing.is_empty() {
@@ -107,8 +110,8 @@ fn tasks_of(home: &ReplicaHandle, group: GroupId) -> Option<JoinSet<()>> {
         tasks.spawn(spread_by_load(handle.clone()));
     } else {
         tasks.spawn(tell_watches(handle.clone()));
+        tasks.spawn(end_abandoned(handle.clone()));
     }
-    tasks.spawn(end_abandoned(handle.clone()));
     tasks.spawn(tend(handle, home.clone()));
     Some(tasks)
 }

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use engine::Engine;
-use kv_core::shards::HeldPart;
+use kv_core::shards::{HeldPart, is_staged};
+use kv_core::staging::StagingLimits;
 use kv_core::{Batch, Command, Reply};
-use shard_core::{Coordinator, HELD_MAX, Known, ask_slot, end_part, release_part};
+use shard_core::{Coordinator, HELD_MAX, Known, STAGED_IDLE_MAX, ask_slot, end_part, release_part};
 use stdx::GroupId;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -61,6 +62,17 @@ impl Coordinator for Router {
         backoff.wait().await
     }
 
+    async fn wait_for_keys(&self, backoff: &mut Backoff) -> bool {
+        backoff.prolong_if(|| self.groups().is_staging());
+        backoff.wait().await
+    }
+
+    #[inline]
+    fn staging_limits(&self) -> Option<StagingLimits> {
+        let limits = self.node().shards.staging_limits.get().unwrap_or(&StagingLimits::DEFAULT);
+        self.node().features.supports(Feature::Level11).then_some(*limits)
+    }
+
     fn unique(&self) -> [u8; 16] {
         (u128::from(stdx::random_id()) << 64 | u128::from(stdx::random_id())).to_le_bytes()
     }
@@ -70,7 +82,7 @@ impl Coordinator for Router {
     }
 
     fn known(&self) -> Option<Arc<Known>> {
-        self.node().shards.known()
+        self.node().shards.routing()
     }
 
     fn supports_slot_locks(&self) -> bool {
@@ -117,7 +129,7 @@ pub(super) async fn end_abandoned(handle: ReplicaHandle) {
     loop {
         let role = *leadership.borrow_and_update();
         let leads = role.serves && handle.was_sharded();
-        let parts = match leads {
+        let parts = match role.serves {
             true => handle.replica.read_in_task(Engine::view).parts_older_than(0),
             false => Vec::new(),
         };
@@ -136,7 +148,9 @@ pub(super) async fn end_abandoned(handle: ReplicaHandle) {
         // Not the time of the last entry: there may be no entry after the prepare.
         let now_ms = handle.now_ms();
         let held = |part: &HeldPart| Duration::from_millis(now_ms.saturating_sub(part.since_ms));
-        for part in parts.into_iter().filter(|part| held(part) >= HELD_MAX) {
+        let timeout =
+            |part: &HeldPart| if is_staged(&part.id) { STAGED_IDLE_MAX } else { HELD_MAX };
+        for part in parts.into_iter().filter(|part| held(part) >= timeout(part)) {
             if names.len() < ENDING_MAX && names.insert(part.id.clone()) {
                 ending.spawn(end(handle.clone(), part));
             }

@@ -42,10 +42,18 @@ impl Router {
         self.controller.node()
     }
 
-    /// Runs a batch in a sharded cluster.
+    /// Waits until requests can be routed. A single group needs no configuration.
+    pub(crate) async fn wait_for_configuration(&self) -> Result<(), ExecuteError> {
+        if self.node().shards.is_sharded() {
+            self.controller.wait_for_configuration().await?;
+        }
+        Ok(())
+    }
+
+    /// Runs a batch in a sharded cluster, or in a single group with locked keys.
     pub(crate) fn execute_anywhere(&self, batch: Batch, order: Order) -> Boxed<'_, Outcome> {
         Box::pin(async move {
-            self.controller.wait_for_configuration().await?;
+            self.wait_for_configuration().await?;
             if let Some(outcome) = self.execute_shared(&batch).await {
                 return outcome;
             }
@@ -54,7 +62,7 @@ impl Router {
     }
 
     /// Reroutes the commands that the home group refused because this node had not heard of the
-    /// sharding yet, as far as that keeps the order.
+    /// sharding or of a lock yet, as far as that keeps the order.
     pub(crate) fn execute_moved<'a>(
         &'a self,
         batch: &'a Batch,
@@ -69,8 +77,12 @@ impl Router {
                 again.push_encoded(commands[*nth].1);
             }
             // After this, the node's configuration is at least as new as the refusing group's.
-            let outcome = match self.controller.certain_shards().await {
-                Ok(_) => self.execute_anywhere(again, order).await,
+            let caught_up = match replies.contains(&Reply::Error(ReplyError::Elsewhere)) {
+                true => self.controller.certain_shards().await.map(drop),
+                false => Ok(()),
+            };
+            let outcome = match caught_up {
+                Ok(()) => self.execute_anywhere(again, order).await,
                 Err(error) => Err(error),
             };
             let answers = match outcome {

@@ -2,10 +2,11 @@
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use engine::ReadView;
 use kv_core::SystemRecords;
+use kv_core::staging::StagingLimits;
 use kv_core::system::SHARDS;
 use parking_lot::{Mutex, RwLock};
 use shard_core::{Configuration, Known, MigrationCounters};
@@ -22,6 +23,10 @@ pub(super) type CountersByGroup = Mutex<BTreeMap<GroupId, MigrationCounters>>;
 /// The record with the latest configuration. Earlier ones have their number appended: `shards/7`.
 pub(super) const RECORD: &[u8] = SHARDS;
 
+/// What requests are routed by in a cluster that was never sharded.
+static ONE_GROUP: LazyLock<Arc<Known>> =
+    LazyLock::new(|| Arc::new(Known::new(0, Configuration::first(Vec::new()))));
+
 /// A node's sharding state.
 #[derive(Debug)]
 pub(crate) struct Shards {
@@ -30,6 +35,10 @@ pub(crate) struct Shards {
     is_sharded: AtomicBool,
     /// The cluster has a group 0, or is about to.
     was_sharded: AtomicBool,
+    /// The only group has prepared parts, and only routed requests wait for their locks.
+    has_locks: AtomicBool,
+    /// Replaces the default in tests.
+    pub(crate) staging_limits: OnceLock<StagingLimits>,
     /// The last seen revision of the home group's records.
     seen: AtomicU64,
     /// Notified when any of this changes, or when group 0 starts on this node.
@@ -52,6 +61,8 @@ impl Default for Shards {
             known: RwLock::default(),
             is_sharded: AtomicBool::new(false),
             was_sharded: AtomicBool::new(false),
+            has_locks: AtomicBool::new(false),
+            staging_limits: OnceLock::new(),
             seen: AtomicU64::new(0),
             news: watch::Sender::new(()),
             requests: requests::Requests::default(),
@@ -90,8 +101,16 @@ impl Shards {
                 self.raise(&self.was_sharded);
             }
         }
-        if !self.is_sharded() && !has_everything(view) {
+        if self.is_sharded() {
+            return;
+        }
+        if !has_all_slots(view) {
             self.raise(&self.is_sharded);
+        }
+        // The view excludes apply, so concurrent callers store the same.
+        let has_locks = has_parts(view);
+        if self.has_locks.load(Ordering::Acquire) != has_locks {
+            self.has_locks.store(has_locks, Ordering::Release);
         }
     }
 
@@ -125,6 +144,17 @@ impl Shards {
         self.is_sharded.load(Ordering::Acquire)
     }
 
+    /// Whether requests must go through the router.
+    #[inline]
+    pub(crate) fn is_routed(&self) -> bool {
+        self.is_sharded() || self.has_locks.load(Ordering::Acquire)
+    }
+
+    /// The configuration to route by.
+    pub(crate) fn routing(&self) -> Option<Arc<Known>> {
+        self.known().or_else(|| (!self.is_sharded()).then(|| Arc::clone(&ONE_GROUP)))
+    }
+
     pub(super) fn was_sharded(&self) -> bool {
         self.was_sharded.load(Ordering::Acquire)
     }
@@ -135,7 +165,8 @@ impl Shards {
         let known = self.known.read();
         let stays = |it: &Configuration| it.is_spread() || it.sizing.is_some();
         let stays = known.as_ref().is_none_or(|it| stays(&it.configuration));
-        if !stays && has_everything(view) {
+        if !stays && has_all_slots(view) && !has_parts(view) {
+            self.has_locks.store(false, Ordering::Release);
             self.is_sharded.store(false, Ordering::Release);
         }
     }
@@ -153,12 +184,15 @@ impl Shards {
     }
 }
 
-/// Whether a group serves all slots, and none is migrating. A prepared part may outlast the other
-/// groups of its transaction, and only routed requests wait for its locks.
+/// Whether a group serves all slots, and none is migrating.
 #[inline]
-fn has_everything(view: &ReadView<'_>) -> bool {
-    view.slots().is_none()
-        || view.has_all_slots() && view.shifts().is_empty() && view.parts_older_than(0).is_empty()
+fn has_all_slots(view: &ReadView<'_>) -> bool {
+    view.slots().is_none() || view.has_all_slots() && view.shifts().is_empty()
+}
+
+#[inline]
+fn has_parts(view: &ReadView<'_>) -> bool {
+    view.slots().is_some() && !view.parts_older_than(0).is_empty()
 }
 
 /// The groups that have slots or are about to get some, and the home group, which is the first.

@@ -261,7 +261,9 @@ fn decide(groups: &[SurvivingGroup]) -> Result<(), SurvivorError> {
                 decision = commit.unwrap_or(decision);
             }
             let step = PartStep::Finish { slot: part.slot, decision, keep_ms: KEPT_MS };
-            run(engine, &Command::Part(Box::new(Part { id, step })))?;
+            let finish = Command::Part(Box::new(Part { id, step }));
+            // A staged part takes several steps.
+            while let Reply::Integer(_) = run(engine, &finish)? {}
         }
     }
     Ok(())

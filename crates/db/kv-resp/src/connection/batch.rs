@@ -49,7 +49,7 @@ impl Budget {
     /// Returns false if the batch must run before this command. A command that the router may
     /// refuse because of its keys' groups gets a batch of its own: otherwise later commands of the
     /// pipeline would overtake its second attempt. So do `FLUSHDB` and `SWAPDB`, which may take
-    /// several steps.
+    /// several steps, and commands that may be staged.
     #[inline]
     pub(super) fn admits(
         &mut self,
@@ -61,7 +61,9 @@ impl Budget {
         let is_alone = (spec.op.is_some() || spec.keys.last == 2)
             && frontend.handle.database().is_sharded()
             && spec.spans_slots(request)
-            || databases::is_changed_by(spec);
+            || databases::is_changed_by(spec)
+            || request.consumed() > limits::BATCHED_REQUEST_BYTES_MAX
+            || spec.keys.last == 2 && may_copy_pages(frontend.handle.database(), spec, request);
         if !is_waiting {
             self.is_alone = is_alone;
             self.long_strings = (BTreeMap::new(), 0);
@@ -111,6 +113,16 @@ impl Budget {
         }
         self.value_bytes <= limits::VALUE_BYTES_BEHIND_WRITES_MAX
     }
+}
+
+/// Whether a command may copy a large collection, as far as this node can tell.
+fn may_copy_pages(database: &Database, spec: &Spec, request: &Request<'_>) -> bool {
+    let has_pages = |view: ReadView<'_>| {
+        let source = view.get(&request[1]).ok().flatten();
+        source.is_some_and(|it| !is_whole(it.meta.kind, &it.value))
+    };
+    (spec.name == "copy" || spec.name.starts_with("rename") && spec.spans_slots(request))
+        && database.complete_view().is_none_or(has_pages)
 }
 
 /// A bound on the reply of a collection command; `None` if the head of its key does not give one.

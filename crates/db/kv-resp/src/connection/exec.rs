@@ -1,8 +1,8 @@
 //! `EXEC`: runs a transaction's commands atomically, and validates the versions that `WATCH`
 //! recorded.
 //!
-//! The commands become one `Transaction`. If it writes, it is one log command, and its reads run
-//! when that is applied; of the keyspace-wide reads, only `DBSIZE` can run there. A read-only
+//! The commands become one `Transaction`. If it writes, it goes through the log, and its reads run
+//! when it is applied; of the keyspace-wide reads, only `DBSIZE` can run there. A read-only
 //! transaction runs on one snapshot. With a single group that is a `ReadView`, from which the
 //! replies are written without a copy.
 
@@ -13,10 +13,10 @@ use kv_commands::{
     Command, Context, Control, Handler, Listing, Method, REPLY_BYTES_MAX, Read, Shape, Source,
     Walk, write_reply,
 };
-use kv_core::limits::BATCH_COMMANDS_MAX;
+use kv_core::limits::{BATCH_COMMANDS_MAX, STAGED_KEYS_MAX};
 use kv_core::{Batch, Reply, SlotSet};
 use kv_node::api::accounts::scope_tokens;
-use kv_node::api::{Freshness, ReadSet};
+use kv_node::api::{Database, Feature, Freshness, ReadSet};
 use resp::{Encoder, Request};
 
 use super::batch::placement;
@@ -28,7 +28,7 @@ use super::{Connection, check};
 use crate::databases::{self, selected_by};
 use crate::error::{CommandError, FromNode as _};
 use crate::executor::{Contender, needs_executor};
-use crate::query;
+use crate::limits;
 use crate::random;
 use crate::session::{Frontend, Session};
 
@@ -144,13 +144,16 @@ impl Connection {
     /// Runs the queued commands and writes their replies.
     pub(super) async fn execute_queue(
         &mut self,
-        queue: &Queue,
+        queue: &Arc<Queue>,
         watched: &Watched,
         terms: &KeptTerms,
     ) -> Result<(), CommandError> {
         let frontend = Arc::clone(&self.frontend);
         let database = frontend.handle.database();
-        let plan = Plan::of(&frontend, self.client.database(), queue);
+        let (shared, selected) =
+            ((Arc::clone(&frontend), Arc::clone(queue)), self.client.database());
+        let mut plan =
+            compute(database, queue, move || Plan::of(&shared.0, selected, &shared.1)).await;
         let contender =
             plan.contend(&frontend, watched, terms.is_empty() && !self.mode.is_tracking);
         if plan.has_script || contender.as_ref().is_some_and(|it| it.is_contended) {
@@ -161,7 +164,7 @@ impl Connection {
             return Box::pin(self.execute_optimistically(queue, watched)).await;
         }
         let writes = plan.writes || terms.has_fence();
-        let fits_a_view = !writes && !plan.excludes_view;
+        let fits_a_view = !writes && !plan.excludes_view && plan.parts.len() <= BATCH_COMMANDS_MAX;
         if fits_a_view && self.answer_from_a_view(queue, &plan, watched).await? {
             return Ok(());
         }
@@ -171,21 +174,22 @@ impl Connection {
                  supported in a transaction that writes"
             )));
         }
-        // A read becomes one command per key, and no replica could decode more than this.
-        if plan.commands.len() > BATCH_COMMANDS_MAX {
+        // A read becomes one command per key.
+        let may_stage = database.supports(Feature::Level11);
+        if plan.commands.len() > if may_stage { STAGED_KEYS_MAX } else { BATCH_COMMANDS_MAX } {
             return Err(CommandError::TOO_MANY_KEYS);
         }
         if plan.database_changes > 0 {
             databases::bulk::check_transaction(database, &plan.commands).await?;
         }
-        let mut transaction = Batch::new();
-        transaction.push_transaction(&watched.compares(), &plan.commands, &Batch::new());
+        let (keys, commands) = (watched.clone(), core::mem::take(&mut plan.commands));
+        let mut batch = compute(database, queue, move || encode(&keys, &commands)).await;
         let reply = if writes {
-            let mut batch = Batch::new();
-            terms.push(&transaction, &mut batch);
-            let batch = scope_tokens(&frontend.handle, self.auth.user(), batch);
+            if !terms.is_empty() {
+                batch = scope_tokens(&frontend.handle, self.auth.user(), terms.wrap(&batch));
+            }
             let own = self.begin_own_writes(&batch);
-            let replies = if terms.is_empty() || !database.is_sharded() {
+            let replies = if terms.is_empty() {
                 let replies = database.execute(batch).await;
                 replies.map_err(CommandError::of_execute)
             } else {
@@ -194,9 +198,8 @@ impl Connection {
             self.end_own_writes(own, replies.as_deref().unwrap_or_default());
             replies?.pop()
         } else {
-            let first = transaction.each().next();
-            let (command, _) = first.ok_or(CommandError::NO_REPLY)?;
-            Some(query::read(database, &command).await?)
+            let replies = database.reads(Freshness::Linearizable).query(batch).await;
+            replies.map_err(CommandError::of_query)?.0.pop()
         };
         match reply {
             Some(Reply::Transaction(done)) if done.succeeded => {
@@ -312,6 +315,25 @@ impl<'a> Results<'a, '_> {
         }
         Ok(walk)
     }
+}
+
+/// Runs work that is linear in a transaction. For a large one, it would stall other connections.
+async fn compute<T: Send + 'static>(
+    database: &Database,
+    queue: &Queue,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    match queue.requests.len() > limits::INLINE_QUEUE_BYTES_MAX {
+        true => Box::pin(database.run_bulk_read(async move { work() })).await,
+        false => work(),
+    }
+}
+
+fn encode(watched: &Watched, commands: &Batch) -> Batch {
+    // Without the spare capacity, the last byte would double it.
+    let mut batch = Batch::with_capacity(commands.bytes().len() + 16);
+    batch.push_transaction(&watched.compares(), commands, &Batch::new());
+    batch
 }
 
 fn walk(listing: &Listing, method: Method) -> Walk {

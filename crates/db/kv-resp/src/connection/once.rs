@@ -94,14 +94,16 @@ impl KeptTerms {
         self.token.is_none() && self.fence.is_none()
     }
 
-    /// Adds the transaction to a batch.
-    pub(super) fn push(&self, transaction: &Batch, batch: &mut Batch) {
+    /// The transaction on these terms.
+    pub(super) fn wrap(&self, transaction: &Batch) -> Batch {
         let fence = self.fence.as_ref();
         let terms = Terms {
             token: self.token.as_deref(),
             fence: fence.map(|(name, token)| Fence { name, token: *token }),
         };
-        terms.push(transaction, batch);
+        let mut batch = Batch::new();
+        terms.push(transaction, &mut batch);
+        batch
     }
 }
 
@@ -143,9 +145,6 @@ impl Connection {
                     "ERR inside MULTI only EXEC can have a token: KONTIKI.ONCE token EXEC, \
                      KONTIKI.FENCE lock token EXEC",
                 ),
-                Handler::Write(_) if bytes > limits::WRITE_REQUEST_BYTES_MAX => {
-                    Err(CommandError::COMMAND_TOO_LARGE)
-                }
                 Handler::Write(write) => {
                     let is_waiting = !self.pending.is_empty();
                     if !self.budget.admits(&self.frontend, command, &request, is_waiting) {

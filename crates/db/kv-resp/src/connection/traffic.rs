@@ -47,9 +47,10 @@ impl Connection {
         refused.map_err(io::Error::other)
     }
 
-    /// Charges the backlog and these buffered bytes to the client's quota.
+    /// Charges the backlog, any open transaction and these buffered bytes to the client's quota.
     fn hold(&mut self, bytes: usize) -> Result<(), QuotaExceeded> {
-        self.held.as_mut().map_or(Ok(()), |held| held.set(self.backlog.bytes() + bytes))
+        let queued = self.transaction.as_ref().map_or(0, |it| it.requests.len());
+        self.held.as_mut().map_or(Ok(()), |held| held.set(self.backlog.bytes() + queued + bytes))
     }
 
     /// Writes the output. `stall` is the timer that runs while the socket takes nothing.

@@ -1,8 +1,9 @@
 //! `MULTI` and the commands that go with it: the queue of a transaction. [`super::exec`] runs it.
 
+use std::sync::Arc;
+
 use bytes::BytesMut;
 use kv_commands::{Command, CommandTable, Control, Handler, Role};
-use kv_core::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use resp::{Decoder, Encoder, Request, encode_request};
 
 use super::notices::{revoke, track};
@@ -67,10 +68,10 @@ impl Connection {
         let Some(queue) = &mut self.transaction else {
             return;
         };
-        if queue.count == BATCH_COMMANDS_MAX
-            || queue.requests.len() + request.consumed() > BATCH_BYTES_MAX
+        if queue.count == limits::QUEUED_COMMANDS_MAX
+            || queue.requests.len() + request.consumed() > limits::QUEUED_BYTES_MAX
         {
-            let error = "ERR the transaction exceeds 65,536 commands or 16 MiB";
+            let error = "ERR the transaction exceeds 1,048,576 commands or 576 MiB";
             return self.refuse(CommandError::fixed(error));
         }
         let arguments: Vec<&[u8]> = request.iter().collect();
@@ -146,7 +147,7 @@ impl Connection {
 
     /// Runs the queued commands.
     pub(super) async fn execute_transaction(&mut self) {
-        let queue = self.transaction.take().unwrap_or_default();
+        let queue = Arc::new(self.transaction.take().unwrap_or_default());
         let watched = core::mem::take(&mut self.watched);
         let terms = core::mem::take(&mut self.terms);
         let before = self.output.len();

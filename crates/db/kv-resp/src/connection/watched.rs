@@ -13,7 +13,7 @@ use crate::error::CommandError;
 use crate::{limits, query};
 
 /// Keys that a transaction depends on, each with the state that it had.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Watched {
     pub(super) keys: Vec<(Vec<u8>, Operand<'static>)>,
     bytes: usize,

@@ -50,6 +50,7 @@ mod shard_sizing;
 mod shard_watches;
 mod shards;
 mod single;
+mod staging;
 mod staleness;
 mod store;
 mod switch;

@@ -208,10 +208,7 @@ async fn keys_and_commands_over_the_limit_are_refused_and_the_connection_lives()
     assert_eq!(show(&client.call(&["GET", &key])), "_");
     assert_eq!(show(&client.call(&["DEL", &key, "a"])), ":0");
     let value = "v".repeat(9 << 20);
-    assert_eq!(
-        show(&client.call(&["MSET", "a", &value, "b", &value])),
-        "-ERR the command exceeds 16 MiB; split it"
-    );
+    assert_eq!(show(&client.call(&["MSET", "a", &value, "b", &value, &key, "v"])), refused);
     assert_eq!(
         client.line("SETRANGE a 536870911 x"),
         "-ERR string exceeds maximum allowed size (proto-max-bulk-len)"

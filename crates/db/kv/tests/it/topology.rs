@@ -252,6 +252,15 @@ async fn commands_match_the_model_with_read_leases() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_match_the_model_when_transactions_are_staged() {
+    for (shape, seed) in [(Shape::OneNode, 7), (SHARDED, 8)] {
+        let deployment = Deployment::start(shape, Transport::Plain).await;
+        crate::staging::scale_down(&deployment.cluster).await;
+        assert_commands_on(&deployment, seed, SAMPLE_STEPS).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn limits_match_the_model_on_one_node_with_tls() {
     assert_limits(Shape::OneNode, Transport::Tls, &[&SMALL, &MEDIUM, &LARGE]).await;
 }

@@ -126,11 +126,12 @@ async fn a_token_belongs_to_its_user_and_outlives_the_watch() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_or_read_of_too_many_keys_is_refused() {
+async fn a_transaction_may_have_more_commands_than_a_log_entry() {
     let cluster = TestCluster::started(1).await;
+    crate::staging::enabled(&cluster).await;
     let server = listen(cluster.handle(n(1)), Options::default());
     let mut client = Client::connect(server.local_addr());
-    for (count, reply) in [(65_535, "*2 +OK :65535"), (65_536, "-ERR a transaction or")] {
+    for (count, reply) in [(65_535, "*2 +OK :65535"), (65_536, "*2 +OK :65536")] {
         talk(&mut client, "MULTI -> +OK\nSET k v -> +QUEUED");
         client.call(&[vec!["EXISTS"], vec!["k"; count]].concat());
         let found = client.line("EXEC");

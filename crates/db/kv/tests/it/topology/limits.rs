@@ -16,7 +16,7 @@ use super::model::{
     KEY_BYTES_MAX, LOCK_NAME_BYTES_MAX, MIB, OWNER_BYTES_MAX, TOKEN_BYTES_MAX, VALUE_BYTES_MAX,
     now_ms,
 };
-use super::session::{QUEUED_MAX, REQUEST_BYTES_MAX, WATCHED_MAX, WRITE_BYTES_MAX, encoded_bytes};
+use super::session::{QUEUED_MAX, READ_KEYS_MAX, WATCHED_MAX, encoded_bytes};
 use super::table::{Request, words};
 
 /// Arguments of a RESP request.
@@ -58,17 +58,17 @@ pub(super) const MEDIUM: [Limit; 6] = [
 pub(super) const LARGE: [Limit; 3] = [
     ("bytes of a value", VALUE_BYTES_MAX, value_bytes),
     ("bytes of a value that grows", VALUE_BYTES_MAX, grown_bytes),
-    ("bytes of a write", WRITE_BYTES_MAX, write_bytes),
+    ("bytes of a write, beyond a log entry", 17 * MIB, write_bytes),
 ];
 
 /// Limits that take seconds each, and are left to long runs.
 pub(super) const HUGE: [Limit; 7] = [
-    ("bytes of a transaction", WRITE_BYTES_MAX, transaction_bytes),
+    ("bytes of a transaction, beyond a log entry", 17 * MIB, transaction_bytes),
     ("bytes that a transaction reads", 32 * MIB, read_bytes),
     ("commands of a transaction", QUEUED_MAX, queued_commands),
-    ("keys of a read", QUEUED_MAX, read_keys),
+    ("keys of a read", READ_KEYS_MAX, read_keys),
     ("arguments of a request", ARGUMENTS_MAX, arguments),
-    ("bytes of a request", REQUEST_BYTES_MAX, request_bytes),
+    ("bytes of a long request", 64 * MIB, request_bytes),
     ("cells of LCS's table, in rows of 2", (1 << 23) - 1, lcs_bytes),
 ];
 

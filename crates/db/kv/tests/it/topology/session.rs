@@ -10,10 +10,10 @@ use super::expect::{Expect, is_error};
 use super::model::{MIB, Model, OWNER_BYTES_MAX, TOKEN_BYTES_MAX, VALUE_BYTES_MAX, parse_integer};
 use super::table::{CommandTable, Request, server_reply};
 
-pub(super) const WRITE_BYTES_MAX: usize = 16 * MIB;
-/// The line end after the last argument does not count.
-pub(super) const REQUEST_BYTES_MAX: usize = 64 * MIB + 2;
-pub(super) const QUEUED_MAX: usize = 65_536;
+/// Of one request, and of those of a transaction.
+const REQUEST_BYTES_MAX: usize = 576 * MIB;
+pub(super) const QUEUED_MAX: usize = 1 << 20;
+pub(super) const READ_KEYS_MAX: usize = 65_536;
 pub(super) const WATCHED_MAX: usize = 1_024;
 const SAVED_BYTES_MAX: usize = MIB;
 const TRANSACTION_REPLY_BYTES_MAX: usize = 32 * MIB;
@@ -104,21 +104,18 @@ impl<'a> Session<'a> {
         }
         if let Some(transaction) = &mut self.transaction {
             transaction.bytes += bytes;
-            if transaction.requests.len() == QUEUED_MAX || transaction.bytes > WRITE_BYTES_MAX {
+            if transaction.requests.len() == QUEUED_MAX || transaction.bytes > REQUEST_BYTES_MAX {
                 return Err(Expect::Error("ERR the transaction exceeds"));
             }
             transaction.requests.push(words);
             return Ok(Expect::simple("QUEUED"));
-        }
-        if command.is_write && bytes > WRITE_BYTES_MAX {
-            return Err(Expect::Error("ERR the command exceeds 16 MiB"));
         }
         Ok(self.guarded(prefixes, found, |session| session.command(words, found)))
     }
 
     fn command(&mut self, words: &[Bytes], found: &Value) -> Expect {
         let name = &self.table.find(words).unwrap().name;
-        if self.model.is_sharded && words.len() - 1 > QUEUED_MAX && is_operation_limit(found) {
+        if self.model.is_sharded && words.len() - 1 > READ_KEYS_MAX && is_operation_limit(found) {
             return Expect::Error("ERR");
         }
         let reply = self.model.run(name, words, found);
@@ -208,7 +205,7 @@ impl<'a> Session<'a> {
         }
         let costs = commands().zip(requests);
         let costs = costs.map(|(it, words)| if it.is_write { 1 } else { words.len() - 1 });
-        if may_refuse && costs.sum::<usize>() > QUEUED_MAX && is_operation_limit(found) {
+        if may_refuse && costs.sum::<usize>() > READ_KEYS_MAX && is_operation_limit(found) {
             return Expect::Error("ERR");
         }
         self.guarded(prefixes, found, |session| {
