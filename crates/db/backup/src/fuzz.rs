@@ -1,10 +1,12 @@
-//! Fuzz entry point: reads arbitrary bytes as a backup.
+//! Fuzz entry point: reads arbitrary bytes as a backup, and as the files of an archive.
 
 use std::io::{Read as _, Write as _};
 
 use engine::{Engine as _, MemoryEngine};
+use stdx::{GroupId, LogIndex};
 
-use crate::{About, Contents, Writer};
+use crate::archive::{Catalog, FileReader, FileWriter, Position, Timestamp};
+use crate::{About, Contents, Reader, Writer};
 
 /// Reads bytes as a backup, and as the snapshot in one: an error or records, and no panic.
 ///
@@ -15,9 +17,19 @@ pub fn backup(bytes: &[u8]) {
     read(bytes);
     // Also with valid checksums, which random input would never have.
     read(&wrap(bytes));
+    let names = Vec::from_iter(String::from_utf8_lossy(bytes).lines().map(str::to_owned));
+    let catalog = Catalog::new(&names);
+    for range in catalog.ranges() {
+        let plan = catalog.plan(*range.end()).expect("a listed time can be restored");
+        assert!(plan.files.iter().all(|file| names.contains(file)));
+    }
+    for time in names.iter().filter_map(|it| Timestamp::parse(it)) {
+        assert!(Timestamp::parse(&time.to_string()).is_none_or(|again| again == time));
+    }
 }
 
 fn read(bytes: &[u8]) {
+    drop(FileReader::open(&mut &*bytes).and_then(FileReader::verify));
     let Ok(mut contents) = Contents::open(bytes) else {
         return;
     };
@@ -48,5 +60,18 @@ pub fn samples() -> Vec<Vec<u8>> {
     let mut snapshot = Vec::new();
     let mut source = engine.snapshot().expect("it is in memory");
     source.read_to_end(&mut snapshot).expect("it is in memory");
-    vec![wrap(&snapshot), snapshot]
+    let [first, second] = [1, 2].map(|it| format!("{it:013}-{it:016x}"));
+    let names = format!("{first}.full\n{second}_{first}_{first}.step\n2027-01-02T10:46:28.5+01:00");
+    vec![wrap(&snapshot), snapshot, names.into(), archive_content().expect("it is in memory")]
+}
+
+fn archive_content() -> std::io::Result<Vec<u8>> {
+    let (group, index) = (GroupId::new(1), LogIndex::new(1));
+    let (mut bytes, mut content) = (Vec::new(), Vec::new());
+    let positions = [(group, Position { index, now_ms: 1 })].into();
+    let mut file = FileWriter::new(&mut bytes, &About::default(), &positions)?;
+    file.entry(group, index, b"entry")?;
+    file.finish()?;
+    Reader::open(&bytes[..]).map_err(std::io::Error::other)?.read_to_end(&mut content)?;
+    Ok(content)
 }

@@ -17,6 +17,8 @@
 //! Reading and writing need memory for one or two blocks, regardless of the backup's size.
 
 mod about;
+#[doc(hidden)]
+pub mod archive;
 mod contents;
 mod copy;
 mod error;

@@ -3,6 +3,8 @@
 #![expect(clippy::unwrap_used, reason = "a test may stop at the first surprise")]
 #![expect(clippy::cast_possible_truncation, reason = "any bytes will do")]
 
+mod archive;
+
 use std::io::{Read as _, Write as _};
 
 use backup::{About, BackupError, Contents, Reader, Writer};

@@ -1,0 +1,21 @@
+//! A cluster's archive for point-in-time recovery: full backups, and the Raft logs between them.
+//!
+//! A *restore point* names a log position in every group, which together were the cluster's state
+//! at one instant. Its file has the entries since its parent point, and a snapshot of each group
+//! that the parent lacks. A *full backup* has a snapshot of every group, each taken at some time
+//! after one point. Replaying the files after that point makes the snapshots consistent.
+//!
+//! Files are immutable and have unique names, and they hold only committed entries. So archivers
+//! need no lock: a deposed one merely adds a branch, whose points are valid too.
+
+mod catalog;
+mod file;
+mod name;
+mod replay;
+mod time;
+
+pub use catalog::{Catalog, Plan};
+pub use file::{FileReader, FileWriter, Position, Positions};
+pub use name::{Coverage, Point, PointId};
+pub use replay::{Replay, ReplayError};
+pub use time::Timestamp;

@@ -1,0 +1,168 @@
+//! The content of an archive's files, inside the blocks of the backup format.
+//!
+//! ```text
+//! content    "archive 1\n" | count u64 | position .. | item ..
+//! position   group u64 | index u64 | cluster time u64           none in a full backup
+//! item       group u64 | index u64 | length u64 | bytes
+//! ```
+//!
+//! An item is a log entry's payload or, with index 0, a chunk of a snapshot. An empty chunk ends
+//! the snapshot.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::{self, Read, Write};
+
+use stdx::{GroupId, LogIndex};
+
+use crate::about::About;
+use crate::reader::Reader;
+use crate::writer::Writer;
+
+const MAGIC: [u8; 10] = *b"archive 1\n";
+
+/// The largest item, which is also the largest message between nodes.
+const ITEM_BYTES_MAX: u64 = 64 << 20;
+
+/// A group's state at a restore point.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Position {
+    /// Its last entry.
+    pub index: LogIndex,
+    /// Its cluster time after that entry.
+    pub now_ms: u64,
+}
+
+/// The groups of a restore point. The home group is the first.
+pub type Positions = BTreeMap<GroupId, Position>;
+
+/// Writes a file. Every error is that of the output.
+pub struct FileWriter<'a>(Writer<&'a mut dyn Write>);
+
+impl<'a> FileWriter<'a> {
+    /// Writes the header.
+    pub fn new(out: &'a mut dyn Write, about: &About, positions: &Positions) -> io::Result<Self> {
+        let mut file = Self(Writer::new(out, about)?);
+        file.0.write_all(&MAGIC)?;
+        file.numbers(&[positions.len() as u64])?;
+        for (group, position) in positions {
+            file.numbers(&[group.get(), position.index.get(), position.now_ms])?;
+        }
+        Ok(file)
+    }
+
+    /// Appends a log entry.
+    pub fn entry(&mut self, group: GroupId, index: LogIndex, payload: &[u8]) -> io::Result<()> {
+        self.numbers(&[group.get(), index.get(), payload.len() as u64])?;
+        self.0.write_all(payload)
+    }
+
+    /// Appends a chunk of a snapshot. The last one is empty.
+    pub fn snapshot_chunk(&mut self, group: GroupId, chunk: &[u8]) -> io::Result<()> {
+        self.entry(group, LogIndex::ZERO, chunk)
+    }
+
+    /// Completes the file.
+    pub fn finish(self) -> io::Result<()> {
+        self.0.finish().map(drop)
+    }
+
+    fn numbers(&mut self, numbers: &[u64]) -> io::Result<()> {
+        numbers.iter().try_for_each(|number| self.0.write_all(&number.to_le_bytes()))
+    }
+}
+
+impl fmt::Debug for FileWriter<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FileWriter").finish_non_exhaustive()
+    }
+}
+
+/// Reads a file. An error means that it is damaged or unreadable.
+pub struct FileReader<'a> {
+    reader: Reader<&'a mut dyn Read>,
+    /// The groups of its restore point.
+    pub positions: Positions,
+    /// The bytes of the current item.
+    pub(super) item: Vec<u8>,
+}
+
+impl<'a> FileReader<'a> {
+    /// Reads the header.
+    pub fn open(source: &'a mut dyn Read) -> io::Result<Self> {
+        let mut reader = Reader::open(source).map_err(io::Error::other)?;
+        let mut magic = [0; MAGIC.len()];
+        reader.read_exact(&mut magic)?;
+        if magic != MAGIC {
+            return Err(io::Error::other("it is not an archive's file, or needs a newer release"));
+        }
+        let mut positions = Positions::new();
+        for _ in 0..number(&mut reader)? {
+            let group = GroupId::new(number(&mut reader)?);
+            let index = LogIndex::new(number(&mut reader)?);
+            positions.insert(group, Position { index, now_ms: number(&mut reader)? });
+        }
+        Ok(Self { reader, positions, item: Vec::new() })
+    }
+
+    /// The file's provenance.
+    #[must_use]
+    pub const fn about(&self) -> &About {
+        self.reader.about()
+    }
+
+    /// Reads the rest of the file, which verifies its checksums.
+    pub fn verify(mut self) -> io::Result<()> {
+        while self.advance()?.is_some() {}
+        Ok(())
+    }
+
+    /// Reads the next item.
+    pub(super) fn advance(&mut self) -> io::Result<Option<(GroupId, LogIndex)>> {
+        let mut first = [0];
+        if self.reader.read(&mut first)? == 0 {
+            return Ok(None);
+        }
+        let group = number(&mut first.as_slice().chain(&mut self.reader))?;
+        let (index, length) = (number(&mut self.reader)?, number(&mut self.reader)?);
+        self.item.clear();
+        self.reader.by_ref().take(length.min(ITEM_BYTES_MAX)).read_to_end(&mut self.item)?;
+        if self.item.len() as u64 != length {
+            return Err(io::Error::other("an item is truncated or too long"));
+        }
+        Ok(Some((GroupId::new(group), LogIndex::new(index))))
+    }
+}
+
+impl fmt::Debug for FileReader<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FileReader").finish_non_exhaustive()
+    }
+}
+
+/// The snapshot that begins with a file's current item.
+pub(super) struct Snapshot<'f, 'a> {
+    pub(super) file: &'f mut FileReader<'a>,
+    /// The bytes of the current item that were read.
+    pub(super) taken: usize,
+}
+
+impl Read for Snapshot<'_, '_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        if self.taken > 0 && self.taken == self.file.item.len() {
+            self.taken = 0;
+            if self.file.advance()?.is_none_or(|(_, index)| index != LogIndex::ZERO) {
+                return Err(io::Error::other("a snapshot is truncated"));
+            }
+        }
+        let count = (&self.file.item[self.taken..]).read(into)?;
+        self.taken += count;
+        Ok(count)
+    }
+}
+
+fn number(source: &mut dyn Read) -> io::Result<u64> {
+    let mut bytes = [0; 8];
+    source.read_exact(&mut bytes)?;
+    Ok(u64::from_le_bytes(bytes))
+}
