@@ -43,6 +43,12 @@ pub trait Engine: Send + Sync {
     /// [`Self::apply`]: take it, read, drop it; never hold it across an `await`.
     fn view(&self) -> ReadView<'_>;
 
+    /// A view in which no entry is half applied. It waits for the current one. Internal.
+    #[doc(hidden)]
+    fn view_between_entries(&self) -> ReadView<'_> {
+        self.view()
+    }
+
     /// Writes everything that changed since the last checkpoint, with the applied index,
     /// atomically. For a background thread: applying continues meanwhile. Returns the index of the
     /// checkpoint. It survives a crash of the process, and of the machine if [`Self::persist`]

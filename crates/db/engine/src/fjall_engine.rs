@@ -482,6 +482,11 @@ impl Engine for FjallEngine {
         ReadView(Source::Fjall(FjallView::new(self)))
     }
 
+    fn view_between_entries(&self) -> ReadView<'_> {
+        let _between_entries = self.apply_lock.lock();
+        ReadView(Source::Fjall(FjallView::new(self)))
+    }
+
     fn checkpoint(&self) -> Result<LogIndex, EngineError> {
         self.checkpoint_now()
     }

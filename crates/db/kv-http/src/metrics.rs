@@ -25,6 +25,7 @@ pub(super) fn render(sources: &Sources) -> Exposition {
     groups(&sources.handle.monitor().groups(), &mut text);
     sources.handle.monitor().collect_resources(&mut text);
     sources.handle.monitor().collect_verdicts(&mut text);
+    sources.handle.monitor().collect_archive(&mut text);
     health(&sources.handle.monitor().health(), &mut text);
     let help = "1 while a group that this node leads cannot commit in enough zones.";
     let lacks_zones = u8::from(sources.handle.monitor().lacks_zones());

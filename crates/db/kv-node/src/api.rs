@@ -18,6 +18,8 @@ mod staging;
 
 use std::sync::Arc;
 
+#[doc(hidden)]
+pub use crate::archive::{ArchiveError, ArchiveSource, Cut, GroupSnapshot, GroupState};
 use crate::node::handle::ReplicaHandle;
 pub use crate::shards::supply::SupplyError;
 #[doc(hidden)]

@@ -5,6 +5,7 @@
 pub mod accounts;
 pub mod activity;
 pub mod api;
+mod archive;
 mod bootstrap;
 mod clock;
 mod compat;

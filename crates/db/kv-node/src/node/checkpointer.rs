@@ -300,9 +300,22 @@ impl CheckpointThread {
         // Even without space for a new checkpoint, the log can be compacted up to the last one.
         let stats = engine.stats();
         let through = LogIndex::new(stats.checkpoint_index);
+        let through = self.archive_limit(replica).map_or(through, |limit| limit.min(through));
         let (group, spares) = (replica.group, spares(&stats));
         self.shared.inbox.control(Control::Compact { group, through, spares });
         Ok(done)
+    }
+
+    /// The entry after which the log is retained for the archive.
+    fn archive_limit(&self, replica: &Replica) -> Option<LogIndex> {
+        let node = &self.shared;
+        let free = free_bytes(&node.config.data_dir).ok().filter(|_| !node.full_disk.is_full())?;
+        let spare = free.saturating_sub(node.config.disk_reserve.get());
+        node.archive.retained_after(
+            replica.group,
+            node.applied_bytes.load(Ordering::Relaxed),
+            spare,
+        )
     }
 
     /// Writes a checkpoint. Returns false if the disk is full, which loses nothing: the log holds

@@ -10,6 +10,7 @@ use kv_core::{ClockReport, ReplyError};
 use listen::{Boxed, ReadHalf, WriteHalf};
 use stdx::{LogIndex, NodeId};
 
+use crate::archive::session::answer_archiver;
 use crate::clock;
 use crate::error::{AdminError, ExecuteError};
 use crate::features::Features;
@@ -201,6 +202,7 @@ impl Owner for PeerEndpoint {
             match first {
                 (Kind::Fetch, body) => answer_fetch(&home, body, reader, writer).await,
                 (Kind::Push, body) => bus::serve(&home, body, reader, writer).await,
+                (Kind::Archive, body) => answer_archiver(&home, body, reader, writer).await,
                 (Kind::Verify, body) => answer_verify(&home, body, reader, writer).await,
                 (_, body) => answer_follow(&home, body, reader, writer).await,
             }

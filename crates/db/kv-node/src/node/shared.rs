@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 use crate::accounts::Permissions;
 use crate::activity::Activity;
+use crate::archive::state::ArchiveState;
 use crate::config::{Config, Valid};
 use crate::features::Features;
 use crate::node::disk_watch::DiskCalls;
@@ -55,6 +56,7 @@ pub(crate) struct Shared {
     pub(crate) connections: Connections,
     pub(crate) activity: Activity,
     pub(crate) reports: Reports,
+    pub(crate) archive: ArchiveState,
     /// The per-client quotas, if any are configured.
     pub(crate) quotas: Option<ClientQuotas>,
     /// Whether writes are refused for lack of disk space.

@@ -17,6 +17,7 @@ use crate::accounts::Permissions;
 use crate::activity::Activity;
 use crate::api::Handle;
 use crate::api::admission::Admission;
+use crate::archive::state::ArchiveState;
 use crate::bootstrap::cluster_id::ClusterId;
 use crate::clock;
 use crate::config::{Cluster, Config, Valid};
@@ -422,6 +423,7 @@ fn share(
         quotas,
         connections: Connections::of(identity.node),
         reports: Reports::default(),
+        archive: ArchiveState::default(),
         activity: Activity::default(),
         metrics: Metrics::new(),
         full_disk: FullDisk::default(),
@@ -459,6 +461,7 @@ fn start_threads(
         checkpointer: Arc::new(Checkpointer::new(step.max(1))),
     };
     let reader = log.reader();
+    shared.archive.set_log(&reader);
     // From here on there are reference cycles, which the runner breaks at shutdown.
     for group in &groups {
         group.host.tell_system();

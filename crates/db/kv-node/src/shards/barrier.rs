@@ -30,9 +30,8 @@ const SETTLED_MAX: Duration = Duration::from_secs(15);
 /// The longest time for which writes are blocked.
 const WRITES_BLOCKED_MAX: Duration = Duration::from_secs(2);
 
-const fn millis(duration: Duration) -> u64 {
-    // All durations here are whole seconds.
-    duration.as_secs() * 1_000
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn push(batch: &mut Batch, id: &[u8], step: PartStep<'_>) {
@@ -59,7 +58,7 @@ impl GroupClient {
         let was_set = match self.settle(id, groups).await {
             Ok(()) => {
                 let for_ms = millis(WRITES_BLOCKED_MAX);
-                self.all_do(id, groups, PartStep::Stand { for_ms }).await
+                self.all_do(id, groups, &[PartStep::Stand { for_ms }]).await
             }
             Err(error) => Err(error),
         };
@@ -75,12 +74,22 @@ impl GroupClient {
         while self.is_staging() && backoff.wait().await {
             backoff.prolong_if(|| true);
         }
+        self.settle_for(id, groups, SETTLED_MAX).await
+    }
+
+    /// As [`Self::settle`], with the time after which the barrier expires.
+    pub(crate) async fn settle_for(
+        &self,
+        id: &[u8],
+        groups: &[GroupId],
+        limit: Duration,
+    ) -> Result<(), ExecuteError> {
         for group in groups {
             let mut backoff = Backoff::new(self.node.config.leader_wait);
             loop {
                 let mut batch = Batch::new();
                 found(&mut batch, *group);
-                let for_ms = millis(SETTLED_MAX);
+                let for_ms = millis(limit);
                 push(&mut batch, id, PartStep::Settle { for_ms });
                 let asked = self.ask(*group, batch).await;
                 backoff.prolong_if(|| self.is_staging());
@@ -96,27 +105,40 @@ impl GroupClient {
         Ok(())
     }
 
-    /// Ends a barrier. Returns true if it held in all groups until then.
-    pub(crate) async fn resume(&self, id: &[u8], groups: &[GroupId]) -> Result<bool, ExecuteError> {
-        self.all_do(id, groups, PartStep::Resume).await
+    /// Blocks writes in one round. Returns false if a group has a prepared transaction.
+    pub(crate) async fn block_writes(
+        &self,
+        id: &[u8],
+        groups: &[GroupId],
+        limit: Duration,
+    ) -> Result<bool, ExecuteError> {
+        let for_ms = millis(limit);
+        self.all_do(id, groups, &[PartStep::Settle { for_ms }, PartStep::Stand { for_ms }]).await
     }
 
-    /// Runs a step in all groups, and returns whether it succeeded in all.
+    /// Ends a barrier. Returns true if it held in all groups until then.
+    pub(crate) async fn resume(&self, id: &[u8], groups: &[GroupId]) -> Result<bool, ExecuteError> {
+        self.all_do(id, groups, &[PartStep::Resume]).await
+    }
+
+    /// Runs steps in all groups, and returns whether the last succeeded in all.
     async fn all_do(
         &self,
         id: &[u8],
         groups: &[GroupId],
-        step: PartStep<'_>,
+        steps: &[PartStep<'_>],
     ) -> Result<bool, ExecuteError> {
         let mut batches = BTreeMap::new();
         for group in groups {
             let mut batch = Batch::new();
-            push(&mut batch, id, step.clone());
+            // Any step would make an uninitialized group claim all slots.
+            found(&mut batch, *group);
+            steps.iter().for_each(|step| push(&mut batch, id, step.clone()));
             batches.insert(*group, (batch, Vec::new()));
         }
         let mut did = true;
         for (_, outcome) in self.ask_all(batches).await {
-            did &= outcome? == [Reply::Ok];
+            did &= outcome?.last() == Some(&Reply::Ok);
         }
         Ok(did)
     }

@@ -23,6 +23,7 @@
 //! probe        hello                                             instead of a hello; see probe.rs
 //! relay        target u64 | hello                                instead of a hello; see relay.rs
 //! verify       group u64 | id u64 | hello                        instead of a hello; see verify/remote.rs
+//! archive      hello                                             instead of a hello; see archive/session.rs
 //! clocks       nothing, or 1 u8 | wall clock in ms u64 | cluster time known u8
 //!              | cluster time in ms u64 | is leader u8
 //! levels       nothing, or 3 u8 | length u32 | supported u32 | enabled u32 | pledged u32 | founding u8
@@ -96,6 +97,7 @@ pub(crate) enum Kind {
     Relay = 21,
     Missed = 22,
     Verify = 23,
+    Archive = 30,
 }
 
 impl Kind {
@@ -119,6 +121,7 @@ impl Kind {
             21 => Self::Relay,
             22 => Self::Missed,
             23 => Self::Verify,
+            30 => Self::Archive,
             _ => return None,
         })
     }

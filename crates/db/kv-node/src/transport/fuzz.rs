@@ -117,7 +117,7 @@ fn decode(kind: Kind, mut body: Bytes) -> Result<(), FrameError> {
             take_chunk(&mut body)?;
             decode(Kind::Hello, body)?;
         }
-        Kind::Probe => decode(Kind::Hello, body)?,
+        Kind::Probe | Kind::Archive => decode(Kind::Hello, body)?,
         Kind::Relay => {
             take_u64(&mut body)?;
             decode(Kind::Hello, body)?;
@@ -128,6 +128,7 @@ fn decode(kind: Kind, mut body: Bytes) -> Result<(), FrameError> {
         Kind::Chunk => {
             drop(push_core::wire::Response::decode(&body));
             drop(super::probe::decode_answer(body.clone()));
+            drop(crate::archive::request::Request::decode(&mut body.clone()));
             drop(engine::Digest::decode(&body));
             drop(take_revisions(body)?);
         }

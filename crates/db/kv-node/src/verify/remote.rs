@@ -15,7 +15,7 @@ use crate::transport::peers::Transport;
 use crate::transport::stream;
 use crate::verify::session::{Session, Step, StepReply};
 
-const MALFORMED: FrameError = FrameError::Malformed { what: "an item of a verification" };
+const MALFORMED: FrameError = FrameError::Malformed { what: "an item of a session" };
 
 /// The coordinator's end.
 pub(super) struct Remote {
@@ -90,7 +90,11 @@ async fn serve(
     }
 }
 
-async fn send(writer: &mut WriteHalf, kind: Kind, body: &[u8]) -> Result<(), FrameError> {
+pub(crate) async fn send(
+    writer: &mut WriteHalf,
+    kind: Kind,
+    body: &[u8],
+) -> Result<(), FrameError> {
     let mut item = ItemBuilder::new(kind);
     item.body().put_slice(body);
     writer.write_all(&item.finish()).await?;
@@ -98,7 +102,7 @@ async fn send(writer: &mut WriteHalf, kind: Kind, body: &[u8]) -> Result<(), Fra
 }
 
 /// Waits for a peer's next chunk, for as long as the peer is live.
-async fn receive(
+pub(crate) async fn receive(
     transport: &Transport,
     peer: NodeId,
     reader: &mut ItemReader<ReadHalf>,

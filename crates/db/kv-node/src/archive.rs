@@ -1,0 +1,169 @@
+//! What an archiver needs from the cluster: consistent cuts, log entries and snapshots.
+//!
+//! The archiver runs on a thread of the home group's leader, and pulls from any replica. Writes
+//! never wait for it: nodes only retain a bounded amount of log ([`state`]).
+
+mod client;
+mod cut;
+pub(crate) mod request;
+pub(crate) mod session;
+pub(crate) mod state;
+
+use core::sync::atomic::Ordering;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use exposition::Exposition;
+use stdx::{ByteSize, GroupId, LogIndex};
+use tokio::runtime;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+use crate::api::admin::Admin;
+use crate::api::monitor::Monitor;
+use crate::config::Cluster;
+use crate::features::level::Feature;
+use client::{Client, Link};
+pub use cut::Cut;
+pub use request::{ArchiveError, GroupState};
+use request::{Progress, Request};
+
+/// The cluster, for an archiver. Calls block, so they must be made outside the runtime. Internal.
+#[derive(Clone, Debug)]
+pub struct ArchiveSource {
+    client: Client,
+    runtime: runtime::Handle,
+    /// Whether cuts are allowed. Locked during one.
+    is_open: Arc<Mutex<bool>>,
+}
+
+/// A group's snapshot that is being read. Internal.
+#[derive(Debug)]
+pub struct GroupSnapshot {
+    /// Its last entry.
+    pub index: LogIndex,
+    link: Arc<Mutex<Link>>,
+}
+
+impl Admin {
+    /// Makes this node retain up to `backlog_max` of log that is not archived yet. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn archive_source(&self, backlog_max: ByteSize) -> ArchiveSource {
+        self.home.node().archive.enable(backlog_max);
+        ArchiveSource {
+            client: Client::new(self.home.clone()),
+            runtime: runtime::Handle::current(),
+            is_open: Arc::new(Mutex::new(true)),
+        }
+    }
+}
+
+impl Monitor {
+    /// Appends the archive's lag, if this node has an archive. Internal.
+    #[doc(hidden)]
+    pub fn collect_archive(&self, text: &mut Exposition) {
+        if let Some(lag) = self.home.node().archive.lag() {
+            let help = "Age of the latest restore point that this node knows, or else its uptime.";
+            text.one("kontiki_archive_lag_seconds", "gauge", help, lag.as_secs_f64());
+        }
+    }
+}
+
+impl ArchiveSource {
+    /// Whether this node should archive now.
+    #[must_use]
+    pub fn is_leader(&self) -> bool {
+        let home = &self.client.home;
+        home.replica.published.is_leading() && !home.node().shutting_down.load(Ordering::Acquire)
+    }
+
+    /// The cluster's unique id, once every member supports archiving.
+    #[must_use]
+    pub fn cluster_id(&self) -> Option<u64> {
+        let node = self.client.home.node();
+        // A cluster that grew from a single node has a random number instead of a name.
+        let is_named = matches!(node.config.cluster, Cluster::Static { .. });
+        let number = (!is_named).then_some(node.identity.cluster);
+        node.enrolment.id.get().or(number).filter(|_| node.features.has_enabled(Feature::Level11))
+    }
+
+    /// The name of the latest restore point that this node was told of.
+    #[must_use]
+    pub fn last_point(&self) -> Option<Bytes> {
+        self.client.home.node().archive.last_point()
+    }
+
+    /// The groups that a cut must include now.
+    #[doc(hidden)]
+    pub fn groups(&self) -> Result<Vec<GroupId>, ArchiveError> {
+        let client = self.client.clone();
+        self.run(async move { cut::groups(&client).await })
+    }
+
+    /// The state of these groups at one instant during the call.
+    #[doc(hidden)]
+    pub fn cut(&self, groups: Vec<GroupId>) -> Result<Cut, ArchiveError> {
+        let (client, is_open) = (self.client.clone(), Arc::clone(&self.is_open));
+        self.run(async move {
+            let is_open = is_open.lock().await;
+            if !*is_open {
+                return Err(ArchiveError::new("the node is shutting down"));
+            }
+            cut::take(&client, &groups).await
+        })
+    }
+
+    /// The payloads of at least one of the committed entries `from..=to`. `None` if every live
+    /// replica has compacted the first.
+    #[doc(hidden)]
+    pub fn entries(
+        &self,
+        group: GroupId,
+        from: LogIndex,
+        to: LogIndex,
+    ) -> Result<Option<Vec<Bytes>>, ArchiveError> {
+        let client = self.client.clone();
+        self.run(async move { client.entries(group, from, to).await })
+    }
+
+    /// Opens a snapshot that contains the entry `from`.
+    #[doc(hidden)]
+    pub fn snapshot(&self, group: GroupId, from: LogIndex) -> Result<GroupSnapshot, ArchiveError> {
+        let client = self.client.clone();
+        let (index, link) = self.run(async move { client.snapshot(group, from).await })?;
+        Ok(GroupSnapshot { index, link: Arc::new(Mutex::new(link)) })
+    }
+
+    /// The next chunk of a snapshot. The last one is empty.
+    #[doc(hidden)]
+    pub fn chunk(&self, snapshot: &GroupSnapshot) -> Result<Bytes, ArchiveError> {
+        let (home, link) = (self.client.home.clone(), Arc::clone(&snapshot.link));
+        self.run(async move { link.lock().await.ask(&home, Request::Chunk).await })
+    }
+
+    /// Tells all nodes of a stored point, so that they may compact their logs up to it.
+    pub fn announce(&self, point: String, cut: &Cut, is_restorable: bool) {
+        let indexes: BTreeMap<_, _> = cut.groups.iter().map(|(id, it)| (*id, it.index)).collect();
+        let age_ms = self.client.home.replica.date_ms().saturating_sub(cut.date_ms);
+        self.client.announce(&Progress { point: point.into(), is_restorable, age_ms, indexes });
+    }
+
+    /// Waits for the current cut and refuses others, so that a shutdown leaves no write barrier.
+    pub async fn close(&self) {
+        // A barrier has expired by then.
+        let limit = self.client.home.node().config.leader_wait / 2;
+        if let Ok(mut is_open) = timeout(limit, self.is_open.lock()).await {
+            *is_open = false;
+        }
+    }
+
+    /// Runs a task. Polling it on this thread would panic once the runtime has shut down.
+    fn run<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = Result<T, ArchiveError>> + Send + 'static,
+    ) -> Result<T, ArchiveError> {
+        self.runtime.block_on(self.runtime.spawn(task))?
+    }
+}

@@ -1,0 +1,180 @@
+//! Answers an archiver's requests from this node's replicas.
+//!
+//! A peer opens a dedicated connection with its hello, and then sends each request as a chunk. The
+//! reply is a chunk or a refusal.
+
+use core::fmt;
+use core::sync::atomic::Ordering;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use engine::SnapshotSource;
+use listen::{ReadHalf, WriteHalf};
+use stdx::{GroupId, LogIndex};
+use tokio::task::{JoinSet, spawn_blocking};
+use wal::ReadError;
+
+use crate::archive::request::{ArchiveError, GroupState, Request};
+use crate::log_entry::KIND_DATA;
+use crate::node::handle::ReplicaHandle;
+use crate::node::replica::Replica;
+use crate::shards::backoff::Backoff;
+use crate::transport::frame::{FrameError, ItemReader, Kind, put_chunk};
+use crate::verify::remote::{receive, send};
+
+/// The approximate size of a reply with entries, or with a chunk of a snapshot.
+const REPLY_BYTES: usize = 1 << 20;
+
+/// The age at which a prepared transaction counts as stuck.
+const STUCK_MS: u64 = 1_000;
+
+/// The state of one connection.
+#[derive(Default)]
+pub(super) struct Session {
+    snapshot: Option<Box<dyn SnapshotSource>>,
+}
+
+impl Session {
+    pub(super) async fn answer(
+        &mut self,
+        home: &ReplicaHandle,
+        request: Request,
+    ) -> Result<Bytes, ArchiveError> {
+        match request {
+            Request::States(groups) => states(home, &groups).await,
+            Request::Entries { group, from, to } => entries(home, group, from, to).await,
+            Request::Snapshot { group, from } => {
+                let replica = caught_up(home, group, from).await?;
+                let snapshot = spawn_blocking(move || replica.engine.snapshot()).await??;
+                let index = self.snapshot.insert(snapshot).index();
+                Ok(Bytes::copy_from_slice(&index.get().to_le_bytes()))
+            }
+            Request::Chunk => {
+                let snapshot = self.snapshot.take();
+                let mut snapshot =
+                    snapshot.ok_or_else(|| ArchiveError::new("no snapshot is open"))?;
+                let read = spawn_blocking(move || {
+                    let mut chunk = Vec::with_capacity(REPLY_BYTES);
+                    snapshot.append_to(&mut chunk, REPLY_BYTES)?;
+                    std::io::Result::Ok(((!chunk.is_empty()).then_some(snapshot), chunk))
+                });
+                let (rest, chunk) = read.await??;
+                self.snapshot = rest;
+                Ok(chunk.into())
+            }
+            Request::Progress(progress) => {
+                let node = home.node();
+                node.archive.advance(progress, node.applied_bytes.load(Ordering::Relaxed));
+                Ok(Bytes::new())
+            }
+        }
+    }
+}
+
+impl fmt::Debug for Session {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Session").finish_non_exhaustive()
+    }
+}
+
+/// Serves a peer's archiver until it disconnects.
+pub(crate) async fn answer_archiver(
+    home: &ReplicaHandle,
+    hello: Bytes,
+    reader: &mut ItemReader<ReadHalf>,
+    mut writer: WriteHalf,
+) -> Result<(), FrameError> {
+    let peer = home.transport.check_hello(Kind::Hello, hello, None)?;
+    let mut session = Session::default();
+    loop {
+        let request = Request::decode(&mut receive(&home.transport, peer, reader).await?)?;
+        match session.answer(home, request).await {
+            Ok(reply) => send(&mut writer, Kind::Chunk, &reply).await?,
+            Err(error) => send(&mut writer, Kind::Refusal, error.to_string().as_bytes()).await?,
+        }
+    }
+}
+
+fn local(home: &ReplicaHandle, group: GroupId) -> Result<ReplicaHandle, ArchiveError> {
+    home.of_group(group).ok_or_else(|| ArchiveError::new(format!("it has no replica of {group}")))
+}
+
+/// Reads the groups' states linearizably.
+async fn states(home: &ReplicaHandle, groups: &[GroupId]) -> Result<Bytes, ArchiveError> {
+    let (mut replicas, mut barriers) = (Vec::new(), JoinSet::new());
+    for group in groups {
+        let handle = local(home, *group)?;
+        replicas.push(Arc::clone(&handle.replica));
+        barriers.spawn(async move { handle.read_barrier().await });
+    }
+    while let Some(confirmed) = barriers.join_next().await {
+        confirmed??;
+    }
+    let read = spawn_blocking(move || {
+        let mut reply = BytesMut::new();
+        replicas.iter().for_each(|replica| state_of(replica).encode(&mut reply));
+        reply.freeze()
+    });
+    Ok(read.await?)
+}
+
+fn state_of(replica: &Replica) -> GroupState {
+    let data_bytes = replica.engine.stats().data_bytes;
+    let view = replica.engine.view_between_entries();
+    let flags = [
+        (GroupState::LACKS_SLOTS, view.slots().is_some() && !view.has_all_slots()),
+        (GroupState::PREPARED, !view.parts_older_than(0).is_empty()),
+        (
+            GroupState::STUCK,
+            view.machine().is_staging() || !view.parts_older_than(STUCK_MS).is_empty(),
+        ),
+        (GroupState::RESTORING, view.is_restoring()),
+    ];
+    let flags = flags.into_iter().map(|(flag, is_set)| flag * u64::from(is_set)).sum();
+    GroupState { index: view.applied(), now_ms: view.machine().now_ms(), data_bytes, flags }
+}
+
+/// Waits until an entry is applied and on this node's disk. Until then the log on disk may hold
+/// another entry with that index, which was never committed.
+async fn caught_up(
+    home: &ReplicaHandle,
+    group: GroupId,
+    index: LogIndex,
+) -> Result<Arc<Replica>, ArchiveError> {
+    let replica = local(home, group)?.replica;
+    let mut backoff = Backoff::new(home.node().config.leader_wait / 2);
+    loop {
+        let status = replica.published.snapshot();
+        if status.applied.min(status.durable) >= index {
+            return Ok(replica);
+        }
+        if !backoff.wait().await {
+            return Err(ArchiveError::new(format!("its replica of {group} is behind")));
+        }
+    }
+}
+
+async fn entries(
+    home: &ReplicaHandle,
+    group: GroupId,
+    from: LogIndex,
+    to: LogIndex,
+) -> Result<Bytes, ArchiveError> {
+    if caught_up(home, group, to).await?.published.snapshot().first_index > from {
+        return Ok(Bytes::new());
+    }
+    let log = home.node().archive.log().ok_or_else(|| ArchiveError::new("it has stopped"))?;
+    let read = spawn_blocking(move || {
+        let entries = match log.entries(group, from, to, REPLY_BYTES) {
+            Err(ReadError::Compacted { .. }) => Vec::new(),
+            other => other?,
+        };
+        let bytes = entries.iter().map(|entry| size_of::<u32>() + entry.payload.len());
+        let mut reply = BytesMut::with_capacity(bytes.sum());
+        for entry in entries {
+            put_chunk(&mut reply, if entry.kind == KIND_DATA { &entry.payload[..] } else { &[] });
+        }
+        Ok::<_, ReadError>(reply.freeze())
+    });
+    Ok(read.await??)
+}
