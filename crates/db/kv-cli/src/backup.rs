@@ -3,18 +3,24 @@
 //! A node streams its snapshot, which is verified, compressed and written here. The backup gets its
 //! name only once it is complete and synced.
 
+pub(crate) mod archiver;
 pub(crate) mod export;
+mod folder;
 mod inspect;
+mod list;
 mod place;
 pub(crate) mod restore;
+mod rewind;
 mod users;
 mod writer;
 
 use std::io::{self, IsTerminal as _};
+use std::num::NonZeroUsize;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
+use backup::archive::Timestamp;
 use backup::{About, BackupError, Copied};
 use clap::Args;
 use cli_base::note;
@@ -27,6 +33,7 @@ use crate::counted::counted;
 use crate::date::Date;
 use crate::error::Hint;
 use crate::serve::Signals;
+use folder::Folder;
 pub use place::Place;
 pub use restore::{Checked, check, chunks};
 use writer::INTERRUPTED;
@@ -51,6 +58,8 @@ Examples:
   kontiki backup monday.backup
   kontiki backup s3://bucket/monday.backup
   kontiki backup check monday.backup
+  kontiki backup /var/backups/kontiki --keep 7
+  kontiki backup list /var/backups/kontiki
   kontiki restore monday.backup"
 )]
 pub(crate) struct BackupArgs {
@@ -65,6 +74,10 @@ pub(crate) struct BackupArgs {
     /// Replace an existing backup once the new one is complete
     #[arg(long)]
     force: bool,
+    /// Treat the location as a folder: add a backup that is named by its time, then delete all but
+    /// the latest N of those
+    #[arg(long, conflicts_with = "force", value_name = "N")]
+    keep: Option<NonZeroUsize>,
     /// Back up the node's local state without contacting the leader, as after a loss of quorum
     #[arg(long)]
     stale: bool,
@@ -76,20 +89,26 @@ pub(crate) async fn run(args: BackupArgs) -> Result<ExitCode> {
     if let Some(inspect) = args.inspect {
         return spawn_blocking(move || inspect::run(inspect)).await?;
     }
-    let place = Place::new(&args.to.context("the location is required")?)?;
-    let (checked, force) = (place.clone(), args.force);
+    let to = args.to.context("the location is required")?;
+    let folder = args.keep.map(|_| Folder::new(&to)).transpose()?;
+    let place_at =
+        |time| Place::new(&folder.as_ref().map_or_else(|| to.clone(), |it| it.dated_path(time)));
+    let (checked, force) = (place_at(Timestamp(Date::now().0))?, args.force);
     spawn_blocking(move || checked.check(force)).await??;
     let client = args.client.connect()?;
     let mut signals = Signals::new()?;
     let began = Instant::now();
     let mut attempt = 1;
-    let done = loop {
+    let (done, time) = loop {
         let source = tokio::select! {
             source = client.backup(args.stale) => source.map_err(|failed| not_begun(&failed))?,
             () = signals.asked() => return Err(anyhow!(INTERRUPTED)),
         };
+        // After the snapshot, so that `restore --to` gets no later write than it asks for.
+        let time = Timestamp(Date::now().0);
+        let place = place_at(time)?;
         match copy(source, &place, force, &mut signals).await {
-            Ok(done) => break done,
+            Ok(done) => break (done, time),
             // Output that was written to a pipe cannot be retracted, so there is no retry.
             Err(Stopped::Node(failed)) if attempt < ATTEMPTS && place != Place::Stdout => {
                 note!("the node failed ({failed}): restarting the backup");
@@ -107,6 +126,10 @@ pub(crate) async fn run(args: BackupArgs) -> Result<ExitCode> {
         HumanBytes(file_bytes),
         began.elapsed().as_secs_f64()
     );
+    if let Some((folder, count)) = folder.zip(args.keep) {
+        note!("wrote {}", folder.dated_path(time));
+        spawn_blocking(move || folder.rotate(time, count.get())).await??;
+    }
     Ok(ExitCode::SUCCESS)
 }
 

@@ -10,12 +10,14 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 pub(crate) use cli_base::process::{READY, Signals};
 use cli_base::say;
+use kv::api::ArchiveSource;
 use kv::config::{Cluster, Config, Demand, Reach};
 use kv::http::Recorder;
 use kv::node::Node;
 use stdx::{ByteSize, NodeId};
 use tokio::sync::oneshot;
 
+use crate::backup::archiver::{self, settings::ArchiveSettings};
 use crate::config::scripts::ScriptSettings;
 use crate::config::{self, Settings};
 use crate::error::Hint;
@@ -45,6 +47,8 @@ pub(crate) struct ServeArgs {
     #[command(flatten)]
     settings: Settings,
     #[command(flatten)]
+    archive: ArchiveSettings,
+    #[command(flatten)]
     scripts: ScriptSettings,
     /// Stop when standard input closes; log with the node's name
     #[arg(long, hide = true)]
@@ -55,6 +59,7 @@ pub(crate) struct ServeArgs {
 #[derive(Clone, Debug)]
 pub(crate) struct ServeConfig {
     node: config::Node,
+    archive: ArchiveSettings,
     scripts: ScriptSettings,
     as_child: bool,
 }
@@ -79,7 +84,13 @@ impl ServeArgs {
                 "start that cluster with `kontiki up`, or choose another --data-dir"
             )
         );
-        Ok(ServeConfig { node, scripts: self.scripts, as_child: self.as_child })
+        self.archive.check()?;
+        Ok(ServeConfig {
+            node,
+            archive: self.archive,
+            scripts: self.scripts,
+            as_child: self.as_child,
+        })
     }
 }
 
@@ -109,6 +120,7 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
         }
         () = signals.asked() => return Ok(ExitCode::SUCCESS),
     };
+    let archive = archiver::start(&node.handle(), serve.archive)?;
     if let Some(address) = &resp_advertise {
         node.handle().admission().advertise_resp(address);
     }
@@ -150,7 +162,7 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
     }
     // Leadership is transferred while the frontends still answer.
     tokio::select! {
-        () = stop(handle, frontends, together) => Ok(ExitCode::SUCCESS),
+        () = stop(handle, frontends, archive, together) => Ok(ExitCode::SUCCESS),
         () = signals.insisted() => {
             bail!(Hint::new("received a second signal: exiting immediately", "nothing is lost, as after a crash"));
         }
@@ -220,7 +232,15 @@ fn check_security(config: &Config) -> Result<()> {
 }
 
 /// Stops the node. `together`: the parent is stopping the whole cluster.
-async fn stop(handle: kv::node::Handle, frontends: Frontends, together: bool) {
+async fn stop(
+    handle: kv::node::Handle,
+    frontends: Frontends,
+    archive: Option<ArchiveSource>,
+    together: bool,
+) {
+    if let Some(archive) = archive {
+        archive.close().await;
+    }
     if together {
         handle.admin().shutdown_together().await;
     } else {

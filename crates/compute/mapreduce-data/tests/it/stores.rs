@@ -14,6 +14,8 @@ mod writes;
 
 /// The credential for all requests: S3's key, Google's token, Azure's account.
 pub(crate) const KEY: &str = "test-key";
+/// A request to which the gate adds this header is executed, but answered with an error.
+pub(crate) const FAIL_AFTERWARDS: &str = "fail-afterwards";
 /// Small enough that small tests get several pages.
 const PAGE_OBJECTS: usize = 2;
 
@@ -130,7 +132,10 @@ fn serve(stream: &TcpStream, shared: &Shared) {
         if !(shared.gate)(&mut request) {
             return;
         }
-        let (status, headers, body) = answer(&request, shared);
+        let (mut status, headers, mut body) = answer(&request, shared);
+        if request.headers.contains_key(FAIL_AFTERWARDS) {
+            (status, _, body) = error("500 Internal Server Error", "InternalError");
+        }
         let length = match request.method.as_str() {
             "HEAD" => String::new(),
             _ => format!("Content-Length: {}\r\n", body.len()),

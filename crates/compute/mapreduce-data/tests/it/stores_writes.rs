@@ -64,7 +64,9 @@ pub(super) fn change(
         }
         ("PUT", None) => put(request, dialect, objects, copies),
         ("POST", Some(upload)) => {
-            let parts = uploads.remove(&upload).unwrap_or_default();
+            let Some(parts) = uploads.remove(&upload) else {
+                return error("404 Not Found", "NoSuchUpload");
+            };
             objects.insert(request.path.clone(), parts.into_values().flatten().collect());
             document(
                 "<CompleteMultipartUploadResult><ETag>1</ETag></CompleteMultipartUploadResult>",

@@ -28,6 +28,18 @@ const VALUE_BYTES_SHOWN: usize = 32;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Inspect {
+    /// Show the times that an archive or a folder of dated backups can restore, and any gaps
+    List {
+        /// The location of `kontiki serve --archive` or of `kontiki backup --keep`
+        #[arg(value_name = "DIR|URL")]
+        from: String,
+        /// Print one JSON object per line
+        #[arg(long)]
+        json: bool,
+        /// Also read every file, and fail if one is damaged
+        #[arg(long)]
+        verify: bool,
+    },
     /// Verify a backup, and print a summary or the position of the damage.
     ///
     /// Exit code 0: it is intact; 2: it is not, or it cannot be read.
@@ -55,6 +67,7 @@ pub(super) enum Inspect {
 
 pub(super) fn run(action: Inspect) -> Result<ExitCode> {
     match action {
+        Inspect::List { from, json, verify } => super::list::run(&from, json, verify),
         Inspect::Check { from } => check(&from),
         Inspect::Dump { from, full, json } => dump(&from, full, json),
     }?;

@@ -70,7 +70,8 @@ impl Place {
                     !meta.is_dir(),
                     Hint::new(
                         format!("{} is a directory", path.display()),
-                        "name the backup's file"
+                        "name the backup's file; for an archive, see `kontiki restore --to` and \
+                         `kontiki backup list`"
                     )
                 );
                 Ok((Box::new(file), Some(meta.len())))
@@ -78,7 +79,12 @@ impl Place {
             Self::Object { folder, name } => {
                 let object = storage::open(folder).and_then(|storage| storage.open(name));
                 let object = object.map_err(explain)?;
-                let object = object.with_context(|| format!("{folder}/{name} does not exist"))?;
+                let object = object.with_context(|| {
+                    Hint::new(
+                        format!("{folder}/{name} does not exist"),
+                        "check the name; an archive needs `kontiki restore --to`",
+                    )
+                })?;
                 Ok((object, None))
             }
         }
@@ -146,7 +152,7 @@ fn exists(what: &str) -> Hint {
 }
 
 /// An object store's error, with a hint.
-fn explain(error: StorageError) -> anyhow::Error {
+pub(super) fn explain(error: StorageError) -> anyhow::Error {
     let hint = match &error {
         StorageError::Refused { location, .. } => {
             let variables = match location.split("://").next() {

@@ -23,6 +23,7 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_blocking};
 
 use super::place::Place;
+use super::rewind::{self, RewindArgs};
 use super::{unreadable, users};
 use crate::client::{ClientArgs, committed};
 use crate::counted::counted;
@@ -46,7 +47,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(50);
 /// The timeout after which an attempt is retried at another node.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Restore a backup into an empty cluster.
+/// Restore a backup, or a past time from an archive, into an empty cluster.
 ///
 /// The restore is atomic: until it commits, readers see no keys and writes are refused. The whole
 /// backup is verified first. Values and versions are unchanged; a time to live continues with the
@@ -56,29 +57,41 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct RestoreArgs {
     #[arg(
         value_name = "FILE|URL",
-        help = "The backup: a file, or an object (s3://bucket/name, gs://, az://)"
+        help = "The backup: a file, or an object (s3://bucket/name, gs://, az://). With --to, a directory \
+                or a prefix"
     )]
     from: String,
     /// If the cluster has users of its own, add those of the backup that it lacks
     #[arg(long)]
     add_users: bool,
     #[command(flatten)]
+    rewind: RewindArgs,
+    #[command(flatten)]
     client: ClientArgs,
 }
 
 pub(crate) async fn run(args: RestoreArgs) -> Result<ExitCode> {
-    let place = Place::new(&args.from)?;
     let client = args.client.connect_with(|options| Options {
         timeout: options.timeout.max(STEP_TIMEOUT),
         attempt_timeout: ATTEMPT_TIMEOUT,
         ..options
     })?;
     let began = Instant::now();
+    // A replay has a directory to remove. Otherwise a signal may end the process until the first step.
+    let mut signals = args.rewind.to.map(|_| Signals::new()).transpose()?;
+    let (place, _scratch) = match &mut signals {
+        Some(signals) => rewind::run(&args.from, &args.rewind, signals).await?,
+        None => (Place::new(&args.from)?, None),
+    };
+    if let Some(output) = &args.rewind.output {
+        note!("wrote {output} in {:.1} s", began.elapsed().as_secs_f64());
+        return Ok(ExitCode::SUCCESS);
+    }
     let checked = place.clone();
     let Checked { count, state } = spawn_blocking(move || check(&checked)).await??;
     let id = stdx::random_id();
     let restoring = Restoring { client, id };
-    let mut signals = Signals::new()?;
+    let mut signals = signals.map_or_else(Signals::new, Ok)?;
     let restored = async {
         restoring.begin(state.clone()).await?;
         anyhow::Ok(restoring.fill(place, count).await)

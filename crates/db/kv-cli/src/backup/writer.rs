@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::{iter, thread};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use backup::{About, Copied, CopyError};
+use backup::{About, Contents, Copied, CopyError};
 use bytes::Bytes;
 use io_formats::progress::Cancel;
 use tokio::sync::{mpsc, oneshot};
@@ -102,12 +102,24 @@ fn write(
     if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {
         tracing::debug!(target: LOG_TARGET, %error, "cannot lower the priority of the backup writer");
     }
-    let mut target = place.create(force, bytes)?;
     let mut chunks = iter::from_fn(|| match received.blocking_recv() {
         Some(chunk) => chunk.map(Ok),
         None => Some(Err(io::Error::other("the snapshot is incomplete"))),
     });
-    let copied = backup::copy(about, &mut chunks, &mut target).map_err(|error| match error {
+    write_chunks(place, force, bytes, about, &mut chunks, cancel)
+}
+
+/// Writes and publishes the backup of a snapshot of about `bytes` bytes.
+pub(super) fn write_chunks(
+    place: &Place,
+    force: bool,
+    bytes: u64,
+    about: &About,
+    chunks: &mut dyn Iterator<Item = io::Result<Bytes>>,
+    cancel: &Cancel,
+) -> Result<Copied> {
+    let mut target = place.create(force, bytes)?;
+    let copied = backup::copy(about, chunks, &mut target).map_err(|error| match error {
         CopyError::Io(error) => unwritten(error),
         CopyError::Snapshot(error) => anyhow!(error).context("the node sent a damaged snapshot"),
         CopyError::Longer => anyhow!("the node sent trailing data after the snapshot"),
@@ -116,8 +128,20 @@ fn write(
     // Another backup may have taken the name meanwhile, and an upload would replace it.
     place.check(force)?;
     ensure!(!cancel.is_cancelled(), INTERRUPTED);
-    target.finish()?;
-    Ok(copied)
+    match target.finish() {
+        Err(error) if !is_stored(place, about, &copied) => Err(error),
+        _ => Ok(copied),
+    }
+}
+
+/// Whether an object is this backup. A store may fail a request that it has executed, and the retry
+/// then finds that the object exists, or that the upload does not. Objects appear atomically, so
+/// the header is enough.
+fn is_stored(place: &Place, about: &About, copied: &Copied) -> bool {
+    let is_this =
+        |it: Contents<Box<dyn io::Read>>| it.about() == about && it.revision() == copied.revision;
+    matches!(place, Place::Object { .. })
+        && place.open().is_ok_and(|(object, _)| Contents::open(object).is_ok_and(is_this))
 }
 
 fn unwritten(error: io::Error) -> anyhow::Error {

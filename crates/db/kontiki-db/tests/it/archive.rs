@@ -1,0 +1,197 @@
+//! One node's archive and dated backups: mistakes, retention, damage, and a failing store.
+
+use std::fs;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use backup::archive::Timestamp;
+use stdx::Prng;
+use testkit::{DEADLINE, eventually};
+
+use crate::cluster::{Cluster, connect};
+use crate::stores::{FAIL_AFTERWARDS, Store};
+
+fn archiving(flags: &str) -> Cluster {
+    let flags = format!("--archive archive --archive-interval 100ms {flags}");
+    let cluster = Cluster::start(1, &flags, Vec::new());
+    cluster.until_archived("archive", cluster.now());
+    cluster
+}
+
+/// Writes `count` MiB that do not compress, to at most `keys` keys.
+fn write_noise(cluster: &Cluster, count: u32, keys: u32) {
+    let (mut connection, mut value) = (connect(cluster.port, DEADLINE).unwrap(), vec![0; 1 << 20]);
+    for number in 0..count {
+        Prng::from_seed(number.into()).fill(&mut value);
+        redis::cmd("SET").arg(number % keys).arg(&value).exec(&mut connection).unwrap();
+    }
+}
+
+#[test]
+fn a_restore_undoes_a_flush_and_keeps_the_last_write_before_it() {
+    let cluster = archiving("");
+    cluster.ask::<()>("SET session 1 EX 1000");
+    let times = [1, 2, 3].map(|number| {
+        cluster.ask::<()>(&format!("HSET hash field {number}"));
+        (number, cluster.now())
+    });
+    cluster.ask::<()>("FLUSHALL");
+    cluster.until_archived("archive", cluster.now());
+    for (number, time) in times {
+        cluster.rewind("archive", time);
+        assert_eq!(cluster.ask::<i32>("HGET hash field"), number);
+        assert!((800..=1_000).contains(&cluster.ask::<i32>("TTL session")));
+    }
+    // The restores are in the archive too.
+    cluster.until_archived("archive", cluster.now());
+    cluster.run("restore archive --to latest --output copy").unwrap();
+    assert!(cluster.run("backup dump copy").unwrap().contains("\"session\""));
+    cluster.refuses("restore archive --to latest", "holds 2 keys");
+    cluster.refuses("restore archive --to latest --output copy", "exists");
+    cluster.refuses("restore archive --to 2001-01-01T00:00Z", "the earliest time");
+    cluster.refuses("restore archive --to 2201-01-01T00:00Z", "the latest time");
+    cluster.refuses("restore archive --to 2001-01-01T00:00", "with its zone");
+    cluster.refuses("restore archive", "--to");
+    cluster.refuses("backup list nowhere", "no archive");
+}
+
+#[test]
+fn damaged_and_missing_files_are_named_and_never_restored() {
+    let mut cluster = archiving("");
+    for _ in 0..2 {
+        cluster.until_archived("archive", cluster.now());
+    }
+    cluster.nodes[0] = None;
+    cluster.run("backup list archive --verify").unwrap();
+    let list = |dir| Vec::from_iter(fs::read_dir(dir).unwrap().map(|it| it.unwrap().path()));
+    let mut files = list(list(cluster.dir.path().join("archive")).remove(0));
+    files.retain(|it| it.extension().unwrap() == "exact");
+    files.sort();
+    let file = &files[files.len() - 2];
+    let mut bytes = fs::read(file).unwrap();
+    *bytes.iter_mut().nth_back(30).unwrap() ^= 1;
+    fs::write(file, bytes).unwrap();
+    for line in ["backup list archive --verify", "restore archive --to latest --output copy"] {
+        cluster.refuses(line, file.file_name().unwrap().to_str().unwrap());
+    }
+    fs::remove_file(file).unwrap();
+    let (_, lost) = cluster.periods("archive", "gap")[0];
+    // The next archiver notices, and takes a full backup.
+    cluster.restart(0);
+    cluster.until_archived("archive", cluster.now());
+    cluster.refuses(&format!("restore archive --to {lost}"), "in a gap");
+}
+
+#[test]
+fn a_rolled_back_or_new_cluster_never_continues_the_old_history() {
+    let mut cluster = archiving("");
+    let mut with_stopped_node = |script: &str, key: &str| {
+        cluster.nodes[0] = None;
+        let status = Command::new("sh").args(["-c", script]).current_dir(&cluster.dir).status();
+        assert!(status.unwrap().success());
+        cluster.restart(0);
+        (0..5).for_each(|_| cluster.ask::<()>(&format!("SET {key} 1")));
+        cluster.until_archived("archive", cluster.now());
+        (key.to_owned(), cluster.periods("archive", "restorable").pop().unwrap().1)
+    };
+    let histories = [
+        with_stopped_node("cp -a data-1 old", "first"),
+        with_stopped_node("rm -r data-1 && mv old data-1", "second"),
+        with_stopped_node("rm -r data-1", "third"),
+    ];
+    cluster.refuses("restore archive --to latest", "several clusters");
+    for (key, time) in histories {
+        cluster.rewind("archive", time);
+        assert_eq!(cluster.ask::<Vec<String>>("KEYS *"), [key]);
+    }
+}
+
+#[test]
+fn retention_deletes_old_files_and_the_rest_is_restored() {
+    let mut cluster = archiving("--archive-retention 500ms --archive-full-interval 200ms");
+    cluster.ask::<()>("SET kept 1");
+    let written = cluster.now();
+    eventually("a deletion", || cluster.periods("archive", "restorable")[0].0 > written);
+    cluster.nodes[0] = None;
+    let (first, last) = cluster.periods("archive", "restorable").pop().unwrap();
+    assert!(last.0 - first.0 >= 500);
+    cluster.run(&format!("restore archive --to {first} --output copy")).unwrap();
+    assert!(cluster.run("backup dump copy").unwrap().contains("\"kept\""));
+}
+
+#[test]
+fn an_outage_of_the_store_loses_nothing_until_the_backlog_is_full() {
+    const URL: &str = "s3://data/archive";
+    let is_down = Arc::new(AtomicBool::new(false));
+    let seen = Arc::clone(&is_down);
+    let store = Store::start(move |request| {
+        // The client would retry other failures, with pauses.
+        if seen.load(Ordering::SeqCst) {
+            request.headers.remove("authorization");
+        }
+        true
+    });
+    let flags = format!(
+        "--archive {URL} --archive-interval 200ms --archive-backlog 16MiB --checkpoint-log 1MiB"
+    );
+    let cluster = Cluster::start(1, &flags, store.environment());
+    let metric = |name| cluster.metric(0, name).unwrap();
+    let outage = |mebibytes, is_over: &dyn Fn() -> bool| -> Timestamp {
+        cluster.until_archived(URL, cluster.now());
+        is_down.store(true, Ordering::SeqCst);
+        eventually("a lag", || metric("archive_lag_seconds") > 1.0);
+        write_noise(&cluster, mebibytes, 1);
+        let time = cluster.now();
+        eventually("a checkpoint", is_over);
+        is_down.store(false, Ordering::SeqCst);
+        cluster.until_archived(URL, cluster.now());
+        time
+    };
+    let short = outage(10, &|| metric("checkpoints_total") > 0.0);
+    assert!(cluster.periods(URL, "gap").is_empty());
+    let archived = metric("raft_applied_index");
+    let long = outage(30, &|| metric("raft_first_index") > archived + 10.0);
+    assert_eq!(cluster.periods(URL, "gap").len(), 1);
+    cluster.refuses(&format!("restore {URL} --to {long}"), "in a gap");
+    cluster.rewind(URL, short);
+    assert_eq!(cluster.ask::<i32>("STRLEN 0"), 1 << 20);
+}
+
+#[test]
+fn a_backup_that_was_stored_but_answered_with_an_error_succeeds() {
+    let has_failed = AtomicBool::new(false);
+    let store = Store::start(move |request| {
+        let publishes = match request.method.as_str() {
+            "PUT" => request.headers.contains_key("if-none-match"),
+            "POST" => request.headers.get("content-length").is_some_and(|it| it != "0"),
+            _ => false,
+        };
+        if publishes && !has_failed.fetch_not(Ordering::SeqCst) {
+            request.headers.insert(FAIL_AFTERWARDS.to_owned(), String::new());
+        }
+        true
+    });
+    let cluster = Cluster::start(1, "", store.environment());
+    for (url, mebibytes) in [("s3://data/one-part", 1), ("s3://data/two-parts", 9)] {
+        write_noise(&cluster, mebibytes, mebibytes);
+        cluster.run(&format!("backup {url}")).unwrap();
+        cluster.run(&format!("backup check {url}")).unwrap();
+        cluster.refuses(&format!("backup {url}"), "exists");
+    }
+}
+
+#[test]
+fn a_backup_after_a_flush_leaves_the_earlier_dated_backups() {
+    let cluster = Cluster::start(1, "", Vec::new());
+    cluster.run("backup other.backup").unwrap();
+    for line in ["SET key 1", "SET key 2", "FLUSHALL"] {
+        cluster.ask::<()>(line);
+        cluster.run("backup . --keep 2").unwrap();
+    }
+    let kept = cluster.periods(".", "backup");
+    assert_eq!(kept.len(), 2);
+    cluster.rewind(".", Timestamp(kept[1].0.0 - 1));
+    assert_eq!(cluster.ask::<i32>("GET key"), 2);
+    cluster.run("backup check other.backup").unwrap();
+}

@@ -1,0 +1,188 @@
+//! Extends a chain of restore points, and schedules its full backups and its retention.
+
+use std::collections::BTreeMap;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use anyhow::{Error, Result, anyhow, ensure};
+use backup::archive::{Coverage, Point, PointId, Position, Positions};
+use kv::api::Cut;
+use stdx::{GroupId, LogIndex};
+
+use super::files::{Discontinuity, Files, Full, ROLLED_BACK, Tip};
+use super::settings::ArchiveSettings;
+
+pub(super) const LOG_TARGET: &str = "kontiki::archive";
+
+/// Without changes, a point is stored after this many intervals.
+const IDLE_INTERVALS: u32 = 3;
+/// A period without a point is a gap if it exceeds both of these.
+const GAP_INTERVALS: u32 = 5;
+const GAP_MIN: Duration = Duration::from_secs(10);
+/// The intervals before a failed full backup or deletion is tried again.
+const RETRY_INTERVALS: u32 = 10;
+/// The longest time between two listings, which delete old files and detect missing ones.
+const PRUNE_PERIOD: Duration = Duration::from_hours(1);
+/// A full backup is due once the log since the last one exceeds both this multiple of the data and
+/// this size. That bounds what a restore replays.
+const LOG_PER_DATA: u64 = 16;
+const LOG_BYTES_MIN: u64 = 4 << 30;
+
+/// The result of a background job.
+enum Done {
+    Full(Full),
+    Pruned { is_intact: bool },
+}
+
+pub(super) struct Chain {
+    files: Files,
+    settings: ArchiveSettings,
+    tip: Option<Tip>,
+    /// The tip is known to belong to this cluster's history.
+    is_checked: bool,
+    base: Option<PointId>,
+    /// It becomes the base at the first point that is not behind its snapshots.
+    next_base: Option<Full>,
+    logged_bytes: u64,
+    job: Option<JoinHandle<Result<Done>>>,
+    job_due: Instant,
+    prune_due: Instant,
+}
+
+impl Chain {
+    /// Continues from `tip`, or begins a chain.
+    pub(super) fn new(files: Files, settings: ArchiveSettings, tip: Option<Tip>) -> Self {
+        Self {
+            files,
+            settings,
+            base: tip.as_ref().and_then(|it| it.point.base),
+            tip,
+            is_checked: false,
+            next_base: None,
+            logged_bytes: 0,
+            job: None,
+            job_due: Instant::now(),
+            prune_due: Instant::now(),
+        }
+    }
+
+    /// Whether the next point is the first that can be restored.
+    pub(super) fn is_starting(&self) -> bool {
+        self.base.is_none() && self.job.as_ref().is_some_and(JoinHandle::is_finished)
+    }
+
+    /// Stores the next point. Returns how long it has blocked writes.
+    pub(super) fn extend(&mut self, has_failed: bool) -> Result<Duration> {
+        self.collect_job();
+        // This spares the cluster the write barriers of points that cannot be stored.
+        if let Some(tip) =
+            self.tip.as_ref().filter(|_| has_failed || !self.files.folder.is_remote())
+        {
+            let exists = self.files.folder.open(&tip.point.to_string())?.is_some();
+            ensure!(exists, Discontinuity("the last restore point is missing"));
+        }
+        let source = &self.files.source;
+        let groups = source.groups().map_err(Error::msg)?;
+        let (mut starts, mut snapshots) = (BTreeMap::new(), BTreeMap::new());
+        if let Some(tip) = &self.tip {
+            starts.extend(tip.positions.iter().map(|(group, it)| (*group, it.index)));
+            for group in groups.iter().filter(|it| !tip.positions.contains_key(*it)) {
+                let snapshot = source.snapshot(*group, LogIndex::ZERO).map_err(Error::msg)?;
+                starts.insert(*group, snapshot.index);
+                snapshots.insert(*group, snapshot);
+            }
+        }
+        let cut = source.cut(groups).map_err(Error::msg)?;
+        ensure!(has_reached(&cut, &starts), ROLLED_BACK);
+        if let Some(full) = self.next_base.take_if(|it| has_reached(&cut, &it.indexes)) {
+            (self.base, self.prune_due) = (Some(full.id), Instant::now());
+        }
+        if let Some(next) = self.next_point(&cut)? {
+            self.logged_bytes += self.files.write_point(&next, &snapshots, &starts)?;
+            source.announce(next.point.to_string(), &cut, self.base.is_some());
+            (self.tip, self.is_checked) = (Some(next.clone()), true);
+            self.start_job(next, cut.groups.values().map(|it| it.data_bytes).sum())?;
+        }
+        Ok(cut.blocked)
+    }
+
+    /// The point of a cut, unless it would only repeat a recent one.
+    fn next_point(&self, cut: &Cut) -> Result<Option<Tip>> {
+        let states = cut.groups.iter();
+        let positions: Positions =
+            states.map(|(id, it)| (*id, Position { index: it.index, now_ms: it.now_ms })).collect();
+        let id = PointId { time_ms: cut.date_ms, nonce: stdx::random_id() };
+        let mut point = Point { id, parent: None, base: self.base, coverage: Coverage::Gap };
+        let Some(tip) = &self.tip else { return Ok(Some(Tip { point, positions })) };
+        if !self.is_checked {
+            self.files.check_history(tip, &positions)?;
+        }
+        let (parent, interval) = (tip.point.id, self.settings.archive_interval);
+        let ahead = between(id.time_ms, parent.time_ms);
+        ensure!(ahead < GAP_MIN, Discontinuity("the cluster's clock was set back"));
+        let (age, is_idle) = (between(parent.time_ms, id.time_ms), positions == tip.positions);
+        if is_idle && self.base == tip.point.base && age < interval * IDLE_INTERVALS {
+            return Ok(None);
+        }
+        (point.parent, point.id.time_ms) = (Some(parent), id.time_ms.max(parent.time_ms + 1));
+        if positions.len() == 1 && tip.positions.len() == 1 {
+            point.coverage = Coverage::Exact;
+        } else if is_idle || age <= GAP_MIN.max(interval * GAP_INTERVALS) {
+            point.coverage = Coverage::Step;
+        }
+        Ok(Some(Tip { point, positions }))
+    }
+
+    /// Starts a deletion or a full backup if one is due. Points continue meanwhile.
+    fn start_job(&mut self, tip: Tip, data_bytes: u64) -> Result<()> {
+        let (now, id) = (Instant::now(), tip.point.id);
+        if self.job.is_some() || self.next_base.is_some() || now < self.job_due {
+            return Ok(());
+        }
+        let (files, builder) =
+            (self.files.clone(), thread::Builder::new().name("archive-job".into()));
+        let age = self.base.map(|base| between(base.time_ms, id.time_ms));
+        if self.base.is_some() && now >= self.prune_due {
+            self.prune_due = now + PRUNE_PERIOD;
+            let retention_ms = u64::try_from(self.settings.archive_retention.as_millis())?;
+            let horizon_ms = id.time_ms.saturating_sub(retention_ms);
+            let job =
+                move || files.prune(id, horizon_ms).map(|is_intact| Done::Pruned { is_intact });
+            self.job = Some(builder.spawn(job)?);
+        } else if age.is_none_or(|age| age >= self.settings.archive_full_interval)
+            || self.logged_bytes >= LOG_BYTES_MIN.max(data_bytes.saturating_mul(LOG_PER_DATA))
+        {
+            let job = move || files.write_full(&tip, data_bytes).map(Done::Full);
+            self.job = Some(builder.spawn(job)?);
+        }
+        Ok(())
+    }
+
+    fn collect_job(&mut self) {
+        let Some(job) = self.job.take_if(|job| job.is_finished()) else { return };
+        match job.join().unwrap_or_else(|_| Err(anyhow!("its thread panicked"))) {
+            Ok(Done::Full(full)) => {
+                let path = self.files.folder.path(&full.id.full_name());
+                tracing::info!(target: LOG_TARGET, "archived a full backup: {path}");
+                (self.next_base, self.logged_bytes) = (Some(full), 0);
+            }
+            Ok(Done::Pruned { is_intact: true }) => {}
+            Ok(Done::Pruned { is_intact: false }) => {
+                tracing::warn!(target: LOG_TARGET, "the archive lacks files: taking a full backup");
+                self.base = None;
+            }
+            Err(error) => {
+                tracing::warn!(target: LOG_TARGET, "a full backup or a deletion failed: {error:#}");
+                self.job_due = Instant::now() + self.settings.archive_interval * RETRY_INTERVALS;
+            }
+        }
+    }
+}
+
+fn has_reached(cut: &Cut, indexes: &BTreeMap<GroupId, LogIndex>) -> bool {
+    cut.groups.iter().all(|(group, it)| indexes.get(group).is_none_or(|index| it.index >= *index))
+}
+
+const fn between(earlier_ms: u64, later_ms: u64) -> Duration {
+    Duration::from_millis(later_ms.saturating_sub(earlier_ms))
+}

@@ -1,0 +1,72 @@
+//! `kontiki backup list`: the times that a location can restore.
+
+use std::io::{self, Write as _};
+
+use anyhow::Result;
+use backup::archive::{Catalog, Timestamp};
+use io_formats::progress::Cancel;
+use serde::Serialize;
+
+use super::folder::Folder;
+use super::place::Place;
+use super::restore::check;
+use super::rewind::read_files;
+
+/// One line of the output.
+#[derive(Debug, Serialize)]
+struct Line {
+    kind: &'static str,
+    from: String,
+    to: String,
+    location: String,
+}
+
+impl Line {
+    fn new(kind: &'static str, from_ms: u64, to_ms: u64, location: &str) -> Self {
+        let (from, to) = (Timestamp(from_ms).to_string(), Timestamp(to_ms).to_string());
+        Self { kind, from, to, location: location.to_owned() }
+    }
+}
+
+pub(super) fn run(from: &str, json: bool, verify: bool) -> Result<()> {
+    let root = Folder::new(from)?;
+    let listing = root.list()?;
+    let archives = listing.archives.iter().flat_map(|(folder, catalog)| periods(folder, catalog));
+    let dated =
+        listing.dated.iter().map(|it| Line::new("backup", it.0, it.0, &root.dated_path(*it)));
+    let mut out = io::stdout().lock();
+    if !json {
+        writeln!(out, "{:10}  {:24}  {:24}  LOCATION", "KIND", "FROM", "TO")?;
+    }
+    for line in archives.chain(dated) {
+        if json {
+            writeln!(out, "{}", serde_json::to_string(&line)?)?;
+        } else {
+            writeln!(out, "{:10}  {}  {}  {}", line.kind, line.from, line.to, line.location)?;
+        }
+    }
+    if verify {
+        for (folder, catalog) in &listing.archives {
+            read_files(folder, &catalog.files(), &Cancel::new(), &mut |file| Ok(file.verify()?))?;
+        }
+        for path in listing.dated.iter().map(|it| root.dated_path(*it)) {
+            check(&Place::new(&path)?).map_err(|it| it.context(format!("cannot use {path}")))?;
+        }
+        cli_base::note!("all files are intact");
+    }
+    Ok(())
+}
+
+/// The restorable periods and the gaps after them.
+fn periods(folder: &Folder, catalog: &Catalog) -> Vec<Line> {
+    let (mut lines, mut end, location) = (Vec::new(), None, folder.location());
+    for range in catalog.ranges() {
+        lines.extend(end.map(|end| Line::new("gap", end, *range.start(), location)));
+        lines.push(Line::new("restorable", *range.start(), *range.end(), location));
+        end = Some(*range.end());
+    }
+    if let Some(span) = catalog.span().filter(|it| Some(*it.end()) > end) {
+        lines.push(Line::new("gap", end.unwrap_or_else(|| *span.start()), *span.end(), location));
+    }
+    lines
+}
