@@ -33,7 +33,7 @@ spec:
           containers:
             - name: backup
               image: kontiki:0.1.0
-              args: [backup, --force, /data/latest.backup]
+              args: [backup, /data, --keep=7]
               env:
                 - name: JOB
                   valueFrom: { fieldRef: { fieldPath: metadata.name } }

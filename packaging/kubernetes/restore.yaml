@@ -25,7 +25,7 @@ spec:
           containers:
             - name: restore
               image: kontiki:0.1.0
-              args: [restore, --add-users, /data/latest.backup]
+              args: [restore, --add-users, "/data", "--to=latest"]
               env:
                 - name: JOB
                   valueFrom: { fieldRef: { fieldPath: metadata.name } }

@@ -41,6 +41,15 @@ tests:
         exp_samples: [{ labels: "{}", value: 1 }]
   - interval: 1m
     input_series:
+      - { series: 'kontiki_archive_lag_seconds{job="kontiki"}', values: 2+60x20 }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 1m
+      - expr: count(ALERTS{alertstate="firing", alertname="KontikiArchiveLagging"})
+        eval_time: 2m
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
       - { series: 'kontiki_zones_missing{job="kontiki"}', values: 1x20 }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
@@ -180,6 +189,7 @@ tests:
       - { series: 'kontiki_groups_under_replicated{job="kontiki"}', values: 0x30 }
       - { series: 'kontiki_replica_diverged{job="kontiki",group="2"}', values: 0x30 }
       - { series: 'kontiki_zones_missing{job="kontiki"}', values: 0x30 }
+      - { series: 'kontiki_archive_lag_seconds{job="kontiki"}', values: 6x30 }
       - { series: 'kontiki_disk_full{job="kontiki"}', values: 0x30 }
       - { series: 'kontiki_disk_free_bytes{job="kontiki"}', values: 4000-1x30 }
       - { series: 'kontiki_disk_size_bytes{job="kontiki"}', values: 10000x30 }

@@ -109,6 +109,13 @@ groups:
         annotations:
           summary: A group keeps electing leaders.
           description: Check the network and the disks, or raise election-timeout.
+      - alert: KontikiArchiveLagging
+        expr: min by (job) (kontiki_archive_lag_seconds) > 30
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Recent writes are not in the archive.
+          description: The leader's log names the cause, unless its first full backup is still running.
       - alert: KontikiClockSkew
         expr: abs(kontiki_clock_ahead_seconds) > 1
         for: 10m

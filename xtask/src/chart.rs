@@ -10,7 +10,9 @@ use crate::reference::write_generated;
 const CHART: &str = "packaging/helm/kontiki";
 
 /// Values that select the branches of the templates that the defaults do not.
-const OTHER_VALUES: [&str; 2] = [
+const OTHER_VALUES: [&str; 4] = [
+    "archive.location=s3://bucket/a,archive.credentialsSecret=s3,backup.restoreTo=10m ago",
+    "archive.claimName=shared,tls.enabled=false,backup.enabled=false",
     "tls.enabled=false,backup.enabled=false,monitoring.enabled=true,storage.className=fast",
     "tls.issuerRef.name=ca,zones.spread=true,zones.assign=true,settings.client-rate=2000000,\
      backup.location=s3://bucket,backup.restoreFrom=s3://bucket/a,backup.credentialsSecret=s3,\

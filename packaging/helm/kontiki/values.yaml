@@ -46,16 +46,31 @@ nodeSelector: {}
 tolerations: []
 podAnnotations: {}
 
+# Continuous archiving, for point-in-time recovery. Set `location` or `claimName`.
+archive:
+  # A folder such as s3://bucket/archive.
+  location: ""
+  # A Secret with the object store's environment variables, such as AWS_ACCESS_KEY_ID.
+  credentialsSecret: ""
+  # An existing ReadWriteMany claim, which is mounted at /archive.
+  claimName: ""
+  retention: 7d
+  fullInterval: 1d
+
 backup:
   enabled: true
   schedule: "17 3 * * *"
   # A folder such as s3://bucket/backups, which gets one object per run. Without one, a volume
-  # keeps only the latest backup.
+  # keeps the latest `keep` backups, and needs room for one more.
   location: ""
+  keep: 7
   # A Secret with the object store's environment variables, such as AWS_ACCESS_KEY_ID.
   credentialsSecret: ""
-  # What the restore job reads. The default is the latest backup on the volume.
+  # What the restore job reads. The default is the archive, or else the volume, which is /data.
   restoreFrom: ""
+  # The time to restore from a folder, such as 2027-01-02T10:46:28Z, or `latest`. That is the
+  # default, except with `restoreFrom`, which then names one backup.
+  restoreTo: ""
   storage:
     size: 40Gi
     className: ""

@@ -22,6 +22,14 @@ app.kubernetes.io/component: node
 {{ .Values.tls.backupSecret | default (printf "%s-backup-tls" (include "kontiki.name" .)) }}
 {{- end }}
 
+{{/* The archive's location in a pod; empty without one. */}}
+{{- define "kontiki.archive" -}}
+{{- with .Values.archive -}}
+{{- if and .location .claimName }}{{ fail "set only one of archive.location and archive.claimName" }}{{ end -}}
+{{- if .claimName }}/archive{{ else }}{{ .location }}{{ end -}}
+{{- end -}}
+{{- end }}
+
 {{/* The fields that every pod has. */}}
 {{- define "kontiki.pod" -}}
 # Otherwise the service `kontiki` would set variables that begin with KONTIKI_.
@@ -51,7 +59,8 @@ securityContext:
   capabilities: { drop: [ALL] }
 {{- end }}
 
-{{/* The pod of the backup or restore job. Takes the root context, the container's name and its arguments. */}}
+{{/* The pod of the backup or restore job. Takes the root context, the container's name, its arguments, the
+store's Secret, and whether it replays the archive. */}}
 {{- define "kontiki.backupPod" -}}
 {{- $name := include "kontiki.name" .root -}}
 {{- $values := .root.Values -}}
@@ -67,21 +76,31 @@ containers:
       - name: NAMESPACE
         valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
       - { name: KONTIKI_ENDPOINT, value: "{{ $name }}.$(NAMESPACE).svc:7379" }
+      {{- if .replays }}
+      - { name: TMPDIR, value: /data }
+      {{- end }}
       {{- if $values.tls.enabled }}
       - { name: KONTIKI_TLS_DIR, value: /tls }
       {{- end }}
-    {{- with $values.backup.credentialsSecret }}
+    {{- with .secret }}
     envFrom: [{ secretRef: { name: {{ quote . }} } }]
     {{- end }}
     {{- include "kontiki.restricted" . | nindent 4 }}
     volumeMounts:
       - { name: backups, mountPath: /data }
+      {{- if and .replays $values.archive.claimName }}
+      - { name: archive, mountPath: /archive, readOnly: true }
+      {{- end }}
       {{- if $values.tls.enabled }}
       - { name: tls, mountPath: /tls, readOnly: true }
       {{- end }}
 volumes:
+  {{- if and .replays $values.archive.claimName }}
+  - name: archive
+    persistentVolumeClaim: { claimName: {{ quote $values.archive.claimName }} }
+  {{- end }}
   - name: backups
-    {{- if $values.backup.location }}
+    {{- if or .replays $values.backup.location (not $values.backup.enabled) }}
     emptyDir: {}
     {{- else }}
     persistentVolumeClaim: { claimName: {{ $name }}-backups }

@@ -1,6 +1,6 @@
 {{- if .Values.backup.enabled -}}
 {{- $name := include "kontiki.name" . -}}
-{{- $args := list "backup" "--force" "/data/latest.backup" -}}
+{{- $args := list "backup" "/data" (printf "--keep=%d" (int .Values.backup.keep)) -}}
 {{- with .Values.backup.location }}
 {{- $args = list "backup" (printf "%s/$(JOB).backup" (trimSuffix "/" .) | quote) -}}
 {{- end -}}
@@ -16,7 +16,7 @@ spec:
       backoffLimit: 3
       template:
         spec:
-          {{- include "kontiki.backupPod" (dict "root" . "container" "backup" "args" $args) | nindent 10 }}
+          {{- include "kontiki.backupPod" (dict "root" . "container" "backup" "args" $args "secret" .Values.backup.credentialsSecret) | nindent 10 }}
 {{- if not .Values.backup.location }}
 ---
 apiVersion: v1

@@ -22,7 +22,7 @@ spec:
     {{- range .Values.tls.extraNames }}
     - {{ quote . }}
     {{- end }}
-{{- if .Values.backup.enabled }}
+{{- if or .Values.backup.enabled (include "kontiki.archive" .) }}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate

@@ -75,12 +75,20 @@ spec:
               valueFrom:
                 fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
             {{- end }}
+            {{- with include "kontiki.archive" . }}
+            - { name: KONTIKI_ARCHIVE, value: {{ quote . }} }
+            - { name: KONTIKI_ARCHIVE_RETENTION, value: {{ quote $.Values.archive.retention }} }
+            - { name: KONTIKI_ARCHIVE_FULL_INTERVAL, value: {{ quote $.Values.archive.fullInterval }} }
+            {{- end }}
             {{- range $key, $value := .Values.settings }}
             {{- if kindIs "slice" $value }}{{ $value = join "," $value }}{{ end }}
             {{- /* As JSON, a large number has no exponent. */}}
             {{- $text := ternary $value (toJson $value) (kindIs "string" $value) }}
             - { name: KONTIKI_{{ $key | upper | replace "-" "_" }}, value: {{ quote $text }} }
             {{- end }}
+          {{- with .Values.archive.credentialsSecret }}
+          envFrom: [{ secretRef: { name: {{ quote . }} } }]
+          {{- end }}
           ports:
             - { name: redis, containerPort: 6379 }
             - { name: grpc, containerPort: 7379 }
@@ -107,7 +115,18 @@ spec:
             - { name: data, mountPath: /data }
             {{- if .Values.tls.enabled }}
             - { name: tls, mountPath: /tls, readOnly: true }
+            {{- end }}
+            {{- if .Values.archive.claimName }}
+            - { name: archive, mountPath: /archive }
+            {{- end }}
+      {{- if or .Values.tls.enabled .Values.archive.claimName }}
       volumes:
+      {{- end }}
+      {{- with .Values.archive.claimName }}
+        - name: archive
+          persistentVolumeClaim: { claimName: {{ quote . }} }
+      {{- end }}
+      {{- if .Values.tls.enabled }}
         - name: tls
           secret: { secretName: {{ include "kontiki.nodeSecret" . }}, defaultMode: 288 } # 0440
       {{- end }}

@@ -1,6 +1,15 @@
-{{- if and .Values.backup.enabled (or .Values.backup.restoreFrom (not .Values.backup.location)) -}}
+{{- $archive := include "kontiki.archive" . -}}
+{{- $backup := .Values.backup -}}
+{{- if or $archive (and $backup.enabled (or $backup.restoreFrom (not $backup.location))) -}}
 {{- $name := include "kontiki.name" . -}}
-{{- $args := list "restore" "--add-users" (ternary "/data/latest.backup" (quote .Values.backup.restoreFrom) (empty .Values.backup.restoreFrom)) -}}
+{{- $from := $backup.restoreFrom | default $archive | default "/data" -}}
+{{- $args := list "restore" "--add-users" (quote $from) -}}
+{{- if or $backup.restoreTo (not $backup.restoreFrom) -}}
+{{- $args = append $args (printf "--to=%s" ($backup.restoreTo | default "latest") | quote) -}}
+{{- end -}}
+{{- $replays := and $archive (hasPrefix (trimSuffix "/" $archive) $from) -}}
+{{- $secret := $backup.credentialsSecret -}}
+{{- if $replays }}{{ $secret = .Values.archive.credentialsSecret }}{{ end -}}
 # Never scheduled: a template for `kubectl create job restore --from cronjob/{{ $name }}-restore`.
 apiVersion: batch/v1
 kind: CronJob
@@ -14,5 +23,5 @@ spec:
       backoffLimit: 0
       template:
         spec:
-          {{- include "kontiki.backupPod" (dict "root" . "container" "restore" "args" $args) | nindent 10 }}
+          {{- include "kontiki.backupPod" (dict "root" . "container" "restore" "args" $args "secret" $secret "replays" $replays) | nindent 10 }}
 {{- end }}

@@ -61,6 +61,7 @@ impl Deployment {
             .replace("$(NAMESPACE)", "kontiki")
             .replace("=/tls", &format!("={tls}"))
             .replace("/etc/kontiki/tls", tls)
+            .replace(" /data ", &format!(" {} ", self.dir.path().display()))
             .replace("/data/latest.backup", self.dir.path().join("backup").to_str().unwrap());
         for path in ["/var/lib/kontiki", "/data/node"] {
             text = text.replace(path, data.to_str().unwrap());
@@ -223,7 +224,7 @@ fn the_runbooks_work_with_the_settings_of_the_kubernetes_manifests() {
         Some(format!("KONTIKI_{name}={}\n", value.trim_end_matches(" }").trim_matches('"')))
     });
     let jobs = [BACKUP_JOB, RECOVER_JOB, RESTORE_JOB];
-    let commands = jobs.map(|job| between(job, "args: [", "]").replace(", ", " "));
+    let commands = jobs.map(|job| between(job, "args: [", "]").replace(", ", " ").replace('"', ""));
     let settings = Settings::Variables(variables.collect());
     follow(&settings, [1, 2, 3], commands.each_ref().map(String::as_str));
 }
