@@ -15,6 +15,7 @@ use crate::rows::Rows;
 use crate::systems::{Programs, Running, System};
 use crate::{Bench, BenchArgs, summary};
 
+mod archive;
 mod budget;
 mod collections;
 mod copies;
@@ -160,6 +161,9 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
         (promises::table(args, &results), &promises::ROWS),
         (collections::table(args, &results), &[Rows::Collections]),
     ];
+    if args.wants(Rows::Archive) {
+        tables.push((archive::run(&programs, args)?, &[Rows::Archive]));
+    }
     if args.wants(Rows::Scale) {
         tables.push((scale::run(&programs, &systems, args)?, &[Rows::Scale]));
     }

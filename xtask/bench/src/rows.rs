@@ -29,6 +29,8 @@ pub(crate) enum Rows {
     Watch,
     /// `kv`: backups, and their cost to writes.
     Backup,
+    /// `kv`: the cost of continuous archiving to writes.
+    Archive,
     /// `kv`: lists, sets, hashes, sorted sets, streams and a script, beside Valkey.
     Collections,
     /// `kv`: the memory of small hashes and of a large sorted set, beside Valkey.
@@ -58,6 +60,7 @@ impl Rows {
             | Self::Sessions
             | Self::Watch
             | Self::Backup
+            | Self::Archive
             | Self::Collections
             | Self::Memory => Bench::Kv,
             Self::Migration | Self::Idle | Self::Simulated => Bench::Shard,
