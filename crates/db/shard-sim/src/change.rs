@@ -1,14 +1,15 @@
 //! Administrators that change the configuration concurrently.
 
+use core::time::Duration;
 use std::sync::Arc;
 
 use kv_core::SLOT_COUNT;
-use shard_core::{CONTROLLER, Configuration, Known};
+use shard_core::{Autoscaler, CONTROLLER, Configuration, Known, Loads, NodeZones, Sizing};
 use stdx::{GroupId, Instant};
 
 use crate::group::Server;
 use crate::world::{World, nodes};
-use crate::{Lost, Shared, lock, queue, turn};
+use crate::{Lost, Shared, lock, queue, rest, turn};
 
 /// Reads the latest configuration, retrying until a deadline.
 pub(crate) async fn read(
@@ -101,5 +102,32 @@ fn draw(world: &mut World) -> impl Fn(&Configuration) -> Option<Configuration> +
             6 => Some(latest.balance()),
             _ => latest.stay(),
         }
+    }
+}
+
+/// Lets the autoscaler and the load balancer react to a load that comes and goes.
+pub(crate) async fn autoscale(world: Shared) {
+    let most = lock(&world).settings.groups;
+    let sizing = Sizing::new(1, u32::try_from(most).expect("there are few groups"), None, None);
+    let (sizing, mut autoscaler) = (sizing.expect("it is in range"), Autoscaler::default());
+    while !lock(&world).is_calm {
+        rest(&world, Duration::from_millis(50)).await;
+        let (server, until, present, loads) = {
+            let (mut world, mut loads) = (lock(&world), Loads::default());
+            let peak = if world.now.since(Instant::EPOCH).as_secs() < 4 { 500_000 } else { 1_000 };
+            for slot in (0..SLOT_COUNT).step_by(1_000) {
+                loads.slots.insert(slot, world.prng.below(peak));
+            }
+            (world.random_server(), world.deadline(), world.latest().configuration.clone(), loads)
+        };
+        let next = match present.sizing {
+            None => Some(present.size_by_load(sizing)),
+            Some(_) => autoscaler
+                .look(&present, &loads, &NodeZones::default(), &nodes().into_iter().collect())
+                .or_else(|| present.relieve(&loads)),
+        };
+        let next = next.filter(|it| it.groups.keys().all(|group| group.get() <= most));
+        let change = |latest: &Configuration| next.clone().filter(|_| *latest == present);
+        let _is_known = command(&world, server, until, change).await;
     }
 }

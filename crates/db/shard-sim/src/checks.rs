@@ -95,7 +95,9 @@ impl World {
         if !is_right {
             return Err(format!("{id} serves other slots than {held}"));
         }
-        let mut keys = led.table.0.keys();
+        // Every group keeps the marker of a finished restore in slot 0, until it expires.
+        let is_marker = |key: &[u8]| name_in(key).is_some_and(|it| it.starts_with(b"restore "));
+        let mut keys = led.table.0.keys().filter(|key| !is_marker(key));
         if let Some(key) = keys.find(|key| !held.contains(hash_slot(key))) {
             let key = String::from_utf8_lossy(key);
             return Err(format!("{id} has {key:?}, which is another group's"));

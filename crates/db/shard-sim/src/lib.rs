@@ -18,12 +18,14 @@
 //! | [`run_keyspace`] | clear, count and list the keyspace while keys are renamed |
 //! | [`run_model`] | send every data command in every way, and check each reply and each error |
 //! | [`run_queues`] | pass jobs between collections with scripts and blocking pops, and account for each |
+//! | `run_backups` | take backups beside transfers and autoscaling, and restore one |
 //! | `run_staged` | stage their transactions, scripts and copies over several entries |
 //! | `run_watches` | watch missing keys, which come and go or stay missing |
 //!
 //! A [`ShardScenario`] runs a scripted scenario: `tests/SCENARIOS.md` has a list.
 
 mod abandoned;
+mod backups;
 mod bank;
 mod change;
 mod checks;
@@ -59,6 +61,8 @@ use kv_core::overlay::CONFLICT;
 use kv_core::{Batch, Reply};
 use stdx::GroupId;
 
+#[doc(hidden)]
+pub use backups::run_backups;
 pub use group::{REPLICAS, Reach, Server};
 pub use model::RoutingBug;
 pub use queues::{QueueBug, QueueSummary, run_queues};

@@ -1,6 +1,7 @@
 //! Slot migration in the scenarios of the courses' sharding labs and in randomized ones, and
 //! planted bugs that must be found. `SCENARIOS.md` has the labs' tests by name.
 
+mod backups;
 mod bank;
 mod challenges;
 mod clerks;

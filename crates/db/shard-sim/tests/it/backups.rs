@@ -1,0 +1,9 @@
+//! Backups and restores while slots move, leaders change and replicas restart from snapshots.
+
+#[test]
+fn a_backup_has_whole_transfers_and_restores_into_any_shape() {
+    let run =
+        |seed| shard_sim::run_backups(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    let backups: usize = (0..12).map(run).sum();
+    assert!(backups >= 20, "{backups}");
+}
