@@ -134,7 +134,7 @@ impl Users {
     pub fn new(seed: u64, options: &Options) -> Self {
         let kinds = (0..options.users).flat_map(|number| {
             [
-                Kind::Session(Session::new(number)),
+                Kind::Session(Session::new(number, seed & 0x200 != 0)),
                 Kind::Holder(Holder::new(number)),
                 Kind::Watch(Watch::default()),
             ]

@@ -1,5 +1,6 @@
 //! A session whose transactions must take effect exactly once, atomically.
 
+use kv_core::overlay::OptimisticCommand;
 use kv_core::{Batch, Command, Compare, Once, Reply, RequestName, Transaction};
 use sim::Violation;
 
@@ -23,15 +24,27 @@ pub(super) struct Session {
     own: String,
     /// The number of acknowledged transactions.
     done: u64,
+    /// The number of transactions after which it next reserves a contended key.
+    reserves_at: Option<u64>,
 }
 
 impl Session {
-    pub(super) fn new(number: u64) -> Self {
-        Self { name: format!("session {number}"), own: format!("{{db}}own {number}"), done: 0 }
+    pub(super) fn new(number: u64, reserves: bool) -> Self {
+        Self {
+            name: format!("session {number}"),
+            own: format!("{{db}}own {number}"),
+            done: 0,
+            reserves_at: reserves.then_some(0),
+        }
     }
 
     /// The next transaction, always the same until it is answered.
     pub(super) fn ask(&self, batch: &mut Batch) {
+        if self.reserves_at == Some(self.done) {
+            let reserve = OptimisticCommand::Reserve { keys: vec![LEFT], for_ms: 100 };
+            batch.push(&Command::Optimistic(reserve));
+            return;
+        }
         let own = self.own.as_bytes();
         let sequence = self.done + 1;
         let amount = i64::try_from(sequence % 9 + 1).expect("below 10");
@@ -51,6 +64,10 @@ impl Session {
             RequestName { bytes: self.name.as_bytes(), sequence, previous: None, keep_ms: KEEP_MS };
         let command = Command::Transaction(Box::new(transaction));
         batch.push(&Command::Once(Box::new(Once { name, command })));
+        // The other reservations expire.
+        if self.reserves_at.is_some() && self.done.is_multiple_of(6) {
+            batch.push(&Command::Optimistic(OptimisticCommand::Release { key: LEFT }));
+        }
     }
 
     /// Its name and its current request in words.
@@ -59,6 +76,10 @@ impl Session {
     }
 
     pub(super) fn hear(&mut self, reply: &Reply, told: &mut Outcomes) -> Result<(), Violation> {
+        if self.reserves_at == Some(self.done) {
+            self.reserves_at = Some(self.done + 3);
+            return Ok(());
+        }
         let name = &self.name;
         let count = self.done + 1;
         let replies = match reply {

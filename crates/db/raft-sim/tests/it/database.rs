@@ -9,7 +9,7 @@ use raft_sim::{Coverage, Options, Outcomes, run};
 #[test]
 fn every_user_is_told_the_truth() {
     let (mut told, mut coverage) = (Outcomes::default(), Coverage::default());
-    for seed in 0x0dab_0000..0x0dab_0010 {
+    for seed in (0x0dab_0000..0x0dab_0010).chain(0x200..0x204) {
         let summary = run(seed, &Options::draw_database(seed));
         let summary = summary.unwrap_or_else(|failure| panic!("{failure}"));
         told.add(summary.told);
