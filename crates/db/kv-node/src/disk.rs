@@ -4,7 +4,7 @@
 //! LOCK          held while a node runs here
 //! IDENTITY      format version, cluster, node, first voters, `member` or `joining`, directory id,
 //!               the longest time for which the node may have promised not to vote,
-//!               feature levels (text)
+//!               feature levels, checksum (text)
 //! CLUSTER       the cluster's unique id, and whether `kontiki recover` made this directory
 //!               (text; see `bootstrap/cluster_id.rs`)
 //! PEERS         addresses of nodes (text; see transport/book.rs)
@@ -34,6 +34,9 @@ const LAYOUT_VERSION: u32 = 1;
 
 /// The version with feature levels, which locks out releases that predate them.
 const LAYOUT_VERSION_WITH_LEVELS: u32 = 2;
+
+/// Starts the last line of `IDENTITY`, which earlier releases ignore and do not write.
+const CHECKSUM: &str = "checksum ";
 
 /// The owner of a data directory.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -173,12 +176,17 @@ impl IdentityFile {
             voters.join(","),
             promise.as_millis()
         );
+        let text = format!("{text}{CHECKSUM}{}", checksum_line(&text));
         files::replace(&self.path, text.as_bytes()).map_err(|source| self.failed("write", source))
     }
 
     fn failed(&self, action: &'static str, source: io::Error) -> StartError {
         StartError::Io { action, path: self.path.clone(), source }
     }
+}
+
+fn checksum_line(text: &str) -> String {
+    format!("{:08x}\n", crc32c::crc32c(text.as_bytes()))
 }
 
 /// Parses `ENABLED PLEDGED [founding]`.
@@ -236,6 +244,9 @@ fn parse_identity(file: &Path, text: &str) -> Result<(Identity, Levels), StartEr
         _ => value("features", "").ok().and_then(parse_levels),
     };
     let levels = levels.ok_or_else(|| malformed(8, "expected `features` and two levels"))?;
+    if text.split_once(CHECKSUM).is_some_and(|(body, line)| line != checksum_line(body)) {
+        return Err(malformed(text.lines().count(), "the checksum differs: the file is damaged"));
+    }
     let identity = Identity {
         cluster,
         node: NodeId::new(node),
@@ -291,6 +302,12 @@ mod tests {
             data.set_identity(&identity).unwrap();
             assert_eq!(data.identity_file().levels().unwrap(), levels);
             assert!(text().starts_with("kontiki 2\n"));
+        }
+        let intact = text();
+        for bit in 0..8 * intact.find(CHECKSUM).unwrap() {
+            let mut bytes = intact.clone().into_bytes();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            parse_identity(&path, &String::from_utf8_lossy(&bytes)).unwrap_err();
         }
         drop(data);
         assert_eq!(DataDir::open(&path).unwrap().identity().unwrap(), Some(identity));

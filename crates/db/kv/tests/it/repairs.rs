@@ -113,7 +113,8 @@ async fn only_the_present_directory_of_a_node_may_ask_for_a_resync() {
     // As if the node had been replaced, and its earlier directory came back.
     let identity = fs::read_to_string(dir.join("IDENTITY")).unwrap();
     let store = identity.lines().find(|it| it.starts_with("store")).unwrap();
-    fs::write(dir.join("IDENTITY"), identity.replace(store, "store 1")).unwrap();
+    let (unchecked, _) = identity.split_once("checksum").unwrap();
+    fs::write(dir.join("IDENTITY"), unchecked.replace(store, "store 1")).unwrap();
     // A resync begins with the first request, which this outlasts by many rounds.
     let early = tokio::time::timeout(Duration::from_secs(2), cluster.try_start(node)).await;
     assert!(early.is_err() && !dir.join("damaged").exists());
