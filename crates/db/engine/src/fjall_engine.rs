@@ -592,6 +592,7 @@ impl Engine for FjallEngine {
             state.store.recent_replies.earliest_ms(),
             state.machine.next_lock_end(),
             state.machine.restores_until(),
+            state.machine.remap().map(|_| state.machine.now_ms()),
         ];
         key.into_iter().chain(others.into_iter().flatten()).min()
     }

@@ -64,6 +64,14 @@ impl KeyCounts {
         self.all.of(slot)
     }
 
+    /// The keys of one database in one slot.
+    pub(crate) fn of_database(&self, database: u8, slot: u16) -> u64 {
+        match database {
+            0 => self.all.of(slot) - self.qualified.values().map(|it| it.of(slot)).sum::<u64>(),
+            _ => self.qualified.get(&database).map_or(0, |it| it.of(slot)),
+        }
+    }
+
     /// The keys of each database outside some slots, given the number of all keys.
     pub(crate) fn of_databases(&self, total: u64, excluded: &SlotSet) -> Counts {
         let within = |counts: &SlotCounts| -> u64 { excluded.iter().map(|it| counts.of(it)).sum() };

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use fjall::Slice;
 use kv_core::layout::{split_key, split_value};
 use kv_core::limits::LIST_BYTES_AIM;
+use kv_core::table::KeyRange;
 use kv_core::value::may_be_hidden;
 use kv_core::{ListItem, ListPage, ListQuery, Meta, SLOT_COUNT, StateMachine};
 
@@ -123,6 +124,34 @@ impl Store {
             let value: &[u8] = if keys_only { &[] } else { &value };
             (meta, Bytes::copy_from_slice(value))
         }))
+    }
+
+    /// See [`kv_core::Table::first_keys`].
+    pub(crate) fn keys_in(
+        &self,
+        range: &KeyRange<'_>,
+        count_max: usize,
+    ) -> Result<Vec<Box<[u8]>>, EngineError> {
+        let mut keys = Vec::new();
+        for &slot in range.slots {
+            let (room, mut first) = (count_max - keys.len(), BinaryHeap::<Box<[u8]>>::new());
+            if room == 0 || range.databases.iter().all(|it| self.counts.of_database(*it, slot) == 0)
+            {
+                continue;
+            }
+            self.for_each(slot..slot + 1, &mut |key| {
+                let is_early = first.len() < room || first.peek().is_some_and(|it| *key < **it);
+                if is_early && range.includes(slot, key) {
+                    first.push(key.into());
+                }
+                if first.len() > room {
+                    first.pop();
+                }
+                true
+            })?;
+            keys.extend(first.into_sorted_vec());
+        }
+        Ok(keys)
     }
 
     /// The highest version of any record.

@@ -197,7 +197,11 @@ impl Engine for MemoryEngine {
         let state = self.state.read();
         let deadlines = &state.records.deadlines;
         let key = deadlines.first().map(|(deadline, _)| *deadline);
-        let others = [state.machine.next_lock_end(), state.machine.restores_until()];
+        let others = [
+            state.machine.next_lock_end(),
+            state.machine.restores_until(),
+            state.machine.remap().map(|_| state.machine.now_ms()),
+        ];
         key.into_iter().chain(others.into_iter().flatten()).min()
     }
 

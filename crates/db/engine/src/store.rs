@@ -20,6 +20,7 @@ use kv_core::collections::is_reserved;
 use kv_core::database::Counts;
 use kv_core::layout::split_value;
 use kv_core::once::may_be_answer;
+use kv_core::table::KeyRange;
 use kv_core::{Kind, ListPage, ListQuery, Meta, Patch, Record, SlotSet, Splice, Table};
 use parking_lot::Mutex;
 
@@ -507,6 +508,14 @@ impl Table for Store {
 
     fn count_slots(&mut self, slots: &SlotSet) -> Result<u64, EngineError> {
         Ok(slots.iter().map(|slot| self.counts.of_slot(slot)).sum())
+    }
+
+    fn first_keys(
+        &mut self,
+        range: &KeyRange<'_>,
+        count_max: usize,
+    ) -> Result<Vec<Box<[u8]>>, EngineError> {
+        self.keys_in(range, count_max)
     }
 
     fn count_databases(&mut self, excluded: &SlotSet) -> Result<Counts, EngineError> {

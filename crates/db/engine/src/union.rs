@@ -45,6 +45,10 @@ impl<R: Read> Union<R> {
         let snapshots = sources.into_iter().map(SnapshotReader::open);
         let snapshots: Vec<_> = snapshots.collect::<Result<_, _>>()?;
         let machines: Vec<_> = snapshots.iter().map(SnapshotReader::machine).collect();
+        if machines.iter().any(|it| it.remap().is_some()) {
+            let text = "a FLUSHDB or SWAPDB is still moving records: try again later";
+            return Err(EngineError::SnapshotRead(io::Error::other(text)));
+        }
         let united = StateMachine::unite(&machines);
         let (machine, slots) = united.ok_or(damaged("a slot is in none of the groups"))?;
         let header = Header { index: snapshots[0].index(), term: snapshots[0].term(), machine };

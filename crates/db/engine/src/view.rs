@@ -1,5 +1,7 @@
 //! Read views: the queries that a frontend may run on applied state.
 
+mod remapped;
+
 use core::borrow::Borrow;
 use core::cell::Cell;
 use std::borrow::Cow;
@@ -7,6 +9,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use kv_core::database::{self, Counts};
 use kv_core::limits::{BATCH_REPLY_BYTES_MAX, MATCHING_KEYS_MAX};
+use kv_core::remap::{Location, Remap};
 use kv_core::shards::{HeldPart, Underway};
 use kv_core::types::databases::{DatabaseCommand, count_reply};
 use kv_core::{
@@ -122,6 +125,7 @@ impl ReadView<'_> {
             return 0;
         }
         delegate!(self, source => source.len())
+            .saturating_sub(self.machine().remap().map_or(0, Remap::dropped))
     }
 
     /// The bytes of all keys, values and pages, without saved replies. Internal.
@@ -146,7 +150,16 @@ impl ReadView<'_> {
         if self.is_restoring() {
             return Ok(None);
         }
+        if let Some(remap) = self.machine().remap() {
+            return remapped::get(self, remap, key);
+        }
         delegate!(self, source => source.get(key))
+    }
+
+    /// Where the record of a key is stored.
+    pub(crate) fn locate(&self, key: &[u8]) -> Result<Location, EngineError> {
+        let stored = |key: &[u8]| self.get_page(key).map(|it| it.map(|it| it.meta));
+        self.machine().remap().map_or(Ok(Location::Settled), |remap| remap.locate(key, stored))
     }
 
     /// The record of a key even if it is hidden, as the pages of collections are.
@@ -216,6 +229,9 @@ impl ReadView<'_> {
     ) -> Result<ScanPage, EngineError> {
         if self.is_restoring() {
             return Ok(ScanPage::default());
+        }
+        if self.machine().remap().is_some() {
+            return remapped::scan(self, cursor, count, filter);
         }
         if let Source::Fjall(source) = &self.0
             && let Some(scan) = source.cold_scan(cursor, count)?
@@ -369,7 +385,11 @@ impl ReadView<'_> {
         if self.is_restoring() {
             return Ok(Vec::new());
         }
-        self.unexpired(filter, |filter| delegate!(self, source => source.keys(count_max, filter)))
+        remapped::search(
+            self,
+            filter,
+            |filter| delegate!(self, source => source.keys(count_max, filter)),
+        )
     }
 
     /// The work that the listings and `KEYS` within some commands need in order to hold their view
@@ -403,6 +423,7 @@ impl ReadView<'_> {
             self.warm(&keys);
         }
         let mut bytes = 0;
+        let may_defer = !self.is_restoring() && self.machine().remap().is_none();
         for command in commands {
             let mut has_pattern = false;
             view::for_each_listing(&command, &mut |read| {
@@ -411,13 +432,13 @@ impl ReadView<'_> {
             if bytes > BATCH_REPLY_BYTES_MAX {
                 replies.push(Reply::Error(ReplyError::AnswerTooLarge));
             } else if has_pattern
-                && !self.is_restoring()
+                && may_defer
                 && let Source::Fjall(source) = &self.0
                 && let Some(keys) = source.key_snapshot()
             {
                 replies.defer(self, &command, (keys, source.hiding_machine()))?;
             } else if let Some(request) = ScanRequest::of(&command, self.machine())
-                && !self.is_restoring()
+                && may_defer
                 && let Source::Fjall(source) = &self.0
                 && let Some(scan) = source.cold_scan(request.cursor, request.count)?
             {
@@ -442,8 +463,15 @@ impl ReadView<'_> {
         if self.is_restoring() {
             return Ok(ListPage { time, ..ListPage::default() });
         }
+        let remap = self.machine().remap().filter(|it| it.overlaps(query.prefix));
+        if remap.is_some_and(Remap::has_moves) {
+            return remapped::list(self, query);
+        }
         let fetch = |query: &ListQuery<'_>| delegate!(self, source => source.list(query));
-        let is_live = |item: &ListItem| !self.machine().hides(&item.key, item.meta);
+        let is_live = |item: &ListItem| {
+            !self.machine().hides(&item.key, item.meta)
+                && remap.is_none_or(|it| it.owner_of(&item.key, item.meta).is_some())
+        };
         let mut page = fetch(query)?;
         if !page.items.iter().all(is_live) {
             page = ListPage::filtered(query, is_live, fetch)?;
@@ -460,7 +488,8 @@ impl ReadView<'_> {
         if self.is_restoring() {
             return Ok(Vec::new());
         }
-        self.unexpired(
+        remapped::search(
+            self,
             &|_| true,
             |filter| delegate!(self, source => source.keys_in_slot(slot, count_max, filter)),
         )
@@ -475,7 +504,14 @@ impl ReadView<'_> {
         if self.is_restoring() {
             return Ok(0);
         }
-        Ok(delegate!(self, source => source.count_in_slot(slot)))
+        match self.machine().remap() {
+            Some(_) => Ok(self.keys_in_slot(slot, usize::MAX)?.len() as u64),
+            None => Ok(self.stored_in_slot(slot)),
+        }
+    }
+
+    fn stored_in_slot(&self, slot: u16) -> u64 {
+        delegate!(self, source => source.count_in_slot(slot))
     }
 }
 
@@ -498,7 +534,8 @@ impl View for ReadView<'_> {
         };
         // While there is a backlog, time alone makes keys disappear.
         let time = if self.has_backlog() { self.now_ms() } else { 0 };
-        Some([instance ^ time, changes])
+        let fence = self.machine().remap().map_or(0, Remap::version);
+        Some([instance ^ time ^ fence.rotate_left(32), changes])
     }
 
     fn record(&self, key: &[u8], with_value: bool) -> Result<Option<(Meta, Bytes)>, EngineError> {
@@ -521,13 +558,22 @@ impl View for ReadView<'_> {
     }
 
     fn count_outside(&self, excluded: &SlotSet) -> Result<u64, EngineError> {
+        if self.machine().remap().is_some() {
+            return Ok(self.count_databases(excluded)?.iter().sum());
+        }
         let mut counts = excluded.iter().map(|slot| self.count_in_slot(slot));
         counts.try_fold(self.len(), |left, count| Ok(left - count?))
     }
 
     fn count_databases(&self, excluded: &SlotSet) -> Result<Counts, EngineError> {
+        let remap = self.machine().remap();
+        let has_counts =
+            !self.is_restoring() && remap.is_none_or(|it| !it.overlaps_slots(excluded));
         match &self.0 {
-            Source::Fjall(view) if !self.is_restoring() => Ok(view.count_databases(excluded)),
+            Source::Fjall(view) if has_counts => {
+                let stored = view.count_databases(excluded);
+                Ok(remap.map_or(stored, |it| it.counts(stored)))
+            }
             _ => {
                 let keys = self.matching(&|key| !excluded.contains(kv_core::hash_slot(key)))?;
                 Ok(database::count(keys.iter().map(|key| &key[..])))

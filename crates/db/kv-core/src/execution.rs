@@ -11,6 +11,7 @@ use crate::effects::Effect;
 use crate::lock::Locks;
 use crate::opcode::{Found, Records};
 use crate::options::{Condition, Deadline, Expiry};
+use crate::remap::Location;
 use crate::reply::{Reply, ReplyError};
 use crate::table::{Patch, Record, Table};
 use crate::time::ClusterTime;
@@ -172,6 +173,19 @@ impl<T: Table> Records for Execution<'_, T> {
     }
 
     fn get(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, T::Error> {
+        let Some(remap) = Versions::remap(self.versions.as_ref()) else {
+            return self.page(key);
+        };
+        let (table, version) = (&mut *self.table, remap.version());
+        let stored = |key: &[u8]| table.get(table.key(key)).map(|it| it.map(|it| it.meta));
+        Ok(match remap.locate(key, stored)? {
+            Location::Settled => self.page(key)?,
+            Location::Old(key) => self.page(&key)?.map(|it| (Meta { version, ..it.0 }, it.1)),
+            Location::Absent => None,
+        })
+    }
+
+    fn page(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, T::Error> {
         let key = self.table.key(key);
         let record = self.table.get(key)?;
         Ok(record.map(|record| (record.meta, Cow::Borrowed(record.value))))

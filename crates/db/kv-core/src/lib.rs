@@ -73,6 +73,8 @@ pub mod overlay;
 mod patched;
 pub mod planted;
 mod properties;
+#[doc(hidden)]
+pub mod remap;
 pub mod reply;
 pub mod restore;
 #[doc(hidden)]

@@ -32,10 +32,12 @@ use crate::command::Command;
 use crate::execution::{Execution, overwrite};
 use crate::lock::{HeldLock, Locks, Turn};
 use crate::planted::Planted;
-use crate::reply::Reply;
+use crate::remap::Remap;
+use crate::reply::{Reply, ReplyError};
 use crate::system::SystemRecords;
 use crate::table::Table;
 use crate::time::ClusterTime;
+use crate::types::databases::settle;
 use crate::versions::Versions;
 use crate::wire::{DecodeError, put_number, take_i64, take_number, take_u8};
 
@@ -65,6 +67,8 @@ const STATE_AMID_OTHERS: u8 = 6;
 const STATE_WITH_SLOT_LOCKS: u8 = 7;
 /// Added to any version if the key versions include the recent removals.
 const STATE_WITH_REMOVALS: u8 = 128;
+/// Added if a remap follows the key versions.
+const STATE_WITH_REMAP: u8 = 32;
 
 /// The state machine's own state. All else is in the table.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -102,7 +106,7 @@ impl StateMachine {
     /// From version 2 on the system records follow, and from 3 on the locks. Version 4 adds the
     /// restore in progress, version 5 the group's slot state, version 6 that and the state of
     /// cluster-wide operations, and version 7 also the slot locks. 128 is added to the version if
-    /// the key versions end with the recent removals.
+    /// the key versions end with the recent removals, and 32 if a remap follows them.
     pub fn encode(&self, buf: &mut BytesMut) {
         let has_locks = self.is_restoring() || self.shards.is_some() || !self.locks.is_unused();
         let has_system = has_locks || !self.system.is_untouched();
@@ -126,12 +130,14 @@ impl StateMachine {
             STATE_VERSION
         };
         let has_removals = self.versions.as_ref().is_some_and(Versions::has_removals);
+        let version = version | self.remap().map_or(0, |_| STATE_WITH_REMAP);
         buf.put_u8(version | if has_removals { STATE_WITH_REMOVALS } else { 0 });
         put_number(buf, self.time.now_ms());
         buf.put_i64_le(self.time.calendar_ahead_ms());
         buf.put_u8(u8::from(self.versions.is_some()));
         if let Some(versions) = &self.versions {
             versions.encode(buf);
+            self.remap().into_iter().for_each(|remap| remap.encode(buf));
         }
         if has_system {
             self.system.encode(buf);
@@ -164,17 +170,20 @@ impl StateMachine {
     /// When the bytes are not exactly that.
     pub fn decode(mut input: &[u8]) -> Result<Self, DecodeError> {
         let first = take_u8(&mut input, "the state")?;
-        let version = first & !STATE_WITH_REMOVALS;
+        let version = first & !(STATE_WITH_REMOVALS | STATE_WITH_REMAP);
         if !matches!(version, STATE_VERSION..=STATE_WITH_SLOT_LOCKS) {
             let (what, value) = ("version of the state", u64::from(first));
             return Err(DecodeError::Unknown { what, value });
         }
         let now_ms = take_number(&mut input, "a time")?;
         let time = ClusterTime::new(now_ms, take_i64(&mut input, "a calendar")?);
-        let versions = match take_u8(&mut input, "a flag")? {
+        let mut versions = match take_u8(&mut input, "a flag")? {
             0 => None,
-            _ => Some(Versions::decode(&mut input, first != version)?),
+            _ => Some(Versions::decode(&mut input, first & STATE_WITH_REMOVALS != 0)?),
         };
+        if first & STATE_WITH_REMAP != 0 {
+            versions.get_or_insert_default().remap = Some(Box::new(Remap::decode(&mut input)?));
+        }
         let (mut system, mut locks) = (SystemRecords::default(), Locks::default());
         if version >= STATE_WITH_SYSTEM {
             system = SystemRecords::decode(&mut input)?;
@@ -218,6 +227,15 @@ impl StateMachine {
     #[must_use]
     pub const fn time(&self) -> ClusterTime {
         self.time
+    }
+
+    /// The flush or swap whose records are not all settled. Entries must follow until they are, and
+    /// a snapshot cannot serve as a backup before. Internal.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn remap(&self) -> Option<&Remap> {
+        Versions::remap(self.versions.as_ref())
     }
 
     /// The system records.
@@ -366,6 +384,9 @@ impl StateMachine {
         if self.restoring.is_some() || matches!(command, Command::Restore(_)) {
             return self.execute_restoring(table, command);
         }
+        if self.remap().is_some_and(|remap| settle::must_wait(remap, table.records(), command)) {
+            return Ok(Reply::Error(ReplyError::Held));
+        }
         if (self.shards.is_some() || matches!(command, Command::Shift(_) | Command::Part(_)))
             && !key.is_some_and(|key| self.admits_put(command, T::slot(key)))
             && let Some(reply) = self.execute_sharded(table, command)?
@@ -374,6 +395,7 @@ impl StateMachine {
         }
         if let (Command::Put(put), Some(key)) = (command, key)
             && put.is_plain()
+            && self.remap().is_none()
             && !is_reserved(put.key)
             && !(table.has_pages() && holds_collection(table, key)?)
         {
@@ -420,6 +442,9 @@ impl StateMachine {
             allowance: &mut self.allowance,
             wanted: replies.is_some(),
         };
+        if Versions::remap(execution.versions.as_ref()).is_some() {
+            settle::before(&mut execution, &run[0])?;
+        }
         execution.apply_runs(run, replies)?;
         Ok(run.len())
     }

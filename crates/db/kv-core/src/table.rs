@@ -23,6 +23,27 @@ pub struct Record<'a> {
     pub value: &'a [u8],
 }
 
+/// The keys of some databases in some slots, ordered by slot and name. Internal.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct KeyRange<'a> {
+    /// The slots, ascending.
+    pub slots: &'a [u16],
+    /// The databases.
+    pub databases: &'a [u8],
+    /// Only the keys that follow this one.
+    pub after: Option<&'a [u8]>,
+}
+
+impl KeyRange<'_> {
+    /// Returns true if it includes a key of one of its slots.
+    #[must_use]
+    pub fn includes(&self, slot: u16, key: &[u8]) -> bool {
+        self.databases.contains(&database::split(key).0)
+            && self.after.is_none_or(|after| key > after || slot != hash_slot(after))
+    }
+}
+
 /// A single-writer store of records.
 ///
 /// An error means that the storage failed: the current entry may be partly applied, and the replica
@@ -102,6 +123,31 @@ pub trait Table {
             self.list(&ListQuery { keys_only: true, ..ListQuery::new(b"", None, usize::MAX) })?;
         let keys = page.items.iter().map(|item| &item.key[..]);
         Ok(database::count(keys.filter(|key| !excluded.contains(hash_slot(key)))))
+    }
+
+    /// The slots that [`Self::count_databases`] covers. Internal.
+    #[doc(hidden)]
+    fn scope(&self) -> SlotSet {
+        SlotSet::all()
+    }
+
+    /// Up to `count_max` of the first users' keys in a range. Internal.
+    ///
+    /// # Errors
+    ///
+    /// When the storage can't be read.
+    #[doc(hidden)]
+    fn first_keys(
+        &mut self,
+        range: &KeyRange<'_>,
+        count_max: usize,
+    ) -> Result<Vec<Box<[u8]>>, Self::Error> {
+        let all = ListQuery { keys_only: true, ..ListQuery::new(b"", None, usize::MAX) };
+        let keys = self.list(&all)?.items.into_iter().map(|it| (hash_slot(&it.key), it.key));
+        let keys = keys.filter(|(slot, _)| range.slots.binary_search(slot).is_ok());
+        let mut keys: Vec<_> = keys.filter(|(slot, key)| range.includes(*slot, key)).collect();
+        keys.sort_unstable();
+        Ok(keys.into_iter().take(count_max).map(|(_, key)| key[..].into()).collect())
     }
 
     /// The keys of all saved replies, and perhaps other keys. A table that returns none loses the

@@ -15,6 +15,7 @@ use bytes::BytesMut;
 
 use self::floors::Floors;
 use self::removals::Removals;
+use crate::remap::Remap;
 use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
 use crate::wire::{DecodeError, put_number, take_number};
@@ -28,6 +29,8 @@ pub(crate) struct Versions {
     floors: Floors,
     /// `None` until the first entry that follows [`crate::batch::Rules::RecentRemovals`].
     removals: Option<Box<Removals>>,
+    /// The versions that mark the records of flushed or swapped databases.
+    pub(crate) remap: Option<Box<Remap>>,
 }
 
 /// The recent removals in some slots, which migrate with them. Internal.
@@ -111,14 +114,27 @@ impl Versions {
         self.removals.is_some()
     }
 
+    /// The remap in progress.
+    #[inline]
+    pub(crate) fn remap(versions: Option<&Self>) -> Option<&Remap> {
+        versions?.remap.as_deref()
+    }
+
+    /// Raises all floors, so that no new record can be taken for an old one.
+    pub(crate) fn begin_remap(&mut self, remap: Remap) {
+        self.peak = remap.version();
+        (self.floors, self.remap) = (Floors::flat(self.peak), Some(Box::new(remap)));
+    }
+
     /// Notes that all keys were removed, after [`Self::before_clear`].
     pub(crate) fn cleared(&mut self) {
-        self.floors = Floors::flat(self.peak);
+        (self.floors, self.remap) = (Floors::flat(self.peak), None);
     }
 
     /// The same for the keys of some slots.
     pub(crate) fn cleared_slots(&mut self, slots: &SlotSet) {
         let highest = self.highest();
+        self.remap = None;
         slots.iter().for_each(|slot| self.floors.raise(slot, highest));
     }
 
@@ -177,6 +193,7 @@ impl Versions {
             peak: take_number(input, "a version")?,
             floors: Floors::decode(input)?,
             removals: has_removals.then(|| Removals::decode(input)).transpose()?.map(Box::new),
+            remap: None,
         })
     }
 }

@@ -130,6 +130,9 @@ impl Replay {
             PayloadHeader { rules: Rules::NEWEST, stamp }.encode(&mut tick);
             Command::Tick.encode(&mut tick);
             engine.apply(target.next(), engine.applied_term(), &tick, None)?;
+            while engine.view().machine().remap().is_some() {
+                engine.apply(engine.applied().next(), engine.applied_term(), &tick, None)?;
+            }
             snapshots.push(engine.snapshot()?);
         }
         Ok(Box::new(Union::open(snapshots)?))

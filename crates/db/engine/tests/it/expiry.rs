@@ -21,7 +21,12 @@ pub(crate) fn apply(engine: &dyn Engine, now_ms: u64, batch: &Batch) -> Vec<Repl
     apply_under(Rules::BoundedExpiry, engine, now_ms, batch)
 }
 
-fn apply_under(rules: Rules, engine: &dyn Engine, now_ms: u64, batch: &Batch) -> Vec<Reply> {
+pub(crate) fn apply_under(
+    rules: Rules,
+    engine: &dyn Engine,
+    now_ms: u64,
+    batch: &Batch,
+) -> Vec<Reply> {
     let stamp = Stamp { now_ms, calendar_ahead_ms: None };
     let (mut payload, mut replies) = (BytesMut::new(), Vec::new());
     PayloadHeader { rules, stamp }.encode(&mut payload);

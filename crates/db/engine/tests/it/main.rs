@@ -20,6 +20,7 @@ mod model;
 mod moving;
 mod readers;
 mod redis;
+mod remap;
 mod runs;
 mod scan;
 mod snapshots;

@@ -7,7 +7,7 @@ use crate::listing::{ListPage, ListQuery};
 use crate::lock::Passed;
 use crate::slot::{SLOT_COUNT, hash_slot};
 use crate::slot_set::SlotSet;
-use crate::table::{Patch, Record, Splice, Table};
+use crate::table::{KeyRange, Patch, Record, Splice, Table};
 use crate::value::Meta;
 
 /// A table whose changes are recorded.
@@ -80,6 +80,14 @@ impl<T: Table> Table for Recorded<'_, T> {
 
     fn count_slots(&mut self, slots: &SlotSet) -> Result<u64, Self::Error> {
         self.table.count_slots(slots)
+    }
+
+    fn first_keys(
+        &mut self,
+        range: &KeyRange<'_>,
+        count_max: usize,
+    ) -> Result<Vec<Box<[u8]>>, Self::Error> {
+        self.table.first_keys(range, count_max)
     }
 
     fn count_databases(&mut self, excluded: &SlotSet) -> Result<Counts, Self::Error> {

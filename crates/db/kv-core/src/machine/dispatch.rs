@@ -6,6 +6,8 @@ use crate::execution::Execution;
 use crate::reply::{Reply, ReplyError};
 use crate::table::Table;
 use crate::types;
+use crate::types::databases::settle;
+use crate::versions::Versions;
 
 impl<T: Table> Execution<'_, T> {
     /// Runs a command that is a part of this one.
@@ -26,6 +28,9 @@ impl<T: Table> Execution<'_, T> {
     }
 
     pub(super) fn run(mut self, command: &Command<'_>) -> Result<Reply, T::Error> {
+        if Versions::remap(self.versions.as_ref()).is_some() {
+            settle::before(&mut self, command)?;
+        }
         match command {
             Command::Transaction(transaction) => self.transaction(transaction),
             Command::Once(once) => self.once(once),

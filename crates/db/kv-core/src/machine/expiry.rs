@@ -17,7 +17,7 @@ use crate::limits::KEY_BYTES_MAX;
 use crate::shards::{Decision, PartStep, ShiftStep, StagedStep};
 use crate::table::Table;
 use crate::transaction::Transaction;
-use crate::types::databases::DatabaseCommand;
+use crate::types::databases::{DatabaseCommand, settle};
 use crate::value::{Kind, Meta};
 
 /// The records dropped between two checks for threads that wait for the table.
@@ -40,6 +40,8 @@ pub struct Sweep {
     /// The remaining budget, if there is one.
     left: Option<usize>,
     is_done: bool,
+    /// It has taken its step of a [remap](crate::remap).
+    has_settled: bool,
 }
 
 impl Sweep {
@@ -51,13 +53,14 @@ impl Sweep {
         Self {
             left: is_bounded.then_some(SWEEP_RECORDS_MIN + payload.len() / BYTES_PER_RECORD),
             is_done: false,
+            has_settled: false,
         }
     }
 
     /// A sweep with another budget, with which a simulation has a backlog of few keys.
     #[must_use]
     pub const fn at_most(records: usize) -> Self {
-        Self { left: Some(records), is_done: false }
+        Self { left: Some(records), is_done: false, has_settled: false }
     }
 
     /// Returns true once [`StateMachine::sweep`] has nothing more to do.
@@ -93,6 +96,9 @@ impl StateMachine {
         if self.is_restoring() {
             // Nothing is visible yet, and a collection cannot be freed before its pages arrive.
             sweep.left = sweep.left.map(|_| 0);
+        }
+        if self.remap().is_some() && !core::mem::replace(&mut sweep.has_settled, true) {
+            settle::step(&mut self.execution(table))?;
         }
         let count_max = sweep.left.unwrap_or(EXPIRE_CHUNK).min(EXPIRE_CHUNK);
         let counts_work = self.allowance.rules >= Rules::BoundedCleanup;
@@ -148,6 +154,7 @@ impl StateMachine {
         let (mut keys, mut count) = (Vec::new(), 0);
         command.for_each_key(&mut |key| keys.extend((key.len() <= KEY_BYTES_MAX).then_some(key)));
         for key in keys {
+            settle::key(&mut self.execution(table), key)?;
             while let Some(due) = first_due_of(table, key, self.now_ms())? {
                 self.expire_record(table, &due, true)?;
                 count += 1;
@@ -175,7 +182,7 @@ impl StateMachine {
         let (mut count, mut cost) = (0, 0);
         let has_parts = self.comparing().is_some_and(Shards::has_parts);
         while cost < cost_max
-            && (has_parts || table.has_pages())
+            && (has_parts || table.has_pages() || self.remap().is_some())
             && let Some(key) = table.first_due(now_ms)?
         {
             let work = self.expire_record(table, &key, is_bounded)?;
@@ -206,6 +213,10 @@ impl StateMachine {
         key: &[u8],
         is_bounded: bool,
     ) -> Result<usize, T::Error> {
+        // The sweep finds the record again under its new key.
+        if let work @ 1.. = settle::due(&mut self.execution(table), key)? {
+            return Ok(work);
+        }
         let is_compared = self.comparing().is_some_and(|it| it.is_compared(key));
         let (shards, is_restoring) = (self.shards.as_deref(), self.restoring.is_some());
         let is_settled = |key: &[u8], due: Meta| match is_bounded && due.kind != Kind::Page {

@@ -131,6 +131,7 @@ impl StateMachine {
             ("version", highest),
             ("token", machine.locks.last_token()),
             ("state: restoring", u64::from(machine.is_restoring()) << 63),
+            ("state: flushing or swapping", u64::from(machine.remap().is_some()) << 63),
         ] {
             if value > NUMBER_MAX {
                 return Err(DecodeError::Unknown { what, value });

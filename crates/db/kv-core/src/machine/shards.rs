@@ -591,7 +591,16 @@ impl StateMachine {
                 }
                 done(self.shards.is_some())
             }
-            ShiftStep::Open { slots } => done(self.shards_mut().open(id, slots)),
+            ShiftStep::Open { slots } => {
+                let is_open = self.shards_mut().open(id, slots);
+                // The versions of incoming records say nothing about this group's fence.
+                if is_open
+                    && let Some(remap) = self.versions.as_mut().and_then(|it| it.remap.as_mut())
+                {
+                    remap.slots.remove(slots);
+                }
+                done(is_open)
+            }
             ShiftStep::Records { round, now_ms, records, gone } => {
                 let participation = self.shards_mut().in_flight.get_mut(&id);
                 let participation = participation.filter(|it| it.phase == Phase::Coming);
@@ -610,6 +619,11 @@ impl StateMachine {
             ShiftStep::Take => {
                 let shards = self.shards_mut();
                 done(shards.serve(id, Phase::Sealed) || shards.last.contains(id))
+            }
+            ShiftStep::Freeze { slots }
+                if self.remap().is_some_and(|it| it.overlaps_slots(slots)) =>
+            {
+                Reply::Integer(0)
             }
             ShiftStep::Freeze { slots } => self.shards_mut().freeze(id, slots),
             ShiftStep::Thaw => done(self.shards_mut().serve(id, Phase::Frozen)),

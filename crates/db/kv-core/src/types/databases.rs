@@ -1,12 +1,14 @@
 //! Commands on whole databases: their opcodes, and what each one does.
 
 mod command;
+pub(crate) mod settle;
 
 use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 pub use self::command::DatabaseCommand;
+use crate::batch::Rules;
 use crate::collections::{refusal, transact};
 use crate::command::Command;
 use crate::database::{Counts, DATABASES, prefix, qualify, split};
@@ -17,7 +19,13 @@ use crate::opcode::{Description, KeyAccess, Keys, opcodes};
 use crate::reply::Reply;
 use crate::slot_set::SlotSet;
 use crate::table::Table;
+use crate::versions::Versions;
 use crate::wire::{DecodeError, Field, take_u8, unknown};
+
+/// Up to this many keys in all databases, and this many bytes of swapped values, a command moves
+/// its records at once. Beyond that it begins a [remap](crate::remap).
+const EAGER_KEYS_MAX: u64 = 1_024;
+const EAGER_BYTES_MAX: usize = 16 << 20;
 
 opcodes! {
     on execution {
@@ -26,22 +34,21 @@ opcodes! {
                 .keys(Keys::All)
                 .number(*database as i64)
                 .needs("dbsize", KeyAccess::Metadata),
-            (execution.table.count_databases(&SlotSet::default()))
-                .map(|counts| count_reply(&counts, *database));
+            counts(execution).map(|counts| count_reply(&counts, *database));
 
         53 => [Command::Database(DatabaseCommand::Flush(database))] (database: DatabaseField),
             Description::frees("FLUSHDB", "flush-database")
                 .keys(Keys::All)
                 .number(*database as i64)
                 .needs("flushdb", KeyAccess::Write),
-            execution.flush(*database);
+            change(execution, *database, None);
 
         54 => [Command::Database(DatabaseCommand::Swap(first, second))]
             (first: DatabaseField, second: DatabaseField),
             Description::writes("SWAPDB", "swap-databases")
                 .keys(Keys::All)
                 .needs("swapdb", KeyAccess::Write),
-            execution.swap(*first, *second);
+            change(execution, *first, Some(*second));
     }
 }
 
@@ -69,6 +76,54 @@ pub fn count_reply(counts: &Counts, database: u8) -> Reply {
     Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX))
 }
 
+fn counts<T: Table>(execution: &mut Execution<'_, T>) -> Result<Counts, T::Error> {
+    let stored = execution.table.count_databases(&SlotSet::default())?;
+    Ok(Versions::remap(execution.versions.as_ref()).map_or(stored, |it| it.counts(stored)))
+}
+
+/// Flushes `first`, or swaps it with `second`.
+fn change<T: Table>(
+    execution: &mut Execution<'_, T>,
+    first: u8,
+    second: Option<u8>,
+) -> Result<Reply, T::Error> {
+    if Some(first) == second {
+        return Ok(Reply::Ok);
+    }
+    if Versions::remap(execution.versions.as_ref()).is_none_or(|it| !it.is_untouched) {
+        settle::finish(execution)?;
+        if execution.allowance.rules < Rules::RecentRemovals || is_quick(execution, first, second)?
+        {
+            return match second {
+                Some(second) => execution.swap(first, second),
+                None => execution.flush(first),
+            };
+        }
+    }
+    settle::begin(execution, (first, second)).map(|()| Reply::Ok)
+}
+
+fn is_quick<T: Table>(
+    execution: &mut Execution<'_, T>,
+    first: u8,
+    second: Option<u8>,
+) -> Result<bool, T::Error> {
+    let counts = counts(execution)?;
+    let (total, mut bytes) = (counts.iter().sum::<u64>(), 0);
+    let second = match second {
+        None => return Ok(total <= EAGER_KEYS_MAX || counts[usize::from(first)] == total),
+        Some(_) if total > EAGER_KEYS_MAX => return Ok(false),
+        Some(second) => second,
+    };
+    for key in [execution.keys_of(&counts, first)?, execution.keys_of(&counts, second)?].concat() {
+        bytes += execution.table.get(execution.table.key(&key))?.map_or(0, |it| it.value.len());
+        if bytes > EAGER_BYTES_MAX {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
 impl<T: Table> Execution<'_, T> {
     fn flush(&mut self, database: u8) -> Result<Reply, T::Error> {
         let counts = self.table.count_databases(&SlotSet::default())?;
@@ -82,9 +137,6 @@ impl<T: Table> Execution<'_, T> {
     }
 
     fn swap(&mut self, first: u8, second: u8) -> Result<Reply, T::Error> {
-        if first == second {
-            return Ok(Reply::Ok);
-        }
         let counts = self.table.count_databases(&SlotSet::default())?;
         let keys = [self.keys_of(&counts, first)?, self.keys_of(&counts, second)?];
         let names: BTreeSet<_> = keys.iter().flatten().map(|key| split(key).1).collect();

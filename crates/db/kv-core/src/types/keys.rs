@@ -9,9 +9,11 @@ use crate::limits::LIST_ITEMS_MAX;
 use crate::listing::{ListPage, ListQuery};
 use crate::opcode::{Description, KeyAccess, Keys, Permission, Records, Shown, opcodes};
 use crate::options::{Condition, ConditionField, Deadline, DeadlineField, Expiry};
+use crate::remap::Remap;
 use crate::reply::{Reply, ReplyError, Seen};
 use crate::table::{Record, Table};
 use crate::value::{Kind, Meta};
+use crate::versions::Versions;
 use crate::wire::{
     DecodeError, Field, Flag, KEY, List, Number, Tags, VALUE, put_bool, put_number, put_string,
     take_bool, take_key, take_number,
@@ -171,7 +173,8 @@ impl<T: Table> Execution<'_, T> {
     }
 
     fn count(&self) -> Reply {
-        let count = i64::try_from(self.table.count());
+        let dropped = Versions::remap(self.versions.as_ref()).map_or(0, Remap::dropped);
+        let count = i64::try_from(self.table.count().saturating_sub(dropped));
         Reply::Integer(count.expect("the number of keys fits 63 bits"))
     }
 

@@ -54,6 +54,20 @@ impl GroupClient {
         self.node.replicas.all().iter().any(|it| it.engine.view().machine().is_staging())
     }
 
+    /// Waits while a local replica moves the records of a `FLUSHDB` or `SWAPDB`, and makes progress.
+    pub(crate) async fn until_remapped(&self) {
+        for replica in self.node.replicas.all() {
+            let mut backoff = Backoff::new(self.node.config.leader_wait);
+            let progress = || replica.engine.view().machine().remap().cloned();
+            let mut last = progress();
+            while last.is_some() && backoff.wait().await {
+                if core::mem::replace(&mut last, progress()) != last {
+                    backoff = Backoff::new(self.node.config.leader_wait);
+                }
+            }
+        }
+    }
+
     pub(super) fn known_shards(&self) -> Result<Arc<Known>, ExecuteError> {
         let no_leader = ExecuteError::NoLeader { leader: None };
         self.node.shards.known().ok_or(no_leader)

@@ -211,6 +211,7 @@ impl Router {
         Box::pin(async move {
             let mut failure = SupplyError::Restless;
             'attempts: for _ in 0..ATTEMPTS {
+                self.groups().until_remapped().await;
                 let id =
                     [stdx::random_id().to_le_bytes(), stdx::random_id().to_le_bytes()].concat();
                 let barrier = Bytes::from(id);

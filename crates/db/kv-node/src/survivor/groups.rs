@@ -289,6 +289,11 @@ fn unite(
     engine: &FjallEngine,
     dir: &Path,
 ) -> Result<(LogIndex, Term), SurvivorError> {
+    for left in groups {
+        while left.engine.view().machine().remap().is_some() {
+            run(&left.engine, &Command::Tick)?;
+        }
+    }
     let snapshots = groups.iter().map(|left| left.engine.snapshot());
     let united = snapshots
         .collect::<Result<Vec<_>, _>>()

@@ -1,16 +1,16 @@
 //! Keeps `FLUSHDB` and `SWAPDB` from stalling the cluster.
 //!
-//! Each is one log entry that visits every key of every database, and the nodes apply nothing else
-//! meanwhile. So beyond [`ATOMIC_KEYS_MAX`] keys, `FLUSHDB` deletes in batches, and whatever must
-//! be atomic is refused. So is a `SWAPDB` whose strings would not fit the memory.
+//! From feature level 11 the state machine does that itself. Below, each is one log entry that
+//! visits every key. So beyond [`ATOMIC_KEYS_MAX`] keys, `FLUSHDB` deletes in batches, and whatever
+//! must be atomic is refused. So is a `SWAPDB` whose strings would not fit the memory.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use kv_core::database::{Counts, qualify_pattern, split};
 use kv_core::limits::CREATED_BYTES_MAX;
-use kv_core::{Batch, Command, DatabaseCommand, Reply, StringCommand, Transaction};
-use kv_node::api::Database;
+use kv_core::{Batch, Command, DatabaseCommand, Reply, ReplyError, StringCommand, Transaction};
+use kv_node::api::{Database, Feature};
 
 use crate::error::{CommandError, FromNode as _};
 use crate::limits;
@@ -18,6 +18,10 @@ use crate::query::read;
 
 /// The most keys, in all databases together, that one log entry may visit.
 const ATOMIC_KEYS_MAX: i64 = 50_000;
+
+/// A command is refused while an earlier one has many records left to move. The router retries for
+/// some seconds, and is asked this many times.
+const ATTEMPTS_MAX: usize = 120;
 
 /// The keys that one step of a scan examines.
 const SCAN_STEP_KEYS: u64 = 4_096;
@@ -38,6 +42,9 @@ pub(crate) async fn check_transaction(
     database: &Database,
     commands: &Batch,
 ) -> Result<(), CommandError> {
+    if database.supports(Feature::Level11) {
+        return Ok(());
+    }
     check_keys(database, commands).await?;
     check_bytes(database, commands).await
 }
@@ -150,6 +157,16 @@ pub(crate) async fn run_if_large(
     let Some((command, has_token)) = changes_in(batch).pop() else {
         return Ok(None);
     };
+    if database.supports(Feature::Level11) {
+        for _ in 1..ATTEMPTS_MAX {
+            let mut replies =
+                database.execute(batch.clone()).await.map_err(CommandError::of_execute)?;
+            if replies != [Reply::Error(ReplyError::Held)] {
+                return replies.pop().ok_or(CommandError::NO_REPLY).map(Some);
+            }
+        }
+        return Ok(None);
+    }
     if !is_too_slow(database, command).await? {
         return check_bytes(database, batch).await.map(|()| None);
     }

@@ -224,7 +224,10 @@ impl StateMachine {
         self.execution(&mut scoped).transaction(transaction)
     }
 
-    pub(super) fn execution<'t, T: Table>(&'t mut self, table: &'t mut T) -> Execution<'t, T> {
+    pub(in crate::machine) fn execution<'t, T: Table>(
+        &'t mut self,
+        table: &'t mut T,
+    ) -> Execution<'t, T> {
         Execution {
             table,
             time: self.time,

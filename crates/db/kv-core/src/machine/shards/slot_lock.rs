@@ -18,7 +18,7 @@ use crate::once::name_in;
 use crate::reply::ReplyError;
 use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
-use crate::table::{Patch, Record, Table};
+use crate::table::{KeyRange, Patch, Record, Table};
 use crate::value::{Kind, Meta};
 use crate::wire::{DecodeError, put_number, put_string, take_number, take_string};
 
@@ -165,6 +165,18 @@ impl<T: Table> Table for Scoped<'_, T> {
 
     fn count(&self) -> u64 {
         self.table.count().saturating_sub(self.foreign_keys)
+    }
+
+    fn scope(&self) -> SlotSet {
+        self.lock.slots.clone()
+    }
+
+    fn first_keys(
+        &mut self,
+        range: &KeyRange<'_>,
+        count_max: usize,
+    ) -> Result<Vec<Box<[u8]>>, Self::Error> {
+        self.table.first_keys(range, count_max)
     }
 
     fn count_databases(&mut self, excluded: &SlotSet) -> Result<Counts, Self::Error> {

@@ -7,8 +7,8 @@
 pub enum DatabaseCommand {
     /// Counts its keys. Reply: `Integer`.
     Count(u8),
-    /// Removes its keys, in linear time unless no other database has any. Reply: `Ok`.
+    /// Removes its keys. Reply: `Ok`.
     Flush(u8),
-    /// Exchanges their keys, in linear time. Reply: `Ok`.
+    /// Exchanges their keys. Reply: `Ok`.
     Swap(u8, u8),
 }

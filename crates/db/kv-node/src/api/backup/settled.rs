@@ -1,8 +1,9 @@
-//! A snapshot of the home group that has no half of a staged transaction.
+//! A snapshot of the home group that has no half of a staged transaction, flush or swap.
 
 use std::io::{self, Cursor, Read};
 
 use engine::{EngineError, SnapshotReader, SnapshotSource};
+use kv_core::StateMachine;
 use stdx::{LogIndex, Term};
 use tokio::runtime::Handle;
 
@@ -21,11 +22,13 @@ pub(super) fn snapshot(
 ) -> Result<Box<dyn SnapshotSource>, EngineError> {
     let failed = |error: ExecuteError| EngineError::SnapshotRead(io::Error::other(error));
     let (groups, id) = (GroupClient::new(home), stdx::random_id().to_le_bytes());
+    runtime.block_on(groups.until_remapped());
     let mut snapshot = try_snapshot(home)?;
     for _ in 0..BARRIERS_MAX {
         if snapshot.is_some() {
             break;
         }
+        runtime.block_on(groups.until_remapped());
         runtime.block_on(groups.settle(&id, &[HOME_GROUP])).map_err(failed)?;
         let caught_up = runtime.block_on(home.read_barrier()).map_err(execute_error);
         let taken = caught_up.map_err(failed).and_then(|()| try_snapshot(home));
@@ -36,13 +39,14 @@ pub(super) fn snapshot(
 }
 
 fn try_snapshot(home: &ReplicaHandle) -> Result<Option<Box<dyn SnapshotSource>>, EngineError> {
-    if home.view().machine().is_staging() {
+    let is_halfway = |it: &StateMachine| it.is_staging() || it.remap().is_some();
+    if is_halfway(home.view().machine()) {
         return Ok(None);
     }
     // One may begin before the snapshot is cut, which only its own header tells.
     let source = home.replica.engine.snapshot()?;
     let mut snapshot = Peeked { source, header: Cursor::default(), is_peeking: true };
-    if SnapshotReader::open(&mut snapshot)?.machine().is_staging() {
+    if is_halfway(SnapshotReader::open(&mut snapshot)?.machine()) {
         return Ok(None);
     }
     snapshot.is_peeking = false;

@@ -3,7 +3,7 @@
 use tokio::io::AsyncWriteExt as _;
 
 use super::Site;
-use crate::cluster::n;
+use crate::cluster::{TestCluster, n};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn info_counts_each_database_without_hidden_records() {
@@ -48,8 +48,13 @@ async fn a_script_deletes_by_pattern_page_by_page() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn beside_many_keys_flushdb_takes_steps_and_atomic_forms_are_refused() {
-    let site = Site::of(1).await;
+async fn below_level_11_a_large_flushdb_takes_steps_and_atomic_forms_are_refused() {
+    let mut cluster = TestCluster::new(1);
+    cluster.tune = |config| config.feature_level_max = 10;
+    cluster.start(n(1)).await;
+    let level = kv::node::Feature::LazyIndex;
+    cluster.until("level 10", |it| it.handle(n(1)).database().supports(level)).await;
+    let site = Site::around(cluster);
     let mut client = site.connect(n(1)).await;
     for part in 0..10 {
         let pairs: Vec<_> = (0..5_000).map(|key| format!("{part}:{key} v")).collect();
