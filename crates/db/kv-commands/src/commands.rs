@@ -23,7 +23,7 @@ mod sort;
 mod sorted_sets;
 mod streams;
 mod strings;
-mod strings_write;
+pub(crate) mod strings_write;
 mod transaction;
 
 use crate::spec::Spec;

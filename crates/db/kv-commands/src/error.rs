@@ -26,6 +26,10 @@ impl CommandError {
     /// A reply exceeds [`crate::REPLY_BYTES_MAX`].
     pub const REPLY_TOO_LARGE: Self =
         Self::fixed("ERR the reply exceeds 512 MiB; ask for less at a time");
+    /// A reply does not fit one buffer. That of a read can be streamed instead.
+    #[doc(hidden)]
+    pub const ANSWER_TOO_LARGE: Self =
+        Self::fixed("ERR the answers exceed 32 MiB; ask for less at a time");
     /// A write does not fit a log entry.
     pub const COMMAND_TOO_LARGE: Self = Self::fixed("ERR the command exceeds 16 MiB; split it");
 
@@ -89,9 +93,7 @@ impl CommandError {
             ReplyError::NotFinite => Self::fixed("ERR increment would produce NaN or Infinity"),
             ReplyError::WrongType => Self::WRONG_TYPE,
             ReplyError::TooLarge => Self::TOO_LARGE,
-            ReplyError::AnswerTooLarge => {
-                Self::fixed("ERR the answers exceed 32 MiB; ask for less at a time")
-            }
+            ReplyError::AnswerTooLarge => Self::ANSWER_TOO_LARGE,
             ReplyError::NoSuchKey => Self::fixed("ERR no such key"),
             ReplyError::InvalidExpireTime => Self::invalid_expire(name),
             ReplyError::NotReached => Self::NO_LEADER,

@@ -32,6 +32,8 @@ pub mod unknown;
 mod window;
 
 pub use call::has_malformed_key;
+#[doc(hidden)]
+pub use commands::strings_write::has_valid_lengths;
 pub use error::CommandError;
 pub use flags::{Flags, Keys};
 pub use listing::{Listing, Method, Walk};

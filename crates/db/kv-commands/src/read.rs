@@ -7,6 +7,7 @@
 
 use std::borrow::Cow;
 
+use kv_core::collections::{Token, tokens};
 use kv_core::opcode::{KeyAccess, Permission, Records};
 use kv_core::{ClusterTime, Command, Kind, Meta, Reply, Seen};
 use resp::{Encoder, Request};
@@ -201,6 +202,13 @@ impl Results<'_> {
             Source::Replies(replies) => match next(replies, key, self.spec)? {
                 None => None,
                 Some(Reply::Value(value)) => return Ok(value.as_deref().map(Cow::Borrowed)),
+                Some(Reply::Output(output)) => {
+                    return match tokens(output).next() {
+                        Some(Token::Bulk(value)) => Ok(Some(Cow::Borrowed(value))),
+                        Some(Token::Error(text)) => Err(CommandError::new(text)),
+                        _ => Err(CommandError::NO_REPLY),
+                    };
+                }
                 Some(Reply::Seen(seen)) => {
                     let record = seen.record.as_ref();
                     record.map(|(meta, value)| (*meta, Cow::Borrowed(&value[..])))
@@ -210,6 +218,9 @@ impl Results<'_> {
         };
         match found {
             Some((meta, value)) if meta.kind == Kind::String => Ok(Some(value)),
+            Some((meta, _)) if meta.kind == Kind::LargeString => {
+                Err(CommandError::ANSWER_TOO_LARGE)
+            }
             Some((meta, _)) if meta.kind.is_collection() => Err(CommandError::WRONG_TYPE),
             _ => Ok(None),
         }

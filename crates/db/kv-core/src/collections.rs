@@ -59,10 +59,11 @@ pub(crate) use self::call::transact;
 pub use self::dump::for_each_element;
 pub use self::failure::{Done, Failure, integer, is};
 pub use self::head::{alarm_date_ms, is_whole};
+pub(crate) use self::keyspace::strings::{Content, length, set_large, with_content, write_large};
 pub use self::keyspace::{Collection, Direction, Keyspace, MAPS_MAX, Map};
 pub use self::op::{Args, KeySpec, Op, Run};
-pub(crate) use self::output::refusal;
 pub use self::output::{Group, Output, Token, take_short_bulk, take_token, tokens};
+pub(crate) use self::output::{bulk_reply, refusal};
 #[doc(hidden)]
 pub use self::page_copy::{CopiedRecord, PageCopy};
 pub use self::pages::is_reserved;

@@ -276,6 +276,10 @@ pub enum AppendReturning {
     OldLength,
     /// `Value`: what the key held before.
     OldValue,
+    /// As `NewLength`, and the string may grow beyond [`crate::limits::VALUE_BYTES_MAX`], where only
+    /// Redis commands can read it. Needs feature level 11. Internal.
+    #[doc(hidden)]
+    LargeLength,
 }
 
 /// The condition of an `Expire` on a key that exists.

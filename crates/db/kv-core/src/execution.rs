@@ -208,6 +208,10 @@ impl<T: Table> Records for Execution<'_, T> {
         self.allowance.bytes()
     }
 
+    fn output_bytes_max(&self) -> usize {
+        self.table.output_bytes_max()
+    }
+
     fn rules(&self) -> Rules {
         self.allowance.rules
     }

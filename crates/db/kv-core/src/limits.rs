@@ -11,6 +11,10 @@ pub const KEY_BYTES_MAX: usize = 65_536 - 64;
 /// writes it.
 pub const VALUE_BYTES_MAX: usize = (16 << 20) - (KEY_BYTES_MAX + 1_024);
 
+/// The longest string of a Redis client, from feature level 11.
+#[doc(hidden)]
+pub const STRING_BYTES_MAX: usize = 512 << 20;
+
 /// The longest encoded batch of commands, in bytes; also the longest log entry, excluding its
 /// header.
 pub const BATCH_BYTES_MAX: usize = 16 << 20;

@@ -172,6 +172,12 @@ pub trait Records {
         usize::MAX
     }
 
+    /// The largest reply of one command. Internal.
+    #[doc(hidden)]
+    fn output_bytes_max(&self) -> usize {
+        crate::limits::OUTPUT_BYTES_MAX
+    }
+
     /// The rules that commands follow.
     fn rules(&self) -> crate::batch::Rules {
         crate::batch::Rules::OUTSIDE_LOG

@@ -307,6 +307,12 @@ pub trait Table {
         self.remove(key)
     }
 
+    /// The largest reply of one command. Internal.
+    #[doc(hidden)]
+    fn output_bytes_max(&self) -> usize {
+        crate::limits::OUTPUT_BYTES_MAX
+    }
+
     /// Mixed into the ids of new collections. Only a table that does not know the version floors,
     /// and whose writes are stored elsewhere, needs a random one.
     fn id_salt(&self) -> u64 {

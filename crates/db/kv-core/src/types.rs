@@ -4,6 +4,7 @@
 
 pub mod databases;
 pub(crate) mod keys;
+mod large_strings;
 pub mod locks;
 pub(crate) mod optimistic;
 pub(crate) mod strings;
@@ -14,7 +15,7 @@ use crate::collections::Call;
 use crate::command::Command;
 use crate::execution::Execution;
 use crate::opcode::{CALL, Description, Records};
-use crate::reply::Reply;
+use crate::reply::{Reply, ReplyError};
 use crate::table::Table;
 use crate::wire::DecodeError;
 
@@ -48,9 +49,13 @@ impl<'a> Command<'a> {
         if let Self::Call(call) = self {
             return self.is_read().then(|| call.read(records));
         }
-        strings::read(self, records)
-            .or_else(|| keys::read(self, records))
-            .or_else(|| optimistic::read(self, records))
+        match strings::read(self, records) {
+            Some(Ok(refused @ Reply::Error(ReplyError::WrongType))) => {
+                Some(large_strings::read(self, records).map(|it| it.unwrap_or(refused)))
+            }
+            None => keys::read(self, records).or_else(|| optimistic::read(self, records)),
+            reply => reply,
+        }
     }
 }
 
@@ -96,13 +101,17 @@ pub(crate) fn execute<T: Table>(
     if let Command::Call(call) = command {
         return call.execute(execution);
     }
-    strings::execute(command, execution)
+    let reply = strings::execute(command, execution)
         .or_else(|| keys::execute(command, execution))
         .or_else(|| databases::execute(command, execution))
         .or_else(|| optimistic::execute(command, execution))
         .or_else(|| locks::execute(command, execution))
         .or_else(|| command.read(execution))
-        .expect(HAS_A_ROW)
+        .expect(HAS_A_ROW)?;
+    if matches!(reply, Reply::Error(ReplyError::WrongType | ReplyError::TooLarge)) {
+        return Ok(large_strings::execute(command, execution)?.unwrap_or(reply));
+    }
+    Ok(reply)
 }
 
 #[cfg(test)]

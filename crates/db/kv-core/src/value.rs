@@ -25,6 +25,10 @@ pub enum Kind {
     /// A sorted set whose index may have stale entries. It has its own kind so that releases which
     /// would take those for members refuse the record. Compare it by [`Self::data_type`].
     LazySortedSet = 9,
+    /// A string above [`crate::limits::VALUE_BYTES_MAX`], which is stored as a collection. Needs
+    /// feature level 11. Compare it by [`Self::data_type`].
+    #[doc(hidden)]
+    LargeString = 10,
 }
 
 /// A record's metadata.
@@ -62,6 +66,7 @@ impl Kind {
             7 => Some(Self::Stream),
             8 => Some(Self::Page),
             9 => Some(Self::LazySortedSet),
+            10 => Some(Self::LargeString),
             _ => None,
         }
     }
@@ -71,6 +76,7 @@ impl Kind {
     pub const fn data_type(self) -> Self {
         match self {
             Self::LazySortedSet => Self::SortedSet,
+            Self::LargeString => Self::String,
             other => other,
         }
     }
@@ -82,7 +88,7 @@ impl Kind {
         matches!(self, Self::Answer | Self::Page)
     }
 
-    /// Returns true for a user's key that is not a string.
+    /// Returns true for a user's key whose record is a head, not a string's bytes.
     #[inline]
     #[must_use]
     pub const fn is_collection(self) -> bool {
@@ -100,7 +106,7 @@ impl Kind {
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
-            Self::String => "string",
+            Self::String | Self::LargeString => "string",
             Self::Hash => "hash",
             Self::List => "list",
             Self::Set => "set",

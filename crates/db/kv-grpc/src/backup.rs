@@ -256,6 +256,7 @@ fn required_features(mut records: &[u8]) -> impl Iterator<Item = Feature> {
     core::iter::from_fn(move || take_record(&mut records)).filter_map(|(_, stored)| {
         match split_value(stored)?.0.kind {
             Kind::String | Kind::Answer => None,
+            Kind::LargeString => Some(Feature::Level11),
             Kind::LazySortedSet => Some(Feature::LazyIndex),
             _ => Some(Feature::Collections),
         }

@@ -51,7 +51,7 @@ use self::auth::{Auth, Denial, admit};
 use self::batch::Budget;
 use super::clients::Client;
 use super::denials::Origin;
-use super::error::{CommandError, not_upgraded};
+use super::error::{CommandError, check_lengths, not_upgraded};
 use super::eviction::OUT_OF_MEMORY;
 use super::limits;
 use super::session::{Flow, Frontend, Session};
@@ -525,6 +525,7 @@ impl From<CommandError> for Rejected {
 fn check(frontend: &Frontend, request: &Request<'_>) -> Result<Command, Rejected> {
     match frontend.commands.lookup(request) {
         Lookup::Known(command) if command.spec.accepts(request.len()) => {
+            check_lengths(frontend.handle.database(), command.spec, request)?;
             if command.spec.needs_collections() {
                 return check_level(frontend, command);
             }

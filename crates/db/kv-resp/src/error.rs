@@ -1,7 +1,10 @@
 //! Translates the node's errors into error replies.
 
 pub(super) use kv_commands::CommandError;
-use kv_node::api::{ExecuteError, LockError, QueryError, ReadError};
+use kv_commands::{Spec, has_valid_lengths};
+use kv_core::limits::VALUE_BYTES_MAX;
+use kv_node::api::{Database, ExecuteError, Feature, LockError, QueryError, ReadError};
+use resp::Request;
 
 /// The error of a command that can be neither queued nor run while a transaction is open.
 pub(super) const NOT_IN_TRANSACTION: CommandError =
@@ -76,4 +79,24 @@ pub(crate) fn not_upgraded(name: &str) -> CommandError {
     CommandError::new(format!(
         "ERR '{name}' is not available until every node of the cluster is upgraded"
     ))
+}
+
+/// Refuses an argument that exceeds a record, unless it is the value of a large string.
+#[inline]
+pub(crate) fn check_lengths(
+    database: &Database,
+    spec: &Spec,
+    request: &Request<'_>,
+) -> Result<(), CommandError> {
+    // The command after a token is checked by itself.
+    if request.consumed() <= VALUE_BYTES_MAX || spec.prefix_len().is_some() {
+        return Ok(());
+    }
+    match request.iter().map(<[u8]>::len).max().unwrap_or(0) {
+        ..=VALUE_BYTES_MAX => Ok(()),
+        _ if database.supports(Feature::Level11) && has_valid_lengths(spec, request) => Ok(()),
+        bytes => Err(CommandError::generic(format!(
+            "an argument of {bytes} bytes exceeds the limit of {VALUE_BYTES_MAX}"
+        ))),
+    }
 }

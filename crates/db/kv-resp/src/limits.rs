@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use kv_core::limits::{BATCH_BYTES_MAX, VALUE_BYTES_MAX};
+use kv_core::limits::{BATCH_BYTES_MAX, STRING_BYTES_MAX};
 use kv_node::api::push::PushLimits;
 use resp::Limits;
 
@@ -117,7 +117,8 @@ pub(super) const SLEEP_MAX: Duration = Duration::from_secs(60);
 
 /// The limits of one request.
 pub(super) const REQUEST: Limits = Limits {
-    bulk_bytes_max: VALUE_BYTES_MAX,
+    // Only a few commands take one above `VALUE_BYTES_MAX`: see `check_lengths`.
+    bulk_bytes_max: STRING_BYTES_MAX,
     arguments_max: 1 << 20,
     line_bytes_max: 64 << 10,
     request_bytes_max: QUEUED_BYTES_MAX,

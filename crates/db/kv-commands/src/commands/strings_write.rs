@@ -1,9 +1,10 @@
 //! Commands that write strings.
 
 use accounts::commands::Access;
-use kv_core::limits::VALUE_BYTES_MAX;
+use kv_core::limits::{STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use kv_core::{
     AppendReturning, Batch, Command, Condition, Deadline, Expiry, Match, Put, Returning,
+    StringCommand,
 };
 use resp::Request;
 
@@ -113,14 +114,22 @@ fn parse_deadline(unit: &str, number: &[u8], name: &str) -> Result<Deadline, Com
     Ok(if unit.ends_with("AT") { Deadline::At(millis) } else { Deadline::After(millis) })
 }
 
+/// The opcode that suits the length of a put's value.
+const fn sized(put: Put<'_>) -> Command<'_> {
+    match put.value.len() {
+        ..=VALUE_BYTES_MAX => Command::Put(put),
+        _ => Command::String(StringCommand::PutLarge(put)),
+    }
+}
+
 fn set(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
     let key = key(request, 1)?;
-    if request.len() == 3 {
+    if request.len() == 3 && request[2].len() <= VALUE_BYTES_MAX {
         batch.put(key, &request[2]);
         return Ok(Shape::Plain);
     }
     let options = Options::parse(request, 3, true)?;
-    batch.push(&Command::Put(Put {
+    batch.push(&sized(Put {
         key,
         value: &request[2],
         expiry: options.expiry.unwrap_or(Expiry::Clear),
@@ -138,7 +147,7 @@ fn set_access(request: &Request<'_>) -> Option<Access> {
 
 fn setnx(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
     let put = Put::new(key(request, 1)?, &request[2]);
-    batch.push(&Command::Put(Put { condition: Condition::IfAbsent, ..put }));
+    batch.push(&sized(Put { condition: Condition::IfAbsent, ..put }));
     Ok(Shape::Flag)
 }
 
@@ -158,13 +167,13 @@ fn set_for(
 ) -> Result<Shape, CommandError> {
     let deadline = parse_deadline(unit, &request[2], name)?;
     let put = Put::new(key(request, 1)?, &request[3]);
-    batch.push(&Command::Put(Put { expiry: Expiry::Set(deadline), ..put }));
+    batch.push(&sized(Put { expiry: Expiry::Set(deadline), ..put }));
     Ok(Shape::Plain)
 }
 
 fn getset(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
     let put = Put::new(key(request, 1)?, &request[2]);
-    batch.push(&Command::Put(Put { returning: Returning::Old, ..put }));
+    batch.push(&sized(Put { returning: Returning::Old, ..put }));
     Ok(Shape::Plain)
 }
 
@@ -206,6 +215,17 @@ fn getex(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError
 }
 
 fn append(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
+    let (key, value) = (key(request, 1)?, &request[2]);
+    batch.push(&match value.len() {
+        ..=VALUE_BYTES_MAX => {
+            Command::Append { key, value, returning: AppendReturning::LargeLength }
+        }
+        _ => Command::String(StringCommand::WriteLarge { key, offset: -1, value }),
+    });
+    Ok(Shape::Plain)
+}
+
+fn append_to_record(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
     batch.push(&Command::Append {
         key: key(request, 1)?,
         value: &request[2],
@@ -217,10 +237,16 @@ fn append(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandErro
 fn setrange(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
     let offset = u64::try_from(integer(&request[2])?).map_err(|_| CommandError::OFFSET)?;
     let value = &request[3];
-    if !value.is_empty() && offset.saturating_add(value.len() as u64) > VALUE_BYTES_MAX as u64 {
+    if !value.is_empty() && offset.saturating_add(value.len() as u64) > STRING_BYTES_MAX as u64 {
         return Err(CommandError::TOO_LARGE);
     }
-    batch.push(&Command::SetRange { key: key(request, 1)?, offset, value });
+    let key = key(request, 1)?;
+    batch.push(&match value.len() {
+        ..=VALUE_BYTES_MAX => Command::SetRange { key, offset, value },
+        _ => {
+            Command::String(StringCommand::WriteLarge { key, offset: offset.cast_signed(), value })
+        }
+    });
     Ok(Shape::Plain)
 }
 
@@ -249,80 +275,100 @@ fn put_pairs(
     Ok(Shape::Plain)
 }
 
-pub(crate) const SPECS: &[Spec] =
-    &[
-        Spec::write("set", -3, set)
-            .role(Role::Set)
-            .option_access(set_access)
-            .growth(Growth::Replaces)
-            .flags(Flags::DENYOOM)
-            .keys(Keys::ONE)
-            .docs("string", "1.0.0", "Stores a value, conditionally and with an expiry if asked."),
-        Spec::write("setnx", 3, setnx)
-            .flags(Flags::DENYOOM.with(Flags::FAST))
-            .keys(Keys::ONE)
-            .docs("string", "1.0.0", "Stores a value if the key does not exist."),
-        Spec::write("setex", 4, setex).flags(Flags::DENYOOM).keys(Keys::ONE).docs(
-            "string",
-            "2.0.0",
-            "Stores a value that expires after seconds.",
-        ),
-        Spec::write("psetex", 4, psetex).flags(Flags::DENYOOM).keys(Keys::ONE).docs(
-            "string",
-            "2.6.0",
-            "Stores a value that expires after milliseconds.",
-        ),
-        Spec::write("getset", 3, getset)
-            .flags(Flags::DENYOOM.with(Flags::FAST))
-            .keys(Keys::ONE)
-            .fetching()
-            .docs("string", "1.0.0", "Stores a value and returns the old one."),
-        Spec::write("getdel", 2, getdel).flags(Flags::FAST).keys(Keys::ONE).fetching().docs(
-            "string",
-            "6.2.0",
-            "Returns the value and deletes the key.",
-        ),
-        Spec::write("delex", -2, delex)
-            .option_access(|request| (request.len() > 2).then_some(Access::BOTH))
-            .flags(Flags::FAST)
-            .keys(Keys::ONE)
-            .docs(
-                "string",
-                "8.4.0",
-                "Deletes a key if its value, or the value's digest, is as expected.",
-            ),
-        Spec::write("delifeq", 3, delifeq).flags(Flags::FAST).keys(Keys::ONE).docs(
-            "string",
-            "9.0.0",
-            "Valkey's form of DELEX with IFEQ.",
-        ),
-        Spec::write("getex", -2, getex).flags(Flags::FAST).keys(Keys::ONE).fetching().docs(
-            "string",
-            "6.2.0",
-            "Returns the value and changes the expiry.",
-        ),
-        Spec::write("append", 3, append)
-            .flags(Flags::DENYOOM.with(Flags::FAST))
-            .keys(Keys::ONE)
-            .docs("string", "2.0.0", "Adds to the end of a value."),
-        Spec::write("setrange", 4, setrange)
-            .writes_at(|request| unsigned(&request[2]).unwrap_or(0))
-            .flags(Flags::DENYOOM)
-            .keys(Keys::ONE)
-            .docs("string", "2.2.0", "Overwrites a part of a value, padding with zero bytes."),
-        Spec::write("mset", -3, mset)
-            .growth(Growth::Replaces)
-            .flags(Flags::DENYOOM)
-            .keys(Keys::PAIRS)
-            .docs("string", "1.0.1", "Stores several values atomically."),
-        call!("msetex").level(5).docs(
+/// Returns true if no argument exceeds [`VALUE_BYTES_MAX`], except the value of a command that takes
+/// a large string.
+#[doc(hidden)]
+#[must_use]
+pub fn has_valid_lengths(spec: &Spec, request: &Request<'_>) -> bool {
+    let value = match spec.name {
+        "set" | "setnx" | "getset" | "append" => Some(2),
+        "setex" | "psetex" | "setrange" => Some(3),
+        _ => None,
+    };
+    request.iter().enumerate().all(|(at, it)| it.len() <= VALUE_BYTES_MAX || Some(at) == value)
+}
+
+/// Below feature level 11 a string is one record.
+const APPEND_TO_RECORD: Spec = Spec::write("append", 3, append_to_record)
+    .flags(Flags::DENYOOM.with(Flags::FAST))
+    .keys(Keys::ONE);
+
+pub(crate) const SPECS: &[Spec] = &[
+    Spec::write("set", -3, set)
+        .role(Role::Set)
+        .option_access(set_access)
+        .growth(Growth::Replaces)
+        .flags(Flags::DENYOOM)
+        .keys(Keys::ONE)
+        .docs("string", "1.0.0", "Stores a value, conditionally and with an expiry if asked."),
+    Spec::write("setnx", 3, setnx).flags(Flags::DENYOOM.with(Flags::FAST)).keys(Keys::ONE).docs(
+        "string",
+        "1.0.0",
+        "Stores a value if the key does not exist.",
+    ),
+    Spec::write("setex", 4, setex).flags(Flags::DENYOOM).keys(Keys::ONE).docs(
+        "string",
+        "2.0.0",
+        "Stores a value that expires after seconds.",
+    ),
+    Spec::write("psetex", 4, psetex).flags(Flags::DENYOOM).keys(Keys::ONE).docs(
+        "string",
+        "2.6.0",
+        "Stores a value that expires after milliseconds.",
+    ),
+    Spec::write("getset", 3, getset)
+        .flags(Flags::DENYOOM.with(Flags::FAST))
+        .keys(Keys::ONE)
+        .fetching()
+        .docs("string", "1.0.0", "Stores a value and returns the old one."),
+    Spec::write("getdel", 2, getdel).flags(Flags::FAST).keys(Keys::ONE).fetching().docs(
+        "string",
+        "6.2.0",
+        "Returns the value and deletes the key.",
+    ),
+    Spec::write("delex", -2, delex)
+        .option_access(|request| (request.len() > 2).then_some(Access::BOTH))
+        .flags(Flags::FAST)
+        .keys(Keys::ONE)
+        .docs(
             "string",
             "8.4.0",
-            "Stores several values, conditionally and with an expiry if asked.",
+            "Deletes a key if its value, or the value's digest, is as expected.",
         ),
-        Spec::write("msetnx", -3, msetnx).flags(Flags::DENYOOM).keys(Keys::PAIRS).docs(
-            "string",
-            "1.0.1",
-            "Stores several values if none of the keys exists.",
-        ),
-    ];
+    Spec::write("delifeq", 3, delifeq).flags(Flags::FAST).keys(Keys::ONE).docs(
+        "string",
+        "9.0.0",
+        "Valkey's form of DELEX with IFEQ.",
+    ),
+    Spec::write("getex", -2, getex).flags(Flags::FAST).keys(Keys::ONE).fetching().docs(
+        "string",
+        "6.2.0",
+        "Returns the value and changes the expiry.",
+    ),
+    Spec::write("append", 3, append)
+        .level(11)
+        .fallback(&APPEND_TO_RECORD)
+        .flags(Flags::DENYOOM.with(Flags::FAST))
+        .keys(Keys::ONE)
+        .docs("string", "2.0.0", "Adds to the end of a value."),
+    Spec::write("setrange", 4, setrange)
+        .writes_at(|request| unsigned(&request[2]).unwrap_or(0))
+        .flags(Flags::DENYOOM)
+        .keys(Keys::ONE)
+        .docs("string", "2.2.0", "Overwrites a part of a value, padding with zero bytes."),
+    Spec::write("mset", -3, mset)
+        .growth(Growth::Replaces)
+        .flags(Flags::DENYOOM)
+        .keys(Keys::PAIRS)
+        .docs("string", "1.0.1", "Stores several values atomically."),
+    call!("msetex").level(5).docs(
+        "string",
+        "8.4.0",
+        "Stores several values, conditionally and with an expiry if asked.",
+    ),
+    Spec::write("msetnx", -3, msetnx).flags(Flags::DENYOOM).keys(Keys::PAIRS).docs(
+        "string",
+        "1.0.1",
+        "Stores several values if none of the keys exists.",
+    ),
+];

@@ -5,10 +5,11 @@ mod bits;
 use std::collections::BTreeMap;
 
 use self::bits::{Field, Overflow, Range, Unit};
-use super::{Args, Done, Failure, KeySpec, Keyspace, Op, Output, integer, is};
-use crate::limits::{BITOP_SOURCE_BYTES_MAX, VALUE_BYTES_MAX};
+use super::{
+    Args, Content, Done, Failure, KeySpec, Keyspace, Op, Output, integer, is, with_content,
+};
+use crate::limits::BITOP_SOURCE_BYTES_MAX;
 use crate::number::parse_i64;
-use crate::reply::ReplyError;
 
 pub(super) const OPS: &[Op] = &[
     Op::write(700, "setbit", 4, setbit),
@@ -37,55 +38,56 @@ fn offset(text: &[u8], scale: usize) -> Result<usize, Failure> {
 }
 
 /// A stored string, and the bytes that a command has written over it.
-struct Draft<'s> {
-    stored: &'s [u8],
+struct Draft<'s, 'k> {
+    stored: Content<'s, 'k>,
     written: BTreeMap<usize, u8>,
     /// The command pads the string.
     has_grown: bool,
 }
 
-impl Draft<'_> {
-    fn get(&self, field: Field) -> i64 {
-        let (window, field) = self.window(field);
-        field.get(&window)
+impl Draft<'_, '_> {
+    fn get(&mut self, field: Field) -> Result<i64, Failure> {
+        let (window, field) = self.window(field)?;
+        Ok(field.get(&window))
     }
 
-    fn set(&mut self, field: Field, value: i64) {
-        let (mut window, within) = self.window(field);
+    fn set(&mut self, field: Field, value: i64) -> Done {
+        let (mut window, within) = self.window(field)?;
         within.set(&mut window, value);
         let offsets = field.offset / 8..field.end_byte();
         self.written.extend(offsets.zip(window));
+        Ok(())
     }
 
     /// The bytes that hold a field, and the field within them.
-    fn window(&self, field: Field) -> ([u8; 9], Field) {
-        let mut window = [0; 9];
-        for (byte, at) in window.iter_mut().zip(field.offset / 8..field.end_byte()) {
-            let found = self.written.get(&at).or_else(|| self.stored.get(at));
-            *byte = found.copied().unwrap_or(0);
+    fn window(&mut self, field: Field) -> Result<([u8; 9], Field), Failure> {
+        let (mut window, start) = ([0; 9], field.offset / 8);
+        self.stored.scan(start..field.end_byte(), &mut |at, part| {
+            window[at - start..][..part.len()].copy_from_slice(part);
+            true
+        })?;
+        for (at, byte) in self.written.range(start..field.end_byte()) {
+            window[at - start] = *byte;
         }
         let offset = field.offset % 8;
-        (window, Field { offset, ..field })
+        Ok((window, Field { offset, ..field }))
     }
 }
 
-/// Pads a string to at least `length` bytes, and lets `change` write within these.
-fn write(
+/// Pads a string to at least `length` bytes, and lets `change` read it, and write within these.
+fn edit(
     keyspace: &mut Keyspace<'_>,
     key: &[u8],
     length: usize,
-    change: impl FnOnce(&mut Draft<'_>),
+    change: impl FnOnce(&mut Draft<'_, '_>) -> Done,
 ) -> Done {
-    let (written, old_length) = keyspace.with_string(key, |stored| {
-        let stored = stored.unwrap_or_default();
-        let mut draft =
-            Draft { stored, written: BTreeMap::new(), has_grown: stored.len() < length };
-        change(&mut draft);
-        (draft.written, stored.len())
+    let (written, old_length) = with_content(keyspace, key, |stored| {
+        let stored = stored.unwrap_or(Content::Plain(&[]));
+        let old_length = stored.len();
+        let mut draft = Draft { stored, written: BTreeMap::new(), has_grown: old_length < length };
+        change(&mut draft)?;
+        Ok((draft.written, old_length))
     })?;
-    if length > VALUE_BYTES_MAX {
-        return Err(Failure::Reply(ReplyError::TooLarge));
-    }
     let has_written = !written.is_empty();
     // As in Redis, the string grows even if every write overflows, but then without an event.
     if has_written || old_length < length {
@@ -101,19 +103,19 @@ fn setbit(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Don
     let field = Field::bit(offset(args[2], 1)?);
     let new = parse_i64(args[3]).filter(|bit| matches!(bit, 0 | 1));
     let new = new.ok_or(Failure::fixed("ERR bit is not an integer or out of range"))?;
-    write(keyspace, args[1], field.end_byte(), |draft| {
-        let old = draft.get(field);
+    edit(keyspace, args[1], field.end_byte(), |draft| {
+        let old = draft.get(field)?;
         if draft.has_grown || old != new {
-            draft.set(field, new);
+            draft.set(field, new)?;
         }
         out.integer(old);
+        Ok(())
     })
 }
 
 fn getbit(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
     let field = Field::bit(offset(args[2], 1)?);
-    out.integer(keyspace.with_string(args[1], |bytes| field.get(bytes.unwrap_or_default()))?);
-    Ok(())
+    edit(keyspace, args[1], 0, |draft| draft.get(field).map(|bit| out.integer(bit)))
 }
 
 fn unit(text: Option<&&[u8]>) -> Result<Unit, Failure> {
@@ -126,7 +128,7 @@ fn unit(text: Option<&&[u8]>) -> Result<Unit, Failure> {
 
 /// As in Redis 7.2, the range is not validated if the key is absent.
 fn bitcount(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
-    let count = |bytes: &[u8]| {
+    let count = |mut content: Content<'_, '_>| {
         let range = match args.len() {
             2 => Range::ALL,
             4 | 5 => {
@@ -139,9 +141,16 @@ fn bitcount(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> D
             }
             _ => return Err(Failure::SYNTAX),
         };
-        Ok(bits::count(bytes, range) as u64)
+        let mut count = 0;
+        if let Some((first, last)) = range.bits(content.len()) {
+            content.scan(first / 8..last / 8 + 1, &mut |at, part| {
+                count += bits::count(part, Range::within((first, last), at)) as u64;
+                true
+            })?;
+        }
+        Ok(count)
     };
-    out.count(keyspace.with_string(args[1], |bytes| bytes.map_or(Ok(0), count))??);
+    out.count(with_content(keyspace, args[1], |content| content.map_or(Ok(0), count))?);
     Ok(())
 }
 
@@ -151,8 +160,8 @@ fn bitpos(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Don
         1 => true,
         _ => return Err(Failure::fixed("ERR The bit argument must be 1 or 0.")),
     };
-    let search = |bytes: Option<&[u8]>| {
-        let Some(bytes) = bytes else {
+    let search = |content: Option<Content<'_, '_>>| {
+        let Some(mut content) = content else {
             return Ok((!bit).then_some(0));
         };
         if args.len() > 6 {
@@ -163,9 +172,19 @@ fn bitpos(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Don
             unit: unit(args.get(5))?,
             end: args.get(4).map_or(Ok(-1), |text| integer(text))?,
         };
-        Ok(bits::position(bytes, bit, range, args.len() < 5))
+        let Some((first, last)) = range.bits(content.len()) else {
+            return Ok(None);
+        };
+        let mut found = None;
+        content.scan(first / 8..last / 8 + 1, &mut |at, part| {
+            let within = bits::position(part, bit, Range::within((first, last), at));
+            found = within.map(|it| at * 8 + it);
+            found.is_none()
+        })?;
+        // Without an end, the zero after the string counts too.
+        Ok(found.or_else(|| (args.len() < 5 && !bit).then_some(last + 1)))
     };
-    match keyspace.with_string(args[1], search)?? {
+    match with_content(keyspace, args[1], search)? {
         Some(position) => out.count(position as u64),
         None => out.integer(-1),
     }
@@ -270,29 +289,19 @@ fn bitfield_ro(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -
     if written_length(&actions).is_some() {
         return Err(Failure::fixed("ERR BITFIELD_RO only supports the GET subcommand"));
     }
-    keyspace.with_string(args[1], |bytes| {
-        out.array();
-        for (field, _) in actions {
-            out.integer(field.get(bytes.unwrap_or_default()));
-        }
-        out.end();
-    })
+    edit(keyspace, args[1], 0, |draft| perform(draft, actions, out))
 }
 
 fn bitfield(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
     let actions = parse_actions(&args[2..])?;
-    let Some(length) = written_length(&actions) else {
-        return bitfield_ro(keyspace, args, out);
-    };
-    write(keyspace, args[1], length, |draft| {
-        perform(draft, actions, out);
-    })
+    let length = written_length(&actions).unwrap_or(0);
+    edit(keyspace, args[1], length, |draft| perform(draft, actions, out))
 }
 
-fn perform(draft: &mut Draft<'_>, actions: Vec<(Field, Action)>, out: &mut Output) {
+fn perform(draft: &mut Draft<'_, '_>, actions: Vec<(Field, Action)>, out: &mut Output) -> Done {
     out.array();
     for (field, action) in actions {
-        let old = draft.get(field);
+        let old = draft.get(field)?;
         let new = match action {
             Action::Get => Some(old),
             Action::Set(value, overflow) if field.is_signed => field.fit(value.into(), overflow),
@@ -307,10 +316,11 @@ fn perform(draft: &mut Draft<'_>, actions: Vec<(Field, Action)>, out: &mut Outpu
             continue;
         };
         if new != old || (draft.has_grown && !matches!(action, Action::Get)) {
-            draft.set(field, new);
+            draft.set(field, new)?;
         }
         let returns_old = matches!(action, Action::Set(..));
         out.integer(if returns_old { old } else { new });
     }
     out.end();
+    Ok(())
 }

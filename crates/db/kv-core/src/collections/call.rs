@@ -214,7 +214,7 @@ impl<'a> Call<'a> {
         records: &mut R,
         wanted: bool,
     ) -> Result<(Reply, Writes), R::Error> {
-        let mut out = Output::new(wanted);
+        let mut out = Output::new(wanted).limited(records.output_bytes_max());
         let outcome = transact(records, &mut |keyspace| self.run(keyspace, &mut out))?;
         Ok(match outcome {
             Ok(writes) => (out.finish(), writes),

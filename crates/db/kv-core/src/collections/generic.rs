@@ -3,8 +3,8 @@
 use super::dictionary::Dictionary;
 use super::sorted_set::SortedSet;
 use super::{
-    Args, Collection, Direction, Done, Failure, KeySpec, Keyspace, MAPS_MAX, Op, Output, integer,
-    is, sets,
+    Args, Collection, Content, Direction, Done, Failure, KeySpec, Keyspace, MAPS_MAX, Op, Output,
+    integer, is, length, sets, with_content,
 };
 use crate::eviction::RECORD_BYTES;
 use crate::limits::COMPACT_ELEMENTS_MAX;
@@ -73,7 +73,7 @@ fn copy(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done 
 
 /// Opens a key of any type; `None` if it is absent or a string.
 fn open(keyspace: &mut Keyspace<'_>, key: &[u8]) -> Result<Option<(Kind, Collection)>, Failure> {
-    if keyspace.with_string(key, |_| ()) != Err(Failure::WRONG_TYPE) {
+    if length(keyspace, key) != Err(Failure::WRONG_TYPE) {
         return Ok(None);
     }
     let kind = keyspace.kind(key)?.ok_or(Failure::NO_SUCH_KEY)?;
@@ -84,7 +84,12 @@ fn object_encoding(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Outpu
     if let Some((kind, collection)) = open(keyspace, args[2])? {
         out.bulk(encoding(keyspace, kind, collection)?.as_bytes());
     } else {
-        let name = keyspace.with_string(args[2], |value| value.map(strings::encoding))?;
+        let name = with_content(keyspace, args[2], |content| {
+            Ok(content.map(|it| match it {
+                Content::Plain(bytes) => strings::encoding(bytes),
+                Content::Large(..) => "raw".into(),
+            }))
+        })?;
         out.optional_bulk(name.as_deref());
     }
     Ok(())
@@ -114,7 +119,7 @@ fn memory_usage(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) 
     }
     let bytes = match open(keyspace, args[2])? {
         Some((_, collection)) => Some(estimate(keyspace, collection)?),
-        None => keyspace.with_string(args[2], |value| value.map(|it| it.len() as u64))?,
+        None => length(keyspace, args[2])?.map(|it| it as u64),
     };
     match bytes {
         Some(bytes) => out.count(args[2].len() as u64 + bytes + RECORD_BYTES),

@@ -84,7 +84,7 @@ impl Head {
     pub(super) fn decode(kind: Kind, value: &[u8]) -> Option<Self> {
         let (&flags, mut rest) = value.split_first()?;
         let maps = Some(flags & !(HAS_ID | HAS_ALARM)).filter(|maps| *maps <= MAPS_MAX)?;
-        let mut head = Self::new(kind.data_type());
+        let mut head = Self::new(if kind == Kind::LargeString { kind } else { kind.data_type() });
         if flags & HAS_ID != 0 {
             let (id, tail) = rest.split_first_chunk()?;
             head.id = Some(*id);

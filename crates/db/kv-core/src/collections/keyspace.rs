@@ -5,6 +5,7 @@
 
 mod commit;
 mod paths;
+pub(crate) mod strings;
 
 use core::ops::Range;
 use std::collections::BTreeMap;
@@ -12,6 +13,7 @@ use std::collections::BTreeMap;
 use smallvec::SmallVec;
 use stdx::Prng;
 
+use self::strings::{Content, set_large, with_content, write_large};
 use super::failure::{Done, Failure};
 use super::head::Head;
 use super::lookahead::Lookahead;
@@ -199,7 +201,7 @@ impl<'k> Keyspace<'k> {
         Ok(match &self.entries[at].value {
             Value::Absent => None,
             Value::String(_) => Some(Kind::String),
-            Value::Collection(head) => Some(head.kind),
+            Value::Collection(head) => Some(head.kind.data_type()),
         })
     }
 
@@ -296,37 +298,29 @@ impl<'k> Keyspace<'k> {
         Ok(())
     }
 
-    /// Calls `read` with a string, or with `None` if the key is absent, without copying it. Fails
-    /// with `WRONGTYPE` for a collection.
+    /// Calls `read` with a string, or with `None` if the key is absent. Only a large string is
+    /// copied. Fails with `WRONGTYPE` for a collection.
     pub fn with_string<T>(
         &mut self,
         key: &[u8],
         read: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Result<T, Failure> {
-        let key = &qualify(self.database, key)[..];
-        if let Some(at) = self.position(key) {
-            return match &self.entries[at].value {
-                Value::Absent => Ok(read(None)),
-                Value::String(value) => Ok(read(Some(value))),
-                Value::Collection(_) => Err(Failure::WRONG_TYPE),
-            };
-        }
-        match self.pages.user_record(key)? {
+        with_content(self, key, |content| match content {
             None => Ok(read(None)),
-            Some((meta, value)) if meta.kind == Kind::String => Ok(read(Some(&value))),
-            Some(_) => Err(Failure::WRONG_TYPE),
-        }
+            Some(Content::Plain(bytes)) => Ok(read(Some(bytes))),
+            Some(mut large) => Ok(read(Some(&large.copy(0..usize::MAX)?))),
+        })
     }
 
     /// A copy of a string. Fails with `WRONGTYPE` for a collection.
     pub fn string(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
-        self.with_string(key, |value| value.map(<[u8]>::to_vec))
+        with_content(self, key, |it| it.map(|mut it| it.copy(0..usize::MAX)).transpose())
     }
 
     /// Replaces whatever the key holds by a string, and keeps its deadline.
     pub fn set_string(&mut self, key: &[u8], value: Vec<u8>) -> Done {
         if value.len() > VALUE_BYTES_MAX {
-            return Err(Failure::Reply(ReplyError::TooLarge));
+            return set_large(self, key, &value).map(drop);
         }
         let expires_ms = self.deadline(key)?;
         let at = self.replace(key, Value::String(value))?;
@@ -342,6 +336,10 @@ impl<'k> Keyspace<'k> {
         length: usize,
         bytes: BTreeMap<usize, u8>,
     ) -> Done {
+        if length > VALUE_BYTES_MAX {
+            let parts = bytes.iter().map(|(at, byte)| (*at, core::slice::from_ref(byte)));
+            return write_large(self, key, length, parts);
+        }
         let qualified = qualify(self.database, key);
         if self.position(&qualified).is_none()
             && let Some((stored, value)) = self.pages.user_record(&qualified)?

@@ -78,6 +78,7 @@ pub struct Output {
     count: u32,
     /// An upper bound of the size. It is the same on a replica that discards the reply.
     bytes: usize,
+    bytes_max: usize,
     is_wanted: bool,
     /// The reply, if it needs no buffer.
     scalar: Option<Reply>,
@@ -85,7 +86,20 @@ pub struct Output {
 
 impl Output {
     pub(super) fn new(is_wanted: bool) -> Self {
-        Self { buf: Vec::new(), open: SmallVec::new(), count: 0, bytes: 0, is_wanted, scalar: None }
+        Self {
+            buf: Vec::new(),
+            open: SmallVec::new(),
+            count: 0,
+            bytes: 0,
+            bytes_max: OUTPUT_BYTES_MAX,
+            is_wanted,
+            scalar: None,
+        }
+    }
+
+    pub(super) const fn limited(mut self, bytes_max: usize) -> Self {
+        self.bytes_max = bytes_max;
+        self
     }
 
     /// Writes `OK`.
@@ -182,7 +196,7 @@ impl Output {
     /// Returns false once the reply is too large. The command then fails, so a scan can stop.
     #[must_use]
     pub const fn has_room(&self) -> bool {
-        self.bytes <= OUTPUT_BYTES_MAX
+        self.bytes <= self.bytes_max
     }
 
     /// Ends a loop whose length the client chooses.
@@ -289,6 +303,13 @@ pub fn take_token<'a>(input: &mut &'a [u8]) -> Option<Token<'a>> {
             Token::Group(group, u32::from_le_bytes(*count) as usize)
         }
     })
+}
+
+/// A reply of one bulk string.
+pub(crate) fn bulk_reply(bytes: &[u8], bytes_max: usize) -> Reply {
+    let mut out = Output::new(true).limited(bytes_max);
+    out.bulk(bytes);
+    out.check().map_or_else(refusal, |()| out.finish())
 }
 
 /// The reply of a command that has failed.

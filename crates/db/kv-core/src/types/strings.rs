@@ -6,14 +6,14 @@ use crate::collections::{Failure, refusal};
 use crate::command::{AppendReturning, Command, Put, Returning};
 use crate::execution::{Execution, NewDeadline, copy_if, integer, refuse, string};
 use crate::extended::Extended;
-use crate::limits::VALUE_BYTES_MAX;
+use crate::limits::{STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::matching::digest;
 use crate::number::{format_i64, parse_i64};
 use crate::opcode::{Description, KeyAccess, Keys, Records, opcodes};
 use crate::options::{Condition, ConditionField, Expiry, ExpiryField};
 use crate::reply::{Reply, ReplyError};
 use crate::table::{Patch, Record, Table};
-use crate::wire::{Flag, KEY, List, Number, Signed, Tags, VALUE, put_string};
+use crate::wire::{Flag, KEY, List, Number, Signed, Tags, Text, VALUE, put_string};
 
 /// String commands beyond those that [`Command`] lists itself.
 ///
@@ -46,6 +46,12 @@ pub enum StringCommand<'a> {
         /// The key.
         key: &'a [u8],
     },
+    /// A put whose value exceeds [`VALUE_BYTES_MAX`]. Needs feature level 11. Internal.
+    #[doc(hidden)]
+    PutLarge(Put<'a>),
+    /// The same for `SETRANGE`, or for `APPEND` if the offset is negative. Reply: `Integer`.
+    #[doc(hidden)]
+    WriteLarge { key: &'a [u8], offset: i64, value: &'a [u8] },
 }
 
 /// A plain `Put` has this shorter form, which bypasses the table below: key, value.
@@ -54,12 +60,19 @@ pub(crate) const SET: u8 = 1;
 /// The longest string that Redis stores in one allocation with its header.
 const EMBEDDED_BYTES_MAX: usize = 44;
 
+const LARGE: Text = Text("a value", STRING_BYTES_MAX);
+
 const RETURNING: Tags<Returning> =
     Tags("returning", &[Returning::Status, Returning::Old, Returning::Version]);
 
 const APPEND_RETURNING: Tags<AppendReturning> = Tags(
     "returning",
-    &[AppendReturning::NewLength, AppendReturning::OldLength, AppendReturning::OldValue],
+    &[
+        AppendReturning::NewLength,
+        AppendReturning::OldLength,
+        AppendReturning::OldValue,
+        AppendReturning::LargeLength,
+    ],
 );
 
 opcodes! {
@@ -119,6 +132,18 @@ opcodes! {
                 .value(value)
                 .needs("setrange", KeyAccess::Write),
             execution.set_range(key, *offset, value);
+
+        // Like every write that outgrows a record, these two continue in `large_strings`.
+        55 => [Command::String(StringCommand::PutLarge(Put { key, value, expiry, condition, returning }))]
+            (key: KEY, value: LARGE, expiry: ExpiryField, condition: ConditionField,
+                returning: RETURNING),
+            Description::writes("SET", "put-large").key(key).value(value),
+            Ok(Reply::Error(ReplyError::TooLarge));
+
+        56 => [Command::String(StringCommand::WriteLarge { key, offset, value })]
+            (key: KEY, offset: Signed("an offset"), value: LARGE),
+            Description::writes("SETRANGE", "write-large").key(key).value(value),
+            Ok(Reply::Error(ReplyError::TooLarge));
 
         7 => [Command::Increment { key, by }] (key: KEY, by: Signed("an increment")),
             Description::writes("INCRBY", "increment")
@@ -199,24 +224,28 @@ fn range(value: Option<&[u8]>, start: i64, end: i64) -> Reply {
     Reply::Value(Some(Bytes::copy_from_slice(part)))
 }
 
-/// From `start` to `end`, both included; negative ones count from the end.
 fn slice(value: &[u8], start: i64, end: i64) -> &[u8] {
+    &value[offsets(value.len(), start, end)]
+}
+
+/// From `start` to `end`, both included; negative ones count from the end.
+pub(crate) fn offsets(length: usize, start: i64, end: i64) -> core::ops::Range<usize> {
     if start < 0 && end < 0 && start > end {
-        return &[];
+        return 0..0;
     }
-    let len = i64::try_from(value.len()).unwrap_or(i64::MAX);
+    let len = i64::try_from(length).unwrap_or(i64::MAX);
     let absolute = |index: i64| {
         if index < 0 { (len + index).max(0) } else { index }
     };
     let (start, end) = (absolute(start), absolute(end).min(len - 1));
     if start > end || len == 0 {
-        return &[];
+        return 0..0;
     }
     let index = |at: i64| usize::try_from(at).unwrap_or(0);
-    value.get(index(start)..=index(end)).unwrap_or_default()
+    index(start)..index(end) + 1
 }
 
-fn hex_digest(value: &[u8]) -> Bytes {
+pub(super) fn hex_digest(value: &[u8]) -> Bytes {
     format!("{:016x}", digest(value)).into()
 }
 
@@ -334,7 +363,7 @@ impl<T: Table> Execution<'_, T> {
             return Ok(Reply::Error(ReplyError::TooLarge));
         }
         let reply = match returning {
-            AppendReturning::NewLength => integer(patch.length),
+            AppendReturning::NewLength | AppendReturning::LargeLength => integer(patch.length),
             AppendReturning::OldLength => integer(old.len()),
             AppendReturning::OldValue => Reply::Value(meta.and_then(|_| copy_if(self.wanted, old))),
         };

@@ -124,7 +124,7 @@ impl Reader {
                 ("zcard", "zrange", Paging::Rank, &["Member", "Score"])
             }
             Kind::Stream => ("xlen", "xrange", Paging::Id, &["ID", "Fields"]),
-            Kind::String | Kind::Answer | Kind::Page => return None,
+            Kind::String | Kind::LargeString | Kind::Answer | Kind::Page => return None,
         };
         Some(Self { length: Op::named(length), page: Op::named(page), paging, columns })
     }

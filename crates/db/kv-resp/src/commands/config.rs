@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use kv_commands::arguments::{from, is, text};
 use kv_core::eviction::Policy;
-use kv_core::limits::VALUE_BYTES_MAX;
+use kv_core::limits::STRING_BYTES_MAX;
 use kv_core::system::{KEYSPACE_EVENTS, MAXMEMORY};
 use kv_core::{EventFilter, glob_match};
 use kv_node::api::Feature;
@@ -183,7 +183,7 @@ fn parameters(frontend: &Frontend, local_port: u16) -> Vec<(&'static str, String
         ("tracking-table-max-keys", tracked_keys_max.to_string()),
     ]);
     parameters.push(("port", local_port.to_string()));
-    parameters.push(("proto-max-bulk-len", VALUE_BYTES_MAX.to_string()));
+    parameters.push(("proto-max-bulk-len", STRING_BYTES_MAX.to_string()));
     parameters.push(("tcp-keepalive", KEEPALIVE.as_secs().to_string()));
     parameters.sort_unstable();
     parameters

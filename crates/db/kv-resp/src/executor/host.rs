@@ -384,6 +384,7 @@ impl Host {
                 return Err(CommandError::fixed(text));
             }
         };
+        crate::error::check_lengths(frontend.handle.database(), command.spec, request)?;
         let user = caller.user.as_deref().ok_or(NOT_ALLOWED)?;
         if !user.is_unrestricted()
             && let Err(denied) = allows(frontend, user, command, request)

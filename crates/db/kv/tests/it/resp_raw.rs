@@ -183,7 +183,7 @@ async fn a_value_over_the_limit_is_answered_and_what_follows_too() {
         let value = "v".repeat(bytes);
         let mut requests = BytesMut::new();
         encode_request(&mut requests, &["SET", "a", "1"]);
-        encode_request(&mut requests, &["SET", "k", &value, "XX"]);
+        encode_request(&mut requests, &["MSET", "k", &value]);
         encode_request(&mut requests, &["STRLEN", "k"]);
         encode_request(&mut requests, &["GETSET", &value, "x"]);
         encode_request(&mut requests, &["GET", "a"]);
@@ -210,7 +210,7 @@ async fn keys_and_commands_over_the_limit_are_refused_and_the_connection_lives()
     let value = "v".repeat(9 << 20);
     assert_eq!(show(&client.call(&["MSET", "a", &value, "b", &value, &key, "v"])), refused);
     assert_eq!(
-        client.line("SETRANGE a 536870911 x"),
+        client.line("SETRANGE a 536870912 x"),
         "-ERR string exceeds maximum allowed size (proto-max-bulk-len)"
     );
     assert_eq!(client.line("DBSIZE"), ":0");

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use bytes::BytesMut;
 use kv_core::batch::begin_payload_with_calendar;
 use kv_core::{
-    Command, Compare, DatabaseCommand, Deadline, Expiry, MapTable, Meta, Operand, Put, Reply, Seen,
-    StateMachine, Transaction, TransactionReply,
+    Command, Compare, DatabaseCommand, Deadline, Expiry, MapTable, Meta, Operand, Put, Reply,
+    ReplyError, Seen, StateMachine, Transaction, TransactionReply,
 };
 
 use super::{Coordinator, RESERVED_KEY, ask, look, only_if, reserved_key};
@@ -117,7 +117,7 @@ impl<'a> Rewrite<'a> {
             if let Step::Moves { value, .. } = &step {
                 bytes += value.len();
             }
-            if bytes > COPIED_BYTES_MAX {
+            if bytes > COPIED_BYTES_MAX || model.has_overflowed {
                 return Some(Self::FOR_EXECUTOR);
             }
             steps.push(step);
@@ -169,6 +169,8 @@ struct Model {
     date_ms: u64,
     /// The deadlines that are dates, by their durations.
     dates: BTreeMap<u64, Expiry>,
+    /// A string has outgrown its record, which makes it a collection in a real group.
+    has_overflowed: bool,
 }
 
 impl Model {
@@ -187,7 +189,7 @@ impl Model {
         let (mut machine, mut header) = (StateMachine::default(), BytesMut::new());
         begin_payload_with_calendar(&mut header, 0, i64::try_from(date_ms).ok()?);
         machine.begin(&table, &header).ok()?;
-        Some(Self { machine, table, date_ms, dates: deadlines })
+        Some(Self { machine, table, date_ms, dates: deadlines, has_overflowed: false })
     }
 
     /// A deadline that was read or given as a date keeps it. A duration that the transaction has
@@ -225,6 +227,7 @@ impl Model {
             return Step::Same(command.clone());
         }
         let Ok(reply) = self.machine.execute(&mut self.table, command, true);
+        self.has_overflowed |= reply == Reply::Error(ReplyError::TooLarge);
         if let Command::Put(Put { expiry: Expiry::Set(deadline), .. })
         | Command::GetExpire { expiry: Expiry::Set(deadline), .. }
         | Command::Expire { deadline, .. } = command

@@ -19,8 +19,14 @@ pub(super) struct Range {
 impl Range {
     pub(super) const ALL: Self = Self { start: 0, end: -1, unit: Unit::Byte };
 
+    /// The bits from `first` to `last` of a string, within its part that begins at byte `at`.
+    pub(super) fn within((first, last): (usize, usize), at: usize) -> Self {
+        let index = |bit: usize| i64::try_from(bit.saturating_sub(at * 8)).unwrap_or(i64::MAX);
+        Self { start: index(first), end: index(last), unit: Unit::Bit }
+    }
+
     /// The first and the last bit within a string of `length` bytes; `None` if there is none.
-    fn bits(self, length: usize) -> Option<(usize, usize)> {
+    pub(super) fn bits(self, length: usize) -> Option<(usize, usize)> {
         let (units, width) = match self.unit {
             Unit::Byte => (length, 8),
             Unit::Bit => (length * 8, 1),
@@ -48,9 +54,8 @@ pub(super) fn count(bytes: &[u8], range: Range) -> usize {
     (whole - before.count_ones() - after.count_ones()) as usize
 }
 
-/// The position of the first bit in a range that equals `bit`. If `is_open`, the zero after a
-/// non-empty range counts too.
-pub(super) fn position(bytes: &[u8], bit: bool, range: Range, is_open: bool) -> Option<usize> {
+/// The position of the first bit in a range that equals `bit`.
+pub(super) fn position(bytes: &[u8], bit: bool, range: Range) -> Option<usize> {
     let (first, last) = range.bits(bytes.len())?;
     let flip = if bit { 0 } else { u8::MAX };
     let search = |index: usize, mask: u8| {
@@ -64,8 +69,7 @@ pub(super) fn position(bytes: &[u8], bit: bool, range: Range, is_open: bool) -> 
         let skipped = whole + rest[whole..].iter().position(|&byte| byte != flip)?;
         search(first / 8 + 1 + skipped, u8::MAX)
     });
-    let padding = (is_open && !bit).then_some(last + 1);
-    found.filter(|&at| at <= last).or(padding)
+    found.filter(|&at| at <= last)
 }
 
 /// The bits of a byte from this position on.
@@ -173,7 +177,7 @@ mod tests {
                 assert_eq!(count(&bytes, range), all().filter(|&at| is_set(at)).count());
                 for bit in [false, true] {
                     let expected = all().find(|&at| is_set(at) == bit);
-                    assert_eq!(position(&bytes, bit, range, false), expected, "{range:?}");
+                    assert_eq!(position(&bytes, bit, range), expected, "{range:?}");
                 }
             }
         }
@@ -198,11 +202,11 @@ mod tests {
     #[test]
     fn a_single_bit_is_found_anywhere_in_a_long_string() {
         for (bit, filler) in [(true, 0), (false, 0xff)] {
-            assert_eq!(position(&[filler; 100], bit, Range::ALL, false), None);
+            assert_eq!(position(&[filler; 100], bit, Range::ALL), None);
             for at in 0..800 {
                 let mut bytes = [filler; 100];
                 Field::bit(at).set(&mut bytes, bit.into());
-                assert_eq!(position(&bytes, bit, Range::ALL, false), Some(at));
+                assert_eq!(position(&bytes, bit, Range::ALL), Some(at));
             }
         }
     }

@@ -11,10 +11,11 @@ use resp::Value;
 
 use super::expect::{Expect, bulk_of};
 use super::model::{
-    IncrementError, KEY_BYTES_MAX, LOCK_NAME_BYTES_MAX, LOCK_TTL_MS, Model, SLACK_MS,
-    VALUE_BYTES_MAX, now_ms, parse_integer,
+    IncrementError, KEY_BYTES_MAX, LOCK_NAME_BYTES_MAX, LOCK_TTL_MS, Model, SLACK_MS, now_ms,
+    parse_integer,
 };
 
+const STRING_BYTES_MAX: usize = 512 << 20;
 pub(super) const FLOAT_BYTES_MAX: usize = 5_119;
 pub(super) const LCS_CELLS_MAX: usize = 1 << 24;
 
@@ -197,7 +198,8 @@ impl Model {
         let key = writable(&arguments[0])?;
         let by = match name {
             "append" => {
-                return self.append(key, &arguments[1]).map(Expect::integer).ok_or(TOO_LARGE);
+                let length = self.append_within(key, &arguments[1], STRING_BYTES_MAX);
+                return length.map(Expect::integer).ok_or(TOO_LARGE);
             }
             "setrange" => return self.set_range(key, integer(&arguments[1])?, &arguments[2]),
             "incr" => 1,
@@ -222,7 +224,7 @@ impl Model {
         if patch.is_empty() {
             return Ok(Expect::integer(value.len()));
         }
-        if end > VALUE_BYTES_MAX {
+        if end > STRING_BYTES_MAX {
             return Err(TOO_LARGE);
         }
         value.extend_from_slice(&vec![0; end.saturating_sub(value.len())]);

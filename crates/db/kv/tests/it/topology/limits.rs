@@ -245,7 +245,8 @@ fn value_bytes(size: usize) -> Vec<Step> {
     let puts = puts.map(|(key, value)| Operation::Put(put(key.into(), value)));
     vec![
         script("SET b 1|SET a $|INCR b|GET a", value),
-        Step::Unary(Operation::Get(get("a".into()))),
+        // Only Redis commands read a longer string.
+        Step::Unary(Operation::Get(get(if size > VALUE_BYTES_MAX { "b" } else { "a" }.into()))),
         script("DEL a", Bytes::new()),
         Step::Batch(puts.into()),
     ]

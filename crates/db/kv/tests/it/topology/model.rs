@@ -113,8 +113,17 @@ impl Model {
 
     /// The new length, or `None` if that would exceed the limit.
     pub(super) fn append(&mut self, key: &Bytes, suffix: &[u8]) -> Option<usize> {
+        self.append_within(key, suffix, VALUE_BYTES_MAX)
+    }
+
+    pub(super) fn append_within(
+        &mut self,
+        key: &Bytes,
+        suffix: &[u8],
+        bytes_max: usize,
+    ) -> Option<usize> {
         let old = self.value(key).unwrap_or_default();
-        let length = Some(old.len() + suffix.len()).filter(|it| *it <= VALUE_BYTES_MAX)?;
+        let length = Some(old.len() + suffix.len()).filter(|it| *it <= bytes_max)?;
         self.update(key, [&old, suffix].concat());
         Some(length)
     }

@@ -54,8 +54,11 @@ impl<'a> Session<'a> {
     /// Runs a request. `found` settles what the documentation leaves open.
     pub(super) fn run(&mut self, request: &'a Request, found: &Value) -> Expect {
         let bytes = encoded_bytes(request);
-        let is_too_large =
-            request.iter().any(|it| it.len() > VALUE_BYTES_MAX) || bytes > REQUEST_BYTES_MAX;
+        let is_too_large = request
+            .iter()
+            .enumerate()
+            .any(|(at, it)| it.len() > VALUE_BYTES_MAX && (at != 2 || request[0] != "SET"))
+            || bytes > REQUEST_BYTES_MAX;
         let outcome = match is_too_large {
             true => Err(Expect::Error("ERR")),
             false => self.admit(request, bytes, Prefixes::default(), found),

@@ -1,0 +1,216 @@
+//! The string commands on a [`Kind::LargeString`], and those that create one.
+//!
+//! A command comes here only after it was refused for the type or size of its record, so other
+//! strings pay nothing.
+
+use super::strings::{StringCommand, hex_digest, offsets};
+use crate::collections::{
+    Failure, Keyspace, bulk_reply, length, refusal, set_large, transact, with_content, write_large,
+};
+use crate::command::{AppendReturning, Command, Put, Returning};
+use crate::execution::{Execution, NewDeadline, integer, refuse};
+use crate::limits::VALUE_BYTES_MAX;
+use crate::opcode::Records;
+use crate::options::{Condition, Expiry};
+use crate::reply::{Reply, ReplyError};
+use crate::table::Table;
+use crate::value::Kind;
+
+/// Answers a read of a large string; `None` for any other.
+#[cold]
+pub(super) fn read<R: Records + ?Sized>(
+    command: &Command<'_>,
+    records: &mut R,
+) -> Result<Option<Reply>, R::Error> {
+    let (Command::Get { .. } | Command::String(_), Some(key)) = (command, command.first_key())
+    else {
+        return Ok(None);
+    };
+    if !is_large(records, key)? {
+        return Ok(None);
+    }
+    let (bytes_max, mut reply) = (records.output_bytes_max(), None);
+    let outcome = transact(records, &mut |keyspace| {
+        answer(keyspace, command, key, bytes_max).map(|it| reply = Some(it))
+    })?;
+    Ok(outcome.err().map(refusal).or(reply))
+}
+
+fn answer(
+    keyspace: &mut Keyspace<'_>,
+    command: &Command<'_>,
+    key: &[u8],
+    bytes_max: usize,
+) -> Result<Reply, Failure> {
+    with_content(keyspace, key, |content| {
+        let mut content = content.ok_or(Failure::NO_SUCH_KEY)?;
+        let all = 0..content.len();
+        let range = match command {
+            Command::String(StringCommand::Length { .. }) => return Ok(integer(all.end)),
+            Command::String(StringCommand::Encoding { .. }) => {
+                return Ok(Reply::Value(Some("raw".into())));
+            }
+            Command::String(StringCommand::Digest { .. }) => {
+                return Ok(Reply::Value(Some(hex_digest(&content.copy(all)?))));
+            }
+            Command::String(StringCommand::Range { start, end, .. }) => {
+                offsets(all.end, *start, *end)
+            }
+            _ => all,
+        };
+        Ok(match range.len() {
+            bytes if bytes > bytes_max => Reply::Error(ReplyError::AnswerTooLarge),
+            ..=VALUE_BYTES_MAX => Reply::Value(Some(content.copy(range)?.into())),
+            // No peer would decode a longer `Value`.
+            _ => bulk_reply(&content.copy(range)?, bytes_max),
+        })
+    })
+}
+
+/// Runs a write that was refused; `None` if the refusal stands.
+#[cold]
+pub(super) fn execute<T: Table>(
+    command: &Command<'_>,
+    execution: &mut Execution<'_, T>,
+) -> Result<Option<Reply>, T::Error> {
+    let Some(key) = command.first_key() else {
+        return Ok(None);
+    };
+    let reply = match *command {
+        Command::Append { value, returning: AppendReturning::LargeLength, .. } => {
+            write(execution, key, None, value)?
+        }
+        Command::SetRange { offset, value, .. } => write(execution, key, Some(offset), value)?,
+        Command::String(StringCommand::WriteLarge { offset, value, .. }) => {
+            write(execution, key, offset.try_into().ok(), value)?
+        }
+        Command::String(StringCommand::PutLarge(it)) => put(execution, &it)?,
+        _ if !is_large(execution, key)? => return Ok(None),
+        Command::Put(it) => put(execution, &it)?,
+        Command::GetDelete { .. } => get_retime(execution, key, None)?,
+        Command::GetExpire { expiry, .. } => get_retime(execution, key, Some(expiry))?,
+        Command::DeleteIf { condition: condition @ Condition::IfMatches(_), .. } => {
+            let holds = failed(execution, key, condition)?.is_none();
+            if holds {
+                retime(execution, key, NewDeadline::Past)?;
+            }
+            Reply::Integer(holds.into())
+        }
+        Command::Increment { .. } => Reply::Error(ReplyError::NotAnInteger),
+        Command::IncrementFloat { .. } => Reply::Error(ReplyError::NotAFloat),
+        _ => return Ok(None),
+    };
+    Ok(Some(reply))
+}
+
+fn is_large<R: Records + ?Sized>(records: &mut R, key: &[u8]) -> Result<bool, R::Error> {
+    Ok(records.get(key)?.is_some_and(|(meta, _)| meta.kind == Kind::LargeString))
+}
+
+/// Writes at an offset, or at the end.
+fn write<T: Table>(
+    execution: &mut Execution<'_, T>,
+    key: &[u8],
+    offset: Option<u64>,
+    value: &[u8],
+) -> Result<Reply, T::Error> {
+    if execution.get(key)?.is_some_and(|(meta, _)| meta.kind.data_type() != Kind::String) {
+        return Ok(Reply::Error(ReplyError::WrongType));
+    }
+    let mut bytes = 0;
+    let outcome = transact(execution, &mut |keyspace| {
+        bytes = length(keyspace, key)?.unwrap_or(0);
+        if value.is_empty() && offset.is_some() {
+            return Ok(());
+        }
+        let at = offset.map_or(bytes, |it| usize::try_from(it).unwrap_or(usize::MAX));
+        bytes = bytes.max(at.saturating_add(value.len()));
+        keyspace.notify(b'$', if offset.is_some() { "setrange" } else { "append" }, key);
+        write_large(keyspace, key, bytes, [(at, value)])
+    })?;
+    match outcome {
+        Ok(writes) => writes.apply(execution).map(|()| integer(bytes)),
+        Err(failure) => Ok(refusal(failure)),
+    }
+}
+
+fn put<T: Table>(execution: &mut Execution<'_, T>, put: &Put<'_>) -> Result<Reply, T::Error> {
+    let Put { key, value, .. } = *put;
+    let deadline = match execution.resolve(put.expiry) {
+        Ok(deadline) => deadline,
+        Err(error) => return Ok(Reply::Error(error)),
+    };
+    let old = match put.returning {
+        Returning::Status => None,
+        Returning::Old => Command::Get { key }.read(execution).transpose()?,
+        Returning::Version => return Ok(Reply::Error(ReplyError::WrongType)),
+    };
+    if let Some(Reply::Error(error)) = old {
+        return Ok(Reply::Error(error));
+    }
+    if let Some(refused) = failed(execution, key, put.condition)? {
+        return Ok(old.unwrap_or(refused));
+    }
+    if deadline == NewDeadline::Past {
+        return retime(execution, key, deadline).map(|()| old.unwrap_or(Reply::Ok));
+    }
+    let expires_ms = deadline.expires_ms(execution.get(key)?.map(|it| it.0));
+    let outcome = transact(execution, &mut |keyspace| {
+        match value.len() {
+            ..=VALUE_BYTES_MAX => keyspace.set_string(key, value.to_vec())?,
+            _ => set_large(keyspace, key, value).map(drop)?,
+        }
+        keyspace.notify(b'$', "set", key);
+        if matches!(deadline, NewDeadline::At(_)) {
+            keyspace.notify(b'g', "expire", key);
+        }
+        keyspace.set_deadline(key, expires_ms)
+    })?;
+    match outcome {
+        Ok(writes) => writes.apply(execution).map(|()| old.unwrap_or(Reply::Ok)),
+        Err(failure) => Ok(refusal(failure)),
+    }
+}
+
+/// The reply if a condition fails.
+fn failed<T: Table>(
+    execution: &mut Execution<'_, T>,
+    key: &[u8],
+    condition: Condition<'_>,
+) -> Result<Option<Reply>, T::Error> {
+    let Condition::IfMatches(wanted) = condition else {
+        return Ok(refuse(condition, execution.table.get(execution.table.key(key))?));
+    };
+    let mut refused = None;
+    let outcome = transact(execution, &mut |keyspace| {
+        keyspace.with_string(key, |value| refused = (!wanted.holds(value)).then_some(Reply::Nil))
+    })?;
+    Ok(outcome.err().map(refusal).or(refused))
+}
+
+/// `GETEX`, or `GETDEL` without an expiry.
+fn get_retime<T: Table>(
+    execution: &mut Execution<'_, T>,
+    key: &[u8],
+    expiry: Option<Expiry>,
+) -> Result<Reply, T::Error> {
+    let deadline = expiry.map_or(Ok(NewDeadline::Past), |it| execution.resolve(it));
+    match (deadline, read(&Command::Get { key }, execution)?.unwrap_or(Reply::Nil)) {
+        (Err(error), _) | (_, Reply::Error(error)) => Ok(Reply::Error(error)),
+        (Ok(deadline), value) => retime(execution, key, deadline).map(|()| value),
+    }
+}
+
+fn retime<T: Table>(
+    execution: &mut Execution<'_, T>,
+    key: &[u8],
+    deadline: NewDeadline,
+) -> Result<(), T::Error> {
+    let key = execution.table.key(key);
+    let record = execution.table.get(key)?.filter(|it| deadline.changes(it.meta));
+    if let Some((meta, head)) = record.map(|it| (it.meta, it.value.to_vec())) {
+        execution.retime(key, meta, deadline, &head)?;
+        execution.notify_deadline(deadline, key);
+    }
+    Ok(())
+}
