@@ -95,8 +95,8 @@ impl StateMachine {
     }
 
     /// Prepares an empty state machine for a command that runs outside the log.
-    pub(crate) fn at(&mut self, time: ClusterTime) -> &mut Self {
-        (self.time, self.allowance) = (time, Allowance::new(Rules::OUTSIDE_LOG));
+    pub(crate) fn at(&mut self, time: ClusterTime, rules: Rules) -> &mut Self {
+        (self.time, self.allowance) = (time, Allowance::new(rules));
         self
     }
 

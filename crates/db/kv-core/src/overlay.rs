@@ -14,6 +14,7 @@
 
 mod commit;
 mod index;
+mod patches;
 mod space;
 mod table;
 
@@ -25,6 +26,7 @@ use stdx::Prng;
 
 pub use self::commit::Commit;
 use self::table::{OverlayTable, is_user_key};
+use crate::batch::Rules;
 use crate::collections::alarm_date_ms;
 use crate::command::Command;
 use crate::events::EventFilter;
@@ -125,6 +127,8 @@ struct Entry {
     /// The first unit that used it.
     unit: Option<usize>,
     is_dirty: bool,
+    /// Set if it is dirty, and only parts of its string have changed.
+    patched: Option<Box<patches::Patched>>,
     /// Its deadline was given as a duration.
     is_relative: bool,
 }
@@ -141,6 +145,7 @@ struct Savepoint {
     number: u64,
     /// The positions and the earlier state of the entries that have changed since.
     entries: Vec<(usize, Entry)>,
+    undo: BTreeMap<usize, patches::Undo>,
     absent: usize,
     links: usize,
     events: usize,
@@ -187,10 +192,14 @@ impl Overlay {
         self.sends_clocks = is_supported;
     }
 
-    /// Lets a commit exceed a log entry. Needs feature level 11. Internal.
+    /// Lets a commit exceed a log entry, and use the newest formats. Needs feature level 11. Internal.
     #[doc(hidden)]
     pub const fn allow_staging(&mut self) {
         (self.size_max, self.held_bytes_max) = (STAGED_SIZE_MAX, STAGED_HELD_BYTES_MAX);
+    }
+
+    const fn is_newest(&self) -> bool {
+        self.size_max.bytes == STAGED_SIZE_MAX.bytes
     }
 
     /// Begins a unit, with a savepoint. Units are numbered from 0.
@@ -207,6 +216,7 @@ impl Overlay {
         self.savepoint = Savepoint {
             number: self.savepoint.number + 1,
             entries: core::mem::take(&mut self.savepoint.entries),
+            undo: BTreeMap::new(),
             absent: self.absent.len(),
             links: self.links.len(),
             events: self.events.len(),
@@ -217,6 +227,9 @@ impl Overlay {
 
     /// Forgets the reads and writes since the savepoint.
     pub fn roll_back(&mut self) {
+        for at in self.savepoint.undo.keys().copied().collect::<Vec<_>>() {
+            patches::end(self, at);
+        }
         for (at, entry) in core::mem::take(&mut self.savepoint.entries) {
             // A page may have been written without being read.
             if entry.anchor.is_some() && !entry.is_dirty {
@@ -365,10 +378,11 @@ impl Overlay {
         if command.is_keyspace_wide() || has_lock {
             return Err(Interrupt::Unsupported);
         }
+        let rules = if self.is_newest() { Rules::RecentRemovals } else { Rules::OUTSIDE_LOG };
         let mut machine = self.machine.take().unwrap_or_default();
         let mut table = OverlayTable::new(self, source);
         let time = table.begin(command.first_key(), has_duration(command))?;
-        let reply = machine.at(time).execute(&mut table, command, true)?;
+        let reply = machine.at(time, rules).execute(&mut table, command, true)?;
         let pinned = table.pinned;
         if table.has_written {
             self.wrote(command);
@@ -411,6 +425,7 @@ impl Overlay {
             record,
             unit: None,
             is_dirty: false,
+            patched: None,
             is_relative: false,
         })
     }
@@ -433,8 +448,9 @@ fn value_bytes(record: Option<&(Meta, Bytes)>) -> usize {
 /// Returns true if a command sets a deadline by a duration.
 const fn has_duration(command: &Command<'_>) -> bool {
     let deadline = match command {
-        Command::Put(crate::Put { expiry, .. }) | Command::GetExpire { expiry, .. } => match expiry
-        {
+        Command::Put(crate::Put { expiry, .. })
+        | Command::String(crate::StringCommand::PutLarge(crate::Put { expiry, .. }))
+        | Command::GetExpire { expiry, .. } => match expiry {
             Expiry::Set(deadline) => deadline,
             Expiry::Keep | Expiry::Clear => return false,
         },

@@ -32,8 +32,8 @@ impl Rules {
     /// The rules of the highest feature level.
     pub const NEWEST: Self = Self::RecentRemovals;
 
-    /// The rules of commands that run outside the log, as those of scripts do. Their records are
-    /// replicated, so every release with collections must be able to read them.
+    /// The rules of commands that run outside the log, as those of scripts do, below feature level 11.
+    /// Their records are replicated, so every release with collections must be able to read them.
     pub(crate) const OUTSIDE_LOG: Self = Self::BoundedCleanup;
 
     /// The rules with this number.

@@ -104,6 +104,12 @@ impl Overlay {
             clock: (self.sends_clocks && meta.expires_ms != 0).then_some(clock),
             value,
         });
+        if let (Some(patched), Some(whole)) = (&entry.patched, record) {
+            let parts = patched.parts.iter().map(|it| (it.start as u64, &whole.value[it.clone()]));
+            let (length, parts) = (whole.value.len() as u64, parts.collect());
+            let record = Some(Box::new(Stored { value: &[], ..whole }));
+            return Command::Optimistic(OptimisticCommand::Patch { key, record, length, parts });
+        }
         let page = entry.anchor.map_or(&[][..], |_| &entry.key);
         let record = record.map(Box::new);
         Command::Optimistic(OptimisticCommand::Store { key, page, record })

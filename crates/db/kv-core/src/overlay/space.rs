@@ -65,11 +65,13 @@ impl Overlay {
 }
 
 impl Transaction<'_> {
-    /// See [`Command::adds_nothing`]. A waiver covers only `Store`, which no client can send.
+    /// See [`Command::adds_nothing`]. A waiver covers only what no client can send.
     pub(crate) fn adds_nothing(&self) -> bool {
         let is_waived = self.compares.iter().any(|it| it.with == WAIVER);
         self.commands().all(|command| match command {
-            Command::Optimistic(OptimisticCommand::Store { .. }) if is_waived => true,
+            Command::Optimistic(
+                OptimisticCommand::Store { .. } | OptimisticCommand::Patch { .. },
+            ) if is_waived => true,
             other => other.adds_nothing(),
         })
     }

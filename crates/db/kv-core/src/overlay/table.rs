@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
 
-use super::{FRAMING_BYTES, Interrupt, OptimisticCommand, Overlay, Source, value_bytes};
+use super::{FRAMING_BYTES, Interrupt, OptimisticCommand, Overlay, Source, patches, value_bytes};
 use crate::collections::is_reserved;
 use crate::command::Command;
 use crate::effects::Effect;
@@ -147,7 +147,7 @@ impl<'o> OverlayTable<'o> {
     }
 
     fn write(&mut self, at: usize, record: Option<(Meta, Bytes)>) {
-        self.has_written = true;
+        patches::end(self.overlay, at);
         let overlay = &mut *self.overlay;
         let (entry, bytes) = (&overlay.entries[at], value_bytes(record.as_ref()));
         if entry.is_dirty {
@@ -158,12 +158,19 @@ impl<'o> OverlayTable<'o> {
             overlay.size.steps += 1;
         }
         overlay.size.bytes += bytes;
-        let deadline = |record: Option<&(Meta, Bytes)>| record.map_or(0, |it| it.0.expires_ms);
-        let (entry, expires_ms) = (overlay.change(at), deadline(record.as_ref()));
-        if self.has_duration || deadline(entry.record.as_ref()) != expires_ms {
+        self.note_write(at, record.as_ref().map_or(0, |it| it.0.expires_ms));
+        let entry = self.overlay.change(at);
+        (entry.record, entry.is_dirty) = (record, true);
+    }
+
+    /// Notes that a record is about to be written with this deadline.
+    fn note_write(&mut self, at: usize, expires_ms: u64) {
+        self.has_written = true;
+        let entry = self.overlay.change(at);
+        if self.has_duration || entry.record.as_ref().map_or(0, |it| it.0.expires_ms) != expires_ms
+        {
             entry.is_relative = self.has_duration && expires_ms != 0 && entry.anchor.is_none();
         }
-        (entry.record, entry.is_dirty) = (record, true);
     }
 }
 
@@ -212,6 +219,14 @@ impl Table for OverlayTable<'_> {
             true => self.open_page(key, false)?,
             false => self.open(key)?,
         };
+        let entry = &self.overlay.entries[at];
+        if meta.kind == Kind::String
+            && patches::is_long(self.overlay, entry)
+            && entry.record.as_ref().is_some_and(|it| it.1 == value)
+        {
+            // Only the deadline changes.
+            return self.patch(key, meta, Patch { length: value.len(), parts: &[] });
+        }
         let meta = self.convert(at, meta, -1);
         self.write(at, Some((meta, Bytes::copy_from_slice(value))));
         Ok(())
@@ -220,6 +235,11 @@ impl Table for OverlayTable<'_> {
     fn patch(&mut self, key: &[u8], meta: Meta, patch: Patch<'_>) -> Result<(), Interrupt> {
         let at = self.open(key)?;
         let meta = self.convert(at, meta, -1);
+        self.note_write(at, meta.expires_ms);
+        if patches::apply(self.overlay, at, meta, patch) {
+            return Ok(());
+        }
+        patches::end(self.overlay, at);
         let entry = self.overlay.change(at);
         let old = entry.record.as_mut().map(|it| core::mem::take(&mut it.1));
         // It is copied only while the savepoint shares it.
@@ -269,6 +289,11 @@ impl Table for OverlayTable<'_> {
             overlay.size.bytes += key.len() + FRAMING_BYTES;
             overlay.size.steps += 1;
         }
+    }
+
+    /// The reply stays on this node. There is room for the framing of the longest string.
+    fn output_bytes_max(&self) -> usize {
+        crate::limits::STRING_BYTES_MAX + FRAMING_BYTES
     }
 
     fn id_salt(&self) -> u64 {

@@ -13,7 +13,7 @@ use crate::command::Command;
 use crate::execution::{Execution, NewDeadline};
 use crate::opcode::{Description, FENCED, Keys, ONCE, Records, opcodes};
 use crate::reply::{Reply, Seen};
-use crate::table::Table;
+use crate::table::{Patch, Table};
 use crate::time::ClusterTime;
 use crate::value::{Kind, Meta};
 use crate::wire::{
@@ -58,6 +58,12 @@ opcodes! {
         94 => [Command::Optimistic(OptimisticCommand::Discard { key })] (key: KEY),
             Description::frees("DEL", "discard").key(key),
             execution.remove(execution.table.key(key)).map(|_| Reply::Ok);
+
+        57 => [Command::Optimistic(OptimisticCommand::Patch { key, record, length, parts })]
+            (key: KEY, record: RecordField, length: Number("a length"),
+                parts: List("parts", (Number("an offset"), RECORD))),
+            Description::writes("PATCH", "patch").key(key),
+            patch(execution, key, record.as_deref(), *length, parts);
 
         85 => [Command::Optimistic(OptimisticCommand::Foreseen { reply })] (reply: REPLY),
             Description::frees("FORESEEN", "foreseen"),
@@ -170,21 +176,53 @@ fn store<T: Table>(
         let current = execution.table.get(key)?.map(|it| it.meta);
         execution.next_version(key, current)
     };
-    let clock = record.clock.unwrap_or(execution.time);
-    let convert = |ms: u64| execution.time.adopt(ms, clock);
-    let delay_ms = match record.counted_from_ms {
-        0 => 0,
-        from_ms => execution.time.now_ms().saturating_sub(convert(from_ms)),
-    };
-    let meta = Meta {
-        kind: record.kind,
-        version,
-        expires_ms: convert(record.expires_ms).saturating_add(delay_ms),
-    };
+    let meta = Meta { kind: record.kind, version, expires_ms: deadline(record, execution.time) };
     if let Some(versions) = execution.versions {
         versions.reached(version);
     }
     execution.table.put(key, meta, record.value)?;
+    Ok(Reply::Ok)
+}
+
+/// The deadline of a record that is stored now.
+fn deadline(record: &Stored<'_>, time: ClusterTime) -> u64 {
+    let convert = |ms: u64| time.adopt(ms, record.clock.unwrap_or(time));
+    let delay_ms = match record.counted_from_ms {
+        0 => 0,
+        from_ms => time.now_ms().saturating_sub(convert(from_ms)),
+    };
+    convert(record.expires_ms).saturating_add(delay_ms)
+}
+
+fn patch<T: Table>(
+    execution: &mut Execution<'_, T>,
+    key: &[u8],
+    record: Option<&Stored<'_>>,
+    length: u64,
+    parts: &[(u64, &[u8])],
+) -> Result<Reply, T::Error> {
+    let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
+    let parts: Vec<_> = parts.iter().map(|(offset, part)| (size(*offset), *part)).collect();
+    let (patch, key) = (Patch { length: size(length), parts: &parts }, execution.table.key(key));
+    let is_valid = patch.length <= crate::limits::VALUE_BYTES_MAX
+        && parts.iter().all(|(offset, part)| offset.saturating_add(part.len()) <= patch.length);
+    let old = execution.table.get(key)?.filter(|it| is_valid && it.meta.kind == Kind::String);
+    // The transaction has compared the key's version, so only a malformed command ends here.
+    let (Some(old), Some(record)) = (old.filter(|it| it.value.len() <= patch.length), record)
+    else {
+        return Ok(Reply::Nil);
+    };
+    let (meta, expires_ms) = (old.meta, deadline(record, execution.time));
+    if expires_ms == meta.expires_ms {
+        execution.patch(key, meta, patch)?;
+    } else {
+        let value = patch.applied_to(old.value);
+        execution.put_record(
+            key,
+            Meta { version: meta.version + 1, expires_ms, ..meta },
+            &value,
+        )?;
+    }
     Ok(Reply::Ok)
 }
 

@@ -291,3 +291,45 @@ fn only_a_staged_commit_exceeds_an_entry_and_it_compares_every_absent_key() {
     assert_eq!(verdicts, [true, true, false, true]);
     assert_eq!(group.run(&increment(b"created")), Reply::Integer(2));
 }
+
+#[test]
+fn patches_of_a_long_string_survive_rollbacks_and_commit_only_their_bytes() {
+    let (key, long, mut random) = (&b"k"[..], vec![1; 20_000], Prng::from_seed(2));
+    let mut direct = Group::default();
+    direct.run(&Command::Put(Put::new(key, &long)));
+    let mut optimistic = direct.clone();
+    for round in 0..200 {
+        let (mut overlay, is_replaced) = (Overlay::new(DATE_MS, round), round % 4 == 0);
+        overlay.allow_staging();
+        for _ in 0..3 {
+            overlay.begin_unit();
+            let mut attempt = direct.clone();
+            for _ in 0..random.below(5) {
+                let (offset, value) = (19_990 + random.below(40), &random.next_u64().to_le_bytes());
+                let (bit, deadline) = ((offset * 8).to_string(), Deadline::After(9_000));
+                let command = match random.below(6) {
+                    0 if is_replaced => Command::Put(Put::new(key, &long)),
+                    1 => Command::Expire { key, deadline, condition: ExpireCondition::Always },
+                    2 => Command::Persist { key },
+                    3 => call("setbit", &[key, bit.as_bytes(), b"1"]),
+                    _ => Command::SetRange { key, offset, value },
+                };
+                for command in [command, Command::Get { key }] {
+                    assert!(
+                        overlay.execute(&mut optimistic, &command) == Ok(attempt.run(&command))
+                    );
+                }
+            }
+            match random.below(3) {
+                0 => overlay.roll_back(),
+                _ => direct = attempt,
+            }
+        }
+        let commits = overlay.commits(&mut BTreeSet::new());
+        let bytes: usize = commits.iter().map(|it| it.batch.bytes().len()).sum();
+        assert!(bytes <= overlay.commit_bytes() && (is_replaced || bytes < 300), "{bytes}");
+        assert!(optimistic.commit(DATE_MS, &overlay).iter().all(|it| it.1));
+        let [a, b] = [&direct, &optimistic].map(|it| &it.table.0[key]);
+        assert!(a.1 == b.1 && a.0.expires_ms == b.0.expires_ms, "round {round}");
+    }
+}

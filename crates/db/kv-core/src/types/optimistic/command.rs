@@ -39,6 +39,15 @@ pub enum OptimisticCommand<'a> {
         /// The key.
         key: &'a [u8],
     },
+    /// As `Store`, for an existing string that is padded to `length` and written at some offsets.
+    /// `record` has no value. Needs feature level 11. Internal.
+    #[doc(hidden)]
+    Patch {
+        key: &'a [u8],
+        record: Option<Box<Stored<'a>>>,
+        length: u64,
+        parts: Vec<(u64, &'a [u8])>,
+    },
     /// As the only command of a transaction's `otherwise`, makes the router run it by two-phase
     /// commit, and reply with `reply` if it commits. A conflict is `VersionMismatch`, and is not
     /// saved under an idempotency key. It never reaches a log.
