@@ -31,7 +31,7 @@ impl<'a> FjallView<'a> {
         Self { state: engine.read_state(), engine }
     }
 
-    fn store(&self) -> &Store {
+    pub(crate) fn store(&self) -> &Store {
         &self.state.store
     }
 

@@ -68,6 +68,8 @@ mod memory_snapshot;
 mod options;
 mod paced_sync;
 mod per_slot;
+mod pin;
+mod pinned_view;
 mod pool;
 mod prefetch;
 mod preparation;
@@ -111,6 +113,8 @@ pub use kv_core::{ListItem, ListPage};
 pub use marker::marker;
 pub use memory::MemoryEngine;
 pub use options::{Budget, Options};
+#[doc(hidden)]
+pub use pinned_view::{PinError, PinnedView};
 pub use preparation::Preparation;
 #[doc(hidden)]
 pub use read_latency::is_disk_slow;

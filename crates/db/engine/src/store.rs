@@ -33,6 +33,7 @@ use crate::entry::{DIRTY_EVEN, DIRTY_ODD, Entry, ON_DISK, TOMBSTONE};
 use crate::error::EngineError;
 use crate::key_counts::KeyCounts;
 use crate::key_index::KeyIndex;
+use crate::pin::Pins;
 use crate::pool::discard;
 use crate::prefetch::Prefetches;
 use crate::recent_replies::RecentReplies;
@@ -120,6 +121,7 @@ pub(crate) struct Store {
     pub(crate) checkpoints_ended: u64,
     /// Old images for an open snapshot.
     pub(crate) snapshot_images: Option<Box<SnapshotImages>>,
+    pub(crate) pins: Pins,
     pub(crate) slot_removal: SlotRemoval,
     pub(crate) counts: KeyCounts,
     pub(crate) index: KeyIndex,
@@ -167,6 +169,7 @@ impl Store {
             checkpoint: Checkpoint::Idle,
             checkpoints_ended: 0,
             snapshot_images: None,
+            pins: Pins::default(),
             slot_removal: SlotRemoval::default(),
             counts: summary.counts,
             index: KeyIndex::default(),
@@ -193,6 +196,7 @@ impl Store {
     /// Must be called before a record changes.
     #[inline]
     fn keep_for_snapshot(&mut self, key: Located<'_>) {
+        self.pins.before_write(key, &self.slots);
         if let Some(snapshot_images) = &mut self.snapshot_images {
             snapshot_images.keep_record(key, &self.slots);
         }
@@ -644,6 +648,7 @@ impl Table for Store {
 
     fn clear(&mut self) -> Result<(), EngineError> {
         self.snapshot_images = self.last_snapshot_images();
+        self.pins = Pins::default();
         discard(std::mem::take(&mut self.slots), self.resident_keys);
         self.deadlines.clear();
         (self.complete, self.unloaded_from) = (true, None);

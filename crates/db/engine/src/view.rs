@@ -27,7 +27,7 @@ use crate::found::{Found, ScanPage};
 use crate::memory::MemoryView;
 use crate::preparation::Preparation;
 use crate::scan_request::ScanRequest;
-use crate::slots::KeyHash;
+use crate::slots::{KeyHash, Located};
 
 /// A view of an engine that stays the same while it is held.
 #[derive(Debug)]
@@ -193,6 +193,15 @@ impl ReadView<'_> {
             Source::Memory(_) => true,
             Source::Fjall(view) => view.is_in_memory(key),
         }
+    }
+
+    /// The type of a key that has pages, if its record is in memory. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn paged_kind(&self, key: &[u8]) -> Option<kv_core::Kind> {
+        let Source::Fjall(view) = &self.0 else { return None };
+        let (meta, value) = view.store().slots.find(Located::new(key))?.value()?;
+        (!kv_core::collections::is_whole(meta.kind, value)).then_some(meta.kind)
     }
 
     /// A key's version, type and deadline.

@@ -141,10 +141,18 @@ fn write_times_left(
 }
 
 /// Writes a [`Reply::Output`].
-pub(crate) fn write_output(mut output: &[u8], out: &mut Encoder<'_>) {
+pub(crate) fn write_output(output: &[u8], out: &mut Encoder<'_>) {
+    write_tokens(output, &mut Vec::new(), out);
+}
+
+/// Continues a reply. `open` has its open groups, from the outermost one that nests pairs: the
+/// elements left in each, and whether it nests pairs.
+pub(crate) fn write_tokens(
+    mut output: &[u8],
+    open: &mut Vec<(usize, bool)>,
+    out: &mut Encoder<'_>,
+) {
     let is_resp3 = out.protocol() == Protocol::Resp3;
-    // The open groups, from the outermost one that nests pairs: (elements left, nests pairs).
-    let mut open: Vec<(usize, bool)> = Vec::new();
     loop {
         while open.pop_if(|(left, _)| *left == 0).is_some() {}
         if open.is_empty() {

@@ -27,6 +27,7 @@ mod read;
 mod reply;
 mod role;
 mod spec;
+mod streamed;
 mod table;
 pub mod unknown;
 mod window;
@@ -41,5 +42,7 @@ pub use read::{Context, Hits, Placement, Read, Source, returns_value};
 pub use reply::{REPLY_BYTES_MAX, Shape, write_list, write_reply};
 pub use role::{LibraryAction, Role, ScriptAction};
 pub use spec::{Control, Growth, Handler, ListingHandler, Spec, WriteHandler};
+#[doc(hidden)]
+pub use streamed::StreamedReply;
 pub use table::{Command, CommandTable, Lookup, catalogue};
 pub use window::ReplyWindow;

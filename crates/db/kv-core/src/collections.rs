@@ -24,6 +24,7 @@ mod page_copy;
 mod pages;
 mod reclaim;
 mod run;
+mod spill;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -68,7 +69,10 @@ pub(crate) use self::output::{bulk_reply, refusal};
 pub use self::page_copy::{CopiedRecord, PageCopy};
 pub use self::pages::is_reserved;
 pub(crate) use self::pages::{alarm_key, is_alarm};
+#[doc(hidden)]
+pub use self::pages::{page_count, split_page_key};
 pub(crate) use self::run::run_length;
+pub(crate) use self::spill::PIECE_BYTES;
 use crate::value::Kind;
 
 /// The rows of every module. Command numbers are stored in the log, and are never reused.

@@ -85,6 +85,8 @@ pub mod slot;
 mod slot_set;
 #[doc(hidden)]
 pub mod staging;
+#[doc(hidden)]
+pub mod streamed;
 pub mod system;
 pub mod table;
 pub mod time;

@@ -12,6 +12,7 @@ mod local_reads;
 pub(crate) mod monitor;
 mod pipeline;
 mod reads;
+mod reply_stream;
 mod reserve;
 mod resources;
 mod staging;
@@ -37,6 +38,8 @@ pub use local_reads::LocalReads;
 pub use monitor::{GroupStatus, Monitor, NodeReport};
 #[doc(hidden)]
 pub use reads::{Fallback, PipelineGuard, QueryError, Reads};
+#[doc(hidden)]
+pub use reply_stream::ReplyStream;
 #[doc(hidden)]
 pub use staging::Staging;
 

@@ -24,6 +24,7 @@ pub mod process;
 pub mod push;
 pub mod shards;
 mod snapshot;
+mod streamed;
 pub mod survivor;
 mod trace;
 mod transport;

@@ -28,6 +28,7 @@ mod push;
 mod reads;
 mod redirect;
 pub(super) mod slots;
+mod streamed;
 mod traffic;
 mod transaction;
 mod watched;
@@ -81,6 +82,8 @@ enum Next {
     Execute,
     /// The next reads may need records from disk.
     Fetch,
+    /// Large replies must be streamed.
+    Stream,
     /// Reads must wait for a read barrier.
     Barrier,
     /// A read of the whole keyspace must run.
@@ -147,6 +150,8 @@ pub(super) struct Connection {
     batch: Batch,
     pending: Vec<Pending>,
     budget: Budget,
+    /// At most the reads of one batch, with the errors between them.
+    owed: Vec<streamed::Owed>,
     /// This replica cannot follow the leader, so the reads of the next batch run there.
     reads_at_leader: bool,
     /// The commands queued since `MULTI`.
@@ -193,6 +198,7 @@ impl Connection {
             batch: Batch::new(),
             pending: Vec::new(),
             budget: Budget::default(),
+            owed: Vec::new(),
             reads_at_leader: false,
             transaction: None,
             terms: once::KeptTerms::default(),
@@ -228,6 +234,7 @@ impl Connection {
                 Next::Yield => self.yield_thread().await,
                 Next::Execute => self.execute().await,
                 Next::Fetch => cold::fetch_upcoming(self).await,
+                Next::Stream => Box::pin(streamed::send_owed(self)).await?,
                 Next::Barrier => self.wait_to_read().await,
                 Next::Listing(command, parse) => self.list(command, parse).await,
                 Next::Transaction => {
@@ -270,6 +277,9 @@ impl Connection {
 
     /// Runs requests until one must wait.
     fn process(&mut self) -> Next {
+        if !self.owed.is_empty() {
+            return Next::Stream;
+        }
         if let Some(next) = self.check_permissions() {
             return next;
         }
@@ -378,7 +388,7 @@ impl Connection {
             Handler::Read(read) if waiting || self.reads_at_leader => self.add_read(command, read),
             _ if waiting => Some(Next::Execute),
             Handler::Read(read) => match self.read_locally(self.freshness()) {
-                Ok(_) => None,
+                Ok(_) => (!self.owed.is_empty()).then_some(Next::Stream),
                 Err(Fallback::Wait) => Some(Next::Barrier),
                 Err(Fallback::Route) => self.add_read(command, read),
             },

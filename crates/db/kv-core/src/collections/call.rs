@@ -10,6 +10,7 @@ use super::failure::{Done, Failure};
 use super::keyspace::{Keyspace, Writes};
 use super::op::{Args, KeySpec, Op};
 use super::output::{Output, refusal};
+use super::spill::{Pass, Spill};
 use crate::batch::Rules;
 use crate::database::split;
 use crate::execution::Execution;
@@ -167,6 +168,30 @@ impl<'a> Call<'a> {
     #[doc(hidden)]
     pub fn dry_run<R: Records>(&self, records: &mut R) -> Result<(), R::Error> {
         self.evaluate(records, false).map(drop)
+    }
+
+    /// As [`Self::read`], but passes on all but the last piece of a long reply, which it returns.
+    /// The records must not change meanwhile.
+    pub(crate) fn stream<R: Records + ?Sized>(
+        &self,
+        records: &mut R,
+        bytes_max: usize,
+        pass: Pass,
+    ) -> Result<Result<Reply, Failure>, R::Error> {
+        let mut run = |spill| {
+            let mut out = Output::new(true).limited(bytes_max);
+            out.spill = Some(spill);
+            let outcome = transact(records, &mut |keyspace| self.run(keyspace, &mut out));
+            outcome.map(|it| it.map(|_| (out.finish(), out.spill)))
+        };
+        let outcome = match run(Box::new(Spill::new(pass)))? {
+            Ok((_, Some(mut spill))) if spill.has_spilled => {
+                spill.begin_second_run();
+                run(spill)?
+            }
+            outcome => outcome,
+        };
+        Ok(outcome.map(|(reply, _)| reply))
     }
 
     pub(crate) fn execute<T: Table>(

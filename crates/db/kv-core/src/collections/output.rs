@@ -7,6 +7,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::failure::{Done, Failure};
+use super::spill::{PIECE_BYTES, Spill};
 use crate::layout::put_varint;
 use crate::limits::OUTPUT_BYTES_MAX;
 use crate::reply::{Reply, ReplyError};
@@ -82,6 +83,7 @@ pub struct Output {
     is_wanted: bool,
     /// The reply, if it needs no buffer.
     scalar: Option<Reply>,
+    pub(super) spill: Option<Box<Spill>>,
 }
 
 impl Output {
@@ -94,6 +96,7 @@ impl Output {
             bytes_max: OUTPUT_BYTES_MAX,
             is_wanted,
             scalar: None,
+            spill: None,
         }
     }
 
@@ -189,7 +192,9 @@ impl Output {
     pub fn end(&mut self) {
         if let Some((at, outer)) = self.open.pop() {
             let count = core::mem::replace(&mut self.count, outer);
-            self.buf[at..at + 4].copy_from_slice(&count.to_le_bytes());
+            if !self.spill.as_mut().is_some_and(|it| it.note(at, count)) {
+                self.buf[at..at + 4].copy_from_slice(&count.to_le_bytes());
+            }
         }
     }
 
@@ -253,6 +258,12 @@ impl Output {
     }
 
     fn grow(&mut self, bytes: usize) {
+        if let Some(spill) = &mut self.spill
+            && self.buf.len() >= PIECE_BYTES
+            && !spill.drain(&mut self.buf, &mut self.open)
+        {
+            self.bytes_max = 0;
+        }
         self.buf.reserve(bytes.max(match self.buf.is_empty() {
             true => SHORT_BYTES_MAX,
             false => LONG_BYTES,

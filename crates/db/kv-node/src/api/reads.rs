@@ -88,6 +88,13 @@ impl<'a> Reads<'a> {
         }
     }
 
+    /// The type of a key, if this node's replica shows that it has pages. A hint: it may be stale.
+    #[must_use]
+    pub fn paged_kind(self, key: &[u8]) -> Option<kv_core::Kind> {
+        let replica = self.database.home.node().replicas.get(self.database.group_of(key)?)?;
+        replica.engine.view().paged_kind(key)
+    }
+
     /// Waits for a read barrier. [`Freshness::Any`] then suffices for the reads that had arrived.
     ///
     /// # Errors

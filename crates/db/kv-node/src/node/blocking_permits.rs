@@ -21,6 +21,9 @@ const DELAYED_READS_MAX: usize = 8;
 /// Staged transactions that one node coordinates at the same time. A group admits only one.
 const STAGED_CHANGES_MAX: usize = 4;
 
+/// Large replies that one replica streams at the same time, each from a thread of its own.
+const STREAMS_MAX: usize = 32;
+
 /// A replica's share of the blocking threads. A bulk read waits for preparations and matches,
 /// so they cannot share permits.
 #[derive(Debug)]
@@ -31,6 +34,7 @@ pub(crate) struct BlockingPermits {
     pub(crate) delayed_reads: Arc<Semaphore>,
     pub(crate) staged_changes: Arc<Semaphore>,
     pub(crate) history_reads: Arc<Semaphore>,
+    pub(crate) streams: Arc<Semaphore>,
 }
 
 impl Default for BlockingPermits {
@@ -42,6 +46,7 @@ impl Default for BlockingPermits {
             delayed_reads: Arc::new(Semaphore::new(DELAYED_READS_MAX)),
             staged_changes: Arc::new(Semaphore::new(STAGED_CHANGES_MAX)),
             history_reads: Arc::new(Semaphore::new(HISTORY_READS_MAX)),
+            streams: Arc::new(Semaphore::new(STREAMS_MAX)),
         }
     }
 }

@@ -142,7 +142,10 @@ async fn converse(
         socket2::SockRef::from(writer.socket()).set_tcp_user_timeout(None)?;
         keep_alive(writer.socket())?;
     }
-    if matches!(kind, Kind::Fetch | Kind::Follow | Kind::Push | Kind::Verify | Kind::Archive) {
+    if matches!(
+        kind,
+        Kind::Fetch | Kind::Follow | Kind::Push | Kind::Read | Kind::Verify | Kind::Archive
+    ) {
         let (mut reader, writer) = reader.into_split();
         let served = transport.owner().serve_stream((kind, body), &mut reader, writer);
         return served.await.map(|()| None);

@@ -98,6 +98,7 @@ pub(crate) enum Kind {
     Missed = 22,
     Verify = 23,
     Archive = 30,
+    Read = 31,
 }
 
 impl Kind {
@@ -122,6 +123,7 @@ impl Kind {
             22 => Self::Missed,
             23 => Self::Verify,
             30 => Self::Archive,
+            31 => Self::Read,
             _ => return None,
         })
     }

@@ -118,7 +118,7 @@ fn decode(kind: Kind, mut body: Bytes) -> Result<(), FrameError> {
             decode(Kind::Hello, body)?;
         }
         Kind::Probe | Kind::Archive => decode(Kind::Hello, body)?,
-        Kind::Relay => {
+        Kind::Relay | Kind::Read => {
             take_u64(&mut body)?;
             decode(Kind::Hello, body)?;
         }
@@ -126,6 +126,7 @@ fn decode(kind: Kind, mut body: Bytes) -> Result<(), FrameError> {
         Kind::Missed => drop(take_u64(&mut body)?),
         Kind::Push => drop(push_core::wire::Request::decode(&body)),
         Kind::Chunk => {
+            drop(kv_core::streamed::Piece::decode(&mut body.clone()));
             drop(push_core::wire::Response::decode(&body));
             drop(super::probe::decode_answer(body.clone()));
             drop(crate::archive::request::Request::decode(&mut body.clone()));

@@ -6,18 +6,20 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use bytes::Bytes;
 use engine::ReadView;
 use kv_commands::{
-    Command, Context, Growth, Placement, Read, ReplyWindow, Source, Spec, returns_value,
+    Command, Context, Flags, Growth, Placement, Read, ReplyWindow, Source, Spec, returns_value,
     write_reply,
 };
 use kv_core::collections::{Call, is_whole};
 use kv_core::limits::BATCH_COMMANDS_MAX;
-use kv_core::{Reply, Transaction};
+use kv_core::{Kind, Reply, Transaction};
 use kv_node::api::{Database, Feature, Freshness, ReadSet};
 use resp::{Decoder, Encoder, Request};
 
 use super::reads::Applied;
+use super::streamed::Owed;
 use super::{Connection, Next, Pending};
 use crate::error::{CommandError, FromNode as _};
 use crate::session::Frontend;
@@ -39,6 +41,8 @@ pub(super) struct Budget {
     added: usize,
     /// The batch has one command, which may need the executor: see [`Self::admits`].
     is_alone: bool,
+    /// A read may have to run again, to stream its reply, so no write may follow it.
+    is_sealed: bool,
     /// The strings that are written at a large offset, and the sum of their lengths.
     long_strings: (BTreeMap<Vec<u8>, usize>, usize),
     /// Unlike the other fields, it outlives the batch.
@@ -71,6 +75,7 @@ impl Budget {
         }
         let fits = spec.growth != Growth::Unbounded || self.add_long_string(spec, request);
         let fits = fits && (!spec.fetches(request) || self.window.admit());
+        let fits = fits && !(self.is_sealed && spec.flags.has(Flags::WRITE));
         !is_waiting || fits && !(is_alone || self.is_alone)
     }
 
@@ -108,7 +113,10 @@ impl Budget {
         let reads = reads.iter().filter(|read| returns_value(read));
         for key in reads.filter_map(kv_core::Command::first_key) {
             // A storage error is reported by the read itself.
-            let length = view.get(key).ok().flatten().map_or(0, |it| it.value.len());
+            let length = view.get(key).ok().flatten().map_or(0, |it| match it.meta.kind {
+                Kind::LargeString => usize::MAX,
+                _ => it.value.len(),
+            });
             self.value_bytes = self.value_bytes.saturating_add(growth.saturating_add(length));
         }
         self.value_bytes <= limits::VALUE_BYTES_BEHIND_WRITES_MAX
@@ -137,6 +145,14 @@ fn reply_bytes_max(view: &ReadView<'_>, call: &Call<'_>, growth: usize) -> Optio
     // Any argument may select every element, and a reply frames them more widely than a record.
     let once = growth.checked_add(length)?.checked_mul(FRAMING_FACTOR)?;
     once.checked_mul(call.args().len())
+}
+
+/// Returns true if a routed read may return much of a large value.
+fn may_be_streamed(database: &Database, spec: &Spec, request: &Request<'_>) -> bool {
+    let reads = database.reads(Freshness::Any);
+    let is_bounded = spec.flags.has(Flags::FAST) && spec.op.is_some();
+    let is_large = |kind| spec.op.is_some() || kind == Kind::LargeString;
+    !is_bounded && spec.keys_of(request).any(|key| reads.paged_kind(key).is_some_and(is_large))
 }
 
 /// Reads are computed at the data once every node knows their opcodes.
@@ -179,6 +195,8 @@ impl Connection {
         } else {
             read.commands(command.spec, &request, placement(database, command.spec))
         };
+        self.budget.is_sealed |=
+            view.is_none() && may_be_streamed(database, command.spec, &request);
         let local = view.zip(reads.as_ref().ok());
         if local.is_some_and(|(view, reads)| !self.budget.add_values(&view, reads)) {
             return Some(Next::Execute);
@@ -252,8 +270,12 @@ impl Connection {
         let now_ms = || self.frontend.handle.database().now_ms();
         let mut context = Context::new(&now_ms);
         let mut replies = replies.iter();
-        for pending in self.pending.drain(..) {
+        let last_write = self.pending.iter().rposition(|it| matches!(it, Pending::Reply(..)));
+        for (position, pending) in self.pending.drain(..).enumerate() {
             match pending {
+                Pending::Error(error) if !self.owed.is_empty() => {
+                    self.owed.push(Owed::Error(error))
+                }
                 Pending::Error(error) => out.error(error.text()),
                 Pending::Reply(command, shape) => match replies.next() {
                     Some(reply) => write_reply(reply, command.spec.name, shape, &mut out),
@@ -261,14 +283,25 @@ impl Connection {
                 },
                 Pending::Read(command, read, at) => {
                     let source = Source::Replies(replies.next().map_or(&[], parts_of));
-                    let result = match decoder.decode(&self.input[at..]) {
-                        Ok(Some(request)) => {
-                            read.answer(command.spec, &request, source, &mut context, &mut out)
-                        }
-                        _ => Err(CommandError::NO_REPLY),
+                    let Ok(Some(request)) = decoder.decode(&self.input[at..]) else {
+                        out.error(CommandError::NO_REPLY.text());
+                        continue;
                     };
-                    if let Err(error) = result {
-                        out.error(error.text());
+                    // After a read that runs again, later ones must not return an earlier state.
+                    let result = match self.owed.is_empty() {
+                        true => read.answer(command.spec, &request, source, &mut context, &mut out),
+                        false => Err(CommandError::ANSWER_TOO_LARGE),
+                    };
+                    match result {
+                        Ok(()) => {}
+                        Err(error)
+                            if error == CommandError::ANSWER_TOO_LARGE
+                                && Some(position) > last_write =>
+                        {
+                            let bytes = &self.input[at..][..request.consumed()];
+                            self.owed.push(Owed::Read(Bytes::copy_from_slice(bytes)));
+                        }
+                        Err(error) => out.error(error.text()),
                     }
                 }
             }

@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use engine::ReadView;
 use kv_commands::{
     Command, Context, Control, Handler, Listing, Method, REPLY_BYTES_MAX, Read, Shape, Source,
@@ -22,6 +23,7 @@ use resp::{Encoder, Request};
 use super::batch::placement;
 use super::once::KeptTerms;
 use super::reads::Applied;
+use super::streamed::Owed;
 use super::transaction::{NOT_IN_TRANSACTION, Queue};
 use super::watched::Watched;
 use super::{Connection, check};
@@ -203,7 +205,8 @@ impl Connection {
         };
         match reply {
             Some(Reply::Transaction(done)) if done.succeeded => {
-                self.write_replies(queue, &plan, Results::Replies(&done.replies));
+                let watched = (!writes).then_some(watched);
+                self.write_replies(queue, &plan, watched, Results::Replies(&done.replies));
             }
             Some(Reply::Transaction(_)) => {
                 Encoder::new(&mut self.output, self.protocol).null_array();
@@ -229,21 +232,28 @@ impl Connection {
             frontend.handle.database().reads(Freshness::Linearizable).view(|| ReadSet::Everything);
         let Some(view) = view.await.map_err(CommandError::of_read)? else { return Ok(false) };
         match watched.holds(&view)? {
-            Some(true) => self.write_replies(queue, plan, Results::View(&view)),
+            Some(true) => self.write_replies(queue, plan, Some(watched), Results::View(&view)),
             Some(false) => Encoder::new(&mut self.output, self.protocol).null_array(),
             None => return Ok(false),
         }
         Ok(true)
     }
 
-    fn write_replies(&mut self, queue: &Queue, plan: &Plan, mut results: Results<'_, '_>) {
+    /// `watched` is given if the transaction may run again, to stream its replies.
+    fn write_replies(
+        &mut self,
+        queue: &Queue,
+        plan: &Plan,
+        watched: Option<&Watched>,
+        mut results: Results<'_, '_>,
+    ) {
         let (frontend, user) = (&*self.frontend, self.auth.user());
         let mut out = Encoder::new(&mut self.output, self.protocol);
         let mut session = Session { frontend, client: &self.client, protocol: &mut self.protocol };
         let now_ms = || frontend.handle.database().now_ms();
         let mut context = Context::new(&now_ms);
         let mut parts = plan.parts.iter();
-        let end = out.len() + REPLY_BYTES_MAX;
+        let (start, end, mut is_cut) = (out.len(), out.len() + REPLY_BYTES_MAX, false);
         out.array(parts.len());
         queue.for_each(|request| {
             let out = &mut out;
@@ -281,9 +291,18 @@ impl Connection {
                 None => Ok(()),
             };
             if let Err(error) = result {
+                is_cut |= error == CommandError::ANSWER_TOO_LARGE;
                 out.error(error.text());
             }
         });
+        if let Some(watched) = watched.filter(|_| is_cut)
+            && plan.parts.iter().all(|part| matches!(part, Part::Read(..)))
+            && frontend.handle.database().supports(Feature::Level11)
+        {
+            out.truncate(start);
+            self.owed
+                .push(Owed::Transaction(Bytes::copy_from_slice(&queue.requests), watched.clone()));
+        }
         frontend.stats.thread(self.thread).add_hits(context.hits);
     }
 }

@@ -4,6 +4,7 @@ use core::sync::atomic::Ordering;
 use std::sync::Arc;
 use std::time::Instant;
 
+use bytes::Bytes;
 use engine::{KeyHash, ReadView};
 use kv_commands::{Command, Context, Flags, Handler, Lookup, Read, Source, Spec};
 use kv_core::ClusterTime;
@@ -14,6 +15,7 @@ use resp::{Decoder, Encoder, Request};
 
 use super::Connection;
 use super::auth::admit;
+use super::streamed::Owed;
 use crate::error::{CommandError, FromNode as _};
 use crate::limits::{self, VIEW_TIME_MAX};
 
@@ -73,6 +75,7 @@ impl Connection {
         // Discard the unconfirmed replies, so that their requests run again.
         self.done = done;
         self.output.truncate(written);
+        self.owed.clear();
         self.decoder.restart();
         Err(fallback)
     }
@@ -137,15 +140,7 @@ impl Connection {
             &mut Encoder<'_>,
         ) -> Option<Result<(), CommandError>>,
     ) -> bool {
-        // Requests that arrived during a wait have no qualified keys yet.
-        let mut end = match self.database() {
-            0 => usize::MAX,
-            _ => self.qualified,
-        };
-        if self.frontend.handle.database().reads(Freshness::Any).are_cold() {
-            // The records of later reads are not fetched yet.
-            end = end.min(self.prefetched.max(self.done + 1));
-        }
+        let end = readable_end(self);
         let stats = self.frontend.stats.thread(self.thread);
         let mut encoder = Encoder::new(&mut self.output, self.protocol);
         let now_ms = || self.frontend.handle.database().now_ms();
@@ -153,7 +148,10 @@ impl Connection {
         let began = Instant::now();
         let (mut last, mut since, mut is_late) = (None, began, false);
         for _ in 0..limits::READS_PER_VIEW_MAX {
-            if encoder.len() >= limits::OUTPUT_BYTES_MAX || self.done >= end {
+            if encoder.len() >= limits::OUTPUT_BYTES_MAX
+                || self.done >= end
+                || !self.owed.is_empty()
+            {
                 break;
             }
             let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
@@ -186,7 +184,10 @@ impl Connection {
             else {
                 break;
             };
-            if let Err(error) = result {
+            if result.as_ref().is_err_and(|it| *it == CommandError::ANSWER_TOO_LARGE) {
+                let bytes = &self.input[self.done..][..request.consumed()];
+                self.owed.push(Owed::Read(Bytes::copy_from_slice(bytes)));
+            } else if let Err(error) = result {
                 encoder.error(error.text());
                 stats.errors.add(1);
             }
@@ -211,6 +212,20 @@ impl Connection {
         self.took(now - began);
         is_late
     }
+}
+
+/// The offset in the input up to which reads can run now.
+fn readable_end(connection: &Connection) -> usize {
+    // Requests that arrived during a wait have no qualified keys yet.
+    let mut end = match connection.database() {
+        0 => usize::MAX,
+        _ => connection.qualified,
+    };
+    if connection.frontend.handle.database().reads(Freshness::Any).are_cold() {
+        // The records of later reads are not fetched yet.
+        end = end.min(connection.prefetched.max(connection.done + 1));
+    }
+    end
 }
 
 #[inline]

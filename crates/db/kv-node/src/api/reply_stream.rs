@@ -1,0 +1,161 @@
+//! Reads whose replies may have any size, wherever their keys are.
+//!
+//! Each group pins its keys at its own instant. With several groups, one cross-shard read then
+//! checks that no version has changed, so all pins show the state at the instant of that read.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use group_core::Freshness;
+use kv_core::streamed::Piece;
+use kv_core::{Batch, Command, Compare, Operand, Reply, Transaction};
+use listen::Boxed;
+use shard_core::Group;
+use stdx::GroupId;
+
+use crate::api::Database;
+use crate::features::level::Feature;
+use crate::ids::HOME_GROUP;
+use crate::node::handle::check_size;
+use crate::shards::backoff::Backoff;
+use crate::streamed::{GroupStream, text};
+
+/// The replies to some reads, all from one instant. Errors are texts for the client.
+pub struct ReplyStream {
+    groups: BTreeMap<GroupId, GroupStream>,
+    /// The group of each read that is not answered yet.
+    order: VecDeque<GroupId>,
+}
+
+impl ReplyStream {
+    /// Begins to answer reads, each of which has its keys in one group.
+    ///
+    /// # Errors
+    ///
+    /// When the keys stay unavailable or keep changing.
+    #[must_use]
+    pub fn open<'a>(
+        database: &'a Database,
+        reads: &'a [Command<'a>],
+        freshness: Freshness,
+    ) -> Boxed<'a, Result<Self, String>> {
+        Box::pin(async move {
+            let (mut backoff, mut attempt) = (Backoff::new(database.execute_timeout()), 0);
+            loop {
+                let opened = Self::attempt(database, reads, freshness, attempt).await;
+                if opened.is_ok() || !backoff.wait().await {
+                    return opened;
+                }
+                attempt += 1;
+            }
+        })
+    }
+
+    /// The next piece.
+    ///
+    /// # Errors
+    ///
+    /// When a replica has failed, or has lost its pin.
+    pub async fn next_piece(&mut self) -> Result<Piece, String> {
+        let stream = self.order.front().and_then(|group| self.groups.get_mut(group));
+        let piece = stream.ok_or("all reads are answered")?.next().await?;
+        if matches!(piece, Piece::Last(_) | Piece::Failed(_)) {
+            self.order.pop_front();
+        }
+        Ok(piece)
+    }
+
+    async fn attempt(
+        database: &Database,
+        reads: &[Command<'_>],
+        freshness: Freshness,
+        attempt: usize,
+    ) -> Result<Self, String> {
+        let known = database.home.node().shards.known().filter(|_| database.is_sharded());
+        let freshness = if known.is_some() { Freshness::Linearizable } else { freshness };
+        let mut shares = BTreeMap::<GroupId, (BTreeSet<&[u8]>, Batch)>::new();
+        let mut order = VecDeque::new();
+        for read in reads {
+            let slot = read.first_key().map_or(0, kv_core::hash_slot);
+            let group = known.as_ref().map_or(HOME_GROUP, |it| it.at(attempt).holder(slot));
+            let (keys, batch) = shares.entry(group).or_default();
+            read.for_each_key(&mut |key| keys.extend([key]));
+            batch.push(read);
+            order.push_back(group);
+        }
+        let (is_single, mut groups, mut compares) =
+            (shares.len() == 1, BTreeMap::new(), Vec::new());
+        // In the order of the groups, so that two reads cannot wait for each other's threads.
+        for (group, (keys, share)) in shares {
+            let (keys, mut batch) = (if is_single { BTreeSet::new() } else { keys }, Batch::new());
+            keys.iter().for_each(|key| batch.push(&Command::Look { key, with_value: false }));
+            batch.append(&share);
+            let mut stream = open_group(database, (group, attempt), batch, freshness).await?;
+            for key in keys {
+                let version = match stream.next().await? {
+                    Piece::Last(seen) => Operand::watched(&seen),
+                    _ => None,
+                };
+                compares.push(Compare::unchanged(key, version.ok_or("a key has no version")?));
+            }
+            groups.insert(group, stream);
+        }
+        match Self::all_hold(database, compares).await? {
+            true => Ok(Self { groups, order }),
+            false => Err("keys in several shards keep changing".to_owned()),
+        }
+    }
+
+    /// Evaluates comparisons at one instant.
+    ///
+    /// # Errors
+    ///
+    /// When their keys are unavailable.
+    pub async fn all_hold(database: &Database, compares: Vec<Compare<'_>>) -> Result<bool, String> {
+        if compares.is_empty() {
+            return Ok(true);
+        }
+        let mut batch = Batch::new();
+        batch.push(&Command::Transaction(Box::new(Transaction {
+            compares,
+            ..Transaction::default()
+        })));
+        match database.reads(Freshness::Linearizable).query(batch).await.map_err(text)?.0.pop() {
+            Some(Reply::Transaction(done)) => Ok(done.succeeded),
+            Some(Reply::Error(error)) => Err(text(error)),
+            _ => Err("a comparison has no result".to_owned()),
+        }
+    }
+}
+
+impl core::fmt::Debug for ReplyStream {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("ReplyStream").finish_non_exhaustive()
+    }
+}
+
+/// Uses this node's replica, or else another one for each attempt.
+async fn open_group(
+    database: &Database,
+    (group, attempt): (GroupId, usize),
+    reads: Batch,
+    freshness: Freshness,
+) -> Result<GroupStream, String> {
+    let home = &database.home;
+    if let Some(replica) = home.near(group).filter(|it| !it.is_left_behind()) {
+        return GroupStream::local(&replica, reads, freshness).await;
+    }
+    if !database.supports(Feature::Level11) {
+        return Err("it needs a replica on this node until every node is upgraded".to_owned());
+    }
+    check_size(&reads).map_err(text)?;
+    let mut nodes: Vec<_> = match home.node().shards.known() {
+        Some(known) => {
+            known.configuration.groups.get(&group).into_iter().flat_map(Group::hosts).collect()
+        }
+        None => home.replica.published.leadership().leader.into_iter().collect(),
+    };
+    let live = home.transport.live_nodes();
+    nodes.retain(|node| *node != home.node().identity.node && live.contains(node));
+    let node = nodes.get(attempt % nodes.len().max(1)).ok_or("no replica is reachable")?;
+    GroupStream::remote(&home.transport, (*node, group), &reads).await
+}

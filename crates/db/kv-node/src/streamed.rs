@@ -1,0 +1,173 @@
+//! Streams the replies to reads from a pinned view of one replica, on this node or a peer.
+//!
+//! A peer is asked on a dedicated connection. The first item names the group, and a chunk has the
+//! reads. The peer confirms its pin with an empty chunk, and answers each further chunk with pieces.
+
+use core::time::Duration;
+use std::sync::Arc;
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use engine::PinnedView;
+use group_core::{Freshness, ReadSet};
+use kv_core::Batch;
+use kv_core::streamed::{self, Piece, Sink};
+use listen::{ReadHalf, WriteHalf};
+use stdx::{GroupId, NodeId};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use crate::node::handle::ReplicaHandle;
+use crate::transport::frame::{FrameError, HEADER_BYTES, ItemBuilder, ItemReader, Kind, take_u64};
+use crate::transport::peers::Transport;
+use crate::transport::stream;
+use crate::verify::remote::{receive, send};
+
+/// The pieces that wait for the client.
+const PIECES_MAX: usize = 4;
+
+/// The size at which a chunk for a peer takes no further piece.
+const CHUNK_BYTES_AIM: usize = 1 << 20;
+
+/// How long a read waits for one of a replica's threads.
+const TURN_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// The pieces of the replies of one group, in order. Dropping it ends the read.
+pub(crate) enum GroupStream {
+    Local(mpsc::Receiver<Result<Piece, String>>),
+    Remote(Box<Remote>),
+}
+
+pub(crate) struct Remote {
+    transport: Transport,
+    node: NodeId,
+    reader: ItemReader<ReadHalf>,
+    writer: WriteHalf,
+    chunk: Bytes,
+}
+
+impl GroupStream {
+    /// Returns once the keys are pinned at this node's replica.
+    pub(crate) async fn local(
+        handle: &ReplicaHandle,
+        reads: Batch,
+        freshness: Freshness,
+    ) -> Result<Self, String> {
+        let turn = Arc::clone(&handle.replica.blocking_permits.streams).acquire_owned();
+        let turn = timeout(TURN_WAIT_MAX, turn).await.ok().and_then(Result::ok);
+        let turn = turn.ok_or("too many large replies are being sent")?;
+        let view = handle.fresh_view(freshness, || ReadSet::of(&reads)).await.map_err(text)?;
+        let mut keys = Vec::new();
+        for (read, _) in reads.each() {
+            view.machine().refusal(&read).map_or(Ok(()), Err).map_err(text)?;
+            read.for_each_key(&mut |key| keys.push(key));
+        }
+        let pinned = PinnedView::new(Arc::clone(&handle.replica.engine), &view, &keys);
+        let (pinned, (sender, pieces)) = (pinned.map_err(text)?, mpsc::channel(PIECES_MAX));
+        drop(view);
+        // It waits for the client, and so must not occupy one of the runtime's blocking threads.
+        let thread = std::thread::Builder::new().name("large-reply".to_owned());
+        let spawned = thread.spawn(move || {
+            produce(&reads, pinned, &sender);
+            drop(turn);
+        });
+        spawned.map(|_| Self::Local(pieces)).map_err(text)
+    }
+
+    /// The same at a peer.
+    pub(crate) async fn remote(
+        transport: &Transport,
+        (node, group): (NodeId, GroupId),
+        reads: &Batch,
+    ) -> Result<Self, String> {
+        let (mut item, mut request) = (ItemBuilder::new(Kind::Read), BytesMut::new());
+        item.body().put_u64_le(group.get());
+        item.body().put_slice(&transport.hello(node)[HEADER_BYTES..]);
+        let (reader, writer) = stream::open(transport, node, item.finish()).await.map_err(text)?;
+        let (transport, chunk) = (transport.clone(), Bytes::new());
+        let mut remote = Box::new(Remote { transport, node, reader, writer, chunk });
+        reads.encode(&mut request);
+        remote.ask(&request).await?;
+        Ok(Self::Remote(remote))
+    }
+
+    pub(crate) async fn next(&mut self) -> Result<Piece, String> {
+        match self {
+            Self::Local(pieces) => pieces.recv().await.ok_or("the read has ended early")?,
+            Self::Remote(remote) => {
+                if remote.chunk.is_empty() {
+                    remote.ask(&[]).await?;
+                }
+                Piece::decode(&mut remote.chunk).map_err(text)
+            }
+        }
+    }
+}
+
+impl Remote {
+    async fn ask(&mut self, request: &[u8]) -> Result<(), String> {
+        send(&mut self.writer, Kind::Chunk, request).await.map_err(text)?;
+        self.chunk = receive(&self.transport, self.node, &mut self.reader).await.map_err(text)?;
+        Ok(())
+    }
+}
+
+fn produce(reads: &Batch, mut pinned: PinnedView, sender: &mpsc::Sender<Result<Piece, String>>) {
+    let pieces = sender.clone();
+    let sink: Sink = Arc::new(move |piece| match piece {
+        Some(piece) => pieces.blocking_send(Ok(piece)).is_ok(),
+        None => !pieces.is_closed(),
+    });
+    for (read, _) in reads.each() {
+        match streamed::read(&read, &mut pinned, &sink) {
+            Ok(true) => {}
+            Ok(false) => return,
+            // The client may have gone.
+            Err(error) => return drop(sender.blocking_send(Err(text(error)))),
+        }
+    }
+}
+
+/// Serves a peer until it disconnects.
+pub(crate) async fn answer_read(
+    home: &ReplicaHandle,
+    body: Bytes,
+    reader: &mut ItemReader<ReadHalf>,
+    mut writer: WriteHalf,
+) -> Result<(), FrameError> {
+    match serve(home, body, reader, &mut writer).await {
+        Err(FrameError::Refused(why)) => send(&mut writer, Kind::Refusal, why.as_bytes()).await,
+        Err(FrameError::Closed) => Ok(()),
+        other => other,
+    }
+}
+
+async fn serve(
+    home: &ReplicaHandle,
+    mut body: Bytes,
+    reader: &mut ItemReader<ReadHalf>,
+    writer: &mut WriteHalf,
+) -> Result<(), FrameError> {
+    let refused = |why: String| FrameError::Refused(why.into());
+    let group = GroupId::new(take_u64(&mut body)?);
+    let peer = home.transport.check_hello(Kind::Hello, body, None)?;
+    let reads = Batch::decode(receive(&home.transport, peer, reader).await?);
+    let reads = reads.map_err(text).map_err(refused)?;
+    let replica = home.near(group).ok_or_else(|| refused("the group has moved".to_owned()))?;
+    let opened = GroupStream::local(&replica, reads, Freshness::Linearizable).await;
+    let (mut stream, mut chunk) = (opened.map_err(refused)?, BytesMut::new());
+    loop {
+        send(writer, Kind::Chunk, &chunk).await?;
+        chunk.clear();
+        receive(&home.transport, peer, reader).await?;
+        while chunk.is_empty()
+            || chunk.len() < CHUNK_BYTES_AIM
+                && matches!(&stream, GroupStream::Local(pieces) if !pieces.is_empty())
+        {
+            stream.next().await.map_err(refused)?.encode(&mut chunk);
+        }
+    }
+}
+
+pub(crate) fn text(error: impl core::fmt::Display) -> String {
+    error.to_string()
+}

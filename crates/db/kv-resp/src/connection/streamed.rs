@@ -1,0 +1,147 @@
+//! Runs a read again whose reply did not fit a buffer, and sends that piece by piece.
+
+use core::time::Duration;
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kv_commands::{Context, Handler, Placement, StreamedReply};
+use kv_core::Command;
+use kv_node::api::{Database, Freshness, ReplyStream};
+use resp::{Decoder, Encoder, Request};
+use tokio::time::timeout;
+
+use super::watched::Watched;
+use super::{Connection, check};
+use crate::error::CommandError;
+use crate::limits;
+
+/// The time in which a client must take one buffer of its reply, which holds a thread and a pin.
+const STALL_MAX: Duration = Duration::from_secs(120);
+
+/// A reply that is due before the connection's next request.
+pub(super) enum Owed {
+    /// To one encoded read.
+    Read(Bytes),
+    /// To the encoded reads of a transaction.
+    Transaction(Bytes, Watched),
+    /// It only waits for its turn.
+    Error(CommandError),
+}
+
+enum Failure {
+    Read(CommandError),
+    Client(io::Error),
+}
+
+impl From<String> for Failure {
+    fn from(why: String) -> Self {
+        Self::Read(CommandError::new(format!("TRYAGAIN cannot send a large reply: {why}")))
+    }
+}
+
+/// Sends the replies that a connection owes. It must close if one breaks off.
+pub(super) async fn send_owed(connection: &mut Connection) -> io::Result<()> {
+    for owed in core::mem::take(&mut connection.owed) {
+        connection.flush().await?;
+        let mut has_sent = false;
+        let outcome = match owed {
+            Owed::Read(request) => send(connection, &request, None, &mut has_sent).await,
+            Owed::Transaction(requests, watched) => {
+                send(connection, &requests, Some(&watched), &mut has_sent).await
+            }
+            Owed::Error(error) => {
+                Encoder::new(&mut connection.output, connection.protocol).error(error.text());
+                Ok(())
+            }
+        };
+        match outcome {
+            Ok(()) => {}
+            Err(Failure::Client(error)) => return Err(error),
+            Err(Failure::Read(error)) if has_sent => {
+                tracing::warn!("closing Redis client {}: {}", connection.client.peer, error.text());
+                return Err(io::Error::other(String::from(error)));
+            }
+            Err(Failure::Read(error)) => {
+                connection.output.clear();
+                connection.refuse(error);
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn send(
+    connection: &mut Connection,
+    encoded: &[u8],
+    watched: Option<&Watched>,
+    has_sent: &mut bool,
+) -> Result<(), Failure> {
+    let frontend = Arc::clone(&connection.frontend);
+    let (database, protocol) = (frontend.handle.database(), connection.protocol);
+    let (mut batch, mut parts, mut rest) = (kv_core::Batch::new(), Vec::new(), encoded);
+    let mut decoder = Decoder::new(limits::REQUEST);
+    while let Some(request) = take_request(&mut decoder, &mut rest) {
+        let Ok((spec, Handler::Read(read))) =
+            check(&frontend, &request).map(|it| (it.spec, it.spec.handler))
+        else {
+            return Err(Failure::Read(CommandError::NO_REPLY));
+        };
+        let reads = read.commands(spec, &request, Placement::AtData).map_err(Failure::Read)?;
+        reads.iter().for_each(|it| batch.push(it));
+        parts.push(((spec, read), reads.len()));
+    }
+    let reads: Vec<_> = batch.each().map(|(read, _)| read).collect();
+    if !reads.iter().all(|read| can_be_pinned(database, read)) {
+        return Err(Failure::Read(CommandError::ANSWER_TOO_LARGE));
+    }
+    let freshness = watched.map_or_else(|| connection.freshness(), |_| Freshness::Linearizable);
+    let mut stream = ReplyStream::open(database, &reads, freshness).await?;
+    if let Some(watched) = watched {
+        // Keys that are unchanged now were so at the instant of the read.
+        if !ReplyStream::all_hold(database, watched.compares()).await? {
+            Encoder::new(&mut connection.output, protocol).null_array();
+            return Ok(());
+        }
+        Encoder::new(&mut connection.output, protocol).array(parts.len());
+    }
+    (rest, decoder) = (encoded, Decoder::new(limits::REQUEST));
+    for (read, mut left) in parts {
+        let Some(request) = take_request(&mut decoder, &mut rest) else { break };
+        let mut reply = StreamedReply::begin(
+            read,
+            request,
+            &mut Encoder::new(&mut connection.output, protocol),
+        );
+        while left > 0 {
+            let piece = stream.next_piece().await?;
+            let is_last = reply.push(piece, &mut Encoder::new(&mut connection.output, protocol));
+            left -= usize::from(is_last.map_err(Failure::Read)?);
+            if connection.output.len() >= limits::OUTPUT_BYTES_MAX {
+                *has_sent = true;
+                let flushed = timeout(STALL_MAX, connection.flush()).await;
+                flushed
+                    .map_err(|_| "the client does not read it".to_owned())?
+                    .map_err(Failure::Client)?;
+                connection.yield_thread().await;
+            }
+        }
+        let out = &mut Encoder::new(&mut connection.output, protocol);
+        reply.end(&mut Context::new(&|| database.now_ms()), out);
+    }
+    Ok(())
+}
+
+fn take_request<'a, 'i: 'a>(decoder: &'a mut Decoder, input: &mut &'i [u8]) -> Option<Request<'a>> {
+    let whole: &'i [u8] = input;
+    let request = decoder.decode(whole).ok()??;
+    *input = &whole[request.consumed()..];
+    Some(request)
+}
+
+/// Returns true if a read names all of its keys, and one group has them.
+fn can_be_pinned(database: &Database, read: &Command<'_>) -> bool {
+    let (first, mut is_together) = (read.first_key().and_then(|it| database.group_of(it)), true);
+    read.for_each_key(&mut |key| is_together &= database.group_of(key) == first);
+    is_together && !read.reads_unnamed_keys()
+}
