@@ -53,7 +53,7 @@ async fn below_level_11_a_large_flushdb_takes_steps_and_atomic_forms_are_refused
     cluster.tune = |config| config.feature_level_max = 10;
     cluster.start(n(1)).await;
     let level = kv::node::Feature::LazyIndex;
-    cluster.until("level 10", |it| it.handle(n(1)).database().supports(level)).await;
+    cluster.until("level 10", |_| cluster.handle(n(1)).database().supports(level)).await;
     let site = Site::around(cluster);
     let mut client = site.connect(n(1)).await;
     for part in 0..10 {

@@ -1,0 +1,175 @@
+//! Large replies, strings and databases behave as in Redis, on one group and on three.
+
+use bytes::BytesMut;
+use kv::api::{Freshness, ReplyStream};
+use kv::resp_server::Options;
+use kv_core::collections::{Call, Op, Token, tokens};
+use kv_core::limits::VALUE_BYTES_MAX;
+use kv_core::streamed::Piece;
+use kv_core::{Command, Reply, hash_slot};
+use resp::{Value, encode_request};
+use stdx::Prng;
+use testkit::Redis;
+use tokio::task::spawn_blocking;
+
+use crate::cluster::{TestCluster, n};
+use crate::frontends::{Client, Frontends, show};
+use crate::shards::{group, settled};
+use crate::staging::enabled;
+use crate::topology::{listen, three_groups};
+
+/// Clients of a cluster and of Redis.
+struct Pair {
+    clients: [Client; 2],
+    /// What `A` and `B` stand for. With three groups, the node has no replica of `A`.
+    keys: [String; 2],
+}
+
+impl Pair {
+    /// Compares the replies to a pipeline whose requests are separated by `|`. `#N` stands for a
+    /// value of N KiB.
+    fn check(&mut self, pipeline: &str) {
+        let word = |word: &str| match (word, word.strip_prefix('#')) {
+            ("A", _) => self.keys[0].clone(),
+            ("B", _) => self.keys[1].clone(),
+            (_, Some(kib)) => format!("{:x<1023}y", pipeline.len()).repeat(kib.parse().unwrap()),
+            _ => word.to_owned(),
+        };
+        let mut bytes = BytesMut::new();
+        for request in pipeline.split('|') {
+            encode_request(&mut bytes, &request.split(' ').map(word).collect::<Vec<_>>());
+        }
+        self.clients.iter_mut().for_each(|client| client.send(&bytes));
+        for request in pipeline.split('|') {
+            let [found, expected] = self.clients.each_mut().map(Client::receive);
+            let is_same = found == expected || request.starts_with("HELLO");
+            assert!(is_same, "{request:.99}: {:.200}, not {:.200}", show(&found), show(&expected));
+        }
+    }
+}
+
+async fn compare(is_sharded: bool, run: fn(&mut Pair)) {
+    let Some(redis) = Redis::start() else { return };
+    let mut keys = ["a", "b"].map(str::to_owned);
+    let cluster = if is_sharded { three_groups(&[2]).await } else { TestCluster::started(1).await };
+    if is_sharded {
+        let configuration = settled(&cluster.handle(n(1))).await;
+        keys = [3, 2].map(|id| {
+            let mut keys = (0..).map(|number| format!("key{number}"));
+            keys.find(|key| configuration.holder(hash_slot(key.as_bytes())) == group(id)).unwrap()
+        });
+    }
+    enabled(&cluster).await;
+    let server = listen(cluster.handle(n(1)), Options::default());
+    let clients = [server.local_addr(), redis.address()].map(Client::connect);
+    spawn_blocking(move || run(&mut Pair { clients, keys })).await.unwrap();
+}
+
+fn replies(pair: &mut Pair) {
+    for id in 1..=34 {
+        pair.check(&format!("XADD A {id}-1 f #300 g small h #724|XADD A {id}-2 f v"));
+    }
+    pair.check("SET B #1024|XRANGE A - +|NOSUCH|XLEN A|TTL B|GET A|GET B");
+    pair.check("HELLO 3|XREAD STREAMS A 0");
+    pair.check("WATCH B|MULTI|STRLEN B|XREVRANGE A + -|EXISTS A B c|GET A|EXEC");
+    pair.check(&format!("MGET A none{}", " B".repeat(33)));
+}
+
+fn strings(pair: &mut Pair) {
+    let (mut prng, edge) = (Prng::from_seed(1), VALUE_BYTES_MAX as u64);
+    pair.check(&format!("SETRANGE A {} x|EXPIRE A 900|APPEND A yz|TYPE A|PERSIST A", edge - 1));
+    for _ in 0..150 {
+        // Around the boundaries of chunks, and the end.
+        let [at, end] =
+            [(); 2].map(|()| (edge / 4_096 + prng.below(6)) * 4_096 + prng.below(9) - 4);
+        let (bit, last, flag) = (at * 8 + prng.below(8), end * 8 + prng.below(8), prng.below(2));
+        let request = match prng.below(9) {
+            0 => format!("SETBIT A {bit} {flag}"),
+            1 => format!("SETRANGE A {at} #{}", prng.below(6)),
+            2 => "APPEND A tail".to_owned(),
+            3 => format!("BITFIELD A INCRBY i40 {bit} -77 GET u33 {last}"),
+            4 => format!("BITCOUNT A {bit} {last} BIT"),
+            5 => format!("BITPOS A {flag} {bit} {last} BIT"),
+            6 => format!("BITPOS A {flag} {at}"),
+            _ => format!("GETRANGE A {at} {end}"),
+        };
+        let script =
+            if prng.below(3) == 0 { "EVAL return(redis.call(unpack(ARGV))) 0 " } else { "" };
+        pair.check(&format!("{script}{request}|STRLEN A|GETBIT A {bit}"));
+    }
+    pair.check("INCR A|LLEN A|OBJECT ENCODING A|RENAME A B|BITOP OR B B none|GETDEL B|EXISTS A B");
+    pair.check("SET A #17000 NX EX 900|PERSIST A|SETBIT A 280000000 1|BITCOUNT A|MGET B A");
+    pair.check("SET A short|GET A|MULTI|SETRANGE A 20000000 x|RENAME A B|EXEC|STRLEN B");
+    pair.check("SETBIT B 4294967295 1|STRLEN B|GETRANGE B -2 -1|APPEND B x|DEL B");
+}
+
+fn databases(pair: &mut Pair) {
+    let fill =
+        |value| (0..12_000).map(|key| format!(" k{key} {value}")).collect::<Vec<_>>().concat();
+    pair.check(&format!("MSET{}|SELECT 1|MSET k1 1 k2 2|RPUSH A #2 #2", fill(0)));
+    let look = "DBSIZE|MGET k1 k2 k3 k4|INCR k3|LLEN A|KEYS k777";
+    pair.check(&format!("SWAPDB 0 1|{look}|SELECT 0|{look}|MOVE A 1|SELECT 1|{look}"));
+    pair.check(&format!("MULTI|SWAPDB 0 1|FLUSHDB|INCR k2|DBSIZE|EXEC|{look}|SELECT 0|{look}"));
+    pair.check("WATCH k9|FLUSHDB|MULTI|INCR k9|EXEC|WATCH k8|MULTI|INCR k8|EXEC");
+    pair.check(&format!("{look}|SELECT 1|{look}"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_replies_equal_those_of_redis_on_one_group() {
+    compare(false, replies).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_replies_equal_those_of_redis_on_three_groups() {
+    compare(true, replies).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_strings_equal_those_of_redis_on_one_group() {
+    compare(false, strings).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_strings_equal_those_of_redis_on_three_groups() {
+    compare(true, strings).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_databases_equal_those_of_redis_on_one_group() {
+    compare(false, databases).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_databases_equal_those_of_redis_on_three_groups() {
+    compare(true, databases).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_streamed_reply_shows_one_instant_while_its_key_is_rewritten_or_else_fails() {
+    let frontends = Frontends::open().await;
+    let (mut client, handle, old) = (frontends.connect(), frontends.handle(), "o".repeat(200));
+    let read = [Command::Call(Call::new(Op::named("hvals"), [&b"h"[..]], 0))];
+    let write = |client: &mut Client, fields: usize, value: &str| {
+        let fields: Vec<_> = (0..fields).map(|it| it.to_string()).collect();
+        let pairs = fields.iter().flat_map(|field| [field.as_str(), value]);
+        let words: Vec<_> = ["HSET", "h"].into_iter().chain(pairs).collect();
+        assert!(matches!(client.call(&words), Value::Integer(_)));
+    };
+    for (last, is_kept) in [("DEL h", true), ("FLUSHALL", false)] {
+        write(&mut client, 12_000, &old);
+        let stream = ReplyStream::open(handle.database(), &read, Freshness::Linearizable);
+        let (mut stream, mut reply) = (stream.await.unwrap(), Vec::new());
+        write(&mut client, 3_000, "new");
+        assert!(!client.line(last).starts_with('-'));
+        while let Ok(Piece::Tokens(part) | Piece::Last(Reply::Output(part))) =
+            stream.next_piece().await
+        {
+            assert!(part.len() < 1 << 20);
+            reply.extend_from_slice(&part);
+        }
+        assert!(tokens(&reply).skip(1).all(|it| it == Token::Bulk(old.as_bytes())));
+        assert_eq!(tokens(&reply).count() == 12_001, is_kept);
+    }
+    drop(handle);
+    frontends.close().await;
+}
