@@ -38,7 +38,7 @@ def q1(directory: str, **options: Any) -> pa.Table:
 def q3(directory: str, **options: Any) -> pa.Table:
     # A small table travels with the function that uses it.
     customer = duckdb.read_parquet(f"{directory}/customer.parquet")
-    building = pa.table(customer.filter("c_mktsegment = 'BUILDING'").select("c_custkey"))
+    building = customer.filter("c_mktsegment = 'BUILDING'").select("c_custkey").to_arrow_table()
 
     def early(orders: Relation, customers: pa.Table = building) -> Relation:
         return duckdb.sql("""

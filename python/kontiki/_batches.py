@@ -396,6 +396,18 @@ class OutputFile(io.RawIOBase):
         return True
 
 
+def configure_duckdb() -> None:
+    """A slot is one CPU. More threads would also make the order of rows and sums vary."""
+    import duckdb
+
+    duckdb.execute("set threads = 1; set enable_progress_bar = false")
+    # It would keep every row group in memory.
+    duckdb.execute("set enable_external_file_cache = false")
+    # Older versions have neither the setting nor these threads.
+    with contextlib.suppress(duckdb.CatalogException):
+        duckdb.execute("set async_threads = 0")
+
+
 class Task:
     """One map or reduce task."""
 
@@ -410,13 +422,8 @@ class Task:
         self.number, self.maps, self.reduces = (
             int(os.environ[f"mapreduce_{it}"]) for it in settings
         )
-        # A slot is one CPU. More threads would also make the order of rows and sums vary.
         if self.is_duckdb or "duckdb" in sys.modules:
-            import duckdb
-
-            duckdb.execute("set threads = 1; set enable_progress_bar = false")
-            # It would keep every row group in memory.
-            duckdb.execute("set enable_external_file_cache = false")
+            configure_duckdb()
 
     def map(self, source: IO[bytes]) -> None:
         # Every reduce task learns the columns, even if it gets no rows.

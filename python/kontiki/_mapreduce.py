@@ -16,6 +16,7 @@ from typing import Any, Literal, Protocol
 
 import cloudpickle
 
+from ._forkserver import SERVER
 from ._program import KontikiError, program
 from ._task import BATCH_BYTES, hashable, row_decoder
 
@@ -233,18 +234,27 @@ def mapreduce(
     functions = (
         (_by_table(mapper, tables), reducer) if batches else (mapper, reducer, combiner, sort_by)
     )
+    path = [os.path.abspath(entry) for entry in sys.path]
     job = {
         "functions": cloudpickle.dumps(functions),
         "version": sys.version_info[:2],
-        "path": [os.path.abspath(entry) for entry in sys.path],
+        "path": path,
         "same_python": python == sys.executable,
         "rows": rows,
         "chained": is_chained,
         "typed": is_table if typed is None else typed,
         "with_path": with_path,
     }
-    task = shlex.join([python, _TASK, _JOB])
-    arguments = [f"--map={task} map"]
+    # Sets would otherwise be ordered differently in every attempt.
+    env, interpreter = {"PYTHONHASHSEED": "0"}, [python]
+    if batches:
+        env |= {"OMP_NUM_THREADS": "1", "POLARS_MAX_THREADS": "1"}
+        is_custom = on or any(word.startswith(("--on", "--env")) for word in options)
+        if python == sys.executable and not is_custom:
+            has_duckdb = batches == "duckdb" or "duckdb" in sys.modules
+            interpreter = SERVER.interpreter(path, env, has_duckdb)
+    task = shlex.join([*interpreter, _TASK, _JOB])
+    arguments = [f"--map={task} map", *(f"--env={name}={env[name]}" for name in env)]
     arguments.append(f"--reduce={task} reduce" if reducer or batches else "--reduces=0")
     if batches:
         keys = _names_by_table(partition_by, tables)
@@ -258,7 +268,6 @@ def mapreduce(
         }
         for names in _names_by_table(columns, tables):
             arguments.append(f"--batches={','.join(map(_quoted, names)) or '*'}")
-        arguments += ["--env=OMP_NUM_THREADS=1", "--env=POLARS_MAX_THREADS=1"]
         arguments += ["--env=mapreduce_input_row_number=file_row_number"] * (batches == "duckdb")
     if output_schema:
         convert = ["convert", "--arg=output=jsonl", f"--schema={_declarations(output_schema)}"]
@@ -266,8 +275,6 @@ def mapreduce(
     for flag, value in [
         ("--output", result.location),
         ("--name", getattr(mapper, "__name__", "python")),
-        # Sets would otherwise be ordered differently in every attempt.
-        ("--env", "PYTHONHASHSEED=0"),
         ("--rows", "jsonl" if rows else None),
         ("--schema", _declarations(schema) if schema else None),
         ("--secondary-sort", "text" if sort_by else None),

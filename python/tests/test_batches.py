@@ -1,6 +1,7 @@
 """Batch jobs, with the engines that their users have."""
 
 import datetime
+import fcntl
 import os
 import random
 import runpy
@@ -19,6 +20,7 @@ import pyarrow.parquet as pq
 
 import kontiki
 from kontiki._batches import partition
+from kontiki._forkserver import SERVER
 
 ROOT = Path(__file__).parents[2]
 DAY = datetime.date(2024, 2, 29)
@@ -114,6 +116,26 @@ class Tables(Case):
         )
         self.assertEqual(result.to_arrow(), pa.table({"n": [1, 2, 3], 'a."b': [DAY] * 3}))
 
+    def test_duckdb_scans_every_row_once_in_place(self) -> None:
+        folder = self.dir / "it's [odd]"
+        folder.mkdir()
+        for at, other in enumerate(["a", "b", "File_Row_Number"]):
+            table = pa.table({"n": range(at * 900, at * 900 + 900), other: [0] * 900})
+            with pq.ParquetWriter(folder / f"{at}.parquet", table.schema) as writer:
+                for start in range(0, 900, 150):
+                    writer.write_table(table[start : start + 150], 100)
+                    writer.write_table(table[:0])
+
+        def mark(rows: Any) -> Any:
+            return rows.select(f"n, {'file_row_number' in rows.sql_query()} in_place")
+
+        result = kontiki.mapreduce(
+            mark, input=folder, columns="n", batches="duckdb", batch_bytes=2_500, workers=4
+        )
+        expected = pa.table({"n": range(2_700), "in_place": [True] * 1_800 + [False] * 900})
+        self.assertEqual(result.to_arrow(), expected)
+        self.command("verify", result.location)
+
     def test_an_empty_table_keeps_its_columns(self) -> None:
         table = typed_table().select(["id", "price"])[:0]
         result = kontiki.mapreduce(
@@ -152,6 +174,46 @@ class Tables(Case):
                 kontiki.mapreduce(None, print, workers=1, options=["--max-failures=1"], **arguments)
 
 
+class Forks(Case):
+    def run_job(self, mapper: Any, *options: str) -> list[dict[str, Any]]:
+        options += ("--max-failures=1",)
+        table = pa.table({"n": [1]})
+        result = kontiki.mapreduce(mapper, input=table, batches=True, workers=1, options=options)
+        return list(result.rows())
+
+    def test_jobs_share_a_server_but_no_state_and_survive_its_death(self) -> None:
+        def parent(rows: pa.Table) -> Any:
+            assert not hasattr(pa, "was_here")
+            pa.was_here = True
+            return rows.rename_columns([str(os.getppid())])
+
+        def kill_server(rows: pa.Table) -> Any:
+            os.kill(server, signal.SIGKILL)
+            return parent(rows)
+
+        first = self.run_job(parent)
+        assert SERVER.process is not None
+        server = SERVER.process.pid
+        self.assertEqual([first, self.run_job(parent)], [[{str(server): 1}]] * 2)
+        self.assertEqual(len(self.run_job(kill_server)), 1)
+        self.assertEqual(self.run_job(parent), [{str(SERVER.process.pid): 1}])
+
+    def test_a_crash_fails_the_task_and_a_timeout_kills_it(self) -> None:
+        with self.assertRaisesRegex(kontiki.KontikiError, "crashed or was killed"):
+            self.run_job(lambda _: os.kill(os.getpid(), signal.SIGKILL))
+        path = self.dir / "lock"
+
+        def hang(_: pa.Table) -> None:
+            with path.open("w") as file:
+                fcntl.flock(file, fcntl.LOCK_EX)
+                signal.pause()
+
+        with self.assertRaisesRegex(kontiki.KontikiError, "progress"):
+            self.run_job(hang, "--task-timeout=2s", "--max-worker-failures=1")
+        with path.open("w") as file:
+            fcntl.flock(file, fcntl.LOCK_EX)
+
+
 class Engines(Case):
     def test_a_large_partition_is_reduced_in_batches_of_whole_keys(self) -> None:
         keys = [f"key {at % 3_000}" for at in range(30_000)] + ["hot"] * 9_000
@@ -181,10 +243,13 @@ class Engines(Case):
 
             return polars.DataFrame(rows).lazy().group_by("key").sum()
 
+        def parent_of(process: int) -> int:
+            return int(Path(f"/proc/{process}/stat").read_text().rsplit(")", 1)[1].split()[1])
+
         def total(rows: pa.Table) -> Any:
             if not marker.exists():
                 marker.touch()
-                os.kill(os.getppid(), signal.SIGKILL)
+                os.kill(parent_of(os.getpgrp()), signal.SIGKILL)
             return sums(rows).sort("key")
 
         table = pa.table(

@@ -54,7 +54,7 @@ fn passes_its_tests(modules: &str, more: impl FnOnce(&Workdir, &dyn Fn() -> Comm
 #[test]
 fn batch_jobs_keep_the_types_of_tables() {
     if testkit::peers::python(&["duckdb", "pyarrow"]).is_some() {
-        passes_its_tests("test_batches.Tables", |_, _| {});
+        passes_its_tests("test_batches.Tables test_batches.Forks", |_, _| {});
     }
 }
 
