@@ -10,8 +10,9 @@ use crate::mapreduce::{Bench, Pace, System, median_of, python, rounds};
 use crate::report::Row;
 
 pub(super) const TPCH_METHOD: &str = "\
-*TPC-H*: the batch jobs of the guide on Parquet from `tpchgen-cli`. Kontiki's time\n\
-includes starting Python in every task. Decimals equal DuckDB's in every run.";
+*TPC-H*: the batch jobs of the guide on Parquet from `tpchgen-cli`. Kontiki and Spark\n\
+have first run a job of ten rows; a *first job* also waits for Kontiki's fork server to import\n\
+its libraries. Decimals equal DuckDB's in every run.";
 
 pub(super) const PARQUET_METHOD: &str = "\
 *top*: the ten largest orders. *join, then groupby*: orders by their customer's\n\
@@ -35,7 +36,7 @@ const BUILT_IN: [Query; 5] = [
 ];
 
 pub(super) fn tpch_rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
-    let mut systems = vec!["Kontiki", "DuckDB", "killed"];
+    let mut systems = vec!["Kontiki", "DuckDB", "first", "killed"];
     systems.extend(bench.python_for("Spark", "pyspark")?.map(|_| "Spark"));
     let mut all = rows(bench, &TPCH, "1", &systems)?;
     if !bench.args.quick {
@@ -74,13 +75,14 @@ fn rows(
         let what = format!("{name}, scale {scale}");
         let systems = systems.iter().map(|&name| System {
             name,
-            pace: if name == "killed" { Pace::Once } else { Pace::of(name) },
+            pace: if matches!(name, "first" | "killed") { Pace::Once } else { Pace::of(name) },
             run: Box::new(move || run(name, query)),
         });
         let medians = rounds(&what, bench.args.rounds, systems.collect())?;
         for (ours, note, peer, aim) in [
             ("Kontiki", "", "DuckDB", aim),
             ("Kontiki", "", "Spark", 3.0),
+            ("first", ", first job", "DuckDB", aim),
             ("killed", ", a worker killed", "DuckDB", aim),
         ] {
             let rate = |name| median_of(&medians, name).map(|seconds| 60.0 / seconds);
