@@ -120,6 +120,9 @@ impl Cells {
                     shown.trim_start_matches('"').escape_debug()
                 ));
             }
+            if cells.first().is_some_and(|cell| cell.starts_with(b"```")) {
+                return Err("is a Markdown code fence: remove it".to_owned());
+            }
             return Err(format!(
                 "has {} fields where the first point has {}",
                 cells.len(),
@@ -199,6 +202,7 @@ mod tests {
         assert_eq!(parse("1;x;"), Err("field 3 is empty".to_owned()));
         assert_eq!(parse("1;x"), Err("has 2 fields where the first point has 3".to_owned()));
         assert!(parse("1;\"open").unwrap_err().contains("the quote before"));
+        assert!(parse("```").unwrap_err().contains("code fence"));
         assert!(parse("#N/A;x;1").unwrap_err().contains("a spreadsheet"));
     }
 }

@@ -18,6 +18,7 @@ use crate::table::{Decoder, Dialect, Field, KeyCheck, Kind, Layout, Schema, Tabl
 mod ids;
 mod mapper;
 mod partial;
+mod spellings;
 mod state;
 
 pub(super) use mapper::GroupMapper;

@@ -166,6 +166,7 @@ impl Decoder {
                 if last.is_some_and(|last| last >= targets.len() || cells.len() < targets.len()) {
                     let hint = match memchr::memmem::find(record, b"\\\"") {
                         Some(_) => "; write a quote inside a field as \"\", not as \\\"",
+                        None if record.starts_with(b"```") => "; remove the Markdown code fence",
                         None => "",
                     };
                     return Err(format!(

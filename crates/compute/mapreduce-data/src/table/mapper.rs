@@ -77,6 +77,8 @@ pub(crate) struct TableMapper<M> {
     starts: Vec<usize>,
     /// Whether the last CSV row so far is a spreadsheet's summary row.
     ends_with_total: bool,
+    /// Whether it has only delimiters, as spreadsheets write below a table.
+    ends_empty: bool,
 }
 
 impl<M: RowMapper> TableMapper<M> {
@@ -102,6 +104,7 @@ impl<M: RowMapper> TableMapper<M> {
             casts,
             starts: Vec::new(),
             ends_with_total: false,
+            ends_empty: false,
         }
     }
 
@@ -110,6 +113,9 @@ impl<M: RowMapper> TableMapper<M> {
         let Some((delimiter, _)) = self.decoder.fields() else {
             return;
         };
+        if let Some(last) = records.iter().rfind(|record| !record.bytes.trim_ascii().is_empty()) {
+            self.ends_empty = last.bytes.iter().all(|byte| *byte == delimiter);
+        }
         let is_total = |record: &Record<'_>| {
             let is_label = fields::starts_with_total(record.bytes, delimiter)?;
             Some(is_label && !self.decoder.is_header(record.position))
@@ -225,6 +231,13 @@ impl<M: RowMapper> Mapper for TableMapper<M> {
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
         if self.ends_with_total {
             out.count("table", "rows that look like totals but count as data", 1);
+        }
+        if self.ends_empty {
+            out.count(
+                "table",
+                "splits that end in rows of bare delimiters, which count as data",
+                1,
+            );
         }
         self.decoder.count_notes(out);
         self.mapper.finish(out)

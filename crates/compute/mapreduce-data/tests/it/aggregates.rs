@@ -197,6 +197,28 @@ fn a_row_of_totals_below_a_table_is_reported() {
 }
 
 #[test]
+fn similar_keys_and_empty_rows_are_reported() {
+    let world = World::new();
+    let job = builtin("groupby", &[("by", "k,x")]);
+    let count = |row: &str, name: &str| {
+        let input = [world.write("a.csv", format!("k,x\r\nCaf\u{e9},1\r\n{row}\r\n"))];
+        counter(&world, &job, &input, name)
+    };
+    let similar = "table:splits in which groups of `k` differ only in case, outer spaces, a final \
+                   period or Unicode form";
+    for row in
+        ["CAF\u{c9},1", " Caf\u{e9} ,1", "Caf\u{e9}.,1", "Cafe\u{301},1", "\u{ff23}af\u{e9},1"]
+    {
+        assert_eq!(count(row, similar), 1, "{row}");
+    }
+    for row in ["Caf\u{e9},2", "\"Caf\u{e9}\",1", "Cafe,1"] {
+        assert_eq!(count(row, similar), 0, "{row}");
+    }
+    let empty = "table:splits that end in rows of bare delimiters, which count as data";
+    assert_eq!([count(",", empty), count(",1", empty)], [1, 0]);
+}
+
+#[test]
 fn a_quote_after_a_comma_is_text_in_a_tab_separated_file() {
     let world = &mut World::new();
     let rows = "a\tHe said \"hello,\" and left\nb\tplain\nb\tx;\"y\n";

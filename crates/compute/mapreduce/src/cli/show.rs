@@ -211,6 +211,12 @@ pub(crate) fn conclusion(status: &Status, output: &str, took: Duration) {
     }
     say!("  receipt {output}/{}", publish::RECEIPT);
     say!("  timeline {output}/{}", publish::TIMELINE);
+    // The job may have read its table otherwise than the user meant.
+    for (name, value) in &receipt.counters {
+        if let Some(what) = name.strip_prefix("table:") {
+            note!("note: {what}: {value}");
+        }
+    }
     if let Err(error) = diagnostics(&status.summary.id, output) {
         note!("warning: {}", error.line());
     }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::builtin::groupby::ids::{Code, Ids};
+use crate::builtin::groupby::spellings::Spellings;
 use crate::builtin::groupby::state::{State, Term, read_varint};
 use crate::builtin::groupby::{Aggregate, Function};
 use crate::builtin::tables::{self, TablePlan};
@@ -33,6 +34,7 @@ struct Key {
     /// See [`Schema::key_time_digits`].
     time_digits: Option<u32>,
     check: Option<KeyCheck>,
+    spellings: Spellings,
     values: Ids,
     /// Numbers the pairs of an id of all earlier keys and an id of this one.
     pairs: Ids,
@@ -96,6 +98,7 @@ impl GroupMapper {
             time_digits: Schema::key_time_digits([(schema, index)]),
             check: KeyCheck::new(schema, index, &column.name, column.kind),
             column,
+            spellings: Spellings::default(),
             values: Ids::default(),
             pairs: Ids::default(),
             dictionary: Dictionary::default(),
@@ -157,6 +160,9 @@ impl GroupMapper {
                 let kind = key.column.kind;
                 let value = batch.get(row, key.index);
                 check_encoding(self.dialect, row, value)?;
+                if kind == Kind::Text {
+                    key.spellings.observe(value);
+                }
                 if let Some(digits) = key.time_digits {
                     value.write_time_key(digits, self.dialect, &mut self.fragments);
                 } else if value.write_key(kind, kind, self.dialect, &mut self.fragments)
@@ -437,6 +443,7 @@ impl RowMapper for GroupMapper {
                 tables::note_text_order(&self.plan.schema, *at, self.late_texts.contains(at), out);
             }
         }
+        self.keys.iter().for_each(|key| key.spellings.count_note(&key.column.name, out));
         for check in self.keys.iter().filter_map(|key| key.check.as_ref()) {
             check.emit(out)?;
         }
