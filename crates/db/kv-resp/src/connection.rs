@@ -81,7 +81,7 @@ enum Next {
     /// The batch must run before anything else can.
     Execute,
     /// The next reads may need records from disk.
-    Fetch,
+    Fetch(Batch),
     /// Large replies must be streamed.
     Stream,
     /// Reads must wait for a read barrier.
@@ -233,7 +233,9 @@ impl Connection {
                 Next::Flush => self.flush().await?,
                 Next::Yield => self.yield_thread().await,
                 Next::Execute => self.execute().await,
-                Next::Fetch => cold::fetch_upcoming(self).await,
+                Next::Fetch(reads) => {
+                    self.frontend.handle.database().reads(self.freshness()).fetch(&reads).await;
+                }
                 Next::Stream => Box::pin(streamed::send_owed(self)).await?,
                 Next::Barrier => self.wait_to_read().await,
                 Next::Listing(command, parse) => self.list(command, parse).await,
@@ -299,8 +301,15 @@ impl Connection {
             if self.read_time >= limits::READ_TURN_TIME && self.done < self.input.len() {
                 return Next::Yield;
             }
-            if are_reads_cold && cold::is_due(self) {
-                return Next::Fetch;
+            if are_reads_cold && self.done >= self.prefetched {
+                let end = if self.database() == 0 { self.input.len() } else { self.qualified };
+                if let Some(input @ [_, ..]) = self.input.get(self.done..end) {
+                    let (reads, bytes) = cold::upcoming_reads(input, |it| {
+                        admit(&self.frontend, &self.auth, it).ok()
+                    });
+                    self.prefetched = self.done + bytes;
+                    return Next::Fetch(reads);
+                }
             }
             if let Some(next) = self.step() {
                 return next;

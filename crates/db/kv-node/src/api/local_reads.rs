@@ -3,11 +3,12 @@
 use std::collections::btree_map::{BTreeMap, Entry};
 
 use engine::EngineError;
-use kv_core::{Command, Reply};
+use kv_core::{Batch, Command, Reply};
 use stdx::GroupId;
 
 use crate::api::Database;
 use crate::ids::HOME_GROUP;
+use crate::node::cold::{Fetching, is_cold};
 use crate::node::handle::ReplicaHandle;
 
 /// Reads that see at least every write that was acknowledged before the first read of their group.
@@ -42,9 +43,14 @@ impl LocalReads {
                 None => None,
             }),
         };
-        match replica {
-            Some(replica) => replica.view().answer(command),
-            None => Ok(None),
+        let Some(handle) = replica else { return Ok(None) };
+        if is_cold(&handle.replica) {
+            let mut batch = Batch::new();
+            batch.push(command);
+            if let Some(fetching) = Fetching::of_commands(&handle.replica, batch.bytes()) {
+                fetching.wait().await;
+            }
         }
+        handle.view().answer(command)
     }
 }

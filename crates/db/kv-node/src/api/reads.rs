@@ -92,7 +92,18 @@ impl<'a> Reads<'a> {
     #[must_use]
     pub fn paged_kind(self, key: &[u8]) -> Option<kv_core::Kind> {
         let replica = self.database.home.node().replicas.get(self.database.group_of(key)?)?;
-        replica.engine.view().paged_kind(key)
+        (!replica.is_applying_long()).then(|| replica.engine.view().paged_kind(key))?
+    }
+
+    /// The home group's applied time and system records. Unlike a view, they wait for no long command.
+    #[must_use]
+    pub fn home_state(self) -> (kv_core::ClusterTime, kv_core::SystemRecords) {
+        let replica = &self.database.home.replica;
+        if replica.is_applying_long() {
+            return (replica.time.published(), replica.system.lock().clone());
+        }
+        let view = replica.engine.view();
+        (view.time(), view.system().clone())
     }
 
     /// Waits for a read barrier. [`Freshness::Any`] then suffices for the reads that had arrived.

@@ -52,6 +52,7 @@ impl Shell {
         replica.time.publish(view.time());
         match replica.group {
             HOME_GROUP => {
+                replica.system.lock().clone_from(view.system());
                 replica.node.permissions.applied(view.system());
                 replica.node.push.settings_applied(view.system());
                 replica.node.roster_applied(view.system());

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use engine::Engine;
-use kv_core::Batch;
-use parking_lot::RwLock;
+use kv_core::{Batch, SystemRecords};
+use parking_lot::{Mutex, RwLock};
 use stdx::GroupId;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::watch;
@@ -29,6 +29,8 @@ pub(crate) struct Replica {
     pub(crate) staleness: Staleness,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) time: Timekeeping,
+    /// The home group's system records as of its last finished apply.
+    pub(crate) system: Mutex<SystemRecords>,
     pub(crate) waiters: Arc<Waiters>,
     pub(crate) blocking_permits: BlockingPermits,
     pub(crate) verification: Verification,
@@ -69,6 +71,7 @@ impl Replica {
             staleness: Staleness::default(),
             time: Timekeeping::new(node.identity.node, applied, clock_error),
             engine,
+            system: Mutex::default(),
             waiters,
             blocking_permits: BlockingPermits::default(),
             verification: Verification::default(),

@@ -14,7 +14,7 @@ use kv_core::eviction::Pressure;
 use kv_core::overlay::{Interrupt, OVERLAY_BYTES_MAX, Overlay, Source};
 use kv_core::{Batch, Reply, ReplyError, SlotSet};
 use kv_node::api::push::{Kind, Message};
-use kv_node::api::{Feature, LocalReads};
+use kv_node::api::{Feature, Freshness, LocalReads};
 use kv_script::Abort;
 use resp::{Decoder, Encoder, Request, encode_request};
 use tokio::runtime::Runtime;
@@ -116,6 +116,12 @@ impl Node {
     /// Reads from this node's replica if it has one. The view is not held between reads.
     fn read_nearby(&mut self, command: &kv_core::Command<'_>) -> Result<Reply, CommandError> {
         let database = self.frontend.handle.database();
+        let reads = database.reads(Freshness::Any);
+        if reads.are_cold() {
+            let mut batch = Batch::new();
+            batch.push(command);
+            self.runtime.block_on(reads.fetch(&batch));
+        }
         let at_home = database.complete_view().map(|it| it.answer(command));
         let answer =
             at_home.unwrap_or_else(|| self.runtime.block_on(self.reads.answer(database, command)));

@@ -10,6 +10,7 @@
 use kv_core::limits::SYSTEM_VALUE_BYTES_MAX;
 pub(super) use kv_core::system::LIBRARY;
 use kv_core::{Batch, Command, Reply, ReplyError, SystemChange, SystemRecords};
+use kv_node::api::Freshness;
 use kv_script::Script;
 
 use super::cache::BODY;
@@ -33,7 +34,7 @@ pub(super) fn check_size(source: &[u8]) -> Result<(), CommandError> {
 impl Node {
     /// The system records that this node has applied.
     pub(super) fn system(&self) -> SystemRecords {
-        self.frontend.handle.database().view().system().clone()
+        self.frontend.handle.database().reads(Freshness::Any).home_state().1
     }
 
     /// Changes system records, and waits until this node has applied that. Returns false if one of

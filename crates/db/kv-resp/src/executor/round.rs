@@ -13,7 +13,7 @@ use kv_core::Batch;
 use kv_core::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use kv_core::overlay::Overlay;
 use kv_node::api::push::Message;
-use kv_node::api::{Database, Feature, ReplyBatch};
+use kv_node::api::{Database, Feature, Freshness, ReplyBatch};
 use resp::{Encoder, Request};
 
 use super::commit::commit_all;
@@ -117,7 +117,7 @@ impl Rounds {
         if database.supports(Feature::Level11) {
             overlay.allow_staging();
         }
-        if database.complete_view().is_none() {
+        if database.reads(Freshness::Any).are_cold() || database.complete_view().is_none() {
             self.preload(frontend, &mut overlay);
         }
         let node = Node::new(Arc::clone(frontend), Rc::clone(&self.worker.runtime));
@@ -340,9 +340,9 @@ impl Rounds {
         keys.retain(|key| kv_commands::arguments::is_key(key) && !outages.covers(database, key));
         let (keys, mut batch) = (bounded(keys.into_iter(), PRELOADED_MAX), Batch::new());
         keys.iter().for_each(|key| batch.push(&Overlay::fetch(key)));
-        let fetching = frontend.handle.database().execute(batch);
+        let fetching = database.reads(Freshness::Any).query(batch);
         // A key that is missing here is asked for again, and its error reported then.
-        let replies = self.worker.runtime.block_on(fetching).unwrap_or_default();
+        let (replies, _) = self.worker.runtime.block_on(fetching).unwrap_or_default();
         for (key, reply) in keys.iter().zip(replies) {
             overlay.preload(key, reply);
         }
@@ -481,7 +481,7 @@ fn has_several_scripts((job, result): &Attempt) -> bool {
 
 /// The current date by the cluster's clock.
 fn date_ms(database: &Database) -> u64 {
-    let time = database.view().time();
+    let (time, _) = database.reads(Freshness::Any).home_state();
     time.date_of(database.now_ms().max(time.now_ms()))
 }
 
