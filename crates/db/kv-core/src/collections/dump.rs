@@ -7,7 +7,9 @@ use super::dictionary::Dictionary;
 use super::hash::{Hash, date_ms};
 use super::sorted_set::SortedSet;
 use super::streams::payload::{self, Owner};
-use super::{Args, Direction, Done, Failure, Keyspace, Op, Output, integer, is, sets};
+use super::{
+    Args, Direction, Done, Failure, Keyspace, Op, Output, integer, is, sets, with_content,
+};
 use crate::limits::OUTPUT_BYTES_MAX;
 use crate::opcode::Records;
 use crate::reply::ReplyError;
@@ -51,7 +53,8 @@ fn dump(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done 
     Ok(())
 }
 
-/// Passes the elements of a stored key to `push`, however many there are.
+/// Passes the elements of a stored key to `push`, however many there are. A large string comes in
+/// several.
 ///
 /// # Errors
 ///
@@ -61,7 +64,19 @@ pub fn for_each_element(
     key: &[u8],
     push: &mut dyn FnMut(Element<'_>) -> Done,
 ) -> Done {
-    elements(&mut Keyspace::new(records), key, push)
+    let is_large = records.get(key)?.is_some_and(|(meta, _)| meta.kind == Kind::LargeString);
+    let mut keyspace = Keyspace::new(records);
+    if !is_large {
+        return elements(&mut keyspace, key, push);
+    }
+    let mut pushed = Ok(());
+    with_content(&mut keyspace, key, |content| {
+        content.ok_or(Failure::NO_SUCH_KEY)?.scan(0..usize::MAX, &mut |_, part| {
+            pushed = push(Element::String(part));
+            pushed.is_ok()
+        })
+    })?;
+    pushed
 }
 
 fn elements(
