@@ -24,6 +24,7 @@ mod notices;
 mod observe;
 mod once;
 mod optimistic;
+mod owed;
 mod push;
 mod reads;
 mod redirect;
@@ -151,7 +152,7 @@ pub(super) struct Connection {
     pending: Vec<Pending>,
     budget: Budget,
     /// At most the reads of one batch, with the errors between them.
-    owed: Vec<streamed::Owed>,
+    owed: Vec<owed::Owed>,
     /// This replica cannot follow the leader, so the reads of the next batch run there.
     reads_at_leader: bool,
     /// The commands queued since `MULTI`.
@@ -236,7 +237,7 @@ impl Connection {
                 Next::Fetch(reads) => {
                     self.frontend.handle.database().reads(self.freshness()).fetch(&reads).await;
                 }
-                Next::Stream => Box::pin(streamed::send_owed(self)).await?,
+                Next::Stream => Box::pin(self.send_owed()).await?,
                 Next::Barrier => self.wait_to_read().await,
                 Next::Listing(command, parse) => self.list(command, parse).await,
                 Next::Transaction => {

@@ -18,8 +18,8 @@ use kv_core::{Kind, Reply, Transaction};
 use kv_node::api::{Database, Feature, Freshness, ReadSet};
 use resp::{Decoder, Encoder, Request};
 
+use super::owed::Owed;
 use super::reads::Applied;
-use super::streamed::Owed;
 use super::{Connection, Next, Pending};
 use crate::error::{CommandError, FromNode as _};
 use crate::session::Frontend;
@@ -274,7 +274,7 @@ impl Connection {
         for (position, pending) in self.pending.drain(..).enumerate() {
             match pending {
                 Pending::Error(error) if !self.owed.is_empty() => {
-                    self.owed.push(Owed::Error(error))
+                    self.owed.push(Owed::Error(error));
                 }
                 Pending::Error(error) => out.error(error.text()),
                 Pending::Reply(command, shape) => match replies.next() {

@@ -22,8 +22,8 @@ use resp::{Encoder, Request};
 
 use super::batch::placement;
 use super::once::KeptTerms;
+use super::owed::Owed;
 use super::reads::Applied;
-use super::streamed::Owed;
 use super::transaction::{NOT_IN_TRANSACTION, Queue};
 use super::watched::Watched;
 use super::{Connection, check};
@@ -300,8 +300,10 @@ impl Connection {
             && frontend.handle.database().supports(Feature::Level11)
         {
             out.truncate(start);
-            self.owed
-                .push(Owed::Transaction(Bytes::copy_from_slice(&queue.requests), watched.clone()));
+            self.owed.push(Owed::Transaction(
+                Bytes::copy_from_slice(&queue.requests),
+                watched.keys.clone(),
+            ));
         }
         frontend.stats.thread(self.thread).add_hits(context.hits);
     }

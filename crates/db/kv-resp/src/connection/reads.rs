@@ -15,7 +15,7 @@ use resp::{Decoder, Encoder, Request};
 
 use super::Connection;
 use super::auth::admit;
-use super::streamed::Owed;
+use super::owed::Owed;
 use crate::error::{CommandError, FromNode as _};
 use crate::limits::{self, VIEW_TIME_MAX};
 

@@ -4,30 +4,19 @@ use core::time::Duration;
 use std::io;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use kv_commands::{Context, Handler, Placement, StreamedReply};
-use kv_core::Command;
+use kv_core::{Command, Compare};
 use kv_node::api::{Database, Freshness, ReplyStream};
 use resp::{Decoder, Encoder, Request};
 use tokio::time::timeout;
 
-use super::watched::Watched;
+use super::owed::{Owed, States};
 use super::{Connection, check};
 use crate::error::CommandError;
 use crate::limits;
 
 /// The time in which a client must take one buffer of its reply, which holds a thread and a pin.
 const STALL_MAX: Duration = Duration::from_secs(120);
-
-/// A reply that is due before the connection's next request.
-pub(super) enum Owed {
-    /// To one encoded read.
-    Read(Bytes),
-    /// To the encoded reads of a transaction.
-    Transaction(Bytes, Watched),
-    /// It only waits for its turn.
-    Error(CommandError),
-}
 
 enum Failure {
     Read(CommandError),
@@ -40,41 +29,43 @@ impl From<String> for Failure {
     }
 }
 
-/// Sends the replies that a connection owes. It must close if one breaks off.
-pub(super) async fn send_owed(connection: &mut Connection) -> io::Result<()> {
-    for owed in core::mem::take(&mut connection.owed) {
-        connection.flush().await?;
-        let mut has_sent = false;
-        let outcome = match owed {
-            Owed::Read(request) => send(connection, &request, None, &mut has_sent).await,
-            Owed::Transaction(requests, watched) => {
-                send(connection, &requests, Some(&watched), &mut has_sent).await
-            }
-            Owed::Error(error) => {
-                Encoder::new(&mut connection.output, connection.protocol).error(error.text());
-                Ok(())
-            }
-        };
-        match outcome {
-            Ok(()) => {}
-            Err(Failure::Client(error)) => return Err(error),
-            Err(Failure::Read(error)) if has_sent => {
-                tracing::warn!("closing Redis client {}: {}", connection.client.peer, error.text());
-                return Err(io::Error::other(String::from(error)));
-            }
-            Err(Failure::Read(error)) => {
-                connection.output.clear();
-                connection.refuse(error);
+impl Connection {
+    /// Sends the replies that the connection owes. It must close if one breaks off.
+    pub(super) async fn send_owed(&mut self) -> io::Result<()> {
+        for owed in core::mem::take(&mut self.owed) {
+            self.flush().await?;
+            let mut has_sent = false;
+            let outcome = match owed {
+                Owed::Read(request) => send(self, &request, None, &mut has_sent).await,
+                Owed::Transaction(requests, watched) => {
+                    send(self, &requests, Some(&watched), &mut has_sent).await
+                }
+                Owed::Error(error) => {
+                    Encoder::new(&mut self.output, self.protocol).error(error.text());
+                    Ok(())
+                }
+            };
+            match outcome {
+                Ok(()) => {}
+                Err(Failure::Client(error)) => return Err(error),
+                Err(Failure::Read(error)) if has_sent => {
+                    tracing::warn!("closing Redis client {}: {}", self.client.peer, error.text());
+                    return Err(io::Error::other(String::from(error)));
+                }
+                Err(Failure::Read(error)) => {
+                    self.output.clear();
+                    self.refuse(error);
+                }
             }
         }
+        Ok(())
     }
-    Ok(())
 }
 
 async fn send(
     connection: &mut Connection,
     encoded: &[u8],
-    watched: Option<&Watched>,
+    watched: Option<&States>,
     has_sent: &mut bool,
 ) -> Result<(), Failure> {
     let frontend = Arc::clone(&connection.frontend);
@@ -99,7 +90,8 @@ async fn send(
     let mut stream = ReplyStream::open(database, &reads, freshness).await?;
     if let Some(watched) = watched {
         // Keys that are unchanged now were so at the instant of the read.
-        if !ReplyStream::all_hold(database, watched.compares()).await? {
+        let compares: Vec<_> = watched.iter().map(|it| Compare::unchanged(&it.0, it.1)).collect();
+        if !ReplyStream::all_hold(database, compares).await? {
             Encoder::new(&mut connection.output, protocol).null_array();
             return Ok(());
         }

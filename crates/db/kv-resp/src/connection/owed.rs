@@ -1,0 +1,18 @@
+//! The replies that a connection has yet to stream.
+
+use bytes::Bytes;
+use kv_commands::CommandError;
+use kv_core::Operand;
+
+/// Watched keys, each with the state that it had.
+pub(super) type States = Vec<(Vec<u8>, Operand<'static>)>;
+
+/// A reply that is due before the connection's next request.
+pub(super) enum Owed {
+    /// To one encoded read.
+    Read(Bytes),
+    /// To the encoded reads of a transaction.
+    Transaction(Bytes, States),
+    /// It only waits for its turn.
+    Error(CommandError),
+}
