@@ -10,6 +10,7 @@
 //! `images`, where the checkpoint finds it. When the checkpoint ends, no entry of the old parity is
 //! left.
 
+mod answers;
 mod changed;
 mod in_place;
 
@@ -24,6 +25,7 @@ use kv_core::table::KeyRange;
 use kv_core::{Kind, ListPage, ListQuery, Meta, Patch, Record, SlotSet, Splice, Table};
 use parking_lot::Mutex;
 
+pub(crate) use self::answers::Answers;
 pub(crate) use self::changed::{Changed, ChangedList};
 use crate::admissions::Admissions;
 use crate::cursor::Position;
@@ -44,36 +46,6 @@ use crate::summary::Summary;
 
 /// Reading a deadline from disk takes about as long as visiting this many entries in memory.
 const INDEX_READ_COST: u64 = 16;
-
-/// Counts of the saved replies to idempotent requests, which are hidden records.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Answers {
-    pub(crate) count: u64,
-    pub(crate) bytes: u64,
-    /// The other hidden records: those of collections.
-    pub(crate) pages: u64,
-}
-
-impl Answers {
-    /// Counts a record if it is hidden.
-    #[inline]
-    pub(crate) fn add(&mut self, meta: Meta, bytes: usize) {
-        self.pages += u64::from(meta.kind == Kind::Page);
-        if meta.kind == Kind::Answer {
-            self.count += 1;
-            self.bytes += bytes as u64;
-        }
-    }
-
-    #[inline]
-    fn remove(&mut self, meta: Meta, bytes: usize) {
-        self.pages -= u64::from(meta.kind == Kind::Page);
-        if meta.kind == Kind::Answer {
-            self.count -= 1;
-            self.bytes -= bytes as u64;
-        }
-    }
-}
 
 /// The status of a checkpoint.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
