@@ -7,7 +7,7 @@ use crate::database::{DATABASES, Qualified, split};
 use crate::execution::Execution;
 use crate::limits::KEY_BYTES_MAX;
 use crate::remap::Remap;
-use crate::shards::PartStep;
+use crate::shards::{PartStep, StagedStep};
 use crate::slot::{SLOT_COUNT, hash_slot};
 use crate::slot_set::SlotSet;
 use crate::table::{KeyRange, Table};
@@ -40,7 +40,13 @@ pub(crate) fn must_wait(remap: &Remap, records: u64, command: &Command<'_>) -> b
         Command::Once(once) => return waits(&once.command),
         Command::Fenced(fenced) => return waits(&fenced.command),
         Command::Part(part) => {
-            return matches!(&part.step, PartStep::Prepare { part, .. } if part.commands().any(waits));
+            return match &part.step {
+                PartStep::Prepare { part, .. }
+                | PartStep::Staged(StagedStep::Add { chunk: part, .. }) => {
+                    part.commands().any(waits)
+                }
+                _ => false,
+            };
         }
         Command::Database(DatabaseCommand::Flush(_) | DatabaseCommand::Swap(..)) => {}
         Command::List(query) if remap.overlaps(query.prefix) => {}
