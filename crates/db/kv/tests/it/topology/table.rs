@@ -156,7 +156,8 @@ pub(super) fn server_reply(request: &[Bytes]) -> Expect {
         [_, name] if name == "KILL" => Expect::Error("NOTBUSY"),
         [name, ..] if name.starts_with(b"FCALL") => Expect::Error("ERR Function not found"),
         [name, _, _] if name == "FUNCTION" => Expect::Error("ERR"),
-        [_, name, ..] if is_failing || name == "MIGRATESLOTS" => Expect::Error("ERR"),
+        [_, name, ..] if name == "MIGRATESLOTS" => Expect::Error("ERR"),
+        _ if is_failing => Expect::Error("ERR"),
         _ => Expect::Success,
     }
 }
