@@ -231,7 +231,13 @@ impl Connection {
                         return Ok(());
                     }
                 }
-                Next::Flush => self.flush().await?,
+                Next::Flush => {
+                    let is_answered = self.pending.is_empty() && self.transaction.is_none();
+                    if is_answered && !self.written.is_empty() {
+                        Box::pin(notices::add_invalidations(self)).await;
+                    }
+                    self.flush().await?;
+                }
                 Next::Yield => self.yield_thread().await,
                 Next::Execute => self.execute().await,
                 Next::Fetch(reads) => {

@@ -180,9 +180,11 @@ async fn an_invalidation_is_queued_before_a_write_at_the_same_node_is_acknowledg
     let site = Site::of(1).await;
     let (mut reader, mut writer) = (tracking(&site, "").await, site.connect(n(1)).await);
     writer.call("SET key 0").await;
-    for count in 0..50 {
+    // The script's reply fills the output buffer.
+    let writes = ["INCR key", "EVAL redis.call('incr','key');return('x'):rep(3e5) 1 key"];
+    for count in 0..100_usize {
         assert_eq!(reader.call("GET key").await, count.to_string());
-        writer.call("INCR key").await;
+        writer.call(writes[count % 2]).await;
         reader.send("PING").await;
         reader.expect(&[">[invalidate [key]]", "PONG"]).await;
     }
