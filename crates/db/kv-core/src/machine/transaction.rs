@@ -7,6 +7,7 @@ use crate::planted::planted;
 use crate::reply::{Reply, ReplyError, TransactionReply};
 use crate::table::Table;
 use crate::transaction::{Compare, Transaction};
+use crate::types::databases::settle;
 
 impl<T: Table> Execution<'_, T> {
     pub(super) fn transaction(mut self, transaction: &Transaction<'_>) -> Result<Reply, T::Error> {
@@ -19,6 +20,8 @@ impl<T: Table> Execution<'_, T> {
             let is_read = command.is_read()
                 && (command.first_key().is_some() || matches!(command, Command::List(_)));
             let reply = if is_read && bytes_left == 0 {
+                // Only the replica that replies skips it. On the others, a listing ends a remap.
+                settle::before(&mut self, command)?;
                 Reply::Error(ReplyError::AnswerTooLarge)
             } else {
                 self.run_part(command, self.wanted)?

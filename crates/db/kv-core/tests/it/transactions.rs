@@ -1,10 +1,11 @@
 //! Transactions within one group.
 
 use bytes::{Bytes, BytesMut};
+use kv_core::batch::{PayloadHeader, Rules};
 use kv_core::limits::{ANSWER_BYTES_MAX, VALUE_BYTES_MAX};
 use kv_core::{
-    Batch, Command, Compare, DecodeError, ListQuery, Operand, Put, Relation, Reply, ReplyError,
-    StateMachine, Transaction, TransactionReply, begin_payload,
+    Batch, Command, Compare, DatabaseCommand, DecodeError, ListQuery, Operand, Put, Relation,
+    Reply, ReplyError, Stamp, StateMachine, Transaction, TransactionReply, begin_payload,
 };
 
 use crate::table::MapTable;
@@ -165,4 +166,26 @@ fn a_transaction_put_together_from_batches_is_the_same_and_none_holds_another() 
     nested.push_transaction(&[], &whole, &Batch::new());
     let refused = Command::decode(&mut nested.bytes());
     assert!(matches!(refused, Err(DecodeError::Unknown { .. })));
+}
+
+#[test]
+fn a_listing_that_exceeds_the_reply_ends_a_swap_on_every_replica() {
+    let (mut entry, value) = (BytesMut::new(), vec![0; 1 << 20]);
+    let stamp = Stamp { now_ms: 1_000, calendar_ahead_ms: None };
+    PayloadHeader { rules: Rules::NEWEST, stamp }.encode(&mut entry);
+    // Too many keys to swap at once.
+    for number in 0..1_100 {
+        Command::Put(Put::new(format!("key {number}").as_bytes(), b"")).encode(&mut entry);
+    }
+    Command::Database(DatabaseCommand::Swap(0, 1)).encode(&mut entry);
+    let mut then = vec![Command::Put(Put::new(b"large", &value))];
+    then.extend((0..=ANSWER_BYTES_MAX / value.len()).map(|_| Command::Get { key: b"large" }));
+    then.push(Command::List(ListQuery::new(b"", None, 1)));
+    let transaction = Transaction { then, ..Transaction::default() };
+    Command::Transaction(Box::new(transaction)).encode(&mut entry);
+    let (mut leader, mut follower) = (StateMachine::default(), StateMachine::default());
+    leader.apply_entry(&mut MapTable::default(), &entry, Some(&mut Vec::new())).unwrap();
+    follower.apply_entry(&mut MapTable::default(), &entry, None).unwrap();
+    assert_eq!(leader.remap(), None);
+    assert_eq!(leader, follower);
 }
