@@ -9,8 +9,9 @@ use std::path::Path;
 
 use bytes::BytesMut;
 use engine::{Engine as _, FjallEngine, ReadView, Union};
+use kv_core::batch::{PayloadHeader, Rules};
 use kv_core::shards::{Decision, Part, PartStep, Phase, Shift, ShiftStep, Underway};
-use kv_core::{Batch, Command, Reply, SlotSet, StateMachine, begin_payload};
+use kv_core::{Batch, Command, Reply, SlotSet, Stamp, StateMachine};
 use stdx::{GroupId, LogIndex, NodeId, Term};
 use wal::CorruptError;
 
@@ -170,10 +171,22 @@ fn run_after(
     span_ms: u64,
     command: &Command<'_>,
 ) -> Result<Reply, SurvivorError> {
+    // Older rules would expire keys between two chunks, and refuse large strings.
+    let rules = if engine.view().machine().is_staging() { Rules::NEWEST } else { Rules::LATEST };
+    run_under(engine, rules, span_ms, command)
+}
+
+fn run_under(
+    engine: &FjallEngine,
+    rules: Rules,
+    span_ms: u64,
+    command: &Command<'_>,
+) -> Result<Reply, SurvivorError> {
     let mut batch = Batch::new();
     batch.push(command);
     let mut payload = BytesMut::new();
-    begin_payload(&mut payload, engine.view().now_ms() + span_ms);
+    let stamp = Stamp { now_ms: engine.view().now_ms() + span_ms, calendar_ahead_ms: None };
+    PayloadHeader { rules, stamp }.encode(&mut payload);
     payload.extend_from_slice(batch.bytes());
     let (index, term) = (engine.applied().next(), engine.applied_term());
     let mut replies = Vec::new();
@@ -304,7 +317,8 @@ fn unite(
 
 #[cfg(test)]
 mod tests {
-    use kv_core::{Deadline, Expiry, Put, hash_slot};
+    use kv_core::shards::{StagedStep, staged_id};
+    use kv_core::{Deadline, Expiry, Put, Transaction, hash_slot};
 
     use super::*;
 
@@ -338,6 +352,40 @@ mod tests {
         let divided = divide(&groups);
         assert_eq!(divided[1], of(b"c"));
         assert!(divided[0].contains(hash_slot(b"a")) && !divided[0].contains(hash_slot(b"b")));
+    }
+
+    #[test]
+    fn a_key_does_not_expire_between_the_chunks_of_a_staged_transaction() {
+        let dir = tempfile::tempdir().unwrap();
+        let groups = [empty_group(&dir.path().join("all"), SlotSet::all()).unwrap()];
+        let (engine, id, slots) = (&groups[0].engine, staged_id([7; 16]), SlotSet::all());
+        let add = |number: u64, command: Command<'static>| {
+            let chunk = Box::new(Transaction { then: vec![command], ..Transaction::default() });
+            PartStep::Staged(StagedStep::Add { number, chunk })
+        };
+        let expiry = Expiry::Set(Deadline::After(150));
+        for step in [
+            PartStep::Staged(StagedStep::Open {
+                decider: 0,
+                slots,
+                locks_slots: false,
+                request: b"",
+            }),
+            add(0, Command::Put(Put::new(b"b", b"1"))),
+            add(1, Command::Put(Put { expiry, ..Put::new(b"a", b"1") })),
+            add(2, Command::Increment { key: b"a", by: 1 }),
+            PartStep::Decide { slot: 0, decision: Decision::Then },
+            PartStep::Staged(StagedStep::Run { number: 0 }),
+        ] {
+            let command = Command::Part(Box::new(Part { id: &id, step }));
+            run_under(engine, Rules::NEWEST, 1, &command).unwrap();
+        }
+        run_under(engine, Rules::NEWEST, 1_000, &Command::Tick).unwrap();
+        decide(&groups).unwrap();
+        assert_eq!(engine.view().len(), 2);
+        // The increment has kept the deadline.
+        run_after(engine, 1_000, &Command::Tick).unwrap();
+        assert_eq!(engine.view().len(), 1);
     }
 
     #[test]
