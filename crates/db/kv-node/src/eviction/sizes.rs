@@ -50,15 +50,16 @@ pub(super) fn parse(numbers: &[u64]) -> impl Iterator<Item = GroupSize> {
 fn measure(group: GroupId, engine: &dyn Engine, step: u64) -> Result<GroupSize, EngineError> {
     let view = engine.view();
     // A large flush or staged change holds records that are about to go, and must evict nothing.
-    let is_in_flux = view.machine().remap().is_some() || view.machine().is_staging();
+    // So does a migration: two groups store its records, and bytes are not counted by slot.
+    let machine = view.machine();
+    let is_in_flux =
+        machine.remap().is_some() || machine.is_staging() || !machine.shifts().is_empty();
     let data_bytes = if is_in_flux { 0 } else { view.user_bytes() };
     let [keys, expiring] = view.database_sizes()?.map(|counts| counts.iter().sum::<u64>());
-    // Migrating keys are stored in two groups, and count in the one that serves them.
-    let served = u128::from(data_bytes) * u128::from(keys) / u128::from(view.len().max(1));
     Ok(GroupSize {
         group,
         applied: view.applied().get(),
-        bytes: u64::try_from(served).unwrap_or(data_bytes) + keys * RECORD_BYTES,
+        bytes: data_bytes + keys * RECORD_BYTES,
         keys,
         expiring,
         cursors: if step == 0 { [0; CURSORS] } else { random_cursors(&view, step)? },
@@ -84,4 +85,32 @@ fn random_cursors(view: &ReadView<'_>, step: u64) -> Result<[u64; CURSORS], Engi
     }
     prng.shuffle(&mut cursors);
     Ok(cursors)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use engine::MemoryEngine;
+    use kv_core::shards::{Shift, ShiftStep};
+    use kv_core::{Command, Put, SlotSet, begin_payload, hash_slot};
+
+    use super::*;
+
+    #[test]
+    fn a_large_migrating_key_does_not_count_as_part_of_the_others() {
+        let engine = MemoryEngine::new();
+        let bytes_after = |command: &Command<'_>| {
+            let mut entry = BytesMut::new();
+            begin_payload(&mut entry, 1);
+            command.encode(&mut entry);
+            engine.apply(engine.applied().next(), engine.applied_term(), &entry, None).unwrap();
+            measure(GroupId::new(1), &engine, 0).unwrap().bytes
+        };
+        let small = bytes_after(&Command::Put(Put::new(b"a", b"small")));
+        assert!(bytes_after(&Command::Put(Put::new(b"b", &[0; 1_000]))) > small + 1_000);
+        let mut slots = SlotSet::default();
+        slots.insert(hash_slot(b"b"));
+        let freeze = Shift { id: 1, step: ShiftStep::Freeze { slots } };
+        assert!(bytes_after(&Command::Shift(Box::new(freeze))) <= small);
+    }
 }
