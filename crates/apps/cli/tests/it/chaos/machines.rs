@@ -149,13 +149,16 @@ impl Machines {
     pub(crate) fn fill_disk(&self, at: usize, left_megabytes: u32) {
         let disk = rustix::fs::statvfs(self.disk(at)).expect("a disk of ours");
         let left = disk.f_bavail * disk.f_frsize;
-        let taken = left.saturating_sub(u64::from(left_megabytes) << 20);
-        if taken > 0 {
-            let file = File::options().create(true).append(true).open(self.disk(at).join("filler"));
-            let file = file.expect("a file on the disk");
-            let end = file.metadata().expect("it is open").len();
+        let wanted = u64::from(left_megabytes) << 20;
+        let file = File::options().create(true).append(true).open(self.disk(at).join("filler"));
+        let file = file.expect("a file on the disk");
+        let end = file.metadata().expect("it is open").len();
+        if left > wanted {
             // This may fail with a full disk, because the node keeps writing.
-            let _full = fallocate(file, FallocateFlags::empty(), end, taken);
+            let _full = fallocate(file, FallocateFlags::empty(), end, left - wanted);
+        } else {
+            // Uncompacted checkpoints would use up the rest.
+            file.set_len(end.saturating_sub(wanted - left)).expect("a file can shrink");
         }
     }
 
