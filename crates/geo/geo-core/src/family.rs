@@ -14,11 +14,9 @@ pub const HASH_PREFIX: &[u8] = &[0, 0xfa];
 pub const CLAIM_PREFIX: &[u8] = &[0, 0xfb];
 
 /// The prefix of a counter's parts, a field's registers or a key's claims. Any other name is its
-/// own family. Internal.
-#[doc(hidden)]
-#[must_use]
+/// own family.
 #[inline]
-pub fn family_of(space: Space, name: &[u8]) -> &[u8] {
+pub(crate) fn family_of(space: Space, name: &[u8]) -> &[u8] {
     let suffix = match (space, name.split_at_checked(HASH_PREFIX.len())) {
         (Space::Count, _) => skip(name),
         (Space::Wish, Some((CLAIM_PREFIX, rest))) => skip(rest),

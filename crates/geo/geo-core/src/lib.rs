@@ -41,7 +41,7 @@ pub use codec::{Malformed, Record};
 pub use compat::Life;
 pub use counter::{CounterPart, Total, split_name};
 #[doc(hidden)]
-pub use family::{CLAIM_PREFIX, HASH_PREFIX, family_of};
+pub use family::{CLAIM_PREFIX, HASH_PREFIX};
 #[doc(hidden)]
 pub use fuzz::fuzz_decode;
 pub use message::{Data, Down, Hello, Listing, NAME_BYTES_MAX, Note, Packet, Session, Up};

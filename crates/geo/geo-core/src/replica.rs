@@ -254,7 +254,12 @@ impl Replica {
 
     /// As [`commit_blind`](Self::commit_blind), for several writes in their order.
     pub fn commit_all(&mut self, changes: &[Change]) {
-        for change in changes {
+        // Plain values are still cached from when they were stamped.
+        let is_cold = changes.last().is_some_and(|it| it.row().space != Space::Value);
+        for (at, change) in changes.iter().enumerate() {
+            if is_cold && at.is_multiple_of(TOGETHER) {
+                self.table.fetch_changes(&changes[at..]);
+            }
             if self.shifts.is_empty() && self.overruled.is_empty() {
                 let row = change.row();
                 self.clock.observe(row.stamp.time);

@@ -120,9 +120,10 @@ impl Table {
         self.row(space, name).map(|row| &row.unpack().entry)
     }
 
-    /// Prefetches up to [`TOGETHER`] keys. A lookup is a chain of dependent cache misses; taking
-    /// each step for all keys before the next lets the CPU overlap them.
-    pub(crate) fn fetch<'a>(&self, keys: impl Iterator<Item = (Space, &'a [u8])>) {
+    /// Prefetches up to 32 keys. A lookup is a chain of dependent cache misses; taking
+    /// each step for all keys before the next lets the CPU overlap them. Internal.
+    #[doc(hidden)]
+    pub fn fetch<'a>(&self, keys: impl Iterator<Item = (Space, &'a [u8])>) {
         let (mut places, mut count) = ([None; TOGETHER], 0);
         for (place, (space, name)) in places.iter_mut().zip(keys) {
             let (partition, hash) =

@@ -16,6 +16,7 @@ mod keyspace;
 mod lifetime;
 mod local;
 mod pipeline;
+mod prefetch;
 mod queue;
 mod reclaim;
 mod renewal;

@@ -8,6 +8,7 @@ use resp::{Encoder, Protocol};
 
 use crate::commands::{Call, Carry, Command, Stop};
 use crate::keyspace::Keyspace;
+use crate::prefetch::prefetch;
 use crate::queue::{Entry, Queue};
 use crate::settings::Settings;
 use crate::transaction;
@@ -78,7 +79,8 @@ impl Pipeline {
             }
             if ran.is_multiple_of(Replica::TOGETHER) && self.waiting() > 1 {
                 let next = (self.done..self.queue.len()).take(Replica::TOGETHER);
-                keys.replica.fetch(next.filter_map(|at| self.queue.get(at).1.get(0)));
+                let next = next.filter_map(|at| self.queue.get(at).1.get(0));
+                prefetch(keys.replica, &next, self.queue.has_writes);
             }
             let ((entry, arguments), length) = (self.queue.get(self.done), self.output.len());
             let mut call = Call {
