@@ -130,7 +130,7 @@ fn the_charts_have_a_history_of_every_node() {
     for (part, pattern) in [
         ("legend", "B node 1.*B node 2.* node 3"),
         ("y-axis", "iB.*0 B"),
-        ("x-axis", "06:00.*12:00|18:00.*00:00"),
+        ("x-axis", "((00|06|12|18):00.*){2}"),
     ] {
         let text = format!("document.querySelector('#disk .{part}')?.textContent");
         browser.expect(&tab, &format!("/{pattern}/.test({text})"));
