@@ -62,6 +62,8 @@ pub use self::failure::{Done, Failure, integer, is};
 pub use self::head::{alarm_date_ms, is_whole};
 pub(crate) use self::keyspace::strings::{Content, length, set_large, with_content, write_large};
 pub use self::keyspace::{Collection, Direction, Keyspace, MAPS_MAX, Map};
+#[doc(hidden)]
+pub use self::op::Blocking;
 pub use self::op::{Args, KeySpec, Op, Run};
 pub use self::output::{Group, Output, Token, take_short_bulk, take_token, tokens};
 pub(crate) use self::output::{bulk_reply, refusal};

@@ -7,9 +7,10 @@ use core::ops::Range;
 use core::time::Duration;
 
 use bytes::Bytes;
-use kv_core::collections::{Call, Op, Token, is, parse_timeout, tokens};
+use kv_core::collections::{Blocking, Call, Op, Token, is, parse_timeout, tokens};
 use kv_core::limits::{BATCH_COMMANDS_MAX, KEY_BYTES_MAX};
 use kv_core::number::parse_i64;
+use kv_core::value::Kind;
 use kv_core::{ClusterTime, Command, MapTable, Reply, ReplyError, Seen, StateMachine};
 
 use crate::waiters::Wanted;
@@ -37,14 +38,17 @@ impl BlockingCommand {
         let mut positions = Vec::new();
         op.key_positions(args, |at| positions.push(at));
         let mut keys = *positions.first()?..positions.last()? + 1;
-        let (wanted, timeout) = match op.name {
-            "xread" | "xreadgroup" => stream_options(&args[1..keys.start - 1])?,
-            "blmpop" => (Wanted::List, parse_timeout(args[1]).ok()?),
-            "bzmpop" => (Wanted::SortedSet, parse_timeout(args[1]).ok()?),
-            "bzpopmin" | "bzpopmax" => (Wanted::SortedSet, parse_timeout(args.last()?).ok()?),
-            _ => (Wanted::List, parse_timeout(args.last()?).ok()?),
+        let element = |kind, timeout: &[u8]| {
+            let wanted = if kind == Kind::List { Wanted::List } else { Wanted::SortedSet };
+            Some((wanted, parse_timeout(timeout).ok()?))
         };
-        if matches!(op.name, "blmove" | "brpoplpush") {
+        let (wanted, timeout) = match op.blocking? {
+            Blocking::Pop(kind) => element(kind, args.last()?)?,
+            Blocking::MultiPop(kind) => element(kind, args[1])?,
+            Blocking::Move => element(Kind::List, args.last()?)?,
+            Blocking::Stream => stream_options(&args[1..keys.start - 1])?,
+        };
+        if op.blocking == Some(Blocking::Move) {
             keys.end = keys.start + 1;
         }
         let command = Self {
@@ -163,7 +167,7 @@ impl BlockingCommand {
             return self.whole();
         };
         let mut args: Vec<&[u8]> = self.args[..self.keys.start].iter().map(|it| &**it).collect();
-        if matches!(self.op.name, "blmpop" | "bzmpop") {
+        if matches!(self.op.blocking, Some(Blocking::MultiPop(_))) {
             args[2] = b"1";
         }
         args.push(&self.keys()[nth]);

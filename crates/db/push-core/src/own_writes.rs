@@ -116,11 +116,7 @@ fn for_each_changed<'a>(command: &Command<'a>, reply: &Reply, visit: &mut dyn Fn
         (Command::Delete { .. }, Reply::Integer(count)) => {
             usize::try_from(*count) == Ok(keys.len())
         }
-        (Command::Call(call), Reply::Integer(count)) => match call.op().name {
-            "hset" | "hincrby" => true,
-            "hdel" | "lpush" | "rpush" | "sadd" | "srem" | "zadd" | "zrem" => *count > 0,
-            _ => false,
-        },
+        (Command::Call(call), Reply::Integer(count)) => (call.op().proves_change)(*count),
         _ => false,
     };
     if has_changed {

@@ -4,7 +4,7 @@
 
 use core::time::Duration;
 
-use super::{Args, Done, Failure, KeySpec, Keyspace, Op, Output, Token, tokens};
+use super::{Args, Blocking, Done, Failure, KeySpec, Keyspace, Op, Output, Token, tokens};
 use crate::extended::Extended;
 use crate::reply::Reply;
 use crate::value::Kind;
@@ -14,14 +14,16 @@ const TWO: KeySpec = KeySpec::Range(1, 2);
 const COUNTED: KeySpec = KeySpec::Found(counted_keys);
 
 pub(super) const OPS: &[Op] = &[
-    Op::free(900, "blpop", -3, pop).keys(ALL_BUT_LAST),
-    Op::free(901, "brpop", -3, pop).keys(ALL_BUT_LAST),
-    Op::free(902, "bzpopmin", -3, pop).keys(ALL_BUT_LAST),
-    Op::free(903, "bzpopmax", -3, pop).keys(ALL_BUT_LAST),
-    Op::free(904, "blmpop", -5, multi_pop).keys(COUNTED),
-    Op::free(905, "bzmpop", -5, multi_pop).keys(COUNTED),
-    Op::free(906, "brpoplpush", 4, transfer).keys(TWO),
-    Op::free(907, "blmove", 6, transfer).keys(TWO),
+    Op::free(900, "blpop", -3, pop).keys(ALL_BUT_LAST).blocks(Blocking::Pop(Kind::List)),
+    Op::free(901, "brpop", -3, pop).keys(ALL_BUT_LAST).blocks(Blocking::Pop(Kind::List)),
+    Op::free(902, "bzpopmin", -3, pop).keys(ALL_BUT_LAST).blocks(Blocking::Pop(Kind::SortedSet)),
+    Op::free(903, "bzpopmax", -3, pop).keys(ALL_BUT_LAST).blocks(Blocking::Pop(Kind::SortedSet)),
+    Op::free(904, "blmpop", -5, multi_pop).keys(COUNTED).blocks(Blocking::MultiPop(Kind::List)),
+    Op::free(905, "bzmpop", -5, multi_pop)
+        .keys(COUNTED)
+        .blocks(Blocking::MultiPop(Kind::SortedSet)),
+    Op::free(906, "brpoplpush", 4, transfer).keys(TWO).blocks(Blocking::Move),
+    Op::free(907, "blmove", 6, transfer).keys(TWO).blocks(Blocking::Move),
 ];
 
 /// Parses a timeout in seconds, and rounds it up to milliseconds. Zero means no timeout.

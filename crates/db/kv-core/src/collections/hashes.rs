@@ -23,12 +23,16 @@ const HSET: Insertion = Insertion {
 };
 
 pub(super) const OPS: &[Op] = &[
-    Op::write(100, "hset", -4, hset).expects(expect_every::<2>).inserts(&HSET),
+    Op::write(100, "hset", -4, hset)
+        .expects(expect_every::<2>)
+        .inserts(&HSET)
+        .bounded()
+        .always_changes(),
     Op::read(101, "hget", 3, hget),
-    Op::free(102, "hdel", -3, hdel).expects(expect_every::<1>),
-    Op::write(103, "hmset", -4, hmset).expects(expect_every::<2>),
-    Op::write(104, "hsetnx", 4, hsetnx).expects(expect_every::<2>),
-    Op::write(105, "hincrby", 4, hincrby).expects(expect_every::<2>),
+    Op::free(102, "hdel", -3, hdel).expects(expect_every::<1>).bounded().changes_if_positive(),
+    Op::write(103, "hmset", -4, hmset).expects(expect_every::<2>).bounded(),
+    Op::write(104, "hsetnx", 4, hsetnx).expects(expect_every::<2>).bounded(),
+    Op::write(105, "hincrby", 4, hincrby).expects(expect_every::<2>).bounded().always_changes(),
     Op::write(106, "hincrbyfloat", 4, hincrbyfloat),
     Op::read(107, "hmget", -3, hmget),
     Op::read(108, "hlen", 2, hlen),

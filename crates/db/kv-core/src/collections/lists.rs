@@ -12,10 +12,10 @@ use super::{Args, Direction, Done, Failure, KeySpec, Keyspace, Map, Op, Output, 
 use crate::value::Kind;
 
 pub(super) const OPS: &[Op] = &[
-    Op::write(200, "lpush", -3, |k, a, o| push(k, a, o, Forward)),
-    Op::write(201, "rpush", -3, |k, a, o| push(k, a, o, Backward)),
-    Op::write(202, "lpushx", -3, |k, a, o| pushx(k, a, o, Forward)),
-    Op::write(203, "rpushx", -3, |k, a, o| pushx(k, a, o, Backward)),
+    Op::write(200, "lpush", -3, |k, a, o| push(k, a, o, Forward)).bounded().changes_if_positive(),
+    Op::write(201, "rpush", -3, |k, a, o| push(k, a, o, Backward)).bounded().changes_if_positive(),
+    Op::write(202, "lpushx", -3, |k, a, o| pushx(k, a, o, Forward)).bounded(),
+    Op::write(203, "rpushx", -3, |k, a, o| pushx(k, a, o, Backward)).bounded(),
     Op::free(204, "lpop", -2, |k, a, o| pop(k, a, o, Forward)),
     Op::free(205, "rpop", -2, |k, a, o| pop(k, a, o, Backward)),
     Op::free(206, "lmpop", -4, lmpop).keys(KeySpec::Counted(1)),
@@ -26,10 +26,10 @@ pub(super) const OPS: &[Op] = &[
     Op::read(210, "lindex", 3, lindex),
     Op::read(211, "lrange", 4, lrange),
     Op::read(212, "lpos", -3, lpos),
-    Op::write(213, "lset", 4, lset),
+    Op::write(213, "lset", 4, lset).bounded(),
     Op::write(214, "linsert", 5, linsert),
-    Op::free(215, "lrem", 4, lrem),
-    Op::free(216, "ltrim", 4, ltrim),
+    Op::free(215, "lrem", 4, lrem).bounded(),
+    Op::free(216, "ltrim", 4, ltrim).bounded(),
 ];
 
 const ENDS: [&str; 2] = ["LEFT", "RIGHT"];

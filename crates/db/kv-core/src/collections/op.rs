@@ -7,6 +7,7 @@ use super::lookahead::Lookahead;
 use super::output::Output;
 use crate::number::parse_i64;
 use crate::opcode::Effect;
+use crate::value::Kind;
 
 /// A command's arguments. The first is its name in lower case, so indexes are those of Redis.
 pub type Args<'a> = [&'a [u8]];
@@ -32,6 +33,20 @@ pub enum KeySpec {
     Found(fn(&Args<'_>) -> Vec<usize>),
 }
 
+/// What a blocking command waits for, and where its timeout is.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Blocking {
+    /// An element of any key. The timeout is the last argument.
+    Pop(Kind),
+    /// An element of any key. The timeout and the number of keys come first.
+    MultiPop(Kind),
+    /// An element of the first key, a list. The timeout is the last argument.
+    Move,
+    /// Stream entries, if it has a `BLOCK` option.
+    Stream,
+}
+
 /// One command.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -50,6 +65,15 @@ pub struct Op {
     pub is_random: bool,
     /// Returns true if these arguments make it read keys that it does not name.
     pub reads_unnamed_keys: fn(&Args<'_>) -> bool,
+    /// How it waits, if it can.
+    #[doc(hidden)]
+    pub blocking: Option<Blocking>,
+    /// Returns true if this integer reply proves that the command changed its keys.
+    #[doc(hidden)]
+    pub proves_change: fn(i64) -> bool,
+    /// It writes one key, and its request bounds both its reply and the key's growth.
+    #[doc(hidden)]
+    pub is_bounded: bool,
     /// Its keys may be in different databases, so it gets them qualified.
     pub(super) spans_databases: bool,
     pub(super) expect: Option<Expect>,
@@ -68,6 +92,9 @@ impl Op {
             keys: KeySpec::Range(1, 1),
             is_random: false,
             reads_unnamed_keys: |_| false,
+            blocking: None,
+            proves_change: |_| false,
+            is_bounded: false,
             spans_databases: false,
             expect: None,
             insertion: None,
@@ -102,6 +129,24 @@ impl Op {
     #[must_use]
     pub const fn unnamed_keys(self, reads_unnamed_keys: fn(&Args<'_>) -> bool) -> Self {
         Self { reads_unnamed_keys, ..self }
+    }
+
+    pub(super) const fn blocks(self, blocking: Blocking) -> Self {
+        Self { blocking: Some(blocking), ..self }
+    }
+
+    /// Marks a command that has changed its key whenever it replies with an integer.
+    pub(super) const fn always_changes(self) -> Self {
+        Self { proves_change: |_| true, ..self }
+    }
+
+    /// Marks a command that has changed its key if it replies with a positive integer.
+    pub(super) const fn changes_if_positive(self) -> Self {
+        Self { proves_change: |count| count > 0, ..self }
+    }
+
+    pub(super) const fn bounded(self) -> Self {
+        Self { is_bounded: true, ..self }
     }
 
     pub(super) const fn expects(self, expect: Expect) -> Self {

@@ -24,8 +24,12 @@ const SADD: Insertion = Insertion {
 };
 
 pub(super) const OPS: &[Op] = &[
-    Op::write(300, "sadd", -3, sadd).expects(expect_every::<1>).inserts(&SADD),
-    Op::free(301, "srem", -3, srem).expects(expect_every::<1>),
+    Op::write(300, "sadd", -3, sadd)
+        .expects(expect_every::<1>)
+        .inserts(&SADD)
+        .bounded()
+        .changes_if_positive(),
+    Op::free(301, "srem", -3, srem).expects(expect_every::<1>).bounded().changes_if_positive(),
     Op::free(302, "spop", -2, spop).random(),
     Op::free(303, "smove", 4, smove).keys(KeySpec::Range(1, 2)),
     Op::read(304, "scard", 2, scard),

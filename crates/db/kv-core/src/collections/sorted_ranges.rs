@@ -22,8 +22,8 @@ pub(super) const OPS: &[Op] = &[
     Op::write(426, "zrangestore", -5, zrangestore).keys(KeySpec::Range(1, 2)),
     Op::read(427, "zcount", 4, |k, a, o| count(k, a, o, By::Score)),
     Op::read(428, "zlexcount", 4, |k, a, o| count(k, a, o, By::Member)),
-    Op::free(429, "zremrangebyrank", 4, |k, a, o| remove(k, a, o, By::Rank)),
-    Op::free(430, "zremrangebyscore", 4, |k, a, o| remove(k, a, o, By::Score)),
+    Op::free(429, "zremrangebyrank", 4, |k, a, o| remove(k, a, o, By::Rank)).bounded(),
+    Op::free(430, "zremrangebyscore", 4, |k, a, o| remove(k, a, o, By::Score)).bounded(),
     Op::free(431, "zremrangebylex", 4, |k, a, o| remove(k, a, o, By::Member)),
 ];
 

@@ -29,9 +29,13 @@ const ZADD: Insertion = Insertion {
 };
 
 pub(super) const OPS: &[Op] = &[
-    Op::write(400, "zadd", -4, zadd).expects(expect_added).inserts(&ZADD),
-    Op::write(401, "zincrby", 4, zadd).expects(expect_added),
-    Op::free(402, "zrem", -3, zrem).expects(expect_removed),
+    Op::write(400, "zadd", -4, zadd)
+        .expects(expect_added)
+        .inserts(&ZADD)
+        .bounded()
+        .changes_if_positive(),
+    Op::write(401, "zincrby", 4, zadd).expects(expect_added).bounded(),
+    Op::free(402, "zrem", -3, zrem).expects(expect_removed).bounded().changes_if_positive(),
     Op::free(403, "zpopmin", -2, |k, a, o| pop(k, a, o, Forward))
         .expects(|k, c, a, l| expect_popped(k, c, a, l, Forward)),
     Op::free(404, "zpopmax", -2, |k, a, o| pop(k, a, o, Backward))

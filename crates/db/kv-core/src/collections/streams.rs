@@ -13,7 +13,7 @@ pub(super) mod payload;
 mod read;
 mod stored;
 
-use super::{Args, Failure, KeySpec, Op};
+use super::{Args, Blocking, Failure, KeySpec, Op};
 
 const SECOND: KeySpec = KeySpec::Range(2, 2);
 
@@ -21,17 +21,21 @@ const SECOND: KeySpec = KeySpec::Range(2, 2);
 const EVENTS: u8 = b't';
 
 pub(super) const OPS: &[Op] = &[
-    Op::write(600, "xadd", -5, entries::xadd),
+    Op::write(600, "xadd", -5, entries::xadd).bounded(),
     Op::read(601, "xlen", 2, entries::xlen),
     Op::read(602, "xrange", -4, entries::xrange),
     Op::read(603, "xrevrange", -4, entries::xrevrange),
-    Op::free(604, "xdel", -3, delete::xdel),
-    Op::free(605, "xtrim", -4, entries::xtrim),
+    Op::free(604, "xdel", -3, delete::xdel).bounded(),
+    Op::free(605, "xtrim", -4, entries::xtrim).bounded(),
     Op::write(606, "xsetid", -3, entries::xsetid),
-    Op::read(607, "xread", -4, read::xread).keys(KeySpec::Found(read::keys)),
+    Op::read(607, "xread", -4, read::xread)
+        .keys(KeySpec::Found(read::keys))
+        .blocks(Blocking::Stream),
     // Consumers must be able to drain a stream on a full disk.
-    Op::free(608, "xreadgroup", -7, read::xreadgroup).keys(KeySpec::Found(read::keys)),
-    Op::free(609, "xack", -4, claim::xack),
+    Op::free(608, "xreadgroup", -7, read::xreadgroup)
+        .keys(KeySpec::Found(read::keys))
+        .blocks(Blocking::Stream),
+    Op::free(609, "xack", -4, claim::xack).bounded(),
     // Read-only, but it reports idle times, and a view's clock does not advance between entries.
     Op::free(610, "xpending", -3, info::xpending),
     Op::free(611, "xclaim", -6, claim::xclaim),

@@ -13,10 +13,6 @@ use super::{NOT_RUN, Router};
 use crate::configuration::Configuration;
 use crate::cross_shard::{is_moving, run_shared};
 
-/// The collection writes on one key whose reply and growth are bounded by their request.
-const BOUNDED_CALLS: &str = "sadd lpush rpush hset zadd hincrby srem zrem hdel lrem ltrim xadd xack \
-    xdel xtrim hmset hsetnx zincrby lpushx rpushx lset zremrangebyscore zremrangebyrank";
-
 /// Whether a command may share a transaction: it is unconditional, can be split by group, and cannot
 /// use up the limits on replies and created data, which apply to the whole transaction. Internal.
 #[doc(hidden)]
@@ -29,7 +25,7 @@ pub fn is_shareable(command: &Command<'_>) -> bool {
         Command::MultiPut { only_if_none_exists, .. } => !only_if_none_exists,
         Command::Put(put) => put.returning != Returning::Old,
         Command::Append { returning, .. } => *returning != AppendReturning::OldValue,
-        Command::Call(call) => BOUNDED_CALLS.split(' ').any(|name| name == call.op().name),
+        Command::Call(call) => call.op().is_bounded,
         Command::Delete { .. }
         | Command::Increment { .. }
         | Command::Expire { .. }
