@@ -21,6 +21,7 @@ mod registry;
 mod round;
 mod schedule;
 mod scripts;
+mod stall;
 mod timer;
 
 use std::num::NonZeroUsize;

@@ -95,6 +95,16 @@ impl<'a> Reads<'a> {
         (!replica.is_applying_long()).then(|| replica.engine.view().paged_kind(key))?
     }
 
+    /// Whether this node's replica of a key's group, or else of the home group, applies a command
+    /// that may take long.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_busy(self, key: Option<&[u8]>) -> bool {
+        let home = &self.database.home;
+        let group = key.and_then(|key| self.database.group_of(key)).unwrap_or(home.replica.group);
+        home.node().replicas.get(group).is_some_and(|it| it.is_applying_long())
+    }
+
     /// The home group's applied time and system records. Unlike a view, they wait for no long command.
     #[must_use]
     pub fn home_state(self) -> (kv_core::ClusterTime, kv_core::SystemRecords) {

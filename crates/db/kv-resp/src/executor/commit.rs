@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 use kv_core::overlay::{Commit, Overlay};
 use kv_core::{Batch, Reply, ReplyError};
 use kv_node::api::{Database, ExecuteError};
+use parking_lot::Mutex;
 
 use super::host::Stop;
 use crate::error::{CommandError, FromNode as _};
@@ -18,12 +19,14 @@ const BATCHED_BYTES_MAX: usize = 64 << 10;
 type Verdict = Result<Option<Reply>, Stop>;
 
 /// Runs transactions concurrently. They must not be batched if any has tokens, or releases a
-/// reservation: a leader would give priority to its whole batch.
+/// reservation: a leader would give priority to its whole batch. The units of those that succeed
+/// are added to `succeeded` at once.
 pub(super) async fn commit_all(
     database: &Database,
     overlay: &Overlay,
     commits: Vec<Commit>,
     may_batch: bool,
+    succeeded: &Mutex<Vec<usize>>,
 ) -> Vec<(Commit, Verdict)> {
     let (mut alone, mut by_group) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
     let may_batch = may_batch && commits.len() > 1;
@@ -39,7 +42,12 @@ pub(super) async fn commit_all(
             false => alone.push(vec![commit]),
         }
     }
-    let sent = by_group.into_values().chain(alone).map(|it| commit_batch(database, overlay, it));
+    let sent = by_group.into_values().chain(alone).map(|commits| async move {
+        let verdicts = commit_batch(database, overlay, commits).await;
+        let done = verdicts.iter().filter(|it| matches!(it.1, Ok(None)));
+        succeeded.lock().extend(done.flat_map(|it| &it.0.units));
+        verdicts
+    });
     join_all(sent).await.into_iter().flatten().collect()
 }
 

@@ -167,6 +167,12 @@ impl Worker {
         true
     }
 
+    /// See [`Schedule::stall`].
+    pub(super) fn stall(&self, keys: Vec<u64>) {
+        self.pool.shared.lock().schedule.stall(self.thread, keys);
+        self.wake_another();
+    }
+
     /// Releases the round's keys, and queues jobs again before and after the waiting ones.
     pub(super) fn end_round(&self, mut front: VecDeque<Job>, back: Vec<Job>) {
         let mut shared = self.pool.shared.lock();

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,6 +15,7 @@ use kv_core::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use kv_core::overlay::Overlay;
 use kv_node::api::push::Message;
 use kv_node::api::{Database, Feature, Freshness, ReplyBatch};
+use parking_lot::Mutex;
 use resp::{Encoder, Request};
 
 use super::commit::commit_all;
@@ -23,6 +25,7 @@ use super::host::{Host, Node, Stop};
 use super::pool::Worker;
 use super::schedule::Needs;
 use super::scripts::Scripts;
+use super::stall::{answer_early, needs_busy_group, unless_stalled};
 use super::timer::{Others, TIME_SLICE};
 use super::{Caller, Job, Outcome, Work};
 use crate::databases::selected_by;
@@ -105,7 +108,11 @@ impl Rounds {
     fn round(&mut self, frontend: &Arc<Frontend>) {
         let database = frontend.handle.database();
         let mut reserved = self.reserve(database);
-        if let Err(error) = self.worker.runtime.block_on(database.read_barrier()) {
+        let may_split = database.is_sharded() && reserved.is_empty() && !self.jobs[0].needs.is_slow;
+        let is_busy = || may_split && database.reads(Freshness::Any).is_busy(None);
+        let barrier =
+            self.worker.runtime.block_on(unless_stalled(pin!(database.read_barrier()), is_busy));
+        if let Some(Err(error)) = barrier {
             for job in self.jobs.drain(..) {
                 job.done.send(Err(CommandError::of_read(error)));
             }
@@ -117,12 +124,17 @@ impl Rounds {
         if database.supports(Feature::Level11) {
             overlay.allow_staging();
         }
-        if database.reads(Freshness::Any).are_cold() || database.complete_view().is_none() {
-            self.preload(frontend, &mut overlay);
+        if (database.reads(Freshness::Any).are_cold() || database.complete_view().is_none())
+            && !self.preload(frontend, &mut overlay, may_split)
+        {
+            for job in &mut self.jobs {
+                job.needs.is_slow = needs_busy_group(job);
+            }
+            return self.worker.end_round(core::mem::take(&mut self.jobs), Vec::new());
         }
         let node = Node::new(Arc::clone(frontend), Rc::clone(&self.worker.runtime));
         self.host.borrow_mut().begin(node, overlay);
-        self.scripts.begin_round();
+        self.scripts.begin_round(barrier.is_none());
         let mut ran = self.run_jobs(frontend);
         if !self.jobs.is_empty() {
             let kept: Vec<_> = ran.iter().map(|it| &it.0.needs).collect();
@@ -199,12 +211,13 @@ impl Rounds {
         {
             commits[0].wrap(original, &outcome.replies[0]);
         }
-        let committing = commit_all(database, &overlay, commits, may_batch);
+        let succeeded = Mutex::default();
+        let committing = commit_all(database, &overlay, commits, may_batch, &succeeded);
         let unused: Vec<_> = reserved.iter().map(|key| &key[..]).collect();
         // It is polled last, so it runs while the transactions are being replicated.
         let collecting = async { self.scripts.collect_garbage() };
         let all = join3(committing, database.release(&unused), collecting);
-        let (committed, (), ()) = self.worker.runtime.block_on(all);
+        let (committed, (), ()) = await_commits(&self.worker, all, ran, &succeeded);
         for (commit, verdict) in committed {
             let mut stop = match (verdict, &mut ran[0].1) {
                 (Ok(Some(reply)), Ok(outcome)) => {
@@ -330,7 +343,8 @@ impl Rounds {
     }
 
     /// Fetches the declared keys with one request to each group. The rest is fetched on demand.
-    fn preload(&self, frontend: &Frontend, overlay: &mut Overlay) {
+    /// Returns false if the round must split instead.
+    fn preload(&self, frontend: &Frontend, overlay: &mut Overlay, may_split: bool) -> bool {
         let mut keys = Vec::new();
         for job in &self.jobs {
             keys.extend(job.contended.iter().cloned());
@@ -340,12 +354,17 @@ impl Rounds {
         keys.retain(|key| kv_commands::arguments::is_key(key) && !outages.covers(database, key));
         let (keys, mut batch) = (bounded(keys.into_iter(), PRELOADED_MAX), Batch::new());
         keys.iter().for_each(|key| batch.push(&Overlay::fetch(key)));
-        let fetching = database.reads(Freshness::Any).query(batch);
+        let fetching = pin!(database.reads(Freshness::Any).query(batch));
+        let is_busy = || may_split && self.jobs.iter().any(needs_busy_group);
+        let Some(fetched) = self.worker.runtime.block_on(unless_stalled(fetching, is_busy)) else {
+            return false;
+        };
         // A key that is missing here is asked for again, and its error reported then.
-        let (replies, _) = self.worker.runtime.block_on(fetching).unwrap_or_default();
+        let (replies, _) = fetched.unwrap_or_default();
         for (key, reply) in keys.iter().zip(replies) {
             overlay.preload(key, reply);
         }
+        true
     }
 
     /// Runs a job as one unit. If it fails, it leaves no trace in the overlay.
@@ -461,6 +480,30 @@ impl Rounds {
         };
         result.unwrap_or_else(|error| out.error(error.text()));
         Ok(reply)
+    }
+}
+
+/// Waits for a round's transactions. While one is stalled, it answers the jobs that have succeeded,
+/// and counts as a slow round if there is room for one.
+fn await_commits<T>(
+    worker: &Worker,
+    commits: impl Future<Output = T>,
+    ran: &mut [Attempt],
+    succeeded: &Mutex<Vec<usize>>,
+) -> T {
+    let mut commits = pin!(commits);
+    loop {
+        let is_busy = || ran.iter().any(|it| needs_busy_group(&it.0));
+        if let Some(output) = worker.runtime.block_on(unless_stalled(commits.as_mut(), is_busy)) {
+            return output;
+        }
+        let units = core::mem::take(&mut *succeeded.lock());
+        for unit in units {
+            if let (job, Ok(outcome)) = &mut ran[unit] {
+                answer_early(job, outcome);
+            }
+        }
+        worker.stall(ran.iter().flat_map(|it| &it.0.needs.keys).copied().collect());
     }
 }
 

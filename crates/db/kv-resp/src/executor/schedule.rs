@@ -37,7 +37,7 @@ pub(super) enum State {
     /// It is about to call [`Schedule::take`].
     Awake,
     Running,
-    /// It runs one slow job.
+    /// It runs one slow job, or is stalled.
     Slow,
 }
 
@@ -130,6 +130,14 @@ impl<J: AsRef<Needs>> Schedule<J> {
         }
     }
 
+    /// Reduces a round that waits for a long command to some of its keys, and makes it a slow one
+    /// if there is room.
+    pub(super) fn stall(&mut self, thread: usize, mut keys: Vec<u64>) {
+        keys.retain(|key| self.claims.get(key) == Some(&thread));
+        self.release(thread, &mut VecDeque::new());
+        self.claim(thread, &Needs { keys, is_slow: self.room(true) > 0, conflicts: 0 });
+    }
+
     /// Ends a thread's round, and puts some of its jobs back at the front.
     pub(super) fn release(&mut self, thread: usize, jobs: &mut VecDeque<J>) {
         self.threads[thread] = State::Awake;
@@ -209,6 +217,11 @@ mod tests {
                             schedule.wake_from(0);
                         }
                         rounds[thread] = taken;
+                    }
+                    Some(State::Running | State::Slow) if random.chance(1, 4) => {
+                        ended += rounds[thread].drain(1..).count();
+                        schedule.stall(thread, rounds[thread][0].keys.clone());
+                        schedule.wake_from(0);
                     }
                     Some(State::Running | State::Slow) => {
                         let count = 1 + random.index(rounds[thread].len());

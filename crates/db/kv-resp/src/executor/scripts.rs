@@ -29,6 +29,8 @@ pub(super) struct Scripts {
     /// Scripts that this round has run.
     recent: Vec<Script>,
     libraries: Libraries,
+    /// The round has not waited for the home group, which stores scripts and libraries.
+    is_stale: bool,
 }
 
 /// The code that a request runs.
@@ -47,11 +49,13 @@ impl Scripts {
             host,
             recent: Vec::new(),
             libraries: Libraries::default(),
+            is_stale: false,
         }
     }
 
     /// Its jobs may follow a `SCRIPT FLUSH` of another thread or node.
-    pub(super) fn begin_round(&mut self) {
+    pub(super) fn begin_round(&mut self, is_stale: bool) {
+        self.is_stale = is_stale;
         self.recent.clear();
     }
 
@@ -72,12 +76,17 @@ impl Scripts {
         out: &mut Encoder<'_>,
     ) -> Ran {
         let role = command.spec.role;
+        // Only a digest always names the same code.
+        if self.is_stale && (role == Role::CallFunction || !command.spec.runs_script()) {
+            return Err(Stop::Preempted);
+        }
         if !command.spec.runs_script() {
             self.recent.clear();
             return Ok(self.manage(&self.node(), role, request, out));
         }
         let code = match self.code(role, request) {
             Ok(code) => code,
+            Err(_) if self.is_stale => return Err(Stop::Preempted),
             Err(error) => return Ok(Err(error)),
         };
         let is_read_only = command.spec.flags.has(Flags::READONLY);

@@ -47,9 +47,20 @@ async fn other_groups_answer_while_one_applies_a_long_command() {
         assert_eq!(other.call(&line).await, "OK");
     }
     assert_eq!(other.call(&format!("GET {second}")).await, "2");
+    // More scripts wait for that group than there can be rounds.
+    let (increment, mut scripts) = ("EVAL return(redis.call('incr',KEYS[1])) 1", Vec::new());
+    for number in 0..20 {
+        let mut client = site.connect(n(1)).await;
+        client.send(&format!("{increment} {{{home}}}{number}")).await;
+        scripts.push(client);
+        assert_eq!(other.call(&format!("{increment} {second}")).await, (number + 3).to_string());
+    }
     release.send(()).unwrap();
     view.await.unwrap();
     assert_eq!([long.next().await, reader.next().await], ["2", "2"]);
+    for client in &mut scripts {
+        assert_eq!(client.next().await, "1");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
