@@ -19,8 +19,16 @@ use crate::error::CommandError;
 /// After a conflict on an undeclared key, ordinary rounds run one at a time for this long.
 const SERIAL_TIME: Duration = Duration::from_secs(1);
 
+/// The idle gap that closes the batch window: half of the last round's time, within these bounds.
+const PAUSE_MIN: Duration = Duration::from_micros(200);
+const PAUSE_MAX: Duration = Duration::from_millis(1);
+
+/// The longest batch window, in such gaps.
+const PAUSES_MAX: usize = 4;
+
 pub(super) struct Pool {
     shared: Mutex<Shared>,
+    window_closed: Condvar,
     /// Runs rounds until [`Worker::next_round`] has none.
     serve: fn(&Rc<Worker>),
     /// The numbers of the [`Ticket`]s that exist.
@@ -63,7 +71,8 @@ impl Pool {
             serial_until: Instant::now(),
             is_closed: false,
         });
-        Self { shared, serve, tickets: Mutex::default(), ticket_dropped: Condvar::new() }
+        let (window_closed, tickets, ticket_dropped) = Default::default();
+        Self { shared, window_closed, serve, tickets, ticket_dropped }
     }
 
     pub(super) fn set_rounds_max(&self, count: usize) {
@@ -71,8 +80,13 @@ impl Pool {
     }
 
     pub(super) fn push(self: &Arc<Self>, job: Job) -> Option<Wake<'_>> {
-        let thread = self.shared.lock().schedule.push(job)?;
-        Some(Wake(self, thread))
+        let mut shared = self.shared.lock();
+        let (thread, is_batching) = (shared.schedule.push(job), shared.schedule.is_batching());
+        drop(shared);
+        if !is_batching {
+            self.window_closed.notify_all();
+        }
+        Some(Wake(self, thread?))
     }
 
     /// Aborts the slow scripts, or else all that run. Returns false if there are none.
@@ -178,6 +192,29 @@ impl Worker {
         let mut shared = self.pool.shared.lock();
         shared.schedule.release(self.thread, &mut front);
         shared.schedule.waiting.extend(back);
+    }
+
+    /// Calls `answer`, and waits while the next jobs of its clients keep arriving: see
+    /// [`Schedule::is_batching`]. The round must have ended, after the time `took`.
+    pub(super) fn batch(&self, clients: usize, took: Duration, answer: impl FnOnce()) {
+        if clients <= 1 {
+            return answer();
+        }
+        self.pool.shared.lock().schedule.awaited += clients;
+        answer();
+        let mut shared = self.pool.shared.lock();
+        for _ in 0..PAUSES_MAX {
+            let awaited = shared.schedule.awaited;
+            if shared.schedule.is_batching() {
+                self.pool
+                    .window_closed
+                    .wait_for(&mut shared, (took / 2).clamp(PAUSE_MIN, PAUSE_MAX));
+            }
+            if shared.schedule.awaited == awaited {
+                break;
+            }
+        }
+        shared.schedule.awaited = 0;
     }
 
     /// See [`SERIAL_TIME`].

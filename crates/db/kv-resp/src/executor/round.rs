@@ -258,6 +258,7 @@ impl Rounds {
     fn finish(&self, ran: Vec<Attempt>) {
         let (mut front, mut back, mut replies) =
             (VecDeque::new(), Vec::new(), ReplyBatch::default());
+        let count = ran.len();
         for (mut job, result) in ran {
             let result = match result {
                 Ok(outcome) => Ok(outcome),
@@ -293,8 +294,9 @@ impl Rounds {
             };
             replies.push(job.done, result);
         }
+        let answered = count - front.len() - back.len();
         self.worker.end_round(front, back);
-        replies.flush();
+        self.worker.batch(answered, self.began.elapsed(), || replies.flush());
     }
 
     /// Makes a job claim the keys that it has used.

@@ -17,6 +17,9 @@ const JOBS_MAX: usize = 1_024;
 /// would not pay for a wake-up and a commit.
 const SHARE_MIN: usize = 128;
 
+/// With this many threads, there are CPUs to spare for the commits of small rounds.
+const UNBATCHED_ROUNDS_MIN: usize = 4;
+
 /// The capacity that the table of claims keeps.
 const CLAIMS_KEPT: usize = 4_096;
 
@@ -51,18 +54,33 @@ pub(super) struct Schedule<J> {
     pub(super) rounds_max: usize,
     /// Only one ordinary round may run.
     pub(super) is_serial: bool,
+    /// The clients that were just answered, and have not sent their next job.
+    pub(super) awaited: usize,
 }
 
 impl<J: AsRef<Needs>> Schedule<J> {
     pub(super) fn new(rounds_max: usize) -> Self {
         let (waiting, claims, threads) = Default::default();
-        Self { waiting, claims, threads, rounds_max, is_serial: false }
+        Self { waiting, claims, threads, rounds_max, is_serial: false, awaited: 0 }
     }
 
     /// Queues a job, and returns the thread to wake for it.
     pub(super) fn push(&mut self, job: J) -> Option<usize> {
         self.waiting.push_back(job);
+        self.awaited = self.awaited.saturating_sub(1);
         self.wake_from(self.waiting.len() - 1)
+    }
+
+    /// Whether the next round should wait for the awaited clients. A commit costs as much CPU time
+    /// as dozens of short scripts, and the group's own batch window sees a round as one client.
+    pub(super) fn is_batching(&self) -> bool {
+        let mut declared = 0;
+        self.awaited > 0
+            && self.rounds_max < UNBATCHED_ROUNDS_MIN
+            && self.waiting.iter().map(J::as_ref).all(|needs| {
+                declared += needs.keys.len();
+                declared < SHARE_MIN && needs.conflicts == 0
+            })
     }
 
     /// The thread to wake, or to start, if a job from this position on may be able to run.
@@ -183,6 +201,17 @@ mod tests {
             let woken = (0..800).filter_map(|key| schedule.push(job(&[key % distinct], false)));
             assert_eq!(woken.count(), 1);
             assert_eq!(schedule.take(0).len(), expected);
+        }
+    }
+
+    #[test]
+    fn with_few_threads_a_round_waits_until_its_clients_are_back_or_it_is_large() {
+        for (threads, keys, expected) in [(2, 1, 50), (2, 16, 8), (4, 1, 0)] {
+            let mut schedule = Schedule { awaited: 50, ..Schedule::new(threads) };
+            while schedule.is_batching() {
+                schedule.push(job(&vec![1; keys], false));
+            }
+            assert_eq!(schedule.waiting.len(), expected);
         }
     }
 
