@@ -66,6 +66,8 @@ pub mod machine;
 mod map_table;
 pub mod matching;
 pub mod number;
+#[doc(hidden)]
+pub mod offline;
 pub mod once;
 pub mod opcode;
 mod options;

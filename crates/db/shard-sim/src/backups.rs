@@ -1,14 +1,18 @@
 //! Backups behind a write barrier while money and slots move, and their restore into a cluster of
-//! another shape.
+//! another shape. Restore points need no barrier.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::BytesMut;
+use kv_core::batch::{PayloadHeader, Rules};
 use kv_core::layout::put_record;
+use kv_core::rollout::Rollout;
 use kv_core::shards::{Part, PartStep, Shift, ShiftStep};
-use kv_core::{Batch, Command, MapTable, Reply, Restore, RestoreStep, StateMachine, hash_slot};
+use kv_core::{
+    Batch, Command, MapTable, Reply, Restore, RestoreStep, Stamp, StateMachine, hash_slot, offline,
+};
 use stdx::GroupId;
 
 use crate::change::autoscale;
@@ -57,6 +61,50 @@ pub fn run_backups(seed: u64) -> Result<usize, String> {
         target.end()?;
     }
     Ok(count)
+}
+
+/// Restores random instants of transfers. Returns how many had a prepared transaction. Internal.
+///
+/// # Errors
+///
+/// As [`run_backups`].
+///
+/// # Panics
+///
+/// When a task does.
+#[doc(hidden)]
+pub fn run_restore_points(seed: u64, stages: bool) -> Result<usize, String> {
+    let (mut story, count) = (ShardScenario::new(seed, bank_settings(None)), Arc::default());
+    lock(&story.shared()).rollout = Rollout::NEWEST;
+    lock(&story.shared()).staged_chunks = stages.then_some(0);
+    story.add_client(|world| take_points(world, Arc::clone(&count)));
+    story.run(TRANSACTION_FAULT_DURATION)?;
+    story.end()?;
+    Ok(*count.lock().expect("no task panics"))
+}
+
+async fn take_points(world: Shared, count: Arc<Mutex<usize>>) {
+    while !lock(&world).is_calm {
+        rest(&world, PAUSE / 8).await;
+        let mut world = lock(&world);
+        let replicas = world.groups.range(HOME..).map(|(_, group)| group.led());
+        let mut states = Vec::from_iter(replicas.map(|it| (it.machine.clone(), it.table.clone())));
+        let machines = Vec::from_iter(states.iter().map(|(machine, _)| machine.clone()));
+        let has_parts = machines.iter().any(|it| !it.parts_since(u64::MAX).is_empty());
+        *count.lock().expect("no task panics") += usize::from(has_parts);
+        let resolved = offline::resolve(&machines, |nth, command| {
+            let (machine, table) = &mut states[nth];
+            let (mut entry, mut replies) = (BytesMut::new(), Vec::new());
+            let stamp = Stamp { now_ms: machine.now_ms(), calendar_ahead_ms: None };
+            PayloadHeader { rules: Rules::NEWEST, stamp }.encode(&mut entry);
+            command.encode(&mut entry);
+            machine.apply_entry(table, &entry, Some(&mut replies)).map(|()| replies.remove(0))
+        });
+        resolved.expect("the entries were encoded here");
+        if let Err(violation) = Backup::unite(&states).and_then(|it| it.check(&world.sums)) {
+            world.violation = Some(violation);
+        }
+    }
 }
 
 /// Sends a command to a group, which it initializes as a node does, until there is a reply.

@@ -19,6 +19,7 @@
 //! | [`run_model`] | send every data command in every way, and check each reply and each error |
 //! | [`run_queues`] | pass jobs between collections with scripts and blocking pops, and account for each |
 //! | `run_backups` | take backups beside transfers and autoscaling, and restore one |
+//! | `run_restore_points` | resolve the state of random instants beside ordinary or staged transfers |
 //! | `run_staged` | stage their transactions, scripts and copies over several entries |
 //! | `run_watches` | watch missing keys, which come and go or stay missing |
 //!
@@ -62,7 +63,7 @@ use kv_core::{Batch, Reply};
 use stdx::GroupId;
 
 #[doc(hidden)]
-pub use backups::run_backups;
+pub use backups::{run_backups, run_restore_points};
 pub use group::{REPLICAS, Reach, Server};
 pub use model::RoutingBug;
 pub use queues::{QueueBug, QueueSummary, run_queues};

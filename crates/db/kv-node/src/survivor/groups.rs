@@ -10,7 +10,7 @@ use std::path::Path;
 use bytes::BytesMut;
 use engine::{Engine as _, FjallEngine, ReadView, Union};
 use kv_core::batch::{PayloadHeader, Rules};
-use kv_core::shards::{Decision, Part, PartStep, Phase, Shift, ShiftStep, Underway};
+use kv_core::shards::{Shift, ShiftStep};
 use kv_core::{Batch, Command, Reply, SlotSet, Stamp, StateMachine};
 use stdx::{GroupId, LogIndex, NodeId, Term};
 use wal::CorruptError;
@@ -21,9 +21,6 @@ use super::{
 use crate::disk::{DataDir, group_dir};
 use crate::ids::HOME_GROUP;
 use crate::snapshot::pending_installation;
-
-/// The retention of replies to transactions that are resolved here, in milliseconds.
-const KEPT_MS: u64 = 60_000;
 
 /// A group's surviving state.
 struct SurvivingGroup {
@@ -79,7 +76,6 @@ pub(super) fn revive(
         }
         groups.push(empty_group(&old.join("nobody"), missing.clone())?);
     }
-    decide(&groups)?;
     // Afterwards, because the decisions of transactions expire.
     align(&groups)?;
 
@@ -202,37 +198,13 @@ fn divide(groups: &[SurvivingGroup]) -> Vec<SlotSet> {
     StateMachine::divide(&machines)
 }
 
-/// Assigns every slot to the group that has its latest state.
+/// Assigns every slot to the group that has its latest state, and resolves prepared transactions.
 fn settle(groups: &[SurvivingGroup]) -> Result<(), SurvivorError> {
-    for SurvivingGroup { group, engine, .. } in groups {
-        let view = engine.view();
-        if view.is_restoring() {
-            return Err(SurvivorError::Restoring);
-        }
-        let barrier = view.machine().halt().map(<[u8]>::to_vec);
-        let is_new = *group != HOME_GROUP && view.slots().is_none();
-        drop(view);
-        if let Some(id) = &barrier {
-            let step = PartStep::Resume;
-            run(engine, &Command::Part(Box::new(Part { id, step })))?;
-        }
-        if is_new {
-            shift(engine, 0, ShiftStep::Found)?;
-        }
+    let machines = Vec::from_iter(groups.iter().map(|it| it.engine.view().machine().clone()));
+    if machines.iter().any(StateMachine::is_restoring) {
+        return Err(SurvivorError::Restoring);
     }
-    for (left, slots) in groups.iter().zip(divide(groups)) {
-        let underway = left.engine.view().shifts();
-        for Underway { id, phase, .. } in
-            underway.iter().filter(|shift| !shift.slots.is_disjoint(&slots))
-        {
-            match phase {
-                Phase::Frozen => shift(&left.engine, *id, ShiftStep::Thaw)?,
-                Phase::Sealed => shift(&left.engine, *id, ShiftStep::Take)?,
-                Phase::Coming | Phase::Going => {}
-            }
-        }
-    }
-    Ok(())
+    kv_core::offline::resolve(&machines, |nth, command| run(&groups[nth].engine, command))
 }
 
 /// A group that owns some slots, and has no keys.
@@ -251,34 +223,6 @@ fn empty_group(dir: &Path, slots: SlotSet) -> Result<SurvivingGroup, SurvivorErr
 fn shift(engine: &FjallEngine, id: u64, step: ShiftStep<'_>) -> Result<(), SurvivorError> {
     let reply = run(engine, &Command::Shift(Box::new(Shift { id, step })))?;
     assert_eq!(reply, Reply::Ok, "there is no concurrent writer");
-    Ok(())
-}
-
-/// Resolves prepared cross-shard transactions: they commit if that was decided.
-fn decide(groups: &[SurvivingGroup]) -> Result<(), SurvivorError> {
-    let divided = divide(groups);
-    for SurvivingGroup { engine, .. } in groups {
-        let parts = engine.view().parts_older_than(0);
-        for part in parts {
-            let id = &*part.id;
-            let mut decision = Decision::Forget;
-            for slot in part.deciders() {
-                let mut owners = groups.iter().zip(&divided);
-                let Some((left, _)) = owners.find(|(_, slots)| slots.contains(slot)) else {
-                    continue;
-                };
-                let step = PartStep::Decide { slot, decision };
-                let decided = run(&left.engine, &Command::Part(Box::new(Part { id, step })))?;
-                let recorded = Decision::of_reply(&decided);
-                let commit = recorded.filter(|it| *it != Decision::Forget);
-                decision = commit.unwrap_or(decision);
-            }
-            let step = PartStep::Finish { slot: part.slot, decision, keep_ms: KEPT_MS };
-            let finish = Command::Part(Box::new(Part { id, step }));
-            // A staged part takes several steps.
-            while let Reply::Integer(_) = run(engine, &finish)? {}
-        }
-    }
     Ok(())
 }
 
@@ -317,7 +261,7 @@ fn unite(
 
 #[cfg(test)]
 mod tests {
-    use kv_core::shards::{StagedStep, staged_id};
+    use kv_core::shards::{Decision, Part, PartStep, StagedStep, staged_id};
     use kv_core::{Deadline, Expiry, Put, Transaction, hash_slot};
 
     use super::*;
@@ -381,7 +325,7 @@ mod tests {
             run_under(engine, Rules::NEWEST, 1, &command).unwrap();
         }
         run_under(engine, Rules::NEWEST, 1_000, &Command::Tick).unwrap();
-        decide(&groups).unwrap();
+        settle(&groups).unwrap();
         assert_eq!(engine.view().len(), 2);
         // The increment has kept the deadline.
         run_after(engine, 1_000, &Command::Tick).unwrap();
