@@ -4,7 +4,7 @@ mod admin;
 mod apply;
 mod compact;
 mod disk;
-mod propose;
+pub(crate) mod propose;
 pub(crate) mod publish;
 mod read;
 mod saturation;
@@ -67,6 +67,8 @@ pub struct Group<H: Host> {
     /// A tick that isn't applied yet.
     tick: Option<LogIndex>,
     tick_not_before: Instant,
+    /// See [`propose::pause_proposals`].
+    paused_until: Instant,
     /// Bytes of all entries applied since the start.
     applied_bytes: u64,
     /// Applied indexes with the bytes applied until then, every [`Config::mark_bytes`]: the
@@ -111,6 +113,7 @@ impl<H: Host> Group<H> {
             calendar_due: Instant::EPOCH,
             tick: None,
             tick_not_before: Instant::EPOCH,
+            paused_until: Instant::EPOCH,
             applied_bytes: 0,
             resyncing: BTreeMap::new(),
             marks: VecDeque::from([(applied, 0)]),

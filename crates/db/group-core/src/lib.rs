@@ -43,6 +43,8 @@ pub use config::Config;
 pub use contact::Contact;
 pub use error::{AdminError, ExecuteError, ReadError};
 pub use group::Group;
+#[doc(hidden)]
+pub use group::propose::pause_proposals;
 pub use group::publish::{Leadership, Publication};
 #[doc(hidden)]
 pub use group::task::ApplyTask;

@@ -133,6 +133,9 @@ impl<H: Host> Group<H> {
                 }
             }
             return is_long;
+        } else if now < self.paused_until && !refuse && !self.held.is_full(&self.config) {
+            self.held.due = Some(self.paused_until);
+            return false;
         } else if self.enough(now) > 0
             && self.held.bytes < GATHERED_BYTES_MAX
             && !self.timing.overlaps(self.held.commands)
@@ -248,6 +251,16 @@ impl<H: Host> Group<H> {
             }
         }
     }
+}
+
+/// Queues submissions and delays ticks until a time, which replaces any earlier one. Internal.
+///
+/// This is best effort: a full queue is proposed, so that no write fails because of a pause.
+pub fn pause_proposals<H: Host>(group: &mut Group<H>, until: Instant) {
+    if group.held.due == Some(group.paused_until) {
+        group.held.due = Some(until);
+    }
+    group.paused_until = until;
 }
 
 /// If the state machine does not keep up, the time until which submissions wait for it.

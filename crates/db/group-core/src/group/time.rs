@@ -19,7 +19,7 @@ impl<H: Host> Group<H> {
             return;
         }
         let now_ms = self.host.now_ms();
-        if self.expiry.is_none_or(|expiry| expiry > now_ms) {
+        if now < self.paused_until || self.expiry.is_none_or(|expiry| expiry > now_ms) {
             return;
         }
         let payload = self.begin_payload(0, None).freeze();
@@ -35,7 +35,7 @@ impl<H: Host> Group<H> {
             return None;
         }
         let due = self.host.when(now, expiry);
-        Some(due.max(self.tick_not_before))
+        Some(due.max(self.tick_not_before).max(self.paused_until))
     }
 
     /// On the leader, drives cluster time and corrects its calendar. Returns whether it did

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use group_core::{Config, ExecuteError, Host as _, Outcome};
+use group_core::{Config, ExecuteError, Host as _, Outcome, pause_proposals};
 use kv_core::Reply;
 use raft::{Lease, LeasePolicy};
 
@@ -271,4 +271,28 @@ fn an_old_entry_stays_cached_only_while_a_follower_lacks_it() {
     let times = [1_000, 1_999, 2_000];
     assert_eq!(times.map(|ms| is_cached_after(0, ms)), [true; 3]);
     assert_eq!(times.map(|ms| is_cached_after(1, ms)), [true, true, false]);
+}
+
+#[test]
+fn a_pause_delays_writes_and_ticks_until_it_expires_or_is_ended_or_the_queue_is_full() {
+    let endings: [fn(&mut Trio); 3] = [
+        |trio| trio.pass(10 * MS),
+        |trio| pause_proposals(&mut trio.groups[0], trio.now),
+        |trio| trio.submit(0, 3, 1),
+    ];
+    for end in endings {
+        let mut trio = Trio::new(CONFIG);
+        trio.groups[0].host.deadline = Some(trio.groups[0].host.now_ms() + 10);
+        trio.submit(0, 1, 1);
+        let (last, until) = (trio.groups[0].raft.last_index(), trio.now.after(30 * MS));
+        pause_proposals(&mut trio.groups[0], until);
+        trio.submit(0, 2, 1);
+        (0..20).for_each(|_| trio.pass(MS));
+        assert_eq!([trio.groups[0].raft.last_index(), trio.groups[0].raft.applied()], [last; 2]);
+        let due = trio.groups[0].next_look(trio.now).unwrap();
+        assert!(trio.now < due && due <= until);
+        end(&mut trio);
+        trio.pass(Duration::ZERO);
+        assert_eq!(trio.groups[0].host.writes[..2], [(1, counted(&[1])), (2, counted(&[2]))]);
+    }
 }
