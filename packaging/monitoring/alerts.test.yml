@@ -41,7 +41,9 @@ tests:
         exp_samples: [{ labels: "{}", value: 1 }]
   - interval: 1m
     input_series:
-      - { series: 'kontiki_archive_lag_seconds{job="kontiki"}', values: 2+60x20 }
+      - { series: 'kontiki_archive_lag_seconds{job="kontiki",instance="a"}', values: 2+60x20 }
+      - { series: 'kontiki_archive_lag_seconds{job="kontiki",instance="b"}', values: 2+60x20 }
+      - { series: 'kontiki_archive_lag_seconds{job="kontiki",instance="c"}', values: 5x20 }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 1m

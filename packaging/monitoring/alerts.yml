@@ -110,7 +110,8 @@ groups:
           summary: A group keeps electing leaders.
           description: Check the network and the disks, or raise election-timeout.
       - alert: KontikiArchiveLagging
-        expr: min by (job) (kontiki_archive_lag_seconds) > 30
+        # The median: a node that keeps restarting reports its uptime.
+        expr: quantile by (job) (0.5, kontiki_archive_lag_seconds) > 30
         for: 1m
         labels: { severity: critical }
         annotations:
