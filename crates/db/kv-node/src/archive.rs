@@ -25,8 +25,7 @@ use crate::api::monitor::Monitor;
 use crate::config::Cluster;
 use crate::features::level::Feature;
 use client::{Client, Link};
-pub use cut::Cut;
-pub use request::{ArchiveError, GroupState};
+pub use request::{ArchiveError, Cut, GroupState};
 use request::{Progress, Request};
 
 /// The cluster, for an archiver. Calls block, so they must be made outside the runtime. Internal.
@@ -115,6 +114,32 @@ impl ArchiveSource {
         })
     }
 
+    /// Keeps a cut until it can be stored. If others are waiting, all nodes keep it, for the next
+    /// archiver.
+    pub fn queue(&self, cut: Cut) {
+        let node = self.client.home.node();
+        if node.archive.queue(cut.clone(), node.applied_bytes.load(Ordering::Relaxed)) > 1 {
+            self.client.tell_peers(&Request::Cut(cut));
+        }
+    }
+
+    /// The latest queued cut up to a date, or else the earliest.
+    #[must_use]
+    pub fn next_cut(&self, until_ms: u64) -> Option<Cut> {
+        self.client.home.node().archive.next_cut(until_ms)
+    }
+
+    /// Removes the queued cuts up to a date.
+    pub fn discard_cuts(&self, until_ms: u64) {
+        self.client.home.node().archive.discard_cuts(until_ms);
+    }
+
+    /// The cluster's date.
+    #[must_use]
+    pub fn date_ms(&self) -> u64 {
+        self.client.home.replica.date_ms()
+    }
+
     /// The payloads of at least one of the committed entries `from..=to`. `None` if every live
     /// replica has compacted the first.
     #[doc(hidden)]
@@ -146,13 +171,16 @@ impl ArchiveSource {
     /// Tells all nodes of a stored point, so that they may compact their logs up to it.
     pub fn announce(&self, point: String, cut: &Cut, is_restorable: bool) {
         let indexes: BTreeMap<_, _> = cut.groups.iter().map(|(id, it)| (*id, it.index)).collect();
-        let age_ms = self.client.home.replica.date_ms().saturating_sub(cut.date_ms);
-        self.client.announce(&Progress { point: point.into(), is_restorable, age_ms, indexes });
+        let age_ms = self.date_ms().saturating_sub(cut.date_ms);
+        let progress = Progress { point: point.into(), is_restorable, age_ms, indexes };
+        let node = self.client.home.node();
+        node.archive.advance(progress.clone(), node.applied_bytes.load(Ordering::Relaxed));
+        self.client.tell_peers(&Request::Progress(progress));
     }
 
-    /// Waits for the current cut and refuses others, so that a shutdown leaves no write barrier.
+    /// Waits for the current cut and refuses others, so that a shutdown leaves no group paused.
     pub async fn close(&self) {
-        // A barrier has expired by then.
+        // A pause has expired by then.
         let limit = self.client.home.node().config.leader_wait / 2;
         if let Ok(mut is_open) = timeout(limit, self.is_open.lock()).await {
             *is_open = false;

@@ -11,6 +11,8 @@ use crate::archive::name::{Coverage, Point, PointId};
 pub struct Catalog {
     points: BTreeMap<PointId, Point>,
     fulls: BTreeSet<PointId>,
+    /// The time of the latest lag marker.
+    lag_ms: u64,
     /// The points whose full backup exists, and every file since.
     restorable: BTreeSet<PointId>,
 }
@@ -34,6 +36,9 @@ impl Catalog {
         for name in names {
             catalog.points.extend(Point::parse(name).map(|point| (point.id, point)));
             catalog.fulls.extend(PointId::of_file(name).filter(|id| id.full_name() == *name));
+            if let Some(id) = PointId::of_file(name).filter(|id| id.lag_name() == *name) {
+                catalog.lag_ms = catalog.lag_ms.max(id.time_ms);
+            }
         }
         // For each point, the earliest ancestor after which no file is missing.
         let mut roots = BTreeMap::new();
@@ -53,13 +58,13 @@ impl Catalog {
         self.points.values().next_back().copied()
     }
 
-    /// The period from the first point to the last, restorable or not.
+    /// The period in which the cluster is known to have run, restorable or not.
     #[must_use]
     pub fn span(&self) -> Option<RangeInclusive<u64>> {
-        Some(self.points.keys().next()?.time_ms..=self.last()?.id.time_ms)
+        Some(self.points.keys().next()?.time_ms..=self.last()?.id.time_ms.max(self.lag_ms))
     }
 
-    /// The names of all files.
+    /// The names of all files with content.
     #[must_use]
     pub fn files(&self) -> Vec<String> {
         let fulls = self.fulls.iter().map(|id| id.full_name());

@@ -1,7 +1,7 @@
 //! The content of an archive's files, inside the blocks of the backup format.
 //!
 //! ```text
-//! content    "archive 1\n" | count u64 | position .. | item ..
+//! content    "archive 2\n" | count u64 | position .. | item ..
 //! position   group u64 | index u64 | cluster time u64           none in a full backup
 //! item       group u64 | index u64 | length u64 | bytes
 //! ```
@@ -19,7 +19,9 @@ use crate::about::About;
 use crate::reader::Reader;
 use crate::writer::Writer;
 
-const MAGIC: [u8; 10] = *b"archive 1\n";
+const MAGIC: [u8; 10] = *b"archive 2\n";
+/// The same layout, but no point has a prepared transaction, which its readers would not resolve.
+const FIRST_MAGIC: [u8; 10] = *b"archive 1\n";
 
 /// The largest item, which is also the largest message between nodes.
 const ITEM_BYTES_MAX: u64 = 64 << 20;
@@ -93,7 +95,7 @@ impl<'a> FileReader<'a> {
         let mut reader = Reader::open(source).map_err(io::Error::other)?;
         let mut magic = [0; MAGIC.len()];
         reader.read_exact(&mut magic)?;
-        if magic != MAGIC {
+        if magic != MAGIC && magic != FIRST_MAGIC {
             return Err(io::Error::other("it is not an archive's file, or needs a newer release"));
         }
         let mut positions = Positions::new();

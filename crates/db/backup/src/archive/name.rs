@@ -3,6 +3,7 @@
 //! ```text
 //! restore point   ID_PARENT_BASE.COVERAGE     `none` stands for no parent or base
 //! full backup     ID.full                     the point after which it began
+//! lag marker      ID.lag                      empty: the cluster ran, and the archive was behind
 //! id              TIME-NONCE                  milliseconds since 1970; a random number
 //! ```
 
@@ -33,6 +34,12 @@ impl PointId {
     #[must_use]
     pub fn full_name(self) -> String {
         format!("{self}.full")
+    }
+
+    /// The name of a marker that shows a gap at the end of the archive, up to this time.
+    #[must_use]
+    pub fn lag_name(self) -> String {
+        format!("{self}.lag")
     }
 }
 

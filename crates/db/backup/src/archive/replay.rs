@@ -9,7 +9,7 @@ use std::path::Path;
 use bytes::BytesMut;
 use engine::{Engine as _, EngineError, FjallEngine, Options, SnapshotSource, Union};
 use kv_core::batch::{PayloadHeader, Rules, take_payload_header};
-use kv_core::{Command, Stamp};
+use kv_core::{Command, Reply, Stamp, offline};
 use stdx::{ByteSize, GroupId, LogIndex};
 
 use crate::archive::file::{FileReader, Positions, Snapshot};
@@ -74,15 +74,11 @@ impl Replay {
     }
 
     /// Continues beyond the restore point of a single group, with the entries up to a date.
-    ///
-    /// If they end within a transaction of several entries, returns the date of its first. The
-    /// caller must then replay to that date instead.
     pub fn roll_forward(
         &mut self,
         mut file: FileReader<'_>,
         date_ms: u64,
-    ) -> Result<Option<u64>, ReplayError> {
-        let mut unfinished_since = None;
+    ) -> Result<(), ReplayError> {
         while let Some((group, index)) = file.advance()? {
             let found = self.groups.get_mut(&group);
             let (engine, target) = found.ok_or(ReplayError::Mismatch(group))?;
@@ -96,15 +92,11 @@ impl Replay {
                 if entry_ms >= date_ms {
                     break;
                 }
-                unfinished_since.get_or_insert(entry_ms);
             }
             engine.apply(index, engine.applied_term(), &file.item, None)?;
             *target = index;
-            if engine.view().machine().parts_since(u64::MAX).is_empty() {
-                unfinished_since = None;
-            }
         }
-        Ok(unfinished_since)
+        Ok(())
     }
 
     /// The size of the keys and values.
@@ -113,9 +105,10 @@ impl Replay {
         self.groups.values().map(|(engine, _)| engine.stats().data_bytes).sum()
     }
 
-    /// The merged snapshot of all groups, with the TTLs that were left at a date.
+    /// The merged snapshot of all groups, with the TTLs that were left at a date. It has all
+    /// of each transaction whose commit was recorded, and nothing of any other.
     pub fn snapshot(&self, date_ms: u64) -> Result<Box<dyn SnapshotSource>, ReplayError> {
-        let mut snapshots = Vec::new();
+        let (mut engines, mut machines) = (Vec::new(), Vec::new());
         for (group, (engine, target)) in &self.groups {
             if engine.applied() != *target {
                 return Err(ReplayError::Mismatch(*group));
@@ -123,18 +116,30 @@ impl Replay {
             if engine.view().is_restoring() {
                 return Err(ReplayError::Restoring);
             }
+            engines.push(engine);
+            machines.push(engine.view().machine().clone());
+        }
+        offline::resolve(&machines, |nth, command| run_at(engines[nth], date_ms, command))?;
+        let mut snapshots = Vec::new();
+        for engine in engines {
             // The time of an idle group is that of its last entry.
-            let count_ms = engine.view().time().count_at(date_ms.cast_signed());
-            let stamp = Stamp { now_ms: count_ms.try_into().unwrap_or(0), calendar_ahead_ms: None };
-            let mut tick = BytesMut::new();
-            PayloadHeader { rules: Rules::NEWEST, stamp }.encode(&mut tick);
-            Command::Tick.encode(&mut tick);
-            engine.apply(target.next(), engine.applied_term(), &tick, None)?;
+            run_at(engine, date_ms, &Command::Tick)?;
             while engine.view().machine().remap().is_some() {
-                engine.apply(engine.applied().next(), engine.applied_term(), &tick, None)?;
+                run_at(engine, date_ms, &Command::Tick)?;
             }
             snapshots.push(engine.snapshot()?);
         }
         Ok(Box::new(Union::open(snapshots)?))
     }
+}
+
+/// Applies a command as the next entry.
+fn run_at(engine: &FjallEngine, date_ms: u64, command: &Command<'_>) -> Result<Reply, EngineError> {
+    let count_ms = engine.view().time().count_at(date_ms.cast_signed());
+    let stamp = Stamp { now_ms: count_ms.try_into().unwrap_or(0), calendar_ahead_ms: None };
+    let (mut entry, mut replies) = (BytesMut::new(), Vec::new());
+    PayloadHeader { rules: Rules::NEWEST, stamp }.encode(&mut entry);
+    command.encode(&mut entry);
+    engine.apply(engine.applied().next(), engine.applied_term(), &entry, Some(&mut replies))?;
+    Ok(replies.pop().unwrap_or(Reply::Nil))
 }

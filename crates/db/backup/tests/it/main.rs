@@ -4,6 +4,7 @@
 #![expect(clippy::cast_possible_truncation, reason = "any bytes will do")]
 
 mod archive;
+mod replay;
 
 use std::io::{Read as _, Write as _};
 

@@ -12,6 +12,22 @@ use testkit::{DEADLINE, eventually};
 use crate::cluster::{Cluster, connect};
 use crate::stores::{FAIL_AFTERWARDS, Store};
 
+const URL: &str = "s3://data/archive";
+
+/// A store, and the switch that makes it refuse all requests.
+fn unreliable_store() -> (Store, Arc<AtomicBool>) {
+    let is_down = Arc::new(AtomicBool::new(false));
+    let seen = Arc::clone(&is_down);
+    let store = Store::start(move |request| {
+        // The client would retry other failures, with pauses.
+        if seen.load(Ordering::SeqCst) {
+            request.headers.remove("authorization");
+        }
+        true
+    });
+    (store, is_down)
+}
+
 fn archiving(flags: &str) -> Cluster {
     let flags = format!("--archive archive --archive-interval 100ms {flags}");
     let cluster = Cluster::start(1, &flags, Vec::new());
@@ -45,7 +61,7 @@ fn a_restore_undoes_a_flush_and_keeps_the_last_write_before_it() {
     }
     // The restores are in the archive too.
     cluster.until_archived("archive", cluster.now());
-    cluster.run("restore archive --to latest --output copy").unwrap();
+    assert!(!cluster.run("restore archive --to latest --output copy").unwrap().contains("a gap"));
     assert!(cluster.run("backup dump copy").unwrap().contains("\"session\""));
     cluster.refuses("restore archive --to latest", "holds 2 keys");
     cluster.refuses("restore archive --to latest --output copy", "exists");
@@ -77,6 +93,7 @@ fn damaged_and_missing_files_are_named_and_never_restored() {
     }
     fs::remove_file(file).unwrap();
     let (_, lost) = cluster.periods("archive", "gap")[0];
+    assert!(cluster.run("restore archive --to latest --output copy").unwrap().contains("a gap"));
     // The next archiver notices, and takes a full backup.
     cluster.restart(0);
     cluster.until_archived("archive", cluster.now());
@@ -122,16 +139,7 @@ fn retention_deletes_old_files_and_the_rest_is_restored() {
 
 #[test]
 fn an_outage_of_the_store_loses_nothing_until_the_backlog_is_full() {
-    const URL: &str = "s3://data/archive";
-    let is_down = Arc::new(AtomicBool::new(false));
-    let seen = Arc::clone(&is_down);
-    let store = Store::start(move |request| {
-        // The client would retry other failures, with pauses.
-        if seen.load(Ordering::SeqCst) {
-            request.headers.remove("authorization");
-        }
-        true
-    });
+    let (store, is_down) = unreliable_store();
     let flags = format!(
         "--archive {URL} --archive-interval 200ms --archive-backlog 16MiB --checkpoint-log 1MiB"
     );
@@ -149,13 +157,55 @@ fn an_outage_of_the_store_loses_nothing_until_the_backlog_is_full() {
         time
     };
     let short = outage(10, &|| metric("checkpoints_total") > 0.0);
-    assert!(cluster.periods(URL, "gap").is_empty());
+    eventually("no gap", || cluster.periods(URL, "gap").is_empty());
     let archived = metric("raft_applied_index");
     let long = outage(30, &|| metric("raft_first_index") > archived + 10.0);
     assert_eq!(cluster.periods(URL, "gap").len(), 1);
     cluster.refuses(&format!("restore {URL} --to {long}"), "in a gap");
     cluster.rewind(URL, short);
     assert_eq!(cluster.ask::<i32>("STRLEN 0"), 1 << 20);
+}
+
+#[test]
+fn several_groups_are_restored_to_a_time_in_an_outage_that_outlasted_the_archiver() {
+    let (store, is_down) = unreliable_store();
+    let flags = format!("--archive {URL} --archive-interval 200ms");
+    let mut cluster = Cluster::start(3, &flags, store.environment());
+    cluster.run("shard join 2 --timeout 60").unwrap();
+    cluster.until_archived(URL, cluster.now());
+    is_down.store(true, Ordering::SeqCst);
+    cluster.ask::<()>("MSET a 1 b 1");
+    // Without points, this period would be a gap.
+    let time = Timestamp(cluster.now().0 + 10_000);
+    let leader = cluster.leader();
+    eventually("a lag", || cluster.metric(leader, "archive_lag_seconds") > Some(10.0));
+    eventually("that time", || cluster.now().0 > time.0 + 1_000);
+    cluster.ask::<()>("MSET a 2 b 2");
+    cluster.nodes[leader] = None;
+    cluster.leader();
+    cluster.restart(leader);
+    is_down.store(false, Ordering::SeqCst);
+    cluster.until_archived(URL, cluster.now());
+    cluster.rewind(URL, time);
+    assert_eq!(cluster.ask::<Vec<i32>>("MGET a b"), [1, 1]);
+}
+
+#[test]
+fn a_group_without_a_majority_shows_as_lag_and_as_a_gap_at_the_end() {
+    let mut cluster = Cluster::start(3, "--archive archive --archive-interval 200ms", Vec::new());
+    cluster.run("shard join 2 --nodes 3 --timeout 60").unwrap();
+    cluster.until_archived("archive", cluster.now());
+    cluster.nodes[2] = None;
+    cluster.ask::<()>("SET b 1");
+    let written = cluster.now();
+    eventually("a gap", || cluster.periods("archive", "gap").iter().any(|it| it.1 > written));
+    eventually("a lag", || (0..2).all(|it| cluster.metric(it, "archive_lag_seconds") > Some(10.0)));
+    let output = cluster.run("restore archive --to latest --output early").unwrap();
+    assert!(output.contains("warning: the archive ends in a gap"), "{output}");
+    cluster.restart(2);
+    cluster.until_archived("archive", written);
+    cluster.run("restore archive --to latest --output late").unwrap();
+    assert!(cluster.run("backup dump late").unwrap().contains("\"b\""));
 }
 
 #[test]

@@ -4,6 +4,9 @@
 //! real object store.
 
 use std::collections::BTreeSet;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
@@ -12,11 +15,15 @@ use std::{env, thread};
 use backup::archive::Timestamp;
 use redis::Pipeline;
 use stdx::Prng;
-use testkit::eventually;
+use testkit::{DEADLINE, eventually};
 
 use crate::cluster::{Cluster, connect};
 
 const RESTORES: usize = 100;
+/// Those of them whose time is during a staged transaction.
+const STAGED_RESTORES: usize = 12;
+/// The increments, and the decrements, of a staged transfer: together they exceed an entry.
+const STAGED_AMOUNT: i64 = 33_000;
 const ACCOUNTS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 /// Consecutive numbers go to these sets in turn, which are in different groups.
 const SETS: [&str; 4] = ["{a}set", "{b}set", "{c}set", "{d}set"];
@@ -78,10 +85,31 @@ fn now_ms() -> u64 {
     UNIX_EPOCH.elapsed().unwrap().as_millis().try_into().unwrap()
 }
 
+/// Runs a transfer that is staged, and returns the period of its `EXEC`.
+fn staged_transfer(cluster: &Cluster) -> Range<u64> {
+    let mut stream = TcpStream::connect(("127.0.0.1", cluster.port)).unwrap();
+    stream.set_read_timeout(Some(DEADLINE)).unwrap();
+    let mut replies = BufReader::new(stream.try_clone().unwrap()).lines();
+    let mut send = |line: &str, count: usize| {
+        stream.write_all(format!("{line}\r\n").repeat(count).as_bytes()).unwrap();
+        replies.nth(count - 1).unwrap().unwrap()
+    };
+    send("MULTI", 1);
+    for line in ["DECR {a}staged", "INCR {b}staged"] {
+        (0..STAGED_AMOUNT / 1_000).for_each(|_| assert_eq!(send(line, 1_000), "+QUEUED"));
+    }
+    let began = cluster.now();
+    assert_eq!(send("EXEC", 1), format!("*{}", 2 * STAGED_AMOUNT));
+    began.0..cluster.now().0
+}
+
 /// Checks the invariants, and returns the count of the consecutive numbers.
 fn check(cluster: &Cluster, time: Timestamp) -> usize {
     let balances: Vec<Option<i64>> = cluster.ask(&format!("MGET {}", ACCOUNTS.join(" ")));
     assert_eq!(balances.iter().flatten().sum::<i64>(), 0, "{time}: {balances:?}");
+    let staged = cluster.ask::<[Option<i64>; 2]>("MGET {a}staged {b}staged");
+    let [paid, received] = staged.map(Option::unwrap_or_default);
+    assert_eq!([paid + received, received % STAGED_AMOUNT], [0, 0], "{time}: {staged:?}");
     let ordered = cluster.ask::<Option<usize>>("GET {a}jobs").unwrap_or(0);
     let jobs =
         ["{d}done", "{b}queue"].map(|it| cluster.ask::<Vec<usize>>(&format!("LRANGE {it} 0 -1")));
@@ -93,7 +121,8 @@ fn check(cluster: &Cluster, time: Timestamp) -> usize {
 }
 
 /// Starts with one group, and ends with four. No node has replicas of both groups 4 and 5.
-fn inject_faults(cluster: &mut Cluster, location: &str, load: &Load) {
+/// Returns the periods of the staged transfers.
+fn inject_faults(cluster: &mut Cluster, location: &str, load: &Load) -> [Range<u64>; 2] {
     let advance = |cluster: &Cluster| {
         load.until_progress();
         cluster.until_archived(location, Timestamp(now_ms()));
@@ -103,7 +132,10 @@ fn inject_faults(cluster: &mut Cluster, location: &str, load: &Load) {
         cluster.run(&format!("shard {words} --timeout 60")).unwrap();
     };
     advance(cluster);
+    let unsharded = staged_transfer(cluster);
     change(cluster, "join 2 --count 2");
+    advance(cluster);
+    let sharded = staged_transfer(cluster);
     change(cluster, "move 2000-9000 3 --detach");
     cluster.restart(cluster.leader());
     change(cluster, "leave 2");
@@ -116,6 +148,7 @@ fn inject_faults(cluster: &mut Cluster, location: &str, load: &Load) {
     change(cluster, "join 5 --nodes 1 --detach");
     (0..3).for_each(|node| cluster.restart(node));
     advance(cluster);
+    [unsharded, sharded]
 }
 
 #[test]
@@ -132,7 +165,7 @@ fn every_restored_time_is_one_instant_of_all_groups() {
         let (load, port, prng) = (Arc::clone(&load), cluster.port, prng.split());
         thread::spawn(move || load.run(client, port, prng))
     });
-    inject_faults(&mut cluster, &location, &load);
+    let staged = inject_faults(&mut cluster, &location, &load);
     load.is_over.store(true, Ordering::SeqCst);
     clients.into_iter().for_each(|client| client.join().unwrap());
     cluster.until_archived(&location, Timestamp(now_ms() + CLOCK_ERROR_MS));
@@ -143,8 +176,11 @@ fn every_restored_time_is_one_instant_of_all_groups() {
     let (ranges, sent_ms) = (target.periods(&location, "restorable"), load.sent_ms.lock().unwrap());
     let times = Vec::from_iter(ranges.iter().flat_map(|(from, to)| from.0..=to.0).map(Timestamp));
     let mut states = BTreeSet::new();
-    for _ in 0..RESTORES {
-        let time = *prng.choose(&times).unwrap();
+    for nth in 0..RESTORES {
+        let time = match nth < STAGED_RESTORES {
+            true => Timestamp(prng.range(staged[nth % 2].clone())),
+            false => *prng.choose(&times).unwrap(),
+        };
         target.rewind(&location, time);
         let count = check(&target, time);
         assert!(sent_ms[..count].iter().all(|it| *it <= time.0 + CLOCK_ERROR_MS), "{time}");
@@ -155,4 +191,5 @@ fn every_restored_time_is_one_instant_of_all_groups() {
     let latest = *times.last().unwrap();
     target.rewind(&location, latest);
     assert!(check(&target, latest) as u64 >= load.done[3].load(Ordering::SeqCst));
+    assert!(target.ask::<Option<i64>>("GET {b}staged") >= Some(STAGED_AMOUNT));
 }

@@ -1,4 +1,4 @@
-//! Continuous archiving: a thread of every node, which works while it leads the home group.
+//! Continuous archiving: two threads of every node, which work while it leads the home group.
 //!
 //! See [`backup::archive`] for the files, and why archivers need no lock.
 
@@ -6,10 +6,10 @@ mod chain;
 mod files;
 pub(crate) mod settings;
 
-use std::thread;
+use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Error, Result};
 use backup::About;
 use kv::api::{ArchiveSource, Handle};
 
@@ -20,12 +20,12 @@ use settings::ArchiveSettings;
 
 /// The longest time between two checks of the leadership.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The interval grows, at most to twice its length, to stay this much longer than a write barrier.
-const INTERVAL_PER_BARRIER: u32 = 50;
-/// Whatever the interval, writes then run for this multiple of the barrier, or they could starve.
-const PAUSE_PER_BARRIER: u32 = 4;
-/// The part of an attempt that can have blocked writes: by default a barrier then expires.
-const BARRIER_MAX: Duration = Duration::from_secs(1);
+/// The interval grows, at most to twice its length, to stay this much longer than writes wait.
+const INTERVAL_PER_BLOCKED: u32 = 50;
+/// Whatever the interval, writes then run for this multiple of their wait, or they could starve.
+const REST_PER_BLOCKED: u32 = 2;
+/// The part of an attempt that can have blocked writes: by default their pause then expires.
+const BLOCKED_MAX: Duration = Duration::from_secs(1);
 /// A chain is given up after this many discontinuities. One may be due to a node's restart.
 const DISCONTINUITIES_MAX: u32 = 5;
 /// Failures are logged once they have outlasted an election, and then once per period.
@@ -38,11 +38,12 @@ pub(crate) fn start(handle: &Handle, settings: ArchiveSettings) -> Result<Option
     let source = handle.admin().archive_source(settings.archive_backlog);
     let node = handle.monitor().node_id().get();
     let archiver = Archiver { source: source.clone(), root, settings, node };
-    let spawned = thread::Builder::new().name("archive".to_owned()).spawn(move || archiver.run());
-    spawned.context("cannot start the archiver")?;
+    let uploader = archiver.clone().spawn("archive", Archiver::store_points)?;
+    archiver.spawn("archive-cuts", move |it| it.take_cuts(&uploader))?;
     Ok(Some(source))
 }
 
+#[derive(Clone)]
 struct Archiver {
     source: ArchiveSource,
     root: Folder,
@@ -50,7 +51,7 @@ struct Archiver {
     node: u64,
 }
 
-/// The failures since the last stored point.
+/// A thread's failures since its last success.
 #[derive(Default)]
 struct Failures {
     count: u32,
@@ -60,42 +61,66 @@ struct Failures {
 }
 
 impl Archiver {
-    fn run(&self) {
-        loop {
-            self.lead();
-            thread::sleep(POLL_INTERVAL);
-        }
+    /// Starts a thread that does `work` whenever this node becomes the leader.
+    fn spawn(self, name: &str, work: impl Fn(&Self) + Send + 'static) -> Result<Thread> {
+        let spawned = thread::Builder::new().name(name.to_owned()).spawn::<_, ()>(move || {
+            loop {
+                work(&self);
+                thread::sleep(POLL_INTERVAL);
+            }
+        });
+        Ok(spawned.context("cannot start the archiver")?.thread().clone())
     }
 
-    /// Archives for as long as this node leads.
-    fn lead(&self) {
-        let interval = self.settings.archive_interval;
-        let (mut chain, mut failures, mut due) = (None, Failures::default(), Instant::now());
+    /// Waits until a time. Returns false as soon as this node does not lead.
+    fn leads_at(&self, due: Instant) -> bool {
         while self.source.is_leader() {
+            let Some(left) = due.checked_duration_since(Instant::now()) else { return true };
+            thread::sleep(POLL_INTERVAL.min(left));
+        }
+        false
+    }
+
+    /// Queues a cut per interval. It never calls the store, so an outage of that leaves no gap.
+    fn take_cuts(&self, uploader: &Thread) {
+        let interval = self.settings.archive_interval;
+        let (mut failures, mut due) = (Failures::default(), Instant::now());
+        while self.leads_at(due) && self.source.cluster_id().is_some() {
             let now = Instant::now();
-            if now < due && !chain.as_ref().is_some_and(Chain::is_starting) {
-                thread::sleep(POLL_INTERVAL.min(due - now));
-                continue;
-            }
-            match self.step(&mut chain, &mut failures) {
-                Ok(blocked) => {
-                    due = now + (blocked * INTERVAL_PER_BARRIER).clamp(interval, 2 * interval);
-                    due = due.max(Instant::now() + blocked.min(BARRIER_MAX) * PAUSE_PER_BARRIER);
-                    if std::mem::take(&mut failures).was_logged {
-                        tracing::info!(target: LOG_TARGET, "archiving works again");
-                    }
+            match self.source.groups().and_then(|groups| self.source.cut(groups)) {
+                Ok(cut) => {
+                    due = now + (cut.blocked * INTERVAL_PER_BLOCKED).clamp(interval, 2 * interval);
+                    due = due.max(Instant::now() + cut.blocked.min(BLOCKED_MAX) * REST_PER_BLOCKED);
+                    self.source.queue(cut);
+                    uploader.unpark();
+                    failures.clear();
                 }
                 Err(error) => {
-                    failures.record(&error, now, self.root.location());
-                    let blocked = now.elapsed().min(BARRIER_MAX);
-                    let pause = blocked * (failures.count - 1).min(PAUSE_PER_BARRIER);
-                    due = Instant::now() + pause.max(interval * failures.count.min(8) / 8);
+                    failures.record(&Error::msg(error), now, self.root.location());
+                    let blocked = now.elapsed().min(BLOCKED_MAX);
+                    let rest = blocked * (failures.count - 1).min(REST_PER_BLOCKED);
+                    due = Instant::now() + rest.max(failures.backoff(interval));
                 }
             }
         }
     }
 
-    fn step(&self, chain: &mut Option<Chain>, failures: &mut Failures) -> Result<Duration> {
+    fn store_points(&self) {
+        let (mut chain, mut failures, mut due) = (None, Failures::default(), Instant::now());
+        while self.leads_at(due) {
+            let now = Instant::now();
+            match self.step(&mut chain, &mut failures) {
+                Ok(true) => failures.clear(),
+                Ok(false) => thread::park_timeout(POLL_INTERVAL),
+                Err(error) => {
+                    failures.record(&error, now, self.root.location());
+                    due = Instant::now() + failures.backoff(self.settings.archive_interval);
+                }
+            }
+        }
+    }
+
+    fn step(&self, chain: &mut Option<Chain>, failures: &mut Failures) -> Result<bool> {
         let starts_over = failures.discontinuities >= DISCONTINUITIES_MAX;
         if let Some(chain) = chain.as_mut().filter(|_| !starts_over) {
             return chain.extend(failures.count > 0);
@@ -113,7 +138,17 @@ impl Archiver {
 }
 
 impl Failures {
-    fn record(&mut self, error: &anyhow::Error, began: Instant, location: &str) {
+    fn clear(&mut self) {
+        if std::mem::take(self).was_logged {
+            tracing::info!(target: LOG_TARGET, "archiving works again");
+        }
+    }
+
+    fn backoff(&self, interval: Duration) -> Duration {
+        interval * self.count.min(8) / 8
+    }
+
+    fn record(&mut self, error: &Error, began: Instant, location: &str) {
         self.count = self.count.saturating_add(1);
         self.discontinuities += u32::from(error.is::<Discontinuity>());
         let due = self.warning_due.get_or_insert(began + WARNING_DELAY);

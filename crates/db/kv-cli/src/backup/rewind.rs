@@ -96,7 +96,15 @@ fn rewind(root: &Folder, args: &RewindArgs, cancel: &Cancel) -> Result<Rewound> 
         note!("restoring {path}");
         return Ok((Place::new(&path)?, None));
     }
-    let (folder, mut plan) = choose(root, &listing, time)?;
+    let (folder, plan, end_ms) = choose(root, &listing, time)?;
+    if time.is_none() && end_ms > plan.time_ms {
+        note!(
+            "warning: the archive ends in a gap: the cluster ran until {} or later, but its writes \
+             after {} cannot be restored",
+            Timestamp(end_ms),
+            Timestamp(plan.time_ms)
+        );
+    }
     note!("replaying {} to {}", folder.location(), Timestamp(plan.time_ms));
     let parent = args.scratch_dir.clone().unwrap_or_else(env::temp_dir);
     let scratch = TempDir::with_prefix_in("kontiki-restore-", &parent).with_context(|| {
@@ -105,28 +113,23 @@ fn rewind(root: &Folder, args: &RewindArgs, cancel: &Cancel) -> Result<Rewound> 
     let private = scratch.path().join("data");
     files::make_private_dir(&private)?;
     let place = output.unwrap_or_else(|| Place::File(private.join("backup")));
-    while let Some(earlier) =
-        replay(folder, &plan, TempDir::new_in(&private)?.path(), &place, cancel)?
-    {
-        note!("a large transaction was in flight: replaying to its start, {}", Timestamp(earlier));
-        plan.time_ms = earlier;
-    }
+    replay(folder, &plan, TempDir::new_in(&private)?.path(), &place, cancel)?;
     Ok((place, Some(scratch)))
 }
 
-/// The one archive that has the time. A new cluster may already archive beside the one that it
-/// replaces, so the most recent archive is not a safe guess.
+/// The one archive that has the time, and its end. A new cluster may already archive beside the one
+/// that it replaces, so the most recent archive is not a safe guess.
 fn choose<'a>(
     root: &Folder,
     listing: &'a Listing,
     time: Option<Timestamp>,
-) -> Result<(&'a Folder, Plan)> {
+) -> Result<(&'a Folder, Plan, u64)> {
     let plans = listing.archives.iter().filter_map(|(folder, catalog)| {
         let latest = *catalog.ranges().last()?.end();
-        Some((folder, catalog.plan(time.map_or(latest, |it| it.0))?))
+        Some((folder, catalog.plan(time.map_or(latest, |it| it.0))?, *catalog.span()?.end()))
     });
     let mut plans: Vec<_> = plans.collect();
-    let folders = Vec::from_iter(plans.iter().map(|(folder, _)| folder.location())).join(", ");
+    let folders = Vec::from_iter(plans.iter().map(|(folder, ..)| folder.location())).join(", ");
     ensure!(
         plans.len() <= 1,
         Hint::new(
@@ -152,15 +155,9 @@ fn unavailable(root: &Folder, listing: &Listing, time: Option<Timestamp>) -> any
     anyhow!(Hint::new(message, hint))
 }
 
-/// Writes the backup, or returns an earlier time to replay to: see [`Replay::roll_forward`].
-fn replay(
-    folder: &Folder,
-    plan: &Plan,
-    dir: &Path,
-    place: &Place,
-    cancel: &Cancel,
-) -> Result<Option<u64>> {
-    let (mut target, mut earlier) = (None, None);
+/// Writes the backup.
+fn replay(folder: &Folder, plan: &Plan, dir: &Path, place: &Place, cancel: &Cancel) -> Result<()> {
+    let mut target = None;
     read_files(folder, &plan.files[plan.files.len() - 1..], cancel, &mut |file| {
         target = Some((About { made_ms: plan.time_ms, ..file.about().clone() }, file.positions));
         Ok(())
@@ -169,19 +166,15 @@ fn replay(
     let mut replay = Replay::new(dir, &positions)?;
     read_files(folder, &plan.files, cancel, &mut |file| Ok(replay.apply(file)?))?;
     read_files(folder, plan.partial.as_slice(), cancel, &mut |file| {
-        earlier = replay.roll_forward(file, plan.time_ms)?;
-        Ok(())
+        Ok(replay.roll_forward(file, plan.time_ms)?)
     })?;
-    if earlier.is_some() {
-        return Ok(earlier);
-    }
     let mut snapshot = Cancellable(replay.snapshot(plan.time_ms)?, cancel);
     let mut chunks = iter::from_fn(|| {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         let read = snapshot.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut chunk);
         read.map(|count| (count > 0).then(|| Bytes::from(chunk))).transpose()
     });
-    write_chunks(place, false, replay.data_bytes(), &about, &mut chunks, cancel).map(|_| None)
+    write_chunks(place, false, replay.data_bytes(), &about, &mut chunks, cancel).map(drop)
 }
 
 /// Visits an archive's files in order. Most are small, so objects are fetched concurrently.

@@ -1,6 +1,5 @@
 //! Sends an archiver's requests to the nodes that can answer them.
 
-use core::sync::atomic::Ordering;
 use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +11,7 @@ use stdx::{GroupId, LogIndex, NodeId};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::archive::request::{ArchiveError, GroupState, Progress, Request, take_all, take_index};
+use crate::archive::request::{ArchiveError, GroupState, Request, take_all, take_index};
 use crate::archive::session::Session;
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
@@ -41,9 +40,9 @@ impl Link {
         request: Request,
     ) -> Boxed<'a, Result<Bytes, ArchiveError>> {
         let limit = match request {
-            Request::States(_) | Request::Progress(_) => home.node().config.leader_wait,
             Request::Entries { .. } => home.node().config.execute_timeout,
             Request::Snapshot { .. } | Request::Chunk => SNAPSHOT_TIMEOUT,
+            _ => home.node().config.leader_wait,
         };
         Box::pin(async move { timeout(limit, self.exchange(home, request)).await? })
     }
@@ -80,7 +79,11 @@ impl Client {
     }
 
     /// Reads each group's state linearizably, with one request per node.
-    pub(super) async fn states(&self, groups: &[GroupId]) -> Result<States, ArchiveError> {
+    pub(super) async fn states(
+        &self,
+        groups: &[GroupId],
+        request: fn(Vec<GroupId>) -> Request,
+    ) -> Result<States, ArchiveError> {
         let mut shares = BTreeMap::<NodeId, Vec<GroupId>>::new();
         for group in groups {
             let hosts = self.hosts(*group);
@@ -90,11 +93,15 @@ impl Client {
         }
         let (mut asked, mut states) = (JoinSet::new(), States::new());
         for (node, groups) in shares {
-            let (client, request) = (self.clone(), Request::States(groups.clone()));
+            let (client, request) = (self.clone(), request(groups.clone()));
             asked.spawn(async move { (groups, client.ask(node, request).await) });
         }
+        // One node's failure must not cancel the request that resumes another.
+        let mut answers = Vec::new();
         while let Some(answered) = asked.join_next().await {
-            let (groups, reply) = answered?;
+            answers.push(answered?);
+        }
+        for (groups, reply) in answers {
             let mut reply = reply?;
             for group in groups {
                 states.insert(group, GroupState::decode(&mut reply)?);
@@ -138,12 +145,11 @@ impl Client {
         Err(failure)
     }
 
-    /// Does not wait for the peers: one that misses this only retains more log.
-    pub(super) fn announce(&self, progress: &Progress) {
+    /// Does not wait for the peers: one that misses this retains more log, or knows fewer cuts.
+    pub(super) fn tell_peers(&self, request: &Request) {
         let own = self.home.node();
-        own.archive.advance(progress.clone(), own.applied_bytes.load(Ordering::Relaxed));
         for node in self.hosts(HOME_GROUP).into_iter().filter(|it| *it != own.identity.node) {
-            let (client, request) = (self.clone(), Request::Progress(progress.clone()));
+            let (client, request) = (self.clone(), request.clone());
             self.home.transport.spawn(async move {
                 if let Err(error) = client.ask(node, request).await {
                     tracing::debug!("cannot announce a restore point: {error}");

@@ -1,65 +1,49 @@
-//! Consistent cuts: each group's log position at an instant without a prepared transaction.
+//! Consistent cuts: each group's log position at one instant.
 //!
-//! The cheapest method that succeeds is used:
+//! Positions that two rounds of linearizable reads agree on were current together (a double
+//! collect). Under load they differ, so the leaders pause their proposals between two more rounds.
+//! Safety does not depend on that pause. Transactions may be in any phase, because a restore
+//! resolves them: see [`kv_core::offline`].
 //!
-//! 1. One read, if the home group has all slots.
-//! 2. A double collect: positions that two rounds of reads agree on were current together.
-//! 3. A read under a write barrier.
-//!
-//! The reads come first also because a barrier would make healthy groups wait for a failed one.
+//! There is no cut while a group has no reachable majority. Its last position cannot stand in: the
+//! unreachable replicas may have acknowledged later writes, on which those of other groups depend.
 
 use core::time::Duration;
-use std::collections::BTreeMap;
 
 use stdx::GroupId;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use crate::archive::client::{Client, States};
-use crate::archive::request::{ArchiveError, GroupState};
+use crate::archive::request::{ArchiveError, Cut, GroupState, Request};
 use crate::ids::HOME_GROUP;
-use crate::shards::client::GroupClient;
 use crate::shards::controller::Controller;
 use crate::shards::state::with_data;
 
-/// The state of the cluster at one instant. Internal.
-#[derive(Debug)]
-pub struct Cut {
-    /// The cluster's date just after that instant.
-    pub date_ms: u64,
-    /// Every group with data.
-    pub groups: BTreeMap<GroupId, GroupState>,
-    /// How long some writes may have waited for it.
-    pub blocked: Duration,
-}
-
 pub(super) async fn groups(client: &Client) -> Result<Vec<GroupId>, ArchiveError> {
-    if !has(&client.states(&[HOME_GROUP]).await?, GroupState::LACKS_SLOTS) {
+    if !has(&client.states(&[HOME_GROUP], Request::States).await?, GroupState::LACKS_SLOTS) {
         return Ok(vec![HOME_GROUP]);
     }
     configured(client).await
 }
 
 pub(super) async fn take(client: &Client, groups: &[GroupId]) -> Result<Cut, ArchiveError> {
-    let mut states = client.states(groups).await?;
-    let mut is_stable = groups.len() == 1;
-    if !is_stable {
-        let again = client.states(groups).await?;
-        is_stable = again.values().zip(states.values()).all(|(new, old)| new.index == old.index);
+    // These reads come first also so that healthy groups do not pause for a failed one.
+    let mut states = client.states(groups, Request::States).await?;
+    let mut blocked = Duration::ZERO;
+    if groups.len() > 1
+        && !has(&states, GroupState::RESTORING)
+        && !agree(&states, &client.states(groups, Request::States).await?)
+    {
+        let began = Instant::now();
+        let paused = client.states(groups, Request::Pause).await;
+        // Even after a failure, because writes may be waiting.
+        states = client.states(groups, Request::Resume).await?;
+        refuse(!agree(&paused?, &states), "the groups did not pause at the same time")?;
+        blocked = began.elapsed();
     }
     refuse(has(&states, GroupState::RESTORING), "a backup is being restored")?;
-    // Only routed writes wait for a barrier, and those of a single group are not routed.
-    let unfinished = if groups.len() == 1 { GroupState::PREPARED } else { GroupState::STUCK };
-    refuse(has(&states, unfinished), "a large or cross-shard transaction is unfinished")?;
-    let (began, is_prepared) = (Instant::now(), has(&states, GroupState::PREPARED));
-    if is_prepared || !is_stable {
-        let mut held = under_barrier(client, groups, is_prepared).await?;
-        if held.is_none() && !is_prepared {
-            held = under_barrier(client, groups, true).await?;
-        }
-        states = held.ok_or_else(|| ArchiveError::new("the write barrier did not hold"))?;
-    }
     // Rounded up, so that a time before the instant never selects it.
-    let (date_ms, blocked) = (client.home.replica.date_ms() + 1, began.elapsed());
+    let date_ms = client.home.replica.date_ms() + 1;
     let is_incomplete = match groups {
         [_] => has(&states, GroupState::LACKS_SLOTS),
         _ => configured(client).await?.iter().any(|group| !states.contains_key(group)),
@@ -68,34 +52,12 @@ pub(super) async fn take(client: &Client, groups: &[GroupId]) -> Result<Cut, Arc
     Ok(Cut { date_ms, groups: states, blocked })
 }
 
-/// Reads the states while no group writes. `None` if the barrier did not hold. Unless it `drains`
-/// the prepared transactions group by group, it takes one round, and fails if there is one.
-async fn under_barrier(
-    client: &Client,
-    groups: &[GroupId],
-    drains: bool,
-) -> Result<Option<States>, ArchiveError> {
-    let (cluster, id) = (GroupClient::new(&client.home), stdx::random_id().to_le_bytes());
-    // If this node fails, the barrier expires before a blocked write gives up.
-    let limit = cluster.node.config.leader_wait / 2;
-    let read = async {
-        if drains {
-            cluster.settle_for(&id, groups, limit).await?;
-        }
-        if !cluster.block_writes(&id, groups, limit).await? {
-            return Ok(None);
-        }
-        client.states(groups).await.map(Some)
-    };
-    let states = timeout(limit, read).await;
-    // Even after a failure, because writes may be waiting.
-    let has_held = cluster.resume(&id, groups).await?;
-    let states = states.unwrap_or(Ok(None))?;
-    Ok(states.filter(|it| has_held && !has(it, GroupState::PREPARED | GroupState::RESTORING)))
-}
-
 async fn configured(client: &Client) -> Result<Vec<GroupId>, ArchiveError> {
     Ok(with_data(&Controller::new(&client.home).certain_shards().await?.configuration))
+}
+
+fn agree(first: &States, second: &States) -> bool {
+    first.values().zip(second.values()).all(|(old, new)| old.index == new.index)
 }
 
 fn has(states: &States, flags: u64) -> bool {

@@ -6,9 +6,13 @@
 //! 3 snapshot   group | from                       index
 //! 4 chunk                                         the next bytes of that snapshot
 //! 5 progress   restorable | age | length u32 | name | (group | index) ..
+//! 6 pause      group ..                           as 1, after pausing their proposals
+//! 7 resume     group ..                           as 1, before resuming them
+//! 8 cut        date | (group | state as in 1) ..
 //! ```
 
 use core::fmt;
+use core::time::Duration;
 use std::collections::BTreeMap;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
@@ -53,10 +57,6 @@ pub struct GroupState {
 impl GroupState {
     /// Some slots are served elsewhere.
     pub(super) const LACKS_SLOTS: u64 = 1;
-    /// A cross-shard transaction is prepared.
-    pub(super) const PREPARED: u64 = 2;
-    /// One is so old or so large that a write barrier would not drain it.
-    pub(super) const STUCK: u64 = 4;
     /// A backup is being restored.
     pub(super) const RESTORING: u64 = 8;
 
@@ -70,6 +70,17 @@ impl GroupState {
     }
 }
 
+/// The state of the cluster at one instant. Internal.
+#[derive(Clone, Debug)]
+pub struct Cut {
+    /// The cluster's date just after that instant.
+    pub date_ms: u64,
+    /// Every group with data.
+    pub groups: BTreeMap<GroupId, GroupState>,
+    /// How long some writes may have waited for it, if this node took it.
+    pub blocked: Duration,
+}
+
 /// The latest point in the archive.
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
@@ -80,22 +91,23 @@ pub(crate) struct Progress {
     pub(super) indexes: BTreeMap<GroupId, LogIndex>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Request {
     States(Vec<GroupId>),
     Entries { group: GroupId, from: LogIndex, to: LogIndex },
     Snapshot { group: GroupId, from: LogIndex },
     Chunk,
     Progress(Progress),
+    Pause(Vec<GroupId>),
+    Resume(Vec<GroupId>),
+    Cut(Cut),
 }
 
 impl Request {
     pub(super) fn encode(&self) -> BytesMut {
         let mut buf = BytesMut::new();
         match self {
-            Self::States(groups) => {
-                put(&mut buf, [1].into_iter().chain(groups.iter().map(|it| it.get())));
-            }
+            Self::States(groups) => put_groups(&mut buf, 1, groups),
             Self::Entries { group, from, to } => {
                 put(&mut buf, [2, group.get(), from.get(), to.get()]);
             }
@@ -105,6 +117,15 @@ impl Request {
                 put(&mut buf, [5, u64::from(*is_restorable), *age_ms]);
                 put_chunk(&mut buf, point);
                 put(&mut buf, indexes.iter().flat_map(|(group, index)| [group.get(), index.get()]));
+            }
+            Self::Pause(groups) => put_groups(&mut buf, 6, groups),
+            Self::Resume(groups) => put_groups(&mut buf, 7, groups),
+            Self::Cut(cut) => {
+                put(&mut buf, [8, cut.date_ms]);
+                for (group, state) in &cut.groups {
+                    put(&mut buf, [group.get()]);
+                    state.encode(&mut buf);
+                }
             }
         }
         buf
@@ -125,6 +146,13 @@ impl Request {
                 point: take_chunk(body)?,
                 indexes: take_all(body, |it| Ok((take_group(it)?, take_index(it)?)))?,
             }),
+            6 => Self::Pause(take_all(body, take_group)?),
+            7 => Self::Resume(take_all(body, take_group)?),
+            8 => Self::Cut(Cut {
+                date_ms: take_u64(body)?,
+                groups: take_all(body, |it| Ok((take_group(it)?, GroupState::decode(it)?)))?,
+                blocked: Duration::ZERO,
+            }),
             _ => return Err(FrameError::Malformed { what: "an archiver's request" }),
         })
     }
@@ -143,6 +171,10 @@ pub(super) fn take_index(body: &mut Bytes) -> Result<LogIndex, FrameError> {
 
 fn take_group(body: &mut Bytes) -> Result<GroupId, FrameError> {
     take_u64(body).map(GroupId::new)
+}
+
+fn put_groups(buf: &mut BytesMut, kind: u64, groups: &[GroupId]) {
+    put(buf, [kind].into_iter().chain(groups.iter().map(|it| it.get())));
 }
 
 fn put(buf: &mut BytesMut, numbers: impl IntoIterator<Item = u64>) {

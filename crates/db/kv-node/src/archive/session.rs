@@ -5,18 +5,22 @@
 
 use core::fmt;
 use core::sync::atomic::Ordering;
+use core::time::Duration;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use engine::SnapshotSource;
 use listen::{ReadHalf, WriteHalf};
 use stdx::{GroupId, LogIndex};
+use tokio::sync::oneshot;
 use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{Instant, sleep};
 use wal::ReadError;
 
 use crate::archive::request::{ArchiveError, GroupState, Request};
 use crate::log_entry::KIND_DATA;
 use crate::node::handle::ReplicaHandle;
+use crate::node::inbox::{Admin, Control};
 use crate::node::replica::Replica;
 use crate::shards::backoff::Backoff;
 use crate::transport::frame::{FrameError, ItemReader, Kind, put_chunk};
@@ -25,8 +29,8 @@ use crate::verify::remote::{receive, send};
 /// The approximate size of a reply with entries, or with a chunk of a snapshot.
 const REPLY_BYTES: usize = 1 << 20;
 
-/// The age at which a prepared transaction counts as stuck.
-const STUCK_MS: u64 = 1_000;
+/// The time between two checks whether a paused group has applied its log. Writes wait meanwhile.
+const DRAIN_POLL: Duration = Duration::from_millis(1);
 
 /// The state of one connection.
 #[derive(Default)]
@@ -42,6 +46,20 @@ impl Session {
     ) -> Result<Bytes, ArchiveError> {
         match request {
             Request::States(groups) => states(home, &groups).await,
+            Request::Pause(groups) => {
+                drain(home, &groups).await?;
+                states(home, &groups).await
+            }
+            Request::Resume(groups) => {
+                let states = states(home, &groups).await;
+                groups.iter().for_each(|group| drop(pause(home, *group, Duration::ZERO)));
+                states
+            }
+            Request::Cut(cut) => {
+                let node = home.node();
+                node.archive.queue(cut, node.applied_bytes.load(Ordering::Relaxed));
+                Ok(Bytes::new())
+            }
             Request::Entries { group, from, to } => entries(home, group, from, to).await,
             Request::Snapshot { group, from } => {
                 let replica = caught_up(home, group, from).await?;
@@ -99,16 +117,40 @@ fn local(home: &ReplicaHandle, group: GroupId) -> Result<ReplicaHandle, ArchiveE
     home.of_group(group).ok_or_else(|| ArchiveError::new(format!("it has no replica of {group}")))
 }
 
+fn pause(home: &ReplicaHandle, group: GroupId, duration: Duration) -> oneshot::Receiver<LogIndex> {
+    let (answer, answered) = oneshot::channel();
+    home.node().inbox.control(Control::Admin(group, Admin::Pause { duration, answer }));
+    answered
+}
+
+/// Pauses the groups' proposals, and waits for the entries in flight.
+async fn drain(home: &ReplicaHandle, groups: &[GroupId]) -> Result<(), ArchiveError> {
+    // If the archiver fails, the pause expires before a waiting write gives up.
+    let limit = home.node().config.leader_wait / 2;
+    // The position of a group that takes longer may be stable all the same.
+    let deadline = Instant::now() + limit / 2;
+    let answers = Vec::from_iter(groups.iter().map(|it| (*it, pause(home, *it, limit))));
+    for (group, answer) in answers {
+        let replica = local(home, group)?.replica;
+        let last = answer.await?;
+        while replica.published.applied() < last && Instant::now() < deadline {
+            sleep(DRAIN_POLL).await;
+        }
+    }
+    Ok(())
+}
+
 /// Reads the groups' states linearizably.
 async fn states(home: &ReplicaHandle, groups: &[GroupId]) -> Result<Bytes, ArchiveError> {
     let (mut replicas, mut barriers) = (Vec::new(), JoinSet::new());
     for group in groups {
         let handle = local(home, *group)?;
         replicas.push(Arc::clone(&handle.replica));
-        barriers.spawn(async move { handle.read_barrier().await });
+        barriers.spawn(async move { (handle.replica.group, handle.read_barrier().await) });
     }
     while let Some(confirmed) = barriers.join_next().await {
-        confirmed??;
+        let (group, confirmed) = confirmed?;
+        confirmed.map_err(|error| ArchiveError::new(format!("{group}: {error}")))?;
     }
     let read = spawn_blocking(move || {
         let mut reply = BytesMut::new();
@@ -123,11 +165,6 @@ fn state_of(replica: &Replica) -> GroupState {
     let view = replica.engine.view_between_entries();
     let flags = [
         (GroupState::LACKS_SLOTS, view.slots().is_some() && !view.has_all_slots()),
-        (GroupState::PREPARED, !view.parts_older_than(0).is_empty()),
-        (
-            GroupState::STUCK,
-            view.machine().is_staging() || !view.parts_older_than(STUCK_MS).is_empty(),
-        ),
         (GroupState::RESTORING, view.is_restoring()),
     ];
     let flags = flags.into_iter().map(|(flag, is_set)| flag * u64::from(is_set)).sum();

@@ -1,6 +1,8 @@
-//! What a node knows of the archive, and the log that it retains for it.
+//! What a node knows of the archive, and the cuts and the log that it retains for it.
 
+use core::cmp::Ordering;
 use core::time::Duration;
+use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
@@ -10,7 +12,11 @@ use shard_core::CONTROLLER;
 use stdx::{ByteSize, GroupId, LogIndex};
 use wal::LogReader;
 
-use crate::archive::request::Progress;
+use crate::archive::request::{Cut, Progress};
+
+/// The most cuts that wait for the store, 4.5 hours by default, and the most positions in them.
+const CUTS_MAX: usize = 8_192;
+const POSITIONS_MAX: usize = 1 << 18;
 
 #[derive(Debug, Default)]
 pub(crate) struct ArchiveState {
@@ -18,13 +24,15 @@ pub(crate) struct ArchiveState {
     log: OnceLock<Weak<dyn LogReader>>,
     /// `None` if this node has no archive.
     known: Mutex<Option<Known>>,
+    /// The cuts that are not stored yet, oldest first, with the bytes that this node had applied.
+    cuts: Mutex<VecDeque<(Cut, u64)>>,
 }
 
 #[derive(Debug)]
 struct Known {
     backlog_max: ByteSize,
     progress: Option<Progress>,
-    /// The bytes that this node had applied when that arrived.
+    /// The bytes that this node had applied at about that point.
     applied_bytes: u64,
     /// When the last restorable point was announced, and its age then.
     restorable: (Instant, Duration),
@@ -46,12 +54,44 @@ impl ArchiveState {
     }
 
     pub(super) fn advance(&self, progress: Progress, applied_bytes: u64) {
+        // While the archiver catches up, the log since the next cut still counts as backlog.
+        let order = |cut: &Cut| {
+            let groups = cut.groups.iter();
+            let orders =
+                groups.filter_map(|(id, it)| Some(it.index.cmp(progress.indexes.get(id)?)));
+            orders.fold(Ordering::Equal, Ordering::then)
+        };
+        let mut cuts = self.cuts.lock();
+        cuts.retain(|(cut, _)| order(cut).is_ge());
+        let next = cuts.iter().find(|(cut, _)| order(cut).is_gt());
+        let applied_bytes = next.map_or(applied_bytes, |(_, bytes)| *bytes);
+        drop(cuts);
         let mut known = self.known.lock();
         let Some(known) = known.as_mut() else { return };
         if progress.is_restorable {
             known.restorable = (Instant::now(), Duration::from_millis(progress.age_ms));
         }
         (known.progress, known.applied_bytes) = (Some(progress), applied_bytes);
+    }
+
+    /// Returns the number of waiting cuts. The oldest are dropped at the limit, which leaves a gap.
+    pub(super) fn queue(&self, cut: Cut, applied_bytes: u64) -> usize {
+        let mut cuts = self.cuts.lock();
+        let count_max = CUTS_MAX.min(POSITIONS_MAX / cut.groups.len().max(1));
+        cuts.push_back((cut, applied_bytes));
+        let excess = cuts.len().saturating_sub(count_max);
+        cuts.drain(..excess);
+        cuts.len()
+    }
+
+    pub(super) fn next_cut(&self, until_ms: u64) -> Option<Cut> {
+        let cuts = self.cuts.lock();
+        let count = cuts.iter().take_while(|(cut, _)| cut.date_ms <= until_ms).count();
+        cuts.get(count.saturating_sub(1)).map(|(cut, _)| cut.clone())
+    }
+
+    pub(super) fn discard_cuts(&self, until_ms: u64) {
+        self.cuts.lock().retain(|(cut, _)| cut.date_ms > until_ms);
     }
 
     pub(super) fn lag(&self) -> Option<Duration> {
@@ -84,6 +124,28 @@ impl ArchiveState {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::archive::request::GroupState;
+
+    #[test]
+    fn queued_cuts_are_bounded_and_their_log_counts_as_backlog() {
+        let (state, group) = (ArchiveState::default(), GroupId::new(2));
+        state.enable(ByteSize::bytes(100));
+        for date_ms in 1..=CUTS_MAX as u64 + 2 {
+            let at =
+                GroupState { index: LogIndex::new(date_ms), now_ms: 0, data_bytes: 0, flags: 0 };
+            let cut = Cut { date_ms, groups: [(group, at)].into(), blocked: Duration::ZERO };
+            assert!(state.queue(cut, date_ms) <= CUTS_MAX);
+        }
+        let next = |until_ms| state.next_cut(until_ms).map(|it| it.date_ms);
+        assert_eq!([next(0), next(8)], [Some(3), Some(8)]);
+        let indexes = [(group, LogIndex::new(8))].into();
+        let progress = Progress { point: Bytes::new(), is_restorable: true, age_ms: 0, indexes };
+        state.advance(progress, 9_000);
+        let retained = |applied| state.retained_after(group, applied, u64::MAX);
+        assert_eq!([retained(108), retained(109)], [Some(LogIndex::new(7)), None]);
+        state.discard_cuts(8);
+        assert_eq!(next(8), Some(9));
+    }
 
     #[test]
     fn the_log_is_retained_within_the_limit_and_the_free_space() {

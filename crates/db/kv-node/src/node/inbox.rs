@@ -6,6 +6,7 @@
 
 use core::mem;
 use core::task::{Context, Poll, Waker};
+use core::time::Duration;
 use std::collections::BTreeMap;
 
 use group_core::{ApplyTask, GATHERED_BYTES_MAX};
@@ -43,6 +44,8 @@ pub(crate) enum Admin {
     Change { change: MembershipChange, answer: oneshot::Sender<Result<(), AdminError>> },
     /// Transfers leadership; answered when another node leads or the transfer fails.
     Transfer { to: Option<NodeId>, answer: oneshot::Sender<Result<NodeId, AdminError>> },
+    /// Pauses proposals, or with zero resumes them; answered at once with the log's last index.
+    Pause { duration: Duration, answer: oneshot::Sender<LogIndex> },
 }
 
 /// All other messages. Each kind is bounded by the worker's own requests, or by operators.

@@ -168,6 +168,10 @@ impl Published {
         });
     }
 
+    pub(crate) fn applied(&self) -> LogIndex {
+        LogIndex::new(self.applied.load(Ordering::Acquire))
+    }
+
     pub(crate) fn is_leading(&self) -> bool {
         self.leading.load(Ordering::Acquire)
     }

@@ -402,6 +402,11 @@ impl Worker {
         match admin {
             Admin::Change { change, answer } => group.change(now, &change, answer),
             Admin::Transfer { to, answer } => group.transfer(now, to, Some(answer)),
+            Admin::Pause { duration, answer } => {
+                group_core::pause_proposals(group, now.after(duration));
+                // A caller that resumes does not wait.
+                let _is_received = answer.send(group.raft.last_index());
+            }
         }
     }
 

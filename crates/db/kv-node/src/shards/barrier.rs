@@ -58,7 +58,7 @@ impl GroupClient {
         let was_set = match self.settle(id, groups).await {
             Ok(()) => {
                 let for_ms = millis(WRITES_BLOCKED_MAX);
-                self.all_do(id, groups, &[PartStep::Stand { for_ms }]).await
+                self.all_do(id, groups, &PartStep::Stand { for_ms }).await
             }
             Err(error) => Err(error),
         };
@@ -74,22 +74,12 @@ impl GroupClient {
         while self.is_staging() && backoff.wait().await {
             backoff.prolong_if(|| true);
         }
-        self.settle_for(id, groups, SETTLED_MAX).await
-    }
-
-    /// As [`Self::settle`], with the time after which the barrier expires.
-    pub(crate) async fn settle_for(
-        &self,
-        id: &[u8],
-        groups: &[GroupId],
-        limit: Duration,
-    ) -> Result<(), ExecuteError> {
         for group in groups {
             let mut backoff = Backoff::new(self.node.config.leader_wait);
             loop {
                 let mut batch = Batch::new();
                 found(&mut batch, *group);
-                let for_ms = millis(limit);
+                let for_ms = millis(SETTLED_MAX);
                 push(&mut batch, id, PartStep::Settle { for_ms });
                 let asked = self.ask(*group, batch).await;
                 backoff.prolong_if(|| self.is_staging());
@@ -105,35 +95,24 @@ impl GroupClient {
         Ok(())
     }
 
-    /// Blocks writes in one round. Returns false if a group has a prepared transaction.
-    pub(crate) async fn block_writes(
-        &self,
-        id: &[u8],
-        groups: &[GroupId],
-        limit: Duration,
-    ) -> Result<bool, ExecuteError> {
-        let for_ms = millis(limit);
-        self.all_do(id, groups, &[PartStep::Settle { for_ms }, PartStep::Stand { for_ms }]).await
-    }
-
     /// Ends a barrier. Returns true if it held in all groups until then.
     pub(crate) async fn resume(&self, id: &[u8], groups: &[GroupId]) -> Result<bool, ExecuteError> {
-        self.all_do(id, groups, &[PartStep::Resume]).await
+        self.all_do(id, groups, &PartStep::Resume).await
     }
 
-    /// Runs steps in all groups, and returns whether the last succeeded in all.
+    /// Runs a step in all groups, and returns whether it succeeded in all.
     async fn all_do(
         &self,
         id: &[u8],
         groups: &[GroupId],
-        steps: &[PartStep<'_>],
+        step: &PartStep<'_>,
     ) -> Result<bool, ExecuteError> {
         let mut batches = BTreeMap::new();
         for group in groups {
             let mut batch = Batch::new();
             // Any step would make an uninitialized group claim all slots.
             found(&mut batch, *group);
-            steps.iter().for_each(|step| push(&mut batch, id, step.clone()));
+            push(&mut batch, id, step.clone());
             batches.insert(*group, (batch, Vec::new()));
         }
         let mut did = true;

@@ -2,8 +2,9 @@
 
 use kv::node::Handle;
 use kv::shards::Configuration;
-use kv_core::shards::{Decision, Part, PartStep};
+use kv_core::shards::{Decision, Part, PartStep, StagedStep, staged_id};
 use kv_core::{Command, Once, Reply, RequestName, Transaction, hash_slot};
+use stdx::ByteSize;
 
 use crate::cluster::{TestCluster, n};
 use crate::read_leases::assert_reply;
@@ -116,4 +117,28 @@ async fn keys_that_wait_for_a_dead_group_hold_up_neither_other_keys_nor_slots() 
     cluster.start(dead).await;
     let are_free = |_: &[_]| held().is_empty();
     cluster.until("all keys are free", are_free).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_archiver_gets_cuts_of_busy_groups_while_a_transaction_is_staged() {
+    let cluster = TestCluster::started(1).await;
+    let handle = cluster.handle(n(1));
+    divide(&handle).await;
+    let source = handle.admin().archive_source(ByteSize::mib(1));
+    let (id, slots) = (staged_id([7; 16]), [0].into_iter().collect());
+    let step = StagedStep::Open { decider: 0, slots, locks_slots: false, request: b"" };
+    let open = Command::Part(Box::new(Part { id: &id, step: PartStep::Staged(step) }));
+    cluster.until("feature level 11", |_| source.cluster_id().is_some()).await;
+    assert_eq!(run(&handle, &open).await, Reply::Ok);
+    let cutting = tokio::task::spawn_blocking(move || {
+        testkit::eventually("a cut that needed a pause", || {
+            source.cut(vec![group(1), group(2)]).is_ok_and(|it| !it.blocked.is_zero())
+        });
+    });
+    while !cutting.is_finished() {
+        // This renews the part.
+        let (renewed, ()) = tokio::join!(run(&handle, &open), set(&handle, "a", "1"));
+        assert_eq!(renewed, Reply::Ok);
+    }
+    cutting.await.unwrap();
 }

@@ -44,6 +44,8 @@ pub(super) struct Chain {
     /// It becomes the base at the first point that is not behind its snapshots.
     next_base: Option<Full>,
     logged_bytes: u64,
+    /// The time of the latest lag marker.
+    marked_ms: u64,
     job: Option<JoinHandle<Result<Done>>>,
     job_due: Instant,
     prune_due: Instant,
@@ -52,6 +54,7 @@ pub(super) struct Chain {
 impl Chain {
     /// Continues from `tip`, or begins a chain.
     pub(super) fn new(files: Files, settings: ArchiveSettings, tip: Option<Tip>) -> Self {
+        files.source.discard_cuts(tip.as_ref().map_or(0, |it| it.point.id.time_ms));
         Self {
             files,
             settings,
@@ -60,39 +63,57 @@ impl Chain {
             is_checked: false,
             next_base: None,
             logged_bytes: 0,
+            marked_ms: 0,
             job: None,
             job_due: Instant::now(),
             prune_due: Instant::now(),
         }
     }
 
-    /// Whether the next point is the first that can be restored.
-    pub(super) fn is_starting(&self) -> bool {
-        self.base.is_none() && self.job.as_ref().is_some_and(JoinHandle::is_finished)
-    }
-
-    /// Stores the next point. Returns how long it has blocked writes.
-    pub(super) fn extend(&mut self, has_failed: bool) -> Result<Duration> {
+    /// Stores the next point. Returns false if no cut was waiting.
+    pub(super) fn extend(&mut self, has_failed: bool) -> Result<bool> {
+        // The first point that can be restored does not wait for the interval.
+        let is_starting =
+            self.base.is_none() && self.job.as_ref().is_some_and(JoinHandle::is_finished);
         self.collect_job();
-        // This spares the cluster the write barriers of points that cannot be stored.
+        self.mark_lag()?;
+        let source = &self.files.source;
+        // An archiver that is behind skips cuts, as far as that leaves no gap.
+        let step_ms = u64::try_from(self.gap_min().as_millis() / 2)?;
+        let tip_ms = self.tip.as_ref().map_or(0, |it| it.point.id.time_ms);
+        let queued = source.next_cut(tip_ms.saturating_add(step_ms));
+        if queued.is_none() && !is_starting {
+            return Ok(false);
+        }
+        // This spares the cluster the reads for points that cannot be stored.
         if let Some(tip) =
             self.tip.as_ref().filter(|_| has_failed || !self.files.folder.is_remote())
         {
             let exists = self.files.folder.open(&tip.point.to_string())?.is_some();
             ensure!(exists, Discontinuity("the last restore point is missing"));
         }
-        let source = &self.files.source;
         let groups = source.groups().map_err(Error::msg)?;
-        let (mut starts, mut snapshots) = (BTreeMap::new(), BTreeMap::new());
-        if let Some(tip) = &self.tip {
-            starts.extend(tip.positions.iter().map(|(group, it)| (*group, it.index)));
-            for group in groups.iter().filter(|it| !tip.positions.contains_key(*it)) {
-                let snapshot = source.snapshot(*group, LogIndex::ZERO).map_err(Error::msg)?;
-                starts.insert(*group, snapshot.index);
-                snapshots.insert(*group, snapshot);
+        let positions = self.tip.iter().flat_map(|tip| &tip.positions);
+        let mut starts = BTreeMap::from_iter(positions.map(|(group, it)| (*group, it.index)));
+        // A new group needs a snapshot from before the cut, and one that has left has no log.
+        let continues = |cut: &Cut| {
+            let has_log = |group: &GroupId| starts.contains_key(group) && groups.contains(group);
+            cut.date_ms > tip_ms && cut.groups.keys().all(has_log) && has_reached(cut, &starts)
+        };
+        let mut snapshots = BTreeMap::new();
+        let handled_ms = queued.as_ref().map_or(0, |it| it.date_ms);
+        let cut = if let Some(cut) = queued.filter(continues) {
+            cut
+        } else {
+            for group in &groups {
+                if self.tip.as_ref().is_some_and(|tip| !tip.positions.contains_key(group)) {
+                    let snapshot = source.snapshot(*group, LogIndex::ZERO).map_err(Error::msg)?;
+                    starts.insert(*group, snapshot.index);
+                    snapshots.insert(*group, snapshot);
+                }
             }
-        }
-        let cut = source.cut(groups).map_err(Error::msg)?;
+            source.cut(groups).map_err(Error::msg)?
+        };
         ensure!(has_reached(&cut, &starts), ROLLED_BACK);
         if let Some(full) = self.next_base.take_if(|it| has_reached(&cut, &it.indexes)) {
             (self.base, self.prune_due) = (Some(full.id), Instant::now());
@@ -103,7 +124,23 @@ impl Chain {
             (self.tip, self.is_checked) = (Some(next.clone()), true);
             self.start_job(next, cut.groups.values().map(|it| it.data_bytes).sum())?;
         }
-        Ok(cut.blocked)
+        self.files.source.discard_cuts(handled_ms.max(cut.date_ms));
+        Ok(true)
+    }
+
+    /// Records that the archive is behind, so that a restore can warn of the missing writes.
+    fn mark_lag(&mut self) -> Result<()> {
+        let Some(tip) = &self.tip else { return Ok(()) };
+        let id = PointId { time_ms: self.files.source.date_ms(), nonce: 0 };
+        if between(tip.point.id.time_ms.max(self.marked_ms), id.time_ms) > self.gap_min() {
+            self.files.folder.write(&id.lag_name(), 0, &mut |_| Ok(()))?;
+            self.marked_ms = id.time_ms;
+        }
+        Ok(())
+    }
+
+    fn gap_min(&self) -> Duration {
+        GAP_MIN.max(self.settings.archive_interval * GAP_INTERVALS)
     }
 
     /// The point of a cut, unless it would only repeat a recent one.
@@ -127,7 +164,7 @@ impl Chain {
         (point.parent, point.id.time_ms) = (Some(parent), id.time_ms.max(parent.time_ms + 1));
         if positions.len() == 1 && tip.positions.len() == 1 {
             point.coverage = Coverage::Exact;
-        } else if is_idle || age <= GAP_MIN.max(interval * GAP_INTERVALS) {
+        } else if is_idle || age <= self.gap_min() {
             point.coverage = Coverage::Step;
         }
         Ok(Some(Tip { point, positions }))
