@@ -3,78 +3,83 @@
 //! Inputs are the `on_..` methods, which take a monotonic Unix time. [`Game::take`] returns the
 //! resulting writes, messages and requests. The driver must make the writes durable before it shows
 //! the messages, so that a crash never undoes anything a player has seen.
+//!
+//! [`Game`] itself only stores records and delivers text. Each feature is a module of functions on
+//! it, which [`events`], [`input`], [`merging`] and [`settlement`] call.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use stdx::{Instant, Prng};
 
-use crate::paint::{bad, clean, person};
-use crate::records::{
-    Audience, Character, Complaint, Edit, Heartbeat, Location, Presence, Talk, encode, key,
-};
+use crate::paint::{person, title};
+use crate::records::{Audience, Character, Complaint, Edit, Location, Presence, Talk, encode, key};
 use crate::standing::Standing;
 use crate::things::Things;
 use crate::words::normalized;
 use crate::world::{Room, World};
 
 mod bank;
-mod building;
-mod contests;
+pub(crate) mod building;
+pub(crate) mod contests;
+mod events;
 mod folk;
 mod identity;
-mod items;
+pub(crate) mod input;
+pub(crate) mod items;
 mod login;
-mod looking;
-mod mail;
-mod map;
+pub(crate) mod looking;
+pub(crate) mod mail;
+pub(crate) mod map;
 mod merging;
 mod messages;
-mod moving;
-mod order;
-mod password;
+pub(crate) mod moderation;
+pub(crate) mod moving;
+pub(crate) mod password;
+mod placement;
 mod planned_restart;
+pub(crate) mod presence;
 mod progress;
-mod quests;
-mod ranking;
+pub(crate) mod quests;
+pub(crate) mod ranking;
 mod reconcile;
+mod relay;
 mod rewards;
-mod settings;
+pub(crate) mod settings;
+mod settlement;
 mod state;
-mod talking;
-mod things;
-mod trading;
+mod status;
+pub(crate) mod talking;
+pub(crate) mod things;
+pub(crate) mod trading;
 mod triggers;
-mod working;
+mod unconfirmed;
+pub(crate) mod working;
 
 pub use messages::{
     Account, Deal, Exit, NotSigned, Output, PasswordChange, Refused, Scene, SessionId, Shown, Spot,
     Ticket, Vitals, Write,
 };
+use relay::Relay;
 use state::{
-    Dialog, Letter, Offer, Pending, Progress, Rest, Rewards, Round, SavedPlayer, Stage, Work,
+    Dialog, Kind, Letter, Offer, Pending, Progress, Rewards, Round, SavedPlayer, SavedRegion,
+    Stage, Work,
 };
-
-/// The limit on queued lines per connection.
-const QUEUE_MAX: usize = 100;
-/// Input lines are truncated to this many characters.
-const LINE_MAX: usize = 1_000;
+use unconfirmed::UnconfirmedWrites;
 
 /// Rate limit per connection: a token bucket with this cost per command.
 pub const COMMAND_COST: Duration = Duration::from_millis(150);
-/// The bucket's size.
-const COMMAND_CREDIT: Duration = Duration::from_secs(3);
 
-/// Time for which a disconnected player stays in the world.
-const LINGER: Duration = Duration::from_secs(10 * 60);
 /// Lines buffered for a disconnected player.
 const MISSED_MAX: usize = 200;
 
 /// The interval of heartbeats to other regions.
 const BEAT: Duration = Duration::from_secs(2);
-/// The size of the ring of keys to which a region writes its messages. Events in rooms, which are
-/// frequent and expire quickly, have a ring of their own.
-const TALKS: u64 = 256;
+
+/// A region without a heartbeat for longer than this is partitioned.
+const SILENCE_MAX: Duration = BEAT.saturating_mul(3);
+/// Messages older than this are shown with their age.
+const FRESH: Duration = Duration::from_secs(20);
 
 /// The state of the game in one region.
 #[derive(Debug)]
@@ -108,25 +113,15 @@ pub struct Game {
     offers: BTreeMap<(String, String), Offer>,
     pending: BTreeMap<Ticket, (Pending, Vec<Write>)>,
     tickets: Ticket,
-    /// The time and the slot of the last message that this region wrote.
-    last_talk: (u64, u64),
-    /// The same slot for events in rooms.
-    room_talk: u64,
-    /// The time of the last message that was handled from each slot of the other regions.
-    talks_heard: BTreeMap<String, u64>,
-    /// Their messages that wait to be sorted and delivered, by slot.
-    new_talks: Vec<(String, Talk)>,
-    /// The number of local writes per key that the store has not reported yet.
-    unheard: BTreeMap<String, u32>,
-    /// The latest ignored value of such keys. It holds if the last of those writes is refused.
-    ignored: BTreeMap<String, Option<Vec<u8>>>,
+    relay: Relay,
+    unconfirmed: UnconfirmedWrites,
     /// The heartbeats at which balances are still read again, because a region has returned.
     refreshes: u8,
     wakes: BTreeSet<(Instant, Wake)>,
     is_open: bool,
     /// State saved by the previous run; consumed by `open`.
-    rest: Option<Rest>,
-    errands: BTreeMap<String, SavedPlayer>,
+    rest: Option<SavedRegion>,
+    saved_players: BTreeMap<String, SavedPlayer>,
     /// Whether the previous run shut down cleanly.
     rested: bool,
     /// The sign-in stages of the connections that outlived the previous run.
@@ -230,17 +225,13 @@ impl Game {
             offers: BTreeMap::new(),
             pending: BTreeMap::new(),
             tickets: 0,
-            last_talk: (0, 0),
-            room_talk: 0,
-            talks_heard: BTreeMap::new(),
-            new_talks: Vec::new(),
-            unheard: BTreeMap::new(),
-            ignored: BTreeMap::new(),
+            relay: Relay::default(),
+            unconfirmed: UnconfirmedWrites::default(),
             refreshes: 0,
             wakes: BTreeSet::new(),
             is_open: false,
             rest: None,
-            errands: BTreeMap::new(),
+            saved_players: BTreeMap::new(),
             rested: false,
             stages: BTreeMap::new(),
             output: Output::default(),
@@ -248,138 +239,8 @@ impl Game {
         }
     }
 
-    /// Starts the game, after all stored records were passed to [`Self::on_record`]. Players who
-    /// were present when the last run ended are present and disconnected.
-    pub fn open(&mut self, now: Instant) {
-        self.now = now;
-        self.is_open = true;
-        let ours = |person: &Person| {
-            let presence = person.presence.as_ref();
-            presence.is_some_and(|presence| presence.region == self.region)
-        };
-        let people = self.people.iter().filter(|(_, person)| ours(person));
-        let names: Vec<String> = people.map(|(name, _)| name.clone()).collect();
-        for name in names {
-            self.lose(&name);
-        }
-        let heard = self.rest.as_mut().and_then(|rest| rest.talks_heard.take());
-        self.go_on_from_rest();
-        self.hear_early_talks(heard);
-        self.reconcile();
-        for at in 0..self.world.folk.len() {
-            self.plan_stroll(at);
-        }
-        self.beat();
-        self.wake_after(BEAT, Wake::Heartbeat);
-    }
-
-    /// Takes the output accumulated since the last call.
-    pub fn take(&mut self) -> Output {
-        if self.is_open {
-            self.deliver_talks();
-        }
-        core::mem::take(&mut self.output)
-    }
-
-    /// The time at which [`Self::on_tick`] is next due.
-    #[must_use]
-    pub fn next(&self) -> Option<Instant> {
-        self.wakes.first().map(|(at, _)| *at)
-    }
-
-    /// Runs the timers that are due.
-    pub fn on_tick(&mut self, now: Instant) {
-        self.now = now;
-        while let Some((at, _)) = self.wakes.first()
-            && *at <= now
-            && let Some((_, wake)) = self.wakes.pop_first()
-        {
-            match wake {
-                Wake::Session(id) => self.serve(id),
-                Wake::Work(who) => self.work_on(&who),
-                Wake::Leaves(who) => self.leave_if_due(&who),
-                Wake::Contest(at) => self.turn_contest(at),
-                Wake::Folk(at) => self.stroll(at),
-                Wake::Respawn(id) => self.respawn(&id),
-                Wake::Heartbeat => {
-                    self.pay_claims();
-                    if self.refreshes == 1 {
-                        // A region has returned, and its rooms and things have had time to arrive.
-                        self.return_strays();
-                    }
-                    self.refresh_balances();
-                    if !self.regions.is_empty() {
-                        self.beat();
-                    }
-                    self.wake_after(BEAT, Wake::Heartbeat);
-                }
-            }
-        }
-    }
-
-    fn wake_after(&mut self, span: Duration, wake: Wake) {
-        self.wakes.insert((self.now.after(span), wake));
-    }
-
-    /// Publishes a heartbeat to other regions.
-    fn beat(&mut self) {
-        let at_ms = self.now_ms();
-        self.keep(key("region", &self.region), Some(encode(&Heartbeat { at_ms })));
-    }
-
-    /// Handles a line of input.
-    pub fn on_line(&mut self, now: Instant, id: SessionId, line: &str) {
-        self.now = now;
-        let Some(session) = self.sessions.get_mut(&id) else {
-            return;
-        };
-        if session.queue.len() < QUEUE_MAX {
-            session.queue.push_back(clean(line, LINE_MAX));
-        } else if !core::mem::replace(&mut session.is_flooding, true) {
-            let text = "You type faster than the game can follow: some lines are not read.";
-            self.show(id, Shown::Text(bad(text)));
-        }
-        self.serve(id);
-    }
-
-    /// Runs a connection's queued lines, within its rate limit.
-    fn serve(&mut self, id: SessionId) {
-        while let Some(session) = self.sessions.get_mut(&id) {
-            if session.waits || !session.loading.is_empty() || session.queue.is_empty() {
-                return;
-            }
-            let free_at = session.free_at;
-            if free_at > self.now.after(COMMAND_CREDIT) {
-                let wait = free_at.since(self.now.after(COMMAND_CREDIT));
-                return self.wake_after(wait, Wake::Session(id));
-            }
-            session.free_at = free_at.max(self.now).after(COMMAND_COST);
-            let Some(line) = session.queue.pop_front() else {
-                return;
-            };
-            if session.queue.is_empty() {
-                session.is_flooding = false;
-            }
-            match &session.stage {
-                Stage::Playing(who) => {
-                    let who = who.clone();
-                    match session.dialog.take() {
-                        Some(dialog) => self.answer_dialog(id, &who, dialog, line),
-                        None => self.obey(&who, &line),
-                    }
-                    self.update(&who);
-                }
-                _ => self.greet(id, &line),
-            }
-        }
-    }
-
-    /// Resumes a connection's input after a request has completed.
-    fn go_on(&mut self, id: SessionId) {
-        if let Some(session) = self.sessions.get_mut(&id) {
-            session.waits = false;
-            self.serve(id);
-        }
+    fn wake_after(&mut self, duration: Duration, wake: Wake) {
+        self.wakes.insert((self.now.after(duration), wake));
     }
 
     /// Blocks a player's input until `release`.
@@ -390,14 +251,8 @@ impl Game {
         }
     }
 
-    fn release(&mut self, who: &str) {
-        if let Some(id) = self.people.get(who).and_then(|person| person.session) {
-            self.go_on(id);
-        }
-    }
-
-    fn keep(&mut self, key: String, value: Option<String>) {
-        *self.unheard.entry(key.clone()).or_default() += 1;
+    fn store(&mut self, key: String, value: Option<String>) {
+        self.unconfirmed.add(&key);
         self.output.keep.push((key, value));
     }
 
@@ -409,7 +264,7 @@ impl Game {
             let record = encode(&person.character);
             let location = person.location.as_ref();
             let has_moved = location.is_some_and(|it| it.room != person.character.room);
-            self.keep(key("person", who), Some(record));
+            self.store(key("person", who), Some(record));
             if has_moved {
                 self.save_location(who);
             }
@@ -422,7 +277,7 @@ impl Game {
         if let Some(person) = self.people.get_mut(who) {
             let room = person.character.room.clone();
             let record = encode(person.location.insert(Location { room, at_ms }));
-            self.keep(key("location", who), Some(record));
+            self.store(key("location", who), Some(record));
         }
     }
 
@@ -452,14 +307,8 @@ impl Game {
         if !self.regions.is_empty() {
             let talk =
                 Talk { at_ms: self.now_ms(), from: from.to_owned(), to, text: text.to_owned() };
-            let slot = if matches!(talk.to, Audience::Room(_)) {
-                self.room_talk = (self.room_talk + 1) % TALKS;
-                format!("{}/room{}", self.region, self.room_talk)
-            } else {
-                self.last_talk = (talk.at_ms, self.last_talk.1.wrapping_add(1) % TALKS);
-                format!("{}/{}", self.region, self.last_talk.1)
-            };
-            self.keep(key("talk", &slot), Some(encode(&talk)));
+            let slot = self.relay.next_slot(&self.region, &talk);
+            self.store(key("talk", &slot), Some(encode(&talk)));
         }
     }
 
@@ -539,6 +388,15 @@ impl Game {
         if let Some(room) = room {
             self.inside.entry(room).or_default().insert(who.to_owned());
         }
+    }
+
+    fn room_name(&self, id: &str) -> String {
+        let room = self.rooms.get(id);
+        room.map_or_else(|| "no place at all".to_owned(), |room| title(&room.name))
+    }
+
+    fn work_of(&self, who: &str) -> Option<Kind> {
+        self.people.get(who).and_then(|it| it.work).map(|work| work.kind)
     }
 }
 

@@ -1,5 +1,7 @@
 //! Styled text, encoded with control characters. Players cannot forge them: [`clean`] strips them.
 
+use core::time::Duration;
+
 const BEGIN: char = '\u{1}';
 const END: char = '\u{2}';
 
@@ -160,6 +162,35 @@ pub fn list(items: &[String]) -> String {
         text.push_str(item);
     }
     text
+}
+
+/// Formats a duration in one rounded unit.
+pub(crate) fn duration(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    let (count, unit) = match seconds {
+        0..=119 => (seconds.max(1), "second"),
+        120..=7_199 => (seconds / 60, "minute"),
+        7_200..=172_799 => (seconds / 3_600, "hour"),
+        _ => (seconds / 86_400, "day"),
+    };
+    let plural = if count == 1 { "" } else { "s" };
+    format!("{count} {unit}{plural}")
+}
+
+/// Capitalizes the first letter, skipping style markers.
+pub(crate) fn capital(text: &str) -> String {
+    let at = text.char_indices().find(|(at, letter)| {
+        // The character after a colour mark is its style code.
+        let before = text[..*at].chars().next_back();
+        letter.is_alphabetic() && !before.is_some_and(char::is_control)
+    });
+    match at {
+        Some((at, letter)) => {
+            let upper: String = letter.to_uppercase().collect();
+            format!("{}{upper}{}", &text[..at], &text[at + letter.len_utf8()..])
+        }
+        None => text.to_owned(),
+    }
 }
 
 #[cfg(test)]

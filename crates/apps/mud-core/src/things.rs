@@ -3,7 +3,11 @@
 use core::ops::Index;
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::words::means;
 use crate::world::{Place, Thing};
+
+/// The limit on things that a player carries.
+pub(crate) const CARRIED_MAX: usize = 50;
 
 /// Things by their ids.
 #[derive(Debug, Default)]
@@ -61,6 +65,44 @@ impl Things {
     ) -> impl Iterator<Item = (&'a String, &'a Thing)> + use<'a> {
         let ids = self.places.get(place).into_iter().flatten();
         ids.map(|id| (id, &self[id]))
+    }
+
+    pub(crate) fn can_carry(&self, who: &str, more: usize) -> bool {
+        more == 0 || self.at(&Place::Person(who.to_owned())).count() + more <= CARRIED_MAX
+    }
+
+    pub(crate) fn ids_at(&self, place: &Place) -> Vec<String> {
+        let things = self.at(place);
+        things.map(|(id, _)| id.clone()).collect()
+    }
+
+    /// An id for a player's next copy of a thing. Copies that they gave away stay with their new
+    /// owners, and the ids of those that are gone are used again, so records do not pile up.
+    pub(crate) fn free_copy_id(&self, who: &str, kind: &str) -> String {
+        let mut ids = (1_u64..).map(|number| match number {
+            1 => format!("{kind}~{who}"),
+            _ => format!("{kind}~{who}~{number}"),
+        });
+        let is_free = |id: &String| self.get(id).is_none_or(|it| it.place == Place::Gone);
+        ids.find(is_free).expect("there are fewer things than numbers")
+    }
+
+    /// The id of a carried thing of a kind.
+    pub(crate) fn carried_of_kind(&self, who: &str, kind: &str) -> Option<String> {
+        let mut carried = self.at(&Place::Person(who.to_owned()));
+        carried.find(|(id, _)| kind_of(id) == kind).map(|(id, _)| id.clone())
+    }
+
+    /// Whether a player carries a copy of a thing of which everybody can take one.
+    pub(crate) fn has_copy(&self, who: &str, id: &str) -> bool {
+        self[id].many && self.carried_of_kind(who, id).is_some()
+    }
+
+    /// A thing at a place.
+    pub(crate) fn find(&self, wanted: &str, place: &Place) -> Option<String> {
+        let mut things = self.at(place);
+        let found = things.find(|(_, thing)| means(&thing.name, wanted));
+        found.map(|(id, _)| id.clone())
     }
 
     /// Iterates over all things.

@@ -11,10 +11,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::directions::{canonicalize, direction};
 use crate::records::{Character, is_zero};
-use crate::speech::phrase;
-use crate::words::{means, normalized};
+use crate::words::means;
 pub(crate) use phrases::{Phrases, fill};
 pub(crate) use rules::{Attempt, Level, Rules};
 pub(crate) use script::{Condition, Event, Lock, Trigger};
@@ -305,38 +303,6 @@ impl World {
     #[must_use]
     pub fn gates() -> Self {
         Self::parse(Self::GATES).expect("a test parses it, too")
-    }
-
-    /// Parses a world file.
-    ///
-    /// # Errors
-    ///
-    /// When it is invalid; the error names the problem and its location.
-    pub fn parse(text: &str) -> Result<Self, WorldError> {
-        // TOML keeps the carriage returns of CRLF files inside multi-line strings.
-        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
-        let mut world: Self =
-            toml::from_str(&text).map_err(|error| WorldError::Syntax(error.to_string()))?;
-        world.normalize();
-        validate::validate(&world).map_err(WorldError::Sense)?;
-        Ok(world)
-    }
-
-    /// Normalizes all strings that are compared with typed text.
-    fn normalize(&mut self) {
-        for room in &mut self.rooms {
-            canonicalize(&mut room.exits);
-        }
-        for lock in &mut self.locks {
-            lock.exit = direction(&lock.exit);
-        }
-        let steps = self.quests.iter_mut().flat_map(|quest| &mut quest.steps);
-        let said = steps.map(|step| &mut step.say);
-        for words in said.chain(self.triggers.iter_mut().map(|it| &mut it.words)).flatten() {
-            *words = phrase(words);
-        }
-        let aliases = core::mem::take(&mut self.aliases).into_iter();
-        self.aliases = aliases.map(|(alias, to)| (normalized(&alias), to)).collect();
     }
 
     pub(crate) fn thing(&self, id: &str) -> Option<&ThingEntry> {

@@ -7,6 +7,8 @@
 
 use crate::game::{Game, Person};
 use crate::names::skeletons;
+use crate::paint::{bad, exit};
+use crate::records::Role;
 use crate::words::{keywords, normalized, only};
 
 /// The name in a character id, which is also the name of its account.
@@ -29,116 +31,150 @@ impl Game {
     /// Whether a name belongs to a character that another region created.
     #[must_use]
     pub fn is_name_held_elsewhere(&self, name: &str) -> bool {
-        self.registered(name).is_some_and(|who| self.has_other_home(&who))
-    }
-
-    /// The id for a character created now.
-    pub(super) fn new_character_id(&self, name: &str) -> String {
-        if self.topology.joins || !self.regions.is_empty() {
-            self.local_id(name)
-        } else {
-            name.to_owned()
-        }
-    }
-
-    fn local_id(&self, name: &str) -> String {
-        format!("{name}@{}", self.region.to_lowercase())
-    }
-
-    pub(super) fn is_registered(&self, who: &str) -> bool {
-        self.people.get(who).is_some_and(Person::is_registered)
-    }
-
-    /// The character that holds a plain name.
-    fn holder(&self, name: &str) -> Option<String> {
-        if self.is_registered(name) {
-            return Some(name.to_owned());
-        }
-        // `A` follows `@`.
-        let namesakes = self.people.range(format!("{name}@")..format!("{name}A"));
-        let namesakes = namesakes.filter(|(_, it)| it.is_registered());
-        let first = namesakes.min_by_key(|(_, it)| it.character.made_ms);
-        first.map(|(who, _)| who.clone())
-    }
-
-    /// The character with exactly this name or id, online or not.
-    pub(super) fn registered(&self, typed: &str) -> Option<String> {
-        // Names that predate normalization were only lower-cased.
-        self.holder(&typed.to_lowercase()).or_else(|| self.holder(&normalized(typed)))
-    }
-
-    /// Picks a character by its whole name, or by an unambiguous prefix. The whole name of a
-    /// character that is not a candidate is never taken for a prefix.
-    pub(super) fn pick<'a>(
-        &self,
-        typed: &str,
-        mut candidates: impl Iterator<Item = &'a String>,
-    ) -> Option<String> {
-        if let Some(who) = self.registered(typed) {
-            return candidates.any(|it| *it == who).then_some(who);
-        }
-        let prefix = normalized(typed);
-        only(candidates.filter(|it| it.starts_with(&prefix))).cloned()
-    }
-
-    /// The character that signing in under a name leads to in this region.
-    pub(super) fn character_for(&self, typed: &str) -> Option<String> {
-        // A shared account belongs to the holder of its name, and never opens a namesake.
-        if !self.topology.has_local_accounts {
-            return self.registered(base(typed));
-        }
-        let name = normalized(typed);
-        let local = self.local_id(&name);
-        let is_own = |id: &String| self.character(id).is_some_and(|it| it.home == self.region);
-        // Both exist only if this region lost its accounts and the name was registered again.
-        let own = [name, local].into_iter().find(is_own);
-        own.or_else(|| self.registered(typed))
-    }
-
-    /// Whether the account of a character is known to be in another region.
-    pub(super) fn is_foreign(&self, who: &str) -> bool {
-        self.topology.has_local_accounts && self.has_other_home(who)
-    }
-
-    fn has_other_home(&self, who: &str) -> bool {
-        let home = self.character(who).map_or("", |it| &it.home);
-        !home.is_empty() && home != self.region
-    }
-
-    /// What other players type to address a character.
-    pub(super) fn handle<'a>(&self, who: &'a str) -> &'a str {
-        let name = base(who);
-        if name == who || self.holder(name).is_some_and(|it| it == who) { name } else { who }
+        registered(self, name).is_some_and(|who| has_other_home(self, &who))
     }
 
     /// A character's name as it is shown.
     pub(super) fn name_of(&self, who: &str) -> String {
-        let region = &self.handle(who)[base(who).len()..];
+        let region = &handle(self, who)[base(who).len()..];
         self.character(who).map_or_else(|| who.to_owned(), |it| format!("{}{region}", it.name))
     }
+}
 
-    pub(super) fn is_admin(&self, who: &str) -> bool {
-        self.admins.contains(self.handle(who))
+/// The id for a character created now.
+pub(super) fn new_character_id(game: &Game, name: &str) -> String {
+    if game.topology.joins || !game.regions.is_empty() {
+        local_id(game, name)
+    } else {
+        name.to_owned()
     }
+}
 
-    /// Adds a character to the index of confusable names.
-    pub(super) fn index_name(&mut self, who: &str) {
-        for skeleton in skeletons(base(who)) {
-            self.skeletons.entry(skeleton).or_insert_with(|| base(who).to_owned());
-        }
-    }
+fn local_id(game: &Game, name: &str) -> String {
+    format!("{name}@{}", game.region.to_lowercase())
+}
 
-    /// The shown name of an NPC or another player for whom a new name could be mistaken.
-    pub(super) fn lookalike(&self, name: &str) -> Option<String> {
-        let own = skeletons(name);
-        let mut players = own.iter().filter_map(|it| self.skeletons.get(it));
-        if let Some(other) = players.find(|other| *other != name) {
-            return Some(crate::names::shown(other));
-        }
-        let is_alike = |word: &String| skeletons(word).iter().any(|it| own.contains(it));
-        let mut folk = self.world.folk.iter();
-        let folk = folk
-            .find(|it| is_alike(&normalized(&it.id)) || keywords(&it.name).iter().any(is_alike));
-        folk.map(|it| it.name.clone())
+pub(super) fn is_registered(game: &Game, who: &str) -> bool {
+    game.people.get(who).is_some_and(Person::is_registered)
+}
+
+/// The character that holds a plain name.
+fn holder(game: &Game, name: &str) -> Option<String> {
+    if is_registered(game, name) {
+        return Some(name.to_owned());
     }
+    // `A` follows `@`.
+    let namesakes = game.people.range(format!("{name}@")..format!("{name}A"));
+    let namesakes = namesakes.filter(|(_, it)| it.is_registered());
+    let first = namesakes.min_by_key(|(_, it)| it.character.made_ms);
+    first.map(|(who, _)| who.clone())
+}
+
+/// The character with exactly this name or id, online or not.
+pub(super) fn registered(game: &Game, typed: &str) -> Option<String> {
+    // Names that predate normalization were only lower-cased.
+    holder(game, &typed.to_lowercase()).or_else(|| holder(game, &normalized(typed)))
+}
+
+/// Picks a character by its whole name, or by an unambiguous prefix. The whole name of a
+/// character that is not a candidate is never taken for a prefix.
+pub(super) fn pick<'a>(
+    game: &Game,
+    typed: &str,
+    mut candidates: impl Iterator<Item = &'a String>,
+) -> Option<String> {
+    if let Some(who) = registered(game, typed) {
+        return candidates.any(|it| *it == who).then_some(who);
+    }
+    let prefix = normalized(typed);
+    only(candidates.filter(|it| it.starts_with(&prefix))).cloned()
+}
+
+/// The character that signing in under a name leads to in this region.
+pub(super) fn character_for(game: &Game, typed: &str) -> Option<String> {
+    // A shared account belongs to the holder of its name, and never opens a namesake.
+    if !game.topology.has_local_accounts {
+        return registered(game, base(typed));
+    }
+    let name = normalized(typed);
+    let local = local_id(game, &name);
+    let is_own = |id: &String| game.character(id).is_some_and(|it| it.home == game.region);
+    // Both exist only if this region lost its accounts and the name was registered again.
+    let own = [name, local].into_iter().find(is_own);
+    own.or_else(|| registered(game, typed))
+}
+
+/// Whether the account of a character is known to be in another region.
+pub(super) fn is_foreign(game: &Game, who: &str) -> bool {
+    game.topology.has_local_accounts && has_other_home(game, who)
+}
+
+fn has_other_home(game: &Game, who: &str) -> bool {
+    let home = game.character(who).map_or("", |it| &it.home);
+    !home.is_empty() && home != game.region
+}
+
+/// What other players type to address a character.
+pub(super) fn handle<'a>(game: &Game, who: &'a str) -> &'a str {
+    let name = base(who);
+    if name == who || holder(game, name).is_some_and(|it| it == who) { name } else { who }
+}
+
+pub(super) fn is_admin(game: &Game, who: &str) -> bool {
+    game.admins.contains(handle(game, who))
+}
+
+/// Adds a character to the index of confusable names.
+pub(super) fn index_name(game: &mut Game, who: &str) {
+    for skeleton in skeletons(base(who)) {
+        game.skeletons.entry(skeleton).or_insert_with(|| base(who).to_owned());
+    }
+}
+
+/// The shown name of an NPC or another player for whom a new name could be mistaken.
+pub(super) fn lookalike(game: &Game, name: &str) -> Option<String> {
+    let own = skeletons(name);
+    let mut players = own.iter().filter_map(|it| game.skeletons.get(it));
+    if let Some(other) = players.find(|other| *other != name) {
+        return Some(crate::names::shown(other));
+    }
+    let is_alike = |word: &String| skeletons(word).iter().any(|it| own.contains(it));
+    let mut folk = game.world.folk.iter();
+    let folk =
+        folk.find(|it| is_alike(&normalized(&it.id)) || keywords(&it.name).iter().any(is_alike));
+    folk.map(|it| it.name.clone())
+}
+
+/// Whether a player has a role. Administrators have all.
+pub(super) fn has_role(game: &Game, who: &str, role: Role) -> bool {
+    let has = |it: &Person| it.standing.has(role);
+    is_admin(game, who) || game.people.get(who).is_some_and(has)
+}
+
+/// Finds a player by full name, online or not; otherwise tells `who`.
+pub(super) fn known(game: &mut Game, who: &str, name: &str, usage: &str) -> Option<String> {
+    let found = registered(game, name);
+    if found.is_none() {
+        let text = if name.is_empty() {
+            format!("Whom? {}", exit(usage))
+        } else {
+            bad(&format!("Nobody is called {name}."))
+        };
+        game.tell(who, text);
+    }
+    found
+}
+
+/// What a resume token for a character is issued for.
+pub(super) fn subject_of(game: &Game, who: &str) -> String {
+    match game.people.get(who).map_or(0, |it| it.password_ms) {
+        0 => who.to_owned(),
+        changed_ms => format!("{who} {changed_ms}"),
+    }
+}
+
+/// The character of a token's subject, unless the token has been revoked.
+pub(super) fn bearer<'a>(game: &Game, subject: &'a str) -> Option<&'a str> {
+    let who = subject.split_once(' ').map_or(subject, |(who, _)| who);
+    (is_registered(game, who) && subject_of(game, who) == subject).then_some(who)
 }

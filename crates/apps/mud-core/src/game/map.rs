@@ -12,62 +12,60 @@ const STEPS_MAX: i32 = 8;
 /// A map whose room names would make it wider than this names only the adjacent rooms.
 const COLUMNS_MAX: usize = 79;
 
-impl Game {
-    /// `map`
-    pub(crate) fn map(&mut self, who: &str, _: &str) {
-        let room = self.room_of(who);
-        let map = self.around(&room);
-        let mut text = draw(&map, true);
-        if map.len() <= 1 {
-            text = bad("There is nothing to draw.");
-        } else if text.lines().any(|line| line.chars().count() > COLUMNS_MAX) {
-            text = draw(&map, false);
-            let exits = self.rooms.get(&room).into_iter().flat_map(|it| &it.exits);
-            for (way, to) in exits {
-                if let Some(spot) = map.iter().find(|spot| spot.id == *to) {
-                    text += &format!("\n{way}: {}", spot.name);
-                }
+/// `map`
+pub(crate) fn map(game: &mut Game, who: &str, _: &str) {
+    let room = game.room_of(who);
+    let map = around(game, &room);
+    let mut text = draw(&map, true);
+    if map.len() <= 1 {
+        text = bad("There is nothing to draw.");
+    } else if text.lines().any(|line| line.chars().count() > COLUMNS_MAX) {
+        text = draw(&map, false);
+        let exits = game.rooms.get(&room).into_iter().flat_map(|it| &it.exits);
+        for (way, to) in exits {
+            if let Some(spot) = map.iter().find(|spot| spot.id == *to) {
+                text += &format!("\n{way}: {}", spot.name);
             }
         }
-        self.tell(who, text);
     }
+    game.tell(who, text);
+}
 
-    /// A player's scene. The map is large and changes with every move, so it is sent only to
-    /// clients that draw it.
-    pub(super) fn scene(&self, who: &str, session: SessionId) -> Option<Scene> {
-        let id = self.room_of(who);
-        let room = self.rooms.get(&id)?;
-        let map = if self.mapless.contains(&session) { Vec::new() } else { self.around(&id) };
-        Some(Scene { name: room.name.clone(), exits: room.exits.clone(), id, map })
-    }
+/// A player's scene. The map is large and changes with every move, so it is sent only to
+/// clients that draw it.
+pub(super) fn scene(game: &Game, who: &str, session: SessionId) -> Option<Scene> {
+    let id = game.room_of(who);
+    let room = game.rooms.get(&id)?;
+    let map = if game.mapless.contains(&session) { Vec::new() } else { around(game, &id) };
+    Some(Scene { name: room.name.clone(), exits: room.exits.clone(), id, map })
+}
 
-    /// A room and those around it, nearest first. Up is drawn as north, and down as south.
-    fn around(&self, room: &str) -> Vec<Spot> {
-        let room = room.to_owned();
-        let (mut map, mut ahead) = (Vec::new(), VecDeque::from([(room.clone(), 0, 0)]));
-        let (mut seen, mut taken) = (BTreeSet::from([room]), BTreeSet::from([(0, 0)]));
-        while let Some((at, x, y)) = ahead.pop_front() {
-            let Some(here) = self.rooms.get(&at) else {
+/// A room and those around it, nearest first. Up is drawn as north, and down as south.
+fn around(game: &Game, room: &str) -> Vec<Spot> {
+    let room = room.to_owned();
+    let (mut map, mut ahead) = (Vec::new(), VecDeque::from([(room.clone(), 0, 0)]));
+    let (mut seen, mut taken) = (BTreeSet::from([room]), BTreeSet::from([(0, 0)]));
+    while let Some((at, x, y)) = ahead.pop_front() {
+        let Some(here) = game.rooms.get(&at) else {
+            continue;
+        };
+        let mut exits = Vec::new();
+        for (way, to) in &here.exits {
+            let Some((right, down)) = step_of(way) else {
                 continue;
             };
-            let mut exits = Vec::new();
-            for (way, to) in &here.exits {
-                let Some((right, down)) = step_of(way) else {
-                    continue;
-                };
-                let spot = (x + right, y + down);
-                let is_far = spot.0.abs() > STEPS_MAX || spot.1.abs() > STEPS_MAX;
-                if !is_far && !seen.contains(to) && taken.insert(spot) {
-                    seen.insert(to.clone());
-                    ahead.push_back((to.clone(), spot.0, spot.1));
-                }
-                exits.push(Exit { x: right, y: down });
+            let spot = (x + right, y + down);
+            let is_far = spot.0.abs() > STEPS_MAX || spot.1.abs() > STEPS_MAX;
+            if !is_far && !seen.contains(to) && taken.insert(spot) {
+                seen.insert(to.clone());
+                ahead.push_back((to.clone(), spot.0, spot.1));
             }
-            let name = here.name.clone();
-            map.push(Spot { id: at, name, x, y, exits });
+            exits.push(Exit { x: right, y: down });
         }
-        map
+        let name = here.name.clone();
+        map.push(Spot { id: at, name, x, y, exits });
     }
+    map
 }
 
 /// Draws rooms as `o` and the player as `@`, optionally with the room names beside each row.

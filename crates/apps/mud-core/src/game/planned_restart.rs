@@ -7,8 +7,11 @@ use std::collections::BTreeMap;
 
 use stdx::Instant;
 
-use crate::game::state::{Kind, Rest, SavedPlayer, Stage};
-use crate::game::{Game, Session, SessionId, Shown};
+use crate::game::state::{Kind, SavedPlayer, SavedRegion, Stage};
+use crate::game::{
+    Game, Session, SessionId, Shown, contests, identity, input, login, moderation, presence,
+    progress, status, working,
+};
 use crate::paint::bad;
 use crate::records::{decode, encode, key};
 use crate::world::ContestKind;
@@ -25,7 +28,7 @@ impl Game {
     /// Saves the volatile state for the next run. The next output that is taken is the last.
     pub fn rest(&mut self, now: Instant) {
         self.now = now;
-        let mut errands: BTreeMap<String, SavedPlayer> = BTreeMap::new();
+        let mut saved_players: BTreeMap<String, SavedPlayer> = BTreeMap::new();
         for (who, person) in &mut self.people {
             if person.is_here(&self.region) {
                 let (work, rules) = (person.work.map(|work| work.kind), &self.world.rules);
@@ -40,16 +43,16 @@ impl Game {
                     last_from: person.last_from.take(),
                     ..SavedPlayer::default()
                 };
-                errands.insert(who.clone(), errand);
+                saved_players.insert(who.clone(), errand);
             }
         }
-        let mut rest = Rest {
+        let mut rest = SavedRegion {
             offers: core::mem::take(&mut self.offers).into_values().collect(),
-            talks_heard: Some(self.talks_heard.clone()),
-            ..Rest::default()
+            talks_heard: Some(self.relay.delivered.clone()),
+            ..SavedRegion::default()
         };
         let rounds = core::mem::take(&mut self.rounds);
-        rest.rounds = (0..rounds.len()).map(|at| self.round_key(at)).zip(rounds).collect();
+        rest.rounds = (0..rounds.len()).map(|at| round_key(self, at)).zip(rounds).collect();
         for (id, session) in core::mem::take(&mut self.sessions) {
             match session.stage {
                 Stage::Playing(who) => {
@@ -65,7 +68,7 @@ impl Game {
                         .dialog
                         .map_or_else(|| typed.iter().position(is_password), |_| Some(0));
                     typed.truncate(secrets.unwrap_or(typed.len()));
-                    let errand = errands.entry(who).or_default();
+                    let errand = saved_players.entry(who).or_default();
                     (errand.typed, errand.resumes_dialog) = (typed, secrets.is_some());
                 }
                 Stage::Repeat(name, _) => {
@@ -76,98 +79,13 @@ impl Game {
                 }
             }
         }
-        for (who, errand) in errands {
+        for (who, errand) in saved_players {
             if errand != SavedPlayer::default() {
                 let key = key("rest", &format!("{}/{who}", self.region));
-                self.keep(key, Some(encode(&errand)));
+                self.store(key, Some(encode(&errand)));
             }
         }
-        self.keep(key("rest", &self.region), Some(encode(&rest)));
-    }
-
-    /// Loads a record saved by the previous run.
-    pub(super) fn see_rest(&mut self, id: &str, value: Option<&[u8]>) {
-        if self.is_open {
-            return;
-        }
-        match id.split_once('/') {
-            None if id == self.region => self.rest = decode(value),
-            Some((region, who)) if region == self.region => {
-                if let Some(errand) = decode(value) {
-                    self.errands.insert(who.to_owned(), errand);
-                }
-            }
-            _ => {}
-        }
-    }
-
-    /// Resumes from the saved state.
-    pub(super) fn go_on_from_rest(&mut self) {
-        for (who, errand) in core::mem::take(&mut self.errands) {
-            self.keep(key("rest", &format!("{}/{who}", self.region)), None);
-            let Some(person) = self.people.get_mut(&who) else {
-                continue;
-            };
-            person.progress = errand.progress.unwrap_or_default();
-            person.missed = errand.missed;
-            person.last_from = errand.last_from;
-            person.typed = errand.typed;
-            person.resumes_dialog = errand.resumes_dialog;
-            let work = errand.work.filter(|_| person.is_here(&self.region));
-            let (steps, level) = (errand.problem_steps, self.level_of(&who));
-            let is_changed = (steps.is_some() && steps != level.steps)
-                || errand.level.is_some_and(|name| name != level.name);
-            match work.map(|kind| if is_changed { Kind::Read } else { kind }) {
-                Some(Kind::Fight(_)) => {
-                    if let Some(at) = self.saved_fight_in(&self.room_of(&who)) {
-                        self.begin_work(&who, Kind::Fight(at));
-                    }
-                }
-                None => {}
-                Some(Kind::Read) => {
-                    self.begin_work(&who, Kind::Read);
-                    self.ask_problem(&who, 0);
-                }
-                Some(kind) => self.begin_work(&who, kind),
-            }
-        }
-        let Some(mut rest) = self.rest.take() else {
-            for at in 0..self.rounds.len() {
-                self.plan_contest(at);
-            }
-            return;
-        };
-        self.rested = true;
-        self.keep(key("rest", &self.region), None);
-        for at in 0..self.rounds.len() {
-            match rest.rounds.remove(&self.round_key(at)) {
-                Some(round) => self.go_on_with_contest(at, round),
-                None => self.plan_contest(at),
-            }
-        }
-        for offer in rest.offers {
-            let pair = (offer.seller.clone(), offer.buyer.clone());
-            self.offers.insert(pair, offer);
-        }
-        self.stages = rest.stages;
-    }
-
-    /// A contest's name, with a number if earlier contests have the same one.
-    fn round_key(&self, at: usize) -> String {
-        let (name, earlier) = (&self.world.contests[at].name, &self.world.contests[..at]);
-        match earlier.iter().filter(|it| it.name == *name).count() {
-            0 => name.clone(),
-            count => format!("{name}\n{count}"),
-        }
-    }
-
-    /// The fight that was running in a room when the last run ended. Its index may have changed.
-    fn saved_fight_in(&self, room: &str) -> Option<usize> {
-        let rounds = &self.rest.as_ref()?.rounds;
-        self.world.contests.iter().enumerate().position(|(at, it)| {
-            let is_running = rounds.get(&self.round_key(at)).is_some_and(|it| it.is_running);
-            is_running && it.kind == ContestKind::Fight && it.room == room
-        })
+        self.store(key("rest", &self.region), Some(encode(&rest)));
     }
 
     /// Resumes a connection that outlived the last run, without a greeting. `who` is its last
@@ -175,11 +93,12 @@ impl Game {
     pub fn on_resume(&mut self, now: Instant, id: SessionId, who: Option<&str>) {
         self.now = now;
         self.sessions.insert(id, Session::new(now));
-        let Some((subject, who)) = who.and_then(|it| Some((it, self.bearer(it)?))) else {
-            return self.resume_login(id);
+        let Some((subject, who)) = who.and_then(|it| Some((it, identity::bearer(self, it)?)))
+        else {
+            return resume_login(self, id);
         };
         // A ban may have been replicated while the game was restarting.
-        self.enforce_ban(who);
+        moderation::enforce_ban(self, who);
         let is_here =
             |person: &super::Person| person.is_here(&self.region) && person.session.is_none();
         if !self.people.get(who).is_some_and(is_here) {
@@ -203,7 +122,7 @@ impl Game {
             session.stage = Stage::Playing(who.to_owned());
             session.queue = typed;
         }
-        self.note_presence(who, false);
+        presence::note_presence(self, who, false);
         if !self.rested {
             let text = "The game had to begin again. What you were at has to begin again, too.";
             self.tell(who, bad(text));
@@ -213,18 +132,103 @@ impl Game {
         }
         // A crash may have interrupted a password change.
         self.show(id, Shown::Secret(false));
-        self.set_prompt(who, if is_solving { "(solving) > " } else { "> " });
-        self.load(id, who, !is_solving);
-        self.update(who);
-        self.go_on(id);
+        status::set_prompt(self, who, if is_solving { "(solving) > " } else { "> " });
+        login::load(self, id, who, !is_solving);
+        status::update(self, who);
+        input::resume(self, id);
     }
+}
 
-    fn resume_login(&mut self, id: SessionId) {
-        let stage = self.stages.remove(&id.0);
-        if stage.is_none() || matches!(stage, Some(Stage::Choose(_))) {
-            let text = "The game has begun again, and asks you once more.";
-            self.show(id, Shown::Text(text.to_owned()));
-        }
-        self.ask_for(id, stage.unwrap_or(Stage::Name));
+/// Loads a record saved by the previous run.
+pub(super) fn on_saved_state(game: &mut Game, id: &str, value: Option<&[u8]>) {
+    if game.is_open {
+        return;
     }
+    match id.split_once('/') {
+        None if id == game.region => game.rest = decode(value),
+        Some((region, who)) if region == game.region => {
+            if let Some(errand) = decode(value) {
+                game.saved_players.insert(who.to_owned(), errand);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Resumes from the saved state.
+pub(super) fn restore(game: &mut Game) {
+    for (who, errand) in core::mem::take(&mut game.saved_players) {
+        game.store(key("rest", &format!("{}/{who}", game.region)), None);
+        let Some(person) = game.people.get_mut(&who) else {
+            continue;
+        };
+        person.progress = errand.progress.unwrap_or_default();
+        person.missed = errand.missed;
+        person.last_from = errand.last_from;
+        person.typed = errand.typed;
+        person.resumes_dialog = errand.resumes_dialog;
+        let work = errand.work.filter(|_| person.is_here(&game.region));
+        let (steps, level) = (errand.problem_steps, status::level_of(game, &who));
+        let is_changed = (steps.is_some() && steps != level.steps)
+            || errand.level.is_some_and(|name| name != level.name);
+        match work.map(|kind| if is_changed { Kind::Read } else { kind }) {
+            Some(Kind::Fight(_)) => {
+                if let Some(at) = saved_fight_in(game, &game.room_of(&who)) {
+                    progress::begin_work(game, &who, Kind::Fight(at));
+                }
+            }
+            None => {}
+            Some(Kind::Read) => {
+                progress::begin_work(game, &who, Kind::Read);
+                working::ask_problem(game, &who, 0);
+            }
+            Some(kind) => progress::begin_work(game, &who, kind),
+        }
+    }
+    let Some(mut rest) = game.rest.take() else {
+        for at in 0..game.rounds.len() {
+            contests::plan(game, at);
+        }
+        return;
+    };
+    game.rested = true;
+    game.store(key("rest", &game.region), None);
+    for at in 0..game.rounds.len() {
+        match rest.rounds.remove(&round_key(game, at)) {
+            Some(round) => contests::resume(game, at, round),
+            None => contests::plan(game, at),
+        }
+    }
+    for offer in rest.offers {
+        let pair = (offer.seller.clone(), offer.buyer.clone());
+        game.offers.insert(pair, offer);
+    }
+    game.stages = rest.stages;
+}
+
+/// A contest's name, with a number if earlier contests have the same one.
+fn round_key(game: &Game, at: usize) -> String {
+    let (name, earlier) = (&game.world.contests[at].name, &game.world.contests[..at]);
+    match earlier.iter().filter(|it| it.name == *name).count() {
+        0 => name.clone(),
+        count => format!("{name}\n{count}"),
+    }
+}
+
+/// The fight that was running in a room when the last run ended. Its index may have changed.
+fn saved_fight_in(game: &Game, room: &str) -> Option<usize> {
+    let rounds = &game.rest.as_ref()?.rounds;
+    game.world.contests.iter().enumerate().position(|(at, it)| {
+        let is_running = rounds.get(&round_key(game, at)).is_some_and(|it| it.is_running);
+        is_running && it.kind == ContestKind::Fight && it.room == room
+    })
+}
+
+fn resume_login(game: &mut Game, id: SessionId) {
+    let stage = game.stages.remove(&id.0);
+    if stage.is_none() || matches!(stage, Some(Stage::Choose(_))) {
+        let text = "The game has begun again, and asks you once more.";
+        game.show(id, Shown::Text(text.to_owned()));
+    }
+    login::ask_for(game, id, stage.unwrap_or(Stage::Name));
 }

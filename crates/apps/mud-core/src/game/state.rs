@@ -155,13 +155,13 @@ pub(super) struct Letter {
 /// The region's state for the next run.
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-pub(super) struct Rest {
-    /// Keyed by [`crate::Game::round_key`].
+pub(super) struct SavedRegion {
+    /// Keyed by `planned_restart::round_key`.
     pub(super) rounds: BTreeMap<String, Round>,
     pub(super) offers: Vec<Offer>,
     /// The sign-in stage of each connection without a player.
     pub(super) stages: BTreeMap<u64, Stage>,
-    /// See [`crate::Game::talks_heard`]. Earlier releases do not save it.
+    /// See [`super::Relay::delivered`]. Earlier releases do not save it.
     pub(super) talks_heard: Option<BTreeMap<String, u64>>,
 }
 

@@ -1,10 +1,10 @@
-//! Evaluates the world's conditions and triggers for a player.
+//! Evaluates the world's triggers for a player.
 
-use crate::game::Game;
+use crate::game::{Game, folk, moving, placement, quests, rewards, status};
 use crate::paint::{bad, thing};
 use crate::speech::Speech;
 use crate::things::kind_of;
-use crate::world::{Condition, Event, Place, Trigger};
+use crate::world::{Event, Place, Trigger};
 
 /// An action that may fire a trigger.
 #[derive(Clone, Copy, Debug)]
@@ -54,153 +54,113 @@ impl Target<'_> {
     }
 }
 
-impl Game {
-    /// The id of a carried thing of a kind.
-    pub(super) fn carried_of_kind(&self, who: &str, kind: &str) -> Option<String> {
-        let mut carried = self.things.at(&Place::Person(who.to_owned()));
-        carried.find(|(id, _)| kind_of(id) == kind).map(|(id, _)| id.clone())
-    }
+fn matches(game: &Game, who: &str, trigger: &Trigger, cause: Cause<'_>) -> bool {
+    let Some(character) = game.character(who) else {
+        return false;
+    };
+    let is_about = |id: &str| trigger.thing.as_deref() == Some(kind_of(id));
+    let is_present = |id: &String| folk::folk_in(game, &character.room).any(|(_, it)| it.id == *id);
+    let is_near = |id: &String| {
+        let mut lying = game.things.at(&Place::Room(character.room.clone()));
+        lying.any(|(it, _)| it == id)
+            || game.things.carried_of_kind(who, id).is_some()
+            || is_present(id)
+    };
+    let suits =
+        |id, target: Target<'_>| trigger.on == Event::Use && target.suits(trigger, kind_of(id));
+    let is_event = match cause {
+        Cause::Handle(event, id) => {
+            trigger.on == event && is_about(id) && trigger.target.as_ref().is_none_or(is_near)
+        }
+        Cause::UseOn(id, target) => suits(id, target),
+        // A trigger that works anywhere, such as eating the thing, is no way to place it.
+        Cause::Put(id, target) => {
+            let is_local = trigger.room.is_some() || trigger.target.is_some();
+            suits(id, target) && (is_local || !is_about(id))
+        }
+        Cause::Give(id, at) => {
+            let is_recipient = trigger.folk.as_ref() == Some(&game.world.folk[at].id);
+            trigger.on == Event::Give && is_about(id) && is_recipient
+        }
+        Cause::Enter => trigger.on == Event::Enter,
+        Cause::Teleport => trigger.on == Event::Enter && trigger.teleport.is_none(),
+        Cause::Say(text) => trigger.words.as_ref().is_some_and(|it| text.contains(it)),
+    };
+    is_event
+        && trigger.room.as_ref().is_none_or(|room| *room == character.room)
+        && trigger.folk.as_ref().is_none_or(is_present)
+        && trigger.once.as_ref().is_none_or(|flag| !character.flags.contains(flag))
+}
 
-    pub(super) fn wears(&self, who: &str, kind: &str) -> bool {
-        self.character(who).is_some_and(|it| it.worn.contains(kind))
-            && self.carried_of_kind(who, kind).is_some()
+/// Fires the first trigger that matches and whose condition holds, or else shows the first
+/// `otherwise`. Returns whether the player was told anything.
+pub(super) fn trigger(game: &mut Game, who: &str, cause: Cause<'_>) -> bool {
+    let mut matching = game.world.triggers.iter().filter(|it| matches(game, who, it, cause));
+    let can_fire = |it: &&Trigger| {
+        status::meets(game, who, &it.needs)
+            && it.take.iter().all(|kind| game.things.carried_of_kind(who, kind).is_some())
+    };
+    if let Some(trigger) = matching.clone().find(can_fire).cloned() {
+        fire(game, who, &trigger, cause);
+    } else if let Some(text) = matching.find_map(|it| it.otherwise.clone()) {
+        game.tell(who, text);
+    } else {
+        return false;
     }
+    true
+}
 
-    pub(super) fn meets(&self, who: &str, needs: &Condition) -> bool {
-        let Some(character) = self.character(who) else {
-            return false;
-        };
-        let rules = &self.world.rules;
-        let has = |kind: &String| self.carried_of_kind(who, kind).is_some();
-        let is_set = |flag: &String| character.flags.contains(flag);
-        let is_done = |id: &String| {
-            let mut quests = self.world.quests.iter();
-            quests.any(|quest| quest.id == *id && quest.is_finished_by(character))
-        };
-        needs.has.iter().all(has)
-            && !needs.lacks.iter().any(has)
-            && needs.wears.iter().all(|kind| self.wears(who, kind))
-            && needs.flags.iter().all(is_set)
-            && !needs.unless.iter().any(is_set)
-            && needs.quests.iter().all(is_done)
-            && needs.level.as_ref().is_none_or(|it| rules.rank(it) <= rules.rank(&character.level))
+fn fire(game: &mut Game, who: &str, trigger: &Trigger, cause: Cause<'_>) {
+    if !game.things.can_carry(who, trigger.give.len()) {
+        return game.tell(who, bad("You can't carry more."));
     }
-
-    /// The text of the first lock that keeps a player from taking an exit of their room.
-    pub(super) fn locked(&self, who: &str, way: &str) -> Option<String> {
-        let room = &self.character(who)?.room;
-        let mut locks = self.world.locks_of(room, way);
-        locks.find(|lock| !self.meets(who, &lock.needs)).map(|lock| bad(&lock.text))
+    game.tell(who, trigger.text.trim());
+    if let Cause::Give(id, _) = cause {
+        placement::consume(game, id);
     }
-
-    fn matches(&self, who: &str, trigger: &Trigger, cause: Cause<'_>) -> bool {
-        let Some(character) = self.character(who) else {
-            return false;
-        };
-        let is_about = |id: &str| trigger.thing.as_deref() == Some(kind_of(id));
-        let is_present = |id: &String| self.folk_in(&character.room).any(|(_, it)| it.id == *id);
-        let is_near = |id: &String| {
-            let mut lying = self.things.at(&Place::Room(character.room.clone()));
-            lying.any(|(it, _)| it == id)
-                || self.carried_of_kind(who, id).is_some()
-                || is_present(id)
-        };
-        let suits =
-            |id, target: Target<'_>| trigger.on == Event::Use && target.suits(trigger, kind_of(id));
-        let is_event = match cause {
-            Cause::Handle(event, id) => {
-                trigger.on == event && is_about(id) && trigger.target.as_ref().is_none_or(is_near)
-            }
-            Cause::UseOn(id, target) => suits(id, target),
-            // A trigger that works anywhere, such as eating the thing, is no way to place it.
-            Cause::Put(id, target) => {
-                let is_local = trigger.room.is_some() || trigger.target.is_some();
-                suits(id, target) && (is_local || !is_about(id))
-            }
-            Cause::Give(id, at) => {
-                let is_recipient = trigger.folk.as_ref() == Some(&self.world.folk[at].id);
-                trigger.on == Event::Give && is_about(id) && is_recipient
-            }
-            Cause::Enter => trigger.on == Event::Enter,
-            Cause::Teleport => trigger.on == Event::Enter && trigger.teleport.is_none(),
-            Cause::Say(text) => trigger.words.as_ref().is_some_and(|it| text.contains(it)),
-        };
-        is_event
-            && trigger.room.as_ref().is_none_or(|room| *room == character.room)
-            && trigger.folk.as_ref().is_none_or(is_present)
-            && trigger.once.as_ref().is_none_or(|flag| !character.flags.contains(flag))
-    }
-
-    /// Fires the first trigger that matches and whose condition holds, or else shows the first
-    /// `otherwise`. Returns whether the player was told anything.
-    pub(super) fn trigger(&mut self, who: &str, cause: Cause<'_>) -> bool {
-        let mut matching = self.world.triggers.iter().filter(|it| self.matches(who, it, cause));
-        let can_fire = |it: &&Trigger| {
-            self.meets(who, &it.needs)
-                && it.take.iter().all(|kind| self.carried_of_kind(who, kind).is_some())
-        };
-        if let Some(trigger) = matching.clone().find(can_fire).cloned() {
-            self.fire(who, &trigger, cause);
-        } else if let Some(text) = matching.find_map(|it| it.otherwise.clone()) {
-            self.tell(who, text);
-        } else {
-            return false;
-        }
-        true
-    }
-
-    fn fire(&mut self, who: &str, trigger: &Trigger, cause: Cause<'_>) {
-        if !self.can_carry(who, trigger.give.len()) {
-            return self.tell(who, bad("You can't carry more."));
-        }
-        self.tell(who, trigger.text.trim());
-        if let Cause::Give(id, _) = cause {
-            self.consume(id);
-        }
-        for kind in &trigger.take {
-            if let Some(id) = self.carried_of_kind(who, kind) {
-                self.consume(&id);
-            }
-        }
-        for kind in &trigger.give {
-            self.grant(who, kind);
-        }
-        if let Some(character) = self.character_mut(who) {
-            let before = character.flags.clone();
-            character.flags.retain(|flag| !trigger.clear.contains(flag));
-            character.flags.extend(trigger.flags().cloned());
-            if character.flags != before {
-                self.save(who);
-            }
-        }
-        if let Some(flag) = &trigger.once {
-            self.reward(who, (&format!("trigger/{flag}"), 0), trigger.coins, "That");
-        }
-        self.progress(who, |_| false);
-        if let Some(to) = &trigger.teleport {
-            self.act(who, "is suddenly gone.");
-            self.arrive(who, to);
-            self.act(who, "comes in.");
-            self.entered(who, Cause::Teleport);
+    for kind in &trigger.take {
+        if let Some(id) = game.things.carried_of_kind(who, kind) {
+            placement::consume(game, &id);
         }
     }
+    for kind in &trigger.give {
+        grant(game, who, kind);
+    }
+    if let Some(character) = game.character_mut(who) {
+        let before = character.flags.clone();
+        character.flags.retain(|flag| !trigger.clear.contains(flag));
+        character.flags.extend(trigger.flags().cloned());
+        if character.flags != before {
+            game.save(who);
+        }
+    }
+    if let Some(flag) = &trigger.once {
+        rewards::reward(game, who, (&format!("trigger/{flag}"), 0), trigger.coins, "That");
+    }
+    quests::progress(game, who, |_| false);
+    if let Some(to) = &trigger.teleport {
+        game.act(who, "is suddenly gone.");
+        moving::arrive(game, who, to);
+        game.act(who, "comes in.");
+        moving::entered(game, who, Cause::Teleport);
+    }
+}
 
-    /// Gives a player their personal copy of a thing. Each player has at most one, so a copy that
-    /// was given away comes back.
-    fn grant(&mut self, who: &str, kind: &str) {
-        let Some(mut copy) = self.world.thing(kind).map(crate::world::ThingEntry::spawn) else {
+/// Gives a player their personal copy of a thing. Each player has at most one, so a copy that
+/// was given away comes back.
+fn grant(game: &mut Game, who: &str, kind: &str) {
+    let Some(mut copy) = game.world.thing(kind).map(crate::world::ThingEntry::spawn) else {
+        return;
+    };
+    let (id, name) = (format!("{kind}~{who}"), copy.name.clone());
+    if let Some(Place::Person(holder)) = game.things.get(&id).map(|it| it.place.clone()) {
+        if holder == who {
             return;
-        };
-        let (id, name) = (format!("{kind}~{who}"), copy.name.clone());
-        if let Some(Place::Person(holder)) = self.things.get(&id).map(|it| it.place.clone()) {
-            if holder == who {
-                return;
-            }
-            self.lost_thing(&holder, &name, "it has returned to its owner");
         }
-        (copy.many, copy.fixed) = (false, false);
-        self.things.insert(&id, copy);
-        self.put(&id, Place::Person(who.to_owned()));
-        self.tell(who, format!("You get {}.", thing(&name)));
+        placement::lost_thing(game, &holder, &name, "it has returned to its owner");
     }
+    (copy.many, copy.fixed) = (false, false);
+    game.things.insert(&id, copy);
+    placement::put(game, &id, Place::Person(who.to_owned()));
+    game.tell(who, format!("You get {}.", thing(&name)));
 }

@@ -1,12 +1,49 @@
-//! Errors that keep a world from loading: unknown or duplicate ids, and values out of range.
+//! Parses a world file, and rejects unknown or duplicate ids, and values out of range.
 
 use std::collections::BTreeSet;
 
 use crate::commands;
-use crate::world::{Condition, Quest, Trigger, World};
+use crate::directions::{canonicalize, direction};
+use crate::speech::phrase;
+use crate::words::normalized;
+use crate::world::{Condition, Quest, Trigger, World, WorldError};
 
 /// Longest period of anything that recurs: a century.
 const MINUTES_MAX: u64 = 100 * 525_600;
+
+impl World {
+    /// Parses a world file.
+    ///
+    /// # Errors
+    ///
+    /// When it is invalid; the error names the problem and its location.
+    pub fn parse(text: &str) -> Result<Self, WorldError> {
+        // TOML keeps the carriage returns of CRLF files inside multi-line strings.
+        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+        let mut world: Self =
+            toml::from_str(&text).map_err(|error| WorldError::Syntax(error.to_string()))?;
+        world.normalize();
+        validate(&world).map_err(WorldError::Sense)?;
+        Ok(world)
+    }
+
+    /// Normalizes all strings that are compared with typed text.
+    fn normalize(&mut self) {
+        for room in &mut self.rooms {
+            canonicalize(&mut room.exits);
+        }
+        for lock in &mut self.locks {
+            lock.exit = direction(&lock.exit);
+        }
+        let steps = self.quests.iter_mut().flat_map(|quest| &mut quest.steps);
+        let said = steps.map(|step| &mut step.say);
+        for words in said.chain(self.triggers.iter_mut().map(|it| &mut it.words)).flatten() {
+            *words = phrase(words);
+        }
+        let aliases = core::mem::take(&mut self.aliases).into_iter();
+        self.aliases = aliases.map(|(alias, to)| (normalized(&alias), to)).collect();
+    }
+}
 
 /// The ids of one kind of entry.
 struct Ids<'a> {
@@ -52,7 +89,7 @@ struct Validator<'a> {
     quests: Ids<'a>,
 }
 
-pub(super) fn validate(world: &World) -> Result<(), String> {
+fn validate(world: &World) -> Result<(), String> {
     let validator = Validator {
         world,
         rooms: Ids::new("room", world.rooms.iter().map(|it| &it.id))?,
