@@ -12,15 +12,15 @@ use bytes::Bytes;
 use stdx::Instant;
 
 use crate::change::{Change, Entry, Key, Space};
-use crate::codec::{Malformed, Record};
-use crate::message::{Down, Note, PACKET_BYTES_MAX, Up};
-use crate::moment::{AHEAD_MAX_MS, Correction, Moment};
+use crate::codec::Record;
+use crate::message::{Down, Note, PACKET_BYTES_MAX};
+use crate::moment::{Correction, Moment};
 use crate::planted::planted;
 use crate::replica::is_idempotency_record;
 use crate::share::{Gap, Share};
 use crate::shift::Shift;
 use crate::stamp::{Clock, Incarnation, Origin, Stamp, Time};
-use crate::state::{State, is_forgotten};
+use crate::state::is_forgotten;
 use crate::table::{Row, TOGETHER, Table};
 use crate::tree::{Tree, hash_of};
 use crate::vector::Vector;
@@ -32,6 +32,7 @@ mod claims;
 mod clocks;
 mod gaps;
 mod horizon;
+mod lifecycle;
 mod maintenance;
 mod members;
 mod packets;
@@ -57,9 +58,6 @@ pub const GAP: Duration = Duration::from_millis(110);
 
 /// The most peers of one region.
 pub(crate) const REGIONS_MAX: usize = 64;
-
-/// A larger change of store time is sent to the actors even if nothing else is new.
-const CORRECTION_STEP_MS: u64 = 100;
 
 /// The limit on recorded conflicts.
 const NOTES_MAX: usize = 1_000;
@@ -229,99 +227,6 @@ struct Transfer {
 }
 
 impl Region {
-    /// A region with its recovered state.
-    #[must_use]
-    pub fn new(config: Config, state: State, moment: Moment) -> Self {
-        let limit = Time::of_millis(moment.wall_ms.saturating_add(AHEAD_MAX_MS));
-        let (latest, mut moved) = (state.latest(limit), state.moved());
-        let State { table, known, collected, mut shifts, .. } = state;
-        if moved.is_empty() {
-            shifts.clear();
-        } else if !config.proven {
-            // An old copy may lack some of those writes. The shifts are kept, so the next
-            // incarnation recomputes this.
-            moved = Vector::default();
-        }
-        let mut region = Self {
-            seeds: config.joins.iter().map(|address| Seed::new(address)).collect(),
-            actors: (0..config.actors).map(|_| Local::default()).collect(),
-            origin: Origin::new(config.life, 0),
-            config,
-            tree: Tree::new(),
-            tombstones: VecDeque::new(),
-            evictions: VecDeque::new(),
-            hidden: BTreeMap::new(),
-            clock: Clock::after(latest),
-            shifts,
-            clocks: Clocks::new(moment),
-            announced_correction: Clocks::new(moment).correction(),
-            gaps: Gaps::default(),
-            horizons: Horizons::default(),
-            has_old_peer: false,
-            transfers: BTreeMap::new(),
-            torn_through: 0,
-            peers: BTreeMap::new(),
-            notes: VecDeque::new(),
-            claims: BTreeMap::new(),
-            membership: Membership::default(),
-            takeovers: Takeovers::default(),
-            inquiry: Inquiry::default(),
-            receipts: VecDeque::new(),
-            confirmed: false,
-            sent_bytes: (0, 0),
-            packets_sent: 0,
-            pending_records: VecDeque::new(),
-            tickets: 0,
-            upkept: moment.now,
-            is_collection_behind: false,
-            marks: VecDeque::new(),
-            records: VecDeque::new(),
-            downs: VecDeque::new(),
-            packets: VecDeque::new(),
-            table: Table::new(0),
-            known,
-            collected,
-        };
-        region.load(table, moment);
-        if !moved.is_empty() {
-            region.log_changes(Vec::new(), Some(moved));
-        }
-        region.resume_gaps(moment);
-        region.resume_standing(moment);
-        region.register(moment);
-        region
-    }
-
-    /// Takes the recovered table, and starts the feed with it.
-    fn load(&mut self, mut table: Table, moment: Moment) {
-        let mut members = Vec::new();
-        table.publish_all();
-        for row in table.all() {
-            if row.value.is_some() {
-                self.tree.toggle(hash_of(row.space, row.name), row.stamp);
-            }
-            if row.is_data() {
-                self.clocks.see(row.stamp.time);
-            }
-            if row.space == Space::Region {
-                members.push(row.to_name());
-            } else if row.value.is_none() {
-                self.tombstones.push_back(row.to_change());
-            } else if is_idempotency_record(row.space, row.name) {
-                self.receipts.push_back((moment.now, row.to_change()));
-            }
-        }
-        let tombstones = self.tombstones.make_contiguous();
-        tombstones.sort_unstable_by_key(|tombstone| tombstone.entry.stamp);
-        let receipts = self.receipts.make_contiguous();
-        receipts.sort_unstable_by_key(|(_, record)| record.entry.stamp);
-        self.table = table;
-        self.collected.iter().for_each(|(_, time)| self.clocks.see(time));
-        for name in members {
-            self.meet_member(&name);
-        }
-    }
-
     /// Stamps a write by the hub itself.
     fn write(&mut self, moment: Moment, key: Key, value: Option<Bytes>) -> Change {
         self.write_at(self.clocks.reference_ms(moment), key, value)
@@ -390,47 +295,6 @@ impl Region {
                 self.on_packet_durable(&arrival);
             }
         }
-    }
-
-    /// Handles an actor's report of its durable writes.
-    pub fn on_up(&mut self, actor: usize, up: Up) {
-        let Some(local) = self.actors.get_mut(actor) else {
-            return;
-        };
-        if up.start < local.start {
-            return;
-        }
-        if up.joins {
-            *local = Local { start: up.start, has_joined: true, ..Local::default() };
-        }
-        (local.origin, local.clear) = (up.origin, up.clear);
-        local.taken = up.taken;
-        if local.taken == local.number {
-            local.taken_through = local.sent_through;
-        }
-        let is_current = local.sent_through == self.table.position();
-        let mut changes = up.changes.into_iter();
-        while !changes.as_slice().is_empty() {
-            self.table.fetch_changes(changes.as_slice());
-            for change in changes.as_slice().iter().take(TOGETHER) {
-                self.take_own(change);
-            }
-            // Drop the changes in a batch: each drop is an atomic operation, which would stall on
-            // its merge's stores.
-            changes.nth(TOGETHER - 1);
-        }
-        // The feed has gained only the actor's own writes, so nothing in it is new to the actor.
-        if is_current && !up.joins {
-            self.actors[actor].sent_through = self.table.position();
-        }
-    }
-
-    /// Applies a change of one of the region's actors.
-    fn take_own(&mut self, change: &Change) {
-        self.settle_claim(change);
-        self.apply_change(change);
-        let stamp = change.row().stamp;
-        self.known.raise(stamp.origin, stamp.time);
     }
 
     /// Applies a change, and updates everything that is derived from the table.
@@ -519,24 +383,6 @@ impl Region {
         }
     }
 
-    /// Runs timers. Call it at least every [`GAP`].
-    pub fn on_tick(&mut self, moment: Moment) {
-        let before_ms = self.clocks.reference_ms(moment);
-        self.clocks.on_tick(moment, self.membership.stage, &mut self.peers);
-        self.track_gaps(moment, before_ms);
-        let (new, old) = (self.clocks.correction(), self.announced_correction);
-        let drift_ms = new.base_ms.unwrap_or(0).abs_diff(old.base_ms.unwrap_or(0));
-        if new.ms.abs_diff(old.ms).max(drift_ms) > CORRECTION_STEP_MS {
-            self.announced_correction = new;
-            self.ask_actors();
-        }
-        self.advance_standing(moment);
-        self.upkeep(moment);
-        self.send_packets(moment);
-        self.table.pack_some(self.actors.len());
-        self.inform(moment);
-    }
-
     /// Steps store time to this region's wall clock, for an operator. Returns the step in
     /// milliseconds: 0 if the two are within 10 s. Internal.
     ///
@@ -584,15 +430,6 @@ impl Region {
     /// The next packet, and its destination address.
     pub fn poll_packet(&mut self) -> Option<(Box<str>, Bytes)> {
         self.packets.pop_front()
-    }
-
-    /// Processes a packet from another region.
-    ///
-    /// # Errors
-    ///
-    /// If the packet is malformed. It counts as lost, so its sender retransmits it.
-    pub fn on_packet(&mut self, moment: Moment, bytes: &[u8]) -> Result<(), Malformed> {
-        self.receive(moment, bytes)
     }
 
     /// Its table.

@@ -42,13 +42,11 @@ impl Barrier {
     }
 }
 
-impl Region {
-    pub(super) fn begin_barrier(&mut self, moment: Moment) -> Barrier {
-        let key = Meta::Barrier.key(&self.config.region);
-        let change = self.write(moment, key, Some(Bytes::new()));
-        let write = change.entry.stamp;
-        self.log_changes(vec![change], None);
-        let acks = BTreeMap::new();
-        Barrier { write, acks }
-    }
+pub(super) fn begin(hub: &mut Region, moment: Moment) -> Barrier {
+    let key = Meta::Barrier.key(&hub.config.region);
+    let change = hub.write(moment, key, Some(Bytes::new()));
+    let write = change.entry.stamp;
+    hub.log_changes(vec![change], None);
+    let acks = BTreeMap::new();
+    Barrier { write, acks }
 }

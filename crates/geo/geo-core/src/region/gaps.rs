@@ -18,71 +18,66 @@ const GAPS_MAX: usize = 64;
 /// A logged lead may be too large by this much, which only delays expiry.
 const LEAD_EXCESS_MS_MAX: u64 = 60_000;
 
-impl Region {
-    /// Restores the logged gaps, and adds the time since the last write.
-    pub(super) fn resume_gaps(&mut self, moment: Moment) {
-        if let Some(stored) = Meta::Gaps.get(&self.table, &self.config.region) {
-            let mut reader = Reader::plain(stored);
-            self.gaps.time_ms = reader.number("a time").unwrap_or(0);
-            self.gaps.lead_ms = reader.number("a lead").unwrap_or(0);
-            while let (Ok(after), Ok(ms)) = (reader.fixed("a gap"), reader.signed("a gap")) {
-                self.gaps.unverified.push(Gap { after: Time::from_raw(after), ms });
-            }
-        }
-        if !self.peers.is_empty() {
-            let written_ms = self.clocks.latest().millis().saturating_sub(self.gaps.lead_ms);
-            self.add_gap(written_ms.max(self.gaps.time_ms), moment.wall_ms);
+/// Restores the logged gaps, and adds the time since the last write.
+pub(super) fn resume(hub: &mut Region, moment: Moment) {
+    if let Some(stored) = Meta::Gaps.get(&hub.table, &hub.config.region) {
+        let mut reader = Reader::plain(stored);
+        hub.gaps.time_ms = reader.number("a time").unwrap_or(0);
+        hub.gaps.lead_ms = reader.number("a lead").unwrap_or(0);
+        while let (Ok(after), Ok(ms)) = (reader.fixed("a gap"), reader.signed("a gap")) {
+            hub.gaps.unverified.push(Gap { after: Time::from_raw(after), ms });
         }
     }
+    if !hub.peers.is_empty() {
+        let written_ms = hub.clocks.latest().millis().saturating_sub(hub.gaps.lead_ms);
+        add_gap(hub, written_ms.max(hub.gaps.time_ms), moment.wall_ms);
+    }
+}
 
-    /// Follows a tick of the clocks, before which store time was `before_ms`.
-    pub(super) fn track_gaps(&mut self, moment: Moment, before_ms: u64) {
-        let time_ms = self.clocks.reference_ms(moment);
-        if self.clocks.is_verified {
-            self.gaps.is_dirty |= !core::mem::take(&mut self.gaps.unverified).is_empty();
-        } else {
-            self.add_gap(before_ms, time_ms);
-        }
-        let lead_ms = self.clocks.latest().millis().saturating_sub(time_ms);
-        let is_stale = self.gaps.time_ms.saturating_sub(time_ms) > AHEAD_MAX_MS
-            || lead_ms.saturating_sub(self.gaps.lead_ms) > AHEAD_MAX_MS
-            || self.gaps.lead_ms.saturating_sub(lead_ms) > LEAD_EXCESS_MS_MAX;
-        if core::mem::take(&mut self.gaps.is_dirty) || is_stale && self.has_expiries() {
-            (self.gaps.time_ms, self.gaps.lead_ms) = (time_ms, lead_ms);
-            let mut writer = Writer::default();
-            writer.number(time_ms);
-            writer.number(lead_ms);
-            for gap in &self.gaps.unverified {
-                writer.fixed(gap.after.raw());
-                writer.signed(gap.ms);
-            }
-            // The time in doubt must not advance the hub's clock.
-            let key = Meta::Gaps.key(&self.config.region);
-            let change = self.write_at(0, key, Some(writer.into_bytes()));
-            self.log_changes(vec![change], None);
-            self.ask_actors();
-        }
+/// Follows a tick of the clocks, before which store time was `before_ms`.
+pub(super) fn track(hub: &mut Region, moment: Moment, before_ms: u64) {
+    let time_ms = hub.clocks.reference_ms(moment);
+    if hub.clocks.is_verified {
+        hub.gaps.is_dirty |= !core::mem::take(&mut hub.gaps.unverified).is_empty();
+    } else {
+        add_gap(hub, before_ms, time_ms);
     }
+    let lead_ms = hub.clocks.latest().millis().saturating_sub(time_ms);
+    let is_stale = hub.gaps.time_ms.saturating_sub(time_ms) > AHEAD_MAX_MS
+        || lead_ms.saturating_sub(hub.gaps.lead_ms) > AHEAD_MAX_MS
+        || hub.gaps.lead_ms.saturating_sub(lead_ms) > LEAD_EXCESS_MS_MAX;
+    if core::mem::take(&mut hub.gaps.is_dirty) || is_stale && has_expiries(hub) {
+        (hub.gaps.time_ms, hub.gaps.lead_ms) = (time_ms, lead_ms);
+        let mut writer = Writer::default();
+        writer.number(time_ms);
+        writer.number(lead_ms);
+        for gap in &hub.gaps.unverified {
+            writer.fixed(gap.after.raw());
+            writer.signed(gap.ms);
+        }
+        // The time in doubt must not advance the hub's clock.
+        let key = Meta::Gaps.key(&hub.config.region);
+        let change = hub.write_at(0, key, Some(writer.into_bytes()));
+        hub.log_changes(vec![change], None);
+        hub.ask_actors();
+    }
+}
 
-    fn add_gap(&mut self, from_ms: u64, to_ms: u64) {
-        if from_ms.abs_diff(to_ms) <= AHEAD_MAX_MS || !self.has_expiries() {
-            return;
-        }
-        // Actors use the former time until their next update.
-        let last = Time::of_millis(from_ms.min(to_ms).saturating_add_signed(STEP_MS));
-        let gaps = &mut self.gaps.unverified;
-        gaps.push(Gap {
-            after: last.max(self.clocks.latest()),
-            ms: signed(to_ms) - signed(from_ms),
-        });
-        if gaps.len() > GAPS_MAX {
-            let oldest = gaps.remove(0);
-            gaps[0].ms = gaps[0].ms.saturating_add(oldest.ms);
-        }
-        self.gaps.is_dirty = true;
+fn add_gap(hub: &mut Region, from_ms: u64, to_ms: u64) {
+    if from_ms.abs_diff(to_ms) <= AHEAD_MAX_MS || !has_expiries(hub) {
+        return;
     }
+    // Actors use the former time until their next update.
+    let last = Time::of_millis(from_ms.min(to_ms).saturating_add_signed(STEP_MS));
+    let gaps = &mut hub.gaps.unverified;
+    gaps.push(Gap { after: last.max(hub.clocks.latest()), ms: signed(to_ms) - signed(from_ms) });
+    if gaps.len() > GAPS_MAX {
+        let oldest = gaps.remove(0);
+        gaps[0].ms = gaps[0].ms.saturating_add(oldest.ms);
+    }
+    hub.gaps.is_dirty = true;
+}
 
-    fn has_expiries(&self) -> bool {
-        self.table.rows(Space::Wish, EXPIRY_PREFIX, None).next().is_some()
-    }
+fn has_expiries(hub: &Region) -> bool {
+    hub.table.rows(Space::Wish, EXPIRY_PREFIX, None).next().is_some()
 }

@@ -42,64 +42,61 @@ impl Region {
         self.horizons.samples.clear();
         self.horizons.current = None;
     }
+}
 
-    pub(super) fn advance_horizon(&mut self, moment: Moment) {
-        let before = self.horizons.current.clone();
-        if self.sample_horizon(moment).is_none() {
-            self.reset_horizon();
-        }
-        let may_reclaim = self.table.live(Space::Wish) + self.table.live(Space::Count) > 0;
-        if let Some(first) = self.actors.first_mut() {
-            first.asked |= may_reclaim && self.horizons.current != before;
-        }
+pub(super) fn advance(hub: &mut Region, moment: Moment) {
+    let before = hub.horizons.current.clone();
+    if sample_horizon(hub, moment).is_none() {
+        hub.reset_horizon();
     }
-
-    /// Returns `None` if replication is not healthy.
-    fn sample_horizon(&mut self, moment: Moment) -> Option<()> {
-        let reachable = || self.peers.iter().filter(|(_, peer)| peer.is_reachable(moment.now));
-        let incarnations: Vec<Incarnation> =
-            reachable().filter_map(|(_, peer)| peer.incarnation).collect();
-        let group = self.horizons.group.take();
-        // A region that only a peer hears would get writes without this one knowing.
-        let is_closed =
-            |peer: &Peer| peer.hears.iter().all(|incarnation| incarnations.contains(incarnation));
-        reachable().all(|(_, peer)| is_closed(peer)).then_some(())?;
-        let shared = group.filter(|(before, _)| *before == incarnations).map(|(_, shared)| shared);
-        let shared = shared.unwrap_or_else(|| {
-            (self.horizons.samples, self.horizons.current) = Default::default();
-            let vectors = reachable().map(|(_, peer)| &peer.known).chain([&self.known]);
-            vectors.flat_map(Vector::iter).collect()
-        });
-        self.horizons.group = Some((incarnations, shared.clone()));
-
-        let lags =
-            reachable().map(|(name, peer)| peer.lacks.1.max(self.behind(name, moment.now).1));
-        (self.access() == Access::Full && lags.max() <= Some(LAG_MS_MAX)).then_some(())?;
-        // These changes are acknowledged, but have not taken effect.
-        let mut held = reachable().filter_map(|(name, _)| self.transfers.get(name));
-        held.all(|it| moment.now.since(it.since) <= Duration::from_millis(LAG_MS_MAX))
-            .then_some(())?;
-        // Any other warning is about a region whose writes may be missing.
-        let is_harmless =
-            |it: &Warning| matches!(it, Warning::OtherStore(_) | Warning::ClockOff(_));
-        let is_whole = self.warnings(moment).iter().all(is_harmless);
-        let time_ms = self.clocks.reference_ms(moment);
-        let sample = Horizon {
-            time_ms,
-            stamps_ms: time_ms.max(self.clocks.latest().millis() + 1),
-            absent: (!is_whole).then_some(shared),
-        };
-        let samples = &mut self.horizons.samples;
-        let is_continued =
-            |last: &Horizon| last.time_ms <= time_ms && last.absent.is_none() == is_whole;
-        let is_valid = samples.back().is_none_or(|(_, last, _)| is_continued(last));
-        (is_valid && samples.len() < SAMPLES_MAX).then_some(())?;
-        samples.push_back((moment.now, sample, self.known.clone()));
-        while let Some((_, horizon, _)) = samples.pop_front_if(|(at, _, known)| {
-            moment.now.since(*at) >= DELAY && reachable().all(|(_, it)| it.known.dominates(known))
-        }) {
-            self.horizons.current = Some(horizon);
-        }
-        Some(())
+    let may_reclaim = hub.table.live(Space::Wish) + hub.table.live(Space::Count) > 0;
+    if let Some(first) = hub.actors.first_mut() {
+        first.asked |= may_reclaim && hub.horizons.current != before;
     }
+}
+
+/// Returns `None` if replication is not healthy.
+fn sample_horizon(hub: &mut Region, moment: Moment) -> Option<()> {
+    let reachable = || hub.peers.iter().filter(|(_, peer)| peer.is_reachable(moment.now));
+    let incarnations: Vec<Incarnation> =
+        reachable().filter_map(|(_, peer)| peer.incarnation).collect();
+    let group = hub.horizons.group.take();
+    // A region that only a peer hears would get writes without this one knowing.
+    let is_closed =
+        |peer: &Peer| peer.hears.iter().all(|incarnation| incarnations.contains(incarnation));
+    reachable().all(|(_, peer)| is_closed(peer)).then_some(())?;
+    let shared = group.filter(|(before, _)| *before == incarnations).map(|(_, shared)| shared);
+    let shared = shared.unwrap_or_else(|| {
+        (hub.horizons.samples, hub.horizons.current) = Default::default();
+        let vectors = reachable().map(|(_, peer)| &peer.known).chain([&hub.known]);
+        vectors.flat_map(Vector::iter).collect()
+    });
+    hub.horizons.group = Some((incarnations, shared.clone()));
+
+    let lags = reachable().map(|(name, peer)| peer.lacks.1.max(hub.behind(name, moment.now).1));
+    (hub.access() == Access::Full && lags.max() <= Some(LAG_MS_MAX)).then_some(())?;
+    // These changes are acknowledged, but have not taken effect.
+    let mut held = reachable().filter_map(|(name, _)| hub.transfers.get(name));
+    held.all(|it| moment.now.since(it.since) <= Duration::from_millis(LAG_MS_MAX)).then_some(())?;
+    // Any other warning is about a region whose writes may be missing.
+    let is_harmless = |it: &Warning| matches!(it, Warning::OtherStore(_) | Warning::ClockOff(_));
+    let is_whole = hub.warnings(moment).iter().all(is_harmless);
+    let time_ms = hub.clocks.reference_ms(moment);
+    let sample = Horizon {
+        time_ms,
+        stamps_ms: time_ms.max(hub.clocks.latest().millis() + 1),
+        absent: (!is_whole).then_some(shared),
+    };
+    let samples = &mut hub.horizons.samples;
+    let is_continued =
+        |last: &Horizon| last.time_ms <= time_ms && last.absent.is_none() == is_whole;
+    let is_valid = samples.back().is_none_or(|(_, last, _)| is_continued(last));
+    (is_valid && samples.len() < SAMPLES_MAX).then_some(())?;
+    samples.push_back((moment.now, sample, hub.known.clone()));
+    while let Some((_, horizon, _)) = samples.pop_front_if(|(at, _, known)| {
+        moment.now.since(*at) >= DELAY && reachable().all(|(_, it)| it.known.dominates(known))
+    }) {
+        hub.horizons.current = Some(horizon);
+    }
+    Some(())
 }

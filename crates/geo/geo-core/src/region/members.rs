@@ -10,12 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use crate::change::{Key, Space};
-use crate::meta::{self, Meta};
+use crate::meta;
+use crate::meta::Meta;
 use crate::moment::Moment;
-use crate::region::Region;
 use crate::region::barrier::Barrier;
 use crate::region::peer::Seed;
 use crate::region::standing::Standing;
+use crate::region::{Region, barrier};
 use crate::replica::{Parts, account_of};
 
 /// Accounts that the heir takes over in one log record.
@@ -53,7 +54,7 @@ impl Region {
         let address = match self.table.get(Space::Region, region.as_bytes()) {
             Some(entry) if entry.value.is_some() => entry.value.clone(),
             // Earlier versions dropped the record of a removal, and left the coins behind.
-            None if self.holds_coins(region) => None,
+            None if holds_coins(self, region) => None,
             _ => return self.peers.remove(region).is_some(),
         };
         let mut changes = vec![self.write(moment, member_key(region), None)];
@@ -62,18 +63,6 @@ impl Region {
         }
         self.log_changes(changes, None);
         true
-    }
-
-    /// Publishes this region's address, unless the member list has it already.
-    pub(super) fn register(&mut self, moment: Moment) {
-        let key = member_key(&self.config.region);
-        let address = Bytes::copy_from_slice(self.config.address.as_bytes());
-        let present = self.table.get(key.space, &key.name);
-        if present.is_some_and(|entry| entry.value.as_ref() == Some(&address)) {
-            return;
-        }
-        let change = self.write(moment, key, Some(address));
-        self.log_changes(vec![change], None);
     }
 
     /// Updates the peers after an entry of [`Space::Region`] has changed.
@@ -104,88 +93,100 @@ impl Region {
 
     /// Whether a member may be at a `--join` address that has not answered yet.
     pub(super) fn awaits(&self, seed: &Seed) -> bool {
-        !seed.is_found && !seed.is_other_store && !self.is_vacated(&seed.address)
+        !seed.is_found && !seed.is_other_store && !is_vacated(self, &seed.address)
     }
+}
 
-    /// Whether the region at an address was forgotten. A copy's record may be stale, because a new
-    /// region may have joined there since. Any other member would know that region.
-    fn is_vacated(&self, address: &str) -> bool {
-        let row = self.table.row(Space::Region, &Meta::Vacated.key(address).name);
-        row.filter(|row| row.value.is_some()).is_some_and(|row| {
-            self.membership.standing == Standing::Member
-                || !self.peers.is_empty()
-                || row.stamp.origin.life() == self.config.life
-        })
+/// Publishes this region's address, unless the member list has it already.
+pub(super) fn register(hub: &mut Region, moment: Moment) {
+    let key = member_key(&hub.config.region);
+    let address = Bytes::copy_from_slice(hub.config.address.as_bytes());
+    let present = hub.table.get(key.space, &key.name);
+    if present.is_some_and(|entry| entry.value.as_ref() == Some(&address)) {
+        return;
     }
+    let change = hub.write(moment, key, Some(address));
+    hub.log_changes(vec![change], None);
+}
 
-    /// Elects heirs, and takes over the coins that this region inherits.
-    pub(super) fn inherit(&mut self, moment: Moment) {
-        let table = &self.table;
-        // A late packet can bring back the peer of a forgotten region.
-        self.peers.retain(|name, peer| {
-            peer.is_reachable(moment.now) || !meta::is_forgotten_region(table, name.as_bytes())
-        });
-        if !self.confirmed || !self.pending_records.is_empty() {
-            return;
+/// Whether the region at an address was forgotten. A copy's record may be stale, because a new
+/// region may have joined there since. Any other member would know that region.
+fn is_vacated(hub: &Region, address: &str) -> bool {
+    let row = hub.table.row(Space::Region, &Meta::Vacated.key(address).name);
+    row.filter(|row| row.value.is_some()).is_some_and(|row| {
+        hub.membership.standing == Standing::Member
+            || !hub.peers.is_empty()
+            || row.stamp.origin.life() == hub.config.life
+    })
+}
+
+/// Elects heirs, and takes over the coins that this region inherits.
+pub(super) fn inherit(hub: &mut Region, moment: Moment) {
+    let table = &hub.table;
+    // A late packet can bring back the peer of a forgotten region.
+    hub.peers.retain(|name, peer| {
+        peer.is_reachable(moment.now) || !meta::is_forgotten_region(table, name.as_bytes())
+    });
+    if !hub.confirmed || !hub.pending_records.is_empty() {
+        return;
+    }
+    let forgotten = meta::regions(table).filter(|(_, address)| address.is_none());
+    let forgotten: Vec<Box<str>> = forgotten.map(|(name, _)| name.into()).collect();
+    let own = Bytes::copy_from_slice(hub.config.region.as_bytes());
+    for region in forgotten {
+        let takeover = hub.takeovers.0.remove(&region);
+        let heir = Meta::Heir.get(&hub.table, &region);
+        if hub.peers.contains_key(&region) {
+            continue;
         }
-        let forgotten = meta::regions(table).filter(|(_, address)| address.is_none());
-        let forgotten: Vec<Box<str>> = forgotten.map(|(name, _)| name.into()).collect();
-        let own = Bytes::copy_from_slice(self.config.region.as_bytes());
-        for region in forgotten {
-            let takeover = self.takeovers.0.remove(&region);
-            let heir = Meta::Heir.get(&self.table, &region);
-            if self.peers.contains_key(&region) {
-                continue;
-            }
-            if heir == Some(&own) {
-                let takeover = self.advance_takeover(moment, &region, takeover);
-                self.takeovers.0.insert(region, takeover);
-            } else if heir.is_none_or(|heir| meta::is_forgotten_region(&self.table, heir)) {
-                let change = self.write(moment, Meta::Heir.key(&region), Some(own.clone()));
-                self.log_changes(vec![change], None);
-            }
+        if heir == Some(&own) {
+            let takeover = advance_takeover(hub, moment, &region, takeover);
+            hub.takeovers.0.insert(region, takeover);
+        } else if heir.is_none_or(|heir| meta::is_forgotten_region(&hub.table, heir)) {
+            let change = hub.write(moment, Meta::Heir.key(&region), Some(own.clone()));
+            hub.log_changes(vec![change], None);
         }
     }
+}
 
-    fn advance_takeover(
-        &mut self,
-        moment: Moment,
-        region: &str,
-        takeover: Option<Takeover>,
-    ) -> Takeover {
-        let accounts = match takeover {
-            None => return Takeover::Waiting(self.begin_barrier(moment)),
-            Some(Takeover::Waiting(mut barrier)) => {
-                if !barrier.is_passed(&self.peers, &self.known) {
-                    return Takeover::Waiting(barrier);
-                }
-                self.accounts()
+fn advance_takeover(
+    hub: &mut Region,
+    moment: Moment,
+    region: &str,
+    takeover: Option<Takeover>,
+) -> Takeover {
+    let accounts = match takeover {
+        None => return Takeover::Waiting(barrier::begin(hub, moment)),
+        Some(Takeover::Waiting(mut barrier)) => {
+            if !barrier.is_passed(&hub.peers, &hub.known) {
+                return Takeover::Waiting(barrier);
             }
-            Some(Takeover::Open(accounts)) => accounts,
-        };
-        let mut changes = Vec::new();
-        for account in accounts {
-            let parts = Parts::read(&self.table, &account);
-            let writer = self.config.life.raw();
-            if let Some((key, part)) = parts.grant_to_heir(region, writer, &self.config.region) {
-                changes.push(self.write(moment, key, Some(part)));
-            }
+            accounts(hub)
         }
-        for changes in changes.chunks(ACCOUNTS_PER_RECORD) {
-            self.log_changes(changes.to_vec(), None);
+        Some(Takeover::Open(accounts)) => accounts,
+    };
+    let mut changes = Vec::new();
+    for account in accounts {
+        let parts = Parts::read(&hub.table, &account);
+        let writer = hub.config.life.raw();
+        if let Some((key, part)) = parts.grant_to_heir(region, writer, &hub.config.region) {
+            changes.push(hub.write(moment, key, Some(part)));
         }
-        Takeover::Open(BTreeSet::new())
     }
+    for changes in changes.chunks(ACCOUNTS_PER_RECORD) {
+        hub.log_changes(changes.to_vec(), None);
+    }
+    Takeover::Open(BTreeSet::new())
+}
 
-    fn accounts(&self) -> BTreeSet<Bytes> {
-        let parts = self.table.rows(Space::Account, b"", None);
-        parts.filter_map(|row| account_of(row.name)).collect()
-    }
+fn accounts(hub: &Region) -> BTreeSet<Bytes> {
+    let parts = hub.table.rows(Space::Account, b"", None);
+    parts.filter_map(|row| account_of(row.name)).collect()
+}
 
-    fn holds_coins(&self, region: &str) -> bool {
-        let holds = |account: &Bytes| Parts::read(&self.table, account).available(region) > 0;
-        self.accounts().iter().any(holds)
-    }
+fn holds_coins(hub: &Region, region: &str) -> bool {
+    let holds = |account: &Bytes| Parts::read(&hub.table, account).available(region) > 0;
+    accounts(hub).iter().any(holds)
 }
 
 fn member_key(region: &str) -> Key {

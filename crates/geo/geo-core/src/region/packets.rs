@@ -27,7 +27,7 @@ use crate::meta::has_transactions;
 use crate::moment::Moment;
 use crate::planted::planted;
 use crate::region::peer::{Arrival, End, Flight, Peer};
-use crate::region::{GAP, Region};
+use crate::region::{GAP, Region, admission, claims, repair, transfer};
 use crate::stamp::{Incarnation, Origin, Time};
 use crate::table::{Row, Table};
 use crate::vector::Vector;
@@ -45,9 +45,14 @@ const SCAN_MAX: usize = 1 << 18;
 const SUPERSEDED_PACKETS_MAX: usize = 48;
 
 impl Region {
-    pub(super) fn receive(&mut self, moment: Moment, bytes: &[u8]) -> Result<(), Malformed> {
+    /// Processes a packet from another region.
+    ///
+    /// # Errors
+    ///
+    /// If the packet is malformed. It counts as lost, so its sender retransmits it.
+    pub fn on_packet(&mut self, moment: Moment, bytes: &[u8]) -> Result<(), Malformed> {
         let (mut packet, marks) = Packet::decode_marked(bytes)?;
-        if !self.admit(moment, &packet, marks) {
+        if !admission::admit(self, moment, &packet, marks) {
             return Ok(());
         }
         // The peer gets this region's writes directly.
@@ -76,138 +81,9 @@ impl Region {
         if let Some(data) = packet.data {
             let is_atomic =
                 marks.is_some_and(|it| it.has_transactions) || has_transactions(&self.table);
-            self.arrive(moment.now, packet.from, packet.life, data, is_atomic);
+            arrive(self, moment.now, packet.from, packet.life, data, is_atomic);
         }
         Ok(())
-    }
-
-    /// Logs the payload of a packet, if it is the next in its session.
-    fn arrive(
-        &mut self,
-        now: Instant,
-        from: Box<str>,
-        incarnation: Incarnation,
-        mut data: Data,
-        is_atomic: bool,
-    ) {
-        let Some(peer) = self.peers.get_mut(&from) else {
-            return;
-        };
-        if !peer.expects(&data) {
-            peer.owes = true;
-            return;
-        }
-        // While the disk is full, the sender repeats its backlog in one session after another.
-        let pending = self.pending_records.iter().filter_map(|it| it.packet.as_ref());
-        let superseded = pending.filter(|it| it.from == from && it.session != data.session);
-        if superseded.count() >= SUPERSEDED_PACKETS_MAX {
-            return;
-        }
-        peer.coming.next += 1;
-        peer.coming.announced.join(&data.knows);
-        let known = match &data.gives {
-            Some(except) => peer.coming.on_end_of_feed(incarnation, except, &self.known),
-            None => Vector::default(),
-        };
-        let is_resync = data.full || peer.coming.missing.is_some();
-        if is_resync {
-            let ends = data.gives.is_some();
-            let announced = peer.coming.announced.clone();
-            let gone = self.deleted_at_sender(&from, &data.changes, ends, &announced);
-            let bytes_max = if is_atomic { usize::MAX } else { self.config.packet_bytes };
-            data.changes.extend(self.log_all_but_last_part(gone, bytes_max));
-        }
-        if is_atomic {
-            self.assemble(now, &from, incarnation, &mut data);
-        } else {
-            self.transfers.remove(&from);
-        }
-        self.refuse_claims(&mut data.changes);
-        self.refuse_claims(&mut data.repairs);
-        for note in data.notes {
-            self.remember(note);
-        }
-        // Until a resync ends, this region has deleted keys that a repair would bring back.
-        if !is_resync {
-            self.compare(&from, &data.leaves, &data.listings);
-        }
-        let (session, number) = (data.session, data.number);
-        let arrival = Arrival { from, incarnation, session, number, knows: data.knows };
-        if planted!(self.config, EarlyReceipt)
-            && let Some(peer) = self.peers.get_mut(&arrival.from)
-        {
-            peer.coming.durable = arrival.number;
-            peer.owes = true;
-            self.known.join(&known);
-        }
-        self.log_record(data.changes, data.repairs, known, Some(arrival));
-    }
-
-    /// Logs changes in records of about `bytes_max`, because a record's size is limited and their
-    /// number is not. Returns those that are left for the packet's own record.
-    pub(super) fn log_all_but_last_part(
-        &mut self,
-        mut changes: Vec<Change>,
-        bytes_max: usize,
-    ) -> Vec<Change> {
-        self.refuse_claims(&mut changes);
-        let (mut part, mut bytes) = (Vec::new(), 0);
-        for change in changes {
-            if bytes >= bytes_max {
-                self.log_changes(core::mem::take(&mut part), Some(Vector::default()));
-                bytes = 0;
-            }
-            bytes += change.bytes();
-            part.push(change);
-        }
-        part
-    }
-
-    /// Logs the forwarded vector entries that no longer have to wait.
-    pub(super) fn accept_forwarded(&mut self) {
-        let mut known = Vector::default();
-        for peer in self.peers.values_mut() {
-            known.join(&peer.coming.take_forwarded(&self.known));
-        }
-        if !known.is_empty() {
-            self.log_changes(Vec::new(), Some(known));
-        }
-    }
-
-    /// Ends a full resync. A key that the sender's vector covers but the sender did not send was
-    /// deleted there and its tombstone collected, so it is deleted here.
-    fn deleted_at_sender(
-        &mut self,
-        from: &str,
-        changes: &[Change],
-        ends: bool,
-        announced: &Vector,
-    ) -> Vec<Change> {
-        let Some(peer) = self.peers.get_mut(from) else {
-            return Vec::new();
-        };
-        let all = || {
-            let live = self.table.all().filter(|row| row.value.is_some());
-            live.map(|row| row.to_key()).collect()
-        };
-        let missing = peer.coming.missing.get_or_insert_with(all);
-        for change in changes {
-            missing.remove(&change.key);
-        }
-        if !ends {
-            return Vec::new();
-        }
-        let missing = peer.coming.missing.take().unwrap_or_default();
-        let gone = missing.into_iter().filter_map(|key| {
-            let mut entry = self.table.row(key.space, &key.name)?.to_entry();
-            if !announced.covers(entry.stamp) {
-                return None;
-            }
-            // A tombstone with the write's own stamp beats that write, and no newer one.
-            entry.value = None;
-            Some(Change::new(key, entry))
-        });
-        gone.collect()
     }
 
     pub(super) fn on_packet_durable(&mut self, arrival: &Arrival) {
@@ -223,166 +99,295 @@ impl Region {
             peer.owes = true;
         }
     }
+}
 
-    /// Sends every peer the packet that is due.
-    pub(super) fn send_packets(&mut self, moment: Moment) {
-        self.dial(moment);
-        let reachable = self.peers.values().filter(|peer| peer.is_reachable(moment.now));
-        let hears: Vec<Incarnation> = reachable.filter_map(|peer| peer.incarnation).collect();
-        for name in self.peers.keys().cloned().collect::<Vec<_>>() {
-            if let Some((address, packet)) = self.compose(&name, moment, &hears) {
-                let peer = &self.peers[&name];
-                // A silent peer may have been replaced by an earlier release.
-                let reads_time = peer.reads_time && peer.is_reachable(moment.now);
-                let marks = Marks {
-                    is_contested: peer.is_contested(moment.now),
-                    time: reads_time.then(|| self.clocks.store_time(moment)),
-                    addressee: addressee(&name),
-                    ..self.marks(moment)
-                };
-                let packet = packet.encode_marked(Some(marks));
-                self.sent_bytes.1 += packet.len() as u64;
-                self.packets_sent += 1;
-                self.packets.push_back((address, packet));
-            }
-        }
+/// Logs the payload of a packet, if it is the next in its session.
+fn arrive(
+    hub: &mut Region,
+    now: Instant,
+    from: Box<str>,
+    incarnation: Incarnation,
+    mut data: Data,
+    is_atomic: bool,
+) {
+    let Some(peer) = hub.peers.get_mut(&from) else {
+        return;
+    };
+    if !peer.expects(&data) {
+        peer.owes = true;
+        return;
     }
+    // While the disk is full, the sender repeats its backlog in one session after another.
+    let pending = hub.pending_records.iter().filter_map(|it| it.packet.as_ref());
+    let superseded = pending.filter(|it| it.from == from && it.session != data.session);
+    if superseded.count() >= SUPERSEDED_PACKETS_MAX {
+        return;
+    }
+    peer.coming.next += 1;
+    peer.coming.announced.join(&data.knows);
+    let known = match &data.gives {
+        Some(except) => peer.coming.on_end_of_feed(incarnation, except, &hub.known),
+        None => Vector::default(),
+    };
+    let is_resync = data.full || peer.coming.missing.is_some();
+    if is_resync {
+        let ends = data.gives.is_some();
+        let announced = peer.coming.announced.clone();
+        let gone = deleted_at_sender(hub, &from, &data.changes, ends, &announced);
+        let bytes_max = if is_atomic { usize::MAX } else { hub.config.packet_bytes };
+        data.changes.extend(log_all_but_last_part(hub, gone, bytes_max));
+    }
+    if is_atomic {
+        transfer::assemble(hub, now, &from, incarnation, &mut data);
+    } else {
+        hub.transfers.remove(&from);
+    }
+    claims::refuse(hub, &mut data.changes);
+    claims::refuse(hub, &mut data.repairs);
+    for note in data.notes {
+        hub.remember(note);
+    }
+    // Until a resync ends, this region has deleted keys that a repair would bring back.
+    if !is_resync {
+        repair::compare(hub, &from, &data.leaves, &data.listings);
+    }
+    let (session, number) = (data.session, data.number);
+    let arrival = Arrival { from, incarnation, session, number, knows: data.knows };
+    if planted!(hub.config, EarlyReceipt)
+        && let Some(peer) = hub.peers.get_mut(&arrival.from)
+    {
+        peer.coming.durable = arrival.number;
+        peer.owes = true;
+        hub.known.join(&known);
+    }
+    hub.log_record(data.changes, data.repairs, known, Some(arrival));
+}
 
-    /// Sends greetings to the `--join` addresses.
-    fn dial(&mut self, moment: Moment) {
-        for at in 0..self.seeds.len() {
-            let seed = &self.seeds[at];
-            let was_dialed = |at| moment.now.since(at) < HEARTBEAT;
-            if seed.is_found || seed.dialed_at.is_some_and(was_dialed) {
-                continue;
-            }
-            let address = seed.address.clone();
-            let packet = Packet {
-                from: self.config.region.clone(),
-                life: self.config.life,
-                wall_ms: moment.wall_ms,
-                asks: true,
-                hello: Some(self.hello(address.clone(), "".into())),
-                ..Packet::default()
+/// Logs changes in records of about `bytes_max`, because a record's size is limited and their
+/// number is not. Returns those that are left for the packet's own record.
+pub(super) fn log_all_but_last_part(
+    hub: &mut Region,
+    mut changes: Vec<Change>,
+    bytes_max: usize,
+) -> Vec<Change> {
+    claims::refuse(hub, &mut changes);
+    let (mut part, mut bytes) = (Vec::new(), 0);
+    for change in changes {
+        if bytes >= bytes_max {
+            hub.log_changes(core::mem::take(&mut part), Some(Vector::default()));
+            bytes = 0;
+        }
+        bytes += change.bytes();
+        part.push(change);
+    }
+    part
+}
+
+/// Logs the forwarded vector entries that no longer have to wait.
+pub(super) fn accept_forwarded(hub: &mut Region) {
+    let mut known = Vector::default();
+    for peer in hub.peers.values_mut() {
+        known.join(&peer.coming.take_forwarded(&hub.known));
+    }
+    if !known.is_empty() {
+        hub.log_changes(Vec::new(), Some(known));
+    }
+}
+
+/// Ends a full resync. A key that the sender's vector covers but the sender did not send was
+/// deleted there and its tombstone collected, so it is deleted here.
+fn deleted_at_sender(
+    hub: &mut Region,
+    from: &str,
+    changes: &[Change],
+    ends: bool,
+    announced: &Vector,
+) -> Vec<Change> {
+    let Some(peer) = hub.peers.get_mut(from) else {
+        return Vec::new();
+    };
+    let all = || {
+        let live = hub.table.all().filter(|row| row.value.is_some());
+        live.map(|row| row.to_key()).collect()
+    };
+    let missing = peer.coming.missing.get_or_insert_with(all);
+    for change in changes {
+        missing.remove(&change.key);
+    }
+    if !ends {
+        return Vec::new();
+    }
+    let missing = peer.coming.missing.take().unwrap_or_default();
+    let gone = missing.into_iter().filter_map(|key| {
+        let mut entry = hub.table.row(key.space, &key.name)?.to_entry();
+        if !announced.covers(entry.stamp) {
+            return None;
+        }
+        // A tombstone with the write's own stamp beats that write, and no newer one.
+        entry.value = None;
+        Some(Change::new(key, entry))
+    });
+    gone.collect()
+}
+
+/// Sends every peer the packet that is due.
+pub(super) fn send(hub: &mut Region, moment: Moment) {
+    dial(hub, moment);
+    let reachable = hub.peers.values().filter(|peer| peer.is_reachable(moment.now));
+    let hears: Vec<Incarnation> = reachable.filter_map(|peer| peer.incarnation).collect();
+    for name in hub.peers.keys().cloned().collect::<Vec<_>>() {
+        if let Some((address, packet)) = compose(hub, &name, moment, &hears) {
+            let peer = &hub.peers[&name];
+            // A silent peer may have been replaced by an earlier release.
+            let reads_time = peer.reads_time && peer.is_reachable(moment.now);
+            let marks = Marks {
+                is_contested: peer.is_contested(moment.now),
+                time: reads_time.then(|| hub.clocks.store_time(moment)),
+                addressee: addressee(&name),
+                ..marks(hub, moment)
             };
-            let packet = packet.encode_marked(Some(self.marks(moment)));
-            self.packets.push_back((address, packet));
-            self.seeds[at].dialed_at = Some(moment.now);
+            let packet = packet.encode_marked(Some(marks));
+            hub.sent_bytes.1 += packet.len() as u64;
+            hub.packets_sent += 1;
+            hub.packets.push_back((address, packet));
         }
     }
+}
 
-    fn marks(&self, moment: Moment) -> Marks {
-        Marks {
-            stage: self.membership.stage,
-            is_clock_suspect: self.clocks.is_behind(moment.wall_ms),
-            reads_time: true,
-            has_transactions: has_transactions(&self.table),
-            ..Marks::default()
+/// Sends greetings to the `--join` addresses.
+fn dial(hub: &mut Region, moment: Moment) {
+    for at in 0..hub.seeds.len() {
+        let seed = &hub.seeds[at];
+        let was_dialed = |at| moment.now.since(at) < HEARTBEAT;
+        if seed.is_found || seed.dialed_at.is_some_and(was_dialed) {
+            continue;
         }
-    }
-
-    fn hello(&self, dialed: Box<str>, reached: Box<str>) -> Hello {
-        Hello { address: self.config.address.clone(), dialed, reached, known: self.known.clone() }
-    }
-
-    /// The next packet for a region, if one is due.
-    fn compose(
-        &mut self,
-        name: &str,
-        moment: Moment,
-        hears: &[Incarnation],
-    ) -> Option<(Box<str>, Packet)> {
-        let data = if self.is_torn() { None } else { self.fill(name, moment) };
-        let peer = self.peers.get(name)?;
-        let address = peer.address.clone()?;
-        let is_quiet = |at| moment.now.since(at) >= HEARTBEAT;
-        let is_due = (peer.owes || peer.greet) && !is_early(peer, moment.now);
-        if data.is_none() && !is_due && !peer.sent_at.is_none_or(is_quiet) {
-            return None;
-        }
-        // A silent peer may have lost its data, and with it this region's address.
-        let asks = peer.incarnation.is_none() || peer.is_stale;
-        let greets = peer.greet || asks || !peer.knows_us || !peer.is_reachable(moment.now);
-        let held = |at: Instant| u64::try_from(moment.now.since(at).as_millis()).unwrap_or(0);
+        let address = seed.address.clone();
         let packet = Packet {
-            from: self.config.region.clone(),
-            life: self.config.life,
-            to: peer.incarnation.unwrap_or_default(),
+            from: hub.config.region.clone(),
+            life: hub.config.life,
             wall_ms: moment.wall_ms,
-            echo: peer.echo.map(|(clock, at)| (clock, held(at))),
-            ack: (peer.coming.session, peer.coming.durable),
-            asks,
-            hello: greets.then(|| self.hello("".into(), peer.reached.clone())),
-            hears: hears.to_vec(),
-            behind: self.behind(name, moment.now),
-            root: self.tree.root(),
-            data,
+            asks: true,
+            hello: Some(hello(hub, address.clone(), "".into())),
+            ..Packet::default()
         };
-        let peer = self.peers.get_mut(name)?;
-        (peer.owes, peer.greet) = (false, false);
-        peer.sent_at = Some(moment.now);
-        Some((address, packet))
+        let packet = packet.encode_marked(Some(marks(hub, moment)));
+        hub.packets.push_back((address, packet));
+        hub.seeds[at].dialed_at = Some(moment.now);
     }
+}
 
-    /// The next payload for a peer, if one is due.
-    fn fill(&mut self, name: &str, moment: Moment) -> Option<Data> {
-        let peer = self.peers.get_mut(name)?;
-        let incarnation = peer.incarnation?;
-        if !peer.is_reachable(moment.now) || is_early(peer, moment.now) {
-            return None;
-        }
-        if peer.has_lost(moment.now) {
-            if planted!(self.config, LostSkipped) {
-                peer.out.confirmed = peer.out.cursor;
-            }
-            peer.out.recover();
-        }
-        if peer.out.flights.len() >= FLIGHTS_MAX {
-            return None;
-        }
-        if !peer.out.is_open {
-            let full = !peer.known.dominates(&self.collected);
-            peer.out.open(moment.now, full);
-        }
-        let (changes, at_head) =
-            read_feed(peer, incarnation, (&self.table, &self.hidden), self.config.packet_bytes);
-        let out = &mut peer.out;
-        // A full resync omits nothing.
-        let except = || {
-            if out.full { Vec::new() } else { peer.hears.clone() }
-        };
-        let gives = (at_head || planted!(self.config, HalfIsAll)).then(except);
-        let leaves = if core::mem::take(&mut out.leaves) { self.tree.leaves() } else { &[] };
-        let data = Data {
-            session: out.session,
-            number: out.number + 1,
-            full: out.full,
-            gives,
-            changes,
-            repairs: repairs(&self.table, &mut out.repairs, self.config.packet_bytes),
-            notes: out.notes.drain(..).collect(),
-            leaves: leaves.to_vec(),
-            listings: core::mem::take(&mut out.listings),
-            knows: self.known.beyond(&out.announced),
-        };
-        if data.says_nothing() && !(at_head && (out.full || out.end == End::Owed)) {
-            if out.flights.is_empty() {
-                out.confirmed = out.cursor;
-            }
-            return None;
-        }
-        out.full &= !at_head;
-        out.end = if at_head { End::Announced } else { End::Owed };
-        out.number += 1;
-        out.announced.join(&data.knows);
-        out.flights.push_back(Flight {
-            number: out.number,
-            through: out.cursor,
-            sent_at: moment.now,
-            notes: data.notes.clone(),
-        });
-        Some(data)
+fn marks(hub: &Region, moment: Moment) -> Marks {
+    Marks {
+        stage: hub.membership.stage,
+        is_clock_suspect: hub.clocks.is_behind(moment.wall_ms),
+        reads_time: true,
+        has_transactions: has_transactions(&hub.table),
+        ..Marks::default()
     }
+}
+
+fn hello(hub: &Region, dialed: Box<str>, reached: Box<str>) -> Hello {
+    Hello { address: hub.config.address.clone(), dialed, reached, known: hub.known.clone() }
+}
+
+/// The next packet for a region, if one is due.
+fn compose(
+    hub: &mut Region,
+    name: &str,
+    moment: Moment,
+    hears: &[Incarnation],
+) -> Option<(Box<str>, Packet)> {
+    let data = if hub.is_torn() { None } else { fill(hub, name, moment) };
+    let peer = hub.peers.get(name)?;
+    let address = peer.address.clone()?;
+    let is_quiet = |at| moment.now.since(at) >= HEARTBEAT;
+    let is_due = (peer.owes || peer.greet) && !is_early(peer, moment.now);
+    if data.is_none() && !is_due && !peer.sent_at.is_none_or(is_quiet) {
+        return None;
+    }
+    // A silent peer may have lost its data, and with it this region's address.
+    let asks = peer.incarnation.is_none() || peer.is_stale;
+    let greets = peer.greet || asks || !peer.knows_us || !peer.is_reachable(moment.now);
+    let held = |at: Instant| u64::try_from(moment.now.since(at).as_millis()).unwrap_or(0);
+    let packet = Packet {
+        from: hub.config.region.clone(),
+        life: hub.config.life,
+        to: peer.incarnation.unwrap_or_default(),
+        wall_ms: moment.wall_ms,
+        echo: peer.echo.map(|(clock, at)| (clock, held(at))),
+        ack: (peer.coming.session, peer.coming.durable),
+        asks,
+        hello: greets.then(|| hello(hub, "".into(), peer.reached.clone())),
+        hears: hears.to_vec(),
+        behind: hub.behind(name, moment.now),
+        root: hub.tree.root(),
+        data,
+    };
+    let peer = hub.peers.get_mut(name)?;
+    (peer.owes, peer.greet) = (false, false);
+    peer.sent_at = Some(moment.now);
+    Some((address, packet))
+}
+
+/// The next payload for a peer, if one is due.
+fn fill(hub: &mut Region, name: &str, moment: Moment) -> Option<Data> {
+    let peer = hub.peers.get_mut(name)?;
+    let incarnation = peer.incarnation?;
+    if !peer.is_reachable(moment.now) || is_early(peer, moment.now) {
+        return None;
+    }
+    if peer.has_lost(moment.now) {
+        if planted!(hub.config, LostSkipped) {
+            peer.out.confirmed = peer.out.cursor;
+        }
+        peer.out.recover();
+    }
+    if peer.out.flights.len() >= FLIGHTS_MAX {
+        return None;
+    }
+    if !peer.out.is_open {
+        let full = !peer.known.dominates(&hub.collected);
+        peer.out.open(moment.now, full);
+    }
+    let (changes, at_head) =
+        read_feed(peer, incarnation, (&hub.table, &hub.hidden), hub.config.packet_bytes);
+    let out = &mut peer.out;
+    // A full resync omits nothing.
+    let except = || {
+        if out.full { Vec::new() } else { peer.hears.clone() }
+    };
+    let gives = (at_head || planted!(hub.config, HalfIsAll)).then(except);
+    let leaves = if core::mem::take(&mut out.leaves) { hub.tree.leaves() } else { &[] };
+    let data = Data {
+        session: out.session,
+        number: out.number + 1,
+        full: out.full,
+        gives,
+        changes,
+        repairs: repairs(&hub.table, &mut out.repairs, hub.config.packet_bytes),
+        notes: out.notes.drain(..).collect(),
+        leaves: leaves.to_vec(),
+        listings: core::mem::take(&mut out.listings),
+        knows: hub.known.beyond(&out.announced),
+    };
+    if data.says_nothing() && !(at_head && (out.full || out.end == End::Owed)) {
+        if out.flights.is_empty() {
+            out.confirmed = out.cursor;
+        }
+        return None;
+    }
+    out.full &= !at_head;
+    out.end = if at_head { End::Announced } else { End::Owed };
+    out.number += 1;
+    out.announced.join(&data.knows);
+    out.flights.push_back(Flight {
+        number: out.number,
+        through: out.cursor,
+        sent_at: moment.now,
+        notes: data.notes.clone(),
+    });
+    Some(data)
 }
 
 /// Reads the feed for a peer. Returns the changes that fit a packet, and whether the feed has

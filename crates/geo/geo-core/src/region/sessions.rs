@@ -5,8 +5,8 @@
 //! version vector is left alone, so the write is still accepted if its region returns after all.
 
 use crate::moment::Moment;
-use crate::region::Region;
 use crate::region::barrier::Barrier;
+use crate::region::{Region, barrier};
 use crate::share::{LOST_WRITERS_MAX, LostWrites};
 use crate::stamp::Incarnation;
 use crate::vector::Vector;
@@ -41,42 +41,42 @@ impl Region {
         (!lost.seen.is_empty()).then_some(lost)
     }
 
-    pub(super) fn inquire(&mut self, moment: Moment) {
-        if !self.confirmed {
-            return;
-        }
-        let Some((writes, mut barrier)) = self.inquiry.current.take() else {
-            if !self.inquiry.queued.is_empty() {
-                let writes = core::mem::take(&mut self.inquiry.queued);
-                self.inquiry.current = Some((writes, self.begin_barrier(moment)));
-            }
-            return;
-        };
-        if !barrier.is_passed(&self.peers, &self.known) {
-            self.inquiry.current = Some((writes, barrier));
-            return;
-        }
-        if self.inquiry.lost.iter().len() > LOST_WRITERS_MAX {
-            self.inquiry.lost = Vector::default();
-        }
-        for (origin, time) in writes.beyond(&self.known).iter() {
-            if !self.is_running(origin.life()) {
-                self.inquiry.lost.raise(origin, time);
-            }
-        }
-    }
-
-    /// Unblocks tombstones that arrived without their writer's vector entry, because a transfer was
-    /// cut short. If the writer has lost its data, that entry never comes. No member has any of the
-    /// writes before such a tombstone that this region lacks, so it counts them as known.
-    pub(super) fn adopt_orphans(&mut self, tombstones: &Vector) {
-        if let Some(lost) = self.on_missing(tombstones) {
-            self.log_changes(Vec::new(), Some(lost.seen));
-        }
-    }
-
     pub(super) fn is_running(&self, incarnation: Incarnation) -> bool {
         incarnation == self.config.life
             || self.peers.values().any(|peer| peer.incarnation == Some(incarnation))
+    }
+}
+
+pub(super) fn inquire(hub: &mut Region, moment: Moment) {
+    if !hub.confirmed {
+        return;
+    }
+    let Some((writes, mut barrier)) = hub.inquiry.current.take() else {
+        if !hub.inquiry.queued.is_empty() {
+            let writes = core::mem::take(&mut hub.inquiry.queued);
+            hub.inquiry.current = Some((writes, barrier::begin(hub, moment)));
+        }
+        return;
+    };
+    if !barrier.is_passed(&hub.peers, &hub.known) {
+        hub.inquiry.current = Some((writes, barrier));
+        return;
+    }
+    if hub.inquiry.lost.iter().len() > LOST_WRITERS_MAX {
+        hub.inquiry.lost = Vector::default();
+    }
+    for (origin, time) in writes.beyond(&hub.known).iter() {
+        if !hub.is_running(origin.life()) {
+            hub.inquiry.lost.raise(origin, time);
+        }
+    }
+}
+
+/// Unblocks tombstones that arrived without their writer's vector entry, because a transfer was
+/// cut short. If the writer has lost its data, that entry never comes. No member has any of the
+/// writes before such a tombstone that this region lacks, so it counts them as known.
+pub(super) fn adopt_orphans(hub: &mut Region, tombstones: &Vector) {
+    if let Some(lost) = hub.on_missing(tombstones) {
+        hub.log_changes(Vec::new(), Some(lost.seen));
     }
 }

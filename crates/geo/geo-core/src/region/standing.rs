@@ -8,12 +8,13 @@ use stdx::Instant;
 
 use crate::change::Space;
 use crate::marks::Stage;
-use crate::meta::{self, Meta};
+use crate::meta;
+use crate::meta::Meta;
 use crate::moment::Moment;
-use crate::region::Region;
 use crate::region::admission::Ignored;
 use crate::region::barrier::Barrier;
 use crate::region::peer::Peer;
+use crate::region::{Region, barrier};
 
 /// How long a copied directory that knows no other region waits for one to contact it before it
 /// spends: a connection attempt that times out (3 s), the pause after it, and one heartbeat.
@@ -98,63 +99,6 @@ impl Region {
         self.membership.access
     }
 
-    /// Sets the standing at startup from what the disk held.
-    pub(super) fn resume_standing(&mut self, moment: Moment) {
-        let stored = self.stored_standing();
-        let holds_data = self.table.len() > self.table.live(Space::Region);
-        let standing = if !self.seeds.is_empty() && self.is_solitary() && !holds_data {
-            Standing::Joining
-        } else if self.config.proven {
-            stored
-        } else {
-            stored.min(Standing::Recovering)
-        };
-        let may_be_behind = !self.is_solitary();
-        let membership = &mut self.membership;
-        membership.standing = membership.standing.min(standing);
-        membership.recorded = stored;
-        membership.is_founder = self.table.is_empty() && self.seeds.is_empty();
-        if !self.table.is_empty() {
-            membership.waits_until = moment.now.after(CONTACT_WAIT);
-        }
-        if !self.config.proven {
-            membership.keeps_until = moment.now.after(TOMBSTONE_WAIT);
-        }
-        if standing == Standing::Joining {
-            membership.access = Access::Loading;
-        } else {
-            membership.stage = Stage::Established;
-            if may_be_behind {
-                membership.access = Access::CatchingUp;
-                membership.is_catching_up = true;
-            }
-        }
-        if !membership.is_founder {
-            self.record_standing(moment);
-        }
-    }
-
-    fn stored_standing(&self) -> Standing {
-        let stored = Meta::Standing.get(&self.table, &self.config.region);
-        let mut lower = [Standing::Joining, Standing::Recovering].into_iter();
-        let found = lower.find(|standing| stored.is_some_and(|it| it == standing.bytes()));
-        found.unwrap_or(Standing::Member)
-    }
-
-    /// Logs the standing if it has changed, or if another process of this name has overwritten it.
-    pub(super) fn record_standing(&mut self, moment: Moment) {
-        let standing = self.membership.standing;
-        let is_overwritten = self.pending_records.is_empty()
-            && self.membership.rejected_at.is_none()
-            && self.stored_standing() != standing;
-        if self.membership.recorded != standing || is_overwritten {
-            self.membership.recorded = standing;
-            let key = Meta::Standing.key(&self.config.region);
-            let change = self.write(moment, key, Some(Bytes::from_static(standing.bytes())));
-            self.log_changes(vec![change], None);
-        }
-    }
-
     /// Lowers the standing. Regaining it takes a fresh greeting from every peer.
     pub(super) fn demote(&mut self, standing: Standing) {
         let membership = &mut self.membership;
@@ -168,107 +112,164 @@ impl Region {
             peer.is_stale = true;
         }
     }
+}
 
-    /// Promotes the region as far as its peers allow.
-    pub(super) fn advance_standing(&mut self, moment: Moment) {
-        let is_recent = |at: &mut Instant| moment.now.since(*at) < REJECTION_LASTS;
-        self.membership.ignored.retain(|_, at| is_recent(at));
-        self.membership.rejected_at.take_if(|at| !is_recent(at));
-        let is_rejected = self.membership.rejected_at.is_some();
-        let has_met_all = self.has_met_all(moment);
-        if self.membership.standing == Standing::Joining {
-            self.advance_joining(has_met_all);
-        }
-        let contests = |peer: &Peer| peer.contests_us;
-        if self.membership.standing == Standing::Recovering
-            && has_met_all
-            && !is_rejected
-            && !self.peers.values().any(contests)
-            && self.is_readmitted(moment)
-        {
-            self.membership.standing = Standing::Member;
-        }
-        self.record_standing(moment);
-        let mut reachable = self.peers.values().filter(|peer| peer.is_reachable(moment.now));
-        self.confirmed = self.membership.standing == Standing::Member && !reachable.any(contests);
-        let is_catching_up = self.is_catching_up(moment.now);
-        let access = match self.membership.standing {
-            _ if is_rejected => Access::NameTaken,
-            Standing::Joining => Access::Loading,
-            _ if is_catching_up => Access::CatchingUp,
-            Standing::Recovering | Standing::Member => Access::Full,
-        };
-        if core::mem::replace(&mut self.membership.access, access) != access {
-            self.ask_actors();
+/// Sets the standing at startup from what the disk held.
+pub(super) fn resume(hub: &mut Region, moment: Moment) {
+    let stored = stored_standing(hub);
+    let holds_data = hub.table.len() > hub.table.live(Space::Region);
+    let standing = if !hub.seeds.is_empty() && hub.is_solitary() && !holds_data {
+        Standing::Joining
+    } else if hub.config.proven {
+        stored
+    } else {
+        stored.min(Standing::Recovering)
+    };
+    let may_be_behind = !hub.is_solitary();
+    let membership = &mut hub.membership;
+    membership.standing = membership.standing.min(standing);
+    membership.recorded = stored;
+    membership.is_founder = hub.table.is_empty() && hub.seeds.is_empty();
+    if !hub.table.is_empty() {
+        membership.waits_until = moment.now.after(CONTACT_WAIT);
+    }
+    if !hub.config.proven {
+        membership.keeps_until = moment.now.after(TOMBSTONE_WAIT);
+    }
+    if standing == Standing::Joining {
+        membership.access = Access::Loading;
+    } else {
+        membership.stage = Stage::Established;
+        if may_be_behind {
+            membership.access = Access::CatchingUp;
+            membership.is_catching_up = true;
         }
     }
+    if !membership.is_founder {
+        record(hub, moment);
+    }
+}
 
-    /// Whether a restarted region still waits for the writes that it has missed.
-    fn is_catching_up(&mut self, now: Instant) -> bool {
-        if !self.membership.is_catching_up {
-            return false;
+fn stored_standing(hub: &Region) -> Standing {
+    let stored = Meta::Standing.get(&hub.table, &hub.config.region);
+    let mut lower = [Standing::Joining, Standing::Recovering].into_iter();
+    let found = lower.find(|standing| stored.is_some_and(|it| it == standing.bytes()));
+    found.unwrap_or(Standing::Member)
+}
+
+/// Logs the standing if it has changed, or if another process of this name has overwritten it.
+pub(super) fn record(hub: &mut Region, moment: Moment) {
+    let standing = hub.membership.standing;
+    let is_overwritten = hub.pending_records.is_empty()
+        && hub.membership.rejected_at.is_none()
+        && stored_standing(hub) != standing;
+    if hub.membership.recorded != standing || is_overwritten {
+        hub.membership.recorded = standing;
+        let key = Meta::Standing.key(&hub.config.region);
+        let change = hub.write(moment, key, Some(Bytes::from_static(standing.bytes())));
+        hub.log_changes(vec![change], None);
+    }
+}
+
+/// Promotes the region as far as its peers allow.
+pub(super) fn advance(hub: &mut Region, moment: Moment) {
+    let is_recent = |at: &mut Instant| moment.now.since(*at) < REJECTION_LASTS;
+    hub.membership.ignored.retain(|_, at| is_recent(at));
+    hub.membership.rejected_at.take_if(|at| !is_recent(at));
+    let is_rejected = hub.membership.rejected_at.is_some();
+    let has_met_all = has_met_all(hub, moment);
+    if hub.membership.standing == Standing::Joining {
+        advance_joining(hub, has_met_all);
+    }
+    let contests = |peer: &Peer| peer.contests_us;
+    if hub.membership.standing == Standing::Recovering
+        && has_met_all
+        && !is_rejected
+        && !hub.peers.values().any(contests)
+        && is_readmitted(hub, moment)
+    {
+        hub.membership.standing = Standing::Member;
+    }
+    record(hub, moment);
+    let mut reachable = hub.peers.values().filter(|peer| peer.is_reachable(moment.now));
+    hub.confirmed = hub.membership.standing == Standing::Member && !reachable.any(contests);
+    let is_catching_up = is_catching_up(hub, moment.now);
+    let access = match hub.membership.standing {
+        _ if is_rejected => Access::NameTaken,
+        Standing::Joining => Access::Loading,
+        _ if is_catching_up => Access::CatchingUp,
+        Standing::Recovering | Standing::Member => Access::Full,
+    };
+    if core::mem::replace(&mut hub.membership.access, access) != access {
+        hub.ask_actors();
+    }
+}
+
+/// Whether a restarted region still waits for the writes that it has missed.
+fn is_catching_up(hub: &mut Region, now: Instant) -> bool {
+    if !hub.membership.is_catching_up {
+        return false;
+    }
+    let waited = now.since(*hub.membership.first_tick.get_or_insert(now));
+    let is_away = |peer: &Peer| waited >= CONTACT_WAIT && peer.last_packet_at.is_none();
+    // Its clock may be wrong, too.
+    let is_met = |peer: &Peer| has_met(hub, peer) && peer.offsets.ahead_ms().is_some();
+    let mut peers = hub.peers.values();
+    let is_over = waited >= CATCH_UP_WAIT || peers.all(|it| is_met(it) || is_away(it));
+    hub.membership.is_catching_up = !is_over;
+    !is_over
+}
+
+fn advance_joining(hub: &mut Region, has_met_all: bool) {
+    // A peer's entry in the member list proves after a crash that both belong to one store. Its
+    // greeting may be older than that entry.
+    let is_listed = |name: &str| hub.table.row(Space::Region, name.as_bytes()).is_some();
+    let has_met_all = has_met_all && hub.peers.keys().all(|name| is_listed(name));
+    let mut listed = hub.peers.iter().filter(|(name, _)| is_listed(name));
+    let has_source = listed.any(|(_, it)| it.stage == Stage::Established && has_met(hub, it));
+    // Regions that all start empty and join each other found the store together.
+    let founds = has_met_all && hub.peers.values().all(|peer| peer.stage != Stage::Joining);
+    let stage = if founds || has_source {
+        hub.membership.standing = Standing::Recovering;
+        Stage::Established
+    } else if has_met_all {
+        Stage::Ready
+    } else {
+        return;
+    };
+    if core::mem::replace(&mut hub.membership.stage, stage) != stage {
+        for peer in hub.peers.values_mut() {
+            peer.greet = true;
         }
-        let waited = now.since(*self.membership.first_tick.get_or_insert(now));
-        let is_away = |peer: &Peer| waited >= CONTACT_WAIT && peer.last_packet_at.is_none();
-        // Its clock may be wrong, too.
-        let is_met = |peer: &Peer| self.has_met(peer) && peer.offsets.ahead_ms().is_some();
-        let mut peers = self.peers.values();
-        let is_over = waited >= CATCH_UP_WAIT || peers.all(|it| is_met(it) || is_away(it));
-        self.membership.is_catching_up = !is_over;
-        !is_over
     }
+}
 
-    fn advance_joining(&mut self, has_met_all: bool) {
-        // A peer's entry in the member list proves after a crash that both belong to one store. Its
-        // greeting may be older than that entry.
-        let is_listed = |name: &str| self.table.row(Space::Region, name.as_bytes()).is_some();
-        let has_met_all = has_met_all && self.peers.keys().all(|name| is_listed(name));
-        let mut listed = self.peers.iter().filter(|(name, _)| is_listed(name));
-        let has_source = listed.any(|(_, it)| it.stage == Stage::Established && self.has_met(it));
-        // Regions that all start empty and join each other found the store together.
-        let founds = has_met_all && self.peers.values().all(|peer| peer.stage != Stage::Joining);
-        let stage = if founds || has_source {
-            self.membership.standing = Standing::Recovering;
-            Stage::Established
-        } else if has_met_all {
-            Stage::Ready
-        } else {
-            return;
-        };
-        if core::mem::replace(&mut self.membership.stage, stage) != stage {
-            for peer in self.peers.values_mut() {
-                peer.greet = true;
-            }
-        }
-    }
+/// Whether this region holds everything that a peer held when it last sent a greeting.
+fn has_met(hub: &Region, peer: &Peer) -> bool {
+    peer.incarnation.is_some() && !peer.is_stale && hub.known.dominates(&peer.knew)
+}
 
-    /// Whether this region holds everything that a peer held when it last sent a greeting.
-    fn has_met(&self, peer: &Peer) -> bool {
-        peer.incarnation.is_some() && !peer.is_stale && self.known.dominates(&peer.knew)
-    }
+fn has_met_all(hub: &Region, moment: Moment) -> bool {
+    let mut ignored = hub.membership.ignored.keys();
+    let expects_contact = moment.now < hub.membership.waits_until
+        || ignored.any(|(_, why)| *why == Ignored::Unintroduced);
+    let is_waiting =
+        hub.peers.is_empty() && expects_contact || hub.seeds.iter().any(|seed| hub.awaits(seed));
+    !is_waiting && hub.peers.values().all(|peer| has_met(hub, peer))
+}
 
-    fn has_met_all(&self, moment: Moment) -> bool {
-        let mut ignored = self.membership.ignored.keys();
-        let expects_contact = moment.now < self.membership.waits_until
-            || ignored.any(|(_, why)| *why == Ignored::Unintroduced);
-        let is_waiting = self.peers.is_empty() && expects_contact
-            || self.seeds.iter().any(|seed| self.awaits(seed));
-        !is_waiting && self.peers.values().all(|peer| self.has_met(peer))
+/// Whether an heir, if there is one, has learned that this region is back, and this region
+/// knows what the heir took.
+fn is_readmitted(hub: &mut Region, moment: Moment) -> bool {
+    let name = &hub.config.region;
+    if !hub.membership.was_forgotten && Meta::Heir.get(&hub.table, name).is_none() {
+        return true;
     }
-
-    /// Whether an heir, if there is one, has learned that this region is back, and this region
-    /// knows what the heir took.
-    fn is_readmitted(&mut self, moment: Moment) -> bool {
-        let name = &self.config.region;
-        if !self.membership.was_forgotten && Meta::Heir.get(&self.table, name).is_none() {
-            return true;
-        }
-        if meta::is_forgotten_region(&self.table, name.as_bytes()) {
-            return false;
-        }
-        let barrier = self.membership.readmission.take();
-        let barrier = barrier.unwrap_or_else(|| self.begin_barrier(moment));
-        let barrier = self.membership.readmission.insert(barrier);
-        barrier.is_passed(&self.peers, &self.known)
+    if meta::is_forgotten_region(&hub.table, name.as_bytes()) {
+        return false;
     }
+    let barrier = hub.membership.readmission.take();
+    let barrier = barrier.unwrap_or_else(|| barrier::begin(hub, moment));
+    let barrier = hub.membership.readmission.insert(barrier);
+    barrier.is_passed(&hub.peers, &hub.known)
 }
