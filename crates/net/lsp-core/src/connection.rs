@@ -264,7 +264,7 @@ impl Connection {
             None => self.send.on_epoch(self.config.max_backoff_interval),
             Some(_) => false,
         };
-        if !resends && !tick.spoke {
+        if !resends && !tick.has_sent {
             self.due.heartbeat = true;
             self.shrink();
         }

@@ -235,7 +235,7 @@ impl Endpoint {
     pub fn on_datagram(&mut self, now: Instant, from: SocketAddr, datagram: &[u8]) {
         self.stats.datagrams += 1;
         if self.config.protocol != Protocol::V1 && v2::packet::is_binary(datagram) {
-            self.on_binary(now, from, datagram);
+            binary::on_datagram(self, now, from, datagram);
             return;
         }
         let handle = self.routes.get(&from).copied();
@@ -245,8 +245,8 @@ impl Endpoint {
         };
         match (handle, decoded) {
             (_, Err(error)) => self.count(error),
-            (_, Ok(Message::Connect { isn, offer })) if self.takes(&offer) => {
-                self.on_offer(now, from, isn, &offer);
+            (_, Ok(Message::Connect { isn, offer })) if binary::takes(self, &offer) => {
+                binary::on_offer(self, now, from, isn, &offer);
                 return;
             }
             (Some(handle), Ok(message)) => self.deliver(now, handle, message),
@@ -273,7 +273,7 @@ impl Endpoint {
         };
         match &mut entry.link {
             Link::V1(connection) => connection.on_message(now, message),
-            Link::V2(_) => self.on_answer_of_v1(now, handle, message),
+            Link::V2(_) => binary::on_answer_of_v1(self, now, handle, message),
         }
     }
 

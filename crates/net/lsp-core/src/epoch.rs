@@ -21,9 +21,9 @@ pub(crate) struct EpochClock {
     /// Consecutive whole epochs in which nothing was received.
     silent: u32,
     /// Whether anything was received in the current epoch.
-    heard: bool,
+    has_received: bool,
     /// Whether a Data message was sent for the first time in the current epoch.
-    spoke: bool,
+    has_sent: bool,
 }
 
 /// A summary of the epoch that just ended.
@@ -32,24 +32,24 @@ pub(crate) struct Tick {
     /// Consecutive whole epochs, including this one, in which nothing was received.
     pub(crate) silent: u32,
     /// Whether new data was sent in this one.
-    pub(crate) spoke: bool,
+    pub(crate) has_sent: bool,
 }
 
 impl EpochClock {
     /// A clock whose first epoch begins now.
     pub(crate) fn start(now: Instant, epoch: Duration) -> Self {
-        Self { next: now.after(epoch), silent: 0, heard: false, spoke: false }
+        Self { next: now.after(epoch), silent: 0, has_received: false, has_sent: false }
     }
 
     /// Records a message from the peer.
     pub(crate) const fn hear(&mut self) {
-        self.heard = true;
+        self.has_received = true;
         self.silent = 0;
     }
 
     /// Records that new data was sent.
     pub(crate) const fn speak(&mut self) {
-        self.spoke = true;
+        self.has_sent = true;
     }
 
     /// Ends the current epoch if it is over, and begins the next.
@@ -58,12 +58,12 @@ impl EpochClock {
         if now < self.next {
             return None;
         }
-        if !self.heard {
+        if !self.has_received {
             self.silent += 1;
         }
-        let tick = Tick { silent: self.silent, spoke: self.spoke };
-        self.heard = false;
-        self.spoke = false;
+        let tick = Tick { silent: self.silent, has_sent: self.has_sent };
+        self.has_received = false;
+        self.has_sent = false;
         self.next = self.next.after(epoch);
         if self.next <= now {
             self.next = now.after(epoch);

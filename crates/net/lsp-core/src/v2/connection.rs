@@ -204,7 +204,7 @@ impl Connection {
             self.finish(Trigger::SilenceLimit, EndReason::Silent);
             return;
         }
-        if !tick.spoke {
+        if !tick.has_sent {
             self.due.heartbeat = true;
             self.shrink(now);
         }
@@ -226,7 +226,7 @@ impl Connection {
         self.due.limit |= retransmits.limit;
         if retransmits.close && self.state == State::Closing {
             if self.closes >= CLOSES_MAX {
-                self.shift(Trigger::Told);
+                self.shift(Trigger::PeerNotified);
             } else {
                 self.due.close = true;
             }

@@ -38,7 +38,7 @@ pub(crate) enum Trigger {
     /// All written messages are acknowledged.
     Drained,
     /// The close frame was acknowledged, or has reached its retransmission limit.
-    Told,
+    PeerNotified,
     /// The peer closed the connection.
     PeerClosed,
     /// The peer sent a stateless reset.
@@ -71,7 +71,7 @@ impl State {
             | (Self::Accepting, Trigger::SilenceLimit)
             | (
                 Self::Closing,
-                Trigger::Told
+                Trigger::PeerNotified
                 | Trigger::PeerClosed
                 | Trigger::Reset
                 | Trigger::Violation
@@ -87,13 +87,16 @@ impl State {
             (
                 Self::Connecting | Self::Accepting,
                 Trigger::Drained
-                | Trigger::Told
+                | Trigger::PeerNotified
                 | Trigger::PeerClosed
                 | Trigger::Reset
                 | Trigger::Violation,
             )
-            | (Self::Open, Trigger::Established | Trigger::Drained | Trigger::Told)
-            | (Self::Draining, Trigger::Established | Trigger::CloseRequested | Trigger::Told)
+            | (Self::Open, Trigger::Established | Trigger::Drained | Trigger::PeerNotified)
+            | (
+                Self::Draining,
+                Trigger::Established | Trigger::CloseRequested | Trigger::PeerNotified,
+            )
             | (Self::Closing, Trigger::Established | Trigger::CloseRequested | Trigger::Drained)
             | (Self::Closed | Self::Lost, _) => None,
         }
@@ -123,7 +126,7 @@ impl Trigger {
         Self::Established,
         Self::CloseRequested,
         Self::Drained,
-        Self::Told,
+        Self::PeerNotified,
         Self::PeerClosed,
         Self::Reset,
         Self::Violation,
@@ -167,7 +170,7 @@ mod tests {
     fn the_table_is_the_specifications() {
         let table = TransitionTable.to_string();
         expect![[r#"
-            | state | Established | CloseRequested | Drained | Told | PeerClosed | Reset | Violation | SilenceLimit |
+            | state | Established | CloseRequested | Drained | PeerNotified | PeerClosed | Reset | Violation | SilenceLimit |
             | --- | --- | --- | --- | --- | --- | --- | --- | --- |
             | Connecting | Open | Closed | - | - | - | - | - | Lost |
             | Accepting | Open | Closed | - | - | - | - | - | Closed |

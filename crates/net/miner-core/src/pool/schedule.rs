@@ -8,7 +8,6 @@ use miner_kernels::Problem;
 use stdx::Instant;
 
 use crate::limits::OUTSTANDING_MAX;
-use crate::nonces::Nonces;
 use crate::planted::planted;
 use crate::pool::job::{Chunk, Owner, weight};
 use crate::pool::worker::{Range, Worker, as_number, hashes_in};
@@ -118,9 +117,10 @@ impl Pool {
         let hungry = self.workers.iter().filter(|(_, worker)| {
             self.takes(worker, job.puzzle.problem())
                 && self.is_hungry(worker)
-                && !self.confuses(worker, &job.message, job.todo.ranges())
+                && !worker.confuses(&self.ranges, &job.message, job.todo.ranges())
         });
-        let left = |worker: &Worker| self.seconds_held(worker) - self.seconds_at_it(now, worker);
+        let left =
+            |worker: &Worker| self.seconds_held(worker) - worker.seconds_at_it(now, &self.ranges);
         let first = hungry.min_by(|(_, a), (_, b)| {
             let sooner = left(a).total_cmp(&left(b));
             a.is_suspect.cmp(&b.is_suspect).then(sooner)
@@ -131,24 +131,6 @@ impl Pool {
     /// Whether a worker supports a problem.
     fn takes(&self, worker: &Worker, problem: Problem) -> bool {
         planted!(self.config, HeadersToAll) || worker.takes.includes(problem)
-    }
-
-    /// Whether an original worker, whose results have no range id, holds a range of this message
-    /// that overlaps these nonces. A result would then be ambiguous.
-    fn confuses(
-        &self,
-        worker: &Worker,
-        message: &str,
-        nonces: impl Iterator<Item = Nonces>,
-    ) -> bool {
-        if worker.extended || worker.queue.is_empty() {
-            return false;
-        }
-        let held = worker.queue.iter().map(|range| &self.ranges[range]);
-        let same: Vec<Nonces> =
-            held.filter(|range| *range.message == *message).map(|range| range.nonces).collect();
-        let mut nonces = nonces;
-        nonces.any(|new| same.iter().any(|held| held.meets(new)))
     }
 
     /// Whether a worker has fewer than two ranges, or will finish its ranges soon. A suspect gets
@@ -169,17 +151,6 @@ impl Pool {
     fn seconds_held(&self, worker: &Worker) -> f64 {
         let counts = worker.queue.iter().map(|range| self.ranges[range].hashes);
         as_number(counts.sum()) / worker.speed_or(&self.config)
-    }
-
-    /// When a worker started its first queued range.
-    fn started(&self, worker: &Worker) -> Option<Instant> {
-        let front = worker.queue.front()?;
-        Some(self.ranges[front].assigned.max(worker.last_result))
-    }
-
-    fn seconds_at_it(&self, now: Instant, worker: &Worker) -> f64 {
-        let started = self.started(worker);
-        started.map_or(0.0, |started| now.since(started).as_secs_f64())
     }
 
     /// Assigns a chunk to a worker.
@@ -308,7 +279,7 @@ impl Pool {
     /// The time at which a worker becomes suspect, unless it is already: its first awaited range is
     /// overdue then, and the later ones cannot start before it.
     pub(crate) fn suspect_at(&self, worker: &Worker) -> Option<Instant> {
-        let started = self.started(worker)?;
+        let started = worker.started(&self.ranges)?;
         let mut ranges = worker.queue.iter().map(|id| &self.ranges[id]);
         let mut hashes = 0;
         let awaited = ranges.find(|range| {
@@ -330,7 +301,7 @@ impl Pool {
         let late = self.workers.iter().filter(|(_, worker)| due(worker));
         let late: Vec<WorkerId> = late.map(|(id, _)| *id).collect();
         for id in late {
-            let elapsed = self.seconds_at_it(now, &self.workers[&id]);
+            let elapsed = self.workers[&id].seconds_at_it(now, &self.ranges);
             let worker = self.workers.get_mut(&id).expect("it was listed");
             worker.is_suspect = true;
             if let Some(front) = worker.queue.front() {
@@ -362,7 +333,7 @@ impl Pool {
                 !holders.contains(id)
                     && self.takes(worker, state.puzzle.problem())
                     && self.is_hungry(worker)
-                    && !self.confuses(worker, &state.message, [part.nonces].into_iter())
+                    && !worker.confuses(&self.ranges, &state.message, [part.nonces].into_iter())
             });
             let least = free.min_by(|(_, a), (_, b)| {
                 let held = self.seconds_held(a).total_cmp(&self.seconds_held(b));

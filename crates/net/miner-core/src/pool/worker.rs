@@ -1,6 +1,6 @@
 //! A worker's speed estimate and its queue of ranges.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use miner_kernels::{Best, Puzzle};
@@ -119,6 +119,35 @@ impl Worker {
         let sample = (as_number(done) / elapsed.as_secs_f64()).clamp(1.0, SPEED_MAX);
         self.speed = Some(self.speed.map_or(sample, |speed| f64::midpoint(speed, sample)));
         self.window = (now, 0);
+    }
+
+    /// Whether an original worker, whose results have no range id, holds a range of this message
+    /// that overlaps these nonces. A result would then be ambiguous.
+    pub(super) fn confuses(
+        &self,
+        ranges: &BTreeMap<RangeId, Range>,
+        message: &str,
+        nonces: impl Iterator<Item = Nonces>,
+    ) -> bool {
+        if self.extended || self.queue.is_empty() {
+            return false;
+        }
+        let held = self.queue.iter().map(|range| &ranges[range]);
+        let same: Vec<Nonces> =
+            held.filter(|range| *range.message == *message).map(|range| range.nonces).collect();
+        let mut nonces = nonces;
+        nonces.any(|new| same.iter().any(|held| held.meets(new)))
+    }
+
+    /// When a worker started its first queued range.
+    pub(super) fn started(&self, ranges: &BTreeMap<RangeId, Range>) -> Option<Instant> {
+        let front = self.queue.front()?;
+        Some(ranges[front].assigned.max(self.last_result))
+    }
+
+    pub(super) fn seconds_at_it(&self, now: Instant, ranges: &BTreeMap<RangeId, Range>) -> f64 {
+        let started = self.started(ranges);
+        started.map_or(0.0, |started| now.since(started).as_secs_f64())
     }
 }
 

@@ -339,7 +339,7 @@ impl Connection {
         if self.state.is_over() {
             return Ok(());
         }
-        let mut told = false;
+        let mut is_close_acked = false;
         let (send, mtu) = (&mut self.send, &mut self.mtu);
         let sealer = self.keys.as_mut().map(|(sealer, _)| sealer);
         let sealer = sealer.expect("an open connection has keys");
@@ -354,15 +354,15 @@ impl Connection {
                 } else {
                     mtu.on_acked(now, flight.at, flight.bytes);
                 }
-                told |= flight.close;
+                is_close_acked |= flight.close;
             })
             .ok_or(Violation)?;
         let mut retransmits = Retransmits::default();
         self.stats.losses +=
             self.recovery.detect_losses(now, |flight| retransmits.lose(now, flight, send, mtu));
         self.reschedule(retransmits);
-        if told {
-            self.shift(Trigger::Told);
+        if is_close_acked {
+            self.shift(Trigger::PeerNotified);
         }
         if self.state == State::Draining && self.send.is_empty() {
             self.shift(Trigger::Drained);

@@ -36,6 +36,17 @@ impl Candidate {
         self.next_at
     }
 
+    /// The challenge to send now, if one is due and may be sent.
+    pub(super) fn challenge(&self, now: Instant, factor: u32) -> Option<(SocketAddr, u64)> {
+        (self.next_at <= now && self.affords(factor)).then_some((self.address, self.word))
+    }
+
+    pub(super) fn on_challenge_sent(&mut self, now: Instant, bytes: usize, timeout: Duration) {
+        self.spent += bytes;
+        self.sent += 1;
+        self.next_at = now.after(timeout.max(Duration::from_millis(10)));
+    }
+
     /// Whether the anti-amplification limit allows another challenge.
     const fn affords(&self, factor: u32) -> bool {
         let most = self.received.saturating_mul(factor as usize);
@@ -67,22 +78,6 @@ impl Connection {
             received: bytes,
             spent: 0,
         }));
-    }
-
-    /// The challenge to send now, if one is due and may be sent.
-    pub(super) fn challenge(&self, now: Instant, factor: u32) -> Option<(SocketAddr, u64)> {
-        let candidate = self.candidate.as_deref()?;
-        let due = candidate.next_at <= now && candidate.affords(factor);
-        due.then_some((candidate.address, candidate.word))
-    }
-
-    pub(super) fn on_challenge_sent(&mut self, now: Instant, bytes: usize) {
-        let wait = self.recovery.probe_timeout().max(Duration::from_millis(10));
-        if let Some(candidate) = &mut self.candidate {
-            candidate.spent += bytes;
-            candidate.sent += 1;
-            candidate.next_at = now.after(wait);
-        }
     }
 
     /// Abandons a candidate that does not respond, or whose anti-amplification budget is exhausted.
