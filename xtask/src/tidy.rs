@@ -17,6 +17,7 @@ mod files;
 mod layers;
 mod manifests;
 mod markdown;
+mod methods;
 mod sources;
 mod targets;
 mod wording;
@@ -174,6 +175,7 @@ const CHECKS: &[fn(&Tree, &mut Report)] = &[
     markdown::check,
     markdown::check_architecture,
     markdown::check_scenarios,
+    methods::check,
     sources::check_lengths,
     sources::check_words,
     sources::check_module_docs,

@@ -1,0 +1,82 @@
+//! No type has so many methods that it must have several jobs.
+
+use std::collections::BTreeMap;
+
+use syn::{ImplItem, Item, Type};
+
+use crate::modules::Workspace;
+use crate::tidy::{Report, Tree};
+
+/// The limit on the functions in a type's inherent `impl` blocks.
+const METHODS_MAX: usize = 50;
+
+/// Larger types, by crate and name, with their own limits. Lower these; do not raise them.
+const LARGE: &[(&str, &str, usize)] = &[
+    // Most of their methods are public, and released methods must stay.
+    ("geo-core", "Replica", 58),
+    ("kv-client", "Client", 60),
+    ("kv-core", "Keyspace", 59),
+    ("kv-node", "Database", 67),
+    ("kv-node", "Monitor", 56),
+    ("shard-core", "Configuration", 83),
+    // These can still be split.
+    ("group-core", "Group", 62),
+    ("kv-core", "Execution", 65),
+    ("kv-core", "StateMachine", 79),
+    ("kv-node", "Transport", 55),
+    ("kv-resp", "Connection", 85),
+    ("mapreduce-core", "Job", 99),
+    ("raft", "Raft", 210),
+];
+
+pub(crate) fn check(tree: &Tree, report: &mut Report) {
+    let workspace = match Workspace::parse(&tree.rust_sources()) {
+        Ok(workspace) => workspace,
+        Err(error) => return report.add("crates", 0, format!("cannot be parsed: {error:#}")),
+    };
+    let mut types = BTreeMap::new();
+    for (id, module) in workspace.modules.iter().enumerate() {
+        for item in &module.items {
+            if let Item::Impl(block) = item
+                && block.trait_.is_none()
+                && let Type::Path(target) = &*block.self_ty
+                && let Some(name) = target.path.segments.last()
+                && let Some(definition) = workspace.resolve(id, &target.path).pop()
+            {
+                let (.., count) = types.entry(definition).or_insert((&module.file, &name.ident, 0));
+                *count += block.items.iter().filter(|it| matches!(it, ImplItem::Fn(_))).count();
+            }
+        }
+    }
+    for (file, name, count) in types.into_values() {
+        let own = LARGE.iter().find(|it| name == it.1 && file.contains(&format!("/{}/src/", it.0)));
+        let limit = own.map_or(METHODS_MAX, |it| it.2);
+        if count > limit {
+            let text = format!("`{name}` has {count} methods; the limit is {limit}: split it");
+            report.add(file, 0, text);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn findings_beside_a_full_type(other_file: &str) -> Vec<String> {
+        let root = format!("mod b; struct A; impl A {{ {} }}", "fn f() {}".repeat(METHODS_MAX));
+        let files = [("crates/a/src/lib.rs", &*root), ("crates/a/src/b.rs", other_file)];
+        let mut report = Report::default();
+        check(&Tree::of(&files), &mut report);
+        report.lines()
+    }
+
+    #[test]
+    fn methods_add_up_across_files_but_not_across_namesakes_or_traits() {
+        assert_eq!(
+            findings_beside_a_full_type("use crate::A; impl A { fn g() {} }"),
+            ["crates/a/src/lib.rs:0: `A` has 51 methods; the limit is 50: split it"]
+        );
+        assert_eq!(findings_beside_a_full_type("struct A; impl A { fn g() {} }"), [""; 0]);
+        assert_eq!(findings_beside_a_full_type("impl T for crate::A { fn g() {} }"), [""; 0]);
+    }
+}
