@@ -17,6 +17,8 @@ use crate::limits::CREATED_BYTES_MAX;
 pub(crate) struct Allowance {
     /// The rules of the entry.
     pub(crate) rules: Rules,
+    /// See [`crate::machine::Sweep::scaled_down`].
+    pub(crate) is_scaled_down: bool,
     bytes: usize,
 }
 
@@ -26,7 +28,7 @@ impl Allowance {
             true => CREATED_BYTES_MAX,
             false => usize::MAX,
         };
-        Self { rules, bytes }
+        Self { rules, is_scaled_down: false, bytes }
     }
 
     pub(crate) const fn bytes(self) -> usize {

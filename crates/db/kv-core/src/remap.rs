@@ -4,6 +4,9 @@
 //! record of these databases with a version up to the fence is *old*: it is deleted, or belongs to
 //! another key. Reads are redirected ([`Remap::locate`]). A write first *settles* its key: it moves
 //! or removes the old records of that name in all databases. Every log entry settles some more.
+//!
+//! A further command adds a *layer* with its own fence. A record passes through all layers whose
+//! fences it is below, so no command has to wait for the records of an earlier one.
 
 use bytes::{BufMut as _, BytesMut};
 
@@ -13,28 +16,51 @@ use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
 use crate::value::Meta;
 use crate::wire::{
-    DecodeError, put_bool, put_number, put_string, take_bool, take_key, take_number, take_u8,
-    unknown,
+    DecodeError, put_bool, put_number, put_string, take_bool, take_count_up_to, take_key,
+    take_number, take_u8, unknown,
 };
 
-/// The target of a database whose keys are deleted, and of one that takes no part.
-const DROPPED: u8 = DATABASES;
-const UNAFFECTED: u8 = DATABASES + 1;
+/// The most layers. Every access to a key visits all of them.
+pub(crate) const LAYERS_MAX: usize = 64;
 
 /// The state of the databases that still have old records.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Remap {
-    fence: u64,
-    /// Where the old records of each database belong.
-    targets: [u8; DATABASES as usize],
-    /// The number of old records in each database.
-    pub(crate) old: Counts,
-    /// The slots that may have any.
+    /// The commands, the oldest first.
+    layers: Vec<Layer>,
+    /// The slots that may have old records.
     pub(crate) slots: SlotSet,
     /// The last key that the sweep has settled in the first of them.
     pub(crate) after: Option<Box<[u8]>>,
-    /// No key of these databases was settled or written yet, so another command can be merged in.
-    pub(crate) is_untouched: bool,
+}
+
+/// One flush or swap.
+#[derive(Clone, Debug, Eq, PartialEq)]
+struct Layer {
+    fence: u64,
+    /// The swapped databases, or twice the flushed one.
+    databases: [u8; 2],
+    /// The number of records in each for which this is the first layer.
+    old: [u64; 2],
+    /// The slots that have been here since the command.
+    slots: SlotSet,
+}
+
+impl Layer {
+    /// Hidden records have version 0.
+    fn follows(&self, slot: u16, meta: Meta) -> bool {
+        (1..=self.fence).contains(&meta.version) && self.slots.contains(slot)
+    }
+
+    fn side_of(&self, database: u8) -> Option<usize> {
+        self.databases.iter().position(|it| *it == database)
+    }
+
+    /// Where the keys of a database go; `None` if they are deleted.
+    fn target_of(&self, database: u8) -> Option<u8> {
+        let Some(side) = self.side_of(database) else { return Some(database) };
+        Some(self.databases[1 - side]).filter(|it| *it != database)
+    }
 }
 
 /// Where the record of a key is.
@@ -49,31 +75,33 @@ pub enum Location {
 }
 
 impl Remap {
-    /// Flushes `first`, or swaps it with `second`, after an `earlier` remap that is untouched.
-    /// `stored` counts the records in `slots`.
-    pub(crate) fn new(
-        earlier: Option<&Self>,
+    /// Flushes `first`, or swaps it with `second`. `stored` counts the records in `slots`.
+    pub(crate) fn push(
+        &mut self,
         (first, second): (u8, Option<u8>),
         (stored, slots): (Counts, SlotSet),
         fence: u64,
-    ) -> Self {
-        let mut targets = earlier.map_or([UNAFFECTED; DATABASES as usize], |it| it.targets);
-        for (database, target) in (0..).zip(&mut targets) {
-            let current = if *target == UNAFFECTED { database } else { *target };
-            if current == first {
-                *target = second.unwrap_or(DROPPED);
-            } else if Some(current) == second {
-                *target = first;
-            }
-        }
-        let old = core::array::from_fn(|at| if targets[at] == UNAFFECTED { 0 } else { stored[at] });
-        Self { fence, targets, old, slots, after: None, is_untouched: true }
+    ) {
+        let finished = self.layers.iter().take_while(|it| it.old == [0, 0]).count();
+        self.layers.drain(..finished);
+        let earlier = self.old();
+        let new = |at: u8| stored[usize::from(at)].saturating_sub(earlier[usize::from(at)]);
+        let old = [new(first), second.map_or(0, new)];
+        self.slots.add(&slots);
+        self.after = None;
+        self.layers.push(Layer { fence, databases: [first, second.unwrap_or(first)], old, slots });
     }
 
     /// The version of every key that has got its value from another database.
     #[must_use]
-    pub const fn version(&self) -> u64 {
-        self.fence.saturating_add(1)
+    pub fn version(&self) -> u64 {
+        self.layers.last().map_or(0, |it| it.fence).saturating_add(1)
+    }
+
+    /// The number of commands, from the first that still has old records.
+    #[must_use]
+    pub fn depth(&self) -> usize {
+        self.layers.iter().skip_while(|it| it.old == [0, 0]).count()
     }
 
     /// Finds the record of a key. `stored` looks up what is stored under a key.
@@ -86,50 +114,46 @@ impl Remap {
         key: &[u8],
         mut stored: impl FnMut(&[u8]) -> Result<Option<Meta>, E>,
     ) -> Result<Location, E> {
-        if !self.covers(key) || stored(key)?.is_some_and(|meta| !self.is_old(meta)) {
+        if !self.covers(key) || stored(key)?.is_some_and(|it| self.first_layer(key, it).is_none()) {
             return Ok(Location::Settled);
         }
-        let is_source = |it: &Qualified| self.target_of(it).is_some_and(|it| *it == *key);
-        Ok(match self.namesakes(key).into_iter().find(is_source) {
-            Some(source) if stored(&source)?.is_some_and(|meta| self.is_old(meta)) => {
-                Location::Old(source)
+        for source in self.namesakes(key) {
+            let owner = stored(&source)?.and_then(|meta| self.owner_of(&source, meta));
+            if owner.is_some_and(|it| *it == *key) {
+                return Ok(Location::Old(source));
             }
-            _ => Location::Absent,
-        })
+        }
+        Ok(Location::Absent)
     }
 
     /// The key that a stored record belongs to, unless it is deleted.
     #[must_use]
     pub fn owner_of(&self, key: &[u8], meta: Meta) -> Option<Qualified> {
-        match self.is_old(meta) && self.covers(key) {
-            true => self.target_of(key),
-            false => Some(key.into()),
+        let ((database, name), slot) = (split(key), hash_slot(key));
+        let mut layers = self.layers.iter().filter(|it| it.follows(slot, meta));
+        if !is_movable(key) {
+            return layers.all(|it| it.target_of(database).is_some()).then(|| key.into());
         }
+        layers.try_fold(database, |at, layer| layer.target_of(at)).map(|it| qualify(it, name))
     }
 
     /// The number of keys in each database, given that of the stored records.
     #[must_use]
     pub fn counts(&self, stored: Counts) -> Counts {
-        let mut counts: Counts = core::array::from_fn(|at| stored[at].saturating_sub(self.old[at]));
-        for (target, old) in self.targets.into_iter().zip(self.old) {
-            if let Some(count) = counts.get_mut(usize::from(target)) {
-                *count += old;
-            }
-        }
-        counts
+        let (old, kept) = (self.old(), self.kept());
+        core::array::from_fn(|at| stored[at].saturating_sub(old[at]) + kept[at])
     }
 
     /// The number of stored records whose keys are deleted.
     #[must_use]
     pub fn dropped(&self) -> u64 {
-        let databases = self.targets.into_iter().zip(self.old);
-        databases.filter(|it| it.0 == DROPPED).map(|it| it.1).sum()
+        self.old().iter().sum::<u64>() - self.kept().iter().sum::<u64>()
     }
 
-    /// Returns true if any record belongs to another key.
+    /// Returns true if any record belongs to another key, or has another version.
     #[must_use]
     pub fn has_moves(&self) -> bool {
-        self.dropped() < self.old.iter().sum()
+        self.kept() != Counts::default()
     }
 
     /// Returns true if a key with this prefix may be affected.
@@ -148,9 +172,29 @@ impl Remap {
         self.affects(split(key).0) && self.slots.contains(hash_slot(key))
     }
 
-    /// For the record of a key that it [covers](Self::covers). Hidden records have version 0.
-    pub(crate) fn is_old(&self, meta: Meta) -> bool {
-        (1..=self.fence).contains(&meta.version)
+    /// The number of old records that are stored in each database.
+    pub(crate) fn old(&self) -> Counts {
+        let mut counts = Counts::default();
+        for (database, old) in
+            self.layers.iter().flat_map(|it| it.databases.into_iter().zip(it.old))
+        {
+            counts[usize::from(database)] += old;
+        }
+        counts
+    }
+
+    /// Counts a record as settled. Returns false if it is not old.
+    pub(crate) fn take(&mut self, key: &[u8], meta: Meta) -> bool {
+        let Some((layer, side)) = self.first_layer(key, meta) else { return false };
+        let old = &mut self.layers[layer].old[side];
+        *old = old.saturating_sub(1);
+        true
+    }
+
+    /// Exempts incoming slots, whose versions say nothing about this group's fences.
+    pub(crate) fn exempt(&mut self, slots: &SlotSet) {
+        self.slots.remove(slots);
+        self.layers.iter_mut().for_each(|it| it.slots.remove(slots));
     }
 
     /// The keys that are settled together with this one, itself included.
@@ -162,44 +206,63 @@ impl Remap {
         }
     }
 
-    /// Where an old record goes.
-    pub(crate) fn target_of(&self, key: &[u8]) -> Option<Qualified> {
-        let (database, name) = split(key);
-        match self.targets[usize::from(database)] {
-            DROPPED => None,
-            target if is_movable(key) => Some(qualify(target, name)),
-            _ => Some(key.into()),
+    /// The number of old records that belong to each database.
+    fn kept(&self) -> Counts {
+        let mut counts = Counts::default();
+        for layer in &self.layers {
+            let [first, second] = layer.databases.map(usize::from);
+            (counts[second], counts[first]) = match first == second {
+                true => (0, 0),
+                false => (counts[first] + layer.old[0], counts[second] + layer.old[1]),
+            };
         }
+        counts
+    }
+
+    /// The layer, and its side, that count a record if it is old.
+    fn first_layer(&self, key: &[u8], meta: Meta) -> Option<(usize, usize)> {
+        let (database, slot) = (split(key).0, hash_slot(key));
+        let mut layers = self.layers.iter().enumerate().filter(|it| it.1.follows(slot, meta));
+        layers.find_map(|(at, layer)| Some((at, layer.side_of(database)?)))
     }
 
     fn affects(&self, database: u8) -> bool {
-        self.targets[usize::from(database)] != UNAFFECTED
+        self.layers.iter().any(|it| it.databases.contains(&database))
     }
 
     pub(crate) fn encode(&self, buf: &mut BytesMut) {
-        put_number(buf, self.fence);
-        for (target, old) in self.targets.into_iter().zip(self.old) {
-            buf.put_u8(target);
-            put_number(buf, old);
+        put_number(buf, self.layers.len() as u64);
+        for layer in &self.layers {
+            put_number(buf, layer.fence);
+            buf.put_slice(&layer.databases);
+            layer.old.iter().for_each(|count| put_number(buf, *count));
+            layer.slots.encode(buf);
         }
         self.slots.encode(buf);
         put_bool(buf, self.after.is_some());
         self.after.iter().for_each(|key| put_string(buf, key));
-        put_bool(buf, self.is_untouched);
     }
 
     pub(crate) fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
-        let fence = take_number(input, "a version")?;
-        let (mut targets, mut old) = ([UNAFFECTED; DATABASES as usize], Counts::default());
-        for (target, old) in targets.iter_mut().zip(&mut old) {
-            (*target, *old) = (take_u8(input, "a database")?, take_number(input, "a count")?);
-            if *target > UNAFFECTED {
-                return Err(unknown("database", *target));
-            }
-        }
+        let layers = (0..take_count_up_to(input, "flushes and swaps", LAYERS_MAX)?).map(|_| {
+            Ok(Layer {
+                fence: take_number(input, "a version")?,
+                databases: [take_database(input)?, take_database(input)?],
+                old: [take_number(input, "a count")?, take_number(input, "a count")?],
+                slots: SlotSet::decode(input)?,
+            })
+        });
+        let layers = layers.collect::<Result<_, DecodeError>>()?;
         let slots = SlotSet::decode(input)?;
         let after = if take_bool(input)? { Some(take_key(input)?.into()) } else { None };
-        Ok(Self { fence, targets, old, slots, after, is_untouched: take_bool(input)? })
+        Ok(Self { layers, slots, after })
+    }
+}
+
+pub(crate) fn take_database(input: &mut &[u8]) -> Result<u8, DecodeError> {
+    match take_u8(input, "a database")? {
+        database @ ..DATABASES => Ok(database),
+        other => Err(unknown("database", other)),
     }
 }
 

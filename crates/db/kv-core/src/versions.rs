@@ -120,10 +120,14 @@ impl Versions {
         versions?.remap.as_deref()
     }
 
-    /// Raises all floors, so that no new record can be taken for an old one.
-    pub(crate) fn begin_remap(&mut self, remap: Remap) {
+    /// Raises all floors, so that no new record can be taken for an old one. If an earlier swap
+    /// `has_moves` left, any key may come and go without a removal of its record.
+    pub(crate) fn begin_remap(&mut self, remap: Box<Remap>, has_moves: bool) {
         self.peak = remap.version();
-        (self.floors, self.remap) = (Floors::flat(self.peak), Some(Box::new(remap)));
+        (self.floors, self.remap) = (Floors::flat(self.peak), Some(remap));
+        if let Some(removals) = self.removals.as_mut().filter(|_| has_moves) {
+            **removals = Removals::after(self.floors.clone());
+        }
     }
 
     /// Notes that all keys were removed, after [`Self::before_clear`].

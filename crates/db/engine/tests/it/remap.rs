@@ -43,13 +43,17 @@ fn random_entry(prng: &mut Prng, round: u64) -> Batch {
     for _ in 0..prng.below(24) {
         let [key, other] = &[(); 2].map(|()| key(database(prng), prng.below(ACTIVE)));
         let (field, after) = ([b'a' + database(prng)], Deadline::After(25));
-        let commands = match prng.below(10) {
+        let commands = match prng.below(11) {
             0 => vec![Command::Put(kv_core::Put::new(key, b"1"))],
             1 => vec![Command::Increment { key, by: 1 }],
             2 => vec![Command::Expire { key, deadline: after, condition: ExpireCondition::Always }],
             3 => vec![Command::Rename { source: key, target: other, only_if_absent: false }],
             4 => vec![Command::Get { key }, call("hgetall", &[other])],
             5 => vec![Command::Count, Command::Database(DatabaseCommand::Count(database(prng)))],
+            7 if round % 4 < 2 => vec![Command::Database(match prng.below(4) {
+                0 => DatabaseCommand::Flush(database(prng)),
+                _ => DatabaseCommand::Swap(database(prng), database(prng)),
+            })],
             6 => vec![call("hset", &[key, &field, &[7; 1_500]]); 2],
             _ => vec![
                 call("hset", &[key, &field, &[8; 1_500], b"z", b"1"]),
@@ -122,14 +126,15 @@ fn lazy_flushes_and_swaps_equal_eager_ones_across_restarts_and_evictions() {
 }
 
 #[test]
-fn a_second_command_waits_until_little_of_a_large_swap_is_left() {
+fn only_the_33rd_command_waits_until_little_of_a_large_swap_is_left() {
     let dir = temporary();
     let engine = FjallEngine::open(dir.path(), Options::default()).unwrap();
     let (mut swap, mut flush) = (Batch::new(), Batch::new());
     (0..53_000).for_each(|it| swap.put(&key(0, 2 * it + 1), b""));
     swap.push(&Command::Database(DatabaseCommand::Swap(0, 1)));
     flush.push(&Command::Database(DatabaseCommand::Flush(0)));
-    apply_under(Rules::NEWEST, &engine, 1, &swap);
+    (0..31).for_each(|_| swap.append(&flush));
+    assert!(apply_under(Rules::NEWEST, &engine, 1, &swap).iter().all(|it| *it == Reply::Ok));
     assert_eq!(engine.next_deadline(), Some(1), "an idle leader proposes ticks");
     let held = [Reply::Error(ReplyError::Held)];
     let refusals = (0..50).take_while(|_| apply_under(Rules::NEWEST, &engine, 1, &flush) == held);

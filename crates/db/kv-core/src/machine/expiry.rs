@@ -42,6 +42,7 @@ pub struct Sweep {
     is_done: bool,
     /// It has taken its step of a [remap](crate::remap).
     has_settled: bool,
+    is_scaled_down: bool,
 }
 
 impl Sweep {
@@ -54,13 +55,21 @@ impl Sweep {
             left: is_bounded.then_some(SWEEP_RECORDS_MIN + payload.len() / BYTES_PER_RECORD),
             is_done: false,
             has_settled: false,
+            is_scaled_down: false,
         }
     }
 
     /// A sweep with another budget, with which a simulation has a backlog of few keys.
     #[must_use]
     pub const fn at_most(records: usize) -> Self {
-        Self { left: Some(records), is_done: false, has_settled: false }
+        Self { left: Some(records), is_done: false, has_settled: false, is_scaled_down: false }
+    }
+
+    /// For a simulation: every flush or swap of the entry is lazy, and it settles at most one key.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn scaled_down(self) -> Self {
+        Self { is_scaled_down: true, has_settled: self.has_backlog(), ..self }
     }
 
     /// Returns true once [`StateMachine::sweep`] has nothing more to do.
@@ -97,6 +106,7 @@ impl StateMachine {
             // Nothing is visible yet, and a collection cannot be freed before its pages arrive.
             sweep.left = sweep.left.map(|_| 0);
         }
+        self.allowance.is_scaled_down |= sweep.is_scaled_down;
         if self.remap().is_some() && !core::mem::replace(&mut sweep.has_settled, true) {
             settle::step(&mut self.execution(table))?;
         }

@@ -8,6 +8,7 @@ use crate::command::Command;
 use crate::layout::{split_value, take_record};
 use crate::machine::StateMachine;
 use crate::once::answer_key;
+use crate::remap::Remap;
 use crate::reply::{Reply, ReplyError};
 use crate::restore::{IDLE_MS, NUMBER_MAX, Restore, RestoreStep};
 use crate::slot::hash_slot;
@@ -168,7 +169,8 @@ impl StateMachine {
             RestoreStep::Begin { .. } | RestoreStep::Join { .. } if is_this => Ok(Reply::Ok),
             // A sharded cluster needs the multi-group restore.
             RestoreStep::Begin { .. }
-                if self.shards.is_some() && (self.is_restoring() || table.count() == 0) =>
+                if self.shards.is_some()
+                    && (self.is_restoring() || key_count(self, table) == 0) =>
             {
                 Ok(Reply::Nil)
             }
@@ -205,12 +207,18 @@ impl StateMachine {
         id: u64,
         state: &[u8],
     ) -> Result<Reply, T::Error> {
-        if self.restoring.is_none() && table.count() > 0 {
-            let count = i64::try_from(table.count());
+        if self.restoring.is_none()
+            && let count @ 1.. = key_count(self, table)
+        {
+            let count = i64::try_from(count);
             return Ok(Reply::Integer(count.expect("keys fit 63 bits")));
         }
         let backup = Self::decode_restorable(state).expect("checked when it was decoded");
         table.clear()?;
+        if let Some(versions) = &mut self.versions {
+            // A lazy flush has raised the floors already.
+            versions.remap = None;
+        }
         // Locks belong to the source cluster, but external systems may have seen their fencing
         // tokens.
         let token = backup.locks.last_token();
@@ -321,4 +329,9 @@ impl StateMachine {
         self.restoring = None;
         table.clear()
     }
+}
+
+/// The number of keys, without those that a lazy flush has yet to remove.
+fn key_count<T: Table>(machine: &StateMachine, table: &T) -> u64 {
+    table.count().saturating_sub(machine.remap().map_or(0, Remap::dropped))
 }

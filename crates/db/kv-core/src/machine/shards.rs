@@ -593,11 +593,10 @@ impl StateMachine {
             }
             ShiftStep::Open { slots } => {
                 let is_open = self.shards_mut().open(id, slots);
-                // The versions of incoming records say nothing about this group's fence.
                 if is_open
                     && let Some(remap) = self.versions.as_mut().and_then(|it| it.remap.as_mut())
                 {
-                    remap.slots.remove(slots);
+                    remap.exempt(slots);
                 }
                 done(is_open)
             }

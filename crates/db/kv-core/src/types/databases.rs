@@ -11,16 +11,17 @@ pub use self::command::DatabaseCommand;
 use crate::batch::Rules;
 use crate::collections::{refusal, transact};
 use crate::command::Command;
-use crate::database::{Counts, DATABASES, prefix, qualify, split};
+use crate::database::{Counts, prefix, qualify, split};
 use crate::execution::Execution;
 use crate::limits::KEY_BYTES_MAX;
 use crate::listing::ListQuery;
 use crate::opcode::{Description, KeyAccess, Keys, opcodes};
+use crate::remap::{LAYERS_MAX, take_database};
 use crate::reply::Reply;
 use crate::slot_set::SlotSet;
 use crate::table::Table;
 use crate::versions::Versions;
-use crate::wire::{DecodeError, Field, take_u8, unknown};
+use crate::wire::{DecodeError, Field};
 
 /// Up to this many keys in all databases, and this many bytes of swapped values, a command moves
 /// its records at once. Beyond that it begins a [remap](crate::remap).
@@ -62,10 +63,7 @@ impl Field<'_> for DatabaseField {
     }
 
     fn take(&self, input: &mut &[u8]) -> Result<u8, DecodeError> {
-        match take_u8(input, "a database")? {
-            database @ ..DATABASES => Ok(database),
-            other => Err(unknown("database", other)),
-        }
+        take_database(input)
     }
 }
 
@@ -90,15 +88,17 @@ fn change<T: Table>(
     if Some(first) == second {
         return Ok(Reply::Ok);
     }
-    if Versions::remap(execution.versions.as_ref()).is_none_or(|it| !it.is_untouched) {
+    if Versions::remap(execution.versions.as_ref()).is_some_and(|it| it.depth() == LAYERS_MAX) {
         settle::finish(execution)?;
-        if execution.allowance.rules < Rules::RecentRemovals || is_quick(execution, first, second)?
-        {
-            return match second {
-                Some(second) => execution.swap(first, second),
-                None => execution.flush(first),
-            };
-        }
+    }
+    if Versions::remap(execution.versions.as_ref()).is_none()
+        && (execution.allowance.rules < Rules::RecentRemovals
+            || !execution.allowance.is_scaled_down && is_quick(execution, first, second)?)
+    {
+        return match second {
+            Some(second) => execution.swap(first, second),
+            None => execution.flush(first),
+        };
     }
     settle::begin(execution, (first, second)).map(|()| Reply::Ok)
 }

@@ -2,13 +2,16 @@
 //! times to live.
 
 use bytes::BytesMut;
+use kv_core::batch::{PayloadHeader, Rules};
 use kv_core::codec::check_records;
 use kv_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use kv_core::machine::Sweep;
 use kv_core::once::answer_key;
 use kv_core::restore::{IDLE_MS, NUMBER_MAX, copy_records};
+use kv_core::time::Stamp;
 use kv_core::{
-    Command, Deadline, DecodeError, Expiry, Kind, LockCommand, Meta, Once, Put, Reply, ReplyError,
-    RequestName, Restore, RestoreStep, StateMachine, SystemChange,
+    Command, DatabaseCommand, Deadline, DecodeError, Expiry, Kind, LockCommand, Meta, Once, Put,
+    Reply, ReplyError, RequestName, Restore, RestoreStep, StateMachine, SystemChange,
 };
 
 use crate::table::{MapTable, apply, record};
@@ -369,4 +372,21 @@ fn the_state_of_the_first_release_is_taken_unless_its_time_is_damaged() {
             assert_eq!(StateMachine::decode(&state), Ok(copy.machine));
         }
     }
+}
+
+#[test]
+fn a_restore_replaces_the_records_that_a_lazy_flush_has_left() {
+    let (mut source, mut target, mut flush) = (Replica::at(1), Replica::at(1), BytesMut::new());
+    source.put("0", "new");
+    (0..1_100).for_each(|key| drop(target.put(&key.to_string(), "old")));
+    let stamp = Stamp { now_ms: 1, calendar_ahead_ms: None };
+    PayloadHeader { rules: Rules::NEWEST, stamp }.encode(&mut flush);
+    Command::Database(DatabaseCommand::Flush(0)).encode(&mut flush);
+    let sweep = Sweep::of(&flush).scaled_down();
+    target.machine.apply_entry_with(&mut target.table, &flush, sweep, None).unwrap();
+    assert_eq!(target.table.0.len(), 1_100);
+    target.restore(&source.backup());
+    assert_eq!(target.machine.remap(), None);
+    assert_eq!(target.run(&Command::Count), Reply::Integer(1));
+    assert_eq!(target.run(&Command::Get { key: b"0" }), Reply::Value(Some("new".into())));
 }

@@ -19,7 +19,7 @@ use crate::query::read;
 /// The most keys, in all databases together, that one log entry may visit.
 const ATOMIC_KEYS_MAX: i64 = 50_000;
 
-/// A command is refused while an earlier one has many records left to move. The router retries for
+/// A command is refused while many earlier ones have records left to move. The router retries for
 /// some seconds, and is asked this many times.
 const ATTEMPTS_MAX: usize = 120;
 

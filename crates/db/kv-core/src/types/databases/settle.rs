@@ -6,7 +6,7 @@ use crate::command::Command;
 use crate::database::{DATABASES, Qualified, split};
 use crate::execution::Execution;
 use crate::limits::KEY_BYTES_MAX;
-use crate::remap::Remap;
+use crate::remap::{LAYERS_MAX, Remap};
 use crate::shards::{PartStep, StagedStep};
 use crate::slot::{SLOT_COUNT, hash_slot};
 use crate::slot_set::SlotSet;
@@ -48,11 +48,13 @@ pub(crate) fn must_wait(remap: &Remap, records: u64, command: &Command<'_>) -> b
                 _ => false,
             };
         }
-        Command::Database(DatabaseCommand::Flush(_) | DatabaseCommand::Swap(..)) => {}
+        // The other layers are left for a transaction with several such commands.
+        Command::Database(DatabaseCommand::Flush(_) | DatabaseCommand::Swap(..))
+            if remap.depth() >= LAYERS_MAX / 2 => {}
         Command::List(query) if remap.overlaps(query.prefix) => {}
         _ => return false,
     }
-    let old: u64 = remap.old.iter().sum();
+    let old: u64 = remap.old().iter().sum();
     let passed = old.min(remap.slots.len() as u64).saturating_mul(records / u64::from(SLOT_COUNT));
     old + passed / PASSED_PER_RECORD > FORCED_RECORDS_MAX
 }
@@ -63,11 +65,13 @@ pub(super) fn begin<T: Table>(
     change: (u8, Option<u8>),
 ) -> Result<(), T::Error> {
     let stored = execution.table.count_databases(&SlotSet::default())?;
-    let stored = (stored, execution.table.scope());
     let versions = execution.versions.get_or_insert_default();
-    let remap = Remap::new(versions.remap.as_deref(), change, stored, versions.highest());
-    if remap.old.iter().any(|count| *count > 0) {
-        versions.begin_remap(remap);
+    let is_empty = |database: u8| stored[usize::from(database)] == 0;
+    let has_moves = versions.remap.as_deref().is_some_and(Remap::has_moves);
+    if has_moves || !is_empty(change.0) || !change.1.is_none_or(is_empty) {
+        let mut remap = versions.remap.take().unwrap_or_default();
+        remap.push(change, (stored, execution.table.scope()), versions.highest());
+        versions.begin_remap(remap, has_moves);
     }
     Ok(())
 }
@@ -108,15 +112,13 @@ pub(crate) fn key<T: Table>(
     let Some(remap) = remap.filter(|it| key.len() <= KEY_BYTES_MAX && it.covers(key)) else {
         return Ok(0);
     };
-    remap.is_untouched = false;
     let (table, mut sources, mut moves) = (&mut *execution.table, Vec::new(), Vec::new());
     for source in remap.namesakes(key) {
-        let Some(record) = table.get(table.key(&source))?.filter(|it| remap.is_old(it.meta)) else {
+        let Some(record) = table.get(table.key(&source))?.filter(|it| remap.take(&source, it.meta))
+        else {
             continue;
         };
-        let old = &mut remap.old[usize::from(split(&source).0)];
-        *old = old.saturating_sub(1);
-        let target = remap.target_of(&source);
+        let target = remap.owner_of(&source, record.meta);
         let (is_dropped, bytes) = (target.is_none(), record.value.len());
         if let Some(target) = target {
             let meta = Meta { version: remap.version(), ..record.meta };
@@ -130,7 +132,7 @@ pub(crate) fn key<T: Table>(
         }
         sources.push((source, is_dropped, bytes));
     }
-    let (is_finished, mut work) = (remap.old.iter().all(|count| *count == 0), 0);
+    let (is_finished, mut work) = (remap.depth() == 0, 0);
     for (source, is_dropped, bytes) in &sources {
         let located = execution.table.key(source);
         work += 1 + bytes / BYTES_PER_RECORD;
@@ -161,12 +163,13 @@ pub(crate) fn step<T: Table>(execution: &mut Execution<'_, T>) -> Result<(), T::
     let per_slot = 1 + execution.table.records() / u64::from(SLOT_COUNT);
     let width = usize::try_from(STEP_RECORDS as u64 * PASSED_PER_RECORD / per_slot).unwrap_or(1);
     let slots: Vec<_> = remap.slots.iter().take(width.max(1)).collect();
-    let databases: Vec<_> = (0..DATABASES).filter(|it| remap.old[usize::from(*it)] > 0).collect();
+    let old = remap.old();
+    let databases: Vec<_> = (0..DATABASES).filter(|it| old[usize::from(*it)] > 0).collect();
     let range = KeyRange { slots: &slots, databases: &databases, after: remap.after.as_deref() };
     let (mut work, mut last) = (0, None);
     for found in execution.table.first_keys(&range, STEP_RECORDS)? {
         work += key(execution, &found)?.max(1);
-        if work >= STEP_RECORDS {
+        if work >= STEP_RECORDS || execution.allowance.is_scaled_down {
             last = Some(found);
             break;
         }
@@ -175,7 +178,7 @@ pub(crate) fn step<T: Table>(execution: &mut Execution<'_, T>) -> Result<(), T::
     if let Some(remap) = &mut versions.remap {
         let end = last.as_deref().map_or(SLOT_COUNT, hash_slot);
         slots.into_iter().filter(|slot| *slot < end).for_each(|slot| remap.slots.forget(slot));
-        (remap.after, remap.is_untouched) = (last, false);
+        remap.after = last;
     }
     versions.remap.take_if(|it| it.slots.is_empty());
     Ok(())
