@@ -60,7 +60,9 @@ pub(crate) use self::call::transact;
 pub use self::dump::for_each_element;
 pub use self::failure::{Done, Failure, integer, is};
 pub use self::head::{alarm_date_ms, is_whole};
-pub(crate) use self::keyspace::strings::{Content, length, set_large, with_content, write_large};
+pub(crate) use self::keyspace::strings::{
+    Content, begin_fill, fill, length, set_large, with_content, write_large,
+};
 pub use self::keyspace::{Collection, Direction, Keyspace, MAPS_MAX, Map};
 #[doc(hidden)]
 pub use self::op::Blocking;

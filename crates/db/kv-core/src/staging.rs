@@ -12,8 +12,9 @@
 //! chunks. A group has one staged part at a time.
 
 use crate::batch::Batch;
-use crate::command::Command;
-use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
+use crate::command::{Command, Put};
+use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, VALUE_BYTES_MAX};
+use crate::types::strings::StringCommand;
 
 /// The longest command of a chunk. It leaves room for the step around it, and admits any put.
 pub const COMMAND_BYTES_MAX: usize = BATCH_BYTES_MAX - 768;
@@ -56,6 +57,31 @@ impl StagingLimits {
         batch.len() == 1
             && (bytes > self.bytes_max || bytes > self.steps_max && steps(batch) > self.steps_max)
     }
+}
+
+/// Cuts the write of a large string into pieces, which borrow its value. Any other command is its
+/// own only piece.
+///
+/// The first piece has the reply, and all effects but the content. So the key must stay locked until
+/// the last one has run.
+pub fn cut(command: Command<'_>, piece_bytes: usize) -> impl Iterator<Item = Command<'_>> {
+    let (first, key, value) = match command {
+        Command::Put(put) | Command::String(StringCommand::PutLarge(put))
+            if put.value.len() > VALUE_BYTES_MAX =>
+        {
+            let Put { key, value, expiry, condition, returning } = put;
+            let length = value.len() as u64;
+            let first = StringCommand::BeginPut { key, length, expiry, condition, returning };
+            (Command::String(first), key, value)
+        }
+        Command::String(StringCommand::WriteLarge { key, offset, value }) => {
+            let first = StringCommand::BeginWrite { key, offset, length: value.len() as u64 };
+            (Command::String(first), key, value)
+        }
+        other => (other, &[][..], &[][..]),
+    };
+    let fill = move |value| Command::String(StringCommand::Fill { key, value });
+    core::iter::once(first).chain(value.chunks(piece_bytes).map(fill))
 }
 
 fn steps(batch: &Batch) -> usize {

@@ -8,7 +8,7 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use kv_core::database::{DATABASES, qualify};
-use kv_core::limits::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, SYSTEM_VALUE_BYTES_MAX, VALUE_BYTES_MAX};
+use kv_core::limits::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, STRING_BYTES_MAX, SYSTEM_VALUE_BYTES_MAX};
 use rdb::{Element, Event, Writer};
 
 use crate::deadlines::Holds;
@@ -16,7 +16,7 @@ use crate::plan::Plan;
 use crate::request::{Request, quoted};
 
 /// The longest string or packed node that is read. No longer one has elements that fit the target.
-pub(crate) const NODE_BYTES_MAX: usize = 64 << 20;
+pub(crate) const NODE_BYTES_MAX: usize = STRING_BYTES_MAX;
 
 /// The size of a collection's chunk, and the part of it charged for each element besides its bytes.
 const CHUNK_BYTES_AIM: usize = 64 << 10;
@@ -255,7 +255,7 @@ impl Display for Key {
 /// The size of an element, or the reason why the target cannot store it.
 fn check_size(element: &Element<'_>) -> Result<usize, String> {
     let (noun, limit) = match element {
-        Element::String(_) => ("a string", VALUE_BYTES_MAX),
+        Element::String(_) => ("a string", STRING_BYTES_MAX),
         _ => ("an element", ELEMENT_BYTES_MAX),
     };
     match element.bytes() {

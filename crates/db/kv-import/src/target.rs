@@ -11,7 +11,7 @@ use std::mem::take;
 
 use bytes::Bytes;
 use kv_core::database::DATABASES;
-use kv_core::limits::BATCH_BYTES_MAX;
+use kv_core::limits::STRING_BYTES_MAX;
 use resp::Value;
 
 use crate::client::{Backoff, Client};
@@ -122,8 +122,10 @@ impl Target {
         for (database, request) in plan.writes {
             let (bytes, crosses) = (request.bytes(), crosses_databases(&request));
             let is_alone = request.has(0, &WIDE) || request.has(0, &CODE);
-            if request.0.iter().map(Bytes::len).sum::<usize>() > BATCH_BYTES_MAX {
-                self.lose(database, &request, "the command exceeds 16 MiB");
+            if request.0.iter().map(Bytes::len).sum::<usize>() > STRING_BYTES_MAX + (1 << 20)
+                || request.0.iter().any(|it| it.len() > STRING_BYTES_MAX)
+            {
+                self.lose(database, &request, "the command exceeds 512 MiB");
                 continue;
             }
             if request.0.len() > ARGUMENTS_MAX {

@@ -200,7 +200,8 @@ fn whatever_is_left_out_or_differs_is_named() {
     let (dir, mut source) = (Workdir::new(), Client::of_redis(&redis));
     let cluster = Cluster::start(&dir.path("cluster"), 1);
     source.run(
-        "SELECT 19|SET far v|SELECT 0|SETRANGE huge 17000000 v|MSET string v gone v timed v\
+        "SELECT 19|SET far v|SELECT 0|SETRANGE long 17000000 v\
+         |EVAL return(redis.call('rpush','huge',redis.call('get','long'))) 0|MSET string v gone v timed v\
          |RPUSH list a|SADD set a|ZADD zset 1 a|HSET hash f v|XADD stream 1 f v\
          |XGROUP CREATE stream g 0|XREADGROUP GROUP g c STREAMS stream >",
     );
@@ -223,7 +224,7 @@ fn whatever_is_left_out_or_differs_is_named() {
         &log,
         &[
             "not imported: key \"far\" in database 19",
-            "not imported: key \"huge\" in database 0: a string of 17000001 bytes exceeds",
+            "not imported: key \"huge\" in database 0: an element of 17000001 bytes exceeds",
             "not imported: GLUE \"glued\" in database 0: ERR unknown command",
             "incomplete: 3 items not imported, 12 differences found",
         ],

@@ -275,17 +275,23 @@ fn put_pairs(
     Ok(Shape::Plain)
 }
 
-/// Returns true if no argument exceeds [`VALUE_BYTES_MAX`], except the value of a command that takes
-/// a large string.
+/// Returns true if no argument exceeds [`VALUE_BYTES_MAX`], except a value that may become a large
+/// string.
 #[doc(hidden)]
 #[must_use]
 pub fn has_valid_lengths(spec: &Spec, request: &Request<'_>) -> bool {
-    let value = match spec.name {
-        "set" | "setnx" | "getset" | "append" => Some(2),
-        "setex" | "psetex" | "setrange" => Some(3),
-        _ => None,
+    let is_value = |at: usize| match spec.name {
+        "set" | "setnx" | "getset" | "append" => at == 2,
+        "setex" | "psetex" | "setrange" | "restore" => at == 3,
+        "mset" | "msetnx" => at.is_multiple_of(2),
+        "msetex" => at > 1 && !at.is_multiple_of(2),
+        _ => {
+            spec.runs_script()
+                && at > 2
+                && unsigned(&request[2]).is_ok_and(|keys| at as u64 - 2 > keys)
+        }
     };
-    request.iter().enumerate().all(|(at, it)| it.len() <= VALUE_BYTES_MAX || Some(at) == value)
+    request.iter().enumerate().all(|(at, it)| it.len() <= VALUE_BYTES_MAX || is_value(at))
 }
 
 /// Below feature level 11 a string is one record.

@@ -14,7 +14,7 @@ use super::spill::{Pass, Spill};
 use crate::batch::Rules;
 use crate::database::split;
 use crate::execution::Execution;
-use crate::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX};
+use crate::limits::{KEY_BYTES_MAX, STRING_BYTES_MAX};
 use crate::opcode::{CALL, Description, Effect, Found, KeyAccess, Keys, Records};
 use crate::reply::Reply;
 use crate::table::Table;
@@ -125,7 +125,7 @@ impl<'a> Call<'a> {
         take_number(input, "a command number")?;
         take_number(input, "a seed")?;
         let count = take_count(input, "arguments")?;
-        (0..count).try_for_each(|_| take_string(input, "an argument", BATCH_BYTES_MAX).map(drop))
+        (0..count).try_for_each(|_| take_string(input, "an argument", STRING_BYTES_MAX).map(drop))
     }
 
     /// Decodes what follows the opcode.
@@ -139,7 +139,7 @@ impl<'a> Call<'a> {
         if count < SHORT_MAX {
             let mut args = [op.name.as_bytes(), &[], &[], &[]];
             for arg in &mut args[1..=count] {
-                *arg = take_string(input, "an argument", BATCH_BYTES_MAX)?;
+                *arg = take_string(input, "an argument", STRING_BYTES_MAX)?;
             }
             if !Self::has_one_key(op, &args[..=count]) {
                 return Ok(Self::of(op, args[..=count].to_vec(), seed));
@@ -150,7 +150,7 @@ impl<'a> Call<'a> {
         let mut args = Vec::with_capacity(count + 1);
         args.push(op.name.as_bytes());
         for _ in 0..count {
-            args.push(take_string(input, "an argument", BATCH_BYTES_MAX)?);
+            args.push(take_string(input, "an argument", STRING_BYTES_MAX)?);
         }
         Ok(Self::of(op, args, seed))
     }

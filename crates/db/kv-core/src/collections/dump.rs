@@ -8,9 +8,11 @@ use super::hash::{Hash, date_ms};
 use super::sorted_set::SortedSet;
 use super::streams::payload::{self, Owner};
 use super::{
-    Args, Direction, Done, Failure, Keyspace, Op, Output, integer, is, sets, with_content,
+    Args, Direction, Done, Failure, Keyspace, Op, Output, integer, is, length, sets, with_content,
+    write_large,
 };
-use crate::limits::OUTPUT_BYTES_MAX;
+use crate::batch::Rules;
+use crate::limits::{OUTPUT_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::opcode::Records;
 use crate::reply::ReplyError;
 use crate::value::Kind;
@@ -20,6 +22,9 @@ pub(super) const OPS: &[Op] =
 
 /// The longest string or packed node of a payload, after decompression.
 const NODE_BYTES_MAX: usize = 32 << 20;
+
+/// The first byte of the payload of a string.
+const STRING_TYPE: u8 = 0;
 
 const BAD_FORMAT: Failure = Failure::fixed("ERR Bad data format");
 
@@ -227,10 +232,13 @@ fn load(keyspace: &mut Keyspace<'_>, key: &[u8], payload: &[u8], appends: bool) 
     let (mut budget, mut owner) = (Budget::default(), Owner::default());
     // A collection without elements is invalid.
     let mut outcome = Err(BAD_FORMAT);
-    let read = rdb::read_payload(payload, NODE_BYTES_MAX, &mut |event| {
+    let is_string =
+        payload.starts_with(&[STRING_TYPE]) && keyspace.rules() >= Rules::RecentRemovals;
+    let bytes_max = if is_string { STRING_BYTES_MAX } else { NODE_BYTES_MAX };
+    let read = rdb::read_payload(payload, bytes_max, &mut |event| {
         outcome = match event {
             Event::Element(element) => {
-                let fits = budget.spend(cost(element), element.bytes());
+                let fits = budget.spend(cost(element), if is_string { 0 } else { element.bytes() });
                 let added = fits.and_then(|()| add(keyspace, key, element, &mut owner));
                 added.and_then(|is_new| (is_new || appends).then_some(()).ok_or(BAD_FORMAT))
             }
@@ -271,6 +279,10 @@ fn add(
     }
     match element {
         Element::String(bytes) => {
+            let at = length(keyspace, key)?.unwrap_or(0);
+            if at + bytes.len() > VALUE_BYTES_MAX {
+                return write_large(keyspace, key, at + bytes.len(), [(at, bytes)]).map(|()| true);
+            }
             let mut value = keyspace.string(key)?.unwrap_or_default();
             value.extend_from_slice(bytes);
             keyspace.set_string(key, value)?;

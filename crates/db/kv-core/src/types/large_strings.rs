@@ -4,8 +4,10 @@
 //! strings pay nothing.
 
 use super::strings::{StringCommand, hex_digest, offsets};
+use crate::batch::Rules;
 use crate::collections::{
-    Failure, Keyspace, bulk_reply, length, refusal, set_large, transact, with_content, write_large,
+    Done, Failure, Keyspace, begin_fill, bulk_reply, fill, length, refusal, set_large, transact,
+    with_content, write_large,
 };
 use crate::command::{AppendReturning, Command, Put, Returning};
 use crate::execution::{Execution, NewDeadline, integer, refuse};
@@ -78,15 +80,35 @@ pub(super) fn execute<T: Table>(
     };
     let reply = match *command {
         Command::Append { value, returning: AppendReturning::LargeLength, .. } => {
-            write(execution, key, None, value)?
+            write(execution, key, None, (value, 0))?
         }
-        Command::SetRange { offset, value, .. } => write(execution, key, Some(offset), value)?,
+        Command::SetRange { offset, value, .. } => write(execution, key, Some(offset), (value, 0))?,
         Command::String(StringCommand::WriteLarge { offset, value, .. }) => {
-            write(execution, key, offset.try_into().ok(), value)?
+            write(execution, key, offset.try_into().ok(), (value, 0))?
         }
-        Command::String(StringCommand::PutLarge(it)) => put(execution, &it)?,
+        Command::String(StringCommand::PutLarge(it)) => put(execution, &it, 0)?,
+        Command::String(StringCommand::BeginPut {
+            length, expiry, condition, returning, ..
+        }) => {
+            let head = Put { key, value: &[], expiry, condition, returning };
+            staged(execution, |it| put(it, &head, size(length)))?
+        }
+        Command::String(StringCommand::BeginWrite { offset, length, .. }) => {
+            staged(execution, |it| write(it, key, offset.try_into().ok(), (&[], size(length))))?
+        }
+        Command::String(StringCommand::Fill { value, .. }) => match is_large(execution, key)? {
+            true => apply(execution, &mut |it| fill(it, key, value))?.unwrap_or(Reply::Ok),
+            false => Reply::Ok,
+        },
+        // Its condition holds.
+        Command::MultiPut { ref pairs, only_if_none_exists } => {
+            let refused = apply(execution, &mut |keyspace| {
+                pairs.iter().try_for_each(|(key, value)| set(keyspace, key, value, 0))
+            })?;
+            refused.unwrap_or(if only_if_none_exists { Reply::Integer(1) } else { Reply::Ok })
+        }
         _ if !is_large(execution, key)? => return Ok(None),
-        Command::Put(it) => put(execution, &it)?,
+        Command::Put(it) => put(execution, &it, 0)?,
         Command::GetDelete { .. } => get_retime(execution, key, None)?,
         Command::GetExpire { expiry, .. } => get_retime(execution, key, Some(expiry))?,
         Command::DeleteIf { condition: condition @ Condition::IfMatches(_), .. } => {
@@ -107,34 +129,77 @@ fn is_large<R: Records + ?Sized>(records: &mut R, key: &[u8]) -> Result<bool, R:
     Ok(records.get(key)?.is_some_and(|(meta, _)| meta.kind == Kind::LargeString))
 }
 
-/// Writes at an offset, or at the end.
+fn size(number: u64) -> usize {
+    usize::try_from(number).unwrap_or(usize::MAX)
+}
+
+/// Runs a part of a committed transaction. A new leader may still give its entries older rules,
+/// which must not refuse it.
+fn staged<'t, T, R>(
+    execution: &mut Execution<'t, T>,
+    run: impl FnOnce(&mut Execution<'t, T>) -> R,
+) -> R {
+    let rules = execution.allowance.rules;
+    execution.allowance.rules = rules.max(Rules::RecentRemovals);
+    let result = run(execution);
+    execution.allowance.rules = rules;
+    result
+}
+
+/// Applies the writes of `work`, or returns the reply if it fails.
+fn apply<T: Table>(
+    execution: &mut Execution<'_, T>,
+    work: &mut dyn FnMut(&mut Keyspace<'_>) -> Done,
+) -> Result<Option<Reply>, T::Error> {
+    match transact(execution, work)? {
+        Ok(writes) => writes.apply(execution).map(|()| None),
+        Err(failure) => Ok(Some(refusal(failure))),
+    }
+}
+
+fn set(keyspace: &mut Keyspace<'_>, key: &[u8], value: &[u8], expires_ms: u64) -> Done {
+    match value.len() {
+        ..=VALUE_BYTES_MAX => keyspace.set_string(key, value.to_vec())?,
+        _ => set_large(keyspace, key, value).map(drop)?,
+    }
+    keyspace.notify(b'$', "set", key);
+    keyspace.set_deadline(key, expires_ms)
+}
+
+/// Writes a value, or else makes room for `deferred` bytes, at an offset or at the end.
 fn write<T: Table>(
     execution: &mut Execution<'_, T>,
     key: &[u8],
     offset: Option<u64>,
-    value: &[u8],
+    (value, deferred): (&[u8], usize),
 ) -> Result<Reply, T::Error> {
     if execution.get(key)?.is_some_and(|(meta, _)| meta.kind.data_type() != Kind::String) {
         return Ok(Reply::Error(ReplyError::WrongType));
     }
     let mut bytes = 0;
-    let outcome = transact(execution, &mut |keyspace| {
+    let refused = apply(execution, &mut |keyspace| {
         bytes = length(keyspace, key)?.unwrap_or(0);
-        if value.is_empty() && offset.is_some() {
+        let (at, count) = (offset.map_or(bytes, size), value.len().max(deferred));
+        if count == 0 && offset.is_some() {
             return Ok(());
         }
-        let at = offset.map_or(bytes, |it| usize::try_from(it).unwrap_or(usize::MAX));
-        bytes = bytes.max(at.saturating_add(value.len()));
+        let end = at.saturating_add(count);
+        bytes = bytes.max(end);
         keyspace.notify(b'$', if offset.is_some() { "setrange" } else { "append" }, key);
-        write_large(keyspace, key, bytes, [(at, value)])
+        match deferred {
+            0 => write_large(keyspace, key, bytes, [(at, value)]),
+            _ => begin_fill(keyspace, key, bytes, at..end),
+        }
     })?;
-    match outcome {
-        Ok(writes) => writes.apply(execution).map(|()| integer(bytes)),
-        Err(failure) => Ok(refusal(failure)),
-    }
+    Ok(refused.unwrap_or_else(|| integer(bytes)))
 }
 
-fn put<T: Table>(execution: &mut Execution<'_, T>, put: &Put<'_>) -> Result<Reply, T::Error> {
+/// Stores the value, or else makes room for `deferred` bytes.
+fn put<T: Table>(
+    execution: &mut Execution<'_, T>,
+    put: &Put<'_>,
+    deferred: usize,
+) -> Result<Reply, T::Error> {
     let Put { key, value, .. } = *put;
     let deadline = match execution.resolve(put.expiry) {
         Ok(deadline) => deadline,
@@ -155,21 +220,17 @@ fn put<T: Table>(execution: &mut Execution<'_, T>, put: &Put<'_>) -> Result<Repl
         return retime(execution, key, deadline).map(|()| old.unwrap_or(Reply::Ok));
     }
     let expires_ms = deadline.expires_ms(execution.get(key)?.map(|it| it.0));
-    let outcome = transact(execution, &mut |keyspace| {
-        match value.len() {
-            ..=VALUE_BYTES_MAX => keyspace.set_string(key, value.to_vec())?,
-            _ => set_large(keyspace, key, value).map(drop)?,
-        }
-        keyspace.notify(b'$', "set", key);
+    let refused = apply(execution, &mut |keyspace| {
+        set(keyspace, key, value, expires_ms)?;
         if matches!(deadline, NewDeadline::At(_)) {
             keyspace.notify(b'g', "expire", key);
         }
-        keyspace.set_deadline(key, expires_ms)
+        match deferred > 0 && keyspace.kind(key)?.is_some() {
+            true => begin_fill(keyspace, key, deferred, 0..deferred),
+            false => Ok(()),
+        }
     })?;
-    match outcome {
-        Ok(writes) => writes.apply(execution).map(|()| old.unwrap_or(Reply::Ok)),
-        Err(failure) => Ok(refusal(failure)),
-    }
+    Ok(refused.or(old).unwrap_or(Reply::Ok))
 }
 
 /// The reply if a condition fails.

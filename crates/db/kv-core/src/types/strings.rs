@@ -52,6 +52,21 @@ pub enum StringCommand<'a> {
     /// The same for `SETRANGE`, or for `APPEND` if the offset is negative. Reply: `Integer`.
     #[doc(hidden)]
     WriteLarge { key: &'a [u8], offset: i64, value: &'a [u8] },
+    /// A `PutLarge` whose value follows in `Fill`s: see [`crate::staging::cut`].
+    #[doc(hidden)]
+    BeginPut {
+        key: &'a [u8],
+        length: u64,
+        expiry: Expiry,
+        condition: Condition<'a>,
+        returning: Returning,
+    },
+    /// The same for `WriteLarge`.
+    #[doc(hidden)]
+    BeginWrite { key: &'a [u8], offset: i64, length: u64 },
+    /// The next bytes of such a value. They are ignored if the write was refused. Reply: `Ok`.
+    #[doc(hidden)]
+    Fill { key: &'a [u8], value: &'a [u8] },
 }
 
 /// A plain `Put` has this shorter form, which bypasses the table below: key, value.
@@ -133,7 +148,7 @@ opcodes! {
                 .needs("setrange", KeyAccess::Write),
             execution.set_range(key, *offset, value);
 
-        // Like every write that outgrows a record, these two continue in `large_strings`.
+        // Like every write that outgrows a record, these five continue in `large_strings`.
         55 => [Command::String(StringCommand::PutLarge(Put { key, value, expiry, condition, returning }))]
             (key: KEY, value: LARGE, expiry: ExpiryField, condition: ConditionField,
                 returning: RETURNING),
@@ -143,6 +158,21 @@ opcodes! {
         56 => [Command::String(StringCommand::WriteLarge { key, offset, value })]
             (key: KEY, offset: Signed("an offset"), value: LARGE),
             Description::writes("SETRANGE", "write-large").key(key).value(value),
+            Ok(Reply::Error(ReplyError::TooLarge));
+
+        58 => [Command::String(StringCommand::BeginPut { key, length, expiry, condition, returning })]
+            (key: KEY, length: Number("a length"), expiry: ExpiryField, condition: ConditionField,
+                returning: RETURNING),
+            Description::writes("SET", "begin-put").key(key),
+            Ok(Reply::Error(ReplyError::TooLarge));
+
+        59 => [Command::String(StringCommand::BeginWrite { key, offset, length })]
+            (key: KEY, offset: Signed("an offset"), length: Number("a length")),
+            Description::writes("SETRANGE", "begin-write").key(key),
+            Ok(Reply::Error(ReplyError::TooLarge));
+
+        60 => [Command::String(StringCommand::Fill { key, value })] (key: KEY, value: VALUE),
+            Description::writes("FILL", "fill").key(key).value(value),
             Ok(Reply::Error(ReplyError::TooLarge));
 
         7 => [Command::Increment { key, by }] (key: KEY, by: Signed("an increment")),
@@ -172,7 +202,7 @@ opcodes! {
             execution.get_expire(key, *expiry);
 
         13 => [Command::MultiPut { pairs, only_if_none_exists }]
-            (only_if_none_exists: Flag, pairs: List("pairs", (KEY, VALUE))),
+            (only_if_none_exists: Flag, pairs: List("pairs", (KEY, LARGE))),
             Description::writes("MSET", "multi-put")
                 .keys(Keys::Pairs(pairs.as_slice()))
                 .needs("mset", KeyAccess::Write),
@@ -338,6 +368,9 @@ impl<T: Table> Execution<'_, T> {
                     return Ok(Reply::Integer(0));
                 }
             }
+        }
+        if pairs.iter().any(|(_, value)| value.len() > VALUE_BYTES_MAX) {
+            return Ok(Reply::Error(ReplyError::TooLarge));
         }
         for (key, value) in pairs {
             let key = self.table.key(key);

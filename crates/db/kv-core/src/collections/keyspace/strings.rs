@@ -4,7 +4,10 @@
 //! header is its length, and its map has chunks by their big-endian numbers. A chunk that is
 //! short or missing continues with zeros. Shorter strings stay in one record, because gRPC
 //! returns that in reads, listings and watches.
+//!
+//! During a [staged write](crate::staging::cut), the header also has the range that is left to fill.
 
+use core::cmp::Ordering;
 use core::ops::Range;
 
 use super::{Collection, Direction, Done, Failure, Head, Keyspace, Value};
@@ -30,7 +33,9 @@ impl Content<'_, '_> {
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Plain(bytes) => bytes.len(),
-            Self::Large(keyspace, collection) => number(keyspace.header(*collection)),
+            Self::Large(keyspace, collection) => {
+                keyspace.header(*collection).get(..4).map_or(0, number)
+            }
         }
     }
 
@@ -131,7 +136,37 @@ pub(crate) fn write_large<'p>(
         return Err(TOO_LARGE);
     }
     keyspace.set_header(collection, &encode(length))?;
-    parts.into_iter().try_for_each(|(offset, bytes)| write(keyspace, collection, offset, bytes))
+    parts.into_iter().try_for_each(|(offset, bytes)| {
+        write(keyspace, collection, offset, bytes).and_then(|added| keyspace.charge(added))
+    })
+}
+
+/// Makes a string this long, and opens a range of it for [`fill`].
+pub(crate) fn begin_fill(
+    keyspace: &mut Keyspace<'_>,
+    key: &[u8],
+    length: usize,
+    range: Range<usize>,
+) -> Done {
+    write_large(keyspace, key, length, [])?;
+    let string = keyspace.open(key, Kind::LargeString)?.ok_or(Failure::NO_SUCH_KEY)?;
+    keyspace.set_header(string, [length, range.start, range.end].map(encode).as_flattened())
+}
+
+/// Writes the next bytes of a large string's open range. Does nothing if it has none.
+pub(crate) fn fill(keyspace: &mut Keyspace<'_>, key: &[u8], bytes: &[u8]) -> Done {
+    let string = keyspace.open(key, Kind::LargeString)?.ok_or(Failure::NO_SUCH_KEY)?;
+    let &[length, at, end] = keyspace.header(string).as_chunks::<4>().0 else { return Ok(()) };
+    let next = number(&at) + bytes.len();
+    match next.cmp(&number(&end)) {
+        Ordering::Less => {
+            keyspace.set_header(string, [length, encode(next), end].as_flattened())?
+        }
+        Ordering::Equal => keyspace.set_header(string, &length)?,
+        Ordering::Greater => return Err(TOO_LARGE),
+    }
+    // The bytes are in the log, so they need no allowance, which another command could exhaust.
+    write(keyspace, string, number(&at), bytes).map(drop)
 }
 
 /// Replaces whatever the key holds by a large string, and keeps its deadline.
@@ -150,10 +185,18 @@ pub(crate) fn set_large(
     keyspace.set_header(collection, &encode(value.len()))?;
     // A collection without elements would be deleted.
     keyspace.put(collection.map(0), &encode(0), &[])?;
-    write(keyspace, collection, 0, value).map(|()| collection)
+    let added = write(keyspace, collection, 0, value)?;
+    keyspace.charge(added).map(|()| collection)
 }
 
-fn write(keyspace: &mut Keyspace<'_>, string: Collection, mut at: usize, mut bytes: &[u8]) -> Done {
+/// Returns the number of bytes that it has added to the chunks.
+fn write(
+    keyspace: &mut Keyspace<'_>,
+    string: Collection,
+    mut at: usize,
+    mut bytes: &[u8],
+) -> Result<usize, Failure> {
+    let mut added = 0;
     while !bytes.is_empty() {
         let (key, within) = (encode(at / CHUNK_BYTES), at % CHUNK_BYTES);
         let (part, rest) = bytes.split_at(bytes.len().min(CHUNK_BYTES - within));
@@ -165,10 +208,10 @@ fn write(keyspace: &mut Keyspace<'_>, string: Collection, mut at: usize, mut byt
         }
         chunk.extend_from_slice(&ZEROS[..end.saturating_sub(stored)]);
         chunk[within..end].copy_from_slice(part);
-        keyspace.charge(chunk.len() - stored)?;
+        added += chunk.len() - stored;
         keyspace.put(string.map(0), &key, &chunk)?;
     }
-    Ok(())
+    Ok(added)
 }
 
 fn encode(number: usize) -> [u8; 4] {
