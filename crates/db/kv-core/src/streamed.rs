@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 
-use crate::collections::{Done, Failure, Keyspace, PIECE_BYTES, refusal, transact, with_content};
+use crate::collections::{
+    Done, Failure, Keyspace, PIECE_BYTES, Token, refusal, take_token, transact, with_content,
+};
 use crate::command::Command;
-use crate::limits::STRING_BYTES_MAX;
+use crate::limits::{BATCH_BYTES_MAX, STRING_BYTES_MAX};
 use crate::opcode::Records;
 use crate::reply::{Reply, ReplyError};
 use crate::types::strings::{StringCommand, offsets};
@@ -102,11 +104,12 @@ pub fn read<R: Records + ?Sized>(
             true => STRING_BYTES_MAX,
             false => usize::try_from(STREAMED_BYTES_MAX).unwrap_or(usize::MAX),
         };
-        let sink = Arc::clone(sink);
+        let shared = Arc::clone(sink);
         let pass = move |tokens: &[u8]| {
-            sink((!tokens.is_empty()).then(|| Piece::Tokens(Bytes::copy_from_slice(tokens))))
+            shared((!tokens.is_empty()).then(|| Piece::Tokens(Bytes::copy_from_slice(tokens))))
         };
-        call.stream(records, bytes_max, Arc::new(pass))?
+        let last = call.stream(records, bytes_max, Arc::new(pass))?;
+        last.map(|reply| pass_payload(&reply, sink).map_or(reply, |()| Reply::Ok))
     } else if let Some(range) = range
         && records.get(range.0)?.is_some_and(|(meta, _)| meta.kind == Kind::LargeString)
     {
@@ -115,6 +118,19 @@ pub fn read<R: Records + ?Sized>(
         Ok(command.read(records).transpose()?.unwrap_or(Reply::Nil))
     };
     Ok(sink(Some(outcome.map_or_else(|failure| Piece::Failed(refusal(failure)), Piece::Last))))
+}
+
+/// Passes on a reply that is one string and longer than any element, as that of `DUMP` can be.
+fn pass_payload(reply: &Reply, sink: &Sink) -> Option<()> {
+    let Reply::Output(output) = reply else { return None };
+    let Token::Bulk(text) = take_token(&mut &output[..])? else { return None };
+    (text.len() > BATCH_BYTES_MAX).then(|| {
+        let mut parts = text.chunks(PIECE_BYTES).map(|it| Piece::Text(output.slice_ref(it)));
+        let mut piece = Some(Piece::Length(text.len() as u64));
+        while piece.is_some() && sink(piece) {
+            piece = parts.next();
+        }
+    })
 }
 
 fn pass_string(

@@ -19,6 +19,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
 
+use crate::collections::is_whole;
 use crate::command::Command;
 pub use crate::command::ShardRead;
 use crate::database::{self, Counts};
@@ -33,6 +34,7 @@ use crate::slot_set::SlotSet;
 use crate::time::ClusterTime;
 use crate::transaction::Transaction;
 use crate::types::databases::{DatabaseCommand, count_reply};
+use crate::types::strings::{StringCommand, offsets};
 use crate::value::{Kind, Meta};
 
 /// A replica's applied state, which does not change while the view is borrowed.
@@ -113,6 +115,44 @@ pub fn answer<V: View>(view: &V, command: &Command<'_>) -> Result<Option<Reply>,
         Command::Transaction(it) => transaction(view, it, foreign.as_ref()).map(Some),
         _ => read(view, command, foreign.as_ref()).map(Some),
     }
+}
+
+/// Estimates the reply of a read, or of a write that returns stored values, without making it. It
+/// stops counting beyond `bytes_max`. Internal.
+///
+/// # Errors
+///
+/// When storage cannot be read.
+#[doc(hidden)]
+pub fn reply_bytes<V: View>(
+    view: &V,
+    command: &Command<'_>,
+    bytes_max: usize,
+) -> Result<usize, V::Error> {
+    let (key, start, end) = match *command {
+        Command::Call(ref call) => {
+            if let ([key], false) = (call.keys(), call.op().is_random || call.reads_unnamed_keys())
+                && let Some((meta, value)) = view.borrow(key)?
+                && meta.kind.is_collection()
+                && is_whole(meta.kind, &value)
+            {
+                return Ok(value.len());
+            }
+            return call.reply_bytes(&mut Viewed(view), bytes_max);
+        }
+        Command::String(StringCommand::Range { key, start, end }) => (key, start, end),
+        Command::Put(put) | Command::String(StringCommand::PutLarge(put)) => (put.key, 0, -1),
+        Command::Get { key }
+        | Command::Look { key, with_value: true }
+        | Command::GetDelete { key }
+        | Command::GetExpire { key, .. } => (key, 0, -1),
+        _ => return Ok(0),
+    };
+    let length = Command::String(StringCommand::Length { key }).read(&mut Viewed(view));
+    Ok(match length.transpose()? {
+        Some(Reply::Integer(length)) => offsets(length.try_into().unwrap_or(0), start, end).len(),
+        _ => 0,
+    })
 }
 
 fn transaction<V: View>(

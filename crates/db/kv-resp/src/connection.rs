@@ -17,6 +17,7 @@ mod cold;
 mod database;
 mod dump;
 mod exec;
+mod large;
 mod listing;
 mod lock;
 mod mute;
@@ -24,6 +25,7 @@ mod notices;
 mod observe;
 mod once;
 mod optimistic;
+mod overflow;
 mod owed;
 mod push;
 mod reads;
@@ -83,6 +85,8 @@ enum Next {
     Execute,
     /// The next reads may need records from disk.
     Fetch(Batch),
+    /// The batch must run now if its last write, given here, has a large reply.
+    Estimate(Batch),
     /// Large replies must be streamed.
     Stream,
     /// Reads must wait for a read barrier.
@@ -165,6 +169,7 @@ pub(super) struct Connection {
     marks: observe::Marks,
     mute: mute::Mute,
     written: written::Written,
+    offload: large::Offload,
 }
 
 impl Connection {
@@ -209,19 +214,28 @@ impl Connection {
             marks: observe::Marks::default(),
             mute: mute::Mute::default(),
             written: written::Written::default(),
+            offload: large::Offload::default(),
         }
     }
 
     /// Serves until the client disconnects, is closed, or violates the protocol.
     pub(super) async fn run(mut self) -> io::Result<()> {
-        let served = self.serve().await;
+        let served = loop {
+            let served = self.serve().await;
+            if !matches!(self.offload, large::Offload::Wanted) {
+                break served;
+            }
+            let elsewhere = Box::pin(large::process_elsewhere(Box::new(self)));
+            self = *elsewhere.await;
+        };
         self.stream.close().await;
         served
     }
 
     async fn serve(&mut self) -> io::Result<()> {
         loop {
-            match self.process() {
+            let Some(next) = large::process(self) else { return Ok(()) };
+            match next {
                 Next::Read => {
                     if !self.written.is_empty() && self.transaction.is_none() {
                         Box::pin(notices::add_invalidations(self)).await;
@@ -243,19 +257,11 @@ impl Connection {
                 Next::Fetch(reads) => {
                     self.frontend.handle.database().reads(self.freshness()).fetch(&reads).await;
                 }
+                Next::Estimate(write) => Box::pin(execute_if_large(self, write)).await,
                 Next::Stream => Box::pin(self.send_owed()).await?,
                 Next::Barrier => self.wait_to_read().await,
                 Next::Listing(command, parse) => self.list(command, parse).await,
-                Next::Transaction => {
-                    let began = Instant::now();
-                    self.execute_transaction().await;
-                    let exec = self.client.last_command.load(Ordering::Relaxed);
-                    let stats = self.frontend.stats.thread(self.thread);
-                    let spent = began.elapsed();
-                    stats.spend(exec, spent);
-                    self.took(spent);
-                    self.update_mode();
-                }
+                Next::Transaction => run_transaction(self).await,
                 Next::Throttle => Box::pin(self.frontend.eviction().wait()).await,
                 Next::Deferred => self.complete_deferred().await,
                 Next::Scripts(command) => Box::pin(self.run_scripts(command)).await,
@@ -380,6 +386,8 @@ impl Connection {
                 if is_batch_full(&self.pending, &self.batch, bytes) {
                     return Some(Next::Execute);
                 }
+                let offsets = (self.done, self.batch.bytes().len());
+                let may_overflow = overflow::is_possible(command.spec, &request);
                 let result = write(&request, &mut self.batch);
                 self.done += bytes;
                 self.count(command);
@@ -390,7 +398,7 @@ impl Connection {
                     }
                     Err(error) => self.refuse(error),
                 }
-                None
+                may_overflow.then(|| note_repeatable(self, offsets))?
             }
             _ => self.dispatch(command),
         }
@@ -512,6 +520,35 @@ impl Drop for Connection {
         // Clients that redirect their invalidations here are told with the next one.
         self.client.mailbox.get().inspect(|it| it.close());
     }
+}
+
+/// Runs the queued transaction, and charges its time to `EXEC`.
+async fn run_transaction(connection: &mut Connection) {
+    let began = Instant::now();
+    connection.execute_transaction().await;
+    let exec = connection.client.last_command.load(Ordering::Relaxed);
+    let spent = began.elapsed();
+    connection.frontend.stats.thread(connection.thread).spend(exec, spent);
+    connection.took(spent);
+    connection.update_mode();
+}
+
+async fn execute_if_large(connection: &mut Connection, write: Batch) {
+    if overflow::is_likely(connection.frontend.handle.database(), &write).await {
+        connection.mark();
+        connection.execute().await;
+    }
+}
+
+/// Notes that the last write may have to run again, given its offsets in the input and the batch.
+fn note_repeatable(
+    connection: &mut Connection,
+    (request, command): (usize, usize),
+) -> Option<Next> {
+    let Connection { frontend, budget, pending, batch, input, done, .. } = connection;
+    budget.repeatable = Some((pending.len().checked_sub(1)?, request..*done));
+    let followed = batch.bytes().get(command..).filter(|_| *done < input.len())?;
+    overflow::candidate(frontend.handle.database(), followed).map(Next::Estimate)
 }
 
 /// Answers `SYNC`, which is a connection's last request.

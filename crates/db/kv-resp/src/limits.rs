@@ -17,6 +17,9 @@ pub(super) const READ_BYTES_MAX: usize = 256 << 10;
 /// unauthenticated client can leave unread.
 pub(super) const UNAUTHENTICATED_READ_BYTES: usize = 1 << 10;
 
+/// More input than this is processed on a blocking thread.
+pub(super) const LARGE_INPUT_BYTES: usize = BATCH_BYTES_MAX;
+
 /// The most space reserved in advance for a large incoming argument. More is reserved only when it
 /// is full, so a client cannot make the server allocate what it never sends.
 pub(super) const READ_AHEAD_BYTES_MAX: usize = 1 << 20;

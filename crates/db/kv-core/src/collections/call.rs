@@ -16,7 +16,7 @@ use crate::database::split;
 use crate::execution::Execution;
 use crate::limits::{KEY_BYTES_MAX, STRING_BYTES_MAX};
 use crate::opcode::{CALL, Description, Effect, Found, KeyAccess, Keys, Records};
-use crate::reply::Reply;
+use crate::reply::{Reply, ReplyError};
 use crate::table::Table;
 use crate::time::ClusterTime;
 use crate::wire::{DecodeError, put_number, put_string, take_count, take_number, take_string};
@@ -168,6 +168,19 @@ impl<'a> Call<'a> {
     #[doc(hidden)]
     pub fn dry_run<R: Records>(&self, records: &mut R) -> Result<(), R::Error> {
         self.evaluate(records, false).map(drop)
+    }
+
+    /// The size of the reply; the greatest number if that exceeds `bytes_max`.
+    pub(crate) fn reply_bytes<R: Records>(
+        &self,
+        records: &mut R,
+        bytes_max: usize,
+    ) -> Result<usize, R::Error> {
+        let mut out = Output::new(false).limited(bytes_max);
+        Ok(match transact(records, &mut |keyspace| self.run(keyspace, &mut out))? {
+            Err(Failure::Reply(ReplyError::AnswerTooLarge)) => usize::MAX,
+            _ => bytes_max - out.room(),
+        })
     }
 
     /// As [`Self::read`], but passes on all but the last piece of a long reply, which it returns.

@@ -12,7 +12,7 @@ use super::{
     write_large,
 };
 use crate::batch::Rules;
-use crate::limits::{OUTPUT_BYTES_MAX, STRING_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::{STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::opcode::Records;
 use crate::reply::ReplyError;
 use crate::value::Kind;
@@ -33,6 +33,7 @@ const BAD_FORMAT: Failure = Failure::fixed("ERR Bad data format");
 struct Dump {
     writer: Writer,
     bytes: usize,
+    bytes_max: usize,
     budget: Budget,
 }
 
@@ -44,7 +45,7 @@ impl Dump {
     }
 
     fn check(&self) -> Done {
-        if self.bytes > OUTPUT_BYTES_MAX {
+        if self.bytes > self.bytes_max {
             return Err(Failure::Reply(ReplyError::AnswerTooLarge));
         }
         self.budget.check()
@@ -52,7 +53,12 @@ impl Dump {
 }
 
 fn dump(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
-    let mut dump = Dump::default();
+    // No server would take a longer payload.
+    let mut dump = Dump { bytes_max: out.room().min(STRING_BYTES_MAX), ..Dump::default() };
+    // A large string must not be copied in vain. Other types fail here, and are counted below.
+    if length(keyspace, args[1]).is_ok_and(|it| it > Some(dump.bytes_max)) {
+        return Err(Failure::Reply(ReplyError::AnswerTooLarge));
+    }
     elements(keyspace, args[1], &mut |it| dump.push(it))?;
     out.optional_bulk(dump.writer.take().as_deref());
     Ok(())

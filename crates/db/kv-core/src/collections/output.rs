@@ -105,6 +105,11 @@ impl Output {
         self
     }
 
+    /// The bytes by which the reply may still grow.
+    pub(super) const fn room(&self) -> usize {
+        self.bytes_max.saturating_sub(self.bytes)
+    }
+
     /// Writes `OK`.
     pub fn ok(&mut self) {
         if self.bytes == 0 {

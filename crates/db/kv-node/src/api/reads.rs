@@ -4,6 +4,8 @@
 //! Read sets are passed as closures, because the common case needs none: one group, with a basis
 //! that covers every key.
 
+use std::collections::BTreeMap;
+
 use engine::{EngineError, KeyHash, ReadView};
 use group_core::{Basis, Freshness, ReadSet};
 use kv_core::{Batch, Reply};
@@ -12,6 +14,7 @@ use thiserror::Error;
 
 use crate::api::{Database, LeasedReads, Staging};
 use crate::error::{ExecuteError, ReadError};
+use crate::ids::HOME_GROUP;
 use crate::node::cold::{Fetching, is_cold};
 use crate::node::replica::Replica;
 
@@ -91,7 +94,8 @@ impl<'a> Reads<'a> {
     /// The type of a key, if this node's replica shows that it has pages. A hint: it may be stale.
     #[must_use]
     pub fn paged_kind(self, key: &[u8]) -> Option<kv_core::Kind> {
-        let replica = self.database.home.node().replicas.get(self.database.group_of(key)?)?;
+        let group = self.database.group_of(key).unwrap_or(HOME_GROUP);
+        let replica = self.database.home.node().replicas.get(group)?;
         (!replica.is_applying_long()).then(|| replica.engine.view().paged_kind(key))?
     }
 
@@ -103,6 +107,28 @@ impl<'a> Reads<'a> {
         let home = &self.database.home;
         let group = key.and_then(|key| self.database.group_of(key)).unwrap_or(home.replica.group);
         home.node().replicas.get(group).is_some_and(|it| it.is_applying_long())
+    }
+
+    /// Whether these reads and writes would return more bytes, by this node's replicas. Also a hint.
+    pub async fn may_return_more(self, commands: &Batch, mut bytes: usize) -> bool {
+        let mut groups = BTreeMap::<_, Batch>::new();
+        for (command, encoded) in commands.each() {
+            let group = command.first_key().and_then(|key| self.database.group_of(key));
+            groups.entry(group.unwrap_or(HOME_GROUP)).or_default().push_encoded(encoded);
+        }
+        for (group, commands) in groups {
+            let Some(replica) = self.database.home.node().replicas.get(group) else { continue };
+            if let Some(fetching) = Fetching::of_commands(&replica, commands.bytes()) {
+                fetching.wait().await;
+            }
+            for (command, _) in commands.each().take_while(|_| !replica.is_applying_long()) {
+                // A storage error is reported by the command itself.
+                let more = kv_core::view::reply_bytes(&replica.engine.view(), &command, bytes);
+                let Some(left) = bytes.checked_sub(more.unwrap_or(0)) else { return true };
+                bytes = left;
+            }
+        }
+        false
     }
 
     /// The home group's applied time and system records. Unlike a view, they wait for no long command.

@@ -3,6 +3,7 @@
 //! A read joins the batch if writes are waiting before it, or if its keys may be elsewhere. It then
 //! runs where they are: at its position in the log, at the leader, or on the shards that own them.
 
+use core::ops::Range;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
@@ -14,7 +15,7 @@ use kv_commands::{
 };
 use kv_core::collections::{Call, is_whole};
 use kv_core::limits::BATCH_COMMANDS_MAX;
-use kv_core::{Kind, Reply, Transaction};
+use kv_core::{Kind, Reply, ReplyError, Transaction};
 use kv_node::api::{Database, Feature, Freshness, ReadSet};
 use resp::{Decoder, Encoder, Request};
 
@@ -45,6 +46,9 @@ pub(super) struct Budget {
     is_sealed: bool,
     /// The strings that are written at a large offset, and the sum of their lengths.
     long_strings: (BTreeMap<Vec<u8>, usize>, usize),
+    /// The latest write whose reply may [overflow](super::overflow): its position among the pending
+    /// replies, and in the input.
+    pub(super) repeatable: Option<(usize, Range<usize>)>,
     /// Unlike the other fields, it outlives the batch.
     window: ReplyWindow,
 }
@@ -69,7 +73,7 @@ impl Budget {
             || request.consumed() > limits::BATCHED_REQUEST_BYTES_MAX
             || spec.keys.last == 2 && may_copy_pages(frontend.handle.database(), spec, request);
         if !is_waiting {
-            self.is_alone = is_alone;
+            (self.is_alone, self.repeatable) = (is_alone, None);
             self.long_strings = (BTreeMap::new(), 0);
             self.window.begin();
         }
@@ -226,7 +230,7 @@ impl Connection {
     pub(super) async fn execute(&mut self) {
         let began = Instant::now();
         let batch = core::mem::take(&mut self.batch);
-        let Budget { is_alone, window, .. } = core::mem::take(&mut self.budget);
+        let Budget { is_alone, window, repeatable, .. } = core::mem::take(&mut self.budget);
         self.reads_at_leader = false;
         let own = self.begin_own_writes(&batch);
         let outcome = if batch.is_empty() {
@@ -258,12 +262,19 @@ impl Connection {
             }
         }
         match outcome {
-            Ok(replies) => self.answer(&replies),
+            Ok(replies) => {
+                let repeated = repeatable.filter(|(position, _)| {
+                    matches!(self.pending.get(*position..), Some([Pending::Reply(..)]))
+                        && replies.last() == Some(&Reply::Error(ReplyError::AnswerTooLarge))
+                });
+                self.answer(&replies, repeated.map(|(_, request)| request));
+            }
             Err(error) => self.answer_failure(&error).await,
         }
     }
 
-    fn answer(&mut self, replies: &[Reply]) {
+    /// `repeated` locates the request of the last write, if the executor must run it again.
+    fn answer(&mut self, replies: &[Reply], repeated: Option<Range<usize>>) {
         let stats = self.frontend.stats.thread(self.thread);
         let mut decoder = Decoder::new(limits::REQUEST);
         let mut out = Encoder::new(&mut self.output, self.protocol);
@@ -277,6 +288,12 @@ impl Connection {
                     self.owed.push(Owed::Error(error));
                 }
                 Pending::Error(error) => out.error(error.text()),
+                Pending::Reply(..)
+                    if Some(position) == last_write
+                        && let Some(at) = &repeated =>
+                {
+                    self.owed.push(Owed::Write(Bytes::copy_from_slice(&self.input[at.clone()])));
+                }
                 Pending::Reply(command, shape) => match replies.next() {
                     Some(reply) => write_reply(reply, command.spec.name, shape, &mut out),
                     None => out.error(CommandError::NO_REPLY.text()),

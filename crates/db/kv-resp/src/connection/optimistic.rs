@@ -20,7 +20,7 @@ use crate::session::Session;
 const PIPELINED_SCRIPTS_MAX: usize = 256;
 
 impl Connection {
-    fn caller(&self) -> Caller {
+    pub(super) fn caller(&self) -> Caller {
         Caller {
             client: Arc::clone(&self.client),
             user: self.auth.shared_user(),

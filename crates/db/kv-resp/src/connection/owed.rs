@@ -11,6 +11,8 @@ pub(super) type States = Vec<(Vec<u8>, Operand<'static>)>;
 pub(super) enum Owed {
     /// To one encoded read.
     Read(Bytes),
+    /// To one encoded write, which has had no effect yet.
+    Write(Bytes),
     /// To the encoded reads of a transaction.
     Transaction(Bytes, States),
     /// It only waits for its turn.

@@ -1,18 +1,21 @@
-//! Runs a read again whose reply did not fit a buffer, and sends that piece by piece.
+//! Runs a read again whose reply did not fit a buffer, and sends that piece by piece. The
+//! executor runs a write instead, and a read that cannot be pinned.
 
 use core::time::Duration;
 use std::io;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use kv_commands::{Context, Handler, Placement, StreamedReply};
 use kv_core::{Command, Compare};
-use kv_node::api::{Database, Freshness, ReplyStream};
+use kv_node::api::{Database, Feature, Freshness, ReplyStream};
 use resp::{Decoder, Encoder, Request};
 use tokio::time::timeout;
 
 use super::owed::{Owed, States};
 use super::{Connection, check};
 use crate::error::CommandError;
+use crate::executor::Work;
 use crate::limits;
 
 /// The time in which a client must take one buffer of its reply, which holds a thread and a pin.
@@ -37,6 +40,7 @@ impl Connection {
             let mut has_sent = false;
             let outcome = match owed {
                 Owed::Read(request) => send(self, &request, None, &mut has_sent).await,
+                Owed::Write(request) => execute(self, request).await,
                 Owed::Transaction(requests, watched) => {
                     send(self, &requests, Some(&watched), &mut has_sent).await
                 }
@@ -84,7 +88,10 @@ async fn send(
     }
     let reads: Vec<_> = batch.each().map(|(read, _)| read).collect();
     if !reads.iter().all(|read| can_be_pinned(database, read)) {
-        return Err(Failure::Read(CommandError::ANSWER_TOO_LARGE));
+        return match watched {
+            None => execute(connection, Bytes::copy_from_slice(encoded)).await,
+            Some(_) => Err(Failure::Read(CommandError::ANSWER_TOO_LARGE)),
+        };
     }
     let freshness = watched.map_or_else(|| connection.freshness(), |_| Freshness::Linearizable);
     let mut stream = ReplyStream::open(database, &reads, freshness).await?;
@@ -121,6 +128,17 @@ async fn send(
         let out = &mut Encoder::new(&mut connection.output, protocol);
         reply.end(&mut Context::new(&|| database.now_ms()), out);
     }
+    Ok(())
+}
+
+async fn execute(connection: &mut Connection, request: Bytes) -> Result<(), Failure> {
+    if !connection.frontend.handle.database().supports(Feature::Level11) {
+        return Err(Failure::Read(CommandError::ANSWER_TOO_LARGE));
+    }
+    let work = Work::Transaction(connection.caller(), request, Vec::new());
+    let mut outcome = connection.frontend.run_optimistically(work).await.map_err(Failure::Read)?;
+    let reply = outcome.encoded.pop().flatten().ok_or(Failure::Read(CommandError::NO_REPLY))?;
+    connection.output.unsplit(reply);
     Ok(())
 }
 

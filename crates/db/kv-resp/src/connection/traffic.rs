@@ -115,6 +115,10 @@ impl Connection {
     pub(super) async fn fill(&mut self, has_mailbox: bool) -> io::Result<usize> {
         self.mark();
         self.input.advance(self.done);
+        if self.done > limits::LARGE_INPUT_BYTES {
+            // The next request would keep the whole buffer alive.
+            self.input = BytesMut::from(&self.input[..]);
+        }
         self.qualified = self.qualified.saturating_sub(self.done);
         (self.done, self.prefetched, self.marks) = (0, 0, Marks::default());
         // Release the quota of the requests that have been answered.
@@ -150,7 +154,7 @@ impl Connection {
             let bytes = self.backlog.take(&mut self.input);
             return self.note_input(bytes).await;
         }
-        self.input.reserve(ahead);
+        super::large::reserve(&mut self.input, ahead);
         let room = self.input.capacity() - self.input.len();
         let Self { stream, input, client, .. } = &mut *self;
         let mut read = pin!(stream.read_buf(input));

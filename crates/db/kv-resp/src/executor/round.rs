@@ -454,7 +454,8 @@ impl Rounds {
             result = reply.and_then(|reply| {
                 bytes += reply.as_ref().map_or(0, BytesMut::len);
                 outcome.encoded.push(reply);
-                if bytes > kv_commands::REPLY_BYTES_MAX {
+                // There is room for the framing of the longest string.
+                if bytes > kv_commands::REPLY_BYTES_MAX + REPLY_BYTES {
                     let text = "ERR the replies exceed 512 MiB; nothing was written";
                     return Err(CommandError::fixed(text).into());
                 }

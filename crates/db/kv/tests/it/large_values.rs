@@ -73,6 +73,28 @@ fn replies(pair: &mut Pair) {
     pair.check("HELLO 3|XREAD STREAMS A 0");
     pair.check("WATCH B|MULTI|STRLEN B|XREVRANGE A + -|EXISTS A B c|GET A|EXEC");
     pair.check(&format!("MGET A none{}", " B".repeat(33)));
+    pair.check(&format!("MULTI|INCR c|MGET{}|GETDEL B|EXEC|GET c", " B".repeat(32)));
+    pair.check(&format!("DEL A|RPUSH B{0}|RPUSH B{0}|RPUSH B{0} end", " #1024".repeat(11)));
+    pair.check("LINDEX B -1");
+    pair.check("INCR c|LPOP B 33|LPOP B|EXISTS B");
+}
+
+/// Every way to write a large string, and to get it back from a write.
+fn writes(pair: &mut Pair) {
+    let look = "STRLEN A|GETRANGE A 1048000 1050000|GETRANGE A -2000 -1";
+    pair.check(&format!("SELECT 1|SET A old EX 900|MSET B 1 A #16500|TTL A|INCR B|{look}"));
+    pair.check(&format!("MULTI|APPEND A #16400|SETRANGE A 1048576 x|DEL B|EXEC|{look}"));
+    let [ours, redis] = &mut pair.clients;
+    let Value::Bulk(payload) = ours.call(&["DUMP", &pair.keys[0]]) else { panic!("no payload") };
+    let mut restore = BytesMut::new();
+    encode_request(&mut restore, &[&b"RESTORE"[..], pair.keys[1].as_bytes(), b"0", &payload]);
+    for client in [ours, redis] {
+        client.send(&restore);
+        assert_eq!(show(&client.receive()), "+OK");
+    }
+    pair.check(&format!("SETNX A #16401|{look}|DEL A|STRLEN B"));
+    pair.check("GETDEL B|APPEND B x");
+    pair.check(&format!("MSETNX A #16330 c 1|{look}"));
 }
 
 fn strings(pair: &mut Pair) {
@@ -132,6 +154,11 @@ async fn large_strings_equal_those_of_redis_on_one_group() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_strings_equal_those_of_redis_on_three_groups() {
     compare(true, strings).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_writes_equal_those_of_redis_on_three_groups() {
+    compare(true, writes).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

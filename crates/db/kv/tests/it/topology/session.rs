@@ -236,7 +236,9 @@ impl<'a> Session<'a> {
             if let Expect::Exactly(value) = &reply {
                 bytes += payload_bytes(value);
             }
-            let is_cut = is_bounded && bytes > TRANSACTION_REPLY_BYTES_MAX;
+            // A node returns more if its replicas let it foresee the size.
+            let is_cut =
+                is_bounded && bytes > TRANSACTION_REPLY_BYTES_MAX && is_error(found, "ERR");
             replies.push(if is_cut { Expect::Error("ERR") } else { reply });
         }
         replies
