@@ -5,8 +5,10 @@ use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use kv_core::batch::{Rules, take_payload_header};
+use kv_core::database::Qualified;
 use kv_core::machine::Sweep;
 use kv_core::opcode::Found;
+use kv_core::remap::{Location, Remap};
 use kv_core::{
     ListPage, ListQuery, MapTable, Meta, Planted, Recorded, Recording, Reply, SlotSet,
     StateMachine, View, hash_slot,
@@ -83,7 +85,8 @@ impl Replica {
             rest @ 1.. if header.rules >= Rules::BoundedExpiry => Sweep::at_most(rest - 1),
             _ => Sweep::of(entry),
         };
-        let applied = self.machine.apply_entry_with(&mut table, entry, sweep, replies);
+        let applied =
+            self.machine.apply_entry_with(&mut table, entry, sweep.scaled_down(), replies);
         applied.expect("it was encoded here");
         // There are no watches.
         drop(self.changes.take());
@@ -91,12 +94,31 @@ impl Replica {
     }
 
     /// The records that users see, in key order.
-    fn records(&self) -> impl Iterator<Item = (&[u8], Meta, &[u8])> {
-        let records =
-            self.table.0.iter().filter(|(key, (meta, _))| {
-                !meta.kind.is_hidden() && !self.machine.hides(key, *meta)
-            });
-        records.map(|(key, (meta, value))| (&key[..], *meta, &value[..]))
+    fn records(&self) -> Vec<(Qualified, Meta, &[u8])> {
+        let stored = self.table.0.iter().filter(|(_, (meta, _))| !meta.kind.is_hidden());
+        let owned = stored.filter_map(|(key, (meta, value))| {
+            let key = match self.machine.remap() {
+                Some(remap) => remap.owner_of(key, *meta)?,
+                None => Qualified::from_slice(key),
+            };
+            (!self.machine.hides(&key, *meta)).then_some((key, *meta, &value[..]))
+        });
+        let mut records: Vec<_> = owned.collect();
+        records.sort_by(|a, b| a.0.cmp(&b.0));
+        records
+    }
+
+    /// The record that belongs to a key.
+    fn locate(&self, key: &[u8]) -> Option<(Meta, &[u8])> {
+        let stored = |key: &[u8]| self.table.0.get(key).map(|(meta, value)| (*meta, &value[..]));
+        let Some(remap) = self.machine.remap() else { return stored(key) };
+        let Ok(location) = remap.locate(key, |key| Ok::<_, Infallible>(stored(key).map(|it| it.0)));
+        match location {
+            Location::Settled => stored(key),
+            Location::Old(source) => stored(&source)
+                .map(|(meta, value)| (Meta { version: remap.version(), ..meta }, value)),
+            Location::Absent => None,
+        }
     }
 
     fn snapshot(&self) -> Snapshot {
@@ -129,10 +151,10 @@ impl View for Replica {
 
     fn record(&self, key: &[u8], with_value: bool) -> Result<Option<(Meta, Bytes)>, Infallible> {
         let is_gone = |meta: Meta| !meta.kind.is_hidden() && self.machine.hides(key, meta);
-        let record = self.table.0.get(key).filter(|it| !is_gone(it.0));
+        let record = self.locate(key).filter(|it| !is_gone(it.0));
         Ok(record.map(|(meta, value)| {
-            let value = if with_value { &value[..] } else { &[] };
-            (*meta, Bytes::copy_from_slice(value))
+            let value = if with_value { value } else { &[] };
+            (meta, Bytes::copy_from_slice(value))
         }))
     }
 
@@ -141,7 +163,7 @@ impl View for Replica {
     }
 
     fn page(&self, query: &ListQuery<'_>) -> Result<ListPage, Infallible> {
-        Ok(ListPage::new(query, self.records()))
+        Ok(ListPage::new(query, self.records().iter().map(|it| (&it.0[..], it.1, it.2))))
     }
 
     fn count_outside(&self, excluded: &SlotSet) -> Result<u64, Infallible> {
@@ -150,8 +172,8 @@ impl View for Replica {
     }
 
     fn matching(&self, filter: &dyn Fn(&[u8]) -> bool) -> Result<Vec<Bytes>, Infallible> {
-        let keys = self.records().map(|(key, ..)| key).filter(|key| filter(key));
-        Ok(keys.map(Bytes::copy_from_slice).collect())
+        let keys = self.records().into_iter().map(|(key, ..)| key).filter(|key| filter(key));
+        Ok(keys.map(|key| Bytes::copy_from_slice(&key)).collect())
     }
 }
 
@@ -169,6 +191,8 @@ pub(crate) struct Group {
     pub(crate) reservations: Queue,
     /// Plants [`crate::QueueBug::FollowerReseeds`].
     pub(crate) reseeds: bool,
+    /// The most flushes and swaps that have overlapped.
+    pub(crate) remap_depth_max: usize,
 }
 
 impl Group {
@@ -182,6 +206,7 @@ impl Group {
             busy_until: Instant::EPOCH,
             reservations: Queue::default(),
             reseeds: false,
+            remap_depth_max: 0,
         }
     }
 
@@ -200,6 +225,8 @@ impl Group {
         let mut replies = Vec::new();
         self.replicas[self.front].apply(&entry, Some(&mut replies));
         self.log.push(entry);
+        let depth = self.led().machine.remap().map_or(0, Remap::depth);
+        self.remap_depth_max = self.remap_depth_max.max(depth);
         replies
     }
 

@@ -20,6 +20,7 @@
 //! | [`run_queues`] | pass jobs between collections with scripts and blocking pops, and account for each |
 //! | `run_backups` | take backups beside transfers and autoscaling, and restore one |
 //! | `run_restore_points` | resolve the state of random instants beside ordinary or staged transfers |
+//! | `run_databases` | flush and swap databases lazily, write large strings, and read all keys at once |
 //! | `run_staged` | stage their transactions, scripts and copies over several entries |
 //! | `run_watches` | watch missing keys, which come and go or stay missing |
 //!
@@ -34,6 +35,7 @@ mod clients;
 mod compat;
 mod controls;
 mod coordinator;
+mod databases;
 mod group;
 mod keyspace;
 mod leader;
@@ -64,6 +66,8 @@ use stdx::GroupId;
 
 #[doc(hidden)]
 pub use backups::{run_backups, run_restore_points};
+#[doc(hidden)]
+pub use databases::run_databases;
 pub use group::{REPLICAS, Reach, Server};
 pub use model::RoutingBug;
 pub use queues::{QueueBug, QueueSummary, run_queues};

@@ -33,6 +33,7 @@ impl sim::Scenario for Swarm {
             let others = [run_model(seed, None), queues, run_watches(seed)];
             let runs: Result<Vec<_>, _> = runs.chain(others).collect();
             let runs = runs.and_then(|all| crate::backups::run_backups(seed).map(|_| all));
+            let runs = runs.and_then(|all| crate::run_databases(seed, None).map(|_| all));
             match runs.and_then(|all| run_staged(seed, None).map(|_| all)) {
                 Ok(all) => all.into_iter().for_each(|summary| sum += summary),
                 Err(detail) => failures.push(failure(seed, detail)),

@@ -7,6 +7,7 @@ mod challenges;
 mod clerks;
 mod commits;
 mod controllers;
+mod databases;
 mod failures;
 mod groups;
 mod model;

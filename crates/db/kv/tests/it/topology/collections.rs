@@ -42,6 +42,12 @@ const TYPES: [&str; 9] =
     ["$hash", "$list", "$set", "$zset", "$stream", "$geo", "$hll", "$bitmap", "$string"];
 const TAGS: [&str; 2] = ["a", "b"];
 
+/// With `$ballast`, a group has so many keys that it flushes and swaps lazily, over several entries.
+/// They precede the other keys of their slots, which therefore move last.
+const BALLAST_KEYS: usize = 2_100;
+const LAZY: &str = "MSET $ballast|FLUSHDB|SWAPDB 0 1|SWAPDB 0 1|SWAPDB 0/1 2|SWAPDB 0/1 2|DBSIZE\
+    |MGET $string $string $any|HLEN $hash|HSET $hash $pairs|SET $string $value|APPEND $string $value";
+
 /// Elections that one run tolerates. After each it starts again with an empty keyspace.
 const INTERRUPTIONS_MAX: usize = 8;
 
@@ -77,6 +83,10 @@ impl Template {
                 "$index" => request.push((prng.below(14).cast_signed() - 7).to_string()),
                 "$count" => request.push(prng.below(5).to_string()),
                 "$score" => request.push(score(prng)),
+                "$ballast" => {
+                    let tag = pick(prng, &TAGS);
+                    request.extend((0..2 * BALLAST_KEYS).map(|at| format!("#{{{tag}}}{at}")));
+                }
                 "$members" => request.extend(many),
                 "$pairs" => request.extend(many.flat_map(|it| [it, field(prng)])),
                 "$scored" => request.extend(many.flat_map(|it| [score(prng), it])),
@@ -224,14 +234,19 @@ async fn oracles(
     oracles
 }
 
-async fn check(deployment: &Deployment, seed: u64, rounds: usize, steps: watch::Sender<usize>) {
+async fn check(
+    deployment: &Deployment,
+    seed: u64,
+    mut left: Vec<Template>,
+    steps: watch::Sender<usize>,
+) {
     let reference = Deployment::start(Shape::OneNode, Transport::Plain).await;
     let redis = Redis::start();
     let mut oracles = oracles(&reference, redis.as_ref()).await;
     let (mut server, mut prng) = (Server::of(deployment).await, Prng::from_seed(seed));
     let table = CommandTable::new(&oracles[0].1.run(0, &[words("COMMAND")]).await[0]);
     assert_redis_gets_every_command(&table);
-    let mut left: Vec<_> = (0..rounds).flat_map(|_| templates()).collect();
+    let has_all_keys = left.iter().all(|it| it.space().is_empty());
     prng.shuffle(&mut left);
     let (mut interruptions, mut is_reset) = (0, false);
     while !left.is_empty() {
@@ -264,7 +279,7 @@ async fn check(deployment: &Deployment, seed: u64, rounds: usize, steps: watch::
                 continue;
             }
             for (name, oracle, commands) in &mut oracles {
-                if *name != "Redis" || suits_redis(commands, *template, request) {
+                if *name != "Redis" || has_all_keys || suits_redis(commands, *template, request) {
                     let expected = oracle.run(connection, std::slice::from_ref(request)).await;
                     let oracle = format!("seed {seed}, {name}");
                     template.assert_same(request, &expected[0], found, &oracle);
@@ -276,6 +291,11 @@ async fn check(deployment: &Deployment, seed: u64, rounds: usize, steps: watch::
 
 /// Sends every template `rounds` times.
 async fn assert_collections(shape: Shape, seed: u64, rounds: usize) {
+    let templates: Vec<_> = (0..rounds).flat_map(|_| templates()).collect();
+    assert_templates(shape, seed, &templates).await;
+}
+
+async fn assert_templates(shape: Shape, seed: u64, templates: &[Template]) {
     let deployment = Deployment::start(shape, Transport::Plain).await;
     for seed in long_run().unwrap_or(seed..seed + 1) {
         let (steps, mut background) = (watch::Sender::new(0), JoinSet::new());
@@ -284,7 +304,7 @@ async fn assert_collections(shape: Shape, seed: u64, rounds: usize) {
             background.spawn(contend(handle(2), steps.subscribe()));
             background.spawn(migrate(handle(1), steps.subscribe()));
         }
-        check(&deployment, seed, rounds, steps).await;
+        check(&deployment, seed, templates.to_vec(), steps).await;
         for count in background.join_all().await {
             assert!(count > 0, "nothing ran beside the generator");
         }
@@ -299,4 +319,12 @@ async fn collections_match_redis_on_three_nodes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn collections_match_redis_on_three_groups() {
     assert_collections(SHARDED, 2, 4).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lazy_flushes_and_swaps_match_redis_on_three_groups() {
+    let others = templates().filter(|it| it.space().is_empty() && FILES[0].contains(it.1));
+    let mut chosen: Vec<_> = others.collect();
+    chosen.extend((0..6).flat_map(|_| LAZY.split('|')).map(|it| Template("", it)));
+    assert_templates(SHARDED, 3, &chosen).await;
 }
