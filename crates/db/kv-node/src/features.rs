@@ -10,6 +10,7 @@ use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use core::time::Duration;
 use std::collections::BTreeSet;
 
+use kv_core::batch::Rules;
 use parking_lot::Mutex;
 use stdx::{Instant, NodeId};
 
@@ -160,6 +161,11 @@ impl Features {
     #[inline]
     pub(crate) fn has_enabled(&self, feature: Feature) -> bool {
         feature.level() <= self.enabled.load(Ordering::Acquire)
+    }
+
+    /// The rules of new log entries.
+    pub(crate) fn rules(&self) -> Rules {
+        level::rules_at(self.enabled.load(Ordering::Acquire))
     }
 
     /// The feature level in use, and the newest that this node supports.

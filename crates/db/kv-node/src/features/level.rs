@@ -1,5 +1,7 @@
 //! The features that depend on a feature level.
 
+use kv_core::batch::Rules;
+
 /// A log command, peer message or stored format that older releases do not understand.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
@@ -65,4 +67,16 @@ pub struct FeatureLevels {
     pub enabled: u32,
     /// The newest level that this node supports.
     pub supported: u32,
+}
+
+/// The rules of the log entries that are written at a feature level.
+pub(crate) fn rules_at(level: u32) -> Rules {
+    let newest_first = [
+        (Feature::Level11, Rules::RecentRemovals),
+        (Feature::LazyIndex, Rules::LazyIndex),
+        (Feature::BoundedCleanup, Rules::BoundedCleanup),
+        (Feature::BoundedGrowth, Rules::BoundedGrowth),
+        (Feature::BoundedExpiry, Rules::BoundedExpiry),
+    ];
+    newest_first.into_iter().find(|it| it.0.level() <= level).map_or(Rules::LATEST, |it| it.1)
 }

@@ -16,7 +16,6 @@ use tokio::sync::oneshot;
 use crate::clock;
 use crate::config::LogFormat;
 use crate::error::{AdminError, ExecuteError, ReadError, describe};
-use crate::features::level::Feature;
 use crate::ids::HOME_GROUP;
 use crate::node::replica::Replica;
 use crate::node::timekeeping::describe_error;
@@ -106,20 +105,7 @@ impl Host for Shell {
     }
 
     fn rules(&self) -> Rules {
-        let features = &self.replica.node.features;
-        if features.has_enabled(Feature::Level11) {
-            Rules::RecentRemovals
-        } else if features.has_enabled(Feature::LazyIndex) {
-            Rules::LazyIndex
-        } else if features.has_enabled(Feature::BoundedCleanup) {
-            Rules::BoundedCleanup
-        } else if features.has_enabled(Feature::BoundedGrowth) {
-            Rules::BoundedGrowth
-        } else if features.has_enabled(Feature::BoundedExpiry) {
-            Rules::BoundedExpiry
-        } else {
-            Rules::LATEST
-        }
+        self.replica.node.features.rules()
     }
 
     fn next_deadline(&self) -> Option<u64> {

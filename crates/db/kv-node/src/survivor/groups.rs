@@ -19,6 +19,7 @@ use super::{
     Found, Lost, Revived, Survivor, SurvivorError, apply, copy, open_damaged, open_engine,
 };
 use crate::disk::{DataDir, group_dir};
+use crate::features::level::rules_at;
 use crate::ids::HOME_GROUP;
 use crate::snapshot::pending_installation;
 
@@ -67,7 +68,7 @@ pub(super) fn revive(
         revision: left.engine.applied(),
     });
     let found = found.collect();
-    settle(&groups)?;
+    settle(&groups, rules_of(survivors)?)?;
     let mut missing = SlotSet::all();
     divide(&groups).iter().for_each(|slots| missing.remove(slots));
     if !missing.is_empty() {
@@ -98,6 +99,13 @@ pub(super) fn revive(
         damage,
         groups: found,
         lost: missing,
+    })
+}
+
+/// The rules under which the cluster would have finished its transactions.
+fn rules_of(survivors: &[Survivor]) -> Result<Rules, SurvivorError> {
+    survivors.iter().try_fold(Rules::LATEST, |rules, survivor| {
+        Ok(rules.max(rules_at(survivor.data.identity_file().levels()?.enabled)))
     })
 }
 
@@ -167,9 +175,8 @@ fn run_after(
     span_ms: u64,
     command: &Command<'_>,
 ) -> Result<Reply, SurvivorError> {
-    // Older rules would expire keys between two chunks, and refuse large strings.
-    let rules = if engine.view().machine().is_staging() { Rules::NEWEST } else { Rules::LATEST };
-    run_under(engine, rules, span_ms, command)
+    // These rules remove all expired keys at once.
+    run_under(engine, Rules::LATEST, span_ms, command)
 }
 
 fn run_under(
@@ -199,12 +206,16 @@ fn divide(groups: &[SurvivingGroup]) -> Vec<SlotSet> {
 }
 
 /// Assigns every slot to the group that has its latest state, and resolves prepared transactions.
-fn settle(groups: &[SurvivingGroup]) -> Result<(), SurvivorError> {
+fn settle(groups: &[SurvivingGroup], rules: Rules) -> Result<(), SurvivorError> {
     let machines = Vec::from_iter(groups.iter().map(|it| it.engine.view().machine().clone()));
     if machines.iter().any(StateMachine::is_restoring) {
         return Err(SurvivorError::Restoring);
     }
-    kv_core::offline::resolve(&machines, |nth, command| run(&groups[nth].engine, command))
+    // A staged part proves a feature level that no survivor may have stored yet.
+    let rules = if machines.iter().any(StateMachine::is_staging) { Rules::NEWEST } else { rules };
+    kv_core::offline::resolve(&machines, |nth, command| {
+        run_under(&groups[nth].engine, rules, 0, command)
+    })
 }
 
 /// A group that owns some slots, and has no keys.
@@ -292,7 +303,7 @@ mod tests {
             shift(&target.engine, id, step).unwrap();
         }
         let groups = [target, source];
-        settle(&groups).unwrap();
+        settle(&groups, Rules::LATEST).unwrap();
         let divided = divide(&groups);
         assert_eq!(divided[1], of(b"c"));
         assert!(divided[0].contains(hash_slot(b"a")) && !divided[0].contains(hash_slot(b"b")));
@@ -325,11 +336,31 @@ mod tests {
             run_under(engine, Rules::NEWEST, 1, &command).unwrap();
         }
         run_under(engine, Rules::NEWEST, 1_000, &Command::Tick).unwrap();
-        settle(&groups).unwrap();
+        settle(&groups, Rules::LATEST).unwrap();
         assert_eq!(engine.view().len(), 2);
         // The increment has kept the deadline.
         run_after(engine, 1_000, &Command::Tick).unwrap();
         assert_eq!(engine.view().len(), 1);
+    }
+
+    #[test]
+    fn a_prepared_part_is_finished_under_the_rules_of_its_cluster() {
+        // Only level 11 has strings of this length.
+        for (level, keys) in [(10, 0), (11, 1)] {
+            let dir = tempfile::tempdir().unwrap();
+            let groups = [empty_group(&dir.path().join("all"), SlotSet::all()).unwrap()];
+            let then = vec![Command::SetRange { key: b"a", offset: 17 << 20, value: b"x" }];
+            let part = Box::new(Transaction { then, ..Transaction::default() });
+            for step in [
+                PartStep::Hold { decider: 0, part },
+                PartStep::Decide { slot: 0, decision: Decision::Then },
+            ] {
+                let command = Command::Part(Box::new(Part { id: b"id", step }));
+                run_under(&groups[0].engine, rules_at(level), 1, &command).unwrap();
+            }
+            settle(&groups, rules_at(level)).unwrap();
+            assert_eq!(groups[0].engine.view().len(), keys);
+        }
     }
 
     #[test]
