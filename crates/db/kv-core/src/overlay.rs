@@ -16,6 +16,7 @@ mod commit;
 mod index;
 mod patches;
 mod space;
+mod staged;
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,6 +54,11 @@ pub const CONFLICT: Reply = Reply::Error(ReplyError::VersionMismatch { current: 
 /// A bound on the encoding of one compare or write, besides its keys and value.
 const FRAMING_BYTES: usize = 48;
 
+/// After each of this many commands, a unit checks this many of its first keys. A long script thus
+/// learns early that a queue has changed, instead of at its commit.
+const CHECK_INTERVAL: usize = 16_384;
+const CHECKED_KEYS: usize = 16;
+
 /// The committed state. It may be stale, which at worst causes a conflict.
 pub trait Source {
     /// Answers a read-only command wherever its keys are; `None` if that fails.
@@ -86,7 +92,7 @@ pub struct Overlay {
     /// The date at which all commands run.
     date_ms: u64,
     /// That date by the clock of each slot's group.
-    clocks: BTreeMap<u16, ClusterTime>,
+    clocks: HashTable<(u16, ClusterTime)>,
     sends_clocks: bool,
     prng: Prng,
     /// The number of units so far. The last one is running.
@@ -143,6 +149,9 @@ struct Size {
 #[derive(Debug, Default)]
 struct Savepoint {
     number: u64,
+    /// The number of entries then, and of the commands since.
+    length: usize,
+    commands: usize,
     /// The positions and the earlier state of the entries that have changed since.
     entries: Vec<(usize, Entry)>,
     undo: BTreeMap<usize, patches::Undo>,
@@ -151,6 +160,14 @@ struct Savepoint {
     events: usize,
     adding_units: usize,
     size: Size,
+}
+
+impl Savepoint {
+    /// Entries from this position on are not saved, which would double a large overlay. A rollback
+    /// discards them, so they are fetched again.
+    fn first_unsaved(&self) -> usize {
+        self.length.max(index::ENTRIES_KEPT)
+    }
 }
 
 impl Overlay {
@@ -164,7 +181,7 @@ impl Overlay {
             absent: BytesMut::new(),
             machine: None,
             date_ms,
-            clocks: BTreeMap::new(),
+            clocks: HashTable::new(),
             sends_clocks: false,
             prng: Prng::from_seed(seed),
             units: 0,
@@ -215,6 +232,8 @@ impl Overlay {
         self.savepoint.entries.clear();
         self.savepoint = Savepoint {
             number: self.savepoint.number + 1,
+            length: self.entries.len(),
+            commands: 0,
             entries: core::mem::take(&mut self.savepoint.entries),
             undo: BTreeMap::new(),
             absent: self.absent.len(),
@@ -237,6 +256,11 @@ impl Overlay {
             }
             self.entries[at] = entry;
         }
+        for at in self.savepoint.first_unsaved()..self.entries.len() {
+            self.unlink(at);
+            let entry = &mut self.entries[at];
+            (entry.unit, entry.is_dirty, entry.record) = (None, false, None);
+        }
         self.absent.truncate(self.savepoint.absent);
         self.links.truncate(self.savepoint.links);
         self.events.truncate(self.savepoint.events);
@@ -253,7 +277,8 @@ impl Overlay {
     /// The keys that were first used, or written, since the savepoint.
     pub fn recent_keys(&self) -> impl Iterator<Item = Bytes> {
         let entries = self.savepoint.entries.iter().map(|(_, entry)| entry);
-        let keys = entries.filter(|it| it.anchor.is_none());
+        let unsaved = self.entries.iter().skip(self.savepoint.first_unsaved());
+        let keys = entries.chain(unsaved).filter(|it| it.anchor.is_none());
         keys.map(|it| it.key.clone())
     }
 
@@ -392,7 +417,23 @@ impl Overlay {
         if self.size.bytes > self.size_max.bytes || self.size.steps > self.size_max.steps {
             return Err(Interrupt::TooLarge);
         }
+        self.savepoint.commands += 1;
+        if self.savepoint.commands.is_multiple_of(CHECK_INTERVAL) {
+            self.check_first_keys(source)?;
+        }
         Ok(reply)
+    }
+
+    fn check_first_keys(&self, source: &mut dyn Source) -> Result<(), Interrupt> {
+        let keys = self.savepoint.entries.iter().filter(|it| it.1.anchor.is_none());
+        for (_, entry) in keys.take(CHECKED_KEYS) {
+            let compare = Compare::version(&entry.key, entry.read_version);
+            let holds = source.read(&compare.read()).and_then(|it| compare.holds_for(&it));
+            if !holds.ok_or(Interrupt::Unavailable)? {
+                return Err(Interrupt::Conflict);
+            }
+        }
+        Ok(())
     }
 
     fn insert(&mut self, key: &[u8], anchor: Option<usize>, seen: Seen) -> usize {
@@ -401,7 +442,7 @@ impl Overlay {
         let now_ms = u64::try_from(time.count_at(date_ms)).unwrap_or(0);
         let clock = ClusterTime::new(now_ms.max(time.now_ms()), time.calendar_ahead_ms());
         let slot = hash_slot(key);
-        let clock = *self.clocks.entry(slot).or_insert(clock);
+        let clock = self.clock_of(slot, clock);
         // The slot may have migrated since its first key was fetched.
         if let Some((meta, _)) = record.as_mut().filter(|_| self.sends_clocks) {
             meta.expires_ms = clock.adopt(meta.expires_ms, time);
@@ -433,7 +474,7 @@ impl Overlay {
     /// An entry that is about to change.
     fn change(&mut self, at: usize) -> &mut Entry {
         let (entry, number) = (&mut self.entries[at], Some(self.savepoint.number));
-        if entry.saved_in != number {
+        if entry.saved_in != number && at < self.savepoint.first_unsaved() {
             self.savepoint.entries.push((at, entry.clone()));
             entry.saved_in = number;
         }

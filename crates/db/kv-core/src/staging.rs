@@ -11,6 +11,8 @@
 //! leave memory as other records do. If the coordinator fails, each `Finish` runs or drops the next
 //! chunks. A group has one staged part at a time.
 
+use core::time::Duration;
+
 use crate::batch::Batch;
 use crate::command::{Command, Put};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, VALUE_BYTES_MAX};
@@ -18,6 +20,14 @@ use crate::types::strings::StringCommand;
 
 /// The longest command of a chunk. It leaves room for the step around it, and admits any put.
 pub const COMMAND_BYTES_MAX: usize = BATCH_BYTES_MAX - 768;
+
+/// Further commands of a transaction's `then`. They are encoded a few at a time whenever they are
+/// needed, so that the coordinator holds no second copy of a large change.
+pub trait Tail: Sync {
+    /// The commands, with the same keys on every call. A transaction among them stands for its
+    /// comparisons: if one fails, nothing runs, and the reply is [`crate::overlay::CONFLICT`].
+    fn pieces(&self) -> Box<dyn Iterator<Item = Batch> + Send + '_>;
+}
 
 /// Which changes are staged, and in what steps. Only the coordinator uses them, so nodes may differ.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -32,6 +42,8 @@ pub struct StagingLimits {
     pub chunk_bytes: usize,
     /// The comparisons, commands, keys or elements of a chunk, likewise.
     pub chunk_steps: usize,
+    /// A script that loses a conflict after this time locks its keys: it may outlast a reservation.
+    pub optimistic_time_max: Duration,
 }
 
 impl StagingLimits {
@@ -42,11 +54,18 @@ impl StagingLimits {
         copy_bytes_max: 4 << 20,
         chunk_bytes: 1 << 20,
         chunk_steps: 4_096,
+        optimistic_time_max: Duration::from_millis(750),
     };
 
     /// Limits with which tests stage most transactions.
-    pub const SCALED_DOWN: Self =
-        Self { bytes_max: 64, steps_max: 1, copy_bytes_max: 0, chunk_bytes: 2_048, chunk_steps: 3 };
+    pub const SCALED_DOWN: Self = Self {
+        bytes_max: 64,
+        steps_max: 1,
+        copy_bytes_max: 0,
+        chunk_bytes: 2_048,
+        chunk_steps: 3,
+        optimistic_time_max: Duration::ZERO,
+    };
 
     /// Whether a batch is a single command that should be staged.
     #[inline]

@@ -44,6 +44,14 @@ impl Commit {
     }
 }
 
+impl Entry {
+    /// Holds if a user's key is as it was read.
+    pub(super) fn compare(&self) -> Compare<'_> {
+        let read = Operand::Version(self.read_version);
+        Compare::unchanged(&self.key, self.missing_since.map_or(read, Operand::Missing))
+    }
+}
+
 impl Overlay {
     /// The transactions of all units. They may run in any order. Each releases those of its keys
     /// that it finds in `reserved`, and removes them from that set.
@@ -63,9 +71,7 @@ impl Overlay {
             let key = &owner.key[..];
             if entry.anchor.is_none() {
                 keys.push(entry.key.clone());
-                let read = Operand::Version(entry.read_version);
-                let read = entry.missing_since.map_or(read, Operand::Missing);
-                transaction.compares.push(Compare::unchanged(key, read));
+                transaction.compares.push(entry.compare());
                 if reserved.remove(key) {
                     let release = Command::Optimistic(OptimisticCommand::Release { key });
                     transaction.then.push(release);
@@ -95,7 +101,7 @@ impl Overlay {
         commits.collect()
     }
 
-    fn store<'a>(&self, key: &'a [u8], entry: &'a Entry) -> Command<'a> {
+    pub(super) fn store<'a>(&self, key: &'a [u8], entry: &'a Entry) -> Command<'a> {
         let clock = entry.clock;
         let record = entry.record.as_ref().map(|(meta, value)| Stored {
             kind: meta.kind,

@@ -2,16 +2,27 @@
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{Entry, Overlay};
+use super::{Entry, FRAMING_BYTES, Overlay};
+use crate::time::ClusterTime;
 use crate::wire::{put_number, put_string, take_key, take_number};
 
 /// Up to this many entries, an absent key keeps its own.
-const ENTRIES_KEPT: usize = 1 << 16;
+pub(super) const ENTRIES_KEPT: usize = 1 << 16;
+
+/// A bound on the encoding of the comparison of an absent key, besides that key.
+const ABSENT_BYTES: usize = 8;
 
 impl Overlay {
     pub(super) fn position(&self, key: &[u8]) -> Option<usize> {
         let hash = xxh3_64_with_seed(key, self.seed);
         self.positions.find(hash, |at| self.entries[*at].key == key).copied()
+    }
+
+    /// The clock of a slot: the one that its first key came with.
+    pub(super) fn clock_of(&mut self, slot: u16, clock: ClusterTime) -> ClusterTime {
+        let hash = |it: &(u16, ClusterTime)| u64::from(it.0).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let entry = self.clocks.entry(hash(&(slot, clock)), |it| it.0 == slot, hash);
+        entry.or_insert((slot, clock)).get().1
     }
 
     pub(super) fn push_entry(&mut self, entry: Entry) -> usize {
@@ -40,13 +51,10 @@ impl Overlay {
         {
             put_number(&mut self.absent, unit as u64);
             put_string(&mut self.absent, &entry.key);
-            let (at, saved) = (self.entries.len() - 1, &mut self.savepoint.entries);
-            if let Some(nth) = saved.iter().rposition(|it| it.0 == at) {
-                saved.swap_remove(nth);
-            }
-            self.unlink(at);
+            self.size.bytes -= entry.key.len() + FRAMING_BYTES - ABSENT_BYTES;
+            self.held_bytes -= entry.key.len() + size_of::<Entry>();
+            self.unlink(self.entries.len() - 1);
             self.entries.pop();
-            self.held_bytes -= size_of::<Entry>();
         }
     }
 

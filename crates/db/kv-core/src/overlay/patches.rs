@@ -86,5 +86,8 @@ pub(super) fn end(overlay: &mut Overlay, at: usize) {
 
 fn replace_saved(saved: &mut [(usize, Entry)], at: usize, value: Bytes) {
     let record = saved.iter_mut().rfind(|it| it.0 == at).and_then(|it| it.1.record.as_mut());
-    record.expect("a patched string was saved before its first change").1 = value;
+    // A large overlay does not save its new entries.
+    if let Some(record) = record {
+        record.1 = value;
+    }
 }

@@ -156,6 +156,9 @@ impl<'o> OverlayTable<'o> {
             let anchor = entry.anchor.map_or(0, |at| overlay.entries[at].key.len());
             overlay.size.bytes += anchor + entry.key.len() + FRAMING_BYTES;
             overlay.size.steps += 1;
+            if at >= overlay.savepoint.first_unsaved() {
+                overlay.held_bytes -= value_bytes(entry.record.as_ref());
+            }
         }
         overlay.size.bytes += bytes;
         self.note_write(at, record.as_ref().map_or(0, |it| it.0.expires_ms));

@@ -333,3 +333,42 @@ fn patches_of_a_long_string_survive_rollbacks_and_commit_only_their_bytes() {
         assert!(a.1 == b.1 && a.0.expires_ms == b.0.expires_ms, "round {round}");
     }
 }
+
+#[test]
+fn a_large_overlay_rolls_back_unsaved_writes_and_its_pieces_are_its_commit() {
+    let names: Vec<_> = (0..66_000).map(|it| it.to_string()).collect();
+    let many = Command::Delete { keys: names.iter().map(String::as_bytes).collect() };
+    let (mut group, mut overlay) = (Group::default(), Overlay::new(DATE_MS, 1));
+    group.run(&increment(b"old"));
+    overlay.allow_staging();
+    overlay.begin_unit();
+    overlay.execute(&mut group, &many).unwrap();
+    overlay.save();
+    for _ in 0..2 {
+        overlay.roll_back();
+        assert_eq!(overlay.execute(&mut group, &increment(b"old")), Ok(Reply::Integer(2)));
+        assert_eq!(overlay.execute(&mut group, &increment(b"new")), Ok(Reply::Integer(1)));
+    }
+    let pieces: Vec<_> = kv_core::staging::Tail::pieces(&overlay).collect();
+    let mut joined = Box::<kv_core::Transaction<'_>>::default();
+    for (command, _) in pieces.iter().flat_map(Batch::each) {
+        match command {
+            Command::Transaction(it) => joined.compares.extend(it.compares),
+            write => joined.then.push(write),
+        }
+    }
+    assert_eq!((joined.compares.len(), joined.then.len()), (66_002, 2));
+    let commit = overlay.commits(&mut BTreeSet::new()).remove(0);
+    assert!(commit.batch.each().next().unwrap().0 == Command::Transaction(joined));
+}
+
+#[test]
+fn a_long_unit_learns_of_a_conflict_before_its_commit() {
+    let (mut group, mut overlay) = (Group::default(), Overlay::new(DATE_MS, 1));
+    overlay.begin_unit();
+    for expected in [None, Some(Interrupt::Conflict)] {
+        let stop = (0..20_000).find_map(|_| overlay.execute(&mut group, &increment(b"a")).err());
+        assert_eq!(stop, expected);
+        group.run(&increment(b"a"));
+    }
+}

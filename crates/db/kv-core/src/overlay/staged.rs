@@ -1,0 +1,96 @@
+//! The commit of a large overlay: one staged transaction, which is encoded as it is uploaded.
+
+use core::iter::from_fn;
+
+use bytes::Bytes;
+
+use super::{Commit, Entry, OptimisticCommand, Overlay};
+use crate::batch::Batch;
+use crate::command::Command;
+use crate::reply::{Reply, TransactionReply};
+use crate::staging::{StagingLimits, Tail};
+use crate::transaction::{Compare, Transaction};
+
+/// The size of a piece.
+const PIECE: StagingLimits = StagingLimits::DEFAULT;
+
+#[doc(hidden)]
+impl Overlay {
+    /// An estimate of its memory.
+    #[must_use]
+    pub const fn memory_bytes(&self) -> usize {
+        self.held_bytes + self.size.bytes
+    }
+
+    /// Whether its commit may have to be staged.
+    #[must_use]
+    pub const fn exceeds(&self, limits: &StagingLimits) -> bool {
+        self.size.bytes > limits.bytes_max || self.size.steps > limits.steps_max
+    }
+
+    /// The transaction of all units, of which this overlay is the [`Tail`]; `None` if no key was
+    /// used. It lists no keys, and releases no reservation.
+    #[must_use]
+    pub fn commit_head(&self) -> Option<Commit> {
+        let done = TransactionReply { succeeded: true, replies: Vec::new() };
+        let (reply, mut batch) = (Reply::Transaction(Box::new(done)).encoded(), Batch::new());
+        batch.push(&Command::Transaction(Box::new(Transaction {
+            compares: vec![self.compares().next()?],
+            then: Vec::new(),
+            otherwise: vec![Command::Optimistic(OptimisticCommand::Foreseen { reply: &reply })],
+        })));
+        Some(Commit { units: (0..self.units).collect(), keys: Vec::new(), batch })
+    }
+
+    /// The [`Commit::keys`] of all units.
+    #[must_use]
+    pub fn used_keys(&self) -> Vec<Bytes> {
+        self.used().map(|it| it.key.clone()).collect()
+    }
+
+    fn used(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(|it| it.anchor.is_none() && it.unit.is_some())
+    }
+
+    fn compares(&self) -> impl Iterator<Item = Compare<'_>> {
+        let absent = self.absent_keys().map(|(_, key)| Compare::version(key, 0));
+        self.used().map(Entry::compare).chain(absent)
+    }
+
+    fn writes(&self) -> impl Iterator<Item = Command<'_>> {
+        let stores = self.entries.iter().filter(|it| it.is_dirty).filter_map(|entry| {
+            let owner = entry.anchor.map_or(entry, |at| &self.entries[at]);
+            owner.unit.map(|_| self.store(&owner.key, entry))
+        });
+        stores.chain(self.events.iter().filter_map(|(at, class, name)| {
+            let (Entry { key, unit, .. }, class) = (&self.entries[*at], *class);
+            unit.map(|_| Command::Optimistic(OptimisticCommand::Notify { key, class, name }))
+        }))
+    }
+}
+
+impl Tail for Overlay {
+    fn pieces(&self) -> Box<dyn Iterator<Item = Batch> + Send + '_> {
+        let (mut compares, mut writes) = (self.compares().fuse(), self.writes());
+        Box::new(from_fn(move || {
+            let (mut piece, mut next, mut bytes) = (Batch::new(), Vec::new(), 0);
+            while next.len() < PIECE.chunk_steps
+                && bytes < PIECE.chunk_bytes
+                && let Some(compare) = compares.next()
+            {
+                bytes += compare.key.len();
+                next.push(compare);
+            }
+            if !next.is_empty() {
+                piece.push_transaction(&next, &Batch::new(), &Batch::new());
+                return Some(piece);
+            }
+            while piece.bytes().len() < PIECE.chunk_bytes
+                && let Some(write) = writes.next()
+            {
+                piece.push(&write);
+            }
+            (!piece.is_empty()).then_some(piece)
+        }))
+    }
+}
