@@ -65,4 +65,4 @@ pub use router::{
 };
 pub use sizing::{Autoscaler, Sizing};
 #[doc(hidden)]
-pub use staging::copy_if_large;
+pub use staging::{KeyLocks, LockHolder, copy_if_large, run_with_tail};

@@ -149,6 +149,12 @@ struct Item<'a> {
 }
 
 impl<'a> Item<'a> {
+    /// Whether it has the form of an overlay's commit.
+    fn is_optimistic(&self) -> bool {
+        matches!(&self.command, Command::Transaction(it)
+            if it.commands().all(|it| matches!(it, Command::Optimistic(_))))
+    }
+
     fn new((command, encoded): (Command<'a>, &'a [u8])) -> Self {
         match command {
             // A read can be repeated freely, so its reply need not be saved.
@@ -194,7 +200,13 @@ impl<R: Router> Routing<'_, '_, R> {
             let (mut attempt, mut was_refused) = (0, true);
             while !pending.is_empty() {
                 if was_refused {
-                    if self.is_degraded || !self.router.wait_for_keys(&mut backoff).await {
+                    let may_retry = match self.items[pending[0]].is_optimistic() {
+                        _ if self.is_degraded => false,
+                        // Its sender's thread must not wait for a staged transaction.
+                        true => self.router.wait(&mut backoff).await,
+                        false => self.router.wait_for_keys(&mut backoff).await,
+                    };
+                    if !may_retry {
                         self.is_degraded = true;
                         break;
                     }

@@ -6,6 +6,7 @@
 
 mod copy;
 mod footprint;
+mod key_locks;
 mod session;
 
 use std::collections::BTreeMap;
@@ -13,17 +14,36 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kv_core::limits::BATCH_BYTES_MAX;
 use kv_core::overlay::CONFLICT;
-use kv_core::staging::StagingLimits;
+use kv_core::staging::{StagingLimits, Tail};
 use kv_core::{Batch, Command, Compare, Put, Reply, ReplyError, TransactionReply};
 use stdx::GroupId;
 
 pub use self::copy::copy_if_large;
 use self::footprint::Footprint;
+pub use self::key_locks::{KeyLocks, LockHolder};
 use self::session::{Abort, NOT_KEPT, Session, Terms};
 use crate::cross_shard::{Coordinator, is_moving, merge, reserved_key};
 
-/// For each group, the position in the branch of every command that it was sent.
-type Origins = BTreeMap<GroupId, Vec<usize>>;
+/// How the groups' replies make up those of a branch.
+#[derive(Default)]
+struct Origins {
+    /// For each group, the position in the branch of every command that it was sent.
+    positions: BTreeMap<GroupId, Vec<usize>>,
+    /// For each command, whether its reply is the sum of those of its parts, or else the last.
+    is_sum: Vec<bool>,
+}
+
+/// Runs a batch of one transaction, which may have tokens, and its tail in stages. `None` if they
+/// cannot be divided, and nothing ran. Internal.
+#[doc(hidden)]
+pub async fn run_with_tail<C: Coordinator>(
+    coordinator: &C,
+    head: &Batch,
+    tail: &dyn Tail,
+) -> Option<Result<Reply, C::Error>> {
+    let (command, _) = head.each().next()?;
+    retry(coordinator, &command, Some(tail), coordinator.staging_limits()?).await
+}
 
 /// Runs a batch of one command in stages. `None` if it cannot be divided, but fits an entry.
 pub(crate) async fn run_staged<C: Coordinator>(
@@ -32,7 +52,7 @@ pub(crate) async fn run_staged<C: Coordinator>(
     limits: StagingLimits,
 ) -> Option<Result<Reply, C::Error>> {
     let (command, _) = batch.each().next()?;
-    if let Some(outcome) = retry(coordinator, &command, limits).await {
+    if let Some(outcome) = retry(coordinator, &command, None, limits).await {
         return Some(outcome);
     }
     // An executor can turn it into a transaction of single records.
@@ -43,14 +63,15 @@ pub(crate) async fn run_staged<C: Coordinator>(
 async fn retry<C: Coordinator>(
     coordinator: &C,
     command: &Command<'_>,
+    tail: Option<&dyn Tail>,
     limits: StagingLimits,
 ) -> Option<Result<Reply, C::Error>> {
-    let (terms, command) = Terms::of(command);
-    let footprint = Footprint::of(command)?;
+    let (terms, command) = Terms::of(command, tail.is_some());
+    let footprint = Footprint::of(command, tail)?;
     let (mut backoff, mut attempts) = (coordinator.patience(), 0);
     loop {
         let session = Session::new(coordinator, limits, terms, &footprint, attempts)?;
-        let outcome = attempt(session, command).await.or_else(|abort| abort);
+        let outcome = attempt(session, command, tail).await.or_else(|abort| abort);
         if !outcome.as_ref().is_ok_and(is_moving) || !coordinator.wait_for_keys(&mut backoff).await
         {
             return Some(outcome);
@@ -62,8 +83,9 @@ async fn retry<C: Coordinator>(
 async fn attempt<C: Coordinator>(
     mut session: Session<'_, C>,
     command: &Command<'_>,
+    tail: Option<&dyn Tail>,
 ) -> Result<Reply, Abort<C>> {
-    let (succeeded, origins) = match upload(&mut session, command).await {
+    let (succeeded, origins) = match upload(&mut session, command, tail).await {
         Ok(uploaded) => uploaded,
         Err(abort) => return Err(session.abort(abort).await),
     };
@@ -74,14 +96,16 @@ async fn attempt<C: Coordinator>(
         return Ok(reply);
     }
     let mut results = session.commit(&NOT_KEPT).await?;
-    let commands = branch(command, succeeded);
-    let mut replies = vec![None; commands.len()];
-    for (group, positions) in origins {
+    let mut replies = vec![None; origins.is_sum.len()];
+    for (group, positions) in origins.positions {
         let partials = results.remove(&group).filter(|it| it.len() == positions.len());
         for (nth, partial) in positions.into_iter().zip(partials.ok_or(Err(C::UNKNOWN))?) {
             replies[nth] = Some(match replies[nth].take() {
-                Some(earlier) => merge(&commands[nth], vec![earlier, partial]),
-                None => partial,
+                Some(earlier) if origins.is_sum[nth] => {
+                    merge(&Command::Count, vec![earlier, partial])
+                }
+                Some(error @ Reply::Error(_)) => error,
+                _ => partial,
             });
         }
     }
@@ -100,6 +124,7 @@ async fn attempt<C: Coordinator>(
 async fn upload<C: Coordinator>(
     session: &mut Session<'_, C>,
     command: &Command<'_>,
+    tail: Option<&dyn Tail>,
 ) -> Result<(bool, Origins), Abort<C>> {
     session.open().await?;
     let succeeded = match command {
@@ -112,18 +137,40 @@ async fn upload<C: Coordinator>(
     if !succeeded && command.foreseen().is_some() {
         return Err(Ok(CONFLICT));
     }
-    let mut origins = Origins::new();
-    for (nth, command) in branch(command, succeeded).iter().enumerate() {
-        let pieces = by_key(command);
-        for piece in pieces.as_deref().unwrap_or_else(|| core::slice::from_ref(command)) {
-            for group in session.groups_of(piece) {
-                origins.entry(group).or_default().push(nth);
-                session.push(group, piece).await?;
-            }
+    let mut origins = Origins::default();
+    push_all(session, branch(command, succeeded), &mut origins).await?;
+    if succeeded && let Some(tail) = tail {
+        for piece in tail.pieces() {
+            let commands: Vec<_> = piece.each().map(|(command, _)| command).collect();
+            push_all(session, &commands, &mut origins).await?;
         }
     }
     session.flush().await?;
     Ok((succeeded, origins))
+}
+
+async fn push_all<C: Coordinator>(
+    session: &mut Session<'_, C>,
+    commands: &[Command<'_>],
+    origins: &mut Origins,
+) -> Result<(), Abort<C>> {
+    for command in commands {
+        if let Command::Transaction(conditions) = command {
+            if !session.compare(&conditions.compares).await? {
+                return Err(Ok(CONFLICT));
+            }
+            continue;
+        }
+        let pieces = by_key(command);
+        for piece in pieces.as_deref().unwrap_or_else(|| core::slice::from_ref(command)) {
+            for group in session.groups_of(piece) {
+                origins.positions.entry(group).or_default().push(origins.is_sum.len());
+                session.push(group, piece).await?;
+            }
+        }
+        origins.is_sum.push(command.is_count() || matches!(command, Command::Delete { .. }));
+    }
+    Ok(())
 }
 
 fn branch<'c, 'a>(command: &'c Command<'a>, succeeded: bool) -> &'c [Command<'a>] {

@@ -24,7 +24,7 @@ pub async fn copy_if_large<C: Coordinator>(
 ) -> Option<Result<Reply, C::Error>> {
     let limits = coordinator.staging_limits().filter(|_| batch.len() == 1)?;
     let (command, _) = batch.each().next()?;
-    let (terms, command) = Terms::of(&command);
+    let (terms, command) = Terms::of(&command, false);
     let transfer = Transfer::of(coordinator, limits, command)?;
     transfer.is_large().await?.then_some(())?;
     let footprint = Footprint::of_keys(&[transfer.source, transfer.target]);

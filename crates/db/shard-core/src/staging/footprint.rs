@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BytesMut;
-use kv_core::staging::COMMAND_BYTES_MAX;
+use kv_core::staging::{COMMAND_BYTES_MAX, Tail};
 use kv_core::{Command, SlotSet, hash_slot};
 use stdx::GroupId;
 
@@ -24,22 +24,42 @@ impl Footprint {
         Self { slots: keys.iter().map(|key| hash_slot(key)).collect(), ..Self::default() }
     }
 
+    /// All slots of the groups that have some of these.
+    pub(super) fn whole_groups(&self, configuration: &Configuration) -> Self {
+        let (mut slots, groups) = (SlotSet::default(), configuration.held_by_each());
+        groups.values().filter(|it| !it.is_disjoint(&self.slots)).for_each(|it| slots.add(it));
+        Self { slots, ..Self::default() }
+    }
+
+    /// Whether parts that were opened for these slots can run another transaction.
+    pub(super) fn covers(&self, other: &Self) -> bool {
+        let is_plain = other.ties.is_empty() && !other.needs_home && !other.is_keyspace_wide;
+        is_plain && other.slots.is_subset(&self.slots)
+    }
+
     /// `None` if the command cannot be cut into chunks.
-    pub(super) fn of(command: &Command<'_>) -> Option<Self> {
+    pub(super) fn of(command: &Command<'_>, tail: Option<&dyn Tail>) -> Option<Self> {
+        if !matches!(command, Command::Transaction(_)) && !is_divisible(command) {
+            return None;
+        }
         let (mut footprint, scratch) = (Self::default(), &mut BytesMut::new());
-        match command {
-            Command::Transaction(it) => {
-                footprint.slots = it.compares.iter().map(|it| hash_slot(it.key)).collect();
-                let otherwise = it.otherwise.iter().filter(|_| command.foreseen().is_none());
-                it.then.iter().chain(otherwise).try_for_each(|it| footprint.add(it, scratch))?;
+        footprint.add(command, scratch)?;
+        for piece in tail.into_iter().flat_map(Tail::pieces) {
+            let mut commands = piece.each();
+            for _ in 0..piece.len() {
+                // One that exceeds a limit of the codec ends the piece early.
+                footprint.add(&commands.next()?.0, scratch)?;
             }
-            _ if is_divisible(command) => footprint.add(command, scratch)?,
-            _ => return None,
         }
         Some(footprint)
     }
 
     fn add(&mut self, command: &Command<'_>, scratch: &mut BytesMut) -> Option<()> {
+        if let Command::Transaction(it) = command {
+            it.compares.iter().for_each(|it| self.slots.insert(hash_slot(it.key)));
+            let otherwise = it.otherwise.iter().filter(|_| command.foreseen().is_none());
+            return it.then.iter().chain(otherwise).try_for_each(|it| self.add(it, scratch));
+        }
         if is_divisible(command) {
             command.for_each_key(&mut |key| self.slots.insert(hash_slot(key)));
             return Some(());

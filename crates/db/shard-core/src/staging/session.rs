@@ -43,10 +43,17 @@ pub(super) struct Terms<'a> {
 }
 
 impl<'a> Terms<'a> {
-    /// Unwraps a command.
-    pub(super) fn of<'c>(command: &'c Command<'a>) -> (Self, &'c Command<'a>) {
+    /// Those of a request without tokens.
+    pub(super) fn plain(first_key: &[u8]) -> Self {
+        Self { name: None, fence: None, decider: hash_slot(first_key) }
+    }
+
+    /// Unwraps a command. If it has a tail, that may write.
+    pub(super) fn of<'c>(command: &'c Command<'a>, has_tail: bool) -> (Self, &'c Command<'a>) {
         let (name, command) = match command {
-            Command::Once(it) => ((!it.command.is_read_only()).then_some(it.name), &it.command),
+            Command::Once(it) => {
+                ((has_tail || !it.command.is_read_only()).then_some(it.name), &it.command)
+            }
             command => (None, command),
         };
         let (fence, command) = match command {
@@ -61,7 +68,7 @@ pub(super) struct Session<'a, C> {
     coordinator: &'a C,
     limits: StagingLimits,
     terms: Terms<'a>,
-    id: Vec<u8>,
+    pub(super) id: Vec<u8>,
     /// The configuration, and the number of earlier attempts, that place the keys.
     placement: (Arc<Known>, usize),
     locks_slots: bool,
@@ -112,9 +119,19 @@ impl<'a, C: Coordinator> Session<'a, C> {
     pub(super) fn groups_of(&self, command: &Command<'_>) -> Vec<GroupId> {
         match command.first_key() {
             Some(key) => vec![self.group_of(key)],
-            None if command.is_keyspace_wide() => self.parts.keys().copied().collect(),
+            None if command.is_keyspace_wide() => self.groups(),
             None => vec![HOME],
         }
+    }
+
+    /// The groups that have a part.
+    pub(super) fn groups(&self) -> Vec<GroupId> {
+        self.parts.keys().copied().collect()
+    }
+
+    /// The step that keeps a part from timing out.
+    pub(super) fn renewal(&self) -> Batch {
+        self.step(StagedStep::Add { number: 0, chunk: Box::default() })
     }
 
     /// Opens all parts before any upload, so that no migration can void that work.
@@ -139,10 +156,13 @@ impl<'a, C: Coordinator> Session<'a, C> {
             for compare in next {
                 chunks.entry(self.group_of(compare.key)).or_default().compares.push(*compare);
             }
-            let mut holds = true;
+            let (mut asked, mut holds) = (Vec::new(), true);
             for (group, chunk) in chunks {
                 let add = self.step(StagedStep::Add { number: 0, chunk });
-                holds &= self.prepare(group, &add).await? == Reply::Integer(1);
+                asked.push(async move { self.prepare(group, &add).await });
+            }
+            for reply in join_all(asked).await {
+                holds &= reply? == Reply::Integer(1);
             }
             if !holds {
                 return Ok(false);
@@ -193,8 +213,7 @@ impl<'a, C: Coordinator> Session<'a, C> {
 
     /// Uploads the last chunks.
     pub(super) async fn flush(&mut self) -> Result<(), Abort<C>> {
-        let groups: Vec<_> = self.parts.keys().copied().collect();
-        for group in groups {
+        for group in self.groups() {
             self.upload(group).await?;
         }
         Ok(())
@@ -342,7 +361,7 @@ impl<'a, C: Coordinator> Session<'a, C> {
         renewed: &[GroupId],
     ) -> Result<Reply, C::Error> {
         let (mut backoff, mut timeouts) = (self.coordinator.patience(), 0);
-        let renewal = self.step(StagedStep::Add { number: 0, chunk: Box::default() });
+        let renewal = self.renewal();
         loop {
             let mut asked = vec![self.coordinator.ask(group, batch.clone())];
             for other in renewed {

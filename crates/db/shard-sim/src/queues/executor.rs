@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kv_core::overlay::{CONFLICT, Interrupt, Overlay, Source};
-use kv_core::{Batch, Command, Reply};
+use kv_core::{Batch, Command, Reply, hash_slot};
+use shard_core::{Coordinator as _, LockHolder};
 use stdx::Prng;
 
 use super::containers::{batch_of, command, elements, require_success};
@@ -56,6 +57,7 @@ impl Queues {
     pub(super) async fn run_on_overlay<T>(
         &self,
         router: &Router,
+        holder: Option<&LockHolder>,
         work: impl Fn(&mut Host<'_>) -> Result<T, Interrupt>,
     ) -> Option<(Overlay, T)> {
         let date_ms = lock(&self.world).date_ms();
@@ -72,7 +74,10 @@ impl Queues {
                 return Some((host.overlay, result));
             }
             let read = reads.missing.take()?;
-            let reply = router.run(&read).await?;
+            let reply = match holder {
+                Some(holder) => read_locked(router, holder, &read).await?,
+                None => router.run(&read).await?,
+            };
             reads.replies.insert(read.bytes().to_vec(), reply);
         }
     }
@@ -84,12 +89,23 @@ impl Queues {
             host.overlay.begin_unit();
             host.overlay.execute(host.reads, original.clone().unwrapped())
         };
-        let (overlay, reply) = self.run_on_overlay(router, work).await?;
+        let (overlay, reply) = self.run_on_overlay(router, None, work).await?;
         let mut commit = overlay.commits(&mut BTreeSet::new()).pop()?;
         commit.wrap(original, &reply);
         let reply = router.run(&commit.batch).await;
         let reply = reply.filter(|it| *it != CONFLICT)?;
         self.ledger().summary.moves_across += 1;
         Some(reply)
+    }
+}
+
+/// Reads past a round's own locks, or else as any client does.
+async fn read_locked(router: &Router, holder: &LockHolder, batch: &Batch) -> Option<Reply> {
+    let (read, _) = batch.each().next()?;
+    let group = router.holder(hash_slot(read.first_key()?), 0);
+    let answer = router.ask(group, batch_of(&holder.request(&read))).await.ok()?.pop()?;
+    match LockHolder::reply(&read, answer) {
+        Some(reply) => Some(reply),
+        None => router.run(batch).await,
     }
 }

@@ -3,9 +3,10 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use kv_core::overlay::{CONFLICT, Interrupt};
+use kv_core::overlay::{CONFLICT, Interrupt, Overlay};
 use kv_core::{Batch, Reply};
 use push_core::PopSession;
+use shard_core::{Coordinator as _, KeyLocks, run_with_tail};
 
 use super::containers::{BACKLOGS, LEASES, QUEUES, add, elements, read, short, take};
 use super::executor::Host;
@@ -78,6 +79,20 @@ fn remove(host: &mut Host<'_>, key: &str, count: usize) -> Result<Vec<String>, I
     Ok(jobs)
 }
 
+/// Commits a whole round. Returns false if nothing ran, and `None` if that is unknown.
+async fn commit_staged(
+    router: &Router,
+    locks: Option<KeyLocks<'_, Router>>,
+    overlay: &Overlay,
+) -> Option<bool> {
+    let head = overlay.commit_head().map(|it| it.batch).unwrap_or_default();
+    let outcome = match locks {
+        Some(locks) => locks.commit(&head, overlay).await,
+        None => run_with_tail(router, &head, overlay).await,
+    };
+    Some(matches!(outcome.transpose().ok()?, Some(Reply::Transaction(_))))
+}
+
 fn lease(name: &str, deadline_ms: u64) -> String {
     format!("hsetex {LEASES} PXAT {deadline_ms} FIELDS 1 {name} v")
 }
@@ -119,9 +134,29 @@ impl Queues {
             let round = |host: &mut Host<'_>| -> Result<Vec<_>, _> {
                 scripts.iter().map(|it| it.run(host)).collect()
             };
-            let Some((overlay, seen)) = self.run_on_overlay(&router, round).await else {
+            let stages = router.staging_limits().is_some() && self.draw(|it| it.chance(2, 3));
+            let locks = match stages && self.draw(|it| it.chance(1, 2)) {
+                true => {
+                    KeyLocks::take(&router, &[(); 3].map(|()| self.draw_key().as_bytes())).await
+                }
+                false => None,
+            };
+            let holder = locks.as_ref().map(KeyLocks::holder);
+            let Some((overlay, seen)) = self.run_on_overlay(&router, holder.as_ref(), round).await
+            else {
+                if let Some(locks) = locks {
+                    locks.release().await;
+                }
                 continue;
             };
+            if stages {
+                if let Some(is_committed) = commit_staged(&router, locks, &overlay).await {
+                    for (script, seen) in scripts.iter().zip(&seen) {
+                        self.check(self.conclude(script, seen, is_committed));
+                    }
+                }
+                continue;
+            }
             for commit in overlay.commits(&mut BTreeSet::new()) {
                 let Some(is_committed) = self.commit(&router, commit.batch).await else {
                     continue;
