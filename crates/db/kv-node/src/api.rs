@@ -22,6 +22,8 @@ use std::sync::Arc;
 #[doc(hidden)]
 pub use crate::archive::{ArchiveError, ArchiveSource, Cut, GroupSnapshot, GroupState};
 use crate::node::handle::ReplicaHandle;
+#[doc(hidden)]
+pub use crate::node::working_memory::WorkingMemory;
 pub use crate::shards::supply::SupplyError;
 #[doc(hidden)]
 pub use crate::transport::reply::{ReplyBatch, ReplySender};
@@ -41,7 +43,7 @@ pub use reads::{Fallback, PipelineGuard, QueryError, Reads};
 #[doc(hidden)]
 pub use reply_stream::ReplyStream;
 #[doc(hidden)]
-pub use staging::Staging;
+pub use staging::{ScriptLocks, Staging};
 
 /// A cloneable handle to a running node.
 #[derive(Clone, Debug)]

@@ -54,6 +54,7 @@ mod upgrade;
 mod waiters;
 pub mod watches;
 mod worker;
+pub(crate) mod working_memory;
 pub(crate) mod zones;
 
 use std::net::SocketAddr;

@@ -3,7 +3,8 @@
 use std::collections::btree_map::{BTreeMap, Entry};
 
 use engine::EngineError;
-use kv_core::{Batch, Command, Reply};
+use kv_core::{Batch, Command, Reply, ReplyError};
+use shard_core::LockHolder;
 use stdx::GroupId;
 
 use crate::api::Database;
@@ -18,9 +19,22 @@ use crate::node::handle::ReplicaHandle;
 pub struct LocalReads {
     /// `None` for a group that has no replica here, or whose barrier has failed.
     replicas: BTreeMap<GroupId, Option<ReplicaHandle>>,
+    /// With it, the reads pass their transaction's locks, in any group.
+    holder: Option<LockHolder>,
 }
 
 impl LocalReads {
+    pub(super) fn under(holder: LockHolder) -> Self {
+        Self { holder: Some(holder), ..Self::default() }
+    }
+
+    /// Whether the reader holds locks. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_locks(&self) -> bool {
+        self.holder.is_some()
+    }
+
     /// Answers a read-only command from the replica of its first key's group. Returns `None` if
     /// there is none here. The reply is an error if that group does not serve all the keys now.
     ///
@@ -43,7 +57,14 @@ impl LocalReads {
                 None => None,
             }),
         };
-        let Some(handle) = replica else { return Ok(None) };
+        let Some(handle) = replica else {
+            let Some(holder) = &self.holder else { return Ok(None) };
+            let mut batch = Batch::new();
+            batch.push(&holder.request(command));
+            // After a failure the caller routes the read, and reports that error.
+            let answer = Box::pin(database.ask(group, batch)).await.unwrap_or_default().pop();
+            return Ok(answer.and_then(|it| LockHolder::reply(command, it)));
+        };
         if is_cold(&handle.replica) {
             let mut batch = Batch::new();
             batch.push(command);
@@ -51,6 +72,12 @@ impl LocalReads {
                 fetching.wait().await;
             }
         }
-        handle.view().answer(command)
+        let view = handle.view();
+        let reply = view.answer(command)?;
+        let (Some(holder), Some(Reply::Error(ReplyError::Held))) = (&self.holder, &reply) else {
+            return Ok(reply);
+        };
+        let answer = view.answer(&holder.request(command))?;
+        Ok(answer.and_then(|it| LockHolder::reply(command, it)).or(reply))
     }
 }

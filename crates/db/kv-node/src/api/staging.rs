@@ -1,15 +1,49 @@
 //! Changes that exceed a log entry: see [`kv_core::staging`].
 
+use core::time::Duration;
+
 use group_core::Outcome;
-use kv_core::Batch;
-use kv_core::staging::StagingLimits;
+use kv_core::staging::{StagingLimits, Tail};
+use kv_core::{Batch, Reply};
 use listen::Boxed;
-use shard_core::{Coordinator as _, Order, copy_if_large, route};
+use shard_core::{Coordinator as _, KeyLocks, Order, copy_if_large, route, run_with_tail};
 use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::Database;
+use super::local_reads::LocalReads;
 use crate::error::ExecuteError;
 use crate::node::listings::run_blocking;
+use crate::node::working_memory::WorkingMemory;
+use crate::shards::router::Router;
+
+/// The interval at which [`ScriptLocks`] are renewed.
+const RENEWAL_PERIOD: Duration = Duration::from_secs(1);
+
+/// The reply of a transaction with a tail; `None` if it cannot be staged, and nothing ran.
+type Staged = Result<Option<Reply>, ExecuteError>;
+
+/// [`KeyLocks`] that are renewed in the background. If this is dropped, they time out. Internal.
+#[derive(Debug)]
+pub struct ScriptLocks<'a> {
+    locks: KeyLocks<'a, Router>,
+    _alive: watch::Sender<()>,
+}
+
+impl<'a> ScriptLocks<'a> {
+    /// Reads that pass these locks.
+    #[must_use]
+    pub fn reads(&self) -> LocalReads {
+        LocalReads::under(self.locks.holder())
+    }
+
+    /// Unlocks the keys.
+    #[must_use]
+    pub fn release(self) -> Boxed<'a, ()> {
+        Box::pin(self.locks.release())
+    }
+}
 
 /// Runs large changes. [`Database::execute`] does so itself if the request shows their size.
 /// Internal.
@@ -36,23 +70,120 @@ impl<'a> Staging<'a> {
         self.0.router.staging_limits().is_some_and(|it| it.is_exceeded_by(batch))
     }
 
+    /// Which changes are staged; `None` below feature level 11.
+    #[inline]
+    #[must_use]
+    pub fn limits(self) -> Option<StagingLimits> {
+        self.0.router.staging_limits()
+    }
+
+    /// Whether a replica on this node may have a staged transaction, whose locks can last minutes.
+    #[must_use]
+    pub fn is_active(self) -> bool {
+        // A view would wait for a long command.
+        let replicas = self.0.home.node().replicas.all();
+        replicas.iter().any(|it| it.is_applying_long() || it.engine.view().machine().is_staging())
+    }
+
+    /// Waits until no other overlay of this node is large.
+    pub async fn admit_overlay(self) -> WorkingMemory {
+        self.0.home.node().large_operations.admit_growing().await
+    }
+
+    /// Locks the keys of a script, after [`Self::admit_overlay`]. `None` if that fails.
+    #[must_use]
+    pub fn lock<'k>(self, keys: &'k [&'k [u8]]) -> Boxed<'k, Option<ScriptLocks<'a>>>
+    where
+        'a: 'k,
+    {
+        Box::pin(async move {
+            let taking = Box::pin(async { Ok(KeyLocks::take(&self.0.router, keys).await) });
+            let locks = until_stopped(self.0, taking).await.ok()??;
+            let ((groups, renewal), alive) = (locks.renewal(), watch::Sender::new(()));
+            for group in groups {
+                let (router, renewal) = (self.0.router.clone(), renewal.clone());
+                let mut alive = alive.subscribe();
+                self.0.home.transport.spawn(async move {
+                    while timeout(RENEWAL_PERIOD, alive.changed()).await.is_err() {
+                        if let Err(error) = router.ask(group, renewal.clone()).await {
+                            tracing::debug!("{group} did not renew a script's locks: {error}");
+                        }
+                    }
+                });
+            }
+            Some(ScriptLocks { locks, _alive: alive })
+        })
+    }
+
+    /// Runs a transaction and its tail, and ends any locks. It keeps the caller's thread busy.
+    #[must_use]
+    pub fn commit(
+        self,
+        locks: Option<ScriptLocks<'a>>,
+        head: &'a Batch,
+        tail: &'a dyn Tail,
+    ) -> Boxed<'a, Staged> {
+        let work = Box::pin(async move {
+            if let Some(ScriptLocks { locks, _alive }) = locks
+                && let Some(outcome) = locks.commit(head, tail).await
+            {
+                return outcome.map(Some);
+            }
+            run_with_tail(&self.0.router, head, tail).await.transpose()
+        });
+        Box::pin(until_stopped(self.0, work))
+    }
+
+    /// As [`Self::commit`] on another thread, for a transaction that needs `bytes` of memory.
+    #[must_use]
+    pub fn execute_with_tail(
+        self,
+        head: Batch,
+        tail: Box<dyn Tail + Send>,
+        bytes: usize,
+    ) -> Boxed<'a, Staged> {
+        let database = self.0.clone();
+        self.coordinate(bytes, async move { Staging(&database).commit(None, &head, &*tail).await })
+    }
+
+    pub(super) fn execute(self, batch: Batch) -> Boxed<'a, Outcome> {
+        let database = self.0.clone();
+        self.coordinate(batch.bytes().len(), async move {
+            let work = Box::pin(route(&database.router, &batch, Order::PerKey));
+            until_stopped(&database, work).await
+        })
+    }
+
     /// Coordinates on a blocking thread, so that decoding millions of commands stalls no other
     /// connection. It continues if the caller is cancelled.
-    pub(super) fn execute(self, batch: Batch) -> Boxed<'a, Outcome> {
+    fn coordinate<T: Send + 'static>(
+        self,
+        bytes: usize,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Boxed<'a, T> {
         Box::pin(async move {
-            let router = self.0.router.clone();
-            router.wait_for_configuration().await?;
+            let node = self.0.home.node();
+            let memory = node.large_operations.admit(node.config.engine_memory, bytes).await;
             let (runtime, threads) = (Handle::current(), &self.0.home.replica.blocking_permits);
-            let mut stopped = self.0.home.node().stopped.subscribe();
-            let work = async move {
-                tokio::select! {
-                    biased;
-                    // The groups complete or drop what was staged.
-                    _ = stopped.wait_for(|it| *it) => Err(ExecuteError::Unknown),
-                    outcome = route(&router, &batch, Order::PerKey) => outcome,
-                }
+            let work = move || {
+                let _memory = memory;
+                runtime.block_on(work)
             };
-            run_blocking(&threads.staged_changes, move || runtime.block_on(work)).await
+            run_blocking(&threads.staged_changes, work).await
         })
+    }
+}
+
+/// Runs a coordinator once it can route. If the node stops, the groups complete or drop its work.
+async fn until_stopped<T>(
+    database: &Database,
+    work: Boxed<'_, Result<T, ExecuteError>>,
+) -> Result<T, ExecuteError> {
+    database.router.wait_for_configuration().await?;
+    let mut stopped = database.home.node().stopped.subscribe();
+    tokio::select! {
+        biased;
+        () = async { drop(stopped.wait_for(|it| *it).await) } => Err(ExecuteError::Unknown),
+        outcome = work => outcome,
     }
 }

@@ -7,6 +7,7 @@ use engine::{Budget, EngineStats};
 use stdx::ByteSize;
 
 use crate::config::{Cluster, Config};
+use crate::node::working_memory::LargeOperations;
 use crate::process::memory_limit;
 
 /// The default memory for records on a large machine.
@@ -31,11 +32,16 @@ pub(super) struct Shares {
 
 impl Shares {
     /// `logged` has the bytes that each group has applied since its last checkpoint.
-    pub(super) fn of(config: &Config, groups: &[EngineStats], logged: Vec<u64>) -> Self {
+    pub(super) fn of(
+        config: &Config,
+        large: &LargeOperations,
+        groups: &[EngineStats],
+        logged: Vec<u64>,
+    ) -> Self {
         let share = |total: u64, used: fn(&EngineStats) -> u64| {
             level(total, groups.iter().map(used).collect())
         };
-        let memory = share(config.engine_memory.get(), |it| it.resident_bytes);
+        let memory = share(large.left_of(config.engine_memory), |it| it.resident_bytes);
         let history = share(config.watch_history.get(), |it| it.history_bytes);
         let dirty = config.checkpoint_dirty.get();
         Self {
@@ -90,7 +96,8 @@ mod tests {
     #[test]
     fn the_limit_of_the_log_is_for_all_groups_together() {
         let config = Config::default();
-        let share = |logged| Shares::of(&config, &[], logged).log_bytes;
+        let share =
+            |logged| Shares::of(&config, &LargeOperations::default(), &[], logged).log_bytes;
         let total = config.checkpoint_log.get();
         assert_eq!(share(vec![total]), total);
         assert_eq!(share(vec![total / 8; 16]), total / 16);

@@ -179,7 +179,8 @@ impl CheckpointThread {
                 let persisted = pasts.get(&it.group).map_or(0, |it: &Past| it.persisted_bytes);
                 it.applied_bytes.load(Ordering::Relaxed).saturating_sub(persisted)
             });
-            let shares = Shares::of(&self.shared.config, &stats, logged.collect());
+            let Shared { config, large_operations, .. } = &*self.shared;
+            let shares = Shares::of(config, large_operations, &stats, logged.collect());
             let history_file = self.has_room_for_history().then_some(&history_file);
             for (replica, stats) in replicas.iter().zip(&stats) {
                 // Waiting for one group would delay the others, and the check of the disk.

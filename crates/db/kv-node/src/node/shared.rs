@@ -23,6 +23,7 @@ use crate::node::reports::Reports;
 use crate::node::roster::Roster;
 use crate::node::status::{DiskStatus, LineStatus};
 use crate::node::telemetry::Metrics;
+use crate::node::working_memory::LargeOperations;
 use crate::push::hub::Hub;
 use crate::shards::state::Shards;
 use crate::trace::Trace;
@@ -57,6 +58,7 @@ pub(crate) struct Shared {
     pub(crate) activity: Activity,
     pub(crate) reports: Reports,
     pub(crate) archive: ArchiveState,
+    pub(crate) large_operations: LargeOperations,
     /// The per-client quotas, if any are configured.
     pub(crate) quotas: Option<ClientQuotas>,
     /// Whether writes are refused for lack of disk space.

@@ -55,6 +55,7 @@ use crate::node::timekeeping::reports::tell_time;
 use crate::node::upgrade::finish_upgrade;
 use crate::node::watches::tell_watches;
 use crate::node::worker::{self, Worker};
+use crate::node::working_memory::LargeOperations;
 use crate::node::zones::declare_home;
 use crate::node::{Node, abandon, fetcher, repair};
 use crate::push::hub::Hub;
@@ -424,6 +425,7 @@ fn share(
         connections: Connections::of(identity.node),
         reports: Reports::default(),
         archive: ArchiveState::default(),
+        large_operations: LargeOperations::default(),
         activity: Activity::default(),
         metrics: Metrics::new(),
         full_disk: FullDisk::default(),

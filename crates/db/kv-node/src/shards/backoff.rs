@@ -9,8 +9,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 const PAUSE_MAX: Duration = Duration::from_millis(16);
 
-/// The most by which a deadline is prolonged.
-const PROLONGED_MAX: Duration = Duration::from_secs(120);
+/// The most by which a deadline is prolonged: it outlasts a script that holds locks, and its commit.
+const PROLONGED_MAX: Duration = Duration::from_secs(600);
 
 /// Delays between retries, until a deadline.
 pub(crate) struct Backoff {
