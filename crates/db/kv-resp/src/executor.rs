@@ -139,6 +139,8 @@ impl Frontend {
             contended: Vec::new(),
             needs: Needs { keys, ..Needs::default() },
             expiry_conflicts: 0,
+            long_conflicts: 0,
+            lists: false,
             retried_since: None,
             took: Duration::ZERO,
             scripts_max: usize::MAX,

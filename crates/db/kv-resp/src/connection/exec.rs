@@ -8,23 +8,23 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use engine::ReadView;
 use kv_commands::{
     Command, Context, Control, Handler, Listing, Method, REPLY_BYTES_MAX, Read, Shape, Source,
     Walk, write_reply,
 };
-use kv_core::limits::{BATCH_COMMANDS_MAX, STAGED_KEYS_MAX};
-use kv_core::{Batch, Reply, SlotSet};
+use kv_core::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, STAGED_KEYS_MAX};
+use kv_core::staging::Tail;
+use kv_core::{Batch, Reply, ReplyError, SlotSet};
 use kv_node::api::accounts::scope_tokens;
-use kv_node::api::{Database, Feature, Freshness, ReadSet};
+use kv_node::api::{Database, Feature, Freshness, ReadSet, Staging};
 use resp::{Encoder, Request};
 
 use super::batch::placement;
 use super::once::KeptTerms;
 use super::owed::Owed;
 use super::reads::Applied;
-use super::transaction::{NOT_IN_TRANSACTION, Queue};
+use super::transaction::{NOT_IN_TRANSACTION, Queue, for_each_in};
 use super::watched::Watched;
 use super::{Connection, check};
 use crate::databases::{self, selected_by};
@@ -34,12 +34,20 @@ use crate::limits;
 use crate::random;
 use crate::session::{Frontend, Session};
 
+/// The memory of each command of a staged transaction, besides its request and any value it reads.
+const COMMAND_BYTES: usize = size_of::<Part>() + 3 * size_of::<Reply>();
+
 /// A transaction as commands of the state machine.
 #[derive(Default)]
 struct Plan {
     /// One for each queued request.
     parts: Vec<Part>,
+    /// All commands, or those before the `tail`.
     commands: Batch,
+    tail: Option<QueueTail>,
+    /// The number and the bytes of all commands.
+    count: usize,
+    bytes: usize,
     writes: bool,
     /// The name of a listing that cannot run in the log.
     listing: Option<&'static str>,
@@ -52,6 +60,27 @@ struct Plan {
     database_changes: usize,
     /// It contains a script, so the executor must run all of it.
     has_script: bool,
+}
+
+/// The requests of a large transaction that are encoded again while they are staged.
+#[derive(Clone)]
+struct QueueTail {
+    frontend: Arc<Frontend>,
+    queue: Arc<Queue>,
+    /// Their first segment, and the database of its first request.
+    first: usize,
+    database: u8,
+}
+
+impl Tail for QueueTail {
+    fn pieces(&self) -> Box<dyn Iterator<Item = Batch> + Send + '_> {
+        let mut plan = Plan { database: self.database, ..Plan::default() };
+        Box::new(self.queue.segments[self.first..].iter().map(move |segment| {
+            plan.parts.clear();
+            plan.add_all(&self.frontend, segment);
+            core::mem::take(&mut plan.commands)
+        }))
+    }
 }
 
 enum Part {
@@ -76,13 +105,50 @@ enum Results<'a, 'v> {
 }
 
 impl Plan {
-    fn of(frontend: &Frontend, database: u8, queue: &Queue) -> Self {
-        let mut plan = Self { database, ..Self::default() };
-        queue.for_each(|request| {
-            let part = plan.add(frontend, request);
-            plan.parts.push(part.unwrap_or_else(Part::Refused));
+    fn of(frontend: &Arc<Frontend>, database: u8, queue: &Arc<Queue>) -> Self {
+        let limits = Staging(frontend.handle.database()).limits();
+        let is_large =
+            limits.is_some_and(|it| queue.bytes > it.bytes_max || queue.count > it.steps_max);
+        let mut plan = Self { database, parts: Vec::with_capacity(queue.count), ..Self::default() };
+        let (mut head, mut has_key) = (Batch::new(), false);
+        for (first, segment) in queue.segments.iter().enumerate() {
+            // A token's reply is saved in the slot of the first key, so the tail begins after that.
+            if has_key && plan.tail.is_none() {
+                let (frontend, queue) = (Arc::clone(frontend), Arc::clone(queue));
+                plan.tail = Some(QueueTail { frontend, queue, first, database: plan.database });
+            }
+            plan.add_all(frontend, segment);
+            let commands = core::mem::take(&mut plan.commands);
+            plan.count += commands.len();
+            plan.bytes += commands.bytes().len();
+            has_key = is_large && commands.each().any(|it| it.0.first_key().is_some());
+            if first == 0 {
+                head = commands;
+            } else if plan.tail.is_none() {
+                head.append(&commands);
+            }
+        }
+        Self { commands: head, ..plan }
+    }
+
+    fn add_all(&mut self, frontend: &Frontend, requests: &[u8]) {
+        for_each_in(requests, |request| {
+            let part = self.add(frontend, request);
+            self.parts.push(part.unwrap_or_else(Part::Refused));
         });
-        plan
+    }
+
+    /// Stages the transaction `head` and the tail. `None` if it must run as one batch instead.
+    async fn stage(&self, head: Batch, terms: &KeptTerms) -> Result<Option<Reply>, CommandError> {
+        let Some(tail) = &self.tail else { return Ok(None) };
+        let staging = Staging(tail.frontend.handle.database());
+        let staged =
+            staging.execute_with_tail(head, Box::new(tail.clone()), self.count * COMMAND_BYTES);
+        let reply = staged.await.map_err(CommandError::of_execute)?;
+        // The router would reply the same, after a copy of all commands.
+        let is_refused =
+            terms.is_empty() && (self.bytes > BATCH_BYTES_MAX || self.count > BATCH_COMMANDS_MAX);
+        Ok(reply.or_else(|| is_refused.then_some(Reply::Error(ReplyError::AcrossGroups))))
     }
 
     /// Registers it if it `is_plain`: the executor knows neither of tokens nor of `NOLOOP`.
@@ -94,7 +160,7 @@ impl Plan {
     ) -> Option<Contender<'f>> {
         let (database, keys) =
             (frontend.handle.database(), watched.keys.iter().map(|it| &it.0[..]));
-        (is_plain && self.writes)
+        (is_plain && self.writes && self.tail.is_none())
             .then(|| frontend.executor.contention.enter(database, &self.commands, keys))?
     }
 
@@ -178,31 +244,13 @@ impl Connection {
         }
         // A read becomes one command per key.
         let may_stage = database.supports(Feature::Level11);
-        if plan.commands.len() > if may_stage { STAGED_KEYS_MAX } else { BATCH_COMMANDS_MAX } {
+        if plan.count > if may_stage { STAGED_KEYS_MAX } else { BATCH_COMMANDS_MAX } {
             return Err(CommandError::TOO_MANY_KEYS);
         }
         if plan.database_changes > 0 {
             databases::bulk::check_transaction(database, &plan.commands).await?;
         }
-        let (keys, commands) = (watched.clone(), core::mem::take(&mut plan.commands));
-        let mut batch = compute(database, queue, move || encode(&keys, &commands)).await;
-        let reply = if writes {
-            if !terms.is_empty() {
-                batch = scope_tokens(&frontend.handle, self.auth.user(), terms.wrap(&batch));
-            }
-            let own = self.begin_own_writes(&batch);
-            let replies = if terms.is_empty() {
-                let replies = database.execute(batch).await;
-                replies.map_err(CommandError::of_execute)
-            } else {
-                frontend.execute_alone(batch).await
-            };
-            self.end_own_writes(own, replies.as_deref().unwrap_or_default());
-            replies?.pop()
-        } else {
-            let replies = database.reads(Freshness::Linearizable).query(batch).await;
-            replies.map_err(CommandError::of_query)?.0.pop()
-        };
+        let reply = run(self, queue, &mut plan, watched, terms).await?;
         match reply {
             Some(Reply::Transaction(done)) if done.succeeded => {
                 let watched = (!writes).then_some(watched);
@@ -300,10 +348,7 @@ impl Connection {
             && frontend.handle.database().supports(Feature::Level11)
         {
             out.truncate(start);
-            self.owed.push(Owed::Transaction(
-                Bytes::copy_from_slice(&queue.requests),
-                watched.keys.clone(),
-            ));
+            self.owed.push(Owed::Transaction(queue.segments.concat().into(), watched.keys.clone()));
         }
         frontend.stats.thread(self.thread).add_hits(context.hits);
     }
@@ -338,13 +383,56 @@ impl<'a> Results<'a, '_> {
     }
 }
 
+/// Runs a plan's commands as one transaction of the state machine.
+#[expect(clippy::needless_pass_by_ref_mut, reason = "a shared connection is not `Send`")]
+async fn run(
+    connection: &mut Connection,
+    queue: &Queue,
+    plan: &mut Plan,
+    watched: &Watched,
+    terms: &KeptTerms,
+) -> Result<Option<Reply>, CommandError> {
+    let frontend = &*connection.frontend;
+    let (database, writes) = (frontend.handle.database(), plan.writes || terms.has_fence());
+    let user = connection.auth.user();
+    let with_tokens = |batch: Batch| match writes && !terms.is_empty() {
+        true => scope_tokens(&frontend.handle, user, terms.wrap(&batch)),
+        false => batch,
+    };
+    // `NOLOOP` needs all commands at once.
+    if plan.tail.is_some() && !connection.mode.is_no_loop {
+        let head = with_tokens(encode(watched, &plan.commands));
+        if let Some(reply) = plan.stage(head, terms).await? {
+            return Ok(Some(reply));
+        }
+    }
+    let (keys, tail) = (watched.clone(), plan.tail.take());
+    let mut commands = core::mem::take(&mut plan.commands);
+    let encoding = compute(database, queue, move || {
+        tail.iter().flat_map(Tail::pieces).for_each(|piece| commands.append(&piece));
+        encode(&keys, &commands)
+    });
+    let batch = with_tokens(encoding.await);
+    if !writes {
+        let replies = database.reads(Freshness::Linearizable).query(batch).await;
+        return Ok(replies.map_err(CommandError::of_query)?.0.pop());
+    }
+    let own = connection.begin_own_writes(&batch);
+    let replies = match terms.is_empty() {
+        true => database.execute(batch).await.map_err(CommandError::of_execute),
+        false => connection.frontend.execute_alone(batch).await,
+    };
+    connection.end_own_writes(own, replies.as_deref().unwrap_or_default());
+    Ok(replies?.pop())
+}
+
 /// Runs work that is linear in a transaction. For a large one, it would stall other connections.
 async fn compute<T: Send + 'static>(
     database: &Database,
     queue: &Queue,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
-    match queue.requests.len() > limits::INLINE_QUEUE_BYTES_MAX {
+    match queue.bytes > limits::INLINE_QUEUE_BYTES_MAX {
         true => Box::pin(database.run_bulk_read(async move { work() })).await,
         false => work(),
     }

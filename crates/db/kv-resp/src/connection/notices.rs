@@ -27,7 +27,7 @@ pub(super) struct Mode {
     /// A RESP2 connection with subscriptions, which accepts only a few commands.
     is_restricted: bool,
     pub(super) is_tracking: bool,
-    is_no_loop: bool,
+    pub(super) is_no_loop: bool,
     pub(super) deferred: usize,
 }
 

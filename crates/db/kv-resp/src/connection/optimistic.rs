@@ -78,7 +78,7 @@ impl Connection {
         queue: &Queue,
         watched: &Watched,
     ) -> Result<(), CommandError> {
-        let requests = Bytes::copy_from_slice(&queue.requests);
+        let requests = queue.segments.clone();
         let work = Work::Transaction(self.caller(), requests, watched.keys.clone());
         let outcome = self.frontend.run_optimistically(work).await?;
         let out = &mut Encoder::new(&mut self.output, self.protocol);

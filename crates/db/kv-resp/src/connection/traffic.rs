@@ -49,7 +49,7 @@ impl Connection {
 
     /// Charges the backlog, any open transaction and these buffered bytes to the client's quota.
     fn hold(&mut self, bytes: usize) -> Result<(), QuotaExceeded> {
-        let queued = self.transaction.as_ref().map_or(0, |it| it.requests.len());
+        let queued = self.transaction.as_ref().map_or(0, |it| it.bytes);
         self.held.as_mut().map_or(Ok(()), |held| held.set(self.backlog.bytes() + queued + bytes))
     }
 

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use kv_commands::{Command, CommandTable, Control, Handler, Role};
+use kv_node::api::Staging;
 use resp::{Decoder, Encoder, Request, encode_request};
 
 use super::notices::{revoke, track};
@@ -18,9 +19,13 @@ use crate::limits;
 /// Commands between `MULTI` and `EXEC`.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    /// Encoded requests, as a client would send them.
-    pub(super) requests: BytesMut,
-    count: usize,
+    /// Encoded requests, as a client would send them. One growing buffer would need up to three
+    /// times their size.
+    pub(super) segments: Vec<Bytes>,
+    /// The requests after those, until `EXEC`.
+    open: BytesMut,
+    pub(super) bytes: usize,
+    pub(super) count: usize,
     /// A command was refused when it was queued: nothing will run.
     refused: bool,
     /// The database of the last queued `SELECT`. The client's own changes only when that runs.
@@ -30,13 +35,42 @@ pub(super) struct Queue {
 impl Queue {
     /// Calls back for every queued request.
     pub(super) fn for_each(&self, mut visit: impl FnMut(&Request<'_>)) {
-        let mut decoder = Decoder::new(limits::REQUEST);
-        let mut done = 0;
-        // Decoding fails only at the end of the buffer.
-        while let Ok(Some(request)) = decoder.decode(&self.requests[done..]) {
-            done += request.consumed();
-            visit(&request);
+        self.segments.iter().for_each(|segment| for_each_in(segment, &mut visit));
+    }
+
+    fn push(&mut self, request: &Request<'_>, segment_bytes: usize) {
+        if !self.open.is_empty() && self.open.len() + request.consumed() > segment_bytes {
+            // A small request between two large ones must not keep a whole segment's memory.
+            let is_sparse = self.open.len() < self.open.capacity() / 2;
+            let next = BytesMut::with_capacity(segment_bytes.max(request.consumed()));
+            let full = core::mem::replace(&mut self.open, next);
+            self.segments.push(if is_sparse {
+                Bytes::copy_from_slice(&full)
+            } else {
+                full.freeze()
+            });
         }
+        let (arguments, before) = (request.iter().collect::<Vec<_>>(), self.open.len());
+        self.open.reserve(request.consumed());
+        encode_request(&mut self.open, &arguments);
+        self.bytes += self.open.len() - before;
+        self.count += 1;
+    }
+
+    /// Makes the last requests a segment.
+    fn close(mut self) -> Self {
+        self.segments.push(core::mem::take(&mut self.open).freeze());
+        self
+    }
+}
+
+/// Calls back for every request of a segment.
+pub(super) fn for_each_in(mut segment: &[u8], mut visit: impl FnMut(&Request<'_>)) {
+    let mut decoder = Decoder::new(limits::REQUEST);
+    // Decoding fails only at the end of the buffer.
+    while let Ok(Some(request)) = decoder.decode(segment) {
+        segment = &segment[request.consumed()..];
+        visit(&request);
     }
 }
 
@@ -69,14 +103,13 @@ impl Connection {
             return;
         };
         if queue.count == limits::QUEUED_COMMANDS_MAX
-            || queue.requests.len() + request.consumed() > limits::QUEUED_BYTES_MAX
+            || queue.bytes + request.consumed() > limits::QUEUED_BYTES_MAX
         {
             let error = "ERR the transaction exceeds 1,048,576 commands or 576 MiB";
             return self.refuse(CommandError::fixed(error));
         }
-        let arguments: Vec<&[u8]> = request.iter().collect();
-        encode_request(&mut queue.requests, &arguments);
-        queue.count += 1;
+        let staging = Staging(self.frontend.handle.database()).limits();
+        queue.push(&request, staging.map_or(usize::MAX, |it| it.chunk_bytes.min(it.bytes_max)));
         queue.selected =
             selected_by(self.frontend.handle.database(), command.spec, &request).or(queue.selected);
         self.output.extend_from_slice(b"+QUEUED\r\n");
@@ -147,26 +180,32 @@ impl Connection {
 
     /// Runs the queued commands.
     pub(super) async fn execute_transaction(&mut self) {
-        let queue = Arc::new(self.transaction.take().unwrap_or_default());
+        let queue = Arc::new(self.transaction.take().unwrap_or_default().close());
         let watched = core::mem::take(&mut self.watched);
         let terms = core::mem::take(&mut self.terms);
         let before = self.output.len();
         let (mut is_denied, mut changes_tracking) = (false, false);
         let mut commands = Vec::with_capacity(queue.count);
-        queue.for_each(|request| {
-            let admitted = admit(&self.frontend, &self.auth, request);
-            if self.mode.is_tracking
-                && let Ok(command) = &admitted
-            {
-                track(&self.frontend, &self.client, command.spec, request);
+        for (nth, segment) in queue.segments.iter().enumerate() {
+            if nth > 0 {
+                tokio::task::yield_now().await;
             }
-            commands.extend(admitted.as_ref().map(|it| it.index));
-            changes_tracking |= admitted.as_ref().is_ok_and(|it| it.spec.role == Role::Tracking);
-            if let Err(Rejected::Denied(denial)) = admitted {
-                is_denied = true;
-                self.log_denial(*denial, Origin::Transaction);
-            }
-        });
+            for_each_in(segment, |request| {
+                let admitted = admit(&self.frontend, &self.auth, request);
+                if self.mode.is_tracking
+                    && let Ok(command) = &admitted
+                {
+                    track(&self.frontend, &self.client, command.spec, request);
+                }
+                commands.extend(admitted.as_ref().map(|it| it.index));
+                changes_tracking |=
+                    admitted.as_ref().is_ok_and(|it| it.spec.role == Role::Tracking);
+                if let Err(Rejected::Denied(denial)) = admitted {
+                    is_denied = true;
+                    self.log_denial(*denial, Origin::Transaction);
+                }
+            });
+        }
         let result = if is_denied {
             Err(CommandError::fixed(
                 "EXECABORT Transaction discarded because permissions were revoked since it was queued.",

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use kv_core::overlay::{Commit, Overlay};
 use kv_core::{Batch, Reply, ReplyError};
-use kv_node::api::{Database, ExecuteError};
+use kv_node::api::{Database, ExecuteError, ScriptLocks, Staging};
 use parking_lot::Mutex;
 
 use super::host::Stop;
@@ -49,6 +49,39 @@ pub(super) async fn commit_all(
         verdicts
     });
     join_all(sent).await.into_iter().flatten().collect()
+}
+
+/// Commits all units in one staged transaction, if they are large or have locks, and ends those.
+/// `wrap` adds any tokens, and tells whether it did. `None` if nothing ran.
+pub(super) async fn commit_staged(
+    database: &Database,
+    overlay: &Overlay,
+    locks: Option<ScriptLocks<'_>>,
+    wrap: impl Fn(&mut Commit) -> bool,
+) -> Option<(Commit, Verdict)> {
+    if locks.is_none() && !overlay.exceeds(&Staging(database).limits()?) {
+        return None;
+    }
+    let Some(mut commit) = overlay.commit_head() else {
+        locks?.release().await;
+        return None;
+    };
+    let has_tokens = wrap(&mut commit);
+    let verdict = match Staging(database).commit(locks, &commit.batch, overlay).await.transpose()? {
+        // Its parts have timed out.
+        Ok(Reply::Error(ReplyError::Held)) => Err(Stop::Conflict),
+        // An ordinary commit can ask for a waiver.
+        Ok(Reply::Error(ReplyError::DiskFull)) | Err(ExecuteError::DiskFull)
+            if overlay.adds_nothing(&commit.units) =>
+        {
+            return None;
+        }
+        reply => verdict(reply.map_err(CommandError::of_execute), has_tokens),
+    };
+    if verdict.is_err() {
+        commit.keys = overlay.used_keys();
+    }
+    Some((commit, verdict))
 }
 
 async fn commit_batch(

@@ -15,38 +15,42 @@ pub(super) const KEYS_MAX: usize = 4_096;
 /// Visits the first declared keys of some work.
 pub(super) fn for_each_key(frontend: &Frontend, work: &Work, visit: &mut dyn FnMut(&[u8])) {
     let mut left = KEYS_MAX;
-    match work {
+    let (caller, segments) = match work {
         Work::Commands(batch) => {
             let mut keys = Vec::new();
             batch.each().for_each(|it| it.0.for_each_key(&mut |key| keys.push(key)));
-            keys.into_iter().take(left).for_each(visit);
+            return keys.into_iter().take(left).for_each(visit);
         }
-        Work::Pipeline(caller, requests) | Work::Transaction(caller, requests, _) => {
-            let mut database = caller.database;
-            for_each_request(frontend, requests, |command, request| {
-                database = selected_by(frontend.handle.database(), command.spec, request)
-                    .unwrap_or(database);
-                for key in command.spec.keys_of(request).take(left) {
-                    visit(&qualify(database, key));
-                    left -= 1;
-                }
-                left > 0
-            });
+        Work::Pipeline(caller, requests) => (caller, core::slice::from_ref(requests)),
+        Work::Transaction(caller, segments, _) => (caller, &segments[..]),
+    };
+    let mut database = caller.database;
+    for_each_request(frontend, segments, |command, request| {
+        database =
+            selected_by(frontend.handle.database(), command.spec, request).unwrap_or(database);
+        for key in command.spec.keys_of(request).take(left) {
+            visit(&qualify(database, key));
+            left -= 1;
         }
-    }
+        left > 0
+    });
 }
 
 /// Visits encoded requests until `visit` returns false.
 pub(super) fn for_each_request(
     frontend: &Frontend,
-    mut requests: &[u8],
+    segments: &[impl AsRef<[u8]>],
     mut visit: impl FnMut(kv_commands::Command, &Request<'_>) -> bool,
 ) {
-    let mut decoder = Decoder::new(limits::REQUEST);
-    while let Ok(Some(request)) = decoder.decode(requests)
-        && let Lookup::Known(command) = frontend.commands.lookup(&request)
-        && visit(command, &request)
-    {
-        requests = &requests[request.consumed()..];
+    for segment in segments {
+        let (mut decoder, mut requests) = (Decoder::new(limits::REQUEST), segment.as_ref());
+        while let Ok(Some(request)) = decoder.decode(requests)
+            && let Lookup::Known(command) = frontend.commands.lookup(&request)
+        {
+            if !visit(command, &request) {
+                return;
+            }
+            requests = &requests[request.consumed()..];
+        }
     }
 }

@@ -14,13 +14,14 @@ use kv_core::eviction::Pressure;
 use kv_core::overlay::{Interrupt, OVERLAY_BYTES_MAX, Overlay, Source};
 use kv_core::{Batch, Reply, ReplyError, SlotSet};
 use kv_node::api::push::{Kind, Message};
-use kv_node::api::{Feature, Freshness, LocalReads};
+use kv_node::api::{Feature, Freshness, LocalReads, Staging, WorkingMemory};
 use kv_script::Abort;
 use resp::{Decoder, Encoder, Request, encode_request};
 use tokio::runtime::Runtime;
 
 use super::Caller;
 use super::listing::add_writes;
+use super::outages::is_staged_key;
 use super::timer::{TICK, Timer};
 use crate::commands::check_channel;
 use crate::connection::{allows, explain, track};
@@ -36,6 +37,9 @@ const NOT_ALLOWED: CommandError =
 
 /// The messages of one round.
 const PUBLISHED_BYTES_MAX: usize = 32 << 20;
+
+/// A larger overlay counts against the node's memory budget, and waits until it is the only one.
+const UNCOUNTED_BYTES_MAX: usize = 64 << 20;
 
 const IN_A_ROUND: &str = "requests run only during a round";
 
@@ -72,8 +76,8 @@ pub(super) struct Node {
 }
 
 impl Node {
-    pub(super) fn new(frontend: Arc<Frontend>, runtime: Rc<Runtime>) -> Self {
-        Self { frontend, runtime, reads: LocalReads::default(), failure: None }
+    pub(super) fn new(frontend: Arc<Frontend>, runtime: Rc<Runtime>, reads: LocalReads) -> Self {
+        Self { frontend, runtime, reads, failure: None }
     }
 
     /// A linearizable read, wherever its keys are.
@@ -126,6 +130,12 @@ impl Node {
         let answer =
             at_home.unwrap_or_else(|| self.runtime.block_on(self.reads.answer(database, command)));
         let reply = match answer.map_err(CommandError::storage)? {
+            Some(held @ Reply::Error(ReplyError::Held)) if Staging(database).is_active() => {
+                // The connection waits for the key, instead of this thread.
+                self.failure =
+                    Some(Stop::Postponed(command.first_key().map(Bytes::copy_from_slice)));
+                held
+            }
             Some(Reply::Error(_)) | None => self.read_anywhere(command)?,
             Some(reply) => reply,
         };
@@ -163,7 +173,9 @@ impl Node {
 impl Source for Node {
     fn read(&mut self, command: &kv_core::Command<'_>) -> Option<Reply> {
         let (frontend, key) = (&self.frontend, command.first_key().unwrap_or_default());
-        if frontend.executor.outages.covers(frontend.handle.database(), key) {
+        if !self.reads.has_locks()
+            && frontend.executor.outages.covers(frontend.handle.database(), key)
+        {
             self.failure = Some(Stop::Postponed(Some(Bytes::copy_from_slice(key))));
             return None;
         }
@@ -171,8 +183,12 @@ impl Source for Node {
             Ok(reply) => return Some(reply),
             Err(error) => error,
         };
-        self.frontend.executor.outages.add(self.frontend.handle.database(), Some(key), &error);
-        self.failure = Some(error.into());
+        let database = self.frontend.handle.database();
+        self.frontend.executor.outages.add(database, Some(key), &error);
+        self.failure.get_or_insert_with(|| match is_staged_key(database, &error) {
+            true => Stop::Postponed(Some(Bytes::copy_from_slice(key))),
+            false => error.into(),
+        });
         None
     }
 }
@@ -182,6 +198,10 @@ pub(super) struct Host {
     /// Present during a round only: it would keep the frontend alive.
     node: Option<Node>,
     pub(super) overlay: Overlay,
+    /// Present once the overlay was admitted as a large one.
+    pub(super) memory: Option<WorkingMemory>,
+    /// The running job has begun a listing.
+    pub(super) has_listed: bool,
     caller: Option<Caller>,
     /// The selected database. A script's `SELECT` does not change its caller's.
     database: u8,
@@ -203,6 +223,8 @@ impl Host {
         Self {
             node: None,
             overlay: Overlay::new(0, 0),
+            memory: None,
+            has_listed: false,
             caller: None,
             database: 0,
             messages: Vec::new(),
@@ -238,6 +260,12 @@ impl Host {
     pub(super) fn execute(&mut self, command: &kv_core::Command<'_>) -> Result<Reply, Stop> {
         let node = self.node.as_mut().expect(IN_A_ROUND);
         let reply = self.overlay.execute(node, command);
+        let bytes = self.overlay.memory_bytes();
+        if bytes > UNCOUNTED_BYTES_MAX {
+            let admit =
+                || node.runtime.block_on(Staging(node.frontend.handle.database()).admit_overlay());
+            self.memory.get_or_insert_with(admit).grow_to(bytes);
+        }
         reply.map_err(|interrupt| node.stop(interrupt))
     }
 
@@ -345,6 +373,11 @@ impl Host {
     ///
     /// A group that cannot answer stops the work: its error says that nothing was executed.
     fn list(&mut self, listing: Listing, name: &str, out: &mut Encoder<'_>) -> Ran {
+        self.has_listed = true;
+        if self.node().reads.has_locks() {
+            // The listing would wait for them. The next attempt takes none.
+            return Err(Stop::Conflict);
+        }
         self.overlay.depend_on_writes();
         let listing = listing.in_database(self.database);
         let mut walk = listing.walk(SlotSet::all(), Method::Any, random::number());

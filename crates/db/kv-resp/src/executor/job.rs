@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use kv_core::{Batch, Command, Reply};
-use kv_node::api::ReplySender;
 use kv_node::api::accounts::Known;
 use kv_node::api::push::Message;
+use kv_node::api::{ReplySender, Staging};
 use parking_lot::Mutex;
 use resp::{Encoder, Protocol};
 
@@ -43,8 +43,8 @@ pub(crate) struct Caller {
 pub(crate) enum Work {
     /// Encoded requests of the scripting commands. At least the first is answered.
     Pipeline(Caller, Bytes),
-    /// The encoded requests of a `MULTI`, and the watched keys as they were.
-    Transaction(Caller, Bytes, Vec<(Vec<u8>, kv_core::Operand<'static>)>),
+    /// The encoded requests of a `MULTI` in segments, and the watched keys as they were.
+    Transaction(Caller, Vec<Bytes>, Vec<(Vec<u8>, kv_core::Operand<'static>)>),
     /// One command of the state machine.
     Commands(Batch),
 }
@@ -83,6 +83,10 @@ pub(super) struct Job {
     pub(super) needs: Needs,
     /// Those of its conflicts in which one of its keys had expired, or a part of one.
     pub(super) expiry_conflicts: u32,
+    /// Its conflicts since an attempt took too long for a reservation. With any, it locks its keys.
+    pub(super) long_conflicts: u32,
+    /// It has run a listing, which would wait for those locks.
+    pub(super) lists: bool,
     /// The time of its first conflict.
     pub(super) retried_since: Option<Instant>,
     /// The duration of its last attempt.
@@ -98,6 +102,13 @@ impl AsRef<Needs> for Job {
 }
 
 impl Job {
+    /// Whether it should lock its keys after a conflict, instead of reserving them.
+    pub(super) fn needs_locks(&self) -> bool {
+        let limits = Staging(self.frontend.handle.database()).limits();
+        let is_long = limits.is_some_and(|it| self.took >= it.optimistic_time_max);
+        (is_long || self.long_conflicts > 0) && !self.lists && self.with_tokens().is_none()
+    }
+
     /// Its command, if that has an idempotency key or a fencing token.
     pub(super) fn with_tokens(&self) -> Option<Command<'_>> {
         let Work::Commands(batch) = &self.work else {

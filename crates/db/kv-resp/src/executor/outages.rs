@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use kv_core::overlay::Overlay;
 use kv_core::{Command, Reply, ReplyError};
-use kv_node::api::Database;
+use kv_node::api::{Database, Staging};
 use parking_lot::Mutex;
 use stdx::GroupId;
 
@@ -80,4 +80,11 @@ impl Outages {
         failed.keys.remove(key);
         Ok(())
     }
+}
+
+/// Whether a request may have failed on a lock of a staged transaction.
+pub(super) fn is_staged_key(database: &Database, error: &CommandError) -> bool {
+    let refusals = [ReplyError::Held, ReplyError::Elsewhere];
+    refusals.into_iter().any(|it| *error == CommandError::of_reply(it, "eval"))
+        && Staging(database).is_active()
 }

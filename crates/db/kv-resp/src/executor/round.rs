@@ -12,16 +12,17 @@ use futures_util::future::join3;
 use kv_commands::{Control, Handler};
 use kv_core::Batch;
 use kv_core::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
-use kv_core::overlay::Overlay;
+use kv_core::overlay::{Commit, Overlay};
 use kv_node::api::push::Message;
-use kv_node::api::{Database, Feature, Freshness, ReplyBatch};
+use kv_node::api::{Database, Feature, Freshness, ReplyBatch, ScriptLocks, Staging};
 use parking_lot::Mutex;
 use resp::{Encoder, Request};
 
-use super::commit::commit_all;
+use super::commit::{commit_all, commit_staged};
 use super::contention::hash;
 use super::declared::{KEYS_MAX, for_each_key, for_each_request};
 use super::host::{Host, Node, Stop};
+use super::outages::is_staged_key;
 use super::pool::Worker;
 use super::schedule::Needs;
 use super::scripts::Scripts;
@@ -63,6 +64,9 @@ const CONFLICTS_AT_FRONT_MAX: u32 = 4;
 
 /// A job is abandoned this long after its first conflict.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// But a long one is not abandoned before it has had this many attempts with locks.
+const LOCKED_ATTEMPTS_MIN: u32 = 5;
 
 /// After a full disk has refused a commit, a round runs a single script for this long. Otherwise a
 /// script that adds data would be refused together with those that drain the same queue.
@@ -107,7 +111,8 @@ pub(super) fn serve(worker: &Rc<Worker>) {
 impl Rounds {
     fn round(&mut self, frontend: &Arc<Frontend>) {
         let database = frontend.handle.database();
-        let mut reserved = self.reserve(database);
+        let locks = self.lock(frontend);
+        let mut reserved = if locks.is_some() { BTreeSet::new() } else { self.reserve(database) };
         let may_split = database.is_sharded() && reserved.is_empty() && !self.jobs[0].needs.is_slow;
         let is_busy = || may_split && database.reads(Freshness::Any).is_busy(None);
         let barrier =
@@ -116,6 +121,7 @@ impl Rounds {
             for job in self.jobs.drain(..) {
                 job.done.send(Err(CommandError::of_read(error)));
             }
+            self.host.borrow_mut().memory = None;
             return self.worker.end_round(VecDeque::new(), Vec::new());
         }
         let mut overlay = Overlay::new(date_ms(database), random::number());
@@ -125,6 +131,7 @@ impl Rounds {
             overlay.allow_staging();
         }
         if (database.reads(Freshness::Any).are_cold() || database.complete_view().is_none())
+            && locks.is_none()
             && !self.preload(frontend, &mut overlay, may_split)
         {
             for job in &mut self.jobs {
@@ -132,7 +139,8 @@ impl Rounds {
             }
             return self.worker.end_round(core::mem::take(&mut self.jobs), Vec::new());
         }
-        let node = Node::new(Arc::clone(frontend), Rc::clone(&self.worker.runtime));
+        let reads = locks.as_ref().map(ScriptLocks::reads).unwrap_or_default();
+        let node = Node::new(Arc::clone(frontend), Rc::clone(&self.worker.runtime), reads);
         self.host.borrow_mut().begin(node, overlay);
         self.scripts.begin_round(barrier.is_none());
         let mut ran = self.run_jobs(frontend);
@@ -142,7 +150,7 @@ impl Rounds {
         }
         let publishes = ran.iter().flat_map(|it| &it.1).any(|it| !it.messages.is_empty());
         let ticket = publishes.then(|| self.worker.ticket());
-        self.commit(database, &mut ran, &mut reserved);
+        self.commit(database, &mut ran, &mut reserved, locks);
         if let Some(ticket) = ticket {
             ticket.wait();
             publish(database, &mut ran);
@@ -202,14 +210,26 @@ impl Rounds {
     }
 
     /// Commits the round, and corrects the results of the jobs whose transaction failed.
-    fn commit(&mut self, database: &Database, ran: &mut [Attempt], reserved: &mut BTreeSet<Bytes>) {
+    fn commit(
+        &mut self,
+        database: &Database,
+        ran: &mut [Attempt],
+        reserved: &mut BTreeSet<Bytes>,
+        locks: Option<ScriptLocks<'_>>,
+    ) {
+        let _memory = self.host.borrow_mut().memory.take();
         let overlay = self.host.borrow_mut().end();
         let may_batch = reserved.is_empty();
-        let mut commits = overlay.commits(reserved);
-        if let (job, Ok(outcome)) = &ran[0]
-            && let Some(original) = job.with_tokens()
-        {
-            commits[0].wrap(original, &outcome.replies[0]);
+        let wrap = |commit: &mut Commit| {
+            let (job, Ok(outcome)) = &ran[0] else { return false };
+            let Some(original) = job.with_tokens() else { return false };
+            commit.wrap(original, &outcome.replies[0]);
+            true
+        };
+        let staged = self.worker.runtime.block_on(commit_staged(database, &overlay, locks, wrap));
+        let mut commits = if staged.is_some() { Vec::new() } else { overlay.commits(reserved) };
+        if let Some(first) = commits.first_mut() {
+            wrap(first);
         }
         let succeeded = Mutex::default();
         let committing = commit_all(database, &overlay, commits, may_batch, &succeeded);
@@ -218,13 +238,14 @@ impl Rounds {
         let collecting = async { self.scripts.collect_garbage() };
         let all = join3(committing, database.release(&unused), collecting);
         let (committed, (), ()) = await_commits(&self.worker, all, ran, &succeeded);
-        for (commit, verdict) in committed {
+        for (commit, verdict) in committed.into_iter().chain(staged) {
             let mut stop = match (verdict, &mut ran[0].1) {
                 (Ok(Some(reply)), Ok(outcome)) => {
                     outcome.replies = vec![reply];
                     continue;
                 }
                 (Ok(_), _) => continue,
+                (Err(Stop::Failed(error)), _) if is_staged_key(database, &error) => Stop::Conflict,
                 (Err(stop), _) => stop,
             };
             if matches!(&stop, Stop::Failed(error) if error.is_out_of_space()) {
@@ -281,7 +302,9 @@ impl Rounds {
                 }
                 Err(Stop::Conflict) => {
                     let since = job.retried_since.get_or_insert_with(Instant::now);
-                    if since.elapsed() < RETRY_TIME_MAX {
+                    let has_time = since.elapsed() < RETRY_TIME_MAX;
+                    job.long_conflicts = if job.needs_locks() { job.long_conflicts + 1 } else { 0 };
+                    if has_time || (1..=LOCKED_ATTEMPTS_MIN).contains(&job.long_conflicts) {
                         self.note_conflict(&mut job);
                         match job.needs.conflicts > CONFLICTS_AT_FRONT_MAX {
                             true => back.push(job),
@@ -302,6 +325,7 @@ impl Rounds {
     /// Makes a job claim the keys that it has used.
     fn note_conflict(&self, job: &mut Job) {
         job.needs.conflicts += 1;
+        job.needs.is_slow |= job.long_conflicts > 0;
         job.contended.sort_unstable();
         job.contended.dedup();
         let mut keys: BTreeSet<_> = job.needs.keys.iter().copied().collect();
@@ -313,6 +337,19 @@ impl Rounds {
             self.worker.serialize();
         }
         job.needs.keys = keys.into_iter().collect();
+    }
+
+    /// Locks the keys of a long job that has lost a conflict. It has the round to itself.
+    fn lock<'f>(&self, frontend: &'f Frontend) -> Option<ScriptLocks<'f>> {
+        let job = self.jobs.front().filter(|it| it.long_conflicts > 0 && it.needs.is_slow)?;
+        let (staging, mut declared) = (Staging(frontend.handle.database()), Vec::new());
+        for_each_key(frontend, &job.work, &mut |key| declared.push(Bytes::copy_from_slice(key)));
+        declared.retain(|key| kv_commands::arguments::is_key(key));
+        let keys: Vec<_> = declared.iter().chain(&job.contended).map(|key| &key[..]).collect();
+        let memory = self.worker.runtime.block_on(staging.admit_overlay());
+        let locks = self.worker.runtime.block_on(staging.lock(&keys))?;
+        self.host.borrow_mut().memory = Some(memory);
+        Some(locks)
     }
 
     /// Reserves the keys of the jobs that have lost a conflict.
@@ -358,8 +395,10 @@ impl Rounds {
         keys.iter().for_each(|key| batch.push(&Overlay::fetch(key)));
         let fetching = pin!(database.reads(Freshness::Any).query(batch));
         let is_busy = || may_split && self.jobs.iter().any(needs_busy_group);
-        let Some(fetched) = self.worker.runtime.block_on(unless_stalled(fetching, is_busy)) else {
-            return false;
+        let may_wait_long = || is_busy() || Staging(database).is_active();
+        let Some(fetched) = self.worker.runtime.block_on(unless_stalled(fetching, may_wait_long))
+        else {
+            return !is_busy();
         };
         // A key that is missing here is asked for again, and its error reported then.
         let (replies, _) = fetched.unwrap_or_default();
@@ -387,6 +426,7 @@ impl Rounds {
             }),
         };
         let mut host = self.host.borrow_mut();
+        job.lists |= core::mem::take(&mut host.has_listed);
         if let Err(stop) = result {
             if matches!(stop, Stop::Conflict) {
                 job.contended.extend(host.overlay.recent_keys());
@@ -413,7 +453,7 @@ impl Rounds {
         outcome: &mut Outcome,
     ) -> Result<(), Stop> {
         let (mut result, mut bytes) = (Ok(()), 0);
-        for_each_request(frontend, requests, |command, request| {
+        for_each_request(frontend, &[requests], |command, request| {
             self.host.borrow_mut().overlay.save();
             result = self.request(caller, command, request).map(|reply| {
                 bytes += reply.len();
@@ -430,7 +470,7 @@ impl Rounds {
         &mut self,
         frontend: &Frontend,
         caller: &Caller,
-        (requests, watched): (&[u8], &[(Vec<u8>, kv_core::Operand<'_>)]),
+        (requests, watched): (&[Bytes], &[(Vec<u8>, kv_core::Operand<'_>)]),
         outcome: &mut Outcome,
     ) -> Result<(), Stop> {
         for (key, state) in watched {

@@ -1,5 +1,7 @@
 //! Changes that exceed a log entry, on real nodes.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use engine::SnapshotReader;
 use kv::api::Staging;
 use kv::resp_server::Options;
@@ -112,4 +114,49 @@ async fn reads_and_backups_never_see_half_of_a_commit_whose_coordinator_is_lost(
     assert!(!handle.database().is_sharded());
     cluster.until("the fast path", |_| handle.database().view().slots().is_none()).await;
     cluster.assert_agreement().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drain_that_outlasts_any_reservation_finishes_beside_producers() {
+    const DRAIN: &str = "local jobs, began = redis.call('lrange', KEYS[1], 0, -1), os.clock() \
+        while os.clock() < began + 2.2 do redis.call('exists', 'a') end \
+        redis.call('del', KEYS[1]) return #jobs";
+    let cluster = three_groups(&[2, 3]).await;
+    enabled(&cluster).await;
+    let servers = [1, 2].map(|id| listen(cluster.handle(n(id)), Options::default()));
+    let mut client = Client::connect(servers[0].local_addr());
+    assert_eq!(client.line(&format!("RPUSH q{}", " a-job-of-some-length".repeat(500))), ":500");
+    let number =
+        |reply: resp::Value| show(&reply)[1..].parse::<usize>().map_err(|_| reply).unwrap();
+    let is_drained = AtomicBool::new(false);
+    let produce = |push: &[&str]| {
+        let mut client = Client::connect(servers[1].local_addr());
+        let turns = (0..1_000_000).take_while(|_| !is_drained.load(Ordering::Relaxed));
+        turns.filter(|_| number(client.call(push)) > 0).count()
+    };
+    let (drained, added) = std::thread::scope(|scope| {
+        let plain = scope.spawn(|| produce(&["RPUSH", "q", "job"]));
+        let script =
+            scope.spawn(|| produce(&["EVAL", "return redis.call('rpush', KEYS[1], 1)", "1", "q"]));
+        let drained = client.call(&["EVAL", DRAIN, "1", "q"]);
+        is_drained.store(true, Ordering::Relaxed);
+        (drained, plain.join().unwrap() + script.join().unwrap())
+    });
+    assert_eq!(number(drained) + number(client.call(&["LLEN", "q"])), 500 + added);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_whose_writes_are_all_in_its_tail_runs_once() {
+    let cluster = three_groups(&[2, 3]).await;
+    scale_down(&cluster).await;
+    let server = listen(cluster.handle(n(1)), Options::default());
+    let mut client = Client::connect(server.local_addr());
+    let read = format!("STRLEN {}", "k".repeat(64));
+    for _ in 0..2 {
+        assert_eq!(client.line("MULTI"), "+OK");
+        for command in [&read[..], "INCR a", "MSET b 1 c 2", "DEL b c d"] {
+            assert_eq!(client.line(command), "+QUEUED");
+        }
+        assert_eq!(client.line("KONTIKI.ONCE token EXEC"), "*4 :0 :1 +OK :2");
+    }
 }
