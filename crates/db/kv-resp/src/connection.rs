@@ -17,7 +17,6 @@ mod cold;
 mod database;
 mod dump;
 mod exec;
-mod large;
 mod listing;
 mod lock;
 mod mute;
@@ -30,6 +29,7 @@ mod owed;
 mod push;
 mod reads;
 mod redirect;
+mod run;
 pub(super) mod slots;
 mod streamed;
 mod traffic;
@@ -123,6 +123,12 @@ enum Next {
     Close,
 }
 
+/// Why a connection leaves its thread.
+enum Exit {
+    Closed,
+    LargeInput,
+}
+
 /// A client's connection.
 pub(super) struct Connection {
     frontend: Arc<Frontend>,
@@ -169,7 +175,6 @@ pub(super) struct Connection {
     marks: observe::Marks,
     mute: mute::Mute,
     written: written::Written,
-    offload: large::Offload,
 }
 
 impl Connection {
@@ -214,35 +219,22 @@ impl Connection {
             marks: observe::Marks::default(),
             mute: mute::Mute::default(),
             written: written::Written::default(),
-            offload: large::Offload::default(),
         }
     }
 
-    /// Serves until the client disconnects, is closed, or violates the protocol.
-    pub(super) async fn run(mut self) -> io::Result<()> {
-        let served = loop {
-            let served = self.serve().await;
-            if !matches!(self.offload, large::Offload::Wanted) {
-                break served;
-            }
-            let elsewhere = Box::pin(large::process_elsewhere(Box::new(self)));
-            self = *elsewhere.await;
-        };
-        self.stream.close().await;
-        served
-    }
-
-    async fn serve(&mut self) -> io::Result<()> {
+    async fn serve(&mut self, mut first: Option<Next>) -> io::Result<Exit> {
         loop {
-            let Some(next) = large::process(self) else { return Ok(()) };
-            match next {
+            if first.is_none() && has_large_request(self) {
+                return Ok(Exit::LargeInput);
+            }
+            match first.take().unwrap_or_else(|| self.process()) {
                 Next::Read => {
                     if !self.written.is_empty() && self.transaction.is_none() {
                         Box::pin(notices::add_invalidations(self)).await;
                     }
                     self.flush().await?;
                     if self.receive().await? == 0 {
-                        return Ok(());
+                        return Ok(Exit::Closed);
                     }
                 }
                 Next::Flush => {
@@ -268,12 +260,12 @@ impl Connection {
                 Next::Watch => self.watch().await,
                 Next::Block(command, blocking) => {
                     if !Box::pin(self.block(command, *blocking)).await? {
-                        return Ok(());
+                        return Ok(Exit::Closed);
                     }
                 }
                 Next::Lock => {
                     if !self.take_lock().await? {
-                        return Ok(());
+                        return Ok(Exit::Closed);
                     }
                 }
                 Next::Prove => self.confirm_users().await,
@@ -284,8 +276,8 @@ impl Connection {
                     tokio::time::sleep(pause).await;
                     self.took(pause);
                 }
-                Next::Dump => return Box::pin(send_dump(self)).await,
-                Next::Close => return self.flush().await,
+                Next::Dump => return Box::pin(send_dump(self)).await.map(|()| Exit::Closed),
+                Next::Close => return self.flush().await.map(|()| Exit::Closed),
             }
         }
     }
@@ -520,6 +512,13 @@ impl Drop for Connection {
         // Clients that redirect their invalidations here are told with the next one.
         self.client.mailbox.get().inspect(|it| it.close());
     }
+}
+
+/// Whether the input may begin with a large request that is complete.
+#[inline]
+fn has_large_request(connection: &Connection) -> bool {
+    let input = connection.input.get(connection.done..).unwrap_or_default();
+    input.len() > limits::LARGE_INPUT_BYTES && connection.decoder.bytes_missing(input) == 0
 }
 
 /// Runs the queued transaction, and charges its time to `EXEC`.

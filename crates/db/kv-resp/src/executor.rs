@@ -162,16 +162,17 @@ impl Frontend {
         if let Some(reply) = crate::databases::bulk::run_if_large(database, &batch).await? {
             return Ok(vec![reply]);
         }
+        let batch = Arc::new(batch);
         let replies = match Staging(database).copy_if_large(&batch).await {
             Some(replies) => replies,
-            None => database.execute(batch.clone()).await,
+            None => Staging(database).execute_shared(&batch).await,
         };
         let replies = replies.map_err(CommandError::of_execute)?;
         if !matches!(&replies[..], [reply] if needs_executor(database, reply) || is_starved(database, &batch, reply))
         {
             return Ok(replies);
         }
-        let outcome = self.run_optimistically(Work::Commands(batch)).await?;
+        let outcome = self.run_optimistically(Work::Commands(Arc::unwrap_or_clone(batch))).await?;
         Ok(outcome.replies)
     }
 }

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kv_core::limits::BATCH_BYTES_MAX;
 use kv_core::overlay::CONFLICT;
-use kv_core::staging::{StagingLimits, Tail};
+use kv_core::staging::{StagingLimits, Tail, cut};
 use kv_core::{Batch, Command, Compare, Put, Reply, ReplyError, TransactionReply};
 use stdx::GroupId;
 
@@ -29,7 +29,8 @@ use crate::cross_shard::{Coordinator, is_moving, merge, reserved_key};
 struct Origins {
     /// For each group, the position in the branch of every command that it was sent.
     positions: BTreeMap<GroupId, Vec<usize>>,
-    /// For each command, whether its reply is the sum of those of its parts, or else the last.
+    /// For each command, whether its reply is the sum of those of its parts, or else the last
+    /// that is not `Ok`.
     is_sum: Vec<bool>,
 }
 
@@ -105,6 +106,7 @@ async fn attempt<C: Coordinator>(
                     merge(&Command::Count, vec![earlier, partial])
                 }
                 Some(error @ Reply::Error(_)) => error,
+                Some(earlier) if partial == Reply::Ok => earlier,
                 _ => partial,
             });
         }
@@ -161,7 +163,7 @@ async fn push_all<C: Coordinator>(
             }
             continue;
         }
-        let pieces = by_key(command);
+        let pieces = divide(command, session.limits.chunk_bytes);
         for piece in pieces.as_deref().unwrap_or_else(|| core::slice::from_ref(command)) {
             for group in session.groups_of(piece) {
                 origins.positions.entry(group).or_default().push(origins.is_sum.len());
@@ -180,8 +182,8 @@ fn branch<'c, 'a>(command: &'c Command<'a>, succeeded: bool) -> &'c [Command<'a>
     }
 }
 
-/// One command for each key, if that has the same effect.
-fn by_key<'a>(command: &Command<'a>) -> Option<Vec<Command<'a>>> {
+/// One command for each key or piece of a large string, if that has the same effect.
+fn divide<'a>(command: &Command<'a>, piece_bytes: usize) -> Option<Vec<Command<'a>>> {
     if !footprint::is_divisible(command) {
         return None;
     }
@@ -191,8 +193,9 @@ fn by_key<'a>(command: &Command<'a>) -> Option<Vec<Command<'a>>> {
         (_, Some(key)) => vec![delete(key)],
         (Command::Delete { keys }, _) => keys.iter().copied().map(delete).collect(),
         (Command::MultiPut { pairs, .. }, _) => {
-            pairs.iter().map(|&(key, value)| Command::Put(Put::new(key, value))).collect()
+            let puts = pairs.iter().map(|&(key, value)| Command::Put(Put::new(key, value)));
+            puts.flat_map(|put| cut(put, piece_bytes)).collect()
         }
-        _ => return None,
+        _ => cut(command.clone(), piece_bytes).collect(),
     })
 }

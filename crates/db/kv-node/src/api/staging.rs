@@ -1,6 +1,7 @@
 //! Changes that exceed a log entry: see [`kv_core::staging`].
 
 use core::time::Duration;
+use std::sync::Arc;
 
 use group_core::Outcome;
 use kv_core::staging::{StagingLimits, Tail};
@@ -146,8 +147,20 @@ impl<'a> Staging<'a> {
         self.coordinate(bytes, async move { Staging(&database).commit(None, &head, &*tail).await })
     }
 
-    pub(super) fn execute(self, batch: Batch) -> Boxed<'a, Outcome> {
-        let database = self.0.clone();
+    /// As [`Database::execute`] for a caller that keeps the batch. A large one is not copied.
+    ///
+    /// # Errors
+    ///
+    /// Likewise.
+    pub async fn execute_shared(self, batch: &Arc<Batch>) -> Outcome {
+        match self.is_needed_by(batch) {
+            true => self.execute(Arc::clone(batch)).await,
+            false => self.0.execute(Batch::clone(batch)).await,
+        }
+    }
+
+    pub(super) fn execute(self, batch: impl Into<Arc<Batch>>) -> Boxed<'a, Outcome> {
+        let (database, batch): (_, Arc<Batch>) = (self.0.clone(), batch.into());
         self.coordinate(batch.bytes().len(), async move {
             let work = Box::pin(route(&database.router, &batch, Order::PerKey));
             until_stopped(&database, work).await

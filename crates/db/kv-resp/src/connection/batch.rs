@@ -267,14 +267,14 @@ impl Connection {
                     matches!(self.pending.get(*position..), Some([Pending::Reply(..)]))
                         && replies.last() == Some(&Reply::Error(ReplyError::AnswerTooLarge))
                 });
-                self.answer(&replies, repeated.map(|(_, request)| request));
+                self.answer(&replies, repeated.as_ref().map(|(_, request)| request));
             }
             Err(error) => self.answer_failure(&error).await,
         }
     }
 
     /// `repeated` locates the request of the last write, if the executor must run it again.
-    fn answer(&mut self, replies: &[Reply], repeated: Option<Range<usize>>) {
+    fn answer(&mut self, replies: &[Reply], repeated: Option<&Range<usize>>) {
         let stats = self.frontend.stats.thread(self.thread);
         let mut decoder = Decoder::new(limits::REQUEST);
         let mut out = Encoder::new(&mut self.output, self.protocol);
@@ -290,7 +290,7 @@ impl Connection {
                 Pending::Error(error) => out.error(error.text()),
                 Pending::Reply(..)
                     if Some(position) == last_write
-                        && let Some(at) = &repeated =>
+                        && let Some(at) = repeated =>
                 {
                     self.owed.push(Owed::Write(Bytes::copy_from_slice(&self.input[at.clone()])));
                 }

@@ -22,6 +22,7 @@ use resp::{Encoder, Request};
 
 use super::batch::placement;
 use super::once::KeptTerms;
+use super::overflow::Forecast;
 use super::owed::Owed;
 use super::reads::Applied;
 use super::transaction::{NOT_IN_TRANSACTION, Queue, for_each_in};
@@ -60,6 +61,7 @@ struct Plan {
     database_changes: usize,
     /// It contains a script, so the executor must run all of it.
     has_script: bool,
+    forecast: Forecast,
 }
 
 /// The requests of a large transaction that are encoded again while they are staged.
@@ -151,6 +153,13 @@ impl Plan {
         Ok(reply.or_else(|| is_refused.then_some(Reply::Error(ReplyError::AcrossGroups))))
     }
 
+    /// Whether only the executor can return its replies. Those of plain reads are streamed.
+    async fn overflows(&self, database: &Database, terms: &KeptTerms) -> bool {
+        terms.is_empty()
+            && !self.parts.iter().all(|part| matches!(part, Part::Read(..)))
+            && self.forecast.overflows(database).await
+    }
+
     /// Registers it if it `is_plain`: the executor knows neither of tokens nor of `NOLOOP`.
     fn contend<'f>(
         &self,
@@ -171,12 +180,16 @@ impl Plan {
             Handler::Write(write) => {
                 self.writes = true;
                 self.database_changes += usize::from(databases::is_changed_by(command.spec));
-                Part::Write(command, write(request, &mut self.commands)?)
+                let at = self.commands.bytes().len();
+                let shape = write(request, &mut self.commands)?;
+                self.forecast.add_write(command.spec, request, &self.commands.bytes()[at..]);
+                Part::Write(command, shape)
             }
             Handler::Read(read) => {
                 let placement = placement(frontend.handle.database(), command.spec);
                 let reads = read.commands(command.spec, request, placement)?;
                 reads.iter().for_each(|read| self.commands.push(read));
+                reads.iter().for_each(|read| self.forecast.add_read(read));
                 Part::Read(command, read, reads.len())
             }
             Handler::Listing(parse) => {
@@ -184,6 +197,7 @@ impl Plan {
                 let walk = walk(&listing, Method::OneRead);
                 let read = walk.next_read().ok_or(CommandError::NO_REPLY)?;
                 self.commands.push(&read);
+                self.forecast.needs_log = true;
                 if !read.is_count() {
                     self.listing = Some(command.spec.name);
                 }
@@ -224,7 +238,10 @@ impl Connection {
             compute(database, queue, move || Plan::of(&shared.0, selected, &shared.1)).await;
         let contender =
             plan.contend(&frontend, watched, terms.is_empty() && !self.mode.is_tracking);
-        if plan.has_script || contender.as_ref().is_some_and(|it| it.is_contended) {
+        if plan.has_script
+            || plan.overflows(database, terms).await
+            || contender.as_ref().is_some_and(|it| it.is_contended)
+        {
             if !terms.is_empty() {
                 let text = "EXECABORT Transaction discarded: a script cannot have a token";
                 return Err(CommandError::fixed(text));

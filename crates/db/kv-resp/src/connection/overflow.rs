@@ -3,21 +3,61 @@
 //! A single write is refused without effect, so it only has to be the last of its batch to run
 //! again. A transaction would keep its effects, so it must not be proposed at all.
 
-use kv_commands::{Handler, Placement, Spec};
+use kv_commands::Spec;
 use kv_core::limits::{ANSWER_BYTES_MAX, BATCH_COMMANDS_MAX};
 use kv_core::{Batch, Command, Kind};
 use kv_node::api::{Database, Feature, Freshness};
 use resp::Request;
 
-use super::check;
-use super::transaction::Queue;
-use crate::session::Frontend;
-
 /// Half the limit, because the estimate comes from an earlier state.
 const ESTIMATE_MAX: usize = ANSWER_BYTES_MAX / 2;
 
-/// A transaction may return what it has written itself, so larger requests count as replies.
-const UNCOUNTED_REQUEST_BYTES_MAX: usize = 1 << 20;
+/// A transaction may return what it has written itself, so larger writes count as replies.
+const UNCOUNTED_WRITE_BYTES_MAX: usize = 1 << 20;
+
+/// What decides the size of a transaction's replies.
+#[derive(Default)]
+pub(super) struct Forecast {
+    /// The first commands that return stored values.
+    returning: Batch,
+    written_bytes: usize,
+    /// It has a command that the executor cannot run atomically.
+    pub(super) needs_log: bool,
+}
+
+impl Forecast {
+    pub(super) fn add_read(&mut self, command: &Command<'_>) {
+        if self.returning.len() < BATCH_COMMANDS_MAX {
+            self.returning.push(command);
+        }
+    }
+
+    pub(super) fn add_write(&mut self, spec: &Spec, request: &Request<'_>, encoded: &[u8]) {
+        if encoded.len() > UNCOUNTED_WRITE_BYTES_MAX {
+            self.written_bytes += encoded.len();
+        }
+        let fetches = spec.fetches(request);
+        if (fetches || spec.op.is_none())
+            && let Ok(command) = Command::decode(&mut &*encoded)
+        {
+            match command.first_key() {
+                None => self.needs_log = true,
+                Some(_) if !fetches => {}
+                Some(key) if spec.op.is_none() => self.add_read(&Command::Get { key }),
+                Some(_) => self.add_read(&command),
+            }
+        }
+    }
+
+    /// Whether the executor should run the transaction.
+    pub(super) async fn overflows(&self, database: &Database) -> bool {
+        !self.returning.is_empty()
+            && !self.needs_log
+            && database.supports(Feature::Level11)
+            && (self.written_bytes > ESTIMATE_MAX
+                || Box::pin(is_likely(database, &self.returning)).await)
+    }
+}
 
 /// Whether a write may return more than one element or record.
 #[inline]
@@ -40,34 +80,4 @@ pub(super) fn candidate(database: &Database, encoded: &[u8]) -> Option<Batch> {
 
 pub(super) async fn is_likely(database: &Database, commands: &Batch) -> bool {
     database.reads(Freshness::Any).may_return_more(commands, ESTIMATE_MAX).await
-}
-
-/// The same for a transaction that the executor can run. `commands` are all of its own.
-pub(super) async fn is_likely_in(frontend: &Frontend, queue: &Queue, commands: &Batch) -> bool {
-    let database = frontend.handle.database();
-    if commands.len() > BATCH_COMMANDS_MAX || !database.supports(Feature::Level11) {
-        return false;
-    }
-    let (mut returning, mut written) = (Batch::new(), 0);
-    queue.for_each(|request| {
-        if request.consumed() > UNCOUNTED_REQUEST_BYTES_MAX {
-            written += request.consumed();
-        }
-        // An invalid request returns no value.
-        match check(frontend, request).map(|it| (it.spec, it.spec.handler)) {
-            Ok((spec, Handler::Read(read))) => {
-                let reads = read.commands(spec, request, Placement::AtData);
-                reads.iter().flatten().for_each(|it| returning.push(it));
-            }
-            Ok((spec, Handler::Write(write)))
-                if spec.fetches(request) && written <= ESTIMATE_MAX =>
-            {
-                drop(write(request, &mut returning));
-            }
-            _ => {}
-        }
-    });
-    let needs_log = |it: Command<'_>| it.is_keyspace_wide() || it.first_key().is_none();
-    (written > ESTIMATE_MAX || is_likely(database, &returning).await)
-        && !commands.each_except_calls().any(needs_log)
 }

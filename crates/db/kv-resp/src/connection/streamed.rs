@@ -135,7 +135,7 @@ async fn execute(connection: &mut Connection, request: Bytes) -> Result<(), Fail
     if !connection.frontend.handle.database().supports(Feature::Level11) {
         return Err(Failure::Read(CommandError::ANSWER_TOO_LARGE));
     }
-    let work = Work::Transaction(connection.caller(), request, Vec::new());
+    let work = Work::Transaction(connection.caller(), vec![request], Vec::new());
     let mut outcome = connection.frontend.run_optimistically(work).await.map_err(Failure::Read)?;
     let reply = outcome.encoded.pop().flatten().ok_or(Failure::Read(CommandError::NO_REPLY))?;
     connection.output.unsplit(reply);

@@ -154,7 +154,7 @@ impl Connection {
             let bytes = self.backlog.take(&mut self.input);
             return self.note_input(bytes).await;
         }
-        super::large::reserve(&mut self.input, ahead);
+        reserve(&mut self.input, ahead);
         let room = self.input.capacity() - self.input.len();
         let Self { stream, input, client, .. } = &mut *self;
         let mut read = pin!(stream.read_buf(input));
@@ -206,4 +206,14 @@ impl Connection {
         self.flush().await?;
         Ok(0)
     }
+}
+
+/// Makes room for the next read. A large input gets room for any request at once, which takes only
+/// address space. Doubling would copy hundreds of megabytes.
+#[inline]
+fn reserve(input: &mut BytesMut, bytes: usize) {
+    if input.len() > limits::LARGE_INPUT_BYTES && input.capacity() - input.len() < bytes {
+        input.reserve(limits::REQUEST.request_bytes_max);
+    }
+    input.reserve(bytes);
 }

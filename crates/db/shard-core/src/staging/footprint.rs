@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BytesMut;
+use kv_core::limits::VALUE_BYTES_MAX;
 use kv_core::staging::{COMMAND_BYTES_MAX, Tail};
-use kv_core::{Command, SlotSet, hash_slot};
+use kv_core::{Command, SlotSet, StringCommand, hash_slot};
 use stdx::GroupId;
 
 use crate::configuration::{Configuration, HOME};
@@ -103,11 +104,14 @@ impl Footprint {
     }
 }
 
-/// Whether a command has several keys, and treats each independently.
-pub(super) const fn is_divisible(command: &Command<'_>) -> bool {
+/// Whether a command has several keys, and treats each independently, or writes a large string.
+pub(super) fn is_divisible(command: &Command<'_>) -> bool {
     match command {
         Command::Delete { keys } => keys.len() > 1,
-        Command::MultiPut { pairs, only_if_none_exists: false } => pairs.len() > 1,
+        Command::MultiPut { pairs, only_if_none_exists: false } => {
+            pairs.len() > 1 || pairs.iter().any(|(_, value)| value.len() > VALUE_BYTES_MAX)
+        }
+        Command::String(StringCommand::PutLarge(_) | StringCommand::WriteLarge { .. }) => true,
         _ => false,
     }
 }

@@ -66,7 +66,7 @@ impl<'a> Terms<'a> {
 
 pub(super) struct Session<'a, C> {
     coordinator: &'a C,
-    limits: StagingLimits,
+    pub(super) limits: StagingLimits,
     terms: Terms<'a>,
     pub(super) id: Vec<u8>,
     /// The configuration, and the number of earlier attempts, that place the keys.

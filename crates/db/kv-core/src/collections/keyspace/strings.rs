@@ -160,7 +160,7 @@ pub(crate) fn fill(keyspace: &mut Keyspace<'_>, key: &[u8], bytes: &[u8]) -> Don
     let next = number(&at) + bytes.len();
     match next.cmp(&number(&end)) {
         Ordering::Less => {
-            keyspace.set_header(string, [length, encode(next), end].as_flattened())?
+            keyspace.set_header(string, [length, encode(next), end].as_flattened())?;
         }
         Ordering::Equal => keyspace.set_header(string, &length)?,
         Ordering::Greater => return Err(TOO_LARGE),

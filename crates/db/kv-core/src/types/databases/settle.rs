@@ -3,7 +3,7 @@
 use super::DatabaseCommand;
 use crate::collections::{alarm_key, is_alarm};
 use crate::command::Command;
-use crate::database::{DATABASES, Qualified, split};
+use crate::database::{DATABASES, Qualified};
 use crate::execution::Execution;
 use crate::limits::KEY_BYTES_MAX;
 use crate::remap::{LAYERS_MAX, Remap};
