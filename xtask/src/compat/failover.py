@@ -1,0 +1,176 @@
+"""Kills the node that Redis's client libraries use, and measures when their writes resume.
+
+Each program in `failover_clients` takes a kind of client, a CA file or "", and the nodes' ports.
+It increments the key $KEY ten times a second, and prints `ok` for each success. The exit code is 1
+if a client's writes pause for more than five seconds.
+
+It needs redis-py and valkey-glide in this Python, ioredis and redis in NODE_PATH, and Debian's
+ruby-redis, php-cli and php-redis.
+"""
+
+import argparse
+import contextlib
+import itertools
+import os
+import select
+import socket
+import ssl
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from balancer import balancer
+from harness import HERE, Process, free_ports, stop
+
+PAUSE_SECONDS_MAX = 5
+START_SECONDS = 120
+OBSERVED_SECONDS = 15
+
+PYTHON = [sys.executable, str(HERE / "failover_clients/client.py")]
+NODE = ["node", str(HERE / "failover_clients/client.js")]
+RUBY = ["ruby", str(HERE / "failover_clients/client.rb")]
+PHP = ["php", str(HERE / "failover_clients/client.php")]
+
+CLIENTS = {
+    "redis-py sentinel": PYTHON,
+    "redis-py cluster": PYTHON,
+    "glide cluster": PYTHON,
+    "ioredis sentinel": NODE,
+    "ioredis cluster": NODE,
+    "node-redis sentinel": NODE,
+    "node-redis cluster with refresh": NODE,
+    "redis-rb sentinel": RUBY,
+    "redis-rb cluster": RUBY,
+    "phpredis cluster recreated": PHP,
+}
+
+# These keep dialling the dead node, so they need an address that all nodes share.
+REDIALLING = {"node-redis cluster": NODE, "phpredis cluster": PHP}
+
+
+def spawn(stack: contextlib.ExitStack, command: list[str], log: Path) -> Process:
+    with open(log, "wb") as errors:
+        process = subprocess.Popen(
+            command,
+            env=os.environ | {"KEY": log.stem},
+            stdout=subprocess.PIPE,
+            stderr=errors,
+            start_new_session=True,
+        )
+    stack.callback(stop, process)
+    return process
+
+
+def leader(ports: list[int], ca: str) -> int:
+    """Waits for a leader, and returns its position."""
+    deadline = time.monotonic() + START_SECONDS
+    while time.monotonic() < deadline:
+        for nth, port in enumerate(ports):
+            with contextlib.suppress(OSError):
+                connection = socket.create_connection(("127.0.0.1", port), START_SECONDS)
+                if ca:
+                    context = ssl.create_default_context(cafile=ca)
+                    connection = context.wrap_socket(connection, server_hostname="127.0.0.1")
+                with connection:
+                    connection.sendall(b"SET ready 1\r\nINFO kontiki\r\nQUIT\r\n")
+                    if b"raft_role:leader" in connection.makefile("rb").read():
+                        return nth
+        time.sleep(0.2)
+    raise RuntimeError("the cluster has no leader")
+
+
+def pauses(clients: dict[str, Process], kill: Callable[[], None]) -> dict[str, float]:
+    """Calls `kill` once all clients write, and returns the longest pause of each after that."""
+    names = {it.stdout.fileno(): name for name, it in clients.items() if it.stdout}
+    writes: dict[str, list[float]] = {name: [] for name in clients}
+
+    def observe(seconds: float, is_done: Callable[[], bool]) -> None:
+        deadline = time.monotonic() + seconds
+        while not is_done() and time.monotonic() < deadline:
+            for pipe in select.select(list(names), [], [], 0.1)[0]:
+                if not (output := os.read(pipe, 4096)):
+                    del names[pipe]
+                elif b"ok" in output.splitlines():
+                    writes[names[pipe]].append(time.monotonic())
+
+    observe(START_SECONDS, lambda: all(writes[name] for name in names.values()))
+    kill()
+    writes.update({name: [time.monotonic()] for name in clients})
+    observe(OBSERVED_SECONDS, lambda: False)
+    return {
+        name: max(end - start for start, end in itertools.pairwise([*times, time.monotonic()]))
+        for name, times in writes.items()
+    }
+
+
+def run(options: argparse.Namespace, stack: contextlib.ExitStack) -> dict[str, float]:
+    directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+    binary, first, ca, tls = os.path.abspath(options.binary), free_ports(9), "", []
+    if options.tls:
+        for words in (["init"], ["node", "localhost", "127.0.0.1"]):
+            subprocess.run([binary, "cert", *words], cwd=directory, check=True, capture_output=True)
+        ca, tls = f"{directory}/localhost/ca.crt", [f"--tls-dir={directory}/localhost"]
+    ports = [first, first + 1, first + 2]
+    public, backends = list(ports), list(ports)
+    mappings = [stack.enter_context(contextlib.ExitStack()) for _ in ports]
+    if options.addresses == "mapped":
+        public = [mappings[nth].enter_context(balancer([port])) for nth, port in enumerate(ports)]
+    elif options.addresses == "shared":
+        public = [stack.enter_context(balancer(backends))] * len(ports)
+    peers = ",".join(f"{nth + 1}=127.0.0.1:{port + 3}" for nth, port in enumerate(ports))
+    nodes = []
+    for nth, port in enumerate(ports):
+        command = [binary, "serve", f"--node-id={nth + 1}", f"--peers={peers}", *tls]
+        command += [f"--data-dir={directory}/{nth}", f"--resp-listen=127.0.0.1:{port}"]
+        command += [f"--grpc-listen=127.0.0.1:{port + 3}", f"--http-listen=127.0.0.1:{port + 6}"]
+        if public != ports:
+            command.append(f"--resp-advertise=127.0.0.1:{public[nth]}")
+        nodes.append(spawn(stack, command, options.logs / f"node {nth + 1}.log"))
+    leader(ports, ca)
+    for group in range(2, options.groups + 1):
+        join = [binary, "shard", "join", str(group), "--nodes=1,2,3", *tls]
+        subprocess.run([*join, f"--endpoint=127.0.0.1:{first + 3}"], check=True)
+    victim = leader(ports, ca)
+    backends.insert(0, backends.pop(victim))
+    seeds = [str(port) for port in dict.fromkeys([public[victim], *public])]
+    programs = CLIENTS | (REDIALLING if options.addresses == "shared" else {})
+    clients = {
+        name: spawn(stack, [*program, name, ca, *seeds], options.logs / f"{name}.log")
+        for name, program in programs.items()
+    }
+
+    def kill() -> None:
+        if leader(ports, ca) != victim:
+            raise RuntimeError("the leader changed before it was killed")
+        mappings[victim].close()
+        nodes[victim].kill()
+
+    return pauses(clients, kill)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--binary", required=True)
+    parser.add_argument("--groups", type=int, default=1)
+    parser.add_argument("--tls", action="store_true")
+    parser.add_argument(
+        "--addresses",
+        choices=["direct", "mapped", "shared"],
+        default="direct",
+        help="the nodes' own ports, a port mapping for each, or one load balancer",
+    )
+    parser.add_argument("--logs", type=Path, default=Path("target/failover"))
+    options = parser.parse_args()
+    options.logs.mkdir(parents=True, exist_ok=True)
+    with contextlib.ExitStack() as stack:
+        measured = run(options, stack)
+    for name, seconds in measured.items():
+        print(f"{name}: {seconds:.1f} s")
+    return int(max(measured.values()) > PAUSE_SECONDS_MAX)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
