@@ -8,6 +8,7 @@ mod access;
 use core::time::Duration;
 
 pub use self::access::{AccessTable, Usage, hash_key};
+use crate::machine::StateMachine;
 use crate::system::{MAXMEMORY, SystemRecords};
 
 /// The bytes that a key counts for besides its name and value.
@@ -162,6 +163,16 @@ impl Pressure {
             _ => Self::Admit,
         }
     }
+}
+
+/// The size of a group that counts towards the limit, from its stored bytes and served keys.
+#[must_use]
+pub fn counted_bytes(machine: &StateMachine, stored_bytes: u64, keys: u64) -> u64 {
+    // A large flush or staged change holds records that are about to go, and must evict nothing.
+    // So does a migration: two groups store its records, and bytes are not counted by slot.
+    let is_in_flux =
+        machine.remap().is_some() || machine.is_staging() || !machine.shifts().is_empty();
+    keys * RECORD_BYTES + if is_in_flux { 0 } else { stored_bytes }
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Drives [`kv_core::eviction`]. Nothing here runs unless `maxmemory` is set.
+//! Drives [`shard_core::eviction`]. Nothing here runs unless `maxmemory` is set.
 //!
 //! The leader of the home group asks all leaders for their groups' [`sizes`], and tells every node
 //! whether to admit writes ([`state`]). Above the limit it samples keys, ranks them by the accesses

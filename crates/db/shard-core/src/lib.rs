@@ -24,6 +24,8 @@ mod compat;
 mod configuration;
 mod cross_shard;
 mod error;
+#[doc(hidden)]
+pub mod eviction;
 mod flow;
 mod join;
 mod known;

@@ -6,23 +6,12 @@
 
 use engine::{Engine, EngineError, ReadView, cursor_of_slot};
 use kv_core::SLOT_COUNT;
-use kv_core::eviction::RECORD_BYTES;
+use kv_core::eviction::counted_bytes;
 use kv_core::slot::CURSOR_ORDER_BITS;
+use shard_core::eviction::{CURSORS, GroupSize};
 use stdx::{GroupId, Prng};
 
 use crate::node::shared::Shared;
-
-pub(super) const CURSORS: usize = 8;
-
-/// One group's part of a report.
-pub(super) struct GroupSize {
-    pub(super) group: GroupId,
-    pub(super) applied: u64,
-    pub(super) bytes: u64,
-    pub(super) keys: u64,
-    pub(super) expiring: u64,
-    pub(super) cursors: [u64; CURSORS],
-}
 
 /// Reports the groups that a node leads. The cursors are for scans of `step` keys; 0 asks for none.
 pub(crate) fn report(node: &Shared, step: u64) -> Vec<u64> {
@@ -49,17 +38,11 @@ pub(super) fn parse(numbers: &[u64]) -> impl Iterator<Item = GroupSize> {
 
 fn measure(group: GroupId, engine: &dyn Engine, step: u64) -> Result<GroupSize, EngineError> {
     let view = engine.view();
-    // A large flush or staged change holds records that are about to go, and must evict nothing.
-    // So does a migration: two groups store its records, and bytes are not counted by slot.
-    let machine = view.machine();
-    let is_in_flux =
-        machine.remap().is_some() || machine.is_staging() || !machine.shifts().is_empty();
-    let data_bytes = if is_in_flux { 0 } else { view.user_bytes() };
     let [keys, expiring] = view.database_sizes()?.map(|counts| counts.iter().sum::<u64>());
     Ok(GroupSize {
         group,
         applied: view.applied().get(),
-        bytes: data_bytes + keys * RECORD_BYTES,
+        bytes: counted_bytes(view.machine(), view.user_bytes(), keys),
         keys,
         expiring,
         cursors: if step == 0 { [0; CURSORS] } else { random_cursors(&view, step)? },

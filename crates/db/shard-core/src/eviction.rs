@@ -1,0 +1,311 @@
+//! Keeps the data of all groups within `maxmemory`: measures it, samples keys, and deletes the
+//! coldest through the log. Only the leader of the home group acts.
+
+use core::cmp::Reverse;
+use core::time::Duration;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use kv_core::collections::{Call, Op};
+use kv_core::eviction::{Limit, Pressure, SAMPLES_PER_VICTIM, Usage, hash_key};
+use kv_core::{Batch, Command, Compare, Meta, Operand, Relation, Reply, Transaction};
+use stdx::{GroupId, Instant, Prng};
+
+/// The places at which one report lets a group be sampled.
+pub const CURSORS: usize = 8;
+
+/// The pause between measurements while the size changes.
+const BUSY_PERIOD: Duration = Duration::from_millis(10);
+/// The pause otherwise, and after an error.
+pub const IDLE_PERIOD: Duration = Duration::from_millis(100);
+
+/// The keys that one round ranks.
+const SAMPLE_KEYS_MIN: u64 = 256;
+const SAMPLE_KEYS_MAX: u64 = 8_192;
+
+/// The bytes of keys of one scan, and of one sample, so that the commands on them fit a batch.
+const SAMPLE_BYTES_AIM: usize = 2 << 20;
+
+/// How often a round asks for more cursors if few keys are eligible.
+const SAMPLE_ATTEMPTS_MAX: usize = 8;
+
+/// A collection of this size has enough pages that the next round waits until they are freed.
+const PAGED_BYTES_MIN: u64 = 16 << 10;
+const FREEING_PERIODS_MAX: usize = 100;
+
+/// A leader's report of its group.
+#[derive(Clone, Copy, Debug)]
+pub struct GroupSize {
+    /// The group.
+    pub group: GroupId,
+    /// The index of the last applied entry.
+    pub applied: u64,
+    /// See [`kv_core::eviction::counted_bytes`].
+    pub bytes: u64,
+    /// The keys that it serves.
+    pub keys: u64,
+    /// Those of them that have a deadline.
+    pub expiring: u64,
+    /// Random starts for [`EvictionHost::scan`].
+    pub cursors: [u64; CURSORS],
+}
+
+/// The node on which an [`Evictor`] runs.
+pub trait EvictionHost: Send + Sync {
+    /// Why a request failed. A write may still take effect.
+    type Error: Send;
+
+    /// The monotonic time.
+    fn now(&self) -> Instant;
+
+    /// Waits.
+    fn sleep(&self, pause: Duration) -> impl Future<Output = ()> + Send;
+
+    /// Whether this node leads the home group, as far as it knows.
+    fn is_leading(&self) -> bool;
+
+    /// Reads the settings linearizably.
+    fn limit(&self) -> impl Future<Output = Result<Limit, Self::Error>> + Send;
+
+    /// The reports of the leaders that respond, with cursors for scans of `step` keys.
+    fn sizes(&self, step: u64) -> impl Future<Output = Vec<GroupSize>> + Send;
+
+    /// The accesses to each hashed key, at all nodes that respond.
+    fn usage(&self, hashes: Vec<u64>) -> impl Future<Output = Vec<Usage>> + Send;
+
+    /// Tells all nodes what happens to writes under these settings.
+    fn announce(&self, limit: Limit, pressure: Pressure, used_bytes: u64);
+
+    /// Counts evicted keys.
+    fn evicted(&self, count: u64);
+
+    /// About `count` keys of a group.
+    fn scan(
+        &self,
+        group: GroupId,
+        cursor: u64,
+        count: u64,
+    ) -> impl Future<Output = Result<Vec<Bytes>, Self::Error>> + Send;
+
+    /// Runs reads in one group, without retries.
+    fn ask(
+        &self,
+        group: GroupId,
+        reads: Batch,
+    ) -> impl Future<Output = Result<Vec<Reply>, Self::Error>> + Send;
+
+    /// Runs commands wherever their keys are.
+    fn run(&self, batch: Batch) -> impl Future<Output = Result<Vec<Reply>, Self::Error>> + Send;
+}
+
+/// A key that the policy may evict.
+struct Candidate {
+    key: Bytes,
+    meta: Meta,
+    expiry_date_ms: u64,
+    usage: Usage,
+}
+
+/// One node's eviction under one version of the settings.
+#[derive(Debug)]
+pub struct Evictor<H> {
+    host: H,
+    limit: Limit,
+    prng: Prng,
+    used_bytes: u64,
+    /// When a key was last evicted, or none had to be.
+    progressed: Instant,
+}
+
+impl<H: EvictionHost> Evictor<H> {
+    /// An evictor that has measured nothing yet.
+    pub fn new(host: H, limit: Limit, seed: u64) -> Self {
+        Self { progressed: host.now(), host, limit, prng: Prng::from_seed(seed), used_bytes: 0 }
+    }
+
+    /// Measures, decides on writes, and evicts once. Returns the pause before the next round.
+    ///
+    /// # Errors
+    ///
+    /// When a request fails. The next round starts over.
+    pub async fn round(&mut self) -> Result<Option<Duration>, H::Error> {
+        if !self.host.is_leading() {
+            self.progressed = self.host.now();
+            return Ok(Some(IDLE_PERIOD));
+        }
+        let (before, groups) = (self.used_bytes, self.measure(0).await);
+        let eligible = groups.iter().map(|it| self.eligible(it)).sum();
+        let stalled = self.host.now().since(self.progressed);
+        let pressure = self.limit.pressure(self.used_bytes, eligible, stalled);
+        self.host.announce(self.limit, pressure, self.used_bytes);
+        let excess = self.limit.excess(self.used_bytes);
+        if excess == 0 || eligible == 0 {
+            self.progressed = self.host.now();
+            return Ok(Some(if before == self.used_bytes { IDLE_PERIOD } else { BUSY_PERIOD }));
+        }
+        let key_bytes = self.used_bytes / groups.iter().map(|it| it.keys).sum::<u64>().max(1);
+        let wanted = 2 * SAMPLES_PER_VICTIM as u64 * (excess / key_bytes.max(1));
+        let count = self.evict(wanted.clamp(SAMPLE_KEYS_MIN, SAMPLE_KEYS_MAX), eligible).await?;
+        if count > 0 {
+            self.host.evicted(count);
+            self.progressed = self.host.now();
+        }
+        // A small excess may grow for a moment, so that more victims share a sample.
+        Ok((count == 0 || wanted < SAMPLE_KEYS_MIN).then_some(BUSY_PERIOD))
+    }
+
+    fn eligible(&self, size: &GroupSize) -> u64 {
+        self.limit.policy.eligible(size.keys, size.expiring)
+    }
+
+    /// Updates the size of the data. A group without a leader is missing, so less is evicted.
+    async fn measure(&mut self, step: u64) -> Vec<GroupSize> {
+        let mut groups = self.host.sizes(step).await;
+        // A deposed leader may not know it yet.
+        groups.sort_by_key(|it| (it.group, Reverse(it.applied)));
+        groups.dedup_by_key(|it| it.group);
+        self.used_bytes = groups.iter().map(|it| it.bytes).sum();
+        groups
+    }
+
+    /// Evicts the coldest keys of one sample, and returns their number.
+    async fn evict(&mut self, wanted: u64, eligible: u64) -> Result<u64, H::Error> {
+        // Short scans would find most of a small keyspace many times before they found all of it.
+        let step = if eligible <= 2 * wanted { SAMPLE_KEYS_MAX } else { wanted / CURSORS as u64 };
+        let mut victims = self.sample(step, wanted.min(eligible)).await?;
+        if victims.is_empty() {
+            return Ok(0);
+        }
+        if self.limit.needs_usage() {
+            let hashes = victims.iter().map(|it| hash_key(&it.key)).collect();
+            let usages = self.host.usage(hashes).await;
+            for (victim, usage) in victims.iter_mut().zip(usages) {
+                victim.usage = usage;
+            }
+        }
+        self.prng.shuffle(&mut victims);
+        victims.sort_by_key(|it| Reverse(self.limit.policy.rank(it.usage, it.expiry_date_ms)));
+        victims.truncate(victims.len().div_ceil(SAMPLES_PER_VICTIM));
+        let (deletions, paged) = self.plan(&victims).await?;
+        // The policy may have changed, at another leader too.
+        let is_current = self.host.limit().await? == self.limit;
+        if deletions.is_empty() || !is_current || !self.host.is_leading() {
+            return Ok(0);
+        }
+        let replies = self.host.run(deletions).await?;
+        if !paged.is_empty() {
+            self.until_freed(&paged).await?;
+        }
+        let done = replies.iter().filter(|it| matches!(it, Reply::Transaction(it) if it.succeeded));
+        Ok(done.count() as u64)
+    }
+
+    /// Collects about `wanted` eligible keys, by scans of `step` keys at random places.
+    async fn sample(&mut self, step: u64, wanted: u64) -> Result<Vec<Candidate>, H::Error> {
+        let (mut sample, mut bytes) = (BTreeMap::new(), 0);
+        'full: for _ in 0..SAMPLE_ATTEMPTS_MAX {
+            let mut groups = self.measure(step).await;
+            groups.retain(|it| self.eligible(it) > 0);
+            for nth in 0..CURSORS {
+                let Some(size) = choose(&groups, &mut self.prng) else { break 'full };
+                let candidates = match self.scan(size.group, size.cursors[nth], step).await {
+                    // A group that fails must not keep the others from evicting.
+                    Err(_) if !sample.is_empty() => break 'full,
+                    scanned => scanned?,
+                };
+                for candidate in candidates {
+                    bytes += candidate.key.len();
+                    sample.insert(candidate.key.clone(), candidate);
+                }
+                if sample.len() as u64 >= wanted || bytes >= SAMPLE_BYTES_AIM {
+                    break 'full;
+                }
+            }
+        }
+        Ok(sample.into_values().collect())
+    }
+
+    /// The eligible keys of one step of `SCAN`. Keys that are migrating or locked are skipped.
+    async fn scan(
+        &self,
+        group: GroupId,
+        cursor: u64,
+        count: u64,
+    ) -> Result<Vec<Candidate>, H::Error> {
+        let (keys, mut reads) = (self.host.scan(group, cursor, count).await?, Batch::new());
+        for key in &keys {
+            if reads.bytes().len() < SAMPLE_BYTES_AIM && (reads.len() as u64) < SAMPLE_KEYS_MAX {
+                reads.push(&Command::Look { key, with_value: false });
+            }
+        }
+        if reads.is_empty() {
+            return Ok(Vec::new());
+        }
+        let records = self.host.ask(group, reads).await?;
+        let candidates = keys.into_iter().zip(records).filter_map(|(key, reply)| {
+            let Reply::Seen(seen) = reply else { return None };
+            let meta = seen.record.as_ref()?.0;
+            let expiry_date_ms = seen.time.expiry_date_ms(meta);
+            let is_eligible = self.limit.policy.eligible(1, (meta.expires_ms != 0).into()) == 1;
+            is_eligible.then_some(Candidate { key, meta, expiry_date_ms, usage: Usage::NEVER })
+        });
+        Ok(candidates.collect())
+    }
+
+    /// The deletions of as many victims as free the excess, and those of them that leave pages.
+    async fn plan(&self, victims: &[Candidate]) -> Result<(Batch, Batch), H::Error> {
+        let (mut reads, mut deletions, mut paged) = (Batch::new(), Batch::new(), Batch::new());
+        for victim in victims {
+            let arguments = [&b"usage"[..], &victim.key[..]];
+            reads.push(&Command::Call(Call::new(
+                const { Op::named("memory|usage") },
+                arguments,
+                0,
+            )));
+        }
+        let sizes = self.host.run(reads).await?;
+        let mut excess = self.limit.excess(self.used_bytes);
+        for (victim, size) in victims.iter().zip(sizes) {
+            let (Reply::Integer(bytes), 1..) = (size, excess) else { continue };
+            excess = excess.saturating_sub(bytes.unsigned_abs());
+            // A key that was written since it was sampled stays: it may have lost its deadline.
+            let (key, with) = (&victim.key[..], Operand::Version(victim.meta.version));
+            let deletion = Command::Transaction(Box::new(Transaction {
+                compares: vec![Compare { key, relation: Relation::Equal, with }],
+                then: vec![Command::Call(Call::new(const { Op::named("key.evict") }, [key], 0))],
+                otherwise: Vec::new(),
+            }));
+            deletions.push(&deletion);
+            if victim.meta.kind.is_collection() && bytes.unsigned_abs() >= PAGED_BYTES_MIN {
+                paged.push(&deletion);
+            }
+        }
+        Ok((deletions, paged))
+    }
+
+    /// Waits while the excess shrinks by itself. Later entries free the pages of a deleted
+    /// collection, and no other key must be evicted for those.
+    async fn until_freed(&mut self, deletions: &Batch) -> Result<(), H::Error> {
+        for _ in 0..FREEING_PERIODS_MAX {
+            let before = self.used_bytes;
+            self.host.sleep(BUSY_PERIOD).await;
+            // Versions never repeat, so this only adds an entry to the right groups.
+            self.host.run(deletions.clone()).await?;
+            self.measure(0).await;
+            if self.used_bytes >= before || self.limit.excess(self.used_bytes) == 0 {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A random group, in proportion to its keys.
+fn choose<'g>(groups: &'g [GroupSize], prng: &mut Prng) -> Option<&'g GroupSize> {
+    let rank = prng.below(groups.iter().map(|it| it.keys).sum::<u64>().max(1));
+    let mut end = 0;
+    groups.iter().find(|it| {
+        end += it.keys;
+        rank < end
+    })
+}
