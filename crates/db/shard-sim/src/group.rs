@@ -93,15 +93,20 @@ impl Replica {
         self.applied += 1;
     }
 
-    /// The records that users see, in key order.
-    fn records(&self) -> Vec<(Qualified, Meta, &[u8])> {
-        let stored = self.table.0.iter().filter(|(_, (meta, _))| !meta.kind.is_hidden());
-        let owned = stored.filter_map(|(key, (meta, value))| {
+    /// The unexpired records of users, as they are stored.
+    pub(crate) fn records(&self) -> impl Iterator<Item = (&[u8], Meta, &[u8])> {
+        let all = self.table.0.iter().map(|(key, (meta, value))| (&key[..], *meta, &value[..]));
+        all.filter(|(key, meta, _)| !meta.kind.is_hidden() && !self.machine.hides(key, *meta))
+    }
+
+    /// The same under the keys that users see, in their order.
+    fn visible(&self) -> Vec<(Qualified, Meta, &[u8])> {
+        let owned = self.records().filter_map(|(key, meta, value)| {
             let key = match self.machine.remap() {
-                Some(remap) => remap.owner_of(key, *meta)?,
+                Some(remap) => remap.owner_of(key, meta)?,
                 None => Qualified::from_slice(key),
             };
-            (!self.machine.hides(&key, *meta)).then_some((key, *meta, &value[..]))
+            Some((key, meta, value))
         });
         let mut records: Vec<_> = owned.collect();
         records.sort_by(|a, b| a.0.cmp(&b.0));
@@ -163,7 +168,7 @@ impl View for Replica {
     }
 
     fn page(&self, query: &ListQuery<'_>) -> Result<ListPage, Infallible> {
-        Ok(ListPage::new(query, self.records().iter().map(|it| (&it.0[..], it.1, it.2))))
+        Ok(ListPage::new(query, self.visible().iter().map(|it| (&it.0[..], it.1, it.2))))
     }
 
     fn count_outside(&self, excluded: &SlotSet) -> Result<u64, Infallible> {
@@ -172,7 +177,7 @@ impl View for Replica {
     }
 
     fn matching(&self, filter: &dyn Fn(&[u8]) -> bool) -> Result<Vec<Bytes>, Infallible> {
-        let keys = self.records().into_iter().map(|(key, ..)| key).filter(|key| filter(key));
+        let keys = self.visible().into_iter().map(|(key, ..)| key).filter(|key| filter(key));
         Ok(keys.map(|key| Bytes::copy_from_slice(&key)).collect())
     }
 }

@@ -21,6 +21,7 @@
 //! | `run_backups` | take backups beside transfers and autoscaling, and restore one |
 //! | `run_restore_points` | resolve the state of random instants beside ordinary or staged transfers |
 //! | `run_databases` | flush and swap databases lazily, write large strings, and read all keys at once |
+//! | `run_eviction` | remove and restore deadlines while a `volatile-` policy evicts |
 //! | `run_staged` | stage their transactions, scripts and copies over several entries |
 //! | `run_watches` | watch missing keys, which come and go or stay missing |
 //!
@@ -36,6 +37,7 @@ mod compat;
 mod controls;
 mod coordinator;
 mod databases;
+mod eviction;
 mod group;
 mod keyspace;
 mod leader;
@@ -68,6 +70,8 @@ use stdx::GroupId;
 pub use backups::{run_backups, run_restore_points};
 #[doc(hidden)]
 pub use databases::run_databases;
+#[doc(hidden)]
+pub use eviction::run_eviction;
 pub use group::{REPLICAS, Reach, Server};
 pub use model::RoutingBug;
 pub use queues::{QueueBug, QueueSummary, run_queues};

@@ -6,8 +6,8 @@ use stdx::Instant;
 
 use crate::runs::{TRANSACTION_FAULT_DURATION, bank_settings};
 use crate::{
-    ShardScenario, Summary, run, run_bank, run_keyspace, run_model, run_multi_puts, run_pipelines,
-    run_queues, run_staged, run_watches,
+    ShardScenario, Summary, run, run_bank, run_eviction, run_keyspace, run_model, run_multi_puts,
+    run_pipelines, run_queues, run_staged, run_watches,
 };
 
 /// The property of every violation. The detail names the invariant.
@@ -34,6 +34,7 @@ impl sim::Scenario for Swarm {
             let runs: Result<Vec<_>, _> = runs.chain(others).collect();
             let runs = runs.and_then(|all| crate::backups::run_backups(seed).map(|_| all));
             let runs = runs.and_then(|all| crate::run_databases(seed, None).map(|_| all));
+            let runs = runs.and_then(|all| run_eviction(seed, false).map(|_| all));
             match runs.and_then(|all| run_staged(seed, None).map(|_| all)) {
                 Ok(all) => all.into_iter().for_each(|summary| sum += summary),
                 Err(detail) => failures.push(failure(seed, detail)),

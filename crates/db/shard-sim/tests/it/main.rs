@@ -8,6 +8,7 @@ mod clerks;
 mod commits;
 mod controllers;
 mod databases;
+mod eviction;
 mod failures;
 mod groups;
 mod model;
