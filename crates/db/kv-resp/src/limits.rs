@@ -75,6 +75,9 @@ pub(super) const PREFETCH_BYTES_MIN: usize = 64;
 /// The most consecutive reads that join the batch of the writes before them.
 pub(super) const READS_BEHIND_WRITES_MAX: usize = 16;
 
+/// The most reads of a routed batch without writes. Each batch costs a round trip.
+pub(super) const ROUTED_READS_MAX: usize = 128;
+
 /// The most arguments of such a read.
 pub(super) const KEYS_BEHIND_WRITES_MAX: usize = 64;
 

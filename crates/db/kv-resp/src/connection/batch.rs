@@ -42,7 +42,8 @@ pub(super) struct Budget {
     added: usize,
     /// The batch has one command, which may need the executor: see [`Self::admits`].
     is_alone: bool,
-    /// A read may have to run again, to stream its reply, so no write may follow it.
+    /// No write may follow: a read may have to run again to stream its reply, or there are too
+    /// many reads for the log.
     is_sealed: bool,
     /// The strings that are written at a large offset, and the sum of their lengths.
     long_strings: (BTreeMap<Vec<u8>, usize>, usize),
@@ -179,12 +180,16 @@ impl Connection {
         let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
             return Some(Next::Execute);
         };
+        let view = database.complete_view().filter(|_| !self.reads_at_leader);
         // Many reads in a row are cheaper from a view, which takes no space in the log.
-        let is_small = self.budget.reads < limits::READS_BEHIND_WRITES_MAX
+        let reads_max = match view.is_none() && self.budget.reads == self.pending.len() {
+            true => limits::ROUTED_READS_MAX,
+            false => limits::READS_BEHIND_WRITES_MAX,
+        };
+        let is_small = self.budget.reads < reads_max
             && request.len() <= limits::KEYS_BEHIND_WRITES_MAX
             && self.batch.len() < limits::BATCH_COMMANDS_MAX
             && self.batch.bytes().len() + request.consumed() <= kv_core::limits::BATCH_BYTES_MAX;
-        let view = database.complete_view().filter(|_| !self.reads_at_leader);
         let joins = if view.is_none() {
             is_small && self.budget.window.admit() || self.pending.is_empty()
         } else {
@@ -199,8 +204,8 @@ impl Connection {
         } else {
             read.commands(command.spec, &request, placement(database, command.spec))
         };
-        self.budget.is_sealed |=
-            view.is_none() && may_be_streamed(database, command.spec, &request);
+        self.budget.is_sealed |= self.budget.reads >= limits::READS_BEHIND_WRITES_MAX
+            || view.is_none() && may_be_streamed(database, command.spec, &request);
         let local = view.zip(reads.as_ref().ok());
         if local.is_some_and(|(view, reads)| !self.budget.add_values(&view, reads)) {
             return Some(Next::Execute);
@@ -217,7 +222,7 @@ impl Connection {
                 }
                 self.pending.push(Pending::Read(command, read, at));
                 self.budget.reads =
-                    if is_small { self.budget.reads + 1 } else { limits::READS_BEHIND_WRITES_MAX };
+                    if is_small { self.budget.reads + 1 } else { limits::ROUTED_READS_MAX };
             }
             Err(error) => self.refuse(error),
         }

@@ -107,4 +107,10 @@ async fn large_values_that_forwarded_writes_return_all_arrive() {
             assert!(reply == *expected, "{lines}{nth}: {:.200}", show(&reply));
         }
     }
+    // Small replies have opened the window, so one batch asks for all of the large ones.
+    let lines = ["STRLEN $\n".repeat(12 * COUNT), "PING\n".to_owned(), "GET $\n".repeat(COUNT)];
+    client.send(lines.concat().replace('$', &key).as_bytes());
+    (0..12 * COUNT).for_each(|_| assert_eq!(client.receive(), Value::Integer(1 << 20)));
+    assert_eq!(show(&client.receive()), "+PONG");
+    (0..COUNT).for_each(|nth| assert!(client.receive() == value, "GET {nth}"));
 }
