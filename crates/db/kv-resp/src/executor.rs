@@ -15,6 +15,7 @@ mod functions;
 mod host;
 mod job;
 mod listing;
+mod no_loop;
 mod outages;
 mod pool;
 mod registry;

@@ -8,7 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kv_core::{Batch, Command, Deadline, Expiry, Reply};
+use kv_core::overlay::OptimisticCommand;
+use kv_core::{Batch, Command, Deadline, Expiry, Operand, Reply, Transaction};
 
 /// The bytes of keys whose changes are awaited. Further writes cancel nothing.
 const AWAITED_BYTES_MAX: usize = 1 << 20;
@@ -106,6 +107,8 @@ fn for_each_changed<'a>(command: &Command<'a>, reply: &Reply, visit: &mut dyn Fn
             }
             false
         }
+        // The executor reports only that its commit succeeded.
+        (Command::Transaction(commit), Reply::Ok) => return for_each_stored(commit, visit),
         // A date in the past changes nothing if the key is absent.
         (Command::Put(put), Reply::Ok) => !matches!(put.expiry, Expiry::Set(Deadline::At(_))),
         (Command::MultiPut { .. }, Reply::Ok)
@@ -121,5 +124,21 @@ fn for_each_changed<'a>(command: &Command<'a>, reply: &Reply, visit: &mut dyn Fn
     };
     if has_changed {
         keys.into_iter().for_each(visit);
+    }
+}
+
+/// Visits the keys that an overlay's commit writes, or deletes after it has found them.
+fn for_each_stored<'a>(commit: &Transaction<'a>, visit: &mut dyn FnMut(&'a [u8])) {
+    let found = commit.compares.iter().filter(|it| matches!(it.with, Operand::Version(1..)));
+    let found: BTreeSet<_> = found.map(|it| it.key).collect();
+    for command in &commit.then {
+        if let Command::Optimistic(
+            OptimisticCommand::Store { key, page: [], record }
+            | OptimisticCommand::Patch { key, record, .. },
+        ) = command
+            && record.as_ref().map_or_else(|| found.contains(key), |it| !it.kind.is_hidden())
+        {
+            visit(key);
+        }
     }
 }

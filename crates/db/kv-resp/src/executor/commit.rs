@@ -9,6 +9,7 @@ use kv_node::api::{Database, ExecuteError, ScriptLocks, Staging};
 use parking_lot::Mutex;
 
 use super::host::Stop;
+use super::no_loop::OwnCommits;
 use crate::error::{CommandError, FromNode as _};
 use crate::query::read;
 
@@ -26,6 +27,7 @@ pub(super) async fn commit_all(
     overlay: &Overlay,
     commits: Vec<Commit>,
     may_batch: bool,
+    own: &OwnCommits,
     succeeded: &Mutex<Vec<usize>>,
 ) -> Vec<(Commit, Verdict)> {
     let (mut alone, mut by_group) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
@@ -44,6 +46,7 @@ pub(super) async fn commit_all(
     }
     let sent = by_group.into_values().chain(alone).map(|commits| async move {
         let verdicts = commit_batch(database, overlay, commits).await;
+        verdicts.iter().for_each(|(commit, verdict)| own.end(database, commit, verdict.is_ok()));
         let done = verdicts.iter().filter(|it| matches!(it.1, Ok(None)));
         succeeded.lock().extend(done.flat_map(|it| &it.0.units));
         verdicts

@@ -22,6 +22,7 @@ use super::commit::{commit_all, commit_staged};
 use super::contention::hash;
 use super::declared::{KEYS_MAX, for_each_key, for_each_request};
 use super::host::{Host, Node, Stop};
+use super::no_loop::OwnCommits;
 use super::outages::is_staged_key;
 use super::pool::Worker;
 use super::schedule::Needs;
@@ -232,7 +233,8 @@ impl Rounds {
             wrap(first);
         }
         let succeeded = Mutex::default();
-        let committing = commit_all(database, &overlay, commits, may_batch, &succeeded);
+        let own = OwnCommits::begin(database, &commits, ran);
+        let committing = commit_all(database, &overlay, commits, may_batch, &own, &succeeded);
         let unused: Vec<_> = reserved.iter().map(|key| &key[..]).collect();
         // It is polled last, so it runs while the transactions are being replicated.
         let collecting = async { self.scripts.collect_garbage() };

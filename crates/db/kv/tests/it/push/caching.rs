@@ -132,6 +132,34 @@ async fn noloop_withholds_only_a_clients_own_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn noloop_withholds_a_scripts_writes_and_not_the_next_change() {
+    let site = Site::sharded().await;
+    let keys = site.key_per_group().await;
+    let (mut client, mut writer) = (tracking(&site, "NOLOOP").await, site.connect(n(1)).await);
+    let (key, other) = (&keys[0], &keys[1]);
+    for calls in [
+        "@('set',K,2)",
+        "@('del',K)",
+        "@('get',K)",
+        "@('del',K)@('rpush',K,1)@('rpush',K,2)",
+        "@('set',K,2)@('del',K)",
+        "@('setbit',K,9,1)@('setbit',K,90000,1)",
+        "@('set',K,2)@('set',KEYS[2],2)",
+    ] {
+        for before in [format!("DEL {key}"), format!("SETRANGE {key} 100000 x")] {
+            writer.retry(&before).await;
+            client.retry(&format!("EXISTS {key}")).await;
+            let script = calls.replace('@', "redis.call").replace(",K,", ",KEYS[1],");
+            let script = script.replace(",K)", ",KEYS[1])");
+            assert_eq!(client.retry(&format!("EVAL {script} 2 {key} {other}")).await, "nil");
+            assert_eq!(client.call("PING").await, "PONG", "{before}, {calls}");
+            writer.retry(&format!("SET {key} other")).await;
+            assert_eq!(client.next().await, format!(">[invalidate [{key}]]"), "{before}, {calls}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_redirect_to_a_client_of_another_node_is_refused() {
     let site = Site::of(3).await;
     let (mut target, mut reader) = (site.connect(n(1)).await, site.connect(n(2)).await);
