@@ -157,5 +157,9 @@ pub(crate) const SPECS: &[Spec] = &[
         .level(4)
         .fallback(&ONLY_FLUSHDB)
         .docs("server", "1.0.0", "Deletes every key of the selected database."),
-    Spec::write("flushall", -1, flushall).docs("server", "1.0.0", "Deletes every key."),
+    Spec::write("flushall", -1, flushall).role(Role::FlushAll).docs(
+        "server",
+        "1.0.0",
+        "Deletes every key.",
+    ),
 ];

@@ -41,6 +41,8 @@ pub enum Role {
     CallFunction,
     /// Manages libraries.
     Library(LibraryAction),
+    /// Empties all databases.
+    FlushAll,
 }
 
 /// `EVAL`, `EVALSHA` and the subcommands of `SCRIPT`.

@@ -139,13 +139,19 @@ impl Limit {
         if self.bytes == 0 { 0 } else { used_bytes.saturating_sub(self.bytes) }
     }
 
+    /// Whether the data has outrun eviction.
+    #[must_use]
+    pub const fn is_overrun(self, used_bytes: u64) -> bool {
+        self.excess(used_bytes) > self.bytes / SLACK_PART
+    }
+
     /// Decides on writes. `stalled` is the time for which attempts to evict have failed.
     #[must_use]
     pub fn pressure(self, used_bytes: u64, eligible_keys: u64, stalled: Duration) -> Pressure {
         match self.excess(used_bytes) {
             0 => Pressure::Admit,
             _ if eligible_keys == 0 => Pressure::Refuse,
-            excess if excess <= self.bytes / SLACK_PART => Pressure::Admit,
+            _ if !self.is_overrun(used_bytes) => Pressure::Admit,
             _ if stalled < STALL_MAX => Pressure::Wait,
             _ => Pressure::Refuse,
         }

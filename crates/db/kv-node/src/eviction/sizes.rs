@@ -28,6 +28,13 @@ pub(crate) fn report(node: &Shared, step: u64) -> Vec<u64> {
     numbers
 }
 
+/// The size of a node's replicas, except those that cannot be read now.
+pub(crate) fn local_bytes(node: &Shared) -> u64 {
+    let replicas = node.replicas.all();
+    let readable = replicas.iter().filter(|it| !it.is_applying_long());
+    readable.filter_map(|it| measure(it.group, &*it.engine, 0).ok()).map(|it| it.bytes).sum()
+}
+
 /// Reads a report.
 pub(super) fn parse(numbers: &[u64]) -> impl Iterator<Item = GroupSize> {
     numbers.as_chunks::<{ 5 + CURSORS }>().0.iter().map(|numbers| {

@@ -56,6 +56,23 @@ impl Eviction {
         }
     }
 
+    /// Waits while `used_bytes` has outrun eviction, unless nothing can be evicted. Returns true if
+    /// it had. The caller must limit the time.
+    pub(crate) async fn catch_up(&self, used_bytes: impl Fn() -> u64) -> bool {
+        let mut was_overrun = false;
+        loop {
+            let (decided, limit) = (self.decided.notified(), self.limit());
+            if limit.bytes == 0 || !limit.is_overrun(used_bytes()) {
+                return was_overrun;
+            }
+            if self.pressure() == Pressure::Refuse {
+                return true;
+            }
+            was_overrun = true;
+            decided.await;
+        }
+    }
+
     /// Whether [`Self::touch`] has an effect.
     #[inline]
     pub fn is_recording(&self) -> bool {

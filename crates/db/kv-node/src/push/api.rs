@@ -18,9 +18,10 @@ use tokio::time::timeout;
 
 use crate::api::database::Database;
 use crate::error::{ExecuteError, ReadError};
+use crate::eviction::sizes;
 use crate::eviction::state::Eviction;
 use crate::features::level::Feature;
-use crate::node::handle::execute_error;
+use crate::node::handle::{ReplicaHandle, execute_error};
 use crate::push::broker::Broker;
 use crate::push::feed;
 use crate::push::waiting::Waiting;
@@ -44,6 +45,20 @@ impl<'a> Cluster<'a> {
         &self.0.home.node().push.eviction
     }
 
+    /// The size of this node's replicas, as `maxmemory` counts it.
+    #[must_use]
+    pub fn local_bytes(self) -> u64 {
+        sizes::local_bytes(self.0.home.node())
+    }
+
+    /// Drops the caches of this node's clients after a flush, unless the feed has done so: groups
+    /// that were empty report nothing.
+    pub fn invalidate_flushed(self) {
+        if self.0.is_sharded() && self.0.broker().tracking_counts().1 > 0 {
+            self.0.broker().invalidate_all();
+        }
+    }
+
     /// Runs an encoded `CLIENT LIST` or `CLIENT KILL` at the other nodes. Returns the number of
     /// closed connections, and the listed lines.
     pub async fn select_clients(self, request: Bytes) -> (u64, Vec<u8>) {
@@ -59,16 +74,16 @@ impl<'a> Cluster<'a> {
     }
 
     /// Waits until this node's clients have been sent the invalidations of the acknowledged writes
-    /// to some groups, or to all. Those of remote or slow groups follow later.
+    /// to some groups, or to all, and of the evictions that they force. Those of remote or slow
+    /// groups follow later.
     pub async fn until_invalidated(self, groups: Option<BTreeSet<GroupId>>) {
         let home = &self.0.home;
         let all = || home.node().replicas.all().iter().map(|it| it.group).collect();
         let groups = groups.unwrap_or_else(all);
         let caught_up = async {
-            for group in groups {
-                if let Some(handle) = home.of_group(group) {
-                    feed::catch_up(&handle).await;
-                }
+            catch_up(home, groups).await;
+            if self.eviction().catch_up(|| self.local_bytes()).await {
+                catch_up(home, all()).await;
             }
         };
         if timeout(INVALIDATION_WAIT_MAX, caught_up).await.is_err() {
@@ -189,6 +204,14 @@ impl Database {
             return Vec::new();
         }
         self.home.node().push.broadcast(request)
+    }
+}
+
+async fn catch_up(home: &ReplicaHandle, groups: BTreeSet<GroupId>) {
+    for group in groups {
+        if let Some(handle) = home.of_group(group) {
+            feed::catch_up(&handle).await;
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Instant;
 use kv_commands::arguments::from;
 use kv_node::api::NodeStatus;
 use kv_node::api::process::{CpuTime, Memory};
-use kv_node::api::push::Kind;
+use kv_node::api::push::{Cluster, Kind};
 use resp::{Encoder, Request};
 
 use crate::error::CommandError;
@@ -186,13 +186,16 @@ fn memory(frontend: &Frontend, status: &NodeStatus, text: &mut Text) {
     // Allocator statistics are unavailable, so report the process's RSS.
     if let Some(Memory { now, peak }) = Memory::read() {
         // Dashboards compare it with `maxmemory`.
-        let used = frontend.eviction().used_bytes().unwrap_or(now);
+        let limited = frontend.eviction().used_bytes();
+        let used = limited.unwrap_or(now);
+        let counted = limited.unwrap_or_else(|| Cluster(frontend.handle.database()).local_bytes());
         text.line("used_memory", used);
         text.line("used_memory_human", human(used));
         text.line("used_memory_rss", now);
         text.line("used_memory_rss_human", human(now));
         text.line("used_memory_peak", peak);
         text.line("used_memory_peak_human", human(peak));
+        text.line("mem_not_counted_for_evict", used.saturating_sub(counted));
     }
     text.line("used_memory_dataset", status.data.memory_bytes);
     let limit = frontend.eviction().limit();

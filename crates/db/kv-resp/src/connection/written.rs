@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use kv_commands::{Flags, Spec};
+use kv_commands::{Flags, Role, Spec};
 use kv_node::api::push::Cluster;
 use kv_node::api::{Database, HOME_GROUP};
 use resp::Request;
@@ -16,6 +16,7 @@ pub(super) struct Written {
     groups: BTreeSet<GroupId>,
     /// A request, such as `FLUSHALL`, has named no key.
     is_any: bool,
+    has_flush: bool,
 }
 
 impl Written {
@@ -23,6 +24,7 @@ impl Written {
         if spec.flags.has(Flags::WRITE) || spec.runs_script() && !spec.flags.has(Flags::READONLY) {
             let mut keys = spec.keys_of(request).peekable();
             self.is_any |= keys.peek().is_none();
+            self.has_flush |= matches!(spec.role, Role::FlushAll | Role::FlushDatabase);
             self.groups.extend(keys.map(|key| database.group_of(key).unwrap_or(HOME_GROUP)));
         }
     }
@@ -34,5 +36,8 @@ impl Written {
 
     pub(super) async fn until_invalidated(self, database: &Database) {
         Cluster(database).until_invalidated((!self.is_any).then_some(self.groups)).await;
+        if self.has_flush {
+            Cluster(database).invalidate_flushed();
+        }
     }
 }

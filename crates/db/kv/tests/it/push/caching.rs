@@ -235,3 +235,22 @@ async fn broadcasts_a_smaller_table_and_a_broken_redirect_are_pushed() {
     writer.call("DEL b").await;
     assert_eq!(reader.next().await, format!(">[tracking-redir-broken {id}]"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_flush_of_empty_groups_and_a_forced_eviction_invalidate_before_the_next_reply() {
+    let site = Site::sharded().await;
+    let mut client = tracking(&site, "").await;
+    assert_eq!(client.retry("GET missing").await, "nil");
+    assert_eq!(client.retry("FLUSHALL").await, "OK");
+    client.send("ECHO next").await;
+    client.expect(&[">[invalidate nil]", "next"]).await;
+
+    let site = Site::of(1).await;
+    let mut client = tracking(&site, "").await;
+    client.retry("CONFIG SET maxmemory 100k maxmemory-policy volatile-random").await;
+    for line in ["SET volatile v EX 9000", "GET volatile", "SETRANGE large 200000 x"] {
+        client.retry(line).await;
+    }
+    client.send("ECHO next").await;
+    client.expect(&[">[invalidate [volatile]]", "next"]).await;
+}
