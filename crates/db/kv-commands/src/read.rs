@@ -60,10 +60,24 @@ pub struct Hits {
     pub misses: u64,
 }
 
+/// The source of `OBJECT FREQ`. Internal.
+#[doc(hidden)]
+pub trait AccessCounts {
+    /// The recent accesses to a key; `None` if they are not counted.
+    fn frequency(&self, key: &[u8]) -> Option<u64>;
+}
+
+impl AccessCounts for () {
+    fn frequency(&self, _: &[u8]) -> Option<u64> {
+        None
+    }
+}
+
 /// The caller's side of a run of reads.
 pub struct Context<'c> {
     /// The node's estimate of cluster time in milliseconds. Called only by reads that need it.
     now_ms: &'c dyn Fn() -> u64,
+    accesses: &'c dyn AccessCounts,
     /// Counted by the reads.
     pub hits: Hits,
 }
@@ -72,7 +86,14 @@ impl<'c> Context<'c> {
     /// A context that has counted nothing yet.
     pub fn new(now_ms: &'c dyn Fn() -> u64) -> Self {
         let hits = Hits::default();
-        Self { now_ms, hits }
+        Self { now_ms, accesses: &(), hits }
+    }
+
+    /// The same with access counts. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_accesses(self, accesses: &'c dyn AccessCounts) -> Self {
+        Self { accesses, ..self }
     }
 }
 
@@ -145,6 +166,7 @@ impl Read {
                 Source::Replies(replies) => Source::Replies(replies),
             },
             now_ms: context.now_ms,
+            accesses: context.accesses,
             hits: &mut context.hits,
         };
         let before = out.len();
@@ -166,6 +188,7 @@ pub(crate) struct Results<'r> {
     request: Request<'r>,
     source: Source<'r>,
     now_ms: &'r dyn Fn() -> u64,
+    pub(crate) accesses: &'r dyn AccessCounts,
     hits: &'r mut Hits,
 }
 

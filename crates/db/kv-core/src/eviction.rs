@@ -87,6 +87,12 @@ impl Policy {
         self.0
     }
 
+    /// Whether it ranks keys by the frequency of accesses.
+    #[must_use]
+    pub const fn is_lfu(self) -> bool {
+        matches!(self.1, Order::Frequency)
+    }
+
     /// How many of some keys may be evicted, given how many of them have a deadline.
     #[must_use]
     pub fn eligible(self, keys: u64, expiring: u64) -> u64 {
@@ -130,7 +136,7 @@ impl Limit {
     /// Whether nodes record accesses.
     #[must_use]
     pub const fn needs_usage(self) -> bool {
-        self.bytes > 0 && matches!(self.policy.1, Order::Recency | Order::Frequency)
+        self.policy.is_lfu() || self.bytes > 0 && matches!(self.policy.1, Order::Recency)
     }
 
     /// The bytes that must be freed.

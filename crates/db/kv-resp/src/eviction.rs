@@ -2,7 +2,7 @@
 
 use core::sync::atomic::Ordering;
 
-use kv_commands::{Flags, Spec};
+use kv_commands::{AccessCounts, Flags, Spec};
 use kv_core::eviction::Pressure;
 use kv_node::api::push::{Cluster, Eviction};
 use resp::Request;
@@ -43,5 +43,11 @@ impl Frontend {
         {
             self.eviction().touch(spec.keys_of(request));
         }
+    }
+}
+
+impl AccessCounts for Frontend {
+    fn frequency(&self, key: &[u8]) -> Option<u64> {
+        self.eviction().frequency(key)
     }
 }

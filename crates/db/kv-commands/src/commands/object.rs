@@ -28,14 +28,18 @@ fn idletime(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<
 }
 
 fn freq(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    const UNTRACKED: CommandError = CommandError::fixed(
+        "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note \
+         that when switching between policies at runtime LRU and LFU data will take some time to \
+         adjust.",
+    );
     if results.meta(&request[2])?.is_some() {
-        return Err(CommandError::fixed(
-            "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please \
-             note that when switching between policies at runtime LRU and LFU data will take some \
-             time to adjust.",
-        ));
+        let count = results.accesses.frequency(&request[2]).ok_or(UNTRACKED)?;
+        // Redis's counter starts at 5, and its nth step takes about 10 n accesses.
+        out.integer(5 + (count / 5).isqrt().cast_signed());
+    } else {
+        out.null();
     }
-    out.null();
     Ok(())
 }
 
@@ -57,7 +61,7 @@ const OBJECT: &[Spec] = &[
     Spec::read("object|freq", 3, meta, freq).flags(Flags::NO_TOUCH).keys(Keys::SECOND).docs(
         "generic",
         "4.0.0",
-        "Not tracked.",
+        "The frequency of accesses at this node.",
     ),
     Spec::local("object|help", 2).docs("generic", "6.2.0", "The subcommands."),
 ];

@@ -87,6 +87,11 @@ impl Eviction {
         }
     }
 
+    /// The decayed count of accesses to a key at this node; `None` without an LFU policy.
+    pub fn frequency(&self, key: &[u8]) -> Option<u64> {
+        self.limit().policy.is_lfu().then(|| self.usage(&[hash_key(key)])[1])
+    }
+
     /// The idle time and the count of each hashed key.
     pub(crate) fn usage(&self, hashes: &[u64]) -> Vec<u64> {
         let (accesses, now_ms) = (self.accesses.read(), now_ms());

@@ -284,7 +284,7 @@ impl Connection {
         let mut decoder = Decoder::new(limits::REQUEST);
         let mut out = Encoder::new(&mut self.output, self.protocol);
         let now_ms = || self.frontend.handle.database().now_ms();
-        let mut context = Context::new(&now_ms);
+        let mut context = Context::new(&now_ms).with_accesses(&*self.frontend);
         let mut replies = replies.iter();
         let last_write = self.pending.iter().rposition(|it| matches!(it, Pending::Reply(..)));
         for (position, pending) in self.pending.drain(..).enumerate() {
@@ -343,7 +343,7 @@ impl Connection {
         let mut decoder = Decoder::new(limits::REQUEST);
         let mut out = Encoder::new(&mut self.output, self.protocol);
         let now_ms = || database.now_ms();
-        let mut context = Context::new(&now_ms);
+        let mut context = Context::new(&now_ms).with_accesses(&*self.frontend);
         // A write with an unknown outcome may be in the view, and an earlier read must not see it.
         let last_write = self
             .pending

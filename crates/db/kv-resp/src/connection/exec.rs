@@ -316,7 +316,7 @@ impl Connection {
         let mut out = Encoder::new(&mut self.output, self.protocol);
         let mut session = Session { frontend, client: &self.client, protocol: &mut self.protocol };
         let now_ms = || frontend.handle.database().now_ms();
-        let mut context = Context::new(&now_ms);
+        let mut context = Context::new(&now_ms).with_accesses(frontend);
         let mut parts = plan.parts.iter();
         let (start, end, mut is_cut) = (out.len(), out.len() + REPLY_BYTES_MAX, false);
         out.array(parts.len());

@@ -144,7 +144,7 @@ impl Connection {
         let stats = self.frontend.stats.thread(self.thread);
         let mut encoder = Encoder::new(&mut self.output, self.protocol);
         let now_ms = || self.frontend.handle.database().now_ms();
-        let mut context = Context::new(&now_ms);
+        let mut context = Context::new(&now_ms).with_accesses(&*self.frontend);
         let began = Instant::now();
         let (mut last, mut since, mut is_late) = (None, began, false);
         for _ in 0..limits::READS_PER_VIEW_MAX {

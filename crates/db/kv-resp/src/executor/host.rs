@@ -325,7 +325,8 @@ impl Host {
                     let replies = self.read_each(&commands)?;
                     let source = kv_commands::Source::Replies(&replies);
                     // The replies carry the script's own time, which is frozen.
-                    read.answer(spec, request, source, &mut Context::new(&|| 0), out)
+                    let mut context = Context::new(&|| 0).with_accesses(&*self.node().frontend);
+                    read.answer(spec, request, source, &mut context, out)
                 }
                 Err(error) => Err(error),
             },

@@ -118,3 +118,18 @@ async fn a_new_leader_evicts_a_large_collection_and_no_other_key() {
     client.until("INFO stats", "evicted_keys:1\r").await;
     assert_eq!(existing(&mut client, &small).await, small.len());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_lfu_policy_reports_hot_keys() {
+    let site = Site::of(1).await;
+    let mut client = site.connect(n(1)).await;
+    client.retry("MSET hot 1 cold 1").await;
+    assert!(client.call("OBJECT FREQ hot").await.starts_with("-ERR An LFU"));
+    client.retry("CONFIG SET maxmemory-policy allkeys-lfu").await;
+    client.retry(&format!("MGET{}", " hot".repeat(100))).await;
+    assert_eq!(client.call("OBJECT FREQ cold").await, "5");
+    for line in ["OBJECT FREQ hot", "EVAL return(redis.call('object','freq','hot')) 0"] {
+        // The count may have halved.
+        assert!(matches!(&*client.call(line).await, "8" | "9"), "{line}");
+    }
+}
