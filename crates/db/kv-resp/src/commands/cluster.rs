@@ -60,10 +60,13 @@ fn one_shard(session: &Session<'_>) -> Topology {
         places.retain(|it| live.contains(&it.node));
     }
     let own = monitor.node_id();
+    // Nodes behind one load balancer are one node to a client, which cannot have two roles.
+    let here = own_place(session);
+    places.retain(|it| (&it.host, it.port) != (&here.host, here.port));
     let mut nodes: Vec<_> = [own].into_iter().chain(places.iter().map(|it| it.node)).collect();
     // GLIDE wants a majority of the nodes to agree. But a client that knows this node by another
     // address than its peers do may reach no other, so its primary is this one.
-    if monitor.resp_place(own) == Some(own_place(session)) {
+    if monitor.resp_place(own) == Some(here) {
         let leader = monitor.leader().map(|(id, _)| id);
         nodes.sort_by_key(|it| (!live.contains(it), Some(*it) != leader, *it));
     }

@@ -74,3 +74,16 @@ async fn a_sentinel_listener_has_that_role_and_names_the_ordinary_one() {
     let address = format!("[127.0.0.1 {}]", site.servers[&n(1)].local_addr().port());
     assert_eq!(client.call("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster").await, address);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_that_advertise_one_address_appear_as_one_primary() {
+    let cluster = TestCluster::started(3).await;
+    cluster.leader().await;
+    (1..=3).for_each(|id| cluster.handle(n(id)).admission().advertise_resp("[::1]:7000"));
+    let site = Site::around(cluster);
+    let mut client = site.connect(n(1)).await;
+    client.until("SENTINEL MASTERS", " num-slaves 2 ").await;
+    for view in ["CLUSTER SLOTS", "CLUSTER NODES"] {
+        assert_eq!(client.call(view).await.matches("::1").count(), 1, "{view}");
+    }
+}
