@@ -1,10 +1,11 @@
-//! Point-in-time recovery with real processes: archives, their faults, and restores from them.
+//! Real processes: archives, their faults, restores from them, and exports.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod archive;
 mod archive_faults;
 mod cluster;
+mod export;
 #[expect(dead_code, reason = "other crates' tests use the rest")]
 #[path = "../../../../compute/mapreduce-data/tests/it/stores.rs"]
 mod stores;
