@@ -106,6 +106,13 @@ fn the_first_write_decides(address: SocketAddr) {
     assert_refused(&replies[2]);
     assert_eq!([&replies[1], &replies[3]], [&job(5), &job(6)]);
     assert_eq!(replies[4], format!(":{}", JOBS - 7));
+
+    // Client libraries load a script when they first use it.
+    let loaded = show(&client.call(&["SCRIPT", "LOAD", POP]));
+    assert_eq!(client.line(&format!("{} 0", loaded.replace("$40", "EVALSHA"))), job(7), "{loaded}");
+    let library = format!("#!lua name=jobs\nredis.register_function('pop', function() {POP} end)");
+    assert_eq!(show(&client.call(&["FUNCTION", "LOAD", &library])), "$4 jobs");
+    assert_eq!(client.line("FCALL pop 0"), job(8));
 }
 
 fn producers_do_not_hold_up_workers(address: SocketAddr) {
