@@ -246,7 +246,7 @@ impl Walk {
             _ => return Err(CommandError::NO_REPLY),
         };
         self.add_page(page, is_visible)?;
-        let was_largest = self.step >= STEP_MAX;
+        let was_largest = self.step >= STEP_MAX.min(self.glob.texts_max());
         self.step = self.step.saturating_mul(2).min(STEP_MAX);
         self.may_wrap &= self.is_scanning;
         self.seek((next != 0).then_some(next));

@@ -169,6 +169,14 @@ fn keys_scan_and_dbsize_cover_exactly_their_slots() {
 }
 
 #[test]
+fn a_scan_with_a_costly_pattern_returns_after_one_step() {
+    let (keyspace, pattern) = (Keyspace::of(50), format!("*{}*", "a?".repeat(12_000)));
+    let reply = keyspace.list(&format!("SCAN 0 MATCH {pattern}"), &SlotSet::all(), Method::Any, 0);
+    let third_key = Value::Bulk(keyspace.0[2].0.to_string().into());
+    assert_eq!(reply, Value::Array(vec![third_key, Value::Array(Vec::new())]));
+}
+
+#[test]
 fn the_keys_of_a_slot_are_counted_and_listed() {
     let (keyspace, slot) = (Keyspace::of(300), hash_slot(b"tag"));
     let all = keyspace.keys(|key| hash_slot(key) == slot);
