@@ -18,6 +18,10 @@ const INITIAL: usize = 3;
 const GROWTH: usize = 4;
 const SHORT: usize = 16;
 
+/// The largest window for writes. Small replies say nothing about the next keys, and unlike a read,
+/// a write cannot be refused once its reply turns out to be large.
+const WRITES_MAX: usize = 256;
+
 /// The number of commands that return stored values in one connection's batch, and its limit.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplyWindow {
@@ -45,6 +49,13 @@ impl ReplyWindow {
         let fits = self.used < self.size;
         self.used += fits as usize;
         fits
+    }
+
+    /// As [`Self::admit`], for a write. Internal.
+    #[doc(hidden)]
+    #[inline]
+    pub const fn admit_write(&mut self) -> bool {
+        self.used < WRITES_MAX && self.admit()
     }
 
     /// The window for the batch after the one with these replies.
@@ -83,6 +94,13 @@ mod tests {
         assert_eq!(batches(window, 2_000, 10), [3, 16, 64, 256, 1_024, 637]);
         (0..2).for_each(|_| assert_eq!(batches(window, 1, 10), [1]));
         assert_eq!(batches(window, 33, 2 << 20), [16, 8, 8, 1]);
+    }
+
+    #[test]
+    fn small_replies_do_not_open_the_whole_window_to_writes() {
+        let window = &mut ReplyWindow::default();
+        assert!(batches(window, 10_000, 10).contains(&4_096));
+        assert_eq!((0..4_096).take_while(|_| window.admit_write()).count(), WRITES_MAX);
     }
 
     #[test]

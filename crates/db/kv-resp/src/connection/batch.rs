@@ -79,7 +79,7 @@ impl Budget {
             self.window.begin();
         }
         let fits = spec.growth != Growth::Unbounded || self.add_long_string(spec, request);
-        let fits = fits && (!spec.fetches(request) || self.window.admit());
+        let fits = fits && (!spec.fetches(request) || self.window.admit_write());
         let fits = fits && !(self.is_sealed && spec.flags.has(Flags::WRITE));
         !is_waiting || fits && !(is_alone || self.is_alone)
     }
