@@ -75,6 +75,7 @@ fn a_planted_divergence_is_named_and_ends_when_the_node_is_replaced() {
         let metric = format!("kontiki_replica_diverged{{group=\"{group}\"}} {value}\n");
         assert!(read_metrics(cluster.port(at, 2)).contains(&metric), "{at}: {metric}");
     }
+    exits_with(&cluster, &["status"], 0, "node 3 differs from the rest of group 2");
 
     cluster.interrupt_node(2);
     fs::remove_dir_all(cluster.data_dir(2)).unwrap();

@@ -192,7 +192,8 @@ impl Monitor {
                 .or_else(|| self.lost_data_trouble())
                 .or_else(|| shared.node.enrolment.trouble())
                 .or_else(|| self.missing_zones(&snapshot))
-                .or_else(|| self.link_trouble()),
+                .or_else(|| self.link_trouble())
+                .or_else(|| divergence(&self.home)),
             line: *shared.node.line.lock(),
             doors: shared.node.connections.doors(),
         }
@@ -485,4 +486,11 @@ impl Monitor {
     pub fn applied_bytes(&self) -> u64 {
         self.home.node().applied_bytes.load(Ordering::Relaxed)
     }
+}
+
+/// Names a local replica that failed its last verification.
+fn divergence(home: &ReplicaHandle) -> Option<Box<str>> {
+    let (own, replicas) = (home.node().identity.node.get(), home.node().replicas.all());
+    let group = replicas.iter().find(|it| it.verification.has_diverged())?.group.get();
+    Some(format!("node {own} differs from the rest of group {group}: see `kontiki verify`").into())
 }

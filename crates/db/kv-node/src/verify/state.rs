@@ -12,6 +12,13 @@ pub(crate) struct Verification {
     pub(super) verdict: Mutex<Option<Verdict>>,
 }
 
+impl Verification {
+    /// Whether the last verification found that this replica differs.
+    pub(crate) fn has_diverged(&self) -> bool {
+        self.verdict.lock().is_some_and(|it| it.has_diverged)
+    }
+}
+
 /// The result of a verification.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Verdict {
