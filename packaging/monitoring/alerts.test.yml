@@ -32,6 +32,15 @@ tests:
         exp_samples: [{ labels: "{}", value: 1 }]
   - interval: 1m
     input_series:
+      - { series: 'kontiki_peers_relayed{job="kontiki"}', values: 1x20 }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 9m
+      - expr: count(ALERTS{alertstate="firing", alertname="KontikiLinkDown"})
+        eval_time: 10m
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
       - { series: 'kontiki_replica_diverged{job="kontiki",group="2"}', values: 1x20 }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}

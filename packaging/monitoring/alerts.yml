@@ -37,6 +37,13 @@ groups:
         annotations:
           summary: A replica on this node holds other data than the rest of its group.
           description: kontiki verify names the slots. Keep the node's directory, and replace the node.
+      - alert: KontikiLinkDown
+        expr: kontiki_peers_relayed > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: This node reaches a peer only through a third, which is now a single point of failure.
+          description: kontiki status names the link. Repair the network between the two nodes.
       - alert: KontikiUnderReplicated
         expr: kontiki_groups_under_replicated > 0
         for: 10m

@@ -1,4 +1,4 @@
-//! The metrics of a node's disk and process.
+//! The metrics of a node's disk, process and links.
 
 use exposition::Exposition;
 
@@ -6,7 +6,7 @@ use super::Monitor;
 use crate::process::{self, CpuTime, Memory};
 
 impl Monitor {
-    /// Appends those that the operating system reports. The process's have Prometheus's standard
+    /// Appends those that are available on this system. The process's have Prometheus's standard
     /// names, which existing dashboards use.
     #[doc(hidden)]
     pub fn collect_resources(&self, text: &mut Exposition) {
@@ -50,5 +50,7 @@ impl Monitor {
             let seconds = (user + system).as_secs_f64();
             text.value("process_cpu_seconds_total", "User and system CPU time.", seconds);
         }
+        let relayed = self.home.transport.routes().relayed().len();
+        text.value("kontiki_peers_relayed", "Peers reached only through a third node.", relayed);
     }
 }

@@ -28,6 +28,7 @@ async fn metrics_health_and_the_page() {
         "kontiki_resp_pipeline_seconds_count{class=\"writes\"} 1",
         "kontiki_raft_role{role=\"leader\"} 1",
         "kontiki_engine_keys 1",
+        "kontiki_peers_relayed 0",
     ] {
         assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
     }
