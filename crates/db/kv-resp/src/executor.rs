@@ -45,7 +45,7 @@ use crate::error::{CommandError, FromNode as _};
 use crate::session::Frontend;
 
 /// The default CPU time of a script, in milliseconds.
-const TIME_LIMIT_MS: u64 = 60_000;
+const TIME_LIMIT_MS: u64 = 300_000;
 
 /// The bounds on the default number of concurrent rounds. With two, one runs while the other commits.
 const ROUNDS_MIN: usize = 2;

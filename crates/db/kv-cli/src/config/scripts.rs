@@ -14,7 +14,7 @@ pub(crate) struct ScriptSettings {
     /// [default: the number of usable CPUs, from 2 to 16]
     #[arg(long, env = "KONTIKI_SCRIPT_THREADS", value_name = "N")]
     script_threads: Option<NonZeroUsize>,
-    /// CPU time after which a Lua script is aborted, and its writes are discarded [default: 60s]
+    /// CPU time after which a Lua script is aborted, and its writes are discarded [default: 300s]
     #[arg(long, env = "KONTIKI_SCRIPT_TIME_LIMIT", value_name = "DURATION", value_parser = time_limit)]
     script_time_limit: Option<Duration>,
 }
