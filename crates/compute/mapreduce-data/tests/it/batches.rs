@@ -14,7 +14,7 @@ use parquet::data_type::{
     BoolType, ByteArray, ByteArrayType, DataType, DoubleType, FixedLenByteArrayType, FloatType,
     Int32Type, Int64Type,
 };
-use parquet::file::properties::{WriterProperties, WriterVersion};
+use parquet::file::properties::{EnabledStatistics, WriterProperties, WriterVersion};
 use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
 use parquet::schema::parser::parse_message_type;
 use stdx::Prng;
@@ -138,6 +138,33 @@ fn top_finds_the_same_rows_by_columns_as_row_by_row() {
             // A cast makes the job decode every row.
             let by_rows = job.with_setting(mapreduce_data::settings::SCHEMA, "code:text");
             assert!(world.run(&job, &input) == world.run(&by_rows, &input), "{by} {order} {n}");
+        }
+    }
+}
+
+#[test]
+fn top_skips_row_groups_and_pages_in_every_encoding() {
+    let mut world = World::new();
+    (world.split_bytes, world.partitions) = (1 << 30, 1);
+    // The second batch of a row group starts with a page of 256 rows, or within one of 300.
+    for (version, dictionary_bytes, page_rows, statistics) in [
+        (WriterVersion::PARQUET_1_0, 0, 256, EnabledStatistics::Chunk),
+        (WriterVersion::PARQUET_1_0, 600, 300, EnabledStatistics::None),
+        (WriterVersion::PARQUET_2_0, 600, 300, EnabledStatistics::Page),
+        (WriterVersion::PARQUET_2_0, 1 << 20, 256, EnabledStatistics::Chunk),
+    ] {
+        let properties = WriterProperties::builder()
+            .set_writer_version(version)
+            .set_statistics_enabled(statistics)
+            .set_dictionary_enabled(dictionary_bytes > 0)
+            .set_dictionary_page_size_limit(dictionary_bytes)
+            .set_write_batch_size(page_rows)
+            .set_data_page_row_count_limit(page_rows);
+        let input = [write(&world, properties.build())];
+        for (by, order, n) in [("id", "desc", "2"), ("cents", "asc", "3")] {
+            let job = builtin("top", &[("by", by), ("order", order), ("n", n)]);
+            let by_rows = job.with_setting(mapreduce_data::settings::SCHEMA, "code:text");
+            assert!(world.run(&job, &input) == world.run(&by_rows, &input), "{version:?} {by} {n}");
         }
     }
 }

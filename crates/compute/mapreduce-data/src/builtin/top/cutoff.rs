@@ -1,5 +1,6 @@
 //! Late materialization: a first pass over one Parquet column finds the batches that hold the best
-//! rows, so that the other columns are decoded only there.
+//! rows, so that the other columns are decoded only there. It starts with the row groups whose
+//! statistics are best, and omits those that cannot reach the cutoff.
 
 use std::collections::BTreeSet;
 
@@ -37,37 +38,49 @@ impl Cutoff {
         };
         let (mut by_entry, mut dictionary) = (Vec::new(), crate::table::Dictionary::default());
         let (mut least, mut best, mut by_batch) = (NULL, Vec::<i128>::new(), Vec::new());
-        while let Some(batch) = batches.next()? {
-            cancel.check()?;
-            let Some(vector) = &batch.columns[0] else {
-                return Ok(None);
-            };
-            if let (Entries::Integers(values) | Entries::Decimals(values, _), Some(plain)) =
-                (&vector.entries, vector.plain_entries(&(0..batch.rows)))
-            {
-                let values = values[plain].iter().copied();
-                let extreme = if is_descending { values.max() } else { values.min() };
-                let extreme = extreme.map_or(Value::Null, Value::Integer);
-                if score(extreme, column.kind, is_descending) < least {
-                    continue;
+        let ceiling = |bounds: Option<[i64; 2]>| {
+            let extreme = bounds.map(|bounds| Value::Integer(bounds[usize::from(is_descending)]));
+            extreme.map_or(UNKNOWN, |extreme| score(extreme, column.kind, is_descending))
+        };
+        let mut zones = batches.zones();
+        zones.sort_by_key(|zone| core::cmp::Reverse(ceiling(zone.bounds)));
+        for zone in &zones {
+            if ceiling(zone.bounds) < least {
+                break;
+            }
+            batches.seek(zone);
+            while let Some(batch) = batches.next()? {
+                cancel.check()?;
+                let Some(vector) = &batch.columns[0] else {
+                    return Ok(None);
+                };
+                if let (Entries::Integers(values) | Entries::Decimals(values, _), Some(plain)) =
+                    (&vector.entries, vector.plain_entries(&(0..batch.rows)))
+                {
+                    let values = values[plain].iter().copied();
+                    let extreme = if is_descending { values.max() } else { values.min() };
+                    let extreme = extreme.map_or(Value::Null, Value::Integer);
+                    if score(extreme, column.kind, is_descending) < least {
+                        continue;
+                    }
+                }
+                by_entry.truncate(vector.reuse(&mut dictionary));
+                vector.entries.map_into(&mut by_entry, |it| score(it, column.kind, is_descending));
+                let scores =
+                    vector.indexes.iter().map(|at| *by_entry.get(*at as usize).unwrap_or(&NULL));
+                let known = best.len();
+                best.extend(scores.filter(|score| *score >= least));
+                match best[known..].iter().max() {
+                    Some(&UNKNOWN) => return Ok(None),
+                    most => by_batch.extend(most.map(|most| (batch.position, *most))),
+                }
+                if best.len() >= 2 * count {
+                    least = keep_highest(&mut best, count);
                 }
             }
-            by_entry.truncate(vector.reuse(&mut dictionary));
-            vector.entries.map_into(&mut by_entry, |it| score(it, column.kind, is_descending));
-            let scores =
-                vector.indexes.iter().map(|at| *by_entry.get(*at as usize).unwrap_or(&NULL));
-            let known = best.len();
-            best.extend(scores.filter(|score| *score >= least));
-            match best[known..].iter().max() {
-                Some(&UNKNOWN) => return Ok(None),
-                most => by_batch.extend(most.map(|most| (batch.position, *most))),
-            }
-            if best.len() >= 2 * count {
+            if best.len() >= count {
                 least = keep_highest(&mut best, count);
             }
-        }
-        if best.len() >= count {
-            least = keep_highest(&mut best, count);
         }
         let reaching = by_batch.into_iter().filter(|(_, most)| *most >= least);
         Ok(Some(Self { least, batches: reaching.map(|(position, _)| position).collect() }))

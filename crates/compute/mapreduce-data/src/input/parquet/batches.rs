@@ -1,12 +1,15 @@
 //! Reading chosen columns of a Parquet split in batches.
 
+use core::ops::Range;
 use std::collections::BTreeSet;
 use std::io;
 
 use parquet::basic::Repetition;
 use parquet::column::reader::ColumnReader;
 use parquet::errors::Result;
-use parquet::file::reader::{ChunkReader as _, FileReader as _, RowGroupReader};
+use parquet::file::metadata::ColumnChunkMetaData;
+use parquet::file::reader::{FileReader as _, RowGroupReader};
+use parquet::file::statistics::Statistics;
 use parquet::schema::types::ColumnDescPtr;
 
 use crate::digest::StreamDigest;
@@ -16,12 +19,20 @@ use crate::input::parquet::pages::Pages;
 use crate::input::parquet::{Chunks, TableFile, chosen, entries, guarded};
 use crate::input::small_files::ROW_POSITIONS;
 use crate::split::Split;
-use crate::table::{Batch, Dictionary, Vector};
+use crate::table::{Batch, Dictionary, Entries, Vector};
 
 /// The rows of one batch. Its columns stay in the CPU's cache.
 const BATCH_ROWS: usize = 1_024;
 /// Stored bytes are hashed in pieces of this size.
-const PIECE_BYTES: u64 = 256 << 10;
+const PIECE_BYTES: usize = 128 << 10;
+
+/// A row group that has rows, and the statistics of one column in it.
+pub(crate) struct Zone {
+    group: usize,
+    first_row: u64,
+    /// A lower and an upper bound on its integers or unscaled decimals.
+    pub(crate) bounds: Option<[i64; 2]>,
+}
 
 /// Reads the batches of one split.
 pub(crate) struct Batches {
@@ -31,13 +42,15 @@ pub(crate) struct Batches {
     leaves: Vec<Option<usize>>,
     /// For each leaf column of the file, whether the digest covers it.
     hashed: Vec<bool>,
-    next_group: usize,
+    /// The row groups that have not been opened.
+    groups: Range<usize>,
     /// The rows left in the current row group.
     left: usize,
     /// See [`crate::Mapper::needed_batches`].
     pub(crate) needed: Option<BTreeSet<u64>>,
     readers: Vec<Option<Reader>>,
     batch: Batch,
+    piece: Vec<u8>,
     digest: StreamDigest,
     contents: Contents,
 }
@@ -93,17 +106,38 @@ impl Batches {
         }
         Ok(Some(Self {
             location: location.to_owned(),
+            groups: 0..file.num_row_groups(),
             file,
             leaves,
             hashed,
-            next_group: 0,
             left: 0,
             needed: None,
             readers: Vec::new(),
             batch: Batch::default(),
+            piece: vec![0; PIECE_BYTES],
             digest: StreamDigest::new(),
             contents: Contents::default(),
         }))
+    }
+
+    /// The zone map of the first chosen column.
+    pub(crate) fn zones(&self) -> Vec<Zone> {
+        let (mut zones, mut first_row) = (Vec::new(), 0_u64);
+        for (group, metadata) in self.file.metadata().row_groups().iter().enumerate() {
+            let chunk = self.leaves[0].and_then(|leaf| metadata.columns().get(leaf));
+            if metadata.num_rows() != 0 {
+                zones.push(Zone { group, first_row, bounds: chunk.and_then(bounds) });
+            }
+            first_row = first_row.saturating_add(metadata.num_rows().unsigned_abs());
+        }
+        zones
+    }
+
+    /// Limits the next batches to one row group. [`Self::contents`] then has no meaning.
+    pub(crate) fn seek(&mut self, zone: &Zone) {
+        self.hashed.fill(false);
+        self.groups = zone.group..zone.group + 1;
+        (self.left, self.contents.records) = (0, zone.first_row);
     }
 
     /// The next rows; `None` after the last.
@@ -120,14 +154,12 @@ impl Batches {
     ) -> Result<Option<(u64, Vec<u8>)>, InputError> {
         let next = guarded(|| {
             while self.left == 0 {
-                if self.next_group == self.file.num_row_groups() {
-                    return Ok(None);
-                }
-                self.open_group()?;
+                let Some(group) = self.groups.next() else { return Ok(None) };
+                self.open_group(group)?;
             }
             let rows = self.left as u64;
             self.skip_rest();
-            Ok(Some((rows, self.file.extract(self.next_group - 1, names)?)))
+            Ok(Some((rows, self.file.extract(self.groups.start - 1, names)?)))
         });
         next.map_err(|error| InputError::io(&self.location, error))
     }
@@ -142,12 +174,14 @@ impl Batches {
         Contents { digest: self.digest.finish(), ..self.contents }
     }
 
-    /// Whether a needed batch is in the rest of the current row group.
-    fn is_rest_needed(&self) -> bool {
+    /// The rows before the next needed batch, if the current row group has one.
+    fn unneeded_rows(&self) -> Option<usize> {
         let first = ROW_POSITIONS + self.contents.records;
-        self.needed
-            .as_ref()
-            .is_none_or(|needed| needed.range(first..first + self.left as u64).next().is_some())
+        let next = match &self.needed {
+            Some(needed) => *needed.range(first..).next()?,
+            None => first,
+        };
+        usize::try_from(next - first).ok().filter(|rows| *rows < self.left)
     }
 
     fn skip_rest(&mut self) {
@@ -155,13 +189,16 @@ impl Batches {
     }
 
     fn advance(&mut self) -> Result<bool> {
-        while self.left == 0 || !self.is_rest_needed() {
-            self.skip_rest();
-            if self.next_group == self.file.num_row_groups() {
-                return Ok(false);
+        let skipped = loop {
+            if let Some(rows) = self.unneeded_rows() {
+                break rows;
             }
-            self.open_group()?;
-        }
+            self.skip_rest();
+            let Some(group) = self.groups.next() else { return Ok(false) };
+            self.open_group(group)?;
+        };
+        self.left -= skipped;
+        self.contents.records += skipped as u64;
         let batch = &mut self.batch;
         batch.position = ROW_POSITIONS + self.contents.records;
         batch.rows = self.left.min(BATCH_ROWS);
@@ -169,15 +206,15 @@ impl Batches {
         self.contents.records += batch.rows as u64;
         for (reader, vector) in self.readers.iter_mut().zip(&mut batch.columns) {
             if let (Some(reader), Some(vector)) = (reader, vector) {
+                reader.skip(skipped, vector)?;
                 reader.read(batch.rows, vector)?;
             }
         }
         Ok(true)
     }
 
-    fn open_group(&mut self) -> Result<()> {
-        let group = self.file.get_row_group(self.next_group)?;
-        self.next_group += 1;
+    fn open_group(&mut self, index: usize) -> Result<()> {
+        let group = self.file.get_row_group(index)?;
         self.left = usize::try_from(group.metadata().num_rows())?;
         for (chunk, is_hashed) in group.metadata().columns().iter().zip(&self.hashed) {
             let (start, len) = chunk.byte_range();
@@ -185,20 +222,33 @@ impl Batches {
             if !is_hashed {
                 continue;
             }
-            for at in (0..len).step_by(usize::try_from(PIECE_BYTES)?) {
-                let piece = usize::try_from(PIECE_BYTES.min(len - at))?;
-                let bytes = self.file.chunks().get_bytes(start + at, piece)?;
-                self.digest.update(&bytes);
+            for at in (0..len).step_by(PIECE_BYTES) {
+                let piece = &mut self.piece[..PIECE_BYTES.min(usize::try_from(len - at)?)];
+                self.file.chunks().read_at(start + at, piece)?;
+                self.digest.update(piece);
             }
         }
         (self.readers, self.batch.columns) = (Vec::new(), Vec::new());
         for leaf in &self.leaves {
-            let opened = leaf.map(|leaf| Reader::open(&*group, self.next_group, leaf));
+            let opened = leaf.map(|leaf| Reader::open(&*group, index + 1, leaf));
             let (reader, vector) = opened.transpose()?.unzip();
             self.readers.push(reader);
             self.batch.columns.push(vector);
         }
         Ok(())
+    }
+}
+
+/// Only for signed integers: statistics leave out NaN, and old writers misordered other types.
+fn bounds(chunk: &ColumnChunkMetaData) -> Option<[i64; 2]> {
+    let entries = entries::for_column(&chunk.column_descr_ptr());
+    if !matches!(entries, Entries::Integers(_) | Entries::Decimals(..)) {
+        return None;
+    }
+    match chunk.statistics()? {
+        Statistics::Int32(values) => Some([*values.min_opt()?, *values.max_opt()?].map(i64::from)),
+        Statistics::Int64(values) => Some([*values.min_opt()?, *values.max_opt()?]),
+        _ => None,
     }
 }
 
@@ -225,6 +275,15 @@ impl Reader {
             Self::Library(Box::new(group.get_column_reader(leaf)?), column)
         };
         Ok((reader, vector))
+    }
+
+    /// Skips `count` rows, which must not be the last.
+    fn skip(&mut self, mut count: usize, vector: &mut Vector) -> Result<()> {
+        if let (Self::Pages(pages), 1..) = (&mut *self, count) {
+            count = pages.skip_pages(count, vector)?;
+        }
+        let mut starts = (0..count).step_by(BATCH_ROWS);
+        starts.try_for_each(|start| self.read(BATCH_ROWS.min(count - start), vector))
     }
 
     /// Replaces the rows of `vector` with the next `count`.

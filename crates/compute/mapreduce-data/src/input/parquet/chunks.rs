@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};
+use std::os::unix::fs::FileExt as _;
 
 use bytes::{Buf as _, Bytes};
 use parquet::errors::Result;
@@ -27,6 +28,14 @@ impl Chunks {
             return Self::open_object(location, len);
         }
         open_file(location, len).map(Self::File)
+    }
+
+    /// Fills a buffer. Unlike `get_bytes`, it takes one system call and no allocation for a file.
+    pub(super) fn read_at(&self, start: u64, into: &mut [u8]) -> Result<()> {
+        if let Self::File(file) = self {
+            return Ok(file.read_exact_at(into, start)?);
+        }
+        Ok(self.get_read(start)?.read_exact(into)?)
     }
 
     #[cfg(feature = "objects")]

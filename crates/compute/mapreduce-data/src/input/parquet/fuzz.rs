@@ -12,6 +12,7 @@ use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::parser::parse_message_type;
 
 use super::{Batches, Chunks, Rows, inspect_numbers, read_numbers};
+use crate::input::small_files::ROW_POSITIONS;
 
 /// The limit on generated text: a small file can declare many rows.
 const LINES_BYTES_MAX: u64 = 1 << 20;
@@ -27,8 +28,12 @@ pub(crate) fn run(bytes: &[u8]) {
         return;
     };
     let names: Vec<String> = table.columns.iter().map(|c| c.name.clone()).collect();
-    if let Ok(Some(mut batches)) = Batches::over(chunks(), "fuzz", |_| true, &names) {
+    for needed in [None, Some([ROW_POSITIONS + 3].into())] {
+        let Ok(Some(mut batches)) = Batches::over(chunks(), "fuzz", |_| true, &names) else {
+            break;
+        };
         let mut rows = 0;
+        batches.needed = needed;
         while rows < ROWS_MAX as usize
             && let Ok(Some(batch)) = batches.next()
         {

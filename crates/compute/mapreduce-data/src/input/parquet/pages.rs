@@ -106,6 +106,21 @@ impl Pages {
         Ok(())
     }
 
+    /// Skips whole pages within the next `count` rows, undecoded. Returns the rows that remain.
+    pub(super) fn skip_pages(&mut self, mut count: usize, out: &mut Vector) -> Result<usize> {
+        while self.left <= count {
+            count -= core::mem::take(&mut self.left);
+            match self.pages.peek_next_page()?.and_then(|page| page.num_levels) {
+                Some(rows) if rows <= count => {
+                    self.pages.skip_next_page()?;
+                    (count, self.has_started) = (count - rows, true);
+                }
+                _ => self.next_page(out)?,
+            }
+        }
+        Ok(count)
+    }
+
     fn next_page(&mut self, out: &mut Vector) -> Result<()> {
         let page = self.pages.get_next_page()?;
         let page = page.ok_or_else(|| damaged("a column has fewer values than its row group"))?;
