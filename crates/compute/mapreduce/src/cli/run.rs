@@ -100,6 +100,10 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
     }
     let slots = workers.saturating_mul(args.slots);
     let mut steps = args.job.clone().into_steps(&program.registry, slots)?;
+    for step in steps.iter_mut().filter(|_| !args.launch.is_scheduled()) {
+        // No network lies between local processes: a worker that disconnects has died.
+        step.request.config.reconnect_grace = Duration::ZERO;
+    }
     let claims = name_steps(&mut steps)?;
     let storage = Arc::clone(&claims.last().expect("there is a step").0);
     let fleet = Fleet::prepare(&args.launch).await.context("cannot use the scheduler")?;
