@@ -68,7 +68,8 @@ def _to_ipc(table: pa.Table) -> pa.Buffer:
 def _write_table(out: IO[bytes], number: int, table: pa.Table) -> None:
     half = table.slice(0, len(table) // 2)
     # Halving does not shrink a dictionary, which every frame has whole.
-    if len(half) and table.nbytes - table.slice(0, 1).nbytes > FRAME_BYTES:
+    excess = table.nbytes - FRAME_BYTES
+    if len(half) and excess > 0 and excess > table.slice(0, 1).nbytes:
         _write_table(out, number, half)
         _write_table(out, number, table.slice(len(half)))
     else:
@@ -345,10 +346,14 @@ def _take(table: pa.Table, rows: Any) -> pa.Table:
 def partition(table: pa.Table, names: list[str], count: int, seed: int = 0) -> list[pa.Table]:
     """Divides rows by a hash of some columns, and keeps their order."""
     hashes = _hash_rows(table, names if count > 1 else (), seed)
-    targets = ((hashes >> np.uint64(32)) * np.uint64(count) >> np.uint64(32)).astype(np.uint16)
+    hashes >>= np.uint64(32)
+    hashes *= np.uint64(count)
+    hashes >>= np.uint64(32)
+    targets = hashes.astype(np.min_scalar_type(count))
     # Copying also clears the bytes behind nulls, which would differ between attempts.
     ordered = _take(table, np.argsort(targets, kind="stable"))
-    ends = itertools.accumulate(np.bincount(targets, minlength=count).tolist(), initial=0)
+    counts = np.bincount(hashes.view(np.int64), minlength=count)
+    ends = itertools.accumulate(counts.tolist(), initial=0)
     return [ordered.slice(start, end - start) for start, end in itertools.pairwise(ends)]
 
 
@@ -456,14 +461,14 @@ class Task:
         held: list[Any] = []
         size = count = 0
         with tempfile.TemporaryDirectory(dir=".") as directory:
+            spares = Path(os.path.relpath(directory))
             for serial, (rows, data) in enumerate(read_frames(source)):
                 if rows == 0:
                     file = Source(json.loads(data))
                     continue
                 pieces: Iterable[Any] = file.decode(rows, data, self.batch_bytes)
                 if self.is_duckdb and file.is_as_planned:
-                    path = Path(os.path.relpath(directory), f"{serial}.parquet")
-                    pieces = [file.row_group(rows, data, path)]
+                    pieces = [file.row_group(rows, data, spares / f"{serial}.parquet")]
                 for piece in pieces:
                     if held and (
                         size + piece.nbytes > self.batch_bytes or piece.schema != held[0].schema
@@ -537,7 +542,7 @@ class Task:
         with contextlib.ExitStack() as stack:
             files = [stack.enter_context(tempfile.TemporaryFile(dir=".")) for _ in range(FAN_OUT)]
             empty: dict[int, pa.Table] = {}
-            # Up to two hashes of each file's keys. A file with only one cannot be divided.
+            # A few hashes of each file's keys. A file with only one cannot be divided.
             seen: list[set[int]] = [set() for _ in files]
             for number, table in itertools.chain((held.pop(0) for _ in range(len(held))), parts):
                 keys = self.keys[number]
@@ -548,8 +553,9 @@ class Task:
                 ):
                     if len(part):
                         _write_table(file, number, part)
-                    if len(hashes) < 2:
-                        hashes.update(np.unique(_hash_rows(part, keys))[:2].tolist())
+                    if len(part) and len(hashes) < 2:
+                        found = _hash_rows(part, keys)
+                        hashes.update((int(found.min()), int(found.max())))
             for file, hashes in zip(files, seen, strict=True):
                 file.seek(0)
                 own = itertools.chain(empty.items(), _read_tables(file))

@@ -99,7 +99,8 @@ def serve() -> None:
     gc.disable()
     listener = socket.socket(fileno=int(sys.argv[1]))
     sys.modules["kontiki_batches"] = importlib.import_module("._batches", __package__)
-    importlib.import_module("pyarrow.compute")
+    # The first cast builds a table of kernels, which every task then inherits.
+    importlib.import_module("pyarrow").nulls(1).cast("double")
     if sys.argv[2]:
         _open_duckdb()
     # A task's collector would otherwise copy the pages of all these objects.
@@ -125,6 +126,8 @@ def _open_duckdb() -> None:
 
     threads = os.listdir("/proc/self/task")
     configure_duckdb()
+    # The first query builds the parser's tables.
+    duckdb.sql("select sum(range) from range(2) where range > 0 group by all").fetchall()
     if os.listdir("/proc/self/task") != threads:
         duckdb.default_connection().close()
 
