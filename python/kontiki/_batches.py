@@ -370,6 +370,8 @@ def _call(function: Any, *tables: Any, **named: Any) -> pa.Table | None:
 def _to_table(result: Any) -> pa.Table | None:
     if result is None:
         return None
+    if hasattr(type(result), "to_frame"):
+        result = result.to_frame()
     if hasattr(type(result), "iloc"):
         # An index without a name only numbers the rows.
         frame = result.reset_index() if any(result.index.names) else result
@@ -569,6 +571,8 @@ class Task:
         if not parts:
             return None
         tables = [concat([it for own, it in parts if own == at]) for at in range(len(self.keys))]
+        if self.is_duckdb and not all(table.num_columns for table in tables):
+            raise ValueError("a relation needs columns: have mappers return no rows, not None")
         tables = list(map(self.argument, tables))
         if self.names:
             return _call(self.reducer, **dict(zip(self.names, tables, strict=True)))

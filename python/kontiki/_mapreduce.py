@@ -216,6 +216,8 @@ def mapreduce(
     given: Any = input.values() if isinstance(input, Mapping) else input
     is_one = isinstance(given, str | os.PathLike | Result) or _is_frame(given)
     inputs: list[Any] = [given] if is_one else list(given)
+    if tables and any(isinstance(one, list | tuple) for one in inputs):
+        raise TypeError("a named input is one path: use a directory or pattern for several files")
     has_frames = any(map(_is_frame, inputs))
     if on and has_frames:
         raise ValueError("on= needs files that the workers can reach: save the data frame first")

@@ -19,7 +19,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 import kontiki
-from kontiki._batches import partition
+from kontiki._batches import _to_table, partition
 from kontiki._forkserver import SERVER
 
 ROOT = Path(__file__).parents[2]
@@ -172,6 +172,16 @@ class Tables(Case):
         for arguments, message in cases:
             with self.assertRaisesRegex(kontiki.KontikiError, message):
                 kontiki.mapreduce(None, print, workers=1, options=["--max-failures=1"], **arguments)
+        files: Any = [late, late]
+        with self.assertRaisesRegex(TypeError, "a named input is one path"):
+            kontiki.mapreduce(None, input={"a": files})
+
+    def test_a_series_is_a_table_of_one_column(self) -> None:
+        import pandas
+        import polars
+
+        for series in pandas.Series([1], name="n"), polars.Series("n", [1]):
+            self.assertEqual(_to_table(series), pa.table({"n": [1]}))
 
 
 class Forks(Case):
