@@ -92,6 +92,11 @@ impl<'a> Cell<'a> {
         }
     }
 
+    /// Whether the value is spelled like `12E4`. Programs give an exponent a sign or a point.
+    pub(super) fn may_be_code(&self) -> bool {
+        self.text.iter().filter(|byte| !byte.is_ascii_digit()).eq(b"E")
+    }
+
     /// Gives text the type of its column, if it has the form of that type.
     pub(super) fn typed(mut self, column: Kind) -> Self {
         if self.kind == Kind::Text && column != Kind::Text {

@@ -177,7 +177,8 @@ impl Decoder {
                     ));
                 }
                 for (at, cell) in targets.iter().zip(cells) {
-                    row.cells[*at] = cell.typed(columns[*at].kind);
+                    let is_code = self.schema.is_code(*at, &cell);
+                    row.cells[*at] = if is_code { cell } else { cell.typed(columns[*at].kind) };
                 }
             }
             Layout::Json { index, is_parquet } => {

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::error::SpecError;
-use crate::table::{Kind, Schema, Type};
+use crate::table::{Cell, Kind, Schema, Type};
 
 /// A column with its type, as a job's manifest records it. Internal: not part of the API.
 #[doc(hidden)]
@@ -58,6 +58,13 @@ impl Schema {
     /// Whether rows beyond the sample may contradict a column's kind.
     pub(crate) fn is_inferred(&self, at: usize) -> bool {
         self.types.get(at).is_some_and(Type::is_inferred)
+    }
+
+    /// Whether a value is like `12E4`, in a column of integers. It is passed on as text.
+    pub(crate) fn is_code(&self, at: usize, cell: &Cell<'_>) -> bool {
+        matches!(self.types.get(at), Some(Type::Inferred))
+            && self.columns[at].kind == Kind::Number
+            && cell.may_be_code()
     }
 
     /// Whether the user has chosen a column's type.

@@ -49,6 +49,19 @@ fn codes_that_look_like_numbers_are_kept_in_any_order() {
 }
 
 #[test]
+fn a_code_keeps_its_spelling_in_a_column_that_is_no_key() {
+    let world = &mut World::new();
+    let (numbers, code) = ("1000,1,0.5\n".repeat(1_100), "12E4,5,1E3\n");
+    for rows in [format!("{numbers}{code}"), format!("{code}{numbers}")] {
+        let input = [world.write("a.csv", format!("code,n,x\n{rows}"))];
+        for by in ["n", "code"] {
+            let top = builtin("top", &[("by", by), ("n", "1"), ("output", "jsonl")]);
+            assert_eq!(world.lines(&top, &input), [r#"{"code":"12E4","n":5,"x":1E3}"#]);
+        }
+    }
+}
+
+#[test]
 fn late_codes_in_a_large_table_are_refused_only_if_they_were_respelled() {
     let mut world = World::new();
     world.split_bytes = 300_000;

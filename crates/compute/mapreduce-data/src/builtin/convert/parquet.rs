@@ -264,10 +264,11 @@ fn scan(
             let rows =
                 block.records().filter_map(|(at, record)| decoder.decode(at, record).ok()?);
             for row in rows {
-                for ((known, cell), column) in
-                    types.iter_mut().zip(&row.cells).zip(schema.columns())
-                {
-                    known.merge(Observed::of(cell, column.kind));
+                for (at, (known, cell)) in types.iter_mut().zip(&row.cells).enumerate() {
+                    known.merge(Observed::of(cell, schema.columns()[at].kind));
+                    if schema.is_code(at, cell) {
+                        known.kind = ColumnType::String;
+                    }
                 }
                 for (name, cell) in &row.extra {
                     late.add(name, Observed::of(cell, Kind::Null))?;

@@ -15,7 +15,11 @@ pub(super) fn inferred<'a, 'b: 'a>(mut cells: impl Iterator<Item = &'a Cell<'b>>
     let is_whole = |byte: &u8| byte.is_ascii_digit() || b"- ".contains(byte);
     let is_fraction =
         |cell: &Cell<'_>| !cell.text().iter().all(is_whole) && cell.inferred() == Kind::Number;
-    if cells.any(is_fraction) { Type::Number } else { Type::Inferred }
+    if cells.any(|cell| is_fraction(cell) && !cell.may_be_code()) {
+        Type::Number
+    } else {
+        Type::Inferred
+    }
 }
 
 impl File<'_> {
