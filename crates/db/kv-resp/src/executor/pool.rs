@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kv_script::KillSwitch;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Notify;
 
@@ -26,6 +26,9 @@ const PAUSE_MAX: Duration = Duration::from_millis(1);
 /// The longest batch window, in such gaps.
 const PAUSES_MAX: usize = 4;
 
+/// An open round runs its jobs in chunks of this many, each for one wake-up.
+const CHUNK_JOBS: usize = 12;
+
 pub(super) struct Pool {
     shared: Mutex<Shared>,
     window_closed: Condvar,
@@ -41,6 +44,15 @@ struct Shared {
     started: BTreeMap<usize, Arc<Signals>>,
     serial_until: Instant,
     is_closed: bool,
+    /// The idle gap, and the number of jobs, that end a wait in the batch window.
+    pause: Duration,
+    enough: usize,
+}
+
+impl Shared {
+    fn lacks_jobs(&self) -> bool {
+        self.schedule.waiting.len() < self.enough && self.schedule.is_batching()
+    }
 }
 
 #[derive(Default)]
@@ -70,6 +82,8 @@ impl Pool {
             started: BTreeMap::new(),
             serial_until: Instant::now(),
             is_closed: false,
+            pause: PAUSE_MIN,
+            enough: usize::MAX,
         });
         let (window_closed, tickets, ticket_dropped) = Default::default();
         Self { shared, window_closed, serve, tickets, ticket_dropped }
@@ -81,7 +95,7 @@ impl Pool {
 
     pub(super) fn push(self: &Arc<Self>, job: Job) -> Option<Wake<'_>> {
         let mut shared = self.shared.lock();
-        let (thread, is_batching) = (shared.schedule.push(job), shared.schedule.is_batching());
+        let (thread, is_batching) = (shared.schedule.push(job), shared.lacks_jobs());
         drop(shared);
         if !is_batching {
             self.window_closed.notify_all();
@@ -195,26 +209,65 @@ impl Worker {
     }
 
     /// Calls `answer`, and waits while the next jobs of its clients keep arriving: see
-    /// [`Schedule::is_batching`]. The round must have ended, after the time `took`.
-    pub(super) fn batch(&self, clients: usize, took: Duration, answer: impl FnOnce()) {
+    /// [`Schedule::is_batching`]. The round must have ended, after the time `took`. If the next one
+    /// `may_extend`, it begins with the first of them.
+    pub(super) fn batch(
+        &self,
+        clients: usize,
+        took: Duration,
+        may_extend: bool,
+        answer: impl FnOnce(),
+    ) {
         if clients <= 1 {
             return answer();
         }
-        self.pool.shared.lock().schedule.awaited += clients;
-        answer();
         let mut shared = self.pool.shared.lock();
+        shared.schedule.awaited += clients * variant(1, 100) / 100;
+        shared.pause = (took / 2).clamp(PAUSE_MIN, PAUSE_MAX);
+        shared.enough = if may_extend { variant(2, CHUNK_JOBS) } else { usize::MAX };
+        MutexGuard::unlocked(&mut shared, answer);
+        self.await_jobs(&mut shared);
+    }
+
+    /// Keeps the jobs of the awaited clients for this round, until [`Self::close_round`].
+    pub(super) fn open_round(&self) {
+        let schedule = &mut self.pool.shared.lock().schedule;
+        if schedule.awaited > 0 {
+            schedule.open.get_or_insert(self.thread);
+        }
+    }
+
+    /// Further jobs for an open round.
+    pub(super) fn extend_round(&self) -> VecDeque<Job> {
+        let mut shared = self.pool.shared.lock();
+        if shared.schedule.open != Some(self.thread) {
+            return VecDeque::new();
+        }
+        self.await_jobs(&mut shared);
+        if shared.schedule.awaited == 0 {
+            shared.schedule.open = None;
+        }
+        shared.schedule.take(self.thread)
+    }
+
+    pub(super) fn close_round(&self) {
+        self.pool.shared.lock().schedule.open.take_if(|it| *it == self.thread);
+        self.wake_another();
+    }
+
+    fn await_jobs(&self, shared: &mut MutexGuard<'_, Shared>) {
         for _ in 0..PAUSES_MAX {
-            let awaited = shared.schedule.awaited;
-            if shared.schedule.is_batching() {
-                self.pool
-                    .window_closed
-                    .wait_for(&mut shared, (took / 2).clamp(PAUSE_MIN, PAUSE_MAX));
+            let (awaited, pause) = (shared.schedule.awaited, shared.pause);
+            if shared.lacks_jobs() {
+                self.pool.window_closed.wait_for(shared, pause);
             }
             if shared.schedule.awaited == awaited {
                 break;
             }
         }
-        shared.schedule.awaited = 0;
+        if shared.lacks_jobs() || !shared.schedule.is_batching() {
+            shared.schedule.awaited = 0;
+        }
     }
 
     /// See [`SERIAL_TIME`].
@@ -257,4 +310,13 @@ impl Drop for Ticket {
         self.0.tickets.lock().remove(&self.1);
         self.0.ticket_dropped.notify_all();
     }
+}
+
+#[expect(clippy::allow_attributes, reason = "an experiment")]
+#[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "an experiment")]
+fn variant(nth: usize, default: usize) -> usize {
+    static ALL: std::sync::OnceLock<Vec<usize>> = std::sync::OnceLock::new();
+    let parse = |text: String| text.split(',').flat_map(str::parse::<usize>).collect::<Vec<_>>();
+    let all = ALL.get_or_init(|| parse(std::env::var("BATCH_VARIANT").unwrap_or_default()));
+    all.get(nth).copied().unwrap_or(default)
 }

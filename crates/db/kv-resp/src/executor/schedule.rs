@@ -56,12 +56,14 @@ pub(super) struct Schedule<J> {
     pub(super) is_serial: bool,
     /// The clients that were just answered, and have not sent their next job.
     pub(super) awaited: usize,
+    /// The thread whose running round will take their jobs.
+    pub(super) open: Option<usize>,
 }
 
 impl<J: AsRef<Needs>> Schedule<J> {
     pub(super) fn new(rounds_max: usize) -> Self {
         let (waiting, claims, threads) = Default::default();
-        Self { waiting, claims, threads, rounds_max, is_serial: false, awaited: 0 }
+        Self { waiting, claims, threads, rounds_max, is_serial: false, awaited: 0, open: None }
     }
 
     /// Queues a job, and returns the thread to wake for it.
@@ -90,7 +92,7 @@ impl<J: AsRef<Needs>> Schedule<J> {
                 && !needs.keys.iter().any(|it| self.claims.contains_key(it))
         };
         let mut jobs = self.waiting.range(first..).map(J::as_ref);
-        if self.threads.contains(&State::Awake) || !jobs.any(may_run) {
+        if self.open.is_some() || self.threads.contains(&State::Awake) || !jobs.any(may_run) {
             return None;
         }
         if !self.threads.contains(&State::Idle) {
@@ -101,7 +103,8 @@ impl<J: AsRef<Needs>> Schedule<J> {
         Some(thread)
     }
 
-    /// The jobs of a thread's next round. If there are none, the thread is idle.
+    /// The jobs of a thread's next round. If there are none, the thread is idle. A running
+    /// round gets further jobs.
     pub(super) fn take(&mut self, thread: usize) -> VecDeque<J> {
         let (room, slow_room) = (self.room(false), self.room(true));
         let declared: usize = self.waiting.iter().map(|it| it.as_ref().keys.len()).sum();
@@ -109,7 +112,9 @@ impl<J: AsRef<Needs>> Schedule<J> {
         // No job overtakes another on a key, unless that one waits for a slow round.
         let mut wanted = HashSet::<u64>::default();
         let mut taken = VecDeque::with_capacity(self.waiting.len().min(JOBS_MAX));
-        self.threads[thread] = State::Idle;
+        if self.threads[thread] != State::Running {
+            self.threads[thread] = State::Idle;
+        }
         for _ in 0..self.waiting.len() {
             let Some(job) = self.waiting.pop_front() else { break };
             let needs = job.as_ref();
@@ -159,6 +164,7 @@ impl<J: AsRef<Needs>> Schedule<J> {
     /// Ends a thread's round, and puts some of its jobs back at the front.
     pub(super) fn release(&mut self, thread: usize, jobs: &mut VecDeque<J>) {
         self.threads[thread] = State::Awake;
+        self.open.take_if(|it| *it == thread);
         self.claims.retain(|_, owner| *owner != thread);
         self.claims.shrink_to(CLAIMS_KEPT);
         jobs.drain(..).rev().for_each(|job| self.waiting.push_front(job));
