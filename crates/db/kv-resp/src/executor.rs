@@ -112,7 +112,7 @@ impl Frontend {
     ) -> Result<Outcome, CommandError> {
         let (database, mut outcome) = (self.handle.database(), self.submit(work).await?);
         while let Some((work, key)) = outcome.postponed.take() {
-            match self.executor.outages.wait(database, key.as_deref()).await {
+            match Box::pin(self.executor.outages.wait(database, key.as_deref())).await {
                 Ok(()) => outcome = self.submit(work).await?,
                 // The other scripts may need other groups.
                 Err(error) if matches!(work, Work::Pipeline(..)) => outcome.push_error(&error),
@@ -122,7 +122,7 @@ impl Frontend {
         if let Some(publishing) = outcome.publishing.take() {
             publishing.await;
         } else if !outcome.messages.is_empty() {
-            database.publish(core::mem::take(&mut outcome.messages)).await;
+            Box::pin(database.publish(core::mem::take(&mut outcome.messages))).await;
         }
         Ok(outcome)
     }
