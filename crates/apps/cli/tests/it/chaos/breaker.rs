@@ -298,6 +298,10 @@ impl Breaker {
 
     /// Removes a node from the cluster, wipes its disk, and adds it as a new member.
     async fn replace(&mut self, at: usize) -> bool {
+        // One at a time: a drain is refused if it would leave fewer nodes than replicas.
+        if !self.doubtful.is_empty() || !self.removed.is_empty() {
+            return false;
+        }
         if !self.remove(at, REMOVAL_MAX).await {
             // The removal may still have taken effect.
             self.doubtful.insert(at);
