@@ -6,12 +6,14 @@ differ from DuckDB's. The system `generate` writes the tables.
 
 import importlib
 import os
+import pickle
 import shlex
 import signal
 import subprocess
 import sys
 import tempfile
 import time
+import zlib
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -80,6 +82,14 @@ def kill_a_worker(seconds: float) -> None:
     raise TimeoutError("no worker has started a task")
 
 
+def reference(sql: str) -> pa.Table:
+    """DuckDB's rows, which are kept beside the tables."""
+    path = Path(f"{zlib.crc32(sql.encode()):08x}.pickle")
+    if not path.exists():
+        path.write_bytes(pickle.dumps(pa.table(duckdb.sql(sql))))
+    return pickle.loads(path.read_bytes())
+
+
 def check(found: pa.Table, expected: pa.Table) -> None:
     """Decimals must be equal. Averages are floats, or in Spark have six decimals."""
     found = found.rename_columns(expected.schema.names).cast(expected.schema)
@@ -132,7 +142,7 @@ def measure(system: str, query: str, scale: float, program: str, output: Path) -
         whole = output.with_suffix(".csv")
         whole.write_bytes(b"".join(map(Path.read_bytes, sorted(output.glob("mr-out-*")))))
         found = pa.table(duckdb.read_csv(str(whole), header=True, all_varchar=True))
-    check(found, pa.table(duckdb.sql(SQL[query])))
+    check(found, reference(SQL[query]))
     return seconds
 
 
