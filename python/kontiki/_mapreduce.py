@@ -11,6 +11,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Literal, Protocol
 
@@ -253,6 +254,8 @@ def mapreduce(
         env |= {"OMP_NUM_THREADS": "1", "POLARS_MAX_THREADS": "1"}
         is_custom = on or any(word.startswith(("--on", "--env")) for word in options)
         if python == sys.executable and not is_custom:
+            if not (find_spec("numpy") and find_spec("pyarrow")):
+                raise KontikiError("batches need NumPy and PyArrow: pip install numpy pyarrow")
             has_duckdb = batches == "duckdb" or "duckdb" in sys.modules
             interpreter = SERVER.interpreter(path, env, has_duckdb)
     task = shlex.join([*interpreter, _TASK, _JOB])
