@@ -9,6 +9,7 @@ use kv_proto::shard::v1::change_request::Change;
 use kv_proto::shard::v1::{Drain, Spread};
 use rustix::process::Signal;
 use sim::{Fault, Plan, PlanStep, Weights, Who};
+use testkit::clock::eventually;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::frontends;
@@ -380,6 +381,22 @@ impl Breaker {
                 // It must catch up before it can become a voter.
                 Err(_) => sleep(RETRY_PAUSE).await,
             }
+        }
+    }
+
+    /// Waits until every group has all its voters again, so that one node is a minority of each.
+    pub(super) async fn await_replicas(&self) {
+        let replicas = self.replicas();
+        let is_replicated = async || {
+            let Outcome::Committed(shards) = self.admin.shards(None).await else { return false };
+            if shards.groups.iter().any(|it| it.nodes.len() < replicas as usize) {
+                let _retried = self.place(Change::Spread(Spread { replicas })).await;
+                return false;
+            }
+            shards.groups.iter().all(|it| it.before.is_empty())
+        };
+        if self.groups > 1 {
+            eventually(DEADLINE, "every group has all its replicas", is_replicated).await;
         }
     }
 

@@ -44,6 +44,7 @@ pub(super) fn first_damaged(cluster: &Cluster) -> usize {
 
 /// Runs an episode, which ends with a healthy cluster.
 pub(super) async fn play(name: &str, breaker: &mut Breaker, prng: &mut Prng) {
+    breaker.await_replicas().await;
     let cluster = &mut breaker.cluster;
     every_node_serves(cluster).await;
     let intact = prng.index(first_damaged(cluster));
