@@ -200,6 +200,8 @@ async fn fill_disk(cluster: &mut Cluster, at: usize, prng: &mut Prng) {
     write_through_checkpoints(cluster, at, |it| it.fill_disk(at, LEFT_MEGABYTES)).await;
     let log = log_of(&machines(cluster).directory, at);
     assert!(log.contains("compaction failed"), "the fault was too weak: compaction had room");
+    // Runs pile up only after the last compaction that fitted.
+    write_through_checkpoints(cluster, at, |it| it.fill_disk(at, LEFT_MEGABYTES)).await;
     cluster.kill_node(at);
     machines(cluster).free_disk(at);
     cluster.start_node(at);
