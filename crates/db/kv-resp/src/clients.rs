@@ -43,6 +43,8 @@ pub(super) struct Client {
     pub(super) resp3: AtomicBool,
     pub(super) no_evict: AtomicBool,
     pub(super) no_touch: AtomicBool,
+    /// Held while a blocking pop is in flight, whose reply precedes its invalidations.
+    pub(super) popping: tokio::sync::Mutex<()>,
     /// `REPLCONF` has announced `capa eof`, and `rdb-only 1`. `SYNC` needs both.
     pub(super) dump_options: [AtomicBool; 2],
     /// Reads may be as stale as the frontend's options allow.
@@ -212,6 +214,7 @@ impl Clients {
             resp3: AtomicBool::new(false),
             no_evict: AtomicBool::new(false),
             no_touch: AtomicBool::new(false),
+            popping: tokio::sync::Mutex::new(()),
             dump_options: Default::default(),
             database: AtomicU8::new(0),
             read_only: AtomicBool::new(read_only),

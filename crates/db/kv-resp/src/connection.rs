@@ -172,6 +172,8 @@ pub(super) struct Connection {
     watched: watched::Watched,
     pop_session: PopSession,
     mode: notices::Mode,
+    /// Notices wait for a blocking pop. The mailbox will not signal them again.
+    are_notices_held: bool,
     marks: observe::Marks,
     mute: mute::Mute,
     written: written::Written,
@@ -216,6 +218,7 @@ impl Connection {
             watched: watched::Watched::default(),
             pop_session: PopSession::default(),
             mode: notices::Mode::default(),
+            are_notices_held: false,
             marks: observe::Marks::default(),
             mute: mute::Mute::default(),
             written: written::Written::default(),

@@ -404,7 +404,9 @@ impl Wait {
 
     /// Sends an idempotent pop. If its outcome stays unknown, it is kept for the next attempt.
     async fn pop(&mut self, mut pop: Pop, was_in_doubt: bool) -> Result<Reply, CommandError> {
+        let popping = self.client.popping.lock().await;
         let replies = self.frontend.execute_alone(pop.batch.clone()).await;
+        drop(popping);
         let refusal = match replies.map(|mut it| it.pop()) {
             Ok(None | Some(Reply::Error(ReplyError::Undecided))) => None,
             Ok(Some(reply)) => match settled(reply) {

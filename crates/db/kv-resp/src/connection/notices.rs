@@ -4,6 +4,7 @@
 //! Notices are written only between replies, and never while a batch is pending. So an
 //! invalidation cannot precede the reply of the read that it concerns.
 
+use core::time::Duration;
 use std::io;
 use std::sync::Arc;
 
@@ -20,6 +21,9 @@ use crate::error::{CommandError, FromNode as _};
 use crate::limits;
 use crate::pushes::{Deferred, Job, Pushes, Tracking};
 use crate::session::Frontend;
+
+/// The longest time for which notices wait for the reply to a blocking pop.
+const POP_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A summary of the client's [`Pushes`], so that an ordinary request takes no lock.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -134,10 +138,22 @@ impl Connection {
         let Some(mailbox) = self.client.mailbox.get().cloned() else {
             return self.fill(false).await;
         };
+        let client = Arc::clone(&self.client);
         loop {
+            let were_held = self.are_notices_held;
+            let sendable = async {
+                match were_held {
+                    true => drop(tokio::time::timeout(POP_WAIT_MAX, client.popping.lock()).await),
+                    false => mailbox.ready().await,
+                }
+            };
             tokio::select! {
                 read = self.fill(true) => return read,
-                () = mailbox.ready() => {}
+                () = sendable => {}
+            }
+            self.are_notices_held = !were_held && client.popping.try_lock().is_err();
+            if self.are_notices_held {
+                continue;
             }
             let is_closed = mailbox.is_closed();
             self.write_notices();

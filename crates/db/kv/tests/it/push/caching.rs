@@ -254,3 +254,16 @@ async fn a_flush_of_empty_groups_and_a_forced_eviction_invalidate_before_the_nex
     client.send("ECHO next").await;
     client.expect(&[">[invalidate [volatile]]", "next"]).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_blocked_client_gets_its_reply_before_the_invalidation_that_it_causes() {
+    let site = Site::sharded().await;
+    let (mut client, mut writer) = (tracking(&site, "").await, site.connect(n(1)).await);
+    for tag in 0..10 {
+        client.retry(&format!("LLEN {{{tag}}}to")).await;
+        client.send(&format!("BRPOPLPUSH {{{tag}}}from {{{tag}}}to 0")).await;
+        writer.until("INFO clients", "blocked_clients:1").await;
+        writer.write(&format!("RPUSH {{{tag}}}from job")).await;
+        client.expect(&["job", &format!(">[invalidate [{{{tag}}}to]]")]).await;
+    }
+}
