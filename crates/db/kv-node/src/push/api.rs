@@ -51,6 +51,14 @@ impl<'a> Cluster<'a> {
         sizes::local_bytes(self.0.home.node())
     }
 
+    /// This node's replicas that are still working off a flush or a swap.
+    #[must_use]
+    pub fn pending_flushes(self) -> usize {
+        let replicas = self.0.home.node().replicas.all();
+        let readable = replicas.iter().filter(|it| !it.is_applying_long());
+        readable.filter(|it| it.engine.view().machine().remap().is_some()).count()
+    }
+
     /// Drops the caches of this node's clients after a flush, unless the feed has done so: groups
     /// that were empty report nothing.
     pub fn invalidate_flushed(self) {

@@ -197,6 +197,7 @@ fn memory(frontend: &Frontend, status: &NodeStatus, text: &mut Text) {
         text.line("used_memory_peak_human", human(peak));
         text.line("mem_not_counted_for_evict", used.saturating_sub(counted));
     }
+    text.line("lazyfree_pending_objects", Cluster(frontend.handle.database()).pending_flushes());
     text.line("used_memory_dataset", status.data.memory_bytes);
     let limit = frontend.eviction().limit();
     text.line("maxmemory", limit.bytes);
