@@ -151,8 +151,7 @@ pub(super) fn deliver<H: Host, E>(
     if answered > 1 && group.proposals.oldest().is_none() {
         // Without peers an entry is cheap, so half of the clients commit while the rest are served.
         let is_alone = group.raft.membership().voters.len() == 1;
-        let awaited = ((answered + held) * variant(0, if is_alone { 50 } else { 100 }) / 100)
-            .saturating_sub(held);
+        let awaited = if is_alone { answered.saturating_sub(held) / 2 } else { answered };
         group.window = Some(BatchWindow::new(now(), awaited, held, group.timing.pause()));
     }
     group.mark(last);
@@ -162,13 +161,4 @@ pub(super) fn deliver<H: Host, E>(
         group.catch_up_time();
     }
     Ok(())
-}
-
-#[expect(clippy::allow_attributes, reason = "an experiment")]
-#[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "an experiment")]
-fn variant(nth: usize, default: usize) -> usize {
-    static ALL: std::sync::OnceLock<Vec<usize>> = std::sync::OnceLock::new();
-    let parse = |text: String| text.split(',').flat_map(str::parse::<usize>).collect::<Vec<_>>();
-    let all = ALL.get_or_init(|| parse(std::env::var("BATCH_VARIANT").unwrap_or_default()));
-    all.get(nth).copied().unwrap_or(default)
 }

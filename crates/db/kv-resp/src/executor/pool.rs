@@ -222,9 +222,9 @@ impl Worker {
             return answer();
         }
         let mut shared = self.pool.shared.lock();
-        shared.schedule.awaited += clients * variant(1, 100) / 100;
+        shared.schedule.awaited += clients;
         shared.pause = (took / 2).clamp(PAUSE_MIN, PAUSE_MAX);
-        shared.enough = if may_extend { variant(2, CHUNK_JOBS) } else { usize::MAX };
+        shared.enough = if may_extend { CHUNK_JOBS } else { usize::MAX };
         MutexGuard::unlocked(&mut shared, answer);
         self.await_jobs(&mut shared);
     }
@@ -310,13 +310,4 @@ impl Drop for Ticket {
         self.0.tickets.lock().remove(&self.1);
         self.0.ticket_dropped.notify_all();
     }
-}
-
-#[expect(clippy::allow_attributes, reason = "an experiment")]
-#[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "an experiment")]
-fn variant(nth: usize, default: usize) -> usize {
-    static ALL: std::sync::OnceLock<Vec<usize>> = std::sync::OnceLock::new();
-    let parse = |text: String| text.split(',').flat_map(str::parse::<usize>).collect::<Vec<_>>();
-    let all = ALL.get_or_init(|| parse(std::env::var("BATCH_VARIANT").unwrap_or_default()));
-    all.get(nth).copied().unwrap_or(default)
 }
