@@ -195,13 +195,15 @@ impl ReadView<'_> {
         }
     }
 
-    /// The type of a key that has pages, if its record is in memory. Internal.
+    /// The type of a key that is larger than its record, if that is in memory. Internal.
     #[doc(hidden)]
     #[must_use]
     pub fn paged_kind(&self, key: &[u8]) -> Option<kv_core::Kind> {
         let Source::Fjall(view) = &self.0 else { return None };
         let (meta, value) = view.store().slots.find(Located::new(key))?.value()?;
-        (!kv_core::collections::is_whole(meta.kind, value)).then_some(meta.kind)
+        // A sparse string may have no pages.
+        let is_string = meta.kind == kv_core::Kind::LargeString;
+        (is_string || !kv_core::collections::is_whole(meta.kind, value)).then_some(meta.kind)
     }
 
     /// A key's version, type and deadline.

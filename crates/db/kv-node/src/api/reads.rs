@@ -91,7 +91,7 @@ impl<'a> Reads<'a> {
         }
     }
 
-    /// The type of a key, if this node's replica shows that it has pages. A hint: it may be stale.
+    /// The type of a key, if this node's replica shows that it is large. A hint: it may be stale.
     #[must_use]
     pub fn paged_kind(self, key: &[u8]) -> Option<kv_core::Kind> {
         let group = self.database.group_of(key).unwrap_or(HOME_GROUP);

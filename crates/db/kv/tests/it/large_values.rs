@@ -123,6 +123,10 @@ fn strings(pair: &mut Pair) {
     pair.check("SET A #17000 NX EX 900|PERSIST A|SETBIT A 280000000 1|BITCOUNT A|MGET B A");
     pair.check("SET A short|GET A|MULTI|SETRANGE A 20000000 x|RENAME A B|EXEC|STRLEN B");
     pair.check("SETBIT B 4294967295 1|STRLEN B|GETRANGE B -2 -1|APPEND B x|DEL B");
+    // A sparse string has a short record and no pages. The read lets the replica catch up.
+    pair.check("SETRANGE B 34603008 x");
+    pair.check("STRLEN B");
+    pair.check("GETDEL B|APPEND B x");
 }
 
 fn databases(pair: &mut Pair) {
