@@ -227,18 +227,6 @@ impl Overlay {
         self.units - 1
     }
 
-    /// Makes the following units run at a later date. Internal.
-    #[doc(hidden)]
-    pub fn advance_to(&mut self, date_ms: u64) {
-        self.date_ms = self.date_ms.max(date_ms);
-        let date_ms = i64::try_from(self.date_ms).unwrap_or(i64::MAX);
-        let of_entries = self.entries.iter_mut().map(|it| &mut it.clock);
-        for clock in of_entries.chain(self.clocks.iter_mut().map(|it| &mut it.1)) {
-            let now_ms = u64::try_from(clock.count_at(date_ms)).unwrap_or(0);
-            *clock = ClusterTime::new(now_ms.max(clock.now_ms()), clock.calendar_ahead_ms());
-        }
-    }
-
     /// Sets the savepoint.
     pub fn save(&mut self) {
         self.savepoint.entries.clear();

@@ -149,10 +149,7 @@ pub(super) fn deliver<H: Host, E>(
     group.raft.on_applied(last);
     // Closed-loop clients send their next requests all at once.
     if answered > 1 && group.proposals.oldest().is_none() {
-        // Without peers an entry is cheap, so half of the clients commit while the rest are served.
-        let is_alone = group.raft.membership().voters.len() == 1;
-        let awaited = if is_alone { answered.saturating_sub(held) / 2 } else { answered };
-        group.window = Some(BatchWindow::new(now(), awaited, held, group.timing.pause()));
+        group.window = Some(BatchWindow::new(now(), answered, held, group.timing.pause()));
     }
     group.mark(last);
     group.check_room(now);

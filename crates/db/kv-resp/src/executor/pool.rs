@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kv_script::KillSwitch;
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Notify;
 
@@ -19,19 +19,8 @@ use crate::error::CommandError;
 /// After a conflict on an undeclared key, ordinary rounds run one at a time for this long.
 const SERIAL_TIME: Duration = Duration::from_secs(1);
 
-/// The idle gap that closes the batch window: half of the last round's time, within these bounds.
-const PAUSE_MIN: Duration = Duration::from_micros(200);
-const PAUSE_MAX: Duration = Duration::from_millis(1);
-
-/// The longest batch window, in such gaps.
-const PAUSES_MAX: usize = 4;
-
-/// An open round runs its jobs in chunks of this many, each for one wake-up.
-const CHUNK_JOBS: usize = 12;
-
 pub(super) struct Pool {
     shared: Mutex<Shared>,
-    window_closed: Condvar,
     /// Runs rounds until [`Worker::next_round`] has none.
     serve: fn(&Rc<Worker>),
     /// The numbers of the [`Ticket`]s that exist.
@@ -44,15 +33,6 @@ struct Shared {
     started: BTreeMap<usize, Arc<Signals>>,
     serial_until: Instant,
     is_closed: bool,
-    /// The idle gap, and the number of jobs, that end a wait in the batch window.
-    pause: Duration,
-    enough: usize,
-}
-
-impl Shared {
-    fn lacks_jobs(&self) -> bool {
-        self.schedule.waiting.len() < self.enough && self.schedule.is_batching()
-    }
 }
 
 #[derive(Default)]
@@ -82,11 +62,8 @@ impl Pool {
             started: BTreeMap::new(),
             serial_until: Instant::now(),
             is_closed: false,
-            pause: PAUSE_MIN,
-            enough: usize::MAX,
         });
-        let (window_closed, tickets, ticket_dropped) = Default::default();
-        Self { shared, window_closed, serve, tickets, ticket_dropped }
+        Self { shared, serve, tickets: Mutex::default(), ticket_dropped: Condvar::new() }
     }
 
     pub(super) fn set_rounds_max(&self, count: usize) {
@@ -94,13 +71,8 @@ impl Pool {
     }
 
     pub(super) fn push(self: &Arc<Self>, job: Job) -> Option<Wake<'_>> {
-        let mut shared = self.shared.lock();
-        let (thread, is_batching) = (shared.schedule.push(job), shared.lacks_jobs());
-        drop(shared);
-        if !is_batching {
-            self.window_closed.notify_all();
-        }
-        Some(Wake(self, thread?))
+        let thread = self.shared.lock().schedule.push(job)?;
+        Some(Wake(self, thread))
     }
 
     /// Aborts the slow scripts, or else all that run. Returns false if there are none.
@@ -206,68 +178,6 @@ impl Worker {
         let mut shared = self.pool.shared.lock();
         shared.schedule.release(self.thread, &mut front);
         shared.schedule.waiting.extend(back);
-    }
-
-    /// Calls `answer`, and waits while the next jobs of its clients keep arriving: see
-    /// [`Schedule::is_batching`]. The round must have ended, after the time `took`. If the next one
-    /// `may_extend`, it begins with the first of them.
-    pub(super) fn batch(
-        &self,
-        clients: usize,
-        took: Duration,
-        may_extend: bool,
-        answer: impl FnOnce(),
-    ) {
-        if clients <= 1 {
-            return answer();
-        }
-        let mut shared = self.pool.shared.lock();
-        shared.schedule.awaited += clients;
-        shared.pause = (took / 2).clamp(PAUSE_MIN, PAUSE_MAX);
-        shared.enough = if may_extend { CHUNK_JOBS } else { usize::MAX };
-        MutexGuard::unlocked(&mut shared, answer);
-        self.await_jobs(&mut shared);
-    }
-
-    /// Keeps the jobs of the awaited clients for this round, until [`Self::close_round`].
-    pub(super) fn open_round(&self) {
-        let schedule = &mut self.pool.shared.lock().schedule;
-        if schedule.awaited > 0 {
-            schedule.open.get_or_insert(self.thread);
-        }
-    }
-
-    /// Further jobs for an open round.
-    pub(super) fn extend_round(&self) -> VecDeque<Job> {
-        let mut shared = self.pool.shared.lock();
-        if shared.schedule.open != Some(self.thread) {
-            return VecDeque::new();
-        }
-        self.await_jobs(&mut shared);
-        if shared.schedule.awaited == 0 {
-            shared.schedule.open = None;
-        }
-        shared.schedule.take(self.thread)
-    }
-
-    pub(super) fn close_round(&self) {
-        self.pool.shared.lock().schedule.open.take_if(|it| *it == self.thread);
-        self.wake_another();
-    }
-
-    fn await_jobs(&self, shared: &mut MutexGuard<'_, Shared>) {
-        for _ in 0..PAUSES_MAX {
-            let (awaited, pause) = (shared.schedule.awaited, shared.pause);
-            if shared.lacks_jobs() {
-                self.pool.window_closed.wait_for(shared, pause);
-            }
-            if shared.schedule.awaited == awaited {
-                break;
-            }
-        }
-        if shared.lacks_jobs() || !shared.schedule.is_batching() {
-            shared.schedule.awaited = 0;
-        }
     }
 
     /// See [`SERIAL_TIME`].

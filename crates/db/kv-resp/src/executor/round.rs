@@ -112,9 +112,6 @@ pub(super) fn serve(worker: &Rc<Worker>) {
 impl Rounds {
     fn round(&mut self, frontend: &Arc<Frontend>) {
         let database = frontend.handle.database();
-        if self.may_extend(database) {
-            self.worker.open_round();
-        }
         let locks = self.lock(frontend);
         let mut reserved = if locks.is_some() { BTreeSet::new() } else { self.reserve(database) };
         let may_split = database.is_sharded() && reserved.is_empty() && !self.jobs[0].needs.is_slow;
@@ -147,7 +144,7 @@ impl Rounds {
         let node = Node::new(Arc::clone(frontend), Rc::clone(&self.worker.runtime), reads);
         self.host.borrow_mut().begin(node, overlay);
         self.scripts.begin_round(barrier.is_none());
-        let mut ran = self.run_arriving(frontend);
+        let mut ran = self.run_jobs(frontend);
         if !self.jobs.is_empty() {
             let kept: Vec<_> = ran.iter().map(|it| &it.0.needs).collect();
             self.worker.keep_only(&kept, &mut self.jobs);
@@ -159,41 +156,12 @@ impl Rounds {
             ticket.wait();
             publish(database, &mut ran);
         }
-        self.finish(database, ran);
+        self.finish(ran);
     }
 
-    /// Whether the jobs can share a round with ones that arrive at another time. Those need a read
-    /// barrier of their own, which is free only under a lease.
-    fn may_extend(&self, database: &Database) -> bool {
-        let is_plain = |job: &Job| {
-            matches!(job.work, Work::Pipeline(..)) && job.needs.conflicts == 0 && !job.needs.is_slow
-        };
-        self.jobs.iter().all(is_plain)
-            && !database.reads(Freshness::Any).are_cold()
-            && database.try_read().is_some()
-            && database.complete_view().is_some()
-    }
-
-    /// Runs the round's jobs, and those that arrive while it is open.
-    fn run_arriving(&mut self, frontend: &Frontend) -> Vec<Attempt> {
-        let (database, mut ran) = (frontend.handle.database(), Vec::with_capacity(self.jobs.len()));
+    fn run_jobs(&mut self, frontend: &Frontend) -> Vec<Attempt> {
         self.began = Instant::now();
-        self.run_jobs(frontend, &mut ran);
-        while self.jobs.is_empty() && !self.is_full() {
-            self.jobs = self.worker.extend_round();
-            if self.jobs.is_empty() || !self.may_extend(database) {
-                break;
-            }
-            self.host.borrow_mut().overlay.advance_to(date_ms(database));
-            self.host.borrow_mut().overlay.select_events(database.event_filter());
-            self.scripts.begin_round(false);
-            self.run_jobs(frontend, &mut ran);
-        }
-        self.worker.close_round();
-        ran
-    }
-
-    fn run_jobs(&mut self, frontend: &Frontend, ran: &mut Vec<Attempt>) {
+        let mut ran = Vec::with_capacity(self.jobs.len());
         // A token must cover its job's writes, and no others.
         let is_alone = self.jobs[0].with_tokens().is_some();
         // A new job brings unreserved keys, and a conflict on them aborts every job in the same
@@ -227,6 +195,7 @@ impl Rounds {
             }
             ran.push((job, result));
         }
+        ran
     }
 
     /// Lends the other jobs to the timer, unless they have run or hold reservations.
@@ -309,10 +278,9 @@ impl Rounds {
     }
 
     /// Answers jobs, or queues them again.
-    fn finish(&self, database: &Database, ran: Vec<Attempt>) {
+    fn finish(&self, ran: Vec<Attempt>) {
         let (mut front, mut back, mut replies) =
             (VecDeque::new(), Vec::new(), ReplyBatch::default());
-        let count = ran.len();
         for (mut job, result) in ran {
             let result = match result {
                 Ok(outcome) => Ok(outcome),
@@ -350,10 +318,8 @@ impl Rounds {
             };
             replies.push(job.done, result);
         }
-        let answered = count - front.len() - back.len();
         self.worker.end_round(front, back);
-        self.worker
-            .batch(answered, self.began.elapsed(), self.may_extend(database), || replies.flush());
+        replies.flush();
     }
 
     /// Makes a job claim the keys that it has used.

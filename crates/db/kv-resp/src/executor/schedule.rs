@@ -17,9 +17,6 @@ const JOBS_MAX: usize = 1_024;
 /// would not pay for a wake-up and a commit.
 const SHARE_MIN: usize = 128;
 
-/// With this many threads, there are CPUs to spare for the commits of small rounds.
-const UNBATCHED_ROUNDS_MIN: usize = 4;
-
 /// The capacity that the table of claims keeps.
 const CLAIMS_KEPT: usize = 4_096;
 
@@ -54,35 +51,18 @@ pub(super) struct Schedule<J> {
     pub(super) rounds_max: usize,
     /// Only one ordinary round may run.
     pub(super) is_serial: bool,
-    /// The clients that were just answered, and have not sent their next job.
-    pub(super) awaited: usize,
-    /// The thread whose running round will take their jobs.
-    pub(super) open: Option<usize>,
 }
 
 impl<J: AsRef<Needs>> Schedule<J> {
     pub(super) fn new(rounds_max: usize) -> Self {
         let (waiting, claims, threads) = Default::default();
-        Self { waiting, claims, threads, rounds_max, is_serial: false, awaited: 0, open: None }
+        Self { waiting, claims, threads, rounds_max, is_serial: false }
     }
 
     /// Queues a job, and returns the thread to wake for it.
     pub(super) fn push(&mut self, job: J) -> Option<usize> {
         self.waiting.push_back(job);
-        self.awaited = self.awaited.saturating_sub(1);
         self.wake_from(self.waiting.len() - 1)
-    }
-
-    /// Whether the next round should wait for the awaited clients. A commit costs as much CPU time
-    /// as dozens of short scripts, and the group's own batch window sees a round as one client.
-    pub(super) fn is_batching(&self) -> bool {
-        let mut declared = 0;
-        self.awaited > 0
-            && self.rounds_max < UNBATCHED_ROUNDS_MIN
-            && self.waiting.iter().map(J::as_ref).all(|needs| {
-                declared += needs.keys.len();
-                declared < SHARE_MIN && needs.conflicts == 0
-            })
     }
 
     /// The thread to wake, or to start, if a job from this position on may be able to run.
@@ -92,7 +72,7 @@ impl<J: AsRef<Needs>> Schedule<J> {
                 && !needs.keys.iter().any(|it| self.claims.contains_key(it))
         };
         let mut jobs = self.waiting.range(first..).map(J::as_ref);
-        if self.open.is_some() || self.threads.contains(&State::Awake) || !jobs.any(may_run) {
+        if self.threads.contains(&State::Awake) || !jobs.any(may_run) {
             return None;
         }
         if !self.threads.contains(&State::Idle) {
@@ -103,8 +83,7 @@ impl<J: AsRef<Needs>> Schedule<J> {
         Some(thread)
     }
 
-    /// The jobs of a thread's next round. If there are none, the thread is idle. A running
-    /// round gets further jobs.
+    /// The jobs of a thread's next round. If there are none, the thread is idle.
     pub(super) fn take(&mut self, thread: usize) -> VecDeque<J> {
         let (room, slow_room) = (self.room(false), self.room(true));
         let declared: usize = self.waiting.iter().map(|it| it.as_ref().keys.len()).sum();
@@ -112,9 +91,7 @@ impl<J: AsRef<Needs>> Schedule<J> {
         // No job overtakes another on a key, unless that one waits for a slow round.
         let mut wanted = HashSet::<u64>::default();
         let mut taken = VecDeque::with_capacity(self.waiting.len().min(JOBS_MAX));
-        if self.threads[thread] != State::Running {
-            self.threads[thread] = State::Idle;
-        }
+        self.threads[thread] = State::Idle;
         for _ in 0..self.waiting.len() {
             let Some(job) = self.waiting.pop_front() else { break };
             let needs = job.as_ref();
@@ -164,7 +141,6 @@ impl<J: AsRef<Needs>> Schedule<J> {
     /// Ends a thread's round, and puts some of its jobs back at the front.
     pub(super) fn release(&mut self, thread: usize, jobs: &mut VecDeque<J>) {
         self.threads[thread] = State::Awake;
-        self.open.take_if(|it| *it == thread);
         self.claims.retain(|_, owner| *owner != thread);
         self.claims.shrink_to(CLAIMS_KEPT);
         jobs.drain(..).rev().for_each(|job| self.waiting.push_front(job));
@@ -207,17 +183,6 @@ mod tests {
             let woken = (0..800).filter_map(|key| schedule.push(job(&[key % distinct], false)));
             assert_eq!(woken.count(), 1);
             assert_eq!(schedule.take(0).len(), expected);
-        }
-    }
-
-    #[test]
-    fn with_few_threads_a_round_waits_until_its_clients_are_back_or_it_is_large() {
-        for (threads, keys, expected) in [(2, 1, 50), (2, 16, 8), (4, 1, 0)] {
-            let mut schedule = Schedule { awaited: 50, ..Schedule::new(threads) };
-            while schedule.is_batching() {
-                schedule.push(job(&vec![1; keys], false));
-            }
-            assert_eq!(schedule.waiting.len(), expected);
         }
     }
 
