@@ -191,6 +191,18 @@ struct OutputColumn {
     index: usize,
     kind: Kind,
     separator: Vec<u8>,
+    /// The output is JSON, and a value may be a code: see [`Schema::is_code`].
+    quotes_codes: bool,
+}
+
+impl OutputColumn {
+    /// Writes a value that is no key, after its separator.
+    #[inline(always)]
+    fn write(&self, value: Value<'_>, dialect: Dialect, out: &mut Vec<u8>) {
+        let is_code = self.quotes_codes && value.cell(Kind::Text).may_be_code();
+        dialect.write_separator(&self.separator, out);
+        value.write(if is_code { Kind::Text } else { self.kind }, dialect, out);
+    }
 }
 
 /// How both inputs' values of a key column are compared.
@@ -253,6 +265,8 @@ impl JoinMapper {
             index,
             kind: columns.get(index).map_or(Kind::Text, |column| column.kind),
             separator: plan.dialect.separator(name),
+            quotes_codes: plan.dialect == Dialect::Json
+                && own.schema.as_ref().is_some_and(|it| it.may_have_codes(index)),
         };
         let checks = own.keys.iter().zip(&plan.keys);
         let checks =
@@ -298,10 +312,7 @@ impl JoinMapper {
                 batch,
                 column.index,
                 #[inline(always)]
-                |value, out| {
-                    dialect.write_separator(&column.separator, out);
-                    value.write(column.kind, dialect, out);
-                },
+                |value, out| column.write(value, dialect, out),
             )
         });
         keys.chain(others).collect()
@@ -403,8 +414,7 @@ impl RowMapper for JoinMapper {
             pushed.map_err(UserError::Failed)?;
         } else {
             for column in &self.others {
-                dialect.write_separator(&column.separator, &mut self.value);
-                row.get(column.index).write(column.kind, dialect, &mut self.value);
+                column.write(row.get(column.index), dialect, &mut self.value);
             }
         }
         self.rows += 1;

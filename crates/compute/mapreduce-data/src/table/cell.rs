@@ -93,7 +93,7 @@ impl<'a> Cell<'a> {
     }
 
     /// Whether the value is spelled like `12E4`. Programs give an exponent a sign or a point.
-    pub(super) fn may_be_code(&self) -> bool {
+    pub(crate) fn may_be_code(&self) -> bool {
         self.text.iter().filter(|byte| !byte.is_ascii_digit()).eq(b"E")
     }
 

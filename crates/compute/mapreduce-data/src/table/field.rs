@@ -62,9 +62,12 @@ impl Schema {
 
     /// Whether a value is like `12E4`, in a column of integers. It is passed on as text.
     pub(crate) fn is_code(&self, at: usize, cell: &Cell<'_>) -> bool {
-        matches!(self.types.get(at), Some(Type::Inferred))
-            && self.columns[at].kind == Kind::Number
-            && cell.may_be_code()
+        self.may_have_codes(at) && cell.may_be_code()
+    }
+
+    /// Whether a column's type was inferred from a sample of integers.
+    pub(crate) fn may_have_codes(&self, at: usize) -> bool {
+        matches!(self.types.get(at), Some(Type::Inferred)) && self.columns[at].kind == Kind::Number
     }
 
     /// Whether the user has chosen a column's type.

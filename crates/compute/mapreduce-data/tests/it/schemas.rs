@@ -58,6 +58,9 @@ fn a_code_keeps_its_spelling_in_a_column_that_is_no_key() {
             let top = builtin("top", &[("by", by), ("n", "1"), ("output", "jsonl")]);
             assert_eq!(world.lines(&top, &input), [r#"{"code":"12E4","n":5,"x":1E3}"#]);
         }
+        let inputs = [input[0].clone(), world.write("b.csv", "n,name\n5,five\n")];
+        let join = builtin("join", &[("key", "n"), ("output", "jsonl")]);
+        assert_eq!(world.lines(&join, &inputs), [r#"{"n":5,"code":"12E4","x":1E3,"name":"five"}"#]);
     }
 }
 
