@@ -21,8 +21,6 @@ def work() -> None:
 
 
 def drain() -> None:
-    # One call can outlast redis-py's default of 5 s on a busy machine. The harness has a limit.
-    connection = Redis.from_url(driver.URL, socket_timeout=None)
     large, keys = Queue("large", connection=connection), connection.dbsize()
     large.enqueue_many([Queue.prepare_data(driver.perform, (job,)) for job in range(driver.JOBS)])
     assert large.empty() == driver.JOBS
