@@ -18,7 +18,7 @@ use crate::pool::sha256;
 const KNOWN_MAX: usize = 65_536;
 
 /// The maximum number of entries sent at once. The newest are preferred.
-const TOLD_MAX: usize = 16_384;
+const SENT_MAX: usize = 16_384;
 
 /// The size of an encoded entry.
 const PROOF_BYTES: usize = 24;
@@ -80,7 +80,7 @@ impl Proofs {
         let id = id_of(hash);
         let mut known = self.0.lock();
         known.put(id, mark_of(digest, hash));
-        if known.news.len() < TOLD_MAX {
+        if known.news.len() < SENT_MAX {
             known.news.push(id);
         }
     }
@@ -100,15 +100,15 @@ impl Proofs {
     /// Encodes the newest entries, for another node.
     pub fn all(&self) -> Vec<u8> {
         let known = self.0.lock();
-        let newest = known.order.values().rev().take(TOLD_MAX);
+        let newest = known.order.values().rev().take(SENT_MAX);
         known.describe(newest.rev())
     }
 
     /// Adds the entries that another node encoded.
-    pub fn learn(&self, told: &[u8]) {
+    pub fn learn(&self, encoded: &[u8]) {
         let mut known = self.0.lock();
         let before = known.count;
-        for proof in told.chunks_exact(PROOF_BYTES) {
+        for proof in encoded.chunks_exact(PROOF_BYTES) {
             if let Some((id, mark)) = proof.split_first_chunk()
                 && let Ok(mark) = mark.try_into()
             {
@@ -181,12 +181,12 @@ mod tests {
         let hashes = [Arc::from("a hash"), Arc::from("another hash")];
         here.add(&right, &hashes[1]);
         assert_eq!(here.find(&right, &hashes), Some(1));
-        let told = here.news();
-        assert_eq!(told.len(), PROOF_BYTES);
+        let encoded = here.news();
+        assert_eq!(encoded.len(), PROOF_BYTES);
         assert_eq!(here.news(), Vec::new());
-        assert_eq!(here.all(), told);
+        assert_eq!(here.all(), encoded);
         assert_eq!(there.find(&right, &hashes), None);
-        there.learn(&told);
+        there.learn(&encoded);
         assert_eq!(there.find(&right, &hashes), Some(1));
         assert_eq!(there.find(&wrong, &hashes), None);
         assert_eq!(there.find(&right, &hashes[..1]), None);
@@ -195,7 +195,7 @@ mod tests {
         there.forget(&hashes[1]);
         assert_eq!(there.find(&right, &hashes), None);
         // A truncated proof is ignored.
-        there.learn(&told[1..]);
+        there.learn(&encoded[1..]);
         assert_eq!(there.find(&right, &hashes), None);
     }
 
@@ -205,13 +205,13 @@ mod tests {
         let password = sha256(b"password");
         proofs.add(&password, "first");
         proofs.add(&password, "second");
-        let told = proofs.all();
+        let encoded = proofs.all();
         proofs.forget("first");
-        assert_eq!(proofs.all(), told[PROOF_BYTES..]);
+        assert_eq!(proofs.all(), encoded[PROOF_BYTES..]);
         // No stale entry remains that could evict others or be sent twice.
         assert_eq!(proofs.0.lock().order.len(), 1);
         proofs.add(&password, "first");
-        let (first, second) = told.split_at(PROOF_BYTES);
+        let (first, second) = encoded.split_at(PROOF_BYTES);
         assert_eq!(proofs.all(), [second, first].concat());
     }
 
@@ -219,9 +219,9 @@ mod tests {
     fn only_so_many_are_remembered() {
         let proofs = Proofs::new();
         for number in 0..KNOWN_MAX as u64 + 10 {
-            let mut told = number.to_le_bytes().to_vec();
-            told.extend([0; 16]);
-            proofs.learn(&told);
+            let mut encoded = number.to_le_bytes().to_vec();
+            encoded.extend([0; 16]);
+            proofs.learn(&encoded);
         }
         let known = proofs.0.lock();
         assert_eq!(known.get(9_u64.to_le_bytes()), None);

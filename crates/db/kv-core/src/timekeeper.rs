@@ -68,7 +68,7 @@ impl Differences {
 struct Peer {
     /// Its wall clock minus this node's monotonic clock.
     dates: Differences,
-    heard: Instant,
+    reported_at: Instant,
 }
 
 /// One node's estimate of cluster time.
@@ -149,12 +149,12 @@ impl Timekeeper {
     pub fn heard(&mut self, now: Instant, from: NodeId, report: ClockReport) {
         let here = millis(now);
         self.silent.remove(&from);
-        self.peers.retain(|_, peer| now.since(peer.heard) <= REPORT_AGE_MAX);
+        self.peers.retain(|_, peer| now.since(peer.reported_at) <= REPORT_AGE_MAX);
         let peer = self
             .peers
             .entry(from)
-            .or_insert_with(|| Peer { dates: Differences::default(), heard: now });
-        peer.heard = now;
+            .or_insert_with(|| Peer { dates: Differences::default(), reported_at: now });
+        peer.reported_at = now;
         peer.dates.add(signed(report.date_ms) - here);
         let Some(count_ms) = report.count_ms.filter(|_| !self.leads) else {
             return;
@@ -242,7 +242,7 @@ impl Timekeeper {
     /// The current wall clock of each node, as far as it is known.
     fn dates(&self, now: Instant, date_ms: u64) -> impl Iterator<Item = (NodeId, i64)> {
         let here = millis(now);
-        let fresh = move |peer: &Peer| now.since(peer.heard) <= REPORT_AGE_MAX;
+        let fresh = move |peer: &Peer| now.since(peer.reported_at) <= REPORT_AGE_MAX;
         let peers = self.peers.iter().filter(move |(_, peer)| fresh(peer));
         peers
             .map(move |(node, peer)| (*node, here + peer.dates.truest()))

@@ -49,10 +49,10 @@ impl pb::shards_server::Shards for ShardsService {
                 Change::Move(it) => slots_of(&it.slots)?,
                 _ => SlotSet::default(),
             };
-            let homes = self.handle.monitor().homes();
+            let node_zones = self.handle.monitor().homes();
             let unfit = self.unfit_nodes();
             let change = |present: &Configuration| {
-                present.avoiding(&unfit, |it| apply(it, &change, &moved, &homes))
+                present.avoiding(&unfit, |it| apply(it, &change, &moved, &node_zones))
             };
             let changed = if body.dry_run {
                 let present = self.handle.admin().shards(None).await;
@@ -82,14 +82,14 @@ fn apply(
     present: &Configuration,
     change: &Change,
     moved: &SlotSet,
-    homes: &NodeZones,
+    node_zones: &NodeZones,
 ) -> Result<Configuration, ChangeError> {
     let replicas = |count: u32| usize::try_from(count).ok().filter(|&count| count > 0);
     match change {
         Change::Join(join) => {
             let nodes = || join.nodes.iter().copied().map(NodeId::new).collect();
             let one = |it: &Configuration, group| match join.nodes[..] {
-                [] => it.join_anywhere(group, homes, replicas(join.replicas)),
+                [] => it.join_anywhere(group, node_zones, replicas(join.replicas)),
                 _ => it.join(group, nodes()),
             };
             present.join_several(GroupId::new(join.group), join.count.max(1), one)
@@ -98,11 +98,11 @@ fn apply(
             let nodes = place.nodes.iter().copied().map(NodeId::new);
             present.place(GroupId::new(place.group), nodes.collect())
         }
-        Change::Spread(spread) => present.spread_nodes(homes, replicas(spread.replicas)),
+        Change::Spread(spread) => present.spread_nodes(node_zones, replicas(spread.replicas)),
         Change::Drain(drain) => {
-            present.drain(NodeId::new(drain.node), homes, replicas(drain.replicas))
+            present.drain(NodeId::new(drain.node), node_zones, replicas(drain.replicas))
         }
-        Change::Evacuate(it) => present.evacuate(NodeId::new(it.node), homes),
+        Change::Evacuate(it) => present.evacuate(NodeId::new(it.node), node_zones),
         Change::Refill(it) => present.refill(NodeId::new(it.node)),
         Change::Leave(leave) => present.leave(GroupId::new(leave.group)),
         Change::Move(to) => present.assign(moved, GroupId::new(to.group)),

@@ -219,7 +219,7 @@ impl AcceptedWatch {
         answers.send(Ok(begun)).await.ok()?;
         loop {
             let (group, piece) = match self.changes.next().await {
-                Ok(told) => told,
+                Ok(received) => received,
                 Err(error) => return Some(refused(&error, handle)),
             };
             let mut answer = Answer::new(group);

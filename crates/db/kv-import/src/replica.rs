@@ -70,7 +70,7 @@ impl Replica {
         spool: &Spool,
         applied: &mut watch::Receiver<u64>,
     ) -> Result<Infallible> {
-        let (mut ticks, mut heard) = (tokio::time::interval(ACK_INTERVAL), Instant::now());
+        let (mut ticks, mut received_at) = (tokio::time::interval(ACK_INTERVAL), Instant::now());
         loop {
             let input = &mut self.connection.input;
             if !input.is_empty() {
@@ -78,7 +78,7 @@ impl Replica {
                 self.report.progress().received = self.offset;
                 spool.append(input)?;
                 input.clear();
-                heard = Instant::now();
+                received_at = Instant::now();
             }
             tokio::select! {
                 received = self.connection.receive() => {
@@ -88,7 +88,7 @@ impl Replica {
                 Ok(()) = applied.changed() => {}
                 _ = ticks.tick() => {}
             }
-            if heard.elapsed() > SILENCE_MAX.max(self.endpoint.timeout) {
+            if received_at.elapsed() > SILENCE_MAX.max(self.endpoint.timeout) {
                 return Err(self.connection.peer.transient("it stopped responding"));
             }
             let request = Request::of("REPLCONF ACK").number(*applied.borrow_and_update());

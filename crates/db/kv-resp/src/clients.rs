@@ -53,7 +53,7 @@ pub(super) struct Client {
     /// The last command, by its index in the table.
     pub(super) last_command: AtomicU16,
     /// The time of its last input, in milliseconds after `since`.
-    pub(super) heard_ms: AtomicU64,
+    pub(super) last_request_ms: AtomicU64,
     pub(super) pushes: Mutex<Pushes>,
     /// Absent until the client can be sent a notice.
     pub(super) mailbox: OnceLock<Arc<Mailbox>>,
@@ -219,7 +219,7 @@ impl Clients {
             database: AtomicU8::new(0),
             read_only: AtomicBool::new(read_only),
             last_command: AtomicU16::new(u16::MAX),
-            heard_ms: AtomicU64::new(0),
+            last_request_ms: AtomicU64::new(0),
             pushes: Mutex::default(),
             mailbox: OnceLock::new(),
             stopped: AtomicBool::new(false),

@@ -61,8 +61,8 @@ impl Options {
     }
 
     pub(crate) fn has_holders(&self) -> bool {
-        let mut homes = self.zones.homes.keys();
-        homes.any(|id| is_holder(&self.zones, *id))
+        let mut zoned_nodes = self.zones.homes.keys();
+        zoned_nodes.any(|id| is_holder(&self.zones, *id))
     }
 }
 

@@ -21,7 +21,7 @@ use crate::node::{NodeConfig, Outputs, RaftNode};
 use crate::options::GROUP;
 
 /// The region of each member, from the first.
-const HOMES: [usize; 5] = [0, 0, 0, 1, 2];
+const NODE_REGIONS: [usize; 5] = [0, 0, 0, 1, 2];
 /// Round trips between regions, in microseconds.
 const ROUND_TRIPS_US: [[u64; 3]; 3] =
     [[200, 30_000, 100_000], [30_000, 200, 100_000], [100_000, 100_000, 200]];
@@ -133,7 +133,7 @@ impl Regions {
             recording: Recording::Off,
         };
         let mut world = World::new(1, options);
-        let ids = || (1..=HOMES.len() as u64).map(NodeId::new);
+        let ids = || (1..=NODE_REGIONS.len() as u64).map(NodeId::new);
         let base = LogBase {
             membership: Arc::new(Membership::of_voters(ids()).with_lease(policy)),
             ..LogBase::default()
@@ -154,8 +154,8 @@ impl Regions {
             };
             world.add_host(id, config);
         }
-        for (one, from) in ids().zip(HOMES) {
-            for (other, to) in ids().zip(HOMES).filter(|(other, _)| *other != one) {
+        for (one, from) in ids().zip(NODE_REGIONS) {
+            for (other, to) in ids().zip(NODE_REGIONS).filter(|(other, _)| *other != one) {
                 let one_way = Duration::from_micros(ROUND_TRIPS_US[from][to]) / 2;
                 world.network_mut().set_distance(one, other, one_way);
             }

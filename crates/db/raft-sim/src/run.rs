@@ -113,8 +113,8 @@ pub(crate) fn run_and_shrink(
         let again = run_plan(seed, options, candidate, Recording::Off);
         again.is_err_and(|again| again.violation.property == property)
     });
-    let told = run_plan(seed, options, &shrunk, Recording::Last(TRACE_LINES));
-    let mut failure = told.err().unwrap_or(failure);
+    let replayed = run_plan(seed, options, &shrunk, Recording::Last(TRACE_LINES));
+    let mut failure = replayed.err().unwrap_or(failure);
     failure.system = system;
     Err(failure)
 }

@@ -77,7 +77,7 @@ impl sim::Scenario for Swarm {
     fn sweep(&self, seeds: Seeds) -> Result<String, Vec<Failure>> {
         let mut served = Served::default();
         let mut coverage = Coverage::default();
-        let mut told = Outcomes::default();
+        let mut outcomes = Outcomes::default();
         for seed in seeds.iter() {
             let summary = run_and_shrink(*self, seed, seeds.steps_max).map_err(|it| vec![*it])?;
             if seeds.count == 1 {
@@ -85,13 +85,13 @@ impl sim::Scenario for Swarm {
             }
             served.add(summary.served);
             coverage.add(summary.coverage);
-            told.add(summary.told);
+            outcomes.add(summary.told);
         }
         let Seeds { first, count, .. } = seeds;
         let last = first.wrapping_add(count.saturating_sub(1));
         let text = format!("{count} seeds pass, {first:#x} to {last:#x}\n{served}\n{coverage}");
         Ok(match self {
-            Self::Database => format!("{text}\n{told}"),
+            Self::Database => format!("{text}\n{outcomes}"),
             _ => text,
         })
     }

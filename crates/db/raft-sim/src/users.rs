@@ -125,7 +125,7 @@ pub struct Users {
     next_number: u64,
     think_max: Duration,
     timeout: Duration,
-    told: Outcomes,
+    outcomes: Outcomes,
 }
 
 impl Users {
@@ -153,7 +153,7 @@ impl Users {
             next_number: FIRST_NUMBER,
             think_max: options.think_max,
             timeout: options.patience,
-            told: Outcomes::default(),
+            outcomes: Outcomes::default(),
         }
     }
 
@@ -167,7 +167,7 @@ impl Users {
     /// The outcome counters.
     #[must_use]
     pub const fn told(&self) -> Outcomes {
-        self.told
+        self.outcomes
     }
 
     /// Runs the next step of the user with index `at`: a read at a node, a request or a retry. Does
@@ -188,7 +188,7 @@ impl Users {
         if let Kind::Watch(watch) = &mut users.users[at].kind {
             let node = world.process(target);
             if let Some(node) = node.filter(|_| world.liveness(target) == Liveness::Up) {
-                watch.look(node.machine(), &mut users.told)?;
+                watch.look(node.machine(), &mut users.outcomes)?;
             }
             users.think(world, at);
             return Ok(());
@@ -200,7 +200,7 @@ impl Users {
         let Cluster { world, users, .. } = cluster;
         if is_taken == Some(true) {
             let again = core::mem::replace(&mut users.users[at].asked, true);
-            users.told.repeated += u64::from(again);
+            users.outcomes.repeated += u64::from(again);
         } else {
             users.wake(world, at, REFUSED_PAUSE);
         }
@@ -244,9 +244,9 @@ impl Users {
 
     fn judge(&mut self, at: usize, reply: &Reply) -> Result<(), Violation> {
         match &mut self.users[at].kind {
-            Kind::Session(session) => session.hear(reply, &mut self.told),
+            Kind::Session(session) => session.hear(reply, &mut self.outcomes),
             Kind::Holder(holder) => {
-                holder.hear(reply, &mut self.counts, &mut self.prng, &mut self.told)
+                holder.hear(reply, &mut self.counts, &mut self.prng, &mut self.outcomes)
             }
             Kind::Watch(_) => Ok(()),
         }

@@ -138,7 +138,7 @@ pub(crate) async fn ask(world: &Shared, slot: u16, batch: &Batch) -> (Reply, usi
         turn().await;
         let mut world = lock(world);
         let server = world.random_server();
-        let group = world.heard(server).at(attempt).holder(slot);
+        let group = world.cached(server).at(attempt).holder(slot);
         let Some(mut replies) = world.ask(server, group, batch) else {
             copies += 1;
             continue;

@@ -118,7 +118,7 @@ impl Coordinator for Router {
     const UNKNOWN: Lost = Lost;
 
     fn holder(&self, slot: u16, attempt: usize) -> GroupId {
-        lock(&self.world).heard(self.server).at(attempt).holder(slot)
+        lock(&self.world).cached(self.server).at(attempt).holder(slot)
     }
 
     async fn ask(&self, group: GroupId, commands: Batch) -> Result<Vec<Reply>, Lost> {
@@ -150,7 +150,7 @@ impl Coordinator for Router {
         let router = Self { commits: Arc::default(), ..self.clone() };
         lock(&self.world).background.push(Box::pin(async move {
             // Nothing depends on it.
-            let _is_heard = ask_slot(&router, slot, &commands).await;
+            let _is_answered = ask_slot(&router, slot, &commands).await;
         }));
     }
 
@@ -169,7 +169,7 @@ impl Coordinator for Router {
     }
 
     fn known(&self) -> Option<Arc<Known>> {
-        Some(Arc::clone(lock(&self.world).heard(self.server)))
+        Some(Arc::clone(lock(&self.world).cached(self.server)))
     }
 
     /// Some servers do not stage, so that both kinds of transaction meet.

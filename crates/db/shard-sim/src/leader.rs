@@ -44,13 +44,13 @@ pub(crate) async fn tend(world: Shared, server: Server) {
         if !leader.leads() {
             continue;
         }
-        let heard = leader.heard_version();
+        let cached = leader.cached_version();
         if let Ok(true) = leader.tend_once().await {
             continue;
         }
         // There is no work, or an outcome is unknown: check again later.
         let until = lock(&world).now.after(PERIOD);
-        while leader.leads() && leader.heard_version() == heard && lock(&world).now < until {
+        while leader.leads() && leader.cached_version() == cached && lock(&world).now < until {
             turn().await;
         }
     }
@@ -61,8 +61,8 @@ impl Node {
         lock(&self.world).groups[&self.server.group].leader() == Some(self.server.replica)
     }
 
-    fn heard_version(&self) -> u64 {
-        lock(&self.world).heard(self.server).version
+    fn cached_version(&self) -> u64 {
+        lock(&self.world).cached(self.server).version
     }
 
     fn look<R>(&self, look: impl FnOnce(&mut Replica) -> R) -> R {
@@ -79,8 +79,8 @@ impl Node {
         if group != HOME && self.look(|it| it.machine.slots().is_none()) {
             self.shift(0, ShiftStep::Found).await?;
         }
-        let heard = Arc::clone(lock(&self.world).heard(self.server));
-        lead(self, &heard.configuration, heard.givers.contains(&group)).await
+        let cached = Arc::clone(lock(&self.world).cached(self.server));
+        lead(self, &cached.configuration, cached.givers.contains(&group)).await
     }
 
     /// [`Planted::LocksDiscarded`]: aborts the prepared parts that would delay a freeze.

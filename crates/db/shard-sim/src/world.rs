@@ -48,7 +48,7 @@ pub(crate) struct World {
     pub(crate) groups: BTreeMap<GroupId, Group>,
     latest: Arc<Known>,
     /// Each server's cached configuration.
-    heard: BTreeMap<Server, Arc<Known>>,
+    cached: BTreeMap<Server, Arc<Known>>,
     /// The last proposed configuration with its encoding, because decoding is the slowest step.
     draft: Option<(Bytes, Configuration)>,
     late: Vec<(GroupId, Batch)>,
@@ -87,14 +87,14 @@ impl World {
         let first = Arc::new(Known::new(0, Configuration::first(nodes())));
         let ids = (0..=settings.groups).map(GroupId::new);
         let servers: Vec<_> = ids.clone().flat_map(servers_of).collect();
-        let heard = servers.iter().map(|server| (*server, Arc::clone(&first)));
+        let cached = servers.iter().map(|server| (*server, Arc::clone(&first)));
         Self {
             settings,
             prng: Prng::from_seed(seed),
             rollout: Rollout::draw(seed),
             now: Instant::EPOCH,
             groups: ids.map(|id| (id, Group::new())).collect(),
-            heard: heard.collect(),
+            cached: cached.collect(),
             latest: first,
             draft: None,
             late: Vec::new(),
@@ -151,7 +151,7 @@ impl World {
         let is_quick = self.settings.network == Network::Reliable;
         let is_led = self.groups[&CONTROLLER].leader().is_some();
         if (is_quick || self.prng.chance(1, 4)) && is_led && self.reaches(server, CONTROLLER) {
-            self.heard.insert(server, Arc::clone(&self.latest));
+            self.cached.insert(server, Arc::clone(&self.latest));
         }
         if (is_quick || self.prng.chance(1, 8)) && self.reaches(server, server.group) {
             self.group(server.group).catch_up(server.replica);
@@ -181,9 +181,9 @@ impl World {
         if self.replica(server).starts != starts {
             self.started.push(server);
             // It restarts with the configuration that was on its disk.
-            let oldest = self.heard.values().min_by_key(|known| known.version);
+            let oldest = self.cached.values().min_by_key(|known| known.version);
             let oldest = Arc::clone(oldest.expect("there are servers"));
-            self.heard.insert(server, oldest);
+            self.cached.insert(server, oldest);
         }
     }
 
@@ -248,8 +248,8 @@ impl World {
     }
 
     /// A server's cached configuration.
-    pub(crate) fn heard(&self, server: Server) -> &Arc<Known> {
-        &self.heard[&server]
+    pub(crate) fn cached(&self, server: Server) -> &Arc<Known> {
+        &self.cached[&server]
     }
 
     /// The latest configuration.

@@ -37,13 +37,13 @@ struct Counter {
     count: u64,
     syncing: VecDeque<u64>,
     next_at: Instant,
-    told: Vec<u64>,
-    highest_heard: u64,
+    announced: Vec<u64>,
+    highest_received: u64,
 }
 
 impl Counter {
     fn tell(&mut self, context: &mut Context<'_, Count>, count: u64) {
-        self.told.push(count);
+        self.announced.push(count);
         for &peer in &self.peers {
             context.send(peer, Count(count));
         }
@@ -70,13 +70,13 @@ impl Process for Counter {
             count: last_count(context.disk),
             syncing: VecDeque::new(),
             next_at: context.now.after(Duration::from_millis(10)),
-            told: Vec::new(),
-            highest_heard: 0,
+            announced: Vec::new(),
+            highest_received: 0,
         })
     }
 
     fn on_message(&mut self, _: &mut Context<'_, Count>, _: NodeId, message: Count) {
-        self.highest_heard = self.highest_heard.max(message.0);
+        self.highest_received = self.highest_received.max(message.0);
     }
 
     fn on_timeout(&mut self, context: &mut Context<'_, Count>) {
@@ -145,7 +145,7 @@ fn run(seed: u64, syncs_first: bool, plan: &Plan) -> (u64, Result<(), Violation>
         world.schedule(step.at, Task::Fault(*step));
     }
     let end = Instant::EPOCH.after(Duration::from_secs(10));
-    let mut told = [0; 4];
+    let mut announced = [0; 4];
     while let Some(step) = world.step(end) {
         match step {
             Step::Task(Task::Fault(step)) => {
@@ -158,14 +158,14 @@ fn run(seed: u64, syncs_first: bool, plan: &Plan) -> (u64, Result<(), Violation>
             }
             Step::Node(id) => {
                 let slot = usize::try_from(id.get()).expect("three nodes");
-                let news = world.act(id, |counter, _| core::mem::take(&mut counter.told));
+                let news = world.act(id, |counter, _| core::mem::take(&mut counter.announced));
                 for count in news.unwrap_or_default() {
-                    if count <= told[slot] {
+                    if count <= announced[slot] {
                         let violation =
                             Violation::new("counts_up", format!("{id} told {count} again"));
                         return (world.trace().hash(), Err(violation));
                     }
-                    told[slot] = count;
+                    announced[slot] = count;
                 }
             }
             Step::Stopped(..) | Step::Nothing => {}
@@ -214,11 +214,11 @@ fn a_paused_process_hears_everything_when_it_continues() {
     let second = Instant::EPOCH.after(Duration::from_secs(1));
     while world.step(second).is_some() {}
     assert_eq!(world.liveness(one), Liveness::Paused);
-    assert_eq!(world.process(one).unwrap().highest_heard, 0);
+    assert_eq!(world.process(one).unwrap().highest_received, 0);
     let count_of_two = world.process(two).unwrap().count;
     assert!(count_of_two > 50);
     world.resume(one);
-    assert!(world.process(one).unwrap().highest_heard > count_of_two - 10);
+    assert!(world.process(one).unwrap().highest_received > count_of_two - 10);
     let then = second.after(Duration::from_secs(1));
     while world.step(then).is_some() {}
     assert!(world.process(one).unwrap().count > 50, "its timer runs again");
@@ -230,11 +230,11 @@ fn a_crashed_process_starts_on_what_its_disk_kept() {
     let one = NodeId::new(1);
     let second = Instant::EPOCH.after(Duration::from_secs(1));
     while world.step(second).is_some() {}
-    let told = world.process(one).unwrap().told.last().copied().unwrap();
+    let announced = world.process(one).unwrap().announced.last().copied().unwrap();
     world.crash(one);
     assert_eq!(world.liveness(one), Liveness::Down);
     world.start(one).unwrap();
-    assert!(world.process(one).unwrap().count >= told);
+    assert!(world.process(one).unwrap().count >= announced);
     assert!(world.local_now(one).is_some());
 }
 

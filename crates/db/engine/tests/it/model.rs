@@ -272,7 +272,7 @@ fn checkpoints_taken_while_entries_are_applied_are_states_between_two_entries() 
         let indexes = std::thread::scope(|scope| {
             let real = &pair.real;
             let (stop, stopped) = std::sync::mpsc::sync_channel::<()>(1);
-            let (tell, told) = std::sync::mpsc::sync_channel(1);
+            let (index_sender, durable_indexes) = std::sync::mpsc::sync_channel(1);
             let checkpoints = scope.spawn(move || {
                 let mut indexes = Vec::new();
                 while stopped.try_recv().is_err() {
@@ -286,7 +286,7 @@ fn checkpoints_taken_while_entries_are_applied_are_states_between_two_entries() 
                     let index = real.checkpoint().unwrap();
                     indexes.push(index);
                     // If the channel is full, a later index will get through.
-                    let _is_told = tell.try_send(index.get());
+                    let _is_sent = index_sender.try_send(index.get());
                 }
                 indexes
             });
@@ -296,7 +296,7 @@ fn checkpoints_taken_while_entries_are_applied_are_states_between_two_entries() 
                 payloads.push(payload);
                 // On a busy machine all entries could be applied before the other thread is
                 // scheduled.
-                while number % 1_000 == 500 && told.recv().unwrap() <= number - 500 {}
+                while number % 1_000 == 500 && durable_indexes.recv().unwrap() <= number - 500 {}
             }
             stop.send(()).unwrap();
             checkpoints.join().unwrap()

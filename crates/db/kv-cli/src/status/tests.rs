@@ -68,8 +68,8 @@ fn zones_and_what_waits_for_them_are_told() {
     leader.trouble = "writes wait".to_owned();
     let statuses = BTreeMap::from([(id, (address, leader))]);
     let text = summarise(&statuses, &BTreeMap::new()).table();
-    let told = "\nzones  a: 1; b: 3; leaders in a, then b; a commit spans 2\n\nwrites wait\n";
-    assert!(text.contains(told), "{text}");
+    let expected = "\nzones  a: 1; b: 3; leaders in a, then b; a commit spans 2\n\nwrites wait\n";
+    assert!(text.contains(expected), "{text}");
 }
 
 #[test]
@@ -84,9 +84,9 @@ fn clients_that_send_lines_are_counted() {
     first.1.1.line = Some(listener(2, 0));
     second.1.1.line = Some(listener(0, 9));
     let text = summarise(&BTreeMap::from([first, second]), &BTreeMap::new()).table();
-    let told = "\nline clients  node 1: 2 active, 7 dropped; \
+    let expected = "\nline clients  node 1: 2 active, 7 dropped; \
                 node 2: 0 active, 7 dropped, 9 answers unread\n";
-    assert!(text.contains(told), "{text}");
+    assert!(text.contains(expected), "{text}");
 }
 
 #[test]
@@ -95,8 +95,8 @@ fn the_clients_of_each_listener_are_counted() {
     let (mut first, second) = (status(1, Role::Leader, 3), status(2, Role::Follower, 3));
     first.1.1.doors = vec![listener("redis", 2, 7), listener("grpc", 1, 0), listener("http", 0, 0)];
     let text = summarise(&BTreeMap::from([first, second]), &BTreeMap::new()).table();
-    let told = "\nclients  node 1: 1 grpc (0 dropped), 2 redis (7 dropped)\n";
-    assert!(text.contains(told), "{text}");
+    let expected = "\nclients  node 1: 1 grpc (0 dropped), 2 redis (7 dropped)\n";
+    assert!(text.contains(expected), "{text}");
 }
 
 #[test]
@@ -115,8 +115,9 @@ fn a_wrong_clock_is_named() {
     leader.members[0].clock_ahead_ms = Some(-3_700_000);
     let statuses = BTreeMap::from([(id, (address, leader)), status(2, Role::Follower, 3)]);
     let text = summarise(&statuses, &BTreeMap::new()).table();
-    let told = "\nthe clock of node 1 is 1 h 1 min behind: the cluster uses the majority's time\n";
-    assert!(text.contains(told), "{text}");
+    let expected =
+        "\nthe clock of node 1 is 1 h 1 min behind: the cluster uses the majority's time\n";
+    assert!(text.contains(expected), "{text}");
 }
 
 #[test]

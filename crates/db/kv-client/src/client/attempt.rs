@@ -24,14 +24,14 @@ impl Client {
     /// Passes over the nodes that do not answer, if none has answered yet. A request that cannot be
     /// retried would spend its whole timeout at a frozen node, and so would every new client.
     pub(super) async fn skip_silent_nodes(&self) {
-        if !self.channels.has_heard() {
+        if !self.channels.has_response() {
             self.probe_nodes(2).await;
         }
     }
 
     /// The same for the first node, if a call that can be retried has time for only one attempt.
     pub(super) async fn skip_silent_node_if_hurried(&self) {
-        if self.attempt_timeout >= self.timeout && !self.channels.has_heard() {
+        if self.attempt_timeout >= self.timeout && !self.channels.has_response() {
             self.probe_nodes(1).await;
         }
     }

@@ -67,7 +67,7 @@ pub(super) struct Channels {
     state: Arc<Mutex<State>>,
     /// Counts calls, to spread them over the connections of a node.
     next: Arc<AtomicUsize>,
-    has_heard: Arc<AtomicBool>,
+    has_response: Arc<AtomicBool>,
     connections: usize,
     tls: Option<Tls>,
 }
@@ -88,7 +88,7 @@ impl Channels {
         Ok(Self {
             state: Arc::new(Mutex::new(State { nodes, preferred: 0, turn: 0 })),
             next: Arc::default(),
-            has_heard: Arc::default(),
+            has_response: Arc::default(),
             connections,
             tls,
         })
@@ -124,13 +124,13 @@ impl Channels {
     }
 
     /// Whether any call has got as far as a response or an error.
-    pub(super) fn has_heard(&self) -> bool {
-        self.has_heard.load(Ordering::Relaxed)
+    pub(super) fn has_response(&self) -> bool {
+        self.has_response.load(Ordering::Relaxed)
     }
 
     /// Remembers the leader that a response names. Returns false if it names none, or the same one.
     pub(super) fn learn(&self, metadata: &MetadataMap) -> bool {
-        self.has_heard.store(true, Ordering::Relaxed);
+        self.has_response.store(true, Ordering::Relaxed);
         let Some(leader) = metadata.get(LEADER_KEY).and_then(|value| value.to_str().ok()) else {
             return false;
         };

@@ -52,7 +52,7 @@ impl World {
     }
 
     /// The changes that both recorded since the last call.
-    fn told(&mut self) -> Vec<String> {
+    fn take_changes(&mut self) -> Vec<String> {
         let [near, far] = self.changes.each_mut().map(Recording::take);
         assert_eq!(near, far);
         Change::all(&near).map(say).collect()
@@ -93,16 +93,17 @@ fn who_watches_is_told_every_change_in_order() {
     assert_eq!(world.apply(&Command::Delete { keys }), Reply::Integer(1));
     world.put("c", "4");
     world.put("a", "5");
-    let told = ["a = 1 (1)", "b = 2 (1)", "a = 3 (2)", "a deleted (2)", "c = 4 (1)", "a = 5 (3)"];
-    assert_eq!(world.told(), told);
+    let expected =
+        ["a = 1 (1)", "b = 2 (1)", "a = 3 (2)", "a deleted (2)", "c = 4 (1)", "a = 5 (3)"];
+    assert_eq!(world.take_changes(), expected);
     world.tick(500);
-    assert_eq!(world.told(), ["b expired (1)"]);
+    assert_eq!(world.take_changes(), ["b expired (1)"]);
     let (key, value) = ("k".repeat(100), "v".repeat(1_000));
     world.put(&key, &value);
-    assert_eq!(world.told(), [format!("{key} = {value} (1)")]);
+    assert_eq!(world.take_changes(), [format!("{key} = {value} (1)")]);
     world.apply(&Command::Clear);
-    assert_eq!(world.told(), ["everything cleared"]);
-    assert_eq!(world.told(), [""; 0]);
+    assert_eq!(world.take_changes(), ["everything cleared"]);
+    assert_eq!(world.take_changes(), [""; 0]);
 }
 
 /// Until the target owns the slots, the source reports their changes.
@@ -117,7 +118,7 @@ fn changes_are_reported_by_the_group_that_serves_the_slot() {
     for (key, span_ms) in [("key", 900), ("{key}1", 600), ("{key}2", 600)] {
         from.put_for(key, "x", span_ms);
     }
-    from.told();
+    from.take_changes();
     let records = |world: &World| {
         let records = world.table.0.iter();
         let records = records.map(|(key, (meta, value))| record(key, *meta, value));
@@ -134,28 +135,28 @@ fn changes_are_reported_by_the_group_that_serves_the_slot() {
     let gone = vec![&b"{key}2"[..]];
     from.apply(&Command::Delete { keys: gone.clone() });
     shift(&mut from, ShiftStep::Freeze { slots: slots() });
-    assert_eq!(from.told(), ["{key}2 deleted (1)", "slots left in 7"]);
+    assert_eq!(from.take_changes(), ["{key}2 deleted (1)", "slots left in 7"]);
     // Two keys pass their deadline in both groups; the source has already deleted one of them.
     to.tick(700);
     from.tick(700);
     bring(&mut to, 1, &[], gone);
     shift(&mut to, ShiftStep::Seal { versions: vec![] });
-    assert_eq!([from.told(), to.told()], [[""; 0]; 2]);
+    assert_eq!([from.take_changes(), to.take_changes()], [[""; 0]; 2]);
     shift(&mut to, ShiftStep::Take);
-    assert_eq!(to.told(), ["slots came in 7", "{key}1 expired (1)"]);
+    assert_eq!(to.take_changes(), ["slots came in 7", "{key}1 expired (1)"]);
     shift(&mut from, ShiftStep::Drop { count_max: 10 });
     to.tick(900);
-    assert_eq!(to.told(), ["key expired (1)"]);
-    assert_eq!(from.told(), [""; 0]);
+    assert_eq!(to.take_changes(), ["key expired (1)"]);
+    assert_eq!(from.take_changes(), [""; 0]);
     // A flush of an empty group is no change.
     to.apply(&Command::Clear);
     assert_eq!(to.changes.each_mut().map(Recording::take_lost), [false; 2]);
     to.put("key", "again");
-    assert_eq!(to.told().len(), 1);
+    assert_eq!(to.take_changes().len(), 1);
     // Other groups still have keys.
     to.apply(&Command::Clear);
     assert_eq!(to.changes.each_mut().map(Recording::take_lost), [true; 2]);
-    assert_eq!(to.told(), [""; 0]);
+    assert_eq!(to.take_changes(), [""; 0]);
 }
 
 #[test]
@@ -172,7 +173,7 @@ fn answers_to_repeated_requests_are_no_changes() {
     assert_eq!(world.table.answers().0, 1, "the first one was dropped");
     world.tick(1_000);
     assert_eq!(world.table.answers().0, 0, "the other one's time is over");
-    assert_eq!(world.told(), ["a = 1 (1)", "b = 1 (1)"]);
+    assert_eq!(world.take_changes(), ["a = 1 (1)", "b = 1 (1)"]);
 }
 
 #[test]
@@ -192,7 +193,7 @@ fn watches_do_not_change_a_tables_replies() {
     assert_eq!(page.items.len(), 2);
     world.apply(&Command::Clear);
     world.put("a", "new");
-    assert_eq!(world.told(), ["everything cleared", "a = new (6)"]);
+    assert_eq!(world.take_changes(), ["everything cleared", "a = new (6)"]);
 
     world.table = full_of_answers(10_000);
     let name = RequestName { bytes: b"token", sequence: 0, previous: None, keep_ms: 1 };

@@ -174,13 +174,13 @@ fn a_listing_and_a_migration_expire_the_backlog_and_a_count_does_not() {
 fn a_lock_postpones_the_expiry_of_a_collection_only_if_it_came_first() {
     let persist = || transaction(vec![Command::Persist { key: b"s" }]);
     let prepare = |slots, part| PartStep::Prepare { decider: 0, slots, request: b"", part };
-    for (locked_after_ms, lives) in [(0, true), (1, false)] {
+    for (locked_after_ms, survives) in [(0, true), (1, false)] {
         for slots in [SlotSet::default(), SlotSet::all()] {
             let mut sweeper = expiring_set();
             sweeper.part(locked_after_ms, prepare(slots, persist()));
             let commit = PartStep::Finish { slot: 0, decision: Decision::Then, keep_ms: 1 };
             sweeper.part(5, commit);
-            assert_eq!(sweeper.stores(b"s"), lives);
+            assert_eq!(sweeper.stores(b"s"), survives);
             sweeper.finish();
         }
         // The sweep reaches a key that the holder of the slot lock did not name.
@@ -188,10 +188,10 @@ fn a_lock_postpones_the_expiry_of_a_collection_only_if_it_came_first() {
         let nothing = transaction(Vec::new());
         sweeper.part(locked_after_ms, prepare(SlotSet::all(), nothing));
         sweeper.apply(5, &Command::Tick);
-        assert_eq!(sweeper.shows(b"s"), lives);
+        assert_eq!(sweeper.shows(b"s"), survives);
         sweeper.budget = 1;
         sweeper.apply(0, &Command::Tick);
-        assert_eq!(sweeper.stores(b"s"), lives);
+        assert_eq!(sweeper.stores(b"s"), survives);
     }
 }
 

@@ -294,8 +294,8 @@ fn live(seed: u64, bug: Option<PlantedBug>) -> Result<(u64, u64), String> {
 fn holders_never_get_in_each_others_way() {
     let (mut counted, mut refused) = (0, 0);
     for seed in 0..40 {
-        let life = live(seed, None);
-        let (more, late) = life.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        let outcome = live(seed, None);
+        let (more, late) = outcome.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         counted += more;
         refused += late;
     }

@@ -158,8 +158,8 @@ fn a_write_takes_effect_only_while_its_lock_is_held() {
 fn who_is_fenced_off_is_told_who_has_the_lock() {
     for (current, holder) in [(0, "the lock is not held"), (7, "the lock is now held with token 7")]
     {
-        let told = ReplyError::Fenced { current }.to_string();
-        assert_eq!(told, format!("stale fencing token: {holder}"));
+        let message = ReplyError::Fenced { current }.to_string();
+        assert_eq!(message, format!("stale fencing token: {holder}"));
     }
 }
 

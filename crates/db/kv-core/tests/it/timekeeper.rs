@@ -43,8 +43,8 @@ fn a_follower_counts_as_its_leader_does() {
     // Of the last four reports, the least delayed one is the most accurate.
     for (second, late_ms) in [(1, 0), (2, 0), (3, 0), (4, 100)] {
         let right_ms = 10_000 + second * 1_000;
-        let heard = hear(&mut timekeeper, second * 1_000, 2, right_ms - 100, true);
-        assert_eq!(heard, right_ms - late_ms, "after {second} s");
+        let now_ms = hear(&mut timekeeper, second * 1_000, 2, right_ms - 100, true);
+        assert_eq!(now_ms, right_ms - late_ms, "after {second} s");
     }
     assert_eq!(hear(&mut timekeeper, 5_000, 3, 14_000, true), 14_000, "a new one");
     assert_eq!(hear(&mut timekeeper, 5_000, 2, 99_000, false), 14_000);

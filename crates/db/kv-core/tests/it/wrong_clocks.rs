@@ -321,21 +321,21 @@ impl World {
             }
             for (key, promise) in &self.promises {
                 let passed_ms = self.now_ms - promise.set_ms;
-                let lives = node.table.0.contains_key(key);
+                let survives = node.table.0.contains_key(key);
                 // The downtime of the whole cluster is measured by clocks that may differ from the
                 // calendar.
                 let stops = self.stops - promise.stops;
                 let early_ms = SLACK_MS + stops * CALENDAR_ERROR_MS.unsigned_abs();
                 let context = || format!("{promise:?} {key:?} at {} of {self:#?}", node.id);
                 if passed_ms + early_ms < promise.span_ms {
-                    assert!(lives, "died after {passed_ms} ms: {}", context());
+                    assert!(survives, "died after {passed_ms} ms: {}", context());
                 }
                 let elections = self.elections - promise.elections;
                 let late_ms = SLACK_MS
                     + elections * ELECTION_MS
                     + (self.leaderless_ms - promise.leaderless_ms);
                 if passed_ms > promise.span_ms + late_ms {
-                    assert!(!lives, "lives after {passed_ms} ms: {}", context());
+                    assert!(!survives, "lives after {passed_ms} ms: {}", context());
                 }
             }
         }

@@ -80,7 +80,8 @@ fn setinfo(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'
 pub(crate) fn describe(frontend: &Frontend, client: &Client) -> String {
     let labels = client.labels.lock().clone();
     let age = Instant::now().saturating_duration_since(client.since);
-    let idle = age.as_millis().saturating_sub(u128::from(client.heard_ms.load(Ordering::Relaxed)));
+    let idle =
+        age.as_millis().saturating_sub(u128::from(client.last_request_ms.load(Ordering::Relaxed)));
     let command = frontend
         .commands
         .spec(client.last_command.load(Ordering::Relaxed))

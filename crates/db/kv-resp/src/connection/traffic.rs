@@ -178,8 +178,10 @@ impl Connection {
     async fn note_input(&mut self, bytes: usize) -> io::Result<usize> {
         self.arrived = Instant::now();
         self.auth.arrived();
-        let heard = self.arrived.duration_since(self.client.since).as_millis();
-        self.client.heard_ms.store(u64::try_from(heard).unwrap_or(u64::MAX), Ordering::Relaxed);
+        let last_request = self.arrived.duration_since(self.client.since).as_millis();
+        self.client
+            .last_request_ms
+            .store(u64::try_from(last_request).unwrap_or(u64::MAX), Ordering::Relaxed);
         self.frontend.stats.thread(self.thread).bytes_in.add(bytes as u64);
         if let Err(error) = self.hold(self.input.len()) {
             return self.hang_up(&format!("ERR {error}")).await;

@@ -30,7 +30,7 @@ pub const SESSION_LIFE: Duration = Duration::from_secs(30 * 24 * 3_600);
 
 /// The grace period in which a used refresh token is accepted again: the response may have been
 /// lost.
-const SPENT_LIFE: Duration = Duration::from_secs(60);
+const SPENT_TTL: Duration = Duration::from_secs(60);
 
 /// How long a result of [`AccountStore::who`] is cached.
 const TRUST: Duration = Duration::from_millis(500);
@@ -272,7 +272,7 @@ impl AccountStore {
                 .if_version(&self.person_key(&token.owner), entry.version);
             // Reusing a token does not extend its grace period.
             if is_current {
-                txn = txn.put_for(&spent_key, &known(&token, stamp).encode(), SPENT_LIFE);
+                txn = txn.put_for(&spent_key, &known(&token, stamp).encode(), SPENT_TTL);
             }
             if self.store.transact(&txn).await?.succeeded {
                 return Ok(tokens);

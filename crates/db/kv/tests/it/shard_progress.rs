@@ -24,7 +24,7 @@ async fn ask(connection: &mut MultiplexedConnection, words: &str) -> String {
 }
 
 /// Waits until a node's report on the migration out of group 1 satisfies `is_it`.
-async fn told(handle: &Handle, is_it: impl Fn(&kv::shards::Departure) -> bool) {
+async fn wait_for_progress(handle: &Handle, is_it: impl Fn(&kv::shards::Departure) -> bool) {
     within("what is told of the move", async {
         loop {
             if let Ok(configuration) = handle.admin().shards(None).await
@@ -64,7 +64,7 @@ async fn every_node_tells_how_far_slots_are_and_what_went() {
     // The target group is down: all slots have yet to migrate, and every node knows their size.
     for id in [1, 2] {
         let handle = cluster.handle(n(id));
-        told(&handle, |it| {
+        wait_for_progress(&handle, |it| {
             let progress = it.progress;
             progress.number == number && it.slots_left == 2_048 && progress.left > 0
         })
@@ -81,7 +81,7 @@ async fn every_node_tells_how_far_slots_are_and_what_went() {
     assert!(!valkey.contains("int(0), bulk-string('\"last_update_time"), "{valkey}");
     cluster.start(n(3)).await;
     settled(&handle).await;
-    told(&handle, |it| {
+    wait_for_progress(&handle, |it| {
         let progress = it.progress;
         it.slots_left == 0
             && (progress.slots, progress.bytes, progress.left) == (2_048, bytes, 0)

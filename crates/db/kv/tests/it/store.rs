@@ -29,21 +29,25 @@ async fn exercise(store: &Store) {
 
     let put_if = |key: &'static [u8], expected| store.put_if(key, b"new", expected);
     let conflict = |current| Ok(Err(Conflict { current }));
-    let told = |result: Result<Result<u64, Conflict>, StoreError>| result.map_err(drop);
-    assert_eq!(told(put_if(b"t/a", Expected::Absent).await), conflict(Some(2)));
-    assert_eq!(told(put_if(b"t/a", Expected::Version(1)).await), conflict(Some(2)));
-    assert_eq!(told(put_if(b"t/b", Expected::Version(1)).await), conflict(None));
+    let comparable = |result: Result<Result<u64, Conflict>, StoreError>| result.map_err(drop);
+    assert_eq!(comparable(put_if(b"t/a", Expected::Absent).await), conflict(Some(2)));
+    assert_eq!(comparable(put_if(b"t/a", Expected::Version(1)).await), conflict(Some(2)));
+    assert_eq!(comparable(put_if(b"t/b", Expected::Version(1)).await), conflict(None));
     assert_eq!(store.get(b"t/b").await.unwrap(), None, "a conflict changes nothing");
-    assert_eq!(told(put_if(b"t/a", Expected::Version(2)).await), Ok(Ok(3)));
-    assert_eq!(told(put_if(b"t/b", Expected::Absent).await), Ok(Ok(1)));
+    assert_eq!(comparable(put_if(b"t/a", Expected::Version(2)).await), Ok(Ok(3)));
+    assert_eq!(comparable(put_if(b"t/b", Expected::Absent).await), Ok(Ok(1)));
     // Like a retry after an unknown outcome that had succeeded: it has no effect, and a read shows
     // which value won.
-    assert_eq!(told(put_if(b"t/b", Expected::Absent).await), conflict(Some(1)));
+    assert_eq!(comparable(put_if(b"t/b", Expected::Absent).await), conflict(Some(1)));
     assert_eq!(&*store.get(b"t/b").await.unwrap().unwrap().value, b"new");
 
     assert!(store.delete(b"t/b").await.unwrap());
     assert!(!store.delete(b"t/b").await.unwrap());
-    assert_eq!(told(put_if(b"t/b", Expected::Absent).await), Ok(Ok(2)), "no version comes twice");
+    assert_eq!(
+        comparable(put_if(b"t/b", Expected::Absent).await),
+        Ok(Ok(2)),
+        "no version comes twice"
+    );
     exercise_transactions(store).await;
     exercise_updates(store).await;
     exercise_lists(store).await;

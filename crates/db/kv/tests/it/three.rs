@@ -362,8 +362,8 @@ async fn test_leader_partition_4a() {
 async fn test_shutdown_4a() {
     let mut cluster = TestCluster::started(3).await;
     let (leader, submitted) = submit_in_vain(&mut cluster).await;
-    let told = Instant::now();
+    let requested_at = Instant::now();
     cluster.shut_down(leader).await;
     all_end(submitted).await;
-    assert!(told.elapsed() <= Duration::from_secs(11));
+    assert!(requested_at.elapsed() <= Duration::from_secs(11));
 }

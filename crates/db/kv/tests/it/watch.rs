@@ -29,10 +29,9 @@ async fn next(watch: &mut Watch, count: usize) -> Vec<Change> {
     changes
 }
 
-fn told(changes: &[Change]) -> Vec<(change::Type, &str, &str)> {
+fn summarize(changes: &[Change]) -> Vec<(change::Type, &str, &str)> {
     let text = |bytes| str::from_utf8(bytes).unwrap();
-    let told = changes.iter();
-    told.map(|it| (it.r#type(), text(&it.key), text(&it.value))).collect()
+    changes.iter().map(|it| (it.r#type(), text(&it.key), text(&it.value))).collect()
 }
 
 async fn begun(client: &Client, prefix: &'static str, from: Option<u64>) -> Watch {
@@ -63,7 +62,7 @@ async fn every_change_is_told_in_order() {
     done(client.put("a/2", "z", soon).await);
     let changes = next(&mut watch, 6).await;
     assert_eq!(
-        told(&changes),
+        summarize(&changes),
         [
             (Put, "a/1", "x"),
             (Put, "a/1", "xy"),
@@ -80,7 +79,7 @@ async fn every_change_is_told_in_order() {
 
     let mut resp = frontends.connect();
     assert_eq!(resp.line("FLUSHALL"), "+OK");
-    assert_eq!(told(&next(&mut watch, 1).await), [(Clear, "", "")]);
+    assert_eq!(summarize(&next(&mut watch, 1).await), [(Clear, "", "")]);
 
     // Resume from a revision (inclusive), and from the revision of a listing.
     let mut again = client.watch("a/", Some(revisions[1]));
@@ -89,7 +88,7 @@ async fn every_change_is_told_in_order() {
     let page = client.list(&listing).await.unwrap();
     done(client.put("a/3", "new", Expiry::Never).await);
     let mut after = client.watch("a/", Some(page.revision + 1));
-    assert_eq!(told(&next(&mut after, 1).await), [(Put, "a/3", "new")]);
+    assert_eq!(summarize(&next(&mut after, 1).await), [(Put, "a/3", "new")]);
     frontends.close().await;
 }
 

@@ -12,7 +12,7 @@ const PROPERTY: &str = "lease_reads";
 /// The newest index that any client knows of, by an answered write or read.
 #[derive(Clone, Debug, Default)]
 pub struct ReadCheck {
-    told: LogIndex,
+    acknowledged: LogIndex,
     /// The newest answered write to each key.
     keys: BTreeMap<u8, LogIndex>,
 }
@@ -20,14 +20,14 @@ pub struct ReadCheck {
 impl ReadCheck {
     /// Records that a client was answered from the state at `index`.
     pub fn tell(&mut self, index: LogIndex) {
-        self.told = self.told.max(index);
+        self.acknowledged = self.acknowledged.max(index);
     }
 
     /// Records that a client's write to a key was acknowledged.
     pub fn tell_key(&mut self, key: Option<u8>, index: LogIndex) {
         if let Some(key) = key {
-            let told = self.keys.entry(key).or_default();
-            *told = index.max(*told);
+            let acknowledged = self.keys.entry(key).or_default();
+            *acknowledged = index.max(*acknowledged);
         }
     }
 
@@ -60,7 +60,7 @@ impl ReadCheck {
     /// The index that a read starting now must see.
     #[must_use]
     pub const fn floor(&self) -> LogIndex {
-        self.told
+        self.acknowledged
     }
 
     /// Checks a read that began at index `floor` and is served from the state at `index`.

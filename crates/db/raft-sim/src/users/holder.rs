@@ -77,7 +77,7 @@ impl Holder {
         reply: &Reply,
         counts: &mut Counts,
         prng: &mut Prng,
-        told: &mut Outcomes,
+        outcomes: &mut Outcomes,
     ) -> Result<(), Violation> {
         match (self.phase, reply) {
             (Phase::Waits, Reply::Version(token)) => self.phase = Phase::Reads { token: *token },
@@ -92,7 +92,7 @@ impl Holder {
             }
             (Phase::Writes { token, count }, Reply::Ok) => {
                 counts.add(count, token)?;
-                told.counted += 1;
+                outcomes.counted += 1;
                 // Some crash without releasing the lock.
                 if prng.chance(1, 4) {
                     self.leave();
@@ -101,7 +101,7 @@ impl Holder {
                 }
             }
             (Phase::Writes { .. }, Reply::Error(ReplyError::Fenced { .. })) => {
-                told.fenced += 1;
+                outcomes.fenced += 1;
                 self.leave();
             }
             (phase, other) => {

@@ -75,7 +75,7 @@ impl Session {
         (self.name.clone(), format!("transaction {}", self.done + 1))
     }
 
-    pub(super) fn hear(&mut self, reply: &Reply, told: &mut Outcomes) -> Result<(), Violation> {
+    pub(super) fn hear(&mut self, reply: &Reply, outcomes: &mut Outcomes) -> Result<(), Violation> {
         if self.reserves_at == Some(self.done) {
             self.reserves_at = Some(self.done + 3);
             return Ok(());
@@ -99,7 +99,7 @@ impl Session {
             return Err(Violation::new("sessions", detail));
         }
         self.done = count;
-        told.transactions += 1;
+        outcomes.transactions += 1;
         Ok(())
     }
 }

@@ -23,11 +23,15 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    pub(super) fn look(&mut self, machine: &Machine, told: &mut Outcomes) -> Result<(), Violation> {
+    pub(super) fn look(
+        &mut self,
+        machine: &Machine,
+        outcomes: &mut Outcomes,
+    ) -> Result<(), Violation> {
         let database = machine.database();
         let next = self.next.max(LogIndex::new(1));
         let Ok(batch) = database.history().since(next, BATCH_BYTES) else {
-            told.gone += 1;
+            outcomes.gone += 1;
             let records = database.table().0.iter();
             let records = records.filter(|(_, (meta, _))| meta.kind == Kind::String);
             self.known = records
@@ -39,7 +43,7 @@ impl Watch {
         for revision in &batch.revisions {
             for change in Change::all(&revision.changes) {
                 self.learn(revision.index, change)?;
-                told.changes += 1;
+                outcomes.changes += 1;
             }
             self.check_balance(revision.index)?;
         }

@@ -8,18 +8,18 @@ use raft_sim::{Coverage, Options, Outcomes, run};
 
 #[test]
 fn every_user_is_told_the_truth() {
-    let (mut told, mut coverage) = (Outcomes::default(), Coverage::default());
+    let (mut outcomes, mut coverage) = (Outcomes::default(), Coverage::default());
     for seed in (0x0dab_0000..0x0dab_0010).chain(0x200..0x204) {
         let summary = run(seed, &Options::draw_database(seed));
         let summary = summary.unwrap_or_else(|failure| panic!("{failure}"));
-        told.add(summary.told);
+        outcomes.add(summary.told);
         coverage.add(summary.coverage);
     }
     // A run in which nothing happens proves nothing.
-    assert!(told.transactions > 1_000, "{told}");
-    assert!(told.repeated > 100, "{told}");
-    assert!(told.counted > 100 && told.fenced > 10, "{told}");
-    assert!(told.changes > 1_000 && told.gone > 100, "{told}");
+    assert!(outcomes.transactions > 1_000, "{outcomes}");
+    assert!(outcomes.repeated > 100, "{outcomes}");
+    assert!(outcomes.counted > 100 && outcomes.fenced > 10, "{outcomes}");
+    assert!(outcomes.changes > 1_000 && outcomes.gone > 100, "{outcomes}");
     assert!(coverage.snapshots > 10 && coverage.deaths > 10, "{coverage}");
 }
 

@@ -29,14 +29,14 @@ fn sixteen_seeds_pass() {
 }
 
 /// Servers in these zones, which prefer the first of them if `commit` is 0.
-fn options(homes: &[&str], commit: u8) -> Options {
-    let servers = homes.len() as u64;
+fn options(node_zones: &[&str], commit: u8) -> Options {
+    let servers = node_zones.len() as u64;
     let zone = |name: &str| name.parse().expect("a plain name");
-    let preferred = if commit == 0 { vec![zone(homes[0])] } else { Vec::new() };
-    let homes = (0..).zip(homes);
+    let preferred = if commit == 0 { vec![zone(node_zones[0])] } else { Vec::new() };
+    let node_zones = (0..).zip(node_zones);
     Options {
         zones: Zones {
-            homes: homes.map(|(at, name)| (node_id(at), zone(name))).collect(),
+            homes: node_zones.map(|(at, name)| (node_id(at), zone(name))).collect(),
             preferred,
             commit,
         },

@@ -217,7 +217,7 @@ fn a_request_retried_after_its_node_died_is_answered_and_ran_once() {
             let (one, two) = both();
             two.state().is_parallel = is_parallel;
             two.state().lost = death..usize::MAX;
-            let _unheard = now(run_across(&two, &command, 0));
+            let _lost_reply = now(run_across(&two, &command, 0));
             two.state().lost = 0..0;
             for (at, group) in [(0, 1), (1, 2)] {
                 let parts = two.state().groups[at].0.parts_since(u64::MAX);

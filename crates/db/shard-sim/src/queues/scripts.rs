@@ -245,8 +245,8 @@ impl Queues {
     }
 
     fn draw_lease(&self) -> (String, u64) {
-        let life_ms = self.draw(|it| it.range(1..LEASE_MS_MAX));
-        let deadline_ms = lock(&self.world).date_ms() + life_ms;
+        let ttl_ms = self.draw(|it| it.range(1..LEASE_MS_MAX));
+        let deadline_ms = lock(&self.world).date_ms() + ttl_ms;
         (self.ledger().offer_lease(deadline_ms), deadline_ms)
     }
 }

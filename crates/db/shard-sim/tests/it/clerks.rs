@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use shard_sim::{Network, Reach, Settings, ShardScenario};
 
-use crate::{FOUR, Told, check, found, join, keys, leave, ms, read, tell, write};
+use crate::{Checked, FOUR, check, found, join, keys, leave, ms, read, tell, write};
 
 fn with_clerks(clerks: usize, network: Network) -> Settings {
     Settings { sharers: clerks, network, ..FOUR }
@@ -144,7 +144,7 @@ fn test_unreliable1_5b() {
 }
 
 /// Groups join and leave at shrinking intervals.
-fn unreliable(story: &mut ShardScenario, pause: Duration) -> Told {
+fn unreliable(story: &mut ShardScenario, pause: Duration) -> Checked {
     found(story, [2])?;
     let changes = [(3, 2), (4, 3), (2, 4), (3, 2)];
     for (nth, (come, go)) in (1..).zip(changes) {

@@ -6,7 +6,7 @@ use kv_core::{Batch, Command, Once, Reply, RequestName, Transaction};
 use shard_sim::{Planted, Settings, ShardScenario, Summary, run_bank, run_multi_puts};
 use stdx::GroupId;
 
-use crate::{Told, check, keys, ms, tell};
+use crate::{Checked, check, keys, ms, tell};
 
 /// Seeds within which a planted bug must be found.
 const SEEDS: u64 = 60;
@@ -21,7 +21,7 @@ fn once(sequence: u64, command: Command<'_>) -> Command<'_> {
     Command::Once(Box::new(Once { name, command }))
 }
 
-fn takes(story: &mut ShardScenario, commands: &[Command<'_>], expected: u32) -> Told {
+fn takes(story: &mut ShardScenario, commands: &[Command<'_>], expected: u32) -> Checked {
     let mut batch = Batch::new();
     commands.iter().for_each(|command| batch.push(command));
     let (replies, commits) = story.route(batch)?.ok_or("there is no reply")?;

@@ -7,7 +7,7 @@
 use shard_core::{CONTROLLER, Configuration};
 use shard_sim::{Network, REPLICAS, Reach, Server, Settings, ShardScenario, Summary};
 
-use crate::{FOUR, SOON, Told, check, found, group, join, keys, leave, ms, read, tell, write};
+use crate::{Checked, FOUR, SOON, check, found, group, join, keys, leave, ms, read, tell, write};
 
 fn leaders(story: &ShardScenario) -> Vec<Server> {
     let groups = [0, 1, 2, 3, 4].map(group).into_iter();
@@ -124,7 +124,7 @@ fn partition_recovery(rounds: u64, clerks: usize, network: Network) -> Summary {
     sum
 }
 
-fn come_back(story: &mut ShardScenario, cut: &[Server], round: u64) -> Told {
+fn come_back(story: &mut ShardScenario, cut: &[Server], round: u64) -> Checked {
     if round.is_multiple_of(2) {
         story.change(toggle(4))?;
         let settled = story.settle(SOON * 4)?;

@@ -3,7 +3,7 @@
 use kv_core::{Command, Put, Reply, ReplyError, hash_slot};
 use shard_sim::{Network, Reach, Settings, ShardScenario};
 
-use crate::{SOON, Told, check, divide, found, group, join, keys, leave, ms, read, tell, write};
+use crate::{Checked, SOON, check, divide, found, group, join, keys, leave, ms, read, tell, write};
 
 const SEEDS: u64 = 5;
 
@@ -191,7 +191,7 @@ fn test_progress_shutdown_5a() {
 }
 
 /// Counts the sequential reads of a key that complete within `duration`.
-fn reads(story: &mut ShardScenario, key: &String, duration: u64) -> Told<u64> {
+fn reads(story: &mut ShardScenario, key: &String, duration: u64) -> Checked<u64> {
     let mut reads = 0;
     let until = story.now_ms() + duration;
     while story.now_ms() < until {

@@ -26,7 +26,7 @@ use shard_sim::{REPLICAS, Settings, ShardScenario, Summary};
 use stdx::{GroupId, NodeId};
 
 /// The result of a story's step, with a message on failure.
-type Told<T = ()> = Result<T, String>;
+type Checked<T = ()> = Result<T, String>;
 
 /// Four groups in addition to the controller.
 const FOUR: Settings = Settings { groups: 4, ..Settings::QUIET };
@@ -57,7 +57,7 @@ fn leave(id: u64) -> impl Fn(&Configuration) -> Option<Configuration> + Send + S
 /// Runs a story for several seeds, and sums their summaries. Each run must settle and pass the
 /// final checks.
 #[track_caller]
-fn tell(seeds: u64, settings: Settings, story: impl Fn(&mut ShardScenario) -> Told) -> Summary {
+fn tell(seeds: u64, settings: Settings, story: impl Fn(&mut ShardScenario) -> Checked) -> Summary {
     let mut sum = Summary::default();
     for seed in 0..seeds {
         let mut world = ShardScenario::new(seed, settings);
@@ -69,7 +69,7 @@ fn tell(seeds: u64, settings: Settings, story: impl Fn(&mut ShardScenario) -> To
     sum
 }
 
-fn check(is_so: bool, otherwise: impl FnOnce() -> String) -> Told {
+fn check(is_so: bool, otherwise: impl FnOnce() -> String) -> Checked {
     if is_so { Ok(()) } else { Err(otherwise()) }
 }
 
@@ -84,19 +84,19 @@ fn divide(story: &ShardScenario, keys: &[String], id: u64) -> (Vec<String>, Vec<
     keys.iter().cloned().partition(is_there)
 }
 
-fn write(story: &mut ShardScenario, keys: &[String], value: &str) -> Told {
+fn write(story: &mut ShardScenario, keys: &[String], value: &str) -> Checked {
     let written = story.write(keys, value, SOON * 5)?;
     check(written == keys.len(), || format!("{written} writes"))
 }
 
 /// Checks that all keys have this value, and are read in time.
-fn read(story: &mut ShardScenario, keys: &[String], value: &str) -> Told {
+fn read(story: &mut ShardScenario, keys: &[String], value: &str) -> Checked {
     let found = story.read(keys, value, SOON * 5)?;
     check(found == keys.len(), || format!("{found} of {} reads", keys.len()))
 }
 
 /// These groups share all slots; group 1, which had them at first, has none.
-fn found(story: &mut ShardScenario, groups: impl IntoIterator<Item = u64>) -> Told {
+fn found(story: &mut ShardScenario, groups: impl IntoIterator<Item = u64>) -> Checked {
     story.join(groups)?;
     story.leave([1])
 }

@@ -23,7 +23,7 @@ async fn redis_fires_the_same_events() {
     };
     let site = Site::of(1).await;
     for filter in ["KEA", "E$", "K$gn"] {
-        let mut heard = Vec::new();
+        let mut received = Vec::new();
         for address in [redis.address(), site.servers[&n(1)].local_addr()] {
             let mut writer = Client::connect(address).await;
             let setup = format!("CONFIG SET notify-keyspace-events {filter}\nSET old 1\nFLUSHALL");
@@ -35,9 +35,9 @@ async fn redis_fires_the_same_events() {
             while !events.last().unwrap().contains("last") {
                 events.push(subscriber.next().await);
             }
-            heard.push(events);
+            received.push(events);
         }
-        assert_eq!(heard[1], heard[0], "{filter}");
+        assert_eq!(received[1], received[0], "{filter}");
     }
 }
 

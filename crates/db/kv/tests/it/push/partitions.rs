@@ -77,8 +77,8 @@ async fn a_partitioned_node_disconnects_its_waiting_clients_and_the_others_keep_
     assert_eq!(rest(stale).await.last().unwrap(), ">[invalidate nil]");
     assert_eq!(rest(target).await.last().unwrap(), "[message __redis__:invalidate nil]");
     for client in [deaf, stuck, redirected, locker] {
-        let told = rest(client).await;
-        assert!(told.iter().all(|it| it.starts_with("-CLUSTERDOWN")), "{told:?}");
+        let received = rest(client).await;
+        assert!(received.iter().all(|it| it.starts_with("-CLUSTERDOWN")), "{received:?}");
     }
     // A client that returns is sent away again, and one that asks for the master is not sent here.
     assert!(rest(waiting(&site, leader, &["SUBSCRIBE news"]).await).await.is_empty());

@@ -385,7 +385,7 @@ async fn messages_and_keyspace_events_follow_the_commit() {
         assert!(show(&writer.call(&["EVAL", aborted, "0"])).contains("nothing was written"));
         let script = "redis.call('incr', 'k') return redis.call('publish', 'news', 'kept')";
         assert_eq!(writer.call(&["EVAL", script, "0"]), Value::Integer(1));
-        let heard = [(); 2].map(|()| show(&listener.receive())).join(" ");
-        assert!(heard.contains("kept") && heard.contains("incrby"), "{heard}");
+        let received = [(); 2].map(|()| show(&listener.receive())).join(" ");
+        assert!(received.contains("kept") && received.contains("incrby"), "{received}");
     });
 }
