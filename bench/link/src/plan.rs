@@ -32,10 +32,7 @@ impl FromStr for Region {
         if name.is_empty() || namespaces.iter().any(String::is_empty) {
             return Err("a region and its namespaces have names".to_owned());
         }
-        Ok(Self {
-            name: name.to_owned(),
-            namespaces,
-        })
+        Ok(Self { name: name.to_owned(), namespaces })
     }
 }
 
@@ -50,14 +47,10 @@ impl FromStr for RoundTrip {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let parts = text
-            .split_once('=')
-            .and_then(|(pair, span)| Some((pair.split_once(':')?, span)));
+        let parts =
+            text.split_once('=').and_then(|(pair, span)| Some((pair.split_once(':')?, span)));
         let ((one, other), span) = parts.ok_or("write a round trip as eu:us=100ms")?;
-        Ok(Self {
-            between: (one.to_owned(), other.to_owned()),
-            span: units::span(span)?,
-        })
+        Ok(Self { between: (one.to_owned(), other.to_owned()), span: units::span(span)? })
     }
 }
 
@@ -84,15 +77,12 @@ pub(crate) fn delays(
     round_trips: &[RoundTrip],
     otherwise: Duration,
 ) -> Result<Vec<Vec<Duration>>> {
-    for name in round_trips
-        .iter()
-        .flat_map(|trip| [&trip.between.0, &trip.between.1])
-    {
+    for name in round_trips.iter().flat_map(|trip| [&trip.between.0, &trip.between.1]) {
         if regions.iter().all(|region| region.name != *name) {
             bail!("there is no region {name}");
         }
     }
-    let homes: Vec<&str> = regions
+    let node_regions: Vec<&str> = regions
         .iter()
         .flat_map(|region| region.namespaces.iter().map(|_| region.name.as_str()))
         .collect();
@@ -104,8 +94,8 @@ pub(crate) fn delays(
         let trip = round_trips.iter().find(joins);
         trip.map_or(otherwise, |trip| trip.span / 2)
     };
-    let row = |from: &&str| homes.iter().map(|to| delay(from, to)).collect();
-    Ok(homes.iter().map(row).collect())
+    let row = |from: &&str| node_regions.iter().map(|to| delay(from, to)).collect();
+    Ok(node_regions.iter().map(row).collect())
 }
 
 #[cfg(test)]
@@ -114,9 +104,7 @@ mod tests {
 
     #[test]
     fn regions_are_as_far_apart_as_was_said() {
-        let regions: Vec<Region> = ["near=a,b", "far=c"]
-            .map(|text| text.parse().unwrap())
-            .into();
+        let regions: Vec<Region> = ["near=a,b", "far=c"].map(|text| text.parse().unwrap()).into();
         let trips = ["near:far=100ms", "near:near=200us"].map(|text| text.parse().unwrap());
         let ends = ends(&regions, Ipv4Addr::new(10, 99, 0, 1)).unwrap();
         assert_eq!(ends[2].address, Ipv4Addr::new(10, 99, 0, 3));

@@ -68,10 +68,10 @@ pub async fn run(args: Events) -> Result<()> {
     });
     let written = write(&args, times).await?;
     let stopped = Instant::now();
-    let told = tell.send(written.all);
+    let notified = tell.send(written.all);
     let seen = timeout(DEADLINE, watching).await;
     let seen = seen.context("events are missing")???;
-    ensure!(told.is_ok(), "the watch ended before the writes");
+    ensure!(notified.is_ok(), "the watch ended before the writes");
     let mut found = summary(seen.in_time, 0, args.seconds, &seen.latency);
     found["written_per_second"] = json!(written.counted as f64 / args.seconds);
     found["write_p99_us"] = json!(written.latency.value_at_quantile(0.99));
@@ -97,12 +97,7 @@ struct Seen {
 
 impl Seen {
     fn new() -> Result<Self> {
-        Ok(Self {
-            all: 0,
-            in_time: 0,
-            latency: Histogram::new(3)?,
-            last: Instant::now(),
-        })
+        Ok(Self { all: 0, in_time: 0, latency: Histogram::new(3)?, last: Instant::now() })
     }
 
     fn take(&mut self, changes: &[kontiki::Change], times: Times) -> Result<()> {
@@ -110,10 +105,7 @@ impl Seen {
         let now = (self.last - times.began).as_micros() as u64;
         let warm = (times.warm - times.began).as_micros() as u64;
         for change in changes {
-            let due = change
-                .value
-                .get(..16)
-                .and_then(|it| str::from_utf8(it).ok());
+            let due = change.value.get(..16).and_then(|it| str::from_utf8(it).ok());
             let due = due.and_then(|it| u64::from_str_radix(it, 16).ok());
             let due = due.context("another client writes, too")?;
             if due >= warm {
@@ -134,18 +126,9 @@ async fn write(args: &Events, times: Times) -> Result<Written> {
     let connection = connect(&args.endpoint).await?;
     let mut clients = JoinSet::new();
     for client in 0..args.clients {
-        clients.spawn(write_batches(
-            connection.clone(),
-            args.clone(),
-            client,
-            times,
-        ));
+        clients.spawn(write_batches(connection.clone(), args.clone(), client, times));
     }
-    let mut total = Written {
-        all: 0,
-        counted: 0,
-        latency: Histogram::new(3)?,
-    };
+    let mut total = Written { all: 0, counted: 0, latency: Histogram::new(3)? };
     while let Some(written) = clients.join_next().await {
         let written = written??;
         total.all += written.all;
@@ -161,11 +144,7 @@ async fn write_batches(
     client: u64,
     times: Times,
 ) -> Result<Written> {
-    let mut written = Written {
-        all: 0,
-        counted: 0,
-        latency: Histogram::new(3)?,
-    };
+    let mut written = Written { all: 0, counted: 0, latency: Histogram::new(3)? };
     let mut random = Random(client.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
     let pause = Duration::from_secs_f64(args.clients as f64 * BATCH as f64 / args.rate);
     let mut due = times.began + pause.mul_f64(client as f64 / args.clients as f64);
@@ -180,14 +159,10 @@ async fn write_batches(
                 value: value(args.value_bytes, stamp).into(),
                 ..kontiki::PutRequest::default()
             };
-            kontiki::Operation {
-                operation: Some(Kind::Put(put)),
-            }
+            kontiki::Operation { operation: Some(Kind::Put(put)) }
         });
         let operations = operations.collect();
-        let answer = connection
-            .batch(kontiki::BatchRequest { operations })
-            .await?;
+        let answer = connection.batch(kontiki::BatchRequest { operations }).await?;
         check(answer.into_inner())?;
         written.all += BATCH;
         if due >= times.warm {

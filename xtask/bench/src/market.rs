@@ -49,8 +49,8 @@ struct Round {
     /// The same at half the rate that was reached.
     half: [f64; 3],
     search: [f64; 3],
-    /// Until the last of all listeners has heard, in milliseconds.
-    heard: f64,
+    /// Until the last stream has received an update, in milliseconds.
+    fan_out: f64,
     pages: f64,
     page: [f64; 3],
     /// Of the market's server with all items, in MB.
@@ -167,9 +167,9 @@ fn rows(rounds: &[Round], sizes: &Sizes) -> Vec<Row> {
     rows.extend(tail(&calm, &|round| round.calm, Some(100.0)));
     rows.extend(tail("at half the peak rate", &|round| round.half, None));
     rows.extend(tail("searches", &|round| round.search, Some(20.0)));
-    let heard = of(&|round| round.heard);
+    let fan_out = of(&|round| round.fan_out);
     let what = format!("fan-out of one update to {} streams", sizes.streams);
-    rows.push(below(&what, heard, "ms", None));
+    rows.push(below(&what, fan_out, "ms", None));
     let pages = of(&|round| round.pages);
     rows.push(Row::at_least("pages for shoppers", (pages, None), "", 1.0).reported());
     rows.extend(tail("a shopper's page", &|round| round.page, None));
@@ -225,7 +225,7 @@ fn market(programs: &Programs, sizes: &Sizes) -> Result<Round> {
     let search = ["search", "--web", WEB, "--seconds", seconds, "--rate", "100"];
     let search = load(programs, &search)?;
     let memory = resident_bytes(&servers.0.pids()) as f64 / 1e6;
-    let heard = load(programs, &["streams", "--market", MARKET, streams])?;
+    let fan_out = load(programs, &["streams", "--market", MARKET, streams])?;
     let shop = ["shoppers", "--web", WEB, shoppers, "--seconds", "20"];
     let shop = load(programs, &shop)?;
     Ok(Round {
@@ -234,7 +234,7 @@ fn market(programs: &Programs, sizes: &Sizes) -> Result<Round> {
         calm: times(&calm)?,
         half: times(&half)?,
         search: times(&search)?,
-        heard: number(&heard, "count")? / number(&heard, "per_second")? * 1_000.0,
+        fan_out: number(&fan_out, "count")? / number(&fan_out, "per_second")? * 1_000.0,
         pages: number(&shop, "per_second")?,
         page: times(&shop)?,
         memory,

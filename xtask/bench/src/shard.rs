@@ -202,14 +202,14 @@ impl<'p> Cluster<'p> {
 
     fn migrate(&self, group: &str) -> Result<Migration> {
         let began = Instant::now();
-        let told = self.shard(&["move", MOVING, group])?;
-        let waited = told.split_once(" unavailable for ").and_then(|(_, rest)| {
+        let printed = self.shard(&["move", MOVING, group])?;
+        let waited = printed.split_once(" unavailable for ").and_then(|(_, rest)| {
             let (number, _) = rest.split_once(" ms")?;
             number.replace(',', "").parse().ok()
         });
         Ok(Migration {
             seconds: began.elapsed().as_secs_f64(),
-            frozen: waited.with_context(|| format!("no slot downtime in {told:?}"))?,
+            frozen: waited.with_context(|| format!("no slot downtime in {printed:?}"))?,
         })
     }
 

@@ -74,7 +74,7 @@ pub struct Audit {
     /// The occurrences of each notice number, by recipient.
     notices: BTreeMap<Party, BTreeMap<u64, u64>>,
     /// Units sold, according to the sellers' notices.
-    told: BTreeMap<(Party, OrderId, u64), i64>,
+    notified_sales: BTreeMap<(Party, OrderId, u64), i64>,
     coupons: BTreeMap<String, Coupon>,
     coupon_uses: BTreeMap<(String, String), u64>,
     findings: Vec<String>,
@@ -205,7 +205,7 @@ impl Audit {
         *numbers.entry(notice.number).or_default() += 1;
         if let News::Sold { item, quantity, order, .. } = &notice.news {
             let sale = (party.clone(), order.clone(), *item);
-            *self.told.entry(sale).or_default() += quantity;
+            *self.notified_sales.entry(sale).or_default() += quantity;
         }
     }
 
@@ -265,11 +265,11 @@ impl Audit {
                 findings.push(format!("order {id} has {due} of item {item}, the ledger {found}"));
             }
             let sale = (line.seller.clone(), id.clone(), line.item);
-            let told = self.told.get(&sale).copied().unwrap_or(0);
-            if order.is_settled() && told != line.quantity {
+            let notified = self.notified_sales.get(&sale).copied().unwrap_or(0);
+            if order.is_settled() && notified != line.quantity {
                 let (seller, sold) = (&line.seller, line.quantity);
                 findings.push(format!(
-                    "{seller} was notified of {told} units of order {id}, not {sold}"
+                    "{seller} was notified of {notified} units of order {id}, not {sold}"
                 ));
             }
         }

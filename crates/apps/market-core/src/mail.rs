@@ -127,7 +127,7 @@ struct Content {
     subject: String,
     text: String,
     page: String,
-    life: Duration,
+    ttl: Duration,
 }
 
 /// Checks an address and returns it without surrounding blanks.
@@ -225,7 +225,7 @@ fn queue(txn: &mut Transaction<'_>, party: &Party, mut contact: Contact, content
         text: content.text.into(),
         page: content.page.into(),
         at: now,
-        until: now.after(content.life),
+        until: now.after(content.ttl),
         due: now,
         failures: 0,
         error: "".into(),

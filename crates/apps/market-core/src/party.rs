@@ -59,11 +59,11 @@ impl Party {
         Self::account_again(name, 1)
     }
 
-    /// The account with this name and generation `life`, counted from 1.
+    /// The account with this name and generation, counted from 1.
     #[must_use]
-    pub fn account_again(name: &str, life: u64) -> Self {
-        let life = if life > 1 { life.to_string() } else { String::new() };
-        Self(format!("{ACCOUNT}{life}:{name}").into())
+    pub fn account_again(name: &str, generation: u64) -> Self {
+        let generation = if generation > 1 { generation.to_string() } else { String::new() };
+        Self(format!("{ACCOUNT}{generation}:{name}").into())
     }
 
     /// Returns whether it is a buyer without an account.
@@ -91,8 +91,9 @@ impl Party {
     #[must_use]
     pub fn of_id(id: &str) -> Option<Self> {
         let (kind, _) = id.split_once(':')?;
-        let life = kind.strip_prefix(ACCOUNT);
-        let is_account = life.is_some_and(|life| life.bytes().all(|it| it.is_ascii_digit()));
+        let generation = kind.strip_prefix(ACCOUNT);
+        let is_account =
+            generation.is_some_and(|generation| generation.bytes().all(|it| it.is_ascii_digit()));
         (is_account || id.starts_with(ADDRESS)).then(|| Self(id.into()))
     }
 

@@ -33,7 +33,7 @@ use crate::{Moment, Money, Party, Refusal};
 pub const REFUNDS: &str = "market/{refund}/";
 
 /// How long an unpaid order keeps its prices and its discount, whatever the seller changes.
-const PRICE_LIFE: Duration = Duration::from_hours(24);
+const PRICE_TTL: Duration = Duration::from_hours(24);
 
 /// A payment that a provider captured for an order.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -226,10 +226,10 @@ fn reserve(
     Ok(None)
 }
 
-/// Returns whether an unpaid order is younger than [`PRICE_LIFE`], or would cost no more today.
+/// Returns whether an unpaid order is younger than [`PRICE_TTL`], or would cost no more today.
 fn price_holds(txn: &mut Transaction<'_>, order: &Order) -> Result<bool, Halt> {
     let now = txn.now();
-    if now < order.at.after(PRICE_LIFE) {
+    if now < order.at.after(PRICE_TTL) {
         return Ok(true);
     }
     let lines = order.lines.iter();

@@ -37,7 +37,7 @@ const RESERVATION_MARGIN: Duration = Duration::from_mins(10);
 
 /// A session's lifetime. Stripe's minimum is 30 minutes from its creation; the rest covers
 /// [`CREATION_TIME_MAX`] and clock skew.
-const SESSION_LIFE: Duration = Duration::from_mins(35);
+const SESSION_TTL: Duration = Duration::from_mins(35);
 
 /// How long the creation of a session is repeated with the same idempotency key.
 const CREATION_TIME_MAX: Duration = Duration::from_mins(2);
@@ -84,7 +84,7 @@ impl Checkout {
     /// Returns when its session expires, in Unix seconds.
     #[must_use]
     pub fn expires_at(&self) -> u64 {
-        self.at.after(SESSION_LIFE).as_millis() / 1_000
+        self.at.after(SESSION_TTL).as_millis() / 1_000
     }
 }
 
@@ -209,7 +209,7 @@ pub fn on_session(
     let Some(checkout) = txn.get::<Checkout>(id)? else {
         return Ok(Progress::Foreign);
     };
-    let payable = Fact::Payable { until: checkout.at.after(SESSION_LIFE + RESERVATION_MARGIN) };
+    let payable = Fact::Payable { until: checkout.at.after(SESSION_TTL + RESERVATION_MARGIN) };
     let (progress, fact) = match (session.status.as_deref(), &session.url) {
         _ if &*session.payment_status == "paid" => {
             let message = message(session, Event::Paid)?;

@@ -52,13 +52,13 @@ impl Visitors {
             return Err(PeopleError::Taken);
         }
         let known = name.to_owned();
-        let life = counter.run(move |txn| join(txn, &known));
-        let life = life
+        let generation = counter.run(move |txn| join(txn, &known));
+        let generation = generation
             .await
             .map_err(|refusal| StoreError::Unavailable { what: refusal.to_string().into() })?;
-        let mark = format!("{LIFE}{life}");
+        let mark = format!("{GENERATION_PREFIX}{generation}");
         let mut roles = roles.to_vec();
-        if life > 1 {
+        if generation > 1 {
             roles.push(&mark);
         }
         people.create(name, password, &roles).await
@@ -102,13 +102,13 @@ impl Visitors {
 }
 
 /// The prefix of the role that holds an account's generation, if its name was used before.
-const LIFE: &str = "life-";
+const GENERATION_PREFIX: &str = "life-";
 
 /// The party that an account has in the market's records.
 pub(crate) fn party_of(person: &Person) -> Party {
     let mut roles = person.roles.iter();
-    let life = roles.find_map(|role| role.strip_prefix(LIFE)?.parse().ok());
-    Party::account_again(&person.name, life.unwrap_or(1))
+    let generation = roles.find_map(|role| role.strip_prefix(GENERATION_PREFIX)?.parse().ok());
+    Party::account_again(&person.name, generation.unwrap_or(1))
 }
 
 /// The minimum password length, which is the only strength requirement.

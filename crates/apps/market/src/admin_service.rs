@@ -405,8 +405,8 @@ impl Service for AdminService {
         let reset = people.reset_password(&asked.name, &asked.password).await;
         reset.map_err(|error| refused(&error))?;
         if let Some(person) = people.find(&asked.name).await.map_err(|it| refused(&it))? {
-            let told = self.site.password_changed(party_of(&person)).await;
-            told.map_err(|refusal| refused(&refusal))?;
+            let notified = self.site.password_changed(party_of(&person)).await;
+            notified.map_err(|refusal| refused(&refusal))?;
         }
         Ok(Response::new(pb::SetPasswordReply {}))
     }

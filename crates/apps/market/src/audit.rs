@@ -25,7 +25,7 @@ const RETRY: Duration = Duration::from_millis(100);
 const AUDIT_TIME_MAX: Duration = Duration::from_mins(30);
 
 /// Before-images expire by themselves, well after the longest audit.
-pub(crate) const IMAGE_LIFE: Duration = AUDIT_TIME_MAX.saturating_mul(2);
+pub(crate) const IMAGE_TTL: Duration = AUDIT_TIME_MAX.saturating_mul(2);
 
 /// Recomputes the market from its ledger, as of one moment during this call.
 pub(crate) async fn audit(shop: &Shop) -> Result<Report, Refusal> {

@@ -190,10 +190,10 @@ impl CallbackSender {
 
     /// The parties with unacknowledged notices.
     async fn waiting(&self) -> Result<Vec<Party>, Refusal> {
-        let heard = self.all("heard", |heard: AckPosition| heard.last).await?;
+        let acked = self.all("heard", |acked: AckPosition| acked.last).await?;
         let inboxes = self.all("inbox", |inbox: Inbox| inbox.last).await?;
         let is_waiting = |(party, last): &(Party, u64)| {
-            party.address().is_some() && heard.get(party).is_none_or(|heard| heard < last)
+            party.address().is_some() && acked.get(party).is_none_or(|acked| acked < last)
         };
         let waiting = inboxes.into_iter().filter(is_waiting);
         Ok(waiting.map(|(party, _)| party).collect())
@@ -254,10 +254,10 @@ impl CallbackSender {
         if !self.may_be_here(party.address().unwrap_or_default()) {
             return Err(Undelivered::Nowhere);
         }
-        let mut heard = self.records.get::<AckPosition>(party).await?.unwrap_or_default();
+        let mut acked = self.records.get::<AckPosition>(party).await?.unwrap_or_default();
         loop {
             let inbox = self.records.get::<Inbox>(party).await?.unwrap_or_default();
-            if inbox.last <= heard.last {
+            if inbox.last <= acked.last {
                 return Ok(());
             }
             // Connect first: reading many notices is wasted if the party is unreachable.
@@ -267,27 +267,27 @@ impl CallbackSender {
                 let _permit = turn.acquire().await;
                 channel.insert(self.connect(party, calls).await?).clone()
             };
-            let notices = self.records.notices(party, heard.last).await?;
-            let mut noted = heard.last;
+            let notices = self.records.notices(party, acked.last).await?;
+            let mut noted = acked.last;
             let end = notices.last().map_or(0, |notice| notice.number);
             for notice in notices {
                 if let Some(item) = as_item(&self.catalogue, &notice).await? {
                     let _permit = turn.acquire().await;
                     call(ready.clone(), item).await?;
                 }
-                heard.last = notice.number;
-                if heard.last == end || heard.last - noted == NOTED_TOGETHER {
-                    self.note(party, heard).await?;
-                    noted = heard.last;
+                acked.last = notice.number;
+                if acked.last == end || acked.last - noted == NOTED_TOGETHER {
+                    self.note(party, acked).await?;
+                    noted = acked.last;
                 }
             }
         }
     }
 
     /// Records how far a party's notices are delivered.
-    async fn note(&self, party: &Party, heard: AckPosition) -> Result<(), Undelivered> {
+    async fn note(&self, party: &Party, acked: AckPosition) -> Result<(), Undelivered> {
         let key = AckPosition::key(party);
-        let value = format!("{{\"last\":{}}}", heard.last);
+        let value = format!("{{\"last\":{}}}", acked.last);
         let noted = self.records.store.put(key.as_str().as_bytes(), value.as_bytes()).await;
         noted.map_err(|error| unreadable(&error))?;
         Ok(())

@@ -40,7 +40,7 @@ type Answer<T> = Result<Response<T>, Status>;
 
 /// Converts an outcome to the original's status. `FAILED` means that nothing was done; if the
 /// market cannot answer at all, the call itself fails and clients retry.
-fn told<T: Default>(outcome: Result<T, Refusal>) -> Result<(i32, String, T), Status> {
+fn classic_status<T: Default>(outcome: Result<T, Refusal>) -> Result<(i32, String, T), Status> {
     match outcome {
         Ok(done) => Ok((pb::Status::Success.into(), String::new(), done)),
         Err(refusal @ (Refusal::Unavailable(_) | Refusal::Lost)) => {
@@ -142,7 +142,7 @@ impl Market for Classic {
             let rule = move |txn: &mut Transaction<'_>| seller::register(txn, &party, &asked.uuid);
             self.shop.counter.run(rule).await
         };
-        let (status, reason, ()) = told(done.await)?;
+        let (status, reason, ()) = classic_status(done.await)?;
         Ok(Response::new(pb::RegisterSellerReply { status, reason }))
     }
 
@@ -169,7 +169,7 @@ impl Market for Classic {
             };
             self.shop.counter.run(rule).await
         };
-        let (status, reason, item_id) = told(done.await)?;
+        let (status, reason, item_id) = classic_status(done.await)?;
         Ok(Response::new(pb::SellItemReply { status, reason, item_id }))
     }
 
@@ -195,7 +195,7 @@ impl Market for Classic {
             self.shop.tell(fan);
             Ok::<_, Refusal>(())
         };
-        let (status, reason, ()) = told(done.await)?;
+        let (status, reason, ()) = classic_status(done.await)?;
         Ok(Response::new(pb::UpdateItemReply { status, reason }))
     }
 
@@ -216,7 +216,7 @@ impl Market for Classic {
             self.shop.tell(fan);
             Ok::<_, Refusal>(())
         };
-        let (status, reason, ()) = told(done.await)?;
+        let (status, reason, ()) = classic_status(done.await)?;
         Ok(Response::new(pb::DeleteItemReply { status, reason }))
     }
 
@@ -239,7 +239,7 @@ impl Market for Classic {
             let found = self.shop.catalogue.of_seller(&party, ITEMS_MAX).await?;
             Ok(Self::shown(found))
         };
-        let (status, reason, (items, more)) = told(done.await)?;
+        let (status, reason, (items, more)) = classic_status(done.await)?;
         Ok(Response::new(pb::DisplaySellerItemsReply { status, reason: reason + &more, items }))
     }
 
@@ -261,7 +261,7 @@ impl Market for Classic {
             let found = self.shop.catalogue.find(&asked.item_name, category, ITEMS_MAX);
             Ok(Self::shown(found.await?))
         };
-        let (status, reason, (items, more)) = told(done.await)?;
+        let (status, reason, (items, more)) = classic_status(done.await)?;
         Ok(Response::new(pb::SearchItemReply { status, reason: reason + &more, items }))
     }
 
@@ -284,7 +284,7 @@ impl Market for Classic {
             let rule = move |txn: &mut Transaction<'_>| classic::buy(txn, &purchase).map(drop);
             self.shop.counter.run(rule).await
         };
-        let (status, reason, ()) = told(done.await)?;
+        let (status, reason, ()) = classic_status(done.await)?;
         Ok(Response::new(pb::BuyItemReply { status, reason }))
     }
 
@@ -300,7 +300,7 @@ impl Market for Classic {
             let rule = move |txn: &mut Transaction<'_>| wish::wish(txn, &buyer, id);
             self.shop.counter.run(rule).await
         };
-        let (status, reason, ()) = told(done.await)?;
+        let (status, reason, ()) = classic_status(done.await)?;
         Ok(Response::new(pb::AddToWishListReply { status, reason }))
     }
 
@@ -314,7 +314,7 @@ impl Market for Classic {
             let rule = move |txn: &mut Transaction<'_>| classic::rate(txn, &buyer, id, stars);
             self.shop.counter.run(rule).await
         };
-        let (status, reason, ()) = told(done.await)?;
+        let (status, reason, ()) = classic_status(done.await)?;
         Ok(Response::new(pb::RateItemReply { status, reason }))
     }
 
@@ -354,7 +354,7 @@ async fn stream(
     mut after: u64,
     sender: &mpsc::Sender<Result<pb::Notification, Status>>,
 ) -> Result<(), Refusal> {
-    shop.has_heard(party, after).await?;
+    shop.acknowledge(party, after).await?;
     let mut subscription = shop.notifier.subscribe(party);
     let mut notices = shop.records.notices(party, after).await?;
     loop {

@@ -48,10 +48,10 @@ pub struct CallbackListener {
     tls: Option<Tls>,
 }
 
-struct Heard<F>(Arc<F>);
+struct CallbackService<F>(Arc<F>);
 
 #[tonic::async_trait]
-impl<F: Fn(&pb::Item) + Send + Sync + 'static> Service for Heard<F> {
+impl<F: Fn(&pb::Item) + Send + Sync + 'static> Service for CallbackService<F> {
     async fn notify_client(
         &self,
         request: Request<pb::NotifyClientRequest>,
@@ -94,7 +94,7 @@ impl CallbackListener {
         shutdown: impl Future<Output = ()>,
     ) -> Result<(), tonic::transport::Error> {
         let arrivals = arrivals(self.listener, self.reach, self.tls, Alpn::Http2);
-        let routes = Routes::new(ClientServer::new(Heard(Arc::new(on_item))));
+        let routes = Routes::new(ClientServer::new(CallbackService(Arc::new(on_item))));
         let serve = |stop| listen::grpc::serve(Server::builder(), &(), routes, arrivals, stop);
         listen::serve_until(shutdown, serve).await
     }

@@ -17,7 +17,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::sleep;
 use tracing::warn;
 
-use crate::audit::IMAGE_LIFE;
+use crate::audit::IMAGE_TTL;
 use crate::notifier::Notifier;
 use crate::records::{Records, as_loaded, unreadable};
 
@@ -25,7 +25,7 @@ use crate::records::{Records, as_loaded, unreadable};
 const WAITING_MAX: usize = 20_000;
 
 /// The lifetime of an idle server's marker: longer than any transaction can be in flight.
-const MARKER_LIFE: Duration = Duration::from_hours(24);
+const MARKER_TTL: Duration = Duration::from_hours(24);
 
 /// The delay between attempts to resolve a transaction's unknown outcome.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -212,9 +212,9 @@ async fn execute(store: &Store, marker: &Key, commit: &Commit) -> Result<Written
         let is_temporary = guest::is_temporary(key);
         let key = key.as_str().as_bytes();
         txn = if is_marker {
-            txn.put_for(key, value, MARKER_LIFE)
+            txn.put_for(key, value, MARKER_TTL)
         } else if is_image {
-            txn.put_for(key, value, IMAGE_LIFE)
+            txn.put_for(key, value, IMAGE_TTL)
         } else if is_temporary {
             txn.put_for(key, value, guest::LIFE)
         } else {

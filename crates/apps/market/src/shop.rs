@@ -58,12 +58,12 @@ impl Shop {
     pub(crate) fn tell(&self, fan: Option<FanId>) {
         if let Some(fan) = fan {
             // If the queue is full, a later scan finds the task.
-            let _told = self.fans.try_send(fan);
+            let _queued = self.fans.try_send(fan);
         }
     }
 
     /// Acknowledges a party's notices up to a number, so that they need no callback.
-    pub(crate) async fn has_heard(&self, party: &Party, last: u64) -> Result<(), Refusal> {
+    pub(crate) async fn acknowledge(&self, party: &Party, last: u64) -> Result<(), Refusal> {
         let known = self.records.get::<AckPosition>(party).await?.unwrap_or_default();
         if last > known.last {
             let party = party.clone();

@@ -171,7 +171,7 @@ struct Connection {
     draws: bool,
     who: Option<String>,
     /// Input is dropped: it answers a prompt of a crashed instance, and could be a password.
-    is_unheard: bool,
+    drops_input: bool,
 }
 
 impl Connections {
@@ -185,7 +185,7 @@ impl Connections {
         let Some(connection) = self.by_id.get_mut(&id) else {
             return;
         };
-        connection.is_unheard = false;
+        connection.drops_input = false;
         for shown in &turn {
             if let Shown::Playing(who) = shown
                 && connection.who.replace(who.clone()).is_none()
@@ -221,7 +221,7 @@ impl Connections {
     /// Abandons pending prompts after the game has crashed.
     fn forget_questions(&mut self) {
         for connection in self.by_id.values_mut() {
-            connection.is_unheard = connection.who.is_none();
+            connection.drops_input = connection.who.is_none();
         }
     }
 
@@ -424,7 +424,7 @@ impl Relay {
                     arrival: Some(arrival.clone()),
                     draws,
                     who: None,
-                    is_unheard: false,
+                    drops_input: false,
                 };
                 connection.notify(table.pause_notice.clone());
                 table.by_id.insert(id, connection);
@@ -432,7 +432,7 @@ impl Relay {
             }
             Input::Line(id, line) => {
                 let connection = table.by_id.get(&id)?;
-                (!connection.is_unheard).then_some(Call::Line(id, line))
+                (!connection.drops_input).then_some(Call::Line(id, line))
             }
             Input::Gone(id) => {
                 table.remove(id);

@@ -115,17 +115,17 @@ impl Telnet {
 
     /// Decodes received bytes.
     pub(crate) fn take(&mut self, bytes: &[u8]) -> Vec<TelnetEvent> {
-        let mut heard = Vec::new();
+        let mut events = Vec::new();
         for &byte in bytes {
-            self.take_byte(byte, &mut heard);
+            self.take_byte(byte, &mut events);
         }
-        heard
+        events
     }
 
-    fn take_byte(&mut self, byte: u8, heard: &mut Vec<TelnetEvent>) {
+    fn take_byte(&mut self, byte: u8, events: &mut Vec<TelnetEvent>) {
         match core::mem::take(&mut self.state) {
             State::Return if matches!(byte, b'\n' | 0) => {}
-            State::Text | State::Return => self.take_text(byte, heard),
+            State::Text | State::Return => self.take_text(byte, events),
             State::Command => match byte {
                 // An escaped FF.
                 IAC => self.add(IAC),
@@ -138,16 +138,16 @@ impl Telnet {
                 // Not a command: FF was text.
                 _ => {
                     self.add(IAC);
-                    self.take_text(byte, heard);
+                    self.take_text(byte, events);
                 }
             },
             State::Verb(verb) => {
                 if matches!(byte, b'\r' | b'\n') {
                     // Not an option: both bytes were text at the end of a line.
                     self.line.extend([IAC, verb]);
-                    return self.take_text(byte, heard);
+                    return self.take_text(byte, events);
                 }
-                self.negotiate(verb, byte, heard);
+                self.negotiate(verb, byte, events);
             }
             State::Data => match byte {
                 IAC => self.state = State::DataCommand,
@@ -157,23 +157,23 @@ impl Telnet {
                     for byte in [IAC, SB].into_iter().chain(text) {
                         self.add(byte);
                     }
-                    self.take_text(byte, heard);
+                    self.take_text(byte, events);
                 }
-                _ => self.add_data(byte, heard),
+                _ => self.add_data(byte, events),
             },
-            State::DataCommand if byte == SE => self.take_data(heard),
-            State::DataCommand => self.add_data(byte, heard),
+            State::DataCommand if byte == SE => self.take_data(events),
+            State::DataCommand => self.add_data(byte, events),
         }
     }
 
     /// Appends to a subnegotiation. An oversized one is discarded up to its end, or up to the end
     /// of the line in case it has none.
-    fn add_data(&mut self, byte: u8, heard: &mut Vec<TelnetEvent>) {
+    fn add_data(&mut self, byte: u8, events: &mut Vec<TelnetEvent>) {
         if self.data.len() < DATA_MAX {
             self.data.push(byte);
         } else if matches!(byte, b'\r' | b'\n') {
             self.data = Vec::new();
-            return self.take_text(byte, heard);
+            return self.take_text(byte, events);
         }
         self.state = State::Data;
     }
@@ -191,14 +191,14 @@ impl Telnet {
         }
     }
 
-    fn take_text(&mut self, byte: u8, heard: &mut Vec<TelnetEvent>) {
+    fn take_text(&mut self, byte: u8, events: &mut Vec<TelnetEvent>) {
         match byte {
             IAC => self.state = State::Command,
             b'\r' | b'\n' => {
                 if byte == b'\r' {
                     self.state = State::Return;
                 }
-                heard.push(TelnetEvent::Line(text_of(&core::mem::take(&mut self.line))));
+                events.push(TelnetEvent::Line(text_of(&core::mem::take(&mut self.line))));
             }
             // Character-mode clients leave backspace handling to the server.
             8 | 127 => while self.line.pop().is_some_and(|byte| byte & 0xc0 == 0x80) {},
@@ -207,7 +207,7 @@ impl Telnet {
     }
 
     /// Replies to an offer or a request but never to a reply, which prevents negotiation loops.
-    fn negotiate(&mut self, verb: u8, option: u8, heard: &mut Vec<TelnetEvent>) {
+    fn negotiate(&mut self, verb: u8, option: u8, events: &mut Vec<TelnetEvent>) {
         let wants = matches!(verb, DO | WILL);
         let is_ours = matches!(verb, DO | DONT);
         let (known, can) = if is_ours {
@@ -230,14 +230,14 @@ impl Telnet {
         }
         match (is_ours, option, wants) {
             (false, TERMINAL_TYPE, true) if self.types.is_empty() => self.ask_type(),
-            (false, TERMINAL_TYPE, false) => heard.push(TelnetEvent::Known),
+            (false, TERMINAL_TYPE, false) => events.push(TelnetEvent::Known),
             (true, CHARSET, true) => {
                 self.replies.extend([IAC, SB, CHARSET, 1]);
                 self.replies.extend(b";UTF-8");
                 self.replies.extend([IAC, SE]);
             }
             (true, EOR, _) => self.has_records = wants,
-            (true, ..) => heard.push(TelnetEvent::Option(option, wants)),
+            (true, ..) => events.push(TelnetEvent::Option(option, wants)),
             _ => {}
         }
     }
@@ -246,12 +246,12 @@ impl Telnet {
         self.replies.extend([IAC, SB, TERMINAL_TYPE, 1, IAC, SE]);
     }
 
-    fn take_data(&mut self, heard: &mut Vec<TelnetEvent>) {
+    fn take_data(&mut self, events: &mut Vec<TelnetEvent>) {
         let data = core::mem::take(&mut self.data);
         match data[..] {
             _ if data.len() == DATA_MAX => {}
             [WINDOW, high, low, ..] => {
-                heard.push(TelnetEvent::Width(u16::from_be_bytes([high, low])));
+                events.push(TelnetEvent::Width(u16::from_be_bytes([high, low])));
             }
             [TERMINAL_TYPE, 0, ref name @ ..] => {
                 let is_last = self.types.last().is_some_and(|last| last == name);
@@ -259,10 +259,10 @@ impl Telnet {
                 let bits =
                     text.strip_prefix("MTTS ").and_then(|bits| bits.trim().parse::<u32>().ok());
                 if bits.is_some_and(|bits| bits & READS_ALOUD != 0) {
-                    heard.push(TelnetEvent::Reader);
+                    events.push(TelnetEvent::Reader);
                 }
                 if is_last || bits.is_some() || self.types.len() >= TYPES_MAX {
-                    heard.push(TelnetEvent::Known);
+                    events.push(TelnetEvent::Known);
                 } else {
                     self.types.push(name.to_vec());
                     self.ask_type();
@@ -271,7 +271,7 @@ impl Telnet {
             [GMCP, ref rest @ ..] => {
                 let text = String::from_utf8_lossy(rest);
                 let (package, data) = text.split_once(' ').unwrap_or((&text, ""));
-                heard.push(TelnetEvent::Data(package.to_owned(), data.to_owned()));
+                events.push(TelnetEvent::Data(package.to_owned(), data.to_owned()));
             }
             // The client offers charsets: accept UTF-8 if it is among them.
             [CHARSET, 1, ref rest @ ..] => {
@@ -331,19 +331,19 @@ fn text_of(bytes: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    fn lines(heard: Vec<TelnetEvent>) -> Vec<String> {
-        let line = |heard| match heard {
+    fn lines(events: Vec<TelnetEvent>) -> Vec<String> {
+        let line = |event| match event {
             TelnetEvent::Line(line) => Some(line),
             _ => None,
         };
-        heard.into_iter().filter_map(line).collect()
+        events.into_iter().filter_map(line).collect()
     }
 
     #[test]
     fn lines_end_in_every_way() {
         let mut telnet = Telnet::default();
-        let heard = telnet.take(b"one\r\ntwo\nthree\r\0four\r");
-        assert_eq!(lines(heard), ["one", "two", "three", "four"]);
+        let events = telnet.take(b"one\r\ntwo\nthree\r\0four\r");
+        assert_eq!(lines(events), ["one", "two", "three", "four"]);
         assert_eq!(lines(telnet.take(b"\nlok\x08\x7fook\r\n")), ["look"]);
     }
 
@@ -357,8 +357,8 @@ mod tests {
     #[test]
     fn a_long_line_is_cut_between_characters() {
         let text = |count| "\u{65e5}".repeat(count);
-        let heard = Telnet::default().take((text(LINE_MAX) + "\n").as_bytes());
-        assert_eq!(lines(heard), [text(LINE_MAX / 3)]);
+        let events = Telnet::default().take((text(LINE_MAX) + "\n").as_bytes());
+        assert_eq!(lines(events), [text(LINE_MAX / 3)]);
     }
 
     #[test]

@@ -208,9 +208,9 @@ impl Terminal {
         while let Ok(count) = timeout_at(until, self.stream.read(&mut bytes)).await {
             let count = count?;
             let mut is_known = count == 0;
-            for heard in self.telnet.take(&bytes[..count]) {
-                is_known |= heard == TelnetEvent::Known;
-                lines.extend(self.mind(heard));
+            for event in self.telnet.take(&bytes[..count]) {
+                is_known |= event == TelnetEvent::Known;
+                lines.extend(self.mind(event));
             }
             self.flush().await?;
             if is_known || !lines.is_empty() {
@@ -221,13 +221,13 @@ impl Terminal {
     }
 
     fn hear(&mut self, bytes: &[u8]) -> Vec<String> {
-        let heard = self.telnet.take(bytes);
-        heard.into_iter().filter_map(|heard| self.mind(heard)).collect()
+        let events = self.telnet.take(bytes);
+        events.into_iter().filter_map(|event| self.mind(event)).collect()
     }
 
     /// Handles a client event. Returns the line for the game, if it is one.
-    fn mind(&mut self, heard: TelnetEvent) -> Option<String> {
-        match heard {
+    fn mind(&mut self, event: TelnetEvent) -> Option<String> {
+        match event {
             TelnetEvent::Line(line) => return Some(line),
             TelnetEvent::Width(columns) => self.look.set_width(columns),
             TelnetEvent::Reader => self.read_aloud(true),

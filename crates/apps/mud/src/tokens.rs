@@ -8,7 +8,7 @@ use std::{fs, io};
 use sha2::{Digest as _, Sha256};
 
 /// A token's lifetime. Each connection gets a new one.
-const LIFE: Duration = Duration::from_secs(12 * 3_600);
+const TTL: Duration = Duration::from_secs(12 * 3_600);
 
 const SECRET_NAME: &str = "passes";
 
@@ -45,7 +45,7 @@ impl Tokens {
 
     /// Issues a token for a player.
     pub(crate) fn issue(&self, who: &str) -> String {
-        let until = seconds() + LIFE.as_secs();
+        let until = seconds() + TTL.as_secs();
         format!("{until}.{}.{who}", self.seal(until, who))
     }
 

@@ -148,7 +148,7 @@ async fn talk(
     let arrival = returns.map_or(Arrival::New(false), Arrival::Back);
     let source = peer.to_string();
     let mut shown = state.relay.connect(id, source, arrival, true).await;
-    let mut heard = Instant::now();
+    let mut received_at = Instant::now();
     let mut pings = interval(PING);
     loop {
         tokio::select! {
@@ -156,7 +156,7 @@ async fn talk(
                 let Some(message) = message else {
                     return Ok(());
                 };
-                heard = Instant::now();
+                received_at = Instant::now();
                 let message = parse(&message?);
                 if let Some(line) = message.get("line").and_then(Value::as_str)
                     && !state.relay.send(Input::Line(id, line.to_owned())).await
@@ -175,7 +175,7 @@ async fn talk(
                 }
             }
             _ = pings.tick() => {
-                if heard.elapsed() > SILENCE_MAX {
+                if received_at.elapsed() > SILENCE_MAX {
                     return Ok(());
                 }
                 send(&mut socket, Message::Ping(Vec::new().into())).await?;

@@ -184,7 +184,7 @@ async fn file(server: &Server, path: &Path, signals: &mut Signals) -> Result<Exi
             _ => "it was interrupted".to_owned(),
         };
         // This fails if the sender is gone.
-        let _told = refuse(server, unfinished.from, &why).await;
+        let _sent = refuse(server, unfinished.from, &why).await;
     }
     if !matches!(stored, Some(Ok(()))) {
         // Remove the partial file, which may not exist.
@@ -244,8 +244,8 @@ async fn receive_file(
                 Ok(()) => Receipt::Stored { bytes },
                 Err(error) => Receipt::Failed { why: format!("{error:#}") },
             };
-            let told = server.write(from, serde_json::to_vec(&receipt)?.into()).await;
-            if told.is_err() && stored.is_ok() {
+            let sent = server.write(from, serde_json::to_vec(&receipt)?.into()).await;
+            if sent.is_err() && stored.is_ok() {
                 note!("{UNCONFIRMED}");
             }
             return stored;

@@ -66,7 +66,7 @@ struct Wire {
     configs: Vec<Config>,
     flows: BTreeMap<(usize, ConnId), Flow>,
     /// When a node received a connection's messages from another node; id zero for Connects.
-    heard: BTreeMap<(usize, usize, ConnId), Vec<Instant>>,
+    arrivals: BTreeMap<(usize, usize, ConnId), Vec<Instant>>,
 }
 
 impl Wire {
@@ -79,7 +79,7 @@ impl Wire {
             Observed::Written(..) => {}
             Observed::Arrived(node, from, message) => {
                 let key = (node, from, message.id());
-                self.heard.entry(key).or_default().push(now);
+                self.arrivals.entry(key).or_default().push(now);
                 let Some(flow) = self.flows.get_mut(&(node, message.id())) else {
                     return;
                 };
@@ -174,8 +174,11 @@ impl Soak {
             net.dial_with(config, isn);
         }
         net.faults = swarm_faults(&mut prng);
-        let wire =
-            Rc::new(RefCell::new(Wire { configs, flows: BTreeMap::new(), heard: BTreeMap::new() }));
+        let wire = Rc::new(RefCell::new(Wire {
+            configs,
+            flows: BTreeMap::new(),
+            arrivals: BTreeMap::new(),
+        }));
         let observer = Rc::clone(&wire);
         net.observer = Some(Box::new(move |now, observed| {
             observer.borrow_mut().observe(now, &observed);
@@ -278,21 +281,21 @@ impl Soak {
         let id = connection.map_or(ConnId::ZERO, lsp_core::Connection::id);
         // A connecting client counts any datagram as activity; a connection only those with its own
         // ID or ID 0.
-        let heard = wire
-            .heard
+        let last_arrival = wire
+            .arrivals
             .iter()
-            .filter(|&(&(to, from, heard), _)| {
-                let counts = heard == id || heard == ConnId::ZERO || id == ConnId::ZERO;
+            .filter(|&(&(to, from, conn), _)| {
+                let counts = conn == id || conn == ConnId::ZERO || id == ConnId::ZERO;
                 to == node && from == peer && counts
             })
-            .flat_map(|(_, heard)| heard)
+            .flat_map(|(_, arrivals)| arrivals)
             .copied()
-            .filter(|&heard| heard < at)
+            .filter(|&arrival| arrival < at)
             .max()
             .unwrap_or(since)
             .max(since);
         let config = &wire.configs[node];
-        let silence = at.since(heard);
+        let silence = at.since(last_arrival);
         assert!(
             silence >= config.epoch * config.epoch_limit,
             "node {node} gave up after {silence:?} of silence"

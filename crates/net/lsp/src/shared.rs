@@ -181,7 +181,7 @@ pub(crate) struct State {
     /// Whether the server replied without echoing the client's initial sequence number.
     pub(crate) unnumbered: bool,
     /// Bytes read since the driver was last woken to send a window update.
-    untold_bytes: usize,
+    unadvertised_bytes: usize,
     owes: bool,
 }
 
@@ -224,7 +224,7 @@ impl State {
             over: false,
             failure: None,
             unnumbered: false,
-            untold_bytes: 0,
+            unadvertised_bytes: 0,
             owes: false,
         }
     }
@@ -347,10 +347,10 @@ impl State {
         let outcome = self.endpoint.read(handle);
         match &outcome {
             Ok(Some(payload)) => {
-                self.untold_bytes += payload.len() + UNTOLD_MESSAGE_BYTES;
-                self.owes |= withheld || self.untold_bytes >= UNTOLD_BYTES_MAX;
+                self.unadvertised_bytes += payload.len() + MESSAGE_OVERHEAD_BYTES;
+                self.owes |= withheld || self.unadvertised_bytes >= UNADVERTISED_BYTES_MAX;
             }
-            Ok(None) => self.owes |= self.untold_bytes > 0,
+            Ok(None) => self.owes |= self.unadvertised_bytes > 0,
             Err(_) => {}
         }
         outcome
@@ -359,7 +359,7 @@ impl State {
     /// Whether reads require waking the driver. Clears the flag.
     pub(crate) fn take_owes(&mut self) -> bool {
         if self.owes {
-            self.untold_bytes = 0;
+            self.unadvertised_bytes = 0;
         }
         core::mem::take(&mut self.owes)
     }
@@ -456,8 +456,8 @@ impl Peer {
 
 /// The bytes read before the driver is woken to send a window update; each message counts with an
 /// overhead. It is also woken once everything has been read.
-const UNTOLD_BYTES_MAX: usize = 64 << 10;
-const UNTOLD_MESSAGE_BYTES: usize = 512;
+const UNADVERTISED_BYTES_MAX: usize = 64 << 10;
+const MESSAGE_OVERHEAD_BYTES: usize = 512;
 
 /// The limit on unreported ends of connections that a server closed itself. One more drops the
 /// oldest, which the caller of `close` knows about anyway.

@@ -122,7 +122,7 @@ async fn stay(
 ) -> Result<(), WorkerError> {
     let chosen = choose(config);
     let mut retry = Retry::new(reconnect_for);
-    let (mut is_joined, mut is_told) = (false, false);
+    let (mut is_joined, mut is_reported) = (false, false);
     loop {
         let begun = Instant::now();
         let error = match lsp::Client::connect(config.server, config.lsp.clone()).await {
@@ -139,7 +139,7 @@ async fn stay(
                     }
                     Ended::Lost => retry.on_lost(begun.elapsed()),
                 }
-                is_told = false;
+                is_reported = false;
                 WorkerError::Lost
             }
             Err(ConnectError::NoAnswer { .. }) if is_joined => WorkerError::Lost,
@@ -147,7 +147,7 @@ async fn stay(
             Err(error) => return Err(error.into()),
         };
         let pause = retry.next().ok_or(error)?;
-        if !core::mem::replace(&mut is_told, true) {
+        if !core::mem::replace(&mut is_reported, true) {
             on_news(News::Retrying);
         }
         tokio::time::sleep(pause).await;

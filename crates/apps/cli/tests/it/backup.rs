@@ -170,8 +170,8 @@ async fn a_backup_survives_the_death_of_every_node_that_could_send_it() {
     }
     backup.signal(Signal::CONT);
     assert_eq!(backup.wait(), Some(0));
-    let told = fs::read_to_string(directory.path().join("backup.log")).unwrap();
-    assert!(told.contains("restarting the backup"), "{told}");
+    let logged = fs::read_to_string(directory.path().join("backup.log")).unwrap();
+    assert!(logged.contains("restarting the backup"), "{logged}");
     let (out, _) = said(&run(&["backup", "check", &file]), &["check"], 0);
     // The keys, plus the stored reply to the client's last write.
     assert!(out.starts_with("valid: 241 records"), "{out}");

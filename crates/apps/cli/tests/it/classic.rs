@@ -59,8 +59,8 @@ impl Five {
     }
 
     /// Waits until a node's trace has exactly this line.
-    fn expect_told(&self, at: usize, line: &str) {
-        wait_until(line, || self.lines(at, "dump.txt").iter().any(|told| told == line));
+    fn expect_dumped(&self, at: usize, line: &str) {
+        wait_until(line, || self.lines(at, "dump.txt").iter().any(|it| it == line));
     }
 
     /// Waits until every node's log ends with these operations, in this order.
@@ -132,7 +132,7 @@ async fn scenario_0_a_leader_is_elected_and_its_no_op_is_in_every_log() {
         let leader = statuses[five.leader].as_ref().unwrap();
         (leader.node_id, leader.term)
     };
-    five.expect_told(five.leader, &format!("Node {id} {LEADS} {term}."));
+    five.expect_dumped(five.leader, &format!("Node {id} {LEADS} {term}."));
     let noop = format!("NO-OP {term} #");
     for at in 0..5 {
         wait_until("the NO-OP", || {
@@ -149,7 +149,7 @@ async fn scenario_0_a_leader_is_elected_and_its_no_op_is_in_every_log() {
         });
         let role = if at == five.leader { "leader" } else { "follower" };
         let node = at + 1;
-        five.expect_told(
+        five.expect_dumped(
             at,
             &format!("Node {node} ({role}) committed the entry NO-OP to the state machine."),
         );
@@ -181,14 +181,14 @@ async fn scenario_1_sets_are_in_every_log_and_gets_cost_no_heartbeat() {
         format!("Node {leader} (leader) received an GET name1 request."),
         format!("Node {leader} (leader) committed the entry SET name1 Jaggu to the state machine."),
     ] {
-        five.expect_told(five.leader, &line);
+        five.expect_dumped(five.leader, &line);
     }
     let node = follower + 1;
     for line in [
         format!("Node {node} accepted AppendEntries RPC from {leader}."),
         format!("Node {node} (follower) committed the entry SET name1 Jaggu to the state machine."),
     ] {
-        five.expect_told(follower, &line);
+        five.expect_dumped(follower, &line);
     }
     // Any other node names the leader instead.
     let reply = five.ask(follower, "GET name1").await.unwrap();
@@ -208,7 +208,7 @@ async fn scenario_2_followers_that_were_killed_catch_up() {
     assert_eq!(five.done("GET a").await, "3");
     assert_eq!(five.leader, leader, "a majority is enough");
     let lost = format!("Error occurred while sending RPC to Node {}.", one + 1);
-    five.expect_told(leader, &lost);
+    five.expect_dumped(leader, &lost);
     five.cluster.start_node(one);
     five.cluster.start_node(other);
     five.expect_logged(&sets);
@@ -224,7 +224,7 @@ async fn scenario_3_a_killed_leader_is_replaced_and_follows_when_it_is_back() {
     five.set_and_get(&["SET a 3", "SET c 4"]).await;
     let second = five.leader;
     assert_ne!(second, first);
-    five.expect_told(second, "New Leader waiting for Old Leader Lease to timeout.");
+    five.expect_dumped(second, "New Leader waiting for Old Leader Lease to timeout.");
     let leads = five.count(first, LEADS);
     five.cluster.start_node(first);
     let all = ["SET a 1", "SET b 2", "SET a 3", "SET c 4", "SET d 5", "SET e 6"];
@@ -253,8 +253,8 @@ async fn scenario_4_a_leader_without_a_majority_serves_until_its_lease_ends() {
     let reply = five.ask(leader, "GET a").await.unwrap();
     assert_eq!((reply.success, &*reply.data), (true, "1"));
     let id = leader + 1;
-    five.expect_told(leader, &format!("Leader {id} lease renewal failed. Stepping Down."));
-    five.expect_told(leader, &format!("{id} Stepping down"));
+    five.expect_dumped(leader, &format!("Leader {id} lease renewal failed. Stepping Down."));
+    five.expect_dumped(leader, &format!("{id} Stepping down"));
     let reply = five.ask(leader, "GET a").await.unwrap();
     assert_eq!((reply.success, &*reply.leader_id), (false, "NULL"));
 }
@@ -265,18 +265,19 @@ async fn scenario_5_two_followers_alone_elect_no_leader_and_serve_nothing() {
     five.set_and_get(&["SET a 1"]).await;
     let followers = five.followers();
     let (dead, left) = followers.split_at(2);
-    let told = |five: &Five, words| left.iter().map(|&at| five.count(at, words)).sum::<usize>();
-    let (leads, elections) = (told(&five, LEADS), told(&five, ELECTION));
+    let occurrences =
+        |five: &Five, words| left.iter().map(|&at| five.count(at, words)).sum::<usize>();
+    let (leads, elections) = (occurrences(&five, LEADS), occurrences(&five, ELECTION));
     // The leader stops last, so there is a majority until then.
     five.cluster.interrupt_node(dead[0]);
     five.cluster.kill_node(dead[1]);
     five.cluster.kill_node(five.leader);
-    wait_until("an election", || told(&five, ELECTION) > elections);
+    wait_until("an election", || occurrences(&five, ELECTION) > elections);
     for &at in left {
         for request in ["GET a", "SET a 2"] {
             let reply = five.ask(at, request).await.unwrap();
             assert_eq!((reply.success, &*reply.data), (false, "FAIL"), "{request}");
         }
     }
-    assert_eq!(told(&five, LEADS), leads, "no leader was elected");
+    assert_eq!(occurrences(&five, LEADS), leads, "no leader was elected");
 }

@@ -234,11 +234,11 @@ fn a_watch_of_several_groups_goes_on_where_a_line_says() {
     for number in 0..12 {
         shell.check(&["put", &format!("key-{number}"), "x"], 0, "");
     }
-    let told: Vec<_> = (0..12).map(|_| next(&mut first)).collect();
-    let groups: BTreeSet<_> = told.iter().map(|(.., group)| *group).collect();
+    let printed: Vec<_> = (0..12).map(|_| next(&mut first)).collect();
+    let groups: BTreeSet<_> = printed.iter().map(|(.., group)| *group).collect();
     assert_eq!(groups, BTreeSet::from([1, 2]));
-    let mut again = watch(&told[5].1, "again.log");
-    let expected: BTreeSet<_> = told[5..].iter().map(|(key, ..)| key.clone()).collect();
+    let mut again = watch(&printed[5].1, "again.log");
+    let expected: BTreeSet<_> = printed[5..].iter().map(|(key, ..)| key.clone()).collect();
     let found: BTreeSet<_> = (5..12).map(|_| next(&mut again).0).collect();
     assert_eq!(found, expected);
 }

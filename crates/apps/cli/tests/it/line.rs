@@ -51,11 +51,11 @@ fn every_node_has_a_line_frontend() {
     assert_eq!(value, "a\nb c\n");
 
     let endpoint = format!("--endpoint=127.0.0.1:{}", port + 3);
-    let told = "\nline clients  node 1: 0 active, 1 dropped; node 2: 0 active, 0 dropped; \
+    let expected = "\nline clients  node 1: 0 active, 1 dropped; node 2: 0 active, 0 dropped; \
                 node 3: 0 active, 1 dropped\n";
     wait_until("the clients are counted", || {
         let status = run(&["status", &endpoint]);
-        String::from_utf8_lossy(&status.stdout).contains(told)
+        String::from_utf8_lossy(&status.stdout).contains(expected)
     });
     let metrics = read_metrics(port + 6);
     assert!(metrics.contains("\nkontiki_line_connections_dropped_total 1\n"), "{metrics}");

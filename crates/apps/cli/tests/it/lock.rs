@@ -34,7 +34,7 @@ impl Shell {
 
     /// The exit code and both outputs.
     fn run(&self, words: &[&str]) -> (Option<i32>, String, String) {
-        told(self.spawn(words))
+        outcome_of(self.spawn(words))
     }
 
     fn wait_for(&self, file: &str) {
@@ -49,7 +49,7 @@ impl Shell {
     }
 }
 
-fn told(child: Child) -> (Option<i32>, String, String) {
+fn outcome_of(child: Child) -> (Option<i32>, String, String) {
     let Output { status, stdout, stderr } = child.wait_with_output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     (status.code(), text(stdout), text(stderr))
@@ -132,8 +132,8 @@ fn a_lock_that_is_taken_is_waited_for_and_freed_by_a_signal() {
     let is_queued = || shell.run(&["lock", "l"]).1.ends_with("; 1 waiting\n");
     wait_until("it waits", is_queued);
     kill_process(pid(&holder), Signal::TERM).unwrap();
-    assert_eq!(told(holder).0, Some(128 + 15));
-    let (code, _, errors) = told(next);
+    assert_eq!(outcome_of(holder).0, Some(128 + 15));
+    let (code, _, errors) = outcome_of(next);
     assert_eq!(code, Some(0), "{errors}");
     // The lock was released: it would have expired only after an hour.
     assert!(directory.path().join("next").exists());
@@ -168,7 +168,7 @@ fn a_holder_that_was_frozen_cannot_write_over_its_successor() {
     // The command writes before its frozen parent can notice the loss, so only fencing stops it.
     assert_eq!(shell.wait_for_line("refused"), "1\n");
     kill_process(pid(&frozen), Signal::CONT).unwrap();
-    assert_eq!(told(frozen).0, Some(125));
+    assert_eq!(outcome_of(frozen).0, Some(125));
     assert_eq!(shell.run(&["get", "state"]).1, "new\n");
     cluster.stop();
 }
@@ -184,10 +184,10 @@ fn a_waiter_that_was_frozen_during_its_turn_waits_again() {
     wait_until("it waits", || shell.run(&["lock", "l"]).1.ends_with("; 1 waiting\n"));
     kill_process(pid(&waiter), Signal::STOP).unwrap();
     fs::write(directory.path().join("go"), "").unwrap();
-    assert_eq!(told(holder).0, Some(0));
+    assert_eq!(outcome_of(holder).0, Some(0));
     wait_until("its turn is over", || shell.run(&["lock", "l"]).0 == Some(1));
     kill_process(pid(&waiter), Signal::CONT).unwrap();
-    let (code, _, errors) = told(waiter);
+    let (code, _, errors) = outcome_of(waiter);
     assert_eq!(code, Some(0), "{errors}");
     cluster.stop();
 }
@@ -203,7 +203,7 @@ fn a_command_whose_lock_is_lost_is_ended() {
     kill_process(pid(&holder), Signal::STOP).unwrap();
     wait_until("the lock is free", || shell.run(&["lock", "l"]).0 == Some(1));
     kill_process(pid(&holder), Signal::CONT).unwrap();
-    let (code, _, errors) = told(holder);
+    let (code, _, errors) = outcome_of(holder);
     assert_eq!(code, Some(125), "{errors}");
     assert!(errors.contains("the lock \"l\" is lost"), "{errors}");
     assert!(directory.path().join("asked").exists(), "it was not asked first");
@@ -222,7 +222,7 @@ fn a_child_that_outlives_its_shell_is_killed_when_the_lock_is_lost() {
     wait_until("the lock is free", || shell.run(&["lock", "l"]).0 == Some(1));
     kill_process(pid(&holder), Signal::CONT).unwrap();
     // The child holds the output pipes, so this returns only after its end.
-    let (code, _, errors) = told(holder);
+    let (code, _, errors) = outcome_of(holder);
     assert_eq!(code, Some(125), "{errors}");
     cluster.stop();
 }
@@ -237,7 +237,7 @@ fn a_signal_frees_the_lock_only_after_the_children_have_ended() {
     let holder = shell.spawn(&["lock", "l", "--grace", "20s", "--", "sh", "-c", script]);
     shell.wait_for("began");
     kill_process(pid(&holder), Signal::TERM).unwrap();
-    let (code, _, errors) = told(holder);
+    let (code, _, errors) = outcome_of(holder);
     assert_eq!(code, Some(143), "{errors}");
     assert_eq!(shell.run(&["get", "cleanup"]).1.trim(), "done", "{errors}");
     cluster.stop();

@@ -130,7 +130,7 @@ fn wish_and_hear(town: &mut Town) {
     let (shop, anna) = (town.shop.clone(), town.anna.clone());
     let words = ["buyer", "--market", &town.market, "--listen", &anna, "listen"];
     let mut listening = Process(kontiki(town.dir.path(), &words).spawn().unwrap());
-    let mut heard = Lines::of(&mut listening);
+    let mut notifications = Lines::of(&mut listening);
     assert_eq!(text(&town.buyer(&["wish", "1"])), "SUCCESS\n");
     let line = format!("Wishlist request of item 1, from {anna}");
     assert_eq!(town.log.next(), line);
@@ -138,9 +138,9 @@ fn wish_and_hear(town: &mut Town) {
     assert_eq!(text(&town.seller(&update)), "SUCCESS\n");
     let line = format!("Update Item 1 request from {shop}");
     assert_eq!(town.log.next(), line);
-    assert_eq!(heard.next(), "#######");
-    heard.until("The Following Item has been updated:");
-    let item = heard.until("Item ID");
+    assert_eq!(notifications.next(), "#######");
+    notifications.until("The Following Item has been updated:");
+    let item = notifications.until("Item ID");
     assert!(item.starts_with("Item ID: 1, Price: $450.50, Name: iPhone"), "{item}");
 }
 

@@ -74,9 +74,9 @@ fn news_come_at_once_through_nginx_also_after_a_restart() {
     };
     let mut server = serve(dir.path(), &market, &web);
     let streams = ["bench", "streams", "--market", &calls, "50"];
-    let heard = kontiki(dir.path(), &streams).output().unwrap();
-    let said = String::from_utf8_lossy(&heard.stdout);
-    assert!(said.starts_with("50 done, 0 refused"), "{heard:?}");
+    let streamed = kontiki(dir.path(), &streams).output().unwrap();
+    let said = String::from_utf8_lossy(&streamed.stdout);
+    assert!(said.starts_with("50 done, 0 refused"), "{streamed:?}");
 
     let Some(mut browser) = Chromium::start(dir.path()) else {
         return;

@@ -76,8 +76,8 @@ fn people_sell_buy_once_and_hear_of_it_in_a_browser_while_the_server_is_killed()
     let orders = browser.tab(&buyer.person, &format!("{shop}/orders"));
     let count = "document.querySelectorAll('main li').length";
     assert_eq!(browser.ask(&orders, count), 2);
-    let heard = "[...document.querySelectorAll('#news li')].length";
-    assert_eq!(browser.ask(&news, heard), 2, "each purchase is told once");
+    let news_count = "[...document.querySelectorAll('#news li')].length";
+    assert_eq!(browser.ask(&news, news_count), 2, "each purchase is told once");
 }
 
 #[test]

@@ -47,9 +47,9 @@ pub(super) async fn run(place: &PlaceArgs, count: u64) -> Result<Report> {
         streams.push(opened??);
     }
     let begin = Instant::now();
-    let mut hearing = JoinSet::new();
+    let mut receivers = JoinSet::new();
     for mut stream in streams {
-        hearing.spawn(async move {
+        receivers.spawn(async move {
             loop {
                 let news = stream.message().await?.context("a stream has ended")?;
                 // A message without an item means that there is no news.
@@ -69,8 +69,8 @@ pub(super) async fn run(place: &PlaceArgs, count: u64) -> Result<Report> {
     let updated = stall.client.update_item(update).await?.into_inner();
     ensure!(updated.reason.is_empty(), "cannot update the item: {}", updated.reason);
     let mut times = Times::default();
-    while let Some(heard) = hearing.join_next().await {
-        times.took.push(heard??);
+    while let Some(received) = receivers.join_next().await {
+        times.took.push(received??);
     }
     times.report(begin.elapsed())
 }

@@ -70,7 +70,7 @@ pub fn queue_notices(txn: &mut Transaction<'_>) -> Result<(), Halt> {
                 (format!("Order {number} is cancelled"), text, "/desk".to_owned())
             }
         };
-        let content = Content { subject, text, page, life: DELIVERY_TIME_MAX };
+        let content = Content { subject, text, page, ttl: DELIVERY_TIME_MAX };
         queue(txn, &addressee, contact, content);
     }
     Ok(())
@@ -127,7 +127,7 @@ pub(crate) fn queue_reversal(
                 subject: format!("The payment for order {number} {subject}"),
                 text: format!("Order {number}: {amount} {what}.\n\n{advice}\n\nThe order:"),
                 page: format!("/desk/orders?q={number}"),
-                life: DELIVERY_TIME_MAX,
+                ttl: DELIVERY_TIME_MAX,
             };
             queue(txn, seller, contact, content);
         }
@@ -155,7 +155,7 @@ pub(crate) fn queue_failed_refund(
              Pay it back another way, then have an administrator mark it as settled:"
         ),
         page: "/admin/queues".to_owned(),
-        life: DELIVERY_TIME_MAX,
+        ttl: DELIVERY_TIME_MAX,
     };
     queue(txn, &owner, contact, content);
     Ok(())

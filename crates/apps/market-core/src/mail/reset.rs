@@ -67,7 +67,7 @@ pub fn request(
              ignore this message.\n\nThe link works once, within one hour:"
         ),
         page: page.to_owned(),
-        life: LINK_LIFE,
+        ttl: LINK_LIFE,
     };
     queue(txn, party, contact, content);
     Ok(())
@@ -101,7 +101,7 @@ pub fn password_changed(txn: &mut Transaction<'_>, party: &Party) -> Result<(), 
                  reset it now:"
             ),
             page: "/forgot".to_owned(),
-            life: DELIVERY_TIME_MAX,
+            ttl: DELIVERY_TIME_MAX,
         };
         queue(txn, party, contact, content);
     }

@@ -152,8 +152,8 @@ fn a_request_key_is_for_one_order() {
         assert!(matches!(error, Err(Refusal::Exists(_))), "{error:?}");
     }
     let inboxes = market.database.begin_with(Inbox::PREFIX);
-    let told: Vec<_> = inboxes.map(|(key, _)| whose(key)).collect();
-    assert_eq!(told, [Some(party(1))]);
+    let notified: Vec<_> = inboxes.map(|(key, _)| whose(key)).collect();
+    assert_eq!(notified, [Some(party(1))]);
     assert_eq!(market.assert_sound().sold, 1);
 }
 

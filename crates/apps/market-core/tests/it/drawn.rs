@@ -25,7 +25,7 @@ use crate::database::{Market, party};
 const HOLD_TIMEOUT: Duration = Duration::from_secs(60);
 const CODES: [&str; 3] = ["ten", "HALF", "five"];
 
-struct Life {
+struct Scenario {
     prng: Prng,
     market: Market,
     print: Fingerprint,
@@ -35,7 +35,7 @@ struct Life {
     counts: [u64; 2],
 }
 
-impl Life {
+impl Scenario {
     fn new(seed: u64) -> Self {
         Self {
             prng: Prng::from_seed(seed),
@@ -258,17 +258,17 @@ impl Life {
 fn drawn_lives_of_a_market_are_sound_and_go_as_they_went() {
     let mut page = String::new();
     for seed in 0..30 {
-        let mut life = Life::new(seed);
+        let mut scenario = Scenario::new(seed);
         for _ in 0..20 {
-            (0..20).for_each(|_| life.step());
-            let report = life.market.assert_sound();
-            life.print.add(format!("{report:?}").as_bytes());
+            (0..20).for_each(|_| scenario.step());
+            let report = scenario.market.assert_sound();
+            scenario.print.add(format!("{report:?}").as_bytes());
         }
-        for (key, (record, _)) in &life.market.database.records {
-            life.print.add(key.as_bytes());
-            life.print.add(record);
+        for (key, (record, _)) in &scenario.market.database.records {
+            scenario.print.add(key.as_bytes());
+            scenario.print.add(record);
         }
-        let ([done, refused], print) = (life.counts, life.print);
+        let ([done, refused], print) = (scenario.counts, scenario.print);
         writeln!(page, "seed {seed}: {done} done, {refused} refused, {print}").unwrap();
     }
     expect_file!["../testdata/unchanged_lives.txt"].assert_eq(&page);
@@ -279,37 +279,37 @@ fn drawn_lives_of_a_market_are_sound_and_go_as_they_went() {
 fn an_audit_sees_the_moment_of_its_snapshot_while_the_market_goes_on() {
     let mut torn = 0;
     for seed in 0..12 {
-        let mut life = Life::new(seed);
+        let mut scenario = Scenario::new(seed);
         let mut other = Batcher::new("two");
         for round in 0..2 {
-            (0..150).for_each(|_| life.step());
-            let (expected, begun) = (life.market.assert_sound(), life.market.now);
+            (0..150).for_each(|_| scenario.step());
+            let (expected, begun) = (scenario.market.assert_sound(), scenario.market.now);
             let id = format!("audit-{round}").into();
             let snapshot = Snapshot { id };
             let begin = Commit {
                 put: vec![(Snapshot::key(&()), serde_json::to_vec(&snapshot).unwrap())],
                 ..Commit::default()
             };
-            life.market.database.commit(&begin).unwrap();
+            scenario.market.database.commit(&begin).unwrap();
             let (mut view, mut listing) = (View::default(), Audit::default());
             let ledger = ["market/catalogue", "market/{journal."].map(str::to_owned);
             for prefix in ledger.into_iter().chain(Audit::prefixes()) {
-                for (key, bytes) in life.market.database.begin_with(&prefix) {
+                for (key, bytes) in scenario.market.database.begin_with(&prefix) {
                     view.add(key, bytes);
                     listing.add(key, bytes);
                 }
-                if life.prng.chance(1, 3) {
-                    core::mem::swap(&mut life.market.desk, &mut other);
-                    life.step();
+                if scenario.prng.chance(1, 3) {
+                    core::mem::swap(&mut scenario.market.desk, &mut other);
+                    scenario.step();
                 }
             }
             let end = Commit { delete: vec![Snapshot::key(&())], ..Commit::default() };
-            life.market.database.commit(&end).unwrap();
-            for (key, bytes) in life.market.database.begin_with(&snapshot.images()) {
+            scenario.market.database.commit(&end).unwrap();
+            for (key, bytes) in scenario.market.database.begin_with(&snapshot.images()) {
                 view.restore(key, bytes).unwrap();
             }
             assert_eq!(view.audit(begun), expected, "seed {seed}");
-            torn += usize::from(!listing.finish(life.market.now).findings.is_empty());
+            torn += usize::from(!listing.finish(scenario.market.now).findings.is_empty());
         }
     }
     assert!(torn > 12, "only {torn} plain listings were inconsistent");

@@ -14,7 +14,7 @@ mod import;
 mod import_shops;
 mod orders;
 mod outbox;
-mod payment_life;
+mod payment_lifecycle;
 mod payment_world;
 mod search;
 mod shop;

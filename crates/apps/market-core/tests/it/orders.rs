@@ -211,7 +211,7 @@ fn adding_to_a_cart_adds() {
 }
 
 /// Does a server's background work; returns how often Ben has been told that the item is back.
-fn told_back(market: &mut Market, item: u64) -> usize {
+fn restock_notices(market: &mut Market, item: u64) -> usize {
     market.run(move |txn| resolve(txn, item)).unwrap();
     let keys = market.database.records.keys();
     for id in keys.filter_map(|key| FanId::of_key(key)).collect::<Vec<_>>() {
@@ -230,7 +230,7 @@ fn wishers_are_told_once_however_a_hold_ends() {
         (
             |market, item| {
                 let order = buy(market, item, "a", None, later());
-                assert_eq!(told_back(market, item), 0);
+                assert_eq!(restock_notices(market, item), 0);
                 cancel_as(market, anna(), &order.id);
             },
             1,
@@ -256,10 +256,10 @@ fn wishers_are_told_once_however_a_hold_ends() {
         let item = market.sell(&shop(), "Vase", 1);
         put(&mut market, anna(), item, 1).unwrap();
         market.run(move |txn| wish(txn, &ben(), item)).unwrap();
-        assert_eq!(told_back(&mut market, item), 0, "case {case}");
+        assert_eq!(restock_notices(&mut market, item), 0, "case {case}");
         end(&mut market, item);
         for _ in 0..2 {
-            assert_eq!(told_back(&mut market, item), expected, "case {case}");
+            assert_eq!(restock_notices(&mut market, item), expected, "case {case}");
         }
         assert_eq!(market.database.begin_with(RESERVED).count(), 0, "case {case}");
     }

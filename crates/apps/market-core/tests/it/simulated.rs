@@ -54,7 +54,7 @@ struct World {
     events: EventQueue<Happening>,
     database: Database,
     desks: Vec<(Batcher, u64, bool)>,
-    lives: u64,
+    incarnations: u64,
     answers: Answers,
 }
 
@@ -66,7 +66,7 @@ impl World {
             events: EventQueue::new(),
             database: Database::default(),
             desks: Vec::new(),
-            lives: 0,
+            incarnations: 0,
             answers: Answers::default(),
         };
         for _ in 0..SERVERS {
@@ -77,8 +77,8 @@ impl World {
     }
 
     fn desk(&mut self) -> (Batcher, u64, bool) {
-        self.lives += 1;
-        (Batcher::new(&format!("life-{}", self.lives)), self.lives, false)
+        self.incarnations += 1;
+        (Batcher::new(&format!("life-{}", self.incarnations)), self.incarnations, false)
     }
 
     fn date(&self) -> Moment {
@@ -145,27 +145,27 @@ impl World {
     }
 
     fn send(&mut self, server: usize, action: Action) {
-        let life = self.desks[server].1;
+        let incarnation = self.desks[server].1;
         let mut at = self.soon();
         let mut reply = Reply::Comes;
         if matches!(action, Action::Commit(_)) && self.prng.chance(1, 12) {
             reply = Reply::Lost;
             // The server times out before or long after the execution, or there is no execution.
             let unknown = self.now.after(Duration::from_millis(20));
-            let answer = Happening::Answered(server, life, Answer::Unknown);
+            let answer = Happening::Answered(server, incarnation, Answer::Unknown);
             self.events.push(unknown, answer);
             if self.prng.chance(1, 3) {
                 return;
             }
             at = at.after(self.prng.duration(Duration::ZERO..Duration::from_millis(60)));
         }
-        self.events.push(at, Happening::Act(server, life, action, reply));
+        self.events.push(at, Happening::Act(server, incarnation, action, reply));
     }
 
     fn step(&mut self, event: Happening) {
         match event {
             Happening::Ask(buyer, server) => self.ask(buyer, server),
-            Happening::Act(server, life, action, reply) => {
+            Happening::Act(server, incarnation, action, reply) => {
                 let answer = match &action {
                     Action::Load(keys) => Answer::Loaded(self.database.load(keys)),
                     Action::Commit(commit) => match self.database.commit(commit) {
@@ -175,12 +175,12 @@ impl World {
                 };
                 if reply == Reply::Comes {
                     let at = self.soon();
-                    self.events.push(at, Happening::Answered(server, life, answer));
+                    self.events.push(at, Happening::Answered(server, incarnation, answer));
                 }
             }
-            Happening::Answered(server, life, answer) => {
-                let (desk, lives, is_busy) = &mut self.desks[server];
-                if *lives != life {
+            Happening::Answered(server, incarnation, answer) => {
+                let (desk, current, is_busy) = &mut self.desks[server];
+                if *current != incarnation {
                     return;
                 }
                 *is_busy = false;

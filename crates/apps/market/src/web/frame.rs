@@ -131,7 +131,7 @@ impl Site {
         };
         let party = party_of(person);
         let records = &self.shop.records;
-        let (cart, inbox, heard) = tokio::try_join!(
+        let (cart, inbox, acked) = tokio::try_join!(
             records.get::<Cart>(&party),
             records.get::<Inbox>(&party),
             records.get::<AckPosition>(&party),
@@ -146,7 +146,7 @@ impl Site {
             is_seller: person.has_role(SELLER)
                 || owner.is_some_and(|owner| *owner == party || person.has_role(ADMIN)),
             cart: lines.iter().map(|line| line.quantity).sum(),
-            news: last.saturating_sub(heard.unwrap_or_default().last),
+            news: last.saturating_sub(acked.unwrap_or_default().last),
             last,
             ..Frame::default()
         })

@@ -41,7 +41,7 @@ impl Shop {
         Ok(name.unwrap_or_else(|| format!("item {item}")))
     }
 
-    async fn told(&self, notice: &Notice) -> Result<NoticeText, Refusal> {
+    async fn notice_text(&self, notice: &Notice) -> Result<NoticeText, Refusal> {
         let about = |item: &u64| format!("/items/{item}");
         let (text, page) = match &notice.news {
             News::Sold { item, quantity, left, buyer, .. } => {
@@ -92,17 +92,17 @@ pub(super) async fn list(
     let notices = shop.records.notices(&member.party, older).await?;
     let mut lines = Vec::new();
     for notice in notices.iter().rev().filter(|it| it.number <= newest) {
-        lines.push((notice.at, shop.told(notice).await?));
+        lines.push((notice.at, shop.notice_text(notice).await?));
     }
-    shop.has_heard(&member.party, last).await?;
+    shop.acknowledge(&member.party, last).await?;
     let main = html! {
         h1 { "Inbox" }
         @if lines.is_empty() {
             p.empty { "Nothing yet. Updates on your orders, wish list and sales appear here." }
         }
         ul.lines #news {
-            @for (at, told) in &lines {
-                li { div { a dir="auto" href=(told.page) { (told.text) } p.quiet { (date(*at)) } } }
+            @for (at, line) in &lines {
+                li { div { a dir="auto" href=(line.page) { (line.text) } p.quiet { (date(*at)) } } }
             }
         }
         (more("/news?from=", (older > 0).then_some(older), "Earlier notifications"))
@@ -160,7 +160,7 @@ async fn follow(
     loop {
         for notice in notices {
             after = notice.number;
-            let NoticeText { text, page } = shop.told(&notice).await?;
+            let NoticeText { text, page } = shop.notice_text(&notice).await?;
             let line = serde_json::to_string(&Line { text, page });
             let line = line.expect("a record of texts is JSON");
             let event = Event::default().id(after.to_string()).data(line);

@@ -130,7 +130,7 @@ pub(super) async fn hear(
     let outcome = match site.stripe(&name) {
         Some(stripe) => crate::stripe::webhook::receive(&site.shop, stripe, &headers, &body).await,
         None => match check(provider, &headers, &body) {
-            Ok(()) => site.told(provider, &body).await,
+            Ok(()) => site.apply_webhook(provider, &body).await,
             refused => refused,
         },
     };
@@ -163,19 +163,19 @@ impl Site {
         Ok(is_due)
     }
 
-    async fn told(&self, provider: &Provider, body: &[u8]) -> Result<(), Refusal> {
-        let told: WebhookBody = serde_json::from_slice(body)
+    async fn apply_webhook(&self, provider: &Provider, body: &[u8]) -> Result<(), Refusal> {
+        let webhook: WebhookBody = serde_json::from_slice(body)
             .map_err(|error| Refusal::invalid(format!("the message can't be read: {error}")))?;
-        if told.amount.minor <= 0 {
+        if webhook.amount.minor <= 0 {
             return Err(Refusal::invalid("an amount must be more than 0"));
         }
-        let buyer = Party::of_id(&told.buyer);
-        let id = (buyer.unwrap_or_else(|| Party::account(&told.buyer)), told.order);
+        let buyer = Party::of_id(&webhook.buyer);
+        let id = (buyer.unwrap_or_else(|| Party::account(&webhook.buyer)), webhook.order);
         let message = Message {
             provider: provider.name.clone(),
-            reference: told.reference,
-            event: told.event,
-            amount: told.amount,
+            reference: webhook.reference,
+            event: webhook.event,
+            amount: webhook.amount,
         };
         let rule = move |txn: &mut Transaction<'_>| on_message(txn, &id, &message);
         self.shop.counter.run(rule).await

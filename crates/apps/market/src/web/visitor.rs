@@ -176,21 +176,21 @@ fn is_encrypted(headers: &HeaderMap) -> bool {
     proto.is_some_and(|proto| proto.as_bytes() == b"https")
 }
 
-fn cookie(name: &str, value: &str, life: Duration, is_encrypted: bool) -> HeaderValue {
+fn cookie(name: &str, value: &str, max_age: Duration, is_encrypted: bool) -> HeaderValue {
     let secure = if is_encrypted { "; Secure" } else { "" };
-    let seconds = life.as_secs();
+    let seconds = max_age.as_secs();
     let text = format!("{name}={value}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}");
     HeaderValue::from_str(&text).expect("tokens are letters and digits")
 }
 
 /// Sets or clears the session cookies.
 pub(super) fn keep(response: &mut Response, session: Option<&Session>, request: &HeaderMap) {
-    let (access, refresh, life) = session.map_or(("", "", Duration::ZERO), |session| {
+    let (access, refresh, max_age) = session.map_or(("", "", Duration::ZERO), |session| {
         (session.access_token.as_str(), session.refresh_token.as_str(), SESSION_LIFE)
     });
     let is_encrypted = is_encrypted(request);
     for (name, value) in [(ACCESS, access), (REFRESH, refresh)] {
-        let cookie = cookie(name, value, life, is_encrypted);
+        let cookie = cookie(name, value, max_age, is_encrypted);
         response.headers_mut().append(header::SET_COOKIE, cookie);
     }
 }

@@ -163,8 +163,8 @@ impl Account {
 
     fn create_session(&mut self, form: &Form) -> Result<Value, Reply> {
         let metadata = metadata(form, &SESSION_PARAMETERS)?;
-        let life = form["expires_at"].parse::<u64>().unwrap() - unix_seconds();
-        assert!((30 * 60..=24 * 3_600).contains(&life), "{life}");
+        let ttl = form["expires_at"].parse::<u64>().unwrap() - unix_seconds();
+        assert!((30 * 60..=24 * 3_600).contains(&ttl), "{ttl}");
         let amount = &form["line_items[0][price_data][unit_amount]"];
         let amount: i64 = amount.parse().unwrap();
         if amount < 50 {

@@ -323,8 +323,8 @@ async fn a_provider_elsewhere_takes_money_and_gives_it_back() {
         r#"{{"buyer":"Anna & Co","order":"{number}","reference":"r-1","event":"paid","amount":{{"minor":1250,"currency":"USD"}}}}"#
     );
     for _ in 0..2 {
-        let told = bank.send("POST", "/payments/bank", &signed(&paid), &paid).await;
-        assert_eq!(told.status, 204, "{}", told.text);
+        let response = bank.send("POST", "/payments/bank", &signed(&paid), &paid).await;
+        assert_eq!(response.status, 204, "{}", response.text);
     }
     assert!(anna.get(&page).await.text.contains("Order confirmed and paid."));
     anna.post(&format!("{page}/cancel"), &[]).await;
@@ -346,8 +346,8 @@ async fn a_provider_elsewhere_takes_money_and_gives_it_back() {
         let done = owed[0]["refund"].as_str().unwrap();
         for _ in 0..2 {
             let signature = signed(done);
-            let told = bank.send("POST", "/payments/bank/refunded", &signature, done);
-            assert_eq!(told.await.status, 204);
+            let response = bank.send("POST", "/payments/bank/refunded", &signature, done);
+            assert_eq!(response.await.status, 204);
         }
         let owed = bank.send("GET", &asked, &signed(&asked), "").await;
         assert_eq!(owed.text, "[]");

@@ -98,7 +98,7 @@ impl Running {
 /// A client with a callback listener.
 pub(crate) struct End {
     pub(crate) address: String,
-    heard: mpsc::Receiver<pb::Item>,
+    received: mpsc::Receiver<pb::Item>,
     serving: JoinHandle<()>,
 }
 
@@ -106,18 +106,18 @@ impl End {
     pub(crate) fn listen(address: &str) -> Self {
         let ear = CallbackListener::open(address, Reach::ThisMachine, None).unwrap();
         let address = ear.local_addr().to_string();
-        let (sender, heard) = mpsc::channel(10_000);
+        let (sender, received) = mpsc::channel(10_000);
         let serving = tokio::spawn(async move {
             let hear = ear
                 .hear(move |item| sender.try_send(item.clone()).unwrap(), std::future::pending());
             hear.await.unwrap();
         });
-        Self { address, heard, serving }
+        Self { address, received, serving }
     }
 
     pub(crate) async fn next(&mut self) -> pb::Item {
-        let heard = tokio::time::timeout(LONG, self.heard.recv()).await;
-        heard.expect("there should be news").unwrap()
+        let received = tokio::time::timeout(LONG, self.received.recv()).await;
+        received.expect("there should be news").unwrap()
     }
 
     /// Disconnects without notice, and returns the freed address.

@@ -40,8 +40,8 @@ pub(super) async fn play(
     let mut has_played = false;
     loop {
         let due = silent_at.unwrap_or_else(|| Instant::now() + SILENCE);
-        let heard = tokio::select! {
-            heard = news.recv() => heard,
+        let received = tokio::select! {
+            received = news.recv() => received,
             // Nothing is ever sent: the sender is dropped at the end of input.
             _ = ended.recv(), if silent_at.is_none() => {
                 silent_at = Some(Instant::now() + SILENCE);
@@ -63,7 +63,7 @@ pub(super) async fn play(
             _ = tokio::signal::ctrl_c() => return Ok(true),
         };
         silent_at = silent_at.map(|_| Instant::now() + SILENCE);
-        match heard {
+        match received {
             Some(ServerMessage::Text(pieces)) => {
                 let text: String = pieces.into_iter().map(|(_, text)| text).collect();
                 say!("{text}");

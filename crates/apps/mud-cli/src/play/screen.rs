@@ -40,8 +40,8 @@ pub(super) async fn play(
         loop {
             terminal.draw(|frame| draw(frame, &mut app))?;
             tokio::select! {
-                heard = news.recv() => {
-                    let Some(first) = heard else {
+                received = news.recv() => {
+                    let Some(first) = received else {
                         return Ok(());
                     };
                     let mut goes_on = app.hear(first);

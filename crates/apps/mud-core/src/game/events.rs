@@ -23,7 +23,7 @@ impl Game {
         for name in names {
             presence::lose(self, &name);
         }
-        let delivered = self.rest.as_mut().and_then(|rest| rest.talks_heard.take());
+        let delivered = self.rest.as_mut().and_then(|rest| rest.talks_delivered.take());
         planned_restart::restore(self);
         self.relay.resume(delivered);
         merging::deliver_talks(self);

@@ -48,7 +48,7 @@ impl Game {
         }
         let mut rest = SavedRegion {
             offers: core::mem::take(&mut self.offers).into_values().collect(),
-            talks_heard: Some(self.relay.delivered.clone()),
+            talks_delivered: Some(self.relay.delivered.clone()),
             ..SavedRegion::default()
         };
         let rounds = core::mem::take(&mut self.rounds);

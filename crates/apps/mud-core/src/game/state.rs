@@ -162,7 +162,8 @@ pub(super) struct SavedRegion {
     /// The sign-in stage of each connection without a player.
     pub(super) stages: BTreeMap<u64, Stage>,
     /// See [`super::Relay::delivered`]. Earlier releases do not save it.
-    pub(super) talks_heard: Option<BTreeMap<String, u64>>,
+    #[serde(rename = "talks_heard")]
+    pub(super) talks_delivered: Option<BTreeMap<String, u64>>,
 }
 
 /// One player's state for the next run.

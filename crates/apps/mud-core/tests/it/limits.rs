@@ -128,15 +128,16 @@ fn two_hundred_lines_are_kept_for_who_is_away() {
         stage.pass(SECOND);
     }
     let seen = stage.sees("bob", |stage| sign_in(stage, "bob", 0));
-    let told: Vec<&String> = seen.iter().filter(|line| line.starts_with("Ann tells you")).collect();
-    assert_eq!(told.len(), 200);
-    assert_eq!(told[0], "Ann tells you, \"1\"");
+    let tells: Vec<&String> =
+        seen.iter().filter(|line| line.starts_with("Ann tells you")).collect();
+    assert_eq!(tells.len(), 200);
+    assert_eq!(tells[0], "Ann tells you, \"1\"");
 }
 
 #[test]
 fn what_was_said_in_another_region_gets_old() {
     let hour = 3_600 * SECOND;
-    for (line, wait, heard) in [
+    for (line, wait, delivered) in [
         ("tell bob hi", 20 * SECOND, Some("Ann tells you, \"hi\"")),
         ("tell bob hi", 20 * SECOND + MS, Some("(20 seconds ago) Ann tells you, \"hi\"")),
         ("say hi", 15 * SECOND, Some("Ann says, \"hi\"")),
@@ -156,7 +157,7 @@ fn what_was_said_in_another_region_gets_old() {
         // Nothing else happens meanwhile.
         stage.now = stage.now.after(wait);
         let seen = stage.sees("bob", Stage::heal);
-        assert_eq!(seen.first().map(String::as_str), heard, "{line} {wait:?}");
+        assert_eq!(seen.first().map(String::as_str), delivered, "{line} {wait:?}");
     }
 }
 

@@ -255,8 +255,8 @@ fn chat_in_a_partition_outlasts_movement_and_a_restart() {
     play(&mut stage, "ann", &"east;west;".repeat(80));
     stage.hand_over(0, true);
     play(&mut stage, "ann", "chat second");
-    let heard = stage.sees("bob", Stage::heal).join("\n");
-    assert!(heard.contains("first") && heard.contains("second"), "{heard}");
+    let received = stage.sees("bob", Stage::heal).join("\n");
+    assert!(received.contains("first") && received.contains("second"), "{received}");
 }
 
 #[test]
@@ -412,9 +412,9 @@ fn chat_arrives_in_order_after_a_partition() {
     for text in &sent {
         play(&mut stage, "ann", &format!("chat {text}"));
     }
-    let heard = stage.sees("bob", Stage::heal).join("\n");
-    let positions = sent.iter().map(|text| heard.find(text).unwrap());
-    assert!(positions.is_sorted(), "{heard}");
+    let received = stage.sees("bob", Stage::heal).join("\n");
+    let positions = sent.iter().map(|text| received.find(text).unwrap());
+    assert!(positions.is_sorted(), "{received}");
 }
 
 #[test]

@@ -376,9 +376,9 @@ fn silence_is_noticed_within_one_epoch_after_the_limit_and_never_before() {
         net.pass(ms(quiet_after));
         net.mute_clients(true);
         net.run(net.now.after(ms(30_000)), |net| net.has_event(SERVER, Event::Lost));
-        let heard = net.nodes[SERVER].heard_at;
+        let last_received = net.nodes[SERVER].heard_at;
         let (lost, _, _) = *net.nodes[SERVER].events.last().unwrap();
-        let silence = lost.since(heard);
+        let silence = lost.since(last_received);
         assert!(silence >= ms(6_000), "after {silence:?}");
         assert!(silence < ms(8_000), "after {silence:?}");
         // The client receives the server's heartbeats until then, and times out one full limit

@@ -25,7 +25,7 @@ struct Other {
     busy_until: Instant,
     dialect: Dialect,
     /// The messages it received, in order.
-    heard: Vec<Value>,
+    received: Vec<Value>,
     /// The data it accepted, without duplicates.
     taken: Vec<Vec<u8>>,
 }
@@ -42,7 +42,7 @@ enum Dialect {
 
 impl Other {
     const fn new(takes: Duration, dialect: Dialect) -> Self {
-        Self { takes, busy_until: Instant::EPOCH, dialect, heard: Vec::new(), taken: Vec::new() }
+        Self { takes, busy_until: Instant::EPOCH, dialect, received: Vec::new(), taken: Vec::new() }
     }
 
     /// Its reply to a datagram, and when the reply is sent.
@@ -64,13 +64,13 @@ impl Other {
             }
             _ => None,
         };
-        self.heard.push(value);
+        self.received.push(value);
         (self.busy_until, answer)
     }
 
     fn count(&self, kind: u64) -> usize {
         let of_kind = |value: &&Value| value["Type"] == kind;
-        self.heard.iter().filter(of_kind).count()
+        self.received.iter().filter(of_kind).count()
     }
 }
 
@@ -229,7 +229,7 @@ fn an_end_that_sends_one_message_at_a_time_hears_plain_acks_only() {
         assert!(pair.run(ms(10), read), "{seq}");
     }
     pair.run(ms(1), |_| false);
-    let last = pair.other.heard.last().unwrap();
+    let last = pair.other.received.last().unwrap();
     assert_eq!((&last["Type"], &last["SeqNum"]), (&json!(2), &json!(107)));
     assert_eq!(pair.other.count(3), 0);
 }

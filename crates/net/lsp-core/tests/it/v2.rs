@@ -2,7 +2,7 @@
 
 mod goodput;
 mod handshake;
-mod life;
+mod lifecycle;
 mod migration;
 mod net;
 mod path;

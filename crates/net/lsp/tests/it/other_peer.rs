@@ -22,19 +22,19 @@ fn chat(peer: &Tiny, server: std::net::SocketAddr, messages: u64) {
         peer.send_data(server, id, ISN + i, text.as_bytes());
         let (mut acked, mut echoed) = (false, false);
         while !acked || !echoed {
-            let heard = peer.hear_message();
-            assert_eq!((heard.from, heard.id), (server, id));
-            match heard.kind {
-                ACK if heard.seq == ISN + i => acked = true,
-                CACK if heard.seq >= ISN + i => acked = true,
-                DATA if heard.seq == ISN + i => {
-                    assert_eq!(heard.payload, text.as_bytes());
-                    peer.send(server, ACK, id, heard.seq);
+            let received = peer.hear_message();
+            assert_eq!((received.from, received.id), (server, id));
+            match received.kind {
+                ACK if received.seq == ISN + i => acked = true,
+                CACK if received.seq >= ISN + i => acked = true,
+                DATA if received.seq == ISN + i => {
+                    assert_eq!(received.payload, text.as_bytes());
+                    peer.send(server, ACK, id, received.seq);
                     echoed = true;
                 }
                 // An earlier Ack, or a retransmission that crossed its Ack.
                 ACK | CACK => {}
-                _ => peer.send(server, ACK, id, heard.seq),
+                _ => peer.send(server, ACK, id, received.seq),
             }
         }
     }
@@ -69,23 +69,23 @@ fn deaf_at_first(peer: &Tiny, messages: usize) -> Vec<Vec<u8>> {
     let mut seen = std::collections::BTreeMap::new();
     let mut delivered = std::collections::BTreeMap::new();
     while delivered.len() < messages {
-        let heard = peer.hear_message();
-        let copies = seen.entry((heard.kind, heard.seq)).or_insert(0);
+        let received = peer.hear_message();
+        let copies = seen.entry((received.kind, received.seq)).or_insert(0);
         *copies += 1;
         if *copies < 2 {
             continue;
         }
-        match heard.kind {
+        match received.kind {
             CONNECT => {
                 let sent = r#"{"Type":0,"ConnID":0,"SeqNum":"#;
-                assert!(heard.text.starts_with(sent), "{}", heard.text);
+                assert!(received.text.starts_with(sent), "{}", received.text);
                 let rest = r#","Size":0,"Checksum":0,"Payload":null}"#;
-                assert!(heard.text.ends_with(rest), "{}", heard.text);
-                peer.send(heard.from, ACK, 1, heard.seq);
+                assert!(received.text.ends_with(rest), "{}", received.text);
+                peer.send(received.from, ACK, 1, received.seq);
             }
             DATA => {
-                peer.send(heard.from, ACK, 1, heard.seq);
-                delivered.insert(heard.seq, heard.payload);
+                peer.send(received.from, ACK, 1, received.seq);
+                delivered.insert(received.seq, received.payload);
             }
             _ => {}
         }
@@ -123,8 +123,8 @@ async fn heartbeats_keep_an_idle_foreign_client() {
             let id = peer.connect(address, 1);
             // Twice as many heartbeats as the epoch limit, each answered.
             for _ in 0..2 * crate::EPOCH_LIMIT {
-                let heard = peer.hear();
-                assert_eq!((heard.kind, heard.id, heard.seq), (ACK, id, 0));
+                let received = peer.hear();
+                assert_eq!((received.kind, received.id, received.seq), (ACK, id, 0));
                 peer.send(address, ACK, id, 0);
             }
             peer.send_data(address, id, 2, b"still here");
@@ -160,22 +160,22 @@ fn slow_echo(peer: &Tiny, messages: u64, takes: Duration) -> Vec<u32> {
     let mut acked = 0;
     let mut isn = 0;
     while acked < messages {
-        let heard = peer.hear_message();
+        let received = peer.hear_message();
         std::thread::sleep(takes);
-        match heard.kind {
+        match received.kind {
             CONNECT => {
-                isn = heard.seq;
-                peer.send(heard.from, ACK, 1, isn);
+                isn = received.seq;
+                peer.send(received.from, ACK, 1, isn);
             }
             DATA => {
-                peer.send(heard.from, ACK, 1, heard.seq);
-                let count = copies.entry(heard.seq).or_insert(0);
+                peer.send(received.from, ACK, 1, received.seq);
+                let count = copies.entry(received.seq).or_insert(0);
                 *count += 1;
                 if *count == 1 {
-                    peer.send_data(heard.from, 1, heard.seq, &heard.payload);
+                    peer.send_data(received.from, 1, received.seq, &received.payload);
                 }
             }
-            ACK if heard.seq == isn + acked + 1 => acked += 1,
+            ACK if received.seq == isn + acked + 1 => acked += 1,
             _ => {}
         }
     }
@@ -208,18 +208,18 @@ async fn a_slow_server_hears_each_message_once_and_plain_acks() {
 fn old_echo(peer: &Tiny, understands: bool) {
     let mut clients = std::collections::BTreeMap::new();
     loop {
-        let heard = peer.hear_as_old_server();
+        let received = peer.hear_as_old_server();
         let next = clients.len() as u64 + 1;
-        let id = *clients.entry(heard.from).or_insert(next);
-        match heard.kind {
-            CONNECT => peer.send(heard.from, ACK, id, 0),
-            DATA if heard.payload == b"end" => return,
+        let id = *clients.entry(received.from).or_insert(next);
+        match received.kind {
+            CONNECT => peer.send(received.from, ACK, id, 0),
+            DATA if received.payload == b"end" => return,
             DATA if understands => {
-                peer.send(heard.from, ACK, id, heard.seq);
-                peer.send_bare(heard.from, id, heard.seq, &heard.payload);
+                peer.send(received.from, ACK, id, received.seq);
+                peer.send_bare(received.from, id, received.seq, &received.payload);
             }
-            DATA => peer.send(heard.from, ACK, id, 0),
-            CACK => panic!("it knows no cumulative Ack: {}", heard.text),
+            DATA => peer.send(received.from, ACK, id, 0),
+            CACK => panic!("it knows no cumulative Ack: {}", received.text),
             _ => {}
         }
     }

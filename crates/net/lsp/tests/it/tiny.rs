@@ -15,7 +15,7 @@ pub(crate) const CACK: u64 = 3;
 
 /// The relevant fields of a received datagram.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Heard {
+pub(crate) struct Received {
     pub(crate) from: SocketAddr,
     pub(crate) kind: u64,
     pub(crate) id: u64,
@@ -39,17 +39,17 @@ impl Tiny {
     }
 
     /// The next datagram, whatever it is.
-    pub(crate) fn hear(&self) -> Heard {
+    pub(crate) fn hear(&self) -> Received {
         self.hear_checking(|sum| [sum, sum])
     }
 
     /// The same for a server from before 2021, whose client tries other checksums when it
     /// retransmits (LSP-2.6). Payloads must be too short to carry.
-    pub(crate) fn hear_as_old_server(&self) -> Heard {
+    pub(crate) fn hear_as_old_server(&self) -> Received {
         self.hear_checking(|sum| [sum, !sum])
     }
 
-    fn hear_checking(&self, allowed: fn(u16) -> [u16; 2]) -> Heard {
+    fn hear_checking(&self, allowed: fn(u16) -> [u16; 2]) -> Received {
         let mut buffer = [0; 4_096];
         let (bytes, from) = self.socket.recv_from(&mut buffer).unwrap();
         let text = String::from_utf8(buffer[..bytes].to_vec()).unwrap();
@@ -59,7 +59,7 @@ impl Tiny {
             payload => STANDARD.decode(payload.as_str().unwrap()).unwrap(),
         };
         let number = |field: &str| value[field].as_u64().unwrap();
-        let heard = Heard {
+        let received = Received {
             from,
             kind: number("Type"),
             id: number("ConnID"),
@@ -67,21 +67,21 @@ impl Tiny {
             payload,
             text,
         };
-        if heard.kind == DATA {
-            let sum = checksum(heard.id, heard.seq, &heard.payload);
+        if received.kind == DATA {
+            let sum = checksum(received.id, received.seq, &received.payload);
             let allowed = allowed(sum).map(u64::from);
-            assert!(allowed.contains(&number("Checksum")), "{}", heard.text);
-            assert_eq!(number("Size"), heard.payload.len() as u64);
+            assert!(allowed.contains(&number("Checksum")), "{}", received.text);
+            assert_eq!(number("Size"), received.payload.len() as u64);
         }
-        heard
+        received
     }
 
     /// The next datagram that isn't a heartbeat.
-    pub(crate) fn hear_message(&self) -> Heard {
+    pub(crate) fn hear_message(&self) -> Received {
         loop {
-            let heard = self.hear();
-            if heard.kind != ACK || heard.seq != 0 {
-                return heard;
+            let received = self.hear();
+            if received.kind != ACK || received.seq != 0 {
+                return received;
             }
         }
     }
@@ -112,9 +112,9 @@ impl Tiny {
     pub(crate) fn connect(&self, to: SocketAddr, isn: u64) -> u64 {
         self.send(to, CONNECT, 0, isn);
         loop {
-            let heard = self.hear();
-            if heard.kind == ACK && heard.id != 0 && heard.seq == isn {
-                return heard.id;
+            let received = self.hear();
+            if received.kind == ACK && received.id != 0 && received.seq == isn {
+                return received.id;
             }
         }
     }

@@ -328,18 +328,18 @@ fn a_client_that_asked_is_told_how_far_its_job_is() {
     let asked = Submission { progress: Progress::Wanted, ..submission("m", 10, 109, None) };
     pool.submit(NOW, ClientId::new(1), asked).unwrap();
     pool.submit(NOW, ClientId::new(2), submission("m", 0, 9, None)).unwrap();
-    let told = |pool: &mut Pool, at| {
+    let reported = |pool: &mut Pool, at| {
         pool.on_timeout(at);
         let actions = take_actions(pool).into_iter();
-        let told = actions.filter_map(|action| match action {
+        let reported = actions.filter_map(|action| match action {
             Action::Progress { client, done, total } => Some((client.get(), done, total)),
             _ => None,
         });
-        told.collect::<Vec<_>>()
+        reported.collect::<Vec<_>>()
     };
-    assert_eq!(told(&mut pool, NOW), [(1, 0, 100)]);
+    assert_eq!(reported(&mut pool, NOW), [(1, 0, 100)]);
     let next = NOW.after(interval);
     assert_eq!(pool.poll_timeout(), Some(next));
-    assert_eq!(told(&mut pool, NOW.after(interval - Duration::from_millis(1))), []);
-    assert_eq!(told(&mut pool, next), [(1, 0, 100)]);
+    assert_eq!(reported(&mut pool, NOW.after(interval - Duration::from_millis(1))), []);
+    assert_eq!(reported(&mut pool, next), [(1, 0, 100)]);
 }

@@ -127,7 +127,7 @@ struct World {
     events: EventQueue<Event>,
     timer: Option<Instant>,
     pool: Pool,
-    lives: u64,
+    restarts: u64,
     workers: Vec<SimWorker>,
     store: BTreeMap<String, Vec<u8>>,
     outcome: Outcome,
@@ -264,7 +264,7 @@ impl World {
             events,
             timer: None,
             pool: Pool::new(scenario.config.clone(), scenario.seed),
-            lives: 0,
+            restarts: 0,
             workers: scenario.workers.iter().map(sim).collect(),
             store: BTreeMap::new(),
             outcome,
@@ -349,7 +349,7 @@ impl World {
     }
 
     fn client(&self, number: usize) -> ClientId {
-        ClientId::new(self.scenario.jobs[number].client as u64 * 100 + self.lives)
+        ClientId::new(self.scenario.jobs[number].client as u64 * 100 + self.restarts)
     }
 
     fn join(&mut self, number: usize) {
@@ -380,8 +380,8 @@ impl World {
 
     /// Crashes the server and restarts it from its saved state; all peers reconnect.
     fn restart(&mut self) {
-        self.lives += 1;
-        let seed = self.scenario.seed + 1_000 * self.lives;
+        self.restarts += 1;
+        let seed = self.scenario.seed + 1_000 * self.restarts;
         self.pool = Pool::new(self.scenario.config.clone(), seed);
         for bytes in self.store.values() {
             match JobRecord::decode(bytes) {

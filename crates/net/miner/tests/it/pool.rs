@@ -183,10 +183,10 @@ async fn a_worker_comes_back_to_a_server_that_was_started_again() {
         threads: NonZeroUsize::MIN,
         kernel: None,
     };
-    let (told, mut news) = tokio::sync::mpsc::channel(10);
+    let (sender, mut news) = tokio::sync::mpsc::channel(10);
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let worker = tokio::spawn(async move {
-        let on_news = |news| told.try_send(news).unwrap();
+        let on_news = |news| sender.try_send(news).unwrap();
         let stop = async { stopped.await.unwrap_or(()) };
         worker::stay_until(&config, Duration::from_secs(60), on_news, stop).await
     });

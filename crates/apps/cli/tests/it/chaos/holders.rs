@@ -113,7 +113,7 @@ impl Locks {
     /// Releases a lock if a node answers; otherwise it expires.
     async fn release(&mut self, name: &str, token: u64) {
         let request = ReleaseRequest { name: name.to_owned().into(), who: Some(Who::Token(token)) };
-        let _unheard = timeout(ANSWER_MAX, self.stubs[self.at].release(request)).await;
+        let _best_effort = timeout(ANSWER_MAX, self.stubs[self.at].release(request)).await;
     }
 }
 

@@ -199,8 +199,8 @@ fn an_unfinished_file_leaves_nothing_behind_and_both_ends_say_so() {
         let refused = other.read().await.unwrap();
         assert_eq!(refused, r#"{"failed":{"why":"another file is being received"}}"#);
         receiver.interrupt();
-        let told = client.read().await.unwrap();
-        assert_eq!(told, r#"{"failed":{"why":"it was interrupted"}}"#);
+        let reply = client.read().await.unwrap();
+        assert_eq!(reply, r#"{"failed":{"why":"it was interrupted"}}"#);
         assert!(matches!(client.read().await, Err(ReadError::ClosedByPeer)));
     });
     let (code, last) = receiver.ended();

@@ -86,29 +86,29 @@ pub(in crate::web) async fn act(State(site): State<Arc<Site>>, fields: Fields) -
         "decline" => Event::Declined,
         _ => Event::Paid,
     };
-    let told = WebhookBody {
+    let webhook = WebhookBody {
         buyer: asked.text("buyer").to_owned(),
         order: market_core::order::OrderId::typed(asked.text("order")),
         reference: format!("play-{}", asked.text("order")).into(),
         event,
         amount: amount(&asked)?,
     };
-    let body = serde_json::to_vec(&told).expect("records have keys that are texts");
+    let body = serde_json::to_vec(&webhook).expect("records have keys that are texts");
     match way {
         "never" => {}
         "late" => {
             let (site, provider) = (Arc::clone(&site), provider.clone());
             tokio::spawn(async move {
                 sleep(LATE).await;
-                if let Err(refusal) = site.told(&provider, &body).await {
+                if let Err(refusal) = site.apply_webhook(&provider, &body).await {
                     warn!(%refusal, "cannot record a delayed demo payment");
                 }
             });
         }
         _ => {
-            site.told(provider, &body).await?;
+            site.apply_webhook(provider, &body).await?;
             if way == "twice" {
-                site.told(provider, &body).await?;
+                site.apply_webhook(provider, &body).await?;
             }
         }
     }

@@ -62,7 +62,7 @@ pub(crate) struct Node {
     /// When and why connections were lost.
     pub(crate) ends: Vec<(Instant, Handle, Option<EndReason>)>,
     /// When a datagram last arrived.
-    pub(crate) heard_at: Instant,
+    pub(crate) received_at: Instant,
     /// Datagrams and bytes that it wrote.
     pub(crate) written: (u64, u64),
 }
@@ -128,7 +128,7 @@ impl Net {
             up: true,
             events: Vec::new(),
             ends: Vec::new(),
-            heard_at: self.now,
+            received_at: self.now,
             written: (0, 0),
         });
         node
@@ -220,7 +220,7 @@ impl Net {
             return;
         };
         let here = &mut self.nodes[place];
-        here.heard_at = now;
+        here.received_at = now;
         here.endpoint.on_datagram(now, packet.from, &packet.bytes);
         self.flush(place);
     }

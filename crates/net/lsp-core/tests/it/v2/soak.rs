@@ -183,10 +183,10 @@ impl Soak {
             client.lost |= !here.ends.is_empty();
             client.lost |= there.clone().any(|end| end.1 == client.there);
             for &(at, _, reason) in &here.ends {
-                if reason != Some(EndReason::Silent) || at < here.heard_at {
+                if reason != Some(EndReason::Silent) || at < here.received_at {
                     continue;
                 }
-                let silence = at.since(here.heard_at);
+                let silence = at.since(here.received_at);
                 let limit = config.epoch * config.epoch_limit;
                 assert!(silence <= limit + config.epoch, "lost after {silence:?}");
                 assert!(!exact || silence >= limit, "lost after {silence:?}");

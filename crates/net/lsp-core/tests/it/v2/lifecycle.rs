@@ -103,12 +103,12 @@ fn a_silent_peer_is_lost_in_time_and_heartbeats_keep_an_idle_one() {
     let heartbeats = net.nodes[node].written.0 - before;
     assert!((28..=36).contains(&heartbeats), "one an epoch: {heartbeats}");
     net.faults.loss = [100, 100];
-    let heard = net.nodes[node].heard_at;
+    let last_received = net.nodes[node].received_at;
     net.write(node, Net::HANDLE, "into the void");
     net.pass(ms(60_000));
     for (place, handle) in [(node, Net::HANDLE), (SERVER, handle)] {
         let lost = net.nodes[place].events.iter().find(|event| event.2 == Event::Lost);
-        let silence = lost.expect("lost").0.since(heard);
+        let silence = lost.expect("lost").0.since(last_received);
         // Slightly less than the limit is possible, since each side last received at a different
         // time.
         assert!(silence >= ms(7_900) && silence <= ms(14_100), "{silence:?}");
