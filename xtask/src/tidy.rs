@@ -12,6 +12,8 @@ use std::path::Path;
 use anyhow::{Context as _, Result, bail};
 use xtask::sh;
 
+use crate::modules::Workspace;
+
 mod cycles;
 mod files;
 mod layers;
@@ -168,14 +170,12 @@ const CHECKS: &[fn(&Tree, &mut Report)] = &[
     files::check_sizes,
     files::check_executables,
     files::check_places,
-    cycles::check,
     layers::check,
     manifests::check,
     manifests::check_core_lints,
     markdown::check,
     markdown::check_architecture,
     markdown::check_scenarios,
-    methods::check,
     sources::check_lengths,
     sources::check_words,
     sources::check_module_docs,
@@ -190,6 +190,13 @@ fn check(tree: &Tree) -> Vec<Finding> {
     let mut report = Report::default();
     for check in CHECKS {
         check(tree, &mut report);
+    }
+    match Workspace::parse(&tree.rust_sources()) {
+        Ok(workspace) => {
+            cycles::check(&workspace, &mut report);
+            methods::check(&workspace, &mut report);
+        }
+        Err(error) => report.add("crates", 0, format!("cannot be parsed: {error:#}")),
     }
     report.findings.sort();
     report.findings

@@ -6,7 +6,7 @@ use syn::Visibility;
 use syn::visit::{self, Visit};
 
 use crate::modules::{Definition, Workspace};
-use crate::tidy::{Report, Tree};
+use crate::tidy::Report;
 
 /// The files of one cycle can only be understood together.
 const CYCLE_FILES_MAX: usize = 10;
@@ -16,18 +16,12 @@ const EXEMPT: &str = "raft";
 
 type Graph<'w> = BTreeMap<&'w str, BTreeSet<&'w str>>;
 
-pub(crate) fn check(tree: &Tree, report: &mut Report) {
-    let mut sources = tree.rust_sources();
-    sources.retain(|path, _| path.starts_with("crates/") && crate_of(path) != EXEMPT);
-    let workspace = match Workspace::parse(&sources) {
-        Ok(workspace) => workspace,
-        Err(error) => return report.add("crates", 0, format!("cannot be parsed: {error:#}")),
-    };
-    let graph = imports(&workspace);
+pub(crate) fn check(workspace: &Workspace, report: &mut Report) {
+    let graph = imports(workspace);
     let reach: Graph<'_> = graph.keys().map(|it| (*it, reachable(&graph, it))).collect();
     for (file, reached) in &reach {
         let cycle: Vec<_> = reached.iter().filter(|it| reach[*it].contains(file)).collect();
-        if cycle.len() > CYCLE_FILES_MAX && cycle[0] == file {
+        if cycle.len() > CYCLE_FILES_MAX && cycle[0] == file && crate_of(file) != EXEMPT {
             let names = cycle.iter().filter_map(|it| it.split("/src/").nth(1));
             let text = format!(
                 "is in an import cycle of {} files; the limit is {CYCLE_FILES_MAX}: {}",
@@ -95,9 +89,9 @@ mod tests {
             let text = format!("pub fn f{n}() {{ crate::f{}() }}", (n + 1) % count);
             (format!("crates/kv/src/m{n}.rs"), text)
         }));
-        let files: Vec<_> = files.iter().map(|(path, text)| (&**path, &**text)).collect();
+        let files: BTreeMap<_, _> = files.iter().map(|(path, text)| (&**path, &**text)).collect();
         let mut report = Report::default();
-        check(&Tree::of(&files), &mut report);
+        check(&Workspace::parse(&files).unwrap(), &mut report);
         report.lines()
     }
 

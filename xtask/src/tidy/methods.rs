@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use syn::{ImplItem, Item, Type};
 
 use crate::modules::Workspace;
-use crate::tidy::{Report, Tree};
+use crate::tidy::Report;
 
 /// The limit on the functions in a type's inherent `impl` blocks.
 const METHODS_MAX: usize = 50;
@@ -29,11 +29,7 @@ const LARGE: &[(&str, &str, usize)] = &[
     ("raft", "Raft", 210),
 ];
 
-pub(crate) fn check(tree: &Tree, report: &mut Report) {
-    let workspace = match Workspace::parse(&tree.rust_sources()) {
-        Ok(workspace) => workspace,
-        Err(error) => return report.add("crates", 0, format!("cannot be parsed: {error:#}")),
-    };
+pub(crate) fn check(workspace: &Workspace, report: &mut Report) {
     let mut types = BTreeMap::new();
     for (id, module) in workspace.modules.iter().enumerate() {
         for item in &module.items {
@@ -66,7 +62,7 @@ mod tests {
         let root = format!("mod b; struct A; impl A {{ {} }}", "fn f() {}".repeat(METHODS_MAX));
         let files = [("crates/a/src/lib.rs", &*root), ("crates/a/src/b.rs", other_file)];
         let mut report = Report::default();
-        check(&Tree::of(&files), &mut report);
+        check(&Workspace::parse(&files.into()).unwrap(), &mut report);
         report.lines()
     }
 
