@@ -1,4 +1,6 @@
-//! The bodies of the fuzz targets.
+//! Internal: the bodies of the fuzz targets.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! Every parser of untrusted input has a [`Target`] here: a function that takes any bytes and
 //! panics if an invariant is violated, and valid samples to start from. `fuzz/` passes the

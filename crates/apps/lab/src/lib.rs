@@ -1,4 +1,6 @@
-//! The laboratory: `kontiki sim`.
+//! Internal: the laboratory: `kontiki sim`.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! * [`SYSTEMS`] is the registry of simulated systems. Each is a [`sim::Scenario`] that records a
 //!   run as typed events.

@@ -1,4 +1,6 @@
-//! `kontiki market`: a marketplace, its sellers and its buyers.
+//! Internal: `kontiki market`: a marketplace, its sellers and its buyers.
+//!
+//! Items added after `cbb5205` may change in any release.
 
 mod backup;
 mod bench;

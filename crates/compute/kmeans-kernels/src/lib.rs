@@ -1,4 +1,7 @@
-//! The arithmetic of k-means: exact assignment with SIMD and bounds, and order-independent sums.
+//! Internal: the arithmetic of k-means: exact assignment with SIMD and bounds, and
+//! order-independent sums.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! # What is computed
 //!

@@ -1,4 +1,6 @@
-//! One `MapReduce` job as a state machine: tasks, attempts, commits and recovery.
+//! Internal: one `MapReduce` job as a state machine: tasks, attempts, commits and recovery.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! [`Job`] is the coordinator's logic and does no I/O. Its inputs are worker reports, the time, and
 //! journal acknowledgements; its outputs are [`Action`]s (send, journal, publish). Production

@@ -1,4 +1,6 @@
-//! The backup file format: a cluster snapshot in compressed, checksummed blocks.
+//! Internal: the backup file format: a cluster snapshot in compressed, checksummed blocks.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! ```text
 //! file     "kontiki backup 1\n" | about | block .. | end

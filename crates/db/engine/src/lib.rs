@@ -1,4 +1,6 @@
-//! The storage engines of the replicated key/value state machine.
+//! Internal: the storage engines of the replicated key/value state machine.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! [`Engine`] is the interface: one thread applies committed log entries, and many threads read
 //! through views. [`FjallEngine`] is the production engine: it keeps records in hash tables in

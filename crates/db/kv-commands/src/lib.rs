@@ -1,6 +1,8 @@
-//! The Redis command layer: the command table, argument parsing, key positions, ACL categories and
-//! replies. It uses no I/O, clock or randomness, so connections and transactions share it. The
-//! geo store uses its rows too, and the replies of [`acl`] and [`hello`].
+//! Internal: the Redis command layer: the command table, argument parsing, key positions, ACL
+//! categories and replies. It uses no I/O, clock or randomness, so connections and transactions
+//! share it. The geo store uses its rows too, and the replies of [`acl`] and [`hello`].
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! A request names a row ([`Spec`]), whose [`Handler`] turns it into `kv-core` commands and their
 //! replies into RESP:

@@ -1,5 +1,7 @@
-//! The replicated key/value state machine: commands, their semantics, and the encoding of commands
-//! and records. It uses no I/O, clock or randomness.
+//! Internal: the replicated key/value state machine: commands, their semantics, and the encoding of
+//! commands and records. It uses no I/O, clock or randomness.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! ```text
 //! frontend        Batch::put / push(&Command)         borrowed keys and values, encoded once

@@ -1,5 +1,7 @@
-//! The gRPC frontend: the services `Kv`, `Lock`, `Admin`, `Accounts`, `Shards`, `Replicas` and
-//! `Classic`, with reflection and health checks.
+//! Internal: the gRPC frontend: the services `Kv`, `Lock`, `Admin`, `Accounts`, `Shards`,
+//! `Replicas` and `Classic`, with reflection and health checks.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! Any node answers any call: writes are forwarded to the leader, linearizable reads wait for its
 //! confirmation. Only membership changes and leadership transfers must be sent to the leader; the

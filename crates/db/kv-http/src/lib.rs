@@ -1,4 +1,6 @@
-//! The HTTP frontend: Prometheus metrics, health checks and the web console.
+//! Internal: the HTTP frontend: Prometheus metrics, health checks and the web console.
+//!
+//! Items added after `cbb5205` may change in any release.
 
 mod access;
 mod console;

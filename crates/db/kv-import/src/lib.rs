@@ -1,4 +1,6 @@
-//! `kontiki import`: copies a Redis dump, or a running Redis, into a cluster.
+//! Internal: `kontiki import`: copies a Redis dump, or a running Redis, into a cluster.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! The importer is a RESP client of both sides.
 //!

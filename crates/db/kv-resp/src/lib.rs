@@ -1,4 +1,6 @@
-//! The frontend for Redis clients: RESP2 and RESP3 over TCP.
+//! Internal: the frontend for Redis clients: RESP2 and RESP3 over TCP.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! It has its own threads, each with a single-threaded runtime. A connection stays on one of them,
 //! so serving it wakes no other thread. One more thread accepts connections, and assigns each to

@@ -1,4 +1,6 @@
-//! Decides which client is sent a message, woken, or told to invalidate a key.
+//! Internal: decides which client is sent a message, woken, or told to invalidate a key.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! | Type | Decides |
 //! | --- | --- |

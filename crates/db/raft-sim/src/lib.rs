@@ -1,4 +1,6 @@
-//! A Raft group in the simulated world: cluster harness, safety and liveness checkers.
+//! Internal: a Raft group in the simulated world: cluster harness, safety and liveness checkers.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! * [`RaftNode`] is a simulated machine around the `Group` that real nodes run.
 //! * [`Cluster`] is a world of them with clients and [`checkers`] that run after every step.

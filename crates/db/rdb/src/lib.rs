@@ -1,4 +1,6 @@
-//! Redis's RDB format: dump files of Redis 5 to 8 and Valkey 7 to 9, and `DUMP` payloads.
+//! Internal: Redis's RDB format: dump files of Redis 5 to 8 and Valkey 7 to 9, and `DUMP` payloads.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! [`read_file`] and [`read_payload`] turn every encoding into the same [`Event`]s, one element at
 //! a time. They hold one string or one packed node in memory, never a whole collection. The

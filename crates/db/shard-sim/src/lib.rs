@@ -1,4 +1,6 @@
-//! Slot migration, request routing and cross-shard transactions under simulated faults.
+//! Internal: slot migration, request routing and cross-shard transactions under simulated faults.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! Each group has three replicas of `kv_core`'s state machine; group 0 stores the configurations.
 //! Only their logs are fault-free (`raft-sim` covers those). Leaders are replaced in the middle of

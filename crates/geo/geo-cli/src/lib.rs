@@ -1,4 +1,6 @@
-//! `kontiki geo`: the multi-region store.
+//! Internal: `kontiki geo`: the multi-region store.
+//!
+//! Items added after `cbb5205` may change in any release.
 
 mod backup;
 mod commands;

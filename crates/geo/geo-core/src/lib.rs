@@ -1,4 +1,6 @@
-//! The geo store's state machines: a state-based CRDT and its replication protocol.
+//! Internal: the geo store's state machines: a state-based CRDT and its replication protocol.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! Every query actor has a full [`Replica`]. Every region has a [`Region`], which collects its
 //! actors' writes, exchanges them with other regions, and distributes theirs. Nothing here has a

@@ -1,4 +1,6 @@
-//! Deterministic simulation of the geo store.
+//! Internal: deterministic simulation of the geo store.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! Regions run in [`sim::World`] with the server's own hub and query actors, scheduled by the seed.
 //! Packets are lost, duplicated and reordered. Regions are partitioned, crash, lose their disks,

@@ -1,4 +1,6 @@
-//! `kontiki lsp`: sends and receives messages over UDP, and diagnoses the path.
+//! Internal: `kontiki lsp`: sends and receives messages over UDP, and diagnoses the path.
+//!
+//! Items added after `cbb5205` may change in any release.
 
 mod bench;
 mod echo;

@@ -1,4 +1,6 @@
-//! The Live Sequence Protocol, versions 1 and 2, as a state machine.
+//! Internal: the Live Sequence Protocol, versions 1 and 2, as a state machine.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! LSP carries messages between clients and a server over UDP: in order, exactly once, and with a
 //! heartbeat every epoch, so that both sides detect a failed peer within a stated time. Version 1,

@@ -1,4 +1,6 @@
-//! The miner pool as a state machine: splits clients' jobs into ranges for workers.
+//! Internal: the miner pool as a state machine: splits clients' jobs into ranges for workers.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! A client asks for the smallest hash over a range of nonces, of a message or of a Bitcoin header;
 //! the search for a header ends as soon as one meets the target. The [`Pool`] sizes ranges by each

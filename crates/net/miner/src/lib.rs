@@ -1,4 +1,6 @@
-//! The miner pool over LSP: a server, workers and clients.
+//! Internal: the miner pool over LSP: a server, workers and clients.
+//!
+//! Items added after `cbb5205` may change in any release.
 //!
 //! * [`Server`] drives `miner_core::Pool`: it turns messages into its inputs and its actions into
 //!   messages, runs spot checks with its own kernel, and persists jobs in a [`kv::store::Store`].
