@@ -2,6 +2,17 @@
 //!
 //! A separate crate, because the generated code rarely changes: editing the market does not
 //! recompile it.
+//!
+//! ```no_run
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! use market_proto::classic::v1::{SearchItemRequest, market_client::MarketClient};
+//!
+//! let channel = tonic::transport::Channel::from_static("http://127.0.0.1:50051").connect().await?;
+//! let request = SearchItemRequest { item_name: "lamp".into(), ..SearchItemRequest::default() };
+//! println!("{:?}", MarketClient::new(channel).search_item(request).await?.into_inner().items);
+//! # Ok(())
+//! # }
+//! ```
 
 #![expect(
     unused_qualifications,

@@ -8,6 +8,18 @@
 //! The result does not depend on the number of mappers, reducers or threads, on the instruction
 //! set, or on worker failures: sums are integers, randomness is counter-based, and ties go to the
 //! lowest index. `docs/internals/kmeans.md` has the argument.
+//!
+//! ```no_run
+//! # fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! use kmeans::{Dataset, Isa, Options};
+//!
+//! let dataset = Dataset::inspect(&["points.csv".to_owned()])?;
+//! let options = Options { k: 3, ..Options::default() };
+//! let (outcome, labels) = kmeans::local::fit(&dataset, &options, Isa::detect(), &mut |_| {})?;
+//! println!("{} points, inertia {}", labels.len(), outcome.inertia);
+//! # Ok(())
+//! # }
+//! ```
 
 mod chance;
 pub mod fuzz;

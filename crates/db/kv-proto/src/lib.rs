@@ -3,6 +3,17 @@
 //! A separate crate, because the generated code is large and rarely changes: editing the node does
 //! not recompile it. `bytes` fields are `Bytes`, so a value is sliced out of its frame rather than
 //! copied.
+//!
+//! ```no_run
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! use kv_proto::kv::v1::{GetRequest, kv_client::KvClient};
+//!
+//! let channel = tonic::transport::Channel::from_static("http://127.0.0.1:7379").connect().await?;
+//! let request = GetRequest { key: "greeting".into(), ..GetRequest::default() };
+//! println!("{:?}", KvClient::new(channel).get(request).await?.into_inner().value);
+//! # Ok(())
+//! # }
+//! ```
 
 #![expect(
     unused_qualifications,

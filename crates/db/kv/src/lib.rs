@@ -1,5 +1,18 @@
 //! The database as one library: the node, its frontends, its client, and the [`store`] in which
 //! other services keep their state.
+//!
+//! ```no_run
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! use kv::store::{Location, Store};
+//!
+//! let location: Location = "./data".parse()?; // or a cluster: "db1:7379,db2:7379"
+//! let store = Store::open(&location).await?;
+//! store.put(b"app/greeting", b"hello").await?;
+//! assert!(store.get(b"app/greeting").await?.is_some());
+//! store.close().await?;
+//! # Ok(())
+//! # }
+//! ```
 
 pub mod accounts;
 mod compat;
