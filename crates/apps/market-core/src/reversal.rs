@@ -43,7 +43,7 @@ pub enum State {
 impl State {
     /// Returns whether the buyer has the money.
     #[must_use]
-    pub const fn is_with_buyer(self) -> bool {
+    pub(crate) const fn is_with_buyer(self) -> bool {
         matches!(self, Self::Refunded | Self::Disputed | Self::Lost)
     }
 

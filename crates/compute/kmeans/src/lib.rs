@@ -22,6 +22,7 @@
 //! ```
 
 mod chance;
+#[doc(hidden)]
 pub mod fuzz;
 mod input;
 mod job;

@@ -8,7 +8,7 @@ use std::fs;
 
 use rustix::process::{Resource, getrlimit};
 
-pub use self::memory_limit::memory_limit;
+pub(crate) use self::memory_limit::memory_limit;
 
 /// Units of CPU time in `/proc`: always 100 a second, whatever the kernel uses internally.
 const TICK: Duration = Duration::from_millis(10);
@@ -59,8 +59,7 @@ impl CpuTime {
 }
 
 /// The number of open file descriptors.
-#[must_use]
-pub fn open_files() -> Option<u64> {
+pub(crate) fn open_files() -> Option<u64> {
     // Since Linux 6.2 it is the directory's size, which saves listing one entry per connection.
     let size = fs::metadata("/proc/self/fd").ok()?.len();
     if size > 0 {
@@ -70,8 +69,7 @@ pub fn open_files() -> Option<u64> {
 }
 
 /// The limit on open file descriptors, if there is one.
-#[must_use]
-pub fn open_files_max() -> Option<u64> {
+pub(crate) fn open_files_max() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
 

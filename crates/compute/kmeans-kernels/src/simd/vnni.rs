@@ -104,7 +104,7 @@ impl Screen {
             let Some(ranked) = self.batch.rank(block, table, (at, rows), &mut outcome) else {
                 return false;
             };
-            if !(self.batch).decide(block, rows, &ranked, &mut budget, &mut outcome) {
+            if !self.batch.decide(block, rows, &ranked, &mut budget, &mut outcome) {
                 return false;
             }
             for lane in 0..BATCH {

@@ -6,8 +6,7 @@ use std::path::Path;
 use stdx::ByteSize;
 
 /// The lowest of the machine's memory and the limits of this process's cgroup and its ancestors.
-#[must_use]
-pub fn memory_limit() -> Option<ByteSize> {
+pub(crate) fn memory_limit() -> Option<ByteSize> {
     limit_in(&|path| fs::read_to_string(path).ok()).map(ByteSize::bytes)
 }
 
