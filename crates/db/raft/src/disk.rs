@@ -13,7 +13,9 @@
 use stdx::{LogIndex, NodeId, Term};
 
 use crate::event::{Event, RoleReason};
-use crate::raft::{Raft, Role};
+use crate::node::Node;
+use crate::raft::Raft;
+use crate::role::Role;
 
 /// The maximum lag of a successor, in entries. It catches up before it takes over.
 const LAG_MAX: u64 = 1_000;
@@ -53,15 +55,21 @@ impl DiskHealth {
             _ => ElectionPolicy::Campaign,
         }
     }
+
+    /// Called at an election timeout. Returns whether this node skips the election.
+    pub(crate) const fn lets_others_campaign(&mut self) -> bool {
+        self.chances = self.chances.wrapping_add(1);
+        matches!(self.election_policy(), ElectionPolicy::Wait)
+    }
 }
 
 impl Raft {
     /// Sets whether this node's disk is fit for a leader. If not, the node leaves elections to
     /// members that can win them, and leaders prefer other targets for a transfer.
     pub const fn set_disk_fit(&mut self, fit: bool) {
-        self.disk.unfit = !fit;
+        self.node.disk.unfit = !fit;
         if fit {
-            self.disk.forget_chances();
+            self.node.disk.forget_chances();
         }
     }
 
@@ -72,23 +80,38 @@ impl Raft {
         let Role::Leader(leader) = &self.role else {
             return None;
         };
-        let last = self.log.last_index();
+        let last = self.node.log.last_index();
         let better = leader.peers.iter().filter(|peer| {
             peer.seat.incoming
                 && !peer.unfit
                 && peer.matched >= leader.term_start
                 && last.distance_from(peer.matched) <= LAG_MAX
-                && self.now.since(peer.last_heard) < self.config.election_timeout_min
+                && self.node.now.since(peer.last_contact) < self.node.config.election_timeout_min
         });
         better.max_by_key(|peer| (peer.matched, core::cmp::Reverse(peer.id))).map(|peer| peer.id)
     }
+}
 
-    /// Called at an election timeout. Returns whether this node skips the election.
-    pub(crate) const fn lets_others_campaign(&mut self) -> bool {
-        self.disk.chances = self.disk.chances.wrapping_add(1);
-        matches!(self.disk.election_policy(), ElectionPolicy::Wait)
+impl Role {
+    /// Detects an unresponsive disk (trap 17), so that another member can lead.
+    pub(crate) fn check_disk(&mut self, node: &mut Node) {
+        let Some(since) = node.persister.waiting_since() else {
+            return;
+        };
+        if node.disk.stalled || !node.is_disk_stalled() {
+            return;
+        }
+        node.disk.stalled = true;
+        node.emit(Event::DiskStalled { since });
+        if let Self::Leader(leader) = self
+            && leader.start_transfer(node, None).is_err()
+        {
+            self.step_down(node, RoleReason::DiskStalled);
+        }
     }
+}
 
+impl Node {
     /// The last index and term that this node reports in pre-vote requests.
     pub(crate) fn stated_end(&self) -> (LogIndex, Term) {
         let (index, term) = (self.log.last_index(), self.log.last_term());
@@ -103,21 +126,6 @@ impl Raft {
     pub(crate) fn is_disk_stalled(&self) -> bool {
         let since = self.persister.waiting_since();
         since.is_some_and(|since| self.now.since(since) >= self.config.disk_stall_timeout)
-    }
-
-    /// Detects an unresponsive disk (trap 17), so that another member can lead.
-    pub(crate) fn check_disk(&mut self) {
-        let Some(since) = self.persister.waiting_since() else {
-            return;
-        };
-        if self.disk.stalled || !self.is_disk_stalled() {
-            return;
-        }
-        self.disk.stalled = true;
-        self.emit(Event::DiskStalled { since });
-        if self.is_leader() && self.transfer_leadership(self.now, None).is_err() {
-            self.become_follower(self.hard_state.term, None, RoleReason::DiskStalled);
-        }
     }
 
     /// An idle leader must also notice a dead disk.

@@ -16,11 +16,12 @@ use crate::message::{
     LeaseClaim, RequestPreVote, RequestPreVoteReply, RequestVote, RequestVoteReply, Round,
     TransferTicket,
 };
+use crate::node::Node;
 use crate::persist::{Refusal, WriteNumber};
 use crate::planted::planted;
 use crate::quorum::{Tally, tally};
-use crate::raft::{Raft, Role};
 use crate::replication::Leader;
+use crate::role::Role;
 
 /// The state of a follower.
 #[derive(Clone, Debug)]
@@ -70,7 +71,266 @@ impl Candidate {
     }
 }
 
-impl Raft {
+impl Role {
+    pub(crate) fn on_election_timeout(&mut self, node: &mut Node) {
+        let (Self::Follower(Follower { deadline, .. })
+        | Self::PreCandidate(PreCandidate { deadline, .. })
+        | Self::Candidate(Candidate { deadline, .. })) = self
+        else {
+            return;
+        };
+        if node.now < *deadline {
+            return;
+        }
+        let may = node.may_campaign();
+        if may && (node.is_only_voter() || !node.disk.lets_others_campaign()) {
+            self.become_pre_candidate(node);
+        } else {
+            let later = node.election_deadline();
+            if let Self::Follower(follower) = self {
+                follower.deadline = later;
+                if follower.leader.take().is_some() {
+                    node.leader_lost();
+                }
+            } else {
+                self.step_down(node, RoleReason::ElectionTimeout);
+            }
+        }
+    }
+
+    /// Becomes a follower in the current term, with no known leader.
+    pub(crate) fn step_down(&mut self, node: &mut Node, reason: RoleReason) {
+        self.become_follower(node, node.hard_state.term, None, reason);
+    }
+
+    /// Becomes a follower. Only this function and the following three assign a role.
+    pub(crate) fn become_follower(
+        &mut self,
+        node: &mut Node,
+        term: Term,
+        leader: Option<NodeId>,
+        reason: RoleReason,
+    ) {
+        assert!(term >= node.hard_state.term, "terms never fall");
+        node.enter_term(term, None);
+        let deadline = node.election_deadline();
+        let verified = if leader.is_some() { node.commit } else { LogIndex::ZERO };
+        let follower = Follower { leader, deadline, verified, answered: Round(0) };
+        self.set_role(node, Self::Follower(follower), reason);
+    }
+
+    fn become_pre_candidate(&mut self, node: &mut Node) {
+        if node.is_only_voter() {
+            self.become_candidate(node, None, RoleReason::ElectionTimeout);
+            return;
+        }
+        let deadline = node.election_deadline();
+        let votes = vec![(node.id, true)];
+        self.set_role(
+            node,
+            Self::PreCandidate(PreCandidate { votes, deadline }),
+            RoleReason::ElectionTimeout,
+        );
+        let (last_index, last_term) = node.stated_end();
+        let request = RequestPreVote { term: node.hard_state.term.next(), last_index, last_term };
+        for to in node.other_voters() {
+            node.outbox.send(to, request);
+        }
+        self.count_pre_votes(node);
+    }
+
+    pub(crate) fn become_candidate(
+        &mut self,
+        node: &mut Node,
+        transfer: Option<TransferTicket>,
+        reason: RoleReason,
+    ) {
+        node.enter_term(node.hard_state.term.next(), Some(node.id));
+        let deadline = node.election_deadline();
+        let own_vote = node.persister.after_hard_state();
+        let lease = node.lease_claim(transfer.is_some_and(|ticket| ticket.void));
+        let candidate = Candidate {
+            votes: Vec::new(),
+            deadline,
+            own_vote,
+            began: node.now,
+            claim: lease,
+            old_lease_until: Instant::EPOCH,
+            ticket: transfer,
+        };
+        self.set_role(node, Self::Candidate(candidate), reason);
+        let request = RequestVote {
+            term: node.hard_state.term,
+            last_index: node.log.last_index(),
+            last_term: node.log.last_term(),
+            transfer,
+            lease,
+        };
+        for to in node.other_voters() {
+            node.outbox.promise(&node.persister, own_vote, to, request);
+        }
+        if planted!(node.config, VoteBeforeDurable) {
+            self.record_vote(node, node.id, true);
+        }
+    }
+
+    fn become_leader(&mut self, node: &mut Node) {
+        let Self::Candidate(candidate) = self else {
+            unreachable!("only a candidate becomes leader");
+        };
+        assert_eq!(node.hard_state.vote, Some(node.id), "a leader voted for itself");
+        let mut leader = Leader::new(node.now, node.log.last_index().next());
+        let old_leases_end = candidate.old_leases_end(node);
+        if old_leases_end > node.now {
+            leader.commit_from = old_leases_end;
+        }
+        let anchor =
+            if planted!(node.config, InheritedFromElection) { node.now } else { candidate.began };
+        leader.inherit_until = node.policies().inherited_until(anchor, candidate.claim);
+        node.disk.forget_chances();
+        self.set_role(node, Self::Leader(Box::new(leader)), RoleReason::Elected);
+        let Self::Leader(leader) = self else {
+            unreachable!("a leader starts leading");
+        };
+        leader.start(node);
+    }
+
+    fn set_role(&mut self, node: &mut Node, role: Self, reason: RoleReason) {
+        let (from, old_leader) = (self.kind(), self.leader(node));
+        let old = core::mem::replace(self, role);
+        node.read_leases.release();
+        if let Self::Leader(leader) = old {
+            leader.stop(node);
+        }
+        let (to, term) = (self.kind(), node.hard_state.term);
+        if from != to {
+            node.emit(Event::RoleChanged { from, to, term, reason });
+        }
+        let leader = self.leader(node);
+        if leader != old_leader {
+            node.readers.fail_forwarded(&mut node.events);
+            node.emit(Event::LeaderChanged { leader, term });
+        }
+    }
+
+    pub(crate) fn on_request_pre_vote(
+        &self,
+        node: &mut Node,
+        from: NodeId,
+        request: RequestPreVote,
+    ) {
+        let granted = request.term > node.hard_state.term
+            && !self.refuses_votes(node, None)
+            && node.is_fit(request.last_index, request.last_term);
+        let term = if granted { request.term } else { node.hard_state.term };
+        node.outbox.send(from, RequestPreVoteReply { term, granted });
+    }
+
+    pub(crate) fn on_request_pre_vote_reply(
+        &mut self,
+        node: &mut Node,
+        from: NodeId,
+        reply: RequestPreVoteReply,
+    ) {
+        if planted!(node.config, PreVoteElects) && reply.term == node.hard_state.term {
+            self.record_vote(node, from, reply.granted);
+        }
+        let next = node.hard_state.term.next();
+        let Self::PreCandidate(candidate) = self else {
+            return;
+        };
+        // A pre-vote granted for an earlier request does not count for this one.
+        if reply.granted && reply.term != next {
+            return;
+        }
+        record(&mut candidate.votes, from, reply.granted);
+        self.count_pre_votes(node);
+    }
+
+    fn count_pre_votes(&mut self, node: &mut Node) {
+        let Self::PreCandidate(candidate) = self else {
+            return;
+        };
+        match node.tally(&candidate.votes) {
+            Tally::Won => self.become_candidate(node, None, RoleReason::PreVoteWon),
+            Tally::Lost => self.step_down(node, RoleReason::Refused),
+            Tally::Open => {}
+        }
+    }
+
+    pub(crate) fn on_request_vote(&mut self, node: &mut Node, from: NodeId, request: RequestVote) {
+        let term = node.hard_state.term;
+        let free = node.hard_state.vote.is_none_or(|vote| vote == from)
+            || planted!(node.config, SecondVote);
+        let fit = node.is_fit(request.last_index, request.last_term);
+        let granted = request.term == term
+            && free
+            && fit
+            && !self.is_leader()
+            && !self.refuses_votes(node, request.transfer);
+        if !granted {
+            node.outbox.send(from, Refusal::vote(term));
+            return;
+        }
+        if node.hard_state.vote != Some(from) {
+            node.hard_state.vote = Some(from);
+            node.persister.hard_state_changed();
+        }
+        if matches!(self, Self::PreCandidate(_)) {
+            self.become_follower(node, term, None, RoleReason::Refused);
+        }
+        let deadline = node.election_deadline();
+        if let Self::Follower(follower) = self {
+            follower.deadline = deadline;
+        }
+        let mut after = node.persister.after_hard_state();
+        if planted!(node.config, VoteBeforeDurable) {
+            after = WriteNumber::default();
+        }
+        let old_lease = node.vote_lease(term, request.lease, request.transfer);
+        let reply = RequestVoteReply { term, granted, old_lease };
+        node.outbox.promise(&node.persister, after, from, reply);
+    }
+
+    pub(crate) fn on_request_vote_reply(
+        &mut self,
+        node: &mut Node,
+        from: NodeId,
+        reply: RequestVoteReply,
+    ) {
+        if reply.term == node.hard_state.term {
+            if let Self::Candidate(candidate) = self {
+                candidate.note_old_lease(node, from, reply.old_lease);
+            }
+            self.record_vote(node, from, reply.granted);
+        }
+    }
+
+    /// Counts a candidate's vote for itself once it is on disk.
+    pub(crate) fn count_own_vote(&mut self, node: &mut Node) {
+        let Self::Candidate(candidate) = self else {
+            return;
+        };
+        let counted = candidate.votes.iter().any(|&(id, _)| id == node.id);
+        if !counted && node.persister.is_done(candidate.own_vote) {
+            self.record_vote(node, node.id, true);
+        }
+    }
+
+    fn record_vote(&mut self, node: &mut Node, from: NodeId, granted: bool) {
+        let Self::Candidate(candidate) = self else {
+            return;
+        };
+        record(&mut candidate.votes, from, granted);
+        match node.tally(&candidate.votes) {
+            Tally::Won => self.become_leader(node),
+            Tally::Lost => self.step_down(node, RoleReason::Refused),
+            Tally::Open => {}
+        }
+    }
+}
+
+impl Node {
     /// When the first campaign may begin.
     pub(crate) fn first_election_deadline(&mut self, fresh: bool) -> Instant {
         let voters = &self.memberships.current().voters;
@@ -97,32 +357,6 @@ impl Raft {
         self.now.after(self.prng.duration(range))
     }
 
-    pub(crate) fn on_election_timeout(&mut self) {
-        let (Role::Follower(Follower { deadline, .. })
-        | Role::PreCandidate(PreCandidate { deadline, .. })
-        | Role::Candidate(Candidate { deadline, .. })) = &self.role
-        else {
-            return;
-        };
-        if self.now < *deadline {
-            return;
-        }
-        let may = self.may_campaign();
-        if may && (self.is_only_voter() || !self.lets_others_campaign()) {
-            self.become_pre_candidate();
-        } else {
-            let later = self.election_deadline();
-            if let Role::Follower(follower) = &mut self.role {
-                follower.deadline = later;
-                if follower.leader.take().is_some() {
-                    self.leader_lost();
-                }
-            } else {
-                self.become_follower(self.hard_state.term, None, RoleReason::ElectionTimeout);
-            }
-        }
-    }
-
     /// Whether this node may campaign: it is a voter, its disk is not stalled, and it is not
     /// installing a snapshot.
     ///
@@ -134,93 +368,7 @@ impl Raft {
             && members.at(members.index().previous()).is_voter(self.id);
         (members.current().is_voter(self.id) || leaving)
             && !self.disk.stalled
-            && !self.receiving.as_ref().is_some_and(|receiving| receiving.installing)
-    }
-
-    /// Becomes a follower. Only this function and the following three assign a role.
-    pub(crate) fn become_follower(
-        &mut self,
-        term: Term,
-        leader: Option<NodeId>,
-        reason: RoleReason,
-    ) {
-        assert!(term >= self.hard_state.term, "terms never fall");
-        self.enter_term(term, None);
-        let deadline = self.election_deadline();
-        let verified = if leader.is_some() { self.commit } else { LogIndex::ZERO };
-        let follower = Follower { leader, deadline, verified, answered: Round(0) };
-        self.set_role(Role::Follower(follower), reason);
-    }
-
-    fn become_pre_candidate(&mut self) {
-        if self.is_only_voter() {
-            self.become_candidate(None, RoleReason::ElectionTimeout);
-            return;
-        }
-        let deadline = self.election_deadline();
-        let votes = vec![(self.id, true)];
-        self.set_role(
-            Role::PreCandidate(PreCandidate { votes, deadline }),
-            RoleReason::ElectionTimeout,
-        );
-        let (last_index, last_term) = self.stated_end();
-        let request = RequestPreVote { term: self.hard_state.term.next(), last_index, last_term };
-        for to in self.other_voters() {
-            self.outbox.send(to, request);
-        }
-        self.count_pre_votes();
-    }
-
-    pub(crate) fn become_candidate(
-        &mut self,
-        transfer: Option<TransferTicket>,
-        reason: RoleReason,
-    ) {
-        self.enter_term(self.hard_state.term.next(), Some(self.id));
-        let deadline = self.election_deadline();
-        let own_vote = self.persister.after_hard_state();
-        let lease = self.lease_claim(transfer.is_some_and(|ticket| ticket.void));
-        let candidate = Candidate {
-            votes: Vec::new(),
-            deadline,
-            own_vote,
-            began: self.now,
-            claim: lease,
-            old_lease_until: Instant::EPOCH,
-            ticket: transfer,
-        };
-        self.set_role(Role::Candidate(candidate), reason);
-        let request = RequestVote {
-            term: self.hard_state.term,
-            last_index: self.log.last_index(),
-            last_term: self.log.last_term(),
-            transfer,
-            lease,
-        };
-        for to in self.other_voters() {
-            self.outbox.promise(&self.persister, own_vote, to, request);
-        }
-        if planted!(self.config, VoteBeforeDurable) {
-            self.record_vote(self.id, true);
-        }
-    }
-
-    fn become_leader(&mut self) {
-        let Role::Candidate(candidate) = &self.role else {
-            unreachable!("only a candidate becomes leader");
-        };
-        assert_eq!(self.hard_state.vote, Some(self.id), "a leader voted for itself");
-        let mut leader = Leader::new(self.now, self.log.last_index().next());
-        let old_leases_end = self.old_leases_end(candidate);
-        if old_leases_end > self.now {
-            leader.commit_from = old_leases_end;
-        }
-        let anchor =
-            if planted!(self.config, InheritedFromElection) { self.now } else { candidate.began };
-        leader.inherit_until = self.inherited_until(anchor, candidate.claim);
-        self.disk.forget_chances();
-        self.set_role(Role::Leader(Box::new(leader)), RoleReason::Elected);
-        self.start_leading();
+            && !self.snapshots.is_installing()
     }
 
     /// Enters a term, and records `vote` if the term is new.
@@ -234,26 +382,8 @@ impl Raft {
         self.emit(Event::TermChanged { term });
     }
 
-    fn set_role(&mut self, role: Role, reason: RoleReason) {
-        let (from, old_leader) = (self.role(), self.leader());
-        let old = core::mem::replace(&mut self.role, role);
-        self.read_leases.release();
-        if let Role::Leader(leader) = old {
-            self.stop_leading(*leader);
-        }
-        let (to, term) = (self.role(), self.hard_state.term);
-        if from != to {
-            self.emit(Event::RoleChanged { from, to, term, reason });
-        }
-        let leader = self.leader();
-        if leader != old_leader {
-            self.fail_forwarded_reads();
-            self.emit(Event::LeaderChanged { leader, term });
-        }
-    }
-
     pub(crate) fn leader_lost(&mut self) {
-        self.fail_forwarded_reads();
+        self.readers.fail_forwarded(&mut self.events);
         let term = self.hard_state.term;
         self.emit(Event::LeaderChanged { leader: None, term });
     }
@@ -271,112 +401,6 @@ impl Raft {
         let is_up_to_date = self.log.is_up_to_date(last_index, last_term)
             && (last_term, last_index) >= self.given_up;
         is_up_to_date || planted!(self.config, VoteForStaleLog)
-    }
-
-    pub(crate) fn on_request_pre_vote(&mut self, from: NodeId, request: RequestPreVote) {
-        let granted = request.term > self.hard_state.term
-            && !self.refuses_votes(None)
-            && self.is_fit(request.last_index, request.last_term);
-        let term = if granted { request.term } else { self.hard_state.term };
-        self.outbox.send(from, RequestPreVoteReply { term, granted });
-    }
-
-    pub(crate) fn on_request_pre_vote_reply(&mut self, from: NodeId, reply: RequestPreVoteReply) {
-        if planted!(self.config, PreVoteElects) && reply.term == self.hard_state.term {
-            self.record_vote(from, reply.granted);
-        }
-        let next = self.hard_state.term.next();
-        let Role::PreCandidate(candidate) = &mut self.role else {
-            return;
-        };
-        // A pre-vote granted for an earlier request does not count for this one.
-        if reply.granted && reply.term != next {
-            return;
-        }
-        record(&mut candidate.votes, from, reply.granted);
-        self.count_pre_votes();
-    }
-
-    fn count_pre_votes(&mut self) {
-        let Role::PreCandidate(candidate) = &self.role else {
-            return;
-        };
-        match self.tally(&candidate.votes) {
-            Tally::Won => self.become_candidate(None, RoleReason::PreVoteWon),
-            Tally::Lost => {
-                self.become_follower(self.hard_state.term, None, RoleReason::Refused);
-            }
-            Tally::Open => {}
-        }
-    }
-
-    pub(crate) fn on_request_vote(&mut self, from: NodeId, request: RequestVote) {
-        let term = self.hard_state.term;
-        let free = self.hard_state.vote.is_none_or(|vote| vote == from)
-            || planted!(self.config, SecondVote);
-        let fit = self.is_fit(request.last_index, request.last_term);
-        let granted = request.term == term
-            && free
-            && fit
-            && !self.is_leader()
-            && !self.refuses_votes(request.transfer);
-        if !granted {
-            self.outbox.send(from, Refusal::vote(term));
-            return;
-        }
-        if self.hard_state.vote != Some(from) {
-            self.hard_state.vote = Some(from);
-            self.persister.hard_state_changed();
-        }
-        if matches!(self.role, Role::PreCandidate(_)) {
-            self.become_follower(term, None, RoleReason::Refused);
-        }
-        let deadline = self.election_deadline();
-        if let Role::Follower(follower) = &mut self.role {
-            follower.deadline = deadline;
-        }
-        let mut after = self.persister.after_hard_state();
-        if planted!(self.config, VoteBeforeDurable) {
-            after = WriteNumber::default();
-        }
-        let old_lease = self.vote_lease(term, request.lease, request.transfer);
-        let reply = RequestVoteReply { term, granted, old_lease };
-        self.outbox.promise(&self.persister, after, from, reply);
-    }
-
-    pub(crate) fn on_request_vote_reply(&mut self, from: NodeId, reply: RequestVoteReply) {
-        if reply.term == self.hard_state.term {
-            self.hear_old_lease(from, reply.old_lease);
-            self.record_vote(from, reply.granted);
-        }
-    }
-
-    /// Counts a candidate's vote for itself once it is on disk.
-    pub(crate) fn count_own_vote(&mut self) {
-        let Role::Candidate(candidate) = &self.role else {
-            return;
-        };
-        let counted = candidate.votes.iter().any(|&(id, _)| id == self.id);
-        if !counted && self.persister.is_done(candidate.own_vote) {
-            self.record_vote(self.id, true);
-        }
-    }
-
-    fn record_vote(&mut self, from: NodeId, granted: bool) {
-        let Role::Candidate(candidate) = &mut self.role else {
-            return;
-        };
-        record(&mut candidate.votes, from, granted);
-        let Role::Candidate(candidate) = &self.role else {
-            return;
-        };
-        match self.tally(&candidate.votes) {
-            Tally::Won => self.become_leader(),
-            Tally::Lost => {
-                self.become_follower(self.hard_state.term, None, RoleReason::Refused);
-            }
-            Tally::Open => {}
-        }
     }
 
     fn tally(&self, votes: &[(NodeId, bool)]) -> Tally {

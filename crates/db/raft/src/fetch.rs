@@ -10,6 +10,7 @@ use stdx::{Instant, LogIndex};
 
 use crate::entry::{Entries, Entry};
 use crate::raft::Raft;
+use crate::role::Role;
 
 /// Identifies a [`Fetch`].
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -82,15 +83,17 @@ impl Raft {
     ///
     /// When storage returns other entries than it was given.
     pub fn on_entries_fetched(&mut self, now: Instant, fetched: Fetched) {
-        self.now = self.now.max(now);
-        if self.fetches.applying != Some(fetched.id) {
-            self.on_peer_entries_fetched(fetched);
+        self.node.advance_clock(now);
+        if self.node.fetches.applying != Some(fetched.id) {
+            if let Role::Leader(leader) = &mut self.role {
+                leader.on_entries_fetched(&mut self.node, fetched);
+            }
             return;
         }
-        self.fetches.applying = None;
-        let next = self.handed.next();
+        self.node.fetches.applying = None;
+        let next = self.node.handed.next();
         let fits = |entries: &Vec<Entry>| entries.first().is_some_and(|first| first.index == next);
-        self.fetches.fetched = fetched.entries.filter(fits);
+        self.node.fetches.fetched = fetched.entries.filter(fits);
     }
 
     /// The next entries to apply: committed, durable here, and each returned exactly once.
@@ -99,32 +102,32 @@ impl Raft {
     ///
     /// When storage returned other entries than it was given.
     pub fn poll_committed(&mut self) -> Option<Committed> {
-        let to = self.commit.min(self.persister.durable());
-        let from = self.handed.next();
-        let installing = self.receiving.as_ref().is_some_and(|receiving| receiving.installing);
-        if from > to || installing {
+        let node = &mut self.node;
+        let to = node.commit.min(node.persister.durable());
+        let from = node.handed.next();
+        if from > to || node.snapshots.is_installing() {
             return None;
         }
-        let entries = match self.fetches.fetched.take() {
+        let entries = match node.fetches.fetched.take() {
             Some(entries) => Entries::from(entries),
-            None if from >= self.log.cached_from() => {
-                self.log.run(from, to, self.config.apply_bytes_max)
+            None if from >= node.log.cached_from() => {
+                node.log.run(from, to, node.config.apply_bytes_max)
             }
             None => {
-                if self.fetches.applying.is_none() {
-                    let to = to.min(self.log.cached_from().previous());
-                    let bytes_max = self.config.apply_bytes_max;
-                    self.fetches.applying = Some(self.fetches.ask(from, to, bytes_max));
+                if node.fetches.applying.is_none() {
+                    let to = to.min(node.log.cached_from().previous());
+                    let bytes_max = node.config.apply_bytes_max;
+                    node.fetches.applying = Some(node.fetches.ask(from, to, bytes_max));
                 }
                 return None;
             }
         };
         for entry in &entries {
-            self.handed = self.handed.next();
-            assert_eq!(entry.index, self.handed, "entries are applied in order");
-            assert!(entry.index <= self.commit, "only what is committed is applied");
+            node.handed = node.handed.next();
+            assert_eq!(entry.index, node.handed, "entries are applied in order");
+            assert!(entry.index <= node.commit, "only what is committed is applied");
             debug_assert_eq!(
-                self.log.term_at(entry.index),
+                node.log.term_at(entry.index),
                 Some(entry.term),
                 "storage returns the entries it was given"
             );

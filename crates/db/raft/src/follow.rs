@@ -12,14 +12,14 @@ use std::sync::Arc;
 
 use stdx::{LogIndex, NodeId, Term};
 
+use crate::election::Follower;
 use crate::entry::Payload;
 use crate::event::{Event, Misbehaviour, RoleReason};
-use crate::message::{
-    AppendEntries, AppendEntriesReply, AppendOutcome, LeaseGrant, Round, Session,
-};
+use crate::message::{AppendEntries, AppendEntriesReply, AppendOutcome, LeaseGrant, Round};
+use crate::node::Node;
 use crate::persist::{Refusal, WriteNumber};
 use crate::planted::planted;
-use crate::raft::{Raft, Role};
+use crate::role::Role;
 
 /// The result of an append's consistency check.
 enum Fit {
@@ -31,55 +31,62 @@ enum Fit {
     Nonsense(Misbehaviour),
 }
 
-impl Raft {
-    pub(crate) fn on_append_entries(&mut self, from: NodeId, append: &AppendEntries) {
-        let (session, round, prev_index) = (append.session, append.round, append.prev_index);
-        if !self.hear_leader(from, append.term, append.revoked, append.lease) {
-            if append.term < self.hard_state.term {
+impl Role {
+    pub(crate) fn on_append_entries(
+        &mut self,
+        node: &mut Node,
+        from: NodeId,
+        append: &AppendEntries,
+    ) {
+        if !self.on_leader_contact(node, from, append.term, append.revoked, append.lease) {
+            if append.term < node.hard_state.term {
                 // Teaches the old leader the new term (trap 9b).
-                self.reject(from, session, round, prev_index, LogIndex::ZERO, Term::ZERO);
+                node.reject(from, append, LogIndex::ZERO, Term::ZERO);
             }
             return;
         }
-        self.expire_pulls();
-        let (commit, empty) = (append.commit, append.entries.is_empty());
-        match self.fit(append) {
+        node.snapshots.expire_pulls(node.now, &node.config, false);
+        match node.fit(append) {
             Fit::Through(through) => {
-                self.accept(from, session, round, through, commit, empty);
-                self.request_read_lease(from);
+                let Self::Follower(follower) = self else {
+                    unreachable!("only a follower accepts entries");
+                };
+                follower.accept(node, from, append, through);
+                node.request_read_lease(from);
             }
             Fit::Not { hint_index, hint_term } => {
-                self.reject(from, session, round, prev_index, hint_index, hint_term);
+                node.reject(from, append, hint_index, hint_term);
             }
-            Fit::Nonsense(what) => self.misbehaved(from, what),
+            Fit::Nonsense(what) => node.misbehaved(from, what),
         }
     }
 
     /// Handles any message from a leader: follows it, and renews the promise not to vote. Returns
     /// whether the sender is this term's leader.
-    pub(crate) fn hear_leader(
+    pub(crate) fn on_leader_contact(
         &mut self,
+        node: &mut Node,
         from: NodeId,
         term: Term,
         revoked: u32,
         lease: LeaseGrant,
     ) -> bool {
-        if term < self.hard_state.term {
+        if term < node.hard_state.term {
             return false;
         }
         if self.is_leader() {
-            self.misbehaved(from, Misbehaviour::SecondLeader);
+            node.misbehaved(from, Misbehaviour::SecondLeader);
             return false;
         }
-        if !matches!(self.role, Role::Follower(_)) {
-            self.become_follower(term, Some(from), RoleReason::LeaderFound);
+        if !matches!(self, Self::Follower(_)) {
+            self.become_follower(node, term, Some(from), RoleReason::LeaderFound);
         }
-        let (deadline, span, commit) = (self.election_deadline(), self.promise_span(), self.commit);
-        let Role::Follower(follower) = &mut self.role else {
+        let (deadline, span, commit) = (node.election_deadline(), node.promise_span(), node.commit);
+        let Self::Follower(follower) = self else {
             unreachable!("a member that does not lead is a follower by now");
         };
         if follower.leader.is_some_and(|leader| leader != from) {
-            self.misbehaved(from, Misbehaviour::SecondLeader);
+            node.misbehaved(from, Misbehaviour::SecondLeader);
             return false;
         }
         follower.deadline = deadline;
@@ -87,14 +94,47 @@ impl Raft {
             follower.leader = Some(from);
             follower.verified = commit;
             follower.answered = Round(0);
-            self.emit(Event::LeaderChanged { leader: Some(from), term });
+            node.emit(Event::LeaderChanged { leader: Some(from), term });
         }
-        self.disk.forget_chances();
-        self.promise.renew(self.now, span, term, revoked);
-        self.note_grant(term, lease);
+        node.disk.forget_chances();
+        node.promise.renew(node.now, span, term, revoked);
+        node.note_grant(term, lease);
         true
     }
+}
 
+impl Follower {
+    fn accept(&mut self, node: &mut Node, from: NodeId, append: &AppendEntries, through: LogIndex) {
+        let AppendEntries { round, commit, .. } = *append;
+        let empty = append.entries.is_empty();
+        // A committed prefix is identical on all nodes.
+        self.verified = self.verified.max(through).max(node.commit);
+        let verified = self.verified.min(node.log.last_index());
+        let answered = self.answered;
+        self.answered = answered.max(round);
+        let known = if planted!(node.config, HeartbeatCommitsUnmatched) {
+            node.log.last_index()
+        } else {
+            verified
+        };
+        node.commit_to(commit.min(known));
+        if empty && round <= answered {
+            // Only a commit index update: this round was already acknowledged.
+            return;
+        }
+        let durable = node.persister.durable().max(node.log.base().index);
+        let matched = if empty { verified.min(durable) } else { through.min(verified) };
+        let mut after = node.persister.after_entry(matched);
+        if planted!(node.config, AckBeforeDurable) {
+            after = WriteNumber::default();
+        }
+        let outcome = AppendOutcome::Accepted { matched, received: verified };
+        let reply = node.append_reply(append, outcome);
+        node.outbox.promise(&node.persister, after, from, reply);
+    }
+}
+
+impl Node {
     /// Checks an append against the log, and appends the new entries.
     fn fit(&mut self, append: &AppendEntries) -> Fit {
         let base = self.log.base().index;
@@ -166,70 +206,25 @@ impl Raft {
         }
     }
 
-    fn accept(
-        &mut self,
-        from: NodeId,
-        session: Session,
-        round: Round,
-        through: LogIndex,
-        commit: LogIndex,
-        empty: bool,
-    ) {
-        let Role::Follower(follower) = &mut self.role else {
-            unreachable!("only a follower accepts entries");
-        };
-        // A committed prefix is identical on all nodes.
-        follower.verified = follower.verified.max(through).max(self.commit);
-        let verified = follower.verified.min(self.log.last_index());
-        let answered = follower.answered;
-        follower.answered = answered.max(round);
-        let known = if planted!(self.config, HeartbeatCommitsUnmatched) {
-            self.log.last_index()
-        } else {
-            verified
-        };
-        self.commit_to(commit.min(known));
-        if empty && round <= answered {
-            // Only a commit index update: this round was already acknowledged.
-            return;
-        }
-        let durable = self.persister.durable().max(self.log.base().index);
-        let matched = if empty { verified.min(durable) } else { through.min(verified) };
-        let mut after = self.persister.after_entry(matched);
-        if planted!(self.config, AckBeforeDurable) {
-            after = WriteNumber::default();
-        }
-        let outcome = AppendOutcome::Accepted { matched, received: verified };
-        let reply = self.append_reply(session, round, outcome);
-        self.outbox.promise(&self.persister, after, from, reply);
-    }
-
     fn reject(
         &mut self,
         to: NodeId,
-        session: Session,
-        round: Round,
-        prev_index: LogIndex,
+        append: &AppendEntries,
         hint_index: LogIndex,
         hint_term: Term,
     ) {
-        let outcome = AppendOutcome::Rejected { prev_index, hint_index, hint_term };
-        let reply = self.append_reply(session, round, outcome);
+        let outcome =
+            AppendOutcome::Rejected { prev_index: append.prev_index, hint_index, hint_term };
+        let reply = self.append_reply(append, outcome);
         self.outbox.send(to, Refusal::append(reply));
     }
 
-    fn append_reply(
-        &self,
-        session: Session,
-        round: Round,
-        outcome: AppendOutcome,
-    ) -> AppendEntriesReply {
-        let promise = self.promise_span();
+    fn append_reply(&self, append: &AppendEntries, outcome: AppendOutcome) -> AppendEntriesReply {
         AppendEntriesReply {
             term: self.hard_state.term,
-            session,
-            round,
-            promise,
+            session: append.session,
+            round: append.round,
+            promise: self.promise_span(),
             unfit: self.disk.unfit || self.is_disk_stalled(),
             outcome,
         }

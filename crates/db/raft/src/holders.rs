@@ -8,11 +8,13 @@
 use stdx::{Instant, LogIndex, NodeId};
 
 use crate::limits::{READ_LEASE_BACKOFF_LENGTHS, READ_LEASE_LAG_PART, READ_LEASE_PART};
+use crate::node::Node;
 use crate::planted::planted;
 use crate::policy::LeasePolicy;
-use crate::raft::{Raft, Role};
+use crate::raft::Raft;
 use crate::read_lease::ReadLeaseMessage;
 use crate::replication::Leader;
+use crate::role::Role;
 
 /// The members that hold a read lease or have recently asked for one. They are not part of the
 /// followers' progress, because a lease outlasts its holder's removal from the group.
@@ -80,117 +82,121 @@ impl Raft {
     /// The followers that hold a read lease from this node, as of its last input.
     #[must_use]
     pub fn read_lease_holders(&self) -> Vec<NodeId> {
-        let holders = self.leading().into_iter();
-        holders.flat_map(|it| it.holders.at(self.now)).collect()
+        let holders = self.role.leading().into_iter();
+        holders.flat_map(|it| it.holders.at(self.node.now)).collect()
     }
+}
 
-    /// The highest index that this node and every holder have.
-    pub(crate) fn held_everywhere(&self) -> LogIndex {
-        let Some(leader) = self.leading() else {
-            return self.log.last_index();
-        };
-        let matched = |id| match leader.peer(id) {
-            _ if planted!(self.config, CommitSkipsHolders) => None,
-            Some(peer) => Some(peer.matched),
-            None if planted!(self.config, RemovedHolderForgotten) => None,
-            None => Some(LogIndex::ZERO),
-        };
-        let least = leader.holders.at(self.now).filter_map(matched).min();
-        least.unwrap_or_else(|| self.log.last_index())
-    }
-
-    pub(crate) fn on_read_lease_request(&mut self, from: NodeId, serial: u64, has_reads: bool) {
-        if has_reads {
-            self.stir(self.now);
-        }
-        let (policy, floor) = (self.settled_policy(), self.serving_floor());
-        let (LeasePolicy::Log(lease, _), Some(floor), Role::Leader(leader)) =
-            (policy, floor, &mut self.role)
-        else {
+impl Role {
+    pub(crate) fn on_read_lease_revoked(&mut self, node: &mut Node, from: NodeId, grant: u64) {
+        let Self::Leader(leader) = self else {
             return;
         };
-        let Some(matched) = leader.peer(from).map(|peer| peer.matched) else {
+        // A confirmation says nothing about a later grant.
+        let any_counts = planted!(node.config, StaleRevocationCounts);
+        let is_confirmed = |it: &&mut Holder| it.id == from && (it.grant == grant || any_counts);
+        if let Some(holder) = leader.holders.all.iter_mut().find(is_confirmed)
+            && holder.until.take().is_some()
+        {
+            self.after_read_lease_ended(node);
+        }
+    }
+
+    /// Stops waiting for holders whose leases have expired.
+    pub(crate) fn expire_read_leases(&mut self, node: &mut Node) {
+        let Self::Leader(leader) = self else {
+            return;
+        };
+        let mut has_expired = false;
+        for holder in &mut leader.holders.all {
+            has_expired |= holder.until.take_if(|until| *until <= node.now).is_some();
+        }
+        if has_expired {
+            self.after_read_lease_ended(node);
+        }
+    }
+
+    fn after_read_lease_ended(&mut self, node: &mut Node) {
+        self.advance_commit(node);
+        if let Some(leader) = self.leading()
+            && let Some(target) = leader.transfer_target()
+        {
+            leader.continue_transfer(node, target);
+        }
+    }
+}
+
+impl Leader {
+    /// The highest index that this node and every holder have.
+    pub(crate) fn held_everywhere(&self, node: &Node) -> LogIndex {
+        let matched = |id| match self.peer(id) {
+            _ if planted!(node.config, CommitSkipsHolders) => None,
+            Some(peer) => Some(peer.matched),
+            None if planted!(node.config, RemovedHolderForgotten) => None,
+            None => Some(LogIndex::ZERO),
+        };
+        let least = self.holders.at(node.now).filter_map(matched).min();
+        least.unwrap_or_else(|| node.log.last_index())
+    }
+
+    pub(crate) fn on_read_lease_request(
+        &mut self,
+        node: &mut Node,
+        from: NodeId,
+        serial: u64,
+        has_reads: bool,
+    ) {
+        if has_reads {
+            self.stir(node);
+        }
+        let (policy, floor) = (node.policies().settled(), self.serving_floor(node));
+        let (LeasePolicy::Log(lease, _), Some(floor)) = (policy, floor) else {
+            return;
+        };
+        let Some(matched) = self.peer(from).map(|peer| peer.matched) else {
             return;
         };
         let mut duration = lease.duration / READ_LEASE_PART;
-        if !planted!(self.config, ReadLeaseOutlastsLeader) {
-            duration = duration.min(leader.lease_until.since(self.now));
+        if !planted!(node.config, ReadLeaseOutlastsLeader) {
+            duration = duration.min(self.lease_until.since(node.now));
         }
-        leader.holders.grants += 1;
-        let grant = leader.holders.grants;
-        let holder = leader.holders.entry(from, self.log.last_index(), self.now);
-        holder.requested_at = self.now;
+        self.holders.grants += 1;
+        let grant = self.holders.grants;
+        let holder = self.holders.entry(from, node.log.last_index(), node.now);
+        holder.requested_at = node.now;
         // Under load, a distant member that is not waited for is always behind the commit index.
         let keeps_up = matched >= floor || holder.has_reached_checkpoint;
-        if duration.is_zero() || !keeps_up || self.now < holder.backoff_until {
+        if duration.is_zero() || !keeps_up || node.now < holder.backoff_until {
             return;
         }
         holder.grant = grant;
-        holder.until = holder.until.max(Some(self.now.after(duration)));
+        holder.until = holder.until.max(Some(node.now.after(duration)));
         let message = ReadLeaseMessage::Grant {
-            term: self.hard_state.term,
+            term: node.hard_state.term,
             serial,
             grant,
             duration: lease.shortened(duration),
             floor,
         };
-        self.read_leases.outbox.push_back((from, message));
-    }
-
-    pub(crate) fn on_read_lease_revoked(&mut self, from: NodeId, grant: u64) {
-        let Role::Leader(leader) = &mut self.role else {
-            return;
-        };
-        // A confirmation says nothing about a later grant.
-        let any_counts = planted!(self.config, StaleRevocationCounts);
-        let is_confirmed = |it: &&mut Holder| it.id == from && (it.grant == grant || any_counts);
-        if let Some(holder) = leader.holders.all.iter_mut().find(is_confirmed)
-            && holder.until.take().is_some()
-        {
-            self.after_read_lease_ended();
-        }
-    }
-
-    /// Stops waiting for holders whose leases have expired.
-    pub(crate) fn expire_read_leases(&mut self) {
-        let Role::Leader(leader) = &mut self.role else {
-            return;
-        };
-        let mut has_expired = false;
-        for holder in &mut leader.holders.all {
-            has_expired |= holder.until.take_if(|until| *until <= self.now).is_some();
-        }
-        if has_expired {
-            self.after_read_lease_ended();
-        }
-    }
-
-    fn after_read_lease_ended(&mut self) {
-        self.advance_commit();
-        if let Some(target) = self.leading().and_then(Leader::transfer_target) {
-            self.continue_transfer(target);
-        }
+        node.read_leases.outbox.push_back((from, message));
     }
 
     /// Measures each holder's lag, and revokes the leases of slow and removed members; all leases
     /// during a leadership transfer. The next heartbeat repeats a revocation that was lost.
-    pub(crate) fn review_holders(&mut self) {
-        if self.leading().is_none_or(|it| it.holders.all.is_empty()) {
+    pub(crate) fn review_holders(&mut self, node: &mut Node) {
+        if self.holders.all.is_empty() {
             return;
         }
-        let (now, term, length) = (self.now, self.hard_state.term, self.longest_lease());
+        let (now, term, length) = (node.now, node.hard_state.term, node.policies().longest_lease());
         let backoff = length * READ_LEASE_BACKOFF_LENGTHS;
-        let Role::Leader(leader) = &mut self.role else {
-            return;
-        };
-        let is_transferring = leader.transfer_target().is_some();
-        let mut holders = core::mem::take(&mut leader.holders.all);
+        let is_transferring = self.transfer_target().is_some();
+        let mut holders = core::mem::take(&mut self.holders.all);
         holders.retain(|it| it.until.is_some() || now.since(it.requested_at) < backoff);
         for holder in &mut holders {
-            let matched = leader.peer(holder.id).map(|peer| peer.matched);
+            let matched = self.peer(holder.id).map(|peer| peer.matched);
             let (index, since) = holder.checkpoint;
             if matched >= Some(index) {
-                holder.checkpoint = (self.log.last_index(), now);
+                holder.checkpoint = (node.log.last_index(), now);
                 holder.has_reached_checkpoint = true;
             } else if now.since(since) > length / READ_LEASE_LAG_PART {
                 holder.backoff_until = now.after(backoff);
@@ -199,9 +205,9 @@ impl Raft {
             if revokes && holder.until.is_some() {
                 let grant = holder.grant;
                 let message = ReadLeaseMessage::Revoke { term, grant };
-                self.read_leases.outbox.push_back((holder.id, message));
+                node.read_leases.outbox.push_back((holder.id, message));
             }
         }
-        leader.holders.all = holders;
+        self.holders.all = holders;
     }
 }

@@ -27,10 +27,12 @@ use stdx::{Instant, Term};
 use crate::config::Config;
 use crate::event::Event;
 use crate::message::{LeaseGrant, TransferTicket};
+use crate::node::Node;
 use crate::planted::planted;
 use crate::policy::{LeaseClock, LeasePolicy};
-use crate::raft::{Raft, Role};
+use crate::raft::Raft;
 use crate::replication::Leader;
+use crate::role::Role;
 use crate::true_time::TrueTime;
 
 /// A follower's promise not to vote for another node.
@@ -78,35 +80,14 @@ impl Promise {
             self.restart_until = now.after(span);
         }
     }
-}
-
-impl Raft {
-    /// Whether a promise forbids voting now, given the candidate's transfer ticket, if any.
-    pub(crate) fn refuses_votes(&self, ticket: Option<TransferTicket>) -> bool {
-        if self.now < self.promise.restart_until {
-            return true;
-        }
-        let (alive, term, revoked) = match &self.role {
-            Role::Leader(leader) => (true, self.hard_state.term, leader.tickets_revoked()),
-            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {
-                let promise = &self.promise;
-                let is_bound = self.now < promise.until || self.is_quiesced();
-                (is_bound, promise.term, promise.revoked)
-            }
-        };
-        alive && !ticket.is_some_and(|ticket| permits(ticket, term, revoked))
-    }
 
     /// Whether a transfer ticket is unrevoked, as far as this node knows.
     pub(crate) fn permits(&self, ticket: TransferTicket) -> bool {
-        permits(ticket, self.promise.term, self.promise.revoked)
+        permits(ticket, self.term, self.revoked)
     }
+}
 
-    /// The duration for which this node promises not to vote after hearing from its leader.
-    pub(crate) const fn promise_span(&self) -> Duration {
-        self.config.election_timeout_min
-    }
-
+impl Raft {
     /// The expiry of this leader's lease; `None` without one.
     ///
     /// It may be in the past. Compare it with the clock *after* reading the state machine, or while
@@ -123,141 +104,21 @@ impl Raft {
     #[must_use]
     pub fn readable_now(&self, now: Instant) -> bool {
         self.lease_until().is_some_and(|until| now < until)
-            && self.serving_floor().is_some_and(|floor| self.applied >= floor)
-    }
-}
-
-/// A later leader's ticket is valid too: it was elected only after the lease of the promised leader
-/// had ended.
-fn permits(ticket: TransferTicket, term: Term, revoked: u32) -> bool {
-    ticket.term > term || (ticket.term == term && ticket.number > revoked)
-}
-
-impl Raft {
-    /// The lease duration that a heartbeat reply grants, from when the round was sent; `None` if it
-    /// grants none.
-    pub(crate) fn granted_span(&self, promise: Duration) -> Option<Duration> {
-        match self.settled_policy() {
-            LeasePolicy::Promised => {
-                let lease = self.config.lease?;
-                Some(lease.duration.min(lease.shortened(promise)))
-            }
-            LeasePolicy::WaitOut(lease) if self.leading()?.granting => {
-                Some(lease.shortened(lease.duration))
-            }
-            LeasePolicy::Off | LeasePolicy::WaitOut(_) | LeasePolicy::Log(..) => None,
-        }
-    }
-
-    /// The lease information for a leader's messages.
-    pub(crate) fn lease_grant(&self) -> LeaseGrant {
-        let Some(leader) = self.leading() else {
-            return LeaseGrant::default();
-        };
-        let duration = match self.settled_policy() {
-            LeasePolicy::WaitOut(lease) if leader.granting => lease.duration,
-            _ => Duration::ZERO,
-        };
-        let interval =
-            matches!(self.memberships.current().lease, LeasePolicy::Log(_, LeaseClock::Interval));
-        LeaseGrant { duration, appended_by: self.appended_by.filter(|_| interval).unwrap_or(0) }
-    }
-
-    /// Starts or stops including lease grants in messages. Starting begins a new round, so that all
-    /// messages of that round carry the grant.
-    pub(crate) fn refresh_grants(&mut self) {
-        let waits_out = matches!(self.settled_policy(), LeasePolicy::WaitOut(_));
-        let (now, config) = (self.now, &self.config);
-        let Role::Leader(leader) = &mut self.role else {
-            return;
-        };
-        let grants =
-            waits_out && now >= leader.commit_from && !leader.transfers.blocks_lease(config);
-        if grants == leader.granting {
-            return;
-        }
-        leader.granting = grants;
-        if grants {
-            let round = leader.rounds.start_next(now);
-            leader.lease_from = leader.lease_from.max(round);
-            leader.dirty = true;
-            for peer in &mut leader.peers {
-                peer.heartbeat_due = true;
-            }
-        }
-        self.refresh_lease();
-    }
-
-    /// Updates the lease after the policy has changed or become safe to rely on.
-    pub(crate) fn refresh_lease_mode(&mut self) {
-        self.refresh_grants();
-        self.refresh_lease();
-    }
-
-    /// Recomputes the expiry of this leader's lease.
-    pub(crate) fn refresh_lease(&mut self) {
-        let policy = self.settled_policy();
-        let until = self.log_lease_until(policy);
-        let (promised, config) = (self.config.lease.is_some(), &self.config);
-        let Role::Leader(leader) = &mut self.role else {
-            return;
-        };
-        let before = leader.lease_until;
-        let by_rounds = match policy {
-            LeasePolicy::Promised => promised,
-            LeasePolicy::WaitOut(_) => leader.granting,
-            LeasePolicy::Off | LeasePolicy::Log(..) => false,
-        };
-        if leader.transfers.blocks_lease(config) {
-            leader.lease_until = Instant::EPOCH;
-        } else if by_rounds {
-            let until = leader.quorum(config, u64::MAX, |peer| peer.lease_end.as_nanos());
-            leader.lease_until = Instant::from_nanos(until);
-        } else {
-            for peer in &mut leader.peers {
-                peer.lease_end = Instant::EPOCH;
-            }
-            leader.lease_until = until;
-        }
-        let after = leader.lease_until;
-        if (before == Instant::EPOCH) != (after == Instant::EPOCH) {
-            let until = (after > Instant::EPOCH).then_some(after);
-            self.emit(Event::LeaseChanged { until });
-        }
-    }
-
-    /// Ends the wait for old leases, if they have expired.
-    pub(crate) fn end_lease_wait(&mut self) {
-        let now = self.now;
-        let Role::Leader(leader) = &mut self.role else {
-            return;
-        };
-        if leader.commit_from == Instant::EPOCH || now < leader.commit_from {
-            return;
-        }
-        leader.commit_from = Instant::EPOCH;
-        self.refresh_grants();
-        self.advance_commit();
-    }
-
-    /// Whether a lease that heartbeats should have renewed has ended.
-    pub(crate) fn lost_granted_lease(&self) -> bool {
-        self.leading().is_some_and(|leader| {
-            leader.granting && leader.lease_until > Instant::EPOCH && self.now >= leader.lease_until
-        })
+            && !self.withholds_reads()
+            && self.read_floor().is_some_and(|floor| self.node.applied >= floor)
     }
 
     /// When this new leader may commit, if it has to wait for an earlier one's lease.
     #[must_use]
     pub fn commits_from(&self) -> Option<Instant> {
-        let leader = self.leading()?;
-        (leader.commit_from > self.now).then_some(leader.commit_from)
+        let leader = self.role.leading()?;
+        (leader.commit_from > self.node.now).then_some(leader.commit_from)
     }
 
     /// The group's lease policy: the newest one in the log.
     #[must_use]
     pub fn lease_policy(&self) -> LeasePolicy {
-        self.memberships.current().lease
+        self.node.memberships.current().lease
     }
 
     /// Reports that this node's clock jumped, paused or was replaced, which invalidates all earlier
@@ -266,13 +127,13 @@ impl Raft {
     /// The lease is dropped and regained in the normal way. Any wait for old leases restarts.
     pub fn on_clock_disrupted(&mut self, now: Instant) {
         self.stir(now);
-        if planted!(self.config, ClockJumpUnnoticed) {
+        if planted!(self.node.config, ClockJumpUnnoticed) {
             return;
         }
-        self.forget_old_times();
-        self.read_leases.release();
-        self.promise.restart_wait(self.now, self.promise_span());
-        let until = self.now.after(self.longest_lease());
+        self.node.forget_old_times();
+        self.node.read_leases.release();
+        self.node.promise.restart_wait(self.node.now, self.node.promise_span());
+        let until = self.node.now.after(self.node.policies().longest_lease());
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
@@ -283,26 +144,69 @@ impl Raft {
         leader.void_lease();
         leader.inherit_until = Instant::EPOCH;
         // Only rounds sent from now on count.
-        let round = leader.rounds.start_next(now);
+        let round = leader.start_round(now);
         leader.lease_from = leader.lease_from.max(round);
         leader.granting = false;
-        leader.dirty = true;
-        for peer in &mut leader.peers {
-            peer.heartbeat_due = true;
-        }
-        self.emit(Event::LeaseChanged { until: None });
-        self.refresh_grants();
+        self.node.emit(Event::LeaseChanged { until: None });
+        leader.refresh_grants(&mut self.node);
     }
 
     /// The driver's bounds on the true time; `None` if its clock is unsynchronised. Used only with
     /// [`LeaseClock::Interval`].
     pub fn on_true_time(&mut self, now: Instant, reading: Option<TrueTime>) {
-        self.now = self.now.max(now);
-        let lease = self.memberships.current().lease.lease();
+        self.node.advance_clock(now);
+        let lease = self.node.memberships.current().lease.lease();
         let drift_ppm = lease.unwrap_or_default().drift_ppm;
-        self.true_clock.set(self.now, reading, drift_ppm);
-        self.refresh_lease();
+        self.node.true_clock.set(self.node.now, reading, drift_ppm);
+        if let Role::Leader(leader) = &mut self.role {
+            leader.refresh_lease(&mut self.node);
+        }
     }
+}
+
+impl Role {
+    /// Whether a promise forbids voting now, given the candidate's transfer ticket, if any.
+    pub(crate) fn refuses_votes(&self, node: &Node, ticket: Option<TransferTicket>) -> bool {
+        if node.now < node.promise.restart_until {
+            return true;
+        }
+        let (alive, term, revoked) = match self {
+            Self::Leader(leader) => (true, node.hard_state.term, leader.tickets_revoked()),
+            Self::Follower(_) | Self::PreCandidate(_) | Self::Candidate(_) => {
+                let promise = &node.promise;
+                let is_bound = node.now < promise.until || self.is_quiesced(node);
+                (is_bound, promise.term, promise.revoked)
+            }
+        };
+        alive && !ticket.is_some_and(|ticket| permits(ticket, term, revoked))
+    }
+
+    /// Ends the wait for old leases, if they have expired.
+    pub(crate) fn end_lease_wait(&mut self, node: &mut Node) {
+        let now = node.now;
+        let Self::Leader(leader) = self else {
+            return;
+        };
+        if leader.commit_from == Instant::EPOCH || now < leader.commit_from {
+            return;
+        }
+        leader.commit_from = Instant::EPOCH;
+        leader.refresh_grants(node);
+        self.advance_commit(node);
+    }
+}
+
+impl Node {
+    /// The duration for which this node promises not to vote after hearing from its leader.
+    pub(crate) const fn promise_span(&self) -> Duration {
+        self.config.election_timeout_min
+    }
+}
+
+/// A later leader's ticket is valid too: it was elected only after the lease of the promised leader
+/// had ended.
+fn permits(ticket: TransferTicket, term: Term, revoked: u32) -> bool {
+    ticket.term > term || (ticket.term == term && ticket.number > revoked)
 }
 
 impl Leader {
@@ -313,6 +217,82 @@ impl Leader {
         }
         self.log_lease.void();
         self.lease_until = Instant::EPOCH;
+    }
+
+    /// The lease duration that a heartbeat reply grants, from when the round was sent; `None` if it
+    /// grants none.
+    pub(crate) fn granted_span(&self, node: &Node, promise: Duration) -> Option<Duration> {
+        match node.policies().settled() {
+            LeasePolicy::Promised => {
+                let lease = node.config.lease?;
+                Some(lease.duration.min(lease.shortened(promise)))
+            }
+            LeasePolicy::WaitOut(lease) if self.granting => Some(lease.shortened(lease.duration)),
+            LeasePolicy::Off | LeasePolicy::WaitOut(_) | LeasePolicy::Log(..) => None,
+        }
+    }
+
+    /// The lease information for a leader's messages.
+    pub(crate) fn lease_grant(&self, node: &Node) -> LeaseGrant {
+        let duration = match node.policies().settled() {
+            LeasePolicy::WaitOut(lease) if self.granting => lease.duration,
+            _ => Duration::ZERO,
+        };
+        let interval =
+            matches!(node.memberships.current().lease, LeasePolicy::Log(_, LeaseClock::Interval));
+        LeaseGrant { duration, appended_by: node.appended_by.filter(|_| interval).unwrap_or(0) }
+    }
+
+    /// Starts or stops including lease grants in messages. Starting begins a new round, so that all
+    /// messages of that round carry the grant.
+    pub(crate) fn refresh_grants(&mut self, node: &mut Node) {
+        let waits_out = matches!(node.policies().settled(), LeasePolicy::WaitOut(_));
+        let (now, config) = (node.now, &node.config);
+        let grants = waits_out && now >= self.commit_from && !self.transfers.blocks_lease(config);
+        if grants == self.granting {
+            return;
+        }
+        self.granting = grants;
+        if grants {
+            let round = self.start_round(now);
+            self.lease_from = self.lease_from.max(round);
+        }
+        self.refresh_lease(node);
+    }
+
+    /// Updates the lease after the policy has changed or become safe to rely on.
+    pub(crate) fn refresh_lease_mode(&mut self, node: &mut Node) {
+        self.refresh_grants(node);
+        self.refresh_lease(node);
+    }
+
+    /// Recomputes the expiry of this leader's lease.
+    pub(crate) fn refresh_lease(&mut self, node: &mut Node) {
+        let policy = node.policies().settled();
+        let until = self.log_lease.until(node, policy);
+        let (promised, config) = (node.config.lease.is_some(), &node.config);
+        let before = self.lease_until;
+        let by_rounds = match policy {
+            LeasePolicy::Promised => promised,
+            LeasePolicy::WaitOut(_) => self.granting,
+            LeasePolicy::Off | LeasePolicy::Log(..) => false,
+        };
+        if self.transfers.blocks_lease(config) {
+            self.lease_until = Instant::EPOCH;
+        } else if by_rounds {
+            let until = self.quorum(config, u64::MAX, |peer| peer.lease_end.as_nanos());
+            self.lease_until = Instant::from_nanos(until);
+        } else {
+            for peer in &mut self.peers {
+                peer.lease_end = Instant::EPOCH;
+            }
+            self.lease_until = until;
+        }
+        let after = self.lease_until;
+        if (before == Instant::EPOCH) != (after == Instant::EPOCH) {
+            let until = (after > Instant::EPOCH).then_some(after);
+            node.emit(Event::LeaseChanged { until });
+        }
     }
 }
 

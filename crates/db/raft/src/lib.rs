@@ -84,7 +84,8 @@
 //!
 //! | File | Concern |
 //! | --- | --- |
-//! | `election.rs` | roles, pre-vote, votes, terms |
+//! | `raft.rs`, `role.rs`, `node.rs` | the public type, its role, and the state of all roles |
+//! | `election.rs` | role changes, pre-vote, votes, terms |
 //! | `replication.rs`, `follow.rs` | the leader's and the follower's side of replication |
 //! | `progress.rs`, `quorum.rs`, `rounds.rs` | follower progress, quorum calculation, heartbeat rounds |
 //! | `log.rs`, `fetch.rs`, `entry.rs` | the in-memory log, reads from disk, entry types |
@@ -131,6 +132,7 @@ mod log_lease;
 mod membership;
 mod message;
 mod nearest;
+mod node;
 mod node_heartbeat;
 mod old_lease;
 mod persist;
@@ -146,6 +148,7 @@ mod read;
 mod read_lease;
 mod reconfigure;
 mod replication;
+mod role;
 mod rounds;
 mod snapshot;
 mod transfer;

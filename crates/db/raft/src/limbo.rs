@@ -103,11 +103,11 @@ impl Raft {
     /// committed an entry of its term.
     #[must_use]
     pub fn inherited(&self) -> Option<Inherited> {
-        let leader = self.leading()?;
+        let leader = self.role.leading()?;
         let serves = leader.inherit_until > Instant::EPOCH && leader.transfer_target().is_none();
-        (serves && self.commit < leader.term_start).then(|| Inherited {
+        (serves && self.node.commit < leader.term_start).then(|| Inherited {
             until: leader.inherit_until,
-            committed: self.commit,
+            committed: self.node.commit,
             through: leader.term_start.previous(),
         })
     }
@@ -116,7 +116,7 @@ impl Raft {
     #[must_use]
     pub fn inherited_now(&self, now: Instant) -> Option<Inherited> {
         self.inherited()
-            .filter(|inherited| now < inherited.until && self.applied >= inherited.committed)
+            .filter(|inherited| now < inherited.until && self.node.applied >= inherited.committed)
     }
 
     /// The keys in limbo, as the driver decodes them from its commands.
@@ -130,12 +130,12 @@ impl Raft {
         mut touches: impl FnMut(&Bytes, &mut LimboIndex),
     ) -> LimboIndex {
         let mut limbo = LimboIndex::default();
-        if planted!(self.config, LimboIgnored) {
+        if planted!(self.node.config, LimboIgnored) {
             return limbo;
         }
         let mut index = inherited.committed.next();
         while index <= inherited.through && !limbo.holds_everything() {
-            match self.log.cached(index).map(|entry| &entry.payload) {
+            match self.node.log.cached(index).map(|entry| &entry.payload) {
                 Some(Payload::Data(data)) => touches(data, &mut limbo),
                 Some(Payload::Noop | Payload::Membership(_)) => {}
                 None => limbo.add_everything(),

@@ -7,7 +7,7 @@
 //!
 //! **Safety.** Let L hold a lease by its own committed entry e, and let N lead a later term.
 //! * N's log contains e (leader completeness). N received e, or was started, after L appended it.
-//!   So N's [`Raft::appended_at`], a reading of N's own clock, is later than that append.
+//!   So N's [`Node::appended_at`], a reading of N's own clock, is later than that append.
 //! * N commits once the full length has passed since then on its clock. L stops once the length,
 //!   less the drift of two clocks, has passed on its clock since it appended e. L starts earlier
 //!   and counts less, so it stops first.
@@ -33,10 +33,10 @@ use stdx::{Instant, LogIndex};
 
 use crate::entry::Payload;
 use crate::limits::{LEASE_MARKS_MAX, LEASE_RENEWAL_PART};
-use crate::message::LeaseClaim;
+use crate::node::Node;
 use crate::planted::planted;
 use crate::policy::{LeaseClock, LeasePolicy};
-use crate::raft::{Raft, Role};
+use crate::replication::Leader;
 use crate::true_time::TrueTime;
 
 /// The times at which a leader appended its entries.
@@ -88,22 +88,10 @@ impl LogLease {
         self.marks.clear();
         self.committed = None;
     }
-}
-
-impl Raft {
-    /// Records that the log grew. Its entries were appended before now, and before the true time
-    /// `by` unless that is zero.
-    pub(crate) fn note_appended(&mut self, by: u64) {
-        self.appended_at = self.now;
-        self.appended_by = (by != 0).then_some(by);
-    }
 
     /// The expiry of the lease that the newest committed entry gives this leader.
-    pub(crate) fn log_lease_until(&self, policy: LeasePolicy) -> Instant {
-        let (Some(leader), LeasePolicy::Log(lease, clock)) = (self.leading(), policy) else {
-            return Instant::EPOCH;
-        };
-        let Some(mark) = leader.log_lease.committed else {
+    pub(crate) fn until(&self, node: &Node, policy: LeasePolicy) -> Instant {
+        let (LeasePolicy::Log(lease, clock), Some(mark)) = (policy, self.committed) else {
             return Instant::EPOCH;
         };
         let by_drift = mark.at.after(lease.shortened(lease.duration));
@@ -111,46 +99,42 @@ impl Raft {
             return by_drift;
         }
         mark.true_from
-            .and_then(|from| self.true_clock.within(from, lease.duration, self.now))
+            .and_then(|from| node.true_clock.within(from, lease.duration, node.now))
             .map_or(Instant::EPOCH, |by_interval| by_interval.min(by_drift))
     }
+}
 
-    /// The expiry of the inherited reads that this leader claimed in its vote requests.
-    pub(crate) fn inherited_until(&self, began: Instant, claim: LeaseClaim) -> Instant {
-        let LeasePolicy::Log(lease, _) = self.settled_policy() else {
-            return Instant::EPOCH;
-        };
-        if claim.inherit.is_zero() {
-            return Instant::EPOCH;
-        }
-        began.after(lease.shortened(claim.inherit))
-    }
-
+impl Leader {
     /// Handles an advance of the commit index, which extends the lease and may settle a policy
     /// change.
-    pub(crate) fn log_lease_committed(&mut self, through: LogIndex) {
-        let (now, from_receipt) = (self.now, planted!(self.config, LeaseFromReceipt));
-        let Role::Leader(leader) = &mut self.role else {
-            return;
-        };
-        leader.log_lease.commit(through);
-        if from_receipt && let Some(mark) = &mut leader.log_lease.committed {
+    pub(crate) fn log_lease_committed(&mut self, node: &mut Node, through: LogIndex) {
+        let (now, from_receipt) = (node.now, planted!(node.config, LeaseFromReceipt));
+        self.log_lease.commit(through);
+        if from_receipt && let Some(mark) = &mut self.log_lease.committed {
             mark.at = now;
         }
-        self.refresh_lease_mode();
+        self.refresh_lease_mode(node);
     }
 
     /// Appends an entry to renew the lease, if the newest one is old.
-    pub(crate) fn renew_log_lease(&mut self) {
-        let (Some(leader), LeasePolicy::Log(lease, _)) = (self.leading(), self.lease_policy())
-        else {
+    pub(crate) fn renew_log_lease(&mut self, node: &mut Node) {
+        let LeasePolicy::Log(lease, _) = node.memberships.current().lease else {
             return;
         };
-        let age = self.now.since(leader.log_lease.newest);
+        let age = node.now.since(self.log_lease.newest);
         let due = age >= lease.duration / LEASE_RENEWAL_PART;
-        if due && leader.transfer_target().is_none() && !self.disk.stalled {
-            self.append_own(Payload::Noop);
+        if due && self.transfer_target().is_none() && !node.disk.stalled {
+            self.append_own(node, Payload::Noop);
         }
+    }
+}
+
+impl Node {
+    /// Records that the log grew. Its entries were appended before now, and before the true time
+    /// `by` unless that is zero.
+    pub(crate) fn note_appended(&mut self, by: u64) {
+        self.appended_at = self.now;
+        self.appended_by = (by != 0).then_some(by);
     }
 }
 

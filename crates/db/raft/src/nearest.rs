@@ -19,16 +19,17 @@ use crate::entry::LogBase;
 use crate::event::Misbehaviour;
 use crate::membership::Membership;
 use crate::message::{PullSnapshot, Round, Session, SnapshotId, SnapshotOffer, SnapshotPiece};
+use crate::node::Node;
 use crate::progress::{Flow, Peer, Sending};
-use crate::raft::{Raft, Role};
-use crate::snapshot::{Chunk, ChunkRead, Receiving, SnapshotAction};
+use crate::replication::Leader;
+use crate::role::Role;
+use crate::snapshot::{Chunk, ChunkRead, ReplyTo, SnapshotAction, Snapshots};
 
 /// The follower's state of a delegated snapshot transfer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pulling {
-    /// The leader that made the offer, and receives the progress reports.
-    leader: NodeId,
-    session: Session,
+    /// The leader that made the offer.
+    reply_to: ReplyTo,
     source: NodeId,
     floor: LogIndex,
 }
@@ -66,97 +67,158 @@ fn source_for(
     sources.max_by_key(|peer| (peer.matched, core::cmp::Reverse(peer.id))).map(|peer| peer.id)
 }
 
-impl Raft {
-    /// Starts the pending snapshot transfers, each from the nearest member.
-    pub(crate) fn begin_snapshots(&mut self) {
-        let floor = self.log.base().index;
-        let (now, timeout) = (self.now, self.config.election_timeout_min);
-        let fit = |peer: &Peer| {
-            matches!(peer.flow, Flow::Replicate(_))
-                && peer.commit_told >= floor
-                && now.since(peer.last_heard) < timeout
+impl Role {
+    /// Handles the leader's choice of a source. If the snapshot is no longer needed, acknowledges
+    /// it immediately.
+    pub(crate) fn on_snapshot_offer(&self, node: &mut Node, from: NodeId, offer: SnapshotOffer) {
+        if offer.term != node.hard_state.term || self.leader(node) != Some(from) || self.is_leader()
+        {
+            return;
+        }
+        // Round 0 never extends a lease: these are not replies to a round.
+        let reply_to = ReplyTo { leader: from, session: offer.session, round: Round(0) };
+        if offer.floor <= node.commit {
+            // The current leader's log contains every entry that is committed here.
+            node.acknowledge_installed(reply_to, SnapshotId(0), node.commit);
+            return;
+        }
+        node.snapshots.pulling =
+            Some(Pulling { reply_to, source: offer.source, floor: offer.floor });
+        node.pull_next();
+    }
+
+    /// Handles a follower's request for a chunk.
+    pub(crate) fn on_pull_snapshot(&self, node: &mut Node, from: NodeId, question: PullSnapshot) {
+        let member = node.memberships.current().contains(from);
+        let busy = node.snapshots.is_installing();
+        if self.is_leader() || !member || busy || node.applied < question.floor {
+            return;
+        }
+        let mut pulled = Pulled {
+            by: from,
+            snapshot: question.snapshot,
+            base: None,
+            offset: question.offset,
+            floor: question.floor,
+            reading: true,
+            since: node.now,
         };
-        let members = self.memberships.current();
-        let Role::Leader(leader) = &mut self.role else {
+        if let Some(at) = node.snapshots.pulled.iter().position(|known| known.by == from) {
+            if node.snapshots.pulled[at].reading {
+                return;
+            }
+            let known = node.snapshots.pulled.remove(at);
+            // A repeated or delayed request must not take another snapshot: the follower would start
+            // over with it, and two requests in flight would restart each other forever.
+            let is_usable = known.base.as_ref().is_some_and(|it| it.index >= question.floor);
+            if is_usable && known.snapshot != question.snapshot {
+                (pulled.snapshot, pulled.offset) = (known.snapshot, 0);
+            }
+            pulled.base = known.base;
+        }
+        let read = pulled.next_chunk(&node.config);
+        node.snapshots.actions.push_back(read);
+        node.snapshots.pulled.push(pulled);
+    }
+
+    /// Handles a chunk from the source.
+    pub(crate) fn on_snapshot_chunk(&self, node: &mut Node, from: NodeId, chunk: SnapshotPiece) {
+        let Some(pulling) = node.snapshots.pulling.filter(|it| it.source == from) else {
             return;
         };
+        // A new leader makes its own offer, if one is needed.
+        if self.leader(node) != Some(pulling.reply_to.leader) || chunk.base.index < pulling.floor {
+            return;
+        }
+        if chunk.base.term > node.hard_state.term {
+            node.misbehaved(from, Misbehaviour::EntriesOutOfOrder);
+            return;
+        }
+        if node.is_needless(&chunk.base) {
+            node.acknowledge_base(pulling.reply_to, chunk.snapshot, &chunk.base);
+            return;
+        }
+        if crc32c::crc32c(&chunk.data) != chunk.crc {
+            node.misbehaved(from, Misbehaviour::ChunkChecksum);
+            return;
+        }
+        let chunk = Chunk {
+            base: chunk.base,
+            snapshot: chunk.snapshot,
+            offset: chunk.offset,
+            done: chunk.done,
+            data: chunk.data,
+        };
+        node.take_chunk(pulling.reply_to, chunk);
+    }
+}
+
+impl Leader {
+    /// Starts the pending snapshot transfers, each from the nearest member.
+    pub(crate) fn begin_snapshots(&mut self, node: &mut Node) {
+        let floor = node.log.base().index;
+        let (now, timeout) = (node.now, node.config.election_timeout_min);
+        let fit = |peer: &Peer| {
+            matches!(peer.flow, Flow::Replicate(_))
+                && peer.commit_sent >= floor
+                && now.since(peer.last_contact) < timeout
+        };
+        let members = node.memberships.current();
         let waits = |peer: &Peer| matches!(&peer.flow, Flow::Snapshot(it) if it.undecided);
-        while let Some(at) = leader.peers.iter().position(waits) {
-            let to = leader.peers[at].id;
-            let source = source_for(to, self.id, members, &leader.peers, fit);
-            let peer = &mut leader.peers[at];
+        while let Some(at) = self.peers.iter().position(waits) {
+            let to = self.peers[at].id;
+            let source = source_for(to, node.id, members, &self.peers, fit);
+            let peer = &mut self.peers[at];
             let mut sending =
-                Sending { source, since: self.now, moved: self.now, ..Sending::default() };
+                Sending { source, since: node.now, moved: node.now, ..Sending::default() };
             if source.is_none() {
-                let action = sending.next_chunk(to, floor, now, &self.config);
-                self.snapshot_actions.push_back(action);
+                let action = sending.next_chunk(to, floor, now, &node.config);
+                node.snapshots.actions.push_back(action);
             }
-            let offer = sending.offer(self.hard_state.term, peer.session, floor);
+            let offer = sending.offer(node.hard_state.term, peer.session, floor);
             peer.flow = Flow::Snapshot(sending);
             if let Some(offer) = offer {
-                self.outbox.send(to, offer);
+                node.outbox.send(to, offer);
             }
         }
     }
 
     /// Supervises snapshot transfers: resends what seems lost, and sends this node's own snapshot
     /// if a source does not deliver.
-    pub(crate) fn tend_snapshots(&mut self) {
-        let floor = self.log.base().index;
-        let timeout = self.config.election_timeout_min;
-        let Role::Leader(leader) = &mut self.role else {
-            return;
-        };
-        for peer in &mut leader.peers {
+    pub(crate) fn tend_snapshots(&mut self, node: &mut Node) {
+        let floor = node.log.base().index;
+        let timeout = node.config.election_timeout_min;
+        for peer in &mut self.peers {
             let Flow::Snapshot(sending) = &mut peer.flow else {
                 continue;
             };
-            let heard = self.now.since(peer.last_heard) <= timeout;
-            let waited = self.now.since(sending.since) >= timeout;
-            if sending.reading || !waited || !heard {
+            let is_live = node.now.since(peer.last_contact) <= timeout;
+            let waited = node.now.since(sending.since) >= timeout;
+            if sending.reading || !waited || !is_live {
                 continue;
             }
-            let stuck = self.now.since(sending.moved) >= self.config.election_timeout_max * 2;
+            let stuck = node.now.since(sending.moved) >= node.config.election_timeout_max * 2;
             if sending.source.is_some() && stuck {
                 *sending = Sending::default();
             }
-            sending.since = self.now;
-            if let Some(offer) = sending.offer(self.hard_state.term, peer.session, floor) {
-                self.outbox.send(peer.id, offer);
+            sending.since = node.now;
+            if let Some(offer) = sending.offer(node.hard_state.term, peer.session, floor) {
+                node.outbox.send(peer.id, offer);
             } else {
-                let action = sending.next_chunk(peer.id, floor, self.now, &self.config);
-                self.snapshot_actions.push_back(action);
+                let action = sending.next_chunk(peer.id, floor, node.now, &node.config);
+                node.snapshots.actions.push_back(action);
             }
         }
     }
+}
 
-    /// Handles the leader's choice of a source. If the snapshot is no longer needed, acknowledges
-    /// it immediately.
-    pub(crate) fn on_snapshot_offer(&mut self, from: NodeId, offer: SnapshotOffer) {
-        if offer.term != self.hard_state.term || self.leader() != Some(from) || self.is_leader() {
-            return;
-        }
-        if offer.floor <= self.commit {
-            // The current leader's log contains every entry that is committed here.
-            let (session, index) = (offer.session, self.commit);
-            self.acknowledge_installed(from, session, Round(0), SnapshotId(0), index);
-            return;
-        }
-        self.pulling = Some(Pulling {
-            leader: from,
-            session: offer.session,
-            source: offer.source,
-            floor: offer.floor,
-        });
-        self.pull_next();
-    }
-
+impl Node {
     /// Requests the next chunk from the source, unless one is being stored.
     pub(crate) fn pull_next(&mut self) {
-        let Some(pulling) = self.pulling else {
+        let Some(pulling) = self.snapshots.pulling else {
             return;
         };
-        let (snapshot, offset) = match &self.receiving {
+        let (snapshot, offset) = match &self.snapshots.receiving {
             Some(receiving) if receiving.is_busy() => return,
             // Resume a partial snapshot only if it reaches the floor.
             Some(receiving) if receiving.base.index >= pulling.floor => {
@@ -169,46 +231,11 @@ impl Raft {
         self.outbox.send(pulling.source, question);
     }
 
-    /// Handles a follower's request for a chunk.
-    pub(crate) fn on_pull_snapshot(&mut self, from: NodeId, question: PullSnapshot) {
-        let member = self.memberships.current().contains(from);
-        let installing = |it: &Receiving| it.installing;
-        let busy = self.receiving.as_ref().is_some_and(installing);
-        if self.is_leader() || !member || busy || self.applied < question.floor {
-            return;
-        }
-        let mut pulled = Pulled {
-            by: from,
-            snapshot: question.snapshot,
-            base: None,
-            offset: question.offset,
-            floor: question.floor,
-            reading: true,
-            since: self.now,
-        };
-        if let Some(at) = self.pulled.iter().position(|known| known.by == from) {
-            if self.pulled[at].reading {
-                return;
-            }
-            let known = self.pulled.remove(at);
-            // A repeated or delayed request must not take another snapshot: the follower would start
-            // over with it, and two requests in flight would restart each other forever.
-            let is_usable = known.base.as_ref().is_some_and(|it| it.index >= question.floor);
-            if is_usable && known.snapshot != question.snapshot {
-                (pulled.snapshot, pulled.offset) = (known.snapshot, 0);
-            }
-            pulled.base = known.base;
-        }
-        let read = pulled.next_chunk(&self.config);
-        self.snapshot_actions.push_back(read);
-        self.pulled.push(pulled);
-    }
-
     /// The driver has read a chunk for a pulling follower.
     pub(crate) fn answer_pull(&mut self, chunk: ChunkRead) {
         let base = self.base_at(chunk.index);
         let term = self.hard_state.term;
-        let Some(pulled) = self.pulled.iter_mut().find(|it| it.by == chunk.to) else {
+        let Some(pulled) = self.snapshots.pulled.iter_mut().find(|it| it.by == chunk.to) else {
             return;
         };
         let awaited = core::mem::take(&mut pulled.reading) && chunk.offset == pulled.offset;
@@ -231,10 +258,12 @@ impl Raft {
             self.outbox.send(chunk.to, reply);
         }
     }
+}
 
+impl Snapshots {
     /// Handles a failed chunk read. The snapshot may have been deleted, so the transfer restarts
     /// with another one.
-    pub(crate) fn pull_failed(&mut self, by: NodeId) {
+    pub(crate) fn pull_failed(&mut self, by: NodeId, config: &Config) {
         let Some(at) = self.pulled.iter().position(|it| it.by == by) else {
             return;
         };
@@ -244,59 +273,24 @@ impl Raft {
             return;
         }
         pulled.offset = 0;
-        let read = pulled.next_chunk(&self.config);
-        self.snapshot_actions.push_back(read);
+        let read = pulled.next_chunk(config);
+        self.actions.push_back(read);
     }
 
     /// Drops abandoned pulls; all pulls if this node leads.
-    pub(crate) fn expire_pulls(&mut self) {
+    pub(crate) fn expire_pulls(&mut self, now: Instant, config: &Config, leads: bool) {
         if self.pulled.is_empty() {
             return;
         }
-        let (now, leads) = (self.now, self.is_leader());
-        let timeout = self.config.election_timeout_max * 4;
+        let timeout = config.election_timeout_max * 4;
         let idle = |it: &mut Pulled| leads || now.since(it.since) >= timeout;
         for pulled in self.pulled.extract_if(.., idle) {
             if let Some(snapshot) = pulled.snapshot {
                 let to = pulled.by;
                 let release = SnapshotAction::Release { to, snapshot };
-                self.snapshot_actions.push_back(release);
+                self.actions.push_back(release);
             }
         }
-    }
-
-    /// Handles a chunk from the source.
-    pub(crate) fn on_snapshot_chunk(&mut self, from: NodeId, chunk: SnapshotPiece) {
-        let Some(pulling) = self.pulling.filter(|it| it.source == from) else {
-            return;
-        };
-        // A new leader makes its own offer, if one is needed.
-        if self.leader() != Some(pulling.leader) || chunk.base.index < pulling.floor {
-            return;
-        }
-        if chunk.base.term > self.hard_state.term {
-            self.misbehaved(from, Misbehaviour::EntriesOutOfOrder);
-            return;
-        }
-        let (leader, session) = (pulling.leader, pulling.session);
-        // Round 0 never extends a lease: this is not a reply to a round.
-        let round = Round(0);
-        if self.is_needless(&chunk.base) {
-            self.acknowledge_base(leader, session, round, chunk.snapshot, &chunk.base);
-            return;
-        }
-        if crc32c::crc32c(&chunk.data) != chunk.crc {
-            self.misbehaved(from, Misbehaviour::ChunkChecksum);
-            return;
-        }
-        let chunk = Chunk {
-            base: chunk.base,
-            snapshot: chunk.snapshot,
-            offset: chunk.offset,
-            done: chunk.done,
-            data: chunk.data,
-        };
-        self.take_chunk(leader, session, round, chunk);
     }
 }
 

@@ -17,6 +17,7 @@ use stdx::{GroupId, Instant, NodeId, Term};
 use crate::config::Config;
 use crate::quiesce::LivenessEvent;
 use crate::raft::Raft;
+use crate::role::Role;
 use crate::rounds::next_heartbeat;
 use crate::wire::DecodeError;
 
@@ -48,9 +49,9 @@ impl NodeHeartbeat {
         &self.0
     }
 
-    fn new(life: u64, groups: &BTreeMap<GroupId, Term>) -> Self {
+    fn new(incarnation: u64, groups: &BTreeMap<GroupId, Term>) -> Self {
         let mut bytes = BytesMut::new();
-        bytes.put_u64_le(life);
+        bytes.put_u64_le(incarnation);
         for (group, term) in groups {
             bytes.put_u64_le(group.get());
             bytes.put_u64_le(term.get());
@@ -58,7 +59,7 @@ impl NodeHeartbeat {
         Self(bytes.freeze())
     }
 
-    fn life(&self) -> &[u8] {
+    fn incarnation(&self) -> &[u8] {
         &self.0[..WORD_BYTES]
     }
 
@@ -77,7 +78,7 @@ impl NodeHeartbeat {
 /// [`Raft::on_liveness_event`].
 #[derive(Clone, Debug)]
 pub struct NodeHeartbeats {
-    life: u64,
+    incarnation: u64,
     interval: Duration,
     silence_max: Duration,
     due: Instant,
@@ -86,30 +87,32 @@ pub struct NodeHeartbeats {
     /// The cached heartbeat that lists them; `None` after a change.
     own: Option<NodeHeartbeat>,
     /// The last heartbeat of every live node.
-    heard: BTreeMap<NodeId, (Instant, NodeHeartbeat)>,
+    peers: BTreeMap<NodeId, (Instant, NodeHeartbeat)>,
     events: VecDeque<(GroupId, LivenessEvent)>,
 }
 
 impl NodeHeartbeats {
-    /// `life` is an incarnation number, which must differ on every start.
+    /// `incarnation` is an incarnation number, which must differ on every start.
     #[must_use]
-    pub const fn new(config: &Config, now: Instant, life: u64) -> Self {
+    pub const fn new(config: &Config, now: Instant, incarnation: u64) -> Self {
         Self {
-            life,
+            incarnation,
             interval: config.heartbeat_interval,
             silence_max: config.election_timeout_min,
             due: now,
             quiesced: BTreeMap::new(),
             own: None,
-            heard: BTreeMap::new(),
+            peers: BTreeMap::new(),
             events: VecDeque::new(),
         }
     }
 
     /// Quiesces a group if possible, and records its state.
     pub fn look_at(&mut self, group: GroupId, raft: &mut Raft) {
-        raft.quiesce(|node| self.heard.contains_key(&node));
-        if !(raft.is_leader() && raft.is_quiesced()) {
+        if let Role::Leader(leader) = &mut raft.role {
+            leader.quiesce(&mut raft.node, |node| self.peers.contains_key(&node));
+        }
+        if !(raft.role.is_leader() && raft.is_quiesced()) {
             self.forget(group);
         } else if self.quiesced.insert(group, raft.term()) != Some(raft.term()) {
             self.own = None;
@@ -125,10 +128,10 @@ impl NodeHeartbeats {
 
     /// The heartbeat of another node arrived.
     pub fn on_heartbeat(&mut self, now: Instant, from: NodeId, heartbeat: &NodeHeartbeat) {
-        let before = self.heard.insert(from, (now, heartbeat.clone()));
+        let before = self.peers.insert(from, (now, heartbeat.clone()));
         let before = before.as_ref().map(|(_, heartbeat)| heartbeat);
         if before != Some(heartbeat) {
-            self.tell(from, now, before, Some(heartbeat));
+            self.report_changes(from, now, before, Some(heartbeat));
         }
     }
 
@@ -140,11 +143,11 @@ impl NodeHeartbeats {
         self.due = next_heartbeat(now, self.interval);
         // Look ahead to the next check, by which some followers should have campaigned. Otherwise
         // they would all campaign at once, and split the vote.
-        let silent = self.heard.extract_if(.., |_, (at, _)| self.due.since(*at) > self.silence_max);
-        for (node, (heard, heartbeat)) in silent.collect::<Vec<_>>() {
-            self.tell(node, heard, Some(&heartbeat), None);
+        let silent = self.peers.extract_if(.., |_, (at, _)| self.due.since(*at) > self.silence_max);
+        for (node, (last_contact, heartbeat)) in silent.collect::<Vec<_>>() {
+            self.report_changes(node, last_contact, Some(&heartbeat), None);
         }
-        let new = || NodeHeartbeat::new(self.life, &self.quiesced);
+        let new = || NodeHeartbeat::new(self.incarnation, &self.quiesced);
         Some(self.own.get_or_insert_with(new).clone())
     }
 
@@ -160,14 +163,14 @@ impl NodeHeartbeats {
     }
 
     /// Derives liveness events from two successive heartbeats of a node; `None` is silence.
-    fn tell(
+    fn report_changes(
         &mut self,
         node: NodeId,
-        heard: Instant,
+        last_contact: Instant,
         old: Option<&NodeHeartbeat>,
         new: Option<&NodeHeartbeat>,
     ) {
-        if old.map(NodeHeartbeat::life) != new.map(NodeHeartbeat::life) {
+        if old.map(NodeHeartbeat::incarnation) != new.map(NodeHeartbeat::incarnation) {
             for group in self.quiesced.keys() {
                 self.events.push_back((*group, LivenessEvent::Changed(node)));
             }
@@ -176,7 +179,7 @@ impl NodeHeartbeats {
             [old, new].map(|heartbeat| heartbeat.map(NodeHeartbeat::groups).unwrap_or_default());
         let leader = node;
         for &(group, _) in old.difference(&new) {
-            let event = LivenessEvent::Lapsed { leader, heard };
+            let event = LivenessEvent::Lapsed { leader, heard: last_contact };
             self.events.push_back((group, event));
         }
         for &(group, term) in new.difference(&old) {

@@ -17,15 +17,16 @@
 
 use core::time::Duration;
 
-use stdx::{Instant, NodeId, Term};
+use stdx::{Instant, LogIndex, NodeId, Term};
 
 use crate::config::Config;
 use crate::election::Candidate;
 use crate::limits::LEASE_MAX;
+use crate::log::Memberships;
 use crate::message::{LeaseClaim, LeaseGrant, TransferTicket};
+use crate::node::Node;
 use crate::planted::planted;
 use crate::policy::{LeaseClock, LeasePolicy};
-use crate::raft::{Raft, Role};
 
 /// The latest lease expiry that was reported to this node.
 #[derive(Clone, Copy, Debug)]
@@ -60,26 +61,33 @@ impl OldLeases {
     }
 }
 
-impl Raft {
-    /// The policies that this node's possible leaders may use: the one in effect at the commit
-    /// index, and all later ones.
-    fn policies(&self) -> impl Iterator<Item = LeasePolicy> {
-        let (commit, last) = (self.commit, self.log.last_index());
-        let before = self.memberships.at(commit).lease;
-        let after = self.memberships.between(commit, last);
+/// The policies that a node's possible leaders may use: the one in effect at the commit index, and
+/// all later ones.
+pub(crate) struct Policies<'a> {
+    memberships: &'a Memberships,
+    commit: LogIndex,
+    last: LogIndex,
+    config: &'a Config,
+    id: NodeId,
+}
+
+impl Policies<'_> {
+    fn iter(&self) -> impl Iterator<Item = LeasePolicy> {
+        let before = self.memberships.at(self.commit).lease;
+        let after = self.memberships.between(self.commit, self.last);
         core::iter::once(before).chain(after.map(|(_, membership)| membership.lease))
     }
 
     /// The policy by which a leader may serve reads: safe whichever of these policies a successor
     /// knows.
-    pub(crate) fn settled_policy(&self) -> LeasePolicy {
+    pub(crate) fn settled(&self) -> LeasePolicy {
         let newest = self.memberships.current().lease;
-        self.policies().fold(newest, LeasePolicy::both)
+        self.iter().fold(newest, LeasePolicy::both)
     }
 
     /// The longest lease that any member may hold under any of these policies.
     pub(crate) fn longest_lease(&self) -> Duration {
-        let longest = self.policies().map(LeasePolicy::longest).max();
+        let longest = self.iter().map(LeasePolicy::longest).max();
         self.own_length(longest.unwrap_or_default())
     }
 
@@ -91,6 +99,46 @@ impl Raft {
         length
     }
 
+    /// The expiry of the inherited reads that a leader claimed in its vote requests.
+    pub(crate) fn inherited_until(&self, began: Instant, claim: LeaseClaim) -> Instant {
+        let LeasePolicy::Log(lease, _) = self.settled() else {
+            return Instant::EPOCH;
+        };
+        if claim.inherit.is_zero() {
+            return Instant::EPOCH;
+        }
+        began.after(lease.shortened(claim.inherit))
+    }
+
+    fn leases_in_log(&self) -> bool {
+        self.iter().all(|policy| matches!(policy, LeasePolicy::Log(..)))
+    }
+}
+
+impl Candidate {
+    /// The time from which a newly elected leader may commit; now or earlier if it need not wait.
+    pub(crate) fn old_leases_end(&self, node: &Node) -> Instant {
+        let longest = node.policies().longest_lease();
+        let own = node.now.after(node.old_lease(longest, self.ticket));
+        let reported = self.old_lease_until.max(own);
+        if self.void() { reported } else { reported.max(node.log_lease_end()) }
+    }
+
+    /// Records the remaining time of old leases that a voter reported to this candidate.
+    pub(crate) fn note_old_lease(&mut self, node: &Node, from: NodeId, remaining: Duration) {
+        let until = node.now.after(remaining.min(LEASE_MAX));
+        if !remaining.is_zero() && !self.votes.iter().any(|&(id, _)| id == from) {
+            self.old_lease_until = self.old_lease_until.max(until);
+        }
+    }
+}
+
+impl Node {
+    pub(crate) const fn policies(&self) -> Policies<'_> {
+        let (config, memberships, last) = (&self.config, &self.memberships, self.log.last_index());
+        Policies { memberships, commit: self.commit, last, config, id: self.id }
+    }
+
     /// Records a leader's lease grant.
     pub(crate) fn note_grant(&mut self, term: Term, grant: LeaseGrant) {
         if planted!(self.config, OldLeaseOneDeep) && term > self.old.term {
@@ -98,7 +146,7 @@ impl Raft {
             self.old.term = term;
         }
         if !grant.duration.is_zero() {
-            let until = self.now.after(self.own_length(grant.duration).min(LEASE_MAX));
+            let until = self.now.after(self.policies().own_length(grant.duration).min(LEASE_MAX));
             self.old.note(until, term);
         }
     }
@@ -121,16 +169,17 @@ impl Raft {
 
     /// The remaining time of old leases, as far as this node knows.
     fn old_lease(&self, longest: Duration, ticket: Option<TransferTicket>) -> Duration {
-        let longest = self.own_length(longest).max(self.longest_lease());
+        let policies = self.policies();
+        let longest = policies.own_length(longest).max(policies.longest_lease());
         let void = ticket.is_some_and(|ticket| {
             // Any lease that this node has recorded or forgotten belongs to the leader that
             // released its lease, or to an earlier one, whose lease that leader waited out.
             ticket.void
                 && ticket.term >= self.old.term
-                && self.permits(ticket)
+                && self.promise.permits(ticket)
                 // A restart also forgets which tickets were revoked. With log leases that is
                 // harmless: a revoked ticket names a log end that can no longer win an election.
-                && (!self.old.may_have_forgotten(self.now, longest) || self.leases_in_log())
+                && (!self.old.may_have_forgotten(self.now, longest) || policies.leases_in_log())
         });
         if void {
             return Duration::ZERO;
@@ -138,14 +187,10 @@ impl Raft {
         self.old.remaining(self.now, longest)
     }
 
-    fn leases_in_log(&self) -> bool {
-        self.policies().all(|policy| matches!(policy, LeasePolicy::Log(..)))
-    }
-
     /// A candidate's lease claim. Call it when the campaign begins.
     pub(crate) fn lease_claim(&self, void: bool) -> LeaseClaim {
-        let longest = self.longest_lease();
-        let LeasePolicy::Log(lease, _) = self.settled_policy() else {
+        let longest = self.policies().longest_lease();
+        let LeasePolicy::Log(lease, _) = self.policies().settled() else {
             return LeaseClaim { longest, inherit: Duration::ZERO };
         };
         // This node's longest possible wait; no later leader waits longer.
@@ -160,9 +205,9 @@ impl Raft {
     fn log_lease_end(&self) -> Instant {
         let mut longest = Duration::ZERO;
         let mut bounded = true;
-        for policy in self.policies() {
+        for policy in self.policies().iter() {
             if let LeasePolicy::Log(lease, clock) = policy {
-                longest = longest.max(self.own_length(lease.duration));
+                longest = longest.max(self.policies().own_length(lease.duration));
                 bounded &= clock == LeaseClock::Interval;
             } else if !matches!(policy, LeasePolicy::Promised | LeasePolicy::Off) {
                 bounded = false;
@@ -181,28 +226,9 @@ impl Raft {
             .map_or(by_drift, |by_interval| by_drift.min(by_interval))
     }
 
-    /// The time from which a newly elected leader may commit; now or earlier if it need not wait.
-    pub(crate) fn old_leases_end(&self, candidate: &Candidate) -> Instant {
-        let longest = self.longest_lease();
-        let own = self.now.after(self.old_lease(longest, candidate.ticket));
-        let told = candidate.old_lease_until.max(own);
-        if candidate.void() { told } else { told.max(self.log_lease_end()) }
-    }
-
-    /// Records the remaining time of old leases that a voter reported to this candidate.
-    pub(crate) fn hear_old_lease(&mut self, from: NodeId, remaining: Duration) {
-        let until = self.now.after(remaining.min(LEASE_MAX));
-        if let Role::Candidate(candidate) = &mut self.role
-            && !remaining.is_zero()
-            && !candidate.votes.iter().any(|&(id, _)| id == from)
-        {
-            candidate.old_lease_until = candidate.old_lease_until.max(until);
-        }
-    }
-
     /// Discards all earlier clock readings, and assumes that any lease of another node starts now.
     pub(crate) fn forget_old_times(&mut self) {
-        let longest = self.longest_lease();
+        let longest = self.policies().longest_lease();
         let until = self.now.after(longest);
         self.old.until = self.old.until.max(until);
         if self.old.started.is_some() {

@@ -95,7 +95,7 @@ mod tests {
         members.with_zone_change(&ZoneChange::Prefer(order.into())).unwrap()
     }
 
-    fn follower(id: u64, heard: Instant) -> PeerProgress {
+    fn follower(id: u64, last_contact: Instant) -> PeerProgress {
         PeerProgress {
             id: n(id),
             voter: true,
@@ -104,7 +104,7 @@ mod tests {
             next: LogIndex::new(6),
             state: ProgressState::Replicate,
             lag: 0,
-            last_heard: heard,
+            last_heard: last_contact,
             unfit: false,
         }
     }
@@ -114,11 +114,11 @@ mod tests {
         preference: &mut Preference,
         own: u64,
         (from, to): (u64, u64),
-        heard: &[u64],
+        live: &[u64],
     ) -> Option<(u64, NodeId)> {
         (from..=to).find_map(|second| {
             let now = at(second);
-            let followers: Vec<_> = heard.iter().map(|id| follower(*id, now)).collect();
+            let followers: Vec<_> = live.iter().map(|id| follower(*id, now)).collect();
             let next = preference.look(now, n(own), &members(), &followers, SILENCE, STABLE);
             Some((second, next?))
         })

@@ -75,11 +75,11 @@ pub(crate) struct Peer {
     pub(crate) acked_round: Round,
     /// The expiry of its promise not to vote, as the leader counts it.
     pub(crate) lease_end: Instant,
-    pub(crate) last_heard: Instant,
+    pub(crate) last_contact: Instant,
     /// It reports that its disk is unfit for a leader.
     pub(crate) unfit: bool,
     /// The last commit index sent to it.
-    pub(crate) commit_told: LogIndex,
+    pub(crate) commit_sent: LogIndex,
     /// The index that its pending reads wait for.
     pub(crate) awaited: LogIndex,
     /// When entries were last sent, and in which round, to detect their loss.
@@ -161,9 +161,9 @@ impl Peer {
             flow: Flow::Probe { waiting: false },
             acked_round: Round::default(),
             lease_end: Instant::EPOCH,
-            last_heard: now,
+            last_contact: now,
             unfit: false,
-            commit_told: LogIndex::ZERO,
+            commit_sent: LogIndex::ZERO,
             awaited: LogIndex::ZERO,
             sent_at: now,
             sent_round: Round::default(),
@@ -206,6 +206,6 @@ impl Peer {
     pub(crate) fn check_invariants(&self, last: LogIndex) {
         assert!(self.matched < self.next, "what is sent next isn't matched yet");
         assert!(self.next <= last.next(), "nothing beyond the log is sent");
-        assert!(self.commit_told <= last, "nothing beyond the log is committed");
+        assert!(self.commit_sent <= last, "nothing beyond the log is committed");
     }
 }

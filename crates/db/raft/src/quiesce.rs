@@ -21,8 +21,11 @@ use stdx::{Instant, NodeId, Term};
 use crate::event::Event;
 use crate::limits::QUIESCE_ELECTION_TIMEOUTS;
 use crate::message::Round;
+use crate::node::Node;
 use crate::progress::Peer;
-use crate::raft::{Raft, Role};
+use crate::raft::Raft;
+use crate::replication::Leader;
+use crate::role::Role;
 
 /// A liveness event about another node, for one group: see [`crate::NodeHeartbeats`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -67,56 +70,38 @@ impl Raft {
     /// Whether this member is quiesced: it is a quiesced leader, or follows one.
     #[must_use]
     pub fn is_quiesced(&self) -> bool {
-        match &self.role {
-            Role::Leader(leader) => leader.idleness.company.is_some(),
-            Role::Follower(follower) => self.vouched.is_some_and(|(term, leader)| {
-                term == self.hard_state.term && follower.leader == Some(leader)
-            }),
-            Role::PreCandidate(_) | Role::Candidate(_) => false,
-        }
+        self.role.is_quiesced(&self.node)
     }
 
     /// Reports activity that the core cannot see, such as a lease read. The leader wakes or stays
     /// awake.
     pub fn stir(&mut self, now: Instant) {
-        self.now = self.now.max(now);
-        let Role::Leader(leader) = &mut self.role else {
-            return;
-        };
-        leader.idleness.stirred = self.now;
-        leader.idleness.changed = leader.rounds.current();
-        let Some(company) = leader.idleness.company.take() else {
-            return;
-        };
-        for peer in &mut leader.peers {
-            if company.contains(&peer.id) {
-                peer.last_heard = self.now;
-            }
+        self.node.advance_clock(now);
+        if let Role::Leader(leader) = &mut self.role {
+            leader.stir(&mut self.node);
         }
-        leader.heartbeat_at = self.now;
-        self.refresh_lease();
     }
 
     /// Handles a liveness event about another node.
     pub fn on_liveness_event(&mut self, now: Instant, event: LivenessEvent) {
-        self.now = self.now.max(now);
+        self.node.advance_clock(now);
         match event {
             LivenessEvent::Vouched { leader, term } => {
-                self.vouched = self.vouched.max(Some((term, leader)));
+                self.node.vouched = self.node.vouched.max(Some((term, leader)));
                 // If this node also leads, one of the two must learn that it is deposed.
                 self.stir(now);
             }
             LivenessEvent::Lapsed { leader, heard } => {
                 let was_quiesced = self.is_quiesced();
-                let lapsed = self.vouched.take_if(|(_, vouched)| *vouched == leader);
+                let lapsed = self.node.vouched.take_if(|(_, vouched)| *vouched == leader);
                 if was_quiesced && lapsed.is_some() {
-                    let wait = self.election_deadline().since(self.now);
+                    let wait = self.node.election_deadline().since(self.node.now);
                     if let Role::Follower(follower) = &mut self.role {
                         follower.deadline = follower.deadline.max(heard.after(wait));
                     }
                 }
             }
-            LivenessEvent::Changed(node) if self.memberships.current().contains(node) => {
+            LivenessEvent::Changed(node) if self.node.memberships.current().contains(node) => {
                 if let Role::Leader(leader) = &mut self.role
                     && let Some(company) = &mut leader.idleness.company
                 {
@@ -127,44 +112,71 @@ impl Raft {
             LivenessEvent::Changed(_) => {}
         }
     }
+}
 
-    /// Quiesces a leader that has been idle for long, if all live followers have caught up.
-    pub(crate) fn quiesce(&mut self, is_there: impl Fn(NodeId) -> bool) {
-        let idle = self.config.election_timeout_max * QUIESCE_ELECTION_TIMEOUTS;
-        let last = self.log.last_index();
-        let Role::Leader(leader) = &mut self.role else {
+impl Role {
+    pub(crate) fn is_quiesced(&self, node: &Node) -> bool {
+        match self {
+            Self::Leader(leader) => leader.idleness.company.is_some(),
+            Self::Follower(follower) => node.vouched.is_some_and(|(term, leader)| {
+                term == node.hard_state.term && follower.leader == Some(leader)
+            }),
+            Self::PreCandidate(_) | Self::Candidate(_) => false,
+        }
+    }
+}
+
+impl Leader {
+    /// Records activity, which ends quiescence.
+    pub(crate) fn stir(&mut self, node: &mut Node) {
+        self.idleness.stirred = node.now;
+        self.idleness.changed = self.rounds.current();
+        let Some(company) = self.idleness.company.take() else {
             return;
         };
-        let is_done = self.now.since(leader.idleness.stirred) >= idle
-            && leader.idleness.company.is_none()
-            && self.applied == last
-            && self.persister.waiting_since().is_none()
-            && !self.disk.unfit
-            && leader.transfer_target().is_none();
+        for peer in &mut self.peers {
+            if company.contains(&peer.id) {
+                peer.last_contact = node.now;
+            }
+        }
+        self.heartbeat_at = node.now;
+        self.refresh_lease(node);
+    }
+
+    /// Quiesces a leader that has been idle for long, if all live followers have caught up.
+    pub(crate) fn quiesce(&mut self, node: &mut Node, is_there: impl Fn(NodeId) -> bool) {
+        let idle = node.config.election_timeout_max * QUIESCE_ELECTION_TIMEOUTS;
+        let last = node.log.last_index();
+        let is_done = node.now.since(self.idleness.stirred) >= idle
+            && self.idleness.company.is_none()
+            && node.applied == last
+            && node.persister.waiting_since().is_none()
+            && !node.disk.unfit
+            && self.transfer_target().is_none();
         if !is_done {
             return;
         }
         let knows_all = |peer: &Peer| {
             peer.matched == last
-                && peer.acked_round > leader.idleness.changed
-                && self.now.since(peer.last_heard) < self.config.election_timeout_min
+                && peer.acked_round > self.idleness.changed
+                && node.now.since(peer.last_contact) < node.config.election_timeout_min
         };
-        let company = || leader.peers.iter().filter(|peer| is_there(peer.id));
-        let is_quorum = leader.quorum(&self.config, 1, |peer| is_there(peer.id).into()) == 1;
+        let company = || self.peers.iter().filter(|peer| is_there(peer.id));
+        let is_quorum = self.quorum(&node.config, 1, |peer| is_there(peer.id).into()) == 1;
         // A voter in a more preferred zone is about to take over, so the leader stays awake.
-        let zones = &self.memberships.current().zones;
+        let zones = &node.memberships.current().zones;
         let is_content =
-            |peer: &Peer| peer.seat.votes() && zones.rank(peer.id) >= zones.rank(self.id);
+            |peer: &Peer| peer.seat.votes() && zones.rank(peer.id) >= zones.rank(node.id);
         if !is_quorum || !company().all(|peer| is_content(peer) && knows_all(peer)) {
             return;
         }
-        leader.idleness.company = Some(company().map(|peer| peer.id).collect());
-        let held = leader.lease_until > Instant::EPOCH;
-        leader.void_lease();
+        self.idleness.company = Some(company().map(|peer| peer.id).collect());
+        let held = self.lease_until > Instant::EPOCH;
+        self.void_lease();
         // A late reply must not revive a lease that nothing would renew.
-        leader.lease_from = Round(leader.rounds.current().0 + 1);
+        self.lease_from = Round(self.rounds.current().0 + 1);
         if held {
-            self.emit(Event::LeaseChanged { until: None });
+            node.emit(Event::LeaseChanged { until: None });
         }
     }
 }

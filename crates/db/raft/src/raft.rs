@@ -1,7 +1,8 @@
 //! One member of one group: its state, inputs and outputs.
 //!
-//! This file only dispatches. Each concern is an `impl Raft` block in its own file. Methods appear
-//! in the order of the loop in the crate documentation.
+//! [`Raft`] has only the public methods, which delegate to its [`Role`] and its [`Node`]. Those of
+//! one concern are in that concern's file. The rest are here, in the order of the loop in the crate
+//! documentation.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,16 +12,16 @@ use stdx::{Instant, LogIndex, NodeId, Prng, Term};
 
 use crate::config::{Config, Valid};
 use crate::disk::DiskHealth;
-use crate::election::{Candidate, Follower, PreCandidate};
+use crate::election::Follower;
 use crate::entry::{Entry, HardState, LogBase, Payload, Restored};
 use crate::error::ProposeError;
-use crate::event::{Event, Misbehaviour, RoleKind, RoleReason};
+use crate::event::{Event, RoleKind};
 use crate::fetch::{Fetch, Fetches};
 use crate::lease::Promise;
 use crate::log::{Log, Memberships};
 use crate::membership::Membership;
 use crate::message::{Envelope, Message};
-use crate::nearest::{Pulled, Pulling};
+use crate::node::Node;
 use crate::old_lease::OldLeases;
 use crate::persist::{Durable, Outbox, Persist, Persister};
 use crate::planted::planted;
@@ -28,8 +29,8 @@ use crate::policy::LeasePolicy;
 use crate::progress::PeerProgress;
 use crate::read::Readers;
 use crate::read_lease::ReadLeases;
-use crate::replication::Leader;
-use crate::snapshot::{Receiving, SnapshotAction};
+use crate::role::Role;
+use crate::snapshot::{SnapshotAction, Snapshots};
 use crate::true_time::TrueClock;
 
 /// A proposal's position in the log, provided that its term lasts.
@@ -45,53 +46,8 @@ pub struct Proposed {
 /// One member of one Raft group: see the [crate's documentation](crate).
 #[derive(Clone, Debug)]
 pub struct Raft {
-    pub(crate) config: Config,
-    pub(crate) id: NodeId,
-    pub(crate) prng: Prng,
-    /// The latest time of any input. It never decreases.
-    pub(crate) now: Instant,
-    pub(crate) hard_state: HardState,
-    pub(crate) log: Log,
-    /// The last term and index of a log that this node discarded.
-    pub(crate) given_up: (Term, LogIndex),
-    pub(crate) memberships: Memberships,
-    /// Invariant: `applied <= handed <= commit <= log.last_index()`.
-    pub(crate) commit: LogIndex,
-    /// The last entry returned to the driver for applying.
-    pub(crate) handed: LogIndex,
-    pub(crate) applied: LogIndex,
     pub(crate) role: Role,
-    pub(crate) promise: Promise,
-    pub(crate) old: OldLeases,
-    /// When the log last grew, by this node's clock, and an upper bound in true time, if known.
-    /// Every entry in the log was appended by its leader before then.
-    pub(crate) appended_at: Instant,
-    pub(crate) appended_by: Option<u64>,
-    pub(crate) true_clock: TrueClock,
-    pub(crate) persister: Persister,
-    pub(crate) outbox: Outbox,
-    pub(crate) readers: Readers,
-    pub(crate) read_leases: ReadLeases,
-    pub(crate) fetches: Fetches,
-    pub(crate) snapshot_actions: VecDeque<SnapshotAction>,
-    pub(crate) receiving: Option<Receiving>,
-    /// The snapshot that this node pulls from a member other than the leader.
-    pub(crate) pulling: Option<Pulling>,
-    /// The snapshots that other members pull from this node.
-    pub(crate) pulled: Vec<Pulled>,
-    pub(crate) events: VecDeque<Event>,
-    pub(crate) disk: DiskHealth,
-    /// The newest leader whose node reports it as quiesced.
-    pub(crate) vouched: Option<(Term, NodeId)>,
-}
-
-/// A node's role, with the state specific to that role.
-#[derive(Clone, Debug)]
-pub(crate) enum Role {
-    Follower(Follower),
-    PreCandidate(PreCandidate),
-    Candidate(Candidate),
-    Leader(Box<Leader>),
+    pub(crate) node: Node,
 }
 
 impl Raft {
@@ -125,7 +81,7 @@ impl Raft {
             hard_state.vote = None;
         }
         let readers = Readers::new(&mut prng);
-        let mut raft = Self {
+        let mut node = Node {
             id,
             now,
             hard_state,
@@ -135,7 +91,6 @@ impl Raft {
             commit: restored.committed,
             handed: restored.applied,
             applied: restored.applied,
-            role: Role::Follower(Follower::new(now)),
             promise,
             old,
             appended_at: if fresh { Instant::EPOCH } else { now },
@@ -146,25 +101,21 @@ impl Raft {
             readers,
             read_leases: ReadLeases::default(),
             fetches: Fetches::default(),
-            snapshot_actions: VecDeque::new(),
-            receiving: None,
-            pulling: None,
-            pulled: Vec::new(),
+            snapshots: Snapshots::default(),
             events: VecDeque::new(),
             disk: DiskHealth::default(),
             vouched: None,
             prng,
             config,
         };
-        if raft.log.last_term() > raft.hard_state.term {
+        if node.log.last_term() > node.hard_state.term {
             // The node crashed after installing a snapshot, before persisting its term. It cast no
             // vote in that term, because votes are persisted before they are sent.
-            raft.hard_state = HardState { term: raft.log.last_term(), vote: None };
-            raft.persister.hard_state_changed();
+            node.hard_state = HardState { term: node.log.last_term(), vote: None };
+            node.persister.hard_state_changed();
         }
-        let deadline = raft.first_election_deadline(fresh);
-        raft.role = Role::Follower(Follower::new(deadline));
-        raft
+        let deadline = node.first_election_deadline(fresh);
+        Self { role: Role::Follower(Follower::new(deadline)), node }
     }
 
     /// Records the end of the log that this node discarded when it last left the group.
@@ -173,58 +124,64 @@ impl Raft {
     /// empty logs could elect a candidate that missed their removal and return, and lacks committed
     /// entries.
     pub fn remember_end(&mut self, last_term: Term, last_index: LogIndex) {
-        self.given_up = self.given_up.max((last_term, last_index));
+        self.node.given_up = self.node.given_up.max((last_term, last_index));
     }
 
     /// The arguments for [`Self::remember_end`] if this node leaves now and rejoins.
     #[must_use]
     pub fn end_to_remember(&self) -> (Term, LogIndex) {
-        let end = (self.log.last_term(), self.log.last_index());
-        end.max(self.given_up)
+        let end = (self.node.log.last_term(), self.node.log.last_index());
+        end.max(self.node.given_up)
     }
 
     /// Handles a message from another member.
     pub fn on_message(&mut self, now: Instant, from: NodeId, message: Message) {
-        self.advance_clock(now);
+        self.node.advance_clock(now);
         if !matches!(message, Message::AppendEntriesReply(_)) {
             self.stir(now);
         }
-        if from == self.id || !self.check_term(from, &message) {
+        let Self { role, node } = self;
+        if from == node.id || !role.check_term(node, from, &message) {
             return;
         }
         match message {
-            Message::RequestPreVote(message) => self.on_request_pre_vote(from, message),
-            Message::RequestPreVoteReply(message) => self.on_request_pre_vote_reply(from, message),
-            Message::RequestVote(message) => self.on_request_vote(from, message),
-            Message::RequestVoteReply(message) => self.on_request_vote_reply(from, message),
-            Message::AppendEntries(message) => self.on_append_entries(from, &message),
-            Message::AppendEntriesReply(message) => self.on_append_entries_reply(from, message),
-            Message::InstallSnapshot(message) => self.on_install_snapshot(from, message),
-            Message::InstallSnapshotReply(message) => {
-                self.on_install_snapshot_reply(from, message);
+            Message::RequestPreVote(message) => role.on_request_pre_vote(node, from, message),
+            Message::RequestPreVoteReply(message) => {
+                role.on_request_pre_vote_reply(node, from, message);
             }
-            Message::SnapshotOffer(message) => self.on_snapshot_offer(from, message),
-            Message::PullSnapshot(message) => self.on_pull_snapshot(from, message),
-            Message::SnapshotPiece(message) => self.on_snapshot_chunk(from, message),
-            Message::TimeoutNow(message) => self.on_timeout_now(from, message),
-            Message::ReadIndex(message) => self.on_read_index(from, message),
-            Message::ReadIndexReply(message) => self.on_read_index_reply(message),
+            Message::RequestVote(message) => role.on_request_vote(node, from, message),
+            Message::RequestVoteReply(message) => role.on_request_vote_reply(node, from, message),
+            Message::AppendEntries(message) => role.on_append_entries(node, from, &message),
+            Message::AppendEntriesReply(message) => {
+                role.on_append_entries_reply(node, from, message);
+            }
+            Message::InstallSnapshot(message) => role.on_install_snapshot(node, from, message),
+            Message::InstallSnapshotReply(message) => {
+                role.on_install_snapshot_reply(node, from, message);
+            }
+            Message::SnapshotOffer(message) => role.on_snapshot_offer(node, from, message),
+            Message::PullSnapshot(message) => role.on_pull_snapshot(node, from, message),
+            Message::SnapshotPiece(message) => role.on_snapshot_chunk(node, from, message),
+            Message::TimeoutNow(message) => role.on_timeout_now(node, from, message),
+            Message::ReadIndex(message) => role.on_read_index(node, from, message),
+            Message::ReadIndexReply(message) => {
+                node.readers.on_reply(message, node.applied, &mut node.events);
+            }
         }
     }
 
     /// Fires the timers that are due; see [`Self::poll_timeout`]. Early calls do nothing.
     pub fn on_timeout(&mut self, now: Instant) {
-        self.advance_clock(now);
-        self.check_disk();
-        self.expire_forwarded_reads();
+        self.node.advance_clock(now);
+        self.role.check_disk(&mut self.node);
+        self.node.readers.expire_forwarded(self.node.now, &mut self.node.events);
         if self.is_quiesced() {
             return;
         }
-        match &self.role {
-            Role::Leader(_) => self.on_leader_timeout(),
-            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {
-                self.on_election_timeout();
-            }
+        if self.role.is_leader() {
+            self.role.on_leader_timeout(&mut self.node);
+        } else {
+            self.role.on_election_timeout(&mut self.node);
         }
     }
 
@@ -235,14 +192,14 @@ impl Raft {
     /// If completions are not in the order of the writes.
     #[expect(clippy::needless_pass_by_value, reason = "a completion is used up")]
     pub fn on_persisted(&mut self, now: Instant, durable: Durable) {
-        self.advance_clock(now);
-        let grew = self.persister.complete(&durable, &self.log);
-        self.outbox.release(&durable);
-        self.disk.stalled = false;
-        self.count_own_vote();
+        self.node.advance_clock(now);
+        let grew = self.node.persister.complete(&durable, &self.node.log);
+        self.node.outbox.release(&durable);
+        self.node.disk.stalled = false;
+        self.role.count_own_vote(&mut self.node);
         if grew {
-            self.trim_cache();
-            self.advance_commit();
+            self.node.trim_cache();
+            self.role.advance_commit(&mut self.node);
         }
     }
 
@@ -252,10 +209,10 @@ impl Raft {
     ///
     /// If that entry was never returned for applying.
     pub fn on_applied(&mut self, index: LogIndex) {
-        assert!(index <= self.handed, "only what was handed out can be applied");
-        if index > self.applied {
-            self.applied = index;
-            self.answer_applied_reads();
+        assert!(index <= self.node.handed, "only what was handed out can be applied");
+        if index > self.node.applied {
+            self.node.applied = index;
+            self.node.readers.on_applied(self.node.applied, &mut self.node.events);
         }
     }
 
@@ -273,58 +230,60 @@ impl Raft {
         if let Some(to) = leader.transfer_target() {
             return Err(ProposeError::Transferring { to });
         }
-        if leader.commit_from > self.now
-            && matches!(self.memberships.current().lease, LeasePolicy::WaitOut(_))
+        if leader.commit_from > self.node.now
+            && matches!(self.node.memberships.current().lease, LeasePolicy::WaitOut(_))
         {
             return Err(ProposeError::LeaseWait);
         }
-        if data.len() > self.config.entry_bytes_max {
-            let bytes_max = self.config.entry_bytes_max;
+        if data.len() > self.node.config.entry_bytes_max {
+            let bytes_max = self.node.config.entry_bytes_max;
             return Err(ProposeError::TooLarge { bytes: data.len(), bytes_max });
         }
         let waiting = leader.uncommitted_bytes;
-        if waiting > 0 && waiting + data.len() > self.config.uncommitted_bytes_max {
-            let bytes_max = self.config.uncommitted_bytes_max;
+        if waiting > 0 && waiting + data.len() > self.node.config.uncommitted_bytes_max {
+            let bytes_max = self.node.config.uncommitted_bytes_max;
             return Err(ProposeError::Overloaded { bytes: waiting, bytes_max });
         }
-        Ok(self.append_own(Payload::Data(data)))
+        Ok(leader.append_own(&mut self.node, Payload::Data(data)))
     }
 
     /// The next write to disk.
     pub fn poll_persist(&mut self) -> Option<Persist> {
-        self.persister.next_write(self.now, self.hard_state, &mut self.log)
+        self.node.persister.next_write(self.node.now, self.node.hard_state, &mut self.node.log)
     }
 
     /// The next message to send.
     pub fn poll_transmit(&mut self) -> Option<Envelope> {
-        if let Some(envelope) = self.outbox.pop() {
+        if let Some(envelope) = self.node.outbox.pop() {
             return Some(envelope);
         }
-        self.forward_reads();
-        self.replicate();
-        self.outbox.pop()
+        self.role.forward_reads(&mut self.node);
+        if let Role::Leader(leader) = &mut self.role {
+            leader.replicate(&mut self.node);
+        }
+        self.node.outbox.pop()
     }
 
     /// The next entries to read from disk.
     pub fn poll_fetch(&mut self) -> Option<Fetch> {
-        self.fetches.pop()
+        self.node.fetches.pop()
     }
 
     /// The next snapshot action.
     pub fn poll_snapshot(&mut self) -> Option<SnapshotAction> {
-        self.snapshot_actions.pop_front()
+        self.node.snapshots.actions.pop_front()
     }
 
     /// The next event.
     pub fn poll_event(&mut self) -> Option<Event> {
-        self.events.pop_front()
+        self.node.events.pop_front()
     }
 
     /// When to call [`Self::on_timeout`].
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
         if self.is_quiesced() {
-            return self.readers.forwarded_deadline();
+            return self.node.readers.forwarded_deadline();
         }
         let role = match &self.role {
             Role::Follower(follower) => follower.deadline,
@@ -332,94 +291,85 @@ impl Raft {
             Role::Candidate(candidate) => candidate.deadline,
             Role::Leader(leader) => leader.wake_at(),
         };
-        Some(self.readers.forwarded_deadline().map_or(role, |deadline| deadline.min(role)))
+        Some(self.node.readers.forwarded_deadline().map_or(role, |deadline| deadline.min(role)))
     }
 
     /// This node.
     #[must_use]
     pub const fn id(&self) -> NodeId {
-        self.id
+        self.node.id
     }
 
     /// The newest term seen.
     #[must_use]
     pub const fn term(&self) -> Term {
-        self.hard_state.term
+        self.node.hard_state.term
     }
 
     /// This node's vote in [`Self::term`].
     #[must_use]
     pub const fn vote(&self) -> Option<NodeId> {
-        self.hard_state.vote
+        self.node.hard_state.vote
     }
 
     /// This node's role.
     #[must_use]
     pub const fn role(&self) -> RoleKind {
-        match self.role {
-            Role::Follower(_) => RoleKind::Follower,
-            Role::PreCandidate(_) => RoleKind::PreCandidate,
-            Role::Candidate(_) => RoleKind::Candidate,
-            Role::Leader(_) => RoleKind::Leader,
-        }
+        self.role.kind()
     }
 
     /// The leader of this term, if known; possibly this node.
     #[must_use]
     pub const fn leader(&self) -> Option<NodeId> {
-        match &self.role {
-            Role::Follower(follower) => follower.leader,
-            Role::PreCandidate(_) | Role::Candidate(_) => None,
-            Role::Leader(_) => Some(self.id),
-        }
+        self.role.leader(&self.node)
     }
 
     /// The start of the log.
     #[must_use]
     pub const fn base(&self) -> &LogBase {
-        self.log.base()
+        self.node.log.base()
     }
 
     /// The end of the log, in memory.
     #[must_use]
     pub const fn last_index(&self) -> LogIndex {
-        self.log.last_index()
+        self.node.log.last_index()
     }
 
     /// The term of the entry at an index, if it is in the log or its base.
     #[must_use]
     pub fn term_at(&self, index: LogIndex) -> Option<Term> {
-        self.log.term_at(index)
+        self.node.log.term_at(index)
     }
 
     /// The entry at an index, if it is cached in memory.
     #[must_use]
     pub fn cached_entry(&self, index: LogIndex) -> Option<&Entry> {
-        self.log.cached(index)
+        self.node.log.cached(index)
     }
 
     /// The end of the log on disk.
     #[must_use]
     pub const fn durable(&self) -> LogIndex {
-        self.persister.durable()
+        self.node.persister.durable()
     }
 
     /// The commit index.
     #[must_use]
     pub const fn committed(&self) -> LogIndex {
-        self.commit
+        self.node.commit
     }
 
     /// The state machine's applied index.
     #[must_use]
     pub const fn applied(&self) -> LogIndex {
-        self.applied
+        self.node.applied
     }
 
     /// The members in effect.
     #[must_use]
     pub fn membership(&self) -> &Arc<Membership> {
-        self.memberships.current()
+        self.node.memberships.current()
     }
 
     /// The followers' progress; empty unless this node leads.
@@ -428,7 +378,7 @@ impl Raft {
         let Role::Leader(leader) = &self.role else {
             return Vec::new();
         };
-        let last = self.log.last_index();
+        let last = self.node.log.last_index();
         let view = |peer: &crate::progress::Peer| PeerProgress {
             id: peer.id,
             voter: peer.seat.votes(),
@@ -437,7 +387,7 @@ impl Raft {
             next: peer.next,
             state: peer.state(),
             lag: last.distance_from(peer.matched),
-            last_heard: peer.last_heard,
+            last_heard: peer.last_contact,
             unfit: peer.unfit,
         };
         leader.peers.iter().map(view).collect()
@@ -446,79 +396,6 @@ impl Raft {
     /// The configuration.
     #[must_use]
     pub const fn config(&self) -> &Config {
-        &self.config
-    }
-
-    pub(crate) const fn leading(&self) -> Option<&Leader> {
-        match &self.role {
-            Role::Leader(leader) => Some(leader),
-            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => None,
-        }
-    }
-
-    pub(crate) const fn is_leader(&self) -> bool {
-        matches!(self.role, Role::Leader(_))
-    }
-
-    pub(crate) fn emit(&mut self, event: Event) {
-        self.events.push_back(event);
-    }
-
-    pub(crate) fn misbehaved(&mut self, peer: NodeId, what: Misbehaviour) {
-        self.emit(Event::Misbehaved { peer, what });
-    }
-
-    /// Appends an entry in this leader's term.
-    pub(crate) fn append_own(&mut self, payload: Payload) -> Proposed {
-        let term = self.hard_state.term;
-        let index = self.log.last_index().next();
-        let entry = Entry { index, term, payload };
-        let Role::Leader(leader) = &mut self.role else {
-            unreachable!("only a leader appends entries of its own");
-        };
-        leader.uncommitted_bytes += entry.encoded_len();
-        leader.dirty = true;
-        let true_time = self.true_clock.at(self.now);
-        leader.log_lease.appended(index, self.now, true_time);
-        self.appended_at = self.now;
-        self.appended_by = true_time.map(|bounds| bounds.latest);
-        let membership = match &entry.payload {
-            Payload::Membership(membership) => Some(Arc::clone(membership)),
-            Payload::Noop | Payload::Data(_) => None,
-        };
-        self.log.append(entry);
-        if let Some(membership) = membership {
-            self.adopt_membership(index, membership);
-        }
-        Proposed { term, index }
-    }
-
-    fn advance_clock(&mut self, now: Instant) {
-        self.now = self.now.max(now);
-    }
-
-    /// Compares the sender's term with this node's. Returns whether to process the message.
-    fn check_term(&mut self, from: NodeId, message: &Message) -> bool {
-        let term = message.term();
-        if term <= self.hard_state.term {
-            return true;
-        }
-        match message {
-            // Pre-votes carry prospective terms, not real ones.
-            Message::RequestPreVote(_) => return true,
-            Message::RequestPreVoteReply(reply) if reply.granted => return true,
-            // While a leader is alive, a vote request doesn't even raise the term (thesis, section
-            // 4.2.3), unless it is part of a leadership transfer.
-            Message::RequestVote(request) if self.refuses_votes(request.transfer) => return false,
-            _ => {}
-        }
-        let leader = match message {
-            Message::AppendEntries(_) | Message::InstallSnapshot(_) | Message::SnapshotOffer(_) => {
-                Some(from)
-            }
-            _ => None,
-        };
-        self.become_follower(term, leader, RoleReason::NewerTerm);
-        true
+        &self.node.config
     }
 }

@@ -24,9 +24,11 @@ use crate::error::ReadError;
 use crate::event::{Event, ReadFailure, ReadToken};
 use crate::limits::{FORWARDED_BATCHES_MAX, READS_PENDING_MAX};
 use crate::message::{ReadIndex, ReadIndexReply, Round};
+use crate::node::Node;
 use crate::planted::planted;
-use crate::raft::{Raft, Role};
+use crate::raft::Raft;
 use crate::replication::Leader;
+use crate::role::Role;
 
 /// The limit on a leader's read rounds in flight, not counting heartbeats.
 const READ_ROUNDS_MAX: usize = 8;
@@ -37,7 +39,7 @@ pub(crate) enum Reader {
     /// A read on this node.
     Local(ReadToken),
     /// Another node's batch.
-    Remote { node: NodeId, batch: u64 },
+    Remote { from: NodeId, batch: u64 },
 }
 
 /// Reads at a leader.
@@ -69,7 +71,7 @@ pub(crate) struct Readers {
     forwarded: VecDeque<Forwarded>,
     next_batch: u64,
     /// See [`Raft::withhold_reads`].
-    are_withheld: bool,
+    pub(crate) are_withheld: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -107,6 +109,75 @@ impl Readers {
         let forwarded: usize = self.forwarded.iter().map(|batch| batch.tokens.len()).sum();
         self.confirmed.len() + self.forming.len() + forwarded
     }
+
+    pub(crate) fn on_reply(
+        &mut self,
+        reply: ReadIndexReply,
+        applied: LogIndex,
+        events: &mut VecDeque<Event>,
+    ) {
+        let mut batches = self.forwarded.iter();
+        let Some(at) = batches.position(|forwarded| forwarded.batch == reply.batch) else {
+            return;
+        };
+        let forwarded = self.forwarded.remove(at).expect("it was just found");
+        for token in forwarded.tokens {
+            match reply.index {
+                Some(index) => self.confirm(index, token, applied, events),
+                None => events.push_back(leader_changed(token)),
+            }
+        }
+    }
+
+    fn confirm(
+        &mut self,
+        index: LogIndex,
+        token: ReadToken,
+        applied: LogIndex,
+        events: &mut VecDeque<Event>,
+    ) {
+        if applied >= index {
+            events.push_back(Event::ReadReady { token, index });
+        } else {
+            self.confirmed.push_back((index, token));
+        }
+    }
+
+    /// Releases the reads whose index is now applied.
+    pub(crate) fn on_applied(&mut self, applied: LogIndex, events: &mut VecDeque<Event>) {
+        while let Some(&(index, token)) = self.confirmed.front()
+            && index <= applied
+        {
+            self.confirmed.pop_front();
+            events.push_back(Event::ReadReady { token, index });
+        }
+        let index = applied;
+        let is_applied = |it: &mut Forwarded| it.leased.is_some_and(|leased| leased <= index);
+        while let Some(forwarded) = self.forwarded.pop_front_if(is_applied) {
+            for token in forwarded.tokens {
+                events.push_back(Event::ReadReady { token, index });
+            }
+        }
+    }
+
+    /// Fails the forwarded reads, because the leader has changed or is lost.
+    pub(crate) fn fail_forwarded(&mut self, events: &mut VecDeque<Event>) {
+        let forwarded = mem::take(&mut self.forwarded);
+        let tokens = forwarded.into_iter().flat_map(|forwarded| forwarded.tokens);
+        let forming = mem::take(&mut self.forming);
+        for token in tokens.chain(forming) {
+            events.push_back(leader_changed(token));
+        }
+    }
+
+    pub(crate) fn expire_forwarded(&mut self, now: Instant, events: &mut VecDeque<Event>) {
+        while self.forwarded_deadline().is_some_and(|deadline| deadline <= now) {
+            let forwarded = self.forwarded.pop_front().expect("it has a deadline");
+            for token in forwarded.tokens {
+                events.push_back(Event::ReadFailed { token, reason: ReadFailure::TimedOut });
+            }
+        }
+    }
 }
 
 impl Raft {
@@ -118,19 +189,21 @@ impl Raft {
     /// If no result can be expected.
     pub fn read_index(&mut self, now: Instant, token: ReadToken) -> Result<(), ReadError> {
         self.stir(now);
-        let Some(leader) = self.leader() else {
+        if self.leader().is_none() {
             return Err(ReadError::NoLeader);
-        };
-        let count = self.readers.count() + self.leader_reads_count();
+        }
+        let count = self.role.pending_reads(&self.node);
         if count >= READS_PENDING_MAX {
             return Err(ReadError::Overloaded { count });
         }
-        if leader == self.id {
-            self.read_as_leader(Reader::Local(token));
-        } else if let Some(index) = self.leased_read_index().filter(|it| *it <= self.applied) {
-            self.emit(Event::ReadReady { token, index });
+        if let Role::Leader(leader) = &mut self.role {
+            leader.read(&mut self.node, Reader::Local(token));
+        } else if let Some(index) =
+            self.node.leased_read_index().filter(|it| *it <= self.node.applied)
+        {
+            self.node.emit(Event::ReadReady { token, index });
         } else {
-            self.readers.forming.push(token);
+            self.node.readers.forming.push(token);
         }
         Ok(())
     }
@@ -140,20 +213,14 @@ impl Raft {
     /// committed an entry of its term.
     #[must_use]
     pub fn read_floor(&self) -> Option<LogIndex> {
-        let Role::Leader(leader) = &self.role else {
-            return None;
-        };
-        if planted!(self.config, ReadBeforeNoop) {
-            return Some(LogIndex::ZERO);
-        }
-        (self.commit >= leader.term_start).then_some(self.commit)
+        self.role.leading()?.read_floor(&self.node)
     }
 
     /// Makes reads wait whenever this node leads: it confirms none and grants no read lease. This
     /// lets the driver commit an entry that every read must see. The driver must not serve reads
     /// under [`Self::lease_until`] meanwhile.
     pub const fn withhold_reads(&mut self, withholds: bool) {
-        self.readers.are_withheld = withholds;
+        self.node.readers.are_withheld = withholds;
         if let Role::Leader(leader) = &mut self.role {
             leader.dirty = true;
         }
@@ -162,164 +229,46 @@ impl Raft {
     /// See [`Self::withhold_reads`].
     #[must_use]
     pub const fn withholds_reads(&self) -> bool {
-        self.readers.are_withheld
+        self.node.readers.are_withheld
+    }
+}
+
+impl Role {
+    fn pending_reads(&self, node: &Node) -> usize {
+        let at_leader =
+            self.leading().map_or(0, |it| it.reads.forming.len() + it.reads.asked_count);
+        node.readers.count() + at_leader
     }
 
-    /// [`Self::read_floor`], unless reads are withheld.
-    pub(crate) fn serving_floor(&self) -> Option<LogIndex> {
-        self.read_floor().filter(|_| !self.withholds_reads())
-    }
-
-    fn leader_reads_count(&self) -> usize {
-        match &self.role {
-            Role::Leader(leader) => leader.reads.forming.len() + leader.reads.asked_count,
-            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => 0,
-        }
-    }
-
-    /// Whether this leader may confirm a read without a heartbeat round.
-    fn leads_for_sure(&self) -> bool {
-        let alone = self.lease_until().is_some_and(|until| self.now < until);
-        self.serving_floor().is_some() && (alone || planted!(self.config, ReadWithoutRound))
-    }
-
-    fn read_as_leader(&mut self, reader: Reader) {
-        if self.leads_for_sure() {
-            self.confirm(self.commit, reader);
-            return;
-        }
-        if let Role::Leader(leader) = &mut self.role {
-            leader.reads.forming.push(reader);
-            leader.dirty = true;
-        }
-    }
-
-    pub(crate) fn on_read_index(&mut self, from: NodeId, request: ReadIndex) {
-        let full = self.leader_reads_count() + self.readers.count() >= READS_PENDING_MAX;
-        if !self.is_leader() || full {
-            self.reply_to_reader(from, request.batch, None);
-            return;
-        }
-        self.read_as_leader(Reader::Remote { node: from, batch: request.batch });
-    }
-
-    pub(crate) fn on_read_index_reply(&mut self, reply: ReadIndexReply) {
-        let mut batches = self.readers.forwarded.iter();
-        let Some(at) = batches.position(|forwarded| forwarded.batch == reply.batch) else {
-            return;
-        };
-        let forwarded = self.readers.forwarded.remove(at).expect("it was just found");
-        for token in forwarded.tokens {
-            match reply.index {
-                Some(index) => self.confirm(index, Reader::Local(token)),
-                None => self.fail_read(token, ReadFailure::LeaderChanged),
-            }
-        }
-    }
-
-    /// Completes the reads whose round a quorum has acknowledged.
-    pub(crate) fn confirm_reads(&mut self) {
-        let Role::Leader(leader) = &mut self.role else {
-            return;
-        };
-        if leader.reads.asked.is_empty() {
-            return;
-        }
-        let round = leader.quorum(&self.config, u64::MAX, |peer| peer.acked_round.0);
-        while let Role::Leader(leader) = &mut self.role
-            && leader.reads.asked.front().is_some_and(|asked| asked.round.0 <= round)
-        {
-            let asked = leader.reads.asked.pop_front().expect("the front was just looked at");
-            leader.reads.asked_count -= asked.readers.len();
-            for reader in asked.readers {
-                self.confirm(asked.index, reader);
-            }
-        }
-    }
-
-    /// Confirms a read: its node may serve it once it has applied `index`.
-    fn confirm(&mut self, index: LogIndex, reader: Reader) {
-        match reader {
-            Reader::Remote { node, batch } => {
-                self.reply_to_reader(node, batch, Some(index));
-                self.hurry_commit(node, index);
-            }
-            Reader::Local(token) if self.applied >= index => {
-                self.emit(Event::ReadReady { token, index });
-            }
-            Reader::Local(token) => self.readers.confirmed.push_back((index, token)),
-        }
-    }
-
-    /// Releases the reads whose index is now applied.
-    pub(crate) fn answer_applied_reads(&mut self) {
-        while let Some(&(index, token)) = self.readers.confirmed.front()
-            && index <= self.applied
-        {
-            self.readers.confirmed.pop_front();
-            self.emit(Event::ReadReady { token, index });
-        }
-        let index = self.applied;
-        let is_applied = |it: &mut Forwarded| it.leased.is_some_and(|leased| leased <= index);
-        while let Some(forwarded) = self.readers.forwarded.pop_front_if(is_applied) {
-            for token in forwarded.tokens {
-                self.emit(Event::ReadReady { token, index });
-            }
-        }
-    }
-
-    fn reply_to_reader(&mut self, to: NodeId, batch: u64, index: Option<LogIndex>) {
-        let term = self.hard_state.term;
-        self.outbox.send(to, ReadIndexReply { term, batch, index });
-    }
-
-    fn fail_read(&mut self, token: ReadToken, reason: ReadFailure) {
-        self.emit(Event::ReadFailed { token, reason });
-    }
-
-    /// Fails the pending reads of a leader that has stepped down.
-    pub(crate) fn fail_leader_reads(&mut self, reads: LeaderReads) {
-        let asked = reads.asked.into_iter().flat_map(|asked| asked.readers);
-        for reader in asked.chain(reads.forming) {
-            match reader {
-                Reader::Local(token) => self.fail_read(token, ReadFailure::LeaderChanged),
-                Reader::Remote { node, batch } => self.reply_to_reader(node, batch, None),
-            }
-        }
-    }
-
-    /// Fails the forwarded reads, because the leader has changed or is lost.
-    pub(crate) fn fail_forwarded_reads(&mut self) {
-        let forwarded = mem::take(&mut self.readers.forwarded);
-        let tokens = forwarded.into_iter().flat_map(|forwarded| forwarded.tokens);
-        let forming = mem::take(&mut self.readers.forming);
-        for token in tokens.chain(forming) {
-            self.fail_read(token, ReadFailure::LeaderChanged);
-        }
-    }
-
-    pub(crate) fn expire_forwarded_reads(&mut self) {
-        while self.readers.forwarded_deadline().is_some_and(|deadline| deadline <= self.now) {
-            let forwarded = self.readers.forwarded.pop_front().expect("it has a deadline");
-            for token in forwarded.tokens {
-                self.fail_read(token, ReadFailure::TimedOut);
-            }
+    pub(crate) fn on_read_index(&mut self, node: &mut Node, from: NodeId, request: ReadIndex) {
+        let full = self.pending_reads(node) >= READS_PENDING_MAX;
+        if !full && let Self::Leader(leader) = self {
+            leader.read(node, Reader::Remote { from, batch: request.batch });
+        } else {
+            node.reply_to_reader(from, request.batch, None);
         }
     }
 
     /// Forwards the batched reads to the leader in one request.
-    pub(crate) fn forward_reads(&mut self) {
-        let full = self.readers.forwarded.len() >= FORWARDED_BATCHES_MAX;
-        let (false, false, Some(to)) = (self.readers.forming.is_empty(), full, self.leader())
+    pub(crate) fn forward_reads(&self, node: &mut Node) {
+        let full = node.readers.forwarded.len() >= FORWARDED_BATCHES_MAX;
+        let (false, false, Some(to)) = (node.readers.forming.is_empty(), full, self.leader(node))
         else {
             return;
         };
-        let tokens = mem::take(&mut self.readers.forming);
-        let batch = self.readers.next_serial();
-        let leased = self.leased_read_index();
-        let deadline = self.now.after(self.config.election_timeout_min);
-        self.readers.forwarded.push_back(Forwarded { batch, tokens, deadline, leased });
-        self.outbox.send(to, ReadIndex { term: self.hard_state.term, batch });
+        let tokens = mem::take(&mut node.readers.forming);
+        let batch = node.readers.next_serial();
+        let leased = node.leased_read_index();
+        let deadline = node.now.after(node.config.election_timeout_min);
+        node.readers.forwarded.push_back(Forwarded { batch, tokens, deadline, leased });
+        node.outbox.send(to, ReadIndex { term: node.hard_state.term, batch });
+    }
+}
+
+impl Node {
+    fn reply_to_reader(&mut self, to: NodeId, batch: u64, index: Option<LogIndex>) {
+        let term = self.hard_state.term;
+        self.outbox.send(to, ReadIndexReply { term, batch, index });
     }
 }
 
@@ -338,4 +287,70 @@ impl Leader {
             peer.heartbeat_due = true;
         }
     }
+
+    fn read_floor(&self, node: &Node) -> Option<LogIndex> {
+        if planted!(node.config, ReadBeforeNoop) {
+            return Some(LogIndex::ZERO);
+        }
+        (node.commit >= self.term_start).then_some(node.commit)
+    }
+
+    /// [`Self::read_floor`], unless reads are withheld.
+    pub(crate) fn serving_floor(&self, node: &Node) -> Option<LogIndex> {
+        self.read_floor(node).filter(|_| !node.readers.are_withheld)
+    }
+
+    fn read(&mut self, node: &mut Node, reader: Reader) {
+        let has_lease = node.now < self.lease_until || planted!(node.config, ReadWithoutRound);
+        if has_lease && self.serving_floor(node).is_some() {
+            self.confirm(node, node.commit, reader);
+        } else {
+            self.reads.forming.push(reader);
+            self.dirty = true;
+        }
+    }
+
+    /// Completes the reads whose round a quorum has acknowledged.
+    pub(crate) fn confirm_reads(&mut self, node: &mut Node) {
+        if self.reads.asked.is_empty() {
+            return;
+        }
+        let round = self.quorum(&node.config, u64::MAX, |peer| peer.acked_round.0);
+        while let Some(asked) = self.reads.asked.pop_front_if(|asked| asked.round.0 <= round) {
+            self.reads.asked_count -= asked.readers.len();
+            for reader in asked.readers {
+                self.confirm(node, asked.index, reader);
+            }
+        }
+    }
+
+    /// Confirms a read: its node may serve it once it has applied `index`.
+    fn confirm(&mut self, node: &mut Node, index: LogIndex, reader: Reader) {
+        match reader {
+            Reader::Remote { from, batch } => {
+                node.reply_to_reader(from, batch, Some(index));
+                self.hurry_commit(from, index);
+            }
+            Reader::Local(token) => {
+                node.readers.confirm(index, token, node.applied, &mut node.events);
+            }
+        }
+    }
+}
+
+impl LeaderReads {
+    /// Fails the pending reads of a leader that has stepped down.
+    pub(crate) fn fail(self, node: &mut Node) {
+        let asked = self.asked.into_iter().flat_map(|asked| asked.readers);
+        for reader in asked.chain(self.forming) {
+            match reader {
+                Reader::Local(token) => node.emit(leader_changed(token)),
+                Reader::Remote { from, batch } => node.reply_to_reader(from, batch, None),
+            }
+        }
+    }
+}
+
+const fn leader_changed(token: ReadToken) -> Event {
+    Event::ReadFailed { token, reason: ReadFailure::LeaderChanged }
 }

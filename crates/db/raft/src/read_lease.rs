@@ -24,10 +24,13 @@ use std::collections::VecDeque;
 
 use stdx::{Instant, LogIndex, NodeId, Term};
 
+use crate::election::Follower;
 use crate::limits::{READ_LEASE_RENEWAL_PART, READ_LEASE_REQUESTS_MAX};
+use crate::node::Node;
 use crate::planted::planted;
 use crate::policy::LeasePolicy;
-use crate::raft::{Raft, Role};
+use crate::raft::Raft;
+use crate::role::Role;
 
 /// A follower's permission to serve reads of all keys that no unapplied entry touches.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -125,57 +128,52 @@ impl Raft {
     /// The driver must then exchange [`ReadLeaseMessage`]s, and publish [`Self::read_lease`], with
     /// the keys of all unapplied entries, before it transmits any message.
     pub fn want_read_lease(&mut self, is_wanted: bool) {
-        self.read_leases.is_wanted = is_wanted;
-        self.read_leases.return_unwanted();
+        self.node.read_leases.is_wanted = is_wanted;
+        self.node.read_leases.return_unwanted();
     }
 
     /// Reports a read that was served without the core. The group stays awake for it, also if this
     /// member only holds a read lease.
     pub fn on_local_read(&mut self, now: Instant) {
-        self.read_leases.has_reads = true;
+        self.node.read_leases.has_reads = true;
         self.stir(now);
     }
 
     /// This follower's read lease, which may have expired.
     #[must_use]
     pub fn read_lease(&self) -> Option<ReadLease> {
-        let until = self.read_leases.until?;
-        if self.receiving.as_ref().is_some_and(|it| it.installing) {
-            return None;
-        }
-        let through = if planted!(self.config, InFlightIgnored) {
-            self.applied
-        } else {
-            self.log.last_index()
-        };
-        Some(ReadLease { until, through })
+        self.node.read_lease()
     }
 
     /// Handles a read lease message from another member.
     pub fn on_read_lease_message(&mut self, now: Instant, from: NodeId, message: ReadLeaseMessage) {
-        self.now = self.now.max(now);
-        let own_term = self.hard_state.term;
+        self.node.advance_clock(now);
+        let own_term = self.node.hard_state.term;
         match message {
             ReadLeaseMessage::Request { term, serial, has_reads } if term == own_term => {
-                self.on_read_lease_request(from, serial, has_reads);
+                if let Role::Leader(leader) = &mut self.role {
+                    leader.on_read_lease_request(&mut self.node, from, serial, has_reads);
+                }
             }
             ReadLeaseMessage::Grant { term, serial, grant, duration, floor }
                 if term == own_term =>
             {
-                self.on_read_lease_grant(from, serial, duration, floor);
-                self.read_leases.last_grant = Some((from, term, grant));
-                self.read_leases.return_unwanted();
+                if let Role::Follower(follower) = &self.role {
+                    follower.on_read_lease_grant(&mut self.node, from, serial, duration, floor);
+                }
+                self.node.read_leases.last_grant = Some((from, term, grant));
+                self.node.read_leases.return_unwanted();
             }
             ReadLeaseMessage::Revoke { term, grant } => {
                 // In any other term, this member has neither a lease nor a request of that one.
                 if term == own_term {
-                    self.read_leases.release();
+                    self.node.read_leases.release();
                 }
                 let reply = ReadLeaseMessage::Revoked { term, grant };
-                self.read_leases.outbox.push_back((from, reply));
+                self.node.read_leases.outbox.push_back((from, reply));
             }
             ReadLeaseMessage::Revoked { term, grant } if term == own_term => {
-                self.on_read_lease_revoked(from, grant);
+                self.role.on_read_lease_revoked(&mut self.node, from, grant);
             }
             _ => {}
         }
@@ -184,7 +182,49 @@ impl Raft {
     /// The next read lease message, with its recipient. Poll it after [`Self::poll_transmit`]: a
     /// grant that overtakes the entries below its floor is wasted.
     pub fn poll_read_lease_message(&mut self) -> Option<(NodeId, ReadLeaseMessage)> {
-        self.read_leases.outbox.pop_front()
+        self.node.read_leases.outbox.pop_front()
+    }
+}
+
+impl Follower {
+    fn on_read_lease_grant(
+        &self,
+        node: &mut Node,
+        from: NodeId,
+        serial: u64,
+        duration: Duration,
+        floor: LogIndex,
+    ) {
+        let has_floor = self.verified >= floor || planted!(node.config, ReadLeaseBelowFloor);
+        if self.leader != Some(from) || !has_floor {
+            return;
+        }
+        let leases = &mut node.read_leases;
+        let Some(at) = leases.requests.iter().position(|it| it.0 == serial) else {
+            return;
+        };
+        let start = if planted!(node.config, ReadLeaseFromReceipt) {
+            node.now
+        } else {
+            leases.requests[at].1
+        };
+        leases.requests.drain(..=at);
+        leases.until = leases.until.max(Some(start.after(duration)));
+    }
+}
+
+impl Node {
+    fn read_lease(&self) -> Option<ReadLease> {
+        let until = self.read_leases.until?;
+        if self.snapshots.is_installing() {
+            return None;
+        }
+        let through = if planted!(self.config, InFlightIgnored) {
+            self.applied
+        } else {
+            self.log.last_index()
+        };
+        Some(ReadLease { until, through })
     }
 
     /// The read index that a valid read lease provides: no later entry is committed.
@@ -199,7 +239,7 @@ impl Raft {
         if !self.read_leases.is_wanted {
             return;
         }
-        let LeasePolicy::Log(lease, _) = self.lease_policy() else {
+        let LeasePolicy::Log(lease, _) = self.memberships.current().lease else {
             return;
         };
         let pause_max = match self.leased_read_index() {
@@ -225,32 +265,5 @@ impl Raft {
             has_reads: core::mem::take(&mut leases.has_reads),
         };
         leases.outbox.push_back((leader, request));
-    }
-
-    fn on_read_lease_grant(
-        &mut self,
-        from: NodeId,
-        serial: u64,
-        duration: Duration,
-        floor: LogIndex,
-    ) {
-        let Role::Follower(follower) = &self.role else {
-            return;
-        };
-        let has_floor = follower.verified >= floor || planted!(self.config, ReadLeaseBelowFloor);
-        if follower.leader != Some(from) || !has_floor {
-            return;
-        }
-        let leases = &mut self.read_leases;
-        let Some(at) = leases.requests.iter().position(|it| it.0 == serial) else {
-            return;
-        };
-        let start = if planted!(self.config, ReadLeaseFromReceipt) {
-            self.now
-        } else {
-            leases.requests[at].1
-        };
-        leases.requests.drain(..=at);
-        leases.until = leases.until.max(Some(start.after(duration)));
     }
 }

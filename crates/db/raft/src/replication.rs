@@ -9,14 +9,14 @@
 //! it.
 
 use core::time::Duration;
-use std::collections::VecDeque;
+use std::sync::Arc;
 
 use stdx::{Instant, LogIndex, NodeId, Term};
 
 use crate::config::Config;
-use crate::entry::{Entries, Payload};
-use crate::event::{Event, Misbehaviour, RoleReason};
-use crate::fetch::{Fetched, Fetches};
+use crate::entry::{Entries, Entry, Payload};
+use crate::event::{Event, Misbehaviour, RoleReason, TransferOutcome};
+use crate::fetch::Fetched;
 use crate::holders::Holders;
 use crate::log::Log;
 use crate::log_lease::LogLease;
@@ -24,13 +24,14 @@ use crate::membership::Membership;
 use crate::message::{
     AppendEntries, AppendEntriesReply, AppendOutcome, LeaseGrant, Round, Session,
 };
-use crate::persist::Outbox;
+use crate::node::Node;
 use crate::planted::planted;
 use crate::progress::{Flow, Peer, Seat, Sending};
 use crate::quiesce::Idleness;
 use crate::quorum::{majority_value, zones_value};
-use crate::raft::{Raft, Role};
+use crate::raft::{Proposed, Raft};
 use crate::read::LeaderReads;
+use crate::role::Role;
 use crate::rounds::{Rounds, next_heartbeat};
 use crate::transfer::Transfers;
 
@@ -48,7 +49,7 @@ pub(crate) struct Leader {
     /// There may be something to send.
     pub(crate) dirty: bool,
     /// When to send the commit index separately, unless entries carry it earlier.
-    pub(crate) tell_at: Option<Instant>,
+    pub(crate) notice_at: Option<Instant>,
     /// Bytes of entries of its own term that aren't committed.
     pub(crate) uncommitted_bytes: usize,
     pub(crate) lease_until: Instant,
@@ -76,7 +77,7 @@ impl Leader {
             rounds: Rounds::new(now),
             heartbeat_at: now,
             dirty: true,
-            tell_at: None,
+            notice_at: None,
             uncommitted_bytes: 0,
             lease_until: Instant::EPOCH,
             lease_from: Round::default(),
@@ -132,9 +133,18 @@ impl Leader {
         if members.is_joint() { incoming.min(half(|seat| seat.outgoing)) } else { incoming }
     }
 
+    /// Starts a heartbeat round, which the next poll sends to every follower.
+    pub(crate) fn start_round(&mut self, now: Instant) -> Round {
+        self.dirty = true;
+        for peer in &mut self.peers {
+            peer.heartbeat_due = true;
+        }
+        self.rounds.start_next(now)
+    }
+
     /// The leader's next timer deadline.
     pub(crate) fn wake_at(&self) -> Instant {
-        let mut at = self.heartbeat_at.min(self.tell_at.unwrap_or(self.heartbeat_at));
+        let mut at = self.heartbeat_at.min(self.notice_at.unwrap_or(self.heartbeat_at));
         if self.commit_from > Instant::EPOCH {
             at = at.min(self.commit_from);
         }
@@ -143,140 +153,251 @@ impl Leader {
         }
         self.holders.next_expiry().map_or(at, |it| it.min(at))
     }
-}
 
-impl Raft {
-    pub(crate) fn start_leading(&mut self) {
-        self.seat_peers();
-        let proposed = self.append_own(Payload::Noop);
-        let heartbeat_at = next_heartbeat(self.now, self.config.heartbeat_interval);
-        let Role::Leader(leader) = &mut self.role else {
-            unreachable!("a leader starts leading");
-        };
-        assert_eq!(leader.term_start, proposed.index, "a term starts with its first entry");
-        leader.heartbeat_at = heartbeat_at;
+    pub(crate) fn start(&mut self, node: &mut Node) {
+        self.seat_peers(node);
+        let proposed = self.append_own(node, Payload::Noop);
+        assert_eq!(self.term_start, proposed.index, "a term starts with its first entry");
+        self.heartbeat_at = next_heartbeat(node.now, node.config.heartbeat_interval);
         // A leader's first entry doesn't count against the limit for proposals.
-        leader.uncommitted_bytes = 0;
-        let until = leader.commit_from;
-        if until > self.now {
-            self.emit(Event::LeaseWait { until });
+        self.uncommitted_bytes = 0;
+        let until = self.commit_from;
+        if until > node.now {
+            node.emit(Event::LeaseWait { until });
         }
-        self.refresh_lease_mode();
+        self.refresh_lease_mode(node);
     }
 
     /// Releases the leader's state when it steps down.
-    pub(crate) fn stop_leading(&mut self, leader: Leader) {
-        if leader.lease_until > Instant::EPOCH {
-            self.emit(Event::LeaseChanged { until: None });
+    pub(crate) fn stop(self, node: &mut Node) {
+        if self.lease_until > Instant::EPOCH {
+            node.emit(Event::LeaseChanged { until: None });
         }
-        self.end_transfer_by_stepping_down(&leader);
-        self.fail_leader_reads(leader.reads);
-        for peer in leader.peers {
-            self.release_snapshot(peer.id, &peer.flow);
+        if let Some(to) = self.transfer_target() {
+            node.emit(Event::TransferEnded { to, outcome: TransferOutcome::SteppedDown });
+        }
+        self.reads.fail(node);
+        for peer in self.peers {
+            node.snapshots.release(peer.id, &peer.flow);
         }
     }
 
+    /// Appends an entry in this leader's term.
+    pub(crate) fn append_own(&mut self, node: &mut Node, payload: Payload) -> Proposed {
+        let term = node.hard_state.term;
+        let index = node.log.last_index().next();
+        let entry = Entry { index, term, payload };
+        self.uncommitted_bytes += entry.encoded_len();
+        self.dirty = true;
+        let true_time = node.true_clock.at(node.now);
+        self.log_lease.appended(index, node.now, true_time);
+        node.appended_at = node.now;
+        node.appended_by = true_time.map(|bounds| bounds.latest);
+        let membership = match &entry.payload {
+            Payload::Membership(membership) => Some(Arc::clone(membership)),
+            Payload::Noop | Payload::Data(_) => None,
+        };
+        node.log.append(entry);
+        if let Some(membership) = membership {
+            node.adopt_membership(index, membership);
+            self.seat_peers(node);
+            self.refresh_lease_mode(node);
+            self.review_holders(node);
+        }
+        Proposed { term, index }
+    }
+
+    /// Sends all that may be sent to each follower.
+    pub(crate) fn replicate(&mut self, node: &mut Node) {
+        self.refresh_grants(node);
+        let lease = self.lease_grant(node);
+        if !self.dirty {
+            return;
+        }
+        self.dirty = false;
+        let delay = node.config.commit_notice_delay;
+        if !node.readers.are_withheld {
+            self.start_read_round(node.now, node.commit, &node.config);
+        }
+        let notifies = delay.is_zero() || self.notice_at.is_some_and(|at| at <= node.now);
+        let (round, revoked) = (self.rounds.current(), self.tickets_revoked());
+        let mut sender = Sender { node, round, revoked, lease };
+        let mut has_news = false;
+        for peer in &mut self.peers {
+            has_news |= sender.send(peer, notifies);
+        }
+        let pending = self.notice_at.take().filter(|at| *at > node.now);
+        self.notice_at = has_news.then(|| pending.unwrap_or_else(|| node.now.after(delay)));
+        if self.peers.is_empty() {
+            self.confirm_reads(node);
+        }
+        self.begin_snapshots(node);
+    }
+
+    /// Handles what every follower reply implies: the follower is alive, and followed this leader
+    /// when the round was sent. Returns whether to process the reply.
+    pub(crate) fn on_contact(
+        &mut self,
+        node: &mut Node,
+        from: NodeId,
+        term: Term,
+        session: Session,
+        round: Round,
+        promise: Duration,
+    ) -> bool {
+        let stale_counts = planted!(node.config, StaleSession);
+        let span = self.granted_span(node, promise);
+        if term != node.hard_state.term || round > self.rounds.current() {
+            return false;
+        }
+        let lease_counts = round >= self.lease_from && !self.transfers.blocks_lease(&node.config);
+        let Ok(at) = self.peers.binary_search_by_key(&from, |peer| peer.id) else {
+            return false;
+        };
+        let peer = &mut self.peers[at];
+        if peer.session != session && !stale_counts {
+            return false;
+        }
+        self.dirty = true;
+        peer.last_contact = node.now;
+        if round > peer.acked_round {
+            peer.acked_round = round;
+            if lease_counts {
+                if let (Some(sent), Some(span)) = (self.rounds.sent_at(round), span) {
+                    let anchor =
+                        if planted!(node.config, LeaseFromReceipt) { node.now } else { sent };
+                    peer.lease_end = peer.lease_end.max(anchor.after(span));
+                }
+                self.refresh_lease(node);
+            }
+            self.confirm_reads(node);
+        }
+        true
+    }
+
+    /// A read at a follower is waiting for this index to be applied.
+    pub(crate) fn hurry_commit(&mut self, follower: NodeId, index: LogIndex) {
+        if let Some(peer) = self.peer_mut(follower)
+            && peer.commit_sent < index
+        {
+            peer.awaited = peer.awaited.max(index);
+            self.dirty = true;
+        }
+    }
+
+    /// Handles entries fetched from disk for a follower. After a failure, the next heartbeat
+    /// retries, or finds that they are compacted.
+    pub(crate) fn on_entries_fetched(&mut self, node: &mut Node, fetched: Fetched) {
+        self.refresh_grants(node);
+        let lease = self.lease_grant(node);
+        let (round, revoked) = (self.rounds.current(), self.tickets_revoked());
+        let mut peers = self.peers.iter_mut();
+        let Some(peer) = peers.find(|peer| peer.fetch == Some(fetched.id)) else {
+            return;
+        };
+        peer.fetch = None;
+        let Some(entries) = fetched.entries else {
+            return;
+        };
+        self.dirty = true;
+        let prev = peer.next.previous();
+        let fits = entries.first().is_some_and(|entry| entry.index == peer.next)
+            && entries.last().is_some_and(|entry| entry.index <= node.log.last_index());
+        let (true, Some(prev_term)) = (fits && peer.may_send(&node.config), node.log.term_at(prev))
+        else {
+            return;
+        };
+        for entry in &entries {
+            assert_eq!(
+                node.log.term_at(entry.index),
+                Some(entry.term),
+                "storage returns the entries it was given"
+            );
+        }
+        let entries = Entries::from(entries);
+        let mut sender = Sender { node, round, revoked, lease };
+        let bytes = entries.encoded_len();
+        sender.append(peer, prev, prev_term, entries, bytes);
+    }
+}
+
+impl Raft {
     /// The driver has been busy since its last call. A leader has asked its followers nothing
     /// meanwhile, so their silence does not count against its quorum.
     pub fn on_pause(&mut self, now: Instant) {
-        let pause = now.since(self.now);
-        self.now = self.now.max(now);
+        let pause = now.since(self.node.now);
+        self.node.advance_clock(now);
         if !self.is_quiesced()
             && let Role::Leader(leader) = &mut self.role
         {
             for peer in &mut leader.peers {
-                peer.last_heard = peer.last_heard.after(pause);
+                peer.last_contact = peer.last_contact.after(pause);
             }
         }
     }
 
+    /// Shrinks the entry cache below [`Config::log_cache_bytes`]: to `bytes_max` of entries that
+    /// followers lack, and `spare_bytes` of entries that no member is known to need.
+    pub fn shrink_cache(&mut self, bytes_max: usize, spare_bytes: usize) {
+        let peers = self.role.leading().into_iter().flat_map(|it| &it.peers);
+        let everywhere = peers.fold(self.node.applied, |least, peer| least.min(peer.matched));
+        self.node.log.evict(everywhere.next(), spare_bytes);
+        self.node.log.evict(self.node.applied.next(), bytes_max);
+    }
+}
+
+impl Role {
     /// Handles the leader's timer: sends heartbeats, and checks whether to step down.
-    pub(crate) fn on_leader_timeout(&mut self) {
-        self.end_lease_wait();
-        self.expire_read_leases();
-        if self.lost_granted_lease() {
-            self.become_follower(self.hard_state.term, None, RoleReason::LeaseLost);
-            return;
-        }
-        let Role::Leader(leader) = &mut self.role else {
+    pub(crate) fn on_leader_timeout(&mut self, node: &mut Node) {
+        self.end_lease_wait(node);
+        self.expire_read_leases(node);
+        let Self::Leader(leader) = self else {
             return;
         };
-        leader.dirty |= leader.tell_at.is_some_and(|at| at <= self.now);
-        if self.now < leader.heartbeat_at {
+        // Heartbeats should have renewed a granted lease.
+        if leader.granting && leader.lease_until > Instant::EPOCH && node.now >= leader.lease_until
+        {
+            self.step_down(node, RoleReason::LeaseLost);
             return;
         }
-        let heard = leader.quorum(&self.config, u64::MAX, |peer| peer.last_heard.as_nanos());
-        let timeout = self.config.election_timeout_max;
+        leader.dirty |= leader.notice_at.is_some_and(|at| at <= node.now);
+        if node.now < leader.heartbeat_at {
+            return;
+        }
+        let contact = leader.quorum(&node.config, u64::MAX, |peer| peer.last_contact.as_nanos());
+        let timeout = node.config.election_timeout_max;
         // Keep leading until the lease ends, because a successor must wait for it anyway.
         let lease = leader.lease_until.max(leader.inherit_until);
-        let end = Instant::from_nanos(heard).after(timeout).max(lease);
-        if self.now >= end {
-            self.become_follower(self.hard_state.term, None, RoleReason::QuorumLost);
+        let end = Instant::from_nanos(contact).after(timeout).max(lease);
+        if node.now >= end {
+            self.step_down(node, RoleReason::QuorumLost);
             return;
         }
-        leader.heartbeat_at = next_heartbeat(self.now, self.config.heartbeat_interval);
-        leader.rounds.start_next(self.now);
-        leader.dirty = true;
-        for peer in &mut leader.peers {
-            peer.heartbeat_due = true;
+        leader.heartbeat_at = next_heartbeat(node.now, node.config.heartbeat_interval);
+        leader.start_round(node.now);
+        leader.tend_snapshots(node);
+        node.snapshots.expire_pulls(node.now, &node.config, true);
+        self.tick_transfer(node);
+        if let Self::Leader(leader) = self {
+            leader.review_holders(node);
+            leader.renew_log_lease(node);
         }
-        self.tend_snapshots();
-        self.expire_pulls();
-        self.tick_transfer();
-        self.review_holders();
-        self.renew_log_lease();
-        self.probe_disk();
+        node.probe_disk();
     }
 
-    /// Sends all that may be sent to each follower.
-    pub(crate) fn replicate(&mut self) {
-        self.refresh_grants();
-        let (lease, withholds_reads) = (self.lease_grant(), self.withholds_reads());
-        let Role::Leader(leader) = &mut self.role else {
+    pub(crate) fn on_append_entries_reply(
+        &mut self,
+        node: &mut Node,
+        from: NodeId,
+        reply: AppendEntriesReply,
+    ) {
+        let Self::Leader(leader) = self else {
             return;
         };
-        if !leader.dirty {
+        if !leader.on_contact(node, from, reply.term, reply.session, reply.round, reply.promise) {
             return;
         }
-        leader.dirty = false;
-        let delay = self.config.commit_notice_delay;
-        if !withholds_reads {
-            leader.start_read_round(self.now, self.commit, &self.config);
-        }
-        let mut sender = Sender {
-            config: &self.config,
-            log: &mut self.log,
-            outbox: &mut self.outbox,
-            fetches: &mut self.fetches,
-            events: &mut self.events,
-            term: self.hard_state.term,
-            commit: self.commit,
-            now: self.now,
-            round: leader.rounds.current(),
-            revoked: leader.tickets_revoked(),
-            lease,
-            tells: delay.is_zero() || leader.tell_at.is_some_and(|at| at <= self.now),
-        };
-        let mut has_news = false;
-        for peer in &mut leader.peers {
-            has_news |= sender.send(peer);
-        }
-        let told = leader.tell_at.take().filter(|at| *at > self.now);
-        leader.tell_at = has_news.then(|| told.unwrap_or_else(|| self.now.after(delay)));
-        if leader.peers.is_empty() {
-            self.confirm_reads();
-        }
-        self.begin_snapshots();
-    }
-
-    pub(crate) fn on_append_entries_reply(&mut self, from: NodeId, reply: AppendEntriesReply) {
-        if !self.hear_follower(from, reply.term, reply.session, reply.round, reply.promise) {
-            return;
-        }
-        let Role::Leader(leader) = &mut self.role else {
-            return;
-        };
-        let last = self.log.last_index();
+        let last = node.log.last_index();
         let Some(peer) = leader.peer_mut(from) else {
             return;
         };
@@ -285,196 +406,60 @@ impl Raft {
         match reply.outcome {
             AppendOutcome::Accepted { matched, received } => {
                 if matched > last || received > last || received < matched {
-                    self.misbehaved(from, Misbehaviour::AcknowledgedTooMuch);
+                    node.misbehaved(from, Misbehaviour::AcknowledgedTooMuch);
                     return;
                 }
-                advanced = peer.on_accepted(matched, received, reply.round, self.now, &self.config);
+                advanced = peer.on_accepted(matched, received, reply.round, node.now, &node.config);
                 if matches!(peer.flow, Flow::Snapshot(_))
-                    && peer.matched.max(received) >= self.log.base().index
+                    && peer.matched.max(received) >= node.log.base().index
                 {
                     let flow = core::mem::replace(&mut peer.flow, Flow::Probe { waiting: false });
                     peer.replicate_after(received);
-                    self.release_snapshot(from, &flow);
+                    node.snapshots.release(from, &flow);
                 }
             }
             AppendOutcome::Rejected { prev_index, hint_index, hint_term } => {
-                peer.on_rejected(&self.log, prev_index, hint_index, hint_term);
-                self.stir(self.now);
+                peer.on_rejected(&node.log, prev_index, hint_index, hint_term);
+                leader.stir(node);
             }
         }
         if advanced {
-            self.advance_commit();
+            self.advance_commit(node);
         }
-        self.continue_transfer(from);
-    }
-
-    /// Handles what every follower reply implies: the follower is alive, and followed this leader
-    /// when the round was sent. Returns whether to process the reply.
-    pub(crate) fn hear_follower(
-        &mut self,
-        from: NodeId,
-        term: Term,
-        session: Session,
-        round: Round,
-        promise: Duration,
-    ) -> bool {
-        let stale_counts = planted!(self.config, StaleSession);
-        let span = self.granted_span(promise);
-        let Role::Leader(leader) = &mut self.role else {
-            return false;
-        };
-        if term != self.hard_state.term || round > leader.rounds.current() {
-            return false;
-        }
-        let lease_counts =
-            round >= leader.lease_from && !leader.transfers.blocks_lease(&self.config);
-        let Ok(at) = leader.peers.binary_search_by_key(&from, |peer| peer.id) else {
-            return false;
-        };
-        let peer = &mut leader.peers[at];
-        if peer.session != session && !stale_counts {
-            return false;
-        }
-        leader.dirty = true;
-        peer.last_heard = self.now;
-        if round > peer.acked_round {
-            peer.acked_round = round;
-            if lease_counts {
-                if let (Some(sent), Some(span)) = (leader.rounds.sent_at(round), span) {
-                    let anchor =
-                        if planted!(self.config, LeaseFromReceipt) { self.now } else { sent };
-                    peer.lease_end = peer.lease_end.max(anchor.after(span));
-                }
-                self.refresh_lease();
-            }
-            self.confirm_reads();
-        }
-        true
-    }
-
-    /// A read at a follower is waiting for this index to be applied.
-    pub(crate) fn hurry_commit(&mut self, follower: NodeId, index: LogIndex) {
-        if let Role::Leader(leader) = &mut self.role
-            && let Some(peer) = leader.peer_mut(follower)
-            && peer.commit_told < index
-        {
-            peer.awaited = peer.awaited.max(index);
-            leader.dirty = true;
+        if let Self::Leader(leader) = self {
+            leader.continue_transfer(node, from);
         }
     }
 
     /// Commits what a quorum has, and every holder of a read lease.
-    pub(crate) fn advance_commit(&mut self) {
-        let held = self.held_everywhere();
-        let Role::Leader(leader) = &mut self.role else {
+    pub(crate) fn advance_commit(&mut self, node: &mut Node) {
+        let Self::Leader(leader) = self else {
             return;
         };
+        let held = leader.held_everywhere(node);
         leader.idleness.changed = leader.rounds.current();
-        let own = self.persister.durable().get();
+        let own = node.persister.durable().get();
         let quorum = leader
-            .quorum(&self.config, own, |peer| peer.matched.get())
-            .min(leader.spanned(self.id, own, self.memberships.current()));
-        if self.now < leader.commit_from && !planted!(self.config, CommitNotDeferred) {
+            .quorum(&node.config, own, |peer| peer.matched.get())
+            .min(leader.spanned(node.id, own, node.memberships.current()));
+        if node.now < leader.commit_from && !planted!(node.config, CommitNotDeferred) {
             return;
         }
         let index = LogIndex::new(quorum).min(held);
-        let own_term = self.log.term_at(index) == Some(self.hard_state.term)
-            || planted!(self.config, CommitOldTerm);
-        if index <= self.commit || !own_term {
+        let own_term = node.log.term_at(index) == Some(node.hard_state.term)
+            || planted!(node.config, CommitOldTerm);
+        if index <= node.commit || !own_term {
             return;
         }
-        let from = self.commit.max(leader.term_start).next();
+        let from = node.commit.max(leader.term_start).next();
         if from <= index {
-            let bytes = self.log.bytes_between(from, index);
+            let bytes = node.log.bytes_between(from, index);
             leader.uncommitted_bytes = leader.uncommitted_bytes.saturating_sub(bytes);
         }
         leader.dirty = true;
-        self.commit_to(index);
-        self.log_lease_committed(index);
-        self.after_commit();
-    }
-
-    /// Advances the commit index, at a leader or a follower.
-    pub(crate) fn commit_to(&mut self, index: LogIndex) {
-        assert!(index <= self.log.last_index(), "what is committed is in the log");
-        if index <= self.commit {
-            return;
-        }
-        let committed = self.memberships.between(self.commit, index);
-        let events: Vec<_> = committed
-            .map(|(index, membership)| Event::MembershipCommitted {
-                index: *index,
-                membership: std::sync::Arc::clone(membership),
-            })
-            .collect();
-        self.events.extend(events);
-        self.commit = index;
-        self.trim_cache();
-    }
-
-    /// Shrinks the entry cache below [`Config::log_cache_bytes`]: to `bytes_max` of entries that
-    /// followers lack, and `spare_bytes` of entries that no member is known to need.
-    pub fn shrink_cache(&mut self, bytes_max: usize, spare_bytes: usize) {
-        let peers = self.leading().into_iter().flat_map(|it| &it.peers);
-        let everywhere = peers.fold(self.applied, |least, peer| least.min(peer.matched));
-        self.log.evict(everywhere.next(), spare_bytes);
-        self.log.evict(self.applied.next(), bytes_max);
-    }
-
-    pub(crate) fn trim_cache(&mut self) {
-        let safe = self.commit.min(self.persister.durable());
-        self.log.evict(safe.next(), self.config.log_cache_bytes);
-    }
-
-    /// Handles entries fetched from disk for a follower. After a failure, the next heartbeat
-    /// retries, or finds that they are compacted.
-    pub(crate) fn on_peer_entries_fetched(&mut self, fetched: Fetched) {
-        self.refresh_grants();
-        let lease = self.lease_grant();
-        let Role::Leader(leader) = &mut self.role else {
-            return;
-        };
-        let (round, revoked) = (leader.rounds.current(), leader.tickets_revoked());
-        let mut peers = leader.peers.iter_mut();
-        let Some(peer) = peers.find(|peer| peer.fetch == Some(fetched.id)) else {
-            return;
-        };
-        peer.fetch = None;
-        let Some(entries) = fetched.entries else {
-            return;
-        };
-        leader.dirty = true;
-        let prev = peer.next.previous();
-        let fits = entries.first().is_some_and(|entry| entry.index == peer.next)
-            && entries.last().is_some_and(|entry| entry.index <= self.log.last_index());
-        let (true, Some(prev_term)) = (fits && peer.may_send(&self.config), self.log.term_at(prev))
-        else {
-            return;
-        };
-        for entry in &entries {
-            assert_eq!(
-                self.log.term_at(entry.index),
-                Some(entry.term),
-                "storage returns the entries it was given"
-            );
-        }
-        let entries = Entries::from(entries);
-        let mut sender = Sender {
-            config: &self.config,
-            log: &mut self.log,
-            outbox: &mut self.outbox,
-            fetches: &mut self.fetches,
-            events: &mut self.events,
-            term: self.hard_state.term,
-            commit: self.commit,
-            now: self.now,
-            round,
-            revoked,
-            lease,
-            tells: false,
-        };
-        let bytes = entries.encoded_len();
-        sender.append(peer, prev, prev_term, entries, bytes);
+        node.commit_to(index);
+        leader.log_lease_committed(node, index);
+        self.after_commit(node);
     }
 }
 
@@ -536,28 +521,20 @@ impl Peer {
 
 /// The context for sending to one follower.
 struct Sender<'a> {
-    config: &'a Config,
-    log: &'a mut Log,
-    outbox: &'a mut Outbox,
-    fetches: &'a mut Fetches,
-    events: &'a mut VecDeque<Event>,
-    term: Term,
-    commit: LogIndex,
-    now: Instant,
+    node: &'a mut Node,
     round: Round,
     revoked: u32,
     lease: LeaseGrant,
-    /// Whether to send the commit index even without entries.
-    tells: bool,
 }
 
 impl Sender<'_> {
     /// Sends to one follower. Returns whether a commit index update for it is still pending.
-    fn send(&mut self, peer: &mut Peer) -> bool {
-        let last = self.log.last_index();
-        while peer.may_send(self.config) && peer.fetch.is_none() {
+    /// With `notifies`, the commit index is sent even without entries.
+    fn send(&mut self, peer: &mut Peer, notifies: bool) -> bool {
+        let last = self.node.log.last_index();
+        while peer.may_send(&self.node.config) && peer.fetch.is_none() {
             let prev = peer.next.previous();
-            let Some(prev_term) = self.log.term_at(prev) else {
+            let Some(prev_term) = self.node.log.term_at(prev) else {
                 self.start_snapshot(peer);
                 break;
             };
@@ -567,20 +544,21 @@ impl Sender<'_> {
                 }
                 break;
             }
-            let cached_from = self.log.cached_from();
+            let cached_from = self.node.log.cached_from();
             if peer.next < cached_from {
-                let bytes_max = self.config.append_bytes_max;
+                let bytes_max = self.node.config.append_bytes_max;
                 let to = cached_from.previous();
-                peer.fetch = Some(self.fetches.ask(peer.next, to, bytes_max));
+                peer.fetch = Some(self.node.fetches.ask(peer.next, to, bytes_max));
                 break;
             }
-            let (entries, bytes) = self.log.slice(peer.next, last, self.config.append_bytes_max);
+            let (entries, bytes) =
+                self.node.log.slice(peer.next, last, self.node.config.append_bytes_max);
             self.append(peer, prev, prev_term, entries, bytes);
         }
         let news = matches!(peer.flow, Flow::Replicate(_))
-            && peer.commit_told < self.commit.min(peer.matched);
-        let is_awaited = peer.commit_told < peer.awaited;
-        let is_due = peer.heartbeat_due || news && (self.tells || is_awaited);
+            && peer.commit_sent < self.node.commit.min(peer.matched);
+        let is_awaited = peer.commit_sent < peer.awaited;
+        let is_due = peer.heartbeat_due || news && (notifies || is_awaited);
         if is_due {
             self.heartbeat(peer);
         }
@@ -604,17 +582,18 @@ impl Sender<'_> {
             }
             Flow::Snapshot(_) => unreachable!("a follower that gets a snapshot gets no entries"),
         }
-        peer.sent_at = self.now;
+        peer.sent_at = self.node.now;
         peer.sent_round = self.round;
-        peer.commit_told = peer.commit_told.max(self.commit.min(last));
+        peer.commit_sent = peer.commit_sent.max(self.node.commit.min(last));
         self.transmit(peer, prev_index, prev_term, entries);
     }
 
     /// Sends a heartbeat with the commit index. It refers only to entries that are known to match.
     fn heartbeat(&mut self, peer: &mut Peer) {
         peer.heartbeat_due = false;
-        peer.commit_told = peer.commit_told.max(self.commit.min(peer.matched));
+        peer.commit_sent = peer.commit_sent.max(self.node.commit.min(peer.matched));
         let (prev_index, prev_term) = self
+            .node
             .log
             .term_at(peer.matched)
             .map_or((LogIndex::ZERO, Term::ZERO), |term| (peer.matched, term));
@@ -623,23 +602,23 @@ impl Sender<'_> {
 
     fn transmit(&mut self, peer: &Peer, prev_index: LogIndex, prev_term: Term, entries: Entries) {
         let message = AppendEntries {
-            term: self.term,
+            term: self.node.hard_state.term,
             session: peer.session,
             prev_index,
             prev_term,
-            commit: self.commit,
+            commit: self.node.commit,
             round: self.round,
             revoked: self.revoked,
             lease: self.lease,
             entries,
         };
-        self.outbox.send(peer.id, message);
+        self.node.outbox.send(peer.id, message);
     }
 
     fn start_snapshot(&mut self, peer: &mut Peer) {
-        // The source depends on the other peers: see `Raft::begin_snapshots`.
+        // The source depends on the other peers: see `Leader::begin_snapshots`.
         let sending = Sending { undecided: true, ..Sending::default() };
         peer.flow = Flow::Snapshot(sending);
-        self.events.push_back(Event::SnapshotStarted { to: peer.id });
+        self.node.emit(Event::SnapshotStarted { to: peer.id });
     }
 }

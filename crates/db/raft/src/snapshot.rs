@@ -5,6 +5,7 @@
 //! how many bytes of that id it holds, so transfers resume. Each chunk has a CRC32C.
 
 use core::mem;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,10 +18,14 @@ use crate::log::Memberships;
 use crate::message::{
     InstallSnapshot, InstallSnapshotReply, Round, Session, SnapshotId, SnapshotOutcome,
 };
+use crate::nearest::{Pulled, Pulling};
+use crate::node::Node;
 use crate::persist::Refusal;
 use crate::planted::planted;
 use crate::progress::{Flow, Peer, Sending};
-use crate::raft::{Raft, Role};
+use crate::raft::Raft;
+use crate::replication::Leader;
+use crate::role::Role;
 
 /// A snapshot action for the driver.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -108,21 +113,36 @@ pub enum SnapshotFailure {
     },
 }
 
+/// A member's snapshot transfers, except those that it sends as leader ([`Sending`]).
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Snapshots {
+    pub(crate) actions: VecDeque<SnapshotAction>,
+    pub(crate) receiving: Option<Receiving>,
+    /// The snapshot that this node pulls from a member other than the leader.
+    pub(crate) pulling: Option<Pulling>,
+    /// The snapshots that other members pull from this node.
+    pub(crate) pulled: Vec<Pulled>,
+}
+
 /// A snapshot being received.
 #[derive(Clone, Debug)]
 pub(crate) struct Receiving {
-    /// The leader, which receives the progress reports.
-    from: NodeId,
+    reply_to: ReplyTo,
     pub(crate) snapshot: SnapshotId,
     pub(crate) base: LogBase,
     /// The number of bytes stored.
     pub(crate) held: u64,
     /// The driver is storing a chunk; whether it is the last one.
     storing: Option<bool>,
-    pub(crate) installing: bool,
-    /// The request fields that the next reply echoes.
-    session: Session,
-    round: Round,
+    installing: bool,
+}
+
+/// The leader that receives a snapshot's progress reports, and the request fields that they echo.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReplyTo {
+    pub(crate) leader: NodeId,
+    pub(crate) session: Session,
+    pub(crate) round: Round,
 }
 
 impl Receiving {
@@ -166,24 +186,124 @@ impl Sending {
 impl Raft {
     /// The answer to [`SnapshotAction::ReadChunk`].
     pub fn on_snapshot_chunk_read(&mut self, now: Instant, chunk: ChunkRead) {
-        self.now = self.now.max(now);
+        self.node.advance_clock(now);
         let (to, snapshot) = (chunk.to, chunk.snapshot);
-        if self.is_leader() {
-            self.send_chunk(chunk);
+        if let Role::Leader(leader) = &mut self.role {
+            leader.send_chunk(&mut self.node, chunk);
         } else {
-            self.answer_pull(chunk);
+            self.node.answer_pull(chunk);
         }
         // The transfer may have ended before the driver chose a snapshot for it.
-        if self.snapshot_for(to) != Some(snapshot) {
+        if self.role.snapshot_for(&self.node, to) != Some(snapshot) {
             let release = SnapshotAction::Release { to, snapshot };
-            self.snapshot_actions.push_back(release);
+            self.node.snapshots.actions.push_back(release);
         }
     }
 
+    /// The answer to [`SnapshotAction::StoreChunk`]: the first `bytes` are held.
+    pub fn on_snapshot_chunk_stored(&mut self, now: Instant, snapshot: SnapshotId, bytes: u64) {
+        self.node.advance_clock(now);
+        let Some(receiving) = &mut self.node.snapshots.receiving else {
+            return;
+        };
+        let Some(done) = receiving.storing.filter(|_| receiving.snapshot == snapshot) else {
+            return;
+        };
+        receiving.storing = None;
+        receiving.held = bytes;
+        let to = receiving.reply_to;
+        let base = receiving.base.clone();
+        if !done {
+            let outcome = SnapshotOutcome::Received { offset: bytes };
+            self.node.reply_to_chunk(to, snapshot, outcome);
+            self.node.pull_next();
+        } else if self.node.is_needless(&base) {
+            self.node.acknowledge_base(to, snapshot, &base);
+        } else if let Some(receiving) = &mut self.node.snapshots.receiving {
+            receiving.installing = true;
+            self.node.snapshots.actions.push_back(SnapshotAction::Install { snapshot, base });
+        }
+    }
+
+    /// The answer to [`SnapshotAction::Install`]: the state machine is now at the snapshot's base.
+    pub fn on_snapshot_installed(&mut self, now: Instant, snapshot: SnapshotId) {
+        let Self { role, node } = self;
+        node.advance_clock(now);
+        let this =
+            |receiving: &mut Receiving| receiving.installing && receiving.snapshot == snapshot;
+        let Some(receiving) = node.snapshots.receiving.take_if(this) else {
+            return;
+        };
+        node.snapshots.pulling = None;
+        let base = receiving.base;
+        if base.index > node.commit || planted!(node.config, SnapshotOverNewer) {
+            if !node.log.matches(base.index, base.term) || planted!(node.config, SnapshotOverNewer)
+            {
+                node.replace_log(&base);
+            }
+            node.commit = node.commit.max(base.index);
+        }
+        node.handed = node.handed.max(base.index);
+        node.applied = node.applied.max(base.index);
+        node.fetches.forget_applying();
+        node.emit(Event::SnapshotInstalled { index: base.index });
+        node.readers.on_applied(node.applied, &mut node.events);
+        if let Role::Follower(follower) = role {
+            follower.verified = follower.verified.max(node.commit);
+            if follower.leader == Some(receiving.reply_to.leader) {
+                node.acknowledge_base(receiving.reply_to, snapshot, &base);
+            }
+        }
+    }
+
+    /// Reports that a [`SnapshotAction`] failed.
+    pub fn on_snapshot_failed(&mut self, now: Instant, failure: SnapshotFailure) {
+        self.node.advance_clock(now);
+        match failure {
+            SnapshotFailure::Read { to } if !self.role.is_leader() => {
+                self.node.snapshots.pull_failed(to, &self.node.config);
+            }
+            SnapshotFailure::Read { to } => {
+                let now = self.node.now;
+                if let Role::Leader(leader) = &mut self.role
+                    && let Some(Peer { flow: Flow::Snapshot(sending), .. }) = leader.peer_mut(to)
+                {
+                    // Restart with a new snapshot, after a pause.
+                    *sending = Sending { since: now, ..Sending::default() };
+                }
+            }
+            SnapshotFailure::Receive { snapshot } => {
+                self.node.snapshots.receiving.take_if(|receiving| receiving.snapshot == snapshot);
+            }
+        }
+    }
+
+    /// Compacts the log through `through`, which the state machine holds durably.
+    ///
+    /// Returns the log's new base, to be given to storage; `None` if there is nothing to compact.
+    /// Followers that still need those entries will get a snapshot: see [`Self::progress`] before
+    /// compacting.
+    ///
+    /// # Panics
+    ///
+    /// When `through` isn't applied.
+    pub fn compact(&mut self, through: LogIndex) -> Option<LogBase> {
+        assert!(through <= self.node.applied, "only what was applied can be compacted");
+        if through <= self.node.log.base().index || through > self.node.persister.durable() {
+            return None;
+        }
+        let base = self.node.base_at(through)?;
+        self.node.log.compact(base.clone());
+        self.node.memberships.compact(through);
+        Some(base)
+    }
+}
+
+impl Role {
     /// The snapshot that is being sent to a node.
-    fn snapshot_for(&self, to: NodeId) -> Option<SnapshotId> {
-        let Role::Leader(leader) = &self.role else {
-            return self.pulled.iter().find(|it| it.by == to)?.snapshot;
+    fn snapshot_for(&self, node: &Node, to: NodeId) -> Option<SnapshotId> {
+        let Self::Leader(leader) = self else {
+            return node.snapshots.pulled.iter().find(|it| it.by == to)?.snapshot;
         };
         match &leader.peer(to)?.flow {
             Flow::Snapshot(sending) => sending.snapshot.as_ref().map(|(id, _)| *id),
@@ -191,16 +311,110 @@ impl Raft {
         }
     }
 
-    fn send_chunk(&mut self, chunk: ChunkRead) {
-        let base = self.base_at(chunk.index);
-        let term = self.hard_state.term;
-        self.refresh_grants();
-        let lease = self.lease_grant();
-        let Role::Leader(leader) = &mut self.role else {
+    pub(crate) fn on_install_snapshot_reply(
+        &mut self,
+        node: &mut Node,
+        from: NodeId,
+        reply: InstallSnapshotReply,
+    ) {
+        let Self::Leader(leader) = self else {
             return;
         };
-        let (round, revoked) = (leader.rounds.current(), leader.tickets_revoked());
-        let Some(peer) = leader.peer_mut(chunk.to) else {
+        if !leader.on_contact(node, from, reply.term, reply.session, reply.round, reply.promise) {
+            return;
+        }
+        let (floor, last) = (node.log.base().index, node.log.last_index());
+        let Some(peer) = leader.peer_mut(from) else {
+            return;
+        };
+        match reply.outcome {
+            SnapshotOutcome::Received { offset } => {
+                let Flow::Snapshot(sending) = &mut peer.flow else {
+                    return;
+                };
+                if sending.source.is_some() {
+                    sending.pulled(node.now, offset);
+                    return;
+                }
+                let same = sending.snapshot.as_ref().is_some_and(|(id, _)| *id == reply.snapshot);
+                if !same || sending.reading {
+                    return;
+                }
+                // Only progress triggers a chunk; the timer retransmits. A chunk in reply to a
+                // duplicate acknowledgement would duplicate every later chunk too.
+                if mem::replace(&mut sending.offset, offset) < offset {
+                    let action = sending.next_chunk(from, floor, node.now, &node.config);
+                    node.snapshots.actions.push_back(action);
+                }
+            }
+            SnapshotOutcome::Installed { index } => {
+                if index > last {
+                    node.misbehaved(from, Misbehaviour::AcknowledgedTooMuch);
+                    return;
+                }
+                peer.matched = peer.matched.max(index);
+                peer.next = peer.next.max(peer.matched.next());
+                if matches!(peer.flow, Flow::Snapshot(_)) {
+                    let flow = mem::replace(&mut peer.flow, Flow::Probe { waiting: false });
+                    peer.replicate_after(index);
+                    node.snapshots.release(from, &flow);
+                    node.emit(Event::SnapshotSent { to: from, index });
+                }
+                self.advance_commit(node);
+                if let Self::Leader(leader) = self {
+                    leader.continue_transfer(node, from);
+                }
+            }
+        }
+    }
+
+    pub(crate) fn on_install_snapshot(
+        &mut self,
+        node: &mut Node,
+        from: NodeId,
+        chunk: InstallSnapshot,
+    ) {
+        let to = ReplyTo { leader: from, session: chunk.session, round: chunk.round };
+        if !self.on_leader_contact(node, from, chunk.term, chunk.revoked, chunk.lease) {
+            if chunk.term < node.hard_state.term {
+                let outcome = SnapshotOutcome::Received { offset: 0 };
+                node.reply_to_chunk(to, chunk.snapshot, outcome);
+            }
+            return;
+        }
+        if chunk.base.term > chunk.term {
+            node.misbehaved(from, Misbehaviour::EntriesOutOfOrder);
+            return;
+        }
+        if node.is_needless(&chunk.base) {
+            node.acknowledge_base(to, chunk.snapshot, &chunk.base);
+            return;
+        }
+        if crc32c::crc32c(&chunk.data) != chunk.crc {
+            node.misbehaved(from, Misbehaviour::ChunkChecksum);
+            return;
+        }
+        // The leader now sends the snapshot itself.
+        node.snapshots.pulling = None;
+        let chunk = Chunk {
+            base: chunk.base,
+            snapshot: chunk.snapshot,
+            offset: chunk.offset,
+            done: chunk.done,
+            data: chunk.data,
+        };
+        node.take_chunk(to, chunk);
+    }
+}
+
+impl Leader {
+    fn send_chunk(&mut self, node: &mut Node, chunk: ChunkRead) {
+        let base = node.base_at(chunk.index);
+        let term = node.hard_state.term;
+        self.refresh_grants(node);
+        let lease = self.lease_grant(node);
+        let (round, revoked) = (self.rounds.current(), self.tickets_revoked());
+        let Some(peer) = self.peer_mut(chunk.to) else {
             return;
         };
         let session = peer.session;
@@ -211,7 +425,7 @@ impl Raft {
             return;
         }
         sending.reading = false;
-        sending.since = self.now;
+        sending.since = node.now;
         let base = match &sending.snapshot {
             Some((snapshot, base)) if *snapshot == chunk.snapshot => base.clone(),
             Some(_) => return,
@@ -237,9 +451,11 @@ impl Raft {
             done: chunk.done,
             data: chunk.data,
         };
-        self.outbox.send(chunk.to, message);
+        node.outbox.send(chunk.to, message);
     }
+}
 
+impl Node {
     /// The log base of a snapshot taken at an applied index.
     pub(crate) fn base_at(&self, index: LogIndex) -> Option<LogBase> {
         if index > self.applied {
@@ -250,134 +466,42 @@ impl Raft {
         Some(LogBase { index, term, membership })
     }
 
-    pub(crate) fn on_install_snapshot_reply(&mut self, from: NodeId, reply: InstallSnapshotReply) {
-        if !self.hear_follower(from, reply.term, reply.session, reply.round, reply.promise) {
-            return;
-        }
-        let (floor, last) = (self.log.base().index, self.log.last_index());
-        let Role::Leader(leader) = &mut self.role else {
-            return;
-        };
-        let Some(peer) = leader.peer_mut(from) else {
-            return;
-        };
-        match reply.outcome {
-            SnapshotOutcome::Received { offset } => {
-                let Flow::Snapshot(sending) = &mut peer.flow else {
-                    return;
-                };
-                if sending.source.is_some() {
-                    sending.pulled(self.now, offset);
-                    return;
-                }
-                let same = sending.snapshot.as_ref().is_some_and(|(id, _)| *id == reply.snapshot);
-                if !same || sending.reading {
-                    return;
-                }
-                // Only progress triggers a chunk; the timer retransmits. A chunk in reply to a
-                // duplicate acknowledgement would duplicate every later chunk too.
-                if mem::replace(&mut sending.offset, offset) < offset {
-                    let action = sending.next_chunk(from, floor, self.now, &self.config);
-                    self.snapshot_actions.push_back(action);
-                }
-            }
-            SnapshotOutcome::Installed { index } => {
-                if index > last {
-                    self.misbehaved(from, Misbehaviour::AcknowledgedTooMuch);
-                    return;
-                }
-                peer.matched = peer.matched.max(index);
-                peer.next = peer.next.max(peer.matched.next());
-                if matches!(peer.flow, Flow::Snapshot(_)) {
-                    let flow = mem::replace(&mut peer.flow, Flow::Probe { waiting: false });
-                    peer.replicate_after(index);
-                    self.release_snapshot(from, &flow);
-                    self.emit(Event::SnapshotSent { to: from, index });
-                }
-                self.advance_commit();
-                self.continue_transfer(from);
-            }
-        }
-    }
-
-    pub(crate) fn on_install_snapshot(&mut self, from: NodeId, chunk: InstallSnapshot) {
-        if !self.hear_leader(from, chunk.term, chunk.revoked, chunk.lease) {
-            if chunk.term < self.hard_state.term {
-                let outcome = SnapshotOutcome::Received { offset: 0 };
-                self.reply_to_chunk(from, chunk.session, chunk.round, chunk.snapshot, outcome);
-            }
-            return;
-        }
-        if chunk.base.term > chunk.term {
-            self.misbehaved(from, Misbehaviour::EntriesOutOfOrder);
-            return;
-        }
-        if self.is_needless(&chunk.base) {
-            self.acknowledge_base(from, chunk.session, chunk.round, chunk.snapshot, &chunk.base);
-            return;
-        }
-        if crc32c::crc32c(&chunk.data) != chunk.crc {
-            self.misbehaved(from, Misbehaviour::ChunkChecksum);
-            return;
-        }
-        // The leader now sends the snapshot itself.
-        self.pulling = None;
-        let (session, round) = (chunk.session, chunk.round);
-        let chunk = Chunk {
-            base: chunk.base,
-            snapshot: chunk.snapshot,
-            offset: chunk.offset,
-            done: chunk.done,
-            data: chunk.data,
-        };
-        self.take_chunk(from, session, round, chunk);
-    }
-
-    /// Stores the next chunk. Progress is reported to `leader`.
-    pub(crate) fn take_chunk(
-        &mut self,
-        leader: NodeId,
-        session: Session,
-        round: Round,
-        chunk: Chunk,
-    ) {
-        let known = self.receiving.as_ref().is_some_and(|receiving| {
+    /// Stores the next chunk.
+    pub(crate) fn take_chunk(&mut self, to: ReplyTo, chunk: Chunk) {
+        let known = self.snapshots.receiving.as_ref().is_some_and(|receiving| {
             receiving.snapshot == chunk.snapshot && receiving.base == chunk.base
         });
         if !known {
-            if self.receiving.as_ref().is_some_and(|receiving| receiving.installing) {
+            if self.snapshots.is_installing() {
                 return;
             }
-            self.discard_received();
-            self.receiving = Some(Receiving {
-                from: leader,
+            self.snapshots.discard_received();
+            self.snapshots.receiving = Some(Receiving {
+                reply_to: to,
                 snapshot: chunk.snapshot,
                 base: chunk.base,
                 held: 0,
                 storing: None,
                 installing: false,
-                session,
-                round,
             });
         }
-        let receiving = self.receiving.as_mut().expect("there is one by now");
-        receiving.from = leader;
-        (receiving.session, receiving.round) = (session, round);
+        let receiving = self.snapshots.receiving.as_mut().expect("there is one by now");
+        receiving.reply_to = to;
         if receiving.is_busy() {
             return;
         }
         if chunk.offset != receiving.held {
             // A pulling follower asks again when the leader repeats its offer. Asking after every
             // duplicate chunk would duplicate all later chunks.
-            if self.pulling.is_none() {
+            if self.snapshots.pulling.is_none() {
                 let outcome = SnapshotOutcome::Received { offset: receiving.held };
-                self.reply_to_chunk(leader, session, round, chunk.snapshot, outcome);
+                self.reply_to_chunk(to, chunk.snapshot, outcome);
             }
             return;
         }
         receiving.storing = Some(chunk.done);
-        self.snapshot_actions.push_back(SnapshotAction::StoreChunk {
-            from: leader,
+        self.snapshots.actions.push_back(SnapshotAction::StoreChunk {
+            from: to.leader,
             snapshot: chunk.snapshot,
             offset: chunk.offset,
             data: chunk.data,
@@ -397,111 +521,34 @@ impl Raft {
         base.index <= self.commit
     }
 
-    pub(crate) fn acknowledge_base(
-        &mut self,
-        to: NodeId,
-        session: Session,
-        round: Round,
-        snapshot: SnapshotId,
-        base: &LogBase,
-    ) {
+    pub(crate) fn acknowledge_base(&mut self, to: ReplyTo, snapshot: SnapshotId, base: &LogBase) {
         let same = |receiving: &Receiving| receiving.snapshot == snapshot && !receiving.installing;
-        if self.receiving.as_ref().is_some_and(same) {
-            self.discard_received();
+        if self.snapshots.receiving.as_ref().is_some_and(same) {
+            self.snapshots.discard_received();
         }
-        self.acknowledge_installed(to, session, round, snapshot, base.index);
+        self.acknowledge_installed(to, snapshot, base.index);
     }
 
     /// Acknowledges everything through an index to the leader, once it is durable.
     pub(crate) fn acknowledge_installed(
         &mut self,
-        to: NodeId,
-        session: Session,
-        round: Round,
+        to: ReplyTo,
         snapshot: SnapshotId,
         index: LogIndex,
     ) {
         let outcome = SnapshotOutcome::Installed { index };
+        let ReplyTo { leader, session, round } = to;
         let (term, promise) = (self.hard_state.term, self.promise_span());
         let reply = InstallSnapshotReply { term, session, round, promise, snapshot, outcome };
         let after = self.persister.after_entry(index);
-        self.outbox.promise(&self.persister, after, to, reply);
+        self.outbox.promise(&self.persister, after, leader, reply);
     }
 
-    fn reply_to_chunk(
-        &mut self,
-        to: NodeId,
-        session: Session,
-        round: Round,
-        snapshot: SnapshotId,
-        outcome: SnapshotOutcome,
-    ) {
+    fn reply_to_chunk(&mut self, to: ReplyTo, snapshot: SnapshotId, outcome: SnapshotOutcome) {
+        let ReplyTo { leader, session, round } = to;
         let (term, promise) = (self.hard_state.term, self.promise_span());
         let reply = InstallSnapshotReply { term, session, round, promise, snapshot, outcome };
-        self.outbox.send(to, Refusal::snapshot(reply));
-    }
-
-    fn discard_received(&mut self) {
-        if let Some(receiving) = self.receiving.take() {
-            let snapshot = receiving.snapshot;
-            self.snapshot_actions.push_back(SnapshotAction::Discard { snapshot });
-        }
-    }
-
-    /// The answer to [`SnapshotAction::StoreChunk`]: the first `bytes` are held.
-    pub fn on_snapshot_chunk_stored(&mut self, now: Instant, snapshot: SnapshotId, bytes: u64) {
-        self.now = self.now.max(now);
-        let Some(receiving) = &mut self.receiving else {
-            return;
-        };
-        let Some(done) = receiving.storing.filter(|_| receiving.snapshot == snapshot) else {
-            return;
-        };
-        receiving.storing = None;
-        receiving.held = bytes;
-        let (from, session, round) = (receiving.from, receiving.session, receiving.round);
-        let base = receiving.base.clone();
-        if !done {
-            let outcome = SnapshotOutcome::Received { offset: bytes };
-            self.reply_to_chunk(from, session, round, snapshot, outcome);
-            self.pull_next();
-        } else if self.is_needless(&base) {
-            self.acknowledge_base(from, session, round, snapshot, &base);
-        } else if let Some(receiving) = &mut self.receiving {
-            receiving.installing = true;
-            self.snapshot_actions.push_back(SnapshotAction::Install { snapshot, base });
-        }
-    }
-
-    /// The answer to [`SnapshotAction::Install`]: the state machine is now at the snapshot's base.
-    pub fn on_snapshot_installed(&mut self, now: Instant, snapshot: SnapshotId) {
-        self.now = self.now.max(now);
-        let this =
-            |receiving: &mut Receiving| receiving.installing && receiving.snapshot == snapshot;
-        let Some(receiving) = self.receiving.take_if(this) else {
-            return;
-        };
-        self.pulling = None;
-        let base = receiving.base;
-        if base.index > self.commit || planted!(self.config, SnapshotOverNewer) {
-            if !self.log.matches(base.index, base.term) || planted!(self.config, SnapshotOverNewer)
-            {
-                self.replace_log(&base);
-            }
-            self.commit = self.commit.max(base.index);
-        }
-        self.handed = self.handed.max(base.index);
-        self.applied = self.applied.max(base.index);
-        self.fetches.forget_applying();
-        self.emit(Event::SnapshotInstalled { index: base.index });
-        self.answer_applied_reads();
-        if let Role::Follower(follower) = &mut self.role {
-            follower.verified = follower.verified.max(self.commit);
-            if follower.leader == Some(receiving.from) {
-                let (session, round) = (receiving.session, receiving.round);
-                self.acknowledge_base(receiving.from, session, round, snapshot, &base);
-            }
-        }
+        self.outbox.send(leader, Refusal::snapshot(reply));
     }
 
     fn replace_log(&mut self, base: &LogBase) {
@@ -522,44 +569,26 @@ impl Raft {
             self.applied = base.index;
         }
     }
+}
 
-    /// Reports that a [`SnapshotAction`] failed.
-    pub fn on_snapshot_failed(&mut self, now: Instant, failure: SnapshotFailure) {
-        self.now = self.now.max(now);
-        match failure {
-            SnapshotFailure::Read { to } if !self.is_leader() => self.pull_failed(to),
-            SnapshotFailure::Read { to } => {
-                let now = self.now;
-                if let Role::Leader(leader) = &mut self.role
-                    && let Some(Peer { flow: Flow::Snapshot(sending), .. }) = leader.peer_mut(to)
-                {
-                    // Restart with a new snapshot, after a pause.
-                    *sending = Sending { since: now, ..Sending::default() };
-                }
-            }
-            SnapshotFailure::Receive { snapshot } => {
-                self.receiving.take_if(|receiving| receiving.snapshot == snapshot);
-            }
+impl Snapshots {
+    pub(crate) fn is_installing(&self) -> bool {
+        self.receiving.as_ref().is_some_and(|receiving| receiving.installing)
+    }
+
+    pub(crate) fn release(&mut self, to: NodeId, flow: &Flow) {
+        if let Flow::Snapshot(sending) = flow
+            && let Some((snapshot, _)) = &sending.snapshot
+        {
+            let snapshot = *snapshot;
+            self.actions.push_back(SnapshotAction::Release { to, snapshot });
         }
     }
 
-    /// Compacts the log through `through`, which the state machine holds durably.
-    ///
-    /// Returns the log's new base, to be given to storage; `None` if there is nothing to compact.
-    /// Followers that still need those entries will get a snapshot: see [`Self::progress`] before
-    /// compacting.
-    ///
-    /// # Panics
-    ///
-    /// When `through` isn't applied.
-    pub fn compact(&mut self, through: LogIndex) -> Option<LogBase> {
-        assert!(through <= self.applied, "only what was applied can be compacted");
-        if through <= self.log.base().index || through > self.persister.durable() {
-            return None;
+    fn discard_received(&mut self) {
+        if let Some(receiving) = self.receiving.take() {
+            let snapshot = receiving.snapshot;
+            self.actions.push_back(SnapshotAction::Discard { snapshot });
         }
-        let base = self.base_at(through)?;
-        self.log.compact(base.clone());
-        self.memberships.compact(through);
-        Some(base)
     }
 }

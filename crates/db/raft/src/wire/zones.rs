@@ -12,9 +12,9 @@ use crate::zones::{Zone, Zones};
 
 pub(super) fn encoded_len(zones: &Zones) -> usize {
     let names = |zone: &Zone| 1 + zone.name().len();
-    let homes: usize = zones.homes.values().map(|zone| 8 + names(zone)).sum();
+    let members: usize = zones.homes.values().map(|zone| 8 + names(zone)).sum();
     let preferred: usize = zones.preferred.iter().map(names).sum();
-    4 + homes + 4 + preferred + 1
+    4 + members + 4 + preferred + 1
 }
 
 pub(super) fn encode(zones: &Zones, buffer: &mut BytesMut) {
@@ -38,14 +38,14 @@ fn encode_name(zone: &Zone, buffer: &mut BytesMut) {
 
 pub(super) fn decode(input: &mut Input<'_>) -> Result<Zones, DecodeError> {
     let count = input.count("zones", 8 + 2, MEMBERS_MAX)?;
-    let mut homes = BTreeMap::new();
+    let mut by_node = BTreeMap::new();
     for _ in 0..count {
         let id = NodeId::new(input.u64()?);
         // Each map has one canonical encoding: sorted, without duplicates.
-        if homes.last_key_value().is_some_and(|(&last, _)| last >= id) {
+        if by_node.last_key_value().is_some_and(|(&last, _)| last >= id) {
             return Err(unknown("order of zones"));
         }
-        homes.insert(id, decode_name(input)?);
+        by_node.insert(id, decode_name(input)?);
     }
     let count = input.count("order of preferred zones", 2, MEMBERS_MAX)?;
     let mut preferred = Vec::with_capacity(count);
@@ -57,7 +57,7 @@ pub(super) fn decode(input: &mut Input<'_>) -> Result<Zones, DecodeError> {
         // Not canonical: one zone is encoded as zero.
         return Err(unknown("number of zones"));
     }
-    Ok(Zones { homes, preferred, commit })
+    Ok(Zones { homes: by_node, preferred, commit })
 }
 
 fn decode_name(input: &mut Input<'_>) -> Result<Zone, DecodeError> {

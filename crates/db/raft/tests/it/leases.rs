@@ -298,16 +298,17 @@ pub(crate) fn a_voter_remembers_the_longest_of_several_old_leases() {
 }
 
 #[test]
-fn a_second_leader_of_a_term_is_told_on() {
+fn a_second_leader_of_a_term_is_reported() {
     let mut raft = node(1);
     let now = Instant::EPOCH.after(20_000 * MS);
     for from in [2, 3] {
         raft.on_message(now, id(from), heartbeat(2, Duration::ZERO).into());
     }
     let events = core::iter::from_fn(|| raft.poll_event());
-    let told: Vec<_> = events.filter(|event| matches!(event, Event::Misbehaved { .. })).collect();
+    let reported: Vec<_> =
+        events.filter(|event| matches!(event, Event::Misbehaved { .. })).collect();
     let (peer, what) = (id(3), Misbehaviour::SecondLeader);
-    assert_eq!(told, [Event::Misbehaved { peer, what }]);
+    assert_eq!(reported, [Event::Misbehaved { peer, what }]);
     assert_eq!(raft.leader(), Some(id(2)));
 }
 
@@ -332,8 +333,8 @@ fn a_lease_that_was_given_up_is_waited_for_by_who_may_have_forgotten_something()
         (end, Duration::ZERO),
     ] {
         let mut raft = node(1);
-        let heard = Instant::EPOCH.after(4_000 * MS);
-        raft.on_message(heard, id(2), heartbeat(2, lease).into());
+        let contact = Instant::EPOCH.after(4_000 * MS);
+        raft.on_message(contact, id(2), heartbeat(2, lease).into());
         assert_eq!(ask_with(&mut raft, now, 3, lease, Some(ticket)), left);
     }
 }
@@ -455,7 +456,7 @@ fn a_ticket_that_was_taken_back_makes_no_lease_void() {
 }
 
 #[test]
-fn a_learner_that_is_told_to_campaign_does_not() {
+fn a_learner_that_is_asked_to_campaign_does_not() {
     let mut cluster = under(LOG);
     let change = MembershipChange::Demote(id(3));
     cluster.input(id(1), |raft, now| raft.propose_membership(now, &change)).unwrap();

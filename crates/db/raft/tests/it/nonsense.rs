@@ -35,8 +35,8 @@ fn after(change: impl Fn(&mut AppendEntriesReply)) -> (bool, bool) {
     };
     change(reply);
     cluster.deliver_one();
-    let told = Event::Misbehaved { peer: id(2), what: Misbehaviour::AcknowledgedTooMuch };
-    (cluster.raft(id(1)).committed() == i(2), cluster.take_events().contains(&(id(1), told)))
+    let event = Event::Misbehaved { peer: id(2), what: Misbehaviour::AcknowledgedTooMuch };
+    (cluster.raft(id(1)).committed() == i(2), cluster.take_events().contains(&(id(1), event)))
 }
 
 #[test]

@@ -34,7 +34,7 @@ fn the_next_entries_tell_what_is_committed() {
 }
 
 #[test]
-fn without_entries_it_is_told_after_a_while_and_once() {
+fn without_entries_it_is_sent_after_a_while_and_once() {
     let (mut cluster, entry) = with_an_entry();
     cluster.advance(DELAY / 2);
     assert_eq!(known(&cluster), [entry, entry.previous(), entry.previous()]);

@@ -46,8 +46,8 @@ const TRAPS: &[(&str, fn())] = &[
         traps::trap_09_pre_votes_teach_terms_and_elect_no_leader,
     ),
     (
-        "trap_09_an_old_leader_is_told_the_newer_term",
-        traps::trap_09_an_old_leader_is_told_the_newer_term,
+        "trap_09_an_old_leader_learns_the_newer_term",
+        traps::trap_09_an_old_leader_learns_the_newer_term,
     ),
     (
         "trap_10_a_leader_without_a_quorum_steps_down_and_is_silent",

@@ -43,21 +43,21 @@ use crate::cluster::{Cluster, config, id};
 
 /// Runs every story and compares its output with the recorded one.
 #[test]
-fn stories_end_as_told() {
+fn stories_match_their_recorded_output() {
     let stories = stories();
     assert!(stories.len() >= 15, "there are stories");
     let update = std::env::var_os("UPDATE_STORIES").is_some();
     let mut failed = Vec::new();
     for (path, text) in stories {
         assert!(text.starts_with('#'), "{} begins by saying what it tells", path.display());
-        let told = retell(&text);
-        if told == text {
+        let output = retell(&text);
+        if output == text {
             continue;
         }
         if update {
-            std::fs::write(&path, &told).unwrap();
+            std::fs::write(&path, &output).unwrap();
         } else {
-            failed.push(format!("{}\n{}", path.display(), difference(&text, &told)));
+            failed.push(format!("{}\n{}", path.display(), difference(&text, &output)));
         }
     }
     assert!(failed.is_empty(), "{}", failed.join("\n"));
@@ -178,12 +178,12 @@ impl Story {
             _ => self.world(&words),
         }
         let events = self.cluster.take_events();
-        let mut told = String::new();
+        let mut log = String::new();
         for (node, event) in events {
-            told.push_str(&tell(node, &event));
+            log.push_str(&tell(node, &event));
         }
         // These commands print their own output before the events; the others print it after them.
-        if matches!(words[0], "show" | "propose" | "deliver") { out + &told } else { told + &out }
+        if matches!(words[0], "show" | "propose" | "deliver") { out + &log } else { log + &out }
     }
 
     fn world(&mut self, words: &[&str]) {

@@ -326,7 +326,7 @@ pub(crate) fn trap_09_pre_votes_teach_terms_and_elect_no_leader() {
 }
 
 #[test]
-pub(crate) fn trap_09_an_old_leader_is_told_the_newer_term() {
+pub(crate) fn trap_09_an_old_leader_learns_the_newer_term() {
     let mut raft = node(&[1], HardState { term: t(5), vote: None });
     raft.on_message(after_promises(), id(2), append(4, (1, 1), vec![], 0).into());
     let sent = sent(&mut raft);

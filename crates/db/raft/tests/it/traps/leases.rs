@@ -75,8 +75,8 @@ pub(crate) fn trap_13_a_transfer_voids_the_lease_before_it_sends_a_message() {
 pub(crate) fn trap_13_a_revoked_ticket_elects_no_leader() {
     let mut raft = node(&[1], HardState { term: t(1), vote: Some(id(2)) });
     let now = after_promises();
-    let heard = AppendEntries { revoked: 1, ..append(1, (1, 1), vec![], 0) };
-    raft.on_message(now, id(2), heard.into());
+    let heartbeat = AppendEntries { revoked: 1, ..append(1, (1, 1), vec![], 0) };
+    raft.on_message(now, id(2), heartbeat.into());
     sent(&mut raft);
     let request = |number| RequestVote {
         term: t(2),
