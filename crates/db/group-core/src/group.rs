@@ -13,16 +13,17 @@ mod time;
 mod zones;
 
 use core::time::Duration;
-use std::collections::{BTreeMap, VecDeque};
 
 use raft::{Event, LeaseClock, LeasePolicy, NodeHeartbeats, Proposals, Raft, RoleKind};
 use stdx::{GroupId, Instant, LogIndex, NodeId};
 
-use self::admin::Change;
+use self::admin::AdminRequests;
 use self::apply::Proposal;
+use self::compact::Retention;
 use self::disk::DiskWatch;
 use self::propose::Queued;
 use self::publish::LastPublished;
+use self::read::PendingReads;
 use self::saturation::Saturation;
 use self::zones::ZoneTransfer;
 use crate::batch_window::{BatchWindow, WindowTiming};
@@ -51,10 +52,8 @@ pub struct Group<H: Host> {
     /// The open batch window, if any.
     window: Option<BatchWindow>,
     timing: WindowTiming,
-    reads: BTreeMap<u64, Vec<H::Reader>>,
-    last_token: u64,
-    changes: Vec<Change<H::Changer>>,
-    mover: Option<H::Mover>,
+    reads: PendingReads<H>,
+    admin: AdminRequests<H>,
     /// A leadership transfer is in progress, so nothing is proposed.
     transferring: bool,
     /// Whether this node leads and drives cluster time. Until then, no entry is timestamped.
@@ -69,16 +68,7 @@ pub struct Group<H: Host> {
     tick_not_before: Instant,
     /// See [`propose::pause_proposals`].
     paused_until: Instant,
-    /// Bytes of all entries applied since the start.
-    applied_bytes: u64,
-    /// Applied indexes with the bytes applied until then, every [`Config::mark_bytes`]: the
-    /// possible compaction points.
-    marks: VecDeque<(LogIndex, u64)>,
-    /// The followers that have needed a snapshot and still lag, each with its last message at the
-    /// previous compaction.
-    resyncing: BTreeMap<NodeId, Instant>,
-    /// When the log cache was last aged, and the applied bytes then.
-    cache_aged: (Instant, u64),
+    retention: Retention,
     /// When the unfinished apply task began, if there is one.
     task_began: Option<Instant>,
     saturation: Option<Saturation>,
@@ -103,10 +93,8 @@ impl<H: Host> Group<H> {
             reservations: Reservations::default(),
             window: None,
             timing: WindowTiming::default(),
-            reads: BTreeMap::new(),
-            last_token: 0,
-            changes: Vec::new(),
-            mover: None,
+            reads: PendingReads::new(),
+            admin: AdminRequests::new(),
             transferring: false,
             keeps_time: false,
             resumed_ms: None,
@@ -114,10 +102,7 @@ impl<H: Host> Group<H> {
             tick: None,
             tick_not_before: Instant::EPOCH,
             paused_until: Instant::EPOCH,
-            applied_bytes: 0,
-            resyncing: BTreeMap::new(),
-            marks: VecDeque::from([(applied, 0)]),
-            cache_aged: (Instant::EPOCH, 0),
+            retention: Retention::new(applied),
             task_began: None,
             saturation: None,
             disk_watch: DiskWatch::default(),
@@ -165,20 +150,24 @@ impl<H: Host> Group<H> {
     pub fn poll_event(&mut self) -> Option<Event> {
         let event = self.raft.poll_event()?;
         match event {
-            Event::ReadReady { token, .. } => self.finish_read(token, Ok(())),
+            Event::ReadReady { token, .. } => self.reads.finish(&mut self.host, token, Ok(())),
             Event::ReadFailed { token, .. } => {
                 let leader = self.raft.leader();
-                self.finish_read(token, Err(ReadError::NoLeader { leader }));
+                self.reads.finish(&mut self.host, token, Err(ReadError::NoLeader { leader }));
             }
             Event::Truncated { from } => self.proposals.on_truncated(from),
             Event::RoleChanged { from: RoleKind::Leader, .. } => self.stepped_down(),
-            Event::LeaderChanged { leader, .. } => self.leader_changed(leader),
+            Event::LeaderChanged { leader, .. } if !self.transferring => {
+                self.admin.leader_changed(&mut self.host, leader);
+            }
             Event::MembershipCommitted { index, ref membership } if !membership.is_joint() => {
-                self.members_committed(index);
+                self.admin.members_committed(&mut self.host, index);
             }
             Event::TransferEnded { outcome, .. } => {
-                self.transfer_ended(outcome);
-                self.leader_changed(self.other_leader());
+                self.transferring = false;
+                self.admin.transfer_ended(&mut self.host, outcome);
+                let leader = self.other_leader();
+                self.admin.leader_changed(&mut self.host, leader);
             }
             _ => {}
         }
@@ -194,9 +183,7 @@ impl<H: Host> Group<H> {
         for (writer, batch) in self.held.take().submissions {
             self.host.give_back(writer, batch, None);
         }
-        for (_, waiting) in core::mem::take(&mut self.reads) {
-            self.answer_reads(waiting, Err(ReadError::ShuttingDown));
-        }
+        self.reads.fail_all(&mut self.host);
         self.known = LastPublished::default();
     }
 
@@ -230,7 +217,7 @@ impl<H: Host> Group<H> {
 
     /// Bytes of all entries applied since the start.
     pub const fn applied_bytes(&self) -> u64 {
-        self.applied_bytes
+        self.retention.applied_bytes
     }
 
     /// Whether this node is the leader, even during a leadership transfer.

@@ -8,10 +8,56 @@ use super::zones::ZoneTransfer;
 use crate::error::AdminError;
 use crate::host::Host;
 
+/// The requests that wait for their outcome.
+pub(super) struct AdminRequests<H: Host> {
+    changes: Vec<Change<H::Changer>>,
+    mover: Option<H::Mover>,
+}
+
 /// A membership change in progress.
-pub(super) struct Change<C> {
+struct Change<C> {
     index: LogIndex,
     changer: C,
+}
+
+impl<H: Host> AdminRequests<H> {
+    pub(super) const fn new() -> Self {
+        Self { changes: Vec::new(), mover: None }
+    }
+
+    /// Answers the changes up to a committed, final membership.
+    pub(super) fn members_committed(&mut self, host: &mut H, index: LogIndex) {
+        for change in self.changes.extract_if(.., |change| change.index <= index) {
+            host.answer_change(change.changer, Ok(()));
+        }
+    }
+
+    /// Handles the end of a leadership transfer at this node.
+    pub(super) fn transfer_ended(&mut self, host: &mut H, outcome: TransferOutcome) {
+        let error = match outcome {
+            // The reply names the next leader, which isn't known yet.
+            TransferOutcome::SteppedDown => return,
+            TransferOutcome::TimedOut => AdminError::Refused {
+                reason: "the other node did not take over in time; this node remains the leader"
+                    .into(),
+            },
+            TransferOutcome::TargetRemoved => {
+                AdminError::Refused { reason: "the other node is no longer a voter".into() }
+            }
+        };
+        if let Some(mover) = self.mover.take() {
+            host.answer_transfer(mover, Err(error));
+        }
+    }
+
+    /// Handles a change of the known leader while no transfer is in progress.
+    pub(super) fn leader_changed(&mut self, host: &mut H, leader: Option<NodeId>) {
+        if let Some(leader) = leader
+            && let Some(mover) = self.mover.take()
+        {
+            host.answer_transfer(mover, Ok(leader));
+        }
+    }
 }
 
 impl<H: Host> Group<H> {
@@ -20,7 +66,7 @@ impl<H: Host> Group<H> {
         let error = match self.raft.propose_membership(now, change) {
             Ok(proposed) => {
                 let index = proposed.index;
-                return self.changes.push(Change { index, changer });
+                return self.admin.changes.push(Change { index, changer });
             }
             Err(MembershipError::NotLeader { hint }) => not_leader(hint),
             Err(error) => refused(&error),
@@ -34,7 +80,7 @@ impl<H: Host> Group<H> {
         let error = match self.raft.transfer_leadership(now, to) {
             Ok(()) => {
                 self.transferring = true;
-                self.mover = mover;
+                self.admin.mover = mover;
                 return;
             }
             Err(TransferError::NotLeader { hint }) => not_leader(hint),
@@ -42,45 +88,6 @@ impl<H: Host> Group<H> {
         };
         if let Some(mover) = mover {
             self.host.answer_transfer(mover, Err(error));
-        }
-    }
-
-    /// Answers the changes up to a committed, final membership.
-    pub(super) fn members_committed(&mut self, index: LogIndex) {
-        for change in self.changes.extract_if(.., |change| change.index <= index) {
-            self.host.answer_change(change.changer, Ok(()));
-        }
-    }
-
-    /// Handles the end of a leadership transfer at this node.
-    pub(super) fn transfer_ended(&mut self, outcome: TransferOutcome) {
-        let error = match outcome {
-            // The reply names the next leader, which isn't known yet.
-            TransferOutcome::SteppedDown => {
-                self.transferring = false;
-                return;
-            }
-            TransferOutcome::TimedOut => AdminError::Refused {
-                reason: "the other node did not take over in time; this node remains the leader"
-                    .into(),
-            },
-            TransferOutcome::TargetRemoved => {
-                AdminError::Refused { reason: "the other node is no longer a voter".into() }
-            }
-        };
-        self.transferring = false;
-        if let Some(mover) = self.mover.take() {
-            self.host.answer_transfer(mover, Err(error));
-        }
-    }
-
-    /// Handles a change of the known leader.
-    pub(super) fn leader_changed(&mut self, leader: Option<NodeId>) {
-        if let Some(leader) = leader
-            && !self.transferring
-            && let Some(mover) = self.mover.take()
-        {
-            self.host.answer_transfer(mover, Ok(leader));
         }
     }
 
@@ -92,7 +99,7 @@ impl<H: Host> Group<H> {
         self.tick = None;
         self.host.follow_time();
         self.zone_transfer = ZoneTransfer::default();
-        for change in self.changes.drain(..) {
+        for change in self.admin.changes.drain(..) {
             self.host.answer_change(change.changer, Err(AdminError::Unknown));
         }
     }

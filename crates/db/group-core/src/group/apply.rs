@@ -89,8 +89,7 @@ impl<H: Host> Group<H> {
     pub fn installed(&mut self, now: Instant, snapshot: SnapshotId, index: LogIndex) {
         debug_assert!(self.task_began.is_none(), "a snapshot waits for the apply task");
         self.raft.on_snapshot_installed(now, snapshot);
-        self.marks.clear();
-        self.marks.push_back((index, self.applied_bytes));
+        self.retention.on_installed(index);
         self.proposals.on_installed(index);
         self.expiry = self.host.next_deadline();
         self.catch_up_time();
@@ -127,7 +126,7 @@ pub(super) fn deliver<H: Host, E>(
             between(group);
         }
         last = entry.index;
-        group.applied_bytes += entry.encoded_len() as u64;
+        group.retention.applied_bytes += entry.encoded_len() as u64;
         let proposal = match group.proposals.on_committed(&entry) {
             Some(Fate::Committed(proposal)) => Some(proposal),
             Some(Fate::Displaced(proposal)) => {
@@ -151,7 +150,7 @@ pub(super) fn deliver<H: Host, E>(
     if answered > 1 && group.proposals.oldest().is_none() {
         group.window = Some(BatchWindow::new(now(), answered, held, group.timing.pause()));
     }
-    group.mark(last);
+    group.retention.mark(last, &group.config);
     group.check_room(now);
     group.expiry = group.host.next_deadline();
     if !group.keeps_time {

@@ -3,11 +3,13 @@
 //! A member that lags by more than the size of the data catches up faster from a snapshot.
 
 use core::time::Duration;
+use std::collections::{BTreeMap, VecDeque};
 
 use raft::{LogBase, PeerProgress, ProgressState};
-use stdx::{Instant, LogIndex};
+use stdx::{Instant, LogIndex, NodeId};
 
 use super::Group;
+use crate::config::Config;
 use crate::host::Host;
 
 /// Fully replicated entries get this fraction of the cache: memory that is reused soon causes no
@@ -18,11 +20,80 @@ const CACHE_SPARE_PART: usize = 16;
 /// among what a burst of writes has freed, so 4 MiB of them keep up to 25 MB resident.
 const CACHE_SPARE_PERIOD: Duration = Duration::from_secs(1);
 
+/// The size of the applied log, and the followers that still need it.
+pub(super) struct Retention {
+    /// Bytes of all entries applied since the start.
+    pub(super) applied_bytes: u64,
+    /// Applied indexes with the bytes applied until then, every [`Config::mark_bytes`]: the
+    /// possible compaction points.
+    marks: VecDeque<(LogIndex, u64)>,
+    /// The followers that have needed a snapshot and still lag, each with its last message at the
+    /// previous compaction.
+    resyncing: BTreeMap<NodeId, Instant>,
+    /// When the log cache was last aged, and the applied bytes then.
+    cache_aged: (Instant, u64),
+}
+
+impl Retention {
+    pub(super) fn new(applied: LogIndex) -> Self {
+        Self {
+            applied_bytes: 0,
+            resyncing: BTreeMap::new(),
+            marks: VecDeque::from([(applied, 0)]),
+            cache_aged: (Instant::EPOCH, 0),
+        }
+    }
+
+    /// A snapshot has replaced the log through `index`.
+    pub(super) fn on_installed(&mut self, index: LogIndex) {
+        self.marks.clear();
+        self.marks.push_back((index, self.applied_bytes));
+    }
+
+    /// Records a compaction point, if the last one is far enough behind.
+    pub(super) fn mark(&mut self, applied: LogIndex, config: &Config) {
+        let is_far = |(_, bytes): &(_, u64)| self.applied_bytes - bytes >= config.mark_bytes;
+        if self.marks.back().is_none_or(is_far) {
+            self.marks.push_back((applied, self.applied_bytes));
+        }
+    }
+
+    /// How far the log may be compacted when the state machine is durable through `through`,
+    /// retaining `keep` bytes.
+    fn compaction_point(&mut self, through: LogIndex, keep: u64) -> Option<LogIndex> {
+        let mut point = None;
+        while let Some((index, bytes)) = self.marks.front()
+            && *index <= through
+            && self.applied_bytes - bytes >= keep
+        {
+            point = Some(*index);
+            self.marks.pop_front();
+        }
+        point
+    }
+
+    /// Whether a follower receives a snapshot or the entries after it, and has been heard since the
+    /// previous call.
+    fn is_resyncing(&mut self, followers: &[PeerProgress], through: LogIndex) -> bool {
+        let before = core::mem::take(&mut self.resyncing);
+        let mut is_live = false;
+        for peer in followers.iter().filter(|peer| peer.matched < through) {
+            let contact = before.get(&peer.id);
+            if contact.is_some() || peer.state == ProgressState::Snapshot {
+                is_live |= contact.is_none_or(|contact| *contact < peer.last_heard);
+                self.resyncing.insert(peer.id, peer.last_heard);
+            }
+        }
+        is_live
+    }
+}
+
 impl<H: Host> Group<H> {
     /// Compacts the log once the state machine is durable through an index. Returns the log's new
     /// base, if it has changed.
     pub fn compact(&mut self, through: LogIndex) -> Option<LogBase> {
-        let point = self.compaction_point(through)?;
+        let keep = self.log_kept(through);
+        let point = self.retention.compaction_point(through, keep)?;
         self.raft.compact(point)
     }
 
@@ -38,36 +109,14 @@ impl<H: Host> Group<H> {
     /// Drops the cached entries that were applied over a second ago and that no member is known to
     /// need. Cheap; call it after every iteration.
     pub fn age_log_cache(&mut self, now: Instant) {
-        let (aged, bytes_then) = self.cache_aged;
+        let (aged, bytes_then) = self.retention.cache_aged;
         if now < aged.after(CACHE_SPARE_PERIOD) {
             return;
         }
-        self.cache_aged = (now, self.applied_bytes);
-        let recent = usize::try_from(self.applied_bytes - bytes_then).unwrap_or(usize::MAX);
+        self.retention.cache_aged = (now, self.retention.applied_bytes);
+        let recent =
+            usize::try_from(self.retention.applied_bytes - bytes_then).unwrap_or(usize::MAX);
         self.raft.shrink_cache(usize::MAX, recent);
-    }
-
-    /// Records a compaction point, if the last one is far enough behind.
-    pub(super) fn mark(&mut self, applied: LogIndex) {
-        let is_far = |(_, bytes): &(_, u64)| self.applied_bytes - bytes >= self.config.mark_bytes;
-        if self.marks.back().is_none_or(is_far) {
-            self.marks.push_back((applied, self.applied_bytes));
-        }
-    }
-
-    /// How far the log may be compacted when the state machine is durable through `through`,
-    /// retaining what slightly lagging followers need.
-    fn compaction_point(&mut self, through: LogIndex) -> Option<LogIndex> {
-        let keep = self.log_kept(through);
-        let mut point = None;
-        while let Some((index, bytes)) = self.marks.front()
-            && *index <= through
-            && self.applied_bytes - bytes >= keep
-        {
-            point = Some(*index);
-            self.marks.pop_front();
-        }
-        point
     }
 
     /// The bytes of log to retain when it may be compacted through an index.
@@ -77,7 +126,7 @@ impl<H: Host> Group<H> {
         }
         let keep = self.config.log_keep;
         let followers = self.raft.progress();
-        if self.is_resyncing(&followers, through) {
+        if self.retention.is_resyncing(&followers, through) {
             // Otherwise a transfer that outlasts `keep` bytes of writes would repeat for ever.
             return keep.max(self.host.data_bytes());
         }
@@ -86,20 +135,5 @@ impl<H: Host> Group<H> {
             return keep;
         }
         keep.min(self.host.data_bytes())
-    }
-
-    /// Whether a follower receives a snapshot or the entries after it, and has been heard since the
-    /// previous call.
-    fn is_resyncing(&mut self, followers: &[PeerProgress], through: LogIndex) -> bool {
-        let before = core::mem::take(&mut self.resyncing);
-        let mut is_live = false;
-        for peer in followers.iter().filter(|peer| peer.matched < through) {
-            let heard = before.get(&peer.id);
-            if heard.is_some() || peer.state == ProgressState::Snapshot {
-                is_live |= heard.is_none_or(|heard| *heard < peer.last_heard);
-                self.resyncing.insert(peer.id, peer.last_heard);
-            }
-        }
-        is_live
     }
 }

@@ -60,8 +60,8 @@ fn a_leader_whose_transfer_fails_says_so_and_serves_again() {
     trio.away = Some(1);
     trio.groups[0].transfer(trio.now, Some(id(1)), Some(()));
     trio.until(|trio| !trio.groups[0].host.transfers.is_empty());
-    let told = &trio.groups[0].host.transfers[..];
-    assert!(matches!(told, [Err(AdminError::Refused { .. })]), "{told:?}");
+    let answers = &trio.groups[0].host.transfers[..];
+    assert!(matches!(answers, [Err(AdminError::Refused { .. })]), "{answers:?}");
     assert!(trio.shown[0].leadership.serves);
 }
 
