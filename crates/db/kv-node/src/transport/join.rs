@@ -311,9 +311,9 @@ pub(crate) async fn answer_ask(
     transport.book().encode(body);
     put_levels(body, features.advertisement());
     let has_data = !transport.owner().has_empty_log();
-    transport.put_cluster_id(body);
+    transport.identities().put_cluster_id(body);
     if let (PROMOTE, NO_CLUSTER, Some(store)) = (what, cluster, store) {
-        transport.put_standing(body, has_data, (node, store));
+        transport.identities().put_standing(body, has_data, (node, store));
     }
     Ok(item.finish())
 }

@@ -12,7 +12,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use group_core::Outcome;
 use kv_core::{Batch, ClockReport};
 use listen::{Boxed, Demand, ReadHalf, Tls, WriteHalf, host_of};
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::{Mutex, RwLock};
 use passwords::Proofs;
 use raft::{NodeHeartbeat, Zone};
 use stdx::{GroupId, Instant, NodeId};
@@ -32,14 +32,11 @@ use crate::transport::frame::{
 use crate::transport::link::{Link, WantedLink};
 use crate::transport::received::Received;
 use crate::transport::routes::Routes;
-use crate::transport::standing::{peek_cluster_id, take_cluster_id};
-use crate::transport::stores::{StoreError, Stores};
+use crate::transport::standing::{Identities, LOST_DATA, peek_cluster_id, take_cluster_id};
+use crate::transport::stores::Stores;
 use crate::transport::submission::Submission;
 use crate::transport::witnesses::{Contact, Witnesses, is_of_election};
 use crate::transport::{Book, Identity};
-
-/// Follows a node's name in the refusal of its data directory. Every release sends these words.
-const LOST_DATA: &str = "has lost its data";
 
 /// A peer counts as down after this much silence. It sends its clocks every second.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
@@ -394,8 +391,8 @@ impl Transport {
         stores
     }
 
-    pub(super) fn known_stores(&self) -> MutexGuard<'_, Stores> {
-        self.inner.stores.lock()
+    pub(super) fn identities(&self) -> Identities<'_> {
+        Identities { identity: self.identity(), owner: self.owner(), stores: &self.inner.stores }
     }
 
     fn save_stores(&self) {
@@ -503,7 +500,7 @@ impl Transport {
         let (book, clocks) = (Book::decode(body)?, take_clocks(body)?);
         let negotiated = self.owner().features().on_advertisement(from, take_levels(body)?);
         negotiated.map_err(|reason| FrameError::Refused(reason.into()))?;
-        self.on_cluster_id(from, take_cluster_id(body)?);
+        self.identities().on_cluster_id(from, take_cluster_id(body)?);
         self.inner.last_contact.lock().insert(from, clock::now());
         self.merge_book(&book);
         self.owner().on_clocks(from, clocks);
@@ -543,7 +540,7 @@ impl Transport {
         self.book().encode(body);
         put_clocks(body, self.owner().clocks());
         put_levels(body, self.owner().features().advertisement());
-        self.put_cluster_id(body);
+        self.identities().put_cluster_id(body);
         if self.is_private(to) {
             put_proofs(body, &Proofs::shared().all());
         }
@@ -583,44 +580,15 @@ impl Transport {
             let id = peek_cluster_id(body.clone())?;
             // A peer with data may refuse this node's reply, unless it has sent one itself.
             let is_tentative = id.is_some() && expected.is_none();
-            self.refuse_foreign(Identity { cluster, node: from, store }, id)
-                .or_else(|| self.meet(from, store, is_tentative))
+            self.identities()
+                .refuse_foreign(Identity { cluster, node: from, store }, id)
+                .or_else(|| self.identities().meet(from, store, is_tentative))
         };
         if let Some(refusal) = refusal {
             return Err(FrameError::Refused(refusal.into()));
         }
         self.take_book(from, &mut body)?;
         Ok(from)
-    }
-
-    /// Checks a peer's data directory id. Returns the reason to refuse the peer, if any.
-    ///
-    /// A blank node has nothing to protect, and refuses no directory: it may have met a cluster
-    /// whose other nodes were about to be wiped too.
-    fn meet(&self, from: NodeId, store: u64, is_tentative: bool) -> Option<String> {
-        let is_blank = self.owner().is_blank();
-        if is_blank && is_tentative {
-            return None;
-        }
-        let mut stores = self.inner.stores.lock();
-        if is_blank && stores.of(from) != Some(store) {
-            stores.forget(from);
-        }
-        let met = stores.meet(from, store);
-        drop(stores);
-        match met {
-            Ok(()) => None,
-            Err(StoreError::Replaced) => Some(format!(
-                "{from} {LOST_DATA}: it had another directory when it first connected to {}; run \
-                 `kontiki member replace {}`",
-                self.inner.identity.node,
-                from.get()
-            )),
-            Err(StoreError::Unsaved(error)) => Some(format!(
-                "{} can't persist the data directory id of {from}: {error}",
-                self.inner.identity.node
-            )),
-        }
     }
 
     /// The queued bytes and dropped items of each peer.
@@ -643,7 +611,7 @@ impl Transport {
         book.encode(item.body());
         put_clocks(item.body(), clocks);
         put_levels(item.body(), self.owner().features().advertisement());
-        self.put_cluster_id(item.body());
+        self.identities().put_cluster_id(item.body());
         put_last_section(item.body());
         item.finish()
     }

@@ -7,14 +7,19 @@
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use parking_lot::Mutex;
 use stdx::NodeId;
 
 use crate::bootstrap::cluster_id::merge;
 use crate::bootstrap::{Admission, Holder, Standing};
 use crate::error::describe;
 use crate::transport::frame::{FrameError, take_clocks, take_levels, take_u8, take_u64};
-use crate::transport::peers::Transport;
+use crate::transport::peers::Owner;
+use crate::transport::stores::{StoreError, Stores};
 use crate::transport::{Book, Identity};
+
+/// Follows a node's name in the refusal of its data directory. Every release sends these words.
+pub(super) const LOST_DATA: &str = "has lost its data";
 
 const CLUSTER_ID: u8 = 64;
 const STANDING: u8 = 65;
@@ -58,10 +63,17 @@ pub(super) fn take_standing(body: &mut Bytes, peer: NodeId) -> Result<Standing, 
     })
 }
 
-impl Transport {
+/// The ids by which a node recognizes its cluster and its peers' data directories.
+pub(super) struct Identities<'a> {
+    pub(super) identity: Identity,
+    pub(super) owner: &'a dyn Owner,
+    pub(super) stores: &'a Mutex<Stores>,
+}
+
+impl Identities<'_> {
     /// An empty node sends no id: its own is provisional.
     pub(super) fn put_cluster_id(&self, body: &mut BytesMut) {
-        let owner = self.owner();
+        let owner = self.owner;
         if let Some(id) = owner.enrolment().id.get().filter(|_| !owner.has_empty_log()) {
             body.put_u8(CLUSTER_ID);
             body.put_u64_le(id);
@@ -76,9 +88,9 @@ impl Transport {
         has_data: bool,
         (asker, asker_store): (NodeId, u64),
     ) {
-        let is_recovered = self.owner().enrolment().id.is_recovered();
+        let is_recovered = self.owner.enrolment().id.is_recovered();
         let admission = {
-            let stores = self.known_stores();
+            let stores = self.stores.lock();
             match (stores.is_member(asker), stores.of(asker)) {
                 (true, Some(known)) if known != asker_store => Admission::LostData,
                 (true, _) => Admission::Member,
@@ -89,18 +101,18 @@ impl Transport {
         };
         let state = (1..).zip(ADMISSIONS).find(|(_, it)| has_data && *it == admission);
         body.put_u8(STANDING);
-        body.put_u64_le(self.identity().node.get());
-        body.put_u64_le(self.identity().store);
+        body.put_u64_le(self.identity.node.get());
+        body.put_u64_le(self.identity.store);
         body.put_u8(state.map_or(0, |(state, _)| state));
-        body.put_u64_le(self.owner().led_term().unwrap_or(0));
+        body.put_u64_le(self.owner.led_term().unwrap_or(0));
     }
 
     /// The reason to refuse a peer of another cluster with the same name, if it is one.
     pub(super) fn refuse_foreign(&self, peer: Identity, theirs: Option<u64>) -> Option<String> {
-        let (owner, own, from) = (self.owner(), self.identity().node, peer.node);
+        let (owner, own, from) = (self.owner, self.identity.node, peer.node);
         let id = &owner.enrolment().id;
         let ours = id.get().filter(|_| !owner.has_empty_log())?;
-        let stores = self.known_stores();
+        let stores = self.stores.lock();
         match theirs {
             _ if stores.of(from) == Some(peer.store) => None,
             Some(theirs) if theirs != ours => Some(format!(
@@ -115,12 +127,42 @@ impl Transport {
         }
     }
 
+    /// Checks a peer's data directory id. Returns the reason to refuse the peer, if any.
+    ///
+    /// A blank node has nothing to protect, and refuses no directory: it may have met a cluster
+    /// whose other nodes were about to be wiped too.
+    pub(super) fn meet(&self, from: NodeId, store: u64, is_tentative: bool) -> Option<String> {
+        let is_blank = self.owner.is_blank();
+        if is_blank && is_tentative {
+            return None;
+        }
+        let mut stores = self.stores.lock();
+        if is_blank && stores.of(from) != Some(store) {
+            stores.forget(from);
+        }
+        let met = stores.meet(from, store);
+        drop(stores);
+        match met {
+            Ok(()) => None,
+            Err(StoreError::Replaced) => Some(format!(
+                "{from} {LOST_DATA}: it had another directory when it first connected to {}; run \
+                 `kontiki member replace {}`",
+                self.identity.node,
+                from.get()
+            )),
+            Err(StoreError::Unsaved(error)) => Some(format!(
+                "{} can't persist the data directory id of {from}: {error}",
+                self.identity.node
+            )),
+        }
+    }
+
     /// Learns the cluster's unique id from a member whose data directory is known.
     pub(super) fn on_cluster_id(&self, from: NodeId, theirs: Option<u64>) {
-        let owner = self.owner();
+        let owner = self.owner;
         let id = &owner.enrolment().id;
-        let Some(theirs) = theirs.filter(|it| Some(*it) != id.get() && self.knows_store(from))
-        else {
+        let is_known = || self.stores.lock().of(from).is_some();
+        let Some(theirs) = theirs.filter(|it| Some(*it) != id.get() && is_known()) else {
             return;
         };
         let adopt = |own: Option<u64>| Some(merge(own.filter(|_| !owner.has_empty_log()), theirs));
