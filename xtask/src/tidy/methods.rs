@@ -18,15 +18,13 @@ const LARGE: &[(&str, &str, usize)] = &[
     ("kv-core", "Keyspace", 59),
     ("kv-node", "Database", 67),
     ("kv-node", "Monitor", 56),
+    ("raft", "Raft", 67),
     ("shard-core", "Configuration", 83),
     // These can still be split.
-    ("group-core", "Group", 62),
     ("kv-core", "Execution", 65),
     ("kv-core", "StateMachine", 79),
-    ("kv-node", "Transport", 55),
     ("kv-resp", "Connection", 85),
     ("mapreduce-core", "Job", 99),
-    ("raft", "Raft", 210),
 ];
 
 pub(crate) fn check(workspace: &Workspace, report: &mut Report) {
