@@ -8,8 +8,8 @@
 //! current as long as memory has no entry for its key and no checkpoint has ended, since a change
 //! stays in memory until then.
 
-use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use kv_core::SLOT_COUNT;
@@ -197,5 +197,16 @@ impl FjallEngine {
         store.memory_bytes() > self.memory_bytes_max()
             && store.resident_keys > 0
             && store.checkpoint == Checkpoint::Idle
+    }
+}
+
+/// Passes an engine's memory budget to its LSM.
+pub(crate) fn limit_filters(engine: &FjallEngine) {
+    let _open = engine.fetches.read();
+    let disk = Arc::clone(&engine.state.read().store.disk);
+    if let Ok(lsm) = disk.lsm()
+        && lsm.tables.set_budget(engine.memory_bytes_max())
+    {
+        lsm.refresh();
     }
 }

@@ -22,6 +22,7 @@ use crate::disk::{Deadline, Disk, Saved, Sink};
 use crate::entry::{ENTRY_OVERHEAD_BYTES, Entry};
 use crate::error::EngineError;
 use crate::fjall_engine::{CheckpointState, FjallEngine};
+use crate::lsm::Lsm;
 use crate::state::State;
 use crate::store::{Changed, ChangedList, Checkpoint};
 use crate::summary::Summary;
@@ -142,7 +143,7 @@ impl FjallEngine {
         let needed = store.data_bytes + store.keys * ENTRY_OVERHEAD_BYTES as u64;
         let is_bloated = store.disk.bytes() > 2 * needed + self.options.outdated_bytes_max.get();
         let is_due = store.complete
-            && (is_bloated || store.disk.has_old_layout())
+            && (is_bloated || store.disk.lsm().is_ok_and(Lsm::has_old_layout))
             && bytes <= self.options.dirty_bytes_max.get() / 2;
         drop(live);
         if !is_due || self.check_room(bytes).is_err() {

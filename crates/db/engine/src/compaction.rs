@@ -1,15 +1,13 @@
 //! Full compaction, which returns the space of deleted records to the file system, and recovery
 //! from a compaction that ran out of space. Also the bound on checkpoints that are not compacted.
 //!
-//! The LSM compacts only when checkpoints pile up, and keeps the tables that a compaction replaced
-//! until the next one. Without further writes it would keep deleted records forever.
+//! The LSM compacts only when checkpoints pile up.
+//! Without further writes it would keep deleted records forever.
 //!
-//! fjall hides the calls for both from its documentation; `tests/it/compaction.rs` pins their effect.
+//! fjall hides these calls from its documentation; `tests/it/compaction.rs` pins their effect.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-
-use fjall::AbstractTree as _;
 
 use crate::disk::{Disk, Merge, RUNS_MAX};
 use crate::error::EngineError;
@@ -37,7 +35,7 @@ impl FjallEngine {
         };
         // Tables are compressed, so either number may be the smaller one.
         self.check_room(live_bytes.min(disk.bytes()))?;
-        let pacing = PacedSync::new(disk.keyspace()?.path());
+        let pacing = PacedSync::new(disk.keyspace()?);
         let compacted = pacing.during(|| self.compact_generation(&disk));
         if let (Ok(true), Some(resume_at)) = (&compacted, &disk.resume_at_free_bytes) {
             resume_at.store(0, Ordering::Relaxed);
@@ -191,19 +189,13 @@ impl FjallEngine {
     }
 
     fn compact_generation(&self, disk: &Disk) -> Result<bool, EngineError> {
-        let keyspace = disk.keyspace()?;
-        let snapshots = &disk.database()?.supervisor.snapshot_tracker;
+        let lsm = disk.lsm()?;
         if !self.advance_watermark(disk)? {
             return Ok(false);
         }
-        // The last reference to a table deletes its file. That must not happen under the lock of
-        // `versions`, which every read from disk takes.
-        let _replaced = keyspace.tree.current_version();
-        keyspace.major_compact().map_err(disk.failed("compact"))?;
+        lsm.keyspace.major_compact().map_err(disk.failed("compact"))?;
         let is_released = self.advance_watermark(disk)?;
-        let mut versions = keyspace.tree.get_version_history_lock();
-        let removed = versions.maintenance(keyspace.path(), snapshots.get_seqno_safe_to_gc());
-        removed.map_err(|error| disk.failed("remove old tables")(error.into()))?;
+        lsm.remove_replaced_tables().map_err(disk.failed("remove old tables"))?;
         Ok(is_released)
     }
 
@@ -214,6 +206,6 @@ impl FjallEngine {
         let _no_checkpoint = self.checkpoint.lock();
         let visible = snapshots.get();
         self.poison_on_error(disk.change(|_| disk.saved().map(Some)))?;
-        Ok(snapshots.get_seqno_safe_to_gc() >= visible)
+        Ok(disk.lsm()?.oldest_snapshot() > visible)
     }
 }

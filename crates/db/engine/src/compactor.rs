@@ -1,13 +1,13 @@
 //! Background compaction on shared threads, in place of the worker thread that fjall would start for
-//! every LSM. Like that worker, it runs the compaction strategy once per checkpoint.
+//! every LSM. After a checkpoint, it runs the compaction strategy until level 0 is small again.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use fjall::{AbstractTree as _, Database, Keyspace};
+use fjall::AbstractTree as _;
 use parking_lot::Mutex;
 
-use crate::paced_sync::PacedSync;
+use crate::lsm::Lsm;
 use crate::pool::Pool;
 
 /// Two, so that one long compaction does not hold up all other groups.
@@ -16,29 +16,29 @@ static POOL: Pool = Pool::new("engine-compact", 2);
 /// Compacts one LSM. Dropping it waits for the running compaction, and cancels the others.
 pub(crate) struct Compactor(Arc<Shared>);
 
-/// Runs the strategy once, and returns whether that succeeded. Behind a trait object, because
+/// [`Lsm::compact_step`], which gives `None` if it fails. Behind a trait object, because
 /// proving that fjall's types are `Send` takes deeply nested futures to the recursion limit.
-type Compact = Box<dyn Fn() -> bool + Send>;
+type Compact = Box<dyn Fn() -> Option<bool> + Send>;
 
 struct Shared {
     /// Locked during a compaction. `None` once compaction has stopped for good.
     compact: Mutex<Option<Compact>>,
-    /// Unfinished compactions. The pool has a task while there are any.
+    /// Unfinished requests. The pool has a task while there are any.
     requests: AtomicUsize,
     is_cancelled: AtomicBool,
     has_failed: AtomicBool,
 }
 
 impl Compactor {
-    pub(crate) fn new(database: &Database, keyspace: &Keyspace) -> Self {
-        let lsm = (database.clone(), keyspace.clone());
+    pub(crate) fn new(lsm: &Arc<Lsm>) -> Self {
+        let owned = Arc::clone(lsm);
         let compactor = Self(Arc::new(Shared {
-            compact: Mutex::new(Some(Box::new(move || compact(&lsm.0, &lsm.1)))),
+            compact: Mutex::new(Some(Box::new(move || compact(&owned)))),
             requests: AtomicUsize::new(0),
             is_cancelled: AtomicBool::new(false),
             has_failed: AtomicBool::new(false),
         }));
-        if keyspace.tree.l0_run_count() > 0 {
+        if lsm.keyspace.tree.l0_run_count() > 0 {
             compactor.request();
         }
         compactor
@@ -49,12 +49,17 @@ impl Compactor {
             return;
         }
         let shared = Arc::clone(&self.0);
-        POOL.submit(move || shared.compact() && shared.requests.fetch_sub(1, Ordering::AcqRel) > 1);
+        POOL.submit(move || {
+            let seen = shared.requests.load(Ordering::Acquire);
+            shared.compact().is_some_and(|is_behind| {
+                is_behind || shared.requests.fetch_sub(seen, Ordering::AcqRel) > seen
+            })
+        });
     }
 
     /// Runs the strategy on this thread, after the running compaction. Returns whether it succeeded.
     pub(crate) fn compact_now(&self) -> bool {
-        self.0.compact()
+        self.0.compact().is_some()
     }
 
     /// Whether a compaction has failed, after which no other runs.
@@ -72,29 +77,22 @@ impl Drop for Compactor {
 }
 
 impl Shared {
-    /// Returns whether more compactions may follow.
-    fn compact(&self) -> bool {
+    /// Returns whether another step is due; `None` once compaction has stopped.
+    fn compact(&self) -> Option<bool> {
         if self.is_cancelled.load(Ordering::Acquire) {
-            return false;
+            return None;
         }
         let compact = self.compact.lock();
-        let has_failed = self.has_failed.load(Ordering::Acquire);
-        let Some(compact) = compact.as_ref().filter(|_| !has_failed) else {
-            return false;
-        };
-        let has_succeeded = compact();
-        self.has_failed.store(!has_succeeded, Ordering::Release);
-        has_succeeded
+        let compact = compact.as_ref().filter(|_| !self.has_failed.load(Ordering::Acquire))?;
+        let is_behind = compact();
+        self.has_failed.store(is_behind.is_none(), Ordering::Release);
+        is_behind
     }
 }
 
-fn compact(database: &Database, keyspace: &Keyspace) -> bool {
-    let strategy = Arc::clone(&keyspace.config.compaction_strategy);
-    let watermark = database.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
-    let done =
-        PacedSync::new(keyspace.path()).during(|| keyspace.tree.compact(strategy, watermark));
-    if let Err(error) = &done {
-        tracing::warn!(path = %keyspace.path().display(), %error, "a compaction failed");
-    }
-    done.is_ok()
+fn compact(lsm: &Lsm) -> Option<bool> {
+    let is_behind = lsm.compact_step().inspect_err(|error| {
+        tracing::warn!(path = %lsm.keyspace.path().display(), %error, "a compaction failed");
+    });
+    is_behind.ok()
 }

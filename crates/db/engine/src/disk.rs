@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, BytesMut};
-use fjall::{AbstractTree as _, Database, Keyspace, Slice};
+use fjall::{Database, Keyspace, Slice};
 use kv_core::StateMachine;
 use kv_core::layout::{
     KIND_DEADLINE, KIND_RECORD, KIND_STATE, KIND_SUMMARY, STATE_SLOT, prefix, split_key,
@@ -39,8 +39,8 @@ pub(crate) use self::sink::{STORABLE_KEY_BYTES_MAX, Sink};
 use crate::compactor::Compactor;
 use crate::damage::Damage;
 use crate::error::{EngineError, says_disk_full};
+use crate::lsm::Lsm;
 use crate::options::Options;
-use crate::paced_sync::lengths;
 
 /// The version of the directory's format.
 const FORMAT_VERSION: u32 = 1;
@@ -113,7 +113,7 @@ pub(crate) struct Disk {
     /// `None` while background compaction is paused. Must be dropped before `lsm`.
     compactor: Option<Compactor>,
     /// `None` only while it is being dropped or reopened.
-    lsm: Option<(Database, Keyspace)>,
+    lsm: Option<Arc<Lsm>>,
     /// Bytes that checkpoints may still write before they find the disk full; for tests.
     budget: Arc<AtomicU64>,
     /// Whether to delete the directory on drop.
@@ -216,11 +216,11 @@ impl Disk {
     ) -> Result<Self, EngineError> {
         let path = generation_path(dir, generation);
         runs::repair(&path)?;
-        let (database, keyspace) = open_lsm(&path, options)?;
+        let lsm = open_lsm(&path, options)?;
         Ok(Self {
             group: options.group,
-            compactor: Some(Compactor::new(&database, &keyspace)),
-            lsm: Some((database, keyspace)),
+            compactor: Some(Compactor::new(&lsm)),
+            lsm: Some(lsm),
             budget: Arc::new(AtomicU64::new(u64::MAX)),
             retired: AtomicBool::new(false),
             reads: AtomicU64::new(0),
@@ -238,10 +238,10 @@ impl Disk {
         let mut attempts = REOPEN_ATTEMPTS;
         loop {
             match open_lsm(&self.path, options) {
-                Ok((database, keyspace)) => {
+                Ok(lsm) => {
                     let compacts = self.resume_at_free_bytes.is_none();
-                    self.compactor = compacts.then(|| Compactor::new(&database, &keyspace));
-                    self.lsm = Some((database, keyspace));
+                    self.compactor = compacts.then(|| Compactor::new(&lsm));
+                    self.lsm = Some(lsm);
                     return Ok(());
                 }
                 // A process that is being spawned may still share the lock.
@@ -269,30 +269,27 @@ impl Disk {
         &self.budget
     }
 
-    fn lsm(&self) -> Result<&(Database, Keyspace), EngineError> {
+    pub(crate) fn lsm(&self) -> Result<&Lsm, EngineError> {
         // The LSM is missing only in a poisoned engine, which readers can still reach.
-        self.lsm.as_ref().ok_or(EngineError::Poisoned)
+        self.lsm.as_deref().ok_or(EngineError::Poisoned)
     }
 
     pub(crate) fn database(&self) -> Result<&Database, EngineError> {
-        self.lsm().map(|(database, _)| database)
+        self.lsm().map(|lsm| &lsm.database)
     }
 
     pub(crate) fn keyspace(&self) -> Result<&Keyspace, EngineError> {
-        self.lsm().map(|(_, keyspace)| keyspace)
+        self.lsm().map(|lsm| &lsm.keyspace)
     }
 
     /// Bytes on disk.
     pub(crate) fn bytes(&self) -> u64 {
-        self.keyspace().map_or(0, Keyspace::disk_space)
+        self.lsm.as_ref().map_or(0, |lsm| lsm.tables.disk_bytes())
     }
 
-    /// Bytes of partial and obsolete tables, which [`Self::reopen`] removes.
-    pub(crate) fn unused_table_bytes(&self) -> u64 {
-        let tables = self.keyspace().map(|it| it.path().join("tables"));
-        let lengths = tables.ok().and_then(|tables| lengths(&tables).ok());
-        let all: u64 = lengths.unwrap_or_default().values().sum();
-        all.saturating_sub(self.bytes())
+    /// The memory that counts against the budget.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.lsm.as_ref().map_or(0, |lsm| lsm.tables.filter_bytes())
     }
 
     /// The stored value of a key.
@@ -308,9 +305,9 @@ impl Disk {
         key: &[u8],
     ) -> Result<Option<Slice>, EngineError> {
         let began = Instant::now();
-        let stored = self.keyspace()?.get(self.record_key(slot, key));
+        let stored = self.lsm()?.tables.get(&self.record_key(slot, key));
         crate::read_latency::record(began.elapsed());
-        stored.map_err(self.failed("read a record"))
+        stored.map_err(|error| self.failed("read a record")(error.into()))
     }
 
     /// A slot's keys in order from a start key on, with their stored values, whose headers are
@@ -505,28 +502,17 @@ fn replace_current(dir: &Path) -> Result<(), EngineError> {
     replaced.map_err(|source| EngineError::File { action: "replace", path, source })
 }
 
-fn open_lsm(path: &Path, options: &Options) -> Result<(Database, Keyspace), EngineError> {
+fn open_lsm(path: &Path, options: &Options) -> Result<Arc<Lsm>, EngineError> {
     let failed = |source| match source {
         fjall::Error::Locked => {
             EngineError::InUse { path: path.parent().unwrap_or(path).to_owned() }
         }
         source => lsm_error("open", path.to_owned(), source),
     };
-    let database = Database::builder(path)
-        // Nothing is ever in the memtable, and `Compactor` compacts.
-        .worker_threads_unchecked(0)
-        .cache_size(options.cache_bytes.get())
-        .manual_journal_persist(true)
-        .open()
-        .map_err(failed)?;
-    let keyspace = database.keyspace("records", tables::keyspace_options).map_err(failed)?;
-    // fjall does this only if it finds a journal. Otherwise new records would count as the oldest.
-    let next_seqno = keyspace.tree.get_highest_seqno().map_or(0, |it| it + 1);
-    database.supervisor.seqno.fetch_max(next_seqno);
-    database.supervisor.snapshot_tracker.set(next_seqno);
+    let lsm = Lsm::open(path, options).map_err(failed)?;
     // fjall syncs the contents of its keyspace directories, but not their directory entries.
-    files::sync_names_around(keyspace.path()).map_err(file_error("sync", path))?;
-    Ok((database, keyspace))
+    files::sync_names_around(lsm.keyspace.path()).map_err(file_error("sync", path))?;
+    Ok(Arc::new(lsm))
 }
 
 fn lsm_error(action: &'static str, path: PathBuf, source: fjall::Error) -> EngineError {

@@ -12,7 +12,7 @@ use kv_core::{Command, Effects, Recorded, Recording, Reply, SlotSet, Touched};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use stdx::{ByteSize, LogIndex, Term};
 
-use crate::cache::Cache;
+use crate::cache::{Cache, limit_filters};
 use crate::checkpoint::Cut;
 use crate::cold::ColdRecords;
 use crate::cursor::hash_key;
@@ -619,6 +619,7 @@ impl Engine for FjallEngine {
         self.history.limit(budget.history_bytes_max);
         let bytes_max = budget.memory_bytes_max.get();
         let before = self.memory_bytes_max.swap(bytes_max, Ordering::Relaxed);
+        limit_filters(self);
         // Evict now, or an idle group would stay above its budget.
         if bytes_max < before && self.state.read().store.memory_bytes() > bytes_max {
             self.evict_to_limit();

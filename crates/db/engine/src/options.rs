@@ -23,7 +23,7 @@ pub struct Options {
     /// from the last checkpoint. A slowly read one may hold as much memory again. Default 512 MiB.
     pub photo_bytes_max: ByteSize,
     /// The LSM's block cache, on top of the page cache. Only reads of evicted records use it.
-    /// Default 16 MiB.
+    /// The engines of a process that have the same size share one. Default 16 MiB.
     pub cache_bytes: ByteSize,
     /// Memory for the latest changes, from which watches resume. Default 64 MiB.
     pub history_bytes_max: ByteSize,

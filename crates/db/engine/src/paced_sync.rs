@@ -1,53 +1,55 @@
-//! Incremental syncing of the LSM's growing tables, and gradual removal of obsolete ones.
+//! Incremental syncing of the LSM's growing tables.
 //!
 //! The LSM syncs a table once it is complete, and a log on the same disk then waits behind tens of
-//! megabytes. Syncing in chunks, with pauses, avoids that. The file of a table that compaction has
-//! replaced is kept open here and truncated gradually ([`files::let_go`]).
+//! megabytes. Syncing in chunks, with pauses, avoids that.
 //!
 //! Durability does not depend on this: the LSM syncs its tables before it uses them. It also sees
 //! any disk error, since Linux reports one to every open file.
 
-use std::collections::HashMap;
+use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use fjall::{AnyTree, Keyspace};
+use lsm_tree::SequenceNumberCounter;
 
 /// The polling interval for tables during a compaction.
 const LOOK: Duration = Duration::from_millis(5);
 /// Chunks per sync when the checkpoint is falling behind.
 const HURRIED_CHUNKS: usize = 8;
-/// The maximum number of files kept open. Further tables are deleted without pacing.
-const HELD_MAX: usize = 256;
+/// The tables that are polled. A checkpoint and a compaction each write one at a time.
+const POLLED_TABLES_MAX: usize = 8;
 
-/// Tracks the growth and removal of an LSM's tables.
+/// Tracks the growth of an LSM's new tables. It finds them by their ids, because a listing of the
+/// directory would make each write cost time in proportion to all data.
 #[derive(Debug)]
 pub(crate) struct PacedSync {
     directory: PathBuf,
-    tables: HashMap<PathBuf, Table>,
+    /// The source of the LSM's table ids, and the first one that is not tracked yet.
+    ids: SequenceNumberCounter,
+    next_id: u64,
+    /// Ids and synced lengths; the table that grew last comes first.
+    tables: VecDeque<(u64, u64)>,
     /// Bytes written since the last sync.
     waiting: usize,
 }
 
-#[derive(Debug)]
-struct Table {
-    length: u64,
-    held: Option<File>,
-}
-
 impl PacedSync {
-    /// Tracks the LSM in this directory.
-    pub(crate) fn new(lsm: &Path) -> Self {
-        let directory = lsm.join("tables");
-        // An unreadable directory has no growing table, or else the LSM reports the error.
-        let lengths = lengths(&directory).unwrap_or_default();
-        let tables = lengths.into_iter().enumerate().map(|(at, (path, length))| {
-            let held = (at < HELD_MAX).then(|| open(&path)).flatten();
-            (path, Table { length, held })
-        });
-        Self { tables: tables.collect(), directory, waiting: 0 }
+    /// Tracks the tables that are begun from now on.
+    pub(crate) fn new(keyspace: &Keyspace) -> Self {
+        let tree = match &keyspace.tree {
+            AnyTree::Standard(tree) => tree,
+            AnyTree::Blob(tree) => &tree.index,
+        };
+        Self::in_directory(keyspace.path().join("tables"), tree.table_id_counter.clone())
+    }
+
+    fn in_directory(directory: PathBuf, ids: SequenceNumberCounter) -> Self {
+        Self { directory, next_id: ids.get(), ids, tables: VecDeque::new(), waiting: 0 }
     }
 
     /// Records a write to a table. Periodically syncs, and then pauses unless `hurries` is set.
@@ -64,33 +66,27 @@ impl PacedSync {
         }
     }
 
-    /// Syncs tables that have grown and releases removed ones. Returns whether there were any.
-    fn sync(&mut self) -> io::Result<bool> {
-        let lengths = lengths(&self.directory)?;
-        let mut is_busy = false;
-        let gone = self.tables.extract_if(|path, _| !lengths.contains_key(path));
-        for (_, table) in gone.collect::<Vec<_>>() {
-            is_busy = true;
-            if let Some(file) = table.held {
-                files::let_go(&file)?;
+    /// Syncs the tables that have grown, and returns their number.
+    fn sync(&mut self) -> io::Result<usize> {
+        let first = std::mem::replace(&mut self.next_id, self.ids.get());
+        (first..self.next_id).for_each(|id| self.tables.push_front((id, 0)));
+        let mut count = 0;
+        for (id, synced) in std::mem::take(&mut self.tables) {
+            let path = self.directory.join(id.to_string());
+            // A table may not exist yet, or be compacted away already.
+            let length = fs::metadata(&path).map_or(0, |it| it.len());
+            if length > synced
+                && let Ok(file) = File::open(&path)
+            {
+                file.sync_data()?;
+                self.tables.push_front((id, length));
+                count += 1;
+            } else {
+                self.tables.push_back((id, synced));
             }
         }
-        for (path, length) in lengths {
-            let before = self.tables.get(&path).map(|table| table.length);
-            if before.is_some_and(|before| before >= length) {
-                continue;
-            }
-            let held = self.tables.remove(&path).and_then(|table| table.held);
-            // A table that was compacted away meanwhile needs no sync.
-            let Some(file) = held.or_else(|| open(&path)) else {
-                continue;
-            };
-            file.sync_data()?;
-            is_busy = true;
-            let held = (self.tables.len() < HELD_MAX).then_some(file);
-            self.tables.insert(path, Table { length, held });
-        }
-        Ok(is_busy)
+        self.tables.truncate(POLLED_TABLES_MAX);
+        Ok(count)
     }
 
     /// Paces a compaction from a second thread. The LSM does not report its writes, so that thread
@@ -98,11 +94,9 @@ impl PacedSync {
     pub(crate) fn during<T>(mut self, compact: impl FnOnce() -> T) -> T {
         let (running, ended) = mpsc::sync_channel::<()>(0);
         let pace = move || {
-            let mut is_running = true;
-            while is_running {
-                is_running = ended.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout);
-                // The LSM reports any error itself.
-                is_running &= self.sync().is_ok();
+            // The LSM reports any error itself.
+            while ended.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout) && self.sync().is_ok()
+            {
             }
         };
         thread::scope(|scope| {
@@ -116,42 +110,26 @@ impl PacedSync {
     }
 }
 
-fn open(table: &Path) -> Option<File> {
-    File::options().write(true).open(table).ok()
-}
-
-/// The length of each table.
-pub(crate) fn lengths(tables: &Path) -> io::Result<HashMap<PathBuf, u64>> {
-    let tables = fs::read_dir(tables)?;
-    let lengths = tables.filter_map(|table| {
-        let table = table.ok()?;
-        Some((table.path(), table.metadata().ok()?.len()))
-    });
-    Ok(lengths.collect())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn what_grows_is_synced_and_what_goes_is_let_go() {
-        let directory = tempfile::tempdir().unwrap();
-        let tables = directory.path().join("tables");
-        fs::create_dir(&tables).unwrap();
-        let mut paced_sync = PacedSync::new(directory.path());
-        assert!(!paced_sync.sync().unwrap());
-        fs::write(tables.join("1"), "some").unwrap();
-        assert!(paced_sync.sync().unwrap());
-        assert!(!paced_sync.sync().unwrap());
-        fs::write(tables.join("1"), "some more").unwrap();
-        fs::write(tables.join("2"), "new").unwrap();
-        assert!(paced_sync.sync().unwrap());
-        fs::remove_file(tables.join("1")).unwrap();
-        assert!(paced_sync.sync().unwrap());
-        assert_eq!(paced_sync.tables.len(), 1);
-        assert!(!paced_sync.sync().unwrap());
-        fs::remove_dir_all(&tables).unwrap();
-        assert!(paced_sync.sync().is_err());
+    fn growing_tables_are_synced_and_few_are_polled() {
+        let (directory, ids) = (tempfile::tempdir().unwrap(), SequenceNumberCounter::default());
+        let path = |id: u64| directory.path().join(id.to_string());
+        fs::write(path(ids.next()), "old").unwrap();
+        let mut paced_sync = PacedSync::in_directory(directory.path().to_owned(), ids.clone());
+        let slow = path(ids.next());
+        assert_eq!(paced_sync.sync().unwrap(), 0);
+        for length in 1..20 {
+            fs::write(&slow, vec![0_u8; length]).unwrap();
+            fs::write(path(ids.next()), "new").unwrap();
+            assert_eq!(paced_sync.sync().unwrap(), 2);
+            assert_eq!(paced_sync.sync().unwrap(), 0);
+        }
+        assert_eq!(paced_sync.tables.len(), POLLED_TABLES_MAX);
+        fs::remove_file(slow).unwrap();
+        assert_eq!(paced_sync.sync().unwrap(), 0);
     }
 }

@@ -155,7 +155,10 @@ impl Store {
 
     /// The memory that counts against the budget. Only that of the records can be evicted.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        self.resident_bytes + self.deadlines.memory_bytes() + self.index.memory_bytes()
+        self.resident_bytes
+            + self.deadlines.memory_bytes()
+            + self.index.memory_bytes()
+            + self.disk.memory_bytes()
     }
 
     /// Turns the recent replies into ordinary records.

@@ -66,7 +66,7 @@ impl Disk {
         let (runs, bytes) = smallest_runs(&before).map_err(failed())?;
         check_room(bytes)?;
         let (mut after, next_id) = (before.clone(), &mut || keyspace.tree.get_next_table_id());
-        let merged = PacedSync::new(keyspace.path()).during(|| merge(&mut after, runs, next_id));
+        let merged = PacedSync::new(keyspace).during(|| merge(&mut after, runs, next_id));
         merged.map_err(|error| self.failed("merge checkpoints")(error.into()))?;
         Ok(Merge { before, after })
     }

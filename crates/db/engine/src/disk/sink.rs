@@ -100,25 +100,22 @@ impl Disk {
         fill: impl FnOnce(&mut Sink<'_>) -> Result<Option<Saved>, EngineError>,
     ) -> Result<Option<Saved>, EngineError> {
         self.check_runs()?;
+        let paced_sync = PacedSync::new(self.keyspace()?);
         let ingestion = self.keyspace()?.start_ingestion();
         let mut ingestion = ingestion.map_err(self.failed("begin a checkpoint"))?;
         let mut write = |key: &[u8], stored: Option<&[u8]>| match stored {
             Some(stored) => ingestion.write(key, stored),
             None => ingestion.write_tombstone(key),
         };
-        let mut sink = Sink {
-            disk: self,
-            key: Vec::new(),
-            write: &mut write,
-            paced_sync: PacedSync::new(self.keyspace()?.path()),
-            hurries: false,
-        };
+        let mut sink =
+            Sink { disk: self, key: Vec::new(), write: &mut write, paced_sync, hurries: false };
         let Some(saved) = fill(&mut sink)? else {
             return Ok(None);
         };
         let state = ingestion.write(self.own_key(KIND_STATE).as_slice(), saved.encode().as_ref());
         state.map_err(self.failed("write a checkpoint"))?;
         ingestion.finish().map_err(self.failed("finish a checkpoint"))?;
+        self.lsm()?.refresh();
         // Now and then the LSM merges several checkpoints.
         if let Some(compactor) = &self.compactor {
             compactor.request();

@@ -1,46 +1,22 @@
-//! The layout of the LSM's tables, and their verification.
+//! Checks of the files of the LSM's tables.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader};
 use std::path::Path;
-use std::sync::Arc;
 
-use fjall::compaction::Leveled;
-use fjall::config::{PartitioningPolicy, PinningPolicy};
-use fjall::{AbstractTree as _, KeyspaceCreateOptions};
+use fjall::AbstractTree as _;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::{Disk, file_error};
 use crate::error::EngineError;
 
-/// Each checkpoint is a run in level 0. Compacting those rewrites much of the next level, so the
-/// threshold is above fjall's four runs; only reads of non-resident records search them.
-const LEVEL_0_TABLES_MAX: u8 = 8;
-
-/// The options of a new generation. fjall stores them, so an existing one keeps its own.
-pub(super) fn keyspace_options() -> KeyspaceCreateOptions {
-    let strategy = Leveled::default().with_l0_threshold(LEVEL_0_TABLES_MAX);
-    KeyspaceCreateOptions::default()
-        .compaction_strategy(Arc::new(strategy))
-        .filter_block_pinning_policy(PinningPolicy::all(true))
-        .index_block_pinning_policy(PinningPolicy::all(true))
-        .filter_block_partitioning_policy(partitioning())
-        .index_block_partitioning_policy(partitioning())
-}
-
-/// The levels whose filters and block indexes are split into blocks of 4 KiB, not pinned in memory.
-///
-/// A table's whole filter takes megabytes. The block cache refuses what exceeds one of its shards,
-/// of which it has four per CPU, so every look-up would read an unpinned one again. fjall never
-/// pins those of a table that it has just ingested, which it writes with the policy of level 1.
-fn partitioning() -> PartitioningPolicy {
-    PartitioningPolicy::new([true, true, false, true])
-}
-
 impl Disk {
-    /// Whether an earlier release created this generation, without [`partitioning`].
-    pub(crate) fn has_old_layout(&self) -> bool {
-        self.keyspace().is_ok_and(|it| it.config.filter_block_partitioning_policy != partitioning())
+    /// Bytes of partial and obsolete tables, which [`Self::reopen`] removes.
+    pub(crate) fn unused_table_bytes(&self) -> u64 {
+        let tables =
+            self.keyspace().ok().and_then(|it| fs::read_dir(it.path().join("tables")).ok());
+        let files = tables.into_iter().flatten().filter_map(|it| it.ok()?.metadata().ok());
+        files.map(|it| it.len()).sum::<u64>().saturating_sub(self.bytes())
     }
 
     /// Checks every table against its checksum. A scan of all records would miss the filters.

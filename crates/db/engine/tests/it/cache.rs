@@ -213,12 +213,32 @@ fn a_large_slot_that_was_reloaded_is_whole_after_a_checkpoint_that_rewrites_ever
     assert_eq!(read(&engine, 0..KEYS / 4), KEYS / 4);
 }
 
+fn bytes_read() -> u64 {
+    let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+    counters.split_whitespace().nth(1).unwrap().parse().unwrap()
+}
+
+#[test]
+fn a_look_up_of_a_new_key_reads_no_filter_and_filters_count_against_the_budget() {
+    let dir = temporary();
+    let options = Options { cache_bytes: ByteSize::bytes(0), ..Options::default() };
+    let engine = FjallEngine::open(dir.path(), options).unwrap();
+    for first in (0..KEYS).step_by(5_000) {
+        put(&engine, first..first + 5_000, 1);
+        engine.checkpoint().unwrap();
+    }
+    evict_all(&engine);
+    let before = bytes_read();
+    (KEYS..2 * KEYS).for_each(|it| assert_eq!(get(&engine, it), None));
+    let bytes = (bytes_read() - before) / KEYS;
+    assert!(bytes < 1 << 10, "{bytes}");
+    assert!((KEYS / 2..2 * KEYS).contains(&engine.stats().resident_bytes));
+    limit(&engine, 0);
+    assert_eq!(engine.stats().resident_bytes, 0);
+}
+
 #[test]
 fn a_look_up_in_a_new_checkpoint_reads_only_a_part_of_its_filter_and_index() {
-    let bytes_read = || -> u64 {
-        let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap();
-        counters.split_whitespace().nth(1).unwrap().parse().unwrap()
-    };
     let dir = temporary();
     let options = Options { cache_bytes: ByteSize::bytes(0), ..Options::default() };
     let engine = FjallEngine::open(dir.path(), options).unwrap();
