@@ -132,9 +132,8 @@ impl FjallEngine {
     /// Makes the next checkpoint rewrite everything into a new generation if the disk holds many
     /// obsolete records, or has an old layout.
     ///
-    /// The LSM compacts only occasionally, and keeps the inputs until the next compaction, so
-    /// frequently overwritten data has more than tenfold space amplification. Rewriting a small
-    /// data set costs less than that compaction.
+    /// The LSM compacts only occasionally, so frequently overwritten data has up to ninefold
+    /// space amplification. Rewriting a small data set costs less than that compaction.
     fn renew(&self) {
         let live = self.state.read();
         let store = &live.store;

@@ -60,6 +60,13 @@ pub trait Host {
     /// The earliest expiry of any key or lock, in cluster time.
     fn next_deadline(&self) -> Option<u64>;
 
+    /// Reserves the node for a sweep of expired keys, after those of its other groups. Returns the
+    /// start of that turn.
+    #[doc(hidden)]
+    fn reserve_sweep(&mut self, now: Instant, _length: core::time::Duration) -> Instant {
+        now
+    }
+
     /// The cluster time of the applied state.
     fn applied_time(&self) -> ClusterTime;
 

@@ -90,6 +90,23 @@ fn an_entry_removes_a_bounded_number_and_no_read_shows_the_rest() {
 }
 
 #[test]
+fn an_entry_with_commands_leaves_most_of_the_backlog_to_ticks() {
+    let (engine, mut write) = (MemoryEngine::new(), Batch::new());
+    apply(&engine, 0, &expiring_keys());
+    write.put(b"key", b"");
+    for (rules, batch, least) in [
+        (Rules::LazyIndex, &write, 2_048),
+        (Rules::RecentRemovals, &write, 128),
+        (Rules::RecentRemovals, &Batch::new(), 2_048),
+    ] {
+        let before = engine.stats().expiring_keys;
+        apply_under(rules, &engine, DEADLINE_MS, batch);
+        let removed = before - engine.stats().expiring_keys;
+        assert!((least..least + 4).contains(&removed), "{rules:?}: {removed}");
+    }
+}
+
+#[test]
 fn replicas_remove_the_same_records_whatever_is_on_disk() {
     for seed in 0..6 {
         let (dir, mut prng) = (temporary(), Prng::from_seed(seed));

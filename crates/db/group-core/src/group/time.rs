@@ -22,6 +22,13 @@ impl<H: Host> Group<H> {
         if now < self.paused_until || self.expiry.is_none_or(|expiry| expiry > now_ms) {
             return;
         }
+        // Groups with a backlog take turns, or a write would wait for the sweeps of all of them.
+        if self.tick.take().is_some() && self.expiry <= Some(self.host.applied_time().now_ms()) {
+            self.tick_not_before = self.host.reserve_sweep(now, TICK_PAUSE);
+            if now < self.tick_not_before {
+                return;
+            }
+        }
         let payload = self.begin_payload(0, None).freeze();
         self.tick_not_before = now.after(TICK_PAUSE);
         // A refusal is fine: expiry waits for the next proposal or check.

@@ -40,6 +40,8 @@ pub(crate) struct Notebook {
     /// The number of submissions in each entry.
     pub(crate) entries: Vec<usize>,
     pub(crate) deadline: Option<u64>,
+    /// The deadline stays due, and the sweeps of other groups take this long.
+    pub(crate) backlog: Option<Duration>,
     pub(crate) data_bytes: u64,
     pub(crate) is_disk_full: bool,
     pub(crate) is_saturated: bool,
@@ -91,7 +93,11 @@ impl Host for Notebook {
     }
 
     fn next_deadline(&self) -> Option<u64> {
-        self.deadline.filter(|at| *at > self.machine.now_ms())
+        self.deadline.filter(|at| *at > self.machine.now_ms() || self.backlog.is_some())
+    }
+
+    fn reserve_sweep(&mut self, now: Instant, _: Duration) -> Instant {
+        now.after(self.backlog.expect("only a backlog needs a turn"))
     }
 
     fn applied_time(&self) -> ClusterTime {

@@ -198,6 +198,19 @@ fn a_tick_is_proposed_when_a_deadline_has_come_and_only_then() {
     assert_eq!(trio.groups[0].host.applied_time().now_ms(), deadline);
 }
 
+#[test]
+fn ticks_for_a_backlog_wait_for_the_sweeps_of_other_groups() {
+    for (others, ticks) in [(Duration::ZERO, 19), (35 * MS, 3)] {
+        let mut trio = Trio::new(CONFIG);
+        trio.groups[0].host.deadline = Some(trio.groups[0].host.now_ms() + 10);
+        trio.groups[0].host.backlog = Some(others);
+        trio.submit(0, 1, 1);
+        let last = trio.groups[0].raft.last_index().get();
+        (0..102).for_each(|_| trio.pass(MS));
+        assert_eq!(trio.groups[0].raft.last_index().get() - last, ticks);
+    }
+}
+
 /// Regression: a truncated tick counted as in flight until the log reached its index again.
 #[test]
 fn a_tick_of_an_earlier_term_blocks_no_later_one() {

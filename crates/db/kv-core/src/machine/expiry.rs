@@ -26,6 +26,10 @@ pub const EXPIRE_CHUNK: usize = 256;
 /// The budget of an entry without commands: a few milliseconds of work.
 pub const SWEEP_RECORDS_MIN: usize = 2_048;
 
+/// The budget of an entry with commands, from [`Rules::RecentRemovals`] on. Clients wait for it, and
+/// a write barrier lasts for several entries of every group.
+const COMMANDS_RECORDS_MIN: usize = 128;
+
 /// The budget grows by one record for this many bytes of the entry, so that it keeps up with the
 /// writes that set deadlines.
 const BYTES_PER_RECORD: usize = 16;
@@ -49,10 +53,17 @@ impl Sweep {
     /// The sweep that an entry's rules prescribe.
     #[must_use]
     pub fn of(payload: &[u8]) -> Self {
-        let header = take_payload_header(&mut &*payload);
-        let is_bounded = header.is_ok_and(|it| it.rules >= Rules::BoundedExpiry);
+        let mut commands = payload;
+        let rules = take_payload_header(&mut commands).map_or(Rules::First, |it| it.rules);
+        let is_bounded = rules >= Rules::BoundedExpiry;
+        let is_tick = match commands.len() {
+            1 => matches!(Command::decode(&mut commands), Ok(Command::Tick)),
+            length => length == 0,
+        };
+        let is_awaited = rules >= Rules::RecentRemovals && !is_tick;
+        let least = if is_awaited { COMMANDS_RECORDS_MIN } else { SWEEP_RECORDS_MIN };
         Self {
-            left: is_bounded.then_some(SWEEP_RECORDS_MIN + payload.len() / BYTES_PER_RECORD),
+            left: is_bounded.then_some(least + payload.len() / BYTES_PER_RECORD),
             is_done: false,
             has_settled: false,
             is_scaled_down: false,

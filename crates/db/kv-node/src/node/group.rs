@@ -26,6 +26,9 @@ use crate::transport::submission::{LocalOutcome, Responder};
 /// Applied bytes between two possible compaction points.
 const MARK_BYTES: u64 = 1 << 20;
 
+/// The longest turn for a sweep. The time of an idle group does not advance until its next turn.
+const SWEEP_TURN_MAX: Duration = Duration::from_millis(20);
+
 /// One group.
 pub(crate) type Group = group_core::Group<Shell>;
 
@@ -40,6 +43,8 @@ pub(crate) struct Shell {
     pub(crate) replies: ReplyBatch<LocalOutcome>,
     /// The apply pool has the engine, so this thread must not wait for its lock.
     pub(super) is_offloaded: bool,
+    /// The time of its tasks since it last reserved a sweep.
+    task_time: Duration,
 }
 
 impl Shell {
@@ -110,6 +115,16 @@ impl Host for Shell {
 
     fn next_deadline(&self) -> Option<u64> {
         self.replica.engine.next_deadline()
+    }
+
+    fn reserve_sweep(&mut self, now: Instant, length: Duration) -> Instant {
+        // Sweeps that outlast their turns would queue up in the apply pool, ahead of writes.
+        let took = core::mem::take(&mut self.task_time);
+        let length = length.max((took * 3 / 2).min(SWEEP_TURN_MAX));
+        let mut until = self.replica.node.sweeps_until.lock();
+        let start = now.max(*until);
+        *until = start.after(length);
+        start
     }
 
     fn applied_time(&self) -> ClusterTime {
@@ -226,6 +241,7 @@ pub(crate) fn on_replica(raft: Raft, replica: Arc<Replica>) -> Group {
         commit_shown: LogIndex::ZERO,
         replies: ReplyBatch::new(),
         is_offloaded: false,
+        task_time: Duration::ZERO,
     };
     Group::new(shell.replica.group, raft, config, shell)
 }
@@ -251,6 +267,7 @@ pub(super) fn finish(group: &mut Group, task: ApplyTask, now: Instant) {
     let count = task.committed().entries.len();
     trace_apply(group, task.committed());
     let took = task.finish(group, now);
+    group.host.task_time += took;
     after_apply(group, count, took);
 }
 

@@ -39,6 +39,8 @@ pub(super) enum Reason {
     Long,
     /// They may read the disk.
     Cold,
+    /// They remove many expired records.
+    Sweep,
     /// Another CPU is free.
     Parallel,
 }
@@ -57,6 +59,9 @@ impl Reason {
             let Some(commands) = is_small.then(count).flatten() else {
                 return Some(Self::Long);
             };
+            if commands == 0 && has_backlog(replica) {
+                return Some(Self::Sweep);
+            }
             let pays = threads.applies_in_parallel && commands >= PARALLEL_COMMANDS_MIN;
             if pays && node.apply_pool.has_room() || threads.offloads_everything {
                 return Some(Self::Parallel);
@@ -133,6 +138,11 @@ impl Offload {
     pub(super) fn forget(&mut self, id: GroupId) {
         self.fetching.remove(&id);
     }
+}
+
+/// Whether the last entry has left expired records.
+fn has_backlog(replica: &Replica) -> bool {
+    replica.engine.next_deadline().is_some_and(|due| due <= replica.time.published().now_ms())
 }
 
 fn submit(replica: Arc<Replica>, mut task: ApplyTask) {

@@ -40,6 +40,8 @@ pub(crate) struct Shared {
     pub(crate) inbox: Arc<Inbox>,
     pub(super) apply_pool: Arc<Pool>,
     pub(super) io_pool: Arc<Pool>,
+    /// The end of the last turn that a group has reserved for a sweep.
+    pub(super) sweeps_until: parking_lot::Mutex<Instant>,
     /// All local replicas, until the node stops.
     pub(crate) replicas: Replicas,
     /// The shard configuration.

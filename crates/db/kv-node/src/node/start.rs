@@ -405,6 +405,7 @@ fn share(
     Shared {
         apply_pool: pool("apply", config.threads.apply),
         io_pool: pool("io", config.threads.io),
+        sweeps_until: Mutex::default(),
         roster: super::roster::Roster::default(),
         inbox: Arc::new(Inbox::new(Limits {
             submissions_max: config.submissions_max,
