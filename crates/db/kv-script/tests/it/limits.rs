@@ -182,3 +182,25 @@ fn json_objects_nest_as_deeply_as_arrays() {
         assert!(cycle.contains("excessive nesting (1001)"), "{cycle}");
     });
 }
+
+#[test]
+fn every_byte_of_a_long_string_changes_its_hash() {
+    // Keys that collide are listed in an order that does not depend on their content.
+    let source = "
+        local function order(length, at, first)
+            local keys, listed = {}, {}
+            local function key(nth)
+                return ('x'):rep(at - 1) .. string.char(first + nth) .. ('x'):rep(length - at)
+            end
+            for nth = 1, 20 do keys[key(nth)] = nth end
+            for found, nth in pairs(keys) do listed[#listed + 1] = found == key(nth) and nth end
+            return table.concat(listed, ' ')
+        end
+        for _, length in ipairs{32, 33, 39, 40, 200} do
+            for at = 1, length do
+                if order(length, at, 0) == order(length, at, 101) then return {length, at} end
+            end
+        end
+        return 0";
+    assert_eq!(eval(&mut interpreter(GENEROUS), source).unwrap(), ":0\r\n");
+}
