@@ -2,6 +2,7 @@
 
 mod barrier;
 mod last_migrations;
+mod lock_set;
 mod parts;
 mod slot_lock;
 mod stage;
@@ -137,7 +138,7 @@ impl Shards {
 
     #[inline]
     fn is_staged_key(&self, key: &[u8]) -> bool {
-        self.stage.as_ref().is_some_and(|it| it.is_locked(key))
+        self.stage.as_ref().is_some_and(|it| it.locks.contains(key))
     }
 
     fn is_staging_in(&self, slots: &SlotSet) -> bool {

@@ -254,7 +254,8 @@ impl Shards {
             _ => None,
         };
         for_each_unlocked_key(part, lock, |key| {
-            let is_waiting = |it: &Stage| it.is_locked(key) || self.slot_locks.contains_key(&it.id);
+            let is_waiting =
+                |it: &Stage| it.locks.contains(key) || self.slot_locks.contains_key(&it.id);
             let staged =
                 self.stage.as_deref().is_some_and(is_waiting).then_some(ReplyError::Elsewhere);
             refusal = staged.or(refusal).or_else(|| self.refusal_of(key));

@@ -1,11 +1,8 @@
 //! The state of a group's staged part. See [`crate::staging`].
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use bytes::{BufMut, BytesMut};
-use xxhash_rust::xxh3::xxh3_64;
 
+use super::lock_set::LockSet;
 use crate::slot_set::SlotSet;
 use crate::time::ClusterTime;
 use crate::wire::{DecodeError, put_number, take_i64, take_number, take_u8, unknown};
@@ -13,19 +10,13 @@ use crate::wire::{DecodeError, put_number, take_i64, take_number, take_u8, unkno
 /// The name of a saved reply that holds a chunk begins with this.
 pub(super) const STAGED: &[u8] = b"\0staged ";
 
-/// The low bits of a hash, which do not select its bucket.
-const BUCKET_SHIFT: u32 = 50;
-
 /// What a staged part has besides the fields of a prepared one.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Stage {
     pub(super) id: Box<[u8]>,
     /// The slots of its keys, which cannot migrate.
     pub(super) slots: SlotSet,
-    /// The hashes of the locked keys. A collision only makes another key wait. They are in sorted
-    /// buckets, because copying one set of millions after a checkpoint would stall the group.
-    locks: Arc<BTreeMap<u64, Arc<Vec<u64>>>>,
-    lock_count: usize,
+    pub(super) locks: LockSet,
     /// The number of chunks that were stored.
     pub(super) added: u64,
     /// The number of those that have run, or were dropped.
@@ -44,36 +35,15 @@ pub(super) enum Outcome {
 
 impl Stage {
     pub(super) fn new(id: &[u8], slots: SlotSet) -> Self {
-        let (locks, outcome) = (Arc::default(), Outcome::Undecided);
-        Self { id: id.into(), slots, locks, lock_count: 0, added: 0, done: 0, outcome }
-    }
-
-    pub(super) fn is_locked(&self, key: &[u8]) -> bool {
-        let hash = xxh3_64(key);
-        self.locks.get(&(hash >> BUCKET_SHIFT)).is_some_and(|it| it.binary_search(&hash).is_ok())
-    }
-
-    pub(super) fn lock(&mut self, key: &[u8]) {
-        self.insert(xxh3_64(key));
-    }
-
-    fn insert(&mut self, hash: u64) {
-        let bucket = Arc::make_mut(&mut self.locks).entry(hash >> BUCKET_SHIFT).or_default();
-        if let Err(at) = bucket.binary_search(&hash) {
-            Arc::make_mut(bucket).insert(at, hash);
-            self.lock_count += 1;
-        }
-    }
-
-    pub(super) fn lock_count(&self) -> usize {
-        self.lock_count
+        let (locks, outcome) = (LockSet::default(), Outcome::Undecided);
+        Self { id: id.into(), slots, locks, added: 0, done: 0, outcome }
     }
 
     pub(super) fn abort(&mut self) {
-        (self.locks, self.lock_count, self.outcome) = (Arc::default(), 0, Outcome::Aborted);
+        (self.locks, self.outcome) = (LockSet::default(), Outcome::Aborted);
     }
 
-    /// Appends the slots, both counts, the outcome, and the differences between successive hashes.
+    /// Appends the slots, both counts, the outcome and the locks.
     pub(super) fn encode(&self, buf: &mut BytesMut) {
         self.slots.encode(buf);
         put_number(buf, self.added);
@@ -87,12 +57,7 @@ impl Stage {
                 buf.put_i64_le(time.calendar_ahead_ms());
             }
         }
-        put_number(buf, self.lock_count as u64);
-        let mut last = 0;
-        for &hash in self.locks.values().flat_map(|it| it.iter()) {
-            put_number(buf, hash - last);
-            last = hash;
-        }
+        self.locks.encode(buf);
     }
 
     pub(super) fn decode(id: &[u8], input: &mut &[u8]) -> Result<Self, DecodeError> {
@@ -107,11 +72,6 @@ impl Stage {
             )),
             value => return Err(unknown("outcome", value)),
         };
-        let (mut stage, mut hash) = (Self { added, done, outcome, ..Self::new(id, slots) }, 0_u64);
-        for _ in 0..take_number(input, "locks")? {
-            hash = hash.wrapping_add(take_number(input, "a lock")?);
-            stage.insert(hash);
-        }
-        Ok(stage)
+        Ok(Self { id: id.into(), slots, locks: LockSet::decode(input)?, added, done, outcome })
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use bytes::BytesMut;
 
+use super::lock_set::LockSet;
 use super::parts::finished_key;
 use super::slot_lock::SlotLock;
 use super::stage::{Outcome, STAGED, Stage};
@@ -133,12 +134,13 @@ impl<T: Table> StagedPart<'_, T> {
             return Ok(Reply::Nil);
         };
         // The keys are locked even if they have a holder, so that it is their last one.
-        let (held, mut is_held) = (&shards.keys, false);
+        let (held, mut is_held, mut hashes) = (&shards.keys, false, Vec::new());
         for_each_key(chunk, |key| {
-            stage.lock(key);
+            hashes.push(LockSet::hash(key));
             is_held |= held.contains(key);
         });
-        if stage.lock_count() > STAGED_KEYS_MAX {
+        stage.locks.extend(hashes);
+        if stage.locks.len() > STAGED_KEYS_MAX {
             stage.abort();
             return Ok(Reply::Error(ReplyError::TooLarge));
         }
