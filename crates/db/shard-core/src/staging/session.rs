@@ -142,7 +142,7 @@ impl<'a, C: Coordinator> Session<'a, C> {
             let slot = slots.iter().next().unwrap_or(0);
             self.parts.insert(group, Upload { slot, ..Upload::default() });
             let open = self.step(StagedStep::Open { decider, slots, locks_slots, request });
-            self.prepare(group, &open).await?;
+            self.prepare(group, open).await?;
         }
         Ok(())
     }
@@ -156,15 +156,9 @@ impl<'a, C: Coordinator> Session<'a, C> {
             for compare in next {
                 chunks.entry(self.group_of(compare.key)).or_default().compares.push(*compare);
             }
-            let (mut asked, mut holds) = (Vec::new(), true);
-            for (group, chunk) in chunks {
-                let add = self.step(StagedStep::Add { number: 0, chunk });
-                asked.push(async move { self.prepare(group, &add).await });
-            }
-            for reply in join_all(asked).await {
-                holds &= reply? == Reply::Integer(1);
-            }
-            if !holds {
+            let add = |(group, chunk)| (group, self.step(StagedStep::Add { number: 0, chunk }));
+            let steps: BTreeMap<_, _> = chunks.into_iter().map(add).collect();
+            if self.prepare_all(&steps).await?.iter().any(|it| *it != Reply::Integer(1)) {
                 return Ok(false);
             }
         }
@@ -180,14 +174,14 @@ impl<'a, C: Coordinator> Session<'a, C> {
         let mut batch = Batch::new();
         let read = ShardRead { holder: &self.id, reads, ..ShardRead::default() };
         batch.push(&Command::Read(Box::new(read)));
-        match self.prepare(group, &batch).await? {
+        match self.prepare(group, batch).await? {
             // After the applied index and the stamp.
             Reply::Transaction(done) => Ok(done.replies.into_iter().skip(2).collect()),
             _ => Err(Ok(RETRY)),
         }
     }
 
-    /// Adds a command to a group's next chunk, after uploading that if it is full.
+    /// Adds a command to a group's next chunk, after uploading all chunks if that is full.
     pub(super) async fn push(
         &mut self,
         group: GroupId,
@@ -203,7 +197,7 @@ impl<'a, C: Coordinator> Session<'a, C> {
         if part.steps + steps > self.limits.chunk_steps
             || part.pending.bytes().len() + self.scratch.len() > self.limits.chunk_bytes
         {
-            Box::pin(self.upload(group)).await?;
+            Box::pin(self.flush()).await?;
         }
         let part = self.parts.entry(group).or_default();
         part.pending.push_encoded(&self.scratch);
@@ -211,29 +205,25 @@ impl<'a, C: Coordinator> Session<'a, C> {
         Ok(())
     }
 
-    /// Uploads the last chunks.
+    /// Uploads the next chunk of each group, full or not: a renewal would cost an entry too.
     pub(super) async fn flush(&mut self) -> Result<(), Abort<C>> {
-        for group in self.groups() {
-            self.upload(group).await?;
+        let mut steps = BTreeMap::new();
+        for (group, part) in self.parts.iter_mut().filter(|it| !it.1.pending.is_empty()) {
+            let (pending, number) = (core::mem::take(&mut part.pending), part.chunks);
+            (part.chunks, part.steps) = (number + 1, 0);
+            let then: Vec<_> = pending.each().map(|(command, _)| command).collect();
+            if then.len() < pending.len() {
+                // A command exceeds a limit of the codec.
+                return Err(Ok(Reply::Error(ReplyError::TooLarge)));
+            }
+            let chunk = Box::new(Transaction { then, ..Transaction::default() });
+            let add = PartStep::Staged(StagedStep::Add { number, chunk });
+            steps.insert(*group, batch_of(&self.id, add));
+        }
+        if !steps.is_empty() {
+            self.prepare_all(&steps).await?;
         }
         Ok(())
-    }
-
-    async fn upload(&mut self, group: GroupId) -> Result<(), Abort<C>> {
-        let part = self.parts.entry(group).or_default();
-        let (pending, number) = (core::mem::take(&mut part.pending), part.chunks);
-        if pending.is_empty() {
-            return Ok(());
-        }
-        (part.chunks, part.steps) = (number + 1, 0);
-        let then: Vec<_> = pending.each().map(|(command, _)| command).collect();
-        if then.len() < pending.len() {
-            // A command exceeds a limit of the codec.
-            return Err(Ok(Reply::Error(ReplyError::TooLarge)));
-        }
-        let chunk = Box::new(Transaction { then, ..Transaction::default() });
-        let add = self.step(StagedStep::Add { number, chunk });
-        self.prepare(group, &add).await.map(drop)
     }
 
     /// Ends an attempt that has proposed no commit (presumed abort), and returns its result.
@@ -341,19 +331,38 @@ impl<'a, C: Coordinator> Session<'a, C> {
         }
     }
 
-    /// Runs a step before the decision, and keeps the other parts from timing out.
-    async fn prepare(&self, group: GroupId, batch: &Batch) -> Result<Reply, Abort<C>> {
-        let others: Vec<_> = self.parts.keys().copied().filter(|it| *it != group).collect();
-        match self.ask(group, batch, &others).await {
+    async fn prepare(&self, group: GroupId, step: Batch) -> Result<Reply, Abort<C>> {
+        self.prepare_all(&BTreeMap::from([(group, step)])).await?.pop().ok_or(Ok(RETRY))
+    }
+
+    /// Runs steps before the decision concurrently, and keeps the other parts from timing out.
+    async fn prepare_all(&self, steps: &BTreeMap<GroupId, Batch>) -> Result<Vec<Reply>, Abort<C>> {
+        let groups = &self.groups();
+        let mut asked = Vec::new();
+        for &group in groups {
+            asked.push(async move {
+                let Some(step) = steps.get(&group) else {
+                    // A part that times out records an abort, which the decision then finds.
+                    drop(self.coordinator.ask(group, self.renewal()).await);
+                    return None;
+                };
+                Some(self.ask(group, step, groups).await)
+            });
+        }
+        let outcomes = join_all(asked).await;
+        let replies = outcomes.into_iter().flatten().map(|outcome| match outcome {
             Ok(Reply::Nil) => Err(Ok(RETRY)),
             // Without a decision to commit, nothing runs, whatever became of the step.
             Err(error) if error == C::UNKNOWN => Err(Ok(Reply::Error(ReplyError::NotReached))),
             abort @ (Ok(Reply::Error(_)) | Err(_)) => Err(abort),
             Ok(reply) => Ok(reply),
-        }
+        });
+        let replies: Vec<_> = replies.collect::<Result<_, Abort<C>>>()?;
+        // A group without a part would have answered `Nil`.
+        if replies.len() == steps.len() { Ok(replies) } else { Err(Ok(RETRY)) }
     }
 
-    /// Repeats a step while it fails or waits for a lock. Each attempt renews some other parts.
+    /// Repeats a step while it fails or waits for a lock. Each repetition renews some other parts.
     async fn ask(
         &self,
         group: GroupId,
@@ -361,13 +370,15 @@ impl<'a, C: Coordinator> Session<'a, C> {
         renewed: &[GroupId],
     ) -> Result<Reply, C::Error> {
         let (mut backoff, mut timeouts) = (self.coordinator.patience(), 0);
-        let renewal = self.renewal();
+        let mut is_repeated = false;
         loop {
             let mut asked = vec![self.coordinator.ask(group, batch.clone())];
             for other in renewed {
-                asked.push(self.coordinator.ask(*other, renewal.clone()));
+                if is_repeated && *other != group {
+                    asked.push(self.coordinator.ask(*other, self.renewal()));
+                }
             }
-            // A part that times out records an abort, which the decision then finds.
+            is_repeated = true;
             let replies = join_all(asked).await.swap_remove(0);
             let outcome = replies.and_then(|mut it| it.pop().ok_or(C::UNKNOWN));
             if outcome.as_ref().is_ok_and(|it| *it != RETRY) {
