@@ -12,6 +12,7 @@
 //! Pages have no versions. They change only together with the version of their collection's key,
 //! which is compared again whenever a page is fetched, so a command never sees a torn tree.
 
+mod absent;
 mod commit;
 mod index;
 mod patches;
@@ -21,10 +22,11 @@ mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use hashbrown::HashTable;
 use stdx::Prng;
 
+use self::absent::AbsentKeys;
 pub use self::commit::Commit;
 use self::table::{OverlayTable, is_user_key};
 use crate::batch::Rules;
@@ -85,8 +87,8 @@ pub struct Overlay {
     /// Indexes `entries` by key, hashed with `seed`. It is never iterated.
     positions: HashTable<usize>,
     seed: u64,
-    /// See [`Self::absent_keys`].
-    absent: BytesMut,
+    /// See [`Self::compact_absent`].
+    absent: AbsentKeys,
     /// An empty state machine, which commands reuse.
     machine: Option<Box<StateMachine>>,
     /// The date at which all commands run.
@@ -178,7 +180,7 @@ impl Overlay {
             entries: Vec::new(),
             positions: HashTable::new(),
             seed,
-            absent: BytesMut::new(),
+            absent: AbsentKeys::default(),
             machine: None,
             date_ms,
             clocks: HashTable::new(),
@@ -236,7 +238,7 @@ impl Overlay {
             commands: 0,
             entries: core::mem::take(&mut self.savepoint.entries),
             undo: BTreeMap::new(),
-            absent: self.absent.len(),
+            absent: self.absent.bytes(),
             links: self.links.len(),
             events: self.events.len(),
             adding_units: self.adding_units.len(),

@@ -57,7 +57,7 @@ impl Overlay {
     /// that it finds in `reserved`, and removes them from that set.
     #[must_use]
     pub fn commits(&self, reserved: &mut BTreeSet<Bytes>) -> Vec<Commit> {
-        let roots = self.roots();
+        let (roots, absent) = (self.roots(), Vec::from_iter(self.absent.iter()));
         let mut parts = BTreeMap::<usize, (Vec<usize>, Vec<Bytes>, Transaction<'_>)>::new();
         for (unit, root) in roots.iter().enumerate() {
             parts.entry(*root).or_default().0.push(unit);
@@ -81,8 +81,8 @@ impl Overlay {
                 transaction.then.push(self.store(key, entry));
             }
         }
-        for (unit, key) in self.absent_keys() {
-            parts.entry(roots[unit]).or_default().2.compares.push(Compare::version(key, 0));
+        for (unit, key) in &absent {
+            parts.entry(roots[*unit]).or_default().2.compares.push(Compare::version(key, 0));
         }
         for (at, class, name) in &self.events {
             let (Entry { key, unit, .. }, class) = (&self.entries[*at], *class);

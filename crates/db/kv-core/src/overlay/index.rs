@@ -4,7 +4,6 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Entry, FRAMING_BYTES, Overlay};
 use crate::time::ClusterTime;
-use crate::wire::{put_number, put_string, take_key, take_number};
 
 /// Up to this many entries, an absent key keeps its own.
 pub(super) const ENTRIES_KEPT: usize = 1 << 16;
@@ -42,28 +41,17 @@ impl Overlay {
     }
 
     /// Reduces the last entries, from `first` on, to their keys if those are absent and unchanged.
-    /// A job queue deletes about five such keys for each job. One that is used again is fetched
-    /// again, and the commit compares it twice.
+    /// One that is used again is fetched again, and the commit compares it twice.
     pub(super) fn compact_absent(&mut self, first: usize) {
         while self.entries.len() > first.max(ENTRIES_KEPT)
             && let Some(entry) = self.entries.last()
             && let Entry { read_version: 0, is_dirty: false, unit: Some(unit), .. } = *entry
         {
-            put_number(&mut self.absent, unit as u64);
-            put_string(&mut self.absent, &entry.key);
+            self.absent.push(unit, &entry.key);
             self.size.bytes -= entry.key.len() + FRAMING_BYTES - ABSENT_BYTES;
             self.held_bytes -= entry.key.len() + size_of::<Entry>();
             self.unlink(self.entries.len() - 1);
             self.entries.pop();
         }
-    }
-
-    /// The keys of [`Self::compact_absent`], each with its unit.
-    pub(super) fn absent_keys(&self) -> impl Iterator<Item = (usize, &[u8])> {
-        let mut rest = &self.absent[..];
-        core::iter::from_fn(move || {
-            let unit = usize::try_from(take_number(&mut rest, "a unit").ok()?).ok()?;
-            Some((unit, take_key(&mut rest).expect("only keys of a valid length are opened")))
-        })
     }
 }

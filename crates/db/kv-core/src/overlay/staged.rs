@@ -1,6 +1,7 @@
 //! The commit of a large overlay: one staged transaction, which is encoded as it is uploaded.
 
 use core::iter::from_fn;
+use std::borrow::Cow;
 
 use bytes::Bytes;
 
@@ -9,7 +10,7 @@ use crate::batch::Batch;
 use crate::command::Command;
 use crate::reply::{Reply, TransactionReply};
 use crate::staging::{StagingLimits, Tail};
-use crate::transaction::{Compare, Transaction};
+use crate::transaction::{Compare, Operand, Transaction};
 
 /// The size of a piece.
 const PIECE: StagingLimits = StagingLimits::DEFAULT;
@@ -34,8 +35,9 @@ impl Overlay {
     pub fn commit_head(&self) -> Option<Commit> {
         let done = TransactionReply { succeeded: true, replies: Vec::new() };
         let (reply, mut batch) = (Reply::Transaction(Box::new(done)).encoded(), Batch::new());
+        let (key, state) = self.read_keys().next()?;
         batch.push(&Command::Transaction(Box::new(Transaction {
-            compares: vec![self.compares().next()?],
+            compares: vec![Compare::unchanged(&key, state)],
             then: Vec::new(),
             otherwise: vec![Command::Optimistic(OptimisticCommand::Foreseen { reply: &reply })],
         })));
@@ -52,9 +54,10 @@ impl Overlay {
         self.entries.iter().filter(|it| it.anchor.is_none() && it.unit.is_some())
     }
 
-    fn compares(&self) -> impl Iterator<Item = Compare<'_>> {
-        let absent = self.absent_keys().map(|(_, key)| Compare::version(key, 0));
-        self.used().map(Entry::compare).chain(absent)
+    /// The keys that the commit compares, each with its state.
+    fn read_keys(&self) -> impl Iterator<Item = (Cow<'_, [u8]>, Operand<'_>)> {
+        let absent = self.absent.iter().map(|(_, key)| (Cow::Owned(key), Operand::Version(0)));
+        self.used().map(|it| (Cow::Borrowed(&it.key[..]), it.compare().with)).chain(absent)
     }
 
     fn writes(&self) -> impl Iterator<Item = Command<'_>> {
@@ -71,18 +74,19 @@ impl Overlay {
 
 impl Tail for Overlay {
     fn pieces(&self) -> Box<dyn Iterator<Item = Batch> + Send + '_> {
-        let (mut compares, mut writes) = (self.compares().fuse(), self.writes());
+        let (mut reads, mut writes) = (self.read_keys().fuse(), self.writes());
         Box::new(from_fn(move || {
             let (mut piece, mut next, mut bytes) = (Batch::new(), Vec::new(), 0);
             while next.len() < PIECE.chunk_steps
                 && bytes < PIECE.chunk_bytes
-                && let Some(compare) = compares.next()
+                && let Some((key, state)) = reads.next()
             {
-                bytes += compare.key.len();
-                next.push(compare);
+                bytes += key.len();
+                next.push((key, state));
             }
             if !next.is_empty() {
-                piece.push_transaction(&next, &Batch::new(), &Batch::new());
+                let compares = next.iter().map(|(key, state)| Compare::unchanged(key, *state));
+                piece.push_transaction(&Vec::from_iter(compares), &Batch::new(), &Batch::new());
                 return Some(piece);
             }
             while piece.bytes().len() < PIECE.chunk_bytes
