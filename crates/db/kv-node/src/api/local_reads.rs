@@ -72,12 +72,34 @@ impl LocalReads {
                 fetching.wait().await;
             }
         }
-        let view = handle.view();
-        let reply = view.answer(command)?;
-        let (Some(holder), Some(Reply::Error(ReplyError::Held))) = (&self.holder, &reply) else {
-            return Ok(reply);
-        };
-        let answer = view.answer(&holder.request(command))?;
-        Ok(answer.and_then(|it| LockHolder::reply(command, it)).or(reply))
+        answer_from(handle, self.holder.as_ref(), command)
     }
+
+    /// As [`Self::answer`], if that would not wait: entering a runtime costs as much as the read.
+    /// Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn answer_now(
+        &self,
+        database: &Database,
+        command: &Command<'_>,
+    ) -> Option<Result<Option<Reply>, EngineError>> {
+        let group = database.group_of(command.first_key()?).unwrap_or(HOME_GROUP);
+        let handle = self.replicas.get(&group)?.as_ref().filter(|it| !is_cold(&it.replica))?;
+        Some(answer_from(handle, self.holder.as_ref(), command))
+    }
+}
+
+fn answer_from(
+    handle: &ReplicaHandle,
+    holder: Option<&LockHolder>,
+    command: &Command<'_>,
+) -> Result<Option<Reply>, EngineError> {
+    let view = handle.view();
+    let reply = view.answer(command)?;
+    let (Some(holder), Some(Reply::Error(ReplyError::Held))) = (holder, &reply) else {
+        return Ok(reply);
+    };
+    let answer = view.answer(&holder.request(command))?;
+    Ok(answer.and_then(|it| LockHolder::reply(command, it)).or(reply))
 }

@@ -127,8 +127,9 @@ impl Node {
             self.runtime.block_on(reads.fetch(&batch));
         }
         let at_home = database.complete_view().map(|it| it.answer(command));
-        let answer =
-            at_home.unwrap_or_else(|| self.runtime.block_on(self.reads.answer(database, command)));
+        let answer = at_home
+            .or_else(|| self.reads.answer_now(database, command))
+            .unwrap_or_else(|| self.runtime.block_on(self.reads.answer(database, command)));
         let reply = match answer.map_err(CommandError::storage)? {
             Some(held @ Reply::Error(ReplyError::Held)) if Staging(database).is_active() => {
                 // The connection waits for the key, instead of this thread.
