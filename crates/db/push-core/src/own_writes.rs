@@ -8,8 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kv_core::overlay::OptimisticCommand;
-use kv_core::{Batch, Command, Deadline, Expiry, Operand, Reply, Transaction};
+use kv_core::{Batch, Command, Deadline, Expiry, Reply};
 
 /// The bytes of keys whose changes are awaited. Further writes cancel nothing.
 const AWAITED_BYTES_MAX: usize = 1 << 20;
@@ -36,10 +35,14 @@ impl OwnWrites {
     /// Records the keys that a batch may write. Call it before the batch is submitted.
     pub fn begin(&mut self, batch: &Batch) {
         for (command, _) in batch.each().filter(|it| !it.0.is_read_only()) {
-            command.for_each_key(&mut |key| {
-                self.writing.entry(Bytes::copy_from_slice(key)).or_default();
-            });
+            command.for_each_key(&mut |key| self.begin_key(Bytes::copy_from_slice(key)));
         }
+    }
+
+    /// As [`Self::begin`] for one key. Internal.
+    #[doc(hidden)]
+    pub fn begin_key(&mut self, key: Bytes) {
+        self.writing.entry(key).or_default();
     }
 
     /// Records a change of `key`, and returns true to withhold its invalidation. `is_wanted` is
@@ -70,19 +73,25 @@ impl OwnWrites {
                 *own.entry(key).or_default() += 1;
             });
         }
-        let mut invalid = Vec::new();
-        for (key, withheld) in core::mem::take(&mut self.writing) {
-            let own = own.get(&key[..]).copied().unwrap_or(0);
-            if own > withheld.changes && self.awaited_bytes < AWAITED_BYTES_MAX {
-                let bytes = key.len();
-                let count = self.awaited.entry(key).or_default();
-                self.awaited_bytes += if *count == 0 { bytes } else { 0 };
-                *count += own - withheld.changes;
-            } else if own < withheld.changes && withheld.is_wanted {
-                invalid.push(key);
-            }
+        let mut keys: Vec<_> = self.writing.keys().cloned().collect();
+        keys.retain(|key| self.end_key(key, own.get(&key[..]).copied().unwrap_or(0)));
+        keys
+    }
+
+    /// As [`Self::end`] for one key, which the client has certainly changed `own` times. Returns
+    /// true if its invalidation must be sent. Internal.
+    #[doc(hidden)]
+    pub fn end_key(&mut self, key: &[u8], own: usize) -> bool {
+        let Some((key, withheld)) = self.writing.remove_entry(key) else {
+            return false;
+        };
+        if own > withheld.changes && self.awaited_bytes < AWAITED_BYTES_MAX {
+            let bytes = key.len();
+            let count = self.awaited.entry(key).or_default();
+            self.awaited_bytes += if *count == 0 { bytes } else { 0 };
+            *count += own - withheld.changes;
         }
-        invalid
+        own < withheld.changes && withheld.is_wanted
     }
 
     /// Returns true if no change would be withheld.
@@ -107,8 +116,6 @@ fn for_each_changed<'a>(command: &Command<'a>, reply: &Reply, visit: &mut dyn Fn
             }
             false
         }
-        // The executor reports only that its commit succeeded.
-        (Command::Transaction(commit), Reply::Ok) => return for_each_stored(commit, visit),
         // A date in the past changes nothing if the key is absent.
         (Command::Put(put), Reply::Ok) => !matches!(put.expiry, Expiry::Set(Deadline::At(_))),
         (Command::MultiPut { .. }, Reply::Ok)
@@ -124,21 +131,5 @@ fn for_each_changed<'a>(command: &Command<'a>, reply: &Reply, visit: &mut dyn Fn
     };
     if has_changed {
         keys.into_iter().for_each(visit);
-    }
-}
-
-/// Visits the keys that an overlay's commit writes, or deletes after it has found them.
-fn for_each_stored<'a>(commit: &Transaction<'a>, visit: &mut dyn FnMut(&'a [u8])) {
-    let found = commit.compares.iter().filter(|it| matches!(it.with, Operand::Version(1..)));
-    let found: BTreeSet<_> = found.map(|it| it.key).collect();
-    for command in &commit.then {
-        if let Command::Optimistic(
-            OptimisticCommand::Store { key, page: [], record }
-            | OptimisticCommand::Patch { key, record, .. },
-        ) = command
-            && record.as_ref().map_or_else(|| found.contains(key), |it| !it.kind.is_hidden())
-        {
-            visit(key);
-        }
     }
 }

@@ -19,6 +19,9 @@ use crate::push::mailbox::Mailbox;
 /// Memory of the invalidation table. Beyond it, keys are invalidated although they did not change.
 const TRACKING_BYTES_MAX: usize = 64 << 20;
 
+/// A commit's keys are announced this many at a time, because that holds up all invalidations.
+const KEYS_PER_LOCK: usize = 1_024;
+
 /// Bytes of channel names that one node contributes to a listing.
 const NAMES_BYTES_MAX: usize = 32 << 20;
 
@@ -203,15 +206,26 @@ impl Broker {
 
     /// Sends the withheld invalidations that the replies do not attribute to the client itself.
     pub fn end_writes(&self, client: u64, batch: &Batch, replies: &[Reply]) {
-        let mut caches = self.caches.lock();
-        let Some(mut own) = caches.own_writes.remove(&client) else {
-            return;
-        };
-        for key in own.end(batch, replies) {
-            caches.invalidate(split(&key).1, &BTreeSet::from([client]));
+        self.caches.lock().end_writes(client, |own| own.end(batch, replies));
+    }
+
+    /// As [`Self::begin_writes`] for a commit that changes each of these keys, or none. Internal.
+    #[doc(hidden)]
+    pub fn begin_commit(&self, client: u64, keys: &[Bytes]) {
+        for keys in keys.chunks(KEYS_PER_LOCK) {
+            let mut caches = self.caches.lock();
+            let own = caches.own_writes.entry(client).or_default();
+            keys.iter().for_each(|key| own.begin_key(key.clone()));
         }
-        if !own.is_empty() {
-            caches.own_writes.insert(client, own);
+    }
+
+    /// As [`Self::end_writes`] for such a commit. Internal.
+    #[doc(hidden)]
+    pub fn end_commit(&self, client: u64, keys: &[Bytes], has_succeeded: bool) {
+        for keys in keys.chunks(KEYS_PER_LOCK) {
+            self.caches.lock().end_writes(client, |own| {
+                keys.iter().filter(|key| own.end_key(key, has_succeeded.into())).cloned().collect()
+            });
         }
     }
 
@@ -270,6 +284,19 @@ impl Broker {
 }
 
 impl Caches {
+    /// Sends a client the invalidations that `end` returns.
+    fn end_writes(&mut self, client: u64, end: impl FnOnce(&mut OwnWrites) -> Vec<Bytes>) {
+        let Some(mut own) = self.own_writes.remove(&client) else {
+            return;
+        };
+        for key in end(&mut own) {
+            self.invalidate(split(&key).1, &BTreeSet::from([client]));
+        }
+        if !own.is_empty() {
+            self.own_writes.insert(client, own);
+        }
+    }
+
     fn track(&mut self, client: u64, key: &[u8]) {
         for (evicted, readers) in self.table.read(client, key) {
             self.invalidate(&evicted, &readers);

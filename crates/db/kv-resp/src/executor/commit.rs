@@ -9,7 +9,7 @@ use kv_node::api::{Database, ExecuteError, ScriptLocks, Staging};
 use parking_lot::Mutex;
 
 use super::host::Stop;
-use super::no_loop::OwnCommits;
+use super::no_loop::NoLoop;
 use crate::error::{CommandError, FromNode as _};
 use crate::query::read;
 
@@ -27,7 +27,7 @@ pub(super) async fn commit_all(
     overlay: &Overlay,
     commits: Vec<Commit>,
     may_batch: bool,
-    own: &OwnCommits,
+    no_loop: &NoLoop<'_>,
     succeeded: &Mutex<Vec<usize>>,
 ) -> Vec<(Commit, Verdict)> {
     let (mut alone, mut by_group) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
@@ -45,8 +45,11 @@ pub(super) async fn commit_all(
         }
     }
     let sent = by_group.into_values().chain(alone).map(|commits| async move {
+        let begin =
+            |at: usize| Some((at, no_loop.begin(&commits[at], || commits[at].keys.clone())?));
+        let own: Vec<_> = (0..commits.len()).filter_map(begin).collect();
         let verdicts = commit_batch(database, overlay, commits).await;
-        verdicts.iter().for_each(|(commit, verdict)| own.end(database, commit, verdict.is_ok()));
+        own.into_iter().for_each(|(at, own)| own.end(verdicts[at].1.is_ok()));
         let done = verdicts.iter().filter(|it| matches!(it.1, Ok(None)));
         succeeded.lock().extend(done.flat_map(|it| &it.0.units));
         verdicts
@@ -60,6 +63,7 @@ pub(super) async fn commit_staged(
     database: &Database,
     overlay: &Overlay,
     locks: Option<ScriptLocks<'_>>,
+    no_loop: &NoLoop<'_>,
     wrap: impl Fn(&mut Commit) -> bool,
 ) -> Option<(Commit, Verdict)> {
     if locks.is_none() && !overlay.exceeds(&Staging(database).limits()?) {
@@ -70,17 +74,23 @@ pub(super) async fn commit_staged(
         return None;
     };
     let has_tokens = wrap(&mut commit);
-    let verdict = match Staging(database).commit(locks, &commit.batch, overlay).await.transpose()? {
+    let own = no_loop.begin(&commit, || overlay.used_keys());
+    let reply = Staging(database).commit(locks, &commit.batch, overlay).await.transpose();
+    let verdict = reply.and_then(|reply| match reply {
         // Its parts have timed out.
-        Ok(Reply::Error(ReplyError::Held)) => Err(Stop::Conflict),
+        Ok(Reply::Error(ReplyError::Held)) => Some(Err(Stop::Conflict)),
         // An ordinary commit can ask for a waiver.
         Ok(Reply::Error(ReplyError::DiskFull)) | Err(ExecuteError::DiskFull)
             if overlay.adds_nothing(&commit.units) =>
         {
-            return None;
+            None
         }
-        reply => verdict(reply.map_err(CommandError::of_execute), has_tokens),
-    };
+        reply => Some(verdict(reply.map_err(CommandError::of_execute), has_tokens)),
+    });
+    if let Some(own) = own {
+        own.end(matches!(verdict, Some(Ok(_))));
+    }
+    let verdict = verdict?;
     if verdict.is_err() {
         commit.keys = overlay.used_keys();
     }

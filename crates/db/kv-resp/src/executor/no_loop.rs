@@ -1,42 +1,63 @@
 //! `CLIENT TRACKING NOLOOP` for commits that have the writes of one client only.
 
-use kv_core::Reply;
-use kv_core::overlay::Commit;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use kv_core::overlay::{Commit, Overlay};
 use kv_node::api::Database;
 
 use super::job::{Job, Work};
 
-/// A larger commit invalidates its client's keys, since announcing it holds up all invalidations.
-const COMMIT_BYTES_MAX: usize = 1 << 20;
+/// The clients of a round that use `NOLOOP`, by unit.
+pub(super) struct NoLoop<'a> {
+    database: &'a Database,
+    overlay: &'a Overlay,
+    clients: BTreeMap<usize, u64>,
+}
 
-/// The announced commits of a round: the unit and the client of each.
-pub(super) struct OwnCommits(Vec<(usize, u64)>);
+/// A commit whose invalidations are withheld from its client.
+pub(super) struct OwnCommit<'a> {
+    database: &'a Database,
+    client: u64,
+    keys: Vec<Bytes>,
+}
 
-impl OwnCommits {
-    /// Withholds invalidations. Call it before the commits are submitted.
-    pub(super) fn begin<T>(database: &Database, commits: &[Commit], ran: &[(Job, T)]) -> Self {
-        let mut announced = Vec::new();
-        for commit in commits {
+impl<'a> NoLoop<'a> {
+    pub(super) fn new<T>(database: &'a Database, overlay: &'a Overlay, ran: &[(Job, T)]) -> Self {
+        let mut clients = BTreeMap::new();
+        for (unit, (job, _)) in ran.iter().enumerate() {
             if database.broker().has_caches()
-                && let [unit] = commit.units[..]
-                && let Work::Pipeline(caller, ..) | Work::Transaction(caller, ..) =
-                    &ran[unit].0.work
-                && commit.batch.bytes().len() <= COMMIT_BYTES_MAX
+                && let Work::Pipeline(caller, ..) | Work::Transaction(caller, ..) = &job.work
                 && caller.client.pushes.lock().tracking.as_ref().is_some_and(|it| it.no_loop)
             {
-                database.broker().begin_writes(caller.client.id, &commit.batch);
-                announced.push((unit, caller.client.id));
+                clients.insert(unit, caller.client.id);
             }
         }
-        Self(announced)
+        Self { database, overlay, clients }
     }
 
-    /// Sends the withheld invalidations that a commit has not caused. Call it before the client
+    /// Withholds invalidations. Call it before the commit is submitted.
+    pub(super) fn begin(
+        &self,
+        commit: &Commit,
+        used_keys: impl FnOnce() -> Vec<Bytes>,
+    ) -> Option<OwnCommit<'a>> {
+        let [unit] = commit.units[..] else { return None };
+        let (client, mut keys) = (*self.clients.get(&unit)?, used_keys());
+        // A key that does not change would cancel the invalidation of another client's write.
+        keys.retain(|key| {
+            let written = self.overlay.written_key(key);
+            written.is_some_and(|(kind, existed)| kind.map_or(existed, |it| !it.is_hidden()))
+        });
+        self.database.broker().begin_commit(client, &keys);
+        Some(OwnCommit { database: self.database, client, keys })
+    }
+}
+
+impl OwnCommit<'_> {
+    /// Sends the withheld invalidations that the commit has not caused. Call it before the client
     /// is answered, and so can announce its next write.
-    pub(super) fn end(&self, database: &Database, commit: &Commit, has_succeeded: bool) {
-        if let Some((_, client)) = self.0.iter().find(|it| commit.units == [it.0]) {
-            let reply = has_succeeded.then_some(Reply::Ok);
-            database.broker().end_writes(*client, &commit.batch, reply.as_slice());
-        }
+    pub(super) fn end(self, has_succeeded: bool) {
+        self.database.broker().end_commit(self.client, &self.keys, has_succeeded);
     }
 }

@@ -22,7 +22,7 @@ use super::commit::{commit_all, commit_staged};
 use super::contention::hash;
 use super::declared::{KEYS_MAX, for_each_key, for_each_request};
 use super::host::{Host, Node, Stop};
-use super::no_loop::OwnCommits;
+use super::no_loop::NoLoop;
 use super::outages::is_staged_key;
 use super::pool::Worker;
 use super::schedule::Needs;
@@ -227,14 +227,15 @@ impl Rounds {
             commit.wrap(original, &outcome.replies[0]);
             true
         };
-        let staged = self.worker.runtime.block_on(commit_staged(database, &overlay, locks, wrap));
+        let no_loop = NoLoop::new(database, &overlay, ran);
+        let staging = commit_staged(database, &overlay, locks, &no_loop, wrap);
+        let staged = self.worker.runtime.block_on(staging);
         let mut commits = if staged.is_some() { Vec::new() } else { overlay.commits(reserved) };
         if let Some(first) = commits.first_mut() {
             wrap(first);
         }
         let succeeded = Mutex::default();
-        let own = OwnCommits::begin(database, &commits, ran);
-        let committing = commit_all(database, &overlay, commits, may_batch, &own, &succeeded);
+        let committing = commit_all(database, &overlay, commits, may_batch, &no_loop, &succeeded);
         let unused: Vec<_> = reserved.iter().map(|key| &key[..]).collect();
         // It is polled last, so it runs while the transactions are being replicated.
         let collecting = async { self.scripts.collect_garbage() };

@@ -134,8 +134,14 @@ async fn noloop_withholds_only_a_clients_own_writes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn noloop_withholds_a_scripts_writes_and_not_the_next_change() {
     let site = Site::sharded().await;
+    check_noloop_scripts(&site).await;
+    crate::staging::scale_down(&site.cluster).await;
+    check_noloop_scripts(&site).await;
+}
+
+async fn check_noloop_scripts(site: &Site) {
     let keys = site.key_per_group().await;
-    let (mut client, mut writer) = (tracking(&site, "NOLOOP").await, site.connect(n(1)).await);
+    let (mut client, mut writer) = (tracking(site, "NOLOOP").await, site.connect(n(1)).await);
     let (key, other) = (&keys[0], &keys[1]);
     for calls in [
         "@('set',K,2)",
