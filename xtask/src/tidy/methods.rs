@@ -24,7 +24,6 @@ const LARGE: &[(&str, &str, usize)] = &[
     ("kv-core", "Execution", 65),
     ("kv-core", "StateMachine", 79),
     ("kv-resp", "Connection", 85),
-    ("mapreduce-core", "Job", 99),
 ];
 
 pub(crate) fn check(workspace: &Workspace, report: &mut Report) {

@@ -1,34 +1,35 @@
 //! Handling of attempt reports: commit, digest comparison and failure accounting.
 
 use crate::attempt::{Attempt, Purpose};
+use crate::config::Config;
 use crate::failure::{Failure, JobError};
 use crate::id::{AttemptId, Stage, TaskId, WorkerId};
 use crate::job::{Job, Phase};
-use crate::message::{Action, Event, How, Report, ToWorker};
+use crate::message::{Event, How, Report, ToWorker};
 use crate::planted::planted;
 use crate::record::{Outcome, Record};
-use crate::task::Print;
+use crate::task::{Print, Tasks};
 
 impl Job {
     pub(crate) fn on_finished(&mut self, worker: WorkerId, id: AttemptId, report: Report) {
-        let live = self.attempts.get(&id).is_some_and(|a| a.worker == worker);
+        let live = self.tasks.attempts.get(&id).is_some_and(|a| a.worker == worker);
         if !live {
             return self.on_late_report(worker, id, report);
         }
         #[cfg(feature = "planted")]
-        self.count_everything(&report);
+        crate::receipt::add(&mut self.all_counters, report.counters());
         let Some(attempt) = self.delist(id) else {
             return;
         };
-        self.tell(Event::Reported { attempt: id });
-        if let Err(failure) = self.check_report(attempt.task, &report) {
+        self.out.emit(Event::Reported { attempt: id });
+        if let Err(failure) = self.tasks.check_report(&self.config, attempt.task, &report) {
             return self.record_failure(id, &attempt, failure);
         }
         let took = attempt.age(self.now);
-        if let Some(worker) = self.workers.get_mut(&worker) {
+        if let Some(worker) = self.workers.all.get_mut(&worker) {
             worker.succeeded();
         }
-        self.rate(worker, attempt.task.stage, took);
+        self.workers.rate(worker, self.durations.typical(attempt.task.stage), took);
         if attempt.purpose == Purpose::Audit {
             return self.on_audit_report(id, &attempt, &report);
         }
@@ -48,18 +49,23 @@ impl Job {
         if !self.agrees(name, id, &print) {
             return;
         }
-        let has_result = self.task(name).has_result();
+        let has_result = self.tasks.get(name).has_result();
         if has_result && !planted!(self.config, DoubleCommit) {
-            self.send(worker, ToWorker::Discard { attempt: id });
-            if self.task(name).winner.is_some() {
-                self.remove_file(id, name);
+            self.out.send(worker, ToWorker::Discard { attempt: id });
+            if self.tasks.get(name).winner.is_some() {
+                self.out.remove_file(id, name);
             }
-            return self.tell(Event::Done { attempt: id, task: name, worker, how: How::Beaten });
+            return self.out.emit(Event::Done {
+                attempt: id,
+                task: name,
+                worker,
+                how: How::Beaten,
+            });
         }
         if let Some(took) = took {
-            self.note_took(name.stage, took);
+            self.durations.record(name.stage, took);
         }
-        self.task_mut(name).committing = Some((id, print));
+        self.tasks.get_mut(name).committing = Some((id, print));
         self.queue.push(Record::Committed { task: name, attempt: id, worker, done: report });
     }
 
@@ -68,7 +74,7 @@ impl Job {
         if planted!(self.config, MismatchIgnored) {
             return true;
         }
-        let task = self.task(name);
+        let task = self.tasks.get(name);
         let known = task.print.as_ref().or(task.committing.as_ref());
         let Some((first, expected)) = known.filter(|(_, known)| known != print) else {
             return true;
@@ -86,77 +92,36 @@ impl Job {
 
     /// Handles a report from an attempt that was abandoned or is already committed.
     fn on_late_report(&mut self, worker: WorkerId, id: AttemptId, report: Report) {
-        let Some(&name) = self.retired.get(&id) else {
-            return self.send(worker, ToWorker::Discard { attempt: id });
+        let Some(&name) = self.tasks.retired.get(&id) else {
+            return self.out.send(worker, ToWorker::Discard { attempt: id });
         };
-        if self.is_committing(id) {
+        if self.tasks.is_committing(id) {
             return;
         }
         if planted!(self.config, ZombieAccepted) {
             return self.offer(id, name, worker, report, None);
         }
-        let task = self.task(name);
-        if task.winner.as_ref().is_some_and(|w| w.attempt == id) {
-            return self.send(worker, ToWorker::Accepted { attempt: id });
+        if self.tasks.is_winner(id) {
+            return self.out.send(worker, ToWorker::Accepted { attempt: id });
         }
         // The late result is not needed, but it allows a free determinism check.
-        let comparable =
-            matches!(self.phase, Phase::Running) && self.check_report(name, &report).is_ok();
+        let comparable = matches!(self.phase, Phase::Running)
+            && self.tasks.check_report(&self.config, name, &report).is_ok();
         if comparable {
             let _ended = self.agrees(name, id, &report.print());
         }
-        self.send(worker, ToWorker::Discard { attempt: id });
-    }
-
-    /// Whether a report has the right shape, and a reduce read what the maps wrote.
-    fn check_report(&self, name: TaskId, report: &Report) -> Result<(), Failure> {
-        let malformed = |message: &str| Failure::Malformed { message: message.to_owned() };
-        match (name.stage, report) {
-            (Stage::Map, Report::Map(done)) => {
-                if done.extents.len() == self.plan.reduces as usize {
-                    Ok(())
-                } else {
-                    Err(malformed("a map has one extent for each reduce"))
-                }
-            }
-            (Stage::Reduce, Report::Reduce(done)) => {
-                if done.consumed.len() != self.plan.maps as usize {
-                    return Err(malformed("a reduce reads one extent of each map"));
-                }
-                for (map, consumed) in (0..self.plan.maps).zip(&done.consumed) {
-                    let written = self.maps[map as usize].written(name.index);
-                    let same = written.is_some_and(|tally| {
-                        consumed.map == map
-                            && consumed.records == tally.records
-                            && consumed.digest == tally.digest
-                    });
-                    if !same && !planted!(self.config, ConservationUnchecked) {
-                        return Err(Failure::Conservation { map });
-                    }
-                }
-                Ok(())
-            }
-            _ => Err(malformed("a report for the wrong stage (map or reduce)")),
-        }
+        self.out.send(worker, ToWorker::Discard { attempt: id });
     }
 
     pub(crate) fn on_failed(&mut self, worker: WorkerId, id: AttemptId, failure: Failure) {
-        let live = self.attempts.get(&id).is_some_and(|a| a.worker == worker);
+        let live = self.tasks.attempts.get(&id).is_some_and(|a| a.worker == worker);
         if live {
             self.fail_attempt(id, failure);
         }
-        let wins = self.retired.get(&id).is_some_and(|name| {
-            let winner = self.task(*name).winner.as_ref();
-            winner.is_some_and(|winner| winner.attempt == id)
-        });
-        self.send(
-            worker,
-            if wins {
-                ToWorker::Accepted { attempt: id }
-            } else {
-                ToWorker::Discard { attempt: id }
-            },
-        );
+        if self.tasks.is_winner(id) {
+            return self.out.send(worker, ToWorker::Accepted { attempt: id });
+        }
+        self.out.send(worker, ToWorker::Discard { attempt: id });
     }
 
     /// Abandons a failed attempt.
@@ -168,55 +133,121 @@ impl Job {
 
     fn record_failure(&mut self, id: AttemptId, attempt: &Attempt, failure: Failure) {
         let (name, worker) = (attempt.task, attempt.worker);
-        self.tell(Event::Done {
-            attempt: id,
-            task: name,
-            worker,
-            how: How::Failed(failure.clone()),
-        });
-        self.blame(worker, &failure);
-        if attempt.purpose == Purpose::Audit {
-            return self.on_audit_failed(name);
+        let how = How::Failed(failure.clone());
+        self.out.emit(Event::Done { attempt: id, task: name, worker, how });
+        if !matches!(failure, Failure::WorkerLost | Failure::Conservation { .. })
+            && self.workers.all.get_mut(&worker).is_some_and(|w| w.failed(&self.config, self.now))
+        {
+            self.out.emit(Event::Benched(worker));
         }
-        let task = self.task_mut(name);
+        if attempt.purpose == Purpose::Audit {
+            return self.tasks.on_audit_failed(name, self.config.audit_tries, &mut self.queue);
+        }
+        let task = self.tasks.get_mut(name);
         task.in_journal += 1;
         task.failed_on.insert(worker);
         self.queue.push(Record::Failed { task: name, attempt: id, worker, failure });
     }
 
-    fn blame(&mut self, worker: WorkerId, failure: &Failure) {
-        if matches!(failure, Failure::WorkerLost | Failure::Conservation { .. }) {
+    /// Cancels an attempt that is no longer needed.
+    pub(crate) fn cancel(&mut self, id: AttemptId, how: How) {
+        let Some(attempt) = self.delist(id) else {
             return;
+        };
+        let (task, worker) = (attempt.task, attempt.worker);
+        self.out.send(worker, ToWorker::Cancel { attempt: id });
+        self.out.remove_file(id, task);
+        self.out.emit(Event::Done { attempt: id, task, worker, how });
+    }
+
+    pub(crate) fn on_fetch_failed(
+        &mut self,
+        reader: WorkerId,
+        id: AttemptId,
+        map: u32,
+        source: AttemptId,
+    ) {
+        let attempt = self.tasks.attempts.get(&id).filter(|a| a.worker == reader);
+        let Some(TaskId { stage: Stage::Reduce, index: partition }) = attempt.map(|a| a.task)
+        else {
+            return self.out.send(reader, ToWorker::Cancel { attempt: id });
+        };
+        match self.tasks.source(map, partition) {
+            // The reducer used a stale location: it missed the update.
+            Some(present) if present.attempt != source => {
+                self.out.send(reader, ToWorker::Moved { attempt: id, source: present });
+            }
+            // The source worker may reconnect until its lease expires.
+            Some(present) if self.workers.is_awaited(present.worker) => {}
+            Some(_) => {
+                let max = self.config.fetch_failures_max;
+                let task = &mut self.tasks.maps[map as usize];
+                task.fetch_failures += 1;
+                if task.fetch_failures >= max {
+                    self.tasks.lose_output(&self.config, map, &mut self.queue);
+                }
+            }
+            None => {}
         }
-        let now = self.now;
-        let benched =
-            self.workers.get_mut(&worker).is_some_and(|found| found.failed(&self.config, now));
-        if benched {
-            self.tell(Event::Benched(worker));
+    }
+}
+
+impl Tasks {
+    /// Whether a report has the right shape, and a reduce read what the maps wrote.
+    fn check_report(&self, config: &Config, name: TaskId, report: &Report) -> Result<(), Failure> {
+        let malformed = |message: &str| Failure::Malformed { message: message.to_owned() };
+        match (name.stage, report) {
+            (Stage::Map, Report::Map(done)) => {
+                if done.extents.len() == self.reduces.len() {
+                    Ok(())
+                } else {
+                    Err(malformed("a map has one extent for each reduce"))
+                }
+            }
+            (Stage::Reduce, Report::Reduce(done)) => {
+                if done.consumed.len() != self.maps.len() {
+                    return Err(malformed("a reduce reads one extent of each map"));
+                }
+                for (map, consumed) in (0_u32..).zip(&done.consumed) {
+                    let written = self.maps[map as usize].written(name.index);
+                    let same = written.is_some_and(|tally| {
+                        consumed.map == map
+                            && consumed.records == tally.records
+                            && consumed.digest == tally.digest
+                    });
+                    if !same && !planted!(*config, ConservationUnchecked) {
+                        return Err(Failure::Conservation { map });
+                    }
+                }
+                Ok(())
+            }
+            _ => Err(malformed("a report for the wrong stage (map or reduce)")),
         }
     }
 
-    /// Counts a failure against its budget, durably.
-    pub(crate) fn apply_failed(&mut self, name: TaskId, id: AttemptId, failure: Failure) {
-        let config = self.config.clone();
-        self.retired.insert(id, name);
+    /// Counts a failure against its budget, durably. Returns a record to journal, if any.
+    pub(crate) fn apply_failed(
+        &mut self,
+        config: &Config,
+        name: TaskId,
+        failure: Failure,
+    ) -> Result<Option<Record>, JobError> {
         self.failures += 1;
-        self.remove_file(id, name);
-        let task = self.task_mut(name);
+        let task = self.get_mut(name);
         task.in_journal = task.in_journal.saturating_sub(1);
         match failure {
             Failure::WorkerLost => {
                 task.losses += 1;
                 let times = task.losses;
                 if times > config.losses_max {
-                    self.end(Outcome::Failed(JobError::TaskLost { task: name, times }));
+                    return Err(JobError::TaskLost { task: name, times });
                 }
             }
             Failure::User { record: Some(record), message, certain }
                 if config.skip_max > 0 && name.stage == Stage::Map =>
             {
                 let after = if certain { 1 } else { config.skip_after };
-                self.apply_bad_record(name, record, message, after);
+                return self.apply_bad_record(config, name, record, message, after);
             }
             last => {
                 let (times, max) = if let Failure::User { certain, .. } = last {
@@ -228,70 +259,50 @@ impl Job {
                     (task.failures, config.failures_max)
                 };
                 if times >= max {
-                    self.end(Outcome::Failed(JobError::TaskFailed { task: name, times, last }));
+                    return Err(JobError::TaskFailed { task: name, times, last });
                 }
             }
         }
+        Ok(None)
     }
 
     /// Handles a failure of user code at a skippable record, which is skipped after `after`
     /// failures.
-    fn apply_bad_record(&mut self, name: TaskId, record: u64, message: String, after: u32) {
-        let config = &self.config;
+    fn apply_bad_record(
+        &mut self,
+        config: &Config,
+        name: TaskId,
+        record: u64,
+        message: String,
+        after: u32,
+    ) -> Result<Option<Record>, JobError> {
         // Also bound the retries of code that fails at a different record each time.
         let most = config.skip_max.saturating_mul(config.skip_after);
         let most = most.saturating_add(config.user_failures_max);
-        let skip_max = config.skip_max;
-        let skip_left = self.skipped < skip_max;
-        let task = self.task_mut(name);
+        let (allowed, skipped) = (config.skip_max, self.skipped);
+        let task = self.get_mut(name);
         task.user_failures += 1;
         let times = task.user_failures;
         if times >= most {
             let record = Some(record);
             let last = Failure::User { record, message, certain: false };
-            return self.end(Outcome::Failed(JobError::TaskFailed { task: name, times, last }));
+            return Err(JobError::TaskFailed { task: name, times, last });
         }
         let at_record = task.record_failures.entry(record).or_insert(0);
         *at_record += 1;
         if *at_record < after || task.skip.contains(&record) {
-            return;
+            return Ok(None);
         }
-        if skip_left {
-            task.in_journal += 1;
-            let map = name.index;
-            self.queue.push(Record::Skip { map, record });
-        } else {
-            self.end(Outcome::Failed(JobError::TooManyBadRecords {
-                allowed: skip_max,
-                message,
-                task: name,
-                record,
-            }));
+        if skipped >= allowed {
+            return Err(JobError::TooManyBadRecords { allowed, message, task: name, record });
         }
-    }
-
-    /// Cancels an attempt that is no longer needed.
-    pub(crate) fn cancel(&mut self, id: AttemptId, how: How) {
-        let Some(attempt) = self.delist(id) else {
-            return;
-        };
-        let (task, worker) = (attempt.task, attempt.worker);
-        self.send(worker, ToWorker::Cancel { attempt: id });
-        self.remove_file(id, task);
-        self.tell(Event::Done { attempt: id, task, worker, how });
-    }
-
-    /// Deletes an attempt's file. Called only once the journal durably excludes the attempt as a
-    /// result: a deposed coordinator could otherwise remove a file that its successor has adopted.
-    pub(crate) fn remove_file(&mut self, attempt: AttemptId, task: TaskId) {
-        if task.stage == Stage::Reduce {
-            self.actions.push_back(Action::Remove { attempt, task });
-        }
+        task.in_journal += 1;
+        Ok(Some(Record::Skip { map: name.index, record }))
     }
 
     /// Marks a map's output as lost. The map is rerun if the output is still needed.
-    pub(crate) fn lose_output(&mut self, map: u32) {
-        if planted!(self.config, LostReexecution) || self.outputs_are_consumed() {
+    pub(crate) fn lose_output(&mut self, config: &Config, map: u32, queue: &mut Vec<Record>) {
+        if planted!(*config, LostReexecution) || self.outputs_are_consumed() {
             return;
         }
         let task = &mut self.maps[map as usize];
@@ -299,52 +310,7 @@ impl Job {
             && !task.losing
         {
             task.losing = true;
-            self.queue.push(Record::OutputLost { map, attempt: winner.attempt });
-        }
-    }
-
-    pub(crate) fn on_fetch_failed(
-        &mut self,
-        reader: WorkerId,
-        id: AttemptId,
-        map: u32,
-        source: AttemptId,
-    ) {
-        let Some(partition) = self
-            .attempts
-            .get(&id)
-            .filter(|a| a.worker == reader && a.task.stage == Stage::Reduce)
-            .map(|a| a.task.index)
-        else {
-            return self.send(reader, ToWorker::Cancel { attempt: id });
-        };
-        if map >= self.plan.maps {
-            return;
-        }
-        let present = self.source(map, partition);
-        match present {
-            // The reducer used a stale location: it missed the update.
-            Some(present) if present.attempt != source => {
-                self.send(reader, ToWorker::Moved { attempt: id, source: present });
-            }
-            // The source worker may reconnect until its lease expires.
-            Some(present) if self.is_awaited(present.worker) => {}
-            Some(_) => {
-                let max = self.config.fetch_failures_max;
-                let task = &mut self.maps[map as usize];
-                task.fetch_failures += 1;
-                if task.fetch_failures >= max {
-                    self.lose_output(map);
-                }
-            }
-            None => {}
-        }
-    }
-
-    #[cfg(feature = "planted")]
-    fn count_everything(&mut self, report: &Report) {
-        for (name, value) in report.counters() {
-            *self.all_counters.entry(name.clone()).or_insert(0) += value;
+            queue.push(Record::OutputLost { map, attempt: winner.attempt });
         }
     }
 }

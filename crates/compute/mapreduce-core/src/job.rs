@@ -1,19 +1,20 @@
 //! The job state machine: its inputs, its actions and their order.
 
-use std::collections::{BTreeMap, VecDeque};
-
-use core::time::Duration;
+use std::collections::BTreeMap;
 
 use stdx::Instant;
 
 use crate::attempt::{Attempt, Purpose};
+use crate::backup::Durations;
 use crate::config::{Config, Plan};
 use crate::failure::JobError;
-use crate::id::{AttemptId, Epoch, Stage, TaskId, WorkerId};
+use crate::id::{AttemptId, Epoch, TaskId, WorkerId};
 use crate::message::{Action, FromWorker, Held};
+use crate::outbox::Outbox;
+use crate::planted::planted;
 use crate::record::{Batch, Outcome, Record};
-use crate::task::{Audit, Task};
-use crate::worker::Worker;
+use crate::task::Tasks;
+use crate::worker::{Worker, Workers};
 
 /// The limit on extents in one journal batch; each takes about a hundred bytes.
 const BATCH_WEIGHT_MAX: usize = 4_000;
@@ -33,6 +34,12 @@ pub(crate) enum Phase {
     Ended(Outcome),
     /// Another coordinator took over: this one must not do anything.
     Fenced,
+}
+
+impl Phase {
+    const fn is_over(&self) -> bool {
+        matches!(self, Self::Ending | Self::Ended(_))
+    }
 }
 
 /// The result of handling a worker's message.
@@ -68,25 +75,17 @@ pub struct Job {
     pub(crate) now: Instant,
     pub(crate) started: Instant,
     pub(crate) phase: Phase,
-    pub(crate) maps: Vec<Task>,
-    pub(crate) reduces: Vec<Task>,
-    pub(crate) workers: BTreeMap<WorkerId, Worker>,
-    pub(crate) attempts: BTreeMap<AttemptId, Attempt>,
-    /// Abandoned attempts of this and earlier epochs. They are never revived.
-    pub(crate) retired: BTreeMap<AttemptId, TaskId>,
+    pub(crate) tasks: Tasks,
+    pub(crate) workers: Workers,
     pub(crate) next_attempt: u64,
     /// Records queued for the next batch.
     pub(crate) queue: Vec<Record>,
     /// The batch in flight, and its journal position.
     pub(crate) writing: Option<(u64, Vec<Record>)>,
     pub(crate) next_seq: u64,
-    pub(crate) actions: VecDeque<Action>,
+    pub(crate) out: Outbox,
     pub(crate) no_worker_since: Option<Instant>,
-    pub(crate) skipped: u32,
-    /// Attempts that failed or were lost.
-    pub(crate) failures: u64,
-    /// The sorted durations of committed attempts, for each stage.
-    pub(crate) times: [Vec<Duration>; 2],
+    pub(crate) durations: Durations,
     pub(crate) audits: Vec<crate::receipt::AuditNote>,
     pub(crate) ended: Option<Outcome>,
     /// Set during journal replay, which suppresses side effects.
@@ -124,13 +123,13 @@ impl Job {
         }
         match self.phase {
             Phase::Ended(_) => {
-                self.send(worker, crate::message::ToWorker::Close);
+                self.out.send(worker, crate::message::ToWorker::Close);
                 return Heard::Yes;
             }
             // The epoch is not open yet: no message may be sent.
             Phase::Opening => {
-                if crate::planted::planted!(self.config, SpeaksEarly) {
-                    self.send(worker, crate::message::ToWorker::Welcome);
+                if planted!(self.config, SpeaksEarly) {
+                    self.out.send(worker, crate::message::ToWorker::Welcome);
                 }
                 if let FromWorker::Register { slots, held } = message {
                     self.early.insert(worker, (slots, held));
@@ -139,15 +138,15 @@ impl Job {
             }
             // Workers must keep their outputs until the job's end is durable.
             Phase::Ending | Phase::Publishing => {
-                let known = registers || self.hear(worker);
+                let known = registers || self.workers.renew_lease(worker, now);
                 return if known { Heard::Yes } else { Heard::Unregistered };
             }
             _ => {}
         }
-        if !registers && !self.hear(worker) {
+        if !registers && !self.workers.renew_lease(worker, now) {
             return Heard::Unregistered;
         }
-        self.hear_out(worker, message);
+        self.dispatch(worker, message);
         self.step();
         Heard::Yes
     }
@@ -161,7 +160,7 @@ impl Job {
     /// When the job's timeouts must next be checked.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
-        let asleep = self.is_over() || matches!(self.phase, Phase::Fenced);
+        let asleep = self.phase.is_over() || matches!(self.phase, Phase::Fenced);
         (!asleep).then(|| self.now.after(self.config.tick))
     }
 
@@ -173,7 +172,7 @@ impl Job {
         };
         self.next_seq = seq + 1;
         for record in records {
-            if !crate::planted::planted!(self.config, EarlyVisibility) {
+            if !planted!(self.config, EarlyVisibility) {
                 self.apply(record);
             }
         }
@@ -183,7 +182,7 @@ impl Job {
     /// Handles a conflict: journal position `seq` holds another coordinator's batch.
     pub fn on_journal_taken(&mut self, now: Instant, seq: u64) -> Taken {
         self.now = now;
-        if crate::planted::planted!(self.config, ConflictIgnored) {
+        if planted!(self.config, ConflictIgnored) {
             self.on_journaled(now, seq);
             return Taken::Fenced;
         }
@@ -217,7 +216,7 @@ impl Job {
 
     /// The next action for the driver.
     pub fn poll_action(&mut self) -> Option<Action> {
-        self.actions.pop_front()
+        self.out.actions.pop_front()
     }
 
     /// How it ended, once that is durable.
@@ -247,24 +246,25 @@ impl Job {
         self.plan
     }
 
-    pub(crate) const fn is_over(&self) -> bool {
-        matches!(self.phase, Phase::Ending | Phase::Ended(_))
-    }
-
     /// Performs all transitions that are possible now.
     pub(crate) fn step(&mut self) {
         if matches!(self.phase, Phase::Running) {
-            self.expire_workers();
+            for worker in self.workers.expired(self.now, self.config.lease) {
+                self.lose_worker(worker);
+            }
             self.expire_attempts();
             self.check_limits();
         }
         if matches!(self.phase, Phase::Running) {
             self.schedule();
-            self.release_drained();
-            if self.is_complete() {
+            self.workers.release_drained(&self.tasks, &mut self.out);
+            let durable = self.queue.is_empty() && self.writing.is_none();
+            if self.tasks.outputs_are_consumed()
+                && (durable || planted!(self.config, EarlyVisibility))
+            {
                 self.phase = Phase::Publishing;
                 let receipt = self.receipt();
-                self.actions.push_back(Action::Publish(Box::new(receipt)));
+                self.out.actions.push_back(Action::Publish(Box::new(receipt)));
             }
         }
         self.write_journal();
@@ -285,19 +285,19 @@ impl Job {
         let count = self.queue.iter().take_while(|r| fits(r)).count();
         let records: Vec<Record> = self.queue.drain(..count.max(1)).collect();
         let seq = self.next_seq;
-        if crate::planted::planted!(self.config, EarlyVisibility) {
+        if planted!(self.config, EarlyVisibility) {
             for record in records.clone() {
                 self.apply(record);
             }
         }
         self.writing = Some((seq, records.clone()));
         let batch = Batch { epoch: self.epoch, owner: self.owner, records };
-        self.actions.push_back(Action::Journal { seq, batch });
+        self.out.actions.push_back(Action::Journal { seq, batch });
     }
 
     /// Journals the outcome; the job ends once that is durable.
     pub(crate) fn end(&mut self, outcome: Outcome) {
-        if self.is_over() || self.is_fenced() || self.replaying {
+        if self.phase.is_over() || self.is_fenced() || self.replaying {
             return;
         }
         self.phase = Phase::Ending;
@@ -306,15 +306,9 @@ impl Job {
 
     pub(crate) fn fence(&mut self) {
         self.phase = Phase::Fenced;
-        self.actions.clear();
+        self.out.actions.clear();
         self.queue.clear();
         self.writing = None;
-    }
-
-    fn is_complete(&self) -> bool {
-        let durable = self.queue.is_empty() && self.writing.is_none();
-        self.outputs_are_consumed()
-            && (durable || crate::planted::planted!(self.config, EarlyVisibility))
     }
 
     fn check_limits(&mut self) {
@@ -325,7 +319,7 @@ impl Job {
             let seconds = limit.as_secs();
             return self.end(Outcome::Failed(JobError::Deadline { seconds }));
         }
-        if self.workers.values().any(Worker::is_of_use) {
+        if self.workers.all.values().any(Worker::is_of_use) {
             self.no_worker_since = None;
             return;
         }
@@ -334,50 +328,6 @@ impl Job {
             let seconds = self.config.no_worker.as_secs();
             self.end(Outcome::Failed(JobError::NoWorkers { seconds }));
         }
-    }
-
-    pub(crate) fn has_task(&self, id: TaskId) -> bool {
-        let count = match id.stage {
-            Stage::Map => self.plan.maps,
-            Stage::Reduce => self.plan.reduces,
-        };
-        id.index < count
-    }
-
-    pub(crate) fn task(&self, id: TaskId) -> &Task {
-        match id.stage {
-            Stage::Map => &self.maps[id.index as usize],
-            Stage::Reduce => &self.reduces[id.index as usize],
-        }
-    }
-
-    pub(crate) fn task_mut(&mut self, id: TaskId) -> &mut Task {
-        match id.stage {
-            Stage::Map => &mut self.maps[id.index as usize],
-            Stage::Reduce => &mut self.reduces[id.index as usize],
-        }
-    }
-
-    pub(crate) fn is_committing(&self, attempt: AttemptId) -> bool {
-        // An attempt that is being committed no longer runs: it was retired.
-        self.retired.get(&attempt).is_some_and(|task| {
-            let committing = self.task(*task).committing.as_ref();
-            committing.is_some_and(|(committing, _)| *committing == attempt)
-        })
-    }
-
-    /// Whether this attempt is its task's result, durably.
-    pub(crate) fn is_winner(&self, attempt: AttemptId) -> bool {
-        self.retired.get(&attempt).is_some_and(|task| {
-            let winner = self.task(*task).winner.as_ref();
-            winner.is_some_and(|winner| winner.attempt == attempt)
-        })
-    }
-
-    /// Whether every map's output is available. Only then are reduces given the locations, so each
-    /// has a source for every map, which it can report if a fetch fails.
-    pub(crate) fn maps_are_readable(&self) -> bool {
-        self.maps.iter().all(|task| task.winner.is_some())
     }
 
     /// Registers an attempt as running on a worker.
@@ -389,26 +339,22 @@ impl Job {
         purpose: Purpose,
     ) {
         let entry = Attempt::new(task, worker, purpose, self.now);
-        self.attempts.insert(attempt, entry);
-        self.task_mut(task).running.insert(attempt);
-        if let Some(worker) = self.workers.get_mut(&worker) {
+        self.tasks.attempts.insert(attempt, entry);
+        self.tasks.get_mut(task).running.insert(attempt);
+        if let Some(worker) = self.workers.all.get_mut(&worker) {
             worker.running.insert(attempt);
         }
-        self.tell(crate::message::Event::Started { attempt, task, worker, purpose });
+        self.out.emit(crate::message::Event::Started { attempt, task, worker, purpose });
     }
 
     /// Unregisters a running attempt.
     pub(crate) fn delist(&mut self, id: AttemptId) -> Option<Attempt> {
-        let attempt = self.attempts.remove(&id)?;
-        self.task_mut(attempt.task).running.remove(&id);
-        if let Some(worker) = self.workers.get_mut(&attempt.worker) {
+        let attempt = self.tasks.attempts.remove(&id)?;
+        self.tasks.get_mut(attempt.task).running.remove(&id);
+        if let Some(worker) = self.workers.all.get_mut(&attempt.worker) {
             worker.running.remove(&id);
         }
-        self.retired.insert(id, attempt.task);
+        self.tasks.retired.insert(id, attempt.task);
         Some(attempt)
-    }
-
-    pub(crate) const fn audits_open(task: &Task) -> bool {
-        matches!(task.audit, Audit::Wanted { .. } | Audit::Recording)
     }
 }

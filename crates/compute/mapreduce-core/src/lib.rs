@@ -35,6 +35,7 @@ mod id;
 mod job;
 mod leader;
 mod message;
+mod outbox;
 mod planted;
 mod receipt;
 mod record;

@@ -132,7 +132,7 @@ fn check_edges(
     Ok(())
 }
 
-fn add(sum: &mut BTreeMap<String, i64>, counters: &BTreeMap<String, i64>) {
+pub(crate) fn add(sum: &mut BTreeMap<String, i64>, counters: &BTreeMap<String, i64>) {
     for (name, value) in counters {
         let total = sum.entry(name.clone()).or_insert(0);
         *total = total.saturating_add(*value);
@@ -160,9 +160,9 @@ impl Job {
             counters: BTreeMap::new(),
             audits: self.audits.clone(),
             skipped: 0,
-            failures: self.failures,
+            failures: self.tasks.failures,
         };
-        for task in self.maps.iter().chain(&self.reduces) {
+        for task in self.tasks.maps.iter().chain(&self.tasks.reduces) {
             // A map whose output was lost after its last use still counts.
             let Some(winner) = task.winner.as_ref().or(task.lost.as_ref()) else {
                 continue;

@@ -1,18 +1,20 @@
 //! Starting a job, and recovering it from its journal.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use stdx::{Instant, Prng};
 
 use crate::audit;
+use crate::backup::Durations;
 use crate::config::{Config, Plan};
-use crate::id::{Epoch, Stage, TaskId, WorkerId};
+use crate::id::{Epoch, Stage, TaskId};
 use crate::job::{Job, Phase};
-use crate::message::{Action, Event, How, Report, ToWorker};
+use crate::message::{Action, Event, How, ToWorker};
+use crate::outbox::Outbox;
 use crate::receipt::AuditNote;
 use crate::record::{Batch, Outcome, Record};
-use crate::task::{Audit, Task, Winner};
-use crate::worker::{Reach, Worker};
+use crate::task::{Audit, Task, Tasks, Winner};
+use crate::worker::{Worker, Workers};
 
 impl Job {
     /// Recovers a job from its journal, in order from position 0; a new job if that is empty.
@@ -22,8 +24,10 @@ impl Job {
     #[must_use]
     pub fn open(config: Config, plan: Plan, journal: &[Batch], owner: u64, now: Instant) -> Self {
         let mut prng = Prng::from_seed(plan.seed);
-        let maps = audit::choose(plan.maps, config.audit_permille, &mut prng);
-        let reduces = audit::choose(plan.reduces, config.audit_permille, &mut prng);
+        let [maps, reduces] = [plan.maps, plan.reduces].map(|count| {
+            let audits = audit::choose(count, config.audit_permille, &mut prng);
+            audits.into_iter().map(Task::new).collect()
+        });
         let mut job = Self {
             plan,
             epoch: Epoch(0),
@@ -31,20 +35,15 @@ impl Job {
             now,
             started: now,
             phase: Phase::Opening,
-            maps: maps.into_iter().map(Task::new).collect(),
-            reduces: reduces.into_iter().map(Task::new).collect(),
-            workers: BTreeMap::new(),
-            attempts: BTreeMap::new(),
-            retired: BTreeMap::new(),
+            tasks: Tasks { maps, reduces, ..Tasks::default() },
+            workers: Workers::default(),
             next_attempt: 1,
             queue: Vec::new(),
             writing: None,
             next_seq: journal.len() as u64,
-            actions: VecDeque::new(),
+            out: Outbox::default(),
             no_worker_since: None,
-            skipped: 0,
-            failures: 0,
-            times: [Vec::new(), Vec::new()],
+            durations: Durations::default(),
             audits: Vec::new(),
             ended: None,
             replaying: true,
@@ -58,15 +57,15 @@ impl Job {
             job.apply(record.clone());
         }
         // Keep only the durable state of the replay.
-        job.actions.clear();
+        job.out.actions.clear();
         job.queue.clear();
         job.replaying = false;
-        for task in job.maps.iter_mut().chain(&mut job.reduces) {
+        for task in job.tasks.maps.iter_mut().chain(&mut job.tasks.reduces) {
             // These track records that never reached the journal.
             task.in_journal = 0;
             task.losing = false;
         }
-        job.await_workers();
+        job.workers.await_all(now.after(job.config.lease));
         let epoch = Epoch(job.epoch.0.saturating_add(1));
         job.epoch = epoch;
         job.queue.push(Record::Opened { epoch, owner });
@@ -74,48 +73,41 @@ impl Job {
         job
     }
 
-    /// Gives the workers of committed maps time to reconnect, as they may still hold the output.
-    fn await_workers(&mut self) {
-        let until = self.now.after(self.config.lease);
-        for worker in self.workers.values_mut() {
-            worker.reach = Reach::Awaited { until };
-            worker.running.clear();
-        }
-    }
-
     /// Applies a durable record. This is the only place where persistent state changes.
     pub(crate) fn apply(&mut self, record: Record) {
         match record {
             Record::Opened { epoch, owner } => self.apply_opened(epoch, owner),
+            Record::Committed { task, .. }
+            | Record::Failed { task, .. }
+            | Record::Audited { task, .. }
+            | Record::AuditGivenUp { task }
+                if !self.tasks.contains(task) => {}
+            Record::OutputLost { map, .. } | Record::Skip { map, .. } if map >= self.plan.maps => {}
             Record::Committed { task, attempt, worker, done } => {
-                if self.has_task(task) {
-                    let winner = Winner { attempt, worker, report: done };
-                    self.apply_committed(task, winner);
-                }
+                self.apply_committed(task, Winner { attempt, worker, report: done });
             }
             Record::OutputLost { map, attempt } => self.apply_output_lost(map, attempt),
             Record::Failed { task, attempt, failure, .. } => {
-                if self.has_task(task) {
-                    self.apply_failed(task, attempt, failure);
+                self.tasks.retired.insert(attempt, task);
+                self.out.remove_file(attempt, task);
+                match self.tasks.apply_failed(&self.config, task, failure) {
+                    Ok(skip) => self.queue.extend(skip),
+                    Err(error) => self.end(Outcome::Failed(error)),
                 }
             }
             Record::Skip { map, record } => {
-                if self.has_task(TaskId::map(map)) {
-                    let task = &mut self.maps[map as usize];
-                    task.skip.insert(record);
-                    task.in_journal = task.in_journal.saturating_sub(1);
-                    self.skipped += 1;
-                    self.tell(Event::Skipped { map, record });
-                }
+                let task = &mut self.tasks.maps[map as usize];
+                task.skip.insert(record);
+                task.in_journal = task.in_journal.saturating_sub(1);
+                self.tasks.skipped += 1;
+                self.out.emit(Event::Skipped { map, record });
             }
             Record::Audited { task, attempt, worker, same } => {
-                self.apply_audited(AuditNote { task, attempt, worker, same });
+                self.tasks.get_mut(task).audit = Audit::Settled;
+                self.tasks.retired.insert(attempt, task);
+                self.audits.push(AuditNote { task, attempt, worker, same });
             }
-            Record::AuditGivenUp { task } => {
-                if self.has_task(task) {
-                    self.task_mut(task).audit = Audit::Settled;
-                }
-            }
+            Record::AuditGivenUp { task } => self.tasks.get_mut(task).audit = Audit::Settled,
             Record::Ended(outcome) => self.apply_ended(outcome),
         }
     }
@@ -126,7 +118,7 @@ impl Job {
             match self.ended.take() {
                 Some(outcome) => {
                     self.phase = Phase::Ended(outcome.clone());
-                    self.actions.push_back(Action::Ended(outcome));
+                    self.out.actions.push_back(Action::Ended(outcome));
                 }
                 None if matches!(self.phase, Phase::Opening) => {
                     self.phase = Phase::Running;
@@ -147,10 +139,10 @@ impl Job {
     fn apply_committed(&mut self, id: TaskId, winner: Winner) {
         let now = self.now;
         let (attempt, worker) = (winner.attempt, winner.worker);
-        self.workers.entry(worker).or_insert_with(|| Worker::awaited(now));
+        self.workers.all.entry(worker).or_insert_with(|| Worker::awaited(now));
         let print = winner.report.print();
         let beaten: Vec<_> = {
-            let task = self.task_mut(id);
+            let task = self.tasks.get_mut(id);
             if task.committing.as_ref().is_some_and(|(a, _)| *a == attempt) {
                 task.committing = None;
             }
@@ -160,53 +152,30 @@ impl Job {
             task.lost = None;
             task.running.iter().copied().collect()
         };
-        self.retired.insert(attempt, id);
-        self.send(worker, ToWorker::Accepted { attempt });
-        self.tell(Event::Done { attempt, task: id, worker, how: How::Won });
+        self.tasks.retired.insert(attempt, id);
+        self.out.send(worker, ToWorker::Accepted { attempt });
+        self.out.emit(Event::Done { attempt, task: id, worker, how: How::Won });
         for other in beaten {
             self.cancel(other, How::Beaten);
         }
         if id.stage == Stage::Map {
-            self.after_map_committed(id.index, worker);
-        }
-    }
-
-    /// Announces a committed map's output, or marks it lost if its worker already is.
-    fn after_map_committed(&mut self, map: u32, worker: WorkerId) {
-        if self.workers.get(&worker).is_some_and(|w| !w.may_return()) {
-            return self.lose_output(map);
-        }
-        self.tell_readers(map);
-    }
-
-    /// Sends the location of a map's output to the running reduces.
-    pub(crate) fn tell_readers(&mut self, map: u32) {
-        let readers: Vec<_> = self
-            .attempts
-            .iter()
-            .filter(|(_, attempt)| attempt.task.stage == Stage::Reduce)
-            .map(|(id, attempt)| (*id, attempt.worker, attempt.task.index))
-            .collect();
-        for (attempt, reader, partition) in readers {
-            if let Some(source) = self.source(map, partition) {
-                self.send(reader, ToWorker::Moved { attempt, source });
+            if self.workers.all.get(&worker).is_some_and(|w| !w.may_return()) {
+                return self.tasks.lose_output(&self.config, id.index, &mut self.queue);
             }
+            self.tasks.announce_output(id.index, &mut self.out);
         }
     }
 
     fn apply_output_lost(&mut self, map: u32, attempt: crate::id::AttemptId) {
-        if !self.has_task(TaskId::map(map)) {
-            return;
-        }
-        let task = &mut self.maps[map as usize];
+        let task = &mut self.tasks.maps[map as usize];
         task.losing = false;
         if let Some(winner) = task.winner.take_if(|w| w.attempt == attempt) {
             task.output_losses += 1;
             task.fetch_failures = 0;
             let times = task.output_losses;
-            self.tell(Event::OutputLost { map });
-            self.send(winner.worker, ToWorker::Discard { attempt });
-            self.maps[map as usize].lost = Some(winner);
+            self.out.emit(Event::OutputLost { map });
+            self.out.send(winner.worker, ToWorker::Discard { attempt });
+            self.tasks.maps[map as usize].lost = Some(winner);
             if times > self.config.reruns_max {
                 let task = TaskId::map(map);
                 self.end(Outcome::Failed(crate::failure::JobError::OutputLost { task, times }));
@@ -217,23 +186,16 @@ impl Job {
     fn apply_ended(&mut self, outcome: Outcome) {
         if matches!(self.phase, Phase::Ending) {
             self.phase = Phase::Ended(outcome.clone());
-            let ids: Vec<_> = self.attempts.keys().copied().collect();
+            let ids: Vec<_> = self.tasks.attempts.keys().copied().collect();
             for id in ids {
                 self.cancel(id, How::Beaten);
             }
-            self.close_workers();
-            self.actions.push_back(Action::Ended(outcome));
+            for worker in self.workers.all.keys() {
+                self.out.send(*worker, ToWorker::Close);
+            }
+            self.out.actions.push_back(Action::Ended(outcome));
         } else {
             self.ended = Some(outcome);
-        }
-    }
-
-    /// A committed map's attempt and report.
-    pub(crate) fn map_done(&self, map: u32) -> Option<(&Winner, &crate::record::MapDone)> {
-        let winner = self.maps.get(map as usize)?.winner.as_ref()?;
-        match &winner.report {
-            Report::Map(done) => Some((winner, done)),
-            Report::Reduce(_) => None,
         }
     }
 }

@@ -1,46 +1,35 @@
 //! Scheduling: map tasks, then reduce tasks, then audits and speculative copies on idle slots.
 
+use stdx::Instant;
+
 use crate::attempt::Purpose;
 use crate::failure::Failure;
 use crate::id::{AttemptId, Stage, TaskId, WorkerId};
 use crate::job::Job;
-use crate::message::{Assignment, Source, ToWorker};
-use crate::worker::Worker;
+use crate::message::{Assignment, ToWorker};
+use crate::task::{Task, Tasks};
+use crate::worker::{Worker, Workers};
 
 impl Job {
     pub(crate) fn schedule(&mut self) {
         if self.now < self.settles_at {
             return;
         }
-        self.schedule_maps();
-        if self.maps_are_readable() {
-            self.schedule_reduces();
+        if !self.tasks.outputs_are_consumed() {
+            // Allow one extra slot, or reduces that wait for a lost map could hold every slot.
+            let has_reduces = self.tasks.attempts.values().any(|a| a.task.stage == Stage::Reduce);
+            self.assign_idle((0..self.plan.maps).map(TaskId::map), has_reduces.into());
+        }
+        if self.tasks.maps_are_readable() {
+            self.assign_idle((0..self.plan.reduces).map(TaskId::reduce), 0);
         }
         self.schedule_audits();
         self.schedule_backups();
     }
 
-    fn schedule_maps(&mut self) {
-        if self.outputs_are_consumed() {
-            return;
-        }
-        // Allow one extra slot, or reduces that wait for a lost map could hold every slot forever.
-        let extra =
-            u32::from(self.attempts.values().any(|attempt| attempt.task.stage == Stage::Reduce));
-        for index in 0..self.plan.maps {
-            if self.maps[index as usize].is_idle()
-                && !self.assign(TaskId::map(index), Purpose::Regular, extra, &[])
-            {
-                return;
-            }
-        }
-    }
-
-    fn schedule_reduces(&mut self) {
-        for index in 0..self.plan.reduces {
-            if self.reduces[index as usize].is_idle()
-                && !self.assign(TaskId::reduce(index), Purpose::Regular, 0, &[])
-            {
+    fn assign_idle(&mut self, tasks: impl Iterator<Item = TaskId>, extra: u32) {
+        for task in tasks {
+            if self.tasks.get(task).is_idle() && !self.assign(task, Purpose::Regular, extra, &[]) {
                 return;
             }
         }
@@ -54,31 +43,53 @@ impl Job {
         extra: u32,
         not: &[WorkerId],
     ) -> bool {
-        let Some(worker) = self.room(task, extra, not) else {
+        let Some(worker) = self.workers.pick(self.tasks.get(task), extra, not, self.now) else {
             return false;
         };
         let attempt = AttemptId { epoch: self.epoch, number: self.next_attempt };
         self.next_attempt += 1;
         self.enlist(attempt, task, worker, purpose);
-        if let Some(assignment) = self.assignment(attempt) {
-            self.send(worker, ToWorker::Assign(assignment));
+        if let Some(assignment) = self.tasks.assignment(attempt) {
+            self.out.send(worker, ToWorker::Assign(assignment));
         }
         true
     }
 
+    /// Fails stalled attempts, and resends unconfirmed assignments.
+    pub(crate) fn expire_attempts(&mut self) {
+        let (now, config) = (self.now, &self.config);
+        let (stall, resend) = (config.stall, config.resend);
+        let stalled = self.tasks.attempts.iter().filter(|(_, a)| now >= a.progressed.after(stall));
+        for (attempt, worker) in Vec::from_iter(stalled.map(|(id, a)| (*id, a.worker))) {
+            let seconds = stall.as_secs();
+            self.fail_attempt(attempt, Failure::Stalled { seconds });
+            self.out.send(worker, ToWorker::Cancel { attempt });
+        }
+        let unknown = self.tasks.attempts.iter().filter(|(_, a)| now >= a.known.after(resend));
+        for id in Vec::from_iter(unknown.map(|(id, _)| *id)) {
+            let Some(assignment) = self.tasks.assignment(id) else {
+                continue;
+            };
+            if let Some(attempt) = self.tasks.attempts.get_mut(&id) {
+                attempt.known = now;
+                self.out.send(attempt.worker, ToWorker::Assign(assignment));
+            }
+        }
+    }
+}
+
+impl Workers {
     /// Picks a worker for a task, preferring one that has not failed the task, and has the most free
     /// slots.
     ///
     /// A suspect worker is used only if all are. It fails quickly and so is always free: it would use
     /// up the task's attempts while the others are merely busy.
-    fn room(&self, task: TaskId, extra: u32, not: &[WorkerId]) -> Option<WorkerId> {
-        let failed_on = &self.task(task).failed_on;
-        let usable = self
-            .workers
-            .iter()
-            .filter(|(id, w)| w.is_connected() && !w.draining && !not.contains(id));
+    fn pick(&self, task: &Task, extra: u32, not: &[WorkerId], now: Instant) -> Option<WorkerId> {
+        let failed_on = &task.failed_on;
+        let usable =
+            self.all.iter().filter(|(id, w)| w.is_connected() && !w.draining && !not.contains(id));
         let is_suspect = |(id, w): &(&WorkerId, &Worker)| {
-            w.is_benched(self.now) || w.benched_until.is_some() && failed_on.contains(id)
+            w.is_benched(now) || w.benched_until.is_some() && failed_on.contains(id)
         };
         let are_all_suspect = usable.clone().all(|it| is_suspect(&it));
         usable
@@ -86,13 +97,15 @@ impl Job {
             .filter_map(|(id, w)| {
                 let running = u32::try_from(w.running.len()).unwrap_or(u32::MAX);
                 let free = w.slots.saturating_add(extra).saturating_sub(running);
-                let key = (w.is_benched(self.now), failed_on.contains(id), u32::MAX - free);
+                let key = (w.is_benched(now), failed_on.contains(id), u32::MAX - free);
                 (free > 0).then_some((key, *id))
             })
             .min()
             .map(|(_, id)| id)
     }
+}
 
+impl Tasks {
     /// The assignment of a registered attempt; `None` for a reduce while a map's output is lost.
     fn assignment(&self, id: AttemptId) -> Option<Assignment> {
         let task = self.attempts.get(&id)?.task;
@@ -100,61 +113,14 @@ impl Job {
             Stage::Map => Vec::new(),
             Stage::Reduce if !self.maps_are_readable() => return None,
             Stage::Reduce => {
-                (0..self.plan.maps).filter_map(|map| self.source(map, task.index)).collect()
+                (0..).take(self.maps.len()).filter_map(|map| self.source(map, task.index)).collect()
             }
         };
         Some(Assignment {
             attempt: id,
             task,
-            skip: self.task(task).skip.iter().copied().collect(),
+            skip: self.get(task).skip.iter().copied().collect(),
             sources,
         })
-    }
-
-    /// Where a reduce finds its part of a map's output.
-    pub(crate) fn source(&self, map: u32, partition: u32) -> Option<Source> {
-        let (winner, done) = self.map_done(map)?;
-        Some(Source {
-            map,
-            attempt: winner.attempt,
-            worker: winner.worker,
-            tally: *done.extents.get(partition as usize)?,
-        })
-    }
-
-    /// Fails stalled attempts, and resends unconfirmed assignments.
-    pub(crate) fn expire_attempts(&mut self) {
-        let (now, config) = (self.now, &self.config);
-        let (stall, resend) = (config.stall, config.resend);
-        let stalled: Vec<AttemptId> = self
-            .attempts
-            .iter()
-            .filter(|(_, a)| now >= a.progressed.after(stall))
-            .map(|(id, _)| *id)
-            .collect();
-        for attempt in stalled {
-            let Some(worker) = self.attempts.get(&attempt).map(|a| a.worker) else {
-                continue;
-            };
-            let seconds = stall.as_secs();
-            self.fail_attempt(attempt, Failure::Stalled { seconds });
-            self.send(worker, ToWorker::Cancel { attempt });
-        }
-        let unknown: Vec<AttemptId> = self
-            .attempts
-            .iter()
-            .filter(|(_, a)| now >= a.known.after(resend))
-            .map(|(id, _)| *id)
-            .collect();
-        for id in unknown {
-            let Some(assignment) = self.assignment(id) else {
-                continue;
-            };
-            if let Some(attempt) = self.attempts.get_mut(&id) {
-                attempt.known = now;
-                let worker = attempt.worker;
-                self.send(worker, ToWorker::Assign(assignment));
-            }
-        }
     }
 }

@@ -1,9 +1,10 @@
-//! The state of one task and its attempts.
+//! The state of tasks and their attempts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::id::{AttemptId, WorkerId};
-use crate::message::Report;
+use crate::attempt::Attempt;
+use crate::id::{AttemptId, Stage, TaskId, WorkerId};
+use crate::message::{Report, Source};
 use crate::record::{Digest, Tally};
 
 /// A task's committed attempt.
@@ -15,9 +16,10 @@ pub(crate) struct Winner {
 }
 
 /// The state of a task's audit.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) enum Audit {
     /// The task was not selected.
+    #[default]
     No,
     /// The task was selected; counts the failed audit attempts.
     Wanted { failures: u32 },
@@ -56,7 +58,7 @@ impl Report {
 }
 
 /// A task of the job.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Task {
     /// The durably committed attempt.
     pub(crate) winner: Option<Winner>,
@@ -86,25 +88,12 @@ pub(crate) struct Task {
 }
 
 impl Task {
-    pub(crate) const fn new(audit: Audit) -> Self {
-        Self {
-            winner: None,
-            lost: None,
-            in_journal: 0,
-            failed_on: BTreeSet::new(),
-            committing: None,
-            print: None,
-            running: BTreeSet::new(),
-            user_failures: 0,
-            failures: 0,
-            losses: 0,
-            output_losses: 0,
-            losing: false,
-            fetch_failures: 0,
-            skip: BTreeSet::new(),
-            record_failures: BTreeMap::new(),
-            audit,
-        }
+    pub(crate) fn new(audit: Audit) -> Self {
+        Self { audit, ..Self::default() }
+    }
+
+    pub(crate) fn is_held_by(&self, worker: WorkerId) -> bool {
+        self.winner.as_ref().is_some_and(|winner| winner.worker == worker)
     }
 
     /// Whether it has a result, or is about to.
@@ -114,7 +103,11 @@ impl Task {
 
     /// Whether its result is durable, available, and audited if it was selected.
     pub(crate) const fn is_settled(&self) -> bool {
-        self.winner.is_some() && !matches!(self.audit, Audit::Wanted { .. } | Audit::Recording)
+        self.winner.is_some() && !self.awaits_audit()
+    }
+
+    const fn awaits_audit(&self) -> bool {
+        matches!(self.audit, Audit::Wanted { .. } | Audit::Recording)
     }
 
     /// Whether it needs to be scheduled.
@@ -130,5 +123,73 @@ impl Task {
             Report::Map(done) => done.extents.get(partition as usize).copied(),
             Report::Reduce(_) => None,
         }
+    }
+}
+
+/// A job's tasks and their attempts.
+#[derive(Debug, Default)]
+pub(crate) struct Tasks {
+    pub(crate) maps: Vec<Task>,
+    pub(crate) reduces: Vec<Task>,
+    pub(crate) attempts: BTreeMap<AttemptId, Attempt>,
+    /// Abandoned attempts of this and earlier epochs. They are never revived.
+    pub(crate) retired: BTreeMap<AttemptId, TaskId>,
+    pub(crate) skipped: u32,
+    /// Attempts that failed or were lost.
+    pub(crate) failures: u64,
+}
+
+impl Tasks {
+    pub(crate) fn stage(&self, stage: Stage) -> &[Task] {
+        if stage == Stage::Map { &self.maps } else { &self.reduces }
+    }
+
+    pub(crate) fn contains(&self, id: TaskId) -> bool {
+        (id.index as usize) < self.stage(id.stage).len()
+    }
+
+    pub(crate) fn get(&self, id: TaskId) -> &Task {
+        &self.stage(id.stage)[id.index as usize]
+    }
+
+    pub(crate) fn get_mut(&mut self, id: TaskId) -> &mut Task {
+        match id.stage {
+            Stage::Map => &mut self.maps[id.index as usize],
+            Stage::Reduce => &mut self.reduces[id.index as usize],
+        }
+    }
+
+    pub(crate) fn is_committing(&self, attempt: AttemptId) -> bool {
+        // An attempt that is being committed no longer runs: it was retired.
+        self.retired.get(&attempt).is_some_and(|task| {
+            let committing = self.get(*task).committing.as_ref();
+            committing.is_some_and(|(committing, _)| *committing == attempt)
+        })
+    }
+
+    /// Whether this attempt is its task's result, durably.
+    pub(crate) fn is_winner(&self, attempt: AttemptId) -> bool {
+        self.retired.get(&attempt).is_some_and(|task| {
+            let winner = self.get(*task).winner.as_ref();
+            winner.is_some_and(|winner| winner.attempt == attempt)
+        })
+    }
+
+    /// Whether every map's output is available. Only then are reduces given the locations, so each
+    /// has a source for every map, which it can report if a fetch fails.
+    pub(crate) fn maps_are_readable(&self) -> bool {
+        self.maps.iter().all(|task| task.winner.is_some())
+    }
+
+    /// Whether every reduce is committed and audited, so that no map output will be read again.
+    pub(crate) fn outputs_are_consumed(&self) -> bool {
+        self.reduces.iter().all(Task::is_settled) && !self.maps.iter().any(Task::awaits_audit)
+    }
+
+    /// Where a reduce finds its part of a map's output.
+    pub(crate) fn source(&self, map: u32, partition: u32) -> Option<Source> {
+        let task = self.maps.get(map as usize)?;
+        let Winner { attempt, worker, .. } = *task.winner.as_ref()?;
+        Some(Source { map, attempt, worker, tally: task.written(partition)? })
     }
 }

@@ -3,13 +3,14 @@
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use stdx::Instant;
 
 use crate::attempt::Purpose;
 use crate::id::{AttemptId, Epoch, Stage, TaskId, WorkerId};
 use crate::job::{Job, Phase};
 use crate::message::{Progress, Report};
-use crate::task::Task;
-use crate::worker::Reach;
+use crate::task::Tasks;
+use crate::worker::{Reach, Worker, Workers};
 
 /// A stage's progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -91,7 +92,7 @@ impl Job {
             Phase::Ended(_) => "ended",
             Phase::Fenced => "fenced",
         };
-        let attempts = self.attempts.iter().map(|(id, attempt)| AttemptView {
+        let attempts = self.tasks.attempts.iter().map(|(id, attempt)| AttemptView {
             attempt: *id,
             task: attempt.task,
             worker: attempt.worker,
@@ -102,16 +103,19 @@ impl Job {
         View {
             epoch: self.epoch,
             phase: phase.to_owned(),
-            maps: self.stage_view(Stage::Map, &self.maps),
-            reduces: self.stage_view(Stage::Reduce, &self.reduces),
+            maps: self.tasks.view(Stage::Map),
+            reduces: self.tasks.view(Stage::Reduce),
             attempts: attempts.collect(),
-            workers: self.worker_views(),
-            failures: self.failures,
-            skipped: self.skipped,
+            workers: self.workers.views(self.now),
+            failures: self.tasks.failures,
+            skipped: self.tasks.skipped,
         }
     }
+}
 
-    fn stage_view(&self, stage: Stage, tasks: &[Task]) -> StageView {
+impl Tasks {
+    fn view(&self, stage: Stage) -> StageView {
+        let tasks = self.stage(stage);
         let mut view = StageView {
             total: u32::try_from(tasks.len()).unwrap_or(u32::MAX),
             ..StageView::default()
@@ -141,21 +145,23 @@ impl Job {
         view.running = u32::try_from(running.count()).unwrap_or(u32::MAX);
         view
     }
+}
 
-    fn worker_views(&self) -> Vec<WorkerView> {
-        let state = |w: &crate::worker::Worker| match w.reach {
+impl Workers {
+    fn views(&self, now: Instant) -> Vec<WorkerView> {
+        let state = |w: &Worker| match w.reach {
             Reach::Lost => "lost",
             Reach::Awaited { .. } => "awaited",
             Reach::Connected { .. } if w.draining => "draining",
-            Reach::Connected { .. } if w.is_benched(self.now) => "benched",
+            Reach::Connected { .. } if w.is_benched(now) => "benched",
             Reach::Connected { .. } => "connected",
         };
-        let one = |(id, w): (&WorkerId, &crate::worker::Worker)| WorkerView {
+        let one = |(id, w): (&WorkerId, &Worker)| WorkerView {
             worker: *id,
             state: state(w).to_owned(),
             slots: w.slots,
             running: u32::try_from(w.running.len()).unwrap_or(u32::MAX),
         };
-        self.workers.iter().map(one).collect()
+        self.all.iter().map(one).collect()
     }
 }

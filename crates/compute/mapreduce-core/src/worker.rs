@@ -1,21 +1,23 @@
-//! A worker as the coordinator sees it.
+//! The workers as the coordinator sees them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use core::time::Duration;
 
 use stdx::Instant;
 
 use crate::config::Config;
-use crate::id::{AttemptId, WorkerId};
+use crate::id::{AttemptId, Stage, WorkerId};
 use crate::job::Job;
-use crate::message::{Action, Event, FromWorker, Held, HeldState, Progress, ToWorker};
+use crate::message::{Event, FromWorker, Held, HeldState, Progress, ToWorker};
+use crate::outbox::Outbox;
+use crate::task::{Task, Tasks};
 
 /// A worker's connection state.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Reach {
     /// Connected, with the time of its last message.
-    Connected { heard: Instant },
+    Connected { last_seen: Instant },
     /// Disconnected, or not seen since a takeover; it may reconnect until this deadline.
     Awaited { until: Instant },
     /// It is lost.
@@ -91,13 +93,77 @@ impl Worker {
     }
 }
 
+/// A job's workers, including lost ones.
+#[derive(Debug, Default)]
+pub(crate) struct Workers {
+    pub(crate) all: BTreeMap<WorkerId, Worker>,
+}
+
+impl Workers {
+    pub(crate) fn renew_lease(&mut self, id: WorkerId, now: Instant) -> bool {
+        match self.all.get_mut(&id) {
+            Some(worker) if worker.is_connected() => {
+                worker.reach = Reach::Connected { last_seen: now };
+                true
+            }
+            // A lost or unknown worker must register first. Closing its connection tells it so.
+            _ => false,
+        }
+    }
+
+    /// The workers whose lease or grace period has expired.
+    pub(crate) fn expired(&self, now: Instant, lease: Duration) -> Vec<WorkerId> {
+        let due = |worker: &Worker| match worker.reach {
+            Reach::Connected { last_seen } => now >= last_seen.after(lease),
+            Reach::Awaited { until } => now >= until,
+            Reach::Lost => false,
+        };
+        self.all.iter().filter(|(_, worker)| due(worker)).map(|(id, _)| *id).collect()
+    }
+
+    /// Releases a draining worker once nothing that it holds is needed.
+    pub(crate) fn release_drained(&mut self, tasks: &Tasks, out: &mut Outbox) {
+        let outputs_needed = !tasks.outputs_are_consumed();
+        let is_needed = |id| outputs_needed && tasks.maps.iter().any(|task| task.is_held_by(id));
+        for (id, worker) in self.all.iter_mut().filter(|(_, w)| w.draining && !w.released) {
+            if worker.is_connected() && worker.running.is_empty() && !is_needed(*id) {
+                worker.released = true;
+                out.send(*id, ToWorker::Released);
+            }
+        }
+    }
+
+    /// Updates a worker's speed estimate with an attempt's duration.
+    pub(crate) fn rate(&mut self, id: WorkerId, typical: Option<Duration>, took: Duration) {
+        if let Some(typical) = typical.filter(|t| !t.is_zero())
+            && let Some(worker) = self.all.get_mut(&id)
+        {
+            worker.slowness.0 += 1;
+            worker.slowness.1 += took.as_secs_f64() / typical.as_secs_f64();
+        }
+    }
+
+    pub(crate) fn is_awaited(&self, id: WorkerId) -> bool {
+        let found = self.all.get(&id);
+        found.is_some_and(|w| matches!(w.reach, Reach::Awaited { .. }))
+    }
+
+    /// Gives the workers of committed maps time to reconnect, as they may still hold the output.
+    pub(crate) fn await_all(&mut self, until: Instant) {
+        for worker in self.all.values_mut() {
+            worker.reach = Reach::Awaited { until };
+            worker.running.clear();
+        }
+    }
+}
+
 impl Job {
     /// Handles a worker's disconnection. It is lost unless it reconnects within the grace period.
     pub fn on_disconnected(&mut self, now: Instant, worker: WorkerId) {
         self.now = now;
         self.early.remove(&worker);
         let until = now.after(self.config.reconnect_grace);
-        if let Some(found) = self.workers.get_mut(&worker)
+        if let Some(found) = self.workers.all.get_mut(&worker)
             && found.is_connected()
         {
             found.reach = Reach::Awaited { until };
@@ -108,7 +174,7 @@ impl Job {
     /// Changes how many attempts this job may run on a worker that it shares with other jobs.
     /// Running attempts are not preempted. The limit applies from the next input on.
     pub fn set_slots(&mut self, worker: WorkerId, slots: u32) {
-        if let Some(found) = self.workers.get_mut(&worker) {
+        if let Some(found) = self.workers.all.get_mut(&worker) {
             found.slots = slots.max(1);
         }
         if let Some((early, _)) = self.early.get_mut(&worker) {
@@ -118,14 +184,14 @@ impl Job {
 
     pub(crate) fn register(&mut self, id: WorkerId, slots: u32, held: &[Held]) {
         let now = self.now;
-        let worker = self.workers.entry(id).or_insert_with(|| Worker::awaited(now));
+        let worker = self.workers.all.entry(id).or_insert_with(|| Worker::awaited(now));
         let is_new = !worker.is_connected();
-        worker.reach = Reach::Connected { heard: now };
+        worker.reach = Reach::Connected { last_seen: now };
         // A worker with no slots would be waited for forever.
         worker.slots = slots.max(1);
-        self.send(id, ToWorker::Welcome);
+        self.out.send(id, ToWorker::Welcome);
         if is_new {
-            self.tell(Event::Joined(id));
+            self.out.emit(Event::Joined(id));
         }
         for held in held {
             self.adopt(id, held);
@@ -133,15 +199,15 @@ impl Job {
         // Find the map outputs that the worker no longer holds.
         let has: BTreeSet<AttemptId> = held.iter().map(|h| h.attempt).collect();
         for map in 0..self.plan.maps {
-            let task = &self.maps[map as usize];
+            let task = &self.tasks.maps[map as usize];
             let Some(winner) = task.winner.as_ref().filter(|w| w.worker == id) else {
                 continue;
             };
             if !has.contains(&winner.attempt) {
-                self.lose_output(map);
+                self.tasks.lose_output(&self.config, map, &mut self.queue);
             } else if is_new {
                 // Reduces may have been sent this source while its address was unknown.
-                self.tell_readers(map);
+                self.tasks.announce_output(map, &mut self.out);
             }
         }
     }
@@ -149,166 +215,75 @@ impl Job {
     /// Reconciles one attempt that a registering worker reports.
     fn adopt(&mut self, id: WorkerId, held: &Held) {
         let Held { attempt, task: name, state } = *held;
-        let valid = self.has_task(name);
-        let wins = valid
-            && self
-                .task(name)
-                .winner
-                .as_ref()
-                .is_some_and(|w| w.attempt == attempt && w.worker == id);
-        let pending = valid
-            && self
-                .task(name)
-                .committing
-                .as_ref()
-                .is_some_and(|(committing, _)| *committing == attempt);
-        let known = self.attempts.get(&attempt).is_some_and(|a| a.worker == id && a.task == name);
-        if wins {
-            self.send(id, ToWorker::Accepted { attempt });
-        } else if known {
-            let now = self.now;
-            if let Some(known) = self.attempts.get_mut(&attempt) {
-                known.known = now;
-            }
-        } else if valid
-            && !pending
+        let task = self.tasks.contains(name).then(|| self.tasks.get(name));
+        let winner = task.and_then(|task| task.winner.as_ref());
+        let committing = task.and_then(|task| task.committing.as_ref());
+        let pending = committing.is_some_and(|(committing, _)| *committing == attempt);
+        let is_idle = task.is_some_and(Task::is_idle);
+        if winner.is_some_and(|w| w.attempt == attempt && w.worker == id) {
+            self.out.send(id, ToWorker::Accepted { attempt });
+        } else if let Some(found) = self.tasks.attempts.get_mut(&attempt)
+            && (found.worker, found.task) == (id, name)
+        {
+            found.known = self.now;
+        } else if is_idle
             && state == HeldState::Running
             && attempt.epoch < self.epoch
-            && !self.retired.contains_key(&attempt)
-            && !self.task(name).has_result()
-            && self.task(name).running.is_empty()
-            && self.task(name).in_journal == 0
+            && !self.tasks.retired.contains_key(&attempt)
         {
             // The previous coordinator assigned this attempt; adopt it, as its work is still valid.
             self.enlist(attempt, name, id, crate::attempt::Purpose::Regular);
         } else if !pending {
-            self.send(id, ToWorker::Discard { attempt });
+            self.out.send(id, ToWorker::Discard { attempt });
         }
     }
 
-    pub(crate) fn hear(&mut self, id: WorkerId) -> bool {
-        let now = self.now;
-        match self.workers.get_mut(&id) {
-            Some(worker) if worker.is_connected() => {
-                worker.reach = Reach::Connected { heard: now };
-                true
-            }
-            // A lost or unknown worker must register first. Closing its connection tells it so.
-            _ => false,
-        }
-    }
-
-    /// Declares workers lost whose lease or grace period has expired.
-    pub(crate) fn expire_workers(&mut self) {
-        let (now, lease) = (self.now, self.config.lease);
-        let due = |worker: &Worker| match worker.reach {
-            Reach::Connected { heard } => now >= heard.after(lease),
-            Reach::Awaited { until } => now >= until,
-            Reach::Lost => false,
-        };
-        let lost: Vec<WorkerId> =
-            self.workers.iter().filter(|(_, worker)| due(worker)).map(|(id, _)| *id).collect();
-        for id in lost {
-            self.lose_worker(id);
-        }
-    }
-
-    fn lose_worker(&mut self, id: WorkerId) {
-        let Some(worker) = self.workers.get_mut(&id) else {
+    pub(crate) fn lose_worker(&mut self, id: WorkerId) {
+        let Some(worker) = self.workers.all.get_mut(&id) else {
             return;
         };
         worker.reach = Reach::Lost;
         worker.released = false;
         let running = core::mem::take(&mut worker.running);
-        self.tell(Event::Lost(id));
+        self.out.emit(Event::Lost(id));
         for attempt in running {
             self.fail_attempt(attempt, crate::failure::Failure::WorkerLost);
         }
         for map in 0..self.plan.maps {
-            let held = self.maps[map as usize].winner.as_ref().is_some_and(|w| w.worker == id);
-            if held {
-                self.lose_output(map);
+            if self.tasks.maps[map as usize].is_held_by(id) {
+                self.tasks.lose_output(&self.config, map, &mut self.queue);
             }
         }
     }
 
-    /// Releases a draining worker once nothing that it holds is needed.
-    pub(crate) fn release_drained(&mut self) {
-        let outputs_needed = !self.outputs_are_consumed();
-        let holds = |id: WorkerId| {
-            self.maps.iter().any(|task| task.winner.as_ref().is_some_and(|w| w.worker == id))
-        };
-        let ready: Vec<WorkerId> = self
-            .workers
-            .iter()
-            .filter(|(_, w)| w.draining && !w.released && w.is_connected() && w.running.is_empty())
-            .filter(|(id, _)| !(outputs_needed && holds(**id)))
-            .map(|(id, _)| *id)
-            .collect();
-        for id in ready {
-            if let Some(worker) = self.workers.get_mut(&id) {
-                worker.released = true;
-            }
-            self.send(id, ToWorker::Released);
-        }
-    }
-
-    pub(crate) fn close_workers(&mut self) {
-        let ids: Vec<WorkerId> = self.workers.keys().copied().collect();
-        for id in ids {
-            self.send(id, ToWorker::Close);
-        }
-    }
-
-    /// Updates a worker's speed estimate with an attempt's duration.
-    pub(crate) fn rate(&mut self, id: WorkerId, stage: crate::id::Stage, took: Duration) {
-        let Some(typical) = self.typical(stage).filter(|t| !t.is_zero()) else {
-            return;
-        };
-        if let Some(worker) = self.workers.get_mut(&id) {
-            worker.slowness.0 += 1;
-            worker.slowness.1 += took.as_secs_f64() / typical.as_secs_f64();
-        }
-    }
-
-    pub(crate) fn is_awaited(&self, id: WorkerId) -> bool {
-        let found = self.workers.get(&id);
-        found.is_some_and(|w| matches!(w.reach, Reach::Awaited { .. }))
-    }
-
-    /// Whether every reduce is committed and audited, so that no map output will be read again.
-    pub(crate) fn outputs_are_consumed(&self) -> bool {
-        self.reduces.iter().all(crate::task::Task::is_settled)
-            && self.maps.iter().all(|task| !Self::audits_open(task))
-    }
-
-    pub(crate) fn send(&mut self, worker: WorkerId, message: ToWorker) {
-        self.actions.push_back(Action::Send { worker, message });
-    }
-
-    pub(crate) fn tell(&mut self, event: Event) {
-        self.actions.push_back(Action::Tell(event));
-    }
-
-    pub(crate) fn hear_out(&mut self, id: WorkerId, message: FromWorker) {
+    pub(crate) fn dispatch(&mut self, id: WorkerId, message: FromWorker) {
         match message {
             FromWorker::Register { slots, held } => self.register(id, slots, &held),
-            FromWorker::Status { running } => self.on_status(id, &running),
+            FromWorker::Status { running } => {
+                self.tasks.on_status(id, &running, self.now, &mut self.out);
+            }
             FromWorker::Finished { attempt, report } => self.on_finished(id, attempt, report),
             FromWorker::Failed { attempt, failure } => self.on_failed(id, attempt, failure),
             FromWorker::FetchFailed { attempt, map, source } => {
                 self.on_fetch_failed(id, attempt, map, source);
             }
             FromWorker::Draining => {
-                if let Some(worker) = self.workers.get_mut(&id) {
+                if let Some(worker) = self.workers.all.get_mut(&id) {
                     worker.draining = true;
                 }
             }
         }
     }
+}
 
-    fn on_status(&mut self, id: WorkerId, running: &[(AttemptId, Progress)]) {
-        let now = self.now;
+impl Tasks {
+    fn on_status(
+        &mut self,
+        id: WorkerId,
+        running: &[(AttemptId, Progress)],
+        now: Instant,
+        out: &mut Outbox,
+    ) {
         for (attempt, progress) in running {
             if let Some(found) = self.attempts.get_mut(attempt)
                 && found.worker == id
@@ -316,10 +291,19 @@ impl Job {
                 found.observe(progress, now);
             } else if self.is_winner(*attempt) {
                 // The attempt was committed while this status was in flight: its output must stay.
-                self.send(id, ToWorker::Accepted { attempt: *attempt });
+                out.send(id, ToWorker::Accepted { attempt: *attempt });
             } else if !self.is_committing(*attempt) {
                 // The task has since been reassigned or completed.
-                self.send(id, ToWorker::Cancel { attempt: *attempt });
+                out.send(id, ToWorker::Cancel { attempt: *attempt });
+            }
+        }
+    }
+
+    /// Sends the location of a map's output to the running reduces.
+    pub(crate) fn announce_output(&self, map: u32, out: &mut Outbox) {
+        for (id, reader) in self.attempts.iter().filter(|(_, a)| a.task.stage == Stage::Reduce) {
+            if let Some(source) = self.source(map, reader.task.index) {
+                out.send(reader.worker, ToWorker::Moved { attempt: *id, source });
             }
         }
     }
