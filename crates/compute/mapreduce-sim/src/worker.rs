@@ -53,7 +53,7 @@ pub(crate) struct Worker {
     id: WorkerId,
     slow: u32,
     coordinator: usize,
-    heard: Instant,
+    last_contact: Instant,
     registered: bool,
     pub(crate) epoch: Epoch,
     nodes: BTreeMap<WorkerId, NodeId>,
@@ -72,7 +72,7 @@ impl Worker {
             id: WorkerId(context.prng.next_u64()),
             slow,
             coordinator: 0,
-            heard: context.now,
+            last_contact: context.now,
             registered: false,
             epoch: Epoch(0),
             nodes: BTreeMap::new(),
@@ -133,7 +133,7 @@ impl Worker {
 
     fn follow(&mut self, context: &Context<'_, Message>, from: NodeId, epoch: Epoch) {
         self.epoch = epoch;
-        self.heard = context.now;
+        self.last_contact = context.now;
         if let Some(at) = COORDINATORS.iter().position(|node| *node == from) {
             if at != self.coordinator {
                 self.registered = false;
@@ -386,8 +386,8 @@ impl Worker {
 
     fn heartbeat(&mut self, context: &mut Context<'_, Message>) {
         let now = context.now;
-        if now.since(self.heard) > TIMEOUT {
-            self.heard = now;
+        if now.since(self.last_contact) > TIMEOUT {
+            self.last_contact = now;
             self.coordinator = 1 - self.coordinator;
             self.registered = false;
         }

@@ -173,7 +173,7 @@ async fn connect(
     let mut backoff = Backoff::new(limits::CONNECT_BACKOFF.0, limits::CONNECT_BACKOFF.1);
     let count = config.coordinators.len();
     let dialer = Dialer(config.door.tls.clone());
-    let mut told = String::new();
+    let mut last_warning = String::new();
     loop {
         let mut last = None;
         let late = search.since.elapsed() >= config.patience;
@@ -196,9 +196,9 @@ async fn connect(
                 Err(unreachable) => {
                     let may_change = matches!(unreachable, Unreachable::Now(_));
                     let error = unreachable.into_error();
-                    if !may_change && told != error.line() {
-                        told = error.line();
-                        tracing::warn!("{told}");
+                    if !may_change && last_warning != error.line() {
+                        last_warning = error.line();
+                        tracing::warn!("{last_warning}");
                     }
                     last = Some(error);
                 }

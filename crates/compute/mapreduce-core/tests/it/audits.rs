@@ -64,7 +64,7 @@ fn an_audit_that_fails_three_times_is_given_up() {
             return;
         };
         let attempt = order.attempt;
-        let is_audit = bench.told.iter().any(|event| {
+        let is_audit = bench.events.iter().any(|event| {
             matches!(event, Event::Started { attempt: found, purpose: Purpose::Audit, .. }
                 if *found == attempt)
         });
@@ -76,7 +76,7 @@ fn an_audit_that_fails_three_times_is_given_up() {
     });
     assert_eq!(outcome, Outcome::Succeeded);
     let audits = |event: &&Event| matches!(event, Event::Started { purpose: Purpose::Audit, .. });
-    assert_eq!(bench.told.iter().filter(audits).count(), 5 * 3);
+    assert_eq!(bench.events.iter().filter(audits).count(), 5 * 3);
     let receipt = bench.receipt.unwrap();
     assert_eq!(receipt.audits, []);
     assert_eq!(receipt.failures, 0, "none of the job's own");
@@ -111,11 +111,11 @@ fn an_audit_that_finds_something_else_ends_the_job() {
         panic!("{outcome:?}")
     };
     assert!(first != second && first_digest != second_digest);
-    let told = Event::Done {
+    let audited = Event::Done {
         attempt: second,
         task,
         worker: mapreduce_core::WorkerId(1),
         how: How::Audited { same: false },
     };
-    assert!(bench.told.contains(&told));
+    assert!(bench.events.contains(&audited));
 }

@@ -32,7 +32,7 @@ fn copies(bench: &Bench) -> Vec<(TaskId, u64)> {
         Event::Started { task, worker, purpose: Purpose::Backup, .. } => Some((*task, worker.0)),
         _ => None,
     };
-    bench.told.iter().filter_map(copy).collect()
+    bench.events.iter().filter_map(copy).collect()
 }
 
 #[test]

@@ -17,7 +17,7 @@ pub(crate) struct Bench {
     pub(crate) job: Job,
     pub(crate) now: Instant,
     pub(crate) sent: VecDeque<(WorkerId, ToWorker)>,
-    pub(crate) told: Vec<Event>,
+    pub(crate) events: Vec<Event>,
     pub(crate) receipt: Option<Receipt>,
     pub(crate) journal: Vec<Batch>,
     /// The attempts running on each worker.
@@ -31,7 +31,7 @@ impl Bench {
             job: Job::open(config, PLAN, &[], 7, now),
             now,
             sent: VecDeque::new(),
-            told: Vec::new(),
+            events: Vec::new(),
             receipt: None,
             journal: Vec::new(),
             running: BTreeMap::new(),
@@ -53,7 +53,7 @@ impl Bench {
                     self.receipt = Some(*receipt);
                     self.job.on_published(self.now, Ok(()));
                 }
-                Action::Tell(event) => self.told.push(event),
+                Action::Tell(event) => self.events.push(event),
                 Action::Remove { .. } | Action::Ended(_) => {}
             }
         }
@@ -63,15 +63,15 @@ impl Bench {
     pub(crate) fn take_over(&mut self, config: Config) {
         self.job = Job::open(config, PLAN, &self.journal, 8, self.now);
         self.sent.clear();
-        self.told.clear();
+        self.events.clear();
         self.settle();
     }
 
     pub(crate) fn say(&mut self, worker: u64, message: FromWorker) -> Heard {
         let epoch = self.job.epoch();
-        let heard = self.job.on_message(self.now, WorkerId(worker), epoch, message);
+        let handled = self.job.on_message(self.now, WorkerId(worker), epoch, message);
         self.settle();
-        heard
+        handled
     }
 
     pub(crate) fn register(&mut self, worker: u64, slots: u32) {

@@ -36,7 +36,7 @@ fn fails(skip_max: u32, failure: impl Fn(u64) -> Failure) -> (JobError, Vec<Even
         }
     });
     match outcome {
-        Outcome::Failed(error) => (error, bench.told),
+        Outcome::Failed(error) => (error, bench.events),
         Outcome::Succeeded => panic!("it succeeded"),
     }
 }
@@ -59,7 +59,7 @@ fn each_kind_of_failure_has_its_budget() {
 #[test]
 fn so_many_bad_records_may_be_left_out_and_no_more() {
     // Each record fails twice, then the next one does.
-    let (error, told) = fails(2, |tries| user(Some(tries.div_ceil(2)), false));
+    let (error, events) = fails(2, |tries| user(Some(tries.div_ceil(2)), false));
     let expected = JobError::TooManyBadRecords {
         allowed: 2,
         message: "no number".to_owned(),
@@ -68,7 +68,7 @@ fn so_many_bad_records_may_be_left_out_and_no_more() {
     };
     assert_eq!(error, expected);
     let skipped: Vec<_> =
-        told.iter().filter(|event| matches!(event, Event::Skipped { .. })).collect();
+        events.iter().filter(|event| matches!(event, Event::Skipped { .. })).collect();
     let skip = |record| Event::Skipped { map: 0, record };
     assert_eq!(skipped, [&skip(1), &skip(2)]);
 }

@@ -234,9 +234,9 @@ impl World {
 
     fn say(&mut self, worker: WorkerId, message: FromWorker) {
         let epoch = self.job.epoch();
-        let heard = self.job.on_message(self.now, worker, epoch, message);
-        self.note(&heard);
-        if let (Heard::Unregistered, Some(hand)) = (heard, self.hands.get_mut(&worker)) {
+        let handled = self.job.on_message(self.now, worker, epoch, message);
+        self.note(&handled);
+        if let (Heard::Unregistered, Some(hand)) = (handled, self.hands.get_mut(&worker)) {
             hand.knows_us = false;
         }
     }

@@ -53,8 +53,8 @@ fn an_output_is_lost_at_the_third_complaint() {
         _ => None,
     };
     let moved: Vec<_> = bench.sent.iter().filter_map(moved).collect();
-    let told = |at: usize| (reduces[at].attempt, WorkerId(2), 0);
-    assert_eq!(moved, [told(0), told(1)]);
+    let expected = |at: usize| (reduces[at].attempt, WorkerId(2), 0);
+    assert_eq!(moved, [expected(0), expected(1)]);
     // A reduce task that tries the old location is sent the new one again.
     bench.sent.clear();
     for _ in 0..3 {

@@ -43,7 +43,7 @@ fn started(bench: &Bench) -> Vec<TaskId> {
         Event::Started { task, .. } => Some(*task),
         _ => None,
     };
-    bench.told.iter().filter_map(task).collect()
+    bench.events.iter().filter_map(task).collect()
 }
 
 #[test]
@@ -184,8 +184,8 @@ fn no_request_is_answered_before_the_journal_is_open() {
     for worker in [1, 2] {
         let (slots, held) = (1, Vec::new());
         let register = FromWorker::Register { slots, held };
-        let heard = job.on_message(now, WorkerId(worker), Epoch(1), register);
-        assert_eq!(heard, Heard::Early);
+        let handled = job.on_message(now, WorkerId(worker), Epoch(1), register);
+        assert_eq!(handled, Heard::Early);
     }
     job.on_disconnected(now, WorkerId(2));
     assert!(welcomed(&mut job).is_empty());
@@ -202,8 +202,8 @@ fn workers_that_are_unknown_or_of_another_epoch_are_ignored() {
     let now = bench.now;
     let mut hear = |worker, epoch, message| {
         let job = &mut bench.job;
-        let heard = job.on_message(now, WorkerId(worker), Epoch(epoch), message);
-        (heard, job.is_fenced())
+        let handled = job.on_message(now, WorkerId(worker), Epoch(epoch), message);
+        (handled, job.is_fenced())
     };
     let register = || FromWorker::Register { slots: 1, held: Vec::new() };
     let status = || FromWorker::Status { running: Vec::new() };
@@ -226,8 +226,8 @@ fn while_the_end_is_written_workers_keep_what_they_have() {
     for (worker, expected) in [(1, Heard::Yes), (2, Heard::Unregistered)] {
         let running = vec![(attempt(1, 9), 0.5.into())];
         let status = FromWorker::Status { running };
-        let heard = bench.job.on_message(now, WorkerId(worker), epoch, status);
-        assert_eq!(heard, expected);
+        let handled = bench.job.on_message(now, WorkerId(worker), epoch, status);
+        assert_eq!(handled, expected);
     }
     let sent = |action: &Action| matches!(action, Action::Send { .. });
     assert!(!actions(&mut bench.job).iter().any(sent));

@@ -178,7 +178,7 @@ async fn supervise(
                 let how = ended.map_or_else(|e| e.to_string(), |status| status.to_string());
                 tracing::info!(name, how, "restarting a process that exited");
             }
-            () = told(&mut asked) => {
+            () = stop_requested(&mut asked) => {
                 // Closing the child's stdin asks it to shut down.
                 drop(input);
                 if timeout(Duration::from_secs(2), child.wait()).await.is_err()
@@ -204,7 +204,7 @@ async fn supervise(
 }
 
 /// Waits for a stop request.
-async fn told(asked: &mut watch::Receiver<bool>) {
+async fn stop_requested(asked: &mut watch::Receiver<bool>) {
     // An error means that the sender was dropped, which also requests shutdown.
     let _request = asked.wait_for(|asked| *asked).await.is_ok();
 }

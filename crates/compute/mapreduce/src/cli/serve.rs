@@ -65,8 +65,8 @@ pub(crate) struct WorkerArgs {
     #[arg(long)]
     name: Option<String>,
     /// Exit after this long without a coordinator
-    #[arg(long, visible_alias = "reconnect", default_value = "60s", value_name = "DURATION", value_parser = stdx::duration::whole_seconds)]
-    patience: u64,
+    #[arg(long = "patience", visible_alias = "reconnect", default_value = "60s", value_name = "DURATION", value_parser = stdx::duration::whole_seconds)]
+    reconnect_seconds: u64,
     /// Listen address for metrics and health checks [default: off]
     #[arg(long, value_name = "ADDR")]
     http_listen: Option<String>,
@@ -157,7 +157,7 @@ pub(crate) async fn worker(args: WorkerArgs, program: Program) -> Result<ExitCod
         advertise: args.advertise,
         dir: args.dir.unwrap_or_else(|| std::env::temp_dir().join("kontiki-mr")),
         name: args.name.unwrap_or_else(|| format!("worker {}", std::process::id())),
-        patience: Duration::from_secs(args.patience),
+        patience: Duration::from_secs(args.reconnect_seconds),
         registry: program.registry,
     };
     let mut signals = monitor::StopSignals::install().context("cannot watch for signals")?;

@@ -34,13 +34,13 @@ impl Leader {
 
     /// Waits until this coordinator leads.
     pub(crate) async fn acquire(&mut self) -> Result<(), Error> {
-        let mut told = false;
+        let mut is_logged = false;
         while self.leadership.standing() == Standing::Waiting {
             let answer = self.turn().await;
             if let Some(Answer::Found(Some((_, term)))) = answer
-                && !told
+                && !is_logged
             {
-                told = true;
+                is_logged = true;
                 let leader = term.address;
                 tracing::info!(leader, "another coordinator is the leader: standing by");
             }

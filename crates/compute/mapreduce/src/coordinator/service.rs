@@ -228,10 +228,10 @@ impl Coordinator for Service {
             };
             let start = entries.first().map_or(0, |entry| entry.at);
             // `Reported` is only for the timeline: the attempt's end follows immediately.
-            let told = |entry: &history::Entry| {
+            let is_reported = |entry: &history::Entry| {
                 !matches!(entry.what, history::EntryContent::Event(Event::Reported { .. }))
             };
-            for entry in entries.into_iter().filter(told) {
+            for entry in entries.into_iter().filter(is_reported) {
                 let text = entry.line(start);
                 if sender.blocking_send(Ok(LogLine { text })).is_err() {
                     return;

@@ -140,10 +140,10 @@ impl Ids {
         hashes.extend(codes.iter().map(|code| hash(&self.hasher, *code)));
         if self.slots.len() > CACHED_SLOTS_MAX {
             for hash in &hashes {
-                prefetch(&self.slots, self.home(*hash));
+                prefetch(&self.slots, self.first_slot(*hash));
             }
             for hash in &hashes {
-                let slot = self.slots[self.home(*hash)];
+                let slot = self.slots[self.first_slot(*hash)];
                 // Branch-free, because the branch would be unpredictable.
                 let id = id_of(slot) as usize * usize::from(slot >> 32 == *hash);
                 prefetch(&self.codes, id);
@@ -157,13 +157,13 @@ impl Ids {
 
     /// The first slot to probe: the top bits of the hash, so that growing keeps the slots' order.
     #[inline(always)]
-    fn home(&self, hash: u64) -> usize {
+    fn first_slot(&self, hash: u64) -> usize {
         (hash.wrapping_mul(self.slots.len() as u64) >> 32) as usize
     }
 
     #[inline(always)]
     fn find_or_insert(&mut self, code: Code, hash: u64) -> u32 {
-        let mut at = self.home(hash);
+        let mut at = self.first_slot(hash);
         loop {
             let slot = self.slots[at];
             if slot == 0 {
@@ -195,7 +195,7 @@ impl Ids {
             used += usize::from(old[at] != 0);
         }
         for slot in &old[..used] {
-            let mut at = self.home(slot >> 32);
+            let mut at = self.first_slot(slot >> 32);
             while self.slots[at] != 0 {
                 at = (at + 1) & (len - 1);
             }
