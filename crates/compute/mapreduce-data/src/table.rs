@@ -40,6 +40,7 @@ pub use batch::Batch;
 #[cfg(feature = "parquet")]
 pub(crate) use batch::Texts;
 pub(crate) use batch::{Dictionary, Entries, Vector};
+pub(crate) use cell::LONE_EMPTY_TEXTS;
 pub use cell::{Cell, Dialect, Row};
 pub use decoder::Decoder;
 #[doc(hidden)]
@@ -115,6 +116,12 @@ pub struct Schema {
     /// The columns whose values are converted to their type as they are read.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     casts: BTreeSet<usize>,
+    /// The [literal](Field::is_literal) columns.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    literals: BTreeSet<usize>,
+    /// Those that were already literal in a job's CSV output, by [`manifest::output_of`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    recorded_literals: BTreeMap<String, BTreeSet<usize>>,
     /// How CSV files write the columns of formatted numbers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     notations: Vec<field::Notation>,

@@ -130,7 +130,10 @@ impl Mapper for Rows {
         let value = match self.is_parquet {
             #[cfg(feature = "parquet")]
             true => writer::encode(&row),
-            _ => self.plan.dialect.row(self.plan.schema.names(), &row),
+            _ => {
+                self.plan.dialect.count_ambiguous(&row, out);
+                self.plan.dialect.row(self.plan.schema.names(), &row)
+            }
         };
         Ok(out.emit(&self.key, &value.map_err(UserError::Input)?)?)
     }

@@ -127,7 +127,7 @@ impl GroupBy {
                 Function::Mean => (Kind::Number, Type::Double),
                 Function::Min | Function::Max => (source.kind, source.data_type),
             };
-            fields.push(Field { name, kind, data_type });
+            fields.push(Field { name, kind, data_type, is_literal: source.is_literal });
         }
         Ok(fields)
     }

@@ -13,7 +13,7 @@ use crate::function::{
 };
 use crate::spec::Args;
 use crate::split::{Format, Split};
-use crate::table::{Batch, Cell, Decoder, Field, Kind, Layout, Row, Schema};
+use crate::table::{Batch, Cell, Decoder, Field, Kind, LONE_EMPTY_TEXTS, Layout, Row, Schema};
 
 mod cutoff;
 
@@ -241,7 +241,7 @@ struct TopReducer {
 impl Reducer for TopReducer {
     fn reduce(
         &mut self,
-        _: &[u8],
+        key: &[u8],
         values: &mut dyn Values,
         out: &mut dyn Output,
     ) -> Result<(), UserError> {
@@ -249,6 +249,9 @@ impl Reducer for TopReducer {
         while self.left > 0
             && let Some(line) = values.next()?
         {
+            if line == b"\"\"" && !key.starts_with(&Cell::NULL.rank(Kind::Null, false)) {
+                out.count("table", LONE_EMPTY_TEXTS, 1);
+            }
             out.write_line(line)?;
             self.left -= 1;
         }

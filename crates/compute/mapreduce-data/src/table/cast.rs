@@ -28,7 +28,7 @@ impl Schema {
     /// The casts for a CSV file with this delimiter, or for a file of another format.
     pub(super) fn casts_for(&self, delimiter: Option<u8>) -> Vec<Cast> {
         let cast = |&column: &usize| {
-            let Field { name, kind, data_type: target } = self.field(column);
+            let Field { name, kind, data_type: target, .. } = self.field(column);
             let is_own = |it: &&Notation| (it.column, Some(it.delimiter)) == (column, delimiter);
             let notation = self.notations.iter().find(is_own).filter(|_| kind == Kind::Number);
             let decimal = notation

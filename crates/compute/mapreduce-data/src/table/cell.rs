@@ -7,9 +7,12 @@ use serde::de::IgnoredAny;
 
 use crate::error::{SpecError, Stopped};
 use crate::fields;
-use crate::function::Output;
+use crate::function::{Emit, Output};
 use crate::table::Kind;
 use crate::table::number::Number;
+
+/// The counter of CSV rows that are one empty text. A lone null is written as `""` too.
+pub(crate) const LONE_EMPTY_TEXTS: &str = "rows of one empty text, which CSV cannot tell from null";
 
 /// One value of a row.
 #[derive(Clone, Debug)]
@@ -332,8 +335,22 @@ impl Dialect {
             {
                 out.write_parts(&[b"\"", a, b, c, b"\""])
             }
+            (Self::Csv(_), [b"\"\"", b"", b""] | [b"", b"\"\"", b""]) => {
+                out.count("table", LONE_EMPTY_TEXTS, 1);
+                out.write_parts(&fragments)
+            }
             (Self::Csv(_), _) => out.write_parts(&fragments),
             (Self::Json, [a, b, c]) => out.write_parts(&[b"{", a, b, c, b"}"]),
+        }
+    }
+
+    /// Counts a row of the output among the [`LONE_EMPTY_TEXTS`], if it is one.
+    pub(crate) fn count_ambiguous(self, row: &Row<'_>, out: &mut dyn Emit) {
+        if let (Self::Csv(_), [cell]) = (self, &row.cells[..])
+            && cell.kind == Kind::Text
+            && cell.text.is_empty()
+        {
+            out.count("table", LONE_EMPTY_TEXTS, 1);
         }
     }
 

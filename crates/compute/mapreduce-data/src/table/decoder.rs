@@ -12,7 +12,7 @@ use crate::sniff::Decimal;
 use crate::split::{Format, Split};
 use crate::table::cast::Cast;
 use crate::table::cell::check_utf8;
-use crate::table::{Cell, Dialect, Kind, Row, Schema, json, sample};
+use crate::table::{Cell, Dialect, Kind, Row, Schema, json, manifest, sample};
 
 /// Turns the records of one split into rows.
 #[derive(Debug)]
@@ -24,6 +24,9 @@ pub struct Decoder {
     pub(super) casts: Vec<Cast>,
     /// The rows above the header, if this split has them.
     titles: usize,
+    /// In CSV, the fields of [literal](super::Field::is_literal) columns, and for each whether it
+    /// was written as one.
+    literals: Vec<(usize, bool)>,
 }
 
 #[derive(Debug)]
@@ -57,7 +60,7 @@ impl Decoder {
         let unsupported =
             |reason| InputError::Unsupported { location: split.location.clone(), reason };
         let titles = schema.titles.get(&split.location).copied().unwrap_or(0);
-        let mut delimiter = None;
+        let (mut delimiter, mut literals) = (None, Vec::new());
         let layout = match split.format {
             Format::Csv(csv) => {
                 delimiter = Some(csv.delimiter);
@@ -69,13 +72,18 @@ impl Decoder {
                     };
                     index.get(&name).copied().ok_or_else(changed)
                 };
-                let targets = match &first {
+                let targets: Vec<usize> = match &first {
                     Some((_, header)) => {
                         let names = sample::names(header, csv.delimiter).into_iter();
                         names.map(find).collect::<Result<_, _>>()?
                     }
                     None => (0..schema.positional).collect(),
                 };
+                let recorded = schema.recorded_literals.get(manifest::output_of(&split.location));
+                for (field, at) in targets.iter().enumerate() {
+                    let is_recorded = recorded.is_some_and(|columns| columns.contains(at));
+                    literals.extend(schema.literals.contains(at).then_some((field, is_recorded)));
+                }
                 Layout::Csv {
                     delimiter: csv.delimiter,
                     targets,
@@ -88,7 +96,7 @@ impl Decoder {
             Format::Text => return Err(unsupported("it was not planned as a table".to_owned())),
         };
         let (casts, titles) = (schema.casts_for(delimiter), titles * usize::from(split.start == 0));
-        Ok(Self { schema, layout, partitions, casts, titles })
+        Ok(Self { schema, layout, partitions, casts, titles, literals })
     }
 
     /// Tells the user what was detected about the file.
@@ -129,6 +137,33 @@ impl Decoder {
         matches!(self.layout, Layout::Csv { header: Some(header), .. } if position <= header)
     }
 
+    /// Whether a CSV record may have a literal value that looks like a null.
+    #[inline]
+    pub(super) fn may_have_literals(&self, record: &[u8]) -> bool {
+        let has = |text: &str| memchr::memmem::find(record, text.as_bytes()).is_some();
+        !self.literals.is_empty() && (has("\"\"") || self.schema.null.as_deref().is_some_and(has))
+    }
+
+    /// The fields of a CSV record, as text or null.
+    fn cells<'a>(&self, record: &'a [u8], delimiter: u8, targets: &[usize]) -> Vec<Cell<'a>> {
+        let mut cells = sample::cells(record, delimiter, self.schema.null.as_deref());
+        if !self.may_have_literals(record) {
+            return cells;
+        }
+        let unmarked = sample::cells(record, delimiter, None);
+        for &(field, is_recorded) in self.literals.iter().filter(|it| it.0 < unmarked.len()) {
+            let cell = &unmarked[field];
+            if cell.kind() == Kind::Null {
+                // A null loses its quotes, which would make it empty text for the next job.
+                let is_text = is_recorded && cell.is_quoted() && targets.len() > 1;
+                cells[field] = if is_text { Cell::new(Kind::Text, Vec::new()) } else { Cell::NULL };
+            } else if is_recorded && self.schema.columns()[targets[field]].kind != Kind::Number {
+                cells[field] = cell.clone();
+            }
+        }
+        cells
+    }
+
     /// The row of a file that has none of the columns: nulls and partition values.
     pub(crate) fn defaults(&self) -> Vec<Cell<'static>> {
         let columns = self.schema.columns();
@@ -160,7 +195,7 @@ impl Decoder {
                 if is_blank || self.is_header(position) {
                     return Ok(None);
                 }
-                let cells = sample::cells(record, *delimiter, self.schema.null.as_deref());
+                let cells = self.cells(record, *delimiter, targets);
                 // Spreadsheets write empty trailing fields and empty rows of any width.
                 let last = cells.iter().rposition(|cell| cell.kind() != Kind::Null);
                 if last.is_some_and(|last| last >= targets.len() || cells.len() < targets.len()) {

@@ -13,22 +13,27 @@ pub struct Field {
     pub(crate) kind: Kind,
     #[serde(rename = "type")]
     pub(crate) data_type: Type,
+    /// Whether values come from a source that tells all text from null: JSON, Parquet or a
+    /// partition. In a job's CSV, `""` is then empty text, and null markers are text too.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) is_literal: bool,
 }
 
 impl Field {
     /// A column that takes its values from both. It has the name of this one.
     pub(crate) fn unify(&self, other: &Self) -> Self {
         let data_type = self.data_type.unify(&other.data_type);
-        Self::settled(self.name.clone(), self.kind.unify(other.kind), data_type)
+        let both = Self::settled(self.name.clone(), self.kind.unify(other.kind), data_type);
+        Self { is_literal: self.is_literal || other.is_literal, ..both }
     }
 
     /// A column whose sources have these unified kinds and types, which may contradict each other.
     pub(super) fn settled(name: String, kind: Kind, data_type: Type) -> Self {
         match data_type.kind() {
             Some(own) if own == kind || data_type.needs_cast() => {
-                Self { name, kind: own, data_type }
+                Self { name, kind: own, data_type, is_literal: false }
             }
-            _ => Self { name, kind, data_type: Type::Inferred },
+            _ => Self { name, kind, ..Self::default() },
         }
     }
 }
@@ -48,6 +53,7 @@ impl Schema {
             name: column.name.clone(),
             kind: column.kind,
             data_type: self.types.get(at).cloned().unwrap_or_default(),
+            is_literal: self.literals.contains(&at),
         })
     }
 
@@ -73,6 +79,10 @@ impl Schema {
     /// Whether the user has chosen a column's type.
     pub(crate) fn is_declared(&self, at: usize) -> bool {
         self.declared.contains(&at)
+    }
+
+    pub(crate) fn has_literals(&self) -> bool {
+        !self.literals.is_empty()
     }
 
     pub(crate) fn has_casts(&self) -> bool {

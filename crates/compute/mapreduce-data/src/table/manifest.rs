@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 use std::io::Read as _;
 
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use crate::error::InputError;
 use crate::input;
 use crate::split::{CsvOptions, Format, Split};
-use crate::table::{Dialect, Field, Layout, sample};
+use crate::table::{Dialect, Field, LONE_EMPTY_TEXTS, Layout, sample};
 
 /// A larger manifest is ignored. It takes about 200 bytes per output file.
 const MANIFEST_BYTES_MAX: u64 = 64 << 20;
@@ -27,6 +28,11 @@ pub(crate) fn keep_rows_whole(splits: &[Split]) -> Result<Vec<Split>, InputError
         }
     }
     Ok(out)
+}
+
+/// The prefix that the location of a job's output file shares with the job's other files.
+pub(super) fn output_of(location: &str) -> &str {
+    location.trim_end_matches(|character: char| character.is_ascii_digit())
 }
 
 /// The manifests that have been read, by directory.
@@ -58,6 +64,14 @@ pub(super) struct Manifest {
     #[serde(default)]
     pub(super) columns: Vec<Field>,
     files: Vec<File>,
+    /// Whether the job's receipt counts [`LONE_EMPTY_TEXTS`].
+    #[serde(skip)]
+    pub(super) has_lone_empty_texts: bool,
+}
+
+#[derive(Deserialize)]
+struct Receipt {
+    counters: BTreeMap<String, i64>,
 }
 
 #[derive(Deserialize)]
@@ -69,13 +83,28 @@ struct File {
 impl Manifest {
     /// `None` if the directory has no manifest of a table.
     fn read(directory: &str) -> Result<Option<Self>, InputError> {
-        let location = format!("{directory}/_kontiki/manifest.json");
-        let Some(len @ 1..=MANIFEST_BYTES_MAX) = input::len_now(&location)? else {
-            return Ok(None);
-        };
-        let mut json = Vec::new();
-        let read = input::open_range(&location, 0..len)?.read_to_end(&mut json);
-        read.map_err(|error| InputError::io(&location, error))?;
-        Ok(serde_json::from_slice(&json).ok())
+        let mut found: Option<Self> = read_metadata(directory, "manifest")?;
+        if let Some(manifest) = &mut found
+            && manifest.columns.len() == 1
+            && let Some(Receipt { counters }) = read_metadata(directory, "receipt")?
+        {
+            let name = format!("table:{LONE_EMPTY_TEXTS}");
+            manifest.has_lone_empty_texts = counters.contains_key(&name);
+        }
+        Ok(found)
     }
+}
+
+fn read_metadata<T: DeserializeOwned>(
+    directory: &str,
+    name: &str,
+) -> Result<Option<T>, InputError> {
+    let location = format!("{directory}/_kontiki/{name}.json");
+    let Some(len @ 1..=MANIFEST_BYTES_MAX) = input::len_now(&location)? else {
+        return Ok(None);
+    };
+    let mut json = Vec::new();
+    let read = input::open_range(&location, 0..len)?.read_to_end(&mut json);
+    read.map_err(|error| InputError::io(&location, error))?;
+    Ok(serde_json::from_slice(&json).ok())
 }

@@ -165,6 +165,7 @@ impl<M: RowMapper> TableMapper<M> {
         let is_regular = |record: &&Record<'_>| {
             let before = self.starts.len();
             !self.decoder.is_header(record.position)
+                && !self.decoder.may_have_literals(record.bytes)
                 && delimiters::find(record.bytes, delimiter, &mut self.starts)
                 && self.starts.len() == before + width + 1
                 && (width > 1 || !record.bytes.trim_ascii().is_empty())

@@ -71,6 +71,8 @@ struct File<'a> {
     types: Vec<Type>,
     /// Those of `columns` that can be read as formatted numbers, and their decimal separator.
     notations: BTreeMap<usize, Decimal>,
+    /// Those of `columns` that a job's manifest calls literal.
+    literals: BTreeSet<usize>,
     /// In CSV, the rows above the header.
     titles: usize,
     /// Whether `format` comes from a job's manifest, so that no detection may change it.
@@ -355,6 +357,7 @@ impl<'a> File<'a> {
             ambiguous: BTreeSet::new(),
             types: Vec::new(),
             notations: BTreeMap::new(),
+            literals: BTreeSet::new(),
             titles: 0,
             is_recorded: false,
         }
@@ -374,6 +377,14 @@ impl<'a> File<'a> {
             file.adopt(&manifest.columns);
             return Ok(file);
         };
+        if manifest.has_lone_empty_texts {
+            return Err(InputError::Unsupported {
+                location: split.location.clone(),
+                reason: "its only column has empty text, which CSV then cannot tell from null: \
+                         write it with --arg output=jsonl"
+                    .to_owned(),
+            });
+        }
         let has_header = match options.header {
             Header::Auto => layout.has_header,
             Header::None => false,

@@ -1,5 +1,6 @@
 //! Parquet's types pass through a job, and make other files' values comparable.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 
 use mapreduce_data::{Cancel, FunctionSpec, InputOptions, plan_job};
@@ -23,12 +24,19 @@ fn to_parquet(world: &mut World, job: &FunctionSpec, inputs: &[String]) -> Strin
     convert(world, &builtin("convert", &[PARQUET]), &[rows], "result.parquet")
 }
 
-/// Runs a job, and writes the manifest that the coordinator leaves for the next one.
+/// Runs a job, and writes the manifest and counters that the coordinator leaves for the next one.
 pub(crate) fn step(world: &mut World, job: &FunctionSpec, inputs: &[String]) -> String {
     let (splits, options) = (world.splits(inputs), InputOptions::default());
     let planned = plan_job(job, &world.registry, &splits, &options, 1, &Cancel::new()).unwrap().0;
     let planned = planned.resolve(&world.registry).unwrap();
-    let rows = convert(world, job, inputs, "step/mr-out-0");
+    world.partitions = 1;
+    let made = world.try_run(job, inputs).unwrap();
+    crate::world::check(&made);
+    let rows = world.write("step/mr-out-0", std::fs::read(&made.reduces[0].file).unwrap());
+    let counters = made.maps.iter().map(|it| &it.counters).chain([&made.reduces[0].counters]);
+    let counters: BTreeMap<_, _> = counters.flat_map(mapreduce_data::Counters::iter).collect();
+    let receipt = serde_json::json!({"counters": counters});
+    world.write("step/_kontiki/receipt.json", receipt.to_string());
     let manifest = serde_json::json!({
         "table": planned.output_layout(),
         "columns": planned.output_fields(),
@@ -144,4 +152,68 @@ fn a_padded_partition_of_parquet_files_is_text_in_every_row() {
     assert_eq!(world.lines(&builtin("join", &[("key", "month")]), &inputs).len(), 6);
     let rows = world.lines(&builtin("convert", &[("output", "jsonl")]), &inputs[..1]);
     assert_eq!(rows[1], r#"{"id":1,"name":"Ann","month":"10"}"#);
+}
+
+#[test]
+fn steps_in_csv_tell_text_from_null_as_steps_in_json_do() {
+    let world = &mut World::new();
+    let values = [Some("a"), Some(""), Some("NA"), Some("\""), Some(" "), None];
+    let row = |at: usize| serde_json::json!({"k": values[at / 6], "v": values[at % 6]}).to_string();
+    let json = world.write("a.jsonl", Vec::from_iter((0..36).map(row)).join("\n"));
+    let parquet =
+        convert(world, &builtin("convert", &[PARQUET]), core::slice::from_ref(&json), "a.parquet");
+    let csv = world.write("a.csv", "k,v\na,\"\"\n\"\",b\n");
+    let count = [("by", "1,2"), ("agg", "count,count(2)"), ("null", "NA"), ("output", "jsonl")];
+    for (name, args) in [
+        ("convert", &[][..]),
+        ("sort", &[("by", "v")]),
+        ("top", &[("by", "v"), ("n", "99")]),
+        ("groupby", &[("by", "k"), ("agg", "min(v)")]),
+        ("join", &[("key", "k"), ("how", "full")]),
+    ] {
+        for inputs in [[json.clone(), csv.clone()], [parquet.clone(), json.clone()]] {
+            let [expected, found] = [["jsonl"; 2], ["csv", "tsv"]].map(|[first, second]| {
+                let job = builtin(name, &[args, &[("output", first)]].concat());
+                let rows = [step(world, &job, &inputs)];
+                let rows = [step(world, &builtin("convert", &[("output", second)]), &rows)];
+                [builtin("convert", &count[2..]), builtin("groupby", &count)]
+                    .map(|job| world.lines(&job, &rows))
+            });
+            assert_eq!(found, expected, "{name} of {inputs:?}");
+        }
+    }
+}
+
+#[test]
+fn columns_from_csv_keep_their_quoted_nulls_and_markers() {
+    let world = &mut World::new();
+    let json = world.write("a.jsonl", "{\"k\":1,\"a\":\"\",\"b\":\"NA\"}\n");
+    for header in ["k,c,d\n", ""] {
+        let inputs = [json.clone(), world.write("b.csv", format!("{header}1,\"\",NA\n"))];
+        let rows = [step(world, &builtin("join", &[("output", "csv")]), &inputs)];
+        assert!(std::fs::read_to_string(&rows[0]).unwrap().ends_with("1,\"\",NA,\"\",NA\n"));
+        let job = builtin("convert", &[("null", "NA"), ("output", "tsv")]);
+        assert_eq!(world.lines(&job, &rows)[0], "1\t\"\"\tNA\t\t");
+    }
+}
+
+#[test]
+fn a_lone_empty_text_in_csv_is_refused_and_a_lone_null_is_not() {
+    let world = &mut World::new();
+    let count = builtin("groupby", &[("agg", "count(1)")]);
+    for (name, arg) in [
+        ("convert", ("null", "-")),
+        ("sort", ("by", "k")),
+        ("top", ("by", "k")),
+        ("groupby", ("agg", "min(k)")),
+        ("join", ("how", "full")),
+    ] {
+        let job = builtin(name, &[arg, ("output", "csv")]);
+        let inputs = ["a.jsonl", "b.jsonl"].map(|it| world.write(it, "{\"k\":\"\"}\n"));
+        let rows = [step(world, &job, &inputs)];
+        refused(world, &count, &rows, "cannot tell from null");
+        let inputs = ["a.jsonl", "b.jsonl"].map(|it| world.write(it, "{\"k\":null}\n"));
+        let rows = [step(world, &job, &inputs)];
+        assert_eq!(world.lines(&count, &rows), ["0", "count(1)"], "{name}");
+    }
 }

@@ -244,8 +244,11 @@ impl JoinArgs {
                 name
             });
             let names = names.collect();
-            let schema =
-                (schema.is_named() || schema.has_partitions() || needs_columns).then_some(schema);
+            let schema = (schema.is_named()
+                || schema.has_partitions()
+                || schema.has_literals()
+                || needs_columns)
+                .then_some(schema);
             Side { schema, keys, names, is_kept, unused: BTreeSet::new() }
         };
         let [left, right] = schemas;
@@ -304,14 +307,16 @@ impl JoinPlan {
         self.dialect.header(self.names()).filter(|_| self.has_header)
     }
 
-    /// The columns of the output, unless its lines may have any number of fields.
+    /// The columns of the output, unless both inputs may have any number of fields.
     pub(super) fn fields(&self) -> Option<Vec<Field>> {
         let [left, right] = &self.sides;
-        let schemas = [left.schema.as_ref()?, right.schema.as_ref()?];
+        let unknown = Schema::default();
+        left.schema.as_ref().or(right.schema.as_ref())?;
+        let schemas = [left, right].map(|side| side.schema.as_ref().unwrap_or(&unknown));
         let key = |(key, (left, right)): (&Column, (&usize, &usize))| {
             let both = schemas[0].field(*left).unify(&schemas[1].field(*right));
             let data_type = if both.kind == key.kind { both.data_type } else { Type::Inferred };
-            Field { name: key.name.clone(), kind: key.kind, data_type }
+            Field { name: key.name.clone(), kind: key.kind, data_type, is_literal: both.is_literal }
         };
         let keys = self.keys.iter().zip(left.keys.iter().zip(&right.keys));
         let mut fields: Vec<Field> = keys.map(key).collect();
@@ -324,6 +329,7 @@ impl JoinPlan {
                 name,
                 kind: Kind::Text,
                 data_type: Type::Text,
+                is_literal: true,
             }));
         }
         Some(fields)

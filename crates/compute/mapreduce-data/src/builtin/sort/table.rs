@@ -215,6 +215,7 @@ impl Mapper for RowKeys {
         let TablePlan { schema, dialect } = &*self.plan;
         let key = rank(schema, &self.keys, &row, &mut self.late_texts)?;
         let line = dialect.row(schema.names(), &row).map_err(UserError::Input)?;
+        dialect.count_ambiguous(&row, out);
         Ok(out.emit(&key, &line)?)
     }
 

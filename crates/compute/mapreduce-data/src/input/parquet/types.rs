@@ -14,9 +14,10 @@ pub(super) fn field(node: &Node) -> Field {
     let name = node.name().to_owned();
     // Writers use this type for a column that has only nulls.
     if node.get_basic_info().logical_type_ref() == Some(&LogicalType::Unknown) {
-        return Field { name, ..Field::default() };
+        return Field { name, is_literal: true, ..Field::default() };
     }
-    Field { name, kind: json::kind(node), data_type: of(node, 0).unwrap_or_default() }
+    let data_type = of(node, 0).unwrap_or_default();
+    Field { name, kind: json::kind(node), data_type, is_literal: true }
 }
 
 /// `None` for a legacy layout of lists, or a value of another unusual shape.

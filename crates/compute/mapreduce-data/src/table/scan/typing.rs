@@ -8,7 +8,7 @@ use crate::sniff::{self, Decimal};
 use crate::split::Format;
 use crate::table::field::Notation;
 use crate::table::scan::{File, Scan};
-use crate::table::{Cell, Field, Kind, Schema, Type, sample};
+use crate::table::{Cell, Field, Kind, Schema, Type, manifest, sample};
 
 /// The type of a column of text or JSON, given its sampled values.
 pub(super) fn inferred<'a, 'b: 'a>(mut cells: impl Iterator<Item = &'a Cell<'b>>) -> Type {
@@ -68,6 +68,7 @@ impl File<'_> {
     /// Takes over the types that the job which wrote the file has recorded, in column order.
     pub(super) fn adopt(&mut self, fields: &[Field]) {
         for (at, (column, field)) in self.columns.iter_mut().zip(fields).enumerate() {
+            self.literals.extend(field.is_literal.then_some(at));
             // A job writes no thousands separators where they could be decimal points.
             if column.kind == Kind::Number && field.kind == Kind::Number {
                 self.notations.remove(&at);
@@ -127,6 +128,16 @@ impl Scan<'_> {
                 schema.cast(column, field.data_type);
             }
             schema.notations.extend(notations(column, sources));
+            schema.literals.extend(is_partition[column].then_some(column));
+            for (file, at) in sources {
+                if !matches!(file.format, Format::Csv(_)) {
+                    schema.literals.insert(column);
+                } else if file.literals.contains(at) {
+                    let output = manifest::output_of(&file.splits[0].location).to_owned();
+                    schema.recorded_literals.entry(output).or_default().insert(column);
+                    schema.literals.insert(column);
+                }
+            }
         }
         schema.declare(&self.options.types);
         for at in 0..schema.columns.len() {
