@@ -91,6 +91,13 @@ class Tables(Case):
         result = kontiki.mapreduce(None, input=self.dir / "json", batches=True, workers=1)
         self.assertEqual(result.to_arrow(), table)
 
+    def test_wide_decimals_never_become_floats(self) -> None:
+        texts = ["9" * 74 + ".99", "-" + "9" * 74 + ".99", "-0.01", "0", "-2.56", None]
+        table = pa.table({"n": pa.array(texts).cast(pa.decimal256(76, 2))})
+        pq.write_table(table, self.dir / "a.parquet")
+        self.command("run", "convert", "--arg=output=parquet", "-ia.parquet", "-oout", "-w1")
+        self.assertEqual(pq.read_table(self.dir / "out"), table)
+
     def test_files_of_any_format_are_one_table_in_input_order(self) -> None:
         for year in "123":
             (self.dir / f"year={year}").mkdir()

@@ -2,9 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::sync::Arc;
 
 use mapreduce_data::{Cancel, FunctionSpec, InputOptions, plan_job};
+use parquet::data_type::Int32Type;
 use parquet::file::reader::{FileReader as _, SerializedFileReader};
+use parquet::file::writer::SerializedFileWriter;
+use parquet::schema::parser::parse_message_type;
 
 use crate::parquet_types::copy;
 use crate::schemas::typed;
@@ -215,5 +219,34 @@ fn a_lone_empty_text_in_csv_is_refused_and_a_lone_null_is_not() {
         let inputs = ["a.jsonl", "b.jsonl"].map(|it| world.write(it, "{\"k\":null}\n"));
         let rows = [step(world, &job, &inputs)];
         assert_eq!(world.lines(&count, &rows), ["0", "count(1)"], "{name}");
+    }
+}
+
+#[test]
+fn legacy_lists_stay_lists() {
+    let world = &mut World::new();
+    let list = |entry: &str| format!("required group a (LIST) {{ repeated {entry} }}");
+    let structs = r#"[{"x":1},{"x":2}]"#;
+    for (column, level, first) in [
+        (list("int32 array;"), 1, "[1,2]"),
+        (list("group array { required int32 x; }"), 1, structs),
+        (list("group array (LIST) { repeated int32 array; }"), 2, "[[1,2]]"),
+        ("repeated group a { required int32 x; }".to_owned(), 1, structs),
+    ] {
+        let input = [world.write("a.parquet", "")];
+        let schema = Arc::new(parse_message_type(&format!("message m {{ {column} }}")).unwrap());
+        let file = File::create(&input[0]).unwrap();
+        let mut file = SerializedFileWriter::new(file, schema, Arc::default()).unwrap();
+        let mut group = file.next_row_group().unwrap();
+        let mut leaf = group.next_column().unwrap().unwrap();
+        leaf.typed::<Int32Type>()
+            .write_batch(&[1, 2], Some(&[level, level, 0]), Some(&[0, level, 0]))
+            .unwrap();
+        leaf.close().unwrap();
+        group.close().unwrap();
+        file.close().unwrap();
+        let result = [convert(world, &builtin("convert", &[PARQUET]), &input, "result.parquet")];
+        let expected = format!("{{\"a\":{first}}}\n{{\"a\":[]}}\n");
+        check(world, &builtin("sort", &[]), &result, &expected);
     }
 }

@@ -20,6 +20,8 @@ use crate::table::{Cell, DECIMAL_DIGITS_MAX, Decoder, Field, Kind, Schema, Type,
 
 /// The most JSON keys that become columns although no sample has them.
 const LATE_KEYS_MAX: usize = 4_096;
+/// The most digits of a declared decimal, as in Arrow.
+const DECIMAL256_DIGITS_MAX: u32 = 76;
 
 /// The type of a column. Each numeric type can hold the values of those before it.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
@@ -86,7 +88,7 @@ pub(super) fn columns(schema: &Schema, types: &str) -> Result<Vec<(String, Type)
 /// Whether a column can be written in the type that the schema has for it.
 fn is_declared(data_type: &Type) -> bool {
     match data_type {
-        Type::Decimal { precision, .. } => *precision <= DECIMAL_DIGITS_MAX,
+        Type::Decimal { precision, .. } => *precision <= DECIMAL256_DIGITS_MAX,
         Type::List { element } => is_declared(element),
         Type::Map { key, value } => is_declared(key) && is_declared(value),
         Type::Struct { fields } => fields.iter().all(|(_, field)| is_declared(field)),

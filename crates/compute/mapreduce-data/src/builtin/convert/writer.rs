@@ -18,13 +18,13 @@ use parquet::schema::types::Type as Node;
 use crate::error::UserError;
 use crate::function::{Output, Reducer, Values};
 use crate::table::time::{Moment, parse_time};
-use crate::table::{Cell, Kind, Row, Type, json};
+use crate::table::{Cell, DECIMAL_DIGITS_MAX, Kind, Row, Type, json};
 
 /// The encoded rows of one row group. They are held in memory.
 const ROW_GROUP_BYTES: usize = 16 << 20;
 /// The length that marks a null in an encoded row.
 const NULL: u32 = u32::MAX;
-/// The most digits of a decimal that is stored as `INT64`. Others take 16 bytes.
+/// The most digits of a decimal that is stored as `INT64`. Others take 16 or 32 bytes.
 const INT64_DIGITS_MAX: u32 = 18;
 
 /// A row for the shuffle: the length and text of each value.
@@ -197,7 +197,11 @@ fn primitive(name: &str, data_type: &Type, repetition: Repetition) -> Result<Nod
         }
         _ => (Physical::BYTE_ARRAY, Some(LogicalType::String)),
     };
-    let length = if physical == Physical::FIXED_LEN_BYTE_ARRAY { 16 } else { -1 };
+    let length = match *data_type {
+        Type::Decimal { precision, .. } if precision > DECIMAL_DIGITS_MAX => 32,
+        _ if physical == Physical::FIXED_LEN_BYTE_ARRAY => 16,
+        _ => -1,
+    };
     let builder = Node::primitive_type_builder(name, physical).with_repetition(repetition);
     let builder = builder.with_precision(digits).with_scale(decimals).with_length(length);
     builder.with_logical_type(logical).build()
@@ -312,6 +316,7 @@ impl Leaf {
                 digits.retain(|byte| *byte != b'.');
                 match precision {
                     ..=INT64_DIGITS_MAX => self.integers.push(parse(&digits)?),
+                    _ if precision > DECIMAL_DIGITS_MAX => self.bytes.push(int256(&digits).into()),
                     _ => self.bytes.push(parse::<i128>(&digits)?.to_be_bytes().to_vec().into()),
                 }
             }
@@ -363,6 +368,21 @@ impl Leaf {
             ColumnWriter::Int96ColumnWriter(_) => unreachable!("no type is stored as INT96"),
         }
     }
+}
+
+/// An integer of up to 76 digits in big-endian two's complement.
+fn int256(text: &[u8]) -> Vec<u8> {
+    let (sign, digits) = text.strip_prefix(b"-").map_or((1, text), |digits| (-1, digits));
+    let mut bytes = vec![0_u8; 32];
+    for digit in digits {
+        let mut carry: i32 = sign * i32::from(digit - b'0');
+        for byte in bytes.iter_mut().rev() {
+            carry += i32::from(*byte) * 10;
+            *byte = carry.to_le_bytes()[0];
+            carry >>= 8;
+        }
+    }
+    bytes
 }
 
 fn parse<T: core::str::FromStr>(text: &[u8]) -> Option<T> {

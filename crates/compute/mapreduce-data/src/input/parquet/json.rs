@@ -46,7 +46,7 @@ impl RowWriter {
 /// The type of a top-level column in a table.
 pub(super) fn kind(node: &Type) -> Kind {
     let info = node.get_basic_info();
-    if node.is_group() || info.repetition() == Repetition::REPEATED {
+    if node.is_group() || is_repeated(node) {
         return Kind::Nested;
     }
     let is_time =
@@ -85,6 +85,24 @@ fn descend(node: Option<&Type>, is_wanted: impl Fn(&Type) -> bool) -> Option<&Ty
     Some(node)
 }
 
+/// The element of a `LIST` group, and whether it is the repeated node itself, as in the legacy
+/// two-level layout.
+pub(super) fn list_element(node: &Type) -> Option<(&Type, bool)> {
+    let (ConvertedType::LIST, [entry]) = (node.get_basic_info().converted_type(), children(node))
+    else {
+        return None;
+    };
+    let is_legacy = entry.name() == "array" || entry.name().ends_with("_tuple");
+    Some(match children(entry) {
+        [element] if !is_legacy || is_repeated(element) => (&**element, false),
+        _ => (&**entry, true),
+    })
+}
+
+pub(super) fn is_repeated(node: &Type) -> bool {
+    node.get_basic_info().repetition() == Repetition::REPEATED
+}
+
 fn children(node: &Type) -> &[TypePtr] {
     if node.is_group() { node.get_fields() } else { &[] }
 }
@@ -119,6 +137,14 @@ pub(super) fn write_value(field: &Field, node: Option<&Type>, out: &mut Vec<u8>)
     match field {
         Field::Group(row) => write_object(members(row, node).collect(), out)?,
         Field::ListInternal(list) => {
+            let element = node.and_then(list_element);
+            // The library reads a two-level list as a list in a list.
+            if let (Some((entry, true)), [inner @ Field::ListInternal(_)]) =
+                (element, list.elements())
+            {
+                return write_value(inner, Some(entry), out);
+            }
+            let node = element.map(|(node, _)| node).or(node);
             out.push(b'[');
             for (at, element) in list.elements().iter().enumerate() {
                 out.extend((at > 0).then_some(b','));

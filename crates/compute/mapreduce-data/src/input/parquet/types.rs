@@ -1,9 +1,9 @@
 //! The types of a Parquet file's columns, for the values as the row reader yields them.
 
-use parquet::basic::{ConvertedType, LogicalType, Repetition, Type as Physical};
+use parquet::basic::{ConvertedType, LogicalType, Type as Physical};
 use parquet::schema::types::{Type as Node, TypePtr};
 
-use crate::input::parquet::json;
+use crate::input::parquet::json::{self, is_repeated};
 use crate::table::{Field, Kind, Type};
 
 /// Deeper values are JSON of no particular type.
@@ -20,43 +20,37 @@ pub(super) fn field(node: &Node) -> Field {
     Field { name, kind: json::kind(node), data_type, is_literal: true }
 }
 
-/// `None` for a legacy layout of lists, or a value of another unusual shape.
+/// `None` for a value of an unusual shape.
 fn of(node: &Node, depth: usize) -> Option<Type> {
     let list = |element| Type::List { element: Box::new(element) };
     if node.is_primitive() {
         let element = primitive(node)?;
         return Some(if is_repeated(node) { list(element) } else { element });
     }
-    if depth == DEPTH_MAX || is_repeated(node) {
+    let converted = node.get_basic_info().converted_type();
+    if depth == DEPTH_MAX || (is_repeated(node) && converted != ConvertedType::NONE) {
         return None;
+    }
+    if let Some((element, is_two_level)) = json::list_element(node) {
+        return of(element, depth + 1).map(|it| if is_two_level { it } else { list(it) });
     }
     let inner = |node: &TypePtr| of(node, depth + 1);
     let entry = match node.get_fields() {
-        [entry] if entry.is_group() && is_repeated(entry) => {
-            Some((entry.name(), entry.get_fields()))
-        }
-        _ => None,
+        [entry] if entry.is_group() && is_repeated(entry) => entry.get_fields(),
+        _ => &[],
     };
-    Some(match (node.get_basic_info().converted_type(), entry) {
-        (ConvertedType::LIST, Some((name, [element])))
-            if name != "array" && !name.ends_with("_tuple") && !is_repeated(element) =>
-        {
-            list(inner(element)?)
-        }
-        (ConvertedType::MAP | ConvertedType::MAP_KEY_VALUE, Some((_, [key, value]))) => {
+    Some(match (converted, entry) {
+        (ConvertedType::MAP | ConvertedType::MAP_KEY_VALUE, [key, value]) => {
             let key = inner(key).filter(|key| key.kind() != Some(Kind::Nested))?;
             Type::Map { key: Box::new(key), value: Box::new(inner(value)?) }
         }
         (ConvertedType::NONE, _) if !node.get_fields().is_empty() => {
             let member = |node: &TypePtr| Some((node.name().to_owned(), inner(node)?));
-            Type::Struct { fields: node.get_fields().iter().map(member).collect::<Option<_>>()? }
+            let fields = node.get_fields().iter().map(member).collect::<Option<_>>()?;
+            if is_repeated(node) { list(Type::Struct { fields }) } else { Type::Struct { fields } }
         }
         _ => return None,
     })
-}
-
-fn is_repeated(node: &Node) -> bool {
-    node.get_basic_info().repetition() == Repetition::REPEATED
 }
 
 fn primitive(node: &Node) -> Option<Type> {
