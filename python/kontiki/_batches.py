@@ -11,6 +11,7 @@ import itertools
 import json
 import os
 import pickle
+import re
 import struct
 import subprocess
 import sys
@@ -44,6 +45,8 @@ SMALL_RESULT = 16
 
 _UNITS = {3: "ms", 6: "us", 9: "ns"}
 _VIEWS = {pa.string_view(): pa.large_string(), pa.binary_view(): pa.large_binary()}
+# The types that DuckDB exports as text.
+_LOSSY = re.compile("UUID|JSON")
 _BYTES = (pa.string(), pa.large_string(), pa.binary(), pa.large_binary())
 
 
@@ -380,12 +383,44 @@ def _to_table(result: Any) -> pa.Table | None:
         table = result.lazy().collect().to_arrow()
     elif hasattr(type(result), "__arrow_c_stream__"):
         table = pa.RecordBatchReader.from_stream(result).read_all()
+        if type(result).__name__ == "DuckDBPyRelation":
+            for at, kind in enumerate(result.types):
+                if _LOSSY.search(str(kind)):
+                    chunks = table[at].chunks or [pa.nulls(0, table[at].type)]
+                    column = pa.chunked_array([_restore(chunk, kind) for chunk in chunks])
+                    table = table.set_column(at, table.field(at).name, column)
     elif isinstance(result, dict):
         table = pa.table(result)
     else:
         raise TypeError(f"a batch function must return a table or None, not {result!r:.200}")
     columns = [it.cast(_VIEWS[it.type]) if it.type in _VIEWS else it for it in table.columns]
     return pa.Table.from_arrays(columns, names=table.schema.names)
+
+
+def _restore(array: pa.Array, kind: Any) -> pa.Array:
+    """Gives a whole array from DuckDB the UUID and JSON types of its column, at any depth.
+
+    `arrow_lossless_conversion` would miss a function's own connections, and make booleans and sums
+    of integers opaque to other engines.
+    """
+    if isinstance(array, pa.ExtensionArray) or not _LOSSY.search(str(kind)):
+        return array
+    if str(kind) == "JSON":
+        return pa.ExtensionArray.from_storage(pa.json_(), array.cast(pa.string()))
+    if kind.id == "uuid":
+        digits = "".join(text or "0" * 32 for text in array.to_pylist()).replace("-", "")
+        buffers = [array.buffers()[0], pa.py_buffer(bytes.fromhex(digits))]
+        return pa.Array.from_buffers(pa.uuid(), len(array), buffers)
+    if kind.id not in ("struct", "map", "list", "array"):
+        return array
+    kinds, mask = [child for _, child in kind.children], array.is_null()
+    if kind.id == "struct":
+        members = [_restore(array.field(at), child) for at, child in enumerate(kinds)]
+        return pa.StructArray.from_arrays(members, array.type.names, mask=mask)
+    if kind.id == "array":
+        return type(array).from_arrays(_restore(array.values, kinds[0]), kinds[1], mask=mask)
+    inner = [array.keys, array.items] if kind.id == "map" else [array.values]
+    return type(array).from_arrays(array.offsets, *map(_restore, inner, kinds), mask=mask)
 
 
 class OutputFile(io.RawIOBase):
@@ -467,6 +502,8 @@ class Task:
             for serial, (rows, data) in enumerate(read_frames(source)):
                 if rows == 0:
                     file = Source(json.loads(data))
+                    if self.is_duckdb and "decimal256(" in str(file.schema.types):
+                        raise TypeError("DuckDB rounds decimals over 38 digits: use batches=True")
                     continue
                 pieces: Iterable[Any] = file.decode(rows, data, self.batch_bytes)
                 if self.is_duckdb and file.is_as_planned:

@@ -97,6 +97,23 @@ class Tables(Case):
         pq.write_table(table, self.dir / "a.parquet")
         self.command("run", "convert", "--arg=output=parquet", "-ia.parquet", "-oout", "-w1")
         self.assertEqual(pq.read_table(self.dir / "out"), table)
+        with self.assertRaisesRegex(kontiki.KontikiError, "DuckDB rounds"):
+            kontiki.mapreduce(None, input=self.dir / "out", batches="duckdb", workers=1)
+
+    def test_duckdb_keeps_uuids_and_json_at_any_depth(self) -> None:
+        rows = duckdb.connect().sql("""select i, i > 1 flag, u, if(i > 0, [u, null], null) list,
+            if(i > 0, {'u': u, 'b': true}, null) pair, if(i > 1, map {u: [u]}, null) by_key,
+            to_json(i) doc from (select i, if(i = 1, null, md5(i::text)::uuid) u
+            from range(4) t(i))""")
+        fixed = rows.select("*, [u]::uuid[1] fixed")
+        for part in fixed, fixed.limit(0):
+            back = duckdb.from_arrow(_to_table(part))
+            self.assertEqual((back.types, back.fetchall()), (part.types, part.fetchall()))
+        result = kontiki.mapreduce(
+            None, lambda it: it, input=rows, partition_by="u", batches="duckdb", options=AUDIT
+        )
+        found = duckdb.read_parquet(f"{result.location}/*.parquet").order("i")
+        self.assertEqual((found.types, found.fetchall()), (rows.types, rows.fetchall()))
 
     def test_files_of_any_format_are_one_table_in_input_order(self) -> None:
         for year in "123":
