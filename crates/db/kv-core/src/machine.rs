@@ -23,7 +23,8 @@ use std::sync::Arc;
 use bytes::{BufMut, BytesMut};
 
 pub use self::expiry::{EXPIRE_CHUNK, SWEEP_RECORDS_MIN, Sweep};
-use self::restore::Restoring;
+pub(crate) use self::restore::decode_restorable;
+use self::restore::{Restorer, Restoring};
 use self::shards::Shards;
 use crate::allowance::Allowance;
 use crate::batch::{Rules, take_payload_header};
@@ -238,6 +239,10 @@ impl StateMachine {
         Versions::remap(self.versions.as_ref())
     }
 
+    pub(crate) const fn versions(&self) -> Option<&Versions> {
+        self.versions.as_ref()
+    }
+
     /// The system records.
     #[must_use]
     pub const fn system(&self) -> &SystemRecords {
@@ -382,7 +387,7 @@ impl StateMachine {
         wanted: bool,
     ) -> Result<Reply, T::Error> {
         if self.restoring.is_some() || matches!(command, Command::Restore(_)) {
-            return self.execute_restoring(table, command);
+            return Restorer { machine: self, table }.execute(command);
         }
         if self.remap().is_some_and(|remap| settle::must_wait(remap, table.records(), command)) {
             return Ok(Reply::Error(ReplyError::Held));
@@ -405,15 +410,7 @@ impl StateMachine {
         if let Command::System(change) = command {
             return Ok(self.system.change(change));
         }
-        Execution {
-            table,
-            time: self.time,
-            versions: &mut self.versions,
-            locks: &mut self.locks,
-            allowance: &mut self.allowance,
-            wanted,
-        }
-        .run(command)
+        Execution { wanted, ..self.execution(table) }.run(command)
     }
 
     /// Applies leading commands that write the same collection, faster than one by one and with the
@@ -434,19 +431,24 @@ impl StateMachine {
         if run.len() < 2 || self.is_restoring() || self.execute_sharded(table, &run[0])?.is_some() {
             return Ok(0);
         }
-        let mut execution = Execution {
-            table,
-            time: self.time,
-            versions: &mut self.versions,
-            locks: &mut self.locks,
-            allowance: &mut self.allowance,
-            wanted: replies.is_some(),
-        };
+        let mut execution = Execution { wanted: replies.is_some(), ..self.execution(table) };
         if Versions::remap(execution.versions.as_ref()).is_some() {
             settle::before(&mut execution, &run[0])?;
         }
         execution.apply_runs(run, replies)?;
         Ok(run.len())
+    }
+
+    #[inline]
+    fn execution<'t, T: Table>(&'t mut self, table: &'t mut T) -> Execution<'t, T> {
+        Execution {
+            table,
+            time: self.time,
+            versions: &mut self.versions,
+            locks: &mut self.locks,
+            allowance: &mut self.allowance,
+            wanted: true,
+        }
     }
 }
 

@@ -36,6 +36,7 @@ use crate::transaction::Transaction;
 use crate::types::databases::{DatabaseCommand, count_reply};
 use crate::types::strings::{StringCommand, offsets};
 use crate::value::{Kind, Meta};
+use crate::versions::Versions;
 
 /// A replica's applied state, which does not change while the view is borrowed.
 ///
@@ -249,7 +250,7 @@ impl<V: View> Records for Viewed<'_, V> {
     }
 
     fn floor_if_missing_since(&self, key: &[u8], since: u64) -> Option<u64> {
-        self.0.machine().floor_if_missing_since(key, since)
+        self.0.machine().versions().map_or(Some(0), |it| it.floor_if_missing_since(key, since))
     }
 }
 
@@ -361,8 +362,8 @@ fn add_to_stamp<V: View>(
                 stamp.update(&item.meta.version.to_le_bytes());
             }
             let floors = match query.slot() {
-                Some(slot) => machine.version_floor(slot),
-                None => machine.version_floors(),
+                Some(slot) => machine.versions().map_or(0, |it| it.floor(slot)),
+                None => machine.versions().map_or(0, Versions::floors),
             };
             [u64::from(page.more), floors]
         }
@@ -383,5 +384,5 @@ fn key_stamp<V: View>(view: &V, key: &[u8]) -> Result<[u64; 2], V::Error> {
     }
     // An expired key raises the floor only when it is removed.
     let expired = view.borrow_page(key)?.map_or(0, |(meta, _)| meta.version);
-    Ok([0, expired.max(view.machine().version_floor(hash_slot(key)))])
+    Ok([0, expired.max(view.machine().versions().map_or(0, |it| it.floor(hash_slot(key))))])
 }

@@ -7,7 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use crate::collections::is_reserved;
 use crate::layout::{put_record, split_value, take_record};
 use crate::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::machine::StateMachine;
+use crate::machine::decode_restorable;
 use crate::once::may_be_answer;
 use crate::reply::Reply;
 use crate::restore::{NUMBER_MAX, Restore, RestoreStep};
@@ -57,7 +57,7 @@ pub(super) fn take_restore<'a>(input: &mut &'a [u8]) -> Result<Restore<'a>, Deco
 
 fn take_state<'a>(input: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
     let state = take_string(input, "a state", BATCH_BYTES_MAX)?;
-    StateMachine::decode_restorable(state)?;
+    decode_restorable(state)?;
     Ok(state)
 }
 

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use super::restore::Restorer;
 use super::{Shards, StateMachine};
 use crate::batch::{Rules, take_payload_header};
 use crate::collections::{alarm_key, is_reserved};
@@ -193,7 +194,7 @@ impl StateMachine {
         is_bounded: bool,
         counts_work: bool,
     ) -> Result<(usize, usize), T::Error> {
-        self.expire_restore(table)?;
+        Restorer { machine: self, table: &mut *table }.expire()?;
         let now_ms = self.time.now_ms();
         while self.locks.next_end().is_some_and(|end| end <= now_ms) {
             if let Some(passed) = Arc::make_mut(&mut self.locks).end_first(now_ms) {

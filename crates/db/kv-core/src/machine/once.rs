@@ -33,7 +33,7 @@ impl<T: Table> Execution<'_, T> {
         } else {
             answer_key(slot, name.bytes)
         };
-        if let Some(known) = self.known(&key, name.sequence)? {
+        if let Some(known) = self.answers().known(&key, name.sequence)? {
             return Ok(known);
         }
         let is_session = name.sequence > 0 && self.allowance.rules >= Rules::BoundedGrowth;
@@ -41,7 +41,7 @@ impl<T: Table> Execution<'_, T> {
         let releases = is_session
             && matches!(command, Command::DeleteIf { .. })
             && self.table.get(self.table.key(&key))?.is_some();
-        if !self.make_room(slot, *name)? && !releases {
+        if !self.answers().make_room(slot, *name)? && !releases {
             return Ok(Reply::Error(ReplyError::TooManyAnswers));
         }
         // Every replica saves the reply, so each must compute all of it.
@@ -49,17 +49,31 @@ impl<T: Table> Execution<'_, T> {
         // `Clear` removed the other saved replies; its own is kept.
         let is_pop = is_session && matches!(command, Command::Call(_));
         if is_pop && reply.payload_bytes() <= POP_REPLY_KEPT_BYTES_MAX {
-            self.keep_encoded(&key, name.sequence, name.keep_ms, |kept| reply.encode(kept))?;
+            self.answers()
+                .keep_encoded(&key, name.sequence, name.keep_ms, |kept| reply.encode(kept))?;
         } else {
-            self.keep_answer(&key, name.sequence, &reply, name.keep_ms)?;
+            self.answers().keep_answer(&key, name.sequence, &reply, name.keep_ms)?;
         }
         Ok(reply)
     }
 
+    pub(super) fn answers(&mut self) -> Answers<'_, T> {
+        Answers { table: self.table, now_ms: self.time.now_ms(), rules: self.allowance.rules }
+    }
+}
+
+/// The saved replies in a table.
+pub(super) struct Answers<'t, T> {
+    pub(super) table: &'t mut T,
+    pub(super) now_ms: u64,
+    pub(super) rules: Rules,
+}
+
+impl<T: Table> Answers<'_, T> {
     /// Drops the session's previous reply if it is in another slot. Returns false if the rules
     /// limit the saved replies, and that limit is reached.
     pub(super) fn make_room(&mut self, slot: u16, name: RequestName<'_>) -> Result<bool, T::Error> {
-        if self.allowance.rules < Rules::RecentRemovals {
+        if self.rules < Rules::RecentRemovals {
             let (count, bytes) = self.table.answers();
             if count >= ANSWERS_MAX || bytes >= ANSWERS_BYTES_MAX {
                 return Ok(false);
@@ -103,7 +117,7 @@ impl<T: Table> Execution<'_, T> {
         let meta = Meta {
             kind: Kind::Answer,
             version: 0,
-            expires_ms: self.time.now_ms().saturating_add(keep_ms.max(1)),
+            expires_ms: self.now_ms.saturating_add(keep_ms.max(1)),
         };
         let key = self.table.key(key);
         self.table.put(key, meta, &kept)
@@ -112,7 +126,7 @@ impl<T: Table> Execution<'_, T> {
     /// Reduces a saved reply to the fact of its execution, which still stops late duplicates.
     pub(super) fn free_answer(&mut self, key: &[u8]) -> Result<(), T::Error> {
         let found = self.table.get(self.table.key(key))?.map(|it| it.meta);
-        let now_ms = self.time.now_ms();
+        let now_ms = self.now_ms;
         let Some(meta) = found.filter(|it| it.kind == Kind::Answer && !it.is_due(now_ms)) else {
             return Ok(());
         };
@@ -133,7 +147,7 @@ impl<T: Table> Execution<'_, T> {
         sequence: u64,
     ) -> Result<Option<Bytes>, T::Error> {
         let key = self.table.key(key);
-        let is_saved = |meta: Meta| meta.kind == Kind::Answer && !meta.is_due(self.time.now_ms());
+        let is_saved = |meta: Meta| meta.kind == Kind::Answer && !meta.is_due(self.now_ms);
         let Some(record) = self.table.get(key)?.filter(|it| is_saved(it.meta)) else {
             return Ok(None);
         };

@@ -122,116 +122,114 @@ impl StateMachine {
         let restoring = self.restoring.as_ref().filter(|it| it.is_sealed);
         restoring.map(|restoring| (restoring.id, restoring.count))
     }
+}
 
-    /// Reads the state of a backup.
-    pub(crate) fn decode_restorable(state: &[u8]) -> Result<Self, DecodeError> {
-        let machine = Self::decode(state)?;
-        let highest = machine.versions.as_ref().map_or(0, Versions::highest);
-        for (what, value) in [
-            ("time", machine.time.now_ms()),
-            ("version", highest),
-            ("token", machine.locks.last_token()),
-            ("state: restoring", u64::from(machine.is_restoring()) << 63),
-            ("state: flushing or swapping", u64::from(machine.remap().is_some()) << 63),
-        ] {
-            if value > NUMBER_MAX {
-                return Err(DecodeError::Unknown { what, value });
-            }
+/// Reads the state of a backup.
+pub(crate) fn decode_restorable(state: &[u8]) -> Result<StateMachine, DecodeError> {
+    let machine = StateMachine::decode(state)?;
+    let highest = machine.versions.as_ref().map_or(0, Versions::highest);
+    for (what, value) in [
+        ("time", machine.time.now_ms()),
+        ("version", highest),
+        ("token", machine.locks.last_token()),
+        ("state: restoring", u64::from(machine.is_restoring()) << 63),
+        ("state: flushing or swapping", u64::from(machine.remap().is_some()) << 63),
+    ] {
+        if value > NUMBER_MAX {
+            return Err(DecodeError::Unknown { what, value });
         }
-        Ok(machine)
     }
+    Ok(machine)
+}
 
+/// Runs the commands that arrive during a restore.
+pub(super) struct Restorer<'a, T> {
+    pub(super) machine: &'a mut StateMachine,
+    pub(super) table: &'a mut T,
+}
+
+impl<T: Table> Restorer<'_, T> {
     /// Runs a step of a restore, or another command during one.
     #[cold]
-    pub(super) fn execute_restoring<T: Table>(
-        &mut self,
-        table: &mut T,
-        command: &Command<'_>,
-    ) -> Result<Reply, T::Error> {
+    pub(super) fn execute(&mut self, command: &Command<'_>) -> Result<Reply, T::Error> {
         match command {
-            Command::Restore(Restore { id, step }) => self.restore(table, *id, step),
+            Command::Restore(Restore { id, step }) => self.step(*id, step),
             Command::Tick => Ok(Reply::Ok),
             // The restore's outcome is itself stored in a system record.
-            Command::System(change) if self.shards.is_some() => Ok(self.system.change(change)),
+            Command::System(change) if self.machine.shards.is_some() => {
+                Ok(self.machine.system.change(change))
+            }
             _ => Ok(Reply::Error(ReplyError::Restoring)),
         }
     }
 
-    fn restore<T: Table>(
-        &mut self,
-        table: &mut T,
-        id: u64,
-        step: &RestoreStep<'_>,
-    ) -> Result<Reply, T::Error> {
-        let is_this = self.restoring.as_ref().is_some_and(|it| it.id == id);
+    fn step(&mut self, id: u64, step: &RestoreStep<'_>) -> Result<Reply, T::Error> {
+        let is_this = self.machine.restoring.as_ref().is_some_and(|it| it.id == id);
         match step {
             // A duplicate: the first attempt may arrive late.
             RestoreStep::Begin { .. } | RestoreStep::Join { .. } if is_this => Ok(Reply::Ok),
             // A sharded cluster needs the multi-group restore.
             RestoreStep::Begin { .. }
-                if self.shards.is_some()
-                    && (self.is_restoring() || key_count(self, table) == 0) =>
+                if self.machine.shards.is_some()
+                    && (self.machine.is_restoring()
+                        || key_count(self.machine, self.table) == 0) =>
             {
                 Ok(Reply::Nil)
             }
-            RestoreStep::Begin { state } => self.begin_restore(table, id, state),
+            RestoreStep::Begin { state } => self.begin(id, state),
             RestoreStep::Join { .. }
-                if self.sealed_restore().is_some() || !self.shards_mut().is_quiet() =>
+                if self.machine.sealed_restore().is_some()
+                    || !self.machine.shards_mut().is_quiet() =>
             {
                 Ok(Reply::Nil)
             }
             RestoreStep::Join { state } => {
                 // The barrier was set for this step, and would outlast a short restore.
-                self.shards_mut().end_barrier();
-                self.begin_restore(table, id, state)
+                self.machine.shards_mut().end_barrier();
+                self.begin(id, state)
             }
-            RestoreStep::End { count } => self.end_restore(table, id, *count),
+            RestoreStep::End { count } => self.end(id, *count),
             _ if !is_this => Ok(Reply::Nil),
-            RestoreStep::Records { records } => self.restore_records(table, records),
+            RestoreStep::Records { records } => self.add_records(records),
             RestoreStep::Seal => {
-                let restoring = self.restoring.as_mut().expect("the caller looked");
-                restoring.is_sealed = self.shards.is_some();
+                let restoring = self.machine.restoring.as_mut().expect("the caller looked");
+                restoring.is_sealed = self.machine.shards.is_some();
                 let count = i64::try_from(restoring.count);
                 Ok(Reply::Integer(count.expect("records fit 63 bits")))
             }
             RestoreStep::Abandon => {
-                self.give_up_restore(table)?;
+                self.abort()?;
                 Ok(Reply::Ok)
             }
         }
     }
 
-    fn begin_restore<T: Table>(
-        &mut self,
-        table: &mut T,
-        id: u64,
-        state: &[u8],
-    ) -> Result<Reply, T::Error> {
-        if self.restoring.is_none()
-            && let count @ 1.. = key_count(self, table)
+    fn begin(&mut self, id: u64, state: &[u8]) -> Result<Reply, T::Error> {
+        if self.machine.restoring.is_none()
+            && let count @ 1.. = key_count(self.machine, self.table)
         {
             let count = i64::try_from(count);
             return Ok(Reply::Integer(count.expect("keys fit 63 bits")));
         }
-        let backup = Self::decode_restorable(state).expect("checked when it was decoded");
-        table.clear()?;
-        if let Some(versions) = &mut self.versions {
+        let backup = decode_restorable(state).expect("checked when it was decoded");
+        self.table.clear()?;
+        if let Some(versions) = &mut self.machine.versions {
             // A lazy flush has raised the floors already.
             versions.remap = None;
         }
         // Locks belong to the source cluster, but external systems may have seen their fencing
         // tokens.
         let token = backup.locks.last_token();
-        if token > self.locks.last_token() {
-            Arc::make_mut(&mut self.locks).raise(token);
+        if token > self.machine.locks.last_token() {
+            Arc::make_mut(&mut self.machine.locks).raise(token);
         }
-        let now_ms = self.time.now_ms();
-        self.restoring = Some(Box::new(Restoring {
+        let now_ms = self.machine.time.now_ms();
+        self.machine.restoring = Some(Box::new(Restoring {
             id,
             until_ms: now_ms.saturating_add(IDLE_MS),
             made_ms: backup.time.now_ms(),
             began_ms: now_ms,
-            above: self.versions.as_ref().map_or(0, Versions::highest),
+            above: self.machine.versions.as_ref().map_or(0, Versions::highest),
             peak: 0,
             count: 0,
             versions: backup.versions.map(Versions::without_removals),
@@ -241,20 +239,16 @@ impl StateMachine {
         Ok(Reply::Ok)
     }
 
-    fn restore_records<T: Table>(
-        &mut self,
-        table: &mut T,
-        mut records: &[u8],
-    ) -> Result<Reply, T::Error> {
-        if let Some(slots) = self.slots() {
+    fn add_records(&mut self, mut records: &[u8]) -> Result<Reply, T::Error> {
+        if let Some(slots) = self.machine.slots() {
             let mut rest = records;
             let mut keys = core::iter::from_fn(|| take_record(&mut rest));
             if keys.any(|(key, _)| !slots.contains(hash_slot(key))) {
                 return Ok(Reply::Error(ReplyError::Elsewhere));
             }
         }
-        let restoring = self.restoring.as_mut().expect("the caller looked");
-        restoring.until_ms = self.time.now_ms().saturating_add(IDLE_MS);
+        let restoring = self.machine.restoring.as_mut().expect("the caller looked");
+        restoring.until_ms = self.machine.time.now_ms().saturating_add(IDLE_MS);
         while let Some((key, stored)) = take_record(&mut records) {
             let (old, value) = split_value(stored).expect("checked when it was decoded");
             let meta = Meta {
@@ -269,40 +263,35 @@ impl StateMachine {
                 },
                 ..old
             };
-            let key = table.key(key);
-            restoring.count += u64::from(table.get(key)?.is_none());
+            let key = self.table.key(key);
+            restoring.count += u64::from(self.table.get(key)?.is_none());
             restoring.peak = restoring.peak.max(meta.version);
-            table.put(key, meta, value)?;
+            self.table.put(key, meta, value)?;
         }
         Ok(Reply::Ok)
     }
 
-    fn end_restore<T: Table>(
-        &mut self,
-        table: &mut T,
-        id: u64,
-        count: u64,
-    ) -> Result<Reply, T::Error> {
+    fn end(&mut self, id: u64, count: u64) -> Result<Reply, T::Error> {
         let mark = answer_key(MARK_SLOT, format!("restore {id:016x}").as_bytes());
-        let mark = table.key(&mark);
-        let Some(restoring) = self.restoring.take_if(|restoring| restoring.id == id) else {
+        let mark = self.table.key(&mark);
+        let Some(restoring) = self.machine.restoring.take_if(|restoring| restoring.id == id) else {
             // The reply to an earlier attempt may have been lost.
-            let is_done = table.get(mark)?.is_some();
+            let is_done = self.table.get(mark)?.is_some();
             return Ok(if is_done { Reply::Ok } else { Reply::Nil });
         };
         if restoring.count != count {
             let came = i64::try_from(restoring.count).expect("records fit 63 bits");
-            self.restoring = Some(restoring);
+            self.machine.restoring = Some(restoring);
             return Ok(Reply::Integer(came));
         }
         let Restoring { above, peak, versions, system, .. } = *restoring;
-        if self.system.is_untouched() {
-            self.system = system;
+        if self.machine.system.is_untouched() {
+            self.machine.system = system;
         } else {
-            self.system.adopt(&system, self.shards.is_some());
+            self.machine.system.adopt(&system, self.machine.shards.is_some());
         }
-        let before = self.versions.take().unwrap_or_default();
-        self.versions = Some(before.restored(versions, above, peak));
+        let before = self.machine.versions.take().unwrap_or_default();
+        self.machine.versions = Some(before.restored(versions, above, peak));
         // Stored as the saved reply of an idempotency key that no client sends.
         let mut answer = BytesMut::new();
         put_number(&mut answer, 0);
@@ -310,24 +299,24 @@ impl StateMachine {
         let meta = Meta {
             kind: Kind::Answer,
             version: 0,
-            expires_ms: self.time.now_ms().saturating_add(MARK_KEPT_MS),
+            expires_ms: self.machine.time.now_ms().saturating_add(MARK_KEPT_MS),
         };
-        table.put(mark, meta, &answer)?;
+        self.table.put(mark, meta, &answer)?;
         Ok(Reply::Ok)
     }
 
     /// Aborts a restore that has timed out.
-    pub(super) fn expire_restore<T: Table>(&mut self, table: &mut T) -> Result<(), T::Error> {
-        match self.restores_until() {
-            Some(until_ms) if until_ms <= self.time.now_ms() => self.give_up_restore(table),
+    pub(super) fn expire(&mut self) -> Result<(), T::Error> {
+        match self.machine.restores_until() {
+            Some(until_ms) if until_ms <= self.machine.time.now_ms() => self.abort(),
             _ => Ok(()),
         }
     }
 
     /// Drops the records received. The cluster's versions stay as they were.
-    fn give_up_restore<T: Table>(&mut self, table: &mut T) -> Result<(), T::Error> {
-        self.restoring = None;
-        table.clear()
+    fn abort(&mut self) -> Result<(), T::Error> {
+        self.machine.restoring = None;
+        self.table.clear()
     }
 }
 

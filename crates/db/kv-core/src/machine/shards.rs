@@ -15,6 +15,7 @@ use bytes::{BufMut, BytesMut};
 
 use self::barrier::Barrier;
 use self::last_migrations::LastMigrations;
+use self::parts::Participant;
 use self::slot_lock::SlotLock;
 use self::stage::{Outcome, Stage};
 use super::StateMachine;
@@ -27,7 +28,7 @@ use crate::layout::{split_value, take_record};
 use crate::limits::{BATCH_BYTES_MAX, PART_NAME_BYTES_MAX};
 use crate::reply::{Reply, ReplyError};
 use crate::shards::{
-    EXPIRED_WHILE_FROZEN, HeldPart, Phase, Shift, ShiftStep, SlotRemovals, Underway, is_staged,
+    EXPIRED_WHILE_FROZEN, HeldPart, Phase, ShiftStep, SlotRemovals, Underway, is_staged,
 };
 use crate::slot::{SLOT_COUNT, hash_slot};
 use crate::slot_set::SlotSet;
@@ -346,6 +347,27 @@ impl Shards {
         });
         Some((held, lock))
     }
+
+    /// Clears the served slots when records of other slots are present. Records of an incoming
+    /// migration are kept.
+    fn clear_here<T: Table>(
+        &self,
+        table: &mut T,
+        versions: Option<&mut Versions>,
+    ) -> Result<Option<Reply>, T::Error> {
+        if !self.keys.is_empty() || self.has_slot_locks() || self.stage.is_some() {
+            return Ok(Some(Reply::Error(ReplyError::Held)));
+        }
+        if self.in_flight.is_empty() {
+            return Ok(None);
+        }
+        if let Some(versions) = versions {
+            versions.before_clear(table, Some(&self.here))?;
+            versions.cleared_slots(&self.here);
+        }
+        while table.remove_slots(&self.here, CLEAR_CHUNK)? == CLEAR_CHUNK {}
+        Ok(Some(Reply::Ok))
+    }
 }
 
 /// Visits the keys of a part that its slot lock does not cover.
@@ -418,7 +440,7 @@ impl StateMachine {
     /// slot of its key, which saves hashing it again.
     #[inline]
     pub(super) fn admits_put(&self, command: &Command<'_>, slot: u16) -> bool {
-        matches!(command, Command::Put(put) if !self.blocks_writes() && self.serves(slot, put.key))
+        matches!(command, Command::Put(put) if self.halt().is_none() && self.serves(slot, put.key))
     }
 
     /// Whether some slots are unavailable until a migration or a restore proceeds.
@@ -485,21 +507,6 @@ impl StateMachine {
         }
     }
 
-    /// See [`crate::opcode::Records::floor_if_missing_since`].
-    pub(crate) fn floor_if_missing_since(&self, key: &[u8], since: u64) -> Option<u64> {
-        self.versions.as_ref().map_or(Some(0), |it| it.floor_if_missing_since(key, since))
-    }
-
-    /// The highest version with which a key of a slot may have been removed.
-    pub(crate) fn version_floor(&self, slot: u16) -> u64 {
-        self.versions.as_ref().map_or(0, |it| it.floor(slot))
-    }
-
-    /// A number that changes whenever the version floor of any slot does.
-    pub(crate) fn version_floors(&self) -> u64 {
-        self.versions.as_ref().map_or(0, Versions::floors)
-    }
-
     pub(super) fn shards_mut(&mut self) -> &mut Shards {
         let shards = self.shards.get_or_insert_with(|| Arc::new(Shards::new(SlotSet::all())));
         Arc::make_mut(shards)
@@ -512,180 +519,162 @@ impl StateMachine {
         table: &mut T,
         command: &Command<'_>,
     ) -> Result<Option<Reply>, T::Error> {
-        if self.blocks_writes() && barrier::waits(command) {
+        if self.halt().is_some() && barrier::waits(command) {
             return Ok(Some(Reply::Error(ReplyError::Held)));
         }
         match command {
-            Command::Shift(migration) => self.migration_step(table, migration).map(Some),
+            Command::Shift(migration) => {
+                Migration { machine: self, table, id: migration.id }.step(&migration.step).map(Some)
+            }
             Command::Part(part) => {
-                let reply = self.part(table, part)?;
+                let reply = Participant { machine: self, table, id: part.id }.step(&part.step)?;
                 if self.allowance.rules >= Rules::RecentRemovals {
                     // An unsharded cluster gets its fast paths back.
                     self.shards.take_if(|it| it.is_initial());
                 }
                 Ok(Some(reply))
             }
-            Command::Clear => self.clear_here(table),
+            Command::Clear => match &self.shards {
+                Some(shards) => shards.clear_here(table, self.versions.as_mut()),
+                None => Ok(None),
+            },
             _ => {
                 let refusal = self.refusal(command);
                 Ok(refusal.map(Reply::Error))
             }
         }
     }
+}
 
-    /// Clears the served slots when records of other slots are present. Records of an incoming
-    /// migration are kept.
-    fn clear_here<T: Table>(&mut self, table: &mut T) -> Result<Option<Reply>, T::Error> {
-        let Some(shards) = &self.shards else {
-            return Ok(None);
-        };
-        if !shards.keys.is_empty() || shards.has_slot_locks() || shards.stage.is_some() {
-            return Ok(Some(Reply::Error(ReplyError::Held)));
-        }
-        if shards.in_flight.is_empty() {
-            return Ok(None);
-        }
-        if let Some(versions) = &mut self.versions {
-            versions.before_clear(table, Some(&shards.here))?;
-            versions.cleared_slots(&shards.here);
-        }
-        while table.remove_slots(&shards.here, CLEAR_CHUNK)? == CLEAR_CHUNK {}
-        Ok(Some(Reply::Ok))
-    }
+/// Applies the steps of one slot migration, at its source or its target.
+struct Migration<'a, T> {
+    machine: &'a mut StateMachine,
+    table: &'a mut T,
+    id: u64,
+}
 
-    fn migration_step<T: Table>(
-        &mut self,
-        table: &mut T,
-        migration: &Shift<'_>,
-    ) -> Result<Reply, T::Error> {
-        let before = self.slots().cloned();
-        let reply = self.apply_migration_step(table, migration)?;
-        if let Some(after) = self.slots().filter(|after| before.as_ref() != Some(after)) {
-            let id = migration.id;
-            let change = match migration.step {
+impl<T: Table> Migration<'_, T> {
+    fn step(&mut self, step: &ShiftStep<'_>) -> Result<Reply, T::Error> {
+        let before = self.machine.slots().cloned();
+        let reply = self.apply(step)?;
+        if let Some(after) = self.machine.slots().filter(|after| before.as_ref() != Some(after)) {
+            let id = self.id;
+            let change = match step {
                 ShiftStep::Freeze { .. } if reply == Reply::Ok => Some(Change::Left { shift: id }),
                 ShiftStep::Take => Some(Change::Came { shift: id }),
                 // The group is new, or the slots never left it.
                 _ => None,
             };
-            table.emit(Effect::SlotsServed { slots: after, cause: change });
+            self.table.emit(Effect::SlotsServed { slots: after, cause: change });
         }
         Ok(reply)
     }
 
-    fn apply_migration_step<T: Table>(
-        &mut self,
-        table: &mut T,
-        migration: &Shift<'_>,
-    ) -> Result<Reply, T::Error> {
-        let id = migration.id;
-        if self.shards.is_none()
-            && !matches!(migration.step, ShiftStep::Found | ShiftStep::Freeze { .. })
+    fn apply(&mut self, step: &ShiftStep<'_>) -> Result<Reply, T::Error> {
+        let id = self.id;
+        if self.machine.shards.is_none()
+            && !matches!(step, ShiftStep::Found | ShiftStep::Freeze { .. })
         {
             // An unsharded group owns all slots and has no migrations.
-            return Ok(done(matches!(migration.step, ShiftStep::Drop { .. })));
+            return Ok(done(matches!(step, ShiftStep::Drop { .. })));
         }
-        Ok(match &migration.step {
+        Ok(match step {
             ShiftStep::Found => {
-                if self.shards.is_none() && table.count() == 0 {
-                    self.shards = Some(Arc::new(Shards::new(SlotSet::default())));
+                if self.machine.shards.is_none() && self.table.count() == 0 {
+                    self.machine.shards = Some(Arc::new(Shards::new(SlotSet::default())));
                 }
-                done(self.shards.is_some())
+                done(self.machine.shards.is_some())
             }
             ShiftStep::Open { slots } => {
-                let is_open = self.shards_mut().open(id, slots);
+                let is_open = self.machine.shards_mut().open(id, slots);
                 if is_open
-                    && let Some(remap) = self.versions.as_mut().and_then(|it| it.remap.as_mut())
+                    && let Some(remap) =
+                        self.machine.versions.as_mut().and_then(|it| it.remap.as_mut())
                 {
                     remap.exempt(slots);
                 }
                 done(is_open)
             }
             ShiftStep::Records { round, now_ms, records, gone } => {
-                let participation = self.shards_mut().in_flight.get_mut(&id);
+                let participation = self.machine.shards_mut().in_flight.get_mut(&id);
                 let participation = participation.filter(|it| it.phase == Phase::Coming);
                 let Some(participation) = participation.filter(|it| it.round <= *round) else {
                     return Ok(Reply::Nil);
                 };
                 participation.round = *round;
-                remove_gone(table, gone, *now_ms == EXPIRED_WHILE_FROZEN)?;
-                self.take_in(table, *now_ms, records)?;
+                remove_gone(self.table, gone, *now_ms == EXPIRED_WHILE_FROZEN)?;
+                self.take_in(*now_ms, records)?;
                 Reply::Ok
             }
-            ShiftStep::Seal { versions } => self.seal(id, versions, None),
+            ShiftStep::Seal { versions } => self.seal(versions, None),
             ShiftStep::SealWithRemovals { versions, removals } => {
-                self.seal(id, versions, Some(removals))
+                self.seal(versions, Some(removals))
             }
             ShiftStep::Take => {
-                let shards = self.shards_mut();
+                let shards = self.machine.shards_mut();
                 done(shards.serve(id, Phase::Sealed) || shards.last.contains(id))
             }
             ShiftStep::Freeze { slots }
-                if self.remap().is_some_and(|it| it.overlaps_slots(slots)) =>
+                if self.machine.remap().is_some_and(|it| it.overlaps_slots(slots)) =>
             {
                 Reply::Integer(0)
             }
-            ShiftStep::Freeze { slots } => self.shards_mut().freeze(id, slots),
-            ShiftStep::Thaw => done(self.shards_mut().serve(id, Phase::Frozen)),
+            ShiftStep::Freeze { slots } => self.machine.shards_mut().freeze(id, slots),
+            ShiftStep::Thaw => done(self.machine.shards_mut().serve(id, Phase::Frozen)),
             ShiftStep::Drop { count_max } => {
-                let shards = self.shards_mut();
+                let shards = self.machine.shards_mut();
                 let Some(participation) = shards.in_flight.get_mut(&id) else {
                     return Ok(Reply::Ok);
                 };
                 participation.phase = Phase::Going;
                 let slots = participation.slots.clone();
                 let count_max = usize::try_from(*count_max).unwrap_or(usize::MAX).max(1);
-                let removed = table.remove_slots(&slots, count_max)?;
+                let removed = self.table.remove_slots(&slots, count_max)?;
                 if removed == count_max {
                     return Ok(Reply::Integer(i64::try_from(removed).unwrap_or(i64::MAX)));
                 }
-                self.shards_mut().end(id, &slots);
+                self.machine.shards_mut().end(id, &slots);
                 Reply::Ok
             }
         })
     }
 
-    fn seal(&mut self, id: u64, floors: &[(u16, u64)], removals: Option<&SlotRemovals>) -> Reply {
-        if self.phase(id) == Some(Phase::Coming) {
-            self.versions.get_or_insert_default().take_in(floors, removals);
-            if let Some(participation) = self.shards_mut().in_flight.get_mut(&id) {
+    fn seal(&mut self, floors: &[(u16, u64)], removals: Option<&SlotRemovals>) -> Reply {
+        if self.phase() == Some(Phase::Coming) {
+            self.machine.versions.get_or_insert_default().take_in(floors, removals);
+            if let Some(participation) = self.machine.shards_mut().in_flight.get_mut(&self.id) {
                 participation.phase = Phase::Sealed;
             }
         }
-        done(self.phase(id) == Some(Phase::Sealed))
+        done(self.phase() == Some(Phase::Sealed))
     }
 
-    fn phase(&self, id: u64) -> Option<Phase> {
-        let participation = self.shards.as_ref()?.in_flight.get(&id)?;
+    fn phase(&self) -> Option<Phase> {
+        let participation = self.machine.shards.as_ref()?.in_flight.get(&self.id)?;
         Some(participation.phase)
     }
 
     /// Writes migrated records, preserving their versions and remaining TTLs.
-    fn take_in<T: Table>(
-        &mut self,
-        table: &mut T,
-        now_ms: u64,
-        mut records: &[u8],
-    ) -> Result<(), T::Error> {
-        let here_ms = self.time.now_ms();
+    fn take_in(&mut self, now_ms: u64, mut records: &[u8]) -> Result<(), T::Error> {
+        let here_ms = self.machine.time.now_ms();
         loop {
             let next = core::iter::from_fn(|| take_record(&mut records)).take(PREFETCHED_MAX);
-            let next = next.map(|(key, stored)| (table.key(key), stored));
+            let next = next.map(|(key, stored)| (self.table.key(key), stored));
             let (keys, stored): (Vec<_>, Vec<_>) = next.unzip();
             if keys.is_empty() {
                 break;
             }
-            table.prefetch(&keys);
+            self.table.prefetch(&keys);
             for (key, stored) in keys.into_iter().zip(stored) {
                 let (old, value) = split_value(stored).expect("checked when it was decoded");
                 let expires_ms = match old.expires_ms {
                     0 => 0,
                     at_ms => here_ms + at_ms.saturating_sub(now_ms).max(1),
                 };
-                if let Some(versions) = &mut self.versions {
+                if let Some(versions) = &mut self.machine.versions {
                     versions.reached(old.version);
                 }
-                table.put(key, Meta { expires_ms, ..old }, value)?;
+                self.table.put(key, Meta { expires_ms, ..old }, value)?;
             }
         }
         Ok(())

@@ -70,42 +70,24 @@ impl Shards {
         }
         Ok(())
     }
-}
 
-impl StateMachine {
-    /// The id of the write barrier that blocks writes now.
-    #[must_use]
-    pub fn halt(&self) -> Option<&[u8]> {
-        let barrier = self.shards.as_ref()?.barrier_at(self.time.now_ms())?;
-        barrier.blocks_writes.then_some(&*barrier.id)
-    }
-
-    pub(super) fn blocks_writes(&self) -> bool {
-        self.halt().is_some()
-    }
-
-    pub(super) fn settle(&mut self, id: &[u8], for_ms: u64) -> Reply {
-        let now_ms = self.time.now_ms();
-        let shards = self.shards_mut();
+    pub(super) fn settle(&mut self, id: &[u8], now_ms: u64, for_ms: u64) -> Reply {
         // A barrier would stop all cross-shard transactions for as long as a staged one takes.
-        if shards.stage.is_some() || shards.barrier_at(now_ms).is_some_and(|other| *other.id != *id)
-        {
+        if self.stage.is_some() || self.barrier_at(now_ms).is_some_and(|other| *other.id != *id) {
             return Reply::Error(ReplyError::Held);
         }
-        shards.barrier = Some(Barrier {
+        self.barrier = Some(Barrier {
             id: id.into(),
             until_ms: now_ms.saturating_add(for_ms),
             blocks_writes: false,
         });
-        Reply::Integer(i64::try_from(shards.parts.len()).unwrap_or(i64::MAX))
+        Reply::Integer(i64::try_from(self.parts.len()).unwrap_or(i64::MAX))
     }
 
-    pub(super) fn stand(&mut self, id: &[u8], for_ms: u64) -> Reply {
-        let now_ms = self.time.now_ms();
-        let shards = self.shards_mut();
-        let is_settled = shards.parts.is_empty()
-            && shards.barrier_at(now_ms).is_some_and(|barrier| *barrier.id == *id);
-        match &mut shards.barrier {
+    pub(super) fn stand(&mut self, id: &[u8], now_ms: u64, for_ms: u64) -> Reply {
+        let is_settled = self.parts.is_empty()
+            && self.barrier_at(now_ms).is_some_and(|barrier| *barrier.id == *id);
+        match &mut self.barrier {
             Some(barrier) if is_settled => {
                 barrier.until_ms = now_ms.saturating_add(for_ms);
                 barrier.blocks_writes = true;
@@ -115,13 +97,20 @@ impl StateMachine {
         }
     }
 
-    pub(super) fn resume(&mut self, id: &[u8]) -> Reply {
-        let now_ms = self.time.now_ms();
-        let shards = self.shards_mut();
-        let barrier = shards.barrier.take_if(|barrier| *barrier.id == *id);
+    pub(super) fn resume(&mut self, id: &[u8], now_ms: u64) -> Reply {
+        let barrier = self.barrier.take_if(|barrier| *barrier.id == *id);
         match barrier {
             Some(barrier) if barrier.blocks_writes && barrier.until_ms > now_ms => Reply::Ok,
             _ => Reply::Nil,
         }
+    }
+}
+
+impl StateMachine {
+    /// The id of the write barrier that blocks writes now.
+    #[must_use]
+    pub fn halt(&self) -> Option<&[u8]> {
+        let barrier = self.shards.as_ref()?.barrier_at(self.time.now_ms())?;
+        barrier.blocks_writes.then_some(&*barrier.id)
     }
 }

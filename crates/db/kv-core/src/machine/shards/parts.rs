@@ -12,12 +12,12 @@ use crate::batch::Rules;
 use crate::codec::shards::{put_intent, take_intent};
 use crate::codec::transaction::put_transaction;
 use crate::command::Command;
-use crate::execution::Execution;
 use crate::limits::PARTS_BYTES_MAX;
 use crate::machine::StateMachine;
+use crate::machine::once::Answers;
 use crate::once::{AnswerKey, RequestName, answer_key};
 use crate::reply::{Reply, ReplyError, TransactionReply};
-use crate::shards::{Decision, Part, PartStep, is_staged, reply_slot};
+use crate::shards::{Decision, PartStep, is_staged, reply_slot};
 use crate::table::Table;
 use crate::transaction::Transaction;
 
@@ -25,72 +25,73 @@ use crate::transaction::Transaction;
 /// quorum.
 const DECISION_KEPT_MS: u64 = 30 * 24 * 3_600 * 1_000;
 
-impl StateMachine {
-    pub(super) fn part<T: Table>(
-        &mut self,
-        table: &mut T,
-        part: &Part<'_>,
-    ) -> Result<Reply, T::Error> {
-        let id = part.id;
-        match &part.step {
-            PartStep::Staged(step) => StagedPart { machine: self, table, id }.step(step),
+/// This group's side of one cross-shard transaction.
+pub(super) struct Participant<'a, T> {
+    pub(super) machine: &'a mut StateMachine,
+    pub(super) table: &'a mut T,
+    pub(super) id: &'a [u8],
+}
+
+impl<T: Table> Participant<'_, T> {
+    pub(super) fn step(&mut self, step: &PartStep<'_>) -> Result<Reply, T::Error> {
+        let (id, now_ms) = (self.id, self.machine.now_ms());
+        match step {
+            PartStep::Staged(step) => {
+                StagedPart { machine: self.machine, table: &mut *self.table, id }.step(step)
+            }
             PartStep::Hold { .. } | PartStep::Prepare { .. } if is_staged(id) => Ok(Reply::Nil),
-            PartStep::Hold { decider, part } => self.hold(table, id, *decider, part, None),
+            PartStep::Hold { decider, part } => self.hold(*decider, part, None),
             PartStep::Prepare { decider, slots, request, part } => {
                 let lock = (!slots.is_empty())
                     .then(|| SlotLock { slots: slots.clone(), request: (*request).into() });
-                self.hold(table, id, *decider, part, lock)
+                self.hold(*decider, part, lock)
             }
             PartStep::Decide { slot, .. }
             | PartStep::Claim { slot, .. }
             | PartStep::Answer { slot, .. }
             | PartStep::Forget { slot }
-                if self.slots().is_some_and(|here| !here.contains(*slot)) =>
+                if self.machine.slots().is_some_and(|here| !here.contains(*slot)) =>
             {
                 Ok(Reply::Error(ReplyError::Elsewhere))
             }
             PartStep::Decide { slot, decision } => {
-                self.execution(table).decide(&decision_key(*slot, id), *decision)
+                self.answers().decide(&decision_key(*slot, id), *decision)
             }
             PartStep::Claim { slot, decision, name, answer } => {
-                self.execution(table).claim(id, (*slot, *decision), *name, answer)
+                self.answers().claim(id, (*slot, *decision), *name, answer)
             }
             PartStep::Answer { slot, name, answer } => {
-                self.execution(table).replace_answer(*slot, *name, answer)
+                self.answers().replace_answer(*slot, *name, answer)
             }
-            PartStep::Finish { slot, decision, keep_ms } => {
-                self.finish(table, id, *slot, (*decision, *keep_ms))
-            }
-            PartStep::Commit { slot, decision, keep_ms } => {
-                self.commit(table, id, *slot, (*decision, *keep_ms))
-            }
-            PartStep::Intend { name, answers } => match self.slot_of_part(id) {
-                Some(slot) => self.execution(table).intend(id, slot, *name, *answers),
+            PartStep::Finish { slot, decision, keep_ms } => self.finish(*slot, *decision, *keep_ms),
+            PartStep::Commit { slot, decision, keep_ms } => self.commit(*slot, *decision, *keep_ms),
+            PartStep::Intend { name, answers } => match self.machine.slot_of_part(id) {
+                Some(slot) => self.answers().intend(id, slot, *name, *answers),
                 None => Ok(Reply::Nil),
             },
             PartStep::Forget { slot } => {
                 let key = decision_key(*slot, id);
-                let key = table.key(&key);
-                table.remove(key)?;
+                let key = self.table.key(&key);
+                self.table.remove(key)?;
                 Ok(Reply::Ok)
             }
-            PartStep::Settle { for_ms } => Ok(self.settle(id, *for_ms)),
-            PartStep::Stand { for_ms } => Ok(self.stand(id, *for_ms)),
-            PartStep::Resume => Ok(self.resume(id)),
+            PartStep::Settle { for_ms } => {
+                Ok(self.machine.shards_mut().settle(id, now_ms, *for_ms))
+            }
+            PartStep::Stand { for_ms } => Ok(self.machine.shards_mut().stand(id, now_ms, *for_ms)),
+            PartStep::Resume => Ok(self.machine.shards_mut().resume(id, now_ms)),
         }
     }
 
-    fn hold<T: Table>(
+    fn hold(
         &mut self,
-        table: &mut T,
-        id: &[u8],
         decider: u16,
         part: &Transaction<'_>,
         lock: Option<SlotLock>,
     ) -> Result<Reply, T::Error> {
         let slot = reply_slot(part, lock.as_ref().map(|it| &it.slots));
-        let now_ms = self.time.now_ms();
-        let shards = self.shards_mut();
+        let (id, now_ms) = (self.id, self.machine.now_ms());
+        let shards = self.machine.shards_mut();
         let is_held = shards.parts.contains_key(id);
         if !is_held && shards.barrier_at(now_ms).is_some() {
             return Ok(Reply::Error(ReplyError::Held));
@@ -99,81 +100,64 @@ impl StateMachine {
             if let Some(refusal) = shards.refusal_of_part(part, lock.as_ref()) {
                 return Ok(Reply::Error(refusal));
             }
-            if self.execution(table).known(&finished_key(slot, id), 0)?.is_some() {
+            if self.answers().known(&finished_key(slot, id), 0)?.is_some() {
                 return Ok(Reply::Nil);
             }
             let mut encoded = BytesMut::new();
             put_transaction(&mut encoded, part);
-            let since_ms = self.time.now_ms();
-            let shards = self.shards_mut();
+            let shards = self.machine.shards_mut();
             if shards.bytes + encoded.len() > PARTS_BYTES_MAX {
                 return Ok(Reply::Error(ReplyError::Held));
             }
             let held = PreparedPart {
                 decider,
                 slot,
-                since_ms,
+                since_ms: now_ms,
                 part: encoded[..].into(),
                 compared: BTreeSet::new(),
             };
             shards.keep(id, held, part, lock);
         }
-        let shards = self.shards_mut();
+        let shards = self.machine.shards_mut();
         let lock = shards.slot_locks.get(id);
         if lock.is_some_and(|lock| shards.has_key_lock(&lock.slots, b"")) {
             return Ok(Reply::Error(ReplyError::Held));
         }
-        let holds = self.execution(table).all_hold(&part.compares)?;
+        let holds = self.machine.execution(self.table).all_hold(&part.compares)?;
         Ok(Reply::Integer(i64::from(holds)))
     }
 
-    /// The slot of a prepared part. Its locks keep that slot in this group.
-    pub(super) fn slot_of_part(&self, id: &[u8]) -> Option<u16> {
-        Some(self.shards.as_ref()?.parts.get(id)?.slot)
-    }
-
-    fn commit<T: Table>(
-        &mut self,
-        table: &mut T,
-        id: &[u8],
-        slot: u16,
-        (decision, keep_ms): (Decision, u64),
-    ) -> Result<Reply, T::Error> {
+    fn commit(&mut self, slot: u16, decision: Decision, keep_ms: u64) -> Result<Reply, T::Error> {
         // A late copy of this step must not write a record after the cleanup.
-        if let Some(slot) = self.slot_of_part(id) {
-            let key = decision_key(slot, id);
-            if self.execution(table).decide(&key, decision)? != Reply::Integer(decision as i64) {
+        if let Some(slot) = self.machine.slot_of_part(self.id) {
+            let key = decision_key(slot, self.id);
+            if self.answers().decide(&key, decision)? != Reply::Integer(decision as i64) {
                 return Ok(Reply::Nil);
             }
         }
-        self.finish(table, id, slot, (decision, keep_ms))
+        self.finish(slot, decision, keep_ms)
     }
 
-    fn finish<T: Table>(
-        &mut self,
-        table: &mut T,
-        id: &[u8],
-        slot: u16,
-        (decision, keep_ms): (Decision, u64),
-    ) -> Result<Reply, T::Error> {
-        if self.slot_of_part(id).is_none() {
+    fn finish(&mut self, slot: u16, decision: Decision, keep_ms: u64) -> Result<Reply, T::Error> {
+        let id = self.id;
+        if self.machine.slot_of_part(id).is_none() {
             let key = finished_key(slot, id);
             // The records of a frozen slot must not change.
-            let is_here = self.slots().is_none_or(|here| here.contains(slot));
-            if keep_ms == 0 && is_here && self.allowance.rules >= Rules::RecentRemovals {
-                self.execution(table).free_answer(&key)?;
+            let is_here = self.machine.slots().is_none_or(|here| here.contains(slot));
+            if keep_ms == 0 && is_here && self.machine.allowance.rules >= Rules::RecentRemovals {
+                self.answers().free_answer(&key)?;
                 return Ok(Reply::Nil);
             }
-            let known = self.execution(table).known(&key, 0)?;
+            let known = self.answers().known(&key, 0)?;
             return Ok(known.unwrap_or(Reply::Nil));
         }
-        let staged = StagedPart { machine: self, table: &mut *table, id };
+        let staged = StagedPart { machine: self.machine, table: &mut *self.table, id };
         if let Some(left) = staged.finish(decision)? {
             return Ok(left);
         }
-        let (held, lock) = self.shards_mut().let_go(id).expect("it was just seen");
+        let (held, lock) = self.machine.shards_mut().let_go(id).expect("it was just seen");
         // The intent is removed first and fulfilled last, because the part may clear its slot.
-        let intent = self.execution(table).remove_intent(id, held.slot)?;
+        let intent = self.answers().remove_intent(id, held.slot)?;
         if decision == Decision::Forget {
             return Ok(Reply::Nil);
         }
@@ -185,13 +169,13 @@ impl StateMachine {
         let run = Transaction { then: commands, ..Transaction::default() };
         let mut keys = Vec::new();
         for_each_key(&run, |key| {
-            keys.extend((keys.len() < PREFETCHED_MAX).then(|| table.key(key)));
+            keys.extend((keys.len() < PREFETCHED_MAX).then(|| self.table.key(key)));
         });
-        table.prefetch(&keys);
+        self.table.prefetch(&keys);
         // Every replica saves the reply.
         let mut reply = match &lock {
-            Some(lock) => self.run_scoped(table, &run, lock)?,
-            None => self.execution(table).transaction(&run)?,
+            Some(lock) => lock.run(self.machine, self.table, &run)?,
+            None => self.machine.execution(self.table).transaction(&run)?,
         };
         if let Reply::Transaction(done) = &mut reply {
             let replies = core::mem::take(&mut done.replies);
@@ -199,43 +183,43 @@ impl StateMachine {
             **done = TransactionReply { succeeded, replies };
         }
         if let Some(intent) = intent {
-            self.execution(table).fulfil(held.slot, &intent, decision)?;
+            self.answers().fulfil(held.slot, &intent, decision)?;
         }
         let key = finished_key(held.slot, id);
-        self.execution(table).keep_answer(&key, 0, &reply, keep_ms)?;
+        self.answers().keep_answer(&key, 0, &reply, keep_ms)?;
         Ok(reply)
     }
 
+    fn answers(&mut self) -> Answers<'_, T> {
+        let (now_ms, rules) = (self.machine.now_ms(), self.machine.allowance.rules);
+        Answers { table: self.table, now_ms, rules }
+    }
+}
+
+impl StateMachine {
+    /// The slot of a prepared part. Its locks keep that slot in this group.
+    pub(super) fn slot_of_part(&self, id: &[u8]) -> Option<u16> {
+        Some(self.shards.as_ref()?.parts.get(id)?.slot)
+    }
+}
+
+impl SlotLock {
     /// Runs a transaction whose keyspace-wide commands cover the locked slots.
-    pub(super) fn run_scoped<T: Table>(
-        &mut self,
+    pub(super) fn run<T: Table>(
+        &self,
+        machine: &mut StateMachine,
         table: &mut T,
         transaction: &Transaction<'_>,
-        lock: &SlotLock,
     ) -> Result<Reply, T::Error> {
-        let foreign = self.foreign_slots(&lock.slots);
+        let foreign = machine.foreign_slots(&self.slots);
         let counts = !foreign.is_empty() && transaction.then.contains(&Command::Count);
         let foreign_keys = if counts { table.count_slots(&foreign)? } else { 0 };
-        if let Some(versions) = &mut self.versions {
+        if let Some(versions) = &mut machine.versions {
             // `Clear` raises all floors to the peak, and migrated slots bring higher ones.
             versions.reached(versions.highest());
         }
-        let mut scoped = Scoped { table, lock, foreign, foreign_keys };
-        self.execution(&mut scoped).transaction(transaction)
-    }
-
-    pub(in crate::machine) fn execution<'t, T: Table>(
-        &'t mut self,
-        table: &'t mut T,
-    ) -> Execution<'t, T> {
-        Execution {
-            table,
-            time: self.time,
-            versions: &mut self.versions,
-            locks: &mut self.locks,
-            allowance: &mut self.allowance,
-            wanted: true,
-        }
+        let mut scoped = Scoped { table, lock: self, foreign, foreign_keys };
+        machine.execution(&mut scoped).transaction(transaction)
     }
 }
 
@@ -264,7 +248,7 @@ impl Shards {
     }
 }
 
-impl<T: Table> Execution<'_, T> {
+impl<T: Table> Answers<'_, T> {
     fn decide(&mut self, key: &[u8], decision: Decision) -> Result<Reply, T::Error> {
         if let Some(decided) = self.known(key, 0)? {
             return Ok(decided);

@@ -56,7 +56,7 @@ impl<T: Table> StagedPart<'_, T> {
             StagedStep::Open { decider, slots, locks_slots, request } => {
                 // Late duplicates must not stage a committed transaction again.
                 let marker = finished_key(slots.iter().next().unwrap_or(0), self.id);
-                if self.machine.execution(self.table).known(&marker, 0)?.is_some() {
+                if self.machine.execution(self.table).answers().known(&marker, 0)?.is_some() {
                     return Ok(Reply::Nil);
                 }
                 let request = Box::from(*request);
@@ -171,7 +171,12 @@ impl<T: Table> StagedPart<'_, T> {
             Outcome::Aborted => return Ok(Reply::Nil),
         };
         if done.checked_sub(1) == Some(number) {
-            return Ok(self.machine.execution(self.table).known(&saved, 0)?.unwrap_or(Reply::Nil));
+            return Ok(self
+                .machine
+                .execution(self.table)
+                .answers()
+                .known(&saved, 0)?
+                .unwrap_or(Reply::Nil));
         }
         if number != done || done >= added {
             return Ok(Reply::Nil);
@@ -184,12 +189,17 @@ impl<T: Table> StagedPart<'_, T> {
         let lock = self.machine.shards_mut().slot_locks.get(self.id).cloned();
         self.machine.time = time;
         let reply = match &lock {
-            Some(lock) => self.machine.run_scoped(self.table, &chunk, lock),
+            Some(lock) => lock.run(self.machine, self.table, &chunk),
             None => self.machine.execution(self.table).transaction(&chunk),
         };
         self.machine.time = now;
         let reply = reply?;
-        self.machine.execution(self.table).keep_answer(&saved, 0, &reply, REPLY_KEPT_MS)?;
+        self.machine.execution(self.table).answers().keep_answer(
+            &saved,
+            0,
+            &reply,
+            REPLY_KEPT_MS,
+        )?;
         Ok(reply)
     }
 
